@@ -206,10 +206,32 @@ pub(crate) fn logs_of(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(paths)
 }
 
+/// A multiset of payments.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub(crate) struct Tally {
+    /// Their number.
+    pub(crate) payments: u64,
+    /// Minor units.
+    pub(crate) amount: i64,
+    /// The sum of each order's digest times its amount, which does not depend on their order.
+    #[serde(skip)]
+    fingerprint: u128,
+}
+
+impl Tally {
+    /// Counts a payment.
+    pub(crate) fn add(&mut self, digest: [u8; 16], amount: i64) {
+        self.payments += 1;
+        self.amount = self.amount.wrapping_add(amount);
+        let term = u128::from_le_bytes(digest).wrapping_mul(amount as u128);
+        self.fingerprint = self.fingerprint.wrapping_add(term);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::tests::params;
+    use crate::testing::params;
 
     fn ack(n: u64) -> Ack {
         let flags = flag::REPLAYED;

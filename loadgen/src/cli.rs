@@ -11,6 +11,7 @@ use crate::output;
 use crate::phone::{self, PhoneArgs};
 use crate::report::{self, ReportArgs};
 use crate::run::RunArgs;
+use crate::runtime::on_runtime;
 use crate::sandbox::{self, SandboxArgs};
 use crate::search::{self, SearchArgs};
 use crate::soak::{self, DemoArgs, SoakArgs};
@@ -19,7 +20,6 @@ use crate::under::{self, UnderArgs};
 use crate::wan::{self, WanArgs};
 use crate::{null, run};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use std::future::Future;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -173,15 +173,4 @@ fn driven(command: Command) -> Result<(), Failure> {
         }
         Command::Under(_) | Command::Report(_) | Command::Pages { .. } => Ok(()),
     }
-}
-
-/// Runs a future on this thread, with tasks that need not be `Send`.
-pub(crate) fn on_runtime<T>(
-    future: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
-            Failure::new(Exit::Environment, format_args!("cannot start a runtime: {error}"))
-        })?;
-    tokio::task::LocalSet::new().block_on(&runtime, future)
 }

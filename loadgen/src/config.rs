@@ -14,6 +14,10 @@ use std::path::{Path, PathBuf};
 
 /// Most merchants of one gateway.
 const MERCHANTS_MAX: usize = 1_000_000;
+/// Maximum number of a deployment's members. Its relay needs a port for each pair.
+pub(crate) const SITES_MAX: u8 = 5;
+/// Maximum number of sites, including a spare.
+pub(crate) const PLACES_MAX: u8 = SITES_MAX + 1;
 
 /// `gateway.toml`.
 #[derive(Clone, Deserialize)]

@@ -166,8 +166,8 @@ fn payer_token<'a>(plan: &Plan, (k, method): (u64, Method), token: &'a mut [u8; 
 mod tests {
     use super::*;
     use crate::key::Key;
-    use crate::plan::tests::{all_kinds, params};
     use crate::plan::{Mix, Params};
+    use crate::testing::{all_kinds, params};
     use protocol::frame::{HEADER_LEN, Header};
     use protocol::id::MchId;
     use protocol::sign::MerchantKey;

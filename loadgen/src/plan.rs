@@ -538,36 +538,9 @@ fn eight_hex_digits(value: u64) -> u64 {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
-
-    /// A plan with a bit of everything.
-    pub(crate) fn params() -> Params {
-        Params {
-            seed: 42,
-            run_id: 0x123_4567_89ab,
-            expire_ms: 4_000_000_000_000,
-            expire_after_ms: 0,
-            mix: Mix::of(80, 15, 5),
-            duplicates_ppm: 20_000,
-            conflicts_ppm: 10_000,
-            bad_signatures_ppm: 0,
-            hot_ppm: 0,
-            notify: false,
-            tags: true,
-            zipf: 0.9,
-            lag: 500,
-            reach: REACH,
-            known: 0,
-            merchants: (1..=100).map(|number| format!("M{number:06}")).collect(),
-        }
-    }
-
-    /// As [`params`], with closes, reverses, bad signatures and a hot merchant too.
-    pub(crate) fn all_kinds() -> Params {
-        let mix = Mix { close: 4, reverse: 2, ..params().mix };
-        Params { mix, bad_signatures_ppm: 5_000, hot_ppm: 200_000, ..params() }
-    }
+    use crate::testing::{all_kinds, params};
 
     #[test]
     fn a_number_leads_back_to_its_request_and_another_run_s_does_not() {

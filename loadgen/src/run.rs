@@ -6,7 +6,7 @@ use crate::config::{GatewayFile, Merchant};
 use crate::drive::{DURATION_MAX, IN_FLIGHT_LIMIT, Options, Part, Phase, Session};
 use crate::encode::Encoder;
 use crate::exit::{self, Failure};
-use crate::goal::{Goal, parse_percent};
+use crate::goal::Goal;
 use crate::http::{self, HttpArgs};
 use crate::interrupt::{Stop, Watch};
 use crate::live::Progress;
@@ -14,6 +14,7 @@ use crate::pace::{Pace, TICK_US};
 use crate::plan::{Mix, Params, Plan, REACH, RUN_ID_MAX};
 use crate::report::{self, Events, Origin, Report};
 use crate::schedule::Arrival;
+use crate::units::parse_percent;
 use crate::workers;
 use clap::Args;
 use std::path::PathBuf;
@@ -385,7 +386,7 @@ pub(crate) async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> 
 mod tests {
     use super::*;
     use crate::plan::Op;
-    use crate::plan::tests::params;
+    use crate::testing::params;
     use clap::Parser;
 
     #[derive(Parser)]

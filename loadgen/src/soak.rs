@@ -5,7 +5,7 @@
 //! one narrated round; the soak repeats it with kills at random moments.
 
 use crate::audit::Audit;
-use crate::cluster::SITES_MAX;
+use crate::config::SITES_MAX;
 use crate::drill::{self, ScenarioResult};
 use crate::drive::{Outcome, Phase};
 use crate::exit::{self, Exit, Failure};

@@ -5,7 +5,8 @@ mod webhooks;
 
 use crate::audit::{self, EventsDue, Evidence, Moment, Source};
 use crate::channel::Distribution;
-use crate::cluster::{Deployment, Process, SITES_MAX, Setup};
+use crate::cluster::{Deployment, Process, Setup};
+use crate::config::SITES_MAX;
 use crate::exit::{self, Exit, Failure};
 use crate::goal::Goal;
 use crate::interrupt::{Stop, Watch};
@@ -165,14 +166,7 @@ pub(crate) async fn run(args: &SustainArgs, stop: &Stop) -> Result<(), Failure> 
     let json = args.json.clone().unwrap_or_else(|| deployment.file("result.json"));
     let json = report::write_json(&report, &json);
     let page = args.report.as_ref().map_or(Ok(()), |path| report::write_page(&report, path));
-    checked.and(events).and(json).and(page).and(verdict(&report))
-}
-
-/// A backlog, a missed goal or a lost event outranks doubt about the others.
-fn verdict(report: &Report) -> Result<(), Failure> {
-    let sustained = report.sustained.clone().unwrap_or_default().require();
-    let failures = [sustained, report.verdict()].into_iter().filter_map(Result::err);
-    failures.min_by_key(|failure| failure.exit != Exit::Missed).map_or(Ok(()), Err)
+    checked.and(events).and(json).and(page).and(report.sustained_verdict())
 }
 
 /// Starts the sites and their HTTP API server, and waits until the leaders have stopped moving.
@@ -233,26 +227,4 @@ fn check(deployment: &Deployment, is_full: bool, report: &mut Report) -> Result<
     audit.print();
     report.set_audit(&audit);
     audit.verdict()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::backlog::tests::with;
-    use crate::report::tests::report_of;
-    use protocol::code::Code;
-
-    #[test]
-    fn a_rate_needs_both_its_goals_and_its_backlogs() {
-        let exit = |goal: &str, books_lag: Option<u64>| {
-            let mut report = report_of(0, &[goal], &[Code::Ok; 10]);
-            report.sustained = books_lag.map(|lag| with(&["books_lag_seconds"], |_| lag));
-            verdict(&report).err().map(|failure| failure.exit)
-        };
-        assert_eq!(exit("p99.9=1s", Some(0)), None);
-        assert_eq!(exit("p99.9=1s", Some(9)), Some(Exit::Missed));
-        assert_eq!(exit("p99.9=1s", None), Some(Exit::Invalid));
-        assert_eq!(exit("p99.9=1us", Some(0)), Some(Exit::Missed));
-        assert_eq!(exit("p99.9=1us", None), Some(Exit::Missed));
-    }
 }

@@ -56,7 +56,7 @@ use merge::{Merged, SiteLog};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
-pub(crate) use tally::{Tally, tally};
+pub(crate) use tally::tally;
 pub(crate) use told::Run;
 use told::Told;
 

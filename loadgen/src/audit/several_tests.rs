@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::acks::Ack;
-use crate::plan::tests::params;
+use crate::testing::params;
 use protocol::channel::charge_number;
 use protocol::code::{Code, OrderState};
 use protocol::id::TransactionId;

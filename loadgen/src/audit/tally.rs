@@ -8,34 +8,14 @@ use super::log::{self, Source};
 use super::table::State;
 use super::told::final_state;
 use super::{AUDIT, Evidence, open_run};
-use crate::acks;
+use crate::acks::{self, Tally};
 use crate::channel::ledger;
 use crate::exit::Failure;
 use crate::interrupt::Watch;
 use protocol::channel::{ChannelStatus, kind};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::path::Path;
 use std::process::Command;
-
-/// A multiset of payments.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Tally {
-    pub(crate) payments: u64,
-    /// Minor units.
-    pub(crate) amount: i64,
-    /// The sum of each order's digest times its amount, which does not depend on their order.
-    #[serde(skip)]
-    fingerprint: u128,
-}
-
-impl Tally {
-    fn add(&mut self, digest: [u8; 16], amount: i64) {
-        self.payments += 1;
-        self.amount = self.amount.wrapping_add(amount);
-        let term = u128::from_le_bytes(digest).wrapping_mul(amount as u128);
-        self.fingerprint = self.fingerprint.wrapping_add(term);
-    }
-}
 
 /// The paid payments, if all the evidence agrees on them. The sites must have stopped.
 pub(crate) fn tally(evidence: &Evidence) -> Result<Option<Tally>, Failure> {
@@ -116,7 +96,7 @@ mod tests {
     use crate::channel::ledger::Ledger;
     use crate::channel::number::Number;
     use crate::plan::Plan;
-    use crate::plan::tests::params;
+    use crate::testing::params;
     use protocol::code::{Code, OrderState};
 
     /// Whether these acknowledgements and ledger entries agree. Both are payments with amounts.

@@ -127,7 +127,8 @@ fn started_us(path: &Path, log: &AckLog, run_id: u64) -> Result<u64, Failure> {
 mod tests {
     use super::*;
     use crate::acks::{Ack, AckWriter};
-    use crate::plan::{Params, tests::params};
+    use crate::plan::Params;
+    use crate::testing::params;
     use std::time::SystemTime;
 
     #[test]

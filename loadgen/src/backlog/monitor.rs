@@ -2,10 +2,10 @@
 
 use super::sample::{self, Round, Sample};
 use super::{WORK, sites};
-use crate::cli::on_runtime;
-use crate::cluster::metrics;
+use crate::cluster::admin::metrics;
 use crate::config::SiteEntry;
 use crate::exit::Failure;
+use crate::runtime::on_runtime;
 use std::collections::BTreeMap;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};

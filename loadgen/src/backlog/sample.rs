@@ -1,6 +1,6 @@
 //! The metrics that show a site's backlogs. Pure.
 
-use crate::cluster::{total, values};
+use crate::cluster::admin::{total, values};
 use std::collections::{BTreeMap, HashMap};
 use std::time::Instant;
 

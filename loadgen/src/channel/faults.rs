@@ -4,8 +4,8 @@
 //! Pure. Tested on parsing, shares and purity.
 
 use super::waiting::Slow;
-use crate::goal::{parse_duration_ns, parse_percent};
 use crate::rng::{Stream, unit};
+use crate::units::{parse_duration_ns, parse_percent};
 use std::time::Duration;
 
 /// Streams of the seed, behind those of `waiting`.

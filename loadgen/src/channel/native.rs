@@ -1,40 +1,23 @@
-//! `loadgen channel`: the simulated payment service, a process of its own.
+//! The simulator of the native channel protocol: a QUIC server that keeps a book across restarts,
+//! and injects planned faults.
 //!
-//! A QUIC server that speaks the native channel protocol to sites, keeps a book that survives a
-//! restart, and injects planned faults. `book` decides, `ledger` persists, `faults` chooses the
-//! faults, and this module does the I/O. Never knows orders or merchants. `services` lists
-//! the other kinds. Tested over loopback.
+//! `book` decides, `ledger` persists, and this module does the I/O. Never knows orders or merchants.
+//! Tested over loopback.
 
-pub(crate) mod acquirer;
-pub(crate) mod alipay;
-pub(crate) mod book;
-mod charges;
-mod faults;
-pub(crate) mod ledger;
-pub(crate) mod number;
-mod plan;
-pub(crate) mod services;
-pub(crate) mod test_values;
 #[cfg(test)]
 mod tests;
-pub(crate) mod unionpay;
-mod waiting;
-pub(crate) mod web;
-pub(crate) mod wechatpay;
 
-use crate::config::{ChannelFile, channel_kind};
+use super::book::{Book, RequestContext};
+use super::faults::{Fate, Faults, Rate};
+use super::ledger::Ledger;
+use super::number::Number;
+use super::{ChannelArgs, at_hangup};
+use crate::config::ChannelFile;
 use crate::exit::Failure;
 use crate::interrupt::Stop;
 use crate::socket;
 use crate::tls::{self, ALPN_CHANNEL, Credentials};
-use book::{Book, RequestContext};
 use bytes::{Bytes, BytesMut};
-use clap::Args;
-use faults::Rate;
-pub(crate) use faults::{Distribution, Fate, Faults};
-use ledger::Ledger;
-use number::Number;
-pub(crate) use plan::FaultArgs;
 use protocol::channel::{ChannelReply, ChannelRequest, ChannelStatus, kind};
 use protocol::frame::{self, Header, Splitter};
 use protocol::id::ShortText;
@@ -42,15 +25,10 @@ use protocol::message::Authorised;
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashSet};
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::Notify;
 
-/// A simulator prints one of these after SIGHUP. Drills and scripts wait for them.
-pub(crate) const PLAN_LOADED: &str = "plan taken over";
-pub(crate) const PLAN_REJECTED: &str = "fault plan rejected";
 /// Idle timeout of a connection from a switch.
 const IDLE: Duration = Duration::from_secs(3);
 /// Streams of one connection.
@@ -63,37 +41,6 @@ const WARM: usize = 16;
 const LOOK: Duration = Duration::from_millis(50);
 /// Most delayed replies over all streams; further ones are dropped.
 const DELAYED_MAX: usize = 2_000_000;
-
-/// Arguments of `loadgen channel`.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct ChannelArgs {
-    /// The channel's configuration, channel.toml.
-    #[arg(long)]
-    pub(crate) config: PathBuf,
-    #[command(flatten)]
-    pub(crate) faults: FaultArgs,
-    /// A file of fault options, one per line, that replace those on the command line. SIGHUP
-    /// reloads it and restarts the clock for timed faults such as --outage.
-    #[arg(long)]
-    pub(crate) plan: Option<PathBuf>,
-    /// Seed that selects the operations that get faults.
-    #[arg(long, default_value_t = 1)]
-    pub(crate) seed: u64,
-    /// Write the configuration, with new keys for the provider and its merchants, and exit.
-    #[arg(long, value_name = "KIND", value_parser = services::names())]
-    pub(crate) init: Option<String>,
-    /// Where the provider of --init will listen.
-    #[arg(long, requires = "init", default_value = "127.0.0.1:7491")]
-    pub(crate) listen: SocketAddr,
-}
-
-impl ChannelArgs {
-    /// The plan that counts: the file's, or the command line's.
-    fn planned(&self) -> Result<FaultArgs, Failure> {
-        let planned = self.plan.as_deref().map(FaultArgs::load).transpose()?;
-        Ok(planned.unwrap_or_else(|| self.faults.clone()))
-    }
-}
 
 /// Counters for the summary at exit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -108,23 +55,7 @@ pub(crate) struct Counters {
     malformed: u64,
 }
 
-/// Serves until `stop`, or writes the files for it.
-pub(crate) async fn run(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> {
-    if let Some(kind) = args.init.as_deref().and_then(services::named) {
-        println!("{}", (kind.create)(&args.config, args.listen)?);
-        return Ok(());
-    }
-    let Some(name) = channel_kind(&args.config)? else { return run_native(args, stop).await };
-    let kind = services::named(&name).ok_or_else(|| {
-        let (path, known) = (args.config.display(), services::names().join(", "));
-        Failure::usage(format_args!(
-            "{path}: unknown kind {name:?}; expected one of native, {known}"
-        ))
-    })?;
-    (kind.serve)(args, stop).await
-}
-
-async fn run_native(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> {
+pub(super) async fn run(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> {
     let file = ChannelFile::load(&args.config)?;
     let faults = args.planned()?.faults(args.seed);
     let credentials = Credentials::load(&file.cert, &file.key, &file.ca)?;
@@ -151,26 +82,6 @@ async fn run_native(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> {
     drop(tokio::time::timeout(Duration::from_millis(200), endpoint.wait_idle()).await);
     channel.state.borrow().print();
     served
-}
-
-/// Hands the plan and its seed to `replan` whenever SIGHUP comes; one that cannot be read
-/// changes nothing.
-fn at_hangup(args: &ChannelArgs, replan: impl Fn(&FaultArgs, u64) + 'static) {
-    use tokio::signal::unix::{SignalKind, signal};
-    let args = args.clone();
-    // Register before spawning the task: once "ready" is printed, SIGHUP must not kill us.
-    let Ok(mut hangups) = signal(SignalKind::hangup()) else { return };
-    tokio::task::spawn_local(async move {
-        while hangups.recv().await.is_some() {
-            match args.planned() {
-                Ok(plan) => {
-                    replan(&plan, args.seed);
-                    println!("{PLAN_LOADED}");
-                }
-                Err(failure) => println!("{PLAN_REJECTED}: {}", failure.message),
-            }
-        }
-    });
 }
 
 /// Accepts connections until the endpoint closes or the ledger fails.

@@ -9,7 +9,7 @@ use super::web::bill::BillFaults;
 use super::web::plan::WebFaults;
 use super::wechatpay::WechatFaults;
 use crate::exit::Failure;
-use crate::goal::parse_percent;
+use crate::units::parse_percent;
 use clap::{Args, Parser};
 use std::path::Path;
 

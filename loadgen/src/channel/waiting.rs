@@ -5,8 +5,8 @@
 
 use super::faults::{Distribution, Faults};
 use super::number::Number;
-use crate::goal::parse_percent;
 use crate::rng::Stream;
+use crate::units::parse_percent;
 use protocol::code::Reason;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

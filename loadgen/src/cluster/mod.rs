@@ -4,7 +4,7 @@
 //! This code knows the switch from outside only: its command line, files and ports. A dropped
 //! handle ends its process.
 
-mod admin;
+pub(crate) mod admin;
 mod backup;
 mod checkout;
 mod folder;
@@ -18,12 +18,12 @@ pub(crate) mod shim;
 #[cfg(test)]
 mod tests;
 
-use crate::config::GatewayFile;
+use crate::config::{GatewayFile, PLACES_MAX};
 use crate::exit::{Exit, Failure};
 use crate::interrupt::apart;
 use crate::under;
 use crate::wan::Link;
-pub(crate) use admin::{Status, metrics, total, values};
+use admin::{Status, total};
 pub(crate) use checkout::MANUAL_PAYERS;
 use folder::Folder;
 pub use process::Process;
@@ -45,10 +45,6 @@ use std::time::{Duration, Instant};
 pub(crate) const STATUS_AGE: Duration = Duration::from_millis(300);
 /// Books have a low priority, so after a full load they may be far behind.
 const BOOKED_MAX: Duration = Duration::from_secs(120);
-/// The relay needs a port for each pair.
-pub(crate) const SITES_MAX: u8 = 5;
-/// Maximum number of sites, including a spare.
-pub(crate) const PLACES_MAX: u8 = SITES_MAX + 1;
 /// Offsets from the base port: for each site, the relay and the channel.
 const SITE_PORTS: [u16; 8] = [0, 1, 2, 3, services::NOTICES_PORT, checkout::PORT, front::PORT, 7];
 const SITE_STEP: u16 = 10;

@@ -7,13 +7,13 @@
 use super::stopped;
 use crate::drive::{Phase, cpu_of_stat};
 use crate::exit::{Exit, Failure};
-use crate::goal::parse_duration_ns;
 use crate::interrupt::Stop;
 use crate::live::Progress;
 use crate::report::was_bottleneck;
 use crate::schedule::Arrival;
 use crate::search::{Search, Verdict, Want};
 use crate::stage::Stage;
+use crate::units::parse_duration_ns;
 use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, Instant};

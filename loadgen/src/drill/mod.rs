@@ -29,7 +29,7 @@ mod turns;
 mod upgrade;
 mod wallet_down;
 
-use crate::cluster::SITES_MAX;
+use crate::config::SITES_MAX;
 use crate::drive::{Outcome, Phase};
 use crate::exit::{Exit, Failure};
 use crate::interrupt::Stop;
@@ -604,7 +604,7 @@ pub(crate) async fn story(
 mod tests {
     use super::*;
     use crate::measure::Measure;
-    use crate::report::tests::outcome_of;
+    use crate::testing::outcome_of;
 
     fn audits(of: u32) -> Vec<u32> {
         let mut audited = Vec::new();

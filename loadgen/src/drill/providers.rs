@@ -81,8 +81,8 @@ pub(super) async fn warm_up(stage: &Stage, stop: &Stop) -> Result<(), Failure> {
 mod tests {
     use super::super::all::tests::args;
     use super::super::catalogue::{asked, named};
-    use crate::plan::tests::params;
     use crate::plan::{Op, Params, Plan};
+    use crate::testing::params;
     use protocol::code::Method::{Card, Micropay, QrCode, Wallet};
 
     #[test]

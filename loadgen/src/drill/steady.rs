@@ -4,7 +4,7 @@
 //! Nothing is kept per request beyond the acknowledgement log. Tested on made-up counters.
 
 use super::script::{Fault, Script};
-use crate::cluster::total;
+use crate::cluster::admin::total;
 use crate::exit::{Exit, Failure};
 use crate::stage::Stage;
 use serde::Serialize;

@@ -4,7 +4,7 @@ use super::tests::{SHARDS, certificates, drive_to, gateway_of, phase, server};
 use super::*;
 use crate::acks::{AckLog, AckWriter, logs_of};
 use crate::null;
-use crate::plan::tests::params;
+use crate::testing::params;
 use protocol::code::{Code, OrderState, Reason};
 use protocol::frame::{Header, Splitter};
 use protocol::id::ShortText;

@@ -3,7 +3,6 @@
 use super::json;
 use super::pool::allow_files;
 use super::{Connection, Front, HttpArgs};
-use crate::cluster::Deployment;
 use crate::config::Merchant;
 use crate::drive::Answer;
 use crate::exit::Failure;
@@ -11,6 +10,8 @@ use crate::plan::{Op, Plan};
 use hyper::header::HeaderValue;
 use serde::Deserialize;
 use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::path::Path;
 
 /// Callers wait for seconds, so they need about as many as their peak rate.
 const CONNECTIONS: u64 = 3_500;
@@ -43,10 +44,10 @@ impl Problem {
 }
 
 impl Client {
-    pub(crate) fn new(deployment: &Deployment) -> Result<Self, Failure> {
+    pub(crate) fn new(address: SocketAddr, gateway_file: &Path) -> Result<Self, Failure> {
         allow_files(CONNECTIONS)?;
-        let args = HttpArgs { http: Some(deployment.front_address()), token: None, notify: true };
-        let front = args.front(&deployment.file("gateway.toml"))?.expect("it has an address");
+        let args = HttpArgs { http: Some(address), token: None, notify: true };
+        let front = args.front(gateway_file)?.expect("it has an address");
         let prefer = Some(HeaderValue::from_static("wait-for-offer=5"));
         Ok(Self { front: Front { prefer, ..front }, idle: RefCell::default() })
     }

@@ -78,7 +78,7 @@ impl<'a> Traffic<'a> {
     pub(crate) async fn open(stage: &'a Stage, life: Duration) -> Result<Self, Failure> {
         let deployment = &stage.deployment;
         let shared = Rc::new(Shared {
-            client: Client::new(deployment)?,
+            client: Client::new(deployment.front_address(), &deployment.file("gateway.toml"))?,
             start: Instant::now(),
             shards: deployment.gateway.shards,
             life,

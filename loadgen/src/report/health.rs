@@ -76,7 +76,7 @@ pub(super) fn health(measure: &Measure, raw: &Latency, outcome: &Outcome) -> Hea
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::tests::outcome_of;
+    use crate::testing::outcome_of;
 
     #[test]
     fn lateness_that_colours_the_tail_is_told_and_spoils_nothing() {

@@ -11,7 +11,7 @@ mod page;
 mod plot;
 mod text;
 
-use crate::audit::{Audit, Tally};
+use crate::acks::Tally;
 use crate::backlog::{Load, Monitor, Scope, Sustained};
 use crate::drive::{EventCounts, Outcome, Phase};
 use crate::exit::{Exit, Failure};
@@ -366,7 +366,7 @@ impl Report {
     }
 
     /// Adds the audit's result.
-    pub(crate) fn set_audit(&mut self, audit: &Audit) {
+    pub(crate) fn set_audit(&mut self, audit: &impl Serialize) {
         self.audit = serde_json::to_value(audit).ok();
     }
 
@@ -412,6 +412,13 @@ impl Report {
     /// Requests that succeeded, were refused, went unanswered and were not sent.
     pub(crate) fn counts(&self) -> (u64, u64, u64, u64) {
         (self.ok, self.refused, self.unanswered, self.not_sent)
+    }
+
+    /// A backlog, a missed goal or a lost event outranks doubt about the others.
+    pub(crate) fn sustained_verdict(&self) -> Result<(), Failure> {
+        let sustained = self.sustained.clone().unwrap_or_default().require();
+        let failures = [sustained, self.verdict()].into_iter().filter_map(Result::err);
+        failures.min_by_key(|failure| failure.exit != Exit::Missed).map_or(Ok(()), Err)
     }
 
     /// The exit status. A run is invalid if it was stopped or the generator was the bottleneck.
@@ -487,9 +494,10 @@ pub(crate) fn write_hlog(path: &Path, phase: &Phase, outcome: &Outcome) -> Resul
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::backlog::tests::with;
     use crate::measure::{Business, Measure, Sample};
-    use crate::plan::tests::params;
     use crate::schedule::Arrival;
+    use crate::testing::{outcome_of, params};
     use protocol::code::OrderState;
 
     fn report(late_ns: u64, goals: &[&str], answers: u64) -> Report {
@@ -522,19 +530,6 @@ pub(crate) mod tests {
         };
         let goals: Vec<Goal> = goals.iter().map(|goal| Goal::parse(goal).unwrap()).collect();
         Report::new(&params(), &phase, &outcome_of(measure), &goals)
-    }
-
-    /// A load that measured this and nothing else.
-    pub(crate) fn outcome_of(measure: Measure) -> Outcome {
-        Outcome {
-            measure,
-            trace: Vec::new(),
-            timeline: crate::series::Timeline::default(),
-            start: std::time::Instant::now(),
-            cpu_s: 0.1,
-            host: Host::default(),
-            interrupted: false,
-        }
     }
 
     fn exit(report: &Report) -> Option<Exit> {
@@ -662,5 +657,19 @@ pub(crate) mod tests {
         assert_eq!(json["by_code"]["OK"], 100);
         let p99 = json["latency_us"]["p99"].as_u64().unwrap();
         assert!((499..502).contains(&p99), "{p99}");
+    }
+
+    #[test]
+    fn a_rate_needs_both_its_goals_and_its_backlogs() {
+        let exit = |goal: &str, books_lag: Option<u64>| {
+            let mut report = report_of(0, &[goal], &[Code::Ok; 10]);
+            report.sustained = books_lag.map(|lag| with(&["books_lag_seconds"], |_| lag));
+            report.sustained_verdict().err().map(|failure| failure.exit)
+        };
+        assert_eq!(exit("p99.9=1s", Some(0)), None);
+        assert_eq!(exit("p99.9=1s", Some(9)), Some(Exit::Missed));
+        assert_eq!(exit("p99.9=1s", None), Some(Exit::Invalid));
+        assert_eq!(exit("p99.9=1us", Some(0)), Some(Exit::Missed));
+        assert_eq!(exit("p99.9=1us", None), Some(Exit::Missed));
     }
 }

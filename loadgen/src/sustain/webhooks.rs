@@ -94,7 +94,7 @@ mod tests {
     use crate::acks::AckWriter;
     use crate::drive::Answer;
     use crate::measure::Business;
-    use crate::plan::tests::params;
+    use crate::testing::params;
     use protocol::code::Code;
     use serde_json::json;
 

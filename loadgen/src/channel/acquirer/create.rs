@@ -5,7 +5,7 @@
 
 use super::drilled;
 use crate::channel::web::create::{Set, failed};
-use crate::cluster::PLACES_MAX;
+use crate::config::PLACES_MAX;
 use crate::exit::Failure;
 use serde::Deserialize;
 use serde::de::IgnoredAny;

@@ -4,7 +4,7 @@
 
 use crate::channel::faults::Late;
 use crate::channel::web::plan::parse_code;
-use crate::goal::parse_percent;
+use crate::units::parse_percent;
 use clap::Args;
 
 /// Streams of the seed, behind those of the HTTPS services.

@@ -6,8 +6,8 @@ use super::down::Down;
 use super::quota::Quota;
 use crate::channel::faults::Late;
 use crate::channel::waiting::Slow;
-use crate::goal::parse_percent;
 use crate::rng::Stream;
+use crate::units::parse_percent;
 use clap::Args;
 
 /// Streams of the seed, behind those of every channel.

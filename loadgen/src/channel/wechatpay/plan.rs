@@ -3,7 +3,7 @@
 //! Pure. Tested with the service.
 
 use crate::channel::waiting::Slow;
-use crate::goal::parse_percent;
+use crate::units::parse_percent;
 use clap::Args;
 
 /// Streams of the seed, behind those of the frame.

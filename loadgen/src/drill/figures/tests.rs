@@ -10,7 +10,7 @@ use super::*;
 use crate::drive::Outcome;
 use crate::measure::Measure;
 use crate::plan::Op;
-use crate::report::tests::outcome_of;
+use crate::testing::outcome_of;
 use crate::trace::{Done, End};
 use protocol::code::{Code, Method};
 use std::time::Instant;

@@ -1,7 +1,7 @@
 //! Damages the data of a killed site: a torn tail, a flipped bit, a lost history.
 
 use super::super::script::{Fault, POLL, Script};
-use crate::cluster::total;
+use crate::cluster::admin::total;
 use crate::exit::{Exit, Failure};
 use std::fs::File;
 use std::io::{Error, ErrorKind};

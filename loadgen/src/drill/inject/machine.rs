@@ -3,8 +3,8 @@
 use super::super::script::{Fault, HOME_SOON, Home, POLL, Script};
 use super::evidence::{self, Writes};
 use super::slow_disk::SlowDisk;
+use crate::cluster::admin::total;
 use crate::cluster::shim::{Done, EIO};
-use crate::cluster::total;
 use crate::exit::{Exit, Failure};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -3,9 +3,9 @@
 use super::super::script::{Fault, Script};
 use super::certificates::hello;
 use super::evidence;
-use crate::cli::on_runtime;
 use crate::config::GatewayFile;
 use crate::exit::{Exit, Failure};
+use crate::runtime::on_runtime;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;

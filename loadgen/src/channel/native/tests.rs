@@ -1,6 +1,7 @@
-use super::faults::Late;
 use super::*;
+use crate::channel::FaultArgs;
 use crate::channel::book::tests::request;
+use crate::channel::faults::Late;
 
 struct Bench {
     channel: Rc<Channel>,

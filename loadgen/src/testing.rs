@@ -1,0 +1,47 @@
+//! Fixtures that the tests of several crates share.
+
+use crate::drive::Outcome;
+use crate::host::Host;
+use crate::measure::Measure;
+use crate::plan::{Mix, Params, REACH};
+
+/// A plan with a bit of everything.
+pub(crate) fn params() -> Params {
+    Params {
+        seed: 42,
+        run_id: 0x123_4567_89ab,
+        expire_ms: 4_000_000_000_000,
+        expire_after_ms: 0,
+        mix: Mix::of(80, 15, 5),
+        duplicates_ppm: 20_000,
+        conflicts_ppm: 10_000,
+        bad_signatures_ppm: 0,
+        hot_ppm: 0,
+        notify: false,
+        tags: true,
+        zipf: 0.9,
+        lag: 500,
+        reach: REACH,
+        known: 0,
+        merchants: (1..=100).map(|number| format!("M{number:06}")).collect(),
+    }
+}
+
+/// As [`params`], with closes, reverses, bad signatures and a hot merchant too.
+pub(crate) fn all_kinds() -> Params {
+    let mix = Mix { close: 4, reverse: 2, ..params().mix };
+    Params { mix, bad_signatures_ppm: 5_000, hot_ppm: 200_000, ..params() }
+}
+
+/// A load that measured this and nothing else.
+pub(crate) fn outcome_of(measure: Measure) -> Outcome {
+    Outcome {
+        measure,
+        trace: Vec::new(),
+        timeline: crate::series::Timeline::default(),
+        start: std::time::Instant::now(),
+        cpu_s: 0.1,
+        host: Host::default(),
+        interrupted: false,
+    }
+}
