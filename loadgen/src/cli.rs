@@ -1,25 +1,22 @@
 //! The command line: arguments, dispatch, and how a failure ends the process.
 
-use crate::audit::{self, AuditArgs};
-use crate::channel::{self, ChannelArgs};
-use crate::config::SiteFile;
-use crate::drill::{self, DrillArgs};
-use crate::examine::{self, ExamineArgs};
-use crate::exit::{self, Exit, Failure};
-use crate::interrupt;
-use crate::output;
-use crate::phone::{self, PhoneArgs};
-use crate::report::{self, ReportArgs};
-use crate::run::RunArgs;
-use crate::runtime::on_runtime;
-use crate::sandbox::{self, SandboxArgs};
-use crate::search::{self, SearchArgs};
-use crate::soak::{self, DemoArgs, SoakArgs};
-use crate::sustain::{self, SustainArgs};
-use crate::under::{self, UnderArgs};
-use crate::wan::{self, WanArgs};
-use crate::{null, run};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use loadgen_audit::AuditArgs;
+use loadgen_cluster::under::{self, UnderArgs};
+use loadgen_cluster::wan::{self, WanArgs};
+use loadgen_common::config::SiteFile;
+use loadgen_common::{Exit, Failure, exit, interrupt, on_runtime, output};
+use loadgen_drills::drill::{self, DrillArgs};
+use loadgen_drills::examine::{self, ExamineArgs};
+use loadgen_drills::sandbox::{self, SandboxArgs};
+use loadgen_drills::soak::{self, DemoArgs, SoakArgs};
+use loadgen_drills::sustain::{self, SustainArgs};
+use loadgen_load::null;
+use loadgen_load::report::{self, ReportArgs};
+use loadgen_load::run::{self, RunArgs};
+use loadgen_load::search::{self, SearchArgs};
+use loadgen_simulators::ChannelArgs;
+use loadgen_simulators::phone::{self, PhoneArgs};
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -151,9 +148,9 @@ fn driven(command: Command) -> Result<(), Failure> {
             let report = run::run(&args, &stop).await?;
             report.verdict()
         }),
-        Command::Channel(args) => on_runtime(async { channel::run(&args, &stop).await }),
+        Command::Channel(args) => on_runtime(async { loadgen_simulators::run(&args, &stop).await }),
         Command::Phone(args) => on_runtime(async { phone::run(&args, &stop).await }),
-        Command::Audit(args) => on_runtime(async { audit::run(&args, &stop).await }),
+        Command::Audit(args) => on_runtime(async { loadgen_audit::run(&args, &stop).await }),
         Command::Sandbox(args) => on_runtime(async { sandbox::run(&args, &stop).await }),
         Command::Demo(args) => on_runtime(async { soak::demo(&args, &stop).await }),
         Command::Soak(args) => on_runtime(async { soak::soak(&args, &stop).await }),

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from processes import Failure, Processes, address, free_ports, release_ports, request, wait_until
 
-SHIM = Path(__file__).resolve().parents[2] / "loadgen/shim/faults.c"
+SHIM = Path(__file__).resolve().parents[2] / "loadgen/cluster/shim/faults.c"
 # Ports from the base on: those of `payswitch init`, then the drill's own.
 GATEWAY, PEER, ADMIN, HTTP, SITE_STEP = 0, 1, 2, 6, 10
 WECHAT, RELAY, RELAY_CONTROL, PROMETHEUS, UNUSED = range(92, 97)

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use loadgen::cluster::Setup;
+use loadgen_cluster::Setup;
 use protocol::id::MchId;
 use tests::http::{Response, get, send};
 use tests::{Deployment, Process, text, wait_until};

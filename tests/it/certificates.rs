@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use loadgen::authority::{Authority, Usage, Wanted};
+use loadgen_common::authority::{Authority, Usage, Wanted};
 use tests::cluster::Cluster;
 use tests::gateway::{Credentials, connect, now_ms};
 use tests::{Deployment, Process, http, text, wait_until};

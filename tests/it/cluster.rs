@@ -4,7 +4,7 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use loadgen::cluster::Setup;
+use loadgen_cluster::Setup;
 use protocol::client::{Client, ClientConfig, Site};
 use protocol::code::{Code, OrderState};
 use protocol::message::{Auth, OrderReply, OrderRequest, Pay};

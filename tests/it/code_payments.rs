@@ -7,7 +7,7 @@ mod shares;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use loadgen::cluster::Setup;
+use loadgen_cluster::Setup;
 use protocol::client::Signer;
 use protocol::code::{Code, Method, OrderState, RefundState, Scene};
 use protocol::message::{Pay, kind};

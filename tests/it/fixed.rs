@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use loadgen::cluster::Setup;
+use loadgen_cluster::Setup;
 use protocol::code::{Code, OrderState};
 use protocol::message::Pay;
 use tests::cluster::Cluster;

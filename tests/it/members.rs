@@ -1,6 +1,6 @@
 //! Sites of real processes that join, leave, and are lost for good.
 
-use loadgen::cluster::Setup;
+use loadgen_cluster::Setup;
 use protocol::code::OrderState;
 use protocol::message::Pay;
 use tests::gateway::{Merchant, merchant, pay, signed_pay};

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-use loadgen::cluster::Setup;
+use loadgen_cluster::Setup;
 use protocol::code::OrderState;
 use tests::cluster::Cluster;
 use tests::gateway::signed_pay;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use loadgen::cluster::Setup;
+use loadgen_cluster::Setup;
 use serde_json::Value;
 use tests::cluster::Cluster;
 use tests::http::{get, send};

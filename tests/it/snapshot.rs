@@ -1,7 +1,7 @@
 //! Sites that need a snapshot because the others have compacted their logs: sites that were down
 //! for too long, and new ones.
 
-use loadgen::cluster::Setup;
+use loadgen_cluster::Setup;
 use protocol::client::Client;
 use protocol::code::OrderState;
 use protocol::id::TransactionId;

@@ -5,7 +5,7 @@
 use std::process::Output;
 
 use books::Day;
-use loadgen::cluster::Setup;
+use loadgen_cluster::Setup;
 use protocol::channel::{charge_number, order_digest};
 use protocol::id::{MchId, OutTradeNo};
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use loadgen::cluster::Setup;
+use loadgen_cluster::Setup;
 use tests::{Deployment, Process, binaries, done, http, wait_until};
 
 #[test]

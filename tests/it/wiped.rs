@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use loadgen::cluster::Setup;
+use loadgen_cluster::Setup;
 use tests::cluster::Cluster;
 use tests::wait_until;
 

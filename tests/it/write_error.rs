@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use loadgen::cluster::Done;
+use loadgen_cluster::Done;
 use protocol::code::{Code, OrderState};
 use protocol::frame::Header;
 use protocol::message::{OrderReply, kind};

@@ -1,4 +1,4 @@
-use loadgen::cluster::Setup;
+use loadgen_cluster::Setup;
 
 use crate::{Deployment, Process, done};
 

@@ -13,7 +13,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
-use loadgen::cluster::{self as product, Setup, SiteFaults};
+use loadgen_cluster::{self as product, Setup, SiteFaults};
 
 pub mod caller;
 pub mod cluster;

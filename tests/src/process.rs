@@ -2,7 +2,7 @@ use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use loadgen::cluster;
+use loadgen_cluster as cluster;
 use rustix::process::{Pid, Signal, kill_process};
 
 const READY_MAX: Duration = Duration::from_secs(60);

@@ -3,7 +3,7 @@
 //! Bounded: the reader waits when it is too far ahead. Order is kept. Tested on
 //! order and on failures.
 
-use crate::exit::Failure;
+use loadgen_common::Failure;
 use std::sync::mpsc::sync_channel;
 
 /// Items of a batch.

@@ -3,11 +3,10 @@
 //! `lines` judges them. Tested with real processes.
 
 use super::AUDIT;
-use super::books::Books;
-use super::lines::{BOOKED, Found, Total};
+use super::auditor::Books;
+use super::auditor::lines::{BOOKED, Found, Total};
 use super::log::{self, Source};
-use crate::exit::Failure;
-use crate::interrupt::Watch;
+use loadgen_common::{Failure, Watch};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,64 +1,49 @@
-//! `loadgen audit`: checks the gateways' acknowledgements, the channel's ledger and the switch's
+//! `loadgen audit`: checks the gateways' acknowledgements, the providers' ledgers and the switch's
 //! log against the rules of money.
 //!
-//! Independent of the switch's code. `log` reads its dump, `books` compares, `kept` and `lines`
-//! check the books that sites keep, and `timeline` prints the history of a payment with a violation.
-//! Tested in `books`.
+//! It shares no code with the switch. `log` and `merge` read its dumps, `kept` reads its books,
+//! `auditor` compares, and `timeline` prints the history of a payment with a violation.
+#![forbid(unsafe_code)]
+#![warn(clippy::print_stdout, clippy::print_stderr)]
 
-mod accounts;
-mod adopted;
+#[macro_use]
+extern crate loadgen_common;
+
 mod ahead;
-mod bookings;
-mod books;
-#[cfg(test)]
-mod books_tests;
-mod caps;
-mod captures;
-mod cards;
-mod closing;
-mod events;
-mod external;
+mod auditor;
 mod kept;
-mod late;
 mod limits;
-mod lines;
-mod links;
 mod log;
 mod merge;
-mod namespace;
-mod numbers;
-#[cfg(test)]
-mod several_tests;
-mod shares;
-mod shut;
 mod table;
 mod tally;
+#[cfg(test)]
+mod tests;
 mod timeline;
-mod told;
 
-use crate::acks::{self, AckLog, AckWriter};
-use crate::channel::book::Entry;
-use crate::channel::{acquirer, ledger};
-use crate::config::GatewayFile;
-use crate::drive::{Options, Part, Session};
-use crate::encode::Encoder;
-use crate::exit::{self, Exit, Failure};
-use crate::interrupt::{Stop, Watch};
-use crate::pace::{Pace, TICK};
-use crate::plan::{Op, Plan};
 use ahead::ahead;
-pub(crate) use books::{Books, Checked, Sums, Violation};
-pub(crate) use cards::Purchases;
+pub use auditor::cards::Purchases;
+use auditor::told::Run;
+use auditor::told::Told;
+use auditor::{Books, Checked, Sums, Violation};
 use clap::Args;
 use kept::Kept;
-pub(crate) use log::Source;
+use loadgen_common::config::GatewayFile;
+use loadgen_common::{Exit, Failure, Stop, Watch, exit};
+use loadgen_load::acks::{self, AckLog, AckWriter};
+use loadgen_load::drive::{Options, Part, Session};
+use loadgen_load::pace::{Pace, TICK};
+use loadgen_load::plan::encode::Encoder;
+use loadgen_load::plan::{Op, Plan};
+use loadgen_simulators::acquirer;
+use loadgen_simulators::native::book::Entry;
+use loadgen_simulators::native::ledger;
+pub use log::Source;
 use merge::{Merged, SiteLog};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
-pub(crate) use tally::tally;
-pub(crate) use told::Run;
-use told::Told;
+pub use tally::tally;
 
 /// Time lines printed.
 const TIMELINES_MAX: usize = 5;
@@ -69,7 +54,7 @@ const PRINTED_MAX: usize = 20;
 
 /// Arguments of `loadgen audit`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct AuditArgs {
+pub struct AuditArgs {
     /// A deployment's directory: its acks/, data/channel, data/site-*.
     #[arg(required_unless_present_all = ["acks", "ledger"])]
     pub(crate) dir: Option<PathBuf>,
@@ -111,35 +96,35 @@ pub(crate) struct AuditArgs {
 
 /// The audit's inputs.
 #[derive(Clone, Debug)]
-pub(crate) struct Evidence {
+pub struct Evidence {
     /// Directory of acknowledgement logs.
-    pub(crate) acks: PathBuf,
+    pub acks: PathBuf,
     /// Directory of the channel's ledger.
-    pub(crate) ledger: PathBuf,
+    pub ledger: PathBuf,
     /// The switch's log.
-    pub(crate) logs: Vec<Source>,
+    pub logs: Vec<Source>,
     /// The cluster's cell, which its ids name and its log does not.
-    pub(crate) cell: u8,
+    pub cell: u8,
 }
 
 /// The audit's result, as it stands in the JSON.
 #[derive(Default, serde::Serialize)]
-pub(crate) struct Audit {
+pub struct Audit {
     /// Counts of the items that were checked.
-    pub(crate) checked: Checked,
+    pub checked: Checked,
     /// Money on both sides.
     pub(crate) sums: Sums,
     /// The books that the sites keep.
     pub(crate) books: Kept,
     /// Number of violations.
-    pub(crate) violation_count: u64,
+    pub violation_count: u64,
     /// The first of them.
     pub(crate) violations: Vec<Violation>,
 }
 
 impl Audit {
     /// Nothing found, and there was something to look at.
-    pub(crate) fn verdict(&self) -> Result<(), Failure> {
+    pub fn verdict(&self) -> Result<(), Failure> {
         if self.violation_count > 0 {
             let text = format_args!("the audit found {} violations", self.violation_count);
             return Err(Failure::new(Exit::Audit, text));
@@ -154,7 +139,7 @@ impl Audit {
     }
 
     /// Prints the summary.
-    pub(crate) fn print(&self) {
+    pub fn print(&self) {
         let checked = &self.checked;
         println!(
             "audit     {} payments, {} refunds, {} log records, {} provider records, {} \
@@ -256,7 +241,7 @@ fn sites_of(data: &Path) -> Result<Vec<PathBuf>, Failure> {
 }
 
 /// The binary `payswitch` in the directory of this one.
-pub(crate) fn payswitch_beside() -> Result<PathBuf, Failure> {
+pub fn payswitch_beside() -> Result<PathBuf, Failure> {
     let here = std::env::current_exe().map_err(|error| {
         Failure::environment(format_args!("cannot find the path of loadgen: {error}"))
     })?;
@@ -271,7 +256,7 @@ pub(crate) fn payswitch_beside() -> Result<PathBuf, Failure> {
 }
 
 /// Runs the command.
-pub(crate) async fn run(args: &AuditArgs, stop: &Stop) -> Result<(), Failure> {
+pub async fn run(args: &AuditArgs, stop: &Stop) -> Result<(), Failure> {
     args.json.as_deref().map_or(Ok(()), exit::writable)?;
     let evidence = args.evidence()?;
     if let Some(config) = args.config.as_ref().filter(|_| args.requery) {
@@ -295,7 +280,7 @@ pub(crate) async fn run(args: &AuditArgs, stop: &Stop) -> Result<(), Failure> {
 
 /// Which outcome events had time to come, of runs that listened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum EventsDue {
+pub enum EventsDue {
     /// None for certain.
     None,
     /// Events of payments whose outcome was reported during their run. A gateway waits for these; a
@@ -307,17 +292,17 @@ pub(crate) enum EventsDue {
 
 /// When the evidence was taken.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment {
+pub struct Moment {
     /// Everything had time to end: nothing may be open any more.
-    pub(crate) settled: bool,
+    pub settled: bool,
     /// Which events had time to come: none of those may be missing.
-    pub(crate) events: EventsDue,
+    pub events: EventsDue,
     /// No site runs, so a majority must hold every block that one knows as committed.
-    pub(crate) at_rest: bool,
+    pub at_rest: bool,
 }
 
 /// Compares the evidence.
-pub(crate) fn audit(evidence: &Evidence, moment: Moment) -> Result<Audit, Failure> {
+pub fn audit(evidence: &Evidence, moment: Moment) -> Result<Audit, Failure> {
     let (mut books, watch) = (Books::new(), Watch::new());
     books.numbers.cell = evidence.cell;
     match evidence.logs.as_slice() {

@@ -6,8 +6,8 @@
 
 use super::limits::{Change, Limits};
 use super::table::{Cancel, State};
-use crate::exit::Failure;
-use crate::interrupt::apart;
+use loadgen_common::Failure;
+use loadgen_common::interrupt::apart;
 use serde::Deserialize;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -522,7 +522,7 @@ fn decided<'a>(raw: &Raw<'a>) -> Fact<'a> {
 
 /// Where lines come from; can be read more than once.
 #[derive(Clone, Debug)]
-pub(crate) enum Source {
+pub enum Source {
     /// Files with the output of `payswitch log dump`.
     File {
         /// Records.
@@ -547,7 +547,7 @@ impl Source {
     }
 
     /// Hands every record's line to `take`, with its number from 1.
-    pub(crate) fn read(
+    pub fn read(
         &self,
         take: &mut dyn FnMut(u64, &str) -> Result<(), Failure>,
     ) -> Result<(), Failure> {

@@ -6,7 +6,7 @@
 //! site was never committed and proves nothing. A chain value stands for a block's content and all
 //! before it; `payswitch log verify` checks it against the bytes. Pure. Tested on doctored logs.
 
-use super::books::{Books, SITES_DIFFER};
+use super::auditor::{Books, SITES_DIFFER};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 

@@ -350,7 +350,7 @@ fn tag(digest: &[u8; 16]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rng::mix64;
+    use loadgen_common::rng::mix64;
 
     fn digest(n: u64) -> [u8; 16] {
         let mut digest = [0; 16];

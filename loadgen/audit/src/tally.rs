@@ -4,21 +4,20 @@
 //! must have their count and sum. It does not read the log, and a difference proves nothing: a
 //! response may have timed out. The full audit decides then.
 
+use super::auditor::told::final_state;
 use super::log::{self, Source};
 use super::table::State;
-use super::told::final_state;
 use super::{AUDIT, Evidence, open_run};
-use crate::acks::{self, Tally};
-use crate::channel::ledger;
-use crate::exit::Failure;
-use crate::interrupt::Watch;
+use loadgen_common::{Failure, Watch};
+use loadgen_load::acks::{self, Tally};
+use loadgen_simulators::native::ledger;
 use protocol::channel::{ChannelStatus, kind};
 use serde::Deserialize;
 use std::path::Path;
 use std::process::Command;
 
 /// The paid payments, if all the evidence agrees on them. The sites must have stopped.
-pub(crate) fn tally(evidence: &Evidence) -> Result<Option<Tally>, Failure> {
+pub fn tally(evidence: &Evidence) -> Result<Option<Tally>, Failure> {
     let watch = Watch::new();
     let paid = acknowledged(&evidence.acks)?;
     watch.check(AUDIT)?;
@@ -90,13 +89,13 @@ fn booked(payswitch: &Path, data: &Path) -> Result<(u64, i64), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::acks::{Ack, AckWriter};
-    use crate::audit::Run;
-    use crate::channel::book::Entry;
-    use crate::channel::ledger::Ledger;
-    use crate::channel::number::Number;
-    use crate::plan::Plan;
-    use crate::testing::params;
+    use crate::Run;
+    use loadgen_common::number::Number;
+    use loadgen_load::acks::{Ack, AckWriter};
+    use loadgen_load::plan::Plan;
+    use loadgen_load::testing::params;
+    use loadgen_simulators::native::book::Entry;
+    use loadgen_simulators::native::ledger::Ledger;
     use protocol::code::{Code, OrderState};
 
     /// Whether these acknowledgements and ledger entries agree. Both are payments with amounts.

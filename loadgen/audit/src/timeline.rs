@@ -1,13 +1,14 @@
 //! The history of a payment with a violation: its log records, ledger entries and acknowledgements,
 //! in order of time.
 
-use super::books::Books;
+use super::auditor::Books;
 use super::log::{self, Fact};
 use super::{Evidence, open_run};
-use crate::acks::{self, AckLog};
-use crate::channel::{acquirer, ledger};
-use crate::exit::Failure;
-use crate::plan::SEEDED_BELOW;
+use loadgen_common::Failure;
+use loadgen_load::acks::{self, AckLog};
+use loadgen_load::plan::SEEDED_BELOW;
+use loadgen_simulators::acquirer;
+use loadgen_simulators::native::ledger;
 use protocol::channel::order_digest;
 use protocol::id::{MchId, OutTradeNo};
 use std::collections::{BTreeMap, HashMap};
@@ -126,9 +127,9 @@ fn started_us(path: &Path, log: &AckLog, run_id: u64) -> Result<u64, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::acks::{Ack, AckWriter};
-    use crate::plan::Params;
-    use crate::testing::params;
+    use loadgen_load::acks::{Ack, AckWriter};
+    use loadgen_load::plan::Params;
+    use loadgen_load::testing::params;
     use std::time::SystemTime;
 
     #[test]

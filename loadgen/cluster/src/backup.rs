@@ -1,9 +1,9 @@
 //! Backs a deployment up, and builds a new one from the backup as an operator would.
 
 use super::{Deployment, Folder, Process, until};
-use crate::channel::web::time;
-use crate::exit::{Exit, Failure};
 use crate::under;
+use loadgen_common::{Exit, Failure};
+use loadgen_simulators::web::time;
 use std::io::{Error, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 impl Deployment {
     /// Installs the program that ships backups.
-    pub(crate) fn prepare_shipping(&self) -> Result<(), Failure> {
+    pub fn prepare_shipping(&self) -> Result<(), Failure> {
         let path = self.file(SHIP);
         std::fs::write(&path, SHIP_SCRIPT)
             .and_then(|()| std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o700)))
@@ -51,7 +51,7 @@ impl Deployment {
     }
 
     /// Starts the continuous backup, and waits for its first shipment.
-    pub(crate) async fn follow(&self) -> Result<Process, Failure> {
+    pub async fn follow(&self) -> Result<Process, Failure> {
         let mut command = self.backup_command()?;
         command.arg("--follow");
         let mut process = self.beside("payswitch backup --follow", command, "follow.out")?;
@@ -62,7 +62,7 @@ impl Deployment {
 
     /// Runs `payswitch backup` beside site 1. Its exit code 3, as during an election, is
     /// [`Exit::Environment`] here too.
-    pub(crate) async fn back_up(&self) -> Result<(), Failure> {
+    pub async fn back_up(&self) -> Result<(), Failure> {
         let process = self.beside("payswitch backup", self.backup_command()?, "backup.out")?;
         let exit = match process.end_by_itself(BACKUP_MAX).await? {
             Some(0) => return Ok(()),
@@ -75,8 +75,8 @@ impl Deployment {
 
     /// Deletes the data of all sites, which must be down, and restores the shipped backup. Returns
     /// a deployment with the same ports and providers, and the backup's end in Unix milliseconds.
-    pub(crate) fn wipe_and_restore(&self) -> Result<(Self, u64), Failure> {
-        let config = crate::config::read::<toml::Table>(&self.site_file(1))?;
+    pub fn wipe_and_restore(&self) -> Result<(Self, u64), Failure> {
+        let config = loadgen_common::config::read::<toml::Table>(&self.site_file(1))?;
         let cluster = config.get("cluster").and_then(toml::Value::as_str).unwrap_or_default();
         let dir = self.file(RESTORED);
         let mut command = Command::new(&self.payswitch);
@@ -111,7 +111,7 @@ impl Deployment {
     }
 
     /// Starts a restored deployment: site 1 alone, then the others as new members. It stays held.
-    pub(crate) async fn start_restored(&self) -> Result<Vec<Process>, Failure> {
+    pub async fn start_restored(&self) -> Result<Vec<Process>, Failure> {
         let mut processes = vec![self.start(1)?];
         self.answers(1, true).await?;
         for site in self.sites().skip(1) {
@@ -125,7 +125,7 @@ impl Deployment {
     }
 
     /// Retries an operator's command at site 1.
-    pub(crate) async fn insist(&self, words: &[&str]) -> Result<(), Failure> {
+    pub async fn insist(&self, words: &[&str]) -> Result<(), Failure> {
         for _ in 1..TRIES {
             if self.operate(1, words).await.is_ok() {
                 return Ok(());

@@ -1,27 +1,27 @@
 //! The hosted checkout of a deployment with simulated wallets.
 
 use super::{Channels, Deployment, Process, SITE_STEP, Served, front, loopback};
-use crate::channel::web::Kind;
-use crate::channel::web::keys::random_hex;
-use crate::channel::wechatpay;
-use crate::exit::Failure;
-use crate::phone::PhoneArgs;
+use loadgen_common::Failure;
+use loadgen_simulators::phone::PhoneArgs;
+use loadgen_simulators::web::Kind;
+use loadgen_simulators::web::keys::random_hex;
+use loadgen_simulators::wechatpay;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 
 /// Its offset from the base port. A second server, or else the phone, is one site's step above.
 pub(super) const PORT: u16 = 5;
 /// Makes a wallet's simulated payers skip the tries of links.
-pub(crate) const MANUAL_PAYERS: &str = "--manual-payers";
+pub const MANUAL_PAYERS: &str = "--manual-payers";
 
 impl Deployment {
     /// The address of one server's checkout, from 0. The first is `checkout.url` at both.
-    pub(crate) fn checkout_url(&self, server: u16) -> String {
+    pub fn checkout_url(&self, server: u16) -> String {
         format!("http://{}", loopback(self.base + server * SITE_STEP + PORT))
     }
 
     /// Configures the checkout before the sites start. `services` include WeChat Pay and Alipay.
-    pub(crate) fn add_checkout(&self, services: &[Served]) -> Result<(), Failure> {
+    pub fn add_checkout(&self, services: &[Served]) -> Result<(), Failure> {
         let url = self.checkout_url(0);
         // The gateway's load has the scene APP, and stays on the native channel.
         let wallets = services.iter().take_while(|served| served.kind.is_wallet()).count();
@@ -44,7 +44,7 @@ impl Deployment {
 
     /// All simulated payers share one address, so its limits are high.
     fn checkout_section(&self) -> Result<String, Failure> {
-        let keys: toml::Table = crate::config::read(&self.file("channels/wechat.toml"))?;
+        let keys: toml::Table = loadgen_common::config::read(&self.file("channels/wechat.toml"))?;
         let appid = keys.get("appid").and_then(toml::Value::as_str).unwrap_or_default();
         let (listen, ca) = (loopback(self.base + PORT), wechatpay::KIND.ca);
         let [wechat, _] = self.addresses(&wechatpay::KIND);
@@ -65,7 +65,7 @@ lookups_per_address_minute = 6000
     }
 
     /// Starts another HTTP API server for the same checkout, as behind a load balancer.
-    pub(crate) async fn second_front(&self) -> Result<Process, Failure> {
+    pub async fn second_front(&self) -> Result<Process, Failure> {
         let listen = |port: u16| format!("listen = \"{}\"", loopback(self.base + port));
         let moved =
             |text: String, port: u16| text.replace(&listen(port), &listen(port + SITE_STEP));
@@ -74,7 +74,7 @@ lookups_per_address_minute = 6000
     }
 
     /// A phone with these wallets.
-    pub(crate) fn phone(&self, wallets: &[&Kind]) -> PhoneArgs {
+    pub fn phone(&self, wallets: &[&Kind]) -> PhoneArgs {
         PhoneArgs {
             checkout: self.checkout_url(0),
             wallet: wallets.iter().map(|kind| self.file(&format!("{}.toml", kind.name))).collect(),
@@ -83,12 +83,13 @@ lookups_per_address_minute = 6000
     }
 
     /// The text of one of the deployment's files.
-    pub(crate) fn read(&self, name: &str) -> Result<String, Failure> {
+    pub fn read(&self, name: &str) -> Result<String, Failure> {
         std::fs::read_to_string(self.file(name))
             .map_err(|error| Failure::environment(format_args!("cannot read {name}: {error}")))
     }
 
-    pub(crate) fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
+    /// Replaces one of the deployment's files. A new one is private.
+    pub fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
         let mut options = std::fs::File::options();
         let file =
             options.write(true).create(true).truncate(true).mode(0o600).open(self.file(name));

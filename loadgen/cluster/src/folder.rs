@@ -1,6 +1,6 @@
 //! The folder of a deployment. A temporary one is removed with the deployment.
 
-use crate::exit::Failure;
+use loadgen_common::Failure;
 use std::io::{Error, ErrorKind};
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,7 @@
 //! The HTTP front of a deployment with several sites.
 
-use super::{Deployment, Process, admin, loopback, until};
-use crate::exit::Failure;
+use super::{Deployment, Process, loopback, until};
+use loadgen_common::{Failure, admin};
 use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -12,12 +12,13 @@ pub(super) const PORT: u16 = 6;
 pub(super) const FILE: &str = "http.toml";
 
 impl Deployment {
-    pub(crate) fn front_address(&self) -> SocketAddr {
+    /// Where the HTTP API listens.
+    pub fn front_address(&self) -> SocketAddr {
         loopback(self.base + PORT)
     }
 
     /// Gives the front, which must not run yet, a webhook for one merchant, or `*` for the rest.
-    pub(crate) fn add_webhook(
+    pub fn add_webhook(
         &self,
         name: &str,
         merchant: &str,
@@ -40,7 +41,7 @@ impl Deployment {
     }
 
     /// Starts the front, and waits until it reaches a site.
-    pub(crate) async fn front(&self) -> Result<Process, Failure> {
+    pub async fn front(&self) -> Result<Process, Failure> {
         self.start_front(FILE, self.front_address()).await
     }
 

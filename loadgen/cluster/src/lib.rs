@@ -1,10 +1,14 @@
-//! A deployment of real processes: sites, one simulated channel and the relay between the sites.
-//! Drills and the system tests start them, inject faults and stop them.
+//! A deployment of real processes: sites, simulated providers and the relay between the sites
+//! (`wan`). Drills and the system tests start them, inject faults and stop them.
 //!
-//! This code knows the switch from outside only: its command line, files and ports. A dropped
-//! handle ends its process.
+//! It knows the switch from outside only: its command line, files and ports. It sends no load. A
+//! dropped handle ends its process.
+#![forbid(unsafe_code)]
+#![warn(clippy::print_stdout, clippy::print_stderr)]
 
-pub(crate) mod admin;
+#[macro_use]
+extern crate loadgen_common;
+
 mod backup;
 mod checkout;
 mod folder;
@@ -13,24 +17,24 @@ mod process;
 mod provider_relay;
 mod relay;
 mod services;
-pub(crate) mod shim;
-
+pub mod shim;
 #[cfg(test)]
 mod tests;
+pub mod under;
+pub mod wan;
 
-use crate::config::{GatewayFile, PLACES_MAX};
-use crate::exit::{Exit, Failure};
-use crate::interrupt::apart;
-use crate::under;
-use crate::wan::Link;
-use admin::{Status, total};
-pub(crate) use checkout::MANUAL_PAYERS;
+pub use checkout::MANUAL_PAYERS;
 use folder::Folder;
+use loadgen_common::admin;
+use loadgen_common::admin::{Status, total};
+use loadgen_common::config::{GatewayFile, PLACES_MAX};
+use loadgen_common::interrupt::apart;
+use loadgen_common::{Exit, Failure};
 pub use process::Process;
 use process::{POLL, READY_MAX};
-pub(crate) use provider_relay::Provider;
-pub(crate) use relay::{Packets, Relay, Stats, Way};
-pub(crate) use services::{Channels, Served};
+pub use provider_relay::Provider;
+pub use relay::{Packets, Relay, Stats, Way};
+pub use services::{Channels, Served};
 use shim::Shim;
 pub use shim::{Done, SiteFaults};
 use std::io::Error;
@@ -40,9 +44,10 @@ use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+use wan::Link;
 
 /// Maximum age of the data in `/status`.
-pub(crate) const STATUS_AGE: Duration = Duration::from_millis(300);
+pub const STATUS_AGE: Duration = Duration::from_millis(300);
 /// Books have a low priority, so after a full load they may be far behind.
 const BOOKED_MAX: Duration = Duration::from_secs(120);
 /// Offsets from the base port: for each site, the relay and the channel.
@@ -82,13 +87,15 @@ pub struct Setup {
 /// The files of a deployment and the binaries that run it.
 pub struct Deployment {
     folder: Folder,
-    pub(crate) payswitch: PathBuf,
+    /// The binary of the version under test.
+    pub payswitch: PathBuf,
     /// The binary of an earlier version, and the sites that run it, a bit each.
     earlier: Option<(PathBuf, AtomicU64)>,
     base: u16,
     /// Number of members. Sites with higher numbers are spares.
     founders: u8,
-    pub(crate) gateway: GatewayFile,
+    /// Its `gateway.toml`.
+    pub gateway: GatewayFile,
     shim: OnceLock<Shim>,
     /// The channel, the services and the front read the clock of site 1.
     shares_clock: AtomicBool,
@@ -145,7 +152,7 @@ impl Deployment {
     }
 
     /// Lowers the priority of the sites that start from now on.
-    pub(crate) fn set_nice(&self, nice: u8) {
+    pub fn set_nice(&self, nice: u8) {
         self.nice.store(nice, Relaxed);
     }
 
@@ -162,16 +169,17 @@ impl Deployment {
     }
 
     /// The members, from 1.
-    pub(crate) fn sites(&self) -> impl Iterator<Item = u8> + use<> {
+    pub fn sites(&self) -> impl Iterator<Item = u8> + use<> {
         1..=self.founders
     }
 
     /// All sites, the spare included.
-    pub(crate) fn places(&self) -> impl Iterator<Item = u8> + use<> {
+    pub fn places(&self) -> impl Iterator<Item = u8> + use<> {
         1..=self.gateway.sites.len() as u8
     }
 
-    pub(crate) fn spare(&self) -> Option<u8> {
+    /// The first site that is not a member.
+    pub fn spare(&self) -> Option<u8> {
         self.places().find(|site| *site > self.founders)
     }
 
@@ -180,7 +188,8 @@ impl Deployment {
         self.file(&format!("site-{site}.toml"))
     }
 
-    pub(crate) fn data(&self, site: u8) -> PathBuf {
+    /// A site's data directory.
+    pub fn data(&self, site: u8) -> PathBuf {
         self.file(&format!("data/site-{site}"))
     }
 
@@ -190,7 +199,7 @@ impl Deployment {
     }
 
     /// Changes a line in the configuration of all sites, which must not run yet.
-    pub(crate) fn configure(&self, from: &str, to: &str) -> Result<(), Failure> {
+    pub fn configure(&self, from: &str, to: &str) -> Result<(), Failure> {
         let change = |text: &str| text.contains(from).then(|| text.replace(from, to));
         self.places().try_for_each(|site| self.rewrite(site, &format!("{from:?}"), change))
     }
@@ -234,7 +243,7 @@ impl Deployment {
 
     /// Puts the sites, the channel, the services and the front on one clock that is so many seconds
     /// ahead. The first call comes before any of them starts, and needs a C compiler.
-    pub(crate) fn set_clock(&self, ahead_s: i64) -> Result<(), Failure> {
+    pub fn set_clock(&self, ahead_s: i64) -> Result<(), Failure> {
         if self.shim.get().is_none() {
             drop(self.shim.set(Shim::compile(self.folder.path())?));
         }
@@ -260,7 +269,7 @@ impl Deployment {
     }
 
     /// The faults of a running site.
-    pub(crate) fn faults(&self, site: u8) -> Result<SiteFaults, Failure> {
+    pub fn faults(&self, site: u8) -> Result<SiteFaults, Failure> {
         self.shim()?.faults(site)
     }
 
@@ -269,19 +278,20 @@ impl Deployment {
         self.gateway.sites[usize::from(site) - 1].admin
     }
 
-    pub(crate) async fn channel(&self, faults: &[String]) -> Result<Process, Failure> {
+    /// Starts the native simulator with these fault options.
+    pub async fn channel(&self, faults: &[String]) -> Result<Process, Failure> {
         let mut command = Command::new(here()?);
         command.args(["channel", "--config"]).arg(self.file("channel.toml")).args(faults);
         self.printing_ready("loadgen channel", command, "channel.out").await
     }
 
     /// The plan of faults of the native `channel`, or of a service by its kind.
-    pub(crate) fn plan_file(&self, name: &str) -> PathBuf {
+    pub fn plan_file(&self, name: &str) -> PathBuf {
         self.file(&format!("{name}.plan"))
     }
 
     /// Replaces a plan of faults as a whole.
-    pub(crate) fn write_plan(&self, name: &str, faults: &[String]) -> Result<(), Failure> {
+    pub fn write_plan(&self, name: &str, faults: &[String]) -> Result<(), Failure> {
         let (path, fresh) = (self.plan_file(name), self.file(&format!("{name}.plan.new")));
         let written = std::fs::write(&fresh, faults.join("\n") + "\n");
         written.and_then(|()| std::fs::rename(&fresh, &path)).map_err(|error| {
@@ -290,7 +300,7 @@ impl Deployment {
     }
 
     /// Puts a relay between the sites, which must not run yet.
-    pub(crate) async fn relay(&self, seed: u64) -> Result<Relay, Failure> {
+    pub async fn relay(&self, seed: u64) -> Result<Relay, Failure> {
         let links = self.relay_links();
         for site in self.places() {
             self.rewrite(site, "peer address of another site", |text| {
@@ -358,19 +368,20 @@ impl Deployment {
     }
 
     /// Starts a site and does not wait for it.
-    pub(crate) fn start(&self, site: u8) -> Result<Process, Failure> {
+    pub fn start(&self, site: u8) -> Result<Process, Failure> {
         let output = self.file(&format!("site-{site}.out"));
         let mut command = under::niced(&self.site_command(site)?, self.nice.load(Relaxed))?;
         Process::start(&format!("payswitch serve (site {site})"), &mut command, &output)
     }
 
-    pub(crate) async fn ready(&self, site: u8, process: &mut Process) -> Result<(), Failure> {
+    /// Waits until a site is ready.
+    pub async fn ready(&self, site: u8, process: &mut Process) -> Result<(), Failure> {
         until(process, "is not ready", async |_| admin::ready(self.admin(site)).await).await
     }
 
     /// Waits until a site reaches every channel. It is ready before, and refuses payments
     /// meanwhile.
-    pub(crate) async fn linked(&self, site: u8, process: &mut Process) -> Result<(), Failure> {
+    pub async fn linked(&self, site: u8, process: &mut Process) -> Result<(), Failure> {
         let linked = async |_: &Process| {
             let status = self.status(site).await;
             status.is_some_and(|status| {
@@ -380,15 +391,18 @@ impl Deployment {
         until(process, "cannot reach its providers", linked).await
     }
 
-    pub(crate) async fn status(&self, site: u8) -> Option<Status> {
+    /// `None`: the site is down.
+    pub async fn status(&self, site: u8) -> Option<Status> {
         admin::status(self.admin(site)).await
     }
 
-    pub(crate) async fn metrics(&self, site: u8) -> Option<String> {
+    /// A site's metrics page; `None`: the site is down.
+    pub async fn metrics(&self, site: u8) -> Option<String> {
         admin::metrics(self.admin(site)).await
     }
 
-    pub(crate) async fn levels(&self) -> Vec<u16> {
+    /// The format level of each replica at the members that respond.
+    pub async fn levels(&self) -> Vec<u16> {
         let mut levels = Vec::new();
         for site in self.sites() {
             let shards = self.status(site).await.map(|status| status.shards);
@@ -398,7 +412,7 @@ impl Deployment {
     }
 
     /// The site that leads each shard, as the leaders say; 0: none.
-    pub(crate) async fn leaders(&self) -> Vec<u8> {
+    pub async fn leaders(&self) -> Vec<u8> {
         let mut leaders = vec![0; self.gateway.shards.into()];
         for site in self.places() {
             let Some(status) = self.status(site).await else { continue };
@@ -413,14 +427,14 @@ impl Deployment {
 
     /// Waits until every shard has a leader and, for at most `bound`, until the sites lead equal
     /// shares. Sites are ready earlier, while the first to start still hand shards over.
-    pub(crate) async fn balanced(&self, bound: Duration) -> Result<(), Failure> {
+    pub async fn balanced(&self, bound: Duration) -> Result<(), Failure> {
         let sites = self.sites().count();
         quiet(bound, || async { Some(unplaced(&self.leaders().await, sites)) }).await;
         self.answers(1, true).await
     }
 
     /// Waits until a site answers. With `is_led`, every shard must have a leader too.
-    pub(crate) async fn answers(&self, site: u8, is_led: bool) -> Result<(), Failure> {
+    pub async fn answers(&self, site: u8, is_led: bool) -> Result<(), Failure> {
         let started = Instant::now();
         while self.status(site).await.is_none() || is_led && self.leaders().await.contains(&0) {
             if started.elapsed() > READY_MAX {
@@ -432,12 +446,12 @@ impl Deployment {
     }
 
     /// Runs `payswitch admin`, which must succeed.
-    pub(crate) async fn operate(&self, site: u8, words: &[&str]) -> Result<(), Failure> {
+    pub async fn operate(&self, site: u8, words: &[&str]) -> Result<(), Failure> {
         self.operator(site, words, "admin.out")?.finish().await
     }
 
     /// As [`Self::operate`]; returns the answer.
-    pub(crate) async fn ask(&self, site: u8, words: &[&str]) -> Result<String, Failure> {
+    pub async fn ask(&self, site: u8, words: &[&str]) -> Result<String, Failure> {
         // Concurrent commands must not share a file.
         static ASKED: AtomicU64 = AtomicU64::new(0);
         let output = format!("admin-{}.answer", ASKED.fetch_add(1, Relaxed));
@@ -449,7 +463,7 @@ impl Deployment {
     }
 
     /// Runs `payswitch reconcile`, and returns what it printed, whatever it found.
-    pub(crate) async fn reconcile(&self, site: u8, words: &[&str]) -> Result<String, Failure> {
+    pub async fn reconcile(&self, site: u8, words: &[&str]) -> Result<String, Failure> {
         let mut command = Command::new(&self.payswitch);
         command.args(["reconcile", "--config"]).arg(self.site_file(site)).args(words);
         let output = "reconcile.out";
@@ -466,17 +480,17 @@ impl Deployment {
 
     /// Waits until the leaders say that no payment or refund is open. Returns how many are open
     /// after `bound`. This only picks the moment for the audit, which trusts no site.
-    pub(crate) async fn settled(&self, bound: Duration) -> u64 {
+    pub async fn settled(&self, bound: Duration) -> u64 {
         quiet(bound, || self.open_payments()).await
     }
 
     /// Waits until no site says that an event is undelivered. Returns how many are after `bound`.
-    pub(crate) async fn delivered(&self, bound: Duration) -> u64 {
+    pub async fn delivered(&self, bound: Duration) -> u64 {
         quiet(bound, || self.undelivered()).await
     }
 
     /// Waits until a site has booked all that has happened until now, if it keeps books.
-    pub(crate) async fn booked(&self, site: u8) -> Result<(), Failure> {
+    pub async fn booked(&self, site: u8) -> Result<(), Failure> {
         let (started, mut now_ms, mut state) = (Instant::now(), None, "silent".to_owned());
         while started.elapsed() < BOOKED_MAX {
             if let Some(status) = self.status(site).await {
@@ -518,7 +532,7 @@ impl Deployment {
     }
 
     /// Checks every checksum and chain of a site's log.
-    pub(crate) fn verify_log(&self, site: u8) -> Result<(), Failure> {
+    pub fn verify_log(&self, site: u8) -> Result<(), Failure> {
         let output = apart(&mut Command::new(&self.payswitch))
             .args(["log", "verify"])
             .arg(self.data(site))
@@ -617,7 +631,7 @@ fn here() -> Result<PathBuf, Failure> {
 }
 
 /// Whether the hundred ports from `base` on are free now, as far as a deployment uses them.
-pub(crate) fn are_free(base: u16, sites: u8) -> bool {
+pub fn are_free(base: u16, sites: u8) -> bool {
     let free = |port: u16| {
         UdpSocket::bind(loopback(port)).is_ok() && TcpListener::bind(loopback(port)).is_ok()
     };

@@ -4,7 +4,7 @@
 //! Nothing here blocks for longer than a fork takes, because the caller drives load on the same
 //! thread.
 
-use crate::exit::Failure;
+use loadgen_common::Failure;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fmt::Display;
 use std::fs::File;
@@ -54,7 +54,7 @@ impl Process {
     }
 
     /// Waits for the process to exit on its own, and returns the exit code.
-    pub(crate) async fn end_by_itself(mut self, bound: Duration) -> Result<Option<i32>, Failure> {
+    pub async fn end_by_itself(mut self, bound: Duration) -> Result<Option<i32>, Failure> {
         let started = Instant::now();
         while !self.ended() {
             if started.elapsed() > bound {
@@ -65,12 +65,13 @@ impl Process {
         Ok(self.status().and_then(|status| status.code()))
     }
 
-    pub(crate) fn hang_up(&self) -> Result<(), Failure> {
+    /// Sends SIGHUP.
+    pub fn hang_up(&self) -> Result<(), Failure> {
         self.signal(Signal::HUP)
     }
 
     /// kill -9, and waits for the end.
-    pub(crate) async fn kill(mut self) {
+    pub async fn kill(mut self) {
         // Fails only when it has already ended.
         drop(self.child.kill());
         let started = Instant::now();
@@ -79,11 +80,13 @@ impl Process {
         }
     }
 
-    pub(crate) fn pause(&self) -> Result<(), Failure> {
+    /// Sends SIGSTOP.
+    pub fn pause(&self) -> Result<(), Failure> {
         self.signal(Signal::STOP)
     }
 
-    pub(crate) fn resume(&self) -> Result<(), Failure> {
+    /// Sends SIGCONT.
+    pub fn resume(&self) -> Result<(), Failure> {
         self.signal(Signal::CONT)
     }
 
@@ -103,11 +106,13 @@ impl Process {
         self.child.try_wait().ok().flatten()
     }
 
-    pub(crate) fn ended(&mut self) -> bool {
+    /// Whether it has exited.
+    pub fn ended(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    pub(crate) async fn stop(mut self) -> Result<(), Failure> {
+    /// Sends SIGTERM, and waits for a successful exit.
+    pub async fn stop(mut self) -> Result<(), Failure> {
         self.signal(Signal::TERM)?;
         self.finish().await
     }

@@ -2,9 +2,9 @@
 //! that an isolated site still reaches its providers.
 
 use super::{CHANNEL_PORT, Deployment, PLACES_MAX, Relay, SITE_STEP, loopback};
-use crate::channel::web::Kind;
-use crate::exit::Failure;
 use crate::wan::Link;
+use loadgen_common::Failure;
+use loadgen_simulators::web::Kind;
 
 /// Offsets within each site's ports, one for each address of the provider.
 pub(super) const PORTS: [u16; 2] = [8, 9];
@@ -15,18 +15,16 @@ const NUMBER: u8 = PLACES_MAX + 1;
 
 /// A simulated provider.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Provider {
+pub enum Provider {
+    /// The native channel.
     Native,
+    /// A provider that speaks HTTPS.
     Wallet(&'static Kind),
 }
 
 impl Deployment {
     /// Puts a relay between a provider and the sites, which must not run yet.
-    pub(crate) async fn provider_relay(
-        &self,
-        provider: Provider,
-        seed: u64,
-    ) -> Result<Relay, Failure> {
+    pub async fn provider_relay(&self, provider: Provider, seed: u64) -> Result<Relay, Failure> {
         let targets = match provider {
             Provider::Native => vec![loopback(self.base + CHANNEL_PORT)],
             Provider::Wallet(kind) => self.addresses(kind).to_vec(),

@@ -1,8 +1,8 @@
 //! The relay between the sites: its process, its control lines, and its counts of packets.
 
 use super::process::Process;
-use crate::exit::Failure;
 use crate::wan::STATS;
+use loadgen_common::Failure;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -12,23 +12,28 @@ use tokio::net::TcpStream;
 
 const ANSWER_IN: Duration = Duration::from_secs(5);
 
+/// Counts of packets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Packets {
-    pub(crate) passed: u64,
-    pub(crate) lost: u64,
+pub struct Packets {
+    /// Delivered.
+    pub passed: u64,
+    /// Dropped by a rule.
+    pub lost: u64,
 }
 
+/// The relay's counts since its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Stats {
+pub struct Stats {
     /// By sender and receiver.
     paths: BTreeMap<(u8, u8), Packets>,
     /// Packets that the relay dropped because its buffers were full.
-    pub(crate) dropped: u64,
+    pub dropped: u64,
 }
 
 /// Direction of a cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub enum Way {
+    /// Packets to and from the site are dropped.
     Both(u8),
     /// Packets to the site are dropped.
     To(u8),
@@ -63,7 +68,7 @@ impl fmt::Display for Way {
 
 impl Stats {
     /// Reads `1>2 passed=5 lost=0; ..; dropped=0`.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let (paths, dropped) = text.trim().rsplit_once("; dropped=")?;
         let path = |text: &str| {
             let mut words = text.split_whitespace();
@@ -76,11 +81,13 @@ impl Stats {
         Some(Self { paths, dropped: dropped.parse().ok()? })
     }
 
-    pub(crate) fn all(&self) -> Packets {
+    /// The sum over all paths.
+    pub fn all(&self) -> Packets {
         self.sum(|_| true)
     }
 
-    pub(crate) fn of(&self, way: Way) -> Packets {
+    /// The sum over the paths that such a cut affects.
+    pub fn of(&self, way: Way) -> Packets {
         self.sum(|pair| way.takes(pair))
     }
 
@@ -94,7 +101,8 @@ impl Stats {
     }
 }
 
-pub(crate) struct Relay {
+/// A running `loadgen wan`.
+pub struct Relay {
     process: Process,
     control: SocketAddr,
 }
@@ -104,7 +112,8 @@ impl Relay {
         Self { process, control }
     }
 
-    pub(crate) async fn command(&self, line: &str) -> Result<(), Failure> {
+    /// Sends a control line, which must succeed.
+    pub async fn command(&self, line: &str) -> Result<(), Failure> {
         match self.told(line).await?.trim() {
             "ok" => Ok(()),
             answer => Err(failed(answer)),
@@ -112,7 +121,7 @@ impl Relay {
     }
 
     /// Cuts paths for a while. Returns the counts before the cut, at its start and at its end.
-    pub(crate) async fn cut(&self, way: Way, hold: Duration) -> Result<[Stats; 3], Failure> {
+    pub async fn cut(&self, way: Way, hold: Duration) -> Result<[Stats; 3], Failure> {
         let before = self.stats().await?;
         self.command(&format!("set {way} cut=on")).await?;
         let cut = self.stats().await?;
@@ -122,11 +131,13 @@ impl Relay {
         Ok([before, cut, held])
     }
 
-    pub(crate) fn id(&self) -> u32 {
+    /// Its process ID.
+    pub fn id(&self) -> u32 {
         self.process.id()
     }
 
-    pub(crate) async fn stats(&self) -> Result<Stats, Failure> {
+    /// Reads its counts.
+    pub async fn stats(&self) -> Result<Stats, Failure> {
         let answer = self.told(STATS).await?;
         Stats::parse(&answer).ok_or_else(|| failed(answer.trim()))
     }

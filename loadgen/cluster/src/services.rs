@@ -1,11 +1,11 @@
 //! The simulated services of a deployment: QR orders, code payments and cards go there.
 
 use super::{Deployment, Process, SITE_STEP, here, loopback};
-use crate::channel::acquirer;
-use crate::channel::services::SERVICES;
-use crate::channel::web::wallet::{self, Spent};
-use crate::channel::web::{Accounts, Kind, console};
-use crate::exit::Failure;
+use loadgen_common::Failure;
+use loadgen_simulators::acquirer;
+use loadgen_simulators::services::SERVICES;
+use loadgen_simulators::web::payer::wallet::{self, Spent};
+use loadgen_simulators::web::{Accounts, Kind, console};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::Path;
@@ -21,22 +21,25 @@ const _: () = assert!(SERVICE_PORTS.end <= 100);
 
 /// A simulated service and its faults.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Served {
-    pub(crate) kind: &'static Kind,
+pub struct Served {
+    /// Its simulator.
+    pub kind: &'static Kind,
     /// As its arguments.
-    pub(crate) faults: Vec<String>,
+    pub faults: Vec<String>,
 }
 
 /// The numbers of a service's channels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Channels {
-    pub(crate) order: u16,
-    pub(crate) code: u16,
+pub struct Channels {
+    /// For QR orders.
+    pub order: u16,
+    /// For barcode payments.
+    pub code: u16,
 }
 
 impl Channels {
     /// Of a deployment's service at this place, from 0. Sites allow no gap behind the native channel.
-    pub(crate) const fn at(place: usize) -> Self {
+    pub const fn at(place: usize) -> Self {
         let order = 2 + 2 * place as u16;
         Self { order, code: order + 1 }
     }
@@ -45,11 +48,7 @@ impl Channels {
 impl Deployment {
     /// Starts the services and configures the sites, which must not run yet. Routes prefer the
     /// wallets in this order. The acquirer's host comes last, because it has only one channel.
-    pub(crate) async fn services(
-        &self,
-        all: &[Served],
-        seed: u64,
-    ) -> Result<Vec<Process>, Failure> {
+    pub async fn services(&self, all: &[Served], seed: u64) -> Result<Vec<Process>, Failure> {
         let mut processes = Vec::new();
         if all.is_empty() {
             return Ok(processes);
@@ -101,27 +100,28 @@ impl Deployment {
         Ok(())
     }
 
-    pub(crate) fn addresses(&self, kind: &Kind) -> [SocketAddr; ADDRESSES as usize] {
+    /// Where a service listens.
+    pub fn addresses(&self, kind: &Kind) -> [SocketAddr; ADDRESSES as usize] {
         let place = SERVICES.iter().position(|listed| *listed == kind).unwrap_or_default();
         [0, 1].map(|at| loopback(self.base + SERVICE_PORTS.start + ADDRESSES * place as u16 + at))
     }
 
     /// Repays a refund in a service's console; `false`: the service has not closed it.
-    pub(crate) async fn repay(&self, kind: &Kind, refund: &str) -> Result<bool, Failure> {
+    pub async fn repay(&self, kind: &Kind, refund: &str) -> Result<bool, Failure> {
         // The first address may be down for good.
         let [_, second] = self.addresses(kind);
         console::repay(second, &self.file(kind.ca), refund).await
     }
 
     /// What the wallets of a service's last payers show.
-    pub(crate) async fn spent(&self, kind: &Kind) -> Result<Vec<Spent>, Failure> {
+    pub async fn spent(&self, kind: &Kind) -> Result<Vec<Spent>, Failure> {
         wallet::ask(self.addresses(kind)[0], &self.file(kind.ca)).await
     }
 
     /// The merchants' accounts at a service.
-    pub(crate) fn accounts(&self, kind: &Kind) -> Result<Accounts, Failure> {
+    pub fn accounts(&self, kind: &Kind) -> Result<Accounts, Failure> {
         let path = self.file(&format!("{}.toml", kind.name));
-        (kind.accounts)(&crate::config::read(&path)?).ok_or_else(|| {
+        (kind.accounts)(&loadgen_common::config::read(&path)?).ok_or_else(|| {
             Failure::environment(format_args!("{} lacks an account", path.display()))
         })
     }

@@ -5,13 +5,13 @@
 //! loader refuses the library, the site would run without faults. So the library confirms in the
 //! plan that it is loaded.
 
-use crate::exit::Failure;
+use loadgen_common::Failure;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-const SOURCE: &str = include_str!("../../shim/faults.c");
+const SOURCE: &str = include_str!("../shim/faults.c");
 const LIBRARY: &str = "libpayswitch_faults.so";
 
 /// Words of the plan, in the order of `struct plan` in `faults.c`.
@@ -26,7 +26,7 @@ const HELD: u64 = 7;
 const WORDS: u64 = 8;
 
 /// As in Linux's `errno.h`.
-pub(crate) const EIO: i32 = 5;
+pub const EIO: i32 = 5;
 
 /// Effect of a failing write on the medium.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,8 @@ pub enum Done {
     Unsynced = 3,
 }
 
-pub(crate) fn possible() -> Result<(), Failure> {
+/// Fails unless there is a C compiler.
+pub fn possible() -> Result<(), Failure> {
     let told = Command::new("cc")
         .arg("--version")
         .stdin(Stdio::null())
@@ -167,7 +168,7 @@ impl SiteFaults {
     }
 
     /// Number of shifted wall-clock readings so far.
-    pub(crate) fn shifted(&self) -> Result<i64, Failure> {
+    pub fn shifted(&self) -> Result<i64, Failure> {
         self.get(SHIFTED)
     }
 

@@ -29,7 +29,7 @@ fn run(test: impl AsyncFnOnce()) {
 }
 
 fn deployment(dir: &Path, admins: &[SocketAddr]) -> Deployment {
-    let site = |(at, admin): (usize, &SocketAddr)| crate::config::SiteEntry {
+    let site = |(at, admin): (usize, &SocketAddr)| loadgen_common::config::SiteEntry {
         id: at as u8 + 1,
         address: *admin,
         server_name: String::new(),
@@ -137,7 +137,7 @@ fn values_of_a_metric_are_read_one_by_one() {
     let page = "payswitch_peer_round_trip_seconds{site=\"1\",peer=\"2\"} 0.0105\n\
                 payswitch_peer_round_trip_seconds{site=\"1\",peer=\"3\"} 0\n\
                 payswitch_peer_round_trip_seconds_total 9\n";
-    let read = |name| values(page, name).collect::<Vec<f64>>();
+    let read = |name| admin::values(page, name).collect::<Vec<f64>>();
     assert_eq!(read("payswitch_peer_round_trip_seconds"), [0.0105, 0.0]);
     assert_eq!(read("payswitch_peer").len(), 0);
 }

@@ -3,9 +3,9 @@
 //! This is a separate step because a process can only set its own parent-death signal, and safely
 //! only while nothing else runs in it. The command is internal and hidden from the help.
 
-use crate::exit::Failure;
-use crate::interrupt::apart;
 use clap::Args;
+use loadgen_common::Failure;
+use loadgen_common::interrupt::apart;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -13,7 +13,7 @@ use std::process::Command;
 
 /// Arguments of `loadgen under`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct UnderArgs {
+pub struct UnderArgs {
     /// The parent's process ID.
     parent: i32,
     /// Added to the nice value.
@@ -25,7 +25,7 @@ pub(crate) struct UnderArgs {
 }
 
 /// Execs the program; returns only on failure.
-pub(crate) fn run(args: &UnderArgs) -> Failure {
+pub fn run(args: &UnderArgs) -> Failure {
     if let Err(error) = set_parent_process_death_signal(Some(Signal::KILL)) {
         return Failure::environment(format_args!("cannot watch the parent process: {error}"));
     }

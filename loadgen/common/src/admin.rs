@@ -12,82 +12,99 @@ const ANSWER_MAX: u64 = 1 << 20;
 /// A site that takes longer to answer counts as down.
 const ANSWER_IN: Duration = Duration::from_secs(1);
 
+/// The response of `/status`.
 #[derive(Clone, Debug, Deserialize)]
-pub(crate) struct Status {
-    pub(crate) shards: Vec<ShardStatus>,
-    pub(crate) log: Option<LogStatus>,
+pub struct Status {
+    /// The site's replicas.
+    pub shards: Vec<ShardStatus>,
+    /// `None`: the site does not say.
+    pub log: Option<LogStatus>,
+    /// The site's links to providers.
     #[serde(default)]
-    pub(crate) channels: Vec<ChannelStatus>,
+    pub channels: Vec<ChannelStatus>,
+    /// The raised alarms.
     #[serde(default)]
-    pub(crate) alarms: Vec<Alarm>,
+    pub alarms: Vec<Alarm>,
     /// `None`: the site keeps none.
-    pub(crate) books: Option<BooksStatus>,
+    pub books: Option<BooksStatus>,
 }
 
+/// The progress of a site's books.
 #[derive(Clone, Debug, Deserialize)]
-pub(crate) struct BooksStatus {
-    pub(crate) state: String,
+pub struct BooksStatus {
+    /// What the bookkeeper is doing.
+    pub state: String,
     /// The site's time up to which everything is booked, Unix milliseconds.
-    pub(crate) as_of: Option<u64>,
+    pub as_of: Option<u64>,
     /// How long ago that is.
-    pub(crate) lag_ms: Option<u64>,
+    pub lag_ms: Option<u64>,
 }
 
 /// An alarm that stands.
 #[derive(Clone, Debug, Deserialize)]
-pub(crate) struct Alarm {
-    pub(crate) name: String,
+pub struct Alarm {
+    /// As in the manual.
+    pub name: String,
 }
 
+/// A site's link to one channel.
 #[derive(Clone, Copy, Debug, Deserialize)]
-pub(crate) struct ChannelStatus {
-    pub(crate) up: bool,
+pub struct ChannelStatus {
+    /// The site reaches the provider.
+    pub up: bool,
 }
 
+/// A site's log.
 #[derive(Clone, Copy, Debug, Deserialize)]
-pub(crate) struct LogStatus {
+pub struct LogStatus {
     /// There is no room for new payments.
     #[serde(default)]
-    pub(crate) disk_full: bool,
+    pub disk_full: bool,
 }
 
+/// A site's replica of one shard.
 #[derive(Clone, Debug, Deserialize)]
-pub(crate) struct ShardStatus {
+pub struct ShardStatus {
     /// Format level; 0: the site does not say.
     #[serde(default)]
-    pub(crate) level: u16,
-    pub(crate) shard: u16,
+    pub level: u16,
+    /// Its number.
+    pub shard: u16,
     /// `leader`, `follower`, `candidate`.
     pub(crate) role: String,
-    pub(crate) applied: u64,
+    /// The index of the last applied block.
+    pub applied: u64,
     /// Payments without a final state.
-    pub(crate) open: u64,
+    pub open: u64,
 }
 
 impl ShardStatus {
-    pub(crate) fn leads(&self) -> bool {
+    /// Whether this replica is the leader.
+    pub fn leads(&self) -> bool {
         self.role == "leader"
     }
 }
 
-pub(super) async fn ready(admin: SocketAddr) -> bool {
+/// Whether `/ready` responds with 200.
+pub async fn ready(admin: SocketAddr) -> bool {
     let asked = tokio::time::timeout(ANSWER_IN, get(admin, "/ready")).await;
     matches!(asked, Ok(Ok((200, _))))
 }
 
-pub(super) async fn status(admin: SocketAddr) -> Option<Status> {
+/// `None`: the site is down.
+pub async fn status(admin: SocketAddr) -> Option<Status> {
     let asked = tokio::time::timeout(ANSWER_IN, get(admin, "/status")).await;
     let (_, body) = asked.ok()?.ok()?;
     serde_json::from_str(&body).ok()
 }
 
 /// Sum of a metric over its labels.
-pub(crate) fn total(page: &str, name: &str) -> Option<u64> {
+pub fn total(page: &str, name: &str) -> Option<u64> {
     values::<u64>(page, name).fold(None, |sum, value| Some(sum.unwrap_or(0) + value))
 }
 
 /// A metric's value for each of its labels.
-pub(crate) fn values<T: FromStr>(page: &str, name: &str) -> impl Iterator<Item = T> {
+pub fn values<T: FromStr>(page: &str, name: &str) -> impl Iterator<Item = T> {
     page.lines().filter_map(move |line| {
         let rest = line.strip_prefix(name)?;
         let rest = if rest.starts_with('{') { rest.split_once('}')?.1 } else { rest };
@@ -95,7 +112,8 @@ pub(crate) fn values<T: FromStr>(page: &str, name: &str) -> impl Iterator<Item =
     })
 }
 
-pub(crate) async fn metrics(admin: SocketAddr) -> Option<String> {
+/// The page `/metrics`; `None`: the site is down.
+pub async fn metrics(admin: SocketAddr) -> Option<String> {
     let asked = tokio::time::timeout(ANSWER_IN, get(admin, "/metrics")).await;
     let (status, body) = asked.ok()?.ok()?;
     (status == 200).then_some(body)

@@ -20,7 +20,7 @@ pub type Life = (i64, i64);
 const YEAR: Life = years(1);
 
 /// Valid for `count` years, backdated by a day as `payswitch init` does: clocks may be behind.
-pub(crate) const fn years(count: i64) -> Life {
+pub const fn years(count: i64) -> Life {
     (-86_400, count * 366 * 86_400)
 }
 
@@ -69,7 +69,7 @@ impl Authority {
     }
 
     /// Creates a CA and appends its certificate to a PEM file.
-    pub(crate) fn beside(ca: &Path) -> Result<Self, Failure> {
+    pub fn beside(ca: &Path) -> Result<Self, Failure> {
         let new = Self::new()?;
         let file = std::fs::File::options().append(true).open(ca);
         let written = file.and_then(|mut file| file.write_all(new.pem().as_bytes()));
@@ -107,10 +107,7 @@ fn key() -> Result<KeyPair, rcgen::Error> {
 }
 
 /// An authority's certificate.
-pub(crate) fn issuer(
-    name: &str,
-    key: KeyPair,
-) -> Result<CertifiedIssuer<'static, KeyPair>, rcgen::Error> {
+pub fn issuer(name: &str, key: KeyPair) -> Result<CertifiedIssuer<'static, KeyPair>, rcgen::Error> {
     let mut params = dated(name, years(5));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -118,7 +115,7 @@ pub(crate) fn issuer(
 }
 
 /// Certificate parameters with only the common name and the validity period set.
-pub(crate) fn dated(name: &str, (begins, ends): Life) -> CertificateParams {
+pub fn dated(name: &str, (begins, ends): Life) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();

@@ -15,48 +15,48 @@ use std::path::{Path, PathBuf};
 /// Most merchants of one gateway.
 const MERCHANTS_MAX: usize = 1_000_000;
 /// Maximum number of a deployment's members. Its relay needs a port for each pair.
-pub(crate) const SITES_MAX: u8 = 5;
+pub const SITES_MAX: u8 = 5;
 /// Maximum number of sites, including a spare.
-pub(crate) const PLACES_MAX: u8 = SITES_MAX + 1;
+pub const PLACES_MAX: u8 = SITES_MAX + 1;
 
 /// `gateway.toml`.
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct GatewayFile {
+pub struct GatewayFile {
     /// The gateway's name, as in its certificate.
-    pub(crate) name: String,
+    pub name: String,
     /// Certificate chain, PEM.
-    pub(crate) cert: PathBuf,
+    pub cert: PathBuf,
     /// Private key, PEM.
-    pub(crate) key: PathBuf,
+    pub key: PathBuf,
     /// Authorities of the sites' certificates, PEM.
-    pub(crate) ca: PathBuf,
+    pub ca: PathBuf,
     /// Number of shards of the cluster.
-    pub(crate) shards: u16,
+    pub shards: u16,
     /// Merchants file.
-    pub(crate) merchants: PathBuf,
+    pub merchants: PathBuf,
     /// Where the simulated channel keeps its ledger.
-    pub(crate) channel_ledger_dir: PathBuf,
+    pub channel_ledger_dir: PathBuf,
     /// The cluster's sites.
-    pub(crate) sites: Vec<SiteEntry>,
+    pub sites: Vec<SiteEntry>,
 }
 
 /// One site as a gateway sees it.
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SiteEntry {
+pub struct SiteEntry {
     /// Number, from 1.
-    pub(crate) id: u8,
+    pub id: u8,
     /// QUIC address of the gateway front.
-    pub(crate) address: SocketAddr,
+    pub address: SocketAddr,
     /// Name in the site's certificate.
-    pub(crate) server_name: String,
+    pub server_name: String,
     /// Plain admin address (loopback): readiness and metrics.
-    pub(crate) admin: SocketAddr,
+    pub admin: SocketAddr,
 }
 
 /// The `kind` of a `channel.toml`; `None`: the switch's native protocol, [`ChannelFile`].
-pub(crate) fn channel_kind(path: &Path) -> Result<Option<String>, Failure> {
+pub fn channel_kind(path: &Path) -> Result<Option<String>, Failure> {
     #[derive(Deserialize)]
     struct Kind {
         kind: Option<String>,
@@ -67,44 +67,44 @@ pub(crate) fn channel_kind(path: &Path) -> Result<Option<String>, Failure> {
 /// `channel.toml`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ChannelFile {
+pub struct ChannelFile {
     /// Already checked by [`channel_kind`].
     #[serde(default, rename = "kind")]
     _kind: String,
     /// The channel's name.
-    pub(crate) name: String,
+    pub name: String,
     /// Where it listens.
-    pub(crate) listen: SocketAddr,
+    pub listen: SocketAddr,
     /// Certificate chain, PEM.
-    pub(crate) cert: PathBuf,
+    pub cert: PathBuf,
     /// Private key, PEM.
-    pub(crate) key: PathBuf,
+    pub key: PathBuf,
     /// Authorities of the switch's certificates, PEM.
-    pub(crate) ca: PathBuf,
+    pub ca: PathBuf,
     /// The folder of its ledger.
-    pub(crate) ledger_dir: PathBuf,
+    pub ledger_dir: PathBuf,
 }
 
 /// The part of `site-N.toml` that the null server stands in for.
 #[derive(Deserialize)]
-pub(crate) struct SiteFile {
+pub struct SiteFile {
     /// Number of shards.
-    pub(crate) shards: u16,
+    pub shards: u16,
     /// The front to stand in for.
-    pub(crate) gateway: SiteGateway,
+    pub gateway: SiteGateway,
 }
 
 /// `[gateway]` of `site-N.toml`, as far as it matters here.
 #[derive(Deserialize)]
-pub(crate) struct SiteGateway {
+pub struct SiteGateway {
     /// Where it listens.
-    pub(crate) listen: SocketAddr,
+    pub listen: SocketAddr,
     /// Certificate chain, PEM.
-    pub(crate) cert: PathBuf,
+    pub cert: PathBuf,
     /// Private key, PEM.
-    pub(crate) key: PathBuf,
+    pub key: PathBuf,
     /// Authorities of the gateways' certificates, PEM.
-    pub(crate) ca: PathBuf,
+    pub ca: PathBuf,
 }
 
 #[derive(Deserialize)]
@@ -131,18 +131,18 @@ struct KeyEntry {
 /// A merchant this gateway speaks for. Has no `Debug`: it holds a secret. Two
 /// cache lines, so that a request about it misses no more than two.
 #[repr(align(128))]
-pub(crate) struct Merchant {
+pub struct Merchant {
     /// Its id.
-    pub(crate) id: MchId,
+    pub id: MchId,
     /// Which key signs.
-    pub(crate) key_id: u32,
+    pub key_id: u32,
     /// The key.
-    pub(crate) key: Key,
+    pub key: Key,
 }
 
 impl GatewayFile {
     /// Reads the file and makes its paths absolute.
-    pub(crate) fn load(path: &Path) -> Result<Self, Failure> {
+    pub fn load(path: &Path) -> Result<Self, Failure> {
         let mut file: Self = read(path)?;
         let paths = [
             &mut file.cert,
@@ -165,7 +165,7 @@ impl GatewayFile {
     }
 
     /// Reads the merchants file.
-    pub(crate) fn load_merchants(&self) -> Result<Vec<Merchant>, Failure> {
+    pub fn load_merchants(&self) -> Result<Vec<Merchant>, Failure> {
         let file: MerchantsFile = read(&self.merchants)?;
         if !(1..=MERCHANTS_MAX).contains(&file.merchants.len()) {
             let path = self.merchants.display();
@@ -185,7 +185,7 @@ impl GatewayFile {
 
 impl ChannelFile {
     /// Reads the file and makes its paths absolute.
-    pub(crate) fn load(path: &Path) -> Result<Self, Failure> {
+    pub fn load(path: &Path) -> Result<Self, Failure> {
         let mut file: Self = read(path)?;
         let paths = [&mut file.cert, &mut file.key, &mut file.ca, &mut file.ledger_dir];
         paths.into_iter().for_each(|target| *target = beside(path, target));
@@ -195,7 +195,7 @@ impl ChannelFile {
 
 impl SiteFile {
     /// Reads the file and makes its paths absolute.
-    pub(crate) fn load(path: &Path) -> Result<Self, Failure> {
+    pub fn load(path: &Path) -> Result<Self, Failure> {
         let mut file: Self = read(path)?;
         let gateway = &mut file.gateway;
         let paths = [&mut gateway.cert, &mut gateway.key, &mut gateway.ca];
@@ -223,7 +223,7 @@ fn hex(text: &str) -> Option<Vec<u8>> {
 }
 
 /// Parses a file. An error gives the line number, but not the line's text.
-pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
+pub fn read<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
     let text = std::fs::read_to_string(path)
         .map_err(|error| Failure::usage(format_args!("cannot read {}: {error}", path.display())))?;
     // The `toml` error quotes the faulty line, which may hold a merchant's secret. So only the
@@ -237,7 +237,7 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
 }
 
 /// Resolves `target` relative to the folder of `file`.
-pub(crate) fn beside(file: &Path, target: &Path) -> PathBuf {
+pub fn beside(file: &Path, target: &Path) -> PathBuf {
     file.parent().unwrap_or(Path::new(".")).join(target)
 }
 

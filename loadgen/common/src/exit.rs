@@ -8,7 +8,7 @@ use std::path::Path;
 /// Exit codes; 0 is success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Exit {
+pub enum Exit {
     /// A goal or a drill's target was missed, or an examined service broke a promise.
     Missed = 1,
     /// Wrong usage or configuration.
@@ -22,12 +22,12 @@ pub(crate) enum Exit {
 }
 
 /// Prints a message to stderr, and ignores a failure to write it.
-pub(crate) fn tell(message: &str) {
+pub fn tell(message: &str) {
     drop(writeln!(std::io::stderr(), "loadgen: {message}"));
 }
 
 /// Checks a result's path before the work starts, so that a bad path fails early.
-pub(crate) fn writable(path: &Path) -> Result<(), Failure> {
+pub fn writable(path: &Path) -> Result<(), Failure> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     if dir.is_dir() && !path.is_dir() {
         return Ok(());
@@ -40,24 +40,24 @@ pub(crate) fn writable(path: &Path) -> Result<(), Failure> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// Exit code.
-    pub(crate) exit: Exit,
+    pub exit: Exit,
     /// The cause and the remedy.
-    pub(crate) message: String,
+    pub message: String,
 }
 
 impl Failure {
     /// A failure with this code.
-    pub(crate) fn new(exit: Exit, message: impl fmt::Display) -> Self {
+    pub fn new(exit: Exit, message: impl fmt::Display) -> Self {
         Self { exit, message: message.to_string() }
     }
 
     /// Wrong usage or configuration.
-    pub(crate) fn usage(message: impl fmt::Display) -> Self {
+    pub fn usage(message: impl fmt::Display) -> Self {
         Self::new(Exit::Usage, message)
     }
 
     /// A failure of the environment.
-    pub(crate) fn environment(message: impl fmt::Display) -> Self {
+    pub fn environment(message: impl fmt::Display) -> Self {
         Self::new(Exit::Environment, message)
     }
 }

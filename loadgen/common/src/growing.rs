@@ -28,7 +28,7 @@ const WAITING_MAX: usize = 64;
 type Piece = (Arc<File>, u64);
 
 /// An append-only file with steady write-back.
-pub(crate) struct GrowingFile {
+pub struct GrowingFile {
     file: Arc<File>,
     path: PathBuf,
     buffer: Vec<u8>,
@@ -43,7 +43,7 @@ impl GrowingFile {
     ///
     /// # Errors
     /// It has no end to go on at.
-    pub(crate) fn new(mut file: File, path: &Path, room: usize) -> std::io::Result<Self> {
+    pub fn new(mut file: File, path: &Path, room: usize) -> std::io::Result<Self> {
         let written = file.seek(SeekFrom::End(0))?;
         let written_out = written / PIECE * PIECE;
         Ok(Self {
@@ -56,7 +56,7 @@ impl GrowingFile {
     }
 
     /// The bytes that the next [`Self::flush`] writes.
-    pub(crate) fn buffer(&mut self) -> &mut Vec<u8> {
+    pub fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
     }
 
@@ -64,7 +64,7 @@ impl GrowingFile {
     ///
     /// # Errors
     /// It cannot be written; it is gone then.
-    pub(crate) fn flush(&mut self) -> Result<(), Failure> {
+    pub fn flush(&mut self) -> Result<(), Failure> {
         if self.buffer.is_empty() {
             return Ok(());
         }

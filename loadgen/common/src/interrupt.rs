@@ -80,23 +80,24 @@ impl Signals {
 
 /// Stops a load; a second stop also ends its waits. It is triggered either by the process's signals
 /// or by code in the process.
-pub(crate) struct Stop(Option<Signals>);
+pub struct Stop(Option<Signals>);
 
 impl Stop {
     /// A stop that code in this process triggers.
-    pub(crate) fn new() -> Self {
+    #[expect(clippy::new_without_default, reason = "it is no neutral value")]
+    pub fn new() -> Self {
         Self(Some(Signals::new()))
     }
 
     /// Triggers the stop. Does nothing if it follows the process's signals.
-    pub(crate) fn notify_one(&self) {
+    pub fn notify_one(&self) {
         if let Some(told) = &self.0 {
             told.come();
         }
     }
 
     /// Waits for the next trigger and consumes it.
-    pub(crate) async fn notified(&self) {
+    pub async fn notified(&self) {
         match &self.0 {
             Some(told) => told.next().await,
             None => SIGNALS.next().await,
@@ -121,7 +122,7 @@ fn ignores_hangups() -> bool {
 
 /// Returns a stop that SIGINT and SIGTERM trigger. With `hangups`, SIGHUP triggers it too, as the
 /// sign of a closed terminal.
-pub(crate) fn listen(hangups: bool) -> Result<Stop, Failure> {
+pub fn listen(hangups: bool) -> Result<Stop, Failure> {
     let failed = |error: std::io::Error| {
         Failure::environment(format_args!("cannot install signal handlers: {error}"))
     };
@@ -158,14 +159,15 @@ pub(crate) fn listen(hangups: bool) -> Result<Stop, Failure> {
 
 /// Detects any signal that was not yet consumed when the watch was created.
 #[derive(Clone, Copy)]
-pub(crate) struct Watch {
+pub struct Watch {
     signals: &'static Signals,
     before: u32,
 }
 
 impl Watch {
     /// Watches from the last consumed signal on.
-    pub(crate) fn new() -> Self {
+    #[expect(clippy::new_without_default, reason = "it is no neutral value")]
+    pub fn new() -> Self {
         Self::of(&SIGNALS)
     }
 
@@ -174,12 +176,12 @@ impl Watch {
     }
 
     /// Whether no signal has arrived.
-    pub(crate) fn quiet(self) -> bool {
+    pub fn quiet(self) -> bool {
         self.signals.came() <= self.before
     }
 
     /// Fails if a signal has arrived, and consumes it.
-    pub(crate) fn check(self, what: &str) -> Result<(), Failure> {
+    pub fn check(self, what: &str) -> Result<(), Failure> {
         if self.quiet() { Ok(()) } else { Err(self.heard(what)) }
     }
 
@@ -189,13 +191,13 @@ impl Watch {
     }
 
     /// Waits for a signal without consuming it.
-    pub(crate) async fn told(self) {
+    pub async fn told(self) {
         self.signals.until(|| !self.quiet()).await;
     }
 
     /// Runs a future to its end, or until a signal arrives. With a signal already pending, it fails
     /// without starting the future.
-    pub(crate) async fn unless_told<T>(
+    pub async fn unless_told<T>(
         self,
         what: &str,
         future: impl Future<Output = Result<T, Failure>>,
@@ -210,17 +212,17 @@ impl Watch {
 }
 
 /// The failure for a stop during `what`.
-pub(crate) fn stopped(what: impl Display) -> Failure {
+pub fn stopped(what: impl Display) -> Failure {
     Failure::new(Exit::Invalid, format_args!("stopped during {what}: no result"))
 }
 
 /// Discards all pending signals, because the caller is already reacting to them.
-pub(crate) fn forget() {
+pub fn forget() {
     SIGNALS.hear(SIGNALS.came());
 }
 
 /// Gives the command its own process group, so that terminal signals do not reach it.
-pub(crate) fn apart(command: &mut Command) -> &mut Command {
+pub fn apart(command: &mut Command) -> &mut Command {
     command.process_group(0)
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// A merchant's key.
 #[derive(Clone)]
-pub(crate) enum Key {
+pub enum Key {
     /// HMAC-SHA256 with a shared secret.
     Hmac(HmacKey),
     /// Ed25519 private key.
@@ -19,7 +19,7 @@ pub(crate) enum Key {
 
 impl Key {
     /// A shared secret.
-    pub(crate) fn hmac(secret: &[u8]) -> Self {
+    pub fn hmac(secret: &[u8]) -> Self {
         Self::Hmac(HmacKey::new(secret))
     }
 
@@ -30,7 +30,7 @@ impl Key {
     }
 
     /// Length of its signatures, bytes.
-    pub(crate) fn signature_len(&self) -> usize {
+    pub fn signature_len(&self) -> usize {
         match self {
             Self::Hmac(_) => 32,
             Self::Ed25519(_) => 64,
@@ -38,7 +38,7 @@ impl Key {
     }
 
     /// Puts the signature of `message` into `out`, which is as long.
-    pub(crate) fn sign(&self, message: &[u8], out: &mut [u8]) {
+    pub fn sign(&self, message: &[u8], out: &mut [u8]) {
         match self {
             Self::Hmac(key) => out.copy_from_slice(&key.sign(message)),
             Self::Ed25519(key) => out.copy_from_slice(key.sign(message).as_ref()),

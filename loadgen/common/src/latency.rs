@@ -6,14 +6,15 @@ use hdrhistogram::Histogram;
 
 /// Histograms hold 1 us to 200 s with three significant digits.
 pub(crate) const LOWEST_NS: u64 = 1_000;
-pub(crate) const HIGHEST_NS: u64 = 200_000_000_000;
+/// The top of that range.
+pub const HIGHEST_NS: u64 = 200_000_000_000;
 
 /// How far rounding may push the product of a share and a count above the true rank.
 const ROUNDING: f64 = 1e-6;
 
 /// A latency distribution in nanoseconds, with its infinite values.
 #[derive(Clone)]
-pub(crate) struct Latency {
+pub struct Latency {
     histogram: Histogram<u64>,
     /// Number of infinite values.
     infinite: u64,
@@ -27,17 +28,17 @@ impl Default for Latency {
 
 impl Latency {
     /// An empty distribution.
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self::with_digits(3)
     }
 
     /// A distribution with less precision, small enough to stay in the CPU cache.
-    pub(crate) fn small() -> Self {
+    pub fn small() -> Self {
         Self::with_digits(2)
     }
 
     /// As [`Self::small`], but it grows only as far as its values need.
-    pub(crate) fn growing() -> Self {
+    pub fn growing() -> Self {
         let mut histogram = Histogram::new_with_bounds(LOWEST_NS, 2 * LOWEST_NS, 2)
             .expect("constant bounds are legal");
         histogram.auto(true);
@@ -51,29 +52,29 @@ impl Latency {
     }
 
     /// Adds a value.
-    pub(crate) fn record(&mut self, ns: u64) {
+    pub fn record(&mut self, ns: u64) {
         self.histogram.record(ns.min(HIGHEST_NS)).expect("within the bounds, or it grows");
     }
 
     /// Adds an infinite value.
-    pub(crate) fn record_infinite(&mut self) {
+    pub fn record_infinite(&mut self) {
         self.infinite += 1;
     }
 
     /// Adds all values of another distribution.
-    pub(crate) fn add(&mut self, other: &Self) {
+    pub fn add(&mut self, other: &Self) {
         self.histogram.add(&other.histogram).expect("same constant bounds");
         self.infinite += other.infinite;
     }
 
     /// Number of values, infinite ones included.
-    pub(crate) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.histogram.len() + self.infinite
     }
 
     /// Nanoseconds below which this share of the values lies; `None` when that
     /// is infinite or there are no values.
-    pub(crate) fn quantile(&self, share: f64) -> Option<u64> {
+    pub fn quantile(&self, share: f64) -> Option<u64> {
         let finite = self.histogram.len();
         if finite == 0 {
             return None;
@@ -87,27 +88,27 @@ impl Latency {
     }
 
     /// Largest value; `None` when infinite or absent.
-    pub(crate) fn max(&self) -> Option<u64> {
+    pub fn max(&self) -> Option<u64> {
         (self.infinite == 0 && !self.histogram.is_empty()).then(|| self.histogram.max())
     }
 
     /// The finite values, and how many are not.
-    pub(crate) fn parts(&self) -> (&Histogram<u64>, u64) {
+    pub fn parts(&self) -> (&Histogram<u64>, u64) {
         (&self.histogram, self.infinite)
     }
 
     /// Number of infinite values.
-    pub(crate) fn infinite(&self) -> u64 {
+    pub fn infinite(&self) -> u64 {
         self.infinite
     }
 
     /// A copy with `count` fewer infinite values.
-    pub(crate) fn without_infinite(&self, count: u64) -> Self {
+    pub fn without_infinite(&self, count: u64) -> Self {
         Self { histogram: self.histogram.clone(), infinite: self.infinite.saturating_sub(count) }
     }
 
     /// Forgets everything.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.histogram.reset();
         self.infinite = 0;
     }

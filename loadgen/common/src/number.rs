@@ -7,25 +7,25 @@ use protocol::id::ChannelNo;
 
 /// The ordinal of the refund that a reverse makes. Ordinals from here on belong to refunds that no
 /// merchant numbered.
-pub(crate) const REVERSAL_ORDINAL: u8 = 100;
+pub const REVERSAL_ORDINAL: u8 = 100;
 
 /// The kind that stands for the ID of a refund in the provider's console.
-pub(crate) const EXTERNAL: u8 = b'E';
+pub const EXTERNAL: u8 = b'E';
 
 /// Set above the 25 bits of a hash, so that no hash is zero.
 const HASHED: u32 = 1 << 25;
 
 /// A charge's or refund's number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Number {
+pub struct Number {
     /// The payment's digest.
-    pub(crate) digest: [u8; 16],
+    pub digest: [u8; 16],
     /// P charge, R refund, V reversal, X orphan.
-    pub(crate) kind: u8,
+    pub kind: u8,
     /// Attempt or refund ordinal; 0 beside a hash.
-    pub(crate) ordinal: u8,
+    pub ordinal: u8,
     /// The last five characters of a hashed refund number, which are opaque; 0 for other numbers.
-    pub(crate) hash: u32,
+    pub hash: u32,
 }
 
 impl std::hash::Hash for Number {
@@ -40,22 +40,22 @@ impl std::hash::Hash for Number {
 
 impl Number {
     /// A number of 29 characters.
-    pub(crate) const fn new(digest: [u8; 16], kind: u8, ordinal: u8) -> Self {
+    pub const fn new(digest: [u8; 16], kind: u8, ordinal: u8) -> Self {
         Self { digest, kind, ordinal, hash: 0 }
     }
 
     /// A refund's number of 32 characters.
-    pub(crate) const fn hashed(digest: [u8; 16], hash: u32) -> Self {
+    pub const fn hashed(digest: [u8; 16], hash: u32) -> Self {
         Self { digest, kind: b'R', ordinal: 0, hash: hash | HASHED }
     }
 
     /// The ordinal or the hash: what tells a payment's numbers of one kind apart.
-    pub(crate) fn suffix(&self) -> u64 {
+    pub fn suffix(&self) -> u64 {
         u64::from(self.hash) | u64::from(self.ordinal)
     }
 
     /// Eight bytes of the digest: evenly spread.
-    pub(crate) fn spread(&self) -> u64 {
+    pub fn spread(&self) -> u64 {
         let mut word = [0; 8];
         word.copy_from_slice(&self.digest[8..]);
         u64::from_le_bytes(word)
@@ -63,18 +63,18 @@ impl Number {
 
     /// Four other bytes of the digest, mixed with the ordinal. This distinguishes almost all
     /// numbers that share a table.
-    pub(crate) fn tag(&self) -> u32 {
+    pub fn tag(&self) -> u32 {
         let [a, b, c, d, ..] = self.digest;
         u32::from_le_bytes([a, b, c, d]) ^ u32::from(self.ordinal).wrapping_mul(0x9e37_79b9)
     }
 
     /// Reads a number; `None` when it is not one of the switch's.
-    pub(crate) fn parse(no: &ChannelNo) -> Option<Self> {
+    pub fn parse(no: &ChannelNo) -> Option<Self> {
         Self::parse_text(no.as_bytes())
     }
 
     /// The inverse of [`Self::parse_text`].
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let digits = |value: u128, count: u32| {
             (0..count).rev().map(move |at| CROCKFORD[(value >> (5 * at)) as usize & 31])
         };
@@ -84,7 +84,7 @@ impl Number {
     }
 
     /// Reads a number as text.
-    pub(crate) fn parse_text(text: &[u8]) -> Option<Self> {
+    pub fn parse_text(text: &[u8]) -> Option<Self> {
         let (head, tail) = text.split_first_chunk()?;
         let (digest, (&kind, suffix)) = (digest(head)?, tail.split_first()?);
         match (kind, suffix.len()) {

@@ -14,13 +14,14 @@ use crate::interrupt;
 static LOST: OnceLock<String> = OnceLock::new();
 
 /// Replaces the standard macro, which panics on a closed pipe.
+#[macro_export]
 macro_rules! println {
     () => { $crate::output::print(format_args!("\n")) };
     ($($text:tt)*) => { $crate::output::print(format_args!("{}\n", format_args!($($text)*))) };
 }
 
 /// Prints, unless an earlier write failed.
-pub(crate) fn print(text: Arguments<'_>) {
+pub fn print(text: Arguments<'_>) {
     if lost().is_some() {
         return;
     }
@@ -31,12 +32,12 @@ pub(crate) fn print(text: Arguments<'_>) {
 }
 
 /// The error of the first failed write.
-pub(crate) fn lost() -> Option<&'static str> {
+pub fn lost() -> Option<&'static str> {
     LOST.get().map(String::as_str)
 }
 
 /// Stops the load if the output is lost.
-pub(crate) fn look_after() {
+pub fn look_after() {
     if lost().is_some() {
         interrupt::abandoned();
     }

@@ -4,7 +4,7 @@
 //! Not for secrets. Tested for purity and spread.
 
 /// The finaliser of SplitMix64: every input bit reaches every output bit.
-pub(crate) const fn mix64(mut x: u64) -> u64 {
+pub const fn mix64(mut x: u64) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     x ^ (x >> 31)
@@ -14,37 +14,37 @@ const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// An independent sequence of draws.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stream(u64);
+pub struct Stream(u64);
 
 impl Stream {
     /// Stream number `number` of `seed`.
-    pub(crate) const fn new(seed: u64, number: u64) -> Self {
+    pub const fn new(seed: u64, number: u64) -> Self {
         Self(mix64(seed ^ mix64(number.wrapping_add(1).wrapping_mul(GOLDEN))))
     }
 
     /// Draw `n`: 64 random bits.
-    pub(crate) const fn draw(self, n: u64) -> u64 {
+    pub const fn draw(self, n: u64) -> u64 {
         mix64(self.0.wrapping_add(n.wrapping_add(1).wrapping_mul(GOLDEN)))
     }
 
     /// Draw `n` below `bound` (at least 1).
-    pub(crate) fn below(self, n: u64, bound: u64) -> u64 {
+    pub fn below(self, n: u64, bound: u64) -> u64 {
         below(self.draw(n), bound)
     }
 
     /// Draw `n` in [0, 1).
-    pub(crate) fn unit(self, n: u64) -> f64 {
+    pub fn unit(self, n: u64) -> f64 {
         unit(self.draw(n))
     }
 }
 
 /// Scales 64 random bits to a number below `bound`.
-pub(crate) fn below(bits: u64, bound: u64) -> u64 {
+pub fn below(bits: u64, bound: u64) -> u64 {
     ((u128::from(bits) * u128::from(bound)) >> 64) as u64
 }
 
 /// Scales 64 random bits to [0, 1).
-pub(crate) fn unit(bits: u64) -> f64 {
+pub fn unit(bits: u64) -> f64 {
     (bits >> 11) as f64 / (1_u64 << 53) as f64
 }
 

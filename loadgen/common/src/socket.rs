@@ -8,7 +8,7 @@ use std::sync::Arc;
 const BUFFER: usize = 4 << 20;
 
 /// A QUIC endpoint at `address`; a server with `server`, else a client only.
-pub(crate) fn endpoint(
+pub fn endpoint(
     address: SocketAddr,
     server: Option<quinn::ServerConfig>,
 ) -> Result<quinn::Endpoint, Failure> {

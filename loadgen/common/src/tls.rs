@@ -17,15 +17,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// ALPN of the gateway protocol.
-pub(crate) const ALPN_GATEWAY: &[u8] = b"payswitch/1";
+pub const ALPN_GATEWAY: &[u8] = b"payswitch/1";
 /// ALPN of the native channel protocol.
-pub(crate) const ALPN_CHANNEL: &[u8] = b"payswitch-channel/1";
+pub const ALPN_CHANNEL: &[u8] = b"payswitch-channel/1";
 
 /// UDP payload before discovery: what every path carries.
 const MTU: u16 = 1_200;
 
 /// Certificate chain, private key and trusted authorities of one end.
-pub(crate) struct Credentials {
+pub struct Credentials {
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     roots: Arc<RootCertStore>,
@@ -33,7 +33,7 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     /// Reads three PEM files.
-    pub(crate) fn load(cert: &Path, key: &Path, ca: &Path) -> Result<Self, Failure> {
+    pub fn load(cert: &Path, key: &Path, ca: &Path) -> Result<Self, Failure> {
         let private = PrivateKeyDer::from_pem_file(key)
             .map_err(|error| unusable("the private key", key, &error))?;
         let mut roots = RootCertStore::empty();
@@ -44,7 +44,7 @@ impl Credentials {
     }
 
     /// QUIC client settings.
-    pub(crate) fn client(
+    pub fn client(
         &self,
         alpn: &[u8],
         transport: TransportConfig,
@@ -67,7 +67,7 @@ impl Credentials {
     }
 
     /// TLS server settings that demand a client certificate.
-    pub(crate) fn tls_server(&self) -> Result<rustls::ServerConfig, Failure> {
+    pub fn tls_server(&self) -> Result<rustls::ServerConfig, Failure> {
         let failed = |error: &dyn std::fmt::Display| Failure::usage(format_args!("TLS: {error}"));
         let provider = Arc::new(crypto_provider());
         let verifier =
@@ -83,7 +83,7 @@ impl Credentials {
     }
 
     /// QUIC server settings that demand a client certificate.
-    pub(crate) fn server(
+    pub fn server(
         &self,
         alpn: &[u8],
         transport: TransportConfig,
@@ -101,7 +101,7 @@ impl Credentials {
 }
 
 /// The certificates of a PEM file.
-pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
+pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
     let chain: Vec<_> = CertificateDer::pem_file_iter(path)
         .and_then(Iterator::collect)
         .map_err(|error| unusable("a certificate", path, &error))?;
@@ -135,7 +135,7 @@ const INITIAL_WINDOW: u64 = 1 << 20;
 
 /// Transport parameters. `streams` bounds what the peer may open in both
 /// directions, `uni` its one-way streams; a silent peer is gone after `idle`.
-pub(crate) fn transport(
+pub fn transport(
     streams: u32,
     uni: u32,
     idle: Duration,
@@ -171,7 +171,7 @@ pub(crate) fn transport(
 
 /// Whether the peer's verified certificate carries the role in its DNS name
 /// `NAME.ROLE.payswitch`.
-pub(crate) fn peer_has_role(quic: &quinn::Connection, role: &str) -> bool {
+pub fn peer_has_role(quic: &quinn::Connection, role: &str) -> bool {
     let chain =
         quic.peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
     let Some(certificate) = chain.as_ref().and_then(|chain| chain.first()) else { return false };

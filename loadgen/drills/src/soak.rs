@@ -4,18 +4,17 @@
 //! Both run the same round: load, a kill under it, a restart, the drain and the audit. The demo is
 //! one narrated round; the soak repeats it with kills at random moments.
 
-use crate::audit::Audit;
-use crate::config::SITES_MAX;
 use crate::drill::{self, ScenarioResult};
-use crate::drive::{Outcome, Phase};
-use crate::exit::{self, Exit, Failure};
-use crate::interrupt::{self, Stop, Watch};
-use crate::live::Progress;
-use crate::report::{self, Events, Mark, Origin, Report};
-use crate::rng::Stream;
 use crate::space::{self, Work};
 use crate::stage::{Again, Cast, Gear, MERCHANTS, MIX, Stage, StoryArgs};
 use clap::Args;
+use loadgen_audit::Audit;
+use loadgen_common::config::SITES_MAX;
+use loadgen_common::rng::Stream;
+use loadgen_common::{Exit, Failure, Stop, Watch, exit, interrupt};
+use loadgen_load::drive::{Outcome, Phase};
+use loadgen_load::measure::live::Progress;
+use loadgen_load::report::{self, Events, Mark, Origin, Report};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -28,7 +27,7 @@ const BROKE_OFF: &str = "aborted: auditing the work done so far";
 
 /// Arguments of `loadgen demo`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct DemoArgs {
+pub struct DemoArgs {
     #[command(flatten)]
     story: StoryArgs,
     /// Requests per second.
@@ -50,7 +49,7 @@ pub(crate) struct DemoArgs {
 
 /// Arguments of `loadgen soak`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct SoakArgs {
+pub struct SoakArgs {
     #[command(flatten)]
     story: StoryArgs,
     /// Requests per second.
@@ -72,7 +71,7 @@ struct Kill {
 }
 
 /// Runs the demo.
-pub(crate) async fn demo(args: &DemoArgs, stop: &Stop) -> Result<(), Failure> {
+pub async fn demo(args: &DemoArgs, stop: &Stop) -> Result<(), Failure> {
     if !(4..=30).contains(&args.seconds) {
         return Err(Failure::usage("--seconds: expected 4 to 30"));
     }
@@ -220,7 +219,7 @@ async fn killed_and_restarted(
 }
 
 /// Runs the soak.
-pub(crate) async fn soak(args: &SoakArgs, stop: &Stop) -> Result<(), Failure> {
+pub async fn soak(args: &SoakArgs, stop: &Stop) -> Result<(), Failure> {
     if !(1..=10_000).contains(&args.kills) {
         return Err(Failure::usage("--kills: expected 1 to 10000"));
     }

@@ -4,8 +4,8 @@
 //! The estimates come from measured runs and are generous. Pure except for querying the disk;
 //! tested with made-up disks.
 
-use crate::exit::Failure;
-use crate::plan::Mix;
+use loadgen_common::Failure;
+use loadgen_load::plan::Mix;
 use std::path::{Path, PathBuf};
 
 const MIB: f64 = 1_048_576.0;
@@ -106,7 +106,7 @@ fn fits(dir: &Path, needed: f64, free: f64) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exit::Exit;
+    use loadgen_common::Exit;
 
     const GIB: f64 = 1024.0 * MIB;
 

@@ -4,23 +4,22 @@
 
 mod switches;
 
-use crate::acks::AckWriter;
-use crate::audit::{self, Audit, EventsDue, Evidence, Moment, Source};
-use crate::authority::Authority;
-use crate::channel::web::Kind;
-use crate::channel::{PLAN_LOADED, PLAN_REJECTED};
-use crate::cluster::admin::values;
-use crate::cluster::{Deployment, Process, Provider, Relay, Served, Setup, Stats};
-use crate::drive::{Known, Options, Part, Phase, Session};
-use crate::encode::Encoder;
-use crate::exit::{Exit, Failure};
-use crate::interrupt::{self, Stop, Watch};
-use crate::live::Progress;
-use crate::pace::{Pace, TICK};
-use crate::plan::{Mix, Params, Plan, REACH, SEEDED_BELOW};
-use crate::rng::Stream;
-use crate::schedule::Arrival;
 use clap::Args;
+use loadgen_audit::{Audit, EventsDue, Evidence, Moment, Source};
+use loadgen_cluster::{Deployment, Process, Provider, Relay, Served, Setup, Stats};
+use loadgen_common::admin::values;
+use loadgen_common::authority::Authority;
+use loadgen_common::rng::Stream;
+use loadgen_common::{Exit, Failure, Stop, Watch, interrupt};
+use loadgen_load::acks::AckWriter;
+use loadgen_load::drive::{Known, Options, Part, Phase, Session};
+use loadgen_load::measure::live::Progress;
+use loadgen_load::pace::{Pace, TICK};
+use loadgen_load::plan::encode::Encoder;
+use loadgen_load::plan::schedule::Arrival;
+use loadgen_load::plan::{Mix, Params, Plan, REACH, SEEDED_BELOW};
+use loadgen_simulators::web::Kind;
+use loadgen_simulators::{PLAN_LOADED, PLAN_REJECTED};
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -159,7 +158,7 @@ impl Stage {
 
     async fn started(args: &StoryArgs, cast: &Cast<'_>) -> Result<Self, Failure> {
         cast.check()?;
-        let payswitch = args.payswitch.clone().map_or_else(audit::payswitch_beside, Ok)?;
+        let payswitch = args.payswitch.clone().map_or_else(loadgen_audit::payswitch_beside, Ok)?;
         let deployment = Deployment::init(Setup {
             cell: None,
             payswitch,
@@ -561,13 +560,13 @@ impl Stage {
     pub(crate) fn audit(&self) -> Result<Audit, Failure> {
         let moment =
             Moment { settled: !self.leaves_open, events: self.events_due(), at_rest: false };
-        audit::audit(&self.evidence(), moment)
+        loadgen_audit::audit(&self.evidence(), moment)
     }
 
     /// Audits the logs of killed sites, in which payments may be open.
     pub(crate) fn audit_killed(&self) -> Result<Audit, Failure> {
         let moment = Moment { settled: false, events: EventsDue::None, at_rest: false };
-        audit::audit(&self.evidence(), moment)
+        loadgen_audit::audit(&self.evidence(), moment)
     }
 
     /// Audits a drill that broke off. Payments that are about to end may end. Then the sites are
@@ -582,7 +581,10 @@ impl Stage {
         for process in self.switches.take_all() {
             process.kill().await;
         }
-        audit::audit(&evidence, Moment { settled: false, events: EventsDue::None, at_rest: false })
+        loadgen_audit::audit(
+            &evidence,
+            Moment { settled: false, events: EventsDue::None, at_rest: false },
+        )
     }
 
     /// Queries every payment once more. All sites run, have caught up and know every payment, so a
@@ -630,7 +632,7 @@ impl Stage {
             Ok(()) => Moment { settled, events, at_rest: true },
             Err(_) => Moment { settled: false, events: EventsDue::None, at_rest: false },
         };
-        (audit::audit(&evidence, moment), ended.and(booked))
+        (loadgen_audit::audit(&evidence, moment), ended.and(booked))
     }
 }
 

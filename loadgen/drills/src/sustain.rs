@@ -3,19 +3,18 @@
 mod wallets;
 mod webhooks;
 
-use crate::audit::{self, EventsDue, Evidence, Moment, Source};
-use crate::channel::Distribution;
-use crate::cluster::{Deployment, Process, Setup};
-use crate::config::SITES_MAX;
-use crate::exit::{self, Exit, Failure};
-use crate::goal::Goal;
-use crate::interrupt::{Stop, Watch};
-use crate::pace::TICK_US;
-use crate::report::{self, Report};
-use crate::run::{self, RunArgs};
 use crate::space;
 use crate::stage::{StoryArgs, all_started, all_stopped};
 use clap::{Args, FromArgMatches};
+use loadgen_audit::{EventsDue, Evidence, Moment, Source};
+use loadgen_cluster::{Deployment, Process, Setup};
+use loadgen_common::config::SITES_MAX;
+use loadgen_common::{Exit, Failure, Stop, Watch, exit};
+use loadgen_load::measure::goal::Goal;
+use loadgen_load::pace::TICK_US;
+use loadgen_load::report::{self, Report};
+use loadgen_load::run::{self, RunArgs};
+use loadgen_simulators::Distribution;
 use std::path::PathBuf;
 use std::time::Duration;
 use webhooks::Deliveries;
@@ -26,7 +25,7 @@ const SETTLE_MAX: Duration = Duration::from_secs(20);
 
 /// Arguments of `loadgen sustain`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct SustainArgs {
+pub struct SustainArgs {
     #[command(flatten)]
     story: StoryArgs,
     /// Payments per second.
@@ -124,7 +123,7 @@ impl SustainArgs {
 }
 
 /// Runs the command.
-pub(crate) async fn run(args: &SustainArgs, stop: &Stop) -> Result<(), Failure> {
+pub async fn run(args: &SustainArgs, stop: &Stop) -> Result<(), Failure> {
     for path in [&args.json, &args.report].into_iter().flatten() {
         exit::writable(path)?;
     }
@@ -137,7 +136,7 @@ pub(crate) async fn run(args: &SustainArgs, stop: &Stop) -> Result<(), Failure> 
         return wallets::run(args).await;
     }
     let deployment = Deployment::init(Setup {
-        payswitch: args.story.payswitch.clone().map_or_else(audit::payswitch_beside, Ok)?,
+        payswitch: args.story.payswitch.clone().map_or_else(loadgen_audit::payswitch_beside, Ok)?,
         dir: args.story.dir.clone(),
         port_base: args.port_base,
         merchants: MERCHANTS,
@@ -210,7 +209,7 @@ fn check(deployment: &Deployment, is_full: bool, report: &mut Report) -> Result<
         logs: deployment.sites().map(dump).collect(),
         cell: 0,
     };
-    report.tally = audit::tally(&evidence)?;
+    report.tally = loadgen_audit::tally(&evidence)?;
     match report.tally {
         Some(tally) => println!(
             "tally     {} payments: acknowledgements, charges and every site's books agree",
@@ -223,7 +222,7 @@ fn check(deployment: &Deployment, is_full: bool, report: &mut Report) -> Result<
     }
     deployment.sites().try_for_each(|site| deployment.verify_log(site))?;
     let moment = Moment { settled: true, events: EventsDue::None, at_rest: true };
-    let audit = audit::audit(&evidence, moment)?;
+    let audit = loadgen_audit::audit(&evidence, moment)?;
     audit.print();
     report.set_audit(&audit);
     audit.verdict()

@@ -5,9 +5,9 @@
 //! skips a torn last record (the generator was killed); earlier damage is an error. Knows nothing
 //! of a payment beyond its record. Tested on whole, truncated and damaged files.
 
-use crate::exit::Failure;
-use crate::growing::GrowingFile;
 use crate::plan::Params;
+use loadgen_common::Failure;
+use loadgen_common::growing::GrowingFile;
 use protocol::code::Code;
 use std::fs::File;
 use std::io::{BufReader, Read, Seek, SeekFrom, Write};
@@ -23,45 +23,45 @@ const BUFFER_MAX: usize = 1 << 20;
 
 /// One answer, or the lack of one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ack {
+pub struct Ack {
     /// Number of the request in its plan; of the payment for a later query.
-    pub(crate) n: u64,
+    pub n: u64,
     /// Transaction id; 0 if the answer had none.
-    pub(crate) transaction: u64,
+    pub transaction: u64,
     /// Amount in the answer, minor units.
-    pub(crate) amount: i64,
+    pub amount: i64,
     /// Total refunded amount in the answer, minor units.
-    pub(crate) refunded: i64,
+    pub refunded: i64,
     /// Microseconds since the run began.
-    pub(crate) at_us: u64,
+    pub at_us: u64,
     /// Result code, as on the wire.
-    pub(crate) code: u16,
+    pub code: u16,
     /// State, as on the wire: of the payment, or of the refund for a refund request.
-    pub(crate) state: u8,
+    pub state: u8,
     /// [`flag`] bits.
-    pub(crate) flags: u8,
+    pub flags: u8,
 }
 
 /// Bits of [`Ack::flags`].
-pub(crate) mod flag {
+pub mod flag {
     /// The answer is marked as a replay of a stored answer.
     pub(crate) const REPLAYED: u8 = 1;
     /// Answer to a query made after the run, not to request `n` itself.
-    pub(crate) const REQUERY: u8 = 2;
+    pub const REQUERY: u8 = 2;
     /// No answer by the deadline: the outcome is unknown.
-    pub(crate) const UNKNOWN: u8 = 4;
+    pub const UNKNOWN: u8 = 4;
     /// No answer but an outcome event: `n` is the payment, or the refund's request;
     /// `refunded` holds the event's id and `code` its sequence.
-    pub(crate) const EVENT: u8 = 8;
+    pub const EVENT: u8 = 8;
     /// The event is about a refund; about one of our own when `n` is a payment.
-    pub(crate) const REFUND: u8 = 16;
+    pub const REFUND: u8 = 16;
     /// Merchant, currency or refund number of the event are not the plan's.
-    pub(crate) const ODD: u8 = 32;
+    pub const ODD: u8 = 32;
 }
 
 impl Ack {
     /// Whether the request was carried out.
-    pub(crate) fn is_ok(&self) -> bool {
+    pub fn is_ok(&self) -> bool {
         self.code == Code::Ok.wire() && self.flags & flag::UNKNOWN == 0
     }
 
@@ -101,11 +101,11 @@ impl Ack {
 }
 
 /// Appends answers.
-pub(crate) struct AckWriter(GrowingFile);
+pub struct AckWriter(GrowingFile);
 
 impl AckWriter {
     /// Creates the log of a run in `dir`.
-    pub(crate) fn create(dir: &Path, params: &Params) -> Result<Self, Failure> {
+    pub fn create(dir: &Path, params: &Params) -> Result<Self, Failure> {
         let path = free_path(dir, params.run_id);
         let failed = |error: std::io::Error| {
             Failure::environment(format_args!("cannot write {}: {error}", path.display()))
@@ -122,12 +122,12 @@ impl AckWriter {
     }
 
     /// Buffers a record until the next [`AckWriter::flush`].
-    pub(crate) fn push(&mut self, ack: &Ack) {
+    pub fn push(&mut self, ack: &Ack) {
         ack.encode(self.0.buffer());
     }
 
     /// Writes the buffered records.
-    pub(crate) fn flush(&mut self) -> Result<(), Failure> {
+    pub fn flush(&mut self) -> Result<(), Failure> {
         self.0.flush()
     }
 }
@@ -139,20 +139,20 @@ fn free_path(dir: &Path, run_id: u64) -> PathBuf {
 }
 
 /// A log that is read back, record by record: it may be larger than memory.
-pub(crate) struct AckLog {
+pub struct AckLog {
     /// The plan's parameters.
-    pub(crate) params: Params,
+    pub params: Params,
     path: PathBuf,
     /// Where the records begin.
     start: u64,
     count: u64,
     /// Bytes of a torn record at the end.
-    pub(crate) torn: u64,
+    pub torn: u64,
 }
 
 impl AckLog {
     /// Opens a log and reads its head.
-    pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
+    pub fn open(path: &Path) -> Result<Self, Failure> {
         let failed = |reason: &dyn std::fmt::Display| failed(path, reason);
         let mut file = File::open(path).map_err(|error| failed(&error))?;
         let mut head = [0; 16];
@@ -175,7 +175,7 @@ impl AckLog {
     }
 
     /// Passes each record to `take`, in answer order. A damaged record is an error that names it.
-    pub(crate) fn each(&self, mut take: impl FnMut(Ack)) -> Result<(), Failure> {
+    pub fn each(&self, mut take: impl FnMut(Ack)) -> Result<(), Failure> {
         let failed = |reason: &dyn std::fmt::Display| failed(&self.path, reason);
         let mut file = File::open(&self.path).map_err(|error| failed(&error))?;
         file.seek(SeekFrom::Start(self.start)).map_err(|error| failed(&error))?;
@@ -195,7 +195,7 @@ fn failed(path: &Path, reason: &dyn std::fmt::Display) -> Failure {
 }
 
 /// The acknowledgement logs of a directory, in order of their names.
-pub(crate) fn logs_of(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
+pub fn logs_of(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let entries = std::fs::read_dir(dir)
         .map_err(|error| Failure::usage(format_args!("cannot read {}: {error}", dir.display())))?;
     let mut paths: Vec<PathBuf> = entries
@@ -208,11 +208,11 @@ pub(crate) fn logs_of(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
 
 /// A multiset of payments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
-pub(crate) struct Tally {
+pub struct Tally {
     /// Their number.
-    pub(crate) payments: u64,
+    pub payments: u64,
     /// Minor units.
-    pub(crate) amount: i64,
+    pub amount: i64,
     /// The sum of each order's digest times its amount, which does not depend on their order.
     #[serde(skip)]
     fingerprint: u128,
@@ -220,7 +220,7 @@ pub(crate) struct Tally {
 
 impl Tally {
     /// Counts a payment.
-    pub(crate) fn add(&mut self, digest: [u8; 16], amount: i64) {
+    pub fn add(&mut self, digest: [u8; 16], amount: i64) {
         self.payments += 1;
         self.amount = self.amount.wrapping_add(amount);
         let term = u128::from_le_bytes(digest).wrapping_mul(amount as u128);

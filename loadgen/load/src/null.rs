@@ -4,11 +4,10 @@
 //! Keeps no state, verifies no signature, writes nothing. A figure measured
 //! against it is the generator's ceiling, never the switch's.
 
-use crate::config::SiteFile;
-use crate::exit::Failure;
-use crate::socket;
-use crate::tls::{self, ALPN_GATEWAY, Credentials};
 use bytes::{Bytes, BytesMut};
+use loadgen_common::config::SiteFile;
+use loadgen_common::tls::{self, ALPN_GATEWAY, Credentials};
+use loadgen_common::{Failure, socket};
 use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::frame::{Header, Splitter};
 use protocol::id::{ShortText, TransactionId};
@@ -16,11 +15,11 @@ use protocol::message::{Hello, OrderReply, Pay, Refund, RefundReply, kind};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Requests in flight that a connection may have, unless told otherwise.
-pub(crate) const IN_FLIGHT_MAX: u32 = 65_536;
+pub const IN_FLIGHT_MAX: u32 = 65_536;
 const IDLE: Duration = Duration::from_secs(3);
 
 /// Serves in the place of the site until the process is stopped.
-pub(crate) async fn serve(site: &SiteFile, window: u32) -> Result<(), Failure> {
+pub async fn serve(site: &SiteFile, window: u32) -> Result<(), Failure> {
     let gateway = &site.gateway;
     let credentials = Credentials::load(&gateway.cert, &gateway.key, &gateway.ca)?;
     let config = credentials.server(ALPN_GATEWAY, tls::transport(64, 0, IDLE, None))?;

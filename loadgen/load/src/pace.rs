@@ -7,8 +7,8 @@
 //! it. The runtime's timers are never used: their median lateness is half a millisecond. Tested,
 //! loosely, by its lateness.
 
-use crate::host::Stalls;
-use crate::schedule::Schedule;
+use crate::measure::host::Stalls;
+use crate::plan::schedule::Schedule;
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
@@ -25,7 +25,7 @@ use tokio::io::unix::AsyncFd;
 
 /// How the pacer waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Pace {
+pub enum Pace {
     /// Send all due requests once per tick. Uses a few percent of a core.
     Tick,
     /// Sleep until each planned send time. Uses a whole core at high rates.
@@ -36,9 +36,9 @@ pub(crate) enum Pace {
 
 /// The default tick. Shorter ones make hypervisors pause a guest's cores, which adds more to the
 /// tail than the wait for the tick does. That wait counts as latency.
-pub(crate) const TICK: Duration = Duration::from_micros(TICK_US);
+pub const TICK: Duration = Duration::from_micros(TICK_US);
 /// The same in microseconds.
-pub(crate) const TICK_US: u64 = 1_000;
+pub const TICK_US: u64 = 1_000;
 const SPIN_NS: u64 = 50_000;
 /// Longest sleep, so that a stopped pacer ends soon.
 const SLEEP_MAX: Duration = Duration::from_millis(20);
@@ -216,7 +216,7 @@ fn tighten_timer_slack() {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schedule::Arrival;
+    use crate::plan::schedule::Arrival;
 
     fn runtime() -> tokio::runtime::Runtime {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()

@@ -2,21 +2,20 @@
 
 use crate::acks::AckWriter;
 use crate::backlog::{Monitor, Scope};
-use crate::config::{GatewayFile, Merchant};
 use crate::drive::{DURATION_MAX, IN_FLIGHT_LIMIT, Options, Part, Phase, Session};
-use crate::encode::Encoder;
-use crate::exit::{self, Failure};
-use crate::goal::Goal;
 use crate::http::{self, HttpArgs};
-use crate::interrupt::{Stop, Watch};
-use crate::live::Progress;
+use crate::measure::goal::Goal;
+use crate::measure::live::Progress;
 use crate::pace::{Pace, TICK_US};
+use crate::plan::encode::Encoder;
+use crate::plan::schedule::Arrival;
 use crate::plan::{Mix, Params, Plan, REACH, RUN_ID_MAX};
 use crate::report::{self, Events, Origin, Report};
-use crate::schedule::Arrival;
-use crate::units::parse_percent;
 use crate::workers;
 use clap::Args;
+use loadgen_common::config::{GatewayFile, Merchant};
+use loadgen_common::units::parse_percent;
+use loadgen_common::{Failure, Stop, Watch, exit};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -31,7 +30,7 @@ const SITE_CONNECTIONS_MAX: usize = 16;
 
 /// The arguments that define the requests, shared by all commands that send any.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct LoadArgs {
+pub struct LoadArgs {
     /// The gateway's configuration, gateway.toml.
     #[arg(long)]
     pub(crate) config: PathBuf,
@@ -110,9 +109,10 @@ pub(crate) struct LoadArgs {
 
 /// Arguments of `loadgen run`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct RunArgs {
+pub struct RunArgs {
+    /// The options that it shares with `search`.
     #[command(flatten)]
-    pub(crate) load: LoadArgs,
+    pub load: LoadArgs,
     #[command(flatten)]
     pub(crate) http: HttpArgs,
     /// Requests per second.
@@ -159,11 +159,7 @@ pub(crate) struct RunArgs {
 impl LoadArgs {
     /// Builds the plan and its encoder. Queries and refunds refer to payments that are at least
     /// `lag` requests old, so the first `lag` requests are all pays.
-    pub(crate) fn plan(
-        &self,
-        gateway: &GatewayFile,
-        lag: u64,
-    ) -> Result<(Rc<Plan>, Encoder), Failure> {
+    pub fn plan(&self, gateway: &GatewayFile, lag: u64) -> Result<(Rc<Plan>, Encoder), Failure> {
         let mut merchants: Vec<Merchant> = gateway.load_merchants()?;
         if let Some(wanted) = self.merchants {
             if !(1..=merchants.len()).contains(&wanted) {
@@ -247,7 +243,7 @@ pub(crate) fn lag_at(rate: f64) -> u64 {
 impl RunArgs {
     /// Requests after which a payment can be referred to. In a closed loop no more than
     /// those in flight can be open.
-    pub(crate) fn lag(&self) -> u64 {
+    pub fn lag(&self) -> u64 {
         let closed = self.closed.map(|in_flight| in_flight.max(1) as u64);
         closed.unwrap_or_else(|| lag_at(self.rate.unwrap_or(1.0)))
     }
@@ -301,13 +297,13 @@ fn seconds(option: &str, value: f64) -> Result<Duration, Failure> {
 }
 
 /// The default name of a run's series.
-pub(crate) fn label(sites: usize, is_http: bool) -> String {
+pub fn label(sites: usize, is_http: bool) -> String {
     let plural = if sites == 1 { "" } else { "s" };
     format!("{sites} site{plural}, {}", if is_http { "HTTP" } else { "QUIC" })
 }
 
 /// Runs the load and reports. `stop` ends it early.
-pub(crate) async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> {
+pub async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> {
     let gateway = GatewayFile::load(&args.load.config)?;
     for path in [&args.json, &args.report, &args.hlog].into_iter().flatten() {
         exit::writable(path)?;

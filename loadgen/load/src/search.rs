@@ -5,19 +5,18 @@
 
 mod bisect;
 
-pub(crate) use bisect::{Search, Verdict, Want};
+pub use bisect::{Search, Verdict, Want};
 
-use self::bisect::{CONFIRMATIONS, RATE_MIN, TRIES_MAX};
 use crate::backlog::{self, Monitor, Sustained};
-use crate::config::GatewayFile;
 use crate::drive::{Phase, Session};
-use crate::exit::{self, Exit, Failure};
-use crate::goal::Goal;
-use crate::interrupt::{Stop, Watch};
+use crate::measure::goal::Goal;
+use crate::plan::schedule::Arrival;
 use crate::report::{self, Origin, Report};
 use crate::run::{LoadArgs, lag_at};
-use crate::schedule::Arrival;
+use bisect::{CONFIRMATIONS, RATE_MIN, TRIES_MAX};
 use clap::Args;
+use loadgen_common::config::GatewayFile;
+use loadgen_common::{Exit, Failure, Stop, Watch, exit};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,7 +26,7 @@ const RATE_SHARE_MIN: f64 = 0.99;
 
 /// Arguments of `loadgen search`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct SearchArgs {
+pub struct SearchArgs {
     #[command(flatten)]
     load: LoadArgs,
     /// A goal every step must meet, such as p99=10ms.
@@ -171,7 +170,7 @@ fn ms(us: Option<u64>) -> String {
 }
 
 /// Runs the command.
-pub(crate) async fn run(args: &SearchArgs, stop: &Stop) -> Result<(), Failure> {
+pub async fn run(args: &SearchArgs, stop: &Stop) -> Result<(), Failure> {
     let gateway = GatewayFile::load(&args.load.config)?;
     let duration = Duration::try_from_secs_f64(args.step_seconds)
         .ok()
@@ -203,7 +202,7 @@ pub(crate) async fn run(args: &SearchArgs, stop: &Stop) -> Result<(), Failure> {
             duration,
             warmup: duration.mul_f64(0.2),
             closed: None,
-            live: crate::live::Progress::Silent,
+            live: crate::measure::live::Progress::Silent,
             traced: false,
         };
         if steps.last().is_some_and(|step| !step.kept) {

@@ -1,12 +1,12 @@
 //! Fixtures that the tests of several crates share.
 
 use crate::drive::Outcome;
-use crate::host::Host;
 use crate::measure::Measure;
+use crate::measure::host::Host;
 use crate::plan::{Mix, Params, REACH};
 
 /// A plan with a bit of everything.
-pub(crate) fn params() -> Params {
+pub fn params() -> Params {
     Params {
         seed: 42,
         run_id: 0x123_4567_89ab,
@@ -28,17 +28,17 @@ pub(crate) fn params() -> Params {
 }
 
 /// As [`params`], with closes, reverses, bad signatures and a hot merchant too.
-pub(crate) fn all_kinds() -> Params {
+pub fn all_kinds() -> Params {
     let mix = Mix { close: 4, reverse: 2, ..params().mix };
     Params { mix, bad_signatures_ppm: 5_000, hot_ppm: 200_000, ..params() }
 }
 
 /// A load that measured this and nothing else.
-pub(crate) fn outcome_of(measure: Measure) -> Outcome {
+pub fn outcome_of(measure: Measure) -> Outcome {
     Outcome {
         measure,
         trace: Vec::new(),
-        timeline: crate::series::Timeline::default(),
+        timeline: crate::measure::series::Timeline::default(),
         start: std::time::Instant::now(),
         cpu_s: 0.1,
         host: Host::default(),

@@ -5,14 +5,12 @@
 //! together, when all of them are connected. Tested with real processes.
 
 use crate::acks::AckWriter;
-use crate::cli;
-use crate::config::GatewayFile;
 use crate::drive::{Options, Outcome, Part, Phase, Session};
-use crate::exit::Failure;
-use crate::interrupt::Stop;
-use crate::live::Progress;
+use crate::measure::live::Progress;
 use crate::plan::Params;
 use crate::run::RunArgs;
+use loadgen_common::config::GatewayFile;
+use loadgen_common::{Failure, Stop, on_runtime};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Barrier;
@@ -110,7 +108,7 @@ pub(crate) async fn drive(
             start: Arc::clone(&start),
             stop: told,
         };
-        ended.spawn_blocking(move || cli::on_runtime(worker.drive()));
+        ended.spawn_blocking(move || on_runtime(worker.drive()));
     }
     let mut driven = Vec::new();
     while driven.len() < count {

@@ -4,8 +4,8 @@
 //! Pure. Tested on parsing, shares and purity.
 
 use super::waiting::Slow;
-use crate::rng::{Stream, unit};
-use crate::units::{parse_duration_ns, parse_percent};
+use loadgen_common::rng::{Stream, unit};
+use loadgen_common::units::{parse_duration_ns, parse_percent};
 use std::time::Duration;
 
 /// Streams of the seed, behind those of `waiting`.
@@ -14,7 +14,7 @@ const UNCHECKED: u64 = 13;
 
 /// How long the channel takes to answer.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Distribution {
+pub enum Distribution {
     /// At once.
     None,
     /// Always the same, nanoseconds.
@@ -27,7 +27,7 @@ pub(crate) enum Distribution {
 
 impl Distribution {
     /// Reads `none`, `2ms`, `uniform:1ms..5ms` or `exp:3ms`.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let usage = || format!("{text:?}: expected none, 2ms, uniform:1ms..5ms or exp:3ms");
         let duration = |text: &str| parse_duration_ns(text).ok_or_else(usage);
         if text == "none" {
@@ -273,7 +273,7 @@ impl Fate {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rng::mix64;
+    use loadgen_common::rng::mix64;
 
     #[test]
     fn fates_repeat_and_hit_the_planned_share() {

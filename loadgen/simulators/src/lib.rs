@@ -1,37 +1,42 @@
-//! `loadgen channel`: a simulated provider, as a process of its own.
+//! Simulated providers (`loadgen channel`), and the payer's phone (`loadgen phone`).
+//!
+//! Each provider has a folder, and `services` lists them. `web` is the frame of those that speak
+//! HTTPS. They write the ledgers that the audit reads, and share no code with the switch's adapters.
+#![forbid(unsafe_code)]
+#![warn(clippy::print_stdout, clippy::print_stderr)]
 
-pub(crate) mod acquirer;
-pub(crate) mod alipay;
-pub(crate) mod book;
-mod charges;
+#[macro_use]
+extern crate loadgen_common;
+
+pub mod acquirer;
+pub mod alipay;
 mod faults;
-pub(crate) mod ledger;
-mod native;
-pub(crate) mod number;
+pub mod native;
+pub mod phone;
 mod plan;
-pub(crate) mod services;
-pub(crate) mod test_values;
-pub(crate) mod unionpay;
+pub mod services;
+pub mod test_values;
+pub mod unionpay;
 mod waiting;
-pub(crate) mod web;
-pub(crate) mod wechatpay;
+pub mod web;
+pub mod wechatpay;
 
-use crate::config::channel_kind;
-use crate::exit::Failure;
-use crate::interrupt::Stop;
 use clap::Args;
-pub(crate) use faults::Distribution;
-pub(crate) use plan::FaultArgs;
+pub use faults::Distribution;
+use loadgen_common::config::channel_kind;
+use loadgen_common::{Failure, Stop};
+pub use plan::FaultArgs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 /// A simulator prints one of these after SIGHUP. Drills and scripts wait for them.
-pub(crate) const PLAN_LOADED: &str = "plan taken over";
-pub(crate) const PLAN_REJECTED: &str = "fault plan rejected";
+pub const PLAN_LOADED: &str = "plan taken over";
+/// The new plan is invalid, and the old one stays.
+pub const PLAN_REJECTED: &str = "fault plan rejected";
 
 /// Arguments of `loadgen channel`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct ChannelArgs {
+pub struct ChannelArgs {
     /// The channel's configuration, channel.toml.
     #[arg(long)]
     pub(crate) config: PathBuf,
@@ -61,7 +66,7 @@ impl ChannelArgs {
 }
 
 /// Serves until `stop`, or writes the files for it.
-pub(crate) async fn run(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> {
+pub async fn run(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> {
     if let Some(kind) = args.init.as_deref().and_then(services::named) {
         println!("{}", (kind.create)(&args.config, args.listen)?);
         return Ok(());

@@ -8,14 +8,14 @@ use super::waiting::Slow;
 use super::web::bill::BillFaults;
 use super::web::plan::WebFaults;
 use super::wechatpay::WechatFaults;
-use crate::exit::Failure;
-use crate::units::parse_percent;
 use clap::{Args, Parser};
+use loadgen_common::Failure;
+use loadgen_common::units::parse_percent;
 use std::path::Path;
 
 /// The faults to inject.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct FaultArgs {
+pub struct FaultArgs {
     /// How long a response takes: none, 2ms, uniform:1ms..5ms, exp:3ms (to about 1 ms).
     #[arg(long, default_value = "none", value_parser = Distribution::parse)]
     pub(crate) latency: Distribution,
@@ -104,7 +104,7 @@ const PLAN_MAX: u64 = 64 << 10;
 
 impl FaultArgs {
     /// Reads a plan: arguments as on a command line, lines with `#` left out.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let lines = text.lines().map(str::trim);
         let words = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
         PlanFile::try_parse_from(words.flat_map(str::split_whitespace))

@@ -3,7 +3,7 @@
 use super::web::Kind;
 
 /// All of them. A deployment has ports for four.
-pub(crate) const SERVICES: &[&Kind] = &[
+pub const SERVICES: &[&Kind] = &[
     &super::wechatpay::KIND,
     &super::alipay::KIND,
     &super::unionpay::KIND,
@@ -12,7 +12,7 @@ pub(crate) const SERVICES: &[&Kind] = &[
 
 impl Kind {
     /// Whether it takes QR orders and code payments. Otherwise it is the acquirer's host.
-    pub(crate) fn is_wallet(&self) -> bool {
+    pub fn is_wallet(&self) -> bool {
         *self != super::acquirer::KIND
     }
 }

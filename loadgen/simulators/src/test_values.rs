@@ -11,11 +11,16 @@ pub(super) const LATE_NS: u64 = 5_000_000_000;
 
 /// An outcome, whose discriminant is the payment's amount in minor units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TestValue {
+pub enum TestValue {
+    /// The provider declines it.
     Declined = 400_001,
+    /// The payer never pays.
     NeverPaid = 400_002,
+    /// The payer takes some seconds.
     PaidLate = 400_003,
+    /// The provider's response is lost.
     ResponseLost = 400_004,
+    /// It is paid, and its refunds fail.
     RefundFailed = 400_005,
 }
 

@@ -4,9 +4,9 @@
 //! Pure. Tested on shares and on `time_expire`, and with the book.
 
 use super::faults::{Distribution, Faults};
-use super::number::Number;
-use crate::rng::Stream;
-use crate::units::parse_percent;
+use loadgen_common::number::Number;
+use loadgen_common::rng::Stream;
+use loadgen_common::units::parse_percent;
 use protocol::code::Reason;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -147,7 +147,7 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rng::mix64;
+    use loadgen_common::rng::mix64;
 
     #[test]
     fn payers_act_by_their_shares_and_never_behind_the_expiry() {

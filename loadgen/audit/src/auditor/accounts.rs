@@ -2,16 +2,16 @@
 //!
 //! Pure. Tested with the books.
 
-use super::books::Books;
-use super::table::Attempt;
-use crate::channel::number::Number;
+use super::Books;
+use crate::table::Attempt;
+use loadgen_common::number::Number;
 
 /// The rule that a request to the wrong account violates.
 const WRONG_ACCOUNT: u8 = 23;
 
 impl Books {
     /// The log names the account of an attempt; native channels know none.
-    pub(super) fn names_account(&mut self, at: u32, attempt: u8, account: &str) {
+    pub(crate) fn names_account(&mut self, at: u32, attempt: u8, account: &str) {
         if !account.is_empty() {
             self.accounts.insert((at, attempt), account.into());
         }

@@ -3,23 +3,23 @@
 //!
 //! Pure. Tested with the books.
 
+use super::Books;
 use super::bookings::CLOCK_SLACK_MS;
-use super::books::Books;
-use super::table::{ATTEMPTS_MAX, Attempt, Cancel, Charge};
-use crate::channel::book::Entry;
+use crate::table::{ATTEMPTS_MAX, Attempt, Cancel, Charge};
+use loadgen_simulators::native::book::Entry;
 use protocol::channel::kind;
 use std::collections::HashMap;
 
 #[derive(Default)]
-pub(super) struct Restored {
+pub(crate) struct Restored {
     /// The time of the newest restore with a hold.
-    pub(super) since_ms: Option<u64>,
+    pub(crate) since_ms: Option<u64>,
     /// The adopted attempt of each such payment.
-    pub(super) adopted: HashMap<u32, u8>,
+    pub(crate) adopted: HashMap<u32, u8>,
 }
 
 impl Restored {
-    pub(super) fn open(&mut self, at_us: u64) {
+    pub(crate) fn open(&mut self, at_us: u64) {
         self.since_ms = self.since_ms.max(Some(at_us / 1_000));
     }
 }

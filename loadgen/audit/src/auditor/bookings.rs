@@ -2,10 +2,10 @@
 //!
 //! Pure. Tested with the books.
 
-use super::books::{Books, ORPHAN_ORDINAL};
-use super::table::{Attempt, Cancel, Charge};
-use crate::channel::book::Entry;
-use crate::channel::number::{EXTERNAL, Number};
+use super::{Books, ORPHAN_ORDINAL};
+use crate::table::{Attempt, Cancel, Charge};
+use loadgen_common::number::{EXTERNAL, Number};
+use loadgen_simulators::native::book::Entry;
 use protocol::channel::{ChannelStatus, kind};
 
 /// Clocks of log and channel may differ by this.
@@ -13,7 +13,7 @@ pub(super) const CLOCK_SLACK_MS: u64 = 1_000;
 
 impl Books {
     /// Prefetches the memory for a payment's look-up.
-    pub(super) fn warm(&self, digest: &[u8; 16]) {
+    pub(crate) fn warm(&self, digest: &[u8; 16]) {
         self.table.warm(digest);
     }
 

@@ -3,10 +3,10 @@
 //! Only a capture makes the attempt succeed and its charge stand, so the rules of refunds catch a
 //! refund of anything uncaptured. Pure. Tested with the books.
 
-use super::books::Books;
-use super::log::{Ending, Fact, Line};
-use super::table::{Attempt, Cancel, Charge};
-use crate::channel::book::Entry;
+use super::Books;
+use crate::log::{Ending, Fact, Line};
+use crate::table::{Attempt, Cancel, Charge};
+use loadgen_simulators::native::book::Entry;
 use protocol::channel::{ChannelStatus, kind};
 
 const ONE_CAPTURE: u8 = 28;

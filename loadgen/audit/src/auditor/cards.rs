@@ -5,12 +5,12 @@
 
 mod lost;
 
+use super::Books;
 use super::bookings::CLOCK_SLACK_MS;
-use super::books::Books;
-use super::table::Attempt;
-use crate::channel::acquirer::ledger::{Did, Entry, Terms};
-use crate::channel::book;
-use crate::channel::number::Number;
+use crate::table::Attempt;
+use loadgen_common::number::Number;
+use loadgen_simulators::acquirer::ledger::{Did, Entry, Terms};
+use loadgen_simulators::native::book;
 use protocol::channel::{ChannelStatus, kind};
 use std::collections::{BTreeMap, HashMap};
 
@@ -22,21 +22,23 @@ const CURRENCIES: [(&str, &[u8; 3]); 5] =
 
 /// What became of the purchases by card.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
-pub(crate) struct Purchases {
+pub struct Purchases {
     /// They reached the host's connection.
     pub(crate) sent: u64,
-    pub(crate) paid: u64,
-    pub(crate) partly_approved: u64,
+    /// They were paid.
+    pub paid: u64,
+    /// The host approved only a part of the amount.
+    pub partly_approved: u64,
     /// The host got a reversal, with or without the purchase.
-    pub(crate) reversed: u64,
+    pub reversed: u64,
     /// The first reversal came from another site than the purchase.
-    pub(crate) reversed_elsewhere: u64,
+    pub reversed_elsewhere: u64,
     /// They were booked after a reversal had come.
-    pub(crate) overtaken: u64,
+    pub overtaken: u64,
 }
 
 impl Purchases {
-    pub(super) fn print(&self) {
+    pub(crate) fn print(&self) {
         let Self { sent, paid, reversed, reversed_elsewhere, overtaken, .. } = self;
         if *self != Self::default() {
             println!(
@@ -49,7 +51,7 @@ impl Purchases {
 
 /// The attempts and refunds that have a trace number.
 #[derive(Default)]
-pub(super) struct Cards {
+pub(crate) struct Cards {
     /// By trace number, oldest first.
     traced: HashMap<u32, Vec<Traced>>,
     /// By payment and attempt.
@@ -78,7 +80,7 @@ struct Purchase {
 
 impl Cards {
     /// Notes the trace number and time of an attempt, or of one of its refunds. 0 is none.
-    pub(super) fn note(
+    pub(crate) fn note(
         &mut self,
         (trace, at_us): (u32, u64),
         at: u32,
@@ -95,7 +97,7 @@ impl Cards {
 
 impl Books {
     /// Takes a line of the host's ledger.
-    pub(super) fn host_entry(&mut self, entry: &Entry) {
+    pub(crate) fn host_entry(&mut self, entry: &Entry) {
         let (at_ms, did, terms) = match entry {
             Entry::Booking { at_ms, did, terms } => (*at_ms, *did, terms),
             Entry::Breach { sender, breach, .. } => {
@@ -155,7 +157,7 @@ impl Books {
     }
 
     /// The digest of the payment that a booking concerns.
-    pub(super) fn digest_of(&self, terms: &Terms, at_ms: u64) -> Option<[u8; 16]> {
+    pub(crate) fn digest_of(&self, terms: &Terms, at_ms: u64) -> Option<[u8; 16]> {
         self.traced(terms, at_ms).map(|traced| self.table.get(traced.at).digest)
     }
 

@@ -2,9 +2,9 @@
 //!
 //! Pure. Tested with the books.
 
-use super::EventsDue;
-use super::books::{Books, ORPHAN_ORDINAL, Sums};
-use super::table::{Attempt, Charge, State};
+use super::{Books, ORPHAN_ORDINAL, Sums};
+use crate::EventsDue;
+use crate::table::{Attempt, Charge, State};
 use protocol::channel::ChannelStatus;
 use protocol::code::RefundState;
 

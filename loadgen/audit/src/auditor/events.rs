@@ -9,13 +9,13 @@
 //! reports the outcome. An orphan's refund has none either. An event may be missing if the log says
 //! that the switch gave it up.
 
-use super::EventsDue;
-use super::books::{Books, refund_key};
-use super::table::State;
 use super::told::{Run, Told, final_state};
-use crate::acks::flag;
-use crate::channel::number::REVERSAL_ORDINAL;
-use crate::plan::Op;
+use super::{Books, refund_key};
+use crate::EventsDue;
+use crate::table::State;
+use loadgen_common::number::REVERSAL_ORDINAL;
+use loadgen_load::acks::flag;
+use loadgen_load::plan::Op;
 use protocol::code::RefundState;
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ const OF_NOTHING: u8 = u8::MAX;
 
 impl Books {
     /// Takes an event of a run.
-    pub(super) fn event(&mut self, run: &Run, told: &Told) {
+    pub(crate) fn event(&mut self, run: &Run, told: &Told) {
         self.checked.events += 1;
         let ack = &told.ack;
         let (id, sequence) = (ack.refunded as u64, ack.code);

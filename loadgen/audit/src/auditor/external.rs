@@ -1,9 +1,9 @@
 //! External refunds. Log and ledger share no ID for those made at the provider, so `closing` compares
 //! their totals.
 
-use super::books::{Books, RefundLine};
-use super::log::{Ending, Fact};
-use crate::channel::book::Entry;
+use super::{Books, RefundLine};
+use crate::log::{Ending, Fact};
+use loadgen_simulators::native::book::Entry;
 use protocol::channel::ChannelStatus;
 use protocol::code::RefundState;
 

@@ -3,18 +3,18 @@
 //!
 //! Pure. Tested with the books.
 
-use super::books::{Books, ORPHAN_ORDINAL};
-use super::table::{Attempt, Cancel, Charge, State};
-use crate::acks::Ack;
-use crate::channel::number::REVERSAL_ORDINAL;
-use crate::plan::Op;
+use super::{Books, ORPHAN_ORDINAL};
+use crate::table::{Attempt, Cancel, Charge, State};
+use loadgen_common::number::REVERSAL_ORDINAL;
+use loadgen_load::acks::Ack;
+use loadgen_load::plan::Op;
 use protocol::channel::ChannelStatus;
 use protocol::code::RefundState;
 use std::collections::{HashMap, HashSet};
 
 /// Extra state for the few payments with slow operations.
 #[derive(Default)]
-pub(super) struct Late {
+pub(crate) struct Late {
     /// The latest time seen in the log or ledger, Unix milliseconds.
     now_ms: u64,
     /// By the log, the payer had to act, from this attempt on.
@@ -29,7 +29,7 @@ pub(super) struct Late {
 
 impl Late {
     /// Advances the latest time seen.
-    pub(super) fn passes(&mut self, at_ms: u64) {
+    pub(crate) fn passes(&mut self, at_ms: u64) {
         self.now_ms = self.now_ms.max(at_ms);
     }
 }
@@ -75,7 +75,7 @@ impl Books {
     }
 
     /// Notes a charge at the service. A payer who acted before expiry counts as having paid.
-    pub(super) fn charged(&mut self, at: u32, at_ms: u64) {
+    pub(crate) fn charged(&mut self, at: u32, at_ms: u64) {
         let payment = self.table.get(at);
         if payment.state != State::Paid && !payment.expired(at_ms * 1_000) {
             self.late.charged.insert(at);

@@ -5,10 +5,10 @@
 //! payment, against its other lines at all sites. Needs four bytes and a bit for each payment.
 //! Pure. Tested with the books.
 
-use super::books::{Books, ORPHAN_ORDINAL, refund_key};
-use super::table::{Attempt, State};
-use crate::channel::number::REVERSAL_ORDINAL;
-use crate::channel::web::fold;
+use super::{Books, ORPHAN_ORDINAL, refund_key};
+use crate::table::{Attempt, State};
+use loadgen_common::number::REVERSAL_ORDINAL;
+use loadgen_simulators::web::fold;
 use protocol::channel::order_digest;
 use protocol::code::RefundState;
 use protocol::id::{MchId, OutTradeNo, TransactionId};
@@ -17,13 +17,13 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 
 /// Rule of the sites' books.
-pub(super) const BOOKED: u8 = 25;
+pub(crate) const BOOKED: u8 = 25;
 /// The ordinal of a payment's own line.
 const PAYMENT: u8 = 0;
 
 /// A line as `payswitch books export` prints it, as far as it is checked.
 #[derive(Debug, Deserialize)]
-pub(super) struct Line<'a> {
+pub(crate) struct Line<'a> {
     kind: &'a str,
     transaction_id: &'a str,
     ordinal: u8,
@@ -96,7 +96,7 @@ pub(super) struct Due {
 }
 
 /// One site's books while they are read.
-pub(super) struct Reading {
+pub(crate) struct Reading {
     found: Found,
     /// By shard, the last block that the site says it has booked; `None`: it says nothing.
     booked: Option<Vec<u64>>,
@@ -151,7 +151,7 @@ impl Due {
 impl Books {
     /// Begins with a site's books, after all other evidence. `booked` has by shard the last block
     /// whose lines the site says it has written.
-    pub(super) fn open_lines(&self, site: &str, booked: Option<Vec<u64>>) -> Reading {
+    pub(crate) fn open_lines(&self, site: &str, booked: Option<Vec<u64>>) -> Reading {
         Reading {
             found: Found { site: site.to_owned(), ..Found::default() },
             booked,
@@ -161,7 +161,7 @@ impl Books {
     }
 
     /// Takes a line.
-    pub(super) fn line(&mut self, reading: &mut Reading, line: &Line<'_>) {
+    pub(crate) fn line(&mut self, reading: &mut Reading, line: &Line<'_>) {
         if reading.booked.is_none() && self.is_ahead(line) {
             return;
         }
@@ -222,7 +222,7 @@ impl Books {
     }
 
     /// Ends a site's books: whatever is finished must have been there.
-    pub(super) fn close_lines(&mut self, reading: Reading) -> Found {
+    pub(crate) fn close_lines(&mut self, reading: Reading) -> Found {
         let is_due = |at: u32| {
             let shard = self.table.get(at).shard;
             let booked = reading.booked.as_ref().and_then(|all| all.get(usize::from(shard)));
@@ -242,7 +242,7 @@ impl Books {
     }
 
     /// What complete books add up to, by currency.
-    pub(super) fn totals_due(&self) -> BTreeMap<String, Total> {
+    pub(crate) fn totals_due(&self) -> BTreeMap<String, Total> {
         let mut totals: BTreeMap<&[u8], Total> = BTreeMap::new();
         for (_, _, Outcome { currency, net, .. }) in self.finished() {
             let total = totals.entry(currency).or_default();

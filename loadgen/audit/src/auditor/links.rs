@@ -3,9 +3,9 @@
 //! Invariants 3 and 24 check against the wallets' ledgers that a FAILED or CLOSED payment is
 //! neither. So it suffices that each try begins after its predecessor has ended that way.
 
-use super::books::Books;
-use super::log::{Fact, Line};
-use super::table::State;
+use super::Books;
+use crate::log::{Fact, Line};
+use crate::table::State;
 use protocol::channel::order_digest;
 use protocol::id::{MchId, OutTradeNo};
 use std::collections::HashMap;
@@ -16,7 +16,7 @@ const TERMS_HOLD: u8 = 33;
 /// By the digest of their order ID; `None` closes a link.
 pub(super) type Markers = HashMap<[u8; 16], Option<Terms>>;
 
-pub(super) struct Terms {
+pub(crate) struct Terms {
     amount: i64,
     currency: String,
     expire_ms: u64,
@@ -126,7 +126,7 @@ mod tests {
             for (name, value) in [("shard", 0), ("index", index), ("record", 0), ("at_us", 1)] {
                 record[name] = value.into();
             }
-            books.record(&crate::audit::log::parse(&record.to_string()).unwrap());
+            books.record(&crate::log::parse(&record.to_string()).unwrap());
         }
         books.violations().1.iter().map(|it| it.invariant).collect()
     }

@@ -1,27 +1,43 @@
-//! Checks every payment in the log, the channel's ledger and the acknowledgements against the rules
-//! of money.
+//! Checks every payment in the log, the ledgers and the acknowledgements against the rules of money.
 //!
-//! Pure: facts in, violations out. Independent of the switch's code: states are derived here from
-//! the records by the rules' own tables. Feed the log first, then the ledger (`bookings`), then the
-//! acknowledgements (`told`), then check the final states (`closing`). Tested with doctored
-//! histories for every rule, and with clean ones.
+//! Pure: facts in, violations out. States are derived here from the records by the rules' own
+//! tables. Feed the log first, then the ledger (`bookings`), then the acknowledgements (`told`), then
+//! check the final states (`closing`) and the sites' books (`lines`). Each other file checks one
+//! subject. Tested with doctored histories for every rule, and with clean ones.
 
-use super::adopted::Restored;
-use super::captures::Capture;
-use super::cards::{Cards, Purchases};
-use super::events::Noticed;
-use super::late::Late;
+mod accounts;
+mod adopted;
+mod bookings;
+mod captures;
+pub(super) mod cards;
+mod closing;
+mod events;
+mod external;
+mod late;
+pub(super) mod lines;
+mod links;
+mod namespace;
+mod numbers;
+mod shares;
+mod shut;
+pub(super) mod told;
+
 use super::limits::{Edit, Merchants, Pay};
-use super::lines::Due;
 use super::log::{Ending, Fact, Line, Mode};
-use super::numbers::Numbers;
-use super::shares::Share;
-use super::shut::Shut;
 use super::table::{ATTEMPTS_MAX, Attempt, Cancel, Payment, State, Table};
-use crate::channel::number::REVERSAL_ORDINAL;
+use adopted::Restored;
+use captures::Capture;
+use cards::{Cards, Purchases};
+use events::Noticed;
+use late::Late;
+use lines::Due;
+use loadgen_common::number::REVERSAL_ORDINAL;
+use numbers::Numbers;
 use protocol::channel::{ChannelStatus, charge_number, order_digest};
 use protocol::code::RefundState;
 use protocol::id::{MchId, OutTradeNo};
+use shares::Share;
+use shut::Shut;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Ordinals above this are refunds of orphan charges.
@@ -59,15 +75,15 @@ pub(crate) struct Sums {
 
 /// Counts of the items that were checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
-pub(crate) struct Checked {
+pub struct Checked {
     /// Payments in the log.
-    pub(crate) payments: u64,
+    pub payments: u64,
     /// Records of the log.
     pub(crate) records: u64,
     /// Entries of the channel's ledger.
     pub(crate) ledger_entries: u64,
     /// Acknowledgements.
-    pub(crate) acks: u64,
+    pub acks: u64,
     /// Outcome events that gateways got, repeated ones included.
     pub(crate) events: u64,
     /// Outcome events that the switch gave up.
@@ -77,7 +93,7 @@ pub(crate) struct Checked {
     /// Refunds in the log.
     pub(crate) refunds: u64,
     /// Payments whose payer had to act.
-    pub(crate) waited: u64,
+    pub waited: u64,
     /// Payments whose cancel was confirmed while there was something to undo.
     pub(crate) cancels: u64,
     /// Authorisations that were captured.
@@ -87,9 +103,9 @@ pub(crate) struct Checked {
     /// Shares that the provider has paid.
     pub(crate) shares: u64,
     /// Charges that the provider approved and then reversed.
-    pub(crate) reversed_approvals: u64,
+    pub reversed_approvals: u64,
     /// Payments by card.
-    pub(crate) purchases: Purchases,
+    pub purchases: Purchases,
     /// Logs that were compared.
     pub(crate) sites: u64,
     /// Blocks that most of several sites hold.
@@ -148,36 +164,36 @@ struct Place {
 /// The audit's memory.
 pub(crate) struct Books {
     pub(super) table: Table,
-    pub(super) refunds: HashMap<(u32, u8), RefundLine>,
+    refunds: HashMap<(u32, u8), RefundLine>,
     /// Refunds of a run, by the merchant's number.
-    pub(super) refund_requests: HashMap<Vec<u8>, (u32, u8)>,
-    pub(super) totals: HashMap<u32, Totals>,
+    refund_requests: HashMap<Vec<u8>, (u32, u8)>,
+    totals: HashMap<u32, Totals>,
     /// Amounts that operators or captures decided; they may differ from the requested ones.
     decided: HashMap<u32, (u8, i64)>,
     /// Events that gateways got.
-    pub(super) events: Vec<Noticed>,
+    events: Vec<Noticed>,
     /// Events that the switch gave up: payment, and number within it.
-    pub(super) given_up: BTreeSet<(u32, u16)>,
+    given_up: BTreeSet<(u32, u16)>,
     pub(super) merchants: Merchants,
     last: HashMap<u16, Place>,
     /// When attempts behind the first began, Unix milliseconds.
-    pub(super) later: HashMap<(u32, u8), u64>,
+    later: HashMap<(u32, u8), u64>,
     /// The account that each attempt charges, if the log names one.
-    pub(super) accounts: HashMap<(u32, u8), Box<str>>,
+    accounts: HashMap<(u32, u8), Box<str>>,
     /// By payment: whether it is charged without an offer.
-    pub(super) is_direct: Vec<bool>,
+    is_direct: Vec<bool>,
     /// Has an entry for every authorisation.
-    pub(super) captures: BTreeMap<u32, Capture>,
+    captures: BTreeMap<u32, Capture>,
     /// Has an entry for every frozen payment.
-    pub(super) shares: BTreeMap<u32, Vec<Share>>,
+    shares: BTreeMap<u32, Vec<Share>>,
     pub(super) cards: Cards,
     pub(super) late: Late,
-    pub(super) markers: super::links::Markers,
+    markers: links::Markers,
     pub(super) numbers: Numbers,
-    pub(super) shut: Shut,
+    shut: Shut,
     pub(super) restored: Restored,
-    pub(super) due: Due,
-    pub(super) checked: Checked,
+    due: Due,
+    checked: Checked,
     violations: Vec<Violation>,
     violation_count: u64,
 }

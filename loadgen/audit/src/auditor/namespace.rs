@@ -2,13 +2,13 @@
 //!
 //! Pure. Tested with the books.
 
-use super::books::Books;
-use crate::channel::book::Entry;
-use crate::channel::number::{EXTERNAL, Number};
+use super::Books;
+use loadgen_common::number::{EXTERNAL, Number};
+use loadgen_simulators::native::book::Entry;
 
 impl Books {
     /// A shard's first level record has this namespace.
-    pub(super) fn names_namespace(&mut self, shard: u16, namespace: u128) {
+    pub(crate) fn names_namespace(&mut self, shard: u16, namespace: u128) {
         if *self.numbers.namespace.get_or_insert(namespace) != namespace {
             self.about_log(
                 2,
@@ -29,13 +29,13 @@ impl Books {
     }
 
     /// The digest of the order that a provider's ID belongs to.
-    pub(super) fn unmasked(&self, sent: [u8; 16]) -> [u8; 16] {
+    pub(crate) fn unmasked(&self, sent: [u8; 16]) -> [u8; 16] {
         let order = self.provider_digest(sent, true);
         if order != sent && self.table.find(&order).is_some() { order } else { sent }
     }
 
     /// Takes an entry with the IDs that the provider got.
-    pub(super) fn provider_entry(&mut self, entry: &Entry) {
+    pub(crate) fn provider_entry(&mut self, entry: &Entry) {
         if self.numbers.namespace.is_none() {
             return self.entry(entry);
         }

@@ -3,17 +3,17 @@
 //!
 //! Pure. Tested with the books.
 
-use super::books::Books;
-use super::table::Payment;
-use crate::channel::number::Number;
+use super::Books;
+use crate::table::Payment;
+use loadgen_common::number::Number;
 use protocol::id::TransactionId;
 use std::collections::HashMap;
 
 /// What the log has said about numbers.
 #[derive(Default)]
-pub(super) struct Numbers {
-    pub(super) cell: u8,
-    pub(super) namespace: Option<u128>,
+pub(crate) struct Numbers {
+    pub(crate) cell: u8,
+    pub(crate) namespace: Option<u128>,
     /// By shard, for each record that moved the ids: the sequence behind it, and its first id.
     moves: HashMap<u16, Vec<(u64, u64)>>,
     /// The ordinals of refunds, by payment and hash.
@@ -28,7 +28,7 @@ impl Books {
     }
 
     /// A payment's `transaction_id`.
-    pub(super) fn transaction(&self, at: u32) -> u64 {
+    pub(crate) fn transaction(&self, at: u32) -> u64 {
         let Payment { shard, sequence, .. } = *self.table.get(at);
         let moves = self.numbers.moves.get(&shard).into_iter().flatten();
         let ids =

@@ -3,12 +3,12 @@
 //! Pure. Tested with the books.
 
 use super::bookings::CLOCK_SLACK_MS;
-use super::books::{Books, refund_key};
-use super::log::{Ending, Fact, Line};
-use super::table::State;
-use crate::channel::number::{Number, REVERSAL_ORDINAL};
-use crate::channel::web::bill::fee;
-use crate::channel::web::{book, entry};
+use super::{Books, refund_key};
+use crate::log::{Ending, Fact, Line};
+use crate::table::State;
+use loadgen_common::number::{Number, REVERSAL_ORDINAL};
+use loadgen_simulators::web::bill::fee;
+use loadgen_simulators::web::{book, entry};
 use protocol::code::RefundState;
 
 const PAID_ONCE: u8 = 30;
@@ -16,17 +16,17 @@ const WITHIN_PAYMENT: u8 = 31;
 
 /// A share or finish of the log.
 #[derive(Debug)]
-pub(super) struct Share {
-    pub(super) ordinal: u8,
+pub(crate) struct Share {
+    pub(crate) ordinal: u8,
     /// Its ID at the provider.
     number: String,
     /// Empty for a finish.
-    pub(super) receiver: String,
+    pub(crate) receiver: String,
     /// 0 for a finish.
-    pub(super) amount: i64,
+    pub(crate) amount: i64,
     begun_ms: u64,
     /// `None` while it is open.
-    pub(super) succeeded: Option<bool>,
+    pub(crate) succeeded: Option<bool>,
     /// How often the provider has paid it.
     payouts: u32,
 }
@@ -38,7 +38,7 @@ impl Share {
 }
 
 impl Books {
-    pub(super) fn share(&self, at: u32, ordinal: u8) -> Option<&Share> {
+    pub(crate) fn share(&self, at: u32, ordinal: u8) -> Option<&Share> {
         self.shares.get(&at)?.iter().find(|share| share.ordinal == ordinal)
     }
 
@@ -118,7 +118,7 @@ impl Books {
     }
 
     /// Takes a share of the provider's ledger, which belongs to this charge.
-    pub(super) fn share_entry(&mut self, charge: Number, booked: &book::Share) {
+    pub(crate) fn share_entry(&mut self, charge: Number, booked: &book::Share) {
         self.checked.ledger_entries += 1;
         let charge = Number { digest: self.unmasked(charge.digest), ..charge };
         let all = self.table.find(&charge.digest).and_then(|at| self.shares.get_mut(&at));

@@ -3,21 +3,21 @@
 //!
 //! Pure. Tested with the books.
 
-use super::books::Books;
-use super::log::{Fact, Line};
-use super::table::State;
-use crate::acks::Ack;
+use super::Books;
+use crate::log::{Fact, Line};
+use crate::table::State;
+use loadgen_load::acks::Ack;
 use protocol::channel::order_digest;
 use protocol::id::{MchId, OutTradeNo};
 use std::collections::HashMap;
 
 /// Digest of the number, when its newest cancel was signed (0: one was not), and until
 /// when it is shut, both Unix milliseconds.
-pub(super) type Shut = HashMap<[u8; 16], (u64, u64)>;
+pub(crate) type Shut = HashMap<[u8; 16], (u64, u64)>;
 
 impl Books {
     /// The log shuts a number, or keeps it shut for longer.
-    pub(super) fn shut(&mut self, line: &Line<'_>) {
+    pub(crate) fn shut(&mut self, line: &Line<'_>) {
         let Fact::Shut { mch_id, out_trade_no, signed_ms, until_ms } = line.fact else { return };
         let ids = (MchId::parse(mch_id.as_bytes()), OutTradeNo::parse(out_trade_no.as_bytes()));
         let (Ok(mch_id), Ok(out_trade_no)) = ids else { return };

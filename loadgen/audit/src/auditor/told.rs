@@ -2,10 +2,10 @@
 //!
 //! Each request is reconstructed from the plan; none is stored. Pure. Tested with the books.
 
-use super::books::{Books, refund_key};
-use super::table::State;
-use crate::acks::{Ack, flag};
-use crate::plan::{Op, Plan};
+use super::{Books, refund_key};
+use crate::table::State;
+use loadgen_load::acks::{Ack, flag};
+use loadgen_load::plan::{Op, Plan};
 use protocol::channel::order_digest;
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::id::MchId;
@@ -38,17 +38,17 @@ impl Run {
 }
 
 /// An acknowledgement, and what it is about.
-pub(super) struct Told {
-    pub(super) ack: Ack,
+pub(crate) struct Told {
+    pub(crate) ack: Ack,
     op: Op,
-    pub(super) k: u64,
+    pub(crate) k: u64,
     /// Of the payment.
-    pub(super) digest: [u8; 16],
+    pub(crate) digest: [u8; 16],
 }
 
 impl Told {
     /// Looks up what an acknowledgement of a run is about.
-    pub(super) fn new(run: &Run, ack: &Ack) -> Self {
+    pub(crate) fn new(run: &Run, ack: &Ack) -> Self {
         let requery = ack.flags & flag::REQUERY != 0;
         let (op, k) = match requery {
             true => (Op::Query, ack.n),
@@ -59,7 +59,7 @@ impl Told {
 }
 
 /// The final state of a payment that an answer or an event tells.
-pub(super) fn final_state(ack: &Ack) -> State {
+pub(crate) fn final_state(ack: &Ack) -> State {
     match OrderState::from_wire(ack.state) {
         Some(OrderState::Paid) => State::Paid,
         Some(OrderState::Failed) => State::Failed,
@@ -76,7 +76,7 @@ impl Books {
     }
 
     /// As [`Self::ack`], of an acknowledgement whose payment was looked up.
-    pub(super) fn told(&mut self, run: &Run, told: &Told) {
+    pub(crate) fn told(&mut self, run: &Run, told: &Told) {
         if told.ack.flags & flag::EVENT != 0 {
             return self.event(run, told);
         }

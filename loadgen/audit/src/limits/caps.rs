@@ -11,7 +11,7 @@ const DAY_US: i64 = 86_400_000_000;
 const HOUR_US: i64 = 3_600_000_000;
 
 /// Letters of a currency.
-pub(super) type Code = [u8; 3];
+pub(crate) type Code = [u8; 3];
 
 /// When a merchant's day began, Unix microseconds.
 pub(super) fn day_of(at_us: u64, utc_offset_min: i64) -> i64 {
@@ -25,14 +25,14 @@ pub(super) struct Days(HashMap<(i64, Code), i64>);
 
 impl Days {
     /// Adds a payment to a day and returns the day's sum.
-    pub(super) fn add(&mut self, day: i64, currency: Code, amount: i64) -> i64 {
+    pub(crate) fn add(&mut self, day: i64, currency: Code, amount: i64) -> i64 {
         let sum = self.0.entry((day, currency)).or_default();
         *sum = sum.saturating_add(amount);
         *sum
     }
 
     /// A payment of the day ended without money.
-    pub(super) fn give_back(&mut self, day: i64, currency: Code, amount: i64) {
+    pub(crate) fn give_back(&mut self, day: i64, currency: Code, amount: i64) {
         if let Some(sum) = self.0.get_mut(&(day, currency)) {
             *sum = sum.saturating_sub(amount);
         }

@@ -5,8 +5,10 @@
 //! requests already in flight, so for a while the old and the new rule may both be in use. Pure.
 //! Tested beside the code.
 
-use super::caps::{Code, Days, day_of};
+mod caps;
+
 use super::log::Status;
+use caps::{Code, Days, day_of};
 use protocol::id::MchId;
 use serde::Deserialize;
 use std::collections::{BTreeMap, HashMap};

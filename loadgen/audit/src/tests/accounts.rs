@@ -1,7 +1,7 @@
 //! Payment services that charge merchants' own accounts.
 
 use super::*;
-use crate::channel::number::Number;
+use loadgen_common::number::Number;
 
 #[test]
 fn questions_go_to_the_account_that_the_record_names() {
@@ -154,7 +154,7 @@ fn a_charge_that_needs_no_offer_never_counts_as_unseen() {
             "amount": history.amount(), "currency": "CNY",
         });
         history.records += 1;
-        history.books.record(&crate::audit::log::parse(&begin.to_string()).unwrap());
+        history.books.record(&crate::log::parse(&begin.to_string()).unwrap());
         history.end(1, Ending::Void, true);
         history.record(Fact::Attempt(2));
         history.end(2, Ending::Succeeded, false);

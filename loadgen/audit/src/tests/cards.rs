@@ -1,8 +1,8 @@
 //! An acquirer's host, which knows payments by their trace numbers.
 
 use super::*;
-use crate::channel::acquirer::ledger::Did::{self, *};
-use crate::channel::acquirer::ledger::{Entry, Name, Terms};
+use loadgen_simulators::acquirer::ledger::Did::{self, *};
+use loadgen_simulators::acquirer::ledger::{Entry, Name, Terms};
 
 impl History {
     /// A purchase under trace number 7 that the log ends so, after the host did these things.

@@ -1,7 +1,7 @@
 //! Captures, voids and shares.
 
 use super::*;
-use crate::channel::web::{book, entry};
+use loadgen_simulators::web::{book, entry};
 use protocol::channel::ChannelStatus::{Pending, Reversed, Success};
 
 /// Plays the steps, first those of the log, and checks that this rule is broken; 0: that none is.

@@ -1,7 +1,7 @@
 //! The sites' books: a line that is lost, doubled or changed is a violation.
 
 use super::*;
-use crate::audit::lines::{Found, Total};
+use crate::auditor::lines::{Found, Total};
 use serde_json::{Value, json};
 
 /// The history's shard has this number, and all of its blocks are booked.

@@ -1,7 +1,7 @@
 //! Unusual but valid histories that the audit must pass, each beside a similar invalid one.
 
 use super::*;
-use crate::audit::log;
+use crate::log;
 
 impl History {
     /// Takes a record as the switch prints it; its place is added.

@@ -1,8 +1,8 @@
 //! The audit of several sites from files: what an acknowledgement rests on.
 
-use super::*;
-use crate::acks::Ack;
-use crate::testing::params;
+use crate::*;
+use loadgen_load::acks::Ack;
+use loadgen_load::testing::params;
 use protocol::channel::charge_number;
 use protocol::code::{Code, OrderState};
 use protocol::id::TransactionId;

@@ -4,7 +4,7 @@
 //! bytes is bounded: excess packets are dropped, as in a network. Tested through the relay.
 
 use super::udp::{Packet, Port};
-use crate::exit::Failure;
+use loadgen_common::Failure;
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 use std::sync::atomic::{AtomicU64, Ordering as Order};

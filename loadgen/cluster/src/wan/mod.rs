@@ -13,10 +13,9 @@ mod tcp;
 mod tests;
 mod udp;
 
-use crate::exit::Failure;
-use crate::interrupt::Stop;
 use clap::Args;
 use line::Line;
+use loadgen_common::{Failure, Stop};
 use rules::{Path, Paths};
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -72,7 +71,7 @@ impl std::fmt::Display for Link {
 
 /// Arguments of `loadgen wan`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct WanArgs {
+pub struct WanArgs {
     /// A pair: packets that site FROM sends to LISTEN reach site TO at TARGET, and its responses
     /// come back. May be given several times.
     #[arg(long = "link", required = true, value_parser = Link::parse, value_name = "FROM>TO=LISTEN=TARGET")]
@@ -150,7 +149,7 @@ impl Relay {
 }
 
 /// Runs the relay until it is stopped.
-pub(crate) async fn run(args: &WanArgs, stop: &Stop) -> Result<(), Failure> {
+pub async fn run(args: &WanArgs, stop: &Stop) -> Result<(), Failure> {
     if !args.control.ip().is_loopback() {
         return Err(Failure::usage("--control: expected a loopback address"));
     }

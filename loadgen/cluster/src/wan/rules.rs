@@ -3,8 +3,8 @@
 //! Pure: sizes and times in, arrival times or losses out, all randomness from a seed. Tested on its
 //! grammar and on large numbers of packets.
 
-use crate::rng::Stream;
-use crate::units::{parse_duration_ns, parse_percent};
+use loadgen_common::rng::Stream;
+use loadgen_common::units::{parse_duration_ns, parse_percent};
 use std::collections::BTreeMap;
 
 /// Longest queueing delay on a rate-limited link; further packets are dropped.

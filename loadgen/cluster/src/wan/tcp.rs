@@ -5,7 +5,7 @@
 //! the relay passes on either side's close. Tested on real sockets in `super`.
 
 use super::Relay;
-use crate::exit::Failure;
+use loadgen_common::Failure;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;

@@ -61,7 +61,7 @@ async fn is_silent(socket: &UdpSocket) -> bool {
 }
 
 fn run(test: impl AsyncFnOnce()) {
-    crate::runtime::on_runtime(async {
+    loadgen_common::on_runtime(async {
         tokio::time::timeout(PATIENCE, test()).await.expect("the test hangs");
         Ok(())
     })

@@ -6,7 +6,7 @@
 //! real sockets in `super`.
 
 use super::Relay;
-use crate::exit::Failure;
+use loadgen_common::Failure;
 use quinn::udp::{EcnCodepoint, RecvMeta, Transmit, UdpSocketState};
 use std::cell::RefCell;
 use std::collections::HashMap;

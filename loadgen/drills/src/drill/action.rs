@@ -3,8 +3,8 @@
 //! The names match those in plan files. Pure.
 
 use super::inject::slow_disk::SlowDisk;
-use crate::cluster::{Provider, Served, shim};
-use crate::exit::Failure;
+use loadgen_cluster::{Provider, Served, shim};
+use loadgen_common::Failure;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -269,7 +269,7 @@ pub(super) enum Course {
     /// Tabs that race for payment links, and a kill of their leader.
     Checkout,
     /// Wallet traffic, overloads of one merchant, a drain and a kill.
-    PeakDay(super::peak_day::Options),
+    PeakDay(super::scenarios::peak_day::Options),
     /// Faults with their times, and the load's length and shape.
     Planned {
         /// They may overlap.
@@ -312,11 +312,13 @@ impl Course {
         match self {
             Self::Upgrade => Needs { earlier: Some(PathBuf::new()), ..Needs::default() },
             Self::One(action) | Self::Twice(action) | Self::Each(action) => action.needs(),
-            Self::Risk => Needs { settings: super::risk::settings(), ..Needs::default() },
-            Self::Checkout => super::checkout::needs(),
-            Self::Restore => super::restore::needs(),
-            Self::Lifecycle => super::lifecycle::needs(),
-            Self::PeakDay(_) => super::peak_day::needs(),
+            Self::Risk => {
+                Needs { settings: super::scenarios::risk::settings(), ..Needs::default() }
+            }
+            Self::Checkout => super::scenarios::checkout::needs(),
+            Self::Restore => super::scenarios::restore::needs(),
+            Self::Lifecycle => super::scenarios::lifecycle::needs(),
+            Self::PeakDay(_) => super::scenarios::peak_day::needs(),
             Self::Second => Action::Kill.needs(),
             Self::Steady(_) => Needs::default(),
             Self::Planned { faults, .. } => {

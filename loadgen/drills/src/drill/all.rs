@@ -6,9 +6,9 @@
 use super::catalogue::{Case, asked};
 use super::figures::{Report, Row};
 use super::{DrillArgs, Setting, drill, weighed, work};
-use crate::exit::{Exit, Failure};
-use crate::interrupt::{Stop, Watch};
-use crate::{report, space};
+use crate::space;
+use loadgen_common::{Exit, Failure, Stop, Watch};
+use loadgen_load::report;
 use serde::Serialize;
 use std::time::Instant;
 

@@ -5,12 +5,11 @@
 
 use super::maximum::{self, Distance, Maximum};
 use super::{pass_on, stopped, under};
-use crate::drive::{Known, Phase};
-use crate::exit::{Exit, Failure};
-use crate::interrupt::Stop;
-use crate::live::Progress;
-use crate::plan::Mix;
 use crate::stage::Stage;
+use loadgen_common::{Exit, Failure, Stop};
+use loadgen_load::drive::{Known, Phase};
+use loadgen_load::measure::live::Progress;
+use loadgen_load::plan::Mix;
 use serde::Serialize;
 use std::cell::Cell;
 use std::time::{Duration, Instant};

@@ -5,16 +5,16 @@
 use super::DrillArgs;
 use super::action::{Action, Course, Needs, Planned, Target};
 use super::before::Before;
-use super::cards::{self, CardGoal};
 use super::losses::LossGoal;
+use super::scenarios::cards::{self, CardGoal};
 use super::script::HOME_MAX;
 use super::targets::Targets;
-use crate::channel::web::Kind;
-use crate::channel::{alipay, unionpay, wechatpay};
-use crate::cluster::Served;
-use crate::exit::Failure;
-use crate::plan::Mix;
 use crate::stage::MIX;
+use loadgen_cluster::Served;
+use loadgen_common::Failure;
+use loadgen_load::plan::Mix;
+use loadgen_simulators::web::Kind;
+use loadgen_simulators::{alipay, unionpay, wechatpay};
 use std::time::Duration;
 
 /// One-way delay of the slow WAN.
@@ -424,11 +424,11 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
             ..overload
         },
     ];
-    all.extend(super::degraded::all());
-all.push(super::checkout::case());
-    all.push(super::lifecycle::case());
-all.push(super::restore::case());
-    all.push(super::peak_day::case());
+    all.extend(super::scenarios::degraded::all());
+all.push(super::scenarios::checkout::case());
+    all.push(super::scenarios::lifecycle::case());
+all.push(super::scenarios::restore::case());
+    all.push(super::scenarios::peak_day::case());
     all
 }
 
@@ -447,7 +447,7 @@ fn adapted(mut case: Case, args: &DrillArgs) -> Case {
         (case.mix, case.targets.losses) = (mix, None);
     }
     if case.targets.losses.is_some() {
-        super::providers::add(&mut case, args.full_rate(), args.sites);
+        super::scenarios::providers::add(&mut case, args.full_rate(), args.sites);
     }
     if let Some(ms) = args.round_trip {
         let (settings, section) = (&mut case.needs.settings, "[replication]");
@@ -524,7 +524,7 @@ mod tests {
 
     #[test]
     fn services_are_drilled_under_every_fault() {
-        use crate::channel::FaultArgs;
+        use loadgen_simulators::FaultArgs;
         let all = <FaultArgs as clap::Args>::augment_args(clap::Command::new("faults"));
         let of_cards = |it: &&&str| it.starts_with("--host-") || it.starts_with("--vault-");
         let faults = || SERVICE_FAULTS.iter().chain(cards::FAULTS.iter().filter(of_cards));

@@ -7,12 +7,12 @@
 mod tests;
 
 use super::script::{Fault, Home};
-use crate::acks::{self, Ack, AckLog, flag};
-use crate::drive::Outcome;
-use crate::exit::Failure;
-use crate::plan::Op;
 use crate::stage::Stage;
-use crate::trace::Done;
+use loadgen_common::Failure;
+use loadgen_load::acks::{self, Ack, AckLog, flag};
+use loadgen_load::drive::Outcome;
+use loadgen_load::measure::trace::Done;
+use loadgen_load::plan::Op;
 use protocol::code::{Method, OrderState};
 use serde::Serialize;
 use std::collections::HashMap;

@@ -5,15 +5,14 @@
 //! rest.
 
 use super::stopped;
-use crate::drive::{Phase, cpu_of_stat};
-use crate::exit::{Exit, Failure};
-use crate::interrupt::Stop;
-use crate::live::Progress;
-use crate::report::was_bottleneck;
-use crate::schedule::Arrival;
-use crate::search::{Search, Verdict, Want};
 use crate::stage::Stage;
-use crate::units::parse_duration_ns;
+use loadgen_common::units::parse_duration_ns;
+use loadgen_common::{Exit, Failure, Stop};
+use loadgen_load::drive::{Phase, cpu_of_stat};
+use loadgen_load::measure::live::Progress;
+use loadgen_load::plan::schedule::Arrival;
+use loadgen_load::report::was_bottleneck;
+use loadgen_load::search::{Search, Verdict, Want};
 use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, Instant};

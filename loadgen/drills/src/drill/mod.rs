@@ -6,37 +6,18 @@
 mod action;
 mod all;
 mod before;
-mod cards;
 mod catalogue;
-mod checkout;
-mod degraded;
 mod figures;
 mod inject;
-mod lifecycle;
 mod losses;
 mod maximum;
 pub(crate) mod operators;
-mod peak_day;
 mod plan;
-mod providers;
-mod restore;
-mod risk;
+mod scenarios;
 mod script;
-mod services;
-mod steady;
 mod targets;
 mod turns;
-mod upgrade;
-mod wallet_down;
 
-use crate::config::SITES_MAX;
-use crate::drive::{Outcome, Phase};
-use crate::exit::{Exit, Failure};
-use crate::interrupt::Stop;
-use crate::live::Progress;
-use crate::plan::Mix;
-use crate::report::{self, Events};
-use crate::schedule::Arrival;
 use crate::space::{self, Work};
 use crate::stage::{Again, Cast, Gear, Stage, StoryArgs};
 use action::{Action, Course};
@@ -44,8 +25,18 @@ use before::Before;
 use catalogue::{Case, HALF};
 use clap::Args;
 use figures::{Repetition, Report};
+use loadgen_common::config::SITES_MAX;
+use loadgen_common::{Exit, Failure, Stop};
+use loadgen_load::drive::{Outcome, Phase};
+use loadgen_load::measure::live::Progress;
+use loadgen_load::plan::Mix;
+use loadgen_load::plan::schedule::Arrival;
+use loadgen_load::report::{self, Events};
 use losses::Losses;
 use plan::PlanFile;
+use scenarios::{
+    checkout, lifecycle, peak_day, providers, restore, risk, services, steady, wallet_down,
+};
 use script::Script;
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -70,7 +61,7 @@ const MINUTES_MAX: f64 = 1_440.0;
 
 /// Arguments of `loadgen drill`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct DrillArgs {
+pub struct DrillArgs {
     /// The drill to run. `list` describes the drills, and `all` runs each in turn.
     #[arg(required_unless_present = "plan", conflicts_with = "plan")]
     name: Option<String>,
@@ -169,7 +160,7 @@ struct Setting<'a> {
 }
 
 /// Runs the command.
-pub(crate) async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
+pub async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
     if let Some(path) = &args.plan {
         args.check()?;
         let plan = PlanFile::load(path)?;
@@ -603,8 +594,8 @@ pub(crate) async fn story(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::measure::Measure;
-    use crate::testing::outcome_of;
+    use loadgen_load::measure::Measure;
+    use loadgen_load::testing::outcome_of;
 
     fn audits(of: u32) -> Vec<u32> {
         let mut audited = Vec::new();

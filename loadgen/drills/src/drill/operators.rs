@@ -1,7 +1,7 @@
 //! A drill's operators: they list payments in doubt, and two of them decide each.
 
-use crate::cluster::Deployment;
-use crate::exit::Failure;
+use loadgen_cluster::Deployment;
+use loadgen_common::Failure;
 use serde::Deserialize;
 
 /// The state of an attempt or refund that waits for an operator.

@@ -8,11 +8,11 @@ use super::before::Before;
 use super::catalogue::Case;
 use super::script::LEAD;
 use super::targets::Targets;
-use crate::channel::FaultArgs;
-use crate::cluster::Provider;
-use crate::config::SITES_MAX;
-use crate::exit::Failure;
 use crate::stage::MIX;
+use loadgen_cluster::Provider;
+use loadgen_common::Failure;
+use loadgen_common::config::SITES_MAX;
+use loadgen_simulators::FaultArgs;
 use std::path::Path;
 use std::time::Duration;
 use toml::{Table, Value};
@@ -440,7 +440,7 @@ fn goals_of(table: Table, mistakes: &mut Vec<String>) -> Targets {
 mod tests {
     use super::*;
 
-    const EXAMPLE: &str = include_str!("../../plans/evening-peak.toml");
+    const EXAMPLE: &str = include_str!("../../../plans/evening-peak.toml");
 
     fn mistakes(text: &str) -> Vec<String> {
         PlanFile::parse(text).err().unwrap_or_default()
@@ -462,7 +462,7 @@ mod tests {
         assert!(matches!(&faults[1].action, Action::Channel(words) if words.len() == 2));
         assert_eq!(plan.case.targets.p99_ms, Some(250.0));
         assert!(plan.case.targets.no_failure_elsewhere && !plan.case.needs.relay);
-        assert!(crate::schedule::Arrival::parse(shape).is_ok());
+        assert!(loadgen_load::plan::schedule::Arrival::parse(shape).is_ok());
     }
 
     #[test]

@@ -5,17 +5,17 @@
 
 use super::action::{Action, Course, Planned, Target};
 use super::losses::Losses;
-use super::restore::{Disaster, Restored};
-use super::risk::{Freezes, Planted};
-use super::services::open_states;
-use super::steady::{Changes, Sizes};
+use super::scenarios::restore::{Disaster, Restored};
+use super::scenarios::risk::{Freezes, Planted};
+use super::scenarios::services::open_states;
+use super::scenarios::steady::{Changes, Sizes};
+use super::scenarios::wallet_down::Wallets;
 use super::turns::Turns;
-use super::wallet_down::Wallets;
-use crate::cluster::STATUS_AGE;
-use crate::exit::{Exit, Failure};
-use crate::rng::Stream;
-use crate::schedule::Arrival;
 use crate::stage::Stage;
+use loadgen_cluster::STATUS_AGE;
+use loadgen_common::rng::Stream;
+use loadgen_common::{Exit, Failure};
+use loadgen_load::plan::schedule::Arrival;
 use serde::Serialize;
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
@@ -126,10 +126,10 @@ pub(super) struct Found {
     pub(super) restored: Option<Restored>,
     /// What became of the payment links.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) links: Option<super::checkout::Links>,
+    pub(super) links: Option<super::scenarios::checkout::Links>,
     /// What became of each phase's sales.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) peak_day: Option<super::peak_day::PeakDay>,
+    pub(super) peak_day: Option<super::scenarios::peak_day::PeakDay>,
 }
 
 /// When a drill's own faults begin, and how long they last.

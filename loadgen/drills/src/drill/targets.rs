@@ -1,8 +1,8 @@
 //! A drill's pass criteria, from the clients' view, and their descriptions.
 
-use super::cards::CardGoal;
 use super::losses::LossGoal;
-use super::wallet_down::MOVED_IN_MS;
+use super::scenarios::cards::CardGoal;
+use super::scenarios::wallet_down::MOVED_IN_MS;
 use std::fmt;
 
 /// A drill's pass criteria. In addition, the audit must always be clean and every payment must have
@@ -106,7 +106,7 @@ impl fmt::Display for Targets {
         parts.extend(self.restores.then(|| restores.to_owned()));
         let links = "no link is paid twice, a try paid while it is abandoned stays PAID";
         parts.extend(self.links.then(|| links.to_owned()));
-        parts.extend(self.peak_day.then(|| super::peak_day::GOALS.to_owned()));
+        parts.extend(self.peak_day.then(|| super::scenarios::peak_day::GOALS.to_owned()));
         parts.push("every payment is final".to_owned());
         f.write_str(&parts.join(", "))
     }

@@ -10,11 +10,10 @@ mod exam;
 mod target;
 mod trials;
 
-use crate::exit::{Exit, Failure};
-use crate::interrupt::Stop;
 use clap::{Args, ValueEnum, value_parser};
 use data_encoding::HEXUPPER;
 use exam::{Exam, Finding, Found};
+use loadgen_common::{Exit, Failure, Stop};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,7 +22,7 @@ use trials::{FORM, HIDDEN, TRIALS};
 
 /// The service, and the test charges that it gets.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct ExamineArgs {
+pub struct ExamineArgs {
     /// The provider's URL, as in its channel's `access`.
     #[arg(value_parser = Address::parse)]
     url: Address,
@@ -87,7 +86,7 @@ impl ExamineArgs {
 }
 
 /// Examines the service, then gives back what the trials have charged.
-pub(crate) async fn run(args: &ExamineArgs, stop: &Stop) -> Result<(), Failure> {
+pub async fn run(args: &ExamineArgs, stop: &Stop) -> Result<(), Failure> {
     if !args.url.is_loopback() && !args.moves_money {
         return Err(Failure::usage(format_args!(
             "{} is not on this machine, and an examination sends real charges and refunds; \

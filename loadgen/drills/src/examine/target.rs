@@ -1,13 +1,13 @@
 //! The service under examination: its address, and one HTTP exchange on a connection of its own.
 
-use crate::exit::Failure;
-use crate::tls::certificates;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST};
 use hyper::{Request, Uri};
 use hyper_util::rt::TokioIo;
+use loadgen_common::Failure;
+use loadgen_common::tls::certificates;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};

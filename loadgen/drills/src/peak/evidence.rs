@@ -1,11 +1,11 @@
 //! What the simulated wallets know about each payment, from their ledgers and request logs.
 
 use super::WALLETS;
-use crate::channel::number::Number;
-use crate::channel::web::entry::{Did, Entry, State};
-use crate::channel::web::ledger;
-use crate::channel::web::quota::{self, Class, Logged};
-use crate::exit::Failure;
+use loadgen_common::Failure;
+use loadgen_common::number::Number;
+use loadgen_simulators::web::entry::{Did, Entry, State};
+use loadgen_simulators::web::ledger;
+use loadgen_simulators::web::quota::{self, Class, Logged};
 use serde::de::IgnoredAny;
 use std::collections::HashMap;
 use std::path::Path;

@@ -11,11 +11,11 @@ mod traffic;
 pub(crate) use figures::{Capacity, Day, Kill, PhaseFigures, Product, Scope};
 pub(crate) use traffic::Traffic;
 
-use crate::channel::web::Kind;
-use crate::channel::{alipay, wechatpay};
-use crate::cluster::{Deployment, Served};
-use crate::exit::Failure;
 use crate::stage::Stage;
+use loadgen_cluster::{Deployment, Served};
+use loadgen_common::Failure;
+use loadgen_simulators::web::Kind;
+use loadgen_simulators::{alipay, wechatpay};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub(crate) const WALLETS: [&Kind; 2] = [&wechatpay::KIND, &alipay::KIND];

@@ -3,9 +3,9 @@
 use super::WALLETS;
 use super::setup::{admin, retry};
 use super::shops::{FIRST, Shops};
-use crate::exit::Failure;
-use crate::phone;
 use crate::stage::Stage;
+use loadgen_common::Failure;
+use loadgen_simulators::phone;
 
 pub(super) struct Checkout {
     code_url: String,

@@ -13,18 +13,17 @@ mod setup;
 mod shops;
 pub(crate) mod webhook;
 
-use crate::channel::web::Kind;
-use crate::channel::{acquirer, alipay, unionpay, wechatpay};
-use crate::cluster::{self, Deployment, Process, Served, shim};
 use crate::drill;
-use crate::drive::Phase;
-use crate::exit::Failure;
-use crate::interrupt::{Stop, Watch};
-use crate::live::Progress;
-use crate::plan::Mix;
 use crate::stage::{Cast, Gear, Stage, StoryArgs};
 use checkout::Checkout;
 use clap::Args;
+use loadgen_cluster::{Deployment, Process, Served, shim};
+use loadgen_common::{Failure, Stop, Watch};
+use loadgen_load::drive::Phase;
+use loadgen_load::measure::live::Progress;
+use loadgen_load::plan::Mix;
+use loadgen_simulators::web::Kind;
+use loadgen_simulators::{acquirer, alipay, unionpay, wechatpay};
 use ready::ReadyFile;
 use shops::Shops;
 use std::path::PathBuf;
@@ -45,7 +44,7 @@ const WALLET: [&str; 5] = [
     "--test-values",
     "--time-lapse=100",
     "--bill-early",
-    cluster::MANUAL_PAYERS,
+    loadgen_cluster::MANUAL_PAYERS,
 ];
 const HOST: [&str; 2] = ["--latency=exp:30ms", "--test-values"];
 /// The native channel keeps silent about a charge over this amount. No other payment is so large.
@@ -64,7 +63,7 @@ const BALANCE: Duration = Duration::from_secs(30);
 
 /// Arguments of `loadgen sandbox`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct SandboxArgs {
+pub struct SandboxArgs {
     #[command(flatten)]
     story: StoryArgs,
     /// The first of the 100 ports to use, or 0 for any free range. Default: 7400 if those are free.
@@ -96,7 +95,7 @@ struct Sandbox {
 }
 
 /// Runs the command.
-pub(crate) async fn run(args: &SandboxArgs, stop: &Stop) -> Result<(), Failure> {
+pub async fn run(args: &SandboxArgs, stop: &Stop) -> Result<(), Failure> {
     let ready_file = args.ready_file.as_deref().map(ReadyFile::claim).transpose()?;
     let sandbox = Sandbox::start(args).await?;
     sandbox.greet(args.webhook.as_deref()).await;
@@ -292,7 +291,7 @@ fn can_turn_back_the_clock() -> bool {
 fn port_base(asked: Option<u16>) -> Result<Option<u16>, Failure> {
     match asked.unwrap_or(WELL_KNOWN) {
         0 => Ok(None),
-        base if cluster::are_free(base, SITES) => Ok(Some(base)),
+        base if loadgen_cluster::are_free(base, SITES) => Ok(Some(base)),
         base if asked.is_none() => {
             println!("Ports from {base} on are in use; using other ports.");
             Ok(None)

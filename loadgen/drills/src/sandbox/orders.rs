@@ -2,11 +2,11 @@
 
 use super::shops::{self, FIRST};
 use super::{DAY_S, IN_DOUBT, SITES, Sandbox, WALLETS, payer};
-use crate::channel::unionpay;
-use crate::channel::web::bill::yuan;
-use crate::channel::web::time;
 use crate::drill::operators::{MANUAL, doubts};
-use crate::exit::Failure;
+use loadgen_common::Failure;
+use loadgen_simulators::unionpay;
+use loadgen_simulators::web::bill::yuan;
+use loadgen_simulators::web::time;
 use std::ops::ControlFlow;
 
 pub(super) const HELP: &str = "  \

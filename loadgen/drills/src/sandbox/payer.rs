@@ -1,11 +1,11 @@
 //! The command `pay`: a payer for the links of a test that has no browser.
 
-use crate::channel::test_values::TestValue;
-use crate::channel::web::bill::yuan;
-use crate::channel::web::post::Post;
-use crate::cluster::Deployment;
-use crate::exit::Failure;
-use crate::phone::{Wallet, request};
+use loadgen_cluster::Deployment;
+use loadgen_common::Failure;
+use loadgen_simulators::phone::{Wallet, request};
+use loadgen_simulators::test_values::TestValue;
+use loadgen_simulators::web::bill::yuan;
+use loadgen_simulators::web::post::Post;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 

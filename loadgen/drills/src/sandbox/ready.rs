@@ -2,10 +2,10 @@
 
 use super::shops::APPLICATION;
 use super::{Sandbox, WALLETS};
-use crate::cluster::Deployment;
-use crate::config::{self, SiteEntry};
-use crate::exit::{self, Failure};
-use crate::interrupt::apart;
+use loadgen_cluster::Deployment;
+use loadgen_common::config::{self, SiteEntry};
+use loadgen_common::interrupt::apart;
+use loadgen_common::{Failure, exit};
 use serde_json::{Map, Value, json};
 use std::fs;
 use std::io::{self, ErrorKind, Write};

@@ -1,10 +1,10 @@
 //! The sandbox's configuration: every product of the manual, with timeouts for a busy machine.
 
 use super::shops::{APPLICATION, FIRST};
-use crate::channel::{acquirer, alipay};
-use crate::cluster::Deployment;
-use crate::exit::Failure;
 use crate::stage::Stage;
+use loadgen_cluster::Deployment;
+use loadgen_common::Failure;
+use loadgen_simulators::{acquirer, alipay};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 

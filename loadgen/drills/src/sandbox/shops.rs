@@ -2,13 +2,12 @@
 
 use super::webhook::Webhook;
 use super::{DAY_S, IN_DOUBT, setup};
-use crate::channel::test_values::TestValue;
-use crate::channel::web::post::Post;
-use crate::cluster::Deployment;
-use crate::exit::Failure;
-use crate::interrupt::Stop;
-use crate::rng::Stream;
 use hyper::Method;
+use loadgen_cluster::Deployment;
+use loadgen_common::rng::Stream;
+use loadgen_common::{Failure, Stop};
+use loadgen_simulators::test_values::TestValue;
+use loadgen_simulators::web::post::Post;
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::path::PathBuf;

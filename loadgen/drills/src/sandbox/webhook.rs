@@ -1,8 +1,6 @@
 //! The shops' webhook: it verifies each message as Standard Webhooks says, and counts it.
 
 use super::shops;
-use crate::channel::web::keys::random_hex;
-use crate::exit::Failure;
 use aws_lc_rs::hmac;
 use bytes::Bytes;
 use data_encoding::BASE64;
@@ -12,6 +10,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
+use loadgen_common::Failure;
+use loadgen_simulators::web::keys::random_hex;
 use serde_json::Value;
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;

@@ -1,7 +1,7 @@
 //! The sites' processes. No site ever has two.
 
-use crate::cluster::Process;
-use crate::exit::{Exit, Failure};
+use loadgen_cluster::Process;
+use loadgen_common::{Exit, Failure};
 use std::cell::RefCell;
 
 enum Place {

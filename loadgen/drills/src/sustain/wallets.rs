@@ -1,13 +1,12 @@
 //! `loadgen sustain --wallets`: the ordinary traffic of a peak day, at one rate.
 
 use super::{SETTLE_MAX, SustainArgs, keep_mib};
-use crate::backlog::{Load, Monitor, Scope, Sustained};
 use crate::drill::weighed;
-use crate::exit::{Exit, Failure};
-use crate::interrupt::Watch;
 use crate::peak::{self, ABANDONED, Day, LATENCY, Traffic};
-use crate::report;
 use crate::stage::{Cast, Gear, MIX, Stage};
+use loadgen_common::{Exit, Failure, Watch};
+use loadgen_load::backlog::{Load, Monitor, Scope, Sustained};
+use loadgen_load::report;
 use serde_json::json;
 use std::time::{Duration, Instant};
 

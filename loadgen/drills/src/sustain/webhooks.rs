@@ -1,12 +1,12 @@
 //! Receives the merchants' webhook events, and checks that every paid payment had one.
 
-use crate::acks::{self, AckLog};
-use crate::cluster::Deployment;
-use crate::drive::EventCounts;
-use crate::exit::Failure;
-use crate::plan::Plan;
-use crate::run::RunArgs;
 use crate::sandbox::webhook::Webhook;
+use loadgen_cluster::Deployment;
+use loadgen_common::Failure;
+use loadgen_load::acks::{self, AckLog};
+use loadgen_load::drive::EventCounts;
+use loadgen_load::plan::Plan;
+use loadgen_load::run::RunArgs;
 use protocol::code::OrderState;
 use serde::Deserialize;
 use std::cell::{Cell, RefCell};
@@ -91,10 +91,10 @@ impl Deliveries {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::acks::AckWriter;
-    use crate::drive::Answer;
-    use crate::measure::Business;
-    use crate::testing::params;
+    use loadgen_load::acks::AckWriter;
+    use loadgen_load::drive::Answer;
+    use loadgen_load::measure::Business;
+    use loadgen_load::testing::params;
     use protocol::code::Code;
     use serde_json::json;
 

@@ -9,9 +9,10 @@ mod sample;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub(crate) use monitor::{Monitor, drained};
+pub use monitor::Monitor;
+pub(crate) use monitor::drained;
 
-use crate::exit::{Exit, Failure};
+use loadgen_common::{Exit, Failure};
 use sample::{Round, Sample};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -74,11 +75,11 @@ const EVENTS: Work =
 
 /// The backlogs that only some runs can evaluate.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Scope {
+pub struct Scope {
     /// The sites' `log.keep_mib`, which their metrics do not show.
-    pub(crate) keep_mib: Option<u32>,
+    pub keep_mib: Option<u32>,
     /// The load requests events, by webhook or subscription.
-    pub(crate) events: bool,
+    pub events: bool,
 }
 
 impl Scope {
@@ -162,18 +163,22 @@ fn requests_seen(rounds: &[Round]) -> Result<u64, String> {
 
 /// What the generator saw of a run.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Load {
-    pub(crate) duration_s: f64,
-    pub(crate) ok: u64,
-    pub(crate) failed: u64,
+pub struct Load {
+    /// How long the load lasted.
+    pub duration_s: f64,
+    /// Requests that got the expected response.
+    pub ok: u64,
+    /// Requests that were rejected, unanswered or not sent.
+    pub failed: u64,
     /// The run reached its end, and the generator was not the bottleneck.
-    pub(crate) is_valid: bool,
-    pub(crate) scope: Scope,
+    pub is_valid: bool,
+    /// The background work that applies to this run.
+    pub scope: Scope,
 }
 
 /// The verdict on a run's rate.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Sustained {
+pub struct Sustained {
     /// `None`: not known.
     pub(crate) verdict: Option<bool>,
     reason: String,
@@ -185,7 +190,8 @@ pub(crate) struct Sustained {
 }
 
 impl Sustained {
-    pub(crate) fn evaluate(mut rounds: Vec<Round>, load: Load) -> Self {
+    /// Judges a run by the rounds of its [`Monitor`].
+    pub fn evaluate(mut rounds: Vec<Round>, load: Load) -> Self {
         sample::derive_lags(&mut rounds, load.scope.keep_mib);
         let unusable = unusable(&rounds, load);
         let rounds = if unusable.is_some() { &[] } else { rounds.as_slice() };
@@ -235,7 +241,7 @@ impl Sustained {
     }
 
     /// Fails unless the rate is known to be sustained.
-    pub(crate) fn require(&self) -> Result<(), Failure> {
+    pub fn require(&self) -> Result<(), Failure> {
         let (exit, text) = match self.verdict {
             Some(true) => return Ok(()),
             Some(false) => (Exit::Missed, "the rate is not sustained"),
@@ -244,7 +250,8 @@ impl Sustained {
         Err(Failure::new(exit, format_args!("{text}: {}", self.reason)))
     }
 
-    pub(crate) fn print(&self) {
+    /// Prints the verdict and its figures.
+    pub fn print(&self) {
         for Backlog { name, state, site, unit, peak, last, .. } in &self.backlogs {
             let state = match state {
                 State::KeptUp => "kept up",

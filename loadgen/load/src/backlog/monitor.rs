@@ -2,10 +2,9 @@
 
 use super::sample::{self, Round, Sample};
 use super::{WORK, sites};
-use crate::cluster::admin::metrics;
-use crate::config::SiteEntry;
-use crate::exit::Failure;
-use crate::runtime::on_runtime;
+use loadgen_common::admin::metrics;
+use loadgen_common::config::SiteEntry;
+use loadgen_common::{Failure, on_runtime};
 use std::collections::BTreeMap;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -18,13 +17,14 @@ const ROUNDS_MAX: u32 = 10_000;
 const DRAIN_ROUNDS_MAX: usize = 60;
 
 /// Samples until it is finished or dropped.
-pub(crate) struct Monitor {
+pub struct Monitor {
     stop: oneshot::Sender<()>,
     thread: JoinHandle<Result<Vec<Round>, Failure>>,
 }
 
 impl Monitor {
-    pub(crate) fn start(sites: &[SiteEntry], duration: Duration) -> Result<Self, Failure> {
+    /// Starts its thread, for a run of this duration.
+    pub fn start(sites: &[SiteEntry], duration: Duration) -> Result<Self, Failure> {
         let (stop, stopped) = oneshot::channel();
         let (sites, interval) = (sites.to_vec(), INTERVAL.max(duration / ROUNDS_MAX));
         let run = move || on_runtime(async { Ok(sample_until(stopped, &sites, interval).await) });
@@ -34,7 +34,7 @@ impl Monitor {
     }
 
     /// The rounds up to the end of the load. Later ones would show idle sites catching up.
-    pub(crate) fn finish(self, end: Instant) -> Vec<Round> {
+    pub fn finish(self, end: Instant) -> Vec<Round> {
         drop(self.stop);
         // Without rounds, the verdict is "unknown".
         let mut rounds = self.thread.join().ok().and_then(Result::ok).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! The metrics that show a site's backlogs. Pure.
 
-use crate::cluster::admin::{total, values};
+use loadgen_common::admin::{total, values};
 use std::collections::{BTreeMap, HashMap};
 use std::time::Instant;
 
@@ -57,7 +57,7 @@ fn non_member(line: &str) -> Option<u8> {
 
 /// One sample of each site; `None` where its metrics could not be read.
 #[derive(Clone, Debug)]
-pub(crate) struct Round {
+pub struct Round {
     pub(super) at: Instant,
     pub(super) sites: BTreeMap<u8, Option<Sample>>,
 }

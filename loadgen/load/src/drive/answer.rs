@@ -18,30 +18,30 @@ pub(super) struct Arrived {
 }
 
 /// Fields of an answer that matter here.
-pub(crate) struct Answer {
+pub struct Answer {
     /// Result code.
-    pub(crate) code: Code,
+    pub code: Code,
     /// State of the payment or refund.
-    pub(crate) state: Business,
+    pub state: Business,
     /// Transaction id; 0 if the answer had none.
-    pub(crate) transaction: u64,
+    pub transaction: u64,
     /// Minor units.
-    pub(crate) amount: i64,
+    pub amount: i64,
     /// Total refunded amount, minor units.
-    pub(crate) refunded: i64,
+    pub refunded: i64,
     /// The answer is a replay of a stored one.
-    pub(crate) replayed: bool,
+    pub replayed: bool,
     /// When to try again, milliseconds; 0: no hint.
-    pub(crate) retry_after_ms: u32,
+    pub retry_after_ms: u32,
     /// Site that leads the shard; 0: the one that answered, or unknown.
-    pub(crate) leader_hint: u8,
+    pub leader_hint: u8,
     /// There is something for the payer to act on, or the answer says that it has ended.
-    pub(crate) offers: bool,
+    pub offers: bool,
 }
 
 impl Answer {
     /// An answer with only a code.
-    pub(crate) fn bare(code: Code) -> Self {
+    pub fn bare(code: Code) -> Self {
         Self {
             code,
             state: Business::Order(OrderState::None),
@@ -56,7 +56,7 @@ impl Answer {
     }
 
     /// Its record in the acknowledgement log, as the response to request `n`.
-    pub(crate) fn ack(&self, n: u64, now_ns: u64, flags: u8) -> Ack {
+    pub fn ack(&self, n: u64, now_ns: u64, flags: u8) -> Ack {
         Ack {
             n,
             transaction: self.transaction,

@@ -6,9 +6,9 @@
 
 use super::state::State;
 use crate::acks::{Ack, flag};
-use crate::channel::number::{Number, REVERSAL_ORDINAL};
 use crate::plan::Op;
 use bytes::Bytes;
+use loadgen_common::number::{Number, REVERSAL_ORDINAL};
 use protocol::code::RefundState;
 use protocol::frame::{Header, Splitter};
 use protocol::message::{self, Event, Subscribe, kind};
@@ -39,15 +39,15 @@ fn is_reversal(id: &[u8]) -> bool {
 
 /// Counts of a session's events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
-pub(crate) struct EventCounts {
+pub struct EventCounts {
     /// Events of the session's payments, repeated ones included.
-    pub(crate) received: u64,
+    pub received: u64,
     /// Those of other runs of this gateway.
     pub(crate) others: u64,
     /// Frames that could not be read.
-    pub(crate) malformed: u64,
+    pub malformed: u64,
     /// Answered outcomes whose event has not arrived.
-    pub(crate) missing: u64,
+    pub missing: u64,
 }
 
 impl std::fmt::Display for EventCounts {

@@ -8,7 +8,7 @@ use protocol::code::{Code, OrderState};
 
 /// The known state of each request of the run, for later requests that refer to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Known {
+pub enum Known {
     /// Not sent, or not about a payment of its own.
     Nothing,
     /// A payment whose outcome is not known: sent, and not answered finally.

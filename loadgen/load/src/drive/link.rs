@@ -5,9 +5,9 @@
 
 use super::events;
 use super::state::State;
-use crate::config::SiteEntry;
-use crate::tls;
 use bytes::{Bytes, BytesMut};
+use loadgen_common::config::SiteEntry;
+use loadgen_common::tls;
 use protocol::frame::{HEADER_LEN, Header, Splitter};
 use protocol::message::{GoAway, Hello, Leaders, Throttle, kind};
 use std::cell::{Cell, RefCell};

@@ -21,25 +21,23 @@ mod tests;
 mod throttle;
 
 use crate::acks::AckWriter;
-use crate::config::{GatewayFile, SiteEntry};
-use crate::encode::Encoder;
-use crate::exit::Failure;
-use crate::host::{CpuTimes, Host};
-use crate::interrupt::{self, Stop, Watch};
-use crate::live::{Progress, View};
 use crate::measure::Measure;
-use crate::output;
+use crate::measure::host::{CpuTimes, Host};
+use crate::measure::live::{Progress, View};
+use crate::measure::series::Timeline;
+use crate::measure::trace::Done;
 use crate::pace::{Pace, Pacer, Pacing};
 use crate::plan::Plan;
-use crate::schedule::{Arrival, Schedule};
-use crate::series::Timeline;
-use crate::socket;
-use crate::tls::{self, ALPN_GATEWAY, Credentials};
-use crate::trace::Done;
-pub(crate) use answer::Answer;
-pub(crate) use events::EventCounts;
-pub(crate) use known::{Expiry, Known};
+use crate::plan::encode::Encoder;
+use crate::plan::schedule::{Arrival, Schedule};
+pub use answer::Answer;
+pub use events::EventCounts;
+pub(crate) use known::Expiry;
+pub use known::Known;
 use link::Link;
+use loadgen_common::config::{GatewayFile, SiteEntry};
+use loadgen_common::tls::{self, ALPN_GATEWAY, Credentials};
+use loadgen_common::{Failure, Stop, Watch, interrupt, output, socket};
 use state::State;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -50,29 +48,29 @@ pub(crate) use state::DURATION_MAX;
 
 /// How to drive.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Options {
+pub struct Options {
     /// Connections, spread over the sites; at least one to each.
-    pub(crate) connections: usize,
+    pub connections: usize,
     /// More are opened on demand, up to this many to each site. `None`: the number is fixed.
-    pub(crate) grow_to: Option<usize>,
+    pub grow_to: Option<usize>,
     /// Streams of each.
-    pub(crate) streams: usize,
+    pub streams: usize,
     /// Most requests in flight or waiting to be sent.
-    pub(crate) in_flight_max: usize,
+    pub in_flight_max: usize,
     /// Send and queue requests even beyond a site's throttle.
-    pub(crate) ignores_throttle: bool,
+    pub ignores_throttle: bool,
     /// A request without answer for this long is given up as unknown.
-    pub(crate) deadline: Duration,
+    pub deadline: Duration,
     /// How the pacer waits.
-    pub(crate) pace: Pace,
+    pub pace: Pace,
     /// Its tick.
-    pub(crate) tick: Duration,
+    pub tick: Duration,
     /// Which of the plan's requests are sent here.
-    pub(crate) part: Part,
+    pub part: Part,
     /// Phases may be stopped long before their nominal duration, as in a drill.
-    pub(crate) stops_early: bool,
+    pub stops_early: bool,
     /// Subscribe to outcome events, at every site.
-    pub(crate) events: bool,
+    pub events: bool,
 }
 
 impl Options {
@@ -86,7 +84,7 @@ impl Options {
 /// One worker's share of the plan. Requests and times do not depend on the number of workers. All
 /// requests about a payment go to the worker that has the payment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Part {
+pub struct Part {
     /// Which, from 0.
     pub(crate) index: u64,
     /// Of how many.
@@ -95,26 +93,26 @@ pub(crate) struct Part {
 
 impl Part {
     /// All of it.
-    pub(crate) const ALL: Self = Self { index: 0, of: 1 };
+    pub const ALL: Self = Self { index: 0, of: 1 };
 }
 
 /// One stretch of load.
 #[derive(Clone, Debug)]
-pub(crate) struct Phase {
+pub struct Phase {
     /// How requests arrive.
-    pub(crate) arrival: Arrival,
+    pub arrival: Arrival,
     /// Requests per second.
-    pub(crate) rate: f64,
+    pub rate: f64,
     /// How long.
-    pub(crate) duration: Duration,
+    pub duration: Duration,
     /// The initial part that is not measured.
-    pub(crate) warmup: Duration,
+    pub warmup: Duration,
     /// Instead of a rate: this many always in flight.
-    pub(crate) closed: Option<usize>,
+    pub closed: Option<usize>,
     /// The progress display.
-    pub(crate) live: Progress,
+    pub live: Progress,
     /// Keep the outcome of every request.
-    pub(crate) traced: bool,
+    pub traced: bool,
 }
 
 impl Phase {
@@ -125,21 +123,21 @@ impl Phase {
 }
 
 /// The result of a phase.
-pub(crate) struct Outcome {
+pub struct Outcome {
     /// Figures.
-    pub(crate) measure: Measure,
+    pub measure: Measure,
     /// The outcome of every request, if the phase was traced.
-    pub(crate) trace: Vec<Done>,
+    pub trace: Vec<Done>,
     /// Figures over time.
-    pub(crate) timeline: Timeline,
+    pub timeline: Timeline,
     /// When the phase began.
-    pub(crate) start: Instant,
+    pub start: Instant,
     /// CPU seconds of this process.
-    pub(crate) cpu_s: f64,
+    pub cpu_s: f64,
     /// Steal time and stalls of the host.
-    pub(crate) host: Host,
+    pub host: Host,
     /// Whether it was stopped before its end.
-    pub(crate) interrupted: bool,
+    pub interrupted: bool,
 }
 
 /// The idle time-out of a connection, and the keep-alive interval.
@@ -159,7 +157,7 @@ const QUERIES_AT_ONCE: usize = 1_000;
 const SETTLE_PAUSE: Duration = Duration::from_millis(200);
 
 /// Connected gateway; runs phases one after the other.
-pub(crate) struct Session {
+pub struct Session {
     state: Rc<RefCell<State>>,
     endpoint: quinn::Endpoint,
     client: quinn::ClientConfig,
@@ -170,7 +168,7 @@ pub(crate) struct Session {
 
 impl Session {
     /// Connects to every site; must run in a [`tokio::task::LocalSet`].
-    pub(crate) async fn connect(
+    pub async fn connect(
         gateway: &GatewayFile,
         plan: Rc<Plan>,
         encoder: Encoder,
@@ -230,13 +228,13 @@ impl Session {
 
     /// Runs a phase to its end, every request answered or given up. `stop`
     /// ends it early.
-    pub(crate) async fn run(&self, phase: &Phase, stop: &Stop) -> Result<Outcome, Failure> {
+    pub async fn run(&self, phase: &Phase, stop: &Stop) -> Result<Outcome, Failure> {
         let (outcome, ended) = self.drive(phase, stop).await?;
         ended.map(|()| outcome)
     }
 
     /// As [`Session::run`], but a failure in mid-phase is returned with the outcome so far.
-    pub(crate) async fn drive(
+    pub async fn drive(
         &self,
         phase: &Phase,
         stop: &Stop,
@@ -316,42 +314,42 @@ impl Session {
     }
 
     /// Shows a note about the current fault in the live view.
-    pub(crate) fn note(&self, text: String) {
+    pub fn note(&self, text: String) {
         self.state.borrow_mut().note(text);
     }
 
     /// The time by the clock of the acknowledgement log.
-    pub(crate) fn now_us(&self) -> u64 {
+    pub fn now_us(&self) -> u64 {
         self.state.borrow().now_ns() / 1_000
     }
 
     /// The options that it was connected with.
-    pub(crate) fn options(&self) -> Options {
+    pub fn options(&self) -> Options {
         self.options
     }
 
     /// Requests of the session that were planned so far.
-    pub(crate) fn planned(&self) -> u64 {
+    pub fn planned(&self) -> u64 {
         self.state.borrow().planned()
     }
 
     /// Notices of this phase that named another leader of a shard than before.
-    pub(crate) fn leader_changes(&self) -> u64 {
+    pub fn leader_changes(&self) -> u64 {
         self.state.borrow().measure.leader_changes
     }
 
     /// The session's payments whose known state matches `wanted`.
-    pub(crate) fn payments(&self, wanted: impl Fn(Known) -> bool) -> Vec<u64> {
+    pub fn payments(&self, wanted: impl Fn(Known) -> bool) -> Vec<u64> {
         self.state.borrow().payments(wanted)
     }
 
     /// Tells the session about payments of an earlier run.
-    pub(crate) fn remember(&self, payments: impl Iterator<Item = u64>) {
+    pub fn remember(&self, payments: impl Iterator<Item = u64>) {
         self.state.borrow_mut().remember(payments);
     }
 
     /// Queries each of these payments once. Fails if it is stopped before the end.
-    pub(crate) async fn query(&self, payments: &[u64], stop: &Stop) -> Result<Measure, Failure> {
+    pub async fn query(&self, payments: &[u64], stop: &Stop) -> Result<Measure, Failure> {
         let watch = Watch::new();
         let (measure, told) = self.queried(payments, stop).await?;
         let what = "the payment queries";
@@ -380,7 +378,7 @@ impl Session {
 
     /// Queries every open payment until it has a final answer, and waits for the events that are
     /// due. Gives up after `bound` or when stopped. Returns how many payments and events are left.
-    pub(crate) async fn settle(&self, bound: Duration, stop: &Stop) -> Result<usize, Failure> {
+    pub async fn settle(&self, bound: Duration, stop: &Stop) -> Result<usize, Failure> {
         let (started, watch, mut told) = (Instant::now(), Watch::new(), false);
         loop {
             let open = self.payments(Known::is_open);
@@ -402,7 +400,7 @@ impl Session {
     }
 
     /// Closes the connections.
-    pub(crate) async fn close(self) {
+    pub async fn close(self) {
         self.state.borrow().links().iter().for_each(|link| link.close());
         self.endpoint.close(0_u32.into(), b"done");
         // Gives the close frames a moment to leave; nothing depends on it.
@@ -450,7 +448,7 @@ pub(crate) fn cpu_seconds() -> f64 {
 }
 
 /// User and system time of a `/proc/PID/stat` line, in seconds.
-pub(crate) fn cpu_of_stat(stat: &str) -> Option<f64> {
+pub fn cpu_of_stat(stat: &str) -> Option<f64> {
     // The name in parentheses may hold anything; fields count from behind it.
     let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(11);
     let user: f64 = fields.next()?.parse().ok()?;

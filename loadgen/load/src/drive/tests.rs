@@ -2,13 +2,13 @@
 
 use super::*;
 use crate::acks;
-use crate::config::Merchant;
-use crate::interrupt::Stop;
 use crate::null;
 use crate::pace::TICK;
 use crate::plan::Op;
 use crate::plan::Params;
 use crate::testing::params;
+use loadgen_common::Stop;
+use loadgen_common::config::Merchant;
 use protocol::code::{OrderState, Reason, RefundState};
 use protocol::frame::{Header, Splitter};
 use protocol::id::{MchId, ShortText, TransactionId};
@@ -55,7 +55,7 @@ where
         .unwrap();
     let (tell, told) = mpsc::channel();
     std::thread::spawn(move || {
-        crate::runtime::on_runtime(async {
+        loadgen_common::on_runtime(async {
             let any = SocketAddr::from(([127, 0, 0, 1], 0));
             let endpoint = socket::endpoint(any, Some(config))?;
             tell.send(endpoint.local_addr().unwrap()).unwrap();
@@ -106,7 +106,7 @@ pub(super) fn drive_to(
     acks: Option<AckWriter>,
 ) -> Outcome {
     let (plan, encoder, options) = pays(deadline, false);
-    crate::runtime::on_runtime(async {
+    loadgen_common::on_runtime(async {
         let session = Session::connect(&gateway, plan, encoder, acks, options).await?;
         let outcome = session.run(phase, &Stop::new()).await?;
         session.close().await;
@@ -122,7 +122,7 @@ fn pays(deadline: Duration, events: bool) -> (Rc<Plan>, Encoder, Options) {
     let merchant = |id: &String| Merchant {
         id: MchId::parse(id.as_bytes()).unwrap(),
         key_id: 1,
-        key: crate::key::Key::hmac(b"secret"),
+        key: loadgen_common::key::Key::hmac(b"secret"),
     };
     let encoder = Encoder::new(params.merchants.iter().map(merchant).collect());
     let plan = Rc::new(Plan::new(params).unwrap());
@@ -152,7 +152,7 @@ pub(super) fn phase(rate: f64, duration: Duration) -> Phase {
         duration,
         warmup,
         closed: None,
-        live: crate::live::Progress::Silent,
+        live: crate::measure::live::Progress::Silent,
         traced: false,
     }
 }
@@ -286,7 +286,7 @@ fn a_payment_that_waits_for_its_payer_is_no_error_is_asked_for_and_can_be_given_
     let (plan, encoder, options) = pays(Duration::from_secs(10), false);
     let mix = crate::plan::Mix { reverse: 2, ..crate::plan::Mix::of(10, 0, 0) };
     let plan = Plan::new(Params { mix, lag: 50, ..plan.params().clone() }).unwrap();
-    crate::runtime::on_runtime(async {
+    loadgen_common::on_runtime(async {
         let session = Session::connect(&gateway, Rc::new(plan), encoder, None, options).await?;
         let phase = phase(500.0, Duration::from_secs(1));
         let measure = session.run(&phase, &Stop::new()).await?.measure;
@@ -311,7 +311,7 @@ fn questions_that_are_stopped_are_no_answers() {
     });
     let gateway = gateway_of(dir.path(), &[address]);
     let (plan, encoder, options) = pays(Duration::from_secs(3_600), false);
-    let (told, left) = crate::runtime::on_runtime(async {
+    let (told, left) = loadgen_common::on_runtime(async {
         let session = Session::connect(&gateway, plan, encoder, None, options).await?;
         session.remember(0..5);
         let stop = Stop::new();
@@ -324,7 +324,7 @@ fn questions_that_are_stopped_are_no_answers() {
         Ok((told, left))
     })
     .unwrap();
-    assert_eq!(told.map_err(|failure| failure.exit), Err(crate::exit::Exit::Invalid));
+    assert_eq!(told.map_err(|failure| failure.exit), Err(loadgen_common::Exit::Invalid));
     assert_eq!(left, 5);
 }
 
@@ -469,7 +469,7 @@ fn events_are_written_down_and_acknowledged_and_the_end_waits_for_them() {
     unheard.lock().unwrap().insert(u64::MAX - 1, invented);
     let acks = AckWriter::create(dir.path(), plan.params()).ok().unwrap();
     let gateway = gateway_of(dir.path(), &[address]);
-    let counts = crate::runtime::on_runtime(async {
+    let counts = loadgen_common::on_runtime(async {
         let session =
             Session::connect(&gateway, Rc::clone(&plan), encoder, Some(acks), options).await?;
         session.run(&phase(200.0, Duration::from_secs(1)), &Stop::new()).await?;

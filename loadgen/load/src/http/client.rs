@@ -3,11 +3,11 @@
 use super::json;
 use super::pool::allow_files;
 use super::{Connection, Front, HttpArgs};
-use crate::config::Merchant;
 use crate::drive::Answer;
-use crate::exit::Failure;
 use crate::plan::{Op, Plan};
 use hyper::header::HeaderValue;
+use loadgen_common::Failure;
+use loadgen_common::config::Merchant;
 use serde::Deserialize;
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use std::path::Path;
 const CONNECTIONS: u64 = 3_500;
 
 /// Keeps its connections to a deployment's HTTP API server.
-pub(crate) struct Client {
+pub struct Client {
     front: Front,
     idle: RefCell<Vec<Connection>>,
 }
@@ -25,26 +25,27 @@ pub(crate) struct Client {
 /// The fields of an error response that tell a caller what to do.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Problem {
-    pub(crate) code: String,
+pub struct Problem {
+    pub code: String,
     money: String,
     again: String,
-    pub(crate) retry_after_ms: u64,
+    pub retry_after_ms: u64,
 }
 
 impl Problem {
-    pub(crate) fn is_retryable(&self) -> bool {
+    pub fn is_retryable(&self) -> bool {
         self.again == "same"
     }
 
     /// The request had no effect, and may be retried.
-    pub(crate) fn is_rejection(&self) -> bool {
+    pub fn is_rejection(&self) -> bool {
         self.is_retryable() && self.money == "no"
     }
 }
 
 impl Client {
-    pub(crate) fn new(address: SocketAddr, gateway_file: &Path) -> Result<Self, Failure> {
+    /// The API token is found beside the gateway's file.
+    pub fn new(address: SocketAddr, gateway_file: &Path) -> Result<Self, Failure> {
         allow_files(CONNECTIONS)?;
         let args = HttpArgs { http: Some(address), token: None, notify: true };
         let front = args.front(gateway_file)?.expect("it has an address");
@@ -53,7 +54,7 @@ impl Client {
     }
 
     /// Sends request `n`, which does `op` to payment `k`, once. `None`: there was no response.
-    pub(crate) async fn send(
+    pub async fn send(
         &self,
         (plan, merchant): (&Plan, &Merchant),
         (n, op, k): (u64, Op, u64),

@@ -1,13 +1,12 @@
 //! A plan's requests as the HTTP front takes them, and its answers. Pure.
 
-use crate::config::Merchant;
 use crate::drive::Answer;
-use crate::encode;
 use crate::measure::Business;
-use crate::plan::{Op, Plan};
+use crate::plan::{Op, Plan, encode};
 use bytes::Bytes;
 use hyper::Method;
 use hyper::header::HeaderValue;
+use loadgen_common::config::Merchant;
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::message::Auth;
 use serde::{Deserialize, Serialize};
@@ -84,7 +83,7 @@ pub(super) fn call(
 }
 
 /// Reads a webhook event's `data` as the response to a query of its payment or refund.
-pub(crate) fn event(data: &Value) -> Option<Answer> {
+pub fn event(data: &Value) -> Option<Answer> {
     let (mut body, mut op) = (data.clone(), Op::Query);
     if let Some(state) = data.get("refund_state") {
         (body["state"], op) = (state.clone(), Op::Refund);

@@ -2,7 +2,7 @@
 
 use super::Connection;
 use crate::drive::{Options, Phase};
-use crate::exit::Failure;
+use loadgen_common::Failure;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::collections::VecDeque;
 

@@ -4,12 +4,12 @@
 
 use crate::measure::Latency;
 use crate::plan::Op;
-use crate::units::{parse_duration_ns, parse_percent};
+use loadgen_common::units::{parse_duration_ns, parse_percent};
 use std::fmt;
 
 /// A goal of a run.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Goal {
+pub enum Goal {
     /// A percentile of the planned-time latency is at most this. Refused, unanswered and unsent
     /// requests count as infinitely slow.
     Latency {
@@ -63,7 +63,7 @@ pub(crate) struct Verdict {
 
 impl Goal {
     /// Reads a goal.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let usage = || format!("{text:?}: expected p99=10ms, p50@pay=2ms, errors=0.1% or rate=99%");
         let (name, bound) = text
             .split_once("<=")

@@ -6,12 +6,12 @@
 //! range, so that no percentile looks too good. The untagged intervals are the measured ones;
 //! together they cover the whole phase. Tested by reading the log back.
 
-use crate::exit::Failure;
-use crate::latency::{HIGHEST_NS, Latency};
-use crate::series::Timeline;
+use crate::measure::series::Timeline;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
+use loadgen_common::Failure;
+use loadgen_common::latency::{HIGHEST_NS, Latency};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
@@ -21,19 +21,19 @@ use std::time::{Duration, SystemTime};
 const WARM_UP: &str = "warmup";
 
 /// The latencies of one phase.
-pub(crate) struct Part {
+pub struct Part {
     /// The tag, without blanks or commas.
-    pub(crate) tag: String,
+    pub tag: String,
     /// Since the beginning of the log.
-    pub(crate) from: Duration,
+    pub from: Duration,
     /// How long the phase was.
-    pub(crate) length: Duration,
+    pub length: Duration,
     /// The values.
-    pub(crate) latency: Latency,
+    pub latency: Latency,
 }
 
 /// The figures over time of a load that began with the log.
-pub(crate) struct Intervals<'a> {
+pub struct Intervals<'a> {
     /// The whole timeline.
     pub(crate) timeline: &'a Timeline,
     /// The end of the warm-up.
@@ -43,7 +43,7 @@ pub(crate) struct Intervals<'a> {
 }
 
 /// Writes the log of something that began at `started`.
-pub(crate) fn write(
+pub fn write(
     path: &Path,
     started: SystemTime,
     intervals: Option<&Intervals<'_>>,

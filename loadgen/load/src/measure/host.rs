@@ -77,7 +77,7 @@ impl Stalls {
 
 /// The host's figures over a measured window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub(crate) struct Host {
+pub struct Host {
     /// CPUs of the machine.
     cpus: Option<u32>,
     /// Share of all CPUs' time that went to other guests of the host, percent.

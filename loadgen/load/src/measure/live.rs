@@ -6,7 +6,7 @@
 //! Tested on frames, and on a pseudo terminal.
 
 use crate::measure::Second;
-use crate::output;
+use loadgen_common::output;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::IsTerminal;
 
@@ -18,7 +18,7 @@ const WIDTH_DEFAULT: usize = 80;
 
 /// How much a phase says while it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub enum Progress {
     /// Nothing.
     Silent,
     /// A view on a terminal, nothing elsewhere.

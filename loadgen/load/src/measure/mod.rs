@@ -3,12 +3,22 @@
 //!
 //! A refused, unanswered or unsent request counts as infinitely slow, because its client never got
 //! the result. Knows no socket. Tested on its percentiles.
+//!
+//! The files beside it judge (`goal`), record and display them, and read the host's state.
 
-pub(crate) use crate::latency::Latency;
-use crate::live::Frame;
+pub mod goal;
+pub mod hlog;
+pub mod host;
+pub mod live;
+pub(super) mod machine;
+pub mod series;
+pub mod trace;
+
 use crate::plan::Op;
-use crate::series::Timeline;
+use live::Frame;
+pub use loadgen_common::latency::Latency;
 use protocol::code::{Code, OrderState, RefundState};
+use series::Timeline;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -72,18 +82,18 @@ pub(crate) struct Second {
 
 /// A request as far as its figures are concerned; nanoseconds on the run's clock.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sample {
+pub struct Sample {
     /// Its operation.
-    pub(crate) op: Op,
+    pub op: Op,
     /// When it should have left.
-    pub(crate) planned_ns: u64,
+    pub planned_ns: u64,
     /// When it left.
-    pub(crate) sent_ns: u64,
+    pub sent_ns: u64,
 }
 
 /// The state in an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Business {
+pub enum Business {
     /// Of a payment.
     Order(OrderState),
     /// Of a refund.
@@ -105,7 +115,7 @@ type Counts = BTreeMap<&'static str, u64>;
 
 /// Everything one run measured.
 #[derive(Default)]
-pub(crate) struct Measure {
+pub struct Measure {
     /// Only requests planned from here on are measured.
     from_ns: u64,
     /// Only answers until here count into rates.
@@ -116,7 +126,7 @@ pub(crate) struct Measure {
     pub(crate) lateness: Latency,
     /// Time at which the generator was ready to send, minus the planned time. Unlike `lateness`, it
     /// excludes waiting for the switch's concurrency limit.
-    pub(crate) own_lateness: Latency,
+    pub own_lateness: Latency,
     /// Latency of refusals, which are infinite in the other histograms.
     pub(crate) refusals: Latency,
     codes: Counts,
@@ -126,15 +136,15 @@ pub(crate) struct Measure {
     /// Sent.
     pub(crate) sent: u64,
     /// Answered, with any code.
-    pub(crate) answered: u64,
+    pub answered: u64,
     /// Requests that got the expected answer.
-    pub(crate) ok: u64,
+    pub ok: u64,
     /// Refusals and other unexpected answers.
-    pub(crate) refused: u64,
+    pub refused: u64,
     /// Expected answers within the measured span.
-    pub(crate) ok_in_span: u64,
+    pub ok_in_span: u64,
     /// Sent, and no answer by the deadline.
-    pub(crate) unanswered: u64,
+    pub unanswered: u64,
     /// Planned, but not sent: the concurrency limit was reached or no link was up.
     pub(crate) not_sent: u64,
     /// Those of them that a site's throttle kept back.
@@ -146,17 +156,17 @@ pub(crate) struct Measure {
     /// Answers that could not be decoded.
     pub(crate) malformed: u64,
     /// Sent again after a lost connection or to another site.
-    pub(crate) resent: u64,
+    pub resent: u64,
     /// Second answers to requests that were sent to two sites.
-    pub(crate) second_answers: u64,
+    pub second_answers: u64,
     /// Those of them that were not the same as the first.
-    pub(crate) differing_answers: u64,
+    pub differing_answers: u64,
     /// Times that a link was found silent.
-    pub(crate) silences: u64,
+    pub silences: u64,
     /// Notices that named another leader of a shard than the one before.
     pub(crate) leader_changes: u64,
     /// Refusals for lack of capacity that say when to try again, and those that do not.
-    pub(crate) hints: [u64; 2],
+    pub hints: [u64; 2],
     retried: Counts,
     /// Per second.
     pub(crate) seconds: Vec<Second>,
@@ -171,7 +181,7 @@ pub(crate) struct Measure {
 
 impl Measure {
     /// A measurement of requests planned in this span of the run's clock.
-    pub(crate) fn new(from_ns: u64, until_ns: u64) -> Self {
+    pub fn new(from_ns: u64, until_ns: u64) -> Self {
         let ops = Op::ALL.iter().map(|_| OpFigures::default()).collect();
         Self { from_ns, until_ns, ops, second: Latency::small(), ..Self::default() }
     }
@@ -226,7 +236,7 @@ impl Measure {
     }
 
     /// Length of the measured span, nanoseconds.
-    pub(crate) fn span_ns(&self) -> u64 {
+    pub fn span_ns(&self) -> u64 {
         self.until_ns - self.from_ns
     }
 
@@ -265,7 +275,7 @@ impl Measure {
     }
 
     /// A request was planned and not sent.
-    pub(crate) fn not_sent(&mut self, op: Op, planned_ns: u64) {
+    pub fn not_sent(&mut self, op: Op, planned_ns: u64) {
         self.second.record_infinite();
         if let Some(series) = &mut self.series {
             series.failed(planned_ns, "NOT_SENT");
@@ -289,7 +299,7 @@ impl Measure {
     }
 
     /// An answer came from a site.
-    pub(crate) fn answered(
+    pub fn answered(
         &mut self,
         sample: Sample,
         (code, state): (Code, Business),
@@ -349,7 +359,7 @@ impl Measure {
     }
 
     /// Answers after which the request went out again, by code name.
-    pub(crate) fn retried_by_code(&self) -> Counts {
+    pub fn retried_by_code(&self) -> Counts {
         self.retried.clone()
     }
 
@@ -417,19 +427,19 @@ impl Measure {
     }
 
     /// Counts of unexpected answers, and of unanswered and unsent requests.
-    pub(crate) fn failed_by_code(&self) -> Counts {
+    pub fn failed_by_code(&self) -> Counts {
         let without = [("UNANSWERED", self.unanswered), ("NOT_SENT", self.not_sent)];
         let failed = self.failed.clone().into_iter().chain(without);
         failed.filter(|(_, count)| *count > 0).collect()
     }
 
     /// Answers with code OK by business state.
-    pub(crate) fn by_state(&self) -> Counts {
+    pub fn by_state(&self) -> Counts {
         self.states.clone()
     }
 
     /// Planned-time and raw latency over all operations.
-    pub(crate) fn overall(&self) -> (Latency, Latency) {
+    pub fn overall(&self) -> (Latency, Latency) {
         let mut all = (Latency::new(), Latency::new());
         for figures in &self.ops {
             all.0.add(&figures.planned);

@@ -4,7 +4,7 @@
 //! happened. When a phase needs too many points, the interval doubles. Histograms merge, so the
 //! percentiles stay correct. Pure. Tested on hand-made times.
 
-use crate::latency::Latency;
+use loadgen_common::latency::Latency;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,7 +37,7 @@ struct Point {
 
 /// The figures of a phase over time.
 #[derive(Clone, Default)]
-pub(crate) struct Timeline {
+pub struct Timeline {
     from_ns: u64,
     /// Zero for one that was never begun.
     interval_ns: u64,
@@ -46,7 +46,7 @@ pub(crate) struct Timeline {
 
 /// A timeline as written to the JSON: one array per figure, one value per interval.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Columns {
+pub struct Columns {
     /// Length of an interval.
     interval_ms: u64,
     planned: Vec<u32>,
@@ -132,7 +132,7 @@ impl Timeline {
     }
 
     /// Lengthens the intervals of a low rate until each has enough requests.
-    pub(crate) fn smoothed(mut self) -> Self {
+    pub fn smoothed(mut self) -> Self {
         let planned: usize = self.points.iter().map(|point| point.planned as usize).sum();
         while self.points.len() >= 2 * POINTS_MIN && planned < self.points.len() * REQUESTS_MIN {
             self.coarsen();
@@ -226,14 +226,14 @@ impl Timeline {
     }
 
     /// Drops the intervals after `end_ns`, counted from the start.
-    pub(crate) fn until(&mut self, end_ns: u64) {
+    pub fn until(&mut self, end_ns: u64) {
         if self.interval_ns > 0 {
             self.points.truncate(end_ns.div_ceil(self.interval_ns) as usize);
         }
     }
 
     /// As arrays.
-    pub(crate) fn columns(&self) -> Columns {
+    pub fn columns(&self) -> Columns {
         let points = &self.points;
         let of = |value: &dyn Fn(&Point) -> u32| points.iter().map(value).collect::<Vec<u32>>();
         let us = |ns: Option<u64>| ns.map(|ns| ns / 1_000);

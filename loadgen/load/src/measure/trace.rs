@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// How a request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub enum End {
     /// With this answer.
     Answered(Code),
     /// Without one by its deadline.
@@ -20,28 +20,28 @@ pub(crate) enum End {
 
 /// One request, nanoseconds since the phase began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Done {
+pub struct Done {
     /// When it should have left.
-    pub(crate) planned_ns: u64,
+    pub planned_ns: u64,
     /// When it ended.
-    pub(crate) done_ns: u64,
+    pub done_ns: u64,
     /// Shard that it is about.
-    pub(crate) shard: u16,
+    pub shard: u16,
     /// The payment that it is about, by its position in the plan.
-    pub(crate) payment: u64,
+    pub payment: u64,
     /// That payment's method.
-    pub(crate) method: Method,
+    pub method: Method,
     /// Its operation.
-    pub(crate) op: Op,
+    pub op: Op,
     /// How it ended.
-    pub(crate) end: End,
+    pub end: End,
     /// The response reported a payment that is paid, or that the payer can pay now.
-    pub(crate) is_payable: bool,
+    pub is_payable: bool,
 }
 
 impl Done {
     /// Whether it got the expected answer.
-    pub(crate) fn is_ok(&self) -> bool {
+    pub fn is_ok(&self) -> bool {
         matches!(self.end, End::Answered(code) if crate::measure::as_asked(self.op, code))
     }
 
@@ -57,16 +57,16 @@ impl Done {
 
 /// A stretch in which a shard had requests but answered none, nanoseconds since the phase began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Gap {
+pub struct Gap {
     /// When it began.
-    pub(crate) from_ns: u64,
+    pub from_ns: u64,
     /// When the next request succeeded.
-    pub(crate) until_ns: u64,
+    pub until_ns: u64,
 }
 
 impl Gap {
     /// How long it was.
-    pub(crate) fn length_ns(&self) -> u64 {
+    pub fn length_ns(&self) -> u64 {
         self.until_ns - self.from_ns
     }
 }
@@ -76,7 +76,7 @@ impl Gap {
 /// A gap ends when a request succeeds. It begins with the first request planned after the previous
 /// success, because no client waited for the shard before that. Older requests that are still open
 /// do not count: they may be waiting for the channel.
-pub(crate) struct Availability {
+pub struct Availability {
     /// Completion times of the successful requests, ascending.
     completed: Vec<u64>,
     /// For each gap, when its first request was planned. Gap `i` ends at `completed[i]`; one more
@@ -91,12 +91,12 @@ impl Availability {
     /// The availability of `shard` in a phase that ended at `end_ns`. A request planned after that
     /// begins no gap, but its success ends one: otherwise a last request that waits for the channel
     /// would look like a shard that answers nothing.
-    pub(crate) fn new(trace: &[Done], shard: u16, end_ns: u64) -> Self {
+    pub fn new(trace: &[Done], shard: u16, end_ns: u64) -> Self {
         Self::of(trace.iter().filter(|done| done.shard == shard), Done::is_ok, end_ns)
     }
 
     /// As [`Self::new`], for these requests and this meaning of success.
-    pub(crate) fn of<'a>(
+    pub fn of<'a>(
         requests: impl Iterator<Item = &'a Done> + Clone,
         succeeded: fn(&Done) -> bool,
         end_ns: u64,
@@ -117,7 +117,7 @@ impl Availability {
 
     /// The longest gap that overlaps this span. `None` if there is no data: no request succeeded in
     /// the whole phase, or the span has neither a gap nor a request.
-    pub(crate) fn longest_gap(&self, span: (u64, u64)) -> Option<Gap> {
+    pub fn longest_gap(&self, span: (u64, u64)) -> Option<Gap> {
         if self.completed.is_empty() {
             return None;
         }
@@ -129,7 +129,7 @@ impl Availability {
 
     /// Mean time between the requests planned in this span, nanoseconds. Shorter gaps may go
     /// unnoticed. `None` without requests.
-    pub(crate) fn spacing_ns(&self, span: (u64, u64)) -> Option<f64> {
+    pub fn spacing_ns(&self, span: (u64, u64)) -> Option<f64> {
         let count = self.asked_in(span);
         (count > 0).then(|| span.1.saturating_sub(span.0) as f64 / count as f64)
     }
@@ -141,7 +141,7 @@ impl Availability {
     }
 
     /// All gaps, in the order of time.
-    pub(crate) fn gaps(&self) -> impl Iterator<Item = Gap> {
+    pub fn gaps(&self) -> impl Iterator<Item = Gap> {
         let gap = |(at, asked_ns): (usize, &u64)| Gap {
             from_ns: *asked_ns,
             until_ns: self.completed.get(at).copied().unwrap_or(self.end_ns),
@@ -152,7 +152,7 @@ impl Availability {
 
 /// The longest gaps of a shard, at most `count` of those that last for `least_ns` at
 /// least, in the order of time.
-pub(crate) fn longest_gaps(availability: &Availability, least_ns: u64, count: usize) -> Vec<Gap> {
+pub fn longest_gaps(availability: &Availability, least_ns: u64, count: usize) -> Vec<Gap> {
     let mut gaps: Vec<Gap> =
         availability.gaps().filter(|gap| gap.length_ns() >= least_ns).collect();
     gaps.sort_unstable_by_key(|gap| std::cmp::Reverse(gap.length_ns()));
@@ -162,7 +162,7 @@ pub(crate) fn longest_gaps(availability: &Availability, least_ns: u64, count: us
 }
 
 /// Failed requests that were planned in this span, by cause.
-pub(crate) fn failures<'a>(
+pub fn failures<'a>(
     trace: impl Iterator<Item = &'a Done>,
     (from_ns, until_ns): (u64, u64),
 ) -> BTreeMap<&'static str, u64> {

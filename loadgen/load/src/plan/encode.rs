@@ -4,8 +4,8 @@
 //! instead of being kept. Allocates nothing after its buffer has grown. Tested by
 //! decoding and verifying what it writes.
 
-use crate::config::Merchant;
 use crate::plan::{Op, Plan};
+use loadgen_common::config::Merchant;
 use protocol::code::{Method, Scene};
 use protocol::message::{Auth, OrderRef, OrderRequest, Pay, Refund, Tags, kind};
 
@@ -19,7 +19,7 @@ const NOTIFY: &[u8] = b"subscription";
 const NO_SECOND: usize = 21;
 
 /// Writes requests.
-pub(crate) struct Encoder {
+pub struct Encoder {
     merchants: Vec<Merchant>,
     /// Buffer for the canonical form that is signed.
     canonical: Vec<u8>,
@@ -29,7 +29,7 @@ pub(crate) struct Encoder {
 
 impl Encoder {
     /// An encoder for these merchants, in the order of the plan's.
-    pub(crate) fn new(merchants: Vec<Merchant>) -> Self {
+    pub fn new(merchants: Vec<Merchant>) -> Self {
         Self { merchants, canonical: Vec::with_capacity(1024), tags: Vec::with_capacity(64) }
     }
 
@@ -165,9 +165,9 @@ fn payer_token<'a>(plan: &Plan, (k, method): (u64, Method), token: &'a mut [u8; 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::key::Key;
     use crate::plan::{Mix, Params};
     use crate::testing::{all_kinds, params};
+    use loadgen_common::key::Key;
     use protocol::frame::{HEADER_LEN, Header};
     use protocol::id::MchId;
     use protocol::sign::MerchantKey;

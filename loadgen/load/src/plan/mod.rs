@@ -4,18 +4,25 @@
 //! it, so neither stores one. It never knows the answers: a plan that asks
 //! for an earlier payment names it, and the driver leaves the request out when
 //! that payment was not acknowledged. Tested for purity, shares and references.
+//!
+//! `schedule` says when a request is due, and `encode` signs it. The whole folder is pure.
 
-use crate::rng::{Stream, below};
-use crate::zipf::Zipf;
+pub mod encode;
+pub mod schedule;
+mod shape;
+mod zipf;
+
+use loadgen_common::rng::{Stream, below};
 use protocol::code::Method;
 use protocol::id::{OutRefundNo, OutTradeNo};
 use protocol::money::{Amount, Currency};
 use serde::{Deserialize, Serialize};
+use zipf::Zipf;
 
 /// Run ids are below this: 11 hex digits, enough for Unix milliseconds.
 pub(crate) const RUN_ID_MAX: u64 = 1 << 44;
 /// Run ids below this were drawn; from here on (2004) they are the time of a run's start.
-pub(crate) const SEEDED_BELOW: u64 = 1 << 40;
+pub const SEEDED_BELOW: u64 = 1 << 40;
 /// Request numbers are below this: 9 hex digits.
 pub(crate) const REQUESTS_MAX: u64 = 1 << 36;
 
@@ -26,53 +33,53 @@ const AMOUNT_MAX: u64 = 100_000;
 /// Refunds are at most this part of their payment: so many fit.
 const REFUND_PARTS: u64 = 20;
 /// How far back a query or refund reaches beyond the lag, unless a run says otherwise.
-pub(crate) const REACH: u64 = 65_536;
+pub const REACH: u64 = 65_536;
 /// How far back a duplicate of a payment in flight reaches.
 const NEAR: u64 = 32;
 
 /// Everything a plan depends on; stored in the head of the acknowledgement log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Params {
+pub struct Params {
     /// Chooses everything that looks random.
-    pub(crate) seed: u64,
+    pub seed: u64,
     /// Makes the numbers of two runs differ; below [`RUN_ID_MAX`].
-    pub(crate) run_id: u64,
+    pub run_id: u64,
     /// `time_expire` of every payment, Unix milliseconds.
-    pub(crate) expire_ms: u64,
+    pub expire_ms: u64,
     /// Unless it is 0: `time_expire` is so long after a payment was first sent, milliseconds.
     #[serde(default)]
-    pub(crate) expire_after_ms: u64,
+    pub expire_after_ms: u64,
     /// Weights of the operations.
-    pub(crate) mix: Mix,
+    pub mix: Mix,
     /// Of a million pays: how many repeat an earlier one.
-    pub(crate) duplicates_ppm: u32,
+    pub duplicates_ppm: u32,
     /// Of a million pays: how many reuse a number with another amount.
-    pub(crate) conflicts_ppm: u32,
+    pub conflicts_ppm: u32,
     /// Of a million pays: how many carry a signature that does not fit.
     #[serde(default)]
-    pub(crate) bad_signatures_ppm: u32,
+    pub bad_signatures_ppm: u32,
     /// Of a million payments: how many are the first merchant's before the others
     /// get their shares.
     #[serde(default)]
-    pub(crate) hot_ppm: u32,
+    pub hot_ppm: u32,
     /// Every payment asks for its outcome's event.
     #[serde(default)]
-    pub(crate) notify: bool,
+    pub notify: bool,
     /// One payment in four has a tag.
     #[serde(default)]
-    pub(crate) tags: bool,
+    pub tags: bool,
     /// Exponent of the merchants' shares.
-    pub(crate) zipf: f64,
+    pub zipf: f64,
     /// Queries and refunds name payments at least this many requests back.
-    pub(crate) lag: u64,
+    pub lag: u64,
     /// And at most so many further back.
     #[serde(default = "reach")]
-    pub(crate) reach: u64,
+    pub reach: u64,
     /// Requests that an earlier run has sent: their payments count as paid.
     #[serde(default)]
-    pub(crate) known: u64,
+    pub known: u64,
     /// Ids of the merchants, most frequent first.
-    pub(crate) merchants: Vec<String>,
+    pub merchants: Vec<String>,
 }
 
 fn reach() -> u64 {
@@ -81,7 +88,7 @@ fn reach() -> u64 {
 
 impl Params {
     /// How many requests have about so many new payments among them.
-    pub(crate) fn requests_for(&self, payments: u64) -> u64 {
+    pub fn requests_for(&self, payments: u64) -> u64 {
         let others = u64::from(self.duplicates_ppm + self.conflicts_ppm + self.bad_signatures_ppm);
         let pays = self.mix.pays() * 1_000_000_u64.saturating_sub(others);
         let all = (self.mix.pays() + self.mix.others()) * 1_000_000;
@@ -91,42 +98,42 @@ impl Params {
 
 /// Weights of the operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mix {
+pub struct Mix {
     /// Pays.
-    pub(crate) pay: u32,
+    pub pay: u32,
     /// Queries.
-    pub(crate) query: u32,
+    pub query: u32,
     /// Refunds.
-    pub(crate) refund: u32,
+    pub refund: u32,
     /// Closes.
     #[serde(default)]
-    pub(crate) close: u32,
+    pub close: u32,
     /// Reverses.
     #[serde(default)]
-    pub(crate) reverse: u32,
+    pub reverse: u32,
     /// Pays whose payer scans a code.
     #[serde(default)]
-    pub(crate) qr: u32,
+    pub qr: u32,
     /// Pays whose payer shows a code of WeChat Pay at a till.
     #[serde(default)]
-    pub(crate) code: u32,
+    pub code: u32,
     /// Pays whose payer shows a code of Alipay at a till.
     #[serde(default)]
-    pub(crate) alipay_code: u32,
+    pub alipay_code: u32,
     /// Pays whose payer shows a code of UnionPay at a till.
     #[serde(default)]
-    pub(crate) unionpay_code: u32,
+    pub unionpay_code: u32,
     /// Pays by card. Half of `pay` are, too.
     #[serde(default)]
-    pub(crate) card: u32,
+    pub card: u32,
     /// Pays from a wallet's balance, like the other half of `pay`.
     #[serde(default)]
-    pub(crate) wallet: u32,
+    pub wallet: u32,
 }
 
 impl Mix {
     /// Only these.
-    pub(crate) const fn of(pay: u32, query: u32, refund: u32) -> Self {
+    pub const fn of(pay: u32, query: u32, refund: u32) -> Self {
         Self {
             pay,
             query,
@@ -143,7 +150,7 @@ impl Mix {
     }
 
     /// Sum of the pays.
-    pub(crate) fn pays(self) -> u64 {
+    pub fn pays(self) -> u64 {
         u64::from(self.pay) + u64::from(self.card) + u64::from(self.wallet) + self.scanned()
     }
 
@@ -158,12 +165,12 @@ impl Mix {
     }
 
     /// Sum of all weights.
-    pub(crate) fn all(self) -> f64 {
+    pub fn all(self) -> f64 {
         (self.pays() + self.others()) as f64
     }
 
     /// Reads `pay=80,query=15,refund=5`. Every weight has the name of its field.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let mut mix = Self::of(0, 0, 0);
         let mut seen: Vec<&str> = Vec::new();
         for part in text.split(',') {
@@ -210,7 +217,7 @@ impl Mix {
 /// A request's operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Op {
+pub enum Op {
     /// A new payment.
     Pay = 0,
     /// The same payment once more: same number, same content.
@@ -243,7 +250,7 @@ impl Op {
     ];
 
     /// Name in reports.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Pay => "pay",
             Self::Duplicate => "duplicate",
@@ -258,7 +265,7 @@ impl Op {
 }
 
 /// A run's plan.
-pub(crate) struct Plan {
+pub struct Plan {
     params: Params,
     /// The run's part of every number.
     run: u128,
@@ -279,7 +286,7 @@ const CNY: [u8; 3] = *b"CNY";
 
 impl Plan {
     /// Prepares a plan; `None` when a parameter is out of range.
-    pub(crate) fn new(params: Params) -> Option<Self> {
+    pub fn new(params: Params) -> Option<Self> {
         let merchants = u32::try_from(params.merchants.len()).ok().filter(|count| *count > 0)?;
         let fits = params.run_id < RUN_ID_MAX
             && [params.duplicates_ppm, params.conflicts_ppm, params.bad_signatures_ppm]
@@ -309,17 +316,17 @@ impl Plan {
     }
 
     /// The parameters.
-    pub(crate) fn params(&self) -> &Params {
+    pub fn params(&self) -> &Params {
         &self.params
     }
 
     /// Currency of all payments.
-    pub(crate) fn currency(&self) -> Currency {
+    pub fn currency(&self) -> Currency {
         self.currency
     }
 
     /// The operation of request `n`.
-    pub(crate) fn op(&self, n: u64) -> Op {
+    pub fn op(&self, n: u64) -> Op {
         if n < self.params.lag {
             return Op::Pay;
         }
@@ -367,7 +374,7 @@ impl Plan {
 
     /// The new payment that request `n` is about: itself for a pay, whether its
     /// signature fits or not.
-    pub(crate) fn target(&self, n: u64) -> u64 {
+    pub fn target(&self, n: u64) -> u64 {
         let op = self.op(n);
         if matches!(op, Op::Pay | Op::BadSignature) {
             return n;
@@ -388,7 +395,7 @@ impl Plan {
     }
 
     /// Index of payment `k`'s merchant.
-    pub(crate) fn merchant(&self, k: u64) -> u32 {
+    pub fn merchant(&self, k: u64) -> u32 {
         let hot = self.params.hot_ppm;
         if hot > 0 && self.hot.below(k, 1_000_000) < u64::from(hot) {
             return 0;
@@ -397,7 +404,7 @@ impl Plan {
     }
 
     /// Amount of payment `k`.
-    pub(crate) fn amount(&self, k: u64) -> Amount {
+    pub fn amount(&self, k: u64) -> Amount {
         amount(AMOUNT_MIN + self.amounts.below(k, AMOUNT_MAX - AMOUNT_MIN + 1))
     }
 
@@ -408,7 +415,7 @@ impl Plan {
 
     /// Amount that request `n`, a refund, gives back of payment `k`: at most a
     /// twentieth, so that all refunds of one payment fit, also where there are many.
-    pub(crate) fn refund_amount(&self, n: u64, k: u64) -> Amount {
+    pub fn refund_amount(&self, n: u64, k: u64) -> Amount {
         let part = self.amount(k).minor().unsigned_abs() / REFUND_PARTS;
         amount(1 + self.amounts.below(n, part.max(1)))
     }
@@ -419,14 +426,14 @@ impl Plan {
     }
 
     /// Name and value of the one tag of payment `k`, if it has one.
-    pub(crate) fn tag(&self, k: u64) -> Option<(&'static str, &'static str)> {
+    pub fn tag(&self, k: u64) -> Option<(&'static str, &'static str)> {
         const STORES: [&str; 4] = ["north", "south", "east", "west"];
         let store = self.params.tags.then(|| STORES.get(self.payer(k) as usize >> 4 & 15))??;
         Some(("store", store))
     }
 
     /// How the payer of payment `k` pays.
-    pub(crate) fn method(&self, k: u64) -> Method {
+    pub fn method(&self, k: u64) -> Method {
         let mix = self.params.mix;
         let scanned = mix.scanned();
         let cards = scanned + u64::from(mix.card);
@@ -454,7 +461,7 @@ impl Plan {
     }
 
     /// Whether code payment `k` has a code of Alipay.
-    pub(crate) fn is_alipay_code(&self, k: u64) -> bool {
+    pub fn is_alipay_code(&self, k: u64) -> bool {
         let mix = self.params.mix;
         let first = u64::from(mix.qr + mix.code);
         (first..first + u64::from(mix.alipay_code)).contains(&self.methods.below(k, mix.pays()))
@@ -466,12 +473,12 @@ impl Plan {
     }
 
     /// The merchant's number of payment `k`.
-    pub(crate) fn out_trade_no(&self, k: u64) -> OutTradeNo {
+    pub fn out_trade_no(&self, k: u64) -> OutTradeNo {
         OutTradeNo::parse_padded(self.padded(k)).expect("hex digits are allowed")
     }
 
     /// The request whose number this is; `None` for another run's.
-    pub(crate) fn request_of(&self, number: &[u8]) -> Option<u64> {
+    pub fn request_of(&self, number: &[u8]) -> Option<u64> {
         let digits = number.strip_prefix(&self.run.to_le_bytes()[..RUN_LEN])?;
         let value = |byte: &u8| match byte {
             b'0'..=b'9' => Some(u64::from(byte - b'0')),
@@ -501,7 +508,7 @@ impl Plan {
     }
 
     /// The merchant's number of refund request `n`.
-    pub(crate) fn out_refund_no(&self, n: u64) -> OutRefundNo {
+    pub fn out_refund_no(&self, n: u64) -> OutRefundNo {
         let mut text = [b'R'; NUMBER_LEN + 1];
         text[1..].copy_from_slice(&self.number(n));
         OutRefundNo::parse(&text).expect("hex digits are allowed")

@@ -4,13 +4,13 @@
 //! copies give the same times, so the pacer and the driver each own one and
 //! hand nothing over. Tested for rates, purity and parsing.
 
-use crate::rng::Stream;
-use crate::shape::{Shape, Walk};
+use crate::plan::shape::{Shape, Walk};
+use loadgen_common::rng::Stream;
 use std::time::Duration;
 
 /// How requests arrive.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Arrival {
+pub enum Arrival {
     /// Evenly.
     Constant,
     /// Independently of each other: exponential gaps.
@@ -27,7 +27,7 @@ pub(crate) enum Arrival {
 impl Arrival {
     /// Reads `constant`, `poisson` or a shape (`step:0=0.5,10=1,20=3` and others),
     /// perhaps with `poisson+` before it.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         match text {
             "constant" => return Ok(Self::Constant),
             "poisson" => return Ok(Self::Poisson),
@@ -39,7 +39,7 @@ impl Arrival {
     }
 
     /// Requests planned in `duration` at `rate`, in expectation.
-    pub(crate) fn expected(&self, rate: f64, duration: Duration) -> f64 {
+    pub fn expected(&self, rate: f64, duration: Duration) -> f64 {
         match self {
             Self::Constant | Self::Poisson => rate * duration.as_secs_f64(),
             Self::Shaped { shape, .. } => rate * shape.integral(duration),
@@ -49,7 +49,7 @@ impl Arrival {
 
 /// Planned times, nanoseconds from the start.
 #[derive(Clone)]
-pub(crate) struct Schedule {
+pub struct Schedule {
     arrival: Arrival,
     gap_ns: f64,
     stream: Stream,
@@ -64,7 +64,7 @@ pub(crate) struct Schedule {
 
 impl Schedule {
     /// `rate` per second (above zero) for `duration`.
-    pub(crate) fn new(arrival: Arrival, rate: f64, duration: Duration, seed: u64) -> Self {
+    pub fn new(arrival: Arrival, rate: f64, duration: Duration, seed: u64) -> Self {
         let end_ns = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         let stream = Stream::new(seed, 100);
         let gap_ns = 1e9 / rate;

@@ -23,7 +23,7 @@ struct Piece {
 
 /// A factor over time.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Shape {
+pub struct Shape {
     pieces: Vec<Piece>,
     /// After so long it begins again.
     period_s: Option<f64>,

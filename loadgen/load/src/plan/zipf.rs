@@ -3,7 +3,7 @@
 //!
 //! Pure. Tested against the exact shares.
 
-use crate::rng::{below, mix64, unit};
+use loadgen_common::rng::{below, mix64, unit};
 
 /// A prepared distribution over ranks `0..n`.
 pub(crate) struct Zipf {
@@ -45,7 +45,7 @@ impl Zipf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rng::Stream;
+    use loadgen_common::rng::Stream;
 
     fn shares(ranks: u32, s: f64) -> Vec<f64> {
         let (zipf, stream) = (Zipf::new(ranks, s), Stream::new(3, 0));

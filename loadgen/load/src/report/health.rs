@@ -26,7 +26,7 @@ pub(super) struct Health {
 }
 
 /// Whether the generator was the bottleneck of a phase.
-pub(crate) fn was_bottleneck(measure: &Measure) -> bool {
+pub fn was_bottleneck(measure: &Measure) -> bool {
     let (_, raw) = measure.overall();
     let p99 = |latency: &Latency| latency.quantile(0.99);
     outweighs(p99(&measure.own_lateness).unwrap_or(0), p99(&raw).unwrap_or(u64::MAX))

@@ -14,18 +14,17 @@ mod text;
 use crate::acks::Tally;
 use crate::backlog::{Load, Monitor, Scope, Sustained};
 use crate::drive::{EventCounts, Outcome, Phase};
-use crate::exit::{Exit, Failure};
-use crate::goal::{Figures, Goal, Verdict};
-use crate::hlog;
-use crate::host::Host;
-use crate::machine::{self, Machine};
-use crate::measure::{Latency, Second};
+use crate::measure::goal::{Figures, Goal, Verdict};
+use crate::measure::host::Host;
+use crate::measure::machine::{self, Machine};
+use crate::measure::series::Columns;
+use crate::measure::{Latency, Second, hlog};
 use crate::pace::Pacing;
 use crate::plan::{Op, Params};
-use crate::series::Columns;
 use health::Health;
-pub(crate) use health::was_bottleneck;
-pub(crate) use page::{ReportArgs, run, write_page, write_summary};
+pub use health::was_bottleneck;
+use loadgen_common::{Exit, Failure};
+pub use page::{ReportArgs, run, write_page, write_summary};
 use protocol::code::Code;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -34,7 +33,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Percentiles in microseconds; `null` is infinite or without data.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Percentiles {
+pub struct Percentiles {
     p50: Option<u64>,
     p90: Option<u64>,
     p99: Option<u64>,
@@ -45,12 +44,12 @@ pub(crate) struct Percentiles {
 
 impl Percentiles {
     /// 99th percentile, microseconds; `None`: not even that share was answered.
-    pub(crate) fn p99_us(&self) -> Option<u64> {
+    pub fn p99_us(&self) -> Option<u64> {
         self.p99
     }
 
     /// The percentiles of a distribution.
-    pub(crate) fn of(latency: &Latency) -> Self {
+    pub fn of(latency: &Latency) -> Self {
         let us = |ns: Option<u64>| ns.map(|ns| ns / 1_000);
         Self {
             p50: us(latency.quantile(0.5)),
@@ -84,10 +83,10 @@ impl std::fmt::Display for Percentiles {
 const STEPS: u32 = 20;
 
 /// A distribution as pairs of quantile and microseconds; `null` where the value is infinite.
-pub(crate) type Curve = Vec<(f64, Option<u64>)>;
+pub type Curve = Vec<(f64, Option<u64>)>;
 
 /// Samples a distribution with equally many points for each nine, as far as the data reaches.
-pub(crate) fn curve(latency: &Latency) -> Curve {
+pub fn curve(latency: &Latency) -> Curve {
     let count = latency.count();
     let point = |share: f64| (share, latency.quantile(share).map(|ns| ns / 1_000));
     let shares = (0..9 * STEPS)
@@ -102,31 +101,31 @@ pub(crate) fn curve(latency: &Latency) -> Curve {
 
 /// A fault on the timeline, with times since the load began.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub(crate) struct Mark {
+pub struct Mark {
     /// When it was injected.
-    pub(crate) at_ms: u64,
+    pub at_ms: u64,
     /// When it was undone.
-    pub(crate) until_ms: Option<u64>,
+    pub until_ms: Option<u64>,
     /// The site that it hit; 0 for none in particular.
-    pub(crate) site: u8,
+    pub site: u8,
     /// Its description.
-    pub(crate) text: String,
+    pub text: String,
 }
 
 /// A stretch in which a shard had requests but answered none.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub(crate) struct Window {
+pub struct Window {
     /// The shard.
-    pub(crate) shard: u16,
+    pub shard: u16,
     /// Since the load began.
-    pub(crate) from_ms: f64,
+    pub from_ms: f64,
     /// When it answered again.
-    pub(crate) until_ms: f64,
+    pub until_ms: f64,
 }
 
 /// The origin of a result: the details needed to repeat it.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Origin {
+pub struct Origin {
     command: String,
     started_unix: u64,
     machine: Machine,
@@ -136,7 +135,7 @@ pub(crate) struct Origin {
 
 impl Origin {
     /// The origin of this process, at the current time.
-    pub(crate) fn now() -> Self {
+    pub fn now() -> Self {
         Self {
             command: machine::command(),
             started_unix: machine::unix_seconds(),
@@ -146,7 +145,7 @@ impl Origin {
     }
 
     /// Adds the switch's version.
-    pub(crate) fn of_switch(self, payswitch: Option<String>) -> Self {
+    pub fn of_switch(self, payswitch: Option<String>) -> Self {
         Self { payswitch, ..self }
     }
 }
@@ -165,7 +164,7 @@ struct Operation {
 
 /// The whole result, as written to the JSON.
 #[derive(Debug, Serialize)]
-pub(crate) struct Report {
+pub struct Report {
     version: &'static str,
     /// Its series in a plot.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -231,7 +230,7 @@ pub(crate) struct Report {
     audit: Option<serde_json::Value>,
     /// The payments on which acknowledgements, charges and books agree.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) tally: Option<Tally>,
+    pub tally: Option<Tally>,
     /// Absent where faults are injected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) sustained: Option<Sustained>,
@@ -239,18 +238,18 @@ pub(crate) struct Report {
 
 /// The faults and outages of a run, as the drill or demo recorded them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Events {
+pub struct Events {
     /// The injected faults.
-    pub(crate) marks: Vec<Mark>,
+    pub marks: Vec<Mark>,
     /// When shards were unavailable.
-    pub(crate) windows: Vec<Window>,
+    pub windows: Vec<Window>,
     /// The leader of each shard before the first fault.
-    pub(crate) leaders_before: Vec<u8>,
+    pub leaders_before: Vec<u8>,
 }
 
 impl Report {
     /// Judges a phase.
-    pub(crate) fn new(params: &Params, phase: &Phase, outcome: &Outcome, goals: &[Goal]) -> Self {
+    pub fn new(params: &Params, phase: &Phase, outcome: &Outcome, goals: &[Goal]) -> Self {
         let measure = &outcome.measure;
         // Shorter than planned when it was stopped.
         let span = measure.span_ns() as f64 / 1e9;
@@ -340,7 +339,7 @@ impl Report {
     }
 
     /// Adds the details that a report page shows beyond the totals.
-    pub(crate) fn with_story(mut self, outcome: &Outcome, origin: Origin, events: Events) -> Self {
+    pub fn with_story(mut self, outcome: &Outcome, origin: Origin, events: Events) -> Self {
         let (planned, raw) = outcome.measure.overall();
         let admitted = outcome.measure.admitted();
         let all = [("planned", &planned), ("admitted", &admitted), ("raw", &raw)];
@@ -361,12 +360,12 @@ impl Report {
     }
 
     /// Adds the event counts.
-    pub(crate) fn with_events(self, events: Option<EventCounts>) -> Self {
+    pub fn with_events(self, events: Option<EventCounts>) -> Self {
         Self { events, ..self }
     }
 
     /// Adds the audit's result.
-    pub(crate) fn set_audit(&mut self, audit: &impl Serialize) {
+    pub fn set_audit(&mut self, audit: &impl Serialize) {
         self.audit = serde_json::to_value(audit).ok();
     }
 
@@ -415,14 +414,14 @@ impl Report {
     }
 
     /// A backlog, a missed goal or a lost event outranks doubt about the others.
-    pub(crate) fn sustained_verdict(&self) -> Result<(), Failure> {
+    pub fn sustained_verdict(&self) -> Result<(), Failure> {
         let sustained = self.sustained.clone().unwrap_or_default().require();
         let failures = [sustained, self.verdict()].into_iter().filter_map(Result::err);
         failures.min_by_key(|failure| failure.exit != Exit::Missed).map_or(Ok(()), Err)
     }
 
     /// The exit status. A run is invalid if it was stopped or the generator was the bottleneck.
-    pub(crate) fn verdict(&self) -> Result<(), Failure> {
+    pub fn verdict(&self) -> Result<(), Failure> {
         if self.interrupted {
             let text = format_args!(
                 "stopped after {:.1} s: the goals were not evaluated",
@@ -455,7 +454,7 @@ impl Report {
 }
 
 /// Writes the JSON of a result.
-pub(crate) fn write_json(result: &impl Serialize, path: &Path) -> Result<(), Failure> {
+pub fn write_json(result: &impl Serialize, path: &Path) -> Result<(), Failure> {
     let json = serde_json::to_string_pretty(result).map_err(std::io::Error::from);
     json.and_then(|json| std::fs::write(path, json + "\n")).map_err(|error| {
         Failure::environment(format_args!("cannot write {}: {error}", path.display()))
@@ -496,7 +495,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::backlog::tests::with;
     use crate::measure::{Business, Measure, Sample};
-    use crate::schedule::Arrival;
+    use crate::plan::schedule::Arrival;
     use crate::testing::{outcome_of, params};
     use protocol::code::OrderState;
 
@@ -525,7 +524,7 @@ pub(crate) mod tests {
             duration: Duration::from_secs(1),
             warmup: Duration::ZERO,
             closed: None,
-            live: crate::live::Progress::Silent,
+            live: crate::measure::live::Progress::Silent,
             traced: false,
         };
         let goals: Vec<Goal> = goals.iter().map(|goal| Goal::parse(goal).unwrap()).collect();

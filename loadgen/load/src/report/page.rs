@@ -4,10 +4,10 @@
 //! and draw it in the browser. Tested in a real one.
 
 use super::plot;
-use crate::exit::{self, Failure};
 use aws_lc_rs::digest::{SHA256, digest};
 use clap::Args;
 use data_encoding::BASE64;
+use loadgen_common::{Failure, exit};
 use serde::Serialize;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -18,9 +18,9 @@ const FILES_MAX: usize = 100;
 const FILE_MAX: u64 = 256 << 20;
 
 const STYLE: &str =
-    concat!(include_str!("../../../web/vendor/uplot.css"), include_str!("page/style.css"));
-const UPLOT: &str = include_str!("../../../web/vendor/uplot.js");
-const LICENSES: &str = include_str!("../../../web/vendor/LICENSES");
+    concat!(include_str!("../../../../web/vendor/uplot.css"), include_str!("page/style.css"));
+const UPLOT: &str = include_str!("../../../../web/vendor/uplot.js");
+const LICENSES: &str = include_str!("../../../../web/vendor/LICENSES");
 const SCRIPT: &str = concat!(
     include_str!("page/elements.js"),
     include_str!("page/charts.js"),
@@ -32,7 +32,7 @@ const SCRIPT: &str = concat!(
 
 /// Arguments of `loadgen report`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct ReportArgs {
+pub struct ReportArgs {
     /// JSON results of `run`, `demo`, `search` or `drill`. Pass one to show it, two of the same
     /// kind to compare them, or several drills for a summary.
     #[arg(required = true)]
@@ -57,7 +57,7 @@ struct PageData<'a, T> {
 }
 
 /// Runs the command.
-pub(crate) fn run(args: &ReportArgs) -> Result<(), Failure> {
+pub fn run(args: &ReportArgs) -> Result<(), Failure> {
     if args.files.len() > FILES_MAX {
         return Err(Failure::usage(format_args!("at most {FILES_MAX} files")));
     }
@@ -98,12 +98,12 @@ fn check_format(out: &Path) -> Result<(), Failure> {
 }
 
 /// Writes the page of a result that was just made, and tells where.
-pub(crate) fn write_page(result: &impl Serialize, path: &Path) -> Result<(), Failure> {
+pub fn write_page(result: &impl Serialize, path: &Path) -> Result<(), Failure> {
     save(&PageData { results: &[result], files: None, summary: false }, path)
 }
 
 /// Writes the page that sums up drills that were just played, and tells where.
-pub(crate) fn write_summary(drills: &[impl Serialize], path: &Path) -> Result<(), Failure> {
+pub fn write_summary(drills: &[impl Serialize], path: &Path) -> Result<(), Failure> {
     save(&PageData { results: drills, files: None, summary: true }, path)
 }
 

@@ -1,6 +1,6 @@
 //! Plots p99 against load as an SVG without scripts, which a README can show. Pure.
 
-use crate::exit::Failure;
+use loadgen_common::Failure;
 use serde_json::Value;
 use std::path::Path;
 

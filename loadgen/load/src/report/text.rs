@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 impl Report {
     /// Prints the summary.
-    pub(crate) fn print(&self) {
+    pub fn print(&self) {
         let label = match (self.interrupted, self.closed_loop) {
             (true, _) => " (interrupted)",
             (_, true) => " (closed loop: uncorrected)",

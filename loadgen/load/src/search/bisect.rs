@@ -19,7 +19,7 @@ pub(super) const RATE_MIN: f64 = 1.0;
 
 /// The search's next rate, or its end.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Want {
+pub enum Want {
     /// Try this rate.
     Try(f64),
     /// Confirmed.
@@ -52,7 +52,7 @@ pub(crate) enum Want {
 
 /// A run's verdict on its rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// The goals were kept.
     Kept,
     /// They were not.
@@ -76,7 +76,7 @@ struct Care {
 
 /// The search.
 #[derive(Clone, Debug)]
-pub(crate) struct Search {
+pub struct Search {
     care: Care,
     good: Option<f64>,
     bad: Option<f64>,
@@ -116,13 +116,13 @@ impl Search {
     }
 
     /// One that believes every run, and ends some percent below the limit.
-    pub(crate) fn short(start: f64, max: f64) -> Self {
+    pub fn short(start: f64, max: f64) -> Self {
         let care = Care { climb: 1.6, precision: 1.07, confirmations: 0, misses: 1 };
         Self { care, ..Self::new(start, max) }
     }
 
     /// The next rate, or the end.
-    pub(crate) fn want(&self) -> Want {
+    pub fn want(&self) -> Want {
         self.ended.unwrap_or(Want::Try(self.trying))
     }
 
@@ -137,7 +137,7 @@ impl Search {
     }
 
     /// Takes the result of the rate that was wanted.
-    pub(crate) fn tell(&mut self, verdict: Verdict) {
+    pub fn tell(&mut self, verdict: Verdict) {
         self.tries += 1;
         let again = std::mem::replace(&mut self.again, verdict == Verdict::Generator);
         match verdict {

@@ -4,7 +4,7 @@
 
 use super::ledger::{Did, Name, Terms};
 use super::request::Operation;
-use crate::channel::web::fold;
+use crate::web::fold;
 use std::collections::HashMap;
 
 /// What the rules make of a message.

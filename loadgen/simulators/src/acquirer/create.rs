@@ -4,9 +4,9 @@
 //! site. Tested by the drills.
 
 use super::drilled;
-use crate::channel::web::create::{Set, failed};
-use crate::config::PLACES_MAX;
-use crate::exit::Failure;
+use crate::web::keys::create::{Set, failed};
+use loadgen_common::Failure;
+use loadgen_common::config::PLACES_MAX;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 /// The authority of host, vault and sites.
 pub(super) const CA: &str = "channels/acquirer-ca.pem";
 /// The switch's profile for each dialect.
-pub(crate) const PROFILES: [(&str, &str); 3] = [
+pub const PROFILES: [(&str, &str); 3] = [
     ("ascii", include_str!("../../../../docs/cards/ascii.toml")),
     ("bcd", include_str!("../../../../docs/cards/bcd.toml")),
     ("ebcdic", include_str!("../../../../docs/cards/ebcdic.toml")),

@@ -1,7 +1,7 @@
 //! How the sites of a drill use this service.
 
 use super::create::PROFILES;
-use crate::channel::web::Accounts;
+use crate::web::Accounts;
 use std::net::SocketAddr;
 
 /// The first merchants, who make a fifth of the load, have the second terminal.
@@ -36,7 +36,7 @@ channels = [NUMBER]
 "#;
 
 /// A site's channel and route. The sites take turns at the dialects, so one drill tries all.
-pub(crate) fn entries(site: u8, number: u16, [host, vault]: [SocketAddr; 2]) -> String {
+pub fn entries(site: u8, number: u16, [host, vault]: [SocketAddr; 2]) -> String {
     CHANNEL
         .replace("NUMBER", &number.to_string())
         .replace("DIALECT", PROFILES[usize::from(site - 1) % PROFILES.len()].0)

@@ -3,55 +3,59 @@
 //! The host never hears the switch's numbers: the audit finds a payment by its trace number.
 
 use super::KIND;
-use crate::channel::web;
-use crate::exit::Failure;
+use crate::web;
+use loadgen_common::Failure;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
 /// What names a purchase or a refund at its terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Name {
+pub struct Name {
     /// Field 11.
-    pub(crate) trace: u32,
+    pub trace: u32,
     /// Field 7, `MMDDhhmmss`.
-    pub(crate) time: u64,
+    pub time: u64,
 }
 
 /// What a financial message says.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Terms {
+pub struct Terms {
     /// The name in the sender's certificate, or else its address.
-    pub(crate) sender: String,
+    pub sender: String,
     /// `MERCHANT/TERMINAL`
-    pub(crate) terminal: String,
-    pub(crate) purchase: Name,
+    pub terminal: String,
+    /// The purchase that the message is about.
+    pub purchase: Name,
+    /// `None`: the message is about the purchase itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) refund: Option<Name>,
+    pub refund: Option<Name>,
     /// The purchase is an authorisation (0100), which moves no money.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_authorisation: bool,
+    pub is_authorisation: bool,
     /// `refund` names its capture.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_capture: bool,
+    pub is_capture: bool,
     /// Minor units.
-    pub(crate) amount: i64,
+    pub amount: i64,
     /// Its number.
-    pub(crate) currency: String,
+    pub currency: String,
     /// A hash that tells cards apart, and is too short to find one.
-    pub(crate) card: u16,
+    pub card: u16,
     /// Fields 37, 13 and 12, which a reversal must repeat.
-    pub(crate) reference: String,
+    pub reference: String,
 }
 
 /// What became of a financial message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Did {
+pub enum Did {
     /// A purchase has left its sender. It may be lost or held up from here on.
     Heard,
+    /// The whole amount.
     Approved,
     /// Half of the amount.
     PartlyApproved,
+    /// No money moves.
     Declined,
     /// The purchase is known, and does not stand any more.
     Reversed,
@@ -62,18 +66,29 @@ pub(crate) enum Did {
 /// A line. Times are Unix milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
-pub(crate) enum Entry {
+pub enum Entry {
+    /// A change of the host's book.
     Booking {
+        /// When it was booked.
         at_ms: u64,
+        /// The change.
         did: Did,
+        /// The transaction.
         #[serde(flatten)]
         terms: Terms,
     },
     /// A sender has broken the protocol.
-    Breach { at_ms: u64, sender: String, breach: String },
+    Breach {
+        /// When it was noticed.
+        at_ms: u64,
+        /// As in [`Terms`].
+        sender: String,
+        /// What it did.
+        breach: String,
+    },
 }
 
 /// Reads the ledger in `dir`, if there is one, without changing it.
-pub(crate) fn read(dir: &Path, apply: impl FnMut(Entry)) -> Result<(), Failure> {
+pub fn read(dir: &Path, apply: impl FnMut(Entry)) -> Result<(), Failure> {
     web::ledger::lines(dir, KIND.name, apply).map(drop)
 }

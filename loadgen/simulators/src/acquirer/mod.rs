@@ -6,9 +6,9 @@
 
 mod book;
 mod create;
-pub(crate) mod drilled;
+pub mod drilled;
 mod host;
-pub(crate) mod ledger;
+pub mod ledger;
 mod plan;
 mod request;
 mod server;
@@ -18,11 +18,11 @@ mod vault;
 mod wire;
 
 use super::web::Kind;
-pub(crate) use create::PROFILES;
+pub use create::PROFILES;
 pub(super) use plan::CardFaults;
 
 /// The host in the list of services.
-pub(crate) const KIND: Kind = Kind {
+pub const KIND: Kind = Kind {
     name: "iso8583",
     create: create::create,
     serve: server::serve,

@@ -2,10 +2,10 @@
 //!
 //! Pure. Tested with the host.
 
-use crate::channel::faults::Late;
-use crate::channel::web::plan::parse_code;
-use crate::units::parse_percent;
+use crate::faults::Late;
+use crate::web::plan::parse_code;
 use clap::Args;
+use loadgen_common::units::parse_percent;
 
 /// Streams of the seed, behind those of the HTTPS services.
 pub(super) mod stream {

@@ -4,7 +4,7 @@
 
 use super::ledger::{Name, Terms};
 use super::wire::{BadField, Message};
-use crate::channel::web::fold;
+use crate::web::fold;
 
 /// The fields of every financial message.
 const REQUIRED: [u8; 12] = [2, 3, 4, 7, 11, 12, 13, 32, 37, 41, 42, 49];

@@ -4,8 +4,8 @@
 
 use super::host::Host;
 use super::plan::stream;
-use crate::channel::web::fold;
-use crate::channel::web::message::{Reply, Request};
+use crate::web::fold;
+use crate::web::message::{Reply, Request};
 use serde::Deserialize;
 use serde_json::json;
 use std::num::NonZeroU64;

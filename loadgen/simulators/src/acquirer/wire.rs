@@ -3,7 +3,7 @@
 //! Knows only the fields of payments without the card present. Pure. Tested against the published
 //! vectors.
 
-use crate::channel::web::keys::hex;
+use crate::web::keys::hex;
 use std::collections::BTreeMap;
 
 /// Longest frame, bytes.

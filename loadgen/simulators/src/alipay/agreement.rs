@@ -3,7 +3,7 @@
 use super::call::Pay;
 use super::code::{Refusal, business};
 use super::service::{Alipay, Done};
-use crate::channel::web::frame::Exchange;
+use crate::web::frame::Exchange;
 use serde::Deserialize;
 
 #[derive(Clone, Deserialize)]

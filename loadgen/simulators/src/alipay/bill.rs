@@ -7,13 +7,13 @@ use super::code::{BILL_ARGUMENTS, BILL_NOT_EXIST, Refusal, SYSTEM_ERROR};
 use super::config::Account;
 use super::service::{Alipay, Done, HTML};
 use super::view::{self, Member};
-use crate::channel::web::bill::{Absent, Bill, Day, Line, Moved, Wanted, fee, yuan};
-use crate::channel::web::book::{Book, Returned};
-use crate::channel::web::entry::State;
-use crate::channel::web::form::Form;
-use crate::channel::web::message::{Reply, Request};
-use crate::channel::web::zip::zip;
-use crate::channel::web::{fold, time};
+use crate::web::bill::zip::zip;
+use crate::web::bill::{Absent, Bill, Day, Line, Moved, Wanted, fee, yuan};
+use crate::web::book::{Book, Returned};
+use crate::web::entry::State;
+use crate::web::form::Form;
+use crate::web::message::{Reply, Request};
+use crate::web::{fold, time};
 use serde_json::json;
 
 /// The real path. The real host is another one than the gateway's.

@@ -8,11 +8,11 @@ use super::code::{
 };
 use super::config::{Account, QrProduct};
 use super::value::{self, DAY_MS, HOUR_MS, MINUTE_MS};
-use crate::channel::web::bill::Day;
-use crate::channel::web::book::Terms;
-use crate::channel::web::fold;
-use crate::channel::web::form::Form;
-use crate::channel::web::quota::Class;
+use crate::web::bill::Day;
+use crate::web::book::Terms;
+use crate::web::fold;
+use crate::web::form::Form;
+use crate::web::quota::Class;
 use serde::{Deserialize, Serialize};
 
 /// Longest time to pay.

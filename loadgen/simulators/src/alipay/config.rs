@@ -5,10 +5,10 @@
 use super::agreement::Agreement;
 use super::seller::Seller;
 use super::serial;
-use crate::channel::web::config::unusable;
-use crate::channel::web::keys::{Certificate, Signer, Verifier};
-use crate::config::beside;
-use crate::exit::Failure;
+use crate::web::config::unusable;
+use crate::web::keys::{Certificate, Signer, Verifier};
+use loadgen_common::Failure;
+use loadgen_common::config::beside;
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;

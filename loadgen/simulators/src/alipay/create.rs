@@ -4,9 +4,9 @@
 //! switch. The certificates have the shape of the real ones. Tested by reading the set back, and by
 //! third-party clients.
 
-use crate::authority::{dated, years};
-use crate::channel::web::create::{Pair, Set, digits, failed};
-use crate::exit::Failure;
+use crate::web::keys::create::{Pair, Set, digits, failed};
+use loadgen_common::Failure;
+use loadgen_common::authority::{dated, years};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
     PKCS_ECDSA_P256_SHA256, SerialNumber,

@@ -7,8 +7,8 @@
 use super::code::{INVALID_APP_ID, INVALID_SIGNATURE, Refusal, invalid, missing};
 use super::config::Account;
 use super::value;
-use crate::channel::web::form::{self, Form};
-use crate::channel::web::message::Request;
+use crate::web::form::{self, Form};
+use crate::web::message::Request;
 use std::rc::Rc;
 
 const UNREADABLE: Refusal = invalid("isv.invalid-parameter", "参数无效");

@@ -15,8 +15,6 @@ mod drilled;
 mod gateway;
 mod notice;
 mod payer;
-#[cfg(test)]
-mod published;
 mod refund;
 mod seller;
 mod serial;
@@ -32,7 +30,7 @@ use super::web::{self, Kind};
 use service::Alipay;
 
 /// Alipay in the list of services.
-pub(crate) const KIND: Kind = Kind {
+pub const KIND: Kind = Kind {
     name: Alipay::NAME,
     create: create::create,
     serve: web::serve::<Alipay>,

@@ -7,12 +7,12 @@ use super::call::Pay;
 use super::config::PlatformKey;
 use super::value::{time_text, yuan};
 use super::view::{self, BUYER_ID, Status};
-use crate::channel::web::book::{Book, News, Place};
-use crate::channel::web::create::digits;
-use crate::channel::web::entry::State;
-use crate::channel::web::form::Form;
-use crate::channel::web::message::Notice;
-use crate::channel::web::{fold, time};
+use crate::web::book::{Book, News, Place};
+use crate::web::entry::State;
+use crate::web::form::Form;
+use crate::web::keys::create::digits;
+use crate::web::message::Notice;
+use crate::web::{fold, time};
 use encoding_rs::Encoding;
 use serde_json::json;
 

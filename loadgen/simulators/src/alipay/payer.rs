@@ -7,12 +7,12 @@ use super::call::{Call, Pay, Product};
 use super::code::{HAS_CLOSE, HAS_SUCCESS, INVALID_METHOD, Refusal, parameter};
 use super::notice;
 use super::service::{Alipay, HTML};
-use crate::channel::waiting::STEP_MS;
-use crate::channel::web::entry::{Did, Next, State};
-use crate::channel::web::fold;
-use crate::channel::web::form::Form;
-use crate::channel::web::message::{Reply, Request};
-use crate::channel::web::payer::{AT_THE_TILL_MS, Act};
+use crate::waiting::STEP_MS;
+use crate::web::entry::{Did, Next, State};
+use crate::web::fold;
+use crate::web::form::Form;
+use crate::web::message::{Reply, Request};
+use crate::web::payer::{AT_THE_TILL_MS, Act};
 
 impl Alipay {
     /// Books a code payment with its payer's course.

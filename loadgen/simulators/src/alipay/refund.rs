@@ -11,10 +11,10 @@ use super::config::Account;
 use super::service::{Alipay, Done};
 use super::value::yuan;
 use super::view::{self, BUYER_LOGON_ID, Member, Status};
-use crate::channel::waiting::STEP_MS;
-use crate::channel::web::book::RefundTerms;
-use crate::channel::web::entry::State;
-use crate::channel::web::{fold, time};
+use crate::waiting::STEP_MS;
+use crate::web::book::RefundTerms;
+use crate::web::entry::State;
+use crate::web::{fold, time};
 use serde_json::json;
 
 /// Between two refunds of one trade.

@@ -4,7 +4,7 @@ use super::code::{INVALID_TOKEN, Refusal, business};
 use super::config::Account;
 use super::service::{Alipay, Done};
 use super::view::Member;
-use crate::channel::web::form::Form;
+use crate::web::form::Form;
 use serde::Deserialize;
 use serde_json::json;
 use std::rc::Rc;

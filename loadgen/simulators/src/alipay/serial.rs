@@ -2,7 +2,7 @@
 //!
 //! Pure. Tested against the published vectors.
 
-use crate::channel::web::keys::hex;
+use crate::web::keys::hex;
 use md5::{Digest, Md5};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;

@@ -12,9 +12,9 @@ use super::config::Account;
 use super::service::{Alipay, Done};
 use super::value::{DAY_MS, time_text, yuan};
 use super::view::{self, Member, Status};
-use crate::channel::web::entry::{Did, State};
-use crate::channel::web::frame::Exchange;
-use crate::channel::web::keys::random_hex;
+use crate::web::entry::{Did, State};
+use crate::web::frame::Exchange;
+use crate::web::keys::random_hex;
 use serde_json::json;
 
 /// How long a trade can be cancelled.

@@ -2,9 +2,9 @@
 //!
 //! Pure. Tested beside the code.
 
-pub(super) use crate::channel::web::bill::yuan;
-use crate::channel::web::time;
-pub(super) use crate::channel::web::time::plain as time_text;
+pub(super) use crate::web::bill::yuan;
+use crate::web::time;
+pub(super) use crate::web::time::plain as time_text;
 
 pub(super) const MINUTE_MS: u64 = 60_000;
 pub(super) const HOUR_MS: u64 = 60 * MINUTE_MS;

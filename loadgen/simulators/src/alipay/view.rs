@@ -6,9 +6,9 @@ use super::call::Pay;
 use super::code::Refusal;
 use super::config::PlatformKey;
 use super::value::{DAY_MS, yuan};
-use crate::channel::web::book::Order;
-use crate::channel::web::entry::State;
-use crate::channel::web::{fold, time};
+use crate::web::book::Order;
+use crate::web::entry::State;
+use crate::web::{fold, time};
 use serde_json::{Value, json};
 
 /// How long after payment a trade can be refunded.

@@ -8,8 +8,8 @@
 mod authorisations;
 
 use super::charges::{Charge, Charges};
-use super::number::Number;
-use super::waiting::{Due, Queue, Wait};
+use crate::waiting::{Due, Queue, Wait};
+use loadgen_common::number::Number;
 use protocol::channel::{ChannelRequest, ChannelStatus, kind};
 use protocol::code::Reason;
 use protocol::money::Currency;
@@ -18,25 +18,25 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 /// The ledger's record of one change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// Operation: charge, reverse, refund, authorise or capture ([`kind`]).
-    pub(crate) operation: u8,
+    pub operation: u8,
     /// The charge.
-    pub(crate) charge: Number,
+    pub charge: Number,
     /// The refund; `None` for charge and reverse.
-    pub(crate) refund: Option<Number>,
+    pub refund: Option<Number>,
     /// Result: success, declined, reversed, or pending.
-    pub(crate) status: ChannelStatus,
+    pub status: ChannelStatus,
     /// Decline class, a [`Reason`] number; 0 when none. If pending: the class it will end with.
-    pub(crate) detail: u16,
+    pub detail: u16,
     /// If pending: the steps until it completes by itself, as in [`Wait`].
-    pub(crate) steps: u16,
+    pub steps: u16,
     /// Amount, minor units.
-    pub(crate) amount: i64,
+    pub amount: i64,
     /// Currency.
-    pub(crate) currency: [u8; 3],
+    pub currency: [u8; 3],
     /// When, Unix milliseconds.
-    pub(crate) at_ms: u64,
+    pub at_ms: u64,
 }
 
 /// The book's answer.

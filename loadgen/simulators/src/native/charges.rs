@@ -4,24 +4,24 @@
 //! which is prefetched. Rows never move. The index tables grow one at a time, so growth pauses the
 //! channel for microseconds only. Never knows what a charge means. Tested beside the code.
 
-use super::number::Number;
+use loadgen_common::number::Number;
 use protocol::channel::ChannelStatus;
 
 /// The state of a charge.
 #[derive(Clone, Copy)]
-pub(super) struct Charge {
+pub(crate) struct Charge {
     /// Minor units.
-    pub(super) amount: i64,
+    pub(crate) amount: i64,
     /// Given back, minor units.
-    pub(super) refunded: i64,
+    pub(crate) refunded: i64,
     /// Currency.
-    pub(super) currency: [u8; 3],
+    pub(crate) currency: [u8; 3],
     /// Success, declined, reversed, or pending.
-    pub(super) status: ChannelStatus,
+    pub(crate) status: ChannelStatus,
     /// Decline class; 0 when none.
-    pub(super) detail: u16,
+    pub(crate) detail: u16,
     /// How often it was asked about.
-    pub(super) asked: u16,
+    pub(crate) asked: u16,
 }
 
 /// Half of a number's hash and the row.
@@ -92,24 +92,24 @@ const ROWS: usize = 1 << 14;
 const PLACES_MIN: usize = 16;
 
 /// All charges by number.
-pub(super) struct Charges {
+pub(crate) struct Charges {
     tables: Vec<Places>,
     rows: Vec<Vec<(Number, Charge)>>,
 }
 
 impl Charges {
     /// An empty store.
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { tables: (0..TABLES).map(Places::new).collect(), rows: Vec::new() }
     }
 
     /// The number of charges.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.rows.last().map_or(0, |last| (self.rows.len() - 1) * ROWS + last.len())
     }
 
     /// The charge of a number.
-    pub(super) fn get(&self, number: &Number) -> Option<&Charge> {
+    pub(crate) fn get(&self, number: &Number) -> Option<&Charge> {
         self.row(number).map(|row| &self.rows[row / ROWS][row % ROWS].1)
     }
 
@@ -120,12 +120,12 @@ impl Charges {
     }
 
     /// As [`Self::get`], to change it.
-    pub(super) fn get_mut(&mut self, number: &Number) -> Option<&mut Charge> {
+    pub(crate) fn get_mut(&mut self, number: &Number) -> Option<&mut Charge> {
         self.row(number).map(|row| &mut self.rows[row / ROWS][row % ROWS].1)
     }
 
     /// Adds a number that is not there.
-    pub(super) fn insert(&mut self, number: Number, charge: Charge) {
+    pub(crate) fn insert(&mut self, number: Number, charge: Charge) {
         let row = self.len() as u32;
         if self.rows.last().is_none_or(|last| last.len() == ROWS) {
             self.rows.push(Vec::with_capacity(ROWS));

@@ -6,12 +6,12 @@
 //! audit's second witness. Tested on restart, torn tails and damage.
 
 use super::book::Entry;
-use super::number::Number;
-use super::services::wallets;
-use super::web;
-use super::web::book::Share;
-use crate::exit::Failure;
-use crate::growing::GrowingFile;
+use crate::services::wallets;
+use crate::web;
+use crate::web::book::Share;
+use loadgen_common::Failure;
+use loadgen_common::growing::GrowingFile;
+use loadgen_common::number::Number;
 use protocol::channel::{ChannelStatus, kind};
 use std::fs::File;
 use std::io::{BufReader, Read, Write};
@@ -23,12 +23,12 @@ const RECORD_LEN: usize = 48;
 const FILE_NAME: &str = "ledger.bin";
 
 /// An open ledger.
-pub(crate) struct Ledger(GrowingFile);
+pub struct Ledger(GrowingFile);
 
 impl Ledger {
     /// Opens or creates the ledger of `dir`, handing every entry in it to
     /// `apply`; cuts a torn last record.
-    pub(crate) fn open(dir: &Path, apply: impl FnMut(&Entry)) -> Result<Self, Failure> {
+    pub fn open(dir: &Path, apply: impl FnMut(&Entry)) -> Result<Self, Failure> {
         let path = dir.join(FILE_NAME);
         let failed = |error: std::io::Error| {
             Failure::environment(format_args!("ledger {}: {error}", path.display()))
@@ -55,18 +55,18 @@ impl Ledger {
     }
 
     /// Takes an entry; it is written at the next [`Ledger::flush`].
-    pub(crate) fn push(&mut self, entry: &Entry) {
+    pub fn push(&mut self, entry: &Entry) {
         encode(entry, self.0.buffer());
     }
 
     /// Writes the buffered entries. Their replies may be sent only after this.
-    pub(crate) fn flush(&mut self) -> Result<(), Failure> {
+    pub fn flush(&mut self) -> Result<(), Failure> {
         self.0.flush()
     }
 }
 
 /// Reads the ledgers of the native channel and the wallets in `dir`; `false` when there is none.
-pub(crate) fn read(dir: &Path, mut apply: impl FnMut(&Entry)) -> Result<bool, Failure> {
+pub fn read(dir: &Path, mut apply: impl FnMut(&Entry)) -> Result<bool, Failure> {
     let mut found = read_native(dir, &mut apply)?;
     for kind in wallets() {
         found |= web::ledger::read(dir, kind.name, &mut apply)?;
@@ -75,7 +75,7 @@ pub(crate) fn read(dir: &Path, mut apply: impl FnMut(&Entry)) -> Result<bool, Fa
 }
 
 /// Calls `apply` with each charge or refund number sent to a payment service, and its account.
-pub(crate) fn asked(
+pub fn asked(
     dir: &Path,
     with_misses: bool,
     mut apply: impl FnMut(Number, &str),
@@ -84,16 +84,17 @@ pub(crate) fn asked(
 }
 
 /// Calls `apply` with each share or finish at WeChat Pay, and its charge.
-pub(crate) fn shares(dir: &Path, mut apply: impl FnMut(Number, &Share)) -> Result<(), Failure> {
+pub fn shares(dir: &Path, mut apply: impl FnMut(Number, &Share)) -> Result<(), Failure> {
     let each = |entry: web::entry::Entry<serde::de::IgnoredAny>| {
         if let Some(share) = Share::of(&entry) {
             apply(entry.for_audit().charge, &share);
         }
     };
-    web::ledger::lines(dir, super::wechatpay::KIND.name, each).map(drop)
+    web::ledger::lines(dir, crate::wechatpay::KIND.name, each).map(drop)
 }
 
-pub(crate) fn read_native(dir: &Path, apply: impl FnMut(&Entry)) -> Result<bool, Failure> {
+/// As [`read`], without the wallets.
+pub fn read_native(dir: &Path, apply: impl FnMut(&Entry)) -> Result<bool, Failure> {
     let path = dir.join(FILE_NAME);
     let file = match File::open(&path) {
         Ok(file) => file,

@@ -4,20 +4,21 @@
 //! `book` decides, `ledger` persists, and this module does the I/O. Never knows orders or merchants.
 //! Tested over loopback.
 
+pub mod book;
+mod charges;
+pub mod ledger;
 #[cfg(test)]
 mod tests;
 
-use super::book::{Book, RequestContext};
 use super::faults::{Fate, Faults, Rate};
-use super::ledger::Ledger;
-use super::number::Number;
 use super::{ChannelArgs, at_hangup};
-use crate::config::ChannelFile;
-use crate::exit::Failure;
-use crate::interrupt::Stop;
-use crate::socket;
-use crate::tls::{self, ALPN_CHANNEL, Credentials};
+use book::{Book, RequestContext};
 use bytes::{Bytes, BytesMut};
+use ledger::Ledger;
+use loadgen_common::config::ChannelFile;
+use loadgen_common::number::Number;
+use loadgen_common::tls::{self, ALPN_CHANNEL, Credentials};
+use loadgen_common::{Failure, Stop, socket};
 use protocol::channel::{ChannelReply, ChannelRequest, ChannelStatus, kind};
 use protocol::frame::{self, Header, Splitter};
 use protocol::id::ShortText;

@@ -1,7 +1,7 @@
 use super::*;
-use crate::channel::FaultArgs;
-use crate::channel::book::tests::request;
-use crate::channel::faults::Late;
+use crate::FaultArgs;
+use crate::faults::Late;
+use crate::native::book::tests::request;
 
 struct Bench {
     channel: Rc<Channel>,

@@ -7,17 +7,15 @@
 mod proxy;
 mod wallets;
 
-pub(crate) use wallets::Wallet;
+pub use wallets::Wallet;
 
-use crate::channel::web::form::Form;
-use crate::channel::web::keys::random_hex;
-use crate::channel::web::message::Headers;
-use crate::channel::web::offers::PAYER;
-use crate::channel::web::post::Post;
-use crate::channel::web::server::listen;
-use crate::channel::wechatpay;
-use crate::exit::Failure;
-use crate::interrupt::Stop;
+use crate::web::form::Form;
+use crate::web::keys::random_hex;
+use crate::web::message::Headers;
+use crate::web::payer::offers::PAYER;
+use crate::web::post::Post;
+use crate::web::server::listen;
+use crate::wechatpay;
 use bytes::Bytes;
 use clap::Args;
 use http_body_util::{BodyExt, Full, Limited};
@@ -27,6 +25,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
+use loadgen_common::{Failure, Stop};
 use serde::Deserialize;
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -35,7 +34,8 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 
-pub(crate) const MOBILE: &str = "Mozilla/5.0 (iPhone; CPU iPhone OS 17_5 like Mac OS X) \
+/// How the User-Agent of every app begins.
+pub const MOBILE: &str = "Mozilla/5.0 (iPhone; CPU iPhone OS 17_5 like Mac OS X) \
     AppleWebKit/605.1.15 (KHTML, like Gecko) Mobile/15E148";
 const WECHAT: &str = "wechat";
 /// Each app, its title, and how its User-Agent ends.
@@ -55,16 +55,16 @@ const RESPONSE_MAX: Duration = Duration::from_secs(40);
 
 /// Arguments of `loadgen phone`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct PhoneArgs {
+pub struct PhoneArgs {
     /// The switch's `checkout.url`, such as `http://127.0.0.1:7405`.
     #[arg(long, value_name = "URL")]
-    pub(crate) checkout: String,
+    pub checkout: String,
     /// The configuration of a simulated wallet. May be repeated.
     #[arg(long, value_name = "FILE", required = true)]
-    pub(crate) wallet: Vec<PathBuf>,
+    pub wallet: Vec<PathBuf>,
     /// The first of its three ports. Default: any free ones.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=65_533))]
-    pub(crate) port: Option<u16>,
+    pub port: Option<u16>,
 }
 
 struct App {
@@ -88,7 +88,7 @@ struct Tap {
 }
 
 /// Runs the command.
-pub(crate) async fn run(args: &PhoneArgs, stop: &Stop) -> Result<(), Failure> {
+pub async fn run(args: &PhoneArgs, stop: &Stop) -> Result<(), Failure> {
     let apps = start(args).await?;
     let apps: Vec<_> = apps.iter().map(|(name, origin)| format!("{name} {origin}")).collect();
     println!("ready: {}", apps.join(" "));
@@ -97,7 +97,7 @@ pub(crate) async fn run(args: &PhoneArgs, stop: &Stop) -> Result<(), Failure> {
 }
 
 /// Serves the apps. Returns their names and origins.
-pub(crate) async fn start(args: &PhoneArgs) -> Result<Vec<(&'static str, String)>, Failure> {
+pub async fn start(args: &PhoneArgs) -> Result<Vec<(&'static str, String)>, Failure> {
     let checkout = args.checkout.trim_end_matches('/');
     let address = checkout.strip_prefix("http://").and_then(|it| it.parse::<SocketAddr>().ok());
     if !address.is_some_and(|address| address.ip().is_loopback()) {
@@ -124,7 +124,7 @@ pub(crate) async fn start(args: &PhoneArgs) -> Result<Vec<(&'static str, String)
 }
 
 /// One request with exactly these headers; `None`: there was no response.
-pub(crate) async fn request(
+pub async fn request(
     post: &Post,
     (method, url): (&str, &str),
     headers: Headers,

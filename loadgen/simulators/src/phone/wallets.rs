@@ -1,13 +1,13 @@
 //! The simulated wallets as a payer's phone reaches them.
 
-use crate::channel::services;
-use crate::channel::web::Kind;
-use crate::channel::web::message::Headers;
-use crate::channel::web::offers::{Cashier, OPEN};
-use crate::channel::web::post::Post;
-use crate::config::{beside, read};
-use crate::exit::Failure;
+use crate::services;
+use crate::web::Kind;
+use crate::web::message::Headers;
+use crate::web::payer::offers::{Cashier, OPEN};
+use crate::web::post::Post;
 use bytes::Bytes;
+use loadgen_common::Failure;
+use loadgen_common::config::{beside, read};
 use serde::Deserialize;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -32,8 +32,10 @@ struct WalletFile {
     cert: Option<PathBuf>,
 }
 
-pub(crate) struct Wallet {
-    pub(crate) kind: &'static Kind,
+/// A client of one simulated wallet.
+pub struct Wallet {
+    /// Its simulator.
+    pub kind: &'static Kind,
     pub(super) origin: String,
     pub(super) prefixes: Vec<String>,
     pub(super) post: Post,
@@ -41,7 +43,7 @@ pub(crate) struct Wallet {
 
 impl Wallet {
     /// Reads a simulator's file.
-    pub(crate) fn load(path: &Path) -> Result<Self, Failure> {
+    pub fn load(path: &Path) -> Result<Self, Failure> {
         let file: WalletFile = read(path)?;
         let kind = services::named(&file.kind).filter(|kind| kind.is_wallet());
         let kind = kind.ok_or_else(|| {
@@ -67,18 +69,19 @@ impl Wallet {
         })
     }
 
-    pub(crate) fn recognises(&self, offer: &str) -> bool {
+    /// Whether the offer is one of this wallet's.
+    pub fn recognises(&self, offer: &str) -> bool {
         self.prefixes.iter().any(|prefix| offer.starts_with(prefix))
     }
 
     /// Opens an offer. The error is what the payer reads.
-    pub(crate) async fn open(&self, offer: &str, headers: Headers) -> Result<Cashier, String> {
+    pub async fn open(&self, offer: &str, headers: Headers) -> Result<Cashier, String> {
         let body = self.call(OPEN, headers, offer).await?;
         serde_json::from_slice(&body).map_err(|error| error.to_string())
     }
 
     /// Pays an opened order.
-    pub(crate) async fn pay(&self, number: &str) -> Result<(), String> {
+    pub async fn pay(&self, number: &str) -> Result<(), String> {
         self.call(&format!("/payer/pay/{number}"), Headers::new(), "").await.map(drop)
     }
 

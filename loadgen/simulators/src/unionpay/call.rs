@@ -3,9 +3,9 @@
 //! Pure. Tested against the published vectors, and with the service.
 
 use super::code::{BAD_CARD, Code, NOT_ALLOWED};
-use crate::channel::web::book::Terms;
-use crate::channel::web::form::Form;
-use crate::channel::web::time;
+use crate::web::book::Terms;
+use crate::web::form::Form;
+use crate::web::time;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 

@@ -2,10 +2,10 @@
 //!
 //! Parsed strictly; paths are relative to the file. Tested on the files that `create` writes.
 
-use crate::channel::web::config::unusable;
-use crate::channel::web::keys::{Certificate, Signer};
-use crate::config::beside;
-use crate::exit::Failure;
+use crate::web::config::unusable;
+use crate::web::keys::{Certificate, Signer};
+use loadgen_common::Failure;
+use loadgen_common::config::beside;
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 

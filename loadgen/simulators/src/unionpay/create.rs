@@ -4,9 +4,9 @@
 //! switch. As in reality, one authority certifies UnionPay and its merchants. Tested by reading the
 //! set back.
 
-use crate::authority::{dated, years};
-use crate::channel::web::create::{Set, digits, failed};
-use crate::exit::Failure;
+use crate::web::keys::create::{Set, digits, failed};
+use loadgen_common::Failure;
+use loadgen_common::authority::{dated, years};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyUsagePurpose, SerialNumber,
 };

@@ -21,10 +21,10 @@ mod view;
 use super::web::service::Service;
 use super::web::{self, Kind};
 use service::UnionPay;
-pub(crate) use view::CUT_OFF_MS;
+pub use view::CUT_OFF_MS;
 
 /// UnionPay in the list of services.
-pub(crate) const KIND: Kind = Kind {
+pub const KIND: Kind = Kind {
     name: UnionPay::NAME,
     create: create::create,
     serve: web::serve::<UnionPay>,

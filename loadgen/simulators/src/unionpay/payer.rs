@@ -7,13 +7,13 @@
 use super::call::{Call, FRONT, Product, Purchase};
 use super::code::{Code, DUPLICATE, MISMATCH, NOT_ALLOWED, NOT_FOUND, TOO_LATE};
 use super::service::{HTML, UnionPay};
-use crate::channel::waiting::STEP_MS;
-use crate::channel::web::book::Place;
-use crate::channel::web::entry::{Did, Next, State};
-use crate::channel::web::fold;
-use crate::channel::web::form::Form;
-use crate::channel::web::message::Reply;
-use crate::channel::web::payer::{AT_THE_TILL_MS, Act};
+use crate::waiting::STEP_MS;
+use crate::web::book::Place;
+use crate::web::entry::{Did, Next, State};
+use crate::web::fold;
+use crate::web::form::Form;
+use crate::web::message::Reply;
+use crate::web::payer::{AT_THE_TILL_MS, Act};
 
 /// How long an order without `payTimeout` can be paid. The documents name no limit.
 const UNLIMITED_MS: u64 = super::view::DAY_MS;

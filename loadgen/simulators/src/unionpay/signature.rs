@@ -4,8 +4,8 @@
 
 use super::code::{BAD_SIGNATURE, Code, NO_MERCHANT};
 use super::config::{Account, Keys};
-use crate::channel::web::form::Form;
-use crate::channel::web::keys::hex;
+use crate::web::form::Form;
+use crate::web::keys::hex;
 use aws_lc_rs::digest::{SHA256, digest};
 
 /// What is wrong with a signature that must not be believed.

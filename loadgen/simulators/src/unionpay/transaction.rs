@@ -10,13 +10,13 @@ use super::code::{
 };
 use super::service::UnionPay;
 use super::view::{self, DAY_MS};
-use crate::channel::web::book::{Place, RefundTerms};
-use crate::channel::web::create::digits;
-use crate::channel::web::entry::{Did, State};
-use crate::channel::web::fold;
-use crate::channel::web::form::Form;
-use crate::channel::web::frame::Exchange;
-use crate::channel::web::plan::{hit, stream};
+use crate::web::book::{Place, RefundTerms};
+use crate::web::entry::{Did, State};
+use crate::web::fold;
+use crate::web::form::Form;
+use crate::web::frame::Exchange;
+use crate::web::keys::create::digits;
+use crate::web::plan::{hit, stream};
 
 /// The `orderId` of a number in the book.
 pub(super) fn order_id(number: &str) -> &str {

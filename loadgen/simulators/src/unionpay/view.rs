@@ -7,15 +7,15 @@ use super::code::{
     ACCEPTED, Code, DEFECTIVE_SUCCESS, FAILED, NO_FUNDS, REVERSED, SUCCESS, UNCLEAR, UNKNOWN,
 };
 use super::transaction::order_id;
-use crate::channel::web::book::{Book, Place};
-use crate::channel::web::entry::State;
-use crate::channel::web::form::Form;
-use crate::channel::web::message::Notice;
-use crate::channel::web::{fold, time};
+use crate::web::book::{Book, Place};
+use crate::web::entry::State;
+use crate::web::form::Form;
+use crate::web::message::Notice;
+use crate::web::{fold, time};
 
 pub(super) const DAY_MS: u64 = 86_400_000;
 /// A settlement day begins so long before midnight.
-pub(crate) const CUT_OFF_MS: u64 = 3_600_000;
+pub const CUT_OFF_MS: u64 = 3_600_000;
 /// An order's payment shows as under way for so long.
 const AT_THE_ISSUER_MS: u64 = 300;
 /// One purchase in so many ends as a defective success.

@@ -5,7 +5,7 @@
 //! which changes a service allows. Tested through the services.
 
 use super::entry::{Did, Entry, Next, State};
-use crate::channel::number::Number;
+use loadgen_common::number::Number;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::cmp::Reverse;
@@ -44,14 +44,17 @@ pub(crate) struct Order<T> {
 
 /// A transfer out of an order's frozen money.
 #[derive(Clone, Debug)]
-pub(crate) struct Share {
-    pub(crate) number: String,
+pub struct Share {
+    /// The merchant's ID of the transfer.
+    pub number: String,
     /// `TYPE:ACCOUNT`; `None`: a finish, which gives the rest to the merchant.
-    pub(crate) receiver: Option<String>,
-    pub(crate) amount: i64,
-    pub(crate) taken_ms: u64,
+    pub receiver: Option<String>,
+    /// Fen.
+    pub amount: i64,
+    /// When it was accepted, Unix milliseconds.
+    pub taken_ms: u64,
     /// When it ends, and how.
-    pub(crate) end: Next,
+    pub end: Next,
 }
 
 impl Share {

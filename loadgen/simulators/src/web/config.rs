@@ -2,8 +2,8 @@
 //!
 //! Parsed strictly; paths are relative to the file. Tested on the files that the services write.
 
-use crate::config::{beside, read};
-use crate::exit::Failure;
+use loadgen_common::Failure;
+use loadgen_common::config::{beside, read};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::net::SocketAddr;

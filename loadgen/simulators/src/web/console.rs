@@ -7,7 +7,7 @@ use super::book::Terms;
 use super::frame::Frame;
 use super::message::{Answer, Headers, Reply, Request};
 use super::post::Post;
-use crate::exit::Failure;
+use loadgen_common::Failure;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -41,7 +41,7 @@ impl<T: Terms> Frame<T> {
 }
 
 /// Repays a refund at a service of this machine; `false`: the service has not closed it.
-pub(crate) async fn repay(service: SocketAddr, ca: &Path, refund: &str) -> Result<bool, Failure> {
+pub async fn repay(service: SocketAddr, ca: &Path, refund: &str) -> Result<bool, Failure> {
     let url = format!("https://{service}{REPAY}{refund}");
     let answer = Post::new(Vec::new(), Some(ca))?.post(&url, Headers::new(), "").await;
     Ok(answer.is_some_and(|(status, _)| status == 204))

@@ -5,15 +5,15 @@
 //! channel. Pure. Tested through the services.
 
 use super::fold;
-use crate::channel::book;
-use crate::channel::number::{EXTERNAL, Number};
+use crate::native::book;
+use loadgen_common::number::{EXTERNAL, Number};
 use protocol::channel::{ChannelStatus, kind};
 use serde::{Deserialize, Serialize};
 
 /// The operation that an entry records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Did {
+pub enum Did {
     /// An order was taken, or its payer charged.
     Charge,
     /// An order was closed, or a code payment reversed.
@@ -34,14 +34,22 @@ pub(crate) enum Did {
 /// `SUCCESS` here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub(crate) enum State {
+pub enum State {
+    /// An order that waits for its payer.
     Notpay,
+    /// A barcode payment that its payer must confirm.
     Userpaying,
+    /// Paid, or refunded.
     Success,
+    /// A declined payment.
     Payerror,
+    /// Ended without moving money.
     Closed,
+    /// A reversed payment.
     Revoked,
+    /// A refund in progress.
     Processing,
+    /// A refund that needs the merchant's attention.
     Abnormal,
 }
 
@@ -53,40 +61,44 @@ impl State {
 }
 
 /// A scheduled state change: its time (Unix milliseconds) and the new state.
-pub(crate) type Next = (u64, State);
+pub type Next = (u64, State);
 
 /// One change to a book whose orders have the terms `T`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Entry<T> {
+pub struct Entry<T> {
     /// Unix milliseconds.
-    pub(crate) at_ms: u64,
-    pub(crate) did: Did,
+    pub at_ms: u64,
+    /// The operation.
+    pub did: Did,
     /// The account that signed the request.
-    pub(crate) mchid: String,
+    pub mchid: String,
     /// The sub-merchant that a partner acted for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) sub_mchid: Option<String>,
-    pub(crate) out_trade_no: String,
+    pub sub_mchid: Option<String>,
+    /// The merchant's ID of the order.
+    pub out_trade_no: String,
+    /// The merchant's ID of the refund, if the entry is about one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) out_refund_no: Option<String>,
-    pub(crate) state: State,
+    pub out_refund_no: Option<String>,
+    /// Of the order or the refund, after the change.
+    pub state: State,
     /// Of the order, or of the refund, fen.
-    pub(crate) amount: i64,
+    pub amount: i64,
     /// The scheduled state changes from now on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) next: Vec<Next>,
+    pub next: Vec<Next>,
     /// Of a new order.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) order: Option<Box<T>>,
+    pub order: Option<Box<T>>,
     /// Of a new refund.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) notify_url: Option<String>,
+    pub notify_url: Option<String>,
     /// Of a new refund: a hash of all its parameters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) digest: Option<u64>,
+    pub digest: Option<u64>,
     /// Of a share, as `TYPE:ACCOUNT`. A finish has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) receiver: Option<String>,
+    pub receiver: Option<String>,
 }
 
 impl<T> Entry<T> {

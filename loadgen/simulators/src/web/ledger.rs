@@ -4,9 +4,9 @@
 //! an error. Tested on restart, torn tails and damage.
 
 use super::entry::{Did, Entry};
-use crate::channel::number::Number;
-use crate::exit::Failure;
-use crate::growing::GrowingFile;
+use loadgen_common::Failure;
+use loadgen_common::growing::GrowingFile;
+use loadgen_common::number::Number;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::fs::File;
@@ -55,10 +55,10 @@ impl Ledger {
 }
 
 /// Reads a service's ledger in `dir` without changing it; `false` when there is none.
-pub(crate) fn read(
+pub fn read(
     dir: &Path,
     kind: &str,
-    mut apply: impl FnMut(&crate::channel::book::Entry),
+    mut apply: impl FnMut(&crate::native::book::Entry),
 ) -> Result<bool, Failure> {
     lines(dir, kind, |entry: Entry<IgnoredAny>| {
         if !matches!(entry.did, Did::Missed | Did::Share) {
@@ -82,7 +82,7 @@ pub(crate) fn asked(
 }
 
 /// Hands each line of a ledger to `apply`; `false` when there is none.
-pub(crate) fn lines<T: DeserializeOwned>(
+pub fn lines<T: DeserializeOwned>(
     dir: &Path,
     kind: &str,
     apply: impl FnMut(T),

@@ -11,19 +11,21 @@ const BAD_GATEWAY: &str = "<html><head><title>502 Bad Gateway</title></head></ht
 
 /// The moment at which a request is judged.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Now {
+pub struct Now {
     pub(crate) at: Instant,
-    pub(crate) unix_ms: u64,
+    /// The wall clock.
+    pub unix_ms: u64,
 }
 
 /// A request as it came.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Request<'a> {
+pub struct Request<'a> {
     pub(crate) method: &'a str,
     /// Path and query, as they were sent.
     pub(crate) url: &'a str,
     pub(crate) headers: &'a HeaderMap,
-    pub(crate) body: &'a [u8],
+    /// As it was received.
+    pub body: &'a [u8],
 }
 
 impl<'a> Request<'a> {
@@ -34,11 +36,11 @@ impl<'a> Request<'a> {
 }
 
 /// Headers by name.
-pub(crate) type Headers = Vec<(&'static str, String)>;
+pub type Headers = Vec<(&'static str, String)>;
 
 /// An answer, ready to leave.
 #[derive(Clone, Debug)]
-pub(crate) struct Reply {
+pub struct Reply {
     pub(crate) status: u16,
     /// With `Content-Type`.
     pub(crate) headers: Headers,
@@ -46,7 +48,8 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
-    pub(crate) fn new(status: u16, content_type: &str, body: impl Into<Vec<u8>>) -> Self {
+    /// A response with this body.
+    pub fn new(status: u16, content_type: &str, body: impl Into<Vec<u8>>) -> Self {
         Self { status, headers: vec![("Content-Type", content_type.to_owned())], body: body.into() }
     }
 
@@ -64,7 +67,7 @@ impl Reply {
 
 /// The service's reaction to a request.
 #[derive(Debug)]
-pub(crate) enum Answer {
+pub enum Answer {
     /// A reply, sent after this delay.
     Reply(Reply, Duration),
     /// No reply is sent.

@@ -5,37 +5,28 @@
 //! A [`Service`] adds its parsing, signatures, answers and rules. The frame never knows a wire
 //! format, and shares no code with the switch. Tested through the services.
 
-pub(crate) mod bill;
-pub(crate) mod book;
+pub mod bill;
+pub mod book;
 pub(crate) mod config;
-pub(crate) mod console;
-pub(crate) mod create;
-mod down;
-pub(crate) mod entry;
+pub mod console;
+pub mod entry;
 pub(crate) mod form;
 pub(crate) mod frame;
-mod https;
-pub(crate) mod keys;
-pub(crate) mod ledger;
-pub(crate) mod message;
-pub(crate) mod offers;
-pub(crate) mod payer;
+pub mod keys;
+pub mod ledger;
+pub mod message;
+pub mod payer;
 pub(crate) mod plan;
-mod planted;
-pub(crate) mod post;
-pub(crate) mod quota;
-pub(crate) mod rsa_keys;
-pub(crate) mod server;
+pub mod post;
+pub mod quota;
+pub mod server;
 pub(crate) mod service;
-pub(crate) mod time;
-pub(crate) mod wallet;
-pub(crate) mod zip;
+pub mod time;
 
 use super::ChannelArgs;
-use crate::exit::Failure;
-use crate::interrupt::Stop;
-use crate::rng::mix64;
 use frame::Frame;
+use loadgen_common::rng::mix64;
+use loadgen_common::{Failure, Stop};
 use server::Server;
 use service::Service;
 use std::net::SocketAddr;
@@ -48,24 +39,24 @@ pub(crate) type Serving<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> +
 
 /// What the rest of the program knows of a service.
 #[derive(Debug)]
-pub(crate) struct Kind {
+pub struct Kind {
     /// As `kind` in its file and in the sites'. Its ledger is named after it.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// Writes a test set, and returns the lines that say how to go on.
-    pub(crate) create: fn(&Path, SocketAddr) -> Result<String, Failure>,
+    pub create: fn(&Path, SocketAddr) -> Result<String, Failure>,
     /// [`serve`] for its [`Service`].
     pub(crate) serve: for<'a> fn(&'a ChannelArgs, &'a Stop) -> Serving<'a>,
     /// The authority of its HTTPS certificate, within the test set.
-    pub(crate) ca: &'static str,
+    pub ca: &'static str,
     /// The `[[channels]]` of a drill's sites. A wallet's `ACCESS` stands for its addresses,
     /// and `ORDER_NUMBER` and `CODE_NUMBER` for the channels of QR orders and code payments.
-    pub(crate) channels: &'static str,
+    pub channels: &'static str,
     /// The accounts of a drill's merchants, given the service's file.
-    pub(crate) accounts: fn(&toml::Table) -> Option<Accounts>,
+    pub accounts: fn(&toml::Table) -> Option<Accounts>,
 }
 
 /// Merchants and their accounts, as `admin account` takes them.
-pub(crate) type Accounts = Vec<(String, String)>;
+pub type Accounts = Vec<(String, String)>;
 
 impl PartialEq for Kind {
     fn eq(&self, other: &Self) -> bool {
@@ -107,7 +98,7 @@ pub(crate) fn serve<'a, S: Service>(args: &'a ChannelArgs, stop: &'a Stop) -> Se
 }
 
 /// A 64-bit hash of a text, the same in every process.
-pub(crate) fn fold(text: &[u8]) -> u64 {
+pub fn fold(text: &[u8]) -> u64 {
     text.chunks(8).fold(mix64(text.len() as u64), |hash, chunk| {
         let mut word = [0; 8];
         word[..chunk.len()].copy_from_slice(chunk);

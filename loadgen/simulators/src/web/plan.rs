@@ -2,13 +2,13 @@
 //!
 //! Pure. Tested with the plans of all channels.
 
-use super::down::Down;
 use super::quota::Quota;
-use crate::channel::faults::Late;
-use crate::channel::waiting::Slow;
-use crate::rng::Stream;
-use crate::units::parse_percent;
+use super::server::down::Down;
+use crate::faults::Late;
+use crate::waiting::Slow;
 use clap::Args;
+use loadgen_common::rng::Stream;
+use loadgen_common::units::parse_percent;
 
 /// Streams of the seed, behind those of every channel.
 pub(crate) mod stream {

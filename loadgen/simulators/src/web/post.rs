@@ -3,15 +3,15 @@
 //! Sends only to loopback addresses and to hosts that the configuration names, so that a test
 //! cannot leak payments to third parties. Tested by third-party clients.
 
-use super::https;
 use super::message::Headers;
-use crate::exit::Failure;
+use super::server::https;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper::header::{CONNECTION, HOST, USER_AGENT};
 use hyper::{Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
+use loadgen_common::Failure;
 use rustls::pki_types::ServerName;
 use std::net::IpAddr;
 use std::path::Path;
@@ -27,14 +27,14 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const ANSWER_MAX: usize = 64 << 10;
 
 /// Sends notices.
-pub(crate) struct Post {
+pub struct Post {
     hosts: Vec<String>,
     tls: Option<TlsConnector>,
 }
 
 impl Post {
     /// `authorities` are the trusted roots; without them HTTPS addresses cannot be reached.
-    pub(crate) fn new(hosts: Vec<String>, authorities: Option<&Path>) -> Result<Self, Failure> {
+    pub fn new(hosts: Vec<String>, authorities: Option<&Path>) -> Result<Self, Failure> {
         let tls = authorities.map(https::client).transpose()?;
         Ok(Self { hosts, tls: tls.map(|config| TlsConnector::from(Arc::new(config))) })
     }
@@ -50,7 +50,7 @@ impl Post {
     }
 
     /// As [`Self::post`], with any method.
-    pub(crate) async fn ask(
+    pub async fn ask(
         &self,
         target: (Method, &str),
         headers: Headers,

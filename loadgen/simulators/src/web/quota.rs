@@ -2,7 +2,7 @@
 //!
 //! Pure. Tested beside the code, and through the services.
 
-use crate::channel::faults::Rate;
+use crate::faults::Rate;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,10 +10,12 @@ use std::time::Duration;
 /// The requests that share a quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Class {
+pub enum Class {
+    /// Orders and barcode payments.
     Charges,
     /// Of payments and of refunds.
     Queries,
+    /// New refunds.
     Refunds,
     /// Closes, reversals, shares and downloads, which have no quota.
     Other,
@@ -72,17 +74,19 @@ impl Usage {
 
 /// A line of `--log-requests`.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Logged {
+pub struct Logged {
     /// Unix milliseconds.
-    pub(crate) at_ms: u64,
-    pub(crate) class: Class,
+    pub at_ms: u64,
+    /// The quota that it counts towards.
+    pub class: Class,
     /// The order or refund ID that the request names, if any.
-    pub(crate) id: String,
-    pub(crate) throttled: bool,
+    pub id: String,
+    /// It was rejected for exceeding the quota.
+    pub throttled: bool,
 }
 
 /// The name of a service's request log, beside its ledger.
-pub(crate) fn log_name(kind: &str) -> String {
+pub fn log_name(kind: &str) -> String {
     format!("{kind}-requests")
 }
 

@@ -3,7 +3,7 @@
 use super::book::{News, Order, Terms};
 use super::frame::Frame;
 use super::message::{Answer, Headers, Notice, Now, Request};
-use crate::exit::Failure;
+use loadgen_common::Failure;
 use serde::de::DeserializeOwned;
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -16,12 +16,12 @@ pub(crate) fn beijing(at_ms: u64) -> OffsetDateTime {
 }
 
 /// `2026-01-01T08:00:05+08:00`
-pub(crate) fn text(at_ms: u64) -> String {
+pub fn text(at_ms: u64) -> String {
     beijing(at_ms).format(&Rfc3339).unwrap_or_default()
 }
 
 /// `2026-01-01 08:00:05`
-pub(crate) fn plain(at_ms: u64) -> String {
+pub fn plain(at_ms: u64) -> String {
     text(at_ms).trim_end_matches("+08:00").replace('T', " ")
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn digits(at_ms: u64) -> String {
 }
 
 /// Unix milliseconds of a time with an offset.
-pub(crate) fn parse(text: &str) -> Option<u64> {
+pub fn parse(text: &str) -> Option<u64> {
     let at = OffsetDateTime::parse(text, &Rfc3339).ok()?;
     u64::try_from(at.unix_timestamp()).ok()?.checked_mul(1_000)
 }

@@ -7,7 +7,7 @@ use super::keys::ApiKey;
 use super::refusal::{
     APPID_MCHID_NOT_MATCH, NO_AUTH, OPENID_MISMATCH, PARTNER_WITHOUT_SUB, Refused,
 };
-use crate::channel::web::keys::Certificate;
+use crate::web::keys::Certificate;
 use serde::Deserialize;
 
 /// A merchant, or a partner who asks for others.

@@ -9,10 +9,10 @@ use super::refusal::{
 use super::rules::Book;
 use super::service::WechatPay;
 use super::view;
-use crate::channel::web::bill::{Absent, Bill, Line, Moved, Wanted, fee, yuan};
-use crate::channel::web::entry::State;
-use crate::channel::web::keys::hex;
-use crate::channel::web::time;
+use crate::web::bill::{Absent, Bill, Line, Moved, Wanted, fee, yuan};
+use crate::web::entry::State;
+use crate::web::keys::hex;
+use crate::web::time;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use flate2::{Compression, read::GzEncoder};
 use serde_json::{Value, json};

@@ -11,11 +11,11 @@ use super::refusal::{
 use super::rules::{self, Order};
 use super::service::{Body, Done, WechatPay};
 use super::{notice, sharing, view};
-use crate::channel::waiting::STEP_MS;
-use crate::channel::web::entry::{Did, Next, State};
-use crate::channel::web::frame::Exchange;
-use crate::channel::web::keys::random_hex;
-use crate::channel::web::{fold, time};
+use crate::waiting::STEP_MS;
+use crate::web::entry::{Did, Next, State};
+use crate::web::frame::Exchange;
+use crate::web::keys::random_hex;
+use crate::web::{fold, time};
 use serde_json::{Value, json};
 
 /// How long a payer has to confirm after the code was scanned.

@@ -5,12 +5,12 @@
 //! files that `create` writes.
 
 use super::account::{Account, Appid, Sub};
+use super::call::request::PUBLIC_KEY;
 use super::keys::ApiKey;
-use super::request::PUBLIC_KEY;
-use crate::channel::web::config::unusable;
-use crate::channel::web::keys::{Certificate, Signer};
-use crate::config::beside;
-use crate::exit::Failure;
+use crate::web::config::unusable;
+use crate::web::keys::{Certificate, Signer};
+use loadgen_common::Failure;
+use loadgen_common::config::beside;
 use serde::Deserialize;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ pub(super) struct ServiceFile {
     #[serde(default)]
     pub(super) any_code: bool,
     /// The official account whose pages may identify payers.
-    pub(super) oauth: Option<super::oauth::OauthEntry>,
+    pub(super) oauth: Option<super::payer::oauth::OauthEntry>,
     /// The registered receivers of shares, as `TYPE:ACCOUNT`.
     #[serde(default)]
     pub(super) receivers: Vec<String>,

@@ -3,10 +3,10 @@
 //! Writes the service's own file and keys, and beside them the merchants' side: the keys file of a
 //! switch. Never overwrites a file. Tested by reading it back.
 
-use super::request::PUBLIC_KEY;
-use crate::channel::web::create::{Set, digits, failed};
-use crate::channel::web::keys::random_hex;
-use crate::exit::Failure;
+use super::call::request::PUBLIC_KEY;
+use crate::web::keys::create::{Set, digits, failed};
+use crate::web::keys::random_hex;
+use loadgen_common::Failure;
 use std::net::SocketAddr;
 use std::path::Path;
 

@@ -1,6 +1,6 @@
 //! How the sites of a drill use this service.
 
-use crate::channel::web::Accounts;
+use crate::web::Accounts;
 
 /// The first merchants, who make a fifth of the load, are a partner's. Only its answers are
 /// signed with the certificates that the service replaces.

@@ -3,7 +3,7 @@
 //! Pure but for nonces. Keys have no `Debug`: they cannot be printed by accident. Tested
 //! against the published vectors.
 
-use crate::channel::web::keys::random_hex;
+use crate::web::keys::random_hex;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use data_encoding::BASE64;
 use serde::Serialize;

@@ -12,17 +12,11 @@ mod carry_out;
 mod config;
 mod create;
 mod drilled;
-mod fields;
 mod keys;
 mod notice;
-mod oauth;
 mod payer;
 mod plan;
-#[cfg(test)]
-mod published;
-mod receivers;
 mod refusal;
-mod request;
 mod rules;
 mod service;
 mod sharing;
@@ -33,12 +27,12 @@ mod view;
 
 use super::web::service::Service;
 use super::web::{self, Kind};
-pub(crate) use oauth::AUTHORIZE;
+pub(crate) use payer::oauth::AUTHORIZE;
 pub(crate) use plan::WechatFaults;
 use service::WechatPay;
 
 /// WeChat Pay in the list of services.
-pub(crate) const KIND: Kind = Kind {
+pub const KIND: Kind = Kind {
     name: WechatPay::NAME,
     create: create::create,
     serve: web::serve::<WechatPay>,

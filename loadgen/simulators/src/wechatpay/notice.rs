@@ -5,11 +5,11 @@
 use super::keys::{ApiKey, Sealed};
 use super::rules::Book;
 use super::view;
-use crate::channel::web::book::{News, Place};
-use crate::channel::web::entry::State;
-use crate::channel::web::keys::random_hex;
-use crate::channel::web::message::Notice;
-use crate::channel::web::{fold, time};
+use crate::web::book::{News, Place};
+use crate::web::entry::State;
+use crate::web::keys::random_hex;
+use crate::web::message::Notice;
+use crate::web::{fold, time};
 use serde_json::json;
 
 const PAID: (&str, &str) = ("TRANSACTION.SUCCESS", "支付成功");

@@ -2,9 +2,9 @@
 //!
 //! Pure. Tested with the service.
 
-use crate::channel::waiting::Slow;
-use crate::units::parse_percent;
+use crate::waiting::Slow;
 use clap::Args;
+use loadgen_common::units::parse_percent;
 
 /// Streams of the seed, behind those of the frame.
 pub(super) const NOT_READY: (u64, u64) = (60, 61);

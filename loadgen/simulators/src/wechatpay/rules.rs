@@ -10,9 +10,9 @@ use super::refusal::{
     ORDER_OF_ANOTHER, ORDER_PAID, OUT_TRADE_NO_USED, REENTRY, RESOURCE_NOT_EXISTS, Refused,
     TRADE_ERROR,
 };
-use crate::channel::web::book::{self, Terms};
-use crate::channel::web::entry::{Did, State};
-use crate::channel::web::fold;
+use crate::web::book::{self, Terms};
+use crate::web::entry::{Did, State};
+use crate::web::fold;
 
 /// Partial refunds of one order.
 const REFUNDS_MAX: u8 = 50;

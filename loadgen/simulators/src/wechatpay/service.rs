@@ -3,28 +3,28 @@
 //! Never touches a socket: requests come in, answers and notices go out. Tested without one.
 
 use super::account::Account;
+use super::call::request::{self, Heard};
 use super::call::sharing::Step;
 use super::call::{self, Call, Party, Pay, Trade};
 use super::config::{Keys, ServiceFile};
 use super::notice;
-use super::oauth::Oauth;
+use super::payer::oauth::Oauth;
 use super::plan::BY_CERTIFICATE;
-use super::receivers::Receivers;
 use super::refusal::{
     BANK_ERROR, FREQUENCY_LIMITED, NO_AUTH, ORDER_PAID, OUT_TRADE_NO_USED, RATELIMIT_EXCEEDED,
     REVOKED, Refusal, Refused, SYSTEM_ERROR, TRADE_ERROR,
 };
-use super::request::{self, Heard};
 use super::rules::Order;
+use super::sharing::receivers::Receivers;
 use super::signature::{self, Flaw};
 use super::view;
-use crate::channel::web::book::News;
-use crate::channel::web::frame::{Exchange, Frame};
-use crate::channel::web::keys::random_hex;
-use crate::channel::web::message::{Answer, Headers, Notice, Now, Reply, Request};
-use crate::channel::web::plan::hit;
-use crate::channel::web::service::Service;
-use crate::exit::Failure;
+use crate::web::book::News;
+use crate::web::frame::{Exchange, Frame};
+use crate::web::keys::random_hex;
+use crate::web::message::{Answer, Headers, Notice, Now, Reply, Request};
+use crate::web::plan::hit;
+use crate::web::service::Service;
+use loadgen_common::Failure;
 use std::collections::HashSet;
 use std::path::Path;
 use std::rc::Rc;

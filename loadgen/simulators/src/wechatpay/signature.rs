@@ -4,8 +4,8 @@
 
 use super::config::PlatformKey;
 use super::keys::{ALGORITHM, lines};
-use crate::channel::web::keys::random_hex;
-use crate::channel::web::message::Headers;
+use crate::web::keys::random_hex;
+use crate::web::message::Headers;
 
 /// Older than any merchant accepts, seconds.
 const STALE_S: u64 = 600;

@@ -4,9 +4,9 @@
 
 use super::call::Party;
 use super::rules::{Book, Order};
-use crate::channel::web::book::Returned;
-use crate::channel::web::entry::State;
-use crate::channel::web::{fold, time};
+use crate::web::book::Returned;
+use crate::web::entry::State;
+use crate::web::{fold, time};
 use serde_json::{Value, json};
 
 /// One payer in so many has a coupon for a tenth of the price.

@@ -2,7 +2,7 @@
 //! and amount, and each record explains only one of them.
 
 use super::{Attempt, Books, CLOCK_SLACK_MS, Cards, Did, Terms, Traced};
-use crate::audit::table::Charge;
+use crate::table::Charge;
 use protocol::code::RefundState;
 use std::collections::HashMap;
 
@@ -26,7 +26,7 @@ impl Books {
             && !terms.is_capture
     }
 
-    pub(in crate::audit) fn match_lost_cards(&mut self) {
+    pub(in crate::auditor) fn match_lost_cards(&mut self) {
         let mut adopted = HashMap::new();
         for (at_ms, did, terms) in std::mem::take(&mut self.cards.lost) {
             let key = (terms.terminal.clone(), terms.purchase.trace, terms.purchase.time);

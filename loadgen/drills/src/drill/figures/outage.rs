@@ -4,8 +4,8 @@
 //! So only new payments count here, and only those that succeed. Pure.
 
 use super::repetition::{SAMPLES, Span};
-use crate::plan::Op;
-use crate::trace::{Availability, Done, Gap};
+use loadgen_load::measure::trace::{Availability, Done, Gap};
+use loadgen_load::plan::Op;
 use serde::Serialize;
 use std::fmt;
 

@@ -1,7 +1,7 @@
 //! One drill's line in the table of many.
 
 use super::{Latencies, Report};
-use crate::report::Percentiles;
+use loadgen_load::report::Percentiles;
 
 /// A drill in the table of many.
 #[derive(Clone, Debug, PartialEq)]

@@ -7,11 +7,11 @@ use super::super::losses::Tally;
 use super::super::maximum::{Distance, Maximum};
 use super::super::script::{Fault, Found, Home, ScriptRecord};
 use super::*;
-use crate::drive::Outcome;
-use crate::measure::Measure;
-use crate::plan::Op;
-use crate::testing::outcome_of;
-use crate::trace::{Done, End};
+use loadgen_load::drive::Outcome;
+use loadgen_load::measure::Measure;
+use loadgen_load::measure::trace::{Done, End};
+use loadgen_load::plan::Op;
+use loadgen_load::testing::outcome_of;
 use protocol::code::{Code, Method};
 use std::time::Instant;
 
@@ -484,8 +484,8 @@ fn phases_stand_in_the_log_of_histograms_where_they_were() {
 fn a_load_without_a_trace_counts_its_failures_once() {
     let mut measure = Measure::new(0, 2_000 * MS);
     for n in 0..98 {
-        let sample = crate::measure::Sample { op: Op::Pay, planned_ns: n, sent_ns: n };
-        let paid = crate::measure::Business::Order(protocol::code::OrderState::Paid);
+        let sample = loadgen_load::measure::Sample { op: Op::Pay, planned_ns: n, sent_ns: n };
+        let paid = loadgen_load::measure::Business::Order(protocol::code::OrderState::Paid);
         measure.answered(sample, (Code::Ok, paid), 1, n + MS);
     }
     (0..2).for_each(|_| measure.not_sent(Op::Pay, 0));

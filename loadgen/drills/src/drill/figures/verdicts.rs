@@ -1,14 +1,14 @@
 //! Compares a drill's measurements with its targets.
 
-use super::super::cards::CardGoal;
 use super::super::losses::LossGoal;
 use super::super::maximum::Distance;
-use super::super::peak_day::{Goal, PeakDay};
-use super::super::wallet_down::{MOVED_IN_MS, Wallets};
+use super::super::scenarios::cards::CardGoal;
+use super::super::scenarios::peak_day::{Goal, PeakDay};
+use super::super::scenarios::wallet_down::{MOVED_IN_MS, Wallets};
 use super::repetition::Affected;
 use super::{NO_DATA, Repetition, Report, Spread, Verdict};
-use crate::drill::restore;
-use crate::measure::Latency;
+use crate::drill::scenarios::restore;
+use loadgen_load::measure::Latency;
 
 /// A figure that may have a bound.
 fn at_most(what: &str, unit: &str, bound: Option<f64>, value: Option<f64>) -> Option<Verdict> {

@@ -1,11 +1,10 @@
 //! Faults that rotate or expire the certificates of running sites.
 
 use super::super::script::{Fault, Script};
-use crate::authority::Wanted;
-use crate::config::GatewayFile;
-use crate::exit::{Exit, Failure};
-use crate::socket;
-use crate::tls::{self, ALPN_GATEWAY, Credentials};
+use loadgen_common::authority::Wanted;
+use loadgen_common::config::GatewayFile;
+use loadgen_common::tls::{self, ALPN_GATEWAY, Credentials};
+use loadgen_common::{Exit, Failure, socket};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::future::Future;

@@ -3,7 +3,7 @@
 use super::super::action::FLAP;
 use super::super::operators::{MANUAL, doubts};
 use super::super::script::{Fault, POLL, Script};
-use crate::exit::{Exit, Failure};
+use loadgen_common::{Exit, Failure};
 use std::time::{Duration, Instant};
 
 /// Longer than any drill.

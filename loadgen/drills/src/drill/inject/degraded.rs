@@ -1,12 +1,12 @@
 //! Faults that leave a site partly working.
 
 use super::super::action::SITE_FLAP;
+use super::super::scenarios::steady::Baseline;
 use super::super::script::{Fault, Script};
-use super::super::steady::Baseline;
 use super::evidence;
 use super::sites::NEAR;
-use crate::cluster::{Provider, STATUS_AGE, Way};
-use crate::exit::Failure;
+use loadgen_cluster::{Provider, STATUS_AGE, Way};
+use loadgen_common::Failure;
 use std::time::{Duration, Instant};
 
 impl Script<'_> {

@@ -5,10 +5,10 @@
 
 use super::super::maximum::{is_measured, middle_ms, round_trip_ms};
 use super::slow_disk::WRITES_PER_SECOND;
-use crate::cluster::admin::{total, values};
-use crate::cluster::{Packets, Stats, Way};
-use crate::exit::{Exit, Failure};
-use crate::units::parse_percent;
+use loadgen_cluster::{Packets, Stats, Way};
+use loadgen_common::admin::{total, values};
+use loadgen_common::units::parse_percent;
+use loadgen_common::{Exit, Failure};
 use std::time::Duration;
 
 /// If at least this many lost packets are expected, zero losses cannot be chance.

@@ -1,8 +1,8 @@
 //! Damages the data of a killed site: a torn tail, a flipped bit, a lost history.
 
 use super::super::script::{Fault, POLL, Script};
-use crate::cluster::admin::total;
-use crate::exit::{Exit, Failure};
+use loadgen_common::admin::total;
+use loadgen_common::{Exit, Failure};
 use std::fs::File;
 use std::io::{Error, ErrorKind};
 use std::os::unix::fs::FileExt;

@@ -3,9 +3,9 @@
 use super::super::script::{Fault, HOME_SOON, Home, POLL, Script};
 use super::evidence::{self, Writes};
 use super::slow_disk::SlowDisk;
-use crate::cluster::admin::total;
-use crate::cluster::shim::{Done, EIO};
-use crate::exit::{Exit, Failure};
+use loadgen_cluster::shim::{Done, EIO};
+use loadgen_common::admin::total;
+use loadgen_common::{Exit, Failure};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -12,8 +12,8 @@ mod storm;
 
 use super::action::Action;
 use super::script::{Fault, Script};
-use crate::cluster::Way;
-use crate::exit::Failure;
+use loadgen_cluster::Way;
+use loadgen_common::Failure;
 use std::time::Duration;
 
 impl Script<'_> {

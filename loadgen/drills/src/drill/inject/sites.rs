@@ -2,8 +2,8 @@
 
 use super::super::script::{Fault, Script};
 use super::evidence;
-use crate::cluster::Way;
-use crate::exit::{Exit, Failure};
+use loadgen_cluster::Way;
+use loadgen_common::{Exit, Failure};
 use std::time::{Duration, Instant};
 
 /// How often a site is killed while it recovers.

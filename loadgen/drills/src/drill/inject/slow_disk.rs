@@ -5,7 +5,7 @@
 //! says so when it has not. The group is removed when dropped. Tested on its
 //! arithmetic; the rest by the drill.
 
-use crate::exit::Failure;
+use loadgen_common::Failure;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 

@@ -3,9 +3,8 @@
 use super::super::script::{Fault, Script};
 use super::certificates::hello;
 use super::evidence;
-use crate::config::GatewayFile;
-use crate::exit::{Exit, Failure};
-use crate::runtime::on_runtime;
+use loadgen_common::config::GatewayFile;
+use loadgen_common::{Exit, Failure, on_runtime};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;

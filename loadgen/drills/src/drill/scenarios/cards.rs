@@ -2,21 +2,21 @@
 //!
 //! Pure. Tested with real processes.
 
-use super::action::{Action, Needs};
-use crate::audit::Purchases;
-use crate::channel::acquirer;
-use crate::cluster::Served;
-use crate::plan::Mix;
+use crate::drill::action::{Action, Needs};
+use loadgen_audit::Purchases;
+use loadgen_cluster::Served;
+use loadgen_load::plan::Mix;
+use loadgen_simulators::acquirer;
 
 /// Closes come while a purchase is under way, and reverses after it.
-pub(super) const CANCELLING_MIX: Mix = Mix { card: 64, close: 3, reverse: 3, ..Mix::of(0, 10, 20) };
+pub(crate) const CANCELLING_MIX: Mix = Mix { card: 64, close: 3, reverse: 3, ..Mix::of(0, 10, 20) };
 /// No gateway asks for a reversal.
-pub(super) const CALM_MIX: Mix = Mix { card: 80, ..Mix::of(0, 15, 5) };
+pub(crate) const CALM_MIX: Mix = Mix { card: 80, ..Mix::of(0, 15, 5) };
 /// A working host. It is so slow that each leader always has purchases under way.
-pub(super) const SLOW: [&str; 1] = ["--latency=uniform:100ms..400ms"];
+pub(crate) const SLOW: [&str; 1] = ["--latency=uniform:100ms..400ms"];
 /// The sites reverse after two seconds, and are promised that no request travels for four.
 /// The vault knows every token: without its card, only operators end a purchase that a kill has hit.
-pub(super) const FAULTS: [&str; 18] = [
+pub(crate) const FAULTS: [&str; 18] = [
     SLOW[0],
     "--decline=3%",
     "--drop-request=1%",
@@ -42,14 +42,14 @@ pub(super) const OPEN_STATES: [&str; 2] = ["REVERSING", "PROCESSING"];
 
 /// What must become of the purchases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CardGoal {
+pub(crate) enum CardGoal {
     /// Each kind of doubt has occurred. The audit checks how it ended.
     EveryDoubt,
     NoReversal,
 }
 
 impl CardGoal {
-    pub(super) const fn text(self) -> &'static str {
+    pub(crate) const fn text(self) -> &'static str {
         match self {
             Self::EveryDoubt => {
                 "purchases are partly approved, overtaken, and reversed by another site"
@@ -59,7 +59,7 @@ impl CardGoal {
     }
 
     /// The counts without which the drill proves nothing.
-    pub(super) fn evidence(self, counts: Purchases) -> Vec<(&'static str, u64)> {
+    pub(crate) fn evidence(self, counts: Purchases) -> Vec<(&'static str, u64)> {
         let mut all = vec![("paid purchases", counts.paid)];
         if self == Self::EveryDoubt {
             all.push(("partial approvals", counts.partly_approved));
@@ -72,7 +72,7 @@ impl CardGoal {
 
 /// A host with these faults. The log is so short that tokens and trace numbers must survive in
 /// checkpoints and in the history.
-pub(super) fn host(faults: &[&str]) -> Needs {
+pub(crate) fn host(faults: &[&str]) -> Needs {
     let faults = faults.iter().map(ToString::to_string).collect();
     let mut settings = Action::FullDisk.needs().settings;
     settings.push(("keep_mib = 1024".to_owned(), "keep_mib = 4".to_owned()));

@@ -6,18 +6,18 @@
 mod shop;
 mod tab;
 
-use super::action::{Course, Needs};
-use super::catalogue::{self, Case};
-use super::script::{Fault, Script, join_all};
-use super::targets::Targets;
-use crate::channel::web::Kind;
-use crate::channel::web::keys::random_hex;
-use crate::channel::web::post::Post;
-use crate::channel::{alipay, wechatpay};
-use crate::cluster::{MANUAL_PAYERS, Served};
-use crate::exit::{Exit, Failure};
-use crate::phone::Wallet;
-use crate::rng::Stream;
+use crate::drill::action::{Course, Needs};
+use crate::drill::catalogue::{self, Case};
+use crate::drill::script::{Fault, Script, join_all};
+use crate::drill::targets::Targets;
+use loadgen_cluster::{MANUAL_PAYERS, Served};
+use loadgen_common::rng::Stream;
+use loadgen_common::{Exit, Failure};
+use loadgen_simulators::phone::Wallet;
+use loadgen_simulators::web::Kind;
+use loadgen_simulators::web::keys::random_hex;
+use loadgen_simulators::web::post::Post;
+use loadgen_simulators::{alipay, wechatpay};
 use serde::Serialize;
 use shop::Shops;
 use std::cell::Cell;
@@ -25,7 +25,7 @@ use std::time::Duration;
 use tab::{Race, Tab};
 
 /// Merchants without other load. There are enough for each site to lead some.
-pub(super) const SHOPS: u32 = 16;
+pub(crate) const SHOPS: u32 = 16;
 const WALLETS: [&Kind; 2] = [&wechatpay::KIND, &alipay::KIND];
 /// Callbacks come late, so that the switch often abandons a try that is already paid.
 const FAULTS: [&str; 4] =
@@ -40,7 +40,7 @@ const LINK_MAX: Duration = Duration::from_secs(400);
 
 /// What became of the links.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct Links {
+pub(crate) struct Links {
     paid_twice: Count,
     paid_twice_after_a_change: Count,
     lost_while_abandoned: Count,
@@ -49,9 +49,9 @@ pub(super) struct Links {
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct Count {
-    pub(super) of: u64,
-    pub(super) failed: u64,
+pub(crate) struct Count {
+    pub(crate) of: u64,
+    pub(crate) failed: u64,
 }
 
 impl Count {
@@ -62,7 +62,7 @@ impl Count {
 }
 
 impl Links {
-    pub(super) fn checks(self) -> [(&'static str, Count); 5] {
+    pub(crate) fn checks(self) -> [(&'static str, Count); 5] {
         [
             ("link paid twice", self.paid_twice),
             ("second charge after a change of wallet", self.paid_twice_after_a_change),
@@ -73,7 +73,7 @@ impl Links {
     }
 }
 
-pub(super) fn case() -> Case {
+pub(crate) fn case() -> Case {
     let about = [
         "checkout",
         "browser tabs at two HTTP servers race for payment links, change wallets and pay late; \
@@ -84,7 +84,7 @@ pub(super) fn case() -> Case {
     Case { share: 0.02, ..catalogue::case(about, Course::Checkout, targets) }
 }
 
-pub(super) fn needs() -> Needs {
+pub(crate) fn needs() -> Needs {
     let served = |kind| Served { kind, faults: FAULTS.map(str::to_owned).into() };
     Needs { services: WALLETS.map(served).into(), ..Needs::default() }
 }
@@ -103,7 +103,7 @@ struct Scene {
 
 impl Script<'_> {
     /// Plays the drill with the merchants that this site leads.
-    pub(super) async fn race_for_links(
+    pub(crate) async fn race_for_links(
         &self,
         victim: u8,
         hold: Duration,

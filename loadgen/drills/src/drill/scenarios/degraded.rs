@@ -2,19 +2,19 @@
 //!
 //! Each fault lasts much longer than its goal allows, so a cluster that waits for the repair fails.
 
-use super::action::{Action, Course, Planned, Target};
-use super::catalogue::{Case, case, planned};
-use super::losses::LossGoal;
-use super::targets::Targets;
-use crate::channel::wechatpay;
-use crate::cluster::{Provider, Served};
-use crate::plan::Mix;
+use crate::drill::action::{Action, Course, Planned, Target};
+use crate::drill::catalogue::{Case, case, planned};
+use crate::drill::losses::LossGoal;
+use crate::drill::targets::Targets;
+use loadgen_cluster::{Provider, Served};
+use loadgen_load::plan::Mix;
+use loadgen_simulators::wechatpay;
 use std::time::Duration;
 
 /// The second at which the first fault begins, and the seconds of load after the last.
 const MARGIN_S: u64 = 3;
 
-pub(super) fn all() -> [Case; 6] {
+pub(crate) fn all() -> [Case; 6] {
     [provider(), wallet(), link(), slow_site(), slow_links(), flapping_site()]
 }
 

@@ -5,14 +5,14 @@
 
 mod shops;
 
-use super::action::{Course, Needs};
-use super::catalogue::{self, Case};
-use super::script::{Fault, Script};
-use super::targets::Targets;
-use crate::audit::Source;
-use crate::channel::{acquirer, wechatpay};
-use crate::cluster::{Channels, Deployment, Served};
-use crate::exit::{Exit, Failure};
+use crate::drill::action::{Course, Needs};
+use crate::drill::catalogue::{self, Case};
+use crate::drill::script::{Fault, Script};
+use crate::drill::targets::Targets;
+use loadgen_audit::Source;
+use loadgen_cluster::{Channels, Deployment, Served};
+use loadgen_common::{Exit, Failure};
+use loadgen_simulators::{acquirer, wechatpay};
 use serde::Deserialize;
 use shops::Shops;
 use std::collections::{BTreeSet, HashMap};
@@ -42,7 +42,7 @@ fn faults(own: &[&str]) -> Vec<String> {
     FAULTS.iter().chain(own).map(ToString::to_string).collect()
 }
 
-pub(super) fn case() -> Case {
+pub(crate) fn case() -> Case {
     let about = [
         "lifecycle",
         "captures race voids and shares are retried, under lost and late responses; the leader is \
@@ -56,7 +56,7 @@ pub(super) fn case() -> Case {
     Case { share: 0.0025, channel: faults(&NATIVE_FAULTS), ..case }
 }
 
-pub(super) fn needs() -> Needs {
+pub(crate) fn needs() -> Needs {
     let services = vec![
         Served { kind: &wechatpay::KIND, faults: faults(&WALLET_FAULTS) },
         Served { kind: &acquirer::KIND, faults: faults(&HOST_FAULTS) },
@@ -65,7 +65,7 @@ pub(super) fn needs() -> Needs {
 }
 
 /// Enables authorisations and sharing on the channels.
-pub(super) fn configure(deployment: &Deployment) -> Result<(), Failure> {
+pub(crate) fn configure(deployment: &Deployment) -> Result<(), Failure> {
     for (kind, keys) in [
         ("native", "authorise_max_h = 1"),
         ("iso8583", "authorise_max_h = 1"),
@@ -90,7 +90,7 @@ fn now_us() -> u64 {
 
 impl Script<'_> {
     /// Kills one leader after another, until each state was hit.
-    pub(super) async fn lifecycle(&self) -> Result<Vec<Fault>, Failure> {
+    pub(crate) async fn lifecycle(&self) -> Result<Vec<Fault>, Failure> {
         let _server = self.stage.deployment.front().await?;
         let (mut unmet, mut faults, mut victim) = (all_states(), Vec::new(), 0);
         while !unmet.is_empty() && faults.len() < KILLS_MAX {

@@ -4,19 +4,19 @@
 //! A small host cannot fill a default connection pool, so the rate follows the host's RSA speed,
 //! and WeChat Pay's pools follow the rate.
 
-use super::action::{Course, Needs};
-use super::catalogue::{self, Case};
-use super::script::{Fault, Script};
-use super::targets::Targets;
-use crate::channel::wechatpay::KIND as WECHAT;
-use crate::cluster::{Channels, Deployment};
-use crate::exit::{Exit, Failure};
+use crate::drill::action::{Course, Needs};
+use crate::drill::catalogue::{self, Case};
+use crate::drill::script::{Fault, Script};
+use crate::drill::targets::Targets;
 use crate::peak::{self, ABANDONED, LATENCY, LATENCY_S, LEARNING};
 use crate::peak::{Capacity, Day, Kill, PhaseFigures, Product, Scope, Traffic};
-use crate::plan::Mix;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
+use loadgen_cluster::{Channels, Deployment};
+use loadgen_common::{Exit, Failure};
+use loadgen_load::plan::Mix;
+use loadgen_simulators::wechatpay::KIND as WECHAT;
 use protocol::id::MchId;
 use serde::Serialize;
 use std::process::Command;
@@ -48,21 +48,21 @@ const UNPAID: &str = "unpaid orders";
 const DRAIN: &str = "drain";
 const KILL: &str = "kill";
 
-pub(super) const GOALS: &str = "no sale fails, except those in flight at the kill and two seconds' \
+pub(crate) const GOALS: &str = "no sale fails, except those in flight at the kill and two seconds' \
     excess of a new quota or slowdown; no bystander is rejected before the kill; 90 % of a full \
     pool and 70 % of a quota or configured rate become sales; at most 2.5 provider requests per \
     QR order; every refund succeeds";
 
 /// The command line's choices.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Options {
+pub(crate) struct Options {
     /// The bystanders' sales per second. `None`: by the host's speed.
-    pub(super) sales: Option<u32>,
+    pub(crate) sales: Option<u32>,
     /// Short phases, and no wait for abandoned orders to close.
-    pub(super) is_quick: bool,
+    pub(crate) is_quick: bool,
 }
 
-pub(super) fn case() -> Case {
+pub(crate) fn case() -> Case {
     let about = [
         "peak-day",
         "QR orders and barcodes at two wallets over HTTP; then a flash sale, a configured rate, a \
@@ -76,7 +76,7 @@ pub(super) fn case() -> Case {
     Case { share: 0.001, mix: Mix { wallet: 1, ..Mix::of(0, 0, 0) }, channel: Vec::new(), ..case }
 }
 
-pub(super) fn needs() -> Needs {
+pub(crate) fn needs() -> Needs {
     // The peaks keep a small host busy, which must cause no election.
     let patient = ("[replication]".to_owned(), "[replication]\nround_trip_ms = 60".to_owned());
     Needs { services: peak::wallets(), settings: vec![patient], ..Needs::default() }
@@ -84,7 +84,7 @@ pub(super) fn needs() -> Needs {
 
 /// The drill's rates, per second.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Scale {
+pub(crate) struct Scale {
     ordinary: f64,
     /// Each site's connections for WeChat Pay's barcodes. Its QR orders get twice as many.
     connections: u32,
@@ -94,7 +94,7 @@ pub(super) struct Scale {
 }
 
 impl Scale {
-    pub(super) fn new(options: Options) -> Result<Self, Failure> {
+    pub(crate) fn new(options: Options) -> Result<Self, Failure> {
         let ordinary = match options.sales {
             Some(sales) => sales.into(),
             None => (signatures_per_second()? / SIGNATURES_PER_SALE).round().max(10.0),
@@ -105,7 +105,7 @@ impl Scale {
     }
 
     /// Changes to the sites' channels and routes.
-    pub(super) fn tuning(self) -> Vec<(String, String)> {
+    pub(crate) fn tuning(self) -> Vec<(String, String)> {
         let key = |channel: &str, key: &str, value: u32| {
             let name = format!("\nname = \"{channel}\"\n");
             (name.clone(), format!("{name}{key} = {value}\n"))
@@ -145,7 +145,7 @@ fn signatures_per_second() -> Result<f64, Failure> {
     Ok(cores as f64 / fastest.as_secs_f64())
 }
 
-pub(super) fn configure(deployment: &Deployment) -> Result<(), Failure> {
+pub(crate) fn configure(deployment: &Deployment) -> Result<(), Failure> {
     deployment.set_nice(super::providers::SITE_NICE);
     peak::configure(deployment)?;
     let mut check = Command::new(&deployment.payswitch);
@@ -160,22 +160,22 @@ pub(super) fn configure(deployment: &Deployment) -> Result<(), Failure> {
 
 /// The drill's result.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct PeakDay {
+pub(crate) struct PeakDay {
     scale: Scale,
     #[serde(flatten)]
     day: Day,
 }
 
 /// A figure with its bound. One without data is missed.
-pub(super) struct Goal {
-    pub(super) what: String,
-    pub(super) is_minimum: bool,
-    pub(super) bound: f64,
-    pub(super) value: Option<f64>,
+pub(crate) struct Goal {
+    pub(crate) what: String,
+    pub(crate) is_minimum: bool,
+    pub(crate) bound: f64,
+    pub(crate) value: Option<f64>,
 }
 
 impl PeakDay {
-    pub(super) fn goals(&self) -> Vec<Goal> {
+    pub(crate) fn goals(&self) -> Vec<Goal> {
         let (Self { scale, day }, mut goals) = (self, Vec::new());
         let mut goal = |what: String, is_minimum, bound: f64, value| {
             goals.push(Goal { what, is_minimum, bound, value });
@@ -240,7 +240,7 @@ struct Scene<'a> {
 }
 
 impl Script<'_> {
-    pub(super) async fn peak_day(
+    pub(crate) async fn peak_day(
         &self,
         options: Options,
     ) -> Result<(Vec<Fault>, PeakDay), Failure> {
@@ -272,7 +272,7 @@ impl Script<'_> {
         };
         let (drain, kill) = tokio::select! {
             faults = phases => faults?,
-            () = bystanders.sell(scale.ordinary, super::LOAD_MAX) => return Err(super::stopped()),
+            () = bystanders.sell(scale.ordinary, crate::drill::LOAD_MAX) => return Err(crate::drill::stopped()),
         };
         let at_ms = peak::now_ms() - kill.at.elapsed().as_millis() as u64;
         let shards = (0..stage.deployment.gateway.shards).filter(|it| kill.affects(*it)).collect();
@@ -358,7 +358,7 @@ impl Scene<'_> {
         };
         tokio::select! {
             faults = faults => faults,
-            () = orders.sell(scale.capacity / 4.0, super::LOAD_MAX) => Err(super::stopped()),
+            () = orders.sell(scale.capacity / 4.0, crate::drill::LOAD_MAX) => Err(crate::drill::stopped()),
         }
     }
 }

@@ -4,16 +4,15 @@
 //! flight. These providers are as slow as real ones. They decline nothing, so every unpaid payment
 //! is due to the drill's fault.
 
-use super::action::{Action, Course};
-use super::catalogue::Case;
-use crate::channel::{acquirer, wechatpay};
-use crate::cluster::{Deployment, Served};
-use crate::drive::Phase;
-use crate::exit::Failure;
-use crate::interrupt::{Stop, Watch};
-use crate::plan::Mix;
-use crate::schedule::Arrival;
+use crate::drill::action::{Action, Course};
+use crate::drill::catalogue::Case;
 use crate::stage::Stage;
+use loadgen_cluster::{Deployment, Served};
+use loadgen_common::{Failure, Stop, Watch};
+use loadgen_load::drive::Phase;
+use loadgen_load::plan::Mix;
+use loadgen_load::plan::schedule::Arrival;
+use loadgen_simulators::{acquirer, wechatpay};
 use std::time::Duration;
 
 /// The time lapse shortens the minute that WeChat Pay requires between two refunds of an order.
@@ -36,7 +35,7 @@ const WARM_UP: Duration = Duration::from_millis(1_500);
 const WARM_UP_SHAPE: &str = "poisson+step:0=0.1,0.5=0.3,1=0.6";
 
 /// Adds the providers and their payments to a drill whose full load is `rate`.
-pub(super) fn add(case: &mut Case, rate: f64, sites: u8) {
+pub(crate) fn add(case: &mut Case, rate: f64, sites: u8) {
     for (kind, faults) in [(&wechatpay::KIND, &WALLET[..]), (&acquirer::KIND, &ACQUIRER)] {
         let faults = faults.iter().map(ToString::to_string).collect();
         case.needs.services.push(Served { kind, faults });
@@ -62,7 +61,7 @@ pub(super) fn add(case: &mut Case, rate: f64, sites: u8) {
 }
 
 /// Prepares the sites for the slow providers.
-pub(super) fn configure(deployment: &Deployment) -> Result<(), Failure> {
+pub(crate) fn configure(deployment: &Deployment) -> Result<(), Failure> {
     deployment.set_nice(SITE_NICE);
     // The other drills have a faster acquirer.
     deployment.configure("reply_timeout_ms = 2000", "reply_timeout_ms = 5000")
@@ -70,19 +69,19 @@ pub(super) fn configure(deployment: &Deployment) -> Result<(), Failure> {
 
 /// Keeps the cluster's start out of the count: its first handovers, and the burst of TLS handshakes
 /// that a sudden load causes while the connection pools are empty.
-pub(super) async fn warm_up(stage: &Stage, stop: &Stop) -> Result<(), Failure> {
+pub(crate) async fn warm_up(stage: &Stage, stop: &Stop) -> Result<(), Failure> {
     Watch::new().unless_told("start-up", stage.deployment.balanced(BALANCED_MAX)).await?;
     let arrival = Arrival::parse(WARM_UP_SHAPE).map_err(Failure::usage)?;
     let outcome = stage.session.run(&Phase { arrival, ..stage.phase(WARM_UP) }, stop).await?;
-    if outcome.interrupted { Err(super::stopped()) } else { Ok(()) }
+    if outcome.interrupted { Err(crate::drill::stopped()) } else { Ok(()) }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::all::tests::args;
-    use super::super::catalogue::{asked, named};
-    use crate::plan::{Op, Params, Plan};
-    use crate::testing::params;
+    use crate::drill::all::tests::args;
+    use crate::drill::catalogue::{asked, named};
+    use loadgen_load::plan::{Op, Params, Plan};
+    use loadgen_load::testing::params;
     use protocol::code::Method::{Card, Micropay, QrCode, Wallet};
 
     #[test]

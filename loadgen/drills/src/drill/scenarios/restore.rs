@@ -10,22 +10,21 @@ mod ledgers;
 mod operators;
 mod shops;
 
-use super::action::{Course, Needs};
-use super::catalogue::{self, Case};
-use super::figures::Report;
-use super::script::{Found, Script, ScriptRecord};
-use super::targets::Targets;
-use super::{Driven, Setting, drive, played, stopped};
-use crate::channel::{acquirer, alipay, unionpay, wechatpay};
-use crate::cluster::{Deployment, Served};
-use crate::exit::{Exit, Failure};
-use crate::interrupt::Stop;
-use crate::live::Progress;
-use crate::plan::Mix;
+use crate::drill::action::{Course, Needs};
+use crate::drill::catalogue::{self, Case};
+use crate::drill::figures::Report;
+use crate::drill::script::{Found, Script, ScriptRecord};
+use crate::drill::targets::Targets;
+use crate::drill::{Driven, Setting, drive, played, stopped};
 use crate::stage::Stage;
-pub(super) use checks::Restored;
+pub(in crate::drill) use checks::Restored;
 use ledgers::Ledgers;
-pub(super) use shops::MERCHANTS;
+use loadgen_cluster::{Deployment, Served};
+use loadgen_common::{Exit, Failure, Stop};
+use loadgen_load::measure::live::Progress;
+use loadgen_load::plan::Mix;
+use loadgen_simulators::{acquirer, alipay, unionpay, wechatpay};
+pub(in crate::drill) use shops::MERCHANTS;
 use shops::Shops;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::time::sleep;
@@ -51,7 +50,7 @@ const TAILS: Duration = Duration::from_secs(3);
 /// Shipping is cut so long before the disaster, so that every kind of sale is lost.
 const CUT: Duration = Duration::from_secs(5);
 /// The goal for the age of the shipped copy.
-pub(super) const LAG_MAX_S: f64 = 5.0;
+pub(crate) const LAG_MAX_S: f64 = 5.0;
 /// The time from the resume to the import. The full one outlasts the wallets' `max_msg_life_ms`.
 const WINDOW: Duration = Duration::from_secs(70);
 const QUICK_WINDOW: Duration = Duration::from_secs(8);
@@ -59,7 +58,7 @@ const SETTLE_MAX: Duration = Duration::from_secs(200);
 
 /// When shipping was cut and the sites were killed, Unix milliseconds.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Disaster {
+pub(crate) struct Disaster {
     cut_ms: u64,
     killed_ms: u64,
 }
@@ -72,7 +71,7 @@ fn seconds(from_ms: u64, to_ms: u64) -> f64 {
     to_ms.saturating_sub(from_ms) as f64 / 1e3
 }
 
-pub(super) fn case() -> Case {
+pub(crate) fn case() -> Case {
     let about = [
         "restore",
         "all sites lose their disks and are restored from the shipped backup, while shops keep \
@@ -83,7 +82,7 @@ pub(super) fn case() -> Case {
     Case { share: 0.05, mix: MIX, ..catalogue::case(about, Course::Restore, targets) }
 }
 
-pub(super) fn needs() -> Needs {
+pub(crate) fn needs() -> Needs {
     let served = |kind, faults: &[&str]| Served {
         kind,
         faults: faults.iter().map(ToString::to_string).collect(),
@@ -123,7 +122,7 @@ impl Script<'_> {
     }
 
     /// Ships backups for at least `length`, cuts the shipping, and kills all sites.
-    pub(super) async fn back_up_and_kill(&self, length: Duration) -> Result<ScriptRecord, Failure> {
+    pub(crate) async fn back_up_and_kill(&self, length: Duration) -> Result<ScriptRecord, Failure> {
         let deployment = &self.stage.deployment;
         self.steady().await?;
         let mut fault = self.begin(0, "backups of site 1").await;
@@ -150,7 +149,7 @@ impl Script<'_> {
 }
 
 /// Plays the drill on a running deployment.
-pub(super) async fn run(
+pub(crate) async fn run(
     setting: &Setting<'_>,
     stage: Stage,
     report: &mut Report,

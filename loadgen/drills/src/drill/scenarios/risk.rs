@@ -6,38 +6,38 @@
 
 mod patterns;
 
-use super::script::{Fault, Script};
-use crate::audit::Source;
-use crate::cluster::STATUS_AGE;
-use crate::exit::{Exit, Failure};
+use crate::drill::script::{Fault, Script};
 use crate::stage::Stage;
+use loadgen_audit::Source;
+use loadgen_cluster::STATUS_AGE;
+use loadgen_common::{Exit, Failure};
 use patterns::{Pattern, Shops};
 use protocol::id::MchId;
 use serde::Serialize;
 use serde_json::Value;
 use std::time::{Duration, Instant, SystemTime};
 
-pub(super) use patterns::{SHOPS, avoid_midnight};
+pub(in crate::drill) use patterns::{SHOPS, avoid_midnight};
 
 /// The merchants of the ordinary load.
-pub(super) const ORDINARY: u32 = 1_000;
+pub(crate) const ORDINARY: u32 = 1_000;
 /// The books have a low priority, so a busy machine finds late.
 const FOUND_IN: Duration = Duration::from_secs(60);
 
 /// What the log and the sites say of the merchants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Freezes {
+pub(crate) struct Freezes {
     /// Patterns in the mode `freeze` that have not exactly one freeze, with their rule as its note.
-    pub(super) not_once: usize,
+    pub(crate) not_once: usize,
     /// Freezes of other merchants, the observed ones among them.
-    pub(super) of_others: usize,
+    pub(crate) of_others: usize,
     /// Findings that were not planted.
-    pub(super) stray_findings: usize,
+    pub(crate) stray_findings: usize,
 }
 
 /// What the rules must have done.
 #[derive(Clone, Debug)]
-pub(super) struct Planted {
+pub(crate) struct Planted {
     found: Vec<Hit>,
     frozen: Vec<Hit>,
 }
@@ -50,7 +50,7 @@ fn hit((shop, pattern): &(MchId, Pattern)) -> Hit {
 }
 
 /// Lines of the sites' configurations, and their replacements.
-pub(super) fn settings() -> Vec<(String, String)> {
+pub(crate) fn settings() -> Vec<(String, String)> {
     // An election on a busy machine would freeze before the kill.
     let patient = "[replication]\nround_trip_ms = 60".to_owned();
     vec![("[books]".to_owned(), rules("observe")), ("[replication]".to_owned(), patient)]
@@ -69,7 +69,7 @@ fn rules(mode: &str) -> String {
 
 impl Script<'_> {
     /// Plays the drill with the merchants that this site leads.
-    pub(super) async fn risk(&self, victim: u8) -> Result<(Fault, Planted), Failure> {
+    pub(crate) async fn risk(&self, victim: u8) -> Result<(Fault, Planted), Failure> {
         let (stage, leaders) = (self.stage, self.steady().await?);
         let all: Vec<u8> = stage.deployment.sites().collect();
         let others: Vec<u8> = all.iter().copied().filter(|site| *site != victim).collect();
@@ -201,7 +201,7 @@ impl Script<'_> {
 
 impl Planted {
     /// Compares with the log and with every site's findings, once the load has ended.
-    pub(super) async fn judge(&self, stage: &Stage) -> Result<Freezes, Failure> {
+    pub(crate) async fn judge(&self, stage: &Stage) -> Result<Freezes, Failure> {
         let mut strays = 0;
         for site in stage.deployment.sites() {
             stage.deployment.booked(site).await?;

@@ -1,14 +1,14 @@
 //! What drills with HTTPS services add: kills with payments in every state, and operators for
 //! refunds that a service closes and for charges that never reach UnionPay.
 
-use super::operators::{Doubt, MANUAL, doubts};
-use super::script::{Fault, POLL, Script};
-use crate::channel::number::Number;
-use crate::channel::unionpay;
-use crate::channel::web::ledger;
-use crate::cluster::Channels;
-use crate::exit::{Exit, Failure};
+use crate::drill::operators::{Doubt, MANUAL, doubts};
+use crate::drill::script::{Fault, POLL, Script};
 use crate::stage::Stage;
+use loadgen_cluster::Channels;
+use loadgen_common::number::Number;
+use loadgen_common::{Exit, Failure};
+use loadgen_simulators::unionpay;
+use loadgen_simulators::web::ledger;
 use protocol::channel::order_digest;
 use protocol::id::{MchId, OutTradeNo};
 use std::collections::HashSet;
@@ -25,7 +25,7 @@ const STATES_IN: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The states in which a drill's kills must meet a leader.
-pub(super) fn open_states(stage: &Stage) -> Vec<&'static str> {
+pub(crate) fn open_states(stage: &Stage) -> Vec<&'static str> {
     match stage.services.iter().map(|(served, _)| served.kind).find(|kind| kind.is_wallet()) {
         Some(_) => OPEN_STATES.to_vec(),
         None => super::cards::OPEN_STATES.to_vec(),
@@ -34,7 +34,7 @@ pub(super) fn open_states(stage: &Stage) -> Vec<&'static str> {
 
 impl Script<'_> {
     /// Kills a site once it leads payments in the states that no kill has met yet.
-    pub(super) async fn kill_in_every_state(
+    pub(crate) async fn kill_in_every_state(
         &self,
         site: u8,
         hold: Duration,
@@ -67,7 +67,7 @@ impl Script<'_> {
     }
 
     /// Fails unless the kills covered every open state.
-    pub(super) fn every_state_was_met(&self) -> Result<(), Failure> {
+    pub(crate) fn every_state_was_met(&self) -> Result<(), Failure> {
         match self.unmet.borrow().first() {
             None => Ok(()),
             Some(state) => {
@@ -83,7 +83,7 @@ impl Script<'_> {
 ///
 /// The simulated payers also pay orders that the switch gave up before showing them. The switch
 /// refunds such an orphan charge. If the service closes that refund, it waits for operators.
-pub(super) async fn attend(stage: &Stage) -> Infallible {
+pub(crate) async fn attend(stage: &Stage) -> Infallible {
     loop {
         // A refund that they never decide stays open and fails the drill.
         if let Err(failure) = repay_closed_refunds(stage).await.and(fail_lost_charges(stage).await)

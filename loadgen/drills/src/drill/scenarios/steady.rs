@@ -3,10 +3,10 @@
 //!
 //! Nothing is kept per request beyond the acknowledgement log. Tested on made-up counters.
 
-use super::script::{Fault, Script};
-use crate::cluster::admin::total;
-use crate::exit::{Exit, Failure};
+use crate::drill::script::{Fault, Script};
 use crate::stage::Stage;
+use loadgen_common::admin::total;
+use loadgen_common::{Exit, Failure};
 use serde::Serialize;
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
@@ -26,22 +26,22 @@ const MIB: u64 = 1 << 20;
 
 /// How often leaders changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Changes {
+pub(crate) struct Changes {
     /// Times that a site stood for election.
     pub(super) campaigns: u64,
     /// Times that a site came to lead a shard.
-    pub(super) elections: u64,
+    pub(crate) elections: u64,
     /// Leadership transfers that were started.
-    pub(super) transfers: u64,
+    pub(crate) transfers: u64,
     /// By how much the terms of all shards at all sites rose.
     pub(super) terms: u64,
     /// Notices to gateways that named another leader than before.
-    pub(super) noticed: u64,
+    pub(crate) noticed: u64,
 }
 
 impl Changes {
     /// The largest of the counts, so that a change in any of them shows.
-    pub(super) fn worst(&self) -> u64 {
+    pub(crate) fn worst(&self) -> u64 {
         let Self { campaigns, elections, transfers, terms, noticed } = *self;
         [campaigns, elections, transfers, terms, noticed].into_iter().max().unwrap_or(0)
     }
@@ -58,7 +58,7 @@ impl Changes {
 
 /// Disk and memory use, MiB.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Sizes {
+pub(crate) struct Sizes {
     /// The generator's acknowledgement log.
     pub(super) acks_mib: u64,
     /// The channel's ledger.
@@ -95,7 +95,7 @@ impl fmt::Display for Sizes {
 
 impl Script<'_> {
     /// Lets the load run for `length` and counts leader changes.
-    pub(super) async fn watched(&self, length: Duration) -> Result<(Fault, Changes), Failure> {
+    pub(crate) async fn watched(&self, length: Duration) -> Result<(Fault, Changes), Failure> {
         let mut stretch = self.begin(0, "steady load without faults").await;
         let baseline = Baseline::take(self.stage).await?;
         let (started, mut told) = (Instant::now(), 0_u32);
@@ -115,17 +115,17 @@ impl Script<'_> {
 }
 
 /// The counts from which leader changes are measured.
-pub(super) struct Baseline {
+pub(crate) struct Baseline {
     counters: [u64; 4],
     noticed: u64,
 }
 
 impl Baseline {
-    pub(super) async fn take(stage: &Stage) -> Result<Self, Failure> {
+    pub(crate) async fn take(stage: &Stage) -> Result<Self, Failure> {
         Ok(Self { counters: counters(stage).await?, noticed: stage.session.leader_changes() })
     }
 
-    pub(super) async fn changes(&self, stage: &Stage) -> Result<Changes, Failure> {
+    pub(crate) async fn changes(&self, stage: &Stage) -> Result<Changes, Failure> {
         let now = Self::take(stage).await?;
         let changes = Changes::between(self.counters, now.counters).ok_or_else(|| {
             Failure::new(Exit::Missed, "a site restarted: its counters were reset")
@@ -151,7 +151,7 @@ async fn counters(stage: &Stage) -> Result<[u64; 4], Failure> {
 }
 
 /// Measures disk and memory use.
-pub(super) fn sizes(stage: &Stage) -> Sizes {
+pub(crate) fn sizes(stage: &Stage) -> Sizes {
     let deployment = &stage.deployment;
     let processes = || deployment.sites().filter_map(|site| stage.process_id(site).ok());
     let memory = |process: &str| resident_kib(process) / 1024;

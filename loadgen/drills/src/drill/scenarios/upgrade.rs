@@ -1,14 +1,14 @@
 //! A rolling upgrade under load. The sites are upgraded one by one, one is rolled back and upgraded
 //! again, and then the format level rises. A last restart tests handovers at the new level.
 
-use super::action::Action;
-use super::script::{Fault, Script};
-use crate::exit::{Exit, Failure};
+use crate::drill::action::Action;
+use crate::drill::script::{Fault, Script};
+use loadgen_common::{Exit, Failure};
 use std::time::Duration;
 
 impl Script<'_> {
     /// Plays the upgrade.
-    pub(super) async fn upgrade(&self) -> Result<Vec<Fault>, Failure> {
+    pub(crate) async fn upgrade(&self) -> Result<Vec<Fault>, Failure> {
         let sites: Vec<u8> = self.stage.deployment.sites().collect();
         let mut faults = Vec::new();
         for &site in &sites {

@@ -4,13 +4,13 @@
 //! The generator's plan says what each payment is, and the log says where it went. The judging is
 //! pure, and tested beside the code.
 
-use super::script::{Fault, Script};
-use crate::audit::Source;
-use crate::channel::web::Kind;
-use crate::cluster::Channels;
-use crate::drive::Known;
-use crate::exit::{Exit, Failure};
+use crate::drill::script::{Fault, Script};
 use crate::stage::Stage;
+use loadgen_audit::Source;
+use loadgen_cluster::Channels;
+use loadgen_common::{Exit, Failure};
+use loadgen_load::drive::Known;
+use loadgen_simulators::web::Kind;
 use protocol::code::Method;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -21,21 +21,21 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const ALARM: &str = "ChannelDown";
 const ALARM_POLL: Duration = Duration::from_secs(1);
 /// Orders must leave a wallet, and return to it, within this time.
-pub(super) const MOVED_IN_MS: u64 = 15_000;
+pub(crate) const MOVED_IN_MS: u64 = 15_000;
 
 /// What became of the wallets' payments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Wallets {
+pub(crate) struct Wallets {
     /// QR orders that got no offer; `None`: there were no orders.
-    pub(super) orders_failed: Option<u64>,
+    pub(crate) orders_failed: Option<u64>,
     /// Codes of the other wallet that were not paid; `None`: there were none.
-    pub(super) codes_failed: Option<u64>,
+    pub(crate) codes_failed: Option<u64>,
     /// Codes that were sent to a wallet whose they are not; `None`: there were none.
-    pub(super) codes_astray: Option<u64>,
+    pub(crate) codes_astray: Option<u64>,
     /// The longest time into a fault at which an order still tried the failed wallet.
-    pub(super) left_ms: Option<u64>,
+    pub(crate) left_ms: Option<u64>,
     /// The longest time after a recovery at which an order still passed it over.
-    pub(super) returned_ms: Option<u64>,
+    pub(crate) returned_ms: Option<u64>,
 }
 
 impl fmt::Display for Wallets {
@@ -48,7 +48,7 @@ impl fmt::Display for Wallets {
 
 impl Script<'_> {
     /// Lets all addresses of the first service fail in this way.
-    pub(super) async fn wallet_down(&self, way: &str, hold: Duration) -> Result<Fault, Failure> {
+    pub(crate) async fn wallet_down(&self, way: &str, hold: Duration) -> Result<Fault, Failure> {
         let down = failing(self.stage)?;
         let mut fault = self.begin(0, format!("{}: {way} at all addresses", down.name)).await;
         self.stage.spoil_service(down, &[format!("--down=all:{way}")]).await?;
@@ -137,7 +137,7 @@ fn logged(stage: &Stage) -> Result<HashMap<String, Logged>, Failure> {
 }
 
 /// Judges all payments that the generator has sent, once they have ended.
-pub(super) fn judge(stage: &Stage, faults: &[Fault]) -> Result<Wallets, Failure> {
+pub(crate) fn judge(stage: &Stage, faults: &[Fault]) -> Result<Wallets, Failure> {
     let logged = logged(stage)?;
     let mut sent = Sent::default();
     for k in stage.session.payments(|known| known != Known::Nothing) {

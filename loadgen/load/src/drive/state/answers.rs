@@ -6,8 +6,8 @@ use crate::drive::answer::{Answer, Arrived, decode};
 use crate::drive::link::Link;
 use crate::drive::slots::{NO_LINK, uncorrelate};
 use crate::measure::Business;
+use crate::measure::trace::End;
 use crate::plan::Op;
-use crate::trace::End;
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::frame::Header;
 

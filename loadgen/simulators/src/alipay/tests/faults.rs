@@ -103,7 +103,7 @@ fn another_certificate_signs_after_its_rotation() {
         it.plan(&format!("--platform-certificate={newest}"));
         let body = it.post(it.form("pay", &code("a")));
         let pem = std::fs::read_to_string(file(&format!("channels/alipay_cert_{newest}.pem")));
-        let serial = crate::channel::alipay::serial::of_first(&pem.unwrap()).unwrap();
+        let serial = crate::alipay::serial::of_first(&pem.unwrap()).unwrap();
         assert!(body.contains(&format!(r#""alipay_cert_sn":"{serial}""#)), "{body}");
         assert!(it.believed("pay", &body).is_some());
     }

@@ -3,6 +3,7 @@
 
 mod bills;
 mod faults;
+mod published;
 mod refusals;
 mod trades;
 
@@ -11,13 +12,13 @@ use super::create::create;
 use super::service::Alipay;
 use super::value::time_text;
 use super::{notice, view};
-use crate::channel::FaultArgs;
-use crate::channel::web::form::{Form, MEDIA_TYPE};
-use crate::channel::web::frame::Frame;
-use crate::channel::web::keys::{Certificate, Signer, Verifier};
-use crate::channel::web::message::{Answer, Now, Reply, Request};
-use crate::channel::web::service::{Service, leaving};
-use crate::channel::web::{config, ledger};
+use crate::FaultArgs;
+use crate::web::form::{Form, MEDIA_TYPE};
+use crate::web::frame::Frame;
+use crate::web::keys::{Certificate, Signer, Verifier};
+use crate::web::message::{Answer, Now, Reply, Request};
+use crate::web::service::{Service, leaving};
+use crate::web::{config, ledger};
 use hyper::HeaderMap;
 use protocol::channel::ChannelStatus;
 use rustls::pki_types::SubjectPublicKeyInfoDer;

@@ -1,13 +1,15 @@
 //! The service against `vectors.json`: requests, answers and notices of the protocol that other
 //! programs made and checked.
 
-use super::call::Call;
-use super::code::{CALL_LIMITED, DISCORDANT, INVALID_APP_ID, INVALID_SIGNATURE, UNAVAILABLE};
-use super::config::{Account, Certified, QrProduct};
-use super::view::{self, Member};
-use super::{gateway, notice, serial};
-use crate::channel::web::form::Form;
-use crate::channel::web::keys::{Certificate, Verifier};
+use crate::alipay::call::Call;
+use crate::alipay::code::{
+    CALL_LIMITED, DISCORDANT, INVALID_APP_ID, INVALID_SIGNATURE, UNAVAILABLE,
+};
+use crate::alipay::config::{Account, Certified, QrProduct};
+use crate::alipay::view::{self, Member};
+use crate::alipay::{gateway, notice, serial};
+use crate::web::form::Form;
+use crate::web::keys::{Certificate, Verifier};
 use serde_json::{Value, json};
 use std::rc::Rc;
 

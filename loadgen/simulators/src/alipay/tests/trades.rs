@@ -1,7 +1,7 @@
 //! The course of payments, orders and refunds.
 
 use super::*;
-use crate::channel::alipay::value::{DAY_MS, HOUR_MS, MINUTE_MS};
+use crate::alipay::value::{DAY_MS, HOUR_MS, MINUTE_MS};
 use ChannelStatus::{Declined, Pending, Reversed, Success};
 
 #[test]

@@ -3,13 +3,16 @@
 //! A bill is drawn from the book at each request. `planted` falsifies it, and each service gives it
 //! its layout. Pure but for tokens and for telling what was planted. Tested through the services.
 
+mod planted;
+pub(crate) mod zip;
+
 use super::book::{Book, Order, Returned, Terms};
 use super::entry::State;
 use super::frame::Frame;
 use super::keys::random_hex;
-use super::planted::{self, Fault};
 use super::time;
 use clap::Args;
+use planted::Fault;
 use std::collections::VecDeque;
 use std::fmt;
 
@@ -234,12 +237,12 @@ impl Downloads {
 }
 
 /// `12.50`, or `-0.05`
-pub(crate) fn yuan(fen: i64) -> String {
+pub fn yuan(fen: i64) -> String {
     let sign = if fen < 0 { "-" } else { "" };
     format!("{sign}{}.{:02}", fen.abs() / 100, fen.abs() % 100)
 }
 
 /// The service's fee for an amount: 0.6 %, rounded to fen.
-pub(crate) const fn fee(fen: i64) -> i64 {
+pub const fn fee(fen: i64) -> i64 {
     (fen * 6 + 500) / 1_000
 }

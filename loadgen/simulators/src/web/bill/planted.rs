@@ -2,14 +2,14 @@
 //!
 //! Pure. Tested through the services.
 
-use super::bill::{Bill, Line, Moved};
-use super::book::{Book, Terms};
-use super::entry::State;
-use super::fold;
-use super::plan::stream;
-use crate::channel::number::Number;
-use crate::rng::Stream;
+use super::{Bill, Line, Moved};
+use crate::web::book::{Book, Terms};
+use crate::web::entry::State;
+use crate::web::fold;
+use crate::web::plan::stream;
 use clap::ValueEnum;
+use loadgen_common::number::Number;
+use loadgen_common::rng::Stream;
 use protocol::channel::{NumberKind, channel_number};
 use std::fmt;
 

@@ -2,10 +2,10 @@
 //!
 //! Never overwrites a file. Tested by reading the services' sets back.
 
-use super::keys::random_hex;
+use super::random_hex;
 use super::rsa_keys::RsaKeys;
-use crate::authority::{dated, issuer, years};
-use crate::exit::Failure;
+use loadgen_common::Failure;
+use loadgen_common::authority::{dated, issuer, years};
 use rcgen::{CertificateParams, CertifiedIssuer, KeyPair, PKCS_ECDSA_P256_SHA256, SerialNumber};
 use std::io::Write;
 use std::net::SocketAddr;

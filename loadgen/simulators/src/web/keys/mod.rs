@@ -1,10 +1,12 @@
 //! RSA keys and certificates: they sign answers and verify merchants' signatures.
 //!
 //! Keys have no `Debug`: they cannot be printed by accident. Tested against the services' published
-//! vectors.
+//! vectors. `create` writes a test set's files.
+
+pub(crate) mod create;
+mod rsa_keys;
 
 use super::config::unusable;
-use crate::exit::Failure;
 use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::rand::{self, SystemRandom};
 use aws_lc_rs::rsa::{OAEP_SHA1_MGF1SHA1, OaepPrivateDecryptingKey, PrivateDecryptingKey};
@@ -12,6 +14,7 @@ use aws_lc_rs::signature::{
     ParsedPublicKey, RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_SHA256, RsaKeyPair,
 };
 use data_encoding::BASE64;
+use loadgen_common::Failure;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::path::Path;
@@ -107,7 +110,7 @@ impl Certificate {
 }
 
 /// `2 * N` random hex digits.
-pub(crate) fn random_hex<const N: usize>() -> String {
+pub fn random_hex<const N: usize>() -> String {
     let mut bytes = [0; N];
     // Fails only without a random source, where nothing else of this program works either.
     let _ = rand::fill(&mut bytes);

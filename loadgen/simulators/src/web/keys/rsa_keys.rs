@@ -3,7 +3,7 @@
 //! Generating them takes a second or more for each set. Test suites that create many sets can name
 //! a directory in `LOADGEN_KEY_CACHE`; all sets of one provider then have the same RSA keys.
 
-use super::keys::random_hex;
+use super::random_hex;
 use rcgen::{KeyPair, PKCS_RSA_SHA256};
 use std::cell::Cell;
 use std::fs;
@@ -18,7 +18,7 @@ pub(crate) struct RsaKeys {
 }
 
 impl RsaKeys {
-    pub(super) fn of(provider: &str) -> Self {
+    pub(crate) fn of(provider: &str) -> Self {
         let cache = std::env::var_os("LOADGEN_KEY_CACHE").filter(|dir| !dir.is_empty());
         Self::cached_in(cache.map(|dir| Path::new(&dir).join(provider)))
     }

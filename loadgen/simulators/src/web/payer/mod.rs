@@ -1,12 +1,15 @@
-//! What the fault plan makes a payer do.
+//! What the fault plan makes a payer do, and what the payer's app sees (`offers`, `wallet`).
 //!
-//! Pure. Tested through the services.
+//! Only `wallet::ask` does I/O. Tested through the services.
+
+pub(crate) mod offers;
+pub mod wallet;
 
 use super::book::Terms;
 use super::fold;
 use super::frame::Frame;
-use crate::channel::faults::Faults;
-use crate::channel::waiting::STEP_MS;
+use crate::faults::Faults;
+use crate::waiting::STEP_MS;
 use protocol::code::Reason;
 
 /// How long a payer stays at the till.

@@ -1,10 +1,10 @@
 //! Offers as a payer's app meets them: it has their text, not their order's ID.
 
-use super::bill::yuan;
-use super::book::Terms;
-use super::fold;
-use super::frame::Frame;
-use super::message::Reply;
+use crate::web::bill::yuan;
+use crate::web::book::Terms;
+use crate::web::fold;
+use crate::web::frame::Frame;
+use crate::web::message::Reply;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -33,11 +33,11 @@ impl Offers {
 
 /// What a wallet shows before the payer confirms.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Cashier {
+pub struct Cashier {
     /// The order's ID at the wallet.
-    pub(crate) number: String,
+    pub number: String,
     /// Yuan.
-    pub(crate) amount: String,
+    pub amount: String,
     /// Where the browser goes after a payment.
     pub(crate) back: Option<String>,
     /// Where it goes if the payer leaves without paying.

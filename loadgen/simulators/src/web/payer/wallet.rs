@@ -2,35 +2,37 @@
 //!
 //! No part of any protocol, and it asks for no signature. Tested by the sandbox.
 
-use super::bill::yuan;
-use super::book::{Book, Order, Terms};
-use super::message::{Headers, Reply};
-use super::post::Post;
-use super::time;
-use crate::exit::Failure;
+use crate::web::bill::yuan;
+use crate::web::book::{Book, Order, Terms};
+use crate::web::message::{Headers, Reply};
+use crate::web::post::Post;
+use crate::web::time;
 use hyper::Method;
+use loadgen_common::Failure;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::Path;
 
 /// Where the list is, at every service.
-pub(super) const PATH: &str = "/payer/bill";
+pub(crate) const PATH: &str = "/payer/bill";
 /// Its length.
 const SHOWN: usize = 10;
 
 /// A charge as its payer's wallet shows it.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Spent {
+pub struct Spent {
     /// Beijing time.
-    pub(crate) paid: String,
+    pub paid: String,
     /// Yuan.
-    pub(crate) amount: String,
-    pub(crate) number_at_wallet: String,
-    pub(crate) merchant_number: String,
+    pub amount: String,
+    /// The wallet's transaction number.
+    pub number_at_wallet: String,
+    /// The order's ID at the provider.
+    pub merchant_number: String,
 }
 
 /// The last paid charges, newest first. `number` gives the service's own number of an order.
-pub(super) fn latest<T: Terms>(book: &Book<T>, number: fn(&Order<T>, u32) -> String) -> Reply {
+pub(crate) fn latest<T: Terms>(book: &Book<T>, number: fn(&Order<T>, u32) -> String) -> Reply {
     let orders = (0..book.len().0 as u32).rev().map(|at| (at, book.order(at)));
     let spent = orders.filter(|(_, order)| order.paid_ms > 0).map(|(at, order)| Spent {
         paid: time::plain(order.paid_ms),
@@ -44,7 +46,7 @@ pub(super) fn latest<T: Terms>(book: &Book<T>, number: fn(&Order<T>, u32) -> Str
 }
 
 /// Gets the list from a service of this machine.
-pub(crate) async fn ask(service: SocketAddr, ca: &Path) -> Result<Vec<Spent>, Failure> {
+pub async fn ask(service: SocketAddr, ca: &Path) -> Result<Vec<Spent>, Failure> {
     let (post, url) = (Post::new(Vec::new(), Some(ca))?, format!("https://{service}{PATH}"));
     let answer = post.ask((Method::GET, &url), Headers::new(), "").await;
     let list = answer.and_then(|(_, body)| serde_json::from_slice(&body).ok());

@@ -2,7 +2,7 @@
 //!
 //! Pure. Tested beside the code.
 
-use crate::channel::faults::Outage;
+use crate::faults::Outage;
 use std::time::Duration;
 
 /// How an address fails. The service behind it hears nothing from there.
@@ -46,7 +46,7 @@ impl Down {
     }
 
     /// How it makes this address fail at this moment, if at all.
-    pub(super) fn hits(&self, address: usize, since_start: Duration) -> Option<Way> {
+    pub(crate) fn hits(&self, address: usize, since_start: Duration) -> Option<Way> {
         let is_meant = self.address.is_none_or(|meant| meant == address);
         (is_meant && self.span.is_none_or(|span| span.holds(since_start))).then_some(self.way)
     }

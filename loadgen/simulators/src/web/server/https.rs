@@ -2,8 +2,8 @@
 //!
 //! Tested over loopback.
 
-use crate::exit::Failure;
-use crate::tls::certificates;
+use loadgen_common::Failure;
+use loadgen_common::tls::certificates;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;

@@ -2,21 +2,23 @@
 //!
 //! Knows no payment. Tested over loopback.
 
+pub(super) mod down;
+pub(super) mod https;
+
 use super::config::Head;
-use super::down::Way;
-use super::https;
 use super::message::{Answer, Notice, Now, Reply, Request};
+use super::payer::wallet;
 use super::post::Post;
 use super::service::{Service, leaving, repeated_after};
-use super::wallet;
-use crate::exit::Failure;
 use bytes::Bytes;
+use down::Way;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::Response;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use loadgen_common::Failure;
 use std::cell::RefCell;
 use std::io::{Error, ErrorKind};
 use std::net::SocketAddr;
@@ -57,14 +59,15 @@ struct Address {
 }
 
 /// Opens a port.
-pub(crate) async fn listen(listen: SocketAddr) -> Result<Port, Failure> {
+pub async fn listen(listen: SocketAddr) -> Result<Port, Failure> {
     let opened = TcpListener::bind(listen).await;
     opened.and_then(|listener| Ok((listener.local_addr()?, listener))).map_err(|error| {
         Failure::environment(format_args!("cannot open TCP {listen}: {error}; is it in use?"))
     })
 }
 
-pub(crate) fn now() -> Now {
+/// Reads both clocks.
+pub fn now() -> Now {
     let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Now { at: Instant::now(), unix_ms: unix.as_millis() as u64 }
 }
@@ -207,7 +210,7 @@ impl<S: Service> Server<S> {
 }
 
 /// Answers the requests of one connection.
-pub(crate) async fn talk(
+pub async fn talk(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     answer: impl Fn(&Request<'_>) -> Answer,
 ) {

@@ -2,8 +2,8 @@
 //!
 //! Pure. Tested with the service.
 
-use super::call::Trade;
-use super::refusal::{PARAM_ERROR, Refused};
+use super::Trade;
+use crate::wechatpay::refusal::{PARAM_ERROR, Refused};
 use serde_json::Value;
 
 /// Paths of fields, each with the most characters of its text; 0: it is no text.

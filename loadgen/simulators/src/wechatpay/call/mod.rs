@@ -2,15 +2,16 @@
 //!
 //! Pure. Tested on the published requests and on bad ones.
 
+mod fields;
+pub(super) mod request;
 pub(super) mod sharing;
 
-use super::fields;
 use super::refusal::{INVALID_REQUEST, PARAM_ERROR, RESOURCE_NOT_EXISTS, Refused};
-use super::request::Heard;
-use crate::channel::web::bill::Day;
-use crate::channel::web::book::RefundTerms;
-use crate::channel::web::quota::Class;
-use crate::channel::web::{fold, time};
+use crate::web::bill::Day;
+use crate::web::book::RefundTerms;
+use crate::web::quota::Class;
+use crate::web::{fold, time};
+use request::Heard;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::net::IpAddr;
@@ -119,7 +120,7 @@ pub(super) enum Call {
     Refund(Box<Refund>),
     QueryRefund(String),
     Sharing(Box<sharing::Sharing>),
-    Receiver(Box<super::receivers::Change>),
+    Receiver(Box<super::sharing::receivers::Change>),
     Certificates,
     TradeBill(TradeBill),
     /// With the token of a bill's address.

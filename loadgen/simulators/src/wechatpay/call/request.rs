@@ -5,10 +5,10 @@
 //!
 //! Pure. Tested against the published vectors.
 
-use super::account::Account;
-use super::keys::{ALGORITHM, lines};
-use super::refusal::{CERTIFICATE_ENDED, PARAM_ERROR, Refused, SIGN_ERROR};
-use crate::channel::web::message::Request;
+use crate::web::message::Request;
+use crate::wechatpay::account::Account;
+use crate::wechatpay::keys::{ALGORITHM, lines};
+use crate::wechatpay::refusal::{CERTIFICATE_ENDED, PARAM_ERROR, Refused, SIGN_ERROR};
 use std::rc::Rc;
 
 /// Largest allowed clock skew, seconds.
@@ -16,27 +16,27 @@ const SKEW_S: u64 = 300;
 /// Longest nonce, characters.
 const NONCE_MAX: usize = 32;
 /// How the id of a public key begins; other keys go by their certificate's serial number.
-pub(super) const PUBLIC_KEY: &str = "PUB_KEY_ID_";
+pub(crate) const PUBLIC_KEY: &str = "PUB_KEY_ID_";
 
 /// A request as it came.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Heard<'a> {
+pub(crate) struct Heard<'a> {
     /// GET or POST.
-    pub(super) method: &'a str,
+    pub(crate) method: &'a str,
     /// Path and query, as they were sent.
-    pub(super) url: &'a str,
+    pub(crate) url: &'a str,
     /// The service's address, as the sender knows it.
-    pub(super) origin: &'a str,
-    pub(super) authorization: &'a str,
+    pub(crate) origin: &'a str,
+    pub(crate) authorization: &'a str,
     /// The key that the answer shall be signed with; empty when the service may choose.
-    pub(super) serial: &'a str,
+    pub(crate) serial: &'a str,
     /// Whether `Accept` and `User-Agent` are there, and a body is called JSON.
-    pub(super) polite: bool,
-    pub(super) body: &'a [u8],
+    pub(crate) polite: bool,
+    pub(crate) body: &'a [u8],
 }
 
 impl<'a> Heard<'a> {
-    pub(super) fn of(request: &Request<'a>, origin: &'a str) -> Self {
+    pub(crate) fn of(request: &Request<'a>, origin: &'a str) -> Self {
         Self {
             method: request.method,
             url: request.url,
@@ -51,7 +51,7 @@ impl<'a> Heard<'a> {
     }
 
     /// Whether the caller verifies with the service's public key rather than a certificate.
-    pub(super) fn wants_public_key(&self) -> bool {
+    pub(crate) fn wants_public_key(&self) -> bool {
         self.serial.starts_with(PUBLIC_KEY)
     }
 }
@@ -100,7 +100,7 @@ impl<'a> Authorization<'a> {
 }
 
 /// The account that signed a request.
-pub(super) fn account<'k>(
+pub(crate) fn account<'k>(
     accounts: &'k [Rc<Account>],
     heard: &Heard<'_>,
     now_s: u64,

@@ -1,7 +1,7 @@
 //! Parses the calls of profit sharing. Their fields are those of the official Go SDK.
 
 use super::{Asked, Call, Party, Refused, decoded, is_number, wrong};
-use crate::channel::wechatpay::receivers::Change;
+use crate::wechatpay::sharing::receivers::Change;
 use serde::Deserialize;
 
 /// A call about one share or finish.

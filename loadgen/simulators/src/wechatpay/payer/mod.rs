@@ -1,14 +1,16 @@
 //! WeChat as a payer uses it. The paths below `/payer/` stand for the app, and are not part of the
 //! protocol.
 
+pub(super) mod oauth;
+
 use super::call::Trade;
 use super::keys::lines;
-use super::oauth::{ACCESS_TOKEN, AUTHORIZE, is_in_wechat, openid};
 use super::service::WechatPay;
-use crate::channel::web::entry::{Did, State};
-use crate::channel::web::form::Form;
-use crate::channel::web::message::{Answer, Reply, Request};
-use crate::channel::web::offers::OPEN;
+use crate::web::entry::{Did, State};
+use crate::web::form::Form;
+use crate::web::message::{Answer, Reply, Request};
+use crate::web::payer::offers::OPEN;
+use oauth::{ACCESS_TOKEN, AUTHORIZE, is_in_wechat, openid};
 use serde_json::Value;
 use std::time::Duration;
 

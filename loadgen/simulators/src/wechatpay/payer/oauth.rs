@@ -1,13 +1,13 @@
 //! WeChat's web authorisation with the scope `snsapi_base`, which gives a page its payer's openid.
 
-use crate::channel::web::config::unusable;
-use crate::channel::web::fold;
-use crate::channel::web::form::Form;
-use crate::channel::web::keys::random_hex;
-use crate::channel::web::message::{Reply, Request};
-use crate::channel::web::offers::PAYER;
-use crate::config::beside;
-use crate::exit::Failure;
+use crate::web::config::unusable;
+use crate::web::fold;
+use crate::web::form::Form;
+use crate::web::keys::random_hex;
+use crate::web::message::{Reply, Request};
+use crate::web::payer::offers::PAYER;
+use loadgen_common::Failure;
+use loadgen_common::config::beside;
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::VecDeque;
@@ -22,12 +22,12 @@ const CODES_MAX: usize = 4_096;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct OauthEntry {
+pub(crate) struct OauthEntry {
     appid: String,
     secret: PathBuf,
 }
 
-pub(super) struct Oauth {
+pub(crate) struct Oauth {
     appid: String,
     secret: String,
     /// Newest first.
@@ -42,7 +42,7 @@ struct Grant {
 }
 
 impl OauthEntry {
-    pub(super) fn load(&self, file: &Path) -> Result<Oauth, Failure> {
+    pub(crate) fn load(&self, file: &Path) -> Result<Oauth, Failure> {
         let path = beside(file, &self.secret);
         let secret = std::fs::read_to_string(&path).map_err(|_| unusable("an AppSecret", &path))?;
         Ok(Oauth {
@@ -54,7 +54,7 @@ impl OauthEntry {
 }
 
 /// The sender's ID in one application. Accounts recognise the application by the ending.
-pub(super) fn openid(request: &Request<'_>, appid: &str) -> String {
+pub(crate) fn openid(request: &Request<'_>, appid: &str) -> String {
     format!("o{:09x}{appid}", fold(request.header(PAYER).as_bytes()) >> 28)
 }
 

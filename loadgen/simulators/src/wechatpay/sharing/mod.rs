@@ -2,6 +2,8 @@
 //!
 //! Tested with the service.
 
+pub(super) mod receivers;
+
 use super::call::sharing::{Sharing, Step};
 use super::call::{Party, Wanted};
 use super::refusal::{
@@ -10,10 +12,10 @@ use super::refusal::{
 };
 use super::rules::{self, Order};
 use super::service::{Done, WechatPay};
-use crate::channel::web::bill::fee;
-use crate::channel::web::book::Share;
-use crate::channel::web::entry::State;
-use crate::channel::web::{fold, time};
+use crate::web::bill::fee;
+use crate::web::book::Share;
+use crate::web::entry::State;
+use crate::web::{fold, time};
 use serde_json::{Value, json};
 
 /// A payment can be shared from this age on.

@@ -1,9 +1,9 @@
 //! The receivers of shares, which each merchant registers for itself. The fields are those of the
 //! official Go SDK.
 
-use super::call::Party;
-use super::refusal::{INVALID_REQUEST, PARAM_ERROR, Refused};
-use super::service::{Done, WechatPay};
+use crate::wechatpay::call::Party;
+use crate::wechatpay::refusal::{INVALID_REQUEST, PARAM_ERROR, Refused};
+use crate::wechatpay::service::{Done, WechatPay};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::HashMap;
@@ -14,10 +14,10 @@ const RELATIONS: &str = "SERVICE_PROVIDER STORE STAFF STORE_OWNER PARTNER HEADQU
 /// A request to add or delete a receiver.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Change {
-    pub(super) appid: String,
-    pub(super) sub_appid: Option<String>,
-    pub(super) sub_mchid: Option<String>,
+pub(crate) struct Change {
+    pub(crate) appid: String,
+    pub(crate) sub_appid: Option<String>,
+    pub(crate) sub_mchid: Option<String>,
     #[serde(rename = "type")]
     kind: String,
     account: String,
@@ -26,11 +26,11 @@ pub(super) struct Change {
     custom_relation: Option<String>,
     /// `Wechatpay-Serial`: the key that has encrypted the name.
     #[serde(skip)]
-    pub(super) serial: String,
+    pub(crate) serial: String,
 }
 
 impl Change {
-    pub(super) fn validate(&self, adds: bool) -> Result<(), Refused> {
+    pub(crate) fn validate(&self, adds: bool) -> Result<(), Refused> {
         let is_receiver = match &*self.kind {
             "MERCHANT_ID" => !adds || self.name.is_some(),
             "PERSONAL_SUB_OPENID" => self.sub_appid.is_some(),
@@ -52,7 +52,7 @@ impl Change {
 }
 
 /// Receivers are written `TYPE:ACCOUNT`.
-pub(super) struct Receivers {
+pub(crate) struct Receivers {
     /// Registered for every merchant at the start.
     initial: Vec<String>,
     /// The legal names of those that can be added.
@@ -62,11 +62,11 @@ pub(super) struct Receivers {
 }
 
 impl Receivers {
-    pub(super) fn new(initial: Vec<String>, names: HashMap<String, String>) -> Self {
+    pub(crate) fn new(initial: Vec<String>, names: HashMap<String, String>) -> Self {
         Self { initial, names, changed: HashMap::new() }
     }
 
-    pub(super) fn contains(&self, party: &Party, receiver: &str) -> bool {
+    pub(crate) fn contains(&self, party: &Party, receiver: &str) -> bool {
         let changed = self.changed.get(&key(party, receiver)).copied();
         changed.unwrap_or_else(|| self.initial.iter().any(|it| it == receiver))
     }
@@ -77,7 +77,7 @@ fn key(party: &Party, receiver: &str) -> (String, String) {
 }
 
 impl WechatPay {
-    pub(super) fn change_receiver(
+    pub(crate) fn change_receiver(
         &mut self,
         change: &Change,
         party: &Party,

@@ -1,8 +1,8 @@
 //! Bills: when they are served, what they hold, and what can be planted in them.
 
 use super::{Bench, said};
-use crate::channel::web::keys::hex;
-use crate::channel::web::message::{Answer, Reply};
+use crate::web::keys::hex;
+use crate::web::message::{Answer, Reply};
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use protocol::channel::{NumberKind, channel_number};
 use serde_json::Value;

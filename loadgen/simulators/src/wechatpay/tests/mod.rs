@@ -3,6 +3,7 @@
 
 mod bills;
 mod payers;
+mod published;
 mod shares;
 mod strict;
 
@@ -11,15 +12,15 @@ use super::config::ServiceFile;
 use super::create::create;
 use super::keys::lines;
 use super::service::WechatPay;
-use crate::channel::FaultArgs;
-use crate::channel::book::Entry;
-use crate::channel::web::frame::Frame;
-use crate::channel::web::keys::{Signer, random_hex};
-use crate::channel::web::message::{Answer, Now, Reply, Request};
-use crate::channel::web::service::{Service, leaving};
-use crate::channel::web::{config, ledger};
-use crate::exit::Failure;
+use crate::FaultArgs;
+use crate::native::book::Entry;
+use crate::web::frame::Frame;
+use crate::web::keys::{Signer, random_hex};
+use crate::web::message::{Answer, Now, Reply, Request};
+use crate::web::service::{Service, leaving};
+use crate::web::{config, ledger};
 use hyper::HeaderMap;
+use loadgen_common::Failure;
 use protocol::channel::{ChannelStatus, charge_number, kind};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -313,7 +314,7 @@ fn an_unchecked_refund_of_a_reversed_payment_is_paid_out_and_booked_by_its_hashe
     assert_eq!(bench.refund(no, &refund_no, 100).0, 200);
     bench.passes(SECOND);
     let last = bench.booked().pop().unwrap();
-    let hashed = crate::channel::number::Number::hashed([7; 16], 31);
+    let hashed = loadgen_common::number::Number::hashed([7; 16], 31);
     assert_eq!((last.refund, last.status), (Some(hashed), ChannelStatus::Success));
 }
 

@@ -1,13 +1,12 @@
 //! The service against `vectors.json`: requests, answers, errors and notices of the protocol that
 //! other programs made and checked.
 
-use super::account::{Account, Appid};
-use super::call;
-use super::keys::ApiKey;
-use super::refusal::{self, Refused};
-use super::request::{Heard, account};
-use super::signature;
-use crate::channel::web::keys::Certificate;
+use crate::web::keys::Certificate;
+use crate::wechatpay::account::{Account, Appid};
+use crate::wechatpay::call::request::{Heard, account};
+use crate::wechatpay::keys::ApiKey;
+use crate::wechatpay::refusal::{self, Refused};
+use crate::wechatpay::{call, signature};
 use serde_json::Value;
 use std::rc::Rc;
 

@@ -1,8 +1,8 @@
 //! What the real service refuses, and a kinder one would let pass.
 
 use super::{Bench, SECOND, code, leaving, ledger, said};
-use crate::channel::web::message::{Answer, Headers};
-use crate::channel::web::service::Service;
+use crate::web::message::{Answer, Headers};
+use crate::web::service::Service;
 use serde_json::{Value, json};
 
 const REFUNDS: &str = "/v3/refund/domestic/refunds";

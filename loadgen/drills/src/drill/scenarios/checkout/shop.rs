@@ -1,12 +1,12 @@
 //! The merchants of the drill: they create links, and learn the outcomes by API and stored webhook.
 
 use super::SHOPS;
-use crate::channel::web::message::{Answer, Reply, Request};
-use crate::channel::web::post::Post;
-use crate::channel::web::server::{listen, now, talk};
-use crate::exit::{Exit, Failure};
-use crate::phone::request;
 use crate::stage::Stage;
+use loadgen_common::{Exit, Failure};
+use loadgen_simulators::phone::request;
+use loadgen_simulators::web::message::{Answer, Reply, Request};
+use loadgen_simulators::web::post::Post;
+use loadgen_simulators::web::server::{listen, now, talk};
 use protocol::id::MchId;
 use serde_json::{Value, json};
 use std::cell::RefCell;

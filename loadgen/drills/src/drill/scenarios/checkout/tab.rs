@@ -1,10 +1,10 @@
 //! The tabs that one impatient payer has open on a link.
 
 use super::Scene;
-use crate::exit::{Exit, Failure};
-use crate::phone::{MOBILE, Wallet, request};
 use bytes::Bytes;
 use hyper::Response;
+use loadgen_common::{Exit, Failure};
+use loadgen_simulators::phone::{MOBILE, Wallet, request};
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

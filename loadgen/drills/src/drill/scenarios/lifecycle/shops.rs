@@ -3,10 +3,10 @@
 //! The audit does not see their responses, so they query every final one again at the end.
 
 use super::now_us;
-use crate::channel::web::post::Post;
-use crate::cluster::Deployment;
-use crate::exit::{Exit, Failure};
 use hyper::Method;
+use loadgen_cluster::Deployment;
+use loadgen_common::{Exit, Failure};
+use loadgen_simulators::web::post::Post;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -2,14 +2,13 @@
 
 use super::ledgers::{Ledgers, count, net};
 use super::{PAUSE, Restored, now_ms};
-use crate::acks::{self, Ack, AckLog, AckWriter};
-use crate::cluster::Deployment;
-use crate::drive::Session;
-use crate::encode::Encoder;
-use crate::exit::Failure;
-use crate::interrupt::Stop;
-use crate::plan::Op;
 use crate::stage::Stage;
+use loadgen_cluster::Deployment;
+use loadgen_common::{Failure, Stop};
+use loadgen_load::acks::{self, Ack, AckLog, AckWriter};
+use loadgen_load::drive::Session;
+use loadgen_load::plan::Op;
+use loadgen_load::plan::encode::Encoder;
 use protocol::code::{Code, OrderState};
 use std::collections::BTreeMap;
 use std::path::Path;

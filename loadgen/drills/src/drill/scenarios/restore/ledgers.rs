@@ -1,10 +1,10 @@
 //! The money that has moved for each payment, according to the providers.
 
 use super::shops::Sale;
-use crate::channel::acquirer::ledger::{self as cards, Did, Entry};
-use crate::channel::ledger;
-use crate::exit::Failure;
 use crate::stage::Stage;
+use loadgen_common::Failure;
+use loadgen_simulators::acquirer::ledger::{self as cards, Did, Entry};
+use loadgen_simulators::native::ledger;
 use protocol::channel::{ChannelStatus, order_digest};
 use protocol::id::{MchId, OutTradeNo};
 use std::collections::HashMap;
@@ -63,7 +63,7 @@ impl Ledgers {
         Ok(all.by_digest.into_values().flatten().collect())
     }
 
-    fn add(&mut self, entry: &crate::channel::book::Entry) {
+    fn add(&mut self, entry: &loadgen_simulators::native::book::Entry) {
         let movements = self.by_digest.entry(entry.charge.digest).or_default();
         let id = entry.refund.unwrap_or(entry.charge).text();
         let amount = if entry.refund.is_some() { -entry.amount } else { entry.amount };

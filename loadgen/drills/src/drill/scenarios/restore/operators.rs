@@ -3,12 +3,12 @@
 use super::ledgers::{Ledgers, Movement, count};
 use super::now_ms;
 use super::shops::{Sale, account};
-use crate::channel::unionpay;
-use crate::channel::web::{self, Kind, time};
-use crate::cluster::{Channels, Deployment};
 use crate::drill::operators::{MANUAL, doubts};
-use crate::exit::Failure;
 use crate::stage::Stage;
+use loadgen_cluster::{Channels, Deployment};
+use loadgen_common::Failure;
+use loadgen_simulators::unionpay;
+use loadgen_simulators::web::{self, Kind, time};
 use serde::Deserialize;
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;

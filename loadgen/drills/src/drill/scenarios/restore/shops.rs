@@ -1,12 +1,12 @@
 //! Shops that obey `again`, and come back to each of their sales after the disaster.
 
 use super::{PAUSE, now_ms};
-use crate::channel::web::Kind;
-use crate::channel::web::post::Post;
-use crate::channel::{acquirer, alipay, unionpay, wechatpay};
-use crate::exit::Failure;
 use crate::stage::Stage;
 use hyper::Method;
+use loadgen_common::Failure;
+use loadgen_simulators::web::Kind;
+use loadgen_simulators::web::post::Post;
+use loadgen_simulators::{acquirer, alipay, unionpay, wechatpay};
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;

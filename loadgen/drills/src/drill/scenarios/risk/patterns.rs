@@ -1,8 +1,8 @@
 //! The payments that each risk rule must find, at merchants that the load leaves alone.
 
-use crate::cluster::Deployment;
-use crate::exit::{Exit, Failure};
-use crate::key::Key;
+use loadgen_cluster::Deployment;
+use loadgen_common::key::Key;
+use loadgen_common::{Exit, Failure};
 use protocol::client::{Client, ClientConfig, Signer, Site};
 use protocol::code::{Code, Method, OrderState, Scene};
 use protocol::id::{MchId, OutTradeNo};

@@ -1,0 +1,16 @@
+//! The drills that need code of their own: special traffic, configuration or checks.
+//!
+//! `catalogue` lists them, and `script` runs them on the stage.
+
+pub(super) mod cards;
+pub(super) mod checkout;
+pub(super) mod degraded;
+pub(super) mod lifecycle;
+pub(super) mod peak_day;
+pub(super) mod providers;
+pub(super) mod restore;
+pub(super) mod risk;
+pub(super) mod services;
+pub(super) mod steady;
+mod upgrade;
+pub(super) mod wallet_down;
