@@ -3,7 +3,7 @@
 //! `lines` judges them. Tested with real processes.
 
 use super::AUDIT;
-use super::auditor::Books;
+use super::auditor::Auditor;
 use super::auditor::lines::{BOOKED, Found, Total};
 use super::log::{self, Source};
 use loadgen_common::{Failure, Watch};
@@ -29,15 +29,19 @@ struct Stopped {
 
 impl Kept {
     /// Checks the books of every site whose log is evidence.
-    pub(super) fn check(logs: &[Source], books: &mut Books, watch: Watch) -> Result<Self, Failure> {
+    pub(super) fn check(
+        logs: &[Source],
+        auditor: &mut Auditor,
+        watch: Watch,
+    ) -> Result<Self, Failure> {
         let site = |log: &Source| match log {
-            Source::Dump { payswitch, data } => read(payswitch, data, books, watch),
+            Source::Dump { payswitch, data } => read(payswitch, data, auditor, watch),
             Source::File { records, .. } => {
                 Ok(unchecked(records, "a log dump does not include the books"))
             }
         };
         let sites = logs.iter().map(site).collect::<Result<_, _>>()?;
-        Ok(Self { sums: books.totals_due(), sites })
+        Ok(Self { sums: auditor.totals_due(), sites })
     }
 
     pub(super) fn print(&self) {
@@ -74,7 +78,12 @@ fn unchecked(site: &Path, reason: &str) -> Found {
     Found { site: name(site), not_checked: Some(reason.to_owned()), ..Found::default() }
 }
 
-fn read(payswitch: &Path, data: &Path, books: &mut Books, watch: Watch) -> Result<Found, Failure> {
+fn read(
+    payswitch: &Path,
+    data: &Path,
+    auditor: &mut Auditor,
+    watch: Watch,
+) -> Result<Found, Failure> {
     let dir = data.join("books");
     if !dir.exists() {
         return Ok(unchecked(data, "its data directory has no books"));
@@ -85,7 +94,7 @@ fn read(payswitch: &Path, data: &Path, books: &mut Books, watch: Watch) -> Resul
     let stopped = std::fs::read(dir.join("state/stopped.json")).ok();
     let stopped = stopped.and_then(|json| serde_json::from_slice::<Stopped>(&json).ok());
     let is_at_rest = stopped.is_some();
-    let mut reading = books.open_lines(&name(data), stopped.map(|stopped| stopped.blocks));
+    let mut reading = auditor.open_lines(&name(data), stopped.map(|stopped| stopped.blocks));
     let mut export = Command::new(payswitch);
     export
         .args(["books", "export", "--format", "jsonl", "--from", "2000-01-01", "--dir"])
@@ -100,14 +109,14 @@ fn read(payswitch: &Path, data: &Path, books: &mut Books, watch: Watch) -> Resul
         let line = serde_json::from_str(text).map_err(|error| {
             Failure::environment(format_args!("line {number} of the export: {error}"))
         })?;
-        books.line(&mut reading, &line);
+        auditor.line(&mut reading, &line);
         Ok(())
     });
     stop.map_or(Ok(()), Err)?;
-    let Err(failure) = exported else { return Ok(books.close_lines(reading)) };
+    let Err(failure) = exported else { return Ok(auditor.close_lines(reading)) };
     // A running site may replace a file while it is read.
     if is_at_rest {
-        books.about_log(BOOKED, format!("books of {}: {}", name(data), failure.message));
+        auditor.about_log(BOOKED, format!("books of {}: {}", name(data), failure.message));
     }
     Ok(unchecked(data, &failure.message))
 }

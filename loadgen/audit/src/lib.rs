@@ -25,7 +25,7 @@ use ahead::ahead;
 pub use auditor::cards::Purchases;
 use auditor::told::Run;
 use auditor::told::Told;
-use auditor::{Books, Checked, Sums, Violation};
+use auditor::{Auditor, Checked, Sums, Violation};
 use clap::Args;
 use kept::Kept;
 use loadgen_common::config::GatewayFile;
@@ -303,63 +303,63 @@ pub struct Moment {
 
 /// Compares the evidence.
 pub fn audit(evidence: &Evidence, moment: Moment) -> Result<Audit, Failure> {
-    let (mut books, watch) = (Books::new(), Watch::new());
-    books.numbers.cell = evidence.cell;
+    let (mut auditor, watch) = (Auditor::default(), Watch::new());
+    auditor.numbers.cell = evidence.cell;
     match evidence.logs.as_slice() {
         // Detecting replaced blocks needs frames. A site that was always alone replaces none.
         [only] if !only.has_frames() => {
-            read_records(only, |_| true, &mut books, watch)?;
-            books.compared(1, 0);
+            read_records(only, |_| true, &mut auditor, watch)?;
+            auditor.compared(1, 0);
         }
-        several => read_several(several, moment, &mut books, watch)?,
+        several => read_several(several, moment, &mut auditor, watch)?,
     }
-    read_ledger(&evidence.ledger, &mut books)?;
-    acquirer::ledger::read(&evidence.ledger, |entry| books.host_entry(&entry))?;
-    ledger::shares(&evidence.ledger, |charge, share| books.share_entry(charge, share))?;
+    read_ledger(&evidence.ledger, &mut auditor)?;
+    acquirer::ledger::read(&evidence.ledger, |entry| auditor.host_entry(&entry))?;
+    ledger::shares(&evidence.ledger, |charge, share| auditor.share_entry(charge, share))?;
     // After a restore, probes ask every account for every possible ID.
-    let with_misses = books.restored.since_ms.is_none();
-    ledger::asked(&evidence.ledger, with_misses, |number, account| books.asked(number, account))?;
+    let with_misses = auditor.restored.since_ms.is_none();
+    ledger::asked(&evidence.ledger, with_misses, |number, account| auditor.asked(number, account))?;
     watch.check(AUDIT)?;
     for path in acks::logs_of(&evidence.acks)? {
-        read_acks(&path, &mut books)?;
+        read_acks(&path, &mut auditor)?;
         watch.check(AUDIT)?;
     }
-    let sums = books.finish(moment.settled, moment.events);
-    let kept = Kept::check(&evidence.logs, &mut books, watch)?;
-    let (violation_count, violations) = books.violations();
+    let sums = auditor.finish(moment.settled, moment.events);
+    let kept = Kept::check(&evidence.logs, &mut auditor, watch)?;
+    let (violation_count, violations) = auditor.violations();
     let violations = violations.to_vec();
-    timeline::print(evidence, &books, TIMELINES_MAX)?;
-    Ok(Audit { checked: books.checked(), sums, books: kept, violation_count, violations })
+    timeline::print(evidence, &auditor, TIMELINES_MAX)?;
+    Ok(Audit { checked: auditor.checked(), sums, books: kept, violation_count, violations })
 }
 
-fn read_ledger(dir: &Path, books: &mut Books) -> Result<(), Failure> {
+fn read_ledger(dir: &Path, auditor: &mut Auditor) -> Result<(), Failure> {
     let read = |push: &mut dyn FnMut(Entry)| ledger::read(dir, |entry| push(*entry)).map(drop);
     ahead(read, |entries| {
-        entries.iter().for_each(|entry| books.warm(&entry.charge.digest));
-        entries.iter().for_each(|entry| books.provider_entry(entry));
+        entries.iter().for_each(|entry| auditor.warm(&entry.charge.digest));
+        entries.iter().for_each(|entry| auditor.provider_entry(entry));
     })
 }
 
-fn read_acks(path: &Path, books: &mut Books) -> Result<(), Failure> {
+fn read_acks(path: &Path, auditor: &mut Auditor) -> Result<(), Failure> {
     let (run, log) = open_run(path)?;
     let read = |push: &mut dyn FnMut(Told)| log.each(|ack| push(Told::new(&run, &ack)));
     ahead(read, |acks| {
-        acks.iter().for_each(|told| books.warm(&told.digest));
-        acks.iter().for_each(|told| books.told(&run, told));
+        acks.iter().for_each(|told| auditor.warm(&told.digest));
+        acks.iter().for_each(|told| auditor.told(&run, told));
     })
 }
 
 fn read_records(
     source: &Source,
     wanted: impl Fn(&log::Line<'_>) -> bool,
-    books: &mut Books,
+    auditor: &mut Auditor,
     watch: Watch,
 ) -> Result<(), Failure> {
     source.read(&mut |number, text| {
         watch.check(AUDIT)?;
         let line = log::parse(text).map_err(|error| unreadable(number, &error))?;
         if wanted(&line) {
-            books.record(&line);
+            auditor.record(&line);
         }
         Ok(())
     })
@@ -369,7 +369,7 @@ fn read_records(
 fn read_several(
     sources: &[Source],
     moment: Moment,
-    books: &mut Books,
+    auditor: &mut Auditor,
     watch: Watch,
 ) -> Result<(), Failure> {
     let sites = std::thread::scope(|scope| {
@@ -379,12 +379,12 @@ fn read_several(
         let read = readers.into_iter().map(|reader| reader.join().unwrap_or_else(gone));
         read.collect::<Result<Vec<SiteLog>, Failure>>()
     })?;
-    let merged = Merged::new(&sites, moment.at_rest, books);
+    let merged = Merged::new(&sites, moment.at_rest, auditor);
     for (site, source) in sources.iter().enumerate().filter(|(site, _)| merged.wants(*site)) {
         let takes = |line: &log::Line<'_>| merged.takes(site, line.shard, line.index, line.term);
-        read_records(source, takes, books, watch)?;
+        read_records(source, takes, auditor, watch)?;
     }
-    books.compared(sources.len(), merged.blocks());
+    auditor.compared(sources.len(), merged.blocks());
     Ok(())
 }
 

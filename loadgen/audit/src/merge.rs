@@ -6,7 +6,7 @@
 //! site was never committed and proves nothing. A chain value stands for a block's content and all
 //! before it; `payswitch log verify` checks it against the bytes. Pure. Tested on doctored logs.
 
-use super::auditor::{Books, SITES_DIFFER};
+use super::auditor::{Auditor, SITES_DIFFER};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
@@ -128,9 +128,9 @@ pub(super) struct Merged<'a> {
 }
 
 impl<'a> Merged<'a> {
-    /// Compares the sites and reports violations to `books`. `at_rest`: no site was writing while
+    /// Compares the sites and reports violations to `auditor`. `at_rest`: no site was writing while
     /// it was read, so a majority must hold every block that one knows as committed.
-    pub(super) fn new(sites: &'a [SiteLog], at_rest: bool, books: &mut Books) -> Self {
+    pub(super) fn new(sites: &'a [SiteLog], at_rest: bool, auditor: &mut Auditor) -> Self {
         let shards: Vec<u16> = sites.iter().flat_map(|site| site.shards.keys().copied()).collect();
         let mut choices = BTreeMap::new();
         for shard in shards {
@@ -138,7 +138,7 @@ impl<'a> Merged<'a> {
                 continue;
             }
             let choice = choose(sites, shard);
-            judge(sites, shard, choice, at_rest, books);
+            judge(sites, shard, choice, at_rest, auditor);
             choices.insert(shard, choice);
         }
         Self { sites, choices }
@@ -187,7 +187,7 @@ fn choose(sites: &[SiteLog], shard: u16) -> Choice {
     Choice { site: 0, committed: 0 }
 }
 
-fn judge(sites: &[SiteLog], shard: u16, choice: Choice, at_rest: bool, books: &mut Books) {
+fn judge(sites: &[SiteLog], shard: u16, choice: Choice, at_rest: bool, auditor: &mut Auditor) {
     let mut known: BTreeMap<(u64, u64), (Chain, usize)> = BTreeMap::new();
     for (at, site) in sites.iter().enumerate() {
         let Some(view) = site.view(shard) else { continue };
@@ -198,14 +198,14 @@ fn judge(sites: &[SiteLog], shard: u16, choice: Choice, at_rest: bool, books: &m
                 "shard {shard}: site {number} reports block {commit} as committed, but a \
                  majority has only {committed}"
             );
-            books.about_log(LOST, detail);
+            auditor.about_log(LOST, detail);
         }
         let falls = view.blocks.windows(2).position(|pair| pair[1].term < pair[0].term);
         if let Some(fall) = falls {
             let index = view.base + fall as u64 + 2;
             let detail =
                 format!("shard {shard}: the term decreases at block {index} of site {number}");
-            books.about_log(SITES_DIFFER, detail);
+            auditor.about_log(SITES_DIFFER, detail);
         }
         if let Some(index) = differs(&sites[choice.site], view, shard, choice.committed) {
             let detail = format!(
@@ -213,7 +213,7 @@ fn judge(sites: &[SiteLog], shard: u16, choice: Choice, at_rest: bool, books: &m
                  of site {}",
                 choice.site + 1
             );
-            books.about_log(SITES_DIFFER, detail);
+            auditor.about_log(SITES_DIFFER, detail);
         }
         // Committed or not: one leader of a term writes one block per index. Where the
         // chosen site has the same, nothing is kept.
@@ -234,7 +234,7 @@ fn judge(sites: &[SiteLog], shard: u16, choice: Choice, at_rest: bool, books: &m
                         block.term,
                         other + 1
                     );
-                    books.about_log(SITES_DIFFER, detail);
+                    auditor.about_log(SITES_DIFFER, detail);
                     break;
                 }
                 Some(_) => {}
@@ -285,10 +285,10 @@ mod tests {
 
     /// Site and committed block of shard 4, and the rules found broken.
     fn merged(sites: &[SiteLog]) -> (Choice, Vec<u8>) {
-        let mut books = Books::new();
-        let merged = Merged::new(sites, true, &mut books);
+        let mut auditor = Auditor::default();
+        let merged = Merged::new(sites, true, &mut auditor);
         let choice = merged.choices[&4];
-        let (_, violations) = books.violations();
+        let (_, violations) = auditor.violations();
         (choice, violations.iter().map(|violation| violation.invariant).collect())
     }
 
@@ -302,8 +302,8 @@ mod tests {
             log(&[(1, 1, 1), (2, 1, 2), (3, 1, 3)], 3),
         ];
         assert_eq!(merged(&sites), (Choice { site: 1, committed: 3 }, CLEAN));
-        let mut books = Books::new();
-        let merged = Merged::new(&sites, true, &mut books);
+        let mut auditor = Auditor::default();
+        let merged = Merged::new(&sites, true, &mut auditor);
         assert!(merged.takes(1, 4, 3, 1) && !merged.takes(1, 4, 4, 1));
         assert!(!merged.takes(1, 4, 3, 2) && !merged.takes(2, 4, 3, 1) && merged.wants(1));
         assert!(!merged.wants(0) && merged.blocks() == 3);
@@ -316,8 +316,8 @@ mod tests {
         let (choice, broken) = merged(&sites);
         assert_eq!((choice.committed, broken), (2, CLEAN));
         assert_eq!(sites[0].last(4), 2);
-        let mut books = Books::new();
-        let merged = Merged::new(&sites, true, &mut books);
+        let mut auditor = Auditor::default();
+        let merged = Merged::new(&sites, true, &mut auditor);
         assert!(merged.takes(0, 4, 2, 2) && !merged.takes(0, 4, 2, 1));
     }
 
@@ -365,9 +365,9 @@ mod tests {
         let long = [(1, 1, 1), (2, 1, 2), (3, 1, 3)];
         let sites = [log(&long, 3), log(&long[..1], 1), log(&long[..2], 1)];
         assert_eq!(merged(&sites), (Choice { site: 0, committed: 2 }, vec![LOST]));
-        let mut books = Books::new();
-        Merged::new(&sites, false, &mut books);
-        assert_eq!(books.violations().0, 0, "sites that still write may be ahead");
+        let mut auditor = Auditor::default();
+        Merged::new(&sites, false, &mut auditor);
+        assert_eq!(auditor.violations().0, 0, "sites that still write may be ahead");
     }
 
     #[test]

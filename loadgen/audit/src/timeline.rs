@@ -1,7 +1,7 @@
 //! The history of a payment with a violation: its log records, ledger entries and acknowledgements,
 //! in order of time.
 
-use super::auditor::Books;
+use super::auditor::Auditor;
 use super::log::{self, Fact};
 use super::{Evidence, open_run};
 use loadgen_common::Failure;
@@ -18,9 +18,9 @@ use std::time::UNIX_EPOCH;
 type Digest = [u8; 16];
 
 /// Prints the time lines of the first payments at fault.
-pub(super) fn print(evidence: &Evidence, books: &Books, most: usize) -> Result<(), Failure> {
+pub(super) fn print(evidence: &Evidence, auditor: &Auditor, most: usize) -> Result<(), Failure> {
     let mut wanted: BTreeMap<Digest, Vec<(u64, String)>> = BTreeMap::new();
-    for digest in books.violations().1.iter().filter_map(|violation| violation.digest) {
+    for digest in auditor.violations().1.iter().filter_map(|violation| violation.digest) {
         if wanted.len() < most {
             wanted.entry(digest).or_default();
         }
@@ -30,13 +30,13 @@ pub(super) fn print(evidence: &Evidence, books: &Books, most: usize) -> Result<(
     }
     from_logs(evidence, &mut wanted)?;
     ledger::read(&evidence.ledger, |entry| {
-        if let Some(lines) = wanted.get_mut(&books.unmasked(entry.charge.digest)) {
+        if let Some(lines) = wanted.get_mut(&auditor.unmasked(entry.charge.digest)) {
             lines.push((entry.at_ms * 1_000, format!("channel  {entry:?}")));
         }
     })?;
     acquirer::ledger::read(&evidence.ledger, |entry| {
         if let acquirer::ledger::Entry::Booking { at_ms, did, terms } = entry
-            && let Some(lines) = books.digest_of(&terms, at_ms).and_then(|it| wanted.get_mut(&it))
+            && let Some(lines) = auditor.digest_of(&terms, at_ms).and_then(|it| wanted.get_mut(&it))
         {
             lines.push((at_ms * 1_000, format!("host     {did:?} {terms:?}")));
         }

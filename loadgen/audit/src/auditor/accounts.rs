@@ -2,14 +2,14 @@
 //!
 //! Pure. Tested with the books.
 
-use super::Books;
+use super::Auditor;
 use crate::table::Attempt;
 use loadgen_common::number::Number;
 
 /// The rule that a request to the wrong account violates.
 const WRONG_ACCOUNT: u8 = 23;
 
-impl Books {
+impl Auditor {
     /// The log names the account of an attempt; native channels know none.
     pub(crate) fn names_account(&mut self, at: u32, attempt: u8, account: &str) {
         if !account.is_empty() {

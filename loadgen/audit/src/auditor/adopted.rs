@@ -3,7 +3,7 @@
 //!
 //! Pure. Tested with the books.
 
-use super::Books;
+use super::Auditor;
 use super::bookings::CLOCK_SLACK_MS;
 use crate::table::{ATTEMPTS_MAX, Attempt, Cancel, Charge};
 use loadgen_simulators::native::book::Entry;
@@ -24,7 +24,7 @@ impl Restored {
     }
 }
 
-impl Books {
+impl Auditor {
     pub(super) fn adopt(&mut self, at: u32, attempt: u8) {
         if self.restored.since_ms.is_none() {
             self.about(

@@ -2,7 +2,7 @@
 //!
 //! Pure. Tested with the books.
 
-use super::{Books, ORPHAN_ORDINAL};
+use super::{Auditor, ORPHAN_ORDINAL};
 use crate::table::{Attempt, Cancel, Charge};
 use loadgen_common::number::{EXTERNAL, Number};
 use loadgen_simulators::native::book::Entry;
@@ -11,7 +11,7 @@ use protocol::channel::{ChannelStatus, kind};
 /// Clocks of log and channel may differ by this.
 pub(super) const CLOCK_SLACK_MS: u64 = 1_000;
 
-impl Books {
+impl Auditor {
     /// Prefetches the memory for a payment's look-up.
     pub(crate) fn warm(&self, digest: &[u8; 16]) {
         self.table.warm(digest);

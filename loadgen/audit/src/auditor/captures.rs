@@ -3,7 +3,7 @@
 //! Only a capture makes the attempt succeed and its charge stand, so the rules of refunds catch a
 //! refund of anything uncaptured. Pure. Tested with the books.
 
-use super::Books;
+use super::Auditor;
 use crate::log::{Ending, Fact, Line};
 use crate::table::{Attempt, Cancel, Charge};
 use loadgen_simulators::native::book::Entry;
@@ -22,7 +22,7 @@ pub(super) enum Capture {
     Failed,
 }
 
-impl Books {
+impl Auditor {
     /// Checks a record about an authorisation. Returns whether no other rule applies to it.
     pub(super) fn authorisation_record(&mut self, at: u32, line: &Line<'_>) -> bool {
         let Some(&capture) = self.captures.get(&at) else { return false };

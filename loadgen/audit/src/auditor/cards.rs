@@ -5,7 +5,7 @@
 
 mod lost;
 
-use super::Books;
+use super::Auditor;
 use super::bookings::CLOCK_SLACK_MS;
 use crate::table::Attempt;
 use loadgen_common::number::Number;
@@ -95,7 +95,7 @@ impl Cards {
     }
 }
 
-impl Books {
+impl Auditor {
     /// Takes a line of the host's ledger.
     pub(crate) fn host_entry(&mut self, entry: &Entry) {
         let (at_ms, did, terms) = match entry {

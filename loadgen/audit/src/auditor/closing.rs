@@ -2,13 +2,13 @@
 //!
 //! Pure. Tested with the books.
 
-use super::{Books, ORPHAN_ORDINAL, Sums};
+use super::{Auditor, ORPHAN_ORDINAL, Sums};
 use crate::EventsDue;
 use crate::table::{Attempt, Charge, State};
 use protocol::channel::ChannelStatus;
 use protocol::code::RefundState;
 
-impl Books {
+impl Auditor {
     /// Checks every payment's end. If `settled`, everything had time to end, so nothing may be open
     /// or waiting for an operator. `events` says which events must have arrived.
     pub(crate) fn finish(&mut self, settled: bool, events: EventsDue) -> Sums {

@@ -10,7 +10,7 @@
 //! that the switch gave it up.
 
 use super::told::{Run, Told, final_state};
-use super::{Books, refund_key};
+use super::{Auditor, refund_key};
 use crate::EventsDue;
 use crate::table::State;
 use loadgen_common::number::REVERSAL_ORDINAL;
@@ -39,7 +39,7 @@ const OF_PAYMENT: u8 = 0;
 /// The event is about a refund that the log does not have.
 const OF_NOTHING: u8 = u8::MAX;
 
-impl Books {
+impl Auditor {
     /// Takes an event of a run.
     pub(crate) fn event(&mut self, run: &Run, told: &Told) {
         self.checked.events += 1;

@@ -1,13 +1,13 @@
 //! External refunds. Log and ledger share no ID for those made at the provider, so `closing` compares
 //! their totals.
 
-use super::{Books, RefundLine};
+use super::{Auditor, RefundLine};
 use crate::log::{Ending, Fact};
 use loadgen_simulators::native::book::Entry;
 use protocol::channel::ChannelStatus;
 use protocol::code::RefundState;
 
-impl Books {
+impl Auditor {
     pub(super) fn external_record(&mut self, at: u32, fact: &Fact<'_>) {
         let Fact::External { origin, ordinal, attempt, amount, out_refund_no, refund_no } = *fact
         else {

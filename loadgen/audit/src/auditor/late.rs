@@ -3,7 +3,7 @@
 //!
 //! Pure. Tested with the books.
 
-use super::{Books, ORPHAN_ORDINAL};
+use super::{Auditor, ORPHAN_ORDINAL};
 use crate::table::{Attempt, Cancel, Charge, State};
 use loadgen_common::number::REVERSAL_ORDINAL;
 use loadgen_load::acks::Ack;
@@ -34,7 +34,7 @@ impl Late {
     }
 }
 
-impl Books {
+impl Auditor {
     /// The log says that the payer must act.
     pub(super) fn awaits(&mut self, at: u32) {
         self.checked.waited += u64::from(!self.was_awaited(at));

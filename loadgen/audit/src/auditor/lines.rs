@@ -5,7 +5,7 @@
 //! payment, against its other lines at all sites. Needs four bytes and a bit for each payment.
 //! Pure. Tested with the books.
 
-use super::{Books, ORPHAN_ORDINAL, refund_key};
+use super::{Auditor, ORPHAN_ORDINAL, refund_key};
 use crate::table::{Attempt, State};
 use loadgen_common::number::REVERSAL_ORDINAL;
 use loadgen_simulators::web::fold;
@@ -148,7 +148,7 @@ impl Due {
     }
 }
 
-impl Books {
+impl Auditor {
     /// Begins with a site's books, after all other evidence. `booked` has by shard the last block
     /// whose lines the site says it has written.
     pub(crate) fn open_lines(&self, site: &str, booked: Option<Vec<u64>>) -> Reading {

@@ -3,7 +3,7 @@
 //! Invariants 3 and 24 check against the wallets' ledgers that a FAILED or CLOSED payment is
 //! neither. So it suffices that each try begins after its predecessor has ended that way.
 
-use super::Books;
+use super::Auditor;
 use crate::log::{Fact, Line};
 use crate::table::State;
 use protocol::channel::order_digest;
@@ -29,7 +29,7 @@ fn digest_of(mch_id: &str, id: &str) -> Option<[u8; 16]> {
     ))
 }
 
-impl Books {
+impl Auditor {
     pub(super) fn marker(&mut self, line: &Line<'_>) {
         let Fact::Marker { mch_id, id, amount, currency, expire_ms } = line.fact else { return };
         let Line { shard, sequence, .. } = *line;
@@ -121,14 +121,14 @@ mod tests {
     }
 
     fn violations(records: impl IntoIterator<Item = Value>) -> Vec<u8> {
-        let mut books = Books::new();
+        let mut auditor = Auditor::default();
         for (index, mut record) in (1_u64..).zip(records) {
             for (name, value) in [("shard", 0), ("index", index), ("record", 0), ("at_us", 1)] {
                 record[name] = value.into();
             }
-            books.record(&crate::log::parse(&record.to_string()).unwrap());
+            auditor.record(&crate::log::parse(&record.to_string()).unwrap());
         }
-        books.violations().1.iter().map(|it| it.invariant).collect()
+        auditor.violations().1.iter().map(|it| it.invariant).collect()
     }
 
     #[test]

@@ -161,8 +161,9 @@ struct Place {
     term: u64,
 }
 
-/// The audit's memory.
-pub(crate) struct Books {
+/// Remembers the evidence so far, and the violations in it.
+#[derive(Default)]
+pub(crate) struct Auditor {
     pub(super) table: Table,
     refunds: HashMap<(u32, u8), RefundLine>,
     /// Refunds of a run, by the merchant's number.
@@ -198,37 +199,7 @@ pub(crate) struct Books {
     violation_count: u64,
 }
 
-impl Books {
-    /// Empty books.
-    pub(crate) fn new() -> Self {
-        Self {
-            table: Table::default(),
-            refunds: HashMap::new(),
-            refund_requests: HashMap::new(),
-            totals: HashMap::new(),
-            decided: HashMap::new(),
-            events: Vec::new(),
-            given_up: BTreeSet::new(),
-            merchants: Merchants::default(),
-            last: HashMap::new(),
-            later: HashMap::new(),
-            accounts: HashMap::new(),
-            is_direct: Vec::new(),
-            captures: BTreeMap::new(),
-            shares: BTreeMap::new(),
-            cards: Cards::default(),
-            late: Late::default(),
-            markers: HashMap::new(),
-            numbers: Numbers::default(),
-            shut: Shut::new(),
-            restored: Restored::default(),
-            due: Due::default(),
-            checked: Checked::default(),
-            violations: Vec::new(),
-            violation_count: 0,
-        }
-    }
-
+impl Auditor {
     /// Counts of the items that were checked.
     pub(crate) fn checked(&self) -> Checked {
         Checked { payments: self.table.len() as u64, ..self.checked }

@@ -2,11 +2,11 @@
 //!
 //! Pure. Tested with the books.
 
-use super::Books;
+use super::Auditor;
 use loadgen_common::number::{EXTERNAL, Number};
 use loadgen_simulators::native::book::Entry;
 
-impl Books {
+impl Auditor {
     /// A shard's first level record has this namespace.
     pub(crate) fn names_namespace(&mut self, shard: u16, namespace: u128) {
         if *self.numbers.namespace.get_or_insert(namespace) != namespace {

@@ -3,7 +3,7 @@
 //!
 //! Pure. Tested with the books.
 
-use super::Books;
+use super::Auditor;
 use crate::table::Payment;
 use loadgen_common::number::Number;
 use protocol::id::TransactionId;
@@ -20,7 +20,7 @@ pub(crate) struct Numbers {
     ordinals: HashMap<(u32, u32), u8>,
 }
 
-impl Books {
+impl Auditor {
     /// The shard's next payment has this id, unless ids would go back by that.
     pub(super) fn moves_ids(&mut self, shard: u16, first_id: u64) {
         let next = self.table.next_sequence(shard);

@@ -3,7 +3,7 @@
 //! Pure. Tested with the books.
 
 use super::bookings::CLOCK_SLACK_MS;
-use super::{Books, refund_key};
+use super::{Auditor, refund_key};
 use crate::log::{Ending, Fact, Line};
 use crate::table::State;
 use loadgen_common::number::{Number, REVERSAL_ORDINAL};
@@ -37,7 +37,7 @@ impl Share {
     }
 }
 
-impl Books {
+impl Auditor {
     pub(crate) fn share(&self, at: u32, ordinal: u8) -> Option<&Share> {
         self.shares.get(&at)?.iter().find(|share| share.ordinal == ordinal)
     }

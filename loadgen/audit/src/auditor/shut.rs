@@ -3,7 +3,7 @@
 //!
 //! Pure. Tested with the books.
 
-use super::Books;
+use super::Auditor;
 use crate::log::{Fact, Line};
 use crate::table::State;
 use loadgen_load::acks::Ack;
@@ -15,7 +15,7 @@ use std::collections::HashMap;
 /// when it is shut, both Unix milliseconds.
 pub(crate) type Shut = HashMap<[u8; 16], (u64, u64)>;
 
-impl Books {
+impl Auditor {
     /// The log shuts a number, or keeps it shut for longer.
     pub(crate) fn shut(&mut self, line: &Line<'_>) {
         let Fact::Shut { mch_id, out_trade_no, signed_ms, until_ms } = line.fact else { return };

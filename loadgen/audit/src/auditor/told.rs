@@ -2,7 +2,7 @@
 //!
 //! Each request is reconstructed from the plan; none is stored. Pure. Tested with the books.
 
-use super::{Books, refund_key};
+use super::{Auditor, refund_key};
 use crate::table::State;
 use loadgen_load::acks::{Ack, flag};
 use loadgen_load::plan::{Op, Plan};
@@ -68,7 +68,7 @@ pub(crate) fn final_state(ack: &Ack) -> State {
     }
 }
 
-impl Books {
+impl Auditor {
     /// Takes an acknowledgement of a run.
     #[cfg(test)]
     pub(crate) fn ack(&mut self, run: &Run, ack: &Ack) {

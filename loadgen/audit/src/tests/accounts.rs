@@ -8,8 +8,8 @@ fn questions_go_to_the_account_that_the_record_names() {
     let broken = |named: &str, kind: u8, ordinal: u8, asked: &str| {
         let mut history = History::paid();
         history.refunded(1, &history.refund_number(), history.refund_amount());
-        history.books.names_account(0, 1, named);
-        history.books.asked(Number::new(history.digest(), kind, ordinal), asked);
+        history.auditor.names_account(0, 1, named);
+        history.auditor.asked(Number::new(history.digest(), kind, ordinal), asked);
         history.broken()
     };
     assert_eq!(broken("19", b'P', 1, "19"), CLEAN);
@@ -28,7 +28,7 @@ fn who_paid_has_paid_or_gets_his_money_back() {
     let late = |shown: bool, refund: Option<(Ending, ChannelStatus)>| {
         let mut history = History::new();
         history.begin();
-        history.books.names_account(0, 1, "19");
+        history.auditor.names_account(0, 1, "19");
         if shown {
             history.record(Fact::Awaiting);
         }
@@ -93,7 +93,7 @@ fn the_offer_of_a_retry_does_not_count_for_the_abandoned_order() {
     let retried = |shown: bool, operation, status| {
         let mut history = History::new();
         history.begin();
-        history.books.names_account(0, 1, "19");
+        history.auditor.names_account(0, 1, "19");
         if shown {
             history.record(Fact::Offered);
         }
@@ -118,9 +118,9 @@ fn exactly_the_attempts_with_an_account_have_the_namespace() {
         [("19", 7, true), ("", 0, true), ("19", 0, false), ("", 7, false)]
     {
         let mut history = History::new();
-        history.books.names_namespace(2, 7);
+        history.auditor.names_namespace(2, 7);
         history.begin();
-        history.books.names_account(0, 1, account);
+        history.auditor.names_account(0, 1, account);
         history.end(1, Ending::Succeeded, false);
         let sent = (u128::from_be_bytes(history.digest()) ^ mask).to_be_bytes();
         let entry = Entry {
@@ -134,7 +134,7 @@ fn exactly_the_attempts_with_an_account_have_the_namespace() {
             currency: *b"CNY",
             at_ms: AT_US / 1_000,
         };
-        history.books.provider_entry(&entry);
+        history.auditor.provider_entry(&entry);
         assert_eq!(history.broken().is_empty(), is_clean, "{account:?} {mask}");
     }
 }
@@ -154,7 +154,7 @@ fn a_charge_that_needs_no_offer_never_counts_as_unseen() {
             "amount": history.amount(), "currency": "CNY",
         });
         history.records += 1;
-        history.books.record(&crate::log::parse(&begin.to_string()).unwrap());
+        history.auditor.record(&crate::log::parse(&begin.to_string()).unwrap());
         history.end(1, Ending::Void, true);
         history.record(Fact::Attempt(2));
         history.end(2, Ending::Succeeded, false);

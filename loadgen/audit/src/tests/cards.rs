@@ -9,8 +9,8 @@ impl History {
     fn by_card(ending: Ending, all: &[Did]) -> Self {
         let mut history = Self::new();
         history.begin();
-        history.books.names_account(0, 1, "SHOP/T1/5411");
-        history.books.cards.note((7, AT_US), 0, 1, None);
+        history.auditor.names_account(0, 1, "SHOP/T1/5411");
+        history.auditor.cards.note((7, AT_US), 0, 1, None);
         if ending == Ending::Reversed {
             history.record(Fact::Cancel(Cancel::GaveUp));
         }
@@ -33,7 +33,7 @@ impl History {
             reference: String::new(),
         };
         change(&mut terms);
-        self.books.host_entry(&Entry::Booking { at_ms: AT_US / 1_000, did, terms });
+        self.auditor.host_entry(&Entry::Booking { at_ms: AT_US / 1_000, did, terms });
     }
 }
 
@@ -62,7 +62,7 @@ fn a_booking_needs_its_trace_number_and_its_terminal_in_the_log() {
     let broken = |change: fn(&mut Terms)| {
         let mut history = History::by_card(Ending::Succeeded, &[Heard, Approved]);
         history.begin_refund(1, history.amount(), "back");
-        history.books.cards.note((19, AT_US), 0, 1, Some(1));
+        history.auditor.cards.note((19, AT_US), 0, 1, Some(1));
         history.record(Fact::RefundEnd { ordinal: 1, ending: Ending::Succeeded });
         history.at_host(Approved, |terms| {
             terms.refund = Some(Name { trace: 19, time: 0 });
@@ -79,7 +79,7 @@ fn a_booking_needs_its_trace_number_and_its_terminal_in_the_log() {
 #[test]
 fn a_breach_of_the_protocol_is_a_violation() {
     let (mut history, sender, breach) = (History::paid(), String::new(), String::new());
-    history.books.host_entry(&Entry::Breach { at_ms: 0, sender, breach });
+    history.auditor.host_entry(&Entry::Breach { at_ms: 0, sender, breach });
     assert_eq!(history.broken(), [26]);
 }
 
@@ -89,7 +89,7 @@ fn an_adopted_card_payment_explains_one_lost_purchase_and_refund() {
         let mut history = History { adopted: Some(1), ..History::new() };
         history.record(Fact::Restored);
         history.begin();
-        history.books.names_account(0, 1, "SHOP/T1/5411");
+        history.auditor.names_account(0, 1, "SHOP/T1/5411");
         history.end(1, Ending::Succeeded, false);
         history.begin_refund(1, history.amount(), "back");
         history.record(Fact::RefundEnd { ordinal: 1, ending: Ending::Succeeded });

@@ -27,7 +27,7 @@ impl History {
     }
 
     fn with(mut self, events: &[Ack]) -> Vec<u8> {
-        events.iter().for_each(|event| self.books.ack(&self.run, event));
+        events.iter().for_each(|event| self.auditor.ack(&self.run, event));
         self.broken()
     }
 }
@@ -51,8 +51,8 @@ fn rule_14_events_that_come_twice_or_in_another_order_are_clean() {
 fn rule_14_every_final_payment_has_its_event_once_the_end_was_waited_for() {
     assert_eq!(History::notified().broken(), [14]);
     let mut early = History::notified();
-    early.books.finish(true, EventsDue::None);
-    assert_eq!(early.books.violations().0, 0);
+    early.auditor.finish(true, EventsDue::None);
+    assert_eq!(early.auditor.violations().0, 0);
     // The run did not subscribe to events.
     let mut silent = History::paid();
     silent.told(OrderState::Paid);
@@ -66,12 +66,12 @@ fn rule_14_a_final_refund_has_its_event_when_the_sites_hold_none_back() {
         let (number, amount) = (history.refund_number(), history.refund_amount());
         history.refunded(1, &number, amount);
         let (first, second) = (history.event(1), history.refund_event(2));
-        history.books.ack(&history.run, &first);
+        history.auditor.ack(&history.run, &first);
         if refund {
-            history.books.ack(&history.run, &second);
+            history.auditor.ack(&history.run, &second);
         }
-        history.books.finish(true, due);
-        history.books.violations().0
+        history.auditor.finish(true, due);
+        history.auditor.violations().0
     };
     assert_eq!((with(true, EventsDue::All), with(false, EventsDue::All)), (0, 1));
     assert_eq!(with(false, EventsDue::Payments), 0, "it may have ended after the run");
@@ -144,7 +144,7 @@ fn rule_14_an_id_stands_for_one_outcome_and_an_outcome_for_one_id() {
     // Of a payment that never was.
     let mut history = History::of(Params { notify: true, ..params() });
     let event = history.event(1);
-    history.books.ack(&history.run, &event);
+    history.auditor.ack(&history.run, &event);
     assert_eq!(history.broken(), [14]);
 }
 
@@ -209,10 +209,10 @@ fn rule_14_what_ended_after_its_run_has_an_event_only_where_the_sites_hold_none_
         let flags = if later { flag::REQUERY } else { 0 };
         let ack = Ack { flags, ..history.ack(history.k, Code::Ok, OrderState::Paid.wire()) };
         let unknown = Ack { flags: flag::UNKNOWN, ..history.ack(history.k, Code::Ok, 0) };
-        history.books.ack(&history.run, &unknown);
-        history.books.ack(&history.run, &ack);
-        history.books.finish(true, due);
-        history.books.violations().0
+        history.auditor.ack(&history.run, &unknown);
+        history.auditor.ack(&history.run, &ack);
+        history.auditor.finish(true, due);
+        history.auditor.violations().0
     };
     assert_eq!((found(true, EventsDue::Payments), found(false, EventsDue::Payments)), (0, 1));
     assert_eq!((found(true, EventsDue::All), found(false, EventsDue::All)), (1, 1));

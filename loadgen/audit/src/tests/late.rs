@@ -55,7 +55,7 @@ impl History {
         let plan = &self.run.plan;
         let n = (0..LOOKED_AT).find(|n| plan.op(*n) == op && plan.target(*n) == self.k).unwrap();
         let ack = self.ack(n, Code::Ok, state.wire());
-        self.books.ack(&self.run, &ack);
+        self.auditor.ack(&self.run, &ack);
     }
 }
 
@@ -140,7 +140,7 @@ fn rule_16_a_payment_may_wait_for_its_payer_until_it_expires_or_is_cancelled() {
             history.confirmed(Op::Close, OrderState::WaitPayer);
         }
         // Advances the audit's time, as another payment's refund in the ledger would.
-        history.books.late.passes(at_ms);
+        history.auditor.late.passes(at_ms);
         history.broken()
     };
     assert_eq!(waits(EXPIRE_MS - 1, false), CLEAN);
@@ -194,13 +194,13 @@ fn operators_pay_an_order_that_had_only_expired_from_level_5_on() {
         [(5, true, State::Paid), (4, true, State::Processing), (5, false, State::Processing)]
     {
         let mut history = History::waiting();
-        history.books.merchants.level(history.books.table.get(0).shard, level);
+        history.auditor.merchants.level(history.auditor.table.get(0).shard, level);
         if offered {
             history.record(Fact::Offered);
         }
         history.record(Fact::Cancel(Cancel::Expired));
         history.end(1, Ending::Manual, false);
         history.record(Fact::Decided { attempt: 1, moved: true, amount: 0, gives_back: false });
-        assert_eq!(history.books.table.get(0).state, state, "level {level}, offer: {offered}");
+        assert_eq!(history.auditor.table.get(0).state, state, "level {level}, offer: {offered}");
     }
 }

@@ -54,7 +54,7 @@ impl History {
             end: (0, entry::State::Success),
         };
         let charge = Number::new(self.digest(), b'P', 1);
-        self.books.share_entry(charge, &share);
+        self.auditor.share_entry(charge, &share);
     }
 }
 

@@ -39,13 +39,13 @@ impl History {
 
     /// What is found in books with these lines, and the violations that they add.
     fn read(&mut self, lines: &[Value], booked: Option<&[u64]>) -> (Found, Vec<String>) {
-        let before = self.books.violations().1.len();
-        let mut reading = self.books.open_lines("site-1", booked.map(<[u64]>::to_vec));
+        let before = self.auditor.violations().1.len();
+        let mut reading = self.auditor.open_lines("site-1", booked.map(<[u64]>::to_vec));
         for line in lines {
-            self.books.line(&mut reading, &serde_json::from_str(&line.to_string()).unwrap());
+            self.auditor.line(&mut reading, &serde_json::from_str(&line.to_string()).unwrap());
         }
-        let found = self.books.close_lines(reading);
-        let new = &self.books.violations().1[before..];
+        let found = self.auditor.close_lines(reading);
+        let new = &self.auditor.violations().1[before..];
         assert!(new.iter().all(|violation| violation.invariant == 25));
         (found, new.iter().map(|violation| violation.detail.clone()).collect())
     }
@@ -67,7 +67,7 @@ fn true_lines_pass_in_any_order_and_are_added_up() {
     assert_eq!((found.lines, found.tags_unknown, found.unwritten, wrong.len()), (2, 1, 0, 0));
     let (paid, refunded) = (history.amount(), history.refund_amount());
     let total = Total { lines: 2, paid, refunded, net: paid - refunded };
-    assert_eq!(history.books.totals_due(), [("CNY".to_owned(), total)].into());
+    assert_eq!(history.auditor.totals_due(), [("CNY".to_owned(), total)].into());
 }
 
 #[test]

@@ -13,7 +13,7 @@ mod several_sites;
 mod shut;
 
 use super::EventsDue;
-use super::auditor::Books;
+use super::auditor::Auditor;
 use super::auditor::told::Run;
 use super::limits::Limits;
 use super::log::{Ending, Fact, Line, Mode, Status};
@@ -32,7 +32,7 @@ const AT_US: u64 = 1_000_000_000;
 /// A history of one payment and its refund request, told by all witnesses.
 struct History {
     run: Run,
-    books: Books,
+    auditor: Auditor,
     records: u64,
     mode: Mode,
     adopted: Option<u8>,
@@ -50,7 +50,15 @@ impl History {
         let run = Run::new(Plan::new(params).unwrap()).unwrap();
         let refund = (0..10_000).find(|n| run.plan.op(*n) == Op::Refund).unwrap();
         let k = run.plan.target(refund);
-        Self { run, books: Books::new(), records: 0, mode: Mode::Charge, adopted: None, refund, k }
+        Self {
+            run,
+            auditor: Auditor::default(),
+            records: 0,
+            mode: Mode::Charge,
+            adopted: None,
+            refund,
+            k,
+        }
     }
 
     /// Paid by the first attempt, all witnesses agreeing, not yet acknowledged.
@@ -85,7 +93,7 @@ impl History {
             account: "",
             trace: 0,
         };
-        self.books.record(&line);
+        self.auditor.record(&line);
     }
 
     fn begin(&mut self) {
@@ -125,7 +133,7 @@ impl History {
             account: "",
             trace: 0,
         };
-        self.books.record(&line);
+        self.auditor.record(&line);
     }
 
     fn digest(&self) -> [u8; 16] {
@@ -177,7 +185,7 @@ impl History {
         at_ms: u64,
     ) {
         let digest = self.run.digest(self.k);
-        self.books.entry(&Entry {
+        self.auditor.entry(&Entry {
             operation,
             charge: Number::new(digest, b'P', attempt),
             refund: (ordinal > 0).then_some(Number::new(digest, b'R', ordinal)),
@@ -209,18 +217,18 @@ impl History {
 
     fn told(&mut self, state: OrderState) {
         let ack = self.ack(self.k, Code::Ok, state.wire());
-        self.books.ack(&self.run, &ack);
+        self.auditor.ack(&self.run, &ack);
     }
 
     fn told_refund(&mut self, state: RefundState, amount: i64) {
         let ack = Ack { amount, ..self.ack(self.refund, Code::Ok, state.wire()) };
-        self.books.ack(&self.run, &ack);
+        self.auditor.ack(&self.run, &ack);
     }
 
     /// The rules found broken after everything had time to settle.
     fn broken(mut self) -> Vec<u8> {
-        self.books.finish(true, EventsDue::All);
-        let (count, violations) = self.books.violations();
+        self.auditor.finish(true, EventsDue::All);
+        let (count, violations) = self.auditor.violations();
         assert_eq!(count, violations.len() as u64);
         let mut rules: Vec<u8> = violations.iter().map(|violation| violation.invariant).collect();
         rules.sort_unstable();
@@ -242,8 +250,8 @@ fn a_clean_history_passes() {
     history.told_refund(RefundState::Processing, amount);
     history.told_refund(RefundState::Success, amount);
     let unknown = Ack { flags: flag::UNKNOWN, ..history.ack(history.k, Code::Ok, 0) };
-    history.books.ack(&history.run, &unknown);
-    let checked = history.books.checked();
+    history.auditor.ack(&history.run, &unknown);
+    let checked = history.auditor.checked();
     assert_eq!((checked.payments, checked.refunds, checked.acks, checked.unknown), (1, 1, 6, 1));
     assert_eq!(history.broken(), CLEAN);
 }
@@ -305,7 +313,7 @@ fn records_of_another_replica_are_not_counted_twice() {
     history.records = 0;
     history.begin();
     history.end(1, Ending::Succeeded, false);
-    assert_eq!(history.books.checked().records, 2);
+    assert_eq!(history.auditor.checked().records, 2);
     assert_eq!(history.broken(), CLEAN);
 }
 
@@ -393,7 +401,7 @@ fn rule_3_the_amount_is_what_was_asked() {
     let mut history = History::paid();
     let mut ack = history.ack(history.k, Code::Ok, OrderState::Paid.wire());
     ack.amount += 1;
-    history.books.ack(&history.run, &ack);
+    history.auditor.ack(&history.run, &ack);
     assert_eq!(history.broken(), [3]);
 }
 
@@ -406,12 +414,12 @@ fn rule_4_answers_never_change() {
     let mut history = History::paid();
     history.told(OrderState::Paid);
     let requery = Ack { flags: flag::REQUERY, ..history.ack(history.k, Code::OrderNotFound, 0) };
-    history.books.ack(&history.run, &requery);
+    history.auditor.ack(&history.run, &requery);
     assert_eq!(history.broken(), [4]);
     let mut history = History::paid();
     let other = TransactionId::new(2, 9).as_u64();
     let ack = Ack { transaction: other, ..history.ack(history.k, Code::Ok, 3) };
-    history.books.ack(&history.run, &ack);
+    history.auditor.ack(&history.run, &ack);
     assert_eq!(history.broken(), [4]);
 }
 
@@ -420,10 +428,10 @@ fn rule_5_a_used_number_with_other_content_is_refused() {
     let mut history = History::paid();
     let conflict = (0..100_000).find(|n| history.run.plan.op(*n) == Op::Conflict).unwrap();
     let refused = history.ack(conflict, Code::IdempotencyConflict, 0);
-    history.books.ack(&history.run, &refused);
-    assert_eq!(history.books.violations().0, 0);
+    history.auditor.ack(&history.run, &refused);
+    assert_eq!(history.auditor.violations().0, 0);
     let accepted = history.ack(conflict, Code::Ok, OrderState::Paid.wire());
-    history.books.ack(&history.run, &accepted);
+    history.auditor.ack(&history.run, &accepted);
     assert_eq!(history.broken(), [5]);
 }
 
@@ -527,8 +535,8 @@ fn rules_16_and_17_everything_ends() {
     assert_eq!(history.broken(), [17]);
     let mut history = History::new();
     history.begin();
-    history.books.finish(false, EventsDue::None);
-    assert_eq!(history.books.violations().0, 0, "unfinished is fine when not settled");
+    history.auditor.finish(false, EventsDue::None);
+    assert_eq!(history.auditor.violations().0, 0, "unfinished is fine when not settled");
 }
 
 #[test]
@@ -539,7 +547,7 @@ fn rule_20_the_books_agree() {
     assert_eq!(history.broken(), [9, 20]);
     let mut history = History::paid();
     history.refunded(1, "R1", 7);
-    let sums = history.books.finish(true, EventsDue::All);
+    let sums = history.auditor.finish(true, EventsDue::All);
     assert_eq!((sums.log_refunded, sums.channel_refunded), (7, 7));
     assert_eq!(sums.log_paid, sums.channel_charged);
 }
@@ -586,7 +594,7 @@ fn rule_3_what_was_accepted_is_what_was_asked_even_when_no_answer_came() {
     history.end(1, Ending::Succeeded, false);
     history.charge(1, ChannelStatus::Success, amount);
     let unknown = Ack { flags: flag::UNKNOWN, ..history.ack(history.k, Code::Ok, 0) };
-    history.books.ack(&history.run, &unknown);
+    history.auditor.ack(&history.run, &unknown);
     assert_eq!(history.broken(), [3]);
     let mut history = History::new();
     let amount = history.amount();
@@ -602,9 +610,9 @@ fn rule_6_money_that_was_said_to_be_given_back_is_in_the_log() {
     history.refunded(1, "R1", 7);
     let paid = history.ack(history.k, Code::Ok, OrderState::Paid.wire());
     let (fits, more) = (Ack { refunded: 7, ..paid }, Ack { refunded: 8, ..paid });
-    history.books.ack(&history.run, &fits);
-    assert_eq!(history.books.violations().0, 0);
-    history.books.ack(&history.run, &more);
+    history.auditor.ack(&history.run, &fits);
+    assert_eq!(history.auditor.violations().0, 0);
+    history.auditor.ack(&history.run, &more);
     assert_eq!(history.broken(), [6]);
 }
 
@@ -658,12 +666,12 @@ fn rule_12_a_term_never_falls() {
     let mut history = History::new();
     history.records = 3;
     for (index, term) in [(1, 1), (2, 3), (3, 3)] {
-        history.books.record(&line(index, term));
+        history.auditor.record(&line(index, term));
     }
-    assert_eq!(history.books.violations().0, 0);
-    history.books.record(&line(4, 2));
-    history.books.record(&line(5, 3));
-    assert_eq!(history.books.violations().0, 1);
+    assert_eq!(history.auditor.violations().0, 0);
+    history.auditor.record(&line(4, 2));
+    history.auditor.record(&line(5, 3));
+    assert_eq!(history.auditor.violations().0, 1);
     assert_eq!(history.broken(), [12]);
 }
 
@@ -687,7 +695,7 @@ fn rule_13_nobody_pays_who_may_not() {
             account: "",
             trace: 0,
         };
-        history.books.record(&record);
+        history.auditor.record(&record);
         history.records = 1;
         history.begin();
         history.end(1, Ending::Declined, false);
@@ -712,7 +720,7 @@ fn rule_15_no_card_number_in_a_text() {
         account: "",
         trace: 0,
     };
-    history.books.record(&line);
+    history.auditor.record(&line);
     assert_eq!(history.broken(), [15]);
 }
 
@@ -748,12 +756,12 @@ fn rule_13_a_bad_signature_leaves_no_payment() {
     let mut history = History::of(all_kinds());
     let bad = (0..100_000).find(|n| history.run.plan.op(*n) == Op::BadSignature).unwrap();
     let refused = Ack { transaction: 0, ..history.ack(bad, Code::BadSignature, 0) };
-    history.books.ack(&history.run, &refused);
-    assert_eq!(history.books.violations().0, 0);
+    history.auditor.ack(&history.run, &refused);
+    assert_eq!(history.auditor.violations().0, 0);
     history.k = bad;
     history.begin();
     history.end(1, Ending::Declined, false);
-    history.books.ack(&history.run, &refused);
+    history.auditor.ack(&history.run, &refused);
     assert_eq!(history.broken(), [13]);
 }
 
@@ -771,15 +779,15 @@ fn a_close_that_came_too_late_tells_the_truth() {
     history.charge(1, ChannelStatus::Success, history.amount());
     let early = Ack { transaction: 0, ..history.ack(close, Code::OrderNotFound, 0) };
     history.told(OrderState::Paid);
-    history.books.ack(&history.run, &early);
+    history.auditor.ack(&history.run, &early);
     let late = history.ack(close, Code::OrderPaid, OrderState::Paid.wire());
-    history.books.ack(&history.run, &late);
-    assert_eq!(history.books.violations().0, 0);
+    history.auditor.ack(&history.run, &late);
+    assert_eq!(history.auditor.violations().0, 0);
     let mut lied = History::of(all_kinds());
     lied.k = history.k;
     lied.begin();
     lied.end(1, Ending::Declined, false);
-    lied.books.ack(&lied.run, &late);
+    lied.auditor.ack(&lied.run, &late);
     assert!(lied.broken().contains(&6));
     assert_eq!(history.broken(), CLEAN);
 }

@@ -18,11 +18,11 @@ impl History {
     fn books_refund(&mut self, refund_no: &str) {
         let refund = Number::parse_text(refund_no.as_bytes());
         self.books_refund_as(refund);
-        self.books.asked(refund.unwrap(), "19");
+        self.auditor.asked(refund.unwrap(), "19");
     }
 
     fn books_refund_as(&mut self, refund: Option<Number>) {
-        self.books.entry(&Entry {
+        self.auditor.entry(&Entry {
             operation: kind::REFUND,
             charge: Number::new(self.digest(), b'P', 1),
             refund,
@@ -40,7 +40,7 @@ impl History {
 fn the_service_must_know_a_refund_by_the_number_that_its_record_names() {
     let broken = |logged: &[&str], booked: &[&str]| {
         let mut history = History::paid();
-        history.books.names_account(0, 1, "19");
+        history.auditor.names_account(0, 1, "19");
         for (ordinal, tail) in (1..).zip(logged) {
             history.logs_hashed(ordinal, &history.refund_no(tail));
         }
@@ -66,7 +66,7 @@ fn ids_move_only_ahead_and_only_for_later_payments() {
         history.charge(1, ChannelStatus::Success, history.amount());
         let ack = history.ack(history.k, Code::Ok, OrderState::Paid.wire());
         let transaction = TransactionId::new(2, told).as_u64();
-        history.books.ack(&history.run, &Ack { transaction, ..ack });
+        history.auditor.ack(&history.run, &Ack { transaction, ..ack });
         history.broken()
     };
     assert_eq!(broken(&[100, 300], &[700], 300), CLEAN);

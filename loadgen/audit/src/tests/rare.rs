@@ -11,7 +11,7 @@ impl History {
         let text = format!(
             r#"{{"shard":2,"index":{index},"term":1,"record":0,"at_us":{at_us},"sequence":1,{rest}}}"#
         );
-        self.books.record(&log::parse(&text).unwrap());
+        self.auditor.record(&log::parse(&text).unwrap());
     }
 
     /// Attempts up to `last` have begun, all before it declined by log and channel.
@@ -87,7 +87,7 @@ fn rules_3_and_8_follow_the_amount_that_operators_say_moved() {
     for moved in [asked - 1, asked + 1] {
         let tell = |mut history: History, state: OrderState, amount: i64| {
             let ack = Ack { amount, ..history.ack(history.k, Code::Ok, state.wire()) };
-            history.books.ack(&history.run, &ack);
+            history.auditor.ack(&history.run, &ack);
             history.broken()
         };
         let paid = || other_money(moved, moved, false);
@@ -200,13 +200,13 @@ impl Expiring {
 
     /// A record, so many milliseconds before or after it expires.
     fn at(&mut self, ms: i64, rest: &str) {
-        let History { records, books, .. } = &mut self.0;
+        let History { records, auditor, .. } = &mut self.0;
         *records += 1;
         let at_us = (Self::EXPIRE_MS.checked_add_signed(ms).unwrap()) * 1_000;
         let text = format!(
             r#"{{"shard":2,"index":{records},"term":1,"record":0,"at_us":{at_us},"sequence":1,{rest}}}"#
         );
-        books.record(&log::parse(&text).unwrap());
+        auditor.record(&log::parse(&text).unwrap());
     }
 
     /// The rules found broken when the gateway was told this.
@@ -362,7 +362,7 @@ fn rule_9_a_refund_is_of_its_payments_charge_and_currency() {
             at_ms: AT_US / 1_000 + 1,
         };
         doctor(&mut entry);
-        history.books.entry(&entry);
+        history.auditor.entry(&entry);
         history.broken()
     };
     assert_eq!(broken(|_| {}), CLEAN);
@@ -386,10 +386,10 @@ fn rules_4_and_6_what_a_refusal_tells_of_a_payment_is_held_to_the_log() {
     let refused = |state: OrderState| history.ack(reverse, Code::HasRefund, state.wire());
     let (right, wrong) = (refused(OrderState::Paid), refused(OrderState::Closed));
     let nothing = Ack { transaction: 0, amount: 0, ..refused(OrderState::None) };
-    history.books.ack(&history.run, &right);
-    history.books.ack(&history.run, &nothing);
-    assert_eq!(history.books.violations().0, 0);
-    history.books.ack(&history.run, &wrong);
+    history.auditor.ack(&history.run, &right);
+    history.auditor.ack(&history.run, &nothing);
+    assert_eq!(history.auditor.violations().0, 0);
+    history.auditor.ack(&history.run, &wrong);
     let found = history.broken();
     assert!(found.contains(&4) && found.contains(&6), "{found:?}");
 }
@@ -411,8 +411,8 @@ fn an_orphan_that_is_on_its_way_back_is_clean_until_everything_had_time_to_end()
         }
         history.charge(1, ChannelStatus::Success, amount);
         history.charge(2, ChannelStatus::Success, amount);
-        history.books.finish(settled, EventsDue::None);
-        history.books.violations().0 > 0
+        history.auditor.finish(settled, EventsDue::None);
+        history.auditor.violations().0 > 0
     };
     let manual = Some(Ending::Manual);
     assert!(!found(true, None, false) && !found(true, manual, false));

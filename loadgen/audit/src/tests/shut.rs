@@ -24,13 +24,13 @@ impl History {
             account: "",
             trace: 0,
         };
-        self.books.record(&line);
+        self.auditor.record(&line);
     }
 
     /// The payment is told to be closed though none exists.
     fn told_shut(&mut self) {
         let ack = Ack { transaction: 0, ..self.ack(self.k, Code::Ok, OrderState::Closed.wire()) };
-        self.books.ack(&self.run, &ack);
+        self.auditor.ack(&self.run, &ack);
     }
 
     /// It begins and is declined, at this moment.
@@ -64,7 +64,7 @@ impl History {
             account: "",
             trace: 0,
         };
-        self.books.record(&line);
+        self.auditor.record(&line);
         self.end(1, Ending::Declined, false);
     }
 }

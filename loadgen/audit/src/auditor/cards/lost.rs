@@ -1,7 +1,7 @@
 //! Card purchases and refunds whose trace numbers a restore has lost. They are matched by terminal
 //! and amount, and each record explains only one of them.
 
-use super::{Attempt, Books, CLOCK_SLACK_MS, Cards, Did, Terms, Traced};
+use super::{Attempt, Auditor, CLOCK_SLACK_MS, Cards, Did, Terms, Traced};
 use crate::table::Charge;
 use protocol::code::RefundState;
 use std::collections::HashMap;
@@ -19,7 +19,7 @@ impl Cards {
     }
 }
 
-impl Books {
+impl Auditor {
     pub(super) fn may_be_lost(&self, terms: &Terms, at_ms: u64) -> bool {
         self.restored.since_ms.is_some_and(|since_ms| at_ms <= since_ms + CLOCK_SLACK_MS)
             && !terms.is_authorisation
