@@ -4,8 +4,9 @@
 
 use super::AUDIT;
 use super::auditor::Auditor;
-use super::auditor::lines::{BOOKED, Found, Total};
+use super::auditor::lines::{Found, Total};
 use super::log::{self, Source};
+use crate::rule::Rule;
 use loadgen_common::{Failure, Watch};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -116,7 +117,7 @@ fn read(
     let Err(failure) = exported else { return Ok(auditor.close_lines(reading)) };
     // A running site may replace a file while it is read.
     if is_at_rest {
-        auditor.about_log(BOOKED, format!("books of {}: {}", name(data), failure.message));
+        auditor.about_log(Rule::Books, format!("books of {}: {}", name(data), failure.message));
     }
     Ok(unchecked(data, &failure.message))
 }

@@ -15,6 +15,7 @@ mod kept;
 mod limits;
 mod log;
 mod merge;
+mod rule;
 mod table;
 mod tally;
 #[cfg(test)]
@@ -186,7 +187,7 @@ impl Audit {
         for violation in self.violations.iter().take(PRINTED_MAX) {
             println!(
                 "  rule {:>2}: {} [{}]",
-                violation.invariant, violation.detail, violation.payment
+                violation.invariant as u8, violation.detail, violation.payment
             );
         }
     }

@@ -6,12 +6,11 @@
 //! site was never committed and proves nothing. A chain value stands for a block's content and all
 //! before it; `payswitch log verify` checks it against the bytes. Pure. Tested on doctored logs.
 
-use super::auditor::{Auditor, SITES_DIFFER};
+use super::auditor::Auditor;
+use crate::rule::Rule;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// The rule against lost acknowledgements: a majority of sites holds every committed block.
-const LOST: u8 = 6;
 /// First half of a chain value: enough to tell blocks apart.
 type Chain = [u8; 16];
 
@@ -198,14 +197,14 @@ fn judge(sites: &[SiteLog], shard: u16, choice: Choice, at_rest: bool, auditor: 
                 "shard {shard}: site {number} reports block {commit} as committed, but a \
                  majority has only {committed}"
             );
-            auditor.about_log(LOST, detail);
+            auditor.about_log(Rule::Durable, detail);
         }
         let falls = view.blocks.windows(2).position(|pair| pair[1].term < pair[0].term);
         if let Some(fall) = falls {
             let index = view.base + fall as u64 + 2;
             let detail =
                 format!("shard {shard}: the term decreases at block {index} of site {number}");
-            auditor.about_log(SITES_DIFFER, detail);
+            auditor.about_log(Rule::LogIntact, detail);
         }
         if let Some(index) = differs(&sites[choice.site], view, shard, choice.committed) {
             let detail = format!(
@@ -213,7 +212,7 @@ fn judge(sites: &[SiteLog], shard: u16, choice: Choice, at_rest: bool, auditor: 
                  of site {}",
                 choice.site + 1
             );
-            auditor.about_log(SITES_DIFFER, detail);
+            auditor.about_log(Rule::LogIntact, detail);
         }
         // Committed or not: one leader of a term writes one block per index. Where the
         // chosen site has the same, nothing is kept.
@@ -234,7 +233,7 @@ fn judge(sites: &[SiteLog], shard: u16, choice: Choice, at_rest: bool, auditor: 
                         block.term,
                         other + 1
                     );
-                    auditor.about_log(SITES_DIFFER, detail);
+                    auditor.about_log(Rule::LogIntact, detail);
                     break;
                 }
                 Some(_) => {}
@@ -284,7 +283,7 @@ mod tests {
     }
 
     /// Site and committed block of shard 4, and the rules found broken.
-    fn merged(sites: &[SiteLog]) -> (Choice, Vec<u8>) {
+    fn merged(sites: &[SiteLog]) -> (Choice, Vec<Rule>) {
         let mut auditor = Auditor::default();
         let merged = Merged::new(sites, true, &mut auditor);
         let choice = merged.choices[&4];
@@ -292,7 +291,7 @@ mod tests {
         (choice, violations.iter().map(|violation| violation.invariant).collect())
     }
 
-    const CLEAN: Vec<u8> = Vec::new();
+    const CLEAN: Vec<Rule> = Vec::new();
 
     #[test]
     fn what_most_sites_hold_counts_and_a_shorter_log_is_no_violation() {
@@ -338,7 +337,7 @@ mod tests {
             log(&[(1, 1, 1), (2, 2, 8), (3, 2, 9)], 3),
             log(&[(1, 1, 1), (2, 2, 8), (3, 2, 9)], 2),
         ];
-        assert_eq!(merged(&sites).1, [SITES_DIFFER]);
+        assert_eq!(merged(&sites).1, [Rule::LogIntact]);
     }
 
     #[test]
@@ -349,22 +348,22 @@ mod tests {
         let mut other = same.to_vec();
         other.push((3, 1, 4));
         let sites = [log(&same, 2), log(&one, 2), log(&other, 2)];
-        assert_eq!(merged(&sites).1, [SITES_DIFFER]);
+        assert_eq!(merged(&sites).1, [Rule::LogIntact]);
         let sites = [log(&one, 2), log(&same, 2), log(&other, 2)];
-        assert_eq!(merged(&sites).1, [SITES_DIFFER]);
+        assert_eq!(merged(&sites).1, [Rule::LogIntact]);
     }
 
     #[test]
     fn a_falling_term_is_found() {
         let sites = [log(&[(1, 2, 1), (2, 1, 2)], 0), log(&[(1, 2, 1)], 0)];
-        assert_eq!(merged(&sites).1, [SITES_DIFFER]);
+        assert_eq!(merged(&sites).1, [Rule::LogIntact]);
     }
 
     #[test]
     fn a_commit_that_most_sites_do_not_hold_is_a_loss() {
         let long = [(1, 1, 1), (2, 1, 2), (3, 1, 3)];
         let sites = [log(&long, 3), log(&long[..1], 1), log(&long[..2], 1)];
-        assert_eq!(merged(&sites), (Choice { site: 0, committed: 2 }, vec![LOST]));
+        assert_eq!(merged(&sites), (Choice { site: 0, committed: 2 }, vec![Rule::Durable]));
         let mut auditor = Auditor::default();
         Merged::new(&sites, false, &mut auditor);
         assert_eq!(auditor.violations().0, 0, "sites that still write may be ahead");

@@ -3,11 +3,9 @@
 //! Pure. Tested with the books.
 
 use super::Auditor;
+use crate::rule::Rule;
 use crate::table::Attempt;
 use loadgen_common::number::Number;
-
-/// The rule that a request to the wrong account violates.
-const WRONG_ACCOUNT: u8 = 23;
 
 impl Auditor {
     /// The log names the account of an attempt; native channels know none.
@@ -43,7 +41,7 @@ impl Auditor {
             let detail = format!(
                 "attempt {attempt} was sent to account {account}, but the log has {named:?}"
             );
-            self.about(WRONG_ACCOUNT, at, detail);
+            self.about(Rule::SameAccount, at, detail);
         }
     }
 }

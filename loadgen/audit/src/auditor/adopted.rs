@@ -5,6 +5,7 @@
 
 use super::Auditor;
 use super::bookings::CLOCK_SLACK_MS;
+use crate::rule::Rule;
 use crate::table::{ATTEMPTS_MAX, Attempt, Cancel, Charge};
 use loadgen_simulators::native::book::Entry;
 use protocol::channel::kind;
@@ -27,11 +28,9 @@ impl Restored {
 impl Auditor {
     pub(super) fn adopt(&mut self, at: u32, attempt: u8) {
         if self.restored.since_ms.is_none() {
-            self.about(
-                2,
-                at,
-                "the payment was imported from a provider, but there was no restore".to_owned(),
-            );
+            let detail =
+                "the payment was imported from a provider, but there was no restore".to_owned();
+            self.about(Rule::LoggedFirst, at, detail);
         }
         self.restored.adopted.insert(at, attempt);
         (1..attempt).for_each(|earlier| self.table.set_attempt(at, earlier, Attempt::Declined));
@@ -49,13 +48,10 @@ impl Auditor {
         if entry.at_ms > self.table.get(at).begun_ms + CLOCK_SLACK_MS {
             let is_first = self.table.charge(at, attempt) == Charge::None;
             if attempt <= adopted && entry.operation == kind::CHARGE && is_first {
-                self.about(
-                    1,
-                    at,
-                    format!(
-                        "attempt {attempt} was sent after the payment was imported from a provider"
-                    ),
+                let detail = format!(
+                    "attempt {attempt} was sent after the payment was imported from a provider"
                 );
+                self.about(Rule::OneCharge, at, detail);
             }
             return false;
         }

@@ -3,6 +3,7 @@
 //! Pure. Tested with the books.
 
 use super::{Auditor, ORPHAN_ORDINAL};
+use crate::rule::Rule;
 use crate::table::{Attempt, Cancel, Charge};
 use loadgen_common::number::{EXTERNAL, Number};
 use loadgen_simulators::native::book::Entry;
@@ -29,14 +30,14 @@ impl Auditor {
             }
             let detail =
                 format!("the provider recorded {}, but the log has no such payment", named(entry));
-            return self.violation(2, Some(digest), detail);
+            return self.violation(Rule::LoggedFirst, Some(digest), detail);
         };
         let ordinal = entry.charge.ordinal;
         let is_lost = self.precedes_adoption(at, entry);
         if self.table.attempt(at, ordinal) == Attempt::None {
             let detail =
                 format!("the provider recorded {}, but the log has no such attempt", named(entry));
-            return self.about(2, at, detail);
+            return self.about(Rule::LoggedFirst, at, detail);
         }
         let payment = self.table.get(at);
         let later = if ordinal > 1 { self.later.get(&(at, ordinal)).copied() } else { None };
@@ -46,7 +47,7 @@ impl Auditor {
         if is_cancel && !is_lost && payment.cancel == Cancel::None {
             let detail =
                 format!("the provider recorded {}, but the log has no cancellation", named(entry));
-            self.about(2, at, detail);
+            self.about(Rule::LoggedFirst, at, detail);
         }
         if !is_lost {
             self.judge_time(at, entry, begun_ms);
@@ -67,7 +68,7 @@ impl Auditor {
             let early_ms = begun_ms - entry.at_ms;
             let detail =
                 format!("{} reached the provider {early_ms} ms before it was logged", named(entry));
-            self.about(2, at, detail);
+            self.about(Rule::LoggedFirst, at, detail);
         }
     }
 
@@ -83,10 +84,11 @@ impl Auditor {
                 "the provider charged {}, but the payment's amount is {amount}",
                 entry.amount
             );
-            self.about(3, at, detail);
+            self.about(Rule::Outcome, at, detail);
         }
         if charged && was == Charge::Stands {
-            self.about(1, at, format!("attempt {number} was charged twice under the same ID"));
+            let detail = format!("attempt {number} was charged twice under the same ID");
+            self.about(Rule::OneCharge, at, detail);
         }
         if charged && !self.is_unseen(at, number) {
             self.charged(at, entry.at_ms);
@@ -108,17 +110,17 @@ impl Auditor {
         let Some((ordinal, line)) = found else {
             let detail =
                 format!("the provider recorded {}, but the log has no such refund", named(entry));
-            return self.about(9, at, detail);
+            return self.about(Rule::RefundOnce, at, detail);
         };
         let before = line.channel.replace(entry.status);
         let (amount, attempt, begun_ms) = (line.amount, line.attempt, line.begun_ms);
         self.judge_time(at, entry, begun_ms);
         if before == Some(ChannelStatus::Success) {
-            self.about(9, at, format!("refund {ordinal} moved money twice"));
+            self.about(Rule::RefundOnce, at, format!("refund {ordinal} moved money twice"));
         }
         if attempt != entry.charge.ordinal || refund.digest != entry.charge.digest {
             let detail = format!("refund {ordinal} was applied to the wrong charge");
-            self.about(9, at, detail);
+            self.about(Rule::RefundOnce, at, detail);
         }
         if entry.status != ChannelStatus::Success {
             return;
@@ -128,7 +130,7 @@ impl Auditor {
             let told = String::from_utf8_lossy(&entry.currency);
             let detail =
                 format!("the provider refunded {} {told} instead of {amount}", entry.amount);
-            self.about(9, at, detail);
+            self.about(Rule::RefundOnce, at, detail);
         }
         if ordinal > ORPHAN_ORDINAL {
             self.orphan_refund(at, attempt, entry.amount);
@@ -140,7 +142,8 @@ impl Auditor {
             let stands = self.table.charge(at, attempt) == Charge::Stands;
             let paid = if stands { self.counted(at) } else { 0 };
             if back > paid {
-                self.about(8, at, format!("the provider refunded {back} of {paid} paid"));
+                let detail = format!("the provider refunded {back} of {paid} paid");
+                self.about(Rule::RefundTotal, at, detail);
             }
         }
     }
@@ -153,7 +156,7 @@ impl Auditor {
         };
         if amount > charged {
             let detail = format!("the provider returned {amount} of {charged} charged");
-            self.about(8, at, detail);
+            self.about(Rule::RefundTotal, at, detail);
         }
         if amount >= charged && charged > 0 {
             self.table.set_charge(at, attempt, Charge::Undone);

@@ -5,12 +5,11 @@
 
 use super::Auditor;
 use crate::log::{Ending, Fact, Line};
+use crate::rule::Rule;
 use crate::table::{Attempt, Cancel, Charge};
 use loadgen_simulators::native::book::Entry;
 use protocol::channel::{ChannelStatus, kind};
 
-const ONE_CAPTURE: u8 = 28;
-const CAPTURE_OR_VOID: u8 = 29;
 const CAPTURE_ORDINAL: u8 = 101;
 
 /// What the log says about an authorisation's capture.
@@ -37,14 +36,13 @@ impl Auditor {
                 return true;
             }
             (Fact::Cancel(_) | Fact::End { .. }, Capture::Open(_)) => {
-                self.about(
-                    CAPTURE_OR_VOID,
-                    at,
-                    "the payment was cancelled or ended while its capture was pending".to_owned(),
-                );
+                let detail =
+                    "the payment was cancelled or ended while its capture was pending".to_owned();
+                self.about(Rule::CaptureOrVoid, at, detail);
             }
             (Fact::End { ending: Ending::Succeeded, .. } | Fact::Attempt(_), _) => {
-                self.about(ONE_CAPTURE, at, "an authorisation was treated as a charge".to_owned());
+                let detail = "an authorisation was treated as a charge".to_owned();
+                self.about(Rule::OneCapture, at, detail);
             }
             _ => {}
         }
@@ -59,9 +57,9 @@ impl Auditor {
                 "invalid capture of {amount} from {reserved} authorised; previous capture: \
                      {earlier:?}"
             );
-            self.about(ONE_CAPTURE, at, detail);
+            self.about(Rule::OneCapture, at, detail);
         } else if payment.cancel != Cancel::None || self.table.attempt(at, 1) != Attempt::Open {
-            self.about(CAPTURE_OR_VOID, at, "a capture began after the void".to_owned());
+            self.about(Rule::CaptureOrVoid, at, "a capture began after the void".to_owned());
         }
         self.captures.insert(at, Capture::Open(amount));
     }
@@ -91,14 +89,12 @@ impl Auditor {
                 return true;
             }
             (kind::CHARGE, Some(_)) | (kind::AUTHORISE, None) => {
-                self.about(
-                    ONE_CAPTURE,
-                    at,
-                    "a charge was treated as an authorisation, or vice versa".to_owned(),
-                );
+                let detail = "a charge was treated as an authorisation, or vice versa".to_owned();
+                self.about(Rule::OneCapture, at, detail);
             }
             (kind::REVERSE, Some(Capture::Open(_) | Capture::Succeeded(_))) => {
-                self.about(CAPTURE_OR_VOID, at, "a void was sent despite the capture".to_owned());
+                let detail = "a void was sent despite the capture".to_owned();
+                self.about(Rule::CaptureOrVoid, at, detail);
             }
             _ => {}
         }
@@ -113,7 +109,7 @@ impl Auditor {
         let fits = [Capture::Open(amount), Capture::Succeeded(amount)].contains(&logged)
             && entry.currency == self.table.get(at).currency;
         if !fits || was != Charge::Waits {
-            let rule = if was == Charge::Fenced { CAPTURE_OR_VOID } else { ONE_CAPTURE };
+            let rule = if was == Charge::Fenced { Rule::CaptureOrVoid } else { Rule::OneCapture };
             let detail = format!(
                 "unexpected capture of {amount} for a charge in state {was:?}; the log has \
                  {logged:?}"
@@ -131,11 +127,9 @@ impl Auditor {
             let (attempt, charge) = (self.table.attempt(at, 1), self.table.charge(at, 1));
             self.checked.voids += u64::from(charge == Charge::Fenced);
             if attempt.clear() && charge == Charge::Waits {
-                self.about(
-                    20,
-                    at,
-                    format!("the attempt is {attempt:?}, but its authorisation was not released"),
-                );
+                let detail =
+                    format!("the attempt is {attempt:?}, but its authorisation was not released");
+                self.about(Rule::AmountsAgree, at, detail);
             }
         }
     }

@@ -7,6 +7,7 @@ mod lost;
 
 use super::Auditor;
 use super::bookings::CLOCK_SLACK_MS;
+use crate::rule::Rule;
 use crate::table::Attempt;
 use loadgen_common::number::Number;
 use loadgen_simulators::acquirer::ledger::{Did, Entry, Terms};
@@ -14,8 +15,6 @@ use loadgen_simulators::native::book;
 use protocol::channel::{ChannelStatus, kind};
 use std::collections::{BTreeMap, HashMap};
 
-/// The rule of cards.
-const CARDS: u8 = 26;
 /// The numbers of the currencies that the audit can tell apart.
 const CURRENCIES: [(&str, &[u8; 3]); 5] =
     [("156", b"CNY"), ("392", b"JPY"), ("826", b"GBP"), ("840", b"USD"), ("978", b"EUR")];
@@ -101,17 +100,15 @@ impl Auditor {
         let (at_ms, did, terms) = match entry {
             Entry::Booking { at_ms, did, terms } => (*at_ms, *did, terms),
             Entry::Breach { sender, breach, .. } => {
-                return self.about_log(
-                    CARDS,
-                    format!("{sender} violated the acquirer's protocol: {breach}"),
-                );
+                let detail = format!("{sender} violated the acquirer's protocol: {breach}");
+                return self.about_log(Rule::Cards, detail);
             }
         };
         match self.traced(terms, at_ms) {
             Some(traced) => self.host_booking(traced, at_ms, did, terms),
             None if self.may_be_lost(terms, at_ms) => self.cards.note_lost(at_ms, did, terms),
             None => self.about_log(
-                2,
+                Rule::LoggedFirst,
                 format!("the acquirer recorded {entry:?}, but the log has no such record"),
             ),
         }
@@ -194,7 +191,8 @@ impl Auditor {
         let counts = &mut self.checked.purchases;
         match did {
             Did::Heard if purchase.sender.is_some() => {
-                self.about(CARDS, at, format!("the purchase of attempt {attempt} was sent twice"));
+                let detail = format!("the purchase of attempt {attempt} was sent twice");
+                self.about(Rule::Cards, at, detail);
             }
             Did::Heard => purchase.sender = Some(sender.to_owned()),
             Did::Declined => purchase.is_declined = true,
@@ -227,7 +225,7 @@ impl Auditor {
                 }
                 _ => continue,
             };
-            self.about(CARDS, at, format!("attempt {attempt} is {ended:?}, but {why}"));
+            self.about(Rule::Cards, at, format!("attempt {attempt} is {ended:?}, but {why}"));
         }
     }
 

@@ -4,6 +4,7 @@
 
 use super::{Auditor, ORPHAN_ORDINAL, Sums};
 use crate::EventsDue;
+use crate::rule::Rule;
 use crate::table::{Attempt, Charge, State};
 use protocol::channel::ChannelStatus;
 use protocol::code::RefundState;
@@ -21,7 +22,11 @@ impl Auditor {
         for ((at, ordinal), line) in &self.refunds {
             let ended = matches!(line.state, RefundState::Success | RefundState::Failed);
             if settled && !ended && !self.is_worked_on(*at, *ordinal) {
-                open.push((17, *at, format!("refund {ordinal} is still {:?}", line.state)));
+                open.push((
+                    Rule::RefundEnds,
+                    *at,
+                    format!("refund {ordinal} is still {:?}", line.state),
+                ));
             }
             let moved = line.channel == Some(ChannelStatus::Success);
             if ended && moved != (line.state == RefundState::Success) {
@@ -30,7 +35,7 @@ impl Auditor {
                     "refund {ordinal} is {:?} in the log but {channel:?} at the provider",
                     line.state
                 );
-                open.push((9, *at, detail));
+                open.push((Rule::RefundOnce, *at, detail));
             }
         }
         if settled {
@@ -78,7 +83,7 @@ impl Auditor {
             if orphan {
                 let detail =
                     format!("attempt {number} is {attempt:?}, but the payer is still charged");
-                broken.push((19, detail));
+                broken.push((Rule::NoOrphan, detail));
             }
             let open = matches!(attempt, Attempt::Open | Attempt::Manual);
             if settled && open && payment.state.is_final() {
@@ -86,23 +91,20 @@ impl Auditor {
                     "attempt {number} is {attempt:?}, but the payment is {:?}",
                     payment.state
                 );
-                broken.push((18, detail));
+                broken.push((Rule::AttemptEnds, detail));
             }
         }
         broken.into_iter().for_each(|(invariant, detail)| self.about(invariant, at, detail));
         if settled && !payment.state.is_final() && !self.may_wait(at) {
-            self.about(16, at, format!("the payment is still {:?}", payment.state));
+            self.about(Rule::PaymentEnds, at, format!("the payment is still {:?}", payment.state));
         }
         if totals.unbooked > 0 {
             let detail = format!("external refunds of {} are not in the ledger", totals.unbooked);
-            self.about(9, at, detail);
+            self.about(Rule::RefundOnce, at, detail);
         }
         if standing > 1 {
-            self.about(
-                1,
-                at,
-                format!("the provider has {standing} active charges for this payment"),
-            );
+            let detail = format!("the provider has {standing} active charges for this payment");
+            self.about(Rule::OneCharge, at, detail);
         }
         let paid = if won { self.counted(at) } else { 0 };
         let acked = if payment.acked == payment.state { State::None } else { payment.acked };
@@ -114,11 +116,9 @@ impl Auditor {
             };
             if wrong {
                 let word = if state == payment.acked { "acknowledged" } else { "logged" };
-                self.about(
-                    3,
-                    at,
-                    format!("{state:?} was {word}, but the provider has {standing} active charges"),
-                );
+                let detail =
+                    format!("{state:?} was {word}, but the provider has {standing} active charges");
+                self.about(Rule::Outcome, at, detail);
             }
         }
         sums.log_paid += paid;
@@ -129,11 +129,9 @@ impl Auditor {
         let open = !payment.state.is_final() || totals.reserved != 0;
         let (log, channel) = (paid - totals.refunded, charged - totals.channel_refunded);
         if !open && log != channel {
-            self.about(
-                20,
-                at,
-                format!("the net amount is {log} in the log but {channel} at the provider"),
-            );
+            let detail =
+                format!("the net amount is {log} in the log but {channel} at the provider");
+            self.about(Rule::AmountsAgree, at, detail);
         }
     }
 }

@@ -12,15 +12,13 @@
 use super::told::{Run, Told, final_state};
 use super::{Auditor, refund_key};
 use crate::EventsDue;
+use crate::rule::Rule;
 use crate::table::State;
 use loadgen_common::number::REVERSAL_ORDINAL;
 use loadgen_load::acks::flag;
 use loadgen_load::plan::Op;
 use protocol::code::RefundState;
 use std::collections::BTreeSet;
-
-/// Rule of events.
-const EVENTS: u8 = 14;
 
 /// An event that came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,20 +45,20 @@ impl Auditor {
         let (id, sequence) = (ack.refunded as u64, ack.code);
         let Some(at) = self.table.find(&told.digest) else {
             let detail = format!("event {id:x} is about a payment that the log does not have");
-            return self.violation(EVENTS, Some(told.digest), detail);
+            return self.violation(Rule::Events, Some(told.digest), detail);
         };
         let about = self.subject(at, run, told);
         self.events.push(Noticed { id, at, sequence, about });
         if ack.flags & flag::ODD != 0 {
             let detail =
                 format!("event {id:x}: merchant, currency or refund does not match the payment");
-            self.about(EVENTS, at, detail);
+            self.about(Rule::Events, at, detail);
         }
         let transaction = self.transaction(at);
         if ack.transaction != transaction {
             let detail =
                 format!("event {id:x}: transaction {}, not {transaction}", ack.transaction);
-            self.about(EVENTS, at, detail);
+            self.about(Rule::Events, at, detail);
         }
         match about {
             OF_PAYMENT => self.payment_event(at, told),
@@ -88,14 +86,12 @@ impl Auditor {
         let said = final_state(ack);
         if said != state {
             let detail = format!("an event reports {said:?}, but the log has {state:?}");
-            self.about(EVENTS, at, detail);
+            self.about(Rule::Events, at, detail);
         }
         if ack.amount != amount {
-            self.about(
-                EVENTS,
-                at,
-                format!("an event reports the amount {}, but the log has {amount}", ack.amount),
-            );
+            let detail =
+                format!("an event reports the amount {}, but the log has {amount}", ack.amount);
+            self.about(Rule::Events, at, detail);
         }
     }
 
@@ -104,12 +100,12 @@ impl Auditor {
         let line = self.refunds.get(&(at, about));
         let Some((state, amount)) = line.map(|line| (line.state, line.amount)) else {
             let detail = "an event is about a refund that the log does not have".to_owned();
-            return self.about(EVENTS, at, detail);
+            return self.about(Rule::Events, at, detail);
         };
         if about == REVERSAL_ORDINAL && self.table.get(at).cancelled() {
             let detail =
                 "an event was sent for the internal refund of a cancelled payment".to_owned();
-            self.about(EVENTS, at, detail);
+            self.about(Rule::Events, at, detail);
         }
         let said = RefundState::from_wire(ack.state);
         if said != Some(state) || ack.amount != amount {
@@ -117,7 +113,7 @@ impl Auditor {
                 "a refund event reports {said:?} {}, but the log has {state:?} {amount}",
                 ack.amount
             );
-            self.about(EVENTS, at, detail);
+            self.about(Rule::Events, at, detail);
         }
     }
 
@@ -130,7 +126,7 @@ impl Auditor {
         for pair in events.windows(2) {
             if pair[0].id == pair[1].id {
                 let detail = format!("event ID {:x} was used for two outcomes", pair[1].id);
-                self.about(EVENTS, pair[1].at, detail);
+                self.about(Rule::Events, pair[1].at, detail);
             }
         }
         events.sort_unstable_by_key(|event| (place(event), event.id));
@@ -140,13 +136,13 @@ impl Auditor {
             last = place(event);
             if event.sequence == before {
                 let detail = format!("event {before} of the payment has two ids");
-                self.about(EVENTS, event.at, detail);
+                self.about(Rule::Events, event.at, detail);
             } else if due != EventsDue::None {
                 let missing = |number: &u16| !self.given_up.contains(&(event.at, *number));
                 if let Some(number) = (before + 1..event.sequence).find(missing) {
                     let detail =
                         format!("event {} arrived, but event {number} did not", event.sequence);
-                    self.about(EVENTS, event.at, detail);
+                    self.about(Rule::Events, event.at, detail);
                 }
             }
         }
@@ -156,7 +152,7 @@ impl Auditor {
             if outcome(&pair[0]) == outcome(&pair[1]) && pair[0].sequence != pair[1].sequence {
                 let (first, second) = (pair[0].sequence, pair[1].sequence);
                 let detail = format!("events {first} and {second} report the same outcome");
-                self.about(EVENTS, pair[1].at, detail);
+                self.about(Rule::Events, pair[1].at, detail);
             }
         }
         if due != EventsDue::None {
@@ -183,7 +179,8 @@ impl Auditor {
             let excused = told || self.given_up.contains(&(at, 1));
             if payment.event_wanted && payment.state.is_final() && in_time && !excused {
                 let state = payment.state;
-                self.about(EVENTS, at, format!("no event reported that the payment is {state:?}"));
+                let detail = format!("no event reported that the payment is {state:?}");
+                self.about(Rule::Events, at, detail);
             }
         }
     }
@@ -221,7 +218,8 @@ impl Auditor {
                 excused.remove(found);
                 continue;
             }
-            self.about(EVENTS, at, format!("no event reported the outcome of refund {ordinal}"));
+            let detail = format!("no event reported the outcome of refund {ordinal}");
+            self.about(Rule::Events, at, detail);
         }
     }
 }

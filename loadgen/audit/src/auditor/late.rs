@@ -4,6 +4,7 @@
 //! Pure. Tested with the books.
 
 use super::{Auditor, ORPHAN_ORDINAL};
+use crate::rule::Rule;
 use crate::table::{Attempt, Cancel, Charge, State};
 use loadgen_common::number::REVERSAL_ORDINAL;
 use loadgen_load::acks::Ack;
@@ -127,7 +128,7 @@ impl Auditor {
             if taken_away && !late.confirmed.contains(at) && payment.state != State::Paid {
                 let detail =
                     format!("the payer paid in time, but the payment is {:?}", payment.state);
-                broken.push((21, *at, detail));
+                broken.push((Rule::PaidInTime, *at, detail));
             }
         }
         for at in &late.confirmed {
@@ -138,7 +139,7 @@ impl Auditor {
             if standing > 0 && !undone && self.table.get(*at).state.is_final() {
                 let detail =
                     format!("a cancellation was confirmed, but {standing} is still charged");
-                broken.push((22, *at, detail));
+                broken.push((Rule::CancelHolds, *at, detail));
             }
         }
         for (at, attempt) in &late.offered {
@@ -149,7 +150,7 @@ impl Auditor {
                 let detail = format!(
                     "attempt {attempt} became {ended:?} while the payer could still pay it"
                 );
-                broken.push((24, *at, detail));
+                broken.push((Rule::OfferEnds, *at, detail));
             }
         }
         broken.sort();

@@ -6,6 +6,7 @@
 //! Pure. Tested with the books.
 
 use super::{Auditor, ORPHAN_ORDINAL, refund_key};
+use crate::rule::Rule;
 use crate::table::{Attempt, State};
 use loadgen_common::number::REVERSAL_ORDINAL;
 use loadgen_simulators::web::fold;
@@ -16,8 +17,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 
-/// Rule of the sites' books.
-pub(crate) const BOOKED: u8 = 25;
 /// The ordinal of a payment's own line.
 const PAYMENT: u8 = 0;
 
@@ -179,7 +178,7 @@ impl Auditor {
         if let Some(fault) = fault {
             let (site, id, ordinal) = (&reading.found.site, line.transaction_id, line.ordinal);
             self.violation(
-                BOOKED,
+                Rule::Books,
                 digest,
                 format!("books of {site}: record {id}/{ordinal} {fault}"),
             );
@@ -236,7 +235,8 @@ impl Auditor {
         lost.sort_unstable();
         for (at, ordinal) in lost {
             let (site, id) = (&reading.found.site, self.transaction(at));
-            self.about(BOOKED, at, format!("books of {site}: record {id}/{ordinal} is missing"));
+            let detail = format!("books of {site}: record {id}/{ordinal} is missing");
+            self.about(Rule::Books, at, detail);
         }
         Found { unwritten, ..reading.found }
     }

@@ -5,13 +5,11 @@
 
 use super::Auditor;
 use crate::log::{Fact, Line};
+use crate::rule::Rule;
 use crate::table::State;
 use protocol::channel::order_digest;
 use protocol::id::{MchId, OutTradeNo};
 use std::collections::HashMap;
-
-const INVARIANT: u8 = 32;
-const TERMS_HOLD: u8 = 33;
 
 /// By the digest of their order ID; `None` closes a link.
 pub(super) type Markers = HashMap<[u8; 16], Option<Terms>>;
@@ -37,25 +35,20 @@ impl Auditor {
             let detail = format!(
                 "shard {shard}: link marker {sequence} follows {last}: records are missing"
             );
-            self.violation(6, None, detail);
+            self.violation(Rule::Durable, None, detail);
         }
         let Some(digest) = digest_of(mch_id, id) else {
-            return self.violation(
-                2,
-                None,
-                format!("shard {shard}: link marker {sequence} is unreadable"),
-            );
+            let detail = format!("shard {shard}: link marker {sequence} is unreadable");
+            return self.violation(Rule::LoggedFirst, None, detail);
         };
         let terms = (expire_ms > 0).then(|| Terms { amount, currency: currency.into(), expire_ms });
         let first_try = digest_of(mch_id, &format!("{id}*1")).filter(|_| terms.is_some());
         if let Some(used) =
             first_try.into_iter().chain([digest]).find(|it| self.table.find(it).is_some())
         {
-            self.violation(
-                TERMS_HOLD,
-                Some(used),
-                format!("link marker {mch_id} {id} has the order ID of an earlier payment"),
-            );
+            let detail =
+                format!("link marker {mch_id} {id} has the order ID of an earlier payment");
+            self.violation(Rule::LinkTerms, Some(used), detail);
         }
         self.check_unmarked(digest);
         self.markers.insert(digest, terms);
@@ -64,7 +57,7 @@ impl Auditor {
     pub(super) fn check_unmarked(&mut self, digest: [u8; 16]) {
         if self.markers.contains_key(&digest) {
             let detail = "the order ID of a link, or of a closed link's payment, was reused";
-            self.violation(TERMS_HOLD, Some(digest), detail.to_owned());
+            self.violation(Rule::LinkTerms, Some(digest), detail.to_owned());
         }
     }
 
@@ -80,7 +73,7 @@ impl Auditor {
         let Some(Some(terms)) = link.and_then(|link| self.markers.get(&link)) else { return };
         if money != (terms.amount, terms.currency.as_str()) || expire_ms > terms.expire_ms {
             let detail = format!("{mch_id} {id} differs from its link's terms");
-            self.violation(TERMS_HOLD, Some(order_digest(mch_id, id)), detail);
+            self.violation(Rule::LinkTerms, Some(order_digest(mch_id, id)), detail);
         }
     }
 
@@ -101,7 +94,11 @@ impl Auditor {
             }
             _ => "the order ID is not valid for a link's payment".to_owned(),
         };
-        self.violation(INVARIANT, Some(order_digest(mch_id, id)), format!("{mch_id} {id} {fault}"));
+        self.violation(
+            Rule::OneTry,
+            Some(order_digest(mch_id, id)),
+            format!("{mch_id} {id} {fault}"),
+        );
     }
 }
 
@@ -120,7 +117,7 @@ mod tests {
         })
     }
 
-    fn violations(records: impl IntoIterator<Item = Value>) -> Vec<u8> {
+    fn violations(records: impl IntoIterator<Item = Value>) -> Vec<Rule> {
         let mut auditor = Auditor::default();
         for (index, mut record) in (1_u64..).zip(records) {
             for (name, value) in [("shard", 0), ("index", index), ("record", 0), ("at_us", 1)] {
@@ -144,7 +141,7 @@ mod tests {
         let mut late = begin(2, "a*1", "link");
         late["time_expire_ms"] = 6.into();
         assert!(violations([link(1, 1), begin(2, "a*1", "link")]).is_empty());
-        assert_eq!(violations([link(2, 1)]), [6]);
+        assert_eq!(violations([link(2, 1)]), [Rule::Durable]);
         for records in [
             [link(1, 9), begin(2, "a*1", "link")],
             [link(1, 1), late],
@@ -154,7 +151,7 @@ mod tests {
             [begin(1, "a*1", "link"), link(2, 1)],
             [closed, begin(2, "a*1", "link")],
         ] {
-            assert_eq!(violations(records.clone()), [TERMS_HOLD], "{records:?}");
+            assert_eq!(violations(records.clone()), [Rule::LinkTerms], "{records:?}");
         }
     }
 
@@ -173,7 +170,11 @@ mod tests {
                 ending.map(|it| json!({"kind": "end", "sequence": 1, "attempt": 1, "ending": it}));
             let records = [Some(begin(1, "a*1", flag)), end, Some(begin(2, second, flag))];
             let broken = violations(records.into_iter().flatten());
-            assert_eq!(broken, is_violation.then_some(INVARIANT).as_slice(), "{second} {ending:?}");
+            assert_eq!(
+                broken,
+                is_violation.then_some(Rule::OneTry).as_slice(),
+                "{second} {ending:?}"
+            );
         }
     }
 }

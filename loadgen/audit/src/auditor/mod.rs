@@ -25,6 +25,7 @@ pub(super) mod told;
 use super::limits::{Edit, Merchants, Pay};
 use super::log::{Ending, Fact, Line, Mode};
 use super::table::{ATTEMPTS_MAX, Attempt, Cancel, Payment, State, Table};
+use crate::rule::Rule;
 use adopted::Restored;
 use captures::Capture;
 use cards::{Cards, Purchases};
@@ -42,16 +43,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Ordinals above this are refunds of orphan charges.
 pub(super) const ORPHAN_ORDINAL: u8 = 110;
-/// Rule of logs that must agree with each other and with themselves.
-pub(super) const SITES_DIFFER: u8 = 15;
 /// Violations kept with their text; all are counted.
 const KEPT_MAX: usize = 1_000;
 
 /// A broken rule.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub(crate) struct Violation {
-    /// Number of the invariant (docs/internals/state-machine.md, C13).
-    pub(crate) invariant: u8,
+    pub(crate) invariant: Rule,
     /// A description of the violation.
     pub(crate) detail: String,
     /// Digest of the payment, hex; empty when it is about none.
@@ -210,7 +208,7 @@ impl Auditor {
         (self.violation_count, &self.violations)
     }
 
-    pub(super) fn violation(&mut self, invariant: u8, digest: Option<[u8; 16]>, detail: String) {
+    pub(super) fn violation(&mut self, invariant: Rule, digest: Option<[u8; 16]>, detail: String) {
         self.violation_count += 1;
         if self.violations.len() < KEPT_MAX {
             let payment = digest.map_or_else(String::new, |digest| {
@@ -237,7 +235,7 @@ impl Auditor {
     }
 
     /// Something is wrong with the logs themselves.
-    pub(super) fn about_log(&mut self, invariant: u8, detail: String) {
+    pub(super) fn about_log(&mut self, invariant: Rule, detail: String) {
         self.violation(invariant, None, detail);
     }
 
@@ -247,7 +245,7 @@ impl Auditor {
         self.checked.blocks = blocks;
     }
 
-    pub(super) fn about(&mut self, invariant: u8, at: u32, detail: String) {
+    pub(super) fn about(&mut self, invariant: Rule, at: u32, detail: String) {
         let digest = self.table.get(at).digest;
         self.violation(invariant, Some(digest), detail);
     }
@@ -263,7 +261,7 @@ impl Auditor {
                     "shard {shard} block {index} was replaced; pass --frames to audit its \
                      replacement"
                 );
-                self.about_log(SITES_DIFFER, detail);
+                self.about_log(Rule::LogIntact, detail);
             }
             return;
         }
@@ -277,12 +275,12 @@ impl Auditor {
             let detail = format!(
                 "shard {shard} block {index}: term {term} follows the higher term {before}"
             );
-            self.violation(12, None, detail);
+            self.violation(Rule::TermOrder, None, detail);
         }
         if line.card {
             let detail =
                 format!("shard {shard} block {index}: contains what looks like a card number");
-            self.violation(SITES_DIFFER, None, detail);
+            self.violation(Rule::LogIntact, None, detail);
         }
         match line.fact {
             Fact::Begin { .. } => return self.begin(line),
@@ -300,7 +298,7 @@ impl Auditor {
                 "shard {} block {}: a record refers to payment {}, which was never created",
                 line.shard, line.index, line.sequence
             );
-            return self.violation(2, None, detail);
+            return self.violation(Rule::LoggedFirst, None, detail);
         };
         if !matches!(line.fact, Fact::Other | Fact::EventGivenUp(_)) {
             self.due.may_end(shard, index);
@@ -411,12 +409,12 @@ impl Auditor {
         let ids = (MchId::parse(mch_id.as_bytes()), OutTradeNo::parse(out_trade_no.as_bytes()));
         let (Ok(mch_id), Ok(out_trade_no)) = ids else {
             let detail = format!("shard {} block {}: unreadable ids", line.shard, line.index);
-            return self.violation(2, None, detail);
+            return self.violation(Rule::LoggedFirst, None, detail);
         };
         let digest = order_digest(&mch_id, &out_trade_no);
         if self.table.find(&digest).is_some() {
             let detail = format!("{mch_id} {out_trade_no}: two payments have the same order ID");
-            self.violation(1, Some(digest), detail);
+            self.violation(Rule::OneCharge, Some(digest), detail);
         }
         let (first, is_new) = (adopted.unwrap_or(1), adopted.is_none());
         if is_new {
@@ -434,12 +432,12 @@ impl Auditor {
                 "{mch_id} {out_trade_no}: charge ID {charge_no} does not belong to this \
                      payment"
             );
-            self.violation(2, Some(digest), detail);
+            self.violation(Rule::LoggedFirst, Some(digest), detail);
         }
         let Line { shard, sequence, at_us, .. } = *line;
         let pay = Pay { shard, sequence, mch_id, amount, currency, at_us, is_try };
         if is_new && let Some(detail) = self.merchants.pay(pay) {
-            self.violation(13, Some(digest), detail);
+            self.violation(Rule::Limits, Some(digest), detail);
         }
         let mut letters = [0; 3];
         letters.iter_mut().zip(currency.bytes()).for_each(|(slot, byte)| *slot = byte);
@@ -474,26 +472,28 @@ impl Auditor {
                 let detail = format!(
                     "shard {shard}: payment {sequence} follows {last}: records are missing"
                 );
-                self.violation(6, Some(digest), detail);
+                self.violation(Rule::Durable, Some(digest), detail);
             }
         }
     }
 
     fn attempt(&mut self, at: u32, attempt: u8, at_ms: u64) {
         if !(2..=ATTEMPTS_MAX).contains(&attempt) {
-            return self.about(7, at, format!("attempt {attempt} is out of range"));
+            let detail = format!("attempt {attempt} is out of range");
+            return self.about(Rule::AttemptOrder, at, detail);
         }
         let mut earlier = (1..attempt).map(|number| self.table.attempt(at, number));
         if let Some(earlier) = earlier.find(|earlier| !earlier.clear()) {
             let detail = format!("attempt {attempt} began while an earlier one was {earlier:?}");
-            self.about(7, at, detail);
+            self.about(Rule::AttemptOrder, at, detail);
         }
         if self.table.attempt(at, attempt) != Attempt::None {
-            return self.about(1, at, format!("attempt {attempt} began twice"));
+            return self.about(Rule::OneCharge, at, format!("attempt {attempt} began twice"));
         }
         let state = self.table.get(at).state;
         if state.is_final() {
-            self.about(11, at, format!("attempt {attempt} began while the payment was {state:?}"));
+            let detail = format!("attempt {attempt} began while the payment was {state:?}");
+            self.about(Rule::StaysFinal, at, detail);
         }
         self.table.set_attempt(at, attempt, Attempt::Open);
         self.later.insert((at, attempt), at_ms);
@@ -517,11 +517,12 @@ impl Auditor {
             // The same evidence twice changes nothing.
             _ if was == now => return,
             Attempt::None => {
-                return self.about(2, at, format!("attempt {attempt} ended but never began"));
+                let detail = format!("attempt {attempt} ended but never began");
+                return self.about(Rule::LoggedFirst, at, detail);
             }
             _ => {
                 let detail = format!("attempt {attempt} was {was:?} and became {now:?}");
-                return self.about(11, at, detail);
+                return self.about(Rule::StaysFinal, at, detail);
             }
         }
         self.table.set_attempt(at, attempt, now);
@@ -541,14 +542,15 @@ impl Auditor {
         let attempts = self.table.attempts(at);
         let won = attempts.filter(|(_, attempt, _)| *attempt == Attempt::Succeeded).count();
         if won > 1 {
-            self.about(1, at, format!("{won} attempts succeeded"));
+            self.about(Rule::OneCharge, at, format!("{won} attempts succeeded"));
         }
     }
 
     /// Checks that the state that a record names matches the state that the rules derive.
     fn judge_said(&mut self, at: u32, said: State, state: State) {
         if said != State::None && said != state {
-            self.about(3, at, format!("the logged state is {said:?}, but it should be {state:?}"));
+            let detail = format!("the logged state is {said:?}, but it should be {state:?}");
+            self.about(Rule::Outcome, at, detail);
         }
     }
 
@@ -556,7 +558,8 @@ impl Auditor {
         let declined = self.table.attempt(at, self.table.newest(at)) == Attempt::Declined;
         let payment = self.table.get_mut(at);
         if !std::mem::take(&mut payment.goes_on) {
-            return self.about(7, at, "routing ended while an attempt was still open".to_owned());
+            let detail = "routing ended while an attempt was still open".to_owned();
+            return self.about(Rule::AttemptOrder, at, detail);
         }
         let closed = payment.cancelled() || payment.expired(at_us) && !declined;
         let state = if closed { State::Closed } else { State::Failed };
@@ -569,7 +572,8 @@ impl Auditor {
     fn become_state(&mut self, at: u32, state: State) {
         let was = self.table.get(at).state;
         if was.is_final() && was != state {
-            self.about(11, at, format!("the payment was {was:?} and became {state:?}"));
+            let detail = format!("the payment was {was:?} and became {state:?}");
+            self.about(Rule::StaysFinal, at, detail);
         }
         let payment = self.table.get_mut(at);
         payment.state = state;
@@ -608,23 +612,24 @@ impl Auditor {
         self.checked.refunds += 1;
         let (amount, attempt) = (line.amount, line.attempt);
         if self.refunds.insert((at, ordinal), line).is_some() {
-            self.about(9, at, format!("refund {ordinal} began twice"));
+            self.about(Rule::RefundOnce, at, format!("refund {ordinal} began twice"));
         }
         if !number.is_empty() {
             let key = refund_key(&self.table.get(at).digest, number.as_bytes());
             if self.refund_requests.insert(key, (at, ordinal)).is_some() {
-                self.about(9, at, format!("refund ID {number} was used twice"));
+                self.about(Rule::RefundOnce, at, format!("refund ID {number} was used twice"));
             }
         }
         let of = self.table.attempt(at, attempt);
         if amount <= 0 {
-            self.about(8, at, format!("refund {ordinal} has the invalid amount {amount}"));
+            let detail = format!("refund {ordinal} has the invalid amount {amount}");
+            self.about(Rule::RefundTotal, at, detail);
         }
         if ordinal > ORPHAN_ORDINAL {
             if !of.clear() {
                 let detail =
                     format!("attempt {attempt} was refunded as abandoned, but it is {of:?}");
-                self.about(8, at, detail);
+                self.about(Rule::RefundTotal, at, detail);
             }
             return;
         }
@@ -636,7 +641,7 @@ impl Auditor {
                      {:?}",
                 payment.state
             );
-            self.about(8, at, detail);
+            self.about(Rule::RefundTotal, at, detail);
         }
         let payment = self.table.get(at);
         // If the channel refused the reversal, the payment stays paid, and the merchant may still
@@ -644,11 +649,13 @@ impl Auditor {
         let reversal = self.refunds.get(&(at, REVERSAL_ORDINAL)).map(|line| line.state);
         let cancelled = reversal.map_or(payment.cancelled(), |state| state != RefundState::Failed);
         if ordinal < REVERSAL_ORDINAL && cancelled {
-            self.about(10, at, format!("refund {ordinal} began after the payment was cancelled"));
+            let detail = format!("refund {ordinal} began after the payment was cancelled");
+            self.about(Rule::RefundOrReversal, at, detail);
         }
         let totals = self.totals.entry(at).or_default();
         if ordinal == REVERSAL_ORDINAL && totals.wished {
-            self.about(10, at, "the payment was reversed after a refund".to_owned());
+            let detail = "the payment was reversed after a refund".to_owned();
+            self.about(Rule::RefundOrReversal, at, detail);
         }
         let totals = self.totals.entry(at).or_default();
         totals.wished |= ordinal < REVERSAL_ORDINAL;
@@ -656,17 +663,16 @@ impl Auditor {
         let taken = totals.reserved + totals.refunded;
         let paid = self.counted(at);
         if taken > paid {
-            self.about(
-                8,
-                at,
-                format!("completed and pending refunds total {taken}, but only {paid} was paid"),
-            );
+            let detail =
+                format!("completed and pending refunds total {taken}, but only {paid} was paid");
+            self.about(Rule::RefundTotal, at, detail);
         }
     }
 
     pub(super) fn refund_end(&mut self, at: u32, ordinal: u8, ending: Ending) {
         let Some(line) = self.refunds.get_mut(&(at, ordinal)) else {
-            return self.about(9, at, format!("refund {ordinal} ended but never began"));
+            let detail = format!("refund {ordinal} ended but never began");
+            return self.about(Rule::RefundOnce, at, detail);
         };
         let state = match ending {
             Ending::Succeeded => RefundState::Success,
@@ -679,7 +685,7 @@ impl Auditor {
         }
         if matches!(was, RefundState::Success | RefundState::Failed) {
             let detail = format!("refund {ordinal} was {was:?} and became {state:?}");
-            return self.about(11, at, detail);
+            return self.about(Rule::StaysFinal, at, detail);
         }
         line.state = state;
         if ordinal <= ORPHAN_ORDINAL && state != RefundState::Manual {

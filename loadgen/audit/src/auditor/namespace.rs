@@ -3,6 +3,7 @@
 //! Pure. Tested with the books.
 
 use super::Auditor;
+use crate::rule::Rule;
 use loadgen_common::number::{EXTERNAL, Number};
 use loadgen_simulators::native::book::Entry;
 
@@ -10,10 +11,9 @@ impl Auditor {
     /// A shard's first level record has this namespace.
     pub(crate) fn names_namespace(&mut self, shard: u16, namespace: u128) {
         if *self.numbers.namespace.get_or_insert(namespace) != namespace {
-            self.about_log(
-                2,
-                format!("shard {shard} has a different ID namespace from the other shards"),
-            );
+            let detail =
+                format!("shard {shard} has a different ID namespace from the other shards");
+            self.about_log(Rule::LoggedFirst, detail);
         }
     }
 
@@ -45,11 +45,8 @@ impl Auditor {
             let due = self.sent_digest(at, charge.ordinal);
             let own_refund = entry.refund.filter(|it| it.kind != EXTERNAL);
             if entry.charge.digest != due || own_refund.is_some_and(|it| it.digest != due) {
-                self.about(
-                    2,
-                    at,
-                    format!("attempt {} has an ID of another namespace", charge.ordinal),
-                );
+                let detail = format!("attempt {} has an ID of another namespace", charge.ordinal);
+                self.about(Rule::LoggedFirst, at, detail);
             }
         }
         self.entry(&Entry { charge, refund, ..*entry });

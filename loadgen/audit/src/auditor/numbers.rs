@@ -4,6 +4,7 @@
 //! Pure. Tested with the books.
 
 use super::Auditor;
+use crate::rule::Rule;
 use crate::table::Payment;
 use loadgen_common::number::Number;
 use protocol::id::TransactionId;
@@ -52,19 +53,14 @@ impl Auditor {
         let number = Number::parse_text(refund_no.as_bytes());
         let Some(Number { hash, .. }) = number.filter(|it| it.digest == digest && it.hash != 0)
         else {
-            self.about(
-                9,
-                at,
-                format!("refund {ordinal}: refund ID {refund_no} does not belong to its payment"),
-            );
+            let detail =
+                format!("refund {ordinal}: refund ID {refund_no} does not belong to its payment");
+            self.about(Rule::RefundOnce, at, detail);
             return 0;
         };
         if let Some(other) = self.numbers.ordinals.insert((at, hash), ordinal) {
-            self.about(
-                9,
-                at,
-                format!("refunds {other} and {ordinal} have the same ID {refund_no}"),
-            );
+            let detail = format!("refunds {other} and {ordinal} have the same ID {refund_no}");
+            self.about(Rule::RefundOnce, at, detail);
         }
         hash
     }

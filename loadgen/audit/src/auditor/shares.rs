@@ -5,14 +5,12 @@
 use super::bookings::CLOCK_SLACK_MS;
 use super::{Auditor, refund_key};
 use crate::log::{Ending, Fact, Line};
+use crate::rule::Rule;
 use crate::table::State;
 use loadgen_common::number::{Number, REVERSAL_ORDINAL};
 use loadgen_simulators::web::bill::fee;
 use loadgen_simulators::web::{book, entry};
 use protocol::code::RefundState;
-
-const PAID_ONCE: u8 = 30;
-const WITHIN_PAYMENT: u8 = 31;
 
 /// A share or finish of the log.
 #[derive(Debug)]
@@ -61,11 +59,8 @@ impl Auditor {
             Fact::RefundEnd { ordinal, ending } => self.end_share(at, ordinal, ending),
             Fact::Refund { ordinal: REVERSAL_ORDINAL, .. } => {
                 if self.shares.get(&at).is_some_and(|all| !all.iter().all(Share::is_finish)) {
-                    self.about(
-                        WITHIN_PAYMENT,
-                        at,
-                        "the payment was reversed after profit sharing".to_owned(),
-                    );
+                    let detail = "the payment was reversed after profit sharing".to_owned();
+                    self.about(Rule::ShareTotal, at, detail);
                 }
                 false
             }
@@ -75,7 +70,7 @@ impl Auditor {
 
     fn begin_share(&mut self, at: u32, share: Share, id: &str) {
         if let Some(obstacle) = self.obstacle(at, &share) {
-            self.about(WITHIN_PAYMENT, at, format!("{id} began although {obstacle}"));
+            self.about(Rule::ShareTotal, at, format!("{id} began although {obstacle}"));
         }
         let key = refund_key(&self.table.get(at).digest, id.as_bytes());
         let all = self.shares.entry(at).or_default();
@@ -83,7 +78,7 @@ impl Auditor {
             || all.iter().any(|it| it.ordinal == share.ordinal || it.number == share.number);
         all.push(share);
         if is_used {
-            self.about(PAID_ONCE, at, format!("{id} began twice"));
+            self.about(Rule::ShareOnce, at, format!("{id} began twice"));
         }
     }
 
@@ -112,7 +107,8 @@ impl Auditor {
         let succeeded = (ending != Ending::Manual).then_some(ending == Ending::Succeeded);
         let before = std::mem::replace(&mut share.succeeded, succeeded);
         if before.is_some() && before != succeeded {
-            self.about(11, at, format!("share {ordinal} was final and became {ending:?}"));
+            let detail = format!("share {ordinal} was final and became {ending:?}");
+            self.about(Rule::StaysFinal, at, detail);
         }
         true
     }
@@ -132,7 +128,7 @@ impl Auditor {
             Some(share) => share.payouts += u32::from(booked.end.1 == entry::State::Success),
             None => {
                 let detail = format!("the provider recorded {booked:?} before it was logged");
-                self.violation(PAID_ONCE, Some(charge.digest), detail);
+                self.violation(Rule::ShareOnce, Some(charge.digest), detail);
             }
         }
     }
@@ -147,16 +143,14 @@ impl Auditor {
             for share in all {
                 self.checked.shares += u64::from(share.payouts > 0 && !share.is_finish());
                 let rule = match (share.succeeded, share.payouts) {
-                    (None, 0 | 1) if settled => 17,
+                    (None, 0 | 1) if settled => Rule::RefundEnds,
                     (None | Some(false), 0) | (None | Some(true), 1) => continue,
                     (Some(true), 0) if share.is_finish() && is_empty => continue,
-                    _ => PAID_ONCE,
+                    _ => Rule::ShareOnce,
                 };
-                broken.push((
-                    rule,
-                    *at,
-                    format!("a share is open, or its payouts contradict the log: {share:?}"),
-                ));
+                let detail =
+                    format!("a share is open, or its payouts contradict the log: {share:?}");
+                broken.push((rule, *at, detail));
             }
         }
         broken.into_iter().for_each(|(rule, at, detail)| self.about(rule, at, detail));

@@ -5,6 +5,7 @@
 
 use super::Auditor;
 use crate::log::{Fact, Line};
+use crate::rule::Rule;
 use crate::table::State;
 use loadgen_load::acks::Ack;
 use protocol::channel::order_digest;
@@ -26,7 +27,7 @@ impl Auditor {
             let detail = format!(
                 "{mch_id} {out_trade_no} was closed as unused, but its payment already existed"
             );
-            self.violation(3, Some(digest), detail);
+            self.violation(Rule::Outcome, Some(digest), detail);
         }
         let shut = self.shut.entry(digest).or_insert((signed_ms, until_ms));
         let unsigned = shut.0 == 0 || signed_ms == 0;
@@ -39,7 +40,7 @@ impl Auditor {
         let Some((signed_ms, until_ms)) = self.shut.get(digest).copied() else { return };
         if at_ms < until_ms && (signed_ms == 0 || !behind_cancel) {
             let detail = "a payment was accepted after its order ID was cancelled".to_owned();
-            self.violation(3, Some(*digest), detail);
+            self.violation(Rule::Outcome, Some(*digest), detail);
         }
     }
 

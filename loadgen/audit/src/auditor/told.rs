@@ -3,6 +3,7 @@
 //! Each request is reconstructed from the plan; none is stored. Pure. Tested with the books.
 
 use super::{Auditor, refund_key};
+use crate::rule::Rule;
 use crate::table::State;
 use loadgen_load::acks::{Ack, flag};
 use loadgen_load::plan::{Op, Plan};
@@ -96,7 +97,7 @@ impl Auditor {
             if found.is_some() || ack.is_ok() {
                 let detail =
                     format!("request {} created a payment despite its invalid signature", ack.n);
-                self.violation(13, Some(digest), detail);
+                self.violation(Rule::Limits, Some(digest), detail);
             }
             return;
         }
@@ -107,7 +108,7 @@ impl Auditor {
                          amount",
                     ack.n
                 );
-                self.violation(5, Some(digest), detail);
+                self.violation(Rule::UniqueId, Some(digest), detail);
             }
             return;
         }
@@ -117,7 +118,7 @@ impl Auditor {
             && found.is_some_and(|at| self.table.get(at).acked != State::None)
         {
             let detail = "an acknowledged payment was not found later".to_owned();
-            return self.violation(4, Some(digest), detail);
+            return self.violation(Rule::ResponsesAgree, Some(digest), detail);
         }
         // A refusal can report the payment's state too, and that is checked: a close that comes too
         // late, or a reverse after a refund.
@@ -128,14 +129,14 @@ impl Auditor {
         let Some(at) = found else {
             let detail =
                 format!("request {} was acknowledged, but the log has no such payment", ack.n);
-            return self.violation(6, Some(digest), detail);
+            return self.violation(Rule::Durable, Some(digest), detail);
         };
         let transaction = self.transaction(at);
         if ack.transaction != transaction && !self.is_lost_transaction(at, ack.transaction) {
             let told = ack.transaction;
             let detail =
                 format!("the response had transaction ID {told}, but the log has {transaction}");
-            self.about(4, at, detail);
+            self.about(Rule::ResponsesAgree, at, detail);
         }
         self.confirm(at, op, ack, outcome);
         match op {
@@ -151,7 +152,7 @@ impl Auditor {
         if logged != planned || payment.currency != run.plan.currency().bytes() {
             let currency = String::from_utf8_lossy(&payment.currency).into_owned();
             let detail = format!("requested {planned}, logged {logged} {currency}");
-            self.about(3, at, detail);
+            self.about(Rule::Outcome, at, detail);
         }
         self.due.agrees(at, run.plan.tag(k));
     }
@@ -166,17 +167,18 @@ impl Auditor {
         let (before, state, logged) = (payment.acked, payment.state, payment.amount);
         let planned = run.plan.amount(k).minor();
         if before != State::None && before != told {
-            self.about(4, at, format!("{before:?} was acknowledged, later {told:?}"));
+            let detail = format!("{before:?} was acknowledged, later {told:?}");
+            self.about(Rule::ResponsesAgree, at, detail);
         }
         if told != state {
             let detail = format!("{told:?} was acknowledged, but the log says {state:?}");
-            self.about(6, at, detail);
+            self.about(Rule::Durable, at, detail);
         }
         let counted = if logged == planned { self.counted(at) } else { planned };
         if ack.amount != counted {
             let detail =
                 format!("the amount should be {counted}, but {} was acknowledged", ack.amount);
-            self.about(3, at, detail);
+            self.about(Rule::Outcome, at, detail);
         }
         self.judge_refunded(at, ack);
         let payment = self.table.get_mut(at);
@@ -195,7 +197,7 @@ impl Auditor {
                 "a refunded total of {} was acknowledged, but the log has {logged}",
                 ack.refunded
             );
-            self.about(6, at, detail);
+            self.about(Rule::Durable, at, detail);
         }
     }
 
@@ -206,18 +208,18 @@ impl Auditor {
         let told = RefundState::from_wire(ack.state);
         let Some(line) = line else {
             let detail = format!("refund {number} was acknowledged but is not in the log");
-            return self.about(6, at, detail);
+            return self.about(Rule::Durable, at, detail);
         };
         let (state, amount) = (line.state, line.amount);
         if matches!(told, Some(RefundState::Success | RefundState::Failed)) && told != Some(state) {
             let detail =
                 format!("refund {number}: {told:?} was acknowledged, the log says {state:?}");
-            self.about(6, at, detail);
+            self.about(Rule::Durable, at, detail);
         }
         self.judge_refunded(at, ack);
         if amount != ack.amount {
             let detail = format!("refund {number}: {} acknowledged, {amount} logged", ack.amount);
-            self.about(9, at, detail);
+            self.about(Rule::RefundOnce, at, detail);
         }
     }
 }

@@ -46,7 +46,7 @@ impl History {
         }
         let found = self.auditor.close_lines(reading);
         let new = &self.auditor.violations().1[before..];
-        assert!(new.iter().all(|violation| violation.invariant == 25));
+        assert!(new.iter().all(|violation| serde_json::json!(violation)["invariant"] == 25));
         (found, new.iter().map(|violation| violation.detail.clone()).collect())
     }
 

@@ -230,7 +230,8 @@ impl History {
         self.auditor.finish(true, EventsDue::All);
         let (count, violations) = self.auditor.violations();
         assert_eq!(count, violations.len() as u64);
-        let mut rules: Vec<u8> = violations.iter().map(|violation| violation.invariant).collect();
+        let mut rules: Vec<u8> =
+            violations.iter().map(|violation| violation.invariant as u8).collect();
         rules.sort_unstable();
         rules.dedup();
         rules

@@ -65,7 +65,7 @@ impl Payment {
         let evidence =
             Evidence { cell: 0, acks: self.acks.clone(), ledger: self.ledger.clone(), logs };
         let audit = audit(&evidence, AT_REST).unwrap();
-        audit.violations.iter().map(|violation| violation.invariant).collect()
+        audit.violations.iter().map(|violation| violation.invariant as u8).collect()
     }
 }
 
@@ -161,7 +161,7 @@ fn replaced_blocks_of_a_dump_without_frames_are_told() {
         let evidence =
             Evidence { cell: 0, acks: payment.acks.clone(), ledger: payment.ledger.clone(), logs };
         let audit = audit(&evidence, AT_REST).unwrap();
-        let rules: Vec<u8> = audit.violations.iter().map(|found| found.invariant).collect();
+        let rules: Vec<u8> = audit.violations.iter().map(|found| found.invariant as u8).collect();
         assert_eq!(rules, expected);
     }
 }

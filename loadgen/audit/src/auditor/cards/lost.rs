@@ -2,6 +2,7 @@
 //! and amount, and each record explains only one of them.
 
 use super::{Attempt, Auditor, CLOCK_SLACK_MS, Cards, Did, Terms, Traced};
+use crate::rule::Rule;
 use crate::table::Charge;
 use protocol::code::RefundState;
 use std::collections::HashMap;
@@ -42,7 +43,7 @@ impl Auditor {
             match traced {
                 Some(traced) => self.host_booking(traced, at_ms, did, &terms),
                 None => self.about_log(
-                    2,
+                    Rule::LoggedFirst,
                     format!("the acquirer's {terms:?} was not imported into the log"),
                 ),
             }
