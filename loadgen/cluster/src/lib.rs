@@ -640,7 +640,7 @@ pub fn are_free(base: u16, sites: u8) -> bool {
         .flat_map(|site| of_site().map(move |port| site * SITE_STEP + port))
         .chain(RELAY_FIRST..RELAY_FIRST + RELAY_PORTS)
         .chain([CHANNEL_PORT, CONTROL_PORT, provider_relay::CONTROL_PORT])
-        .chain(services::SERVICE_PORTS)
+        .chain(services::ports().flat_map(|(_, offsets)| offsets))
         .all(|offset| base.checked_add(offset).is_some_and(free))
 }
 

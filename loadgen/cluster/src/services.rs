@@ -2,22 +2,25 @@
 
 use super::{Deployment, Process, SITE_STEP, here, loopback};
 use loadgen_common::Failure;
-use loadgen_simulators::acquirer;
-use loadgen_simulators::services::SERVICES;
 use loadgen_simulators::web::payer::wallet::{self, Spent};
 use loadgen_simulators::web::{Accounts, Kind, console};
+use loadgen_simulators::{acquirer, services};
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::path::Path;
 use std::process::Command;
 
-/// Offsets from the base port: the services' ports, and each site's port for notices.
-pub(super) const SERVICE_PORTS: Range<u16> = 92..92 + ADDRESSES * SERVICES.len() as u16;
+/// Each site's offset for notices.
 pub(super) const NOTICES_PORT: u16 = 4;
-/// Ports of each service.
-const ADDRESSES: u16 = 2;
+/// The offset of each service's two ports, in the table's order. The last four lie in the ranges of
+/// sites 3 to 6, which do not use them.
+const SERVICE_PORTS: [u16; 8] = [92, 94, 96, 98, 25, 35, 45, 55];
 
-const _: () = assert!(SERVICE_PORTS.end <= 100);
+const _: () = assert!(services::WALLETS.len() < SERVICE_PORTS.len());
+
+/// Each service, and the offsets of its ports.
+pub(super) fn ports() -> impl Iterator<Item = (&'static Kind, [u16; 2])> {
+    services::all().zip(SERVICE_PORTS.map(|first| [first, first + 1]))
+}
 
 /// A simulated service and its faults.
 #[derive(Clone, Debug, PartialEq)]
@@ -101,9 +104,9 @@ impl Deployment {
     }
 
     /// Where a service listens.
-    pub fn addresses(&self, kind: &Kind) -> [SocketAddr; ADDRESSES as usize] {
-        let place = SERVICES.iter().position(|listed| *listed == kind).unwrap_or_default();
-        [0, 1].map(|at| loopback(self.base + SERVICE_PORTS.start + ADDRESSES * place as u16 + at))
+    pub fn addresses(&self, kind: &Kind) -> [SocketAddr; 2] {
+        let (_, offsets) = ports().find(|it| it.0 == kind).expect("every kind is in the table");
+        offsets.map(|offset| loopback(self.base + offset))
     }
 
     /// Repays a refund in a service's console; `false`: the service has not closed it.

@@ -1,7 +1,7 @@
 //! The gateway's side of a load: `loadgen run`, `search`, `report` and `null`.
 //!
 //! `plan` makes each request, `drive` and `http` send it, `acks` logs the response, and `measure`
-//! and `report` evaluate the run. It knows no provider, and starts no site.
+//! and `report` evaluate the run. It starts no site, and knows wallets only by their barcodes.
 #![forbid(unsafe_code)]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 

@@ -13,8 +13,9 @@ use crate::stage::MIX;
 use loadgen_cluster::Served;
 use loadgen_common::Failure;
 use loadgen_load::plan::Mix;
+use loadgen_simulators::services::{WALLETS, WalletKind};
 use loadgen_simulators::web::Kind;
-use loadgen_simulators::{alipay, unionpay, wechatpay};
+use loadgen_simulators::{alipay, wechatpay};
 use std::time::Duration;
 
 /// One-way delay of the slow WAN.
@@ -89,9 +90,9 @@ const SERVICE_FAULTS: [&str; 35] = [
     "--time-lapse=600",
     "--rotate-at=12",
 ];
-const SCANNED_MIX: Mix = Mix { qr: 30, code: 10, close: 3, reverse: 2, ..Mix::of(35, 15, 5) };
-/// A shop with QR orders and a till for the codes of both wallets.
-const WALLETS_MIX: Mix = Mix { qr: 40, code: 15, alipay_code: 15, ..Mix::of(15, 15, 0) };
+const SCANNED_MIX: Mix = Mix { qr: 30, close: 3, reverse: 2, ..Mix::of(35, 15, 5) };
+/// A shop with QR orders. Its drill adds both wallets' barcodes.
+const WALLETS_MIX: Mix = Mix { qr: 40, ..Mix::of(15, 15, 0) };
 /// Both wallets while they work.
 const WALLET: [&str; 1] = ["--latency=exp:20ms"];
 /// How long a wallet is down each time.
@@ -366,32 +367,16 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
          some just before the payment expires, some never; two sites are killed meanwhile",
  "that payments confirmed in time succeed, and that acknowledged cancellations take effect"],
  planned(&[kill(4), kill(10)], 15), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..none() }), &[]),
-        Case { share: 0.025, mix: SCANNED_MIX, expire: Some(PAYERS_TIME), needs: faulty(&wechatpay::KIND),
-            ..case(["wechatpay", "30% of requests are WeChat Pay QR orders, paid early, late or \
-             never, and 10% are barcode payments; some merchants are sub-merchants; all provider \
-             faults are on, its first address fails, and five leaders are killed with payments \
-             in every state",
- "that every order becomes final, and every charge ends as a payment or is refunded; if the \
-  provider closes an automatic refund, operators repay it in the console"],
- planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
-        Case { share: 0.02, mix: Mix { code: 0, alipay_code: 10, ..SCANNED_MIX }, expire: Some(PAYERS_TIME), needs: faulty(&alipay::KIND),
-            ..case(["alipay", "30% of requests are Alipay QR orders, paid early, late or never, \
-             and 10% are barcode payments; some merchants use certificates; all provider faults \
-             are on, its first address fails, and five leaders are killed with payments in every \
-             state",
- "that every order becomes final, but not while it can be paid, and every charge ends as a \
-  payment or is refunded"],
- planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
-        Case { share: 0.01, mix: Mix { code: 0, unionpay_code: 10, ..SCANNED_MIX }, expire: Some(PAYERS_TIME), needs: faulty(&unionpay::KIND),
-            ..case(["unionpay", "30% of requests are UnionPay QR orders, paid early, late, at the \
-             second try or never, and 10% are barcode payments; all provider faults are on, its \
-             first address fails, and five leaders are killed with payments in every state",
- "that every order becomes final, but not while it can be paid, and no ID is charged or refunded \
-  again with another txnTime"],
- planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) },
-        Case { share: 0.01, mix: WALLETS_MIX,
+    ];
+    all.extend(WALLETS.iter().map(|&&WalletKind { kind, drill_share, drill_texts: [about, measures], .. }| Case {
+        share: drill_share, mix: SCANNED_MIX.with_barcodes([kind], [10]), expire: Some(PAYERS_TIME), needs: faulty(kind),
+        ..case([kind.name, about, measures],
+ planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) }));
+    let both = [&wechatpay::KIND, &alipay::KIND];
+    all.extend([
+        Case { share: 0.01, mix: WALLETS_MIX.with_barcodes(both, [15, 15]),
             needs: Needs {
-                services: [&wechatpay::KIND, &alipay::KIND].map(|kind| Served { kind, faults: words(&WALLET) }).to_vec(),
+                services: both.map(|kind| Served { kind, faults: words(&WALLET) }).to_vec(),
                 ..Needs::default()
             },
             ..case(["wallet-down", "QR orders and barcode payments at WeChat Pay and Alipay; \
@@ -423,7 +408,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
             channel: vec![format!("--latency={OVERLOAD_LATENCY_MS}ms")],
             ..overload
         },
-    ];
+    ]);
     all.extend(super::scenarios::degraded::all());
 all.push(super::scenarios::checkout::case());
     all.push(super::scenarios::lifecycle::case());

@@ -5,7 +5,7 @@
 
 use super::evidence;
 use super::figures::{Capacity, Day, Kill, PATIENCE_MS, Phase, Product, Refund, Sale};
-use super::now_ms;
+use super::{WALLETS, now_ms};
 use crate::sandbox::webhook::Webhook;
 use crate::stage::Stage;
 use loadgen_cluster::Process;
@@ -17,6 +17,7 @@ use loadgen_load::http::{self, Client};
 use loadgen_load::measure::Business;
 use loadgen_load::plan::schedule::{Arrival, Schedule};
 use loadgen_load::plan::{Mix, Op, Params, Plan};
+use loadgen_simulators::alipay;
 use protocol::channel::order_digest;
 use protocol::code::{Code, Method, OrderState, RefundState};
 use serde_json::Value;
@@ -108,15 +109,15 @@ impl<'a> Traffic<'a> {
 
     /// All merchants but the first: six QR orders for two barcodes at each wallet.
     pub(crate) fn bystanders(&self) -> Result<Rc<Stream>, Failure> {
-        self.stream(true, Mix { qr: 6, code: 2, alipay_code: 2, ..Mix::of(0, 0, 0) })
+        self.stream(true, Mix { qr: 6, ..Mix::of(0, 0, 0) }.with_barcodes(WALLETS, [2, 2]))
     }
 
     /// The first merchant, selling one product.
     pub(crate) fn busy_merchant(&self, product: Product) -> Result<Rc<Stream>, Failure> {
-        let [qr, code, alipay_code] =
+        let [qr, barcodes @ ..] =
             [Product::QrOrder, Product::WechatBarcode, Product::AlipayBarcode]
                 .map(|it| u32::from(it == product));
-        self.stream(false, Mix { qr, code, alipay_code, ..Mix::of(0, 0, 0) })
+        self.stream(false, Mix { qr, ..Mix::of(0, 0, 0) }.with_barcodes(WALLETS, barcodes))
     }
 
     fn stream(&self, is_bystanders: bool, mix: Mix) -> Result<Rc<Stream>, Failure> {
@@ -248,7 +249,7 @@ impl Stream {
         let k = sales.len() as u64;
         let product = match self.plan.method(k) {
             Method::QrCode => Product::QrOrder,
-            _ if self.plan.is_alipay_code(k) => Product::AlipayBarcode,
+            _ if self.plan.is_barcode_of(k, &alipay::KIND) => Product::AlipayBarcode,
             _ => Product::WechatBarcode,
         };
         let merchant = &self.merchant(k).id;

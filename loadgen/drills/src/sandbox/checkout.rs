@@ -32,7 +32,8 @@ impl Checkout {
         .await?;
         let [code_url, store_url] =
             [printed, store].map(|it| it.lines().last().unwrap_or_default().to_owned());
-        let apps = phone::start(&deployment.phone(&WALLETS.map(|(kind, _)| kind))).await?;
+        let wallets = Vec::from_iter(WALLETS.iter().map(|wallet| wallet.kind));
+        let apps = phone::start(&deployment.phone(&wallets)).await?;
         Ok(Self { code_url, store_url, apps })
     }
 

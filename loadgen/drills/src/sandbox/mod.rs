@@ -22,8 +22,8 @@ use loadgen_common::{Failure, Stop, Watch};
 use loadgen_load::drive::Phase;
 use loadgen_load::measure::live::Progress;
 use loadgen_load::plan::Mix;
+use loadgen_simulators::services::{self, WALLETS};
 use loadgen_simulators::web::Kind;
-use loadgen_simulators::{acquirer, alipay, unionpay, wechatpay};
 use ready::ReadyFile;
 use shops::Shops;
 use std::path::PathBuf;
@@ -35,9 +35,6 @@ const SITES: u8 = 3;
 /// The first port of the manual's examples.
 const WELL_KNOWN: u16 = 7400;
 const DAY_S: i64 = 86_400;
-/// In the order of the routes: QR orders go to the first one that is not drained or away.
-const WALLETS: [(&Kind, &str); 3] =
-    [(&wechatpay::KIND, "WeChat Pay"), (&alipay::KIND, "Alipay"), (&unionpay::KIND, "UnionPay")];
 /// The time lapse lets a payment be shared after a second, and not after a minute.
 const WALLET: [&str; 5] = [
     "--latency=exp:30ms",
@@ -110,12 +107,14 @@ impl Sandbox {
     async fn start(args: &SandboxArgs) -> Result<Self, Failure> {
         println!("Starting three sites, an HTTP API server, and simulated wallets and cards ...");
         let has_yesterday = !args.no_yesterday && can_turn_back_the_clock();
-        let served = |(kind, _)| Served { kind, faults: WALLET.map(str::to_owned).into() };
-        let host = Served { kind: &acquirer::KIND, faults: HOST.map(str::to_owned).into() };
+        let services = services::all().map(|kind| {
+            let faults = if kind.is_wallet() { &WALLET[..] } else { &HOST };
+            Served { kind, faults: faults.iter().map(ToString::to_string).collect() }
+        });
         let mute = format!("--mute-amount={IN_DOUBT}");
         let gear = Gear {
             configure: Some(setup::configure),
-            services: &[&WALLETS.map(served)[..], &[host]].concat(),
+            services: &Vec::from_iter(services),
             port_base: port_base(args.port_base)?,
             ahead_s: if has_yesterday { -DAY_S } else { 0 },
             is_deaf: true,
@@ -191,7 +190,7 @@ impl Sandbox {
             println!("  export PAYSWITCH_TOKEN=\"{}\"", self.shops.token_in_shell());
             println!("  export PAYSWITCH_WEBHOOK_SECRET={secret}\n");
         }
-        println!("Type a command here:\n{}", orders::HELP);
+        println!("Type a command here:\n{}", orders::help());
     }
 
     /// Sells and obeys until it is stopped.
@@ -235,8 +234,8 @@ impl Sandbox {
 
     /// Brings back whatever is away.
     async fn heal(&self) -> Result<(), Failure> {
-        for (kind, _) in WALLETS {
-            self.replan(kind, None).await?;
+        for wallet in WALLETS {
+            self.replan(wallet.kind, None).await?;
         }
         for site in self.stage.deployment.sites().filter(|site| self.stage.runs(*site).is_err()) {
             self.bring_back(site).await?;

@@ -4,12 +4,12 @@ use super::shops::{self, FIRST};
 use super::{DAY_S, IN_DOUBT, SITES, Sandbox, WALLETS, payer};
 use crate::drill::operators::{MANUAL, doubts};
 use loadgen_common::Failure;
-use loadgen_simulators::unionpay;
+use loadgen_simulators::services::WalletKind;
 use loadgen_simulators::web::bill::yuan;
 use loadgen_simulators::web::time;
 use std::ops::ControlFlow;
 
-pub(super) const HELP: &str = "  \
+const HELP: &str = "  \
   login               new links to the console
   link                a new payment link, and the phone that pays it
   pay URL             pay a payment link without a browser
@@ -17,7 +17,7 @@ pub(super) const HELP: &str = "  \
   bill                what the last payers see in their wallets
   doubt               leave a payment for two operators to decide
   kill 2              kill -9 of a site; `start 2` brings it back
-  away wechat         a wallet fails, also alipay or unionpay; `back wechat` restores it
+  away wechat         a wallet fails, also OTHERS; `back wechat` restores it
   reconcile [wrong]   reconcile the wallets' bills; wrong: with injected faults
   help                this list
   quit                or Ctrl-C: audit everything, and exit";
@@ -44,17 +44,27 @@ enum Order<'a> {
     Quit,
 }
 
+pub(super) fn help() -> String {
+    HELP.replace("OTHERS", &one_of(&WALLETS[1..]))
+}
+
+/// The wallets' short names, as "a, b or c".
+fn one_of(wallets: &[&WalletKind]) -> String {
+    let mut names = Vec::from_iter(wallets.iter().map(|wallet| wallet.short_name));
+    let last = names.pop().unwrap_or_default();
+    format!("{} or {last}", names.join(", "))
+}
+
 impl<'a> Order<'a> {
-    fn parse(line: &'a str) -> Result<Self, &'static str> {
+    fn parse(line: &'a str) -> Result<Self, String> {
         let site = |words: &[&str]| {
             let number = if let [number] = words { number.parse().ok() } else { None };
             number.filter(|site| (1..=SITES).contains(site)).ok_or("Which site: 1, 2 or 3?")
         };
-        let wallet = |words: &[&str]| match words.concat().as_str() {
-            "wechat" | "wechatpay" => Ok(0),
-            "alipay" => Ok(1),
-            "unionpay" => Ok(2),
-            _ => Err("Which wallet: wechat, alipay or unionpay?"),
+        let wallet = |words: &[&str]| {
+            let name = words.concat();
+            let at = WALLETS.iter().position(|it| name == it.short_name || name == it.kind.name);
+            at.ok_or_else(|| format!("Which wallet: {}?", one_of(WALLETS)))
         };
         let lowercase = line.to_lowercase();
         Ok(match lowercase.split_whitespace().collect::<Vec<_>>().as_slice() {
@@ -72,7 +82,7 @@ impl<'a> Order<'a> {
             ["reconcile", "wrong"] => Self::Reconcile { is_wrong: true },
             ["help" | "?"] => Self::Help,
             ["quit" | "exit"] => Self::Quit,
-            _ => return Err("Unknown command. Type `help` for a list."),
+            _ => return Err("Unknown command. Type `help` for a list.".to_owned()),
         })
     }
 }
@@ -107,19 +117,19 @@ impl Sandbox {
                 println!("Site {site} has started and is catching up.");
             }
             Order::Away(at) => {
-                let (kind, name) = WALLETS[at];
+                let WalletKind { kind, title: name, .. } = WALLETS[at];
                 self.replan(kind, Some("--down=all:refuse")).await?;
                 let other = if at == 0 { " QR orders go to Alipay." } else { "" };
                 println!("{name} refuses all connections, so its barcode payments fail.{other}");
             }
             Order::Back(at) => {
-                self.replan(WALLETS[at].0, None).await?;
-                println!("{} works again. The sites notice within seconds.", WALLETS[at].1);
+                self.replan(WALLETS[at].kind, None).await?;
+                println!("{} works again. The sites notice within seconds.", WALLETS[at].title);
             }
             Order::Doubt => self.doubt().await?,
             Order::Bill => self.bill().await,
             Order::Reconcile { is_wrong } => self.reconcile(is_wrong).await?,
-            Order::Help => println!("{HELP}"),
+            Order::Help => println!("{}", help()),
             Order::Quit => {}
         }
         Ok(())
@@ -225,7 +235,7 @@ impl Sandbox {
     }
 
     async fn bill(&self) {
-        for (kind, name) in WALLETS {
+        for &&WalletKind { kind, title: name, .. } in WALLETS {
             match self.stage.deployment.spent(kind).await.map(|all| all.into_iter().next()) {
                 Ok(Some(spent)) => println!(
                     "{name}: paid {} CNY at {}, Beijing time\n  transaction number     {}\n  \
@@ -243,9 +253,8 @@ impl Sandbox {
     async fn reconcile(&self, is_wrong: bool) -> Result<(), Failure> {
         let (deployment, site) = (&self.stage.deployment, self.a_site()?);
         let at_s = shops::now_s() - if self.has_yesterday { DAY_S } else { 0 };
-        for (kind, _) in WALLETS {
-            let early_ms = if *kind == unionpay::KIND { unionpay::CUT_OFF_MS } else { 0 };
-            let day = &time::plain(at_s.unsigned_abs() * 1_000 + early_ms)[..10];
+        for &&WalletKind { kind, .. } in WALLETS {
+            let day = &time::plain(at_s.unsigned_abs() * 1_000 + kind.cut_off_ms)[..10];
             let accounts = deployment.accounts(kind)?;
             let account = accounts.first().map(|(_, account)| account.as_str());
             let words =
@@ -270,8 +279,11 @@ mod tests {
         assert_eq!(Order::parse("away WeChat Pay"), Ok(Order::Away(0)));
         assert_eq!(Order::parse("Pay /c/aB"), Ok(Order::Pay("/c/aB")));
         for line in ["kill", "kill 0", "start 4", "kill 1 2"] {
-            assert_eq!(Order::parse(line), Err("Which site: 1, 2 or 3?"), "{line}");
+            assert_eq!(Order::parse(line), Err("Which site: 1, 2 or 3?".into()), "{line}");
         }
-        assert!(Order::parse("back paypal").is_err() && Order::parse("茶").is_err());
+        let question = Order::parse("back paypal").unwrap_err();
+        assert!(
+            question.starts_with("Which wallet: wechat, alipay") && Order::parse("茶").is_err()
+        );
     }
 }

@@ -78,7 +78,7 @@ impl Sandbox {
                 "config": absolute(&deployment.site_file(site.id)),
             })
         };
-        let wallets = WALLETS.map(|(kind, _)| {
+        let wallets = WALLETS.iter().map(|wallet| wallet.kind).map(|kind| {
             let url = format!("https://{}", deployment.addresses(kind)[0]);
             (kind.name.to_owned(), json!({"url": url, "ca": absolute(&deployment.file(kind.ca))}))
         });

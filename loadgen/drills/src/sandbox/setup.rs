@@ -1,8 +1,9 @@
 //! The sandbox's configuration: every product of the manual, with timeouts for a busy machine.
 
+use super::WALLETS;
 use super::shops::{APPLICATION, FIRST};
 use crate::stage::Stage;
-use loadgen_cluster::Deployment;
+use loadgen_cluster::{Channels, Deployment};
 use loadgen_common::Failure;
 use loadgen_simulators::{acquirer, alipay};
 use serde_json::Value;
@@ -61,10 +62,12 @@ pub(super) fn configure(deployment: &Deployment) -> Result<(), Failure> {
 /// The channel and route of recurring charges.
 fn agreements(deployment: &Deployment) -> String {
     let ([address, _], ca) = (deployment.addresses(&alipay::KIND), alipay::KIND.ca);
+    // After the wallets' channels and the acquirer's.
+    let number = Channels::at(WALLETS.len()).order + 1;
     format!(
         r#"
 [[channels]]
-number = 9
+number = {number}
 name = "alipay-agreement"
 kind = "alipay"
 product = "agreement"
@@ -77,7 +80,7 @@ refund_plan_ms = [1000, 3000]
 [[routes]]
 methods = ["WALLET"]
 scenes = ["RECURRING"]
-channels = [9]
+channels = [{number}]
 "#
     )
 }

@@ -148,13 +148,11 @@ fn tags<'a>(tag: Option<(&str, &str)>, encoded: &'a mut Vec<u8>) -> Tags<'a> {
 /// The payer's number: behind `P` in six hex digits, or in the digits of a code for tills.
 fn payer_token<'a>(plan: &Plan, (k, method): (u64, Method), token: &'a mut [u8; 19]) -> &'a [u8] {
     let payer = plan.payer(k);
-    let (head, bits, length) = match method {
-        Method::Micropay => match plan.code_prefix(k) {
-            prefix @ b"62" => (&prefix[..], 3, 19),
-            prefix => (&prefix[..], 3, 18),
-        },
-        _ => (&b"P"[..], 4, 7),
-    };
+    let wallet = if method == Method::Micropay { plan.barcode_wallet(k) } else { None };
+    let (head, bits, length) = wallet.map_or((&b"P"[..], 4, 7), |wallet| {
+        let prefixes = wallet.barcode_prefixes;
+        (prefixes[payer as usize % prefixes.len()].as_bytes(), 3, wallet.barcode_digits)
+    });
     token[..head.len()].copy_from_slice(head);
     for (at, slot) in token[head.len()..length].iter_mut().rev().enumerate() {
         *slot = b"0123456789abcdef"[payer as usize >> (bits * at) & ((1 << bits) - 1)];

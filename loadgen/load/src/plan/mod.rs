@@ -13,10 +13,13 @@ mod shape;
 mod zipf;
 
 use loadgen_common::rng::{Stream, below};
+use loadgen_simulators::services::{WALLETS, WalletKind};
+use loadgen_simulators::web::Kind;
 use protocol::code::Method;
 use protocol::id::{OutRefundNo, OutTradeNo};
 use protocol::money::{Amount, Currency};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::BTreeMap;
 use zipf::Zipf;
 
 /// Run ids are below this: 11 hex digits, enough for Unix milliseconds.
@@ -114,15 +117,9 @@ pub struct Mix {
     /// Pays whose payer scans a code.
     #[serde(default)]
     pub qr: u32,
-    /// Pays whose payer shows a code of WeChat Pay at a till.
-    #[serde(default)]
-    pub code: u32,
-    /// Pays whose payer shows a code of Alipay at a till.
-    #[serde(default)]
-    pub alipay_code: u32,
-    /// Pays whose payer shows a code of UnionPay at a till.
-    #[serde(default)]
-    pub unionpay_code: u32,
+    /// Pays whose payer shows a barcode at a till, for each of [`WALLETS`].
+    #[serde(flatten, serialize_with = "write_barcodes", deserialize_with = "read_barcodes")]
+    pub barcodes: Barcodes,
     /// Pays by card. Half of `pay` are, too.
     #[serde(default)]
     pub card: u32,
@@ -134,19 +131,17 @@ pub struct Mix {
 impl Mix {
     /// Only these.
     pub const fn of(pay: u32, query: u32, refund: u32) -> Self {
-        Self {
-            pay,
-            query,
-            refund,
-            close: 0,
-            reverse: 0,
-            qr: 0,
-            code: 0,
-            alipay_code: 0,
-            unionpay_code: 0,
-            card: 0,
-            wallet: 0,
+        let barcodes = [0; WALLETS.len()];
+        Self { pay, query, refund, close: 0, reverse: 0, qr: 0, barcodes, card: 0, wallet: 0 }
+    }
+
+    /// Sets the weights of these wallets' barcodes.
+    pub fn with_barcodes<const N: usize>(mut self, kinds: [&Kind; N], weights: [u32; N]) -> Self {
+        for (kind, weight) in kinds.into_iter().zip(weights) {
+            let at = WALLETS.iter().position(|wallet| wallet.kind == kind);
+            self.barcodes[at.expect("only wallets have barcodes")] = weight;
         }
+        self
     }
 
     /// Sum of the pays.
@@ -156,7 +151,7 @@ impl Mix {
 
     /// Sum of the pays with a code.
     fn scanned(self) -> u64 {
-        [self.qr, self.code, self.alipay_code, self.unionpay_code].into_iter().map(u64::from).sum()
+        self.barcodes.into_iter().chain([self.qr]).map(u64::from).sum()
     }
 
     /// Sum of everything but the pays.
@@ -169,7 +164,7 @@ impl Mix {
         (self.pays() + self.others()) as f64
     }
 
-    /// Reads `pay=80,query=15,refund=5`. Every weight has the name of its field.
+    /// Reads `pay=80,query=15,refund=5`. Each weight is named after its field or wallet.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut mix = Self::of(0, 0, 0);
         let mut seen: Vec<&str> = Vec::new();
@@ -188,16 +183,18 @@ impl Mix {
                 "close" => &mut mix.close,
                 "reverse" => &mut mix.reverse,
                 "qr" => &mut mix.qr,
-                "code" => &mut mix.code,
-                "alipay_code" => &mut mix.alipay_code,
-                "unionpay_code" => &mut mix.unionpay_code,
                 "card" => &mut mix.card,
                 "wallet" => &mut mix.wallet,
                 other => {
-                    return Err(format!(
-                        "{other:?}: expected pay, card, wallet, qr, code, alipay_code, \
-                         unionpay_code, query, refund, close or reverse"
-                    ));
+                    let names = Vec::from_iter(WALLETS.iter().map(|wallet| wallet.mix_name));
+                    let at = names.iter().position(|name| *name == other).ok_or_else(|| {
+                        format!(
+                            "{other:?}: expected pay, card, wallet, qr, {}, query, refund, close \
+                             or reverse",
+                            names.join(", ")
+                        )
+                    })?;
+                    &mut mix.barcodes[at]
                 }
             };
             let weight = weight.trim().parse::<u32>().ok().filter(|weight| *weight <= 1_000_000);
@@ -212,6 +209,17 @@ impl Mix {
         }
         Ok(mix)
     }
+}
+
+type Barcodes = [u32; WALLETS.len()];
+
+fn write_barcodes<S: Serializer>(weights: &Barcodes, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(WALLETS.iter().map(|wallet| wallet.mix_name).zip(weights))
+}
+
+fn read_barcodes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Barcodes, D::Error> {
+    let weights = BTreeMap::<String, u32>::deserialize(deserializer)?;
+    Ok(std::array::from_fn(|at| weights.get(WALLETS[at].mix_name).copied().unwrap_or(0)))
 }
 
 /// A request's operation.
@@ -448,23 +456,20 @@ impl Plan {
         }
     }
 
-    /// The first two digits of the code that the payer of payment `k` shows at a till. They name
-    /// the wallet: 10 to 15 are WeChat Pay's, 25 to 30 are Alipay's, and 62 is UnionPay's.
-    pub(crate) fn code_prefix(&self, k: u64) -> &'static [u8; 2] {
-        const ALIPAY: [&[u8; 2]; 6] = [b"25", b"26", b"27", b"28", b"29", b"30"];
+    /// The wallet whose barcode the payer of payment `k` shows; `None` for other methods.
+    pub(crate) fn barcode_wallet(&self, k: u64) -> Option<&'static WalletKind> {
         let mix = self.params.mix;
-        match self.methods.below(k, mix.pays()) {
-            _ if self.is_alipay_code(k) => ALIPAY[self.payer(k) as usize % ALIPAY.len()],
-            draw if draw < u64::from(mix.qr + mix.code) => b"13",
-            _ => b"62",
+        let mut draw = self.methods.below(k, mix.pays()).checked_sub(mix.qr.into())?;
+        for (wallet, weight) in WALLETS.iter().zip(mix.barcodes) {
+            let Some(rest) = draw.checked_sub(weight.into()) else { return Some(wallet) };
+            draw = rest;
         }
+        None
     }
 
-    /// Whether code payment `k` has a code of Alipay.
-    pub fn is_alipay_code(&self, k: u64) -> bool {
-        let mix = self.params.mix;
-        let first = u64::from(mix.qr + mix.code);
-        (first..first + u64::from(mix.alipay_code)).contains(&self.methods.below(k, mix.pays()))
+    /// Whether payment `k` has a barcode of this wallet.
+    pub fn is_barcode_of(&self, k: u64, kind: &Kind) -> bool {
+        self.barcode_wallet(k).is_some_and(|wallet| wallet.kind == kind)
     }
 
     /// Nonce of request `n`: 32 bits, which are signed as half the digits of 64.
@@ -548,6 +553,16 @@ fn eight_hex_digits(value: u64) -> u64 {
 mod tests {
     use super::*;
     use crate::testing::{all_kinds, params};
+
+    #[test]
+    fn a_mix_is_stored_with_the_names_of_the_command_line() {
+        let mix = Mix::parse("qr=1,code=2,alipay_code=3,unionpay_code=4").unwrap();
+        let stored = serde_json::to_string(&mix).unwrap();
+        assert!(stored.contains(r#""qr":1,"code":2,"alipay_code":3,"unionpay_code":4,"#));
+        assert_eq!(serde_json::from_str(&stored).ok(), Some(mix));
+        let oldest = r#"{"pay":8,"query":1,"refund":1}"#;
+        assert_eq!(serde_json::from_str(oldest).ok(), Some(Mix::of(8, 1, 1)));
+    }
 
     #[test]
     fn a_number_leads_back_to_its_request_and_another_run_s_does_not() {

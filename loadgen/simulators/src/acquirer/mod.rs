@@ -28,5 +28,6 @@ pub const KIND: Kind = Kind {
     serve: server::serve,
     ca: create::CA,
     channels: drilled::CHANNEL,
+    cut_off_ms: 0,
     accounts: drilled::accounts,
 };

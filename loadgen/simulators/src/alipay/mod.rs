@@ -27,6 +27,7 @@ mod view;
 
 use super::web::service::Service;
 use super::web::{self, Kind};
+use crate::services::WalletKind;
 use service::Alipay;
 
 /// Alipay in the list of services.
@@ -36,5 +37,24 @@ pub const KIND: Kind = Kind {
     serve: web::serve::<Alipay>,
     ca: create::CA,
     channels: drilled::CHANNELS,
+    cut_off_ms: 0,
     accounts: drilled::accounts,
+};
+
+pub(crate) const WALLET: WalletKind = WalletKind {
+    kind: &KIND,
+    title: "Alipay",
+    short_name: "alipay",
+    offer_prefixes: &["https://qr.alipay.example/"],
+    mix_name: "alipay_code",
+    barcode_prefixes: &["25", "26", "27", "28", "29", "30"],
+    barcode_digits: 18,
+    drill_share: 0.02,
+    drill_texts: [
+        "30% of requests are Alipay QR orders, paid early, late or never, and 10% are barcode \
+         payments; some merchants use certificates; all provider faults are on, its first address \
+         fails, and five leaders are killed with payments in every state",
+        "that every order becomes final, but not while it can be paid, and every charge ends as a \
+         payment or is refunded",
+    ],
 };

@@ -1,6 +1,6 @@
 //! The simulated wallets as a payer's phone reaches them.
 
-use crate::services;
+use crate::services::{WALLETS, WalletKind};
 use crate::web::Kind;
 use crate::web::message::Headers;
 use crate::web::payer::offers::{Cashier, OPEN};
@@ -11,16 +11,6 @@ use loadgen_common::config::{beside, read};
 use serde::Deserialize;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-
-/// How each wallet's offers and pages begin, besides the simulator's own addresses.
-const PREFIXES: [(&str, &str); 6] = [
-    ("wechatpay", "{"),
-    ("wechatpay", "weixin://"),
-    ("wechatpay", "https://h5.example/"),
-    ("wechatpay", "https://open.weixin.qq.com/"),
-    ("alipay", "https://qr.alipay.example/"),
-    ("unionpay", "https://qr.unionpay.example/"),
-];
 
 /// The part of a simulator's file that says how to reach it.
 #[derive(Deserialize)]
@@ -45,8 +35,8 @@ impl Wallet {
     /// Reads a simulator's file.
     pub fn load(path: &Path) -> Result<Self, Failure> {
         let file: WalletFile = read(path)?;
-        let kind = services::named(&file.kind).filter(|kind| kind.is_wallet());
-        let kind = kind.ok_or_else(|| {
+        let wallet = WALLETS.iter().find(|wallet| wallet.kind.name == file.kind);
+        let &&WalletKind { kind, offer_prefixes, .. } = wallet.ok_or_else(|| {
             Failure::usage(format_args!(
                 "{} is not the configuration of a simulated wallet",
                 path.display()
@@ -60,7 +50,7 @@ impl Wallet {
         let own = file.also_listen.iter().chain([&file.listen]).flat_map(|address| {
             [format!("{scheme}://{address}/"), format!("{scheme}://localhost:{}/", address.port())]
         });
-        let listed = PREFIXES.iter().filter(|it| it.0 == kind.name).map(|it| it.1.to_owned());
+        let listed = offer_prefixes.iter().map(ToString::to_string);
         Ok(Self {
             kind,
             origin: format!("{scheme}://{}", file.listen),

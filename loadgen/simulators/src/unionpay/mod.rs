@@ -20,8 +20,8 @@ mod view;
 
 use super::web::service::Service;
 use super::web::{self, Kind};
+use crate::services::WalletKind;
 use service::UnionPay;
-pub use view::CUT_OFF_MS;
 
 /// UnionPay in the list of services.
 pub const KIND: Kind = Kind {
@@ -30,5 +30,24 @@ pub const KIND: Kind = Kind {
     serve: web::serve::<UnionPay>,
     ca: create::CA,
     channels: drilled::CHANNELS,
+    cut_off_ms: view::CUT_OFF_MS,
     accounts: drilled::accounts,
+};
+
+pub(crate) const WALLET: WalletKind = WalletKind {
+    kind: &KIND,
+    title: "UnionPay",
+    short_name: "unionpay",
+    offer_prefixes: &["https://qr.unionpay.example/"],
+    mix_name: "unionpay_code",
+    barcode_prefixes: &["62"],
+    barcode_digits: 19,
+    drill_share: 0.01,
+    drill_texts: [
+        "30% of requests are UnionPay QR orders, paid early, late, at the second try or never, \
+         and 10% are barcode payments; all provider faults are on, its first address fails, and \
+         five leaders are killed with payments in every state",
+        "that every order becomes final, but not while it can be paid, and no ID is charged or \
+         refunded again with another txnTime",
+    ],
 };

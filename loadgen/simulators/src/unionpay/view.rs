@@ -15,7 +15,7 @@ use crate::web::{fold, time};
 
 pub(super) const DAY_MS: u64 = 86_400_000;
 /// A settlement day begins so long before midnight.
-pub const CUT_OFF_MS: u64 = 3_600_000;
+pub(super) const CUT_OFF_MS: u64 = 3_600_000;
 /// An order's payment shows as under way for so long.
 const AT_THE_ISSUER_MS: u64 = 300;
 /// One purchase in so many ends as a defective success.

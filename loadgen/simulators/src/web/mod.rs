@@ -51,6 +51,8 @@ pub struct Kind {
     /// The `[[channels]]` of a drill's sites. A wallet's `ACCESS` stands for its addresses,
     /// and `ORDER_NUMBER` and `CODE_NUMBER` for the channels of QR orders and code payments.
     pub channels: &'static str,
+    /// How long before midnight its settlement day begins.
+    pub cut_off_ms: u64,
     /// The accounts of a drill's merchants, given the service's file.
     pub accounts: fn(&toml::Table) -> Option<Accounts>,
 }

@@ -27,6 +27,7 @@ mod view;
 
 use super::web::service::Service;
 use super::web::{self, Kind};
+use crate::services::WalletKind;
 pub(crate) use payer::oauth::AUTHORIZE;
 pub(crate) use plan::WechatFaults;
 use service::WechatPay;
@@ -38,5 +39,24 @@ pub const KIND: Kind = Kind {
     serve: web::serve::<WechatPay>,
     ca: create::CA,
     channels: drilled::CHANNELS,
+    cut_off_ms: 0,
     accounts: drilled::accounts,
+};
+
+pub(crate) const WALLET: WalletKind = WalletKind {
+    kind: &KIND,
+    title: "WeChat Pay",
+    short_name: "wechat",
+    offer_prefixes: &["{", "weixin://", "https://h5.example/", "https://open.weixin.qq.com/"],
+    mix_name: "code",
+    barcode_prefixes: &["13"],
+    barcode_digits: 18,
+    drill_share: 0.025,
+    drill_texts: [
+        "30% of requests are WeChat Pay QR orders, paid early, late or never, and 10% are barcode \
+         payments; some merchants are sub-merchants; all provider faults are on, its first \
+         address fails, and five leaders are killed with payments in every state",
+        "that every order becomes final, and every charge ends as a payment or is refunded; if \
+         the provider closes an automatic refund, operators repay it in the console",
+    ],
 };

@@ -54,9 +54,9 @@ pub(crate) fn add(case: &mut Case, rate: f64, sites: u8) {
         wallet: per_second(mix.pay),
         card: ((load * CARD_SHARE) as u32).min(CARDS_MAX).max(fewest_cards),
         qr: QR_ORDERS,
-        code: BARCODES,
         ..Mix::of(0, per_second(mix.query), per_second(mix.refund))
-    };
+    }
+    .with_barcodes([&wechatpay::KIND], [BARCODES]);
     case.share = case.mix.all() / rate;
 }
 

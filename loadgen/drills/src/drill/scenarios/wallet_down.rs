@@ -10,6 +10,7 @@ use loadgen_audit::Source;
 use loadgen_cluster::Channels;
 use loadgen_common::{Exit, Failure};
 use loadgen_load::drive::Known;
+use loadgen_simulators::alipay;
 use loadgen_simulators::web::Kind;
 use protocol::code::Method;
 use serde::{Deserialize, Serialize};
@@ -144,7 +145,9 @@ pub(crate) fn judge(stage: &Stage, faults: &[Fault]) -> Result<Wallets, Failure>
         let payment = logged.get(stage.plan.out_trade_no(k).as_str()).cloned().unwrap_or_default();
         match stage.plan.method(k) {
             Method::QrCode => sent.orders.push(payment),
-            Method::Micropay if stage.plan.is_alipay_code(k) => sent.other_codes.push(payment),
+            Method::Micropay if stage.plan.is_barcode_of(k, &alipay::KIND) => {
+                sent.other_codes.push(payment)
+            }
             Method::Micropay => sent.down_codes.push(payment),
             _ => {}
         }

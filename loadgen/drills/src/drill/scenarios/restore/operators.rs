@@ -7,14 +7,11 @@ use crate::drill::operators::{MANUAL, doubts};
 use crate::stage::Stage;
 use loadgen_cluster::{Channels, Deployment};
 use loadgen_common::Failure;
-use loadgen_simulators::unionpay;
 use loadgen_simulators::web::{self, Kind, time};
 use serde::Deserialize;
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
-/// UnionPay's day begins at 23:00.
-const UNIONPAY_EARLY_MS: u64 = 3_600_000;
 /// While shops trade, today's bill can be ahead of the books.
 const RECONCILE_TRIES: u32 = 5;
 
@@ -90,10 +87,9 @@ async fn reconcile(
     kind: &Kind,
     file: &Path,
 ) -> Result<Findings, Failure> {
-    let early_ms = if *kind == unionpay::KIND { UNIONPAY_EARLY_MS } else { 0 };
     let mut days = BTreeSet::new();
     web::ledger::read(&stage.deployment.gateway.channel_ledger_dir, kind.name, |entry| {
-        days.insert(time::plain(entry.at_ms + early_ms)[..10].to_owned());
+        days.insert(time::plain(entry.at_ms + kind.cut_off_ms)[..10].to_owned());
     })?;
     let (account, lost) = (account(stage, kind)?, format!("--lost={}", file.display()));
     let mut findings = Findings::new();
