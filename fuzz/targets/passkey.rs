@@ -2,7 +2,7 @@
 //! data, and the client data.
 #![no_main]
 
-#[path = "../../switch/admin/src/passkey.rs"]
+#[path = "../../switch/admin/src/auth/passkey.rs"]
 mod passkey;
 #[path = "../../switch/base/src/config"]
 mod config {

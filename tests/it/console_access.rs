@@ -7,7 +7,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use switch::admin::api::SessionRole;
-use switch::admin::session::{Statement, now_ms};
+use switch::admin::auth::session::{Statement, now_ms};
 use switch::config::Config;
 use switch::tls::Credentials;
 use tests::{Deployment, done, http};

@@ -1,18 +1,20 @@
 //! Generates `docs/admin-openapi.json` from the table of routes and the types of their bodies.
 
-mod operations;
 pub(crate) mod shapes;
 mod simplify;
 
-use crate::access::Access;
 use crate::api::ErrorBody;
+use crate::auth::access::Access;
 use crate::routes::table;
+use crate::{auth, cluster, finance, merchants, payments};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 use std::path::Path;
 use switch_http::portable;
 
+pub(crate) const LIMIT: &str = "limit:integer?";
+pub(crate) const PART: &str = "shards? limit:integer?";
 const JSON: &str = "application/json";
 /// Schemas that the payment API's document defines.
 const SHARED: [&str; 8] =
@@ -21,7 +23,7 @@ const SHARED: [&str; 8] =
 type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
 /// What the table of routes does not say about a route.
-struct Operation {
+pub(crate) struct Operation {
     path: String,
     /// Its group. Generators make a class of each.
     tag: &'static str,
@@ -34,7 +36,7 @@ struct Operation {
     needs_two: bool,
 }
 
-enum Content {
+pub(crate) enum Content {
     Json(SchemaOf),
     Text,
     Csv,
@@ -44,17 +46,26 @@ enum Content {
 }
 
 impl Operation {
-    fn new(path: &str, summary: &'static str, response: Content) -> Self {
+    pub(crate) fn new(path: &str, summary: &'static str, response: Content) -> Self {
         let (path, query) = (path.to_owned(), String::new());
         Self { path, tag: "", summary, query, request: None, response, needs_two: false }
     }
 
-    fn query(self, names: &str) -> Self {
+    pub(crate) fn query(self, names: &str) -> Self {
         Self { query: format!("{} {names}", self.query), ..self }
     }
 
-    fn by_two_operators(self) -> Self {
+    pub(crate) fn by_two_operators(self) -> Self {
         Self { needs_two: true, ..self }
+    }
+
+    /// Puts it into another group than its neighbours.
+    pub(crate) fn tag(self, tag: &'static str) -> Self {
+        Self { tag, ..self }
+    }
+
+    pub(crate) fn returning(self, response: Content) -> Self {
+        Self { response, ..self }
     }
 
     fn method(&self) -> &'static str {
@@ -120,11 +131,32 @@ impl Operation {
     }
 }
 
-fn get<Response: JsonSchema>(path: &str, summary: &'static str) -> Operation {
+fn operations() -> Vec<Operation> {
+    let groups = [
+        ("Health", cluster::openapi::health()),
+        ("Staff", auth::openapi::staff()),
+        ("Merchants", merchants::openapi::merchants()),
+        ("Stores", merchants::openapi::stores()),
+        ("Payments", payments::openapi::payments()),
+        ("Reports", finance::openapi::reports()),
+        ("Bills", finance::openapi::bills()),
+        ("Cluster", cluster::openapi::cluster()),
+    ];
+    let tagged = |tag, it: Operation| if it.tag.is_empty() { it.tag(tag) } else { it };
+    groups
+        .into_iter()
+        .flat_map(|(tag, all)| all.into_iter().map(move |it| tagged(tag, it)))
+        .collect()
+}
+
+pub(crate) fn get<Response: JsonSchema>(path: &str, summary: &'static str) -> Operation {
     Operation::new(path, summary, Content::Json(SchemaGenerator::subschema_for::<Response>))
 }
 
-fn post<Request: JsonSchema, Response: JsonSchema>(path: &str, summary: &'static str) -> Operation {
+pub(crate) fn post<Request: JsonSchema, Response: JsonSchema>(
+    path: &str,
+    summary: &'static str,
+) -> Operation {
     let request: SchemaOf = SchemaGenerator::subschema_for::<Request>;
     Operation { request: Some(request), ..get::<Response>(path, summary) }
 }
@@ -220,8 +252,8 @@ fn payment_api() -> Value {
 /// `UPDATE=1` writes it.
 #[test]
 fn the_file_describes_every_route() {
-    let document = document(operations::all(), &payment_api());
-    let expected = format!("{:#}\n", document.expect("update openapi/operations.rs"));
+    let document = document(operations(), &payment_api());
+    let expected = format!("{:#}\n", document.expect("update the feature's openapi.rs"));
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/admin-openapi.json");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&path, &expected).unwrap();
@@ -233,8 +265,7 @@ fn the_file_describes_every_route() {
 /// A `serde_json::Value` in a body needs a description in `shapes`.
 #[test]
 fn every_value_has_a_type() {
-    let mut documents =
-        json!([document(operations::all(), &payment_api()).unwrap(), payment_api()]);
+    let mut documents = json!([document(operations(), &payment_api()).unwrap(), payment_api()]);
     portable::each_object(&mut documents, &mut |object| {
         let members = |key: &str| object.get(key).into_iter().flat_map(portable::members);
         let fields = members("properties").map(|(_, field)| field);
@@ -249,7 +280,7 @@ fn every_value_has_a_type() {
 
 #[test]
 fn an_undescribed_route_is_an_error() {
-    let mut operations = operations::all();
+    let mut operations = operations();
     operations.retain(|it| it.path != "/v1/refund");
     assert_eq!(document(operations, &payment_api()).unwrap_err(), ["post /v1/refund"]);
 }

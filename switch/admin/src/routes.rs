@@ -1,124 +1,184 @@
-//! The routes of the admin API, and the handlers that pass requests to the running site.
+//! Every route of the admin API, whom it admits, and its handler.
+//! `auth/access.rs` defines and enforces the access levels.
 
-use super::access::{Access, Table};
-use super::api::{
-    AskRequest, ChannelDrainRequest, ChannelRequest, Done, MemberRequest, MemberStep, RaiseRequest,
-    RaisedAlarm, ReleaseRequest, ResendRequest, SiteState, Status, SuspendRequest, TransferRequest,
-};
-use super::books::{self, Books};
-use super::control::{Answer, Control, Work};
-use super::decisions::Proposals;
-use super::live::Live;
-use super::login::Logins;
-use super::neighbours::Neighbours;
-use super::request::{Json, Query, Refusal, Routed, TEXT, json, mch_id, text, wait};
-use super::{accounts, onboarding, tokens};
-use super::{backup, cluster, decide, drain, login, lookup, merchants, page, risk, routing, story};
-use super::{refund, staff};
-use crate::clock;
-use crate::engine::GivenUpEvents;
-use crate::engine::input::AdminCommand;
-use crate::metrics::alarms::Alarm;
-use crate::secret::Kek;
+use crate::auth::access::Access::*;
+use crate::auth::access::Table;
+use crate::shared::Context;
+use crate::shared::command::submit;
+use crate::shared::request::Refusal;
+use crate::{api, console};
 use axum::Router;
-use axum::extract::{Extension, State};
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use axum::extract::Extension;
+use axum::http::header::CACHE_CONTROL;
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::map_response;
-use axum::response::{IntoResponse, Response};
-use protocol::id::ShortText;
-use serde::de::DeserializeOwned;
-use std::sync::{Arc, Mutex};
+use axum::response::Response;
+use std::sync::Arc;
 
-const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
-
-/// The state that the handlers share.
-pub(super) struct Context {
-    pub(super) control: Arc<dyn Control>,
-    pub(super) books: Books,
-    pub(super) live: Arc<Live>,
-    pub(super) neighbours: Neighbours,
-    pub(super) logins: Logins,
-    pub(super) returned_approvals: super::returned::ReturnedApprovals,
-    pub(super) staff: staff::Staff,
-    /// The sites that never lead.
-    pub(super) witnesses: Vec<u64>,
-    pub(super) channel_kinds: super::statement::ChannelKinds,
-    pub(super) kek: Arc<Kek>,
-    pub(super) checkout_url: Option<crate::config::checkout::CheckoutUrl>,
-    pub(super) shop_rates: super::shops::Rates,
-    pub(super) link_key: Option<std::path::PathBuf>,
-    pub(super) proposals: Mutex<Proposals>,
-    pub(super) account_approvals: accounts::AccountApprovals,
-    pub(super) receiver_approvals: super::receivers::ReceiverApprovals,
-    pub(super) exchanges: super::auth_codes::Exchanges,
+pub(super) fn table() -> Table {
+    let files = Table::default().reads(Public, console::files());
+    [auth, merchants, payments, finance, cluster].iter().fold(files, |table, add| add(table))
 }
 
-pub(super) type Site = State<Arc<Context>>;
-/// The operator's name, for the routes that change something.
-pub(super) type Operator = Extension<ShortText>;
+fn auth(table: Table) -> Table {
+    use crate::auth::login;
+    use crate::auth::staff::{self, enforce, recover, unlisted};
+    table
+        .post("/v1/session/link", Read, login::link)
+        .post("/v1/session", Login, login::log_in)
+        .post("/v1/session/challenge", Login, login::passkey::challenge)
+        .post("/v1/session/passkey", Login, login::passkey::log_in)
+        .get("/v1/session", Read, login::who_am_i)
+        .get("/v1/staff", Read, staff::list)
+        .get(unlisted::PATH, Lists, unlisted::at_this_site)
+        .post("/v1/staff", Decide, staff::set)
+        .post("/v1/staff/disable", Change, staff::disable)
+        .post("/v1/staff/enforce", Decide, enforce::enforce)
+        .post("/v1/staff/recover", Recovery, recover::recover)
+}
 
-/// Every route, and whom it admits.
-pub(super) fn table() -> Table {
-    use Access::{Change, Decide, Lists, Local, Merchants, Public, Read, Refund, Resend};
-    Table::default()
-        .reads(Public, page::files())
-        .with(page::routes)
-        .get("/ready", Local, ready)
-        .get("/status", Local, async |State(site): Site| json(&site.live.status()))
-        .get("/alarms", Local, alarms)
-        .get("/metrics", Local, metrics)
-        .with(login::routes)
-        .with(backup::routes)
-        .with(super::bills::routes)
-        .with(books::routes)
-        .with(super::shops::routes)
-        .get("/v1/merchant", Read, merchants::show)
-        .post("/v1/merchant", Merchants, merchants::put)
-        .post("/v1/merchant/suspend", Merchants, carry_out::<SuspendRequest>)
-        .post("/v1/merchant/link/create", Merchants, super::links::create)
-        .get("/v1/merchants", Read, merchants::list)
-        .post("/v1/merchants", Merchants, merchants::put_many)
-        .post("/v1/merchants/names", Read, super::names::list)
-        .get("/v1/limit/hits", Read, merchants::limited)
-        .post("/v1/limit", Merchants, merchants::limit)
-        .with(accounts::routes)
-        .with(super::actions::routes)
-        .with(super::alipay::routes)
-        .with(super::receivers::routes)
-        .with(super::statement::routes)
-        .with(onboarding::routes)
-        .with(tokens::routes)
-        .with(super::kek::routes)
-        .with(super::codes::routes)
+fn merchants(table: Table) -> Table {
+    use crate::merchants::accounts::{self, alipay, proposals, receivers};
+    use crate::merchants::{
+        codes, links, names, onboarding, registry, risk, shops, stores, tokens, webhooks,
+    };
+    table
+        .get("/v1/merchant", Read, registry::show)
+        .post("/v1/merchant", Merchants, registry::put)
+        .post("/v1/merchant/suspend", Merchants, submit::<api::SuspendRequest>)
+        .get("/v1/merchants", Read, registry::list)
+        .post("/v1/merchants", Merchants, registry::put_many)
+        .get("/v1/limit/hits", Read, registry::limited)
+        .post("/v1/limit", Merchants, registry::limit)
+        .post("/v1/merchants/names", Read, names::list)
+        .post("/v1/merchant/create", Onboard, onboarding::create)
+        .post("/v1/merchant/name", Merchants, onboarding::rename)
+        .post("/v1/merchant/h5", Merchants, onboarding::switch_h5)
+        .get("/v1/merchant/tokens", Read, tokens::list)
+        .post("/v1/merchant/token/create", Merchants, tokens::create)
+        .post("/v1/merchant/token/revoke", Merchants, tokens::revoke)
+        .get("/v1/merchant/webhook", Read, webhooks::show)
+        .post("/v1/merchant/webhook/set", Merchants, webhooks::set)
+        .post("/v1/merchant/webhook/rotate", Merchants, webhooks::rotate)
+        .post("/v1/merchant/webhook/remove", Merchants, webhooks::remove)
+        .post("/v1/account", Merchants, accounts::put)
+        .get("/v1/account/holders", Read, accounts::holders)
+        .get("/v1/policy", Read, accounts::show_policy)
+        .post("/v1/policy", Decide, accounts::set_policy)
+        .post("/v1/account/propose", Decide, proposals::propose)
+        .post("/v1/account/reject", Decide, proposals::reject)
+        .get("/v1/account/proposals", Read, proposals::of_merchant)
+        .get("/v1/cluster/proposed-accounts", Read, proposals::of_cluster)
+        .get(proposals::PART, Lists, proposals::of_site)
+        .get("/v1/account/grants", Read, alipay::wrapped_grants)
+        .post("/v1/merchant/receiver/add", Decide, receivers::add)
+        .post("/v1/merchant/receiver/remove", Merchants, receivers::remove)
+        .get("/v1/merchant/codes", Read, codes::list)
+        .get("/v1/merchant/code/poster", Read, codes::print)
+        .post("/v1/merchant/code/create", Merchants, codes::create)
+        .post("/v1/merchant/code/reset", Merchants, codes::reset)
+        .post("/v1/merchant/code/revoke", Merchants, codes::revoke)
+        .get("/v1/merchant/stores", Read, stores::list)
+        .post("/v1/merchant/store/create", Merchants, stores::create)
+        .post("/v1/merchant/store/reset", Merchants, stores::reset)
+        .post("/v1/merchant/store/remove", Merchants, stores::remove)
+        .post("/v1/shops/{mch_id}", Gateways, shops::execute)
+        .post("/v1/merchant/link/create", Merchants, links::create)
+        .get("/v1/risk", Read, risk::findings)
+        .get("/v1/risk/rules", Read, risk::rules)
+}
+
+fn payments(table: Table) -> Table {
+    use crate::payments::{actions, decide, events, lookup, refund, refunded, returned, story};
+    table
+        .get("/v1/lookup", Read, lookup::lookup)
+        .get("/v1/lookup/part", Lists, lookup::part)
+        .get("/v1/story", Read, story::story)
+        .get("/v1/explain", Lists, story::explain)
+        .get("/v1/answers", Read, story::answers)
+        .post("/v1/refund", Refund, refund::refund)
+        .post("/v1/payments/refunded", Read, refunded::list)
+        .post("/v1/returned", Decide, returned::returned)
+        .post("/v1/merchant/events", Merchants, returned::events)
+        .post("/v1/payment/close", Decide, actions::close)
+        .post("/v1/payment/capture", Decide, submit::<api::StaffCaptureRequest>)
+        .post("/v1/payment/finish", Decide, actions::finish)
+        .post("/v1/payment/resend", Resend, submit::<api::ResendEventRequest>)
+        .post("/v1/merchant/link/close", Decide, actions::close_link)
+        .get("/v1/cluster/in-doubt", Read, decide::cluster_in_doubt)
         .post("/v1/decide", Decide, decide::decide)
         .post("/v1/decide/check", Decide, decide::check)
-        .get("/v1/channel", Lists, channels)
-        .post("/v1/channel", Change, carry_out::<ChannelRequest>)
-        .post("/v1/channel/drain", Change, carry_out::<ChannelDrainRequest>)
-        .post("/v1/channel/release", Change, carry_out::<ReleaseRequest>)
-        .with(super::restore::routes)
+        .post("/v1/ask", Change, decide::ask)
+        .get("/v1/in-doubt", Lists, decide::in_doubt)
+        .get("/v1/cluster/events", Read, events::list)
+        .get("/v1/events", Lists, events::part)
+        .post("/v1/events/resend", Resend, submit::<api::ResendRequest>)
+}
+
+fn finance(table: Table) -> Table {
+    use crate::finance::bills::{self, acceptances};
+    use crate::finance::books;
+    use crate::finance::books::asker::{Merchant, Operator};
+    use crate::finance::statement::{self, platform};
+    use switch_base::merchants::store::TALLIES_PATH;
+    table
+        .get("/v1/books/lines", Lists, books::lines::<Operator>)
+        .get("/v1/books/totals", Lists, books::totals::<Operator>)
+        .get("/v1/books/export", Read, books::export::<Operator>)
+        .get("/v1/books/refunds", Read, books::refunds::<Operator>)
+        .get("/v1/books/receipt", Read, books::receipt::<Operator>)
+        .get("/v1/books/changes", Read, books::list_changes)
+        .get("/v1/books/start", Lists, books::show_start)
+        .get("/v1/books/merchants/{mch_id}/lines", Gateways, books::lines::<Merchant>)
+        .get("/v1/books/merchants/{mch_id}/totals", Gateways, books::totals::<Merchant>)
+        .get("/v1/books/merchants/{mch_id}/export", Gateways, books::export::<Merchant>)
+        .get("/v1/books/merchants/{mch_id}/refunds", Gateways, books::refunds::<Merchant>)
+        .get("/v1/books/merchants/{mch_id}/receipt", Gateways, books::receipt::<Merchant>)
+        .post(TALLIES_PATH, Gateways, books::tallies)
+        .get("/v1/receipt-keys", Local, books::keys)
+        .get("/v1/bills", Read, bills::list)
+        .get("/v1/bills/part", Lists, bills::part)
+        .get("/v1/bills/report", Lists, bills::report)
+        .get("/v1/bills/acceptances", Read, acceptances::list)
+        .post("/v1/bills/accept", Reconcile, acceptances::accept)
+        .post("/v1/bills/file", Reconcile, bills::file)
+        .post("/v1/bills/reconcile", Reconcile, bills::reconcile)
+        .get("/v1/bills/progress", Lists, bills::progress)
+        .get("/v1/statement", Read, statement::statement)
+        .get("/v1/statement/part", Lists, statement::part)
+        .get("/v1/statements", Read, platform::show)
+        .get("/v1/statements/export", Read, platform::export)
+        .get("/v1/statements/part", Lists, platform::part)
+}
+
+fn cluster(table: Table) -> Table {
+    use crate::cluster::{backup, drain, health, kek, routing, shards};
+    table
+        .get("/v1/live", Local, health::live)
+        .get("/v1/sample", Local, health::sample)
+        .get("/ready", Local, health::ready)
+        .get("/status", Local, health::status)
+        .get("/alarms", Local, health::alarms)
+        .get("/metrics", Local, health::metrics)
+        .get("/v1/channel", Lists, routing::channels)
+        .post("/v1/channel", Change, submit::<api::ChannelRequest>)
+        .post("/v1/channel/drain", Change, submit::<api::ChannelDrainRequest>)
+        .post("/v1/channel/release", Change, submit::<api::ReleaseRequest>)
         .get("/v1/routes", Read, routing::overview)
         .post("/v1/route", Read, routing::route)
-        .with(drain::routes)
-        .post("/v1/transfer", Change, transfer)
-        .post("/v1/ask", Change, ask)
-        .post("/v1/member", Change, carry_out::<MemberRequest>)
-        .post("/v1/member/step", Change, member_step)
-        .post("/v1/level/raise", Change, raise_level)
-        .get("/v1/in-doubt", Lists, decide::in_doubt)
-        .get("/v1/events", Lists, given_up_events)
-        .post("/v1/events/resend", Resend, carry_out::<ResendRequest>)
-        .with(cluster::routes)
-        .with(lookup::routes)
-        .post("/v1/payments/refunded", Read, super::refunded::list)
-        .with(story::routes)
-        .with(super::webhooks::routes)
-        .with(super::returned::routes)
-        .with(risk::routes)
-        .with(staff::routes)
-        .with(super::stores::routes)
-        .post("/v1/refund", Refund, refund::refund)
+        .get("/v1/drain", Read, drain::show_plan)
+        .post("/v1/drain", Change, drain::drain)
+        .post("/v1/transfer", Change, shards::transfer)
+        .post("/v1/member", Change, submit::<api::MemberRequest>)
+        .post("/v1/member/step", Change, shards::member_step)
+        .post("/v1/level/raise", Change, shards::raise_level)
+        .post("/v1/restore/resume", Change, submit::<api::RestoreResumeRequest>)
+        .post("/v1/restore/import", Change, submit::<api::RestoreImportRequest>)
+        .post("/v1/restore/finish", Change, submit::<api::RestoreFinishRequest>)
+        .get("/v1/kek", Read, kek::usage)
+        .post("/v1/kek/rewrap", Merchants, kek::rewrap)
+        .get(backup::POSITIONS, Sites, backup::positions)
+        .get(backup::ROWS, Sites, backup::rows)
 }
 
 /// The API as one service. Each port adds its `Listener` as an extension.
@@ -136,208 +196,4 @@ pub(super) fn app(context: Arc<Context>) -> Router {
         }))
         .layer(Extension(Arc::clone(&context)))
         .with_state(context)
-}
-
-async fn ready(State(site): Site, query: Query) -> Routed {
-    let work = match query.optional("for")?.as_deref() {
-        None | Some("payments") => Work::Payments,
-        Some("queries") => Work::Queries,
-        Some("liveness") => Work::Liveness,
-        Some(_) => return Err(Refusal::bad_request("for: expected payments, queries or liveness")),
-    };
-    let (status, text) = match site.control.ready(work) {
-        Ok(()) => (StatusCode::OK, "ready\n".to_owned()),
-        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
-    };
-    Ok((status, [(CONTENT_TYPE, TEXT)], text).into_response())
-}
-
-/// Lists this site's alarms, then those of the other sites. A site that is there and does not tell
-/// its alarms gets a line of its own, because silence would pass for health.
-async fn alarms(State(site): Site) -> Response {
-    let Status { site: own, alarms, sites, .. } = site.live.status();
-    let mut all = alarms.unwrap_or_default();
-    let mut answers = site.neighbours.ask("/status").await;
-    for other in sites.iter().filter(|other| other.site != own) {
-        let at = answers.iter().position(|answer| answer.site == other.site);
-        let theirs = match alarms_of(at.map(|at| answers.swap_remove(at))) {
-            Ok(theirs) => theirs,
-            Err(_) if matches!(other.state, SiteState::Away | SiteState::NoMember) => continue,
-            Err(why) => vec![RaisedAlarm {
-                name: Alarm::SiteSilent.row().name.to_owned(),
-                severity: "ticket".to_owned(),
-                text: format!("cannot fetch the alarms of site {} ({why})", other.site),
-                since_ms: clock::now().wall_us / 1000,
-                command: "payswitch check".to_owned(),
-                ..RaisedAlarm::default()
-            }],
-        };
-        for alarm in theirs {
-            if !all.iter().any(|known| known.text == alarm.text) {
-                all.push(alarm);
-            }
-        }
-    }
-    json(&all)
-}
-
-/// The alarms in another site's answer to `GET /status`, or why there are none.
-fn alarms_of(answer: Option<page::Other>) -> Result<Vec<RaisedAlarm>, String> {
-    let answer = answer.ok_or("its [[sites]] entry has no `admin`")?;
-    let status = answer.sample.ok_or(answer.why.unwrap_or_default())?;
-    let status: Status = serde_json::from_value(status).map_err(|error| error.to_string())?;
-    status.alarms.ok_or_else(|| "it runs an older version".to_owned())
-}
-
-async fn metrics(State(site): Site) -> Response {
-    let mut text = String::with_capacity(64 << 10);
-    site.control.render_metrics(&mut text);
-    ([(CONTENT_TYPE, METRICS)], text).into_response()
-}
-
-async fn channels(State(site): Site) -> Routed {
-    Ok(json(&wait(site.control.channels()).await?))
-}
-
-async fn given_up_events(State(site): Site, query: Query) -> Routed {
-    let of = query.optional("mch")?.as_deref().map(mch_id).transpose()?;
-    Ok(json(&wait(site.control.given_up_events(of, query.shards()?, query.limit()?)).await?))
-}
-
-async fn transfer(
-    State(site): Site,
-    Json(TransferRequest { shard, site: to }): Json<TransferRequest>,
-) -> Routed {
-    done(site.control.transfer(shard, to)).await
-}
-
-async fn ask(
-    State(site): Site,
-    Extension(operator): Operator,
-    Json(AskRequest { channel }): Json<AskRequest>,
-) -> Routed {
-    done(site.control.ask_channel(operator, channel)).await
-}
-
-async fn raise_level(
-    State(site): Site,
-    Extension(operator): Operator,
-    Json(RaiseRequest {}): Json<RaiseRequest>,
-) -> Routed {
-    done(site.control.raise_level(operator)).await
-}
-
-async fn member_step(
-    State(site): Site,
-    Extension(operator): Operator,
-    Json(MemberStep { shard, site: number, member }): Json<MemberStep>,
-) -> Routed {
-    let step = site.control.seek_member(operator, shard, number, member);
-    Ok(json(&wait(step).await?))
-}
-
-/// A request that is one command for the log.
-pub(super) trait Command {
-    fn command(self) -> Result<AdminCommand, Refusal>;
-}
-
-/// Handles a request that is a single [`Command`].
-pub(super) async fn carry_out<T>(
-    State(site): Site,
-    Extension(operator): Operator,
-    Json(request): Json<T>,
-) -> Routed
-where
-    T: DeserializeOwned + Command,
-{
-    command(&site, operator, request.command()?).await
-}
-
-/// Answers with the effect of [`execute`].
-pub(super) async fn command(site: &Context, operator: ShortText, command: AdminCommand) -> Routed {
-    Ok(json(&Done { done: execute(site, operator, command).await? }))
-}
-
-/// Executes a command through the log. Changes to merchants appear as events on the page.
-pub(super) async fn execute(
-    site: &Context,
-    operator: ShortText,
-    command: AdminCommand,
-) -> Result<String, Refusal> {
-    let event = match &command {
-        AdminCommand::PutMerchant { merchant, .. } => {
-            Some(format!("put merchant {}", merchant.mch_id))
-        }
-        AdminCommand::SuspendMerchant { mch_id, suspended: true, .. } => {
-            Some(format!("suspended merchant {mch_id}"))
-        }
-        AdminCommand::SuspendMerchant { mch_id, .. } => Some(format!("resumed merchant {mch_id}")),
-        AdminCommand::ChangeLimits { mch_id, .. } => {
-            Some(format!("changed the limits of merchant {mch_id}"))
-        }
-        AdminCommand::DrainChannel { channel, drained } => {
-            let known = site.control.metrics().channel(*channel);
-            let name = known.map_or_else(|| channel.to_string(), |it| it.name.clone());
-            Some(format!("{} channel {name}", if *drained { "drained" } else { "undrained" }))
-        }
-        AdminCommand::ReleaseChannels { .. } => Some("released the channels".to_owned()),
-        AdminCommand::PutAccount { kind, .. } => Some(format!("changed an account at {kind}")),
-        _ => None,
-    };
-    let answer = wait(site.control.command(operator, command)).await?;
-    if let Some(event) = event {
-        site.live.note(&event);
-    }
-    Ok(answer)
-}
-
-async fn done(answer: Answer<String>) -> Routed {
-    Ok(json(&Done { done: wait(answer).await? }))
-}
-
-pub(super) fn site_number(site: u16) -> Result<u8, Refusal> {
-    u8::try_from(site).map_err(|_| Refusal::bad_request("site: no such site"))
-}
-
-impl Command for ChannelRequest {
-    fn command(self) -> Result<AdminCommand, Refusal> {
-        let ChannelRequest { channel, name } = self;
-        Ok(AdminCommand::RenameChannel { channel, name: text("name", &name)? })
-    }
-}
-
-impl Command for ReleaseRequest {
-    fn command(self) -> Result<AdminCommand, Refusal> {
-        Ok(AdminCommand::ReleaseChannels { keep_held: self.keep_held })
-    }
-}
-
-impl Command for MemberRequest {
-    fn command(self) -> Result<AdminCommand, Refusal> {
-        let MemberRequest { site, member } = self;
-        Ok(AdminCommand::SetMember { site: site_number(site)?, member })
-    }
-}
-
-impl Command for ResendRequest {
-    fn command(self) -> Result<AdminCommand, Refusal> {
-        let which = match self {
-            ResendRequest { event_id: Some(id), mch: None, shard: None } => {
-                let id = id
-                    .parse()
-                    .map_err(|_| Refusal::bad_request("event_id: not a valid event ID"))?;
-                GivenUpEvents::One(id)
-            }
-            ResendRequest { event_id: None, mch: Some(mch), shard: None } => {
-                GivenUpEvents::Of(mch_id(&mch)?)
-            }
-            ResendRequest { event_id: None, mch: None, shard: Some(shard) } => {
-                GivenUpEvents::All(shard)
-            }
-            _ => {
-                return Err(Refusal::bad_request("specify exactly one of event_id, mch and shard"));
-            }
-        };
-        Ok(AdminCommand::SendEventsAgain(which))
-    }
 }

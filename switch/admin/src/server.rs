@@ -1,16 +1,17 @@
 //! The admin server's ports, on a thread of their own.
 
-use super::access::Listener;
-use super::access::clients::{Clients, identify};
-use super::books::Books;
-use super::control::Control;
-use super::live::Live;
-use super::login::Logins;
-use super::neighbours::Neighbours;
-use super::routes::{self, Context};
+use crate::auth::access::Listener;
+use crate::auth::access::clients::{Clients, identify};
+use crate::auth::login::Logins;
+use crate::cluster::live::Live;
 use crate::config::{AdminConfig, Config};
+use crate::control::Control;
+use crate::finance::books::Books;
 use crate::http::server::{Bounds, Port, ServerTls};
+use crate::routes;
 use crate::secret::Kek;
+use crate::shared::Context;
+use crate::shared::neighbours::Neighbours;
 use crate::tls::{AdminTls, Shown, Signers};
 use axum::middleware::from_fn_with_state;
 use axum::{Extension, Router};
@@ -137,7 +138,7 @@ impl AdminServer {
             neighbours,
             logins,
             returned_approvals: Default::default(),
-            staff: super::staff::Staff::new(&config.admin),
+            staff: crate::auth::staff::Staff::new(&config.admin),
             witnesses,
             channel_kinds: config.channels.iter().map(|it| (it.number, it.kind.clone())).collect(),
             checkout_url: config.checkout_url().cloned(),
@@ -166,8 +167,8 @@ impl AdminServer {
         let serve = move || {
             runtime.block_on(async {
                 tokio::spawn(watching);
-                tokio::spawn(super::staff::record_first(Arc::clone(&context)));
-                tokio::spawn(super::drift::watch(context));
+                tokio::spawn(crate::auth::staff::record_first(Arc::clone(&context)));
+                tokio::spawn(crate::cluster::drift::watch(context));
                 for (port, app) in ports {
                     tokio::spawn(port.serve(app, stopped.clone()));
                 }

@@ -1,17 +1,22 @@
 //! An admin server over a stub node, for the tests of this crate and of the command line.
 #![allow(missing_docs)] // Reason: test helpers, whose names say what they do.
 
-use super::api::*;
-use super::client::Client;
-use super::control::{Answer, Control, ControlError, MerchantSearch, Work};
-use super::server::{AdminKeys, AdminServer};
+use crate::api::*;
+use crate::auth::AuthControl;
+use crate::client::Client;
+use crate::cluster::{ClusterControl, Work};
 use crate::config::Config;
+use crate::control::{Answer, Control, ControlError};
 use crate::engine::input::{AdminCommand, Word};
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
+use crate::finance::FinanceControl;
 use crate::init::{InitOptions, init};
+use crate::merchants::{MerchantControl, MerchantSearch};
 use crate::metrics::Metrics;
+use crate::payments::PaymentControl;
 use crate::secret::Kek;
+use crate::server::{AdminKeys, AdminServer};
 use crate::tls::{AdminTls, Credentials};
 use protocol::id::{MchId, OutTradeNo, ShortText, TransactionId};
 use std::collections::BTreeSet;
@@ -23,7 +28,7 @@ use tokio::sync::oneshot;
 
 /// A node that remembers its commands and knows one merchant.
 #[derive(Default)]
-pub struct MadeUp {
+pub struct StubNode {
     pub commands: Mutex<Vec<(ShortText, AdminCommand)>>,
     pub merchant: Mutex<Option<Merchant>>,
     /// The cluster's settings.
@@ -41,67 +46,9 @@ fn now<T>(value: Result<T, ControlError>) -> Answer<T> {
     receiver
 }
 
-impl Control for MadeUp {
-    fn seek_member(
-        &self,
-        operator: ShortText,
-        shard: u16,
-        site: u16,
-        member: bool,
-    ) -> Answer<MemberProgress> {
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        let text = format!("{operator}: {site} {member}");
-        let answer = match shard {
-            0 => Ok(MemberProgress { shard, done: true, text }),
-            _ => Err(ControlError::NotLeader { leader: 2 }),
-        };
-        sender.send(answer).unwrap();
-        receiver
-    }
-
-    fn ask_channel(&self, operator: ShortText, channel: u16) -> Answer<String> {
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        sender.send(Ok(format!("{operator} asks channel {channel}"))).unwrap();
-        receiver
-    }
-
+impl Control for StubNode {
     fn led_elsewhere(&self, mch_id: MchId) -> Option<ControlError> {
         (mch_id.as_str() == "M2").then_some(ControlError::NotLeader { leader: 2 })
-    }
-
-    fn drain(&self, operator: ShortText, site: u8, drained: bool) -> Answer<String> {
-        self.command(operator, AdminCommand::SetDrained { site, drained, others: 0 })
-    }
-
-    fn transfer(&self, shard: u16, site: u16) -> Answer<String> {
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        let answer = match shard {
-            0 => Ok(format!("shard 0 goes to site {site}")),
-            _ => Err(ControlError::NotLeader { leader: 2 }),
-        };
-        sender.send(answer).unwrap();
-        receiver
-    }
-
-    fn backup_positions(&self) -> Answer<crate::backup::Positions> {
-        now(Err(ControlError::NotFound))
-    }
-
-    fn backup_rows(&self, _: switch_worker::backup::RowQuery) -> Answer<bytes::Bytes> {
-        now(Err(ControlError::NotFound))
-    }
-
-    fn raise_level(&self, operator: ShortText) -> Answer<String> {
-        now(Ok(format!("raised for {operator}")))
-    }
-
-    fn ready(&self, work: Work) -> Result<(), String> {
-        let reason = self.not_ready.lock().unwrap().clone().filter(|_| work == Work::Payments);
-        reason.map_or(Ok(()), Err)
-    }
-
-    fn cluster_settings(&self) -> Option<(Settings, Duration)> {
-        Some((self.settings.lock().unwrap().clone(), *self.settings_age.lock().unwrap()))
     }
 
     fn metrics(&self) -> &Metrics {
@@ -122,34 +69,6 @@ impl Control for MadeUp {
         }
     }
 
-    fn merchant_entries(&self, _: u16, _: usize, _: usize) -> Answer<Vec<Merchant>> {
-        now(Ok(Vec::new()))
-    }
-
-    fn kek_usage(&self) -> Answer<Vec<crate::api::KekUsage>> {
-        now(Ok(Vec::new()))
-    }
-
-    fn render_metrics(&self, out: &mut String) {
-        out.push_str("payswitch_up 1\n");
-    }
-
-    fn merchant(&self, mch_id: MchId) -> Answer<Merchant> {
-        let known = self.merchant.lock().unwrap().clone();
-        now(known.filter(|merchant| merchant.mch_id == mch_id).ok_or(ControlError::NotFound))
-    }
-
-    fn merchant_in_use(&self, mch_id: MchId) -> Answer<MerchantInUse> {
-        let known = self.merchant.lock().unwrap().clone().filter(|it| it.mch_id == mch_id);
-        let in_use = |merchant| MerchantInUse {
-            merchant: MerchantView::at(&merchant, 0),
-            accounts: Vec::new(),
-            today: Vec::new(),
-            day_ends_ms: 0,
-        };
-        now(known.map(in_use).ok_or(ControlError::NotFound))
-    }
-
     fn settings(&self, owner: Owner) -> Answer<Settings> {
         let Some(mch_id) = owner.mch_id() else {
             return now(Ok(self.settings.lock().unwrap().clone()));
@@ -158,44 +77,8 @@ impl Control for MadeUp {
         now(known.map(|merchant| merchant.settings).ok_or(ControlError::NotFound))
     }
 
-    fn own_account(&self, _: Owner, _: ShortText) -> Answer<String> {
-        now(Ok(String::new()))
-    }
-
-    fn account_holders(&self, _: ShortText, _: &str, _: usize) -> Answer<Vec<MchId>> {
-        now(Ok(Vec::new()))
-    }
-
-    fn newest_restore(&self) -> Answer<u64> {
-        now(Ok(0))
-    }
-
-    fn settings_with_proposals(&self) -> Answer<Vec<(Owner, Settings)>> {
-        now(Ok(vec![(Owner::CLUSTER, self.settings.lock().unwrap().clone())]))
-    }
-
-    fn call_account(&self, _: &str, _: crate::channel::AccountCall) -> Answer<String> {
-        now(Err(ControlError::Refused("this node has no channel".into())))
-    }
-
     fn check_leads(&self, owner: Owner) -> Result<(), ControlError> {
         owner.mch_id().and_then(|mch_id| self.led_elsewhere(mch_id)).map_or(Ok(()), Err)
-    }
-
-    fn merchants(&self, _: MerchantSearch) -> Answer<MerchantPage> {
-        now(Ok(MerchantPage::default()))
-    }
-
-    fn merchant_names(&self, _: Vec<MchId>) -> Answer<Vec<(MchId, String)>> {
-        now(Ok(Vec::new()))
-    }
-
-    fn refunded(&self, _: Vec<TransactionId>) -> Answer<Vec<(TransactionId, i64)>> {
-        now(Ok(Vec::new()))
-    }
-
-    fn find(&self, _: super::Sought, _: Option<BTreeSet<u16>>, _: usize) -> Answer<Vec<Hit>> {
-        now(Ok(Vec::new()))
     }
 
     fn command(&self, operator: ShortText, command: AdminCommand) -> Answer<String> {
@@ -229,6 +112,86 @@ impl Control for MadeUp {
         self.commands.lock().unwrap().push((operator, command));
         now(Ok("done so".to_owned()))
     }
+}
+
+impl AuthControl for StubNode {
+    fn cluster_settings(&self) -> Option<(Settings, Duration)> {
+        Some((self.settings.lock().unwrap().clone(), *self.settings_age.lock().unwrap()))
+    }
+}
+
+impl MerchantControl for StubNode {
+    fn merchant(&self, mch_id: MchId) -> Answer<Merchant> {
+        let known = self.merchant.lock().unwrap().clone();
+        now(known.filter(|merchant| merchant.mch_id == mch_id).ok_or(ControlError::NotFound))
+    }
+
+    fn merchant_in_use(&self, mch_id: MchId) -> Answer<MerchantInUse> {
+        let known = self.merchant.lock().unwrap().clone().filter(|it| it.mch_id == mch_id);
+        let in_use = |merchant| MerchantInUse {
+            merchant: MerchantView::at(&merchant, 0),
+            accounts: Vec::new(),
+            today: Vec::new(),
+            day_ends_ms: 0,
+        };
+        now(known.map(in_use).ok_or(ControlError::NotFound))
+    }
+
+    fn merchants(&self, _: MerchantSearch) -> Answer<MerchantPage> {
+        now(Ok(MerchantPage::default()))
+    }
+
+    fn merchant_names(&self, _: Vec<MchId>) -> Answer<Vec<(MchId, String)>> {
+        now(Ok(Vec::new()))
+    }
+
+    fn own_account(&self, _: Owner, _: ShortText) -> Answer<String> {
+        now(Ok(String::new()))
+    }
+
+    fn account_holders(&self, _: ShortText, _: &str, _: usize) -> Answer<Vec<MchId>> {
+        now(Ok(Vec::new()))
+    }
+
+    fn newest_restore(&self) -> Answer<u64> {
+        now(Ok(0))
+    }
+
+    fn settings_with_proposals(&self) -> Answer<Vec<(Owner, Settings)>> {
+        now(Ok(vec![(Owner::CLUSTER, self.settings.lock().unwrap().clone())]))
+    }
+
+    fn call_account(&self, _: &str, _: crate::channel::AccountCall) -> Answer<String> {
+        now(Err(ControlError::Refused("this node has no channel".into())))
+    }
+
+    fn webhook_state(&self, _: MchId) -> Answer<crate::engine::WebhookState> {
+        now(Ok(Default::default()))
+    }
+}
+
+impl PaymentControl for StubNode {
+    fn find(
+        &self,
+        _: crate::payments::Sought,
+        _: Option<BTreeSet<u16>>,
+        _: usize,
+    ) -> Answer<Vec<Hit>> {
+        now(Ok(Vec::new()))
+    }
+
+    fn explain(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> Answer<Explain> {
+        if mch_id.as_str() == "M404" {
+            return now(Err(ControlError::NotFound));
+        }
+        let (mch_id, out_trade_no) = (mch_id.to_string(), out_trade_no.to_string());
+        let (amount, currency) = (5_000, "CNY".to_owned());
+        now(Ok(Explain { mch_id, out_trade_no, amount, currency, ..Explain::default() }))
+    }
+
+    fn refunded(&self, _: Vec<TransactionId>) -> Answer<Vec<(TransactionId, i64)>> {
+        now(Ok(Vec::new()))
+    }
 
     fn in_doubt(&self, _: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<InDoubt>> {
         let item = |at: usize| InDoubt {
@@ -243,6 +206,10 @@ impl Control for MadeUp {
         now(Ok(list))
     }
 
+    fn ask_channel(&self, operator: ShortText, channel: u16) -> Answer<String> {
+        now(Ok(format!("{operator} asks channel {channel}")))
+    }
+
     fn given_up_events(
         &self,
         mch_id: Option<MchId>,
@@ -252,9 +219,18 @@ impl Control for MadeUp {
         let mch_id = mch_id.map_or_else(String::new, |mch_id| mch_id.to_string());
         now(Ok(vec![GivenUpEvent { mch_id, ..GivenUpEvent::default() }; limit]))
     }
+}
 
-    fn webhook_state(&self, _: MchId) -> Answer<crate::engine::WebhookState> {
-        now(Ok(Default::default()))
+impl FinanceControl for StubNode {}
+
+impl ClusterControl for StubNode {
+    fn ready(&self, work: Work) -> Result<(), String> {
+        let reason = self.not_ready.lock().unwrap().clone().filter(|_| work == Work::Payments);
+        reason.map_or(Ok(()), Err)
+    }
+
+    fn render_metrics(&self, out: &mut String) {
+        out.push_str("payswitch_up 1\n");
     }
 
     fn channels(&self) -> Answer<Vec<KnownChannel>> {
@@ -265,24 +241,60 @@ impl Control for MadeUp {
         Vec::new()
     }
 
-    fn route(&self, _: super::RouteQuestion) -> Answer<super::api::Route> {
+    fn route(&self, _: crate::cluster::RouteQuestion) -> Answer<Route> {
         now(Err(ControlError::NotFound))
     }
 
-    fn explain(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> Answer<Explain> {
-        if mch_id.as_str() == "M404" {
-            return now(Err(ControlError::NotFound));
-        }
-        let (mch_id, out_trade_no) = (mch_id.to_string(), out_trade_no.to_string());
-        let (amount, currency) = (5_000, "CNY".to_owned());
-        now(Ok(Explain { mch_id, out_trade_no, amount, currency, ..Explain::default() }))
+    fn transfer(&self, shard: u16, site: u16) -> Answer<String> {
+        now(match shard {
+            0 => Ok(format!("shard 0 goes to site {site}")),
+            _ => Err(ControlError::NotLeader { leader: 2 }),
+        })
+    }
+
+    fn drain(&self, operator: ShortText, site: u8, drained: bool) -> Answer<String> {
+        self.command(operator, AdminCommand::SetDrained { site, drained, others: 0 })
+    }
+
+    fn seek_member(
+        &self,
+        operator: ShortText,
+        shard: u16,
+        site: u16,
+        member: bool,
+    ) -> Answer<MemberProgress> {
+        let text = format!("{operator}: {site} {member}");
+        now(match shard {
+            0 => Ok(MemberProgress { shard, done: true, text }),
+            _ => Err(ControlError::NotLeader { leader: 2 }),
+        })
+    }
+
+    fn raise_level(&self, operator: ShortText) -> Answer<String> {
+        now(Ok(format!("raised for {operator}")))
+    }
+
+    fn kek_usage(&self) -> Answer<Vec<KekUsage>> {
+        now(Ok(Vec::new()))
+    }
+
+    fn merchant_entries(&self, _: u16, _: usize, _: usize) -> Answer<Vec<Merchant>> {
+        now(Ok(Vec::new()))
+    }
+
+    fn backup_positions(&self) -> Answer<crate::cluster::backup::Positions> {
+        now(Err(ControlError::NotFound))
+    }
+
+    fn backup_rows(&self, _: switch_worker::backup::RowQuery) -> Answer<bytes::Bytes> {
+        now(Err(ControlError::NotFound))
     }
 }
 
 pub struct Site {
     pub dir: tempfile::TempDir,
     pub config: Config,
-    pub control: Arc<MadeUp>,
+    pub control: Arc<StubNode>,
     pub server: AdminServer,
     pub keys: AdminKeys,
 }
@@ -302,7 +314,7 @@ pub fn site_with(change: impl FnOnce(&mut crate::config::AdminConfig)) -> Site {
     (admin.console_listen, admin.console_names) = (Some(any), vec!["desk.example".to_owned()]);
     (admin.console_cert, admin.console_key) = (Some(admin.cert.clone()), Some(admin.key.clone()));
     change(admin);
-    let control = Arc::new(MadeUp::default());
+    let control = Arc::new(StubNode::default());
     let kek = Arc::new(Kek::load(&config.keys.kek).unwrap());
     let (server, keys) = start(&config, control.clone(), kek).unwrap();
     config.admin.tls_listen = server.tls_address();
@@ -311,7 +323,7 @@ pub fn site_with(change: impl FnOnce(&mut crate::config::AdminConfig)) -> Site {
 
 pub fn start(
     config: &Config,
-    control: Arc<MadeUp>,
+    control: Arc<StubNode>,
     kek: Arc<Kek>,
 ) -> io::Result<(AdminServer, AdminKeys)> {
     let keys = AdminKeys::new(&AdminTls::read(&config.admin).unwrap());

@@ -1,12 +1,13 @@
-use super::api::*;
-use super::client::{Client, ClientError};
-use super::testing::{site, start};
+use crate::api::*;
+use crate::client::{Client, ClientError};
 use crate::config::merchants::{KeySpec, KindSpec, LimitsSpec, MerchantSpec, StatusSpec};
+use crate::console;
 use crate::engine::input::{AdminCommand, Word};
 use crate::engine::merchant::LimitsChange;
 use crate::engine::{Existing, GivenUpEvents};
 use crate::init::{InitOptions, init};
 use crate::secret::Kek;
+use crate::testing::{site, start};
 use crate::tls::{Credentials, Role};
 use protocol::id::{MchId, ShortText};
 use sha2::{Digest, Sha256};
@@ -98,8 +99,8 @@ fn a_browser_gets_a_page_and_a_program_the_paths() {
     assert!(get("*/*").ends_with("\r\n\r\n/ready\n/status\n/metrics\n/v1/live\n"));
     let page = get("text/html,*/*;q=0.8");
     assert!(page.contains("content-security-policy: default-src 'none'"), "{page}");
-    let mut bytes = super::page::INDEX.len();
-    for (path, _, content) in super::page::FILES {
+    let mut bytes = console::INDEX.len();
+    for (path, _, content) in console::FILES {
         bytes += content.len();
         let answer = site.plain_get(path);
         assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with(content), "{path}");
@@ -108,15 +109,15 @@ fn a_browser_gets_a_page_and_a_program_the_paths() {
     for named in
         page.split(['"', '\'']).filter(|part| part.ends_with(".js") || part.ends_with(".css"))
     {
-        assert!(super::page::FILES.iter().any(|(path, ..)| *path == named), "{named}");
+        assert!(console::FILES.iter().any(|(path, ..)| *path == named), "{named}");
     }
 }
 
 #[test]
 fn vendored_files_are_those_of_the_registry() {
-    let licenses = super::page::FILES.iter().find(|(path, ..)| *path == "/licenses").unwrap().2;
+    let licenses = console::FILES.iter().find(|(path, ..)| *path == "/licenses").unwrap().2;
     let mut found = 0;
-    for (path, _, content) in super::page::FILES {
+    for (path, _, content) in console::FILES {
         let sum = hex::encode(&Sha256::digest(content.as_bytes()));
         let name = path.rsplit('/').next().unwrap();
         found += usize::from(licenses.contains(&format!("{sum}  {name}")));
@@ -452,7 +453,7 @@ fn bad_requests_get_clear_errors() {
 fn oversize_bodies_are_refused() {
     let site = site();
     let operator = site.operator();
-    let body = "x".repeat(super::request::BODY_MAX + 1);
+    let body = "x".repeat(crate::shared::request::BODY_MAX + 1);
     let (status, code, _) = refusal(operator.post::<Done>("/v1/limit", &body));
     assert_eq!((status, code.as_str()), (413, "body_too_large"));
     assert!(operator.get::<Status>("/status").is_ok());

@@ -3,7 +3,7 @@
 
 use super::Accounts;
 use crate::admin::api::{BillId, ReconcileFailure, ReconcileRun};
-use crate::admin::bills::BillError;
+use crate::admin::finance::bills::BillError;
 use crate::channel::bill::Layout;
 use crate::config::Config;
 use crate::engine::Ground;

@@ -7,7 +7,7 @@ use super::results::Results;
 use super::sellers::Grant;
 use super::{days, files};
 use crate::admin::api::{ExactSums, GapCause, HolderDay, HolderPart, HolderSums};
-use crate::admin::statement::{StatementQuery, SumsQuery, covers};
+use crate::admin::finance::statement::{StatementQuery, SumsQuery, covers};
 use books::Day;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,7 @@ use super::compare::tests::{DAY, Lines, at, paid};
 use super::watch::Watch;
 use super::*;
 use crate::admin::api::GapCause;
-use crate::admin::statement::StatementQuery;
+use crate::admin::finance::statement::StatementQuery;
 use books::Line;
 use std::fs;
 use tempfile::TempDir;

@@ -4,7 +4,7 @@
 
 use super::Desk;
 use super::results::Results;
-use crate::admin::bills::acceptances;
+use crate::admin::finance::bills::acceptances;
 use crate::clock;
 use crate::engine::settings::Settings;
 use crate::metrics::Metrics;

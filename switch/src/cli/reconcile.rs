@@ -5,7 +5,7 @@ mod remote;
 mod show;
 
 use super::{Exit, Failure, print, tell};
-use crate::admin::bills::acceptances::parse_note;
+use crate::admin::finance::bills::acceptances::parse_note;
 use crate::bills::compare::{Ledger, Scope};
 use crate::bills::results::Results;
 use crate::bills::{self, Account, Accounts, Desk, Report, Trouble};

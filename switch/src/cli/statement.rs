@@ -6,8 +6,8 @@ use crate::admin::api::{
     GapCause, MerchantStatement, PlatformStatement, StatementGap, StatementSums, percent_encode,
 };
 use crate::admin::client::Client;
-use crate::admin::statement::csv::{self, Language};
-use crate::admin::statement::problems;
+use crate::admin::finance::statement::csv::{self, Language};
+use crate::admin::finance::statement::problems;
 use crate::channel::bill::yuan;
 use crate::config::AdminView;
 use books::Day;

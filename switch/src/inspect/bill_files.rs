@@ -11,8 +11,8 @@ use crate::admin::api::{
     AcceptBillRequest, BillAcceptance, BillDay, BillDetails, BillId, BillList, BillReport,
     BillState, HolderPart, HolderSums, ReconcileRun, SilentLeader,
 };
-use crate::admin::bills::{BillError, BillSearch, BillStore, acceptances};
-use crate::admin::statement::{StatementQuery, SumsQuery};
+use crate::admin::finance::bills::{BillError, BillSearch, BillStore, acceptances};
+use crate::admin::finance::statement::{StatementQuery, SumsQuery};
 use crate::bills::results::{Acceptance, Results};
 use crate::bills::runner::Runner;
 use crate::bills::{Account, Accounts, Desk, Trouble, saved, stored_bill, sums};

@@ -200,7 +200,8 @@ mod tests {
         assert!(codes.contains(&"MISMATCH"));
         for code in codes {
             let entry = format!("\"doubt.{code}\":");
-            assert!(include_str!("../../admin/src/page/zh.js").contains(&entry), "{code}");
+            let dictionary = include_str!("../../admin/src/console/shared/zh.js");
+            assert!(dictionary.contains(&entry), "{code}");
         }
     }
 }

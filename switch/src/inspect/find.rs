@@ -12,9 +12,9 @@ use protocol::code::OrderState;
 use protocol::id::{ShortText, TransactionId};
 
 use super::engines::Engines;
-use crate::admin::Sought;
 use crate::admin::api::{Hit, NumberKind};
 use crate::admin::control::ControlError;
+use crate::admin::payments::Sought;
 use crate::engine::{Engine, OrderView, RefundView, Wanted};
 
 /// So many of a shard's newest payments are compared, besides the open ones. They bridge the moment

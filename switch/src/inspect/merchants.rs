@@ -7,7 +7,8 @@ use protocol::id::MchId;
 
 use super::engines::Engines;
 use crate::admin::api::{AccountView, DayUse, MerchantInUse, MerchantPage, MerchantView};
-use crate::admin::control::{ControlError, MerchantSearch};
+use crate::admin::control::ControlError;
+use crate::admin::merchants::MerchantSearch;
 use crate::clock;
 use crate::engine::merchant::Merchant;
 use crate::engine::{AccountUse, DailyUse, Engine};

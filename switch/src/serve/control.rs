@@ -32,10 +32,14 @@ use crate::admin::api::{
     Explain, GivenUpEvent, Hit, InDoubt, KekUsage, KnownChannel, Listed, MemberProgress,
     MerchantInUse, MerchantPage, Route, Status,
 };
-use crate::admin::backup::Positions;
-use crate::admin::bills::BillStore;
-use crate::admin::control::{Answer, Control, ControlError, MerchantSearch, Work};
-use crate::admin::{RouteQuestion, Sought};
+use crate::admin::auth::AuthControl;
+use crate::admin::cluster::backup::Positions;
+use crate::admin::cluster::{ClusterControl, RouteQuestion, Work};
+use crate::admin::control::{Answer, Control, ControlError};
+use crate::admin::finance::FinanceControl;
+use crate::admin::finance::bills::BillStore;
+use crate::admin::merchants::{MerchantControl, MerchantSearch};
+use crate::admin::payments::{PaymentControl, Sought};
 use crate::backup::RowQuery;
 use crate::bills::runner::Runner;
 use crate::bookkeeper::View;
@@ -454,127 +458,21 @@ fn refused<T>(error: ControlError) -> Answer<T> {
 }
 
 impl Control for NodeControl {
-    fn ready(&self, work: Work) -> Result<(), String> {
-        self.unready(work).map_or(Ok(()), Err)
-    }
-
     fn status(&self) -> Status {
         self.site_status()
-    }
-
-    fn cluster_settings(&self) -> Option<(Settings, Duration)> {
-        let report = self.shared.report.lock().ok()?;
-        let age_us = report.settings_current_us.map(|at_us| clock::mono_us().saturating_sub(at_us));
-        Some((report.settings.clone()?, age_us.map_or(Duration::MAX, Duration::from_micros)))
     }
 
     fn metrics(&self) -> &Metrics {
         &self.shared.metrics
     }
 
-    fn bill_store(&self) -> Option<Arc<dyn BillStore>> {
-        let (folder, runner) = (self.bills_dir.clone(), Arc::clone(&self.bill_runner));
-        let settings = self.cluster_settings().unwrap_or_default().0;
-        Some(Arc::new(BillFiles { site: self.site, folder, settings, runner }))
-    }
-
-    fn books(&self) -> Option<View> {
-        self.books.clone()
-    }
-
-    fn backup_positions(&self) -> Answer<Positions> {
-        self.positions()
-    }
-
-    fn backup_rows(&self, query: RowQuery) -> Answer<bytes::Bytes> {
-        let response = self.backup.as_ref().and_then(|reader| reader.read(query));
-        response.unwrap_or_else(|| refused(ControlError::Busy))
-    }
-
-    fn render_metrics(&self, out: &mut String) {
-        self.report();
-        self.metrics().render(out);
-        if let Some(http) = self.http_metrics.get() {
-            http.render(self.site, out);
-        }
-    }
-
-    fn merchant(&self, mch_id: MchId) -> Answer<Merchant> {
-        let (sender, receiver) = oneshot::channel();
-        let look = move |engine: &Engine| {
-            let found = engine.merchant(&mch_id).cloned();
-            drop(sender.send(found.ok_or(ControlError::NotFound)));
-        };
-        match self.inspect(mch_id.shard(self.shards), look) {
-            true => receiver,
-            false => refused(ControlError::Busy),
-        }
-    }
-
-    fn merchant_in_use(&self, mch_id: MchId) -> Answer<MerchantInUse> {
-        let (engines, shard) = (self.engines(), self.shard(&mch_id));
-        later(async move {
-            let found =
-                engines.look(shard, move |engine| merchants::in_use(engine, &mch_id)).await?;
-            found.ok_or(ControlError::NotFound)
-        })
-    }
-
     fn settings(&self, owner: Owner) -> Answer<Settings> {
         self.look_at_owner(owner, move |engine| engine.settings(owner).cloned())
-    }
-
-    fn own_account(&self, owner: Owner, service: ShortText) -> Answer<String> {
-        self.look_at_owner(owner, move |engine| {
-            Some(engine.own_account(owner, &service).unwrap_or_default().to_owned())
-        })
-    }
-
-    fn account_holders(
-        &self,
-        service: ShortText,
-        account: &str,
-        limit: usize,
-    ) -> Answer<Vec<MchId>> {
-        let account = account.to_owned();
-        later(
-            self.engines().gather(move |engine| engine.account_holders(&service, &account, limit)),
-        )
-    }
-
-    fn newest_restore(&self) -> Answer<u64> {
-        self.look_at_owner(Owner::CLUSTER, |engine| Some(engine.newest_restore()))
-    }
-
-    fn settings_with_proposals(&self) -> Answer<Vec<(Owner, Settings)>> {
-        later(self.engines().gather(Engine::settings_with_proposals))
-    }
-
-    fn call_account(&self, account: &str, call: crate::channel::AccountCall) -> Answer<String> {
-        self.call_provider(account.to_owned(), call)
     }
 
     fn check_leads(&self, owner: Owner) -> Result<(), ControlError> {
         let shard = Some(owner.shard(self.shards)).filter(|shard| *shard < self.shards);
         self.elsewhere(shard.ok_or(ControlError::NotFound)?).map_or(Ok(()), Err)
-    }
-
-    fn merchant_entries(&self, shard: u16, first: usize, count: usize) -> Answer<Vec<Merchant>> {
-        self.look_at_owner(Owner::Shard(shard), move |engine| {
-            Some(engine.merchants_from(first).take(count).cloned().collect())
-        })
-    }
-
-    fn kek_usage(&self) -> Answer<Vec<KekUsage>> {
-        later(crate::inspect::kek::usage(self.engines(), self.keys.split()))
-    }
-
-    fn merchant_names(&self, ids: Vec<MchId>) -> Answer<Vec<(MchId, String)>> {
-        later(merchants::names(self.engines(), ids))
-    }
-
-    fn merchants(&self, search: MerchantSearch) -> Answer<MerchantPage> {
-        later(merchants::page(self.engines(), search))
     }
 
     fn command(&self, operator: ShortText, command: AdminCommand) -> Answer<String> {
@@ -624,18 +522,103 @@ impl Control for NodeControl {
         self.elsewhere(mch_id.shard(self.shards))
     }
 
-    fn transfer(&self, shard: u16, site: u16) -> Answer<String> {
-        self.ask(shard, |ticket| Item::Transfer(ticket, site))
+    fn reloaded_sites(&self) -> Option<Arc<[SiteConfig]>> {
+        self.reloaded_sites.lock().ok()?.clone()
+    }
+}
+
+impl AuthControl for NodeControl {
+    fn cluster_settings(&self) -> Option<(Settings, Duration)> {
+        let report = self.shared.report.lock().ok()?;
+        let age_us = report.settings_current_us.map(|at_us| clock::mono_us().saturating_sub(at_us));
+        Some((report.settings.clone()?, age_us.map_or(Duration::MAX, Duration::from_micros)))
+    }
+}
+
+impl MerchantControl for NodeControl {
+    fn merchant(&self, mch_id: MchId) -> Answer<Merchant> {
+        let (sender, receiver) = oneshot::channel();
+        let look = move |engine: &Engine| {
+            let found = engine.merchant(&mch_id).cloned();
+            drop(sender.send(found.ok_or(ControlError::NotFound)));
+        };
+        match self.inspect(mch_id.shard(self.shards), look) {
+            true => receiver,
+            false => refused(ControlError::Busy),
+        }
     }
 
-    fn drain(&self, operator: ShortText, site: u8, drained: bool) -> Answer<String> {
-        let voters = self.report().shards.first().map_or(0, |shard| shard.members.voters);
-        let others = voters & !self.witnesses & !(1_u64.checked_shl(site.into()).unwrap_or(0));
-        self.command(operator, AdminCommand::SetDrained { site, drained, others })
+    fn merchant_in_use(&self, mch_id: MchId) -> Answer<MerchantInUse> {
+        let (engines, shard) = (self.engines(), self.shard(&mch_id));
+        later(async move {
+            let found =
+                engines.look(shard, move |engine| merchants::in_use(engine, &mch_id)).await?;
+            found.ok_or(ControlError::NotFound)
+        })
     }
 
-    fn raise_level(&self, operator: ShortText) -> Answer<String> {
-        self.ask(0, |ticket| Item::RaiseLevel(ticket, operator))
+    fn merchants(&self, search: MerchantSearch) -> Answer<MerchantPage> {
+        later(merchants::page(self.engines(), search))
+    }
+
+    fn merchant_names(&self, ids: Vec<MchId>) -> Answer<Vec<(MchId, String)>> {
+        later(merchants::names(self.engines(), ids))
+    }
+
+    fn own_account(&self, owner: Owner, service: ShortText) -> Answer<String> {
+        self.look_at_owner(owner, move |engine| {
+            Some(engine.own_account(owner, &service).unwrap_or_default().to_owned())
+        })
+    }
+
+    fn account_holders(
+        &self,
+        service: ShortText,
+        account: &str,
+        limit: usize,
+    ) -> Answer<Vec<MchId>> {
+        let account = account.to_owned();
+        later(
+            self.engines().gather(move |engine| engine.account_holders(&service, &account, limit)),
+        )
+    }
+
+    fn newest_restore(&self) -> Answer<u64> {
+        self.look_at_owner(Owner::CLUSTER, |engine| Some(engine.newest_restore()))
+    }
+
+    fn settings_with_proposals(&self) -> Answer<Vec<(Owner, Settings)>> {
+        later(self.engines().gather(Engine::settings_with_proposals))
+    }
+
+    fn call_account(&self, account: &str, call: crate::channel::AccountCall) -> Answer<String> {
+        self.call_provider(account.to_owned(), call)
+    }
+
+    fn webhook_state(&self, mch_id: MchId) -> Answer<crate::engine::WebhookState> {
+        let (engines, shard) = (self.engines(), mch_id.shard(self.shards));
+        later(async move {
+            let found = engines.look(shard, move |engine| engine.webhook_state(&mch_id)).await?;
+            found.ok_or(ControlError::NotFound)
+        })
+    }
+}
+
+impl PaymentControl for NodeControl {
+    fn find(&self, sought: Sought, only: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<Hit>> {
+        later(find::find(self.engines(), sought, only, limit))
+    }
+
+    fn explain(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> Answer<Explain> {
+        later(explain::explain(self.engines(), self.log_dir.clone(), (mch_id, out_trade_no)))
+    }
+
+    fn refunded(&self, ids: Vec<TransactionId>) -> Answer<Vec<(TransactionId, i64)>> {
+        later(find::refunded(self.engines(), ids))
+    }
+
+    fn in_doubt(&self, only: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<InDoubt>> {
+        self.list(only, limit, move |engine| doubt::in_doubt(engine, limit))
     }
 
     fn ask_channel(&self, operator: ShortText, channel: u16) -> Answer<String> {
@@ -672,6 +655,67 @@ impl Control for NodeControl {
             drop(sender.send(Ok(done)));
         });
         receiver
+    }
+
+    fn given_up_events(
+        &self,
+        mch_id: Option<MchId>,
+        only: Option<BTreeSet<u16>>,
+        limit: usize,
+    ) -> Answer<Vec<GivenUpEvent>> {
+        self.list(only, limit, move |engine| {
+            explain::given_up_events(engine, mch_id.as_ref(), limit)
+        })
+    }
+}
+
+impl FinanceControl for NodeControl {
+    fn books(&self) -> Option<View> {
+        self.books.clone()
+    }
+
+    fn bill_store(&self) -> Option<Arc<dyn BillStore>> {
+        let (folder, runner) = (self.bills_dir.clone(), Arc::clone(&self.bill_runner));
+        let settings = self.cluster_settings().unwrap_or_default().0;
+        Some(Arc::new(BillFiles { site: self.site, folder, settings, runner }))
+    }
+}
+
+impl ClusterControl for NodeControl {
+    fn ready(&self, work: Work) -> Result<(), String> {
+        self.unready(work).map_or(Ok(()), Err)
+    }
+
+    fn render_metrics(&self, out: &mut String) {
+        self.report();
+        self.metrics().render(out);
+        if let Some(http) = self.http_metrics.get() {
+            http.render(self.site, out);
+        }
+    }
+
+    fn channels(&self) -> Answer<Vec<KnownChannel>> {
+        let metrics = Arc::clone(self.metrics());
+        let merge = move |all| known::with_configured(known::merge(all), &metrics);
+        self.inspect_all(0..self.shards, Engine::channel_uses, merge)
+    }
+
+    fn rules(&self) -> Vec<RouteSection> {
+        self.routes().rules.to_vec()
+    }
+
+    fn route(&self, question: RouteQuestion) -> Answer<Route> {
+        self.ask_route(question)
+    }
+
+    fn transfer(&self, shard: u16, site: u16) -> Answer<String> {
+        self.ask(shard, |ticket| Item::Transfer(ticket, site))
+    }
+
+    fn drain(&self, operator: ShortText, site: u8, drained: bool) -> Answer<String> {
+        let voters = self.report().shards.first().map_or(0, |shard| shard.members.voters);
+        let others = voters & !self.witnesses & !(1_u64.checked_shl(site.into()).unwrap_or(0));
+        self.command(operator, AdminCommand::SetDrained { site, drained, others })
     }
 
     fn seek_member(
@@ -714,56 +758,26 @@ impl Control for NodeControl {
         receiver
     }
 
-    fn in_doubt(&self, only: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<InDoubt>> {
-        self.list(only, limit, move |engine| doubt::in_doubt(engine, limit))
+    fn raise_level(&self, operator: ShortText) -> Answer<String> {
+        self.ask(0, |ticket| Item::RaiseLevel(ticket, operator))
     }
 
-    fn given_up_events(
-        &self,
-        mch_id: Option<MchId>,
-        only: Option<BTreeSet<u16>>,
-        limit: usize,
-    ) -> Answer<Vec<GivenUpEvent>> {
-        self.list(only, limit, move |engine| {
-            explain::given_up_events(engine, mch_id.as_ref(), limit)
+    fn kek_usage(&self) -> Answer<Vec<KekUsage>> {
+        later(crate::inspect::kek::usage(self.engines(), self.keys.split()))
+    }
+
+    fn merchant_entries(&self, shard: u16, first: usize, count: usize) -> Answer<Vec<Merchant>> {
+        self.look_at_owner(Owner::Shard(shard), move |engine| {
+            Some(engine.merchants_from(first).take(count).cloned().collect())
         })
     }
 
-    fn webhook_state(&self, mch_id: MchId) -> Answer<crate::engine::WebhookState> {
-        let (engines, shard) = (self.engines(), mch_id.shard(self.shards));
-        later(async move {
-            let found = engines.look(shard, move |engine| engine.webhook_state(&mch_id)).await?;
-            found.ok_or(ControlError::NotFound)
-        })
+    fn backup_positions(&self) -> Answer<Positions> {
+        self.positions()
     }
 
-    fn refunded(&self, ids: Vec<TransactionId>) -> Answer<Vec<(TransactionId, i64)>> {
-        later(find::refunded(self.engines(), ids))
-    }
-
-    fn find(&self, sought: Sought, only: Option<BTreeSet<u16>>, limit: usize) -> Answer<Vec<Hit>> {
-        later(find::find(self.engines(), sought, only, limit))
-    }
-
-    fn channels(&self) -> Answer<Vec<KnownChannel>> {
-        let metrics = Arc::clone(self.metrics());
-        let merge = move |all| known::with_configured(known::merge(all), &metrics);
-        self.inspect_all(0..self.shards, Engine::channel_uses, merge)
-    }
-
-    fn reloaded_sites(&self) -> Option<Arc<[SiteConfig]>> {
-        self.reloaded_sites.lock().ok()?.clone()
-    }
-
-    fn rules(&self) -> Vec<RouteSection> {
-        self.routes().rules.to_vec()
-    }
-
-    fn route(&self, question: RouteQuestion) -> Answer<Route> {
-        self.ask_route(question)
-    }
-
-    fn explain(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> Answer<Explain> {
-        later(explain::explain(self.engines(), self.log_dir.clone(), (mch_id, out_trade_no)))
+    fn backup_rows(&self, query: RowQuery) -> Answer<bytes::Bytes> {
+        let response = self.backup.as_ref().and_then(|reader| reader.read(query));
+        response.unwrap_or_else(|| refused(ControlError::Busy))
     }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::control::NodeControl;
-use crate::admin::control::{Control, Work};
+use crate::admin::cluster::{ClusterControl, Work};
 
 /// Longest pause between two reports.
 const PAUSE_MAX: Duration = Duration::from_secs(1);

@@ -1,20 +1,19 @@
 //! Who may use which route. A route enters the server only through the [`Table`], which demands
 //! its [`Access`]. One guard then judges every request, at every port.
 
-pub(super) mod clients;
+pub(crate) mod clients;
 mod recent;
 mod redact;
 #[cfg(test)]
 mod tests;
 
-use super::api::StaffRole;
-use super::relay;
-use super::request::{Refusal, Routed};
-use super::routes::Context;
 use super::session::{Invalid, Session, now_ms};
 use super::staff::{self, Person, Rights, STALE_AFTER};
+use crate::api::StaffRole;
 use crate::engine::settings::Settings;
 use crate::http::server::Peer;
+use crate::shared::request::{Refusal, Routed};
+use crate::shared::{Context, relay};
 use crate::tls::{Identity, Role};
 use axum::Router;
 use axum::extract::{Extension, Request, State};
@@ -32,7 +31,7 @@ const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
 
 /// Whom a route admits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Access {
+pub(crate) enum Access {
     /// Anybody: the console's files.
     Public,
     /// Anybody who calls the site by its name.
@@ -68,7 +67,7 @@ pub(super) enum Access {
 
 /// The port that a request came to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Listener {
+pub(crate) enum Listener {
     /// `admin.listen`.
     Loopback,
     /// `admin.tls_listen`.
@@ -79,21 +78,21 @@ pub(super) enum Listener {
 
 /// Who asks. Handlers from [`Access::Lists`] on find it among the request's extensions.
 #[derive(Clone, Debug)]
-pub(super) struct Caller {
-    pub(super) identity: Identity,
+pub(crate) struct Caller {
+    pub(crate) identity: Identity,
     /// `None`: the connection's certificate speaks.
-    pub(super) session: Option<Session>,
+    pub(crate) session: Option<Session>,
     /// For people, this counts instead of the identity's role.
-    pub(super) rights: Rights,
+    pub(crate) rights: Rights,
 }
 
 /// The routes, each behind the guard.
 #[derive(Default)]
-pub(super) struct Table {
+pub(crate) struct Table {
     router: Router<Arc<Context>>,
     /// For the tests, which try every route.
     #[cfg(test)]
-    pub(super) rows: Vec<(Method, &'static str, Access)>,
+    pub(crate) rows: Vec<(Method, &'static str, Access)>,
 }
 
 impl Access {
@@ -109,7 +108,7 @@ impl Access {
     }
 
     /// The people that it admits.
-    pub(super) fn staff(self) -> &'static [StaffRole] {
+    pub(crate) fn staff(self) -> &'static [StaffRole] {
         use StaffRole::{Finance, Onboarding, Operator, Support, Viewer};
         match self {
             Self::Public | Self::Login | Self::Local | Self::Lists | Self::Read => {
@@ -124,7 +123,7 @@ impl Access {
     }
 
     /// The machines that it admits.
-    pub(super) fn machine(self) -> Option<Role> {
+    pub(crate) fn machine(self) -> Option<Role> {
         match self {
             Self::Lists | Self::Sites => Some(Role::Site),
             Self::Gateways => Some(Role::Gateway),
@@ -141,7 +140,7 @@ impl Access {
 
 impl Table {
     /// Adds a `GET`, which never changes anything.
-    pub(super) fn get<T: 'static>(
+    pub(crate) fn get<T: 'static>(
         self,
         path: &'static str,
         access: Access,
@@ -153,7 +152,7 @@ impl Table {
 
     /// Adds a `POST`. Only where `access` allows changes does the handler get the operator's name,
     /// without which the log takes no command. The exception is `shops`, which acts for a merchant.
-    pub(super) fn post<T: 'static>(
+    pub(crate) fn post<T: 'static>(
         self,
         path: &'static str,
         access: Access,
@@ -167,7 +166,7 @@ impl Table {
     }
 
     /// Adds routes that only read. Any method but `GET` among them counts as a change.
-    pub(super) fn reads(mut self, access: Access, routes: Router<Arc<Context>>) -> Self {
+    pub(crate) fn reads(mut self, access: Access, routes: Router<Arc<Context>>) -> Self {
         let judge = async |State(access), site, listener, request: Request, next| {
             let reads = matches!(*request.method(), Method::GET | Method::HEAD);
             let access = if reads { access } else { Access::Change };
@@ -177,13 +176,8 @@ impl Table {
         self
     }
 
-    /// Adds the routes of a module.
-    pub(super) fn with(self, routes: fn(Self) -> Self) -> Self {
-        routes(self)
-    }
-
     /// The routes. Their requests need the [`Context`] and the [`Listener`] as extensions.
-    pub(super) fn into_router(self) -> Router<Arc<Context>> {
+    pub(crate) fn into_router(self) -> Router<Arc<Context>> {
         self.router
     }
 

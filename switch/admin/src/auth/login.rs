@@ -5,21 +5,21 @@
 mod attempts;
 mod codes;
 mod hosts;
-mod passkey;
+pub(crate) mod passkey;
 
 pub(super) use hosts::is_for_loopback;
 
-use super::access::{Access, Caller, Table, rights};
-use super::api::{LinkRequest, Login, LoginLink, LoginRequest, SessionView, StaffRole};
+use super::access::{Caller, rights};
 use super::passkey::{Rejected, RelyingParty};
-use super::request::{Json, Refusal, Routed, json};
-use super::routes::{Context, Site};
-use super::server::AdminKeys;
 use super::session::{Invalid, PASSKEY, Session, cluster_id, now_ms};
 use super::staff::{self, Person, Rights};
+use crate::api::{LinkRequest, Login, LoginLink, LoginRequest, SessionView, StaffRole};
 use crate::config::Config;
 use crate::engine::settings::Settings;
 use crate::http::server::{Peer, WarningPause};
+use crate::server::AdminKeys;
+use crate::shared::request::{Json, Refusal, Routed, json};
+use crate::shared::{Context, Site};
 use attempts::Attempts;
 use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -35,7 +35,7 @@ const AGAIN: &str = "run `payswitch admin console` for a new link";
 const BODY_MAX: usize = 16 << 10;
 
 /// What a site needs to let browsers in.
-pub(super) struct Logins {
+pub(crate) struct Logins {
     site: u16,
     cluster: u64,
     keys: AdminKeys,
@@ -48,17 +48,8 @@ pub(super) struct Logins {
     throttled: Mutex<WarningPause>,
 }
 
-pub(super) fn routes(table: Table) -> Table {
-    table
-        .post("/v1/session/link", Access::Read, link)
-        .post("/v1/session", Access::Login, log_in)
-        .post("/v1/session/challenge", Access::Login, passkey::challenge)
-        .post("/v1/session/passkey", Access::Login, passkey::log_in)
-        .get("/v1/session", Access::Read, who_am_i)
-}
-
 impl Logins {
-    pub(super) fn new(
+    pub(crate) fn new(
         config: &Config,
         keys: AdminKeys,
         ports: (SocketAddr, Option<SocketAddr>),
@@ -164,7 +155,7 @@ impl From<Invalid> for Refusal {
 }
 
 /// Takes a token from the person who signed it, and answers with a link.
-async fn link(
+pub(crate) async fn link(
     State(site): Site,
     Extension(caller): Extension<Caller>,
     Json(LinkRequest { token }): Json<LinkRequest>,
@@ -189,7 +180,7 @@ async fn link(
     }))
 }
 
-async fn log_in(
+pub(crate) async fn log_in(
     State(site): Site,
     Extension(peer): Extension<Peer>,
     Json(LoginRequest { code }): Json<LoginRequest, BODY_MAX>,
@@ -215,7 +206,7 @@ async fn complete(site: &Context, token: String, from: IpAddr) -> Routed {
     Ok(json(&Login { session: view, token }))
 }
 
-async fn who_am_i(State(site): Site, Extension(caller): Extension<Caller>) -> Routed {
+pub(crate) async fn who_am_i(State(site): Site, Extension(caller): Extension<Caller>) -> Routed {
     let none = || Refusal::new(StatusCode::NOT_FOUND, "not_found", "this request has no session");
     Ok(json(&site.logins.view(&caller.session.ok_or_else(none)?, caller.rights)?))
 }

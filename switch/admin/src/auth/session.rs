@@ -11,8 +11,8 @@
 #[cfg(test)]
 mod tests;
 
-use super::api::{Challenge, SessionRole};
 use super::passkey::{Assertion, PublicKey, Rejected, RelyingParty};
+use crate::api::{Challenge, SessionRole};
 use crate::tls::{Credentials, Identity, Role, Signature, SignatureError, Signers, TlsError};
 use aws_lc_rs::rand;
 use data_encoding::BASE64URL_NOPAD as BASE64;
@@ -49,7 +49,7 @@ pub struct Statement {
 
 /// A verified statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Session {
+pub(crate) struct Session {
     /// The signer's name and highest role. The staff list may lower it.
     pub(super) identity: Identity,
     pub(super) by_passkey: bool,

@@ -1,27 +1,25 @@
 //! The staff list in shard 0: roles, passkeys, and who is disabled (docs/back-office/staff.md).
 
-mod enforce;
+pub(crate) mod enforce;
 mod first;
 mod person;
-mod recover;
-mod unlisted;
+pub(crate) mod recover;
+pub(crate) mod unlisted;
 
-pub(super) use first::{current, record_first};
-pub(super) use person::{Person, Rights};
+pub(crate) use first::{current, record_first};
+pub(crate) use person::{Person, Rights};
 
-use super::access::{Access, Table};
-use super::api::{
+use super::session::now_ms;
+use crate::api::{
     DisableRequest, Done, StaffList, StaffProposal, StaffRequest, StaffRole, Unlisted,
 };
-use super::approvals::{Approvals, Moment, in_effect, pending};
-use super::control::ControlError;
-use super::request::{Json, Refusal, Routed, json};
-use super::routes::{Context, Operator, Site};
-use super::session::now_ms;
-use super::settings;
 use crate::config::AdminConfig;
+use crate::control::ControlError;
 use crate::engine::Ground;
 use crate::engine::settings::{Change, Kind, LISTED_STAFF, Owner, Settings};
+use crate::shared::approvals::{Approvals, Moment, in_effect, pending};
+use crate::shared::request::{Json, Refusal, Routed, json};
+use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use protocol::id::ShortText;
@@ -41,7 +39,7 @@ const NOT_LISTED: &str = ". This name was not listed: check its spelling";
 
 /// What a site knows about staff, apart from the log.
 #[derive(Default)]
-pub(super) struct Staff {
+pub(crate) struct Staff {
     /// By name: the entry before and after.
     approvals: Approvals<String, [Person; 2]>,
     /// The list that the first operator has agreed to enforce.
@@ -50,27 +48,17 @@ pub(super) struct Staff {
     first: Vec<Change>,
     /// The person whose key this site holds.
     default_identity: Option<String>,
-    pub(super) seen: unlisted::Seen,
+    pub(crate) seen: unlisted::Seen,
 }
 
 impl Staff {
-    pub(super) fn new(admin: &AdminConfig) -> Self {
+    pub(crate) fn new(admin: &AdminConfig) -> Self {
         Self {
             first: admin.first_staff.as_ref().map(first::changes).unwrap_or_default(),
             default_identity: unlisted::default_identity(admin),
             ..Self::default()
         }
     }
-}
-
-pub(super) fn routes(table: Table) -> Table {
-    table
-        .get("/v1/staff", Access::Read, list)
-        .get(unlisted::PATH, Access::Lists, unlisted::at_this_site)
-        .post("/v1/staff", Access::Decide, set)
-        .post("/v1/staff/disable", Access::Change, disable)
-        .post("/v1/staff/enforce", Access::Decide, enforce::enforce)
-        .post("/v1/staff/recover", Access::Recovery, recover::recover)
 }
 
 /// This site's copy of the cluster's settings, which is at most `age_max` behind.
@@ -93,7 +81,7 @@ pub(super) async fn settings(site: &Context, age_max: Duration) -> Result<Settin
 }
 
 /// Whether somebody who was admitted as an operator still is one.
-pub(super) fn is_operator(settings: &Settings, name: ShortText) -> bool {
+pub(crate) fn is_operator(settings: &Settings, name: ShortText) -> bool {
     Person::named(name.as_str(), settings).is_operator()
 }
 
@@ -118,7 +106,7 @@ pub(super) fn name(text: &str) -> Result<String, Refusal> {
     }
 }
 
-async fn list(State(site): Site) -> Routed {
+pub(crate) async fn list(State(site): Site) -> Routed {
     let settings = first::read_at_leader(&site).await?;
     let unlisted = unlisted::at_all_sites(&site, &settings).await;
     let open = site.staff.approvals.list(|_| true, &Moment::at(&site)).into_iter();
@@ -129,7 +117,7 @@ async fn list(State(site): Site) -> Routed {
     Ok(json(&StaffList { people, enforced: is_enforced(&settings), unlisted, proposals }))
 }
 
-async fn set(
+pub(crate) async fn set(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<StaffRequest>,
@@ -170,7 +158,7 @@ async fn set(
     Ok(in_effect(done + hint))
 }
 
-async fn disable(
+pub(crate) async fn disable(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<DisableRequest>,

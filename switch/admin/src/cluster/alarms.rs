@@ -1,7 +1,7 @@
 //! Evaluates the alarms of a site. [`crate::metrics::alarms`] defines them. Prometheus evaluates
 //! their conditions from the metrics, and this module evaluates them from the same figures.
 
-use super::api::{SiteState, Status};
+use crate::api::{SiteState, Status};
 use crate::clock;
 use crate::engine::output::AlarmKind;
 use crate::metrics::alarms::Alarm;
@@ -35,7 +35,7 @@ pub(super) struct Past<'a> {
 }
 
 /// A raised alarm and its text.
-pub(super) struct Raised {
+pub(crate) struct Raised {
     pub(super) alarm: Alarm,
     /// The alarm table's sentence for this case. It stays the same while the alarm is raised.
     pub(super) sentence: String,
@@ -46,7 +46,7 @@ pub(super) struct Raised {
 }
 
 impl Raised {
-    pub(super) fn new(alarm: Alarm, labels: &[(&str, &dyn Display)], detail: String) -> Self {
+    pub(crate) fn new(alarm: Alarm, labels: &[(&str, &dyn Display)], detail: String) -> Self {
         let mut sentence = alarm.say(labels);
         // The label keeps its stable value; only the sentence gets the plain name.
         if let Some((_, shown_to)) = labels.iter().find(|(name, _)| *name == "shown_to") {
@@ -157,7 +157,7 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     if shed(past.now) > shed(past.minute_ago) {
         raise(Alarm::Overloaded, &[("site", &site)], &"");
     }
-    let sum = |of: fn(&super::api::ShardStatus) -> u64| status.shards.iter().map(of).sum::<u64>();
+    let sum = |of: fn(&crate::api::ShardStatus) -> u64| status.shards.iter().map(of).sum::<u64>();
     let gauges = status.shards.iter().filter_map(|shard| metrics.shard(shard.shard));
     let overdue = gauges.clone().filter(|shard| shard.backlog_overdue.value() > 0);
     if let Some(age_s) = overdue.map(|shard| shard.backlog_age_s.value()).max() {
@@ -338,8 +338,8 @@ fn approvals_fell(channel: usize, past: &Past<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::api::{ChannelStatus, SiteStatus};
     use super::*;
+    use crate::api::{ChannelStatus, SiteStatus};
     use protocol::id::ShortText;
     use protocol::message::Stalled;
 

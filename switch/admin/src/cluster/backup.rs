@@ -1,8 +1,7 @@
 //! The routes that `payswitch backup` reads, with the site's own certificate.
 
-use super::access::{Access, Table};
-use super::request::{Query, Refusal, Routed, json, wait};
-use super::routes::Site;
+use crate::shared::Site;
+use crate::shared::request::{Query, Refusal, Routed, json, wait};
 use axum::extract::State;
 use axum::response::IntoResponse;
 use serde::{Deserialize, Serialize};
@@ -11,7 +10,7 @@ use switch_worker::backup::{Position, RowQuery};
 
 /// The path that returns [`Positions`].
 pub const POSITIONS: &str = "/v1/backup/positions";
-const ROWS: &str = "/v1/backup/rows";
+pub(crate) const ROWS: &str = "/v1/backup/rows";
 
 /// The log positions of a site's shards.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -46,15 +45,11 @@ pub fn rows_path(RowQuery { shard, since, through, payments, from }: RowQuery) -
     format!("{ROWS}?shard={shard}&since={since}&through={through}&payments={payments}&from={from}")
 }
 
-pub(super) fn routes(table: Table) -> Table {
-    table.get(POSITIONS, Access::Sites, positions).get(ROWS, Access::Sites, rows)
-}
-
-async fn positions(State(site): Site) -> Routed {
+pub(crate) async fn positions(State(site): Site) -> Routed {
     Ok(json(&wait(site.control.backup_positions()).await?))
 }
 
-async fn rows(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn rows(State(site): Site, query: Query) -> Routed {
     let query = RowQuery {
         shard: number(&query, "shard")?,
         since: number(&query, "since")?,

@@ -3,15 +3,14 @@
 #[cfg(test)]
 mod tests;
 
-use super::access::{Access, Table};
-use super::api::{
+use crate::api::{
     DrainDone, DrainOutcome, DrainPlan, DrainRequest, ReachStatus, ShardMove, ShardStatus,
     SiteState, Status,
 };
-use super::request::{Json, Query, Refusal, Routed, json, wait};
-use super::routes::{Context, Operator, Site, site_number};
 use crate::engine::Ground;
 use crate::replica::Priorities;
+use crate::shared::request::{Json, Query, Refusal, Routed, json, site_number, wait};
+use crate::shared::{Context, Operator, Site};
 use axum::extract::{Extension, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,18 +29,14 @@ struct Before<'a> {
     full: Vec<u16>,
 }
 
-pub(super) fn routes(table: Table) -> Table {
-    table.get("/v1/drain", Access::Read, show_plan).post("/v1/drain", Access::Change, drain)
-}
-
-async fn show_plan(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn show_plan(State(site): Site, query: Query) -> Routed {
     let number = query.required("site")?.parse();
     let number = number.map_err(|_| Refusal::bad_request("site: expected a site ID"))?;
     let request = DrainRequest { site: number, drained: query.flag("drained")?.unwrap_or(true) };
     Ok(json(&Before::ask(&site).await.plan(&request)))
 }
 
-async fn drain(
+pub(crate) async fn drain(
     State(site): Site,
     Extension(operator): Operator,
     query: Query,

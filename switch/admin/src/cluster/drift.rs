@@ -1,7 +1,7 @@
 //! Compares the settings that must agree with those of the other sites.
 
-use super::api::{SiteState, Status};
-use super::routes::Context;
+use crate::api::{SiteState, Status};
+use crate::shared::Context;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const SETTINGS: [(&str, Digest); 4] = [
 ];
 
 /// Updates each peer's gauge, forever.
-pub(super) async fn watch(site: Arc<Context>) {
+pub(crate) async fn watch(site: Arc<Context>) {
     loop {
         tokio::time::sleep(PAUSE).await;
         let own = site.control.status();

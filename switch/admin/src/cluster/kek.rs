@@ -1,14 +1,13 @@
 //! Rotation of the key-encryption key (docs/operate/keys.md). Tested by `tests/it/keys.rs`.
 
-use super::access::{Access, Table};
-use super::api::{RewrapProgress, RewrapRequest, SiteState, SiteStatus, Status};
-use super::cluster::silent;
-use super::control::ControlError;
-use super::request::{Json, Refusal, Routed, json, wait};
-use super::routes::{Context, Operator, Site};
+use crate::api::{RewrapProgress, RewrapRequest, SiteState, SiteStatus, Status};
+use crate::control::ControlError;
 use crate::engine::Ground;
 use crate::engine::input::AdminCommand;
 use crate::engine::settings::Owner;
+use crate::shared::lists::silent;
+use crate::shared::request::{Json, Refusal, Routed, json, wait};
+use crate::shared::{Context, Operator, Site};
 use axum::extract::{Extension, State};
 use std::time::Duration;
 
@@ -16,17 +15,13 @@ use std::time::Duration;
 const BATCH: usize = 128;
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 
-pub(super) fn routes(table: Table) -> Table {
-    table.get("/v1/kek", Access::Read, usage).post("/v1/kek/rewrap", Access::Merchants, rewrap)
-}
-
-async fn usage(State(site): Site) -> Routed {
+pub(crate) async fn usage(State(site): Site) -> Routed {
     Ok(json(&wait(site.control.kek_usage()).await?))
 }
 
 /// Rewraps one batch. The caller moves on only once a batch needs no edit, which covers conflicts,
 /// failovers and merchants with many secrets.
-async fn rewrap(
+pub(crate) async fn rewrap(
     State(site): Site,
     Extension(operator): Operator,
     Json(RewrapRequest { shard, from }): Json<RewrapRequest>,

@@ -5,9 +5,9 @@
 mod polls;
 
 use super::alarms::{self, Decided, Past, Raised};
-use super::api::{RaisedAlarm, SiteState, Status};
-use super::control::Control;
+use crate::api::{RaisedAlarm, SiteState, Status};
 use crate::clock;
+use crate::control::Control;
 use crate::metrics::alarms::Alarm;
 use crate::metrics::{Histogram, Reading};
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ const READINGS: usize = RECENT + 60 * MINUTE;
 const EVENTS_MAX: usize = 20;
 
 /// Samples a site's state and keeps its recent history.
-pub(super) struct Live {
+pub(crate) struct Live {
     control: Arc<dyn Control>,
     /// The address that serves the page.
     listen: SocketAddr,
@@ -85,7 +85,7 @@ pub(super) struct Approvals {
 /// A site's part of the page.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub(super) struct Sample {
+pub(crate) struct Sample {
     listen: SocketAddr,
     pub(super) status: Status,
     steps: Vec<Step>,
@@ -95,7 +95,7 @@ pub(super) struct Sample {
 }
 
 impl Live {
-    pub(super) fn new(control: Arc<dyn Control>, listen: SocketAddr) -> Arc<Self> {
+    pub(crate) fn new(control: Arc<dyn Control>, listen: SocketAddr) -> Arc<Self> {
         let uptime_ms = control.status().uptime_s * 1000;
         let live = Self { control, listen, seen: Mutex::default(), polls: Default::default() };
         live.note_at(now_ms().saturating_sub(uptime_ms), "started".to_owned());
@@ -104,7 +104,7 @@ impl Live {
     }
 
     /// Samples once a second, forever.
-    pub(super) async fn watch(self: Arc<Self>) {
+    pub(crate) async fn watch(self: Arc<Self>) {
         loop {
             drop(self.status());
             self.seen().keep(now_ms() / 1000, self.control.metrics().read());
@@ -113,7 +113,7 @@ impl Live {
     }
 
     /// The site's status, with its raised alarms.
-    pub(super) fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> Status {
         let mut status = self.control.status();
         let (metrics, now) = (self.control.metrics(), self.control.metrics().read());
         let mut seen = self.seen();
@@ -182,7 +182,7 @@ impl Live {
     }
 
     /// Records an event with the current time.
-    pub(super) fn note(&self, text: &str) {
+    pub(crate) fn note(&self, text: &str) {
         self.note_at(now_ms(), text.to_owned());
     }
 
@@ -269,7 +269,7 @@ impl Seen {
 
 impl Raised {
     /// Sites of version 0.3 redact the text by cutting it at the first colon.
-    pub(super) fn since(self, since_ms: u64) -> RaisedAlarm {
+    pub(crate) fn since(self, since_ms: u64) -> RaisedAlarm {
         let Self { alarm, sentence, detail, labels } = self;
         let row = alarm.row();
         let colon = if detail.is_empty() { "" } else { ": " };

@@ -1,22 +1,13 @@
 //! The commands that end a restore (docs/reference/restore-window.md).
 
-use super::access::{Access, Table};
-use super::api::{LostRow, RestoreFinishRequest, RestoreImportRequest, RestoreResumeRequest};
-use super::refund::currency;
-use super::request::{Refusal, mch_id, out_trade_no, text};
-use super::routes::{Command, carry_out};
+use crate::api::{LostRow, RestoreFinishRequest, RestoreImportRequest, RestoreResumeRequest};
 use crate::engine::input::AdminCommand;
 use crate::engine::{IMPORT_BATCH_MAX, ListPeriod, LostEntry};
+use crate::shared::command::Command;
+use crate::shared::request::{Refusal, currency, mch_id, out_trade_no, text};
 use protocol::channel::order_digest;
 use protocol::id::ShortText;
 use switch_base::queues::card::contains_card_number;
-
-pub(super) fn routes(table: Table) -> Table {
-    table
-        .post("/v1/restore/resume", Access::Change, carry_out::<RestoreResumeRequest>)
-        .post("/v1/restore/import", Access::Change, carry_out::<RestoreImportRequest>)
-        .post("/v1/restore/finish", Access::Change, carry_out::<RestoreFinishRequest>)
-}
 
 impl Command for RestoreResumeRequest {
     fn command(self) -> Result<AdminCommand, Refusal> {

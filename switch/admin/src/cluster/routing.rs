@@ -1,16 +1,16 @@
-//! Operators' requests about routes: the rules, where a payment would go, and the drain of a
-//! channel.
+//! Operators' requests about channels, the routing rules, and where a payment would go.
 
 mod overview;
 
-pub(super) use overview::overview;
+pub(crate) use overview::overview;
 
-use super::api::{ChannelDrainRequest, RouteRequest};
-use super::request::{Json, Refusal, Routed, json, mch_id, wait};
-use super::routes::{Command, Site};
+use crate::api::{ChannelDrainRequest, ChannelRequest, ReleaseRequest, RouteRequest};
 use crate::engine::input::AdminCommand;
 use crate::engine::payer::encode_fields;
 use crate::engine::routing::{WALLETS_TAG, Wish};
+use crate::shared::Site;
+use crate::shared::command::Command;
+use crate::shared::request::{Json, Refusal, Routed, json, mch_id, text, wait};
 use axum::extract::State;
 use protocol::code::{Method, Scene};
 use protocol::id::MchId;
@@ -89,12 +89,29 @@ fn named<T: Copy>(
     })
 }
 
-pub(super) async fn route(State(site): Site, Json(request): Json<RouteRequest>) -> Routed {
+pub(crate) async fn route(State(site): Site, Json(request): Json<RouteRequest>) -> Routed {
     Ok(json(&wait(site.control.route(RouteQuestion::of(&request)?)).await?))
 }
 
 impl Command for ChannelDrainRequest {
     fn command(self) -> Result<AdminCommand, Refusal> {
         Ok(AdminCommand::DrainChannel { channel: self.channel, drained: self.drained })
+    }
+}
+
+pub(crate) async fn channels(State(site): Site) -> Routed {
+    Ok(json(&wait(site.control.channels()).await?))
+}
+
+impl Command for ChannelRequest {
+    fn command(self) -> Result<AdminCommand, Refusal> {
+        let ChannelRequest { channel, name } = self;
+        Ok(AdminCommand::RenameChannel { channel, name: text("name", &name)? })
+    }
+}
+
+impl Command for ReleaseRequest {
+    fn command(self) -> Result<AdminCommand, Refusal> {
+        Ok(AdminCommand::ReleaseChannels { keep_held: self.keep_held })
     }
 }

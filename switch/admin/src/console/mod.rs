@@ -1,15 +1,14 @@
-//! The console's files, and the figures of its first page. The files are embedded, and load nothing
-//! from other hosts.
+//! The console's files. They are embedded, load nothing from other hosts, and use only the admin API.
+//!
+//! The scripts are grouped like the crate, but all are served below `/assets/`. So each imports any
+//! other as `./NAME.js`, and names must be unique.
 
-use super::access::{Access, Table};
 #[cfg(test)]
 mod tests;
 
-use super::live::Sample;
-use super::request::{JSON, Query, Routed, TEXT, json};
-use super::routes::{Context, Site};
+use crate::shared::Context;
+use crate::shared::request::{TEXT, json};
 use axum::Router;
-use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::{
     ACCEPT, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
@@ -17,8 +16,6 @@ use axum::http::header::{
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use protocol::money::Currency;
-use serde::Serialize;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::{Arc, LazyLock};
@@ -27,78 +24,35 @@ const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 
-/// The row of [`FILES`] for a script of the console.
-macro_rules! script {
-    ($name:literal) => {
-        (concat!("/assets/", $name, ".js"), SCRIPT, include_str!(concat!("page/", $name, ".js")))
+/// The scripts of each folder, followed by the other files.
+macro_rules! files {
+    ($($folder:ident: $($name:ident)+;)+ => $($other:expr,)+) => {
+        &[$($((
+            concat!("/assets/", stringify!($name), ".js"),
+            SCRIPT,
+            include_str!(concat!(stringify!($folder), "/", stringify!($name), ".js")),
+        ),)+)+ $($other,)+]
     };
 }
 
 /// Path, type and content.
-pub(super) const FILES: &[(&str, &str, &str)] = &[
-    script!("accounts"),
-    script!("actions"),
-    script!("address"),
-    script!("api"),
-    script!("bill"),
-    script!("bills"),
-    script!("books"),
-    script!("changes"),
-    script!("charts"),
-    script!("clues"),
-    script!("codes"),
-    script!("csv"),
-    script!("decide"),
-    script!("dialog"),
-    script!("evidence"),
-    script!("export"),
-    script!("format"),
-    script!("language"),
-    script!("links"),
-    script!("live"),
-    script!("login"),
-    script!("merchant"),
-    script!("merchants"),
-    script!("names"),
-    script!("onboarding"),
-    script!("overview"),
-    script!("page"),
-    script!("parts"),
-    script!("passkey"),
-    script!("payment"),
-    script!("payments"),
-    script!("receipt"),
-    script!("redraw"),
-    script!("refund"),
-    script!("refunded"),
-    script!("returned"),
-    script!("risk"),
-    script!("routes"),
-    script!("runbook"),
-    script!("search"),
-    script!("sites"),
-    script!("staff"),
-    script!("statement"),
-    script!("month"),
-    script!("reconcile"),
-    script!("stores"),
-    script!("sums"),
-    script!("tabs"),
-    script!("timeline"),
-    script!("tokens"),
-    script!("totals"),
-    script!("verdict"),
-    script!("webhook"),
-    script!("words"),
-    script!("zh"),
-    ("/assets/page.css", STYLE, include_str!("page/page.css")),
-    ("/assets/runbook.md", TEXT, include_str!("../../../docs/RUNBOOK.md")),
-    ("/assets/lit-html.js", SCRIPT, include_str!("../../../web/vendor/lit-html.js")),
-    ("/assets/uplot.js", SCRIPT, include_str!("../../../web/vendor/uplot.js")),
-    ("/assets/uplot.css", STYLE, include_str!("../../../web/vendor/uplot.css")),
-    ("/licenses", TEXT, include_str!("../../../web/vendor/LICENSES")),
-];
-pub(super) const INDEX: &str = include_str!("page/index.html");
+pub(super) const FILES: &[(&str, &str, &str)] = files! {
+    shared: address api csv dialog format language names page parts redraw words zh;
+    auth: changes login passkey staff tabs;
+    merchants: accounts codes links merchant merchants onboarding risk stores tokens webhook;
+    payments: actions clues decide evidence export payment payments receipt refund
+        refunded returned search timeline;
+    finance: bill bills books month reconcile statement sums totals;
+    cluster: charts live overview routes runbook sites verdict;
+    =>
+    ("/assets/page.css", STYLE, include_str!("page.css")),
+    ("/assets/runbook.md", TEXT, include_str!("../../../../docs/RUNBOOK.md")),
+    ("/assets/lit-html.js", SCRIPT, include_str!("../../../../web/vendor/lit-html.js")),
+    ("/assets/uplot.js", SCRIPT, include_str!("../../../../web/vendor/uplot.js")),
+    ("/assets/uplot.css", STYLE, include_str!("../../../../web/vendor/uplot.css")),
+    ("/licenses", TEXT, include_str!("../../../../web/vendor/LICENSES")),
+};
+pub(super) const INDEX: &str = include_str!("index.html");
 
 /// The answer to `GET /` for clients that do not ask for HTML.
 const PATHS: &str = "/ready\n/status\n/metrics\n/v1/live\n";
@@ -116,11 +70,6 @@ pub(super) fn files() -> Router<Arc<Context>> {
         let headers = move || [(CONTENT_TYPE, kind), (X_CONTENT_TYPE_OPTIONS, "nosniff")];
         files.route(path, get(move || ready((headers(), content))))
     })
-}
-
-/// The routes of the figures.
-pub(super) fn routes(table: Table) -> Table {
-    table.get("/v1/live", Access::Local, live).get("/v1/sample", Access::Local, sample)
 }
 
 /// The decimals of every currency. Browsers have a list too, but it departs from ISO 4217.
@@ -145,44 +94,4 @@ async fn index(headers: HeaderMap) -> Response {
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
     (headers, content).into_response()
-}
-
-/// All sites, as seen from the responding site.
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub(super) struct Live {
-    own: Sample,
-    others: Vec<Other>,
-}
-
-/// Another site's response.
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub(super) struct Other {
-    pub(super) site: u16,
-    /// The site's host name or IP address.
-    pub(super) machine: String,
-    /// The site's response to `GET /v1/sample`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schemars(with = "Option<Sample>"))]
-    pub(super) sample: Option<Value>,
-    /// Why the site did not respond.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) why: Option<String>,
-}
-
-async fn live(State(site): Site, query: Query) -> Routed {
-    let since = query.since()?;
-    let respond = async {
-        let others = site.neighbours.ask(&format!("/v1/sample?since={since}")).await;
-        let live = Live { own: site.live.sample(since), others };
-        // Texts and numbers always serialise.
-        bytes::Bytes::from(serde_json::to_vec(&live).unwrap_or_default())
-    };
-    let body = site.live.polls.share(since, respond).await;
-    Ok(([(CONTENT_TYPE, JSON)], body).into_response())
-}
-
-async fn sample(State(site): Site, query: Query) -> Routed {
-    Ok(json(&site.live.sample(query.since()?)))
 }

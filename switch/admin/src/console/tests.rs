@@ -7,9 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
+const ZH: &str = include_str!("shared/zh.js");
+
 /// The entries of one table in `zh.js`.
 fn dictionary(table: &str) -> BTreeMap<&'static str, &'static str> {
-    let (_, rest) = include_str!("zh.js").split_once(&format!("const {table} = {{")).unwrap();
+    let (_, rest) = ZH.split_once(&format!("const {table} = {{")).unwrap();
     let lines = rest.lines().take_while(|line| *line != "};");
     let entries = lines.filter_map(|line| line.strip_prefix("  \""));
     entries.map(|it| it.strip_suffix("\",").unwrap().split_once("\": \"").unwrap()).collect()

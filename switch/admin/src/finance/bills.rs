@@ -2,18 +2,17 @@
 
 pub mod acceptances;
 
-use super::access::{Access, Table};
-use super::api::{
+use super::statement::{StatementQuery, SumsQuery};
+use crate::api::{
     AcceptBillRequest, BillDetails, BillId, BillList, HolderPart, HolderSums, ReconcileRequest,
     ReconcileRun, SiteState, percent_encode,
 };
-use super::client::ClientError;
-use super::cluster::silent;
-use super::control::ControlError;
-use super::request::{Json, Query, Refusal, Routed, json};
-use super::routes::{Context, Site};
-use super::statement::{StatementQuery, SumsQuery};
+use crate::client::ClientError;
+use crate::control::ControlError;
 use crate::engine::Rejection;
+use crate::shared::lists::silent;
+use crate::shared::request::{Json, Query, Refusal, Routed, json};
+use crate::shared::{Context, Site};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
@@ -117,18 +116,6 @@ impl From<BillError> for Refusal {
     }
 }
 
-pub(super) fn routes(table: Table) -> Table {
-    table
-        .get("/v1/bills", Access::Read, list)
-        .get("/v1/bills/part", Access::Lists, part)
-        .get("/v1/bills/report", Access::Lists, report)
-        .get("/v1/bills/acceptances", Access::Read, acceptances::list)
-        .post("/v1/bills/accept", Access::Reconcile, acceptances::accept)
-        .post("/v1/bills/file", Access::Reconcile, file)
-        .post("/v1/bills/reconcile", Access::Reconcile, reconcile)
-        .get("/v1/bills/progress", Access::Lists, progress)
-}
-
 /// Keeps the disk off the server's only thread.
 pub(super) async fn with_store<T: Send + 'static>(
     site: &Context,
@@ -146,12 +133,12 @@ fn search(query: &Query) -> Result<BillSearch, Refusal> {
     Ok(BillSearch { account, day, limit: query.limit()? })
 }
 
-async fn part(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn part(State(site): Site, query: Query) -> Routed {
     let search = search(&query)?;
     Ok(json(&with_store(&site, move |store| Ok(store.list(&search))).await?))
 }
 
-async fn list(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
     let (search, status) = (search(&query)?, site.control.status());
     let (account, limit) = (percent_encode(&search.account), search.limit);
     let day = search.day.map(|day| format!("&day={day}")).unwrap_or_default();
@@ -185,7 +172,7 @@ fn site_id(query: &Query) -> Result<u16, Refusal> {
     query.required("site")?.parse().map_err(|_| Refusal::bad_request("site: expected a site ID"))
 }
 
-async fn report(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn report(State(site): Site, query: Query) -> Routed {
     let (service, account) = (query.required("service")?, query.required("account")?);
     let id = BillId { site: site_id(&query)?, service, account, day: query.required("day")? };
     Ok(json(&details(&site, id).await?))
@@ -199,12 +186,12 @@ async fn details(site: &Context, id: BillId) -> Result<BillDetails, Refusal> {
 }
 
 /// Bills name payers, so viewers cannot read them. Only a POST can be restricted and relayed.
-async fn file(State(site): Site, Json(id): Json<BillId>) -> Routed {
+pub(crate) async fn file(State(site): Site, Json(id): Json<BillId>) -> Routed {
     require_here(&site, id.site)?;
     Ok(with_store(&site, move |store| store.file(&id)).await?.into_response())
 }
 
-async fn reconcile(
+pub(crate) async fn reconcile(
     State(site): Site,
     Json(ReconcileRequest { bills }): Json<ReconcileRequest, { 256 * RUN_BILLS_MAX }>,
 ) -> Routed {
@@ -219,7 +206,7 @@ async fn reconcile(
     Ok(json(&with_store(&site, move |store| store.reconcile(bills)).await?))
 }
 
-async fn progress(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn progress(State(site): Site, query: Query) -> Routed {
     let holder = site_id(&query)?;
     let run = match is_here(&site, holder)? {
         true => with_store(&site, |store| Ok(store.progress())).await?,

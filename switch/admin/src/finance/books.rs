@@ -1,19 +1,19 @@
 //! The books' routes: for operators, and for gateways that speak for one merchant.
 
-pub(super) mod asker;
+pub(crate) mod asker;
 mod parameters;
 
-use super::access::{Access, Caller, Table};
-use super::api::BooksStart;
-use super::control::Control;
-use super::request::{Json, Refusal, Routed, json};
-use super::routes::{Context, Site};
+use crate::api::BooksStart;
+use crate::auth::access::Caller;
 use crate::bookkeeper::questions::{Asker, Export, QuestionError, Questions, Receipt};
 use crate::bookkeeper::{TallyReader, changes};
 use crate::config::{Config, GatewayEntry};
+use crate::control::Control;
 use crate::http::AS_OF;
 use crate::http::stream::{self, Writer};
-use asker::{Asked, Merchant, Operator, Who};
+use crate::shared::request::{Json, Refusal, Routed, json};
+use crate::shared::{Context, Site};
+use asker::{Asked, Operator, Who};
 use axum::extract::{Extension, State};
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::http::{StatusCode, Version};
@@ -23,21 +23,21 @@ use parameters::Named;
 use serde::Serialize;
 use std::io;
 use std::time::Duration;
-use switch_base::merchants::store::{QUERIES_MAX, TALLIES_PATH, TallyRequest};
+use switch_base::merchants::store::{QUERIES_MAX, TallyRequest};
 use tracing::warn;
 
 /// A question ends before the port would close its connection without a word.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(50);
 
 /// The site's books, if it keeps any, and the gateways that may ask them.
-pub(super) struct Books {
+pub(crate) struct Books {
     questions: Option<Questions>,
     tallies: Option<TallyReader>,
     gateways: Vec<GatewayEntry>,
 }
 
 impl Books {
-    pub(super) fn start(config: &Config, control: &dyn Control) -> io::Result<Self> {
+    pub(crate) fn start(config: &Config, control: &dyn Control) -> io::Result<Self> {
         let questions = control.books().map(Questions::start).transpose()?;
         let tallies = control.books().map(TallyReader::start).transpose()?;
         Ok(Self { questions, tallies, gateways: config.gateways.clone() })
@@ -53,27 +53,8 @@ pub(super) fn no_books() -> Refusal {
     Refusal::new(StatusCode::NOT_FOUND, "no_books", message)
 }
 
-pub(super) fn routes(table: Table) -> Table {
-    use Access::{Gateways, Lists, Local, Read};
-    table
-        .get("/v1/books/lines", Lists, lines::<Operator>)
-        .get("/v1/books/totals", Lists, totals::<Operator>)
-        .get("/v1/books/export", Read, export::<Operator>)
-        .get("/v1/books/refunds", Read, refunds::<Operator>)
-        .get("/v1/books/receipt", Read, receipt::<Operator>)
-        .get("/v1/books/changes", Read, list_changes)
-        .get("/v1/books/start", Lists, show_start)
-        .get("/v1/books/merchants/{mch_id}/lines", Gateways, lines::<Merchant>)
-        .get("/v1/books/merchants/{mch_id}/totals", Gateways, totals::<Merchant>)
-        .get("/v1/books/merchants/{mch_id}/export", Gateways, export::<Merchant>)
-        .get("/v1/books/merchants/{mch_id}/refunds", Gateways, refunds::<Merchant>)
-        .get("/v1/books/merchants/{mch_id}/receipt", Gateways, receipt::<Merchant>)
-        .post(TALLIES_PATH, Gateways, tallies)
-        .get("/v1/receipt-keys", Local, keys)
-}
-
 /// What `GET /v1/books/lines` answers an operator to this query string.
-pub(super) async fn page(site: &Context, query: &str) -> Result<Page, Refusal> {
+pub(crate) async fn page(site: &Context, query: &str) -> Result<Page, Refusal> {
     answer(site.books.questions()?.page(Asker::Operator, parameters::decode(query)?)).await
 }
 
@@ -115,19 +96,19 @@ pub(super) async fn changes_containing(
     answer(read).await
 }
 
-async fn show_start(State(site): Site) -> Routed {
+pub(crate) async fn show_start(State(site): Site) -> Routed {
     Ok(json(&start(&site).await?))
 }
 
-async fn lines<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
+pub(crate) async fn lines<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
     Ok(json(&answer(site.books.questions()?.page(asked.asker, asked.parameters)).await?))
 }
 
-async fn totals<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
+pub(crate) async fn totals<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
     answer(site.books.questions()?.totals(asked.asker, asked.parameters, json)).await
 }
 
-async fn export<W: Who>(State(site): Site, version: Version, asked: Asked<W>) -> Routed {
+pub(crate) async fn export<W: Who>(State(site): Site, version: Version, asked: Asked<W>) -> Routed {
     if !stream::has_chunks(version) {
         return Err(Refusal::bad_request(stream::NEEDS_CHUNKS));
     }
@@ -155,17 +136,17 @@ async fn send(mut part: Option<Vec<u8>>, mut export: Export, writer: Writer) -> 
     writer.finish().await.ok()
 }
 
-async fn refunds<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
+pub(crate) async fn refunds<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
     let (asker, mut named) = (asked.asker, Named::new(asked.parameters));
     let (payment, from) = (named.payment(asker)?, named.time("from")?);
     named.end()?;
     Ok(json(&answer(site.books.questions()?.refunds(asker, payment, from)).await?))
 }
 
-async fn receipt<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
+pub(crate) async fn receipt<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
     let (asker, mut named) = (asked.asker, Named::new(asked.parameters));
     let (mch_id, out_trade_no) = named.payment(asker)?;
-    let out_refund_no = named.take("out_refund_no", super::request::out_refund_no)?;
+    let out_refund_no = named.take("out_refund_no", crate::shared::request::out_refund_no)?;
     let wanted = Wanted { mch_id, out_trade_no, out_refund_no, at: named.time("at")? };
     named.end()?;
     match answer(site.books.questions()?.receipt(asker, wanted)).await? {
@@ -180,7 +161,7 @@ async fn receipt<W: Who>(State(site): Site, asked: Asked<W>) -> Routed {
     }
 }
 
-async fn tallies(
+pub(crate) async fn tallies(
     State(site): Site,
     Extension(caller): Extension<Caller>,
     Json(TallyRequest { queries }): Json<TallyRequest, { 256 * QUERIES_MAX }>,
@@ -193,7 +174,7 @@ async fn tallies(
     Ok(json(&answer(reader.read(gateway, queries)).await?))
 }
 
-async fn keys(State(site): Site) -> Routed {
+pub(crate) async fn keys(State(site): Site) -> Routed {
     let questions = site.books.questions()?;
     let keys = questions.ask(Asker::Operator, |view| Ok(view.live(None)?.0.keys()?.to_json()));
     Ok(([(CONTENT_TYPE, "application/jwk-set+json")], answer(keys).await?).into_response())
@@ -211,9 +192,9 @@ pub(super) struct Changes {
     as_of: Option<u64>,
 }
 
-async fn list_changes(State(site): Site, asked: Asked<Operator>) -> Routed {
+pub(crate) async fn list_changes(State(site): Site, asked: Asked<Operator>) -> Routed {
     let mut named = Named::new(asked.parameters);
-    let mch_id = named.take("mch", super::request::mch_id)?;
+    let mch_id = named.take("mch", crate::shared::request::mch_id)?;
     let after = named.take("after", |text| {
         text.parse::<changes::Position>()
             .map_err(|why| Refusal::bad_request(format!("after: {why}")))

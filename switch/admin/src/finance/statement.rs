@@ -1,23 +1,22 @@
 //! A merchant's statement. Any site may have reconciled a bill, so all are asked.
 
 pub mod csv;
-mod platform;
+pub(crate) mod platform;
 #[cfg(test)]
 mod tests;
 mod used;
 
 pub use platform::SumsQuery;
 
-use super::access::{Access, Table};
-use super::api::{
+use super::bills::{SITE_TIMEOUT, with_store};
+use crate::api::{
     ExactSums, GapCause, HolderDay, HolderPart, MerchantStatement, SiteState, StatementGap,
     StatementRow, StatementSums, percent_encode,
 };
-use super::bills::{SITE_TIMEOUT, with_store};
-use super::request::{Query, Refusal, Routed, json, mch_id, wait};
-use super::routes::{Context, Site};
 use crate::channel::bill::{CURRENCY, Layout, rounded_fen};
 use crate::engine::signer;
+use crate::shared::request::{Query, Refusal, Routed, json, mch_id, wait};
+use crate::shared::{Context, Site};
 use axum::extract::State;
 use books::Day;
 use serde::de::DeserializeOwned;
@@ -31,7 +30,7 @@ const DAYS_MAX: i32 = 366;
 const UNKNOWN_PROVIDER: &str = "unknown";
 
 /// The kind of each configured channel, by ID.
-pub(super) type ChannelKinds = BTreeMap<u16, String>;
+pub(crate) type ChannelKinds = BTreeMap<u16, String>;
 
 /// Selects a statement.
 #[derive(Clone, Debug)]
@@ -50,15 +49,6 @@ pub struct StatementQuery {
 pub fn covers(holder: &HolderPart, (service, account): &(String, String)) -> bool {
     (holder.service == *service || service == UNKNOWN_PROVIDER)
         && (holder.signers.contains(account) || holder.signers.contains(signer(account).as_str()))
-}
-
-pub(super) fn routes(table: Table) -> Table {
-    table
-        .get("/v1/statement", Access::Read, statement)
-        .get("/v1/statement/part", Access::Lists, part)
-        .get("/v1/statements", Access::Read, platform::show)
-        .get("/v1/statements/export", Access::Read, platform::export)
-        .get("/v1/statements/part", Access::Lists, platform::part)
 }
 
 pub(super) fn parse_day(key: &str, text: &str) -> Result<Day, Refusal> {
@@ -92,12 +82,12 @@ impl StatementQuery {
     }
 }
 
-async fn part(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn part(State(site): Site, query: Query) -> Routed {
     let query = StatementQuery::parse(&query)?;
     Ok(json(&with_store(&site, move |store| store.statement(&query)).await?))
 }
 
-async fn statement(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn statement(State(site): Site, query: Query) -> Routed {
     let (mut query, (here, others)) = (StatementQuery::parse(&query)?, sites(&site));
     let name_merchant = |error: Refusal| match error.code {
         "not_found" => Refusal::new(error.status, error.code, "no such merchant"),

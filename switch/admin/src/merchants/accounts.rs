@@ -1,18 +1,20 @@
 //! Changes to receiving accounts, and the policy that requires two operators for them.
 
-mod proposals;
+pub(crate) mod alipay;
+pub(crate) mod auth_codes;
+pub(crate) mod proposals;
+pub(crate) mod receivers;
 #[cfg(test)]
 mod tests;
 
-use super::access::{Access, Table};
-use super::api::{AccountChanged, AccountRequest, HOLDERS_MAX, Policy};
-use super::approvals::{Approvals, Moment, in_effect, pending};
-use super::request::{Json, Query, Refusal, Routed, json, mch_id, text, wait};
-use super::routes::{Context, Operator, Site, execute};
-use super::{alipay, auth_codes, settings};
+use crate::api::{AccountChanged, AccountRequest, HOLDERS_MAX, Policy};
 use crate::channel::{is_account, kinds};
 use crate::engine::input::{AccountOf, AdminCommand};
 use crate::engine::settings::{Change, Edit, Kind, Owner, Settings};
+use crate::shared::approvals::{Approvals, Moment, in_effect, pending};
+use crate::shared::command::execute;
+use crate::shared::request::{Json, Query, Refusal, Routed, json, mch_id, text, wait};
+use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -20,14 +22,14 @@ use protocol::id::{MchId, ShortText};
 use std::sync::Mutex;
 
 /// The name of the policy's setting, which exists while it is on.
-pub(super) const APPROVAL: &str = "account_approval";
+pub(crate) const APPROVAL: &str = "account_approval";
 
 /// A kind of provider, and an account there; empty: none.
 type Account = (ShortText, Box<str>);
 
 /// What waits for a second operator.
 #[derive(Default)]
-pub(super) struct AccountApprovals {
+pub(crate) struct AccountApprovals {
     unlogged: Mutex<proposals::Unlogged>,
     policy: Approvals<(), Policy>,
 }
@@ -38,15 +40,6 @@ struct AccountChange {
     new: Account,
     token: Option<Change>,
     shared_with: Vec<String>,
-}
-
-pub(super) fn routes(table: Table) -> Table {
-    table
-        .post("/v1/account", Access::Merchants, put)
-        .with(proposals::routes)
-        .get("/v1/account/holders", Access::Read, holders)
-        .get("/v1/policy", Access::Read, show_policy)
-        .post("/v1/policy", Access::Decide, set_policy)
 }
 
 pub(super) fn parse(service: &str, account: &str) -> Result<Account, Refusal> {
@@ -165,7 +158,7 @@ fn respond(done: String, pending: bool, shared_with: Vec<String>) -> Response {
     (status, json(&AccountChanged { done, pending, shared_with })).into_response()
 }
 
-async fn holders(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn holders(State(site): Site, query: Query) -> Routed {
     let account = parse(&query.required("service")?, &query.required("account")?)?;
     Ok(json(&other_holders(&site, None, &account).await?))
 }
@@ -183,7 +176,7 @@ async fn requested_token(
     auth_codes::token(site, owner.mch_id(), &account, app_auth_token, app_auth_code).await
 }
 
-async fn put(
+pub(crate) async fn put(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<AccountRequest>,
@@ -216,11 +209,11 @@ pub(super) fn policy(settings: &Settings) -> Policy {
     Policy { account_approval: settings.get(Kind::Policy, APPROVAL).is_some() }
 }
 
-async fn show_policy(State(site): Site) -> Routed {
+pub(crate) async fn show_policy(State(site): Site) -> Routed {
     Ok(json(&policy(&settings::read_at_leader(&site, Owner::CLUSTER).await?)))
 }
 
-async fn set_policy(
+pub(crate) async fn set_policy(
     State(site): Site,
     Extension(operator): Operator,
     Json(new): Json<Policy>,

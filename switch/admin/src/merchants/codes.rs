@@ -4,20 +4,18 @@ mod poster;
 #[cfg(test)]
 mod tests;
 
-use super::access::{Access, Table};
-use super::api::{
+use crate::api::{
     CodeCreated, CollectionCode, CreateCodeRequest, Done, Poster, ResetCodeRequest,
     RevokeCodeRequest,
 };
-use super::request::{self, Json, Query, Refusal, Routed, json, mch_id};
-use super::routes::{Context, Operator, Site};
-use super::session::now_ms;
-use super::settings;
+use crate::auth::session::now_ms;
 use crate::engine::CHECKOUT_TAGS;
 use crate::engine::Ground;
 use crate::engine::settings::codes::{Code, end_ms};
 use crate::engine::settings::{Change, Kind, Owner, Settings};
 use crate::engine::text::Harmless;
+use crate::shared::request::{self, Json, Query, Refusal, Routed, json, mch_id};
+use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use protocol::id::ShortText;
@@ -173,22 +171,13 @@ pub(super) fn conflict(ground: Ground, message: &str) -> Refusal {
     ground.because(message).into()
 }
 
-pub(super) fn routes(table: Table) -> Table {
-    table
-        .get("/v1/merchant/codes", Access::Read, list)
-        .get("/v1/merchant/code/poster", Access::Read, print)
-        .post("/v1/merchant/code/create", Access::Merchants, create)
-        .post("/v1/merchant/code/reset", Access::Merchants, reset)
-        .post("/v1/merchant/code/revoke", Access::Merchants, revoke)
-}
-
-async fn list(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
     let mch = query.required("mch")?;
     let settings = settings::read_at_leader(&site, Owner::Merchant(mch_id(&mch)?)).await?;
     Ok(json(&views(&settings, &site, &mch)))
 }
 
-async fn print(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn print(State(site): Site, query: Query) -> Routed {
     let (mch, id) = (query.required("mch")?, query.required("id")?);
     let settings = settings::read_at_leader(&site, Owner::Merchant(mch_id(&mch)?)).await?;
     Ok(json(&poster_of(&settings, &site, &mch, &id)?))
@@ -240,7 +229,7 @@ fn terms(request: &CreateCodeRequest) -> Result<CodeTerms, Refusal> {
     Ok(CodeTerms { currency, min, max, created_ms, ends_ms: request.ends_ms.unwrap_or(0), store })
 }
 
-async fn create(
+pub(crate) async fn create(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<CreateCodeRequest>,
@@ -253,7 +242,7 @@ async fn create(
     Ok(json(&CodeCreated { done, code: view(&code, &site, &request.mch) }))
 }
 
-async fn reset(
+pub(crate) async fn reset(
     State(site): Site,
     Extension(operator): Operator,
     Json(ResetCodeRequest { mch, id, grace_ms }): Json<ResetCodeRequest>,
@@ -266,7 +255,7 @@ async fn reset(
     Ok(json(&CodeCreated { done, code: view(&new, &site, &mch) }))
 }
 
-async fn revoke(
+pub(crate) async fn revoke(
     State(site): Site,
     Extension(operator): Operator,
     Json(RevokeCodeRequest { mch, id }): Json<RevokeCodeRequest>,

@@ -2,20 +2,20 @@
 //!
 //! Each request gets a new ID. A retry is harmless, because nobody has the first link's URL.
 
-use super::api::{CreateLinkRequest, LinkCreated};
-use super::refund::currency;
-use super::request::{Json, Refusal, Routed, json, label, mch_id, out_trade_no};
-use super::routes::{Operator, Site, execute};
-use super::session::now_ms;
+use crate::api::{CreateLinkRequest, LinkCreated};
+use crate::auth::session::now_ms;
 use crate::engine::input::AdminCommand;
 use crate::engine::{LINK_LIFE_MAX_MS, StaffLink};
 use crate::http::LinkKey;
+use crate::shared::command::execute;
+use crate::shared::request::{Json, Refusal, Routed, currency, json, label, mch_id, out_trade_no};
+use crate::shared::{Operator, Site};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use data_encoding::BASE32_NOPAD;
 use protocol::money::Amount;
 
-pub(super) async fn create(
+pub(crate) async fn create(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<CreateLinkRequest>,

@@ -1,8 +1,8 @@
 //! Merchants' names, for lists and files that have only their IDs.
 
-use super::api::{MerchantNames, NamesRequest};
-use super::request::{Json, Refusal, Routed, json, mch_id, wait};
-use super::routes::{Context, Site};
+use crate::api::{MerchantNames, NamesRequest};
+use crate::shared::request::{Json, Refusal, Routed, json, mch_id, wait};
+use crate::shared::{Context, Site};
 use axum::extract::State;
 use protocol::id::MchId;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 const BATCH_MAX: usize = 1000;
 
 /// The names of any number of merchants. Those without a name are omitted.
-pub(super) async fn of(
+pub(crate) async fn of(
     site: &Context,
     ids: Vec<MchId>,
 ) -> Result<BTreeMap<MchId, String>, Refusal> {
@@ -23,7 +23,7 @@ pub(super) async fn of(
     Ok(names)
 }
 
-pub(super) async fn list(State(site): Site, Json(request): Json<NamesRequest>) -> Routed {
+pub(crate) async fn list(State(site): Site, Json(request): Json<NamesRequest>) -> Routed {
     if request.ids.len() > BATCH_MAX {
         return Err(Refusal::bad_request(format!("ids: at most {BATCH_MAX}")));
     }

@@ -3,27 +3,20 @@
 #[cfg(test)]
 mod tests;
 
-use super::access::{Access, Table};
-use super::api::{CreateRequest, Done, H5Request, MerchantCreated, NameRequest, NewAccount};
-use super::request::{Json, Refusal, Routed, invalid, json, label, mch_id};
-use super::routes::{Operator, Site};
-use super::{accounts, auth_codes, settings, tokens, webhooks};
+use super::accounts::{self, auth_codes};
+use super::{tokens, webhooks};
+use crate::api::{CreateRequest, Done, H5Request, MerchantCreated, NameRequest, NewAccount};
 use crate::config::merchants::MerchantSpec;
 use crate::engine::Ground;
 use crate::engine::settings::{Change, Edit, Kind, Owner, Settings};
+use crate::shared::request::{Json, Refusal, Routed, invalid, json, label, mch_id};
+use crate::shared::{Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use protocol::id::{MchId, ShortText};
 use protocol::message::WithoutH5;
 
-pub(super) fn routes(table: Table) -> Table {
-    table
-        .post("/v1/merchant/create", Access::Onboard, create)
-        .post("/v1/merchant/name", Access::Merchants, rename)
-        .post("/v1/merchant/h5", Access::Merchants, switch_h5)
-}
-
-async fn create(
+pub(crate) async fn create(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<CreateRequest>,
@@ -42,7 +35,7 @@ async fn create(
     let webhook = webhook.map(|webhook| webhooks::first_setting(&site, &id, &webhook.url));
     let (endpoint, webhook_secret) = webhook.transpose()?.unzip();
     // Without a webhook of its own, its events go to a handler that may not expect these.
-    edit.changes.extend(endpoint.is_some().then(|| super::returned::events_change(true)));
+    edit.changes.extend(endpoint.is_some().then(|| crate::payments::returned::events_change(true)));
     edit.changes.extend(endpoint);
     let (mut done, mut shared_with) = (format!("merchant {id} created"), Vec::new());
     for (service, NewAccount { account, app_auth_token, app_auth_code }) in accounts {
@@ -88,7 +81,7 @@ fn explain(refusal: Refusal, id: MchId) -> Refusal {
     Refusal::new(StatusCode::CONFLICT, "merchant_exists", message)
 }
 
-async fn rename(
+pub(crate) async fn rename(
     State(site): Site,
     Extension(operator): Operator,
     Json(NameRequest { mch, name }): Json<NameRequest>,
@@ -99,7 +92,7 @@ async fn rename(
     Ok(json(&Done { done: format!("merchant {mch} renamed") }))
 }
 
-async fn switch_h5(
+pub(crate) async fn switch_h5(
     State(site): Site,
     Extension(operator): Operator,
     Json(H5Request { mch, wallet, enabled }): Json<H5Request>,

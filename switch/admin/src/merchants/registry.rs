@@ -1,20 +1,22 @@
 //! Handlers that show, search, put and suspend merchants.
 
-use super::access::Caller;
-use super::api::{
+use super::MerchantSearch;
+use crate::api::{
     EntryAnswer, ErrorDetail, LimitDone, LimitRequest, MERCHANTS_MAX, MerchantsRequest, Status,
     SuspendRequest,
 };
-use super::control::{Answer, Control, ControlError, MerchantSearch};
-use super::number::words;
-use super::request::{self, Json, Query, Refusal, Routed, invalid, json, mch_id, wait};
-use super::routes::{Command, Context, Operator, Site, command, execute};
+use crate::auth::access::Caller;
 use crate::clock;
 use crate::config::merchants::MerchantSpec;
+use crate::control::{Answer, Control, ControlError};
 use crate::engine::Existing;
 use crate::engine::input::AdminCommand;
 use crate::engine::merchant::Merchant;
 use crate::engine::text::Note;
+use crate::payments::number::words;
+use crate::shared::command::{Command, command, execute};
+use crate::shared::request::{self, Json, Query, Refusal, Routed, invalid, json, mch_id, wait};
+use crate::shared::{Context, Operator, Site};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use std::collections::VecDeque;
@@ -47,7 +49,7 @@ impl PutMode {
 }
 
 /// A session gets the leader's copy, because its page reads it right after a change.
-pub(super) async fn show(
+pub(crate) async fn show(
     State(site): Site,
     Extension(caller): Extension<Caller>,
     query: Query,
@@ -62,7 +64,7 @@ pub(super) async fn show(
     Ok(json(&named(&id, site.control.merchant_in_use(mch_id(&id)?)).await?))
 }
 
-pub(super) async fn list(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
     let given = |key| Ok::<_, Refusal>(query.optional(key)?.filter(|text| !text.is_empty()));
     let status = given("status")?.map(|name| serde_json::from_value(name.into())).transpose();
     let status = status.map_err(|_| {
@@ -89,7 +91,7 @@ fn pasted_id(text: &str) -> Option<String> {
     (id != text && (id.len() > 4 || !has_chinese || text.contains([':', '：']))).then_some(id)
 }
 
-pub(super) async fn put(
+pub(crate) async fn put(
     State(site): Site,
     Extension(operator): Operator,
     query: Query,
@@ -105,7 +107,7 @@ fn sealed(context: &Context, wish: PutMode, spec: &MerchantSpec) -> Result<Admin
 }
 
 /// Puts many merchants. Each entry succeeds or is refused independently.
-pub(super) async fn put_many(
+pub(crate) async fn put_many(
     State(site): Site,
     Extension(operator): Operator,
     query: Query,
@@ -154,7 +156,7 @@ impl Command for SuspendRequest {
     }
 }
 
-pub(super) async fn limit(
+pub(crate) async fn limit(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<LimitRequest>,
@@ -170,7 +172,7 @@ pub(super) async fn limit(
 }
 
 /// Only leaders reject requests, so this asks all sites. `/alarms` reports one that is silent.
-pub(super) async fn limited(State(site): Site) -> Routed {
+pub(crate) async fn limited(State(site): Site) -> Routed {
     let others = site.neighbours.ask("/status").await.into_iter();
     let others = others.filter_map(|other| serde_json::from_value::<Status>(other.sample?).ok());
     let all = others.chain([site.control.status()]).flat_map(|it| it.limited_merchants);

@@ -1,25 +1,20 @@
 //! What the risk rules have found, and whether all sites have the same. Tested by
 //! `tests/it/risk.rs`.
 
-use super::access::{Access, Table};
-use super::api::{RiskFinding, RiskReport, RiskStatus};
-use super::control::ControlError;
-use super::merchants::known;
-use super::request::{Query, Refusal, Routed, json};
-use super::routes::Site;
+use super::registry::known;
+use crate::api::{RiskFinding, RiskReport, RiskStatus};
 use crate::bookkeeper::View;
 use crate::clock;
+use crate::control::ControlError;
 use crate::engine::merchant::Merchant;
+use crate::shared::Site;
+use crate::shared::request::{Query, Refusal, Routed, json};
 use axum::extract::State;
 use axum::http::StatusCode;
 use std::cmp::Reverse;
 use switch_base::risk::{Mch, Rule};
 
-pub(super) fn routes(table: Table) -> Table {
-    table.get("/v1/risk", Access::Read, findings).get("/v1/risk/rules", Access::Read, rules)
-}
-
-async fn findings(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn findings(State(site): Site, query: Query) -> Routed {
     let (books, limit) = (site.control.books().ok_or_else(no_books)?, query.limit()?);
     let merchant = match query.optional("mch")? {
         Some(id) => Some(known(&*site.control, &id).await?),
@@ -47,7 +42,7 @@ fn report(books: &View, merchant: Option<&Merchant>, limit: usize, with_cards: b
     RiskReport { as_of, modes: modes.into(), frozen, findings, more, means }
 }
 
-async fn rules(State(site): Site) -> Routed {
+pub(crate) async fn rules(State(site): Site) -> Routed {
     let digest = site.control.status().risk.ok_or_else(no_books)?.digest;
     let mut others = site.neighbours.ask("/status").await;
     others.retain(|other| {

@@ -7,18 +7,16 @@ mod stores;
 #[cfg(test)]
 mod tests;
 
-use super::access::{Access, Table};
-use super::api::{CreateCodeRequest, ShopCommand};
-use super::books::asker::Delegate;
 use super::codes::{self, conflict};
-use super::control::ControlError;
-use super::request::{Json, Refusal, Routed, json};
-use super::routes::{Context, Site};
-use super::session::now_ms;
-use super::settings;
+use crate::api::{CreateCodeRequest, ShopCommand};
+use crate::auth::session::now_ms;
+use crate::control::ControlError;
 use crate::engine::Ground;
 use crate::engine::settings::codes::{Code, request_of};
 use crate::engine::settings::{Change, Kind, Owner, Settings};
+use crate::finance::books::asker::Delegate;
+use crate::shared::request::{Json, Refusal, Routed, json};
+use crate::shared::{Context, Site, settings};
 use axum::extract::{FromRequestParts, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
@@ -62,7 +60,7 @@ impl Rate {
 
 /// When the two allowances of each recently active merchant are full again.
 #[derive(Default)]
-pub(super) struct Rates(Mutex<HashMap<MchId, [Instant; 2]>>);
+pub(crate) struct Rates(Mutex<HashMap<MchId, [Instant; 2]>>);
 
 impl Rates {
     /// Revocations must work after a leak, and creations already bound their number.
@@ -77,7 +75,7 @@ impl Rates {
 }
 
 /// The merchant in the path, which this site leads and the gateway may act for.
-struct Shop(MchId);
+pub(crate) struct Shop(MchId);
 
 impl FromRequestParts<Arc<Context>> for Shop {
     type Rejection = Refusal;
@@ -94,11 +92,7 @@ impl FromRequestParts<Arc<Context>> for Shop {
     }
 }
 
-pub(super) fn routes(table: Table) -> Table {
-    table.post("/v1/shops/{mch_id}", Access::Gateways, execute)
-}
-
-async fn execute(
+pub(crate) async fn execute(
     State(site): Site,
     Shop(mch_id): Shop,
     Json(command): Json<ShopCommand>,

@@ -1,29 +1,19 @@
 //! Creates, lists, resets and removes stores.
 
-use super::access::{Access, Table};
-use super::api::{Done, MerchantStore, StorePage, StoreRequest};
-use super::request::{Json, Query, Refusal, Routed, json, mch_id};
-use super::routes::{Context, Operator, Site};
-use super::session::now_ms;
-use super::settings;
+use crate::api::{Done, MerchantStore, StorePage, StoreRequest};
+use crate::auth::session::now_ms;
 use crate::engine::Ground;
 use crate::engine::settings::stores::{self, Command, Error};
 use crate::engine::settings::{Owner, Settings};
+use crate::shared::request::{Json, Query, Refusal, Routed, json, mch_id};
+use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use protocol::id::ShortText;
 use switch_base::merchants::StoreSecret;
 use switch_base::qr;
 
-pub(super) fn routes(table: Table) -> Table {
-    table
-        .get("/v1/merchant/stores", Access::Read, list)
-        .post("/v1/merchant/store/create", Access::Merchants, create)
-        .post("/v1/merchant/store/reset", Access::Merchants, reset)
-        .post("/v1/merchant/store/remove", Access::Merchants, remove)
-}
-
-async fn list(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
     let owner = Owner::Merchant(mch_id(&query.required("mch")?)?);
     let settings = settings::read_at_leader(&site, owner).await?;
     let all = Vec::from_iter(stores::list(&settings).map(|store| MerchantStore {
@@ -34,7 +24,7 @@ async fn list(State(site): Site, query: Query) -> Routed {
     Ok(json(&all))
 }
 
-async fn create(
+pub(crate) async fn create(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<StoreRequest>,
@@ -44,7 +34,7 @@ async fn create(
     Ok(json(&page))
 }
 
-async fn reset(
+pub(crate) async fn reset(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<StoreRequest>,
@@ -54,7 +44,7 @@ async fn reset(
     Ok(json(&page))
 }
 
-async fn remove(
+pub(crate) async fn remove(
     State(site): Site,
     Extension(operator): Operator,
     Json(StoreRequest { mch, name }): Json<StoreRequest>,

@@ -1,12 +1,10 @@
 //! Creates, lists and revokes merchants' API tokens.
 
-use super::access::{Access, Table};
-use super::api::{Done, RevokeRequest, TokenCreated, TokenRequest, TokenView};
-use super::request::{self, Json, Query, Refusal, Routed, json, mch_id};
-use super::routes::{Operator, Site};
-use super::session::now_ms;
-use super::settings;
+use crate::api::{Done, RevokeRequest, TokenCreated, TokenRequest, TokenView};
+use crate::auth::session::now_ms;
 use crate::engine::settings::{Change, Kind, Owner, Setting, Settings};
+use crate::shared::request::{self, Json, Query, Refusal, Routed, json, mch_id};
+use crate::shared::{Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use protocol::id::ShortText;
@@ -24,13 +22,6 @@ struct Stored {
     created_ms: u64,
 }
 
-pub(super) fn routes(table: Table) -> Table {
-    table
-        .get("/v1/merchant/tokens", Access::Read, list)
-        .post("/v1/merchant/token/create", Access::Merchants, create)
-        .post("/v1/merchant/token/revoke", Access::Merchants, revoke)
-}
-
 /// A new token, and the change that makes it valid.
 pub(super) fn generate(operator: ShortText, label: &str) -> Result<(ApiToken, Change), Refusal> {
     let label = request::label("label", label)?.to_owned();
@@ -44,7 +35,7 @@ pub(super) fn generate(operator: ShortText, label: &str) -> Result<(ApiToken, Ch
     Ok((token, change))
 }
 
-async fn list(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
     let owner = Owner::Merchant(mch_id(&query.required("mch")?)?);
     let settings = settings::read_at_leader(&site, owner).await?;
     let mut tokens: Vec<_> = settings.of(Kind::Token).map(view).collect();
@@ -59,7 +50,7 @@ fn view(setting: Setting<'_>) -> TokenView {
     TokenView { id: setting.name.to_owned(), label, created_by, created_ms }
 }
 
-async fn create(
+pub(crate) async fn create(
     State(site): Site,
     Extension(operator): Operator,
     Json(TokenRequest { mch, label }): Json<TokenRequest>,
@@ -78,7 +69,7 @@ async fn create(
     Ok(json(&TokenCreated { done, token: token.expose(), token_id: token.id() }))
 }
 
-async fn revoke(
+pub(crate) async fn revoke(
     State(site): Site,
     Extension(operator): Operator,
     Json(RevokeRequest { mch, id }): Json<RevokeRequest>,

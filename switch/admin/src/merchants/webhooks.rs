@@ -3,15 +3,14 @@
 //! The setting's wrapped secret holds the keys and the URL, whose path may be a secret too. Its
 //! public value is only the URL's origin.
 
-use super::access::{Access, Caller, Table};
-use super::api::{StaffRole, WebhookChanged, WebhookOfRequest, WebhookSetRequest, WebhookView};
-use super::request::{Json, Query, Refusal, Routed, json, mch_id, wait};
-use super::routes::{Context, Operator, Site};
-use super::settings;
+use crate::api::{StaffRole, WebhookChanged, WebhookOfRequest, WebhookSetRequest, WebhookView};
+use crate::auth::access::Caller;
 use crate::clock;
 use crate::config::webhooks::{SECRET_PREFIX, WebhookUrl};
 use crate::engine::settings::{Change, Kind, Owner, Settings};
 use crate::secret::Secret;
+use crate::shared::request::{Json, Query, Refusal, Routed, json, mch_id, wait};
+use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use data_encoding::BASE64;
@@ -22,14 +21,6 @@ use switch_base::egress::is_public;
 
 /// How long the previous secret signs after a rotation.
 const OVERLAP_MS: u64 = 24 * 3_600_000;
-
-pub(super) fn routes(table: Table) -> Table {
-    table
-        .get("/v1/merchant/webhook", Access::Read, show)
-        .post("/v1/merchant/webhook/set", Access::Merchants, set)
-        .post("/v1/merchant/webhook/rotate", Access::Merchants, rotate)
-        .post("/v1/merchant/webhook/remove", Access::Merchants, remove)
-}
 
 /// The setting of a merchant's first webhook, and its secret.
 pub(super) fn first_setting(
@@ -42,7 +33,11 @@ pub(super) fn first_setting(
     Ok((setting(site, mch_id, &endpoint)?, secret))
 }
 
-async fn show(State(site): Site, Extension(caller): Extension<Caller>, query: Query) -> Routed {
+pub(crate) async fn show(
+    State(site): Site,
+    Extension(caller): Extension<Caller>,
+    query: Query,
+) -> Routed {
     let id = mch_id(&query.required("mch")?)?;
     let stored =
         unwrapped(&site, &id, &settings::read_at_leader(&site, Owner::Merchant(id)).await?)?;
@@ -66,7 +61,7 @@ fn visible_url(url: &str, role: Option<StaffRole>) -> String {
 }
 
 /// A new URL keeps the secrets.
-async fn set(
+pub(crate) async fn set(
     State(site): Site,
     Extension(operator): Operator,
     Json(WebhookSetRequest { mch, url }): Json<WebhookSetRequest>,
@@ -90,7 +85,7 @@ async fn set(
     Ok(json(&WebhookChanged { done, webhook_secret }))
 }
 
-async fn rotate(
+pub(crate) async fn rotate(
     State(site): Site,
     Extension(operator): Operator,
     Json(WebhookOfRequest { mch }): Json<WebhookOfRequest>,
@@ -109,7 +104,7 @@ async fn rotate(
     Ok(json(&WebhookChanged { done, webhook_secret: Some(secret) }))
 }
 
-async fn remove(
+pub(crate) async fn remove(
     State(site): Site,
     Extension(operator): Operator,
     Json(WebhookOfRequest { mch }): Json<WebhookOfRequest>,

@@ -38,7 +38,7 @@ pub(crate) fn unsigned(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "number", "multipleOf": 1, "minimum": 0 })
 }
 
-pub(super) struct ShopResponse;
+pub(crate) struct ShopResponse;
 
 impl JsonSchema for ShopResponse {
     fn schema_name() -> Cow<'static, str> {

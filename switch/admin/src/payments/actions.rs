@@ -1,34 +1,26 @@
 //! Staff close, capture and finish payments, close links, and resend events. One person suffices,
 //! because the merchant could request the same and no money goes to a new account.
 
-use super::access::{Access, Table};
-use super::api::{
+use crate::api::{
     Done, PaymentActionRequest, ResendEventRequest, StaffCaptureRequest, StaffCloseLinkRequest,
 };
-use super::refund::currency;
-use super::request::{Json, Refusal, Routed, json, mch_id, out_refund_no, out_trade_no};
-use super::routes::{Command, Operator, Site, carry_out, command, execute};
 use crate::engine::input::AdminCommand;
 use crate::engine::{Action, Ground, StaffAction};
+use crate::shared::command::{Command, command, execute};
+use crate::shared::request::{
+    Json, Refusal, Routed, currency, json, mch_id, out_refund_no, out_trade_no,
+};
+use crate::shared::{Operator, Site};
 use axum::extract::{Extension, State};
 use protocol::id::OutTradeNo;
 use protocol::money::Amount;
-
-pub(super) fn routes(table: Table) -> Table {
-    table
-        .post("/v1/payment/close", Access::Decide, close)
-        .post("/v1/payment/capture", Access::Decide, carry_out::<StaffCaptureRequest>)
-        .post("/v1/payment/finish", Access::Decide, finish)
-        .post("/v1/payment/resend", Access::Resend, carry_out::<ResendEventRequest>)
-        .post("/v1/merchant/link/close", Access::Decide, close_link)
-}
 
 fn act(mch: &str, id: &str, action: Action) -> Result<AdminCommand, Refusal> {
     let request = StaffAction { mch_id: mch_id(mch)?, out_trade_no: out_trade_no(id)?, action };
     Ok(AdminCommand::Act(Box::new(request)))
 }
 
-async fn close(
+pub(crate) async fn close(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<PaymentActionRequest>,
@@ -36,7 +28,7 @@ async fn close(
     command(&site, operator, act(&request.mch, &request.out_trade_no, Action::Close)?).await
 }
 
-async fn finish(
+pub(crate) async fn finish(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<PaymentActionRequest>,
@@ -66,7 +58,7 @@ impl Command for ResendEventRequest {
 
 /// Closes the tries in order, and the link at the first free one, as the merchant's request does.
 /// Each step is a command of its own, because its try may have to be read from the history.
-async fn close_link(
+pub(crate) async fn close_link(
     State(site): Site,
     Extension(operator): Operator,
     Json(StaffCloseLinkRequest { mch, id }): Json<StaffCloseLinkRequest>,

@@ -1,9 +1,9 @@
 //! Asks the books for the few lines of a number: this site's, or else another site's.
 
-use super::api::SiteState;
-use super::client::ClientError;
-use super::cluster::silent;
-use super::routes::Context;
+use crate::api::SiteState;
+use crate::client::ClientError;
+use crate::shared::Context;
+use crate::shared::lists::silent;
 use books::{Day, Line, Page};
 use std::time::{Duration, Instant};
 
@@ -72,7 +72,7 @@ async fn search_at(
 
 async fn page(site: &Context, other: Option<u16>, query: &str) -> Result<Page, Option<String>> {
     let Some(other) = other else {
-        let page = super::books::page(site, query).await;
+        let page = crate::finance::books::page(site, query).await;
         return page.map_err(|it| (it.code != "no_books").then_some(it.message));
     };
     let page = site.neighbours.get(other, &format!("/v1/books/lines?{query}"), PAGE_MAX).await;

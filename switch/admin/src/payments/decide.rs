@@ -1,17 +1,19 @@
 //! Handlers that take two operators' decision about money to the log, and that list the payments in
 //! doubt.
 
-use super::access::Caller;
-use super::api::{DecideRequest, Done, InDoubt, Proposed, StaffRole};
-use super::approvals::Moment;
-use super::decisions::{DecisionTarget, Objection, PROPOSAL_LIFE, Proposals, Verdict};
-use super::request::{
-    Json, Query, Refusal, Routed, json, mch_id, note, out_refund_no, out_trade_no, wait,
-};
-use super::routes::{Context, Operator, Site, command};
+use super::decisions::{DecisionTarget, Objection, Proposals, Verdict};
+use crate::api::{AskRequest, DecideRequest, Done, InDoubt, Proposed, StaffRole};
+use crate::auth::access::Caller;
 use crate::clock;
 use crate::engine::input::{AdminCommand, Word};
 use crate::engine::text::Note;
+use crate::shared::approvals::{Moment, PROPOSAL_LIFE};
+use crate::shared::command::{command, done};
+use crate::shared::lists::collect;
+use crate::shared::request::{
+    Json, Query, Refusal, Routed, json, mch_id, note, out_refund_no, out_trade_no, wait,
+};
+use crate::shared::{Context, Operator, Site};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
@@ -23,7 +25,7 @@ use std::time::Instant;
 
 /// Handles one operator's decision. The first decision is validated too, so that no second operator
 /// is asked to confirm a decision that would be refused.
-pub(super) async fn decide(
+pub(crate) async fn decide(
     State(site): Site,
     Extension(operator): Operator,
     Json(request): Json<DecideRequest>,
@@ -48,7 +50,7 @@ pub(super) async fn decide(
 
 /// Refuses what [`decide`] would refuse, and else tells the decision's effect. It proposes and
 /// decides nothing. A session does not learn here whether another operator has chosen otherwise.
-pub(super) async fn check(
+pub(crate) async fn check(
     State(site): Site,
     Extension(caller): Extension<Caller>,
     Extension(operator): Operator,
@@ -151,7 +153,18 @@ fn word(request: &DecideRequest) -> Result<Word, Refusal> {
     }
 }
 
-pub(super) async fn in_doubt(
+pub(crate) async fn cluster_in_doubt(
+    State(site): Site,
+    Extension(caller): Extension<Caller>,
+    query: Query,
+) -> Routed {
+    let own = |shards, limit| with_proposals(&site, Some(shards), limit);
+    let mut list = collect(&site, ("/v1/in-doubt", None), query.limit()?, own).await?;
+    veil(&caller, &mut list.items);
+    Ok(json(&list))
+}
+
+pub(crate) async fn in_doubt(
     State(site): Site,
     Extension(caller): Extension<Caller>,
     query: Query,
@@ -161,8 +174,16 @@ pub(super) async fn in_doubt(
     Ok(json(&list))
 }
 
+pub(crate) async fn ask(
+    State(site): Site,
+    Extension(operator): Operator,
+    Json(AskRequest { channel }): Json<AskRequest>,
+) -> Routed {
+    done(site.control.ask_channel(operator, channel)).await
+}
+
 /// The payments and refunds in doubt, each with its open proposal. An answer needs [`veil`].
-pub(super) async fn with_proposals(
+async fn with_proposals(
     site: &Context,
     only: Option<BTreeSet<u16>>,
     limit: usize,
@@ -191,7 +212,7 @@ pub(super) async fn with_proposals(
 
 /// Hides what others have proposed from a session, until its operator has made a choice too.
 /// Whoever sees the first choice tends to repeat it, and then only two eyes have looked.
-pub(super) fn veil(caller: &Caller, items: &mut [InDoubt]) {
+fn veil(caller: &Caller, items: &mut [InDoubt]) {
     let (name, is_operator) =
         (&caller.identity.name, caller.rights.role == Some(StaffRole::Operator));
     for proposed in items.iter_mut().filter_map(|item| item.proposed.as_mut()) {

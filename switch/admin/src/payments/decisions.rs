@@ -6,9 +6,10 @@
 
 use crate::engine::input::Word;
 use crate::engine::text::Note;
+use crate::shared::approvals::PROPOSAL_LIFE;
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// A payment, or one of its refunds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -60,10 +61,8 @@ pub(super) struct Proposal {
 
 /// Open proposals, bounded in number and age.
 #[derive(Default)]
-pub(super) struct Proposals(HashMap<DecisionTarget, Proposal>);
+pub(crate) struct Proposals(HashMap<DecisionTarget, Proposal>);
 
-/// How long a proposal waits for the second operator.
-pub(super) const PROPOSAL_LIFE: Duration = Duration::from_secs(15 * 60);
 /// As many as `in-doubt` can list.
 const PROPOSALS_MAX: usize = 10_000;
 const DISPUTED_BY_MAX: usize = 8;

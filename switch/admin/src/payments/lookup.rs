@@ -1,14 +1,13 @@
 //! One lookup by any number. The leaders look in their engines and histories, and the books add
 //! finished payments by the numbers that those cannot look up.
 
-use super::access::{Access, Table};
-use super::api::{HITS_MAX, Hit, Lookup, NumberKind, percent_encode};
-use super::booked::{self, Booked};
-use super::cluster::collect;
+use super::books_search::{self, Booked};
 use super::number::{Sought, joined, words};
-use super::request::{Query, Refusal, Routed, json, mch_id, text, wait};
-use super::routes::{Context, Site};
+use crate::api::{HITS_MAX, Hit, Lookup, NumberKind, percent_encode};
 use crate::clock;
+use crate::shared::lists::collect;
+use crate::shared::request::{Query, Refusal, Routed, json, mch_id, text, wait};
+use crate::shared::{Context, Site};
 use axum::extract::State;
 use books::{Kind, Line};
 use protocol::id::{MchId, OutTradeNo, ShortText};
@@ -21,18 +20,14 @@ const BOOKS_MAX: Duration = Duration::from_secs(8);
 /// Books that are further behind than this may lack more than the engines' newest payments.
 const LAG_MAX_MS: u64 = 10_000;
 
-pub(super) fn routes(table: Table) -> Table {
-    table.get("/v1/lookup", Access::Read, lookup).get("/v1/lookup/part", Access::Lists, part)
-}
-
 /// What this site's engines and history have, in some shards or in all.
-async fn part(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn part(State(site): Site, query: Query) -> Routed {
     let mch_id = query.optional("mch")?.as_deref().map(mch_id).transpose()?;
     let sought = Sought { mch_id, number: text("number", &query.required("number")?)? };
     Ok(json(&wait(site.control.find(sought, query.shards()?, query.limit()?)).await?))
 }
 
-async fn lookup(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn lookup(State(site): Site, query: Query) -> Routed {
     let (sought, is_truncated) = sought(&site, &query).await?;
     let until = Instant::now() + BOOKS_MAX;
     let mut lookup = search(&site, sought, is_truncated, until).await?;
@@ -96,12 +91,12 @@ async fn search(
         lookup.merchant = merchant(site, &lookup.number).await?.map(|it| it.to_string());
     }
     if is_truncated || !lookup.hits.iter().any(|hit| is_the_only_one(hit, &sought)) {
-        let mut booked = booked::search(site, &filter, until).await;
+        let mut booked = books_search::search(site, &filter, until).await;
         if booked.as_ref().is_ok_and(|it| it.lines.is_empty() && !it.is_cut)
             && may_be_card_ref(&lookup)
         {
             let filter = format!("card_ref={}{of}", percent_encode(&lookup.number));
-            booked = booked::search(site, &filter, until).await;
+            booked = books_search::search(site, &filter, until).await;
         }
         note_books(&mut lookup, &booked, clock::now().wall_us / 1000);
         add_lines(site, &mut lookup, booked.map(|it| it.lines).unwrap_or_default()).await?;

@@ -48,7 +48,7 @@ impl Sought {
 ///
 /// # Errors
 /// Why the text cannot hold a number, for people.
-pub(super) fn words(pasted: &str) -> Result<Vec<String>, String> {
+pub(crate) fn words(pasted: &str) -> Result<Vec<String>, String> {
     if pasted.len() > PASTED_MAX {
         return Err(format!("the text is longer than {PASTED_MAX} bytes: paste one ID"));
     }

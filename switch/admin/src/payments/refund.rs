@@ -1,20 +1,23 @@
 //! `POST /v1/refund`: staff refund a payment. One person suffices, because the money returns to its
 //! payer.
 
-use super::access::Caller;
-use super::api::{RefundLimits, RefundRequest, StaffRole};
-use super::request::{Json, Refusal, Routed, mch_id, out_refund_no, out_trade_no};
-use super::routes::{Operator, Site, command};
+use crate::api::{RefundLimits, RefundRequest, StaffRole};
+use crate::auth::access::Caller;
 use crate::engine::input::AdminCommand;
 use crate::engine::text::WireReason;
 use crate::engine::{Ground, StaffRefund};
+use crate::shared::command::command;
+use crate::shared::request::{
+    Json, Refusal, Routed, currency, mch_id, out_refund_no, out_trade_no,
+};
+use crate::shared::{Operator, Site};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
-use protocol::money::{Amount, Currency};
+use protocol::money::Amount;
 use protocol::text::{REASON_MAX, encode};
 use switch_base::queues::card::contains_card_number;
 
-pub(super) async fn refund(
+pub(crate) async fn refund(
     State(site): Site,
     Extension(caller): Extension<Caller>,
     Extension(operator): Operator,
@@ -30,11 +33,6 @@ pub(super) async fn refund(
         }
         refusal
     })
-}
-
-pub(super) fn currency(code: &str) -> Result<Currency, Refusal> {
-    let currency = code.as_bytes().try_into().ok().and_then(Currency::new);
-    currency.ok_or_else(|| Refusal::bad_request("currency: expected an ISO 4217 code, such as CNY"))
 }
 
 fn parse(request: &RefundRequest) -> Result<StaffRefund, Refusal> {

@@ -1,9 +1,9 @@
 //! How much of each listed payment has been refunded. Its record in the books never changes, so
 //! this reads the payment's current state.
 
-use super::api::{RefundedAmounts, RefundedRequest};
-use super::request::{Json, Refusal, Routed, json, wait};
-use super::routes::Site;
+use crate::api::{RefundedAmounts, RefundedRequest};
+use crate::shared::Site;
+use crate::shared::request::{Json, Refusal, Routed, json, wait};
 use axum::extract::State;
 use axum::http::StatusCode;
 use protocol::id::TransactionId;
@@ -14,7 +14,7 @@ const BATCH_MAX: usize = 100;
 /// A site that has been cut off for longer could report a refunded payment as paid.
 const LAG_MAX: Duration = Duration::from_secs(30);
 
-pub(super) async fn list(State(site): Site, Json(request): Json<RefundedRequest>) -> Routed {
+pub(crate) async fn list(State(site): Site, Json(request): Json<RefundedRequest>) -> Routed {
     let ids: Option<Vec<_>> =
         request.ids.iter().map(|id| TransactionId::from_u64(id.parse().ok()?)).collect();
     let Some(ids) = ids.filter(|ids| ids.len() <= BATCH_MAX) else {

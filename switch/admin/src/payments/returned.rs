@@ -1,26 +1,24 @@
 //! External refunds. A record cannot be undone, so it takes two operators.
 
-use super::access::{Access, Table};
-use super::api::{Done, MerchantEventsRequest, ReturnedRequest};
-use super::approvals::{Approvals, Moment, in_effect, pending};
-use super::request::{
-    Json, Refusal, Routed, json, mch_id, note, out_refund_no, out_trade_no, wait,
-};
-use super::routes::{Operator, Site};
-use super::settings;
+use crate::api::{Done, MerchantEventsRequest, ReturnedRequest};
 use crate::engine::input::AdminCommand;
 use crate::engine::settings::{Change, Kind, Owner};
 use crate::engine::text::Note;
 use crate::engine::{EXTERNAL_REFUND_EVENTS, ExternalRefund, Returned};
+use crate::shared::approvals::{Approvals, Moment, in_effect, pending};
+use crate::shared::request::{
+    Json, Refusal, Routed, json, mch_id, note, out_refund_no, out_trade_no, wait,
+};
+use crate::shared::{Operator, Site, settings};
 use axum::extract::{Extension, State};
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use protocol::money::Amount;
 
-pub(super) type ReturnedApprovals = Approvals<(MchId, OutTradeNo), Claim>;
+pub(crate) type ReturnedApprovals = Approvals<(MchId, OutTradeNo), Claim>;
 
 /// One operator's request, and the effect that it had at the time.
 #[derive(Clone)]
-pub(super) struct Claim {
+pub(crate) struct Claim {
     refund: ExternalRefund,
     effect: String,
     note: Note,
@@ -33,15 +31,7 @@ impl PartialEq for Claim {
     }
 }
 
-pub(super) fn routes(table: Table) -> Table {
-    table.post("/v1/returned", Access::Decide, returned).post(
-        "/v1/merchant/events",
-        Access::Merchants,
-        events,
-    )
-}
-
-async fn returned(
+pub(crate) async fn returned(
     State(site): Site,
     Extension(operator): Operator,
     Json(body): Json<ReturnedRequest>,
@@ -79,7 +69,7 @@ fn parse(body: &ReturnedRequest) -> Result<Returned, Refusal> {
     Ok(Returned { mch_id, out_trade_no, refund, confirmation: None })
 }
 
-async fn events(
+pub(crate) async fn events(
     State(site): Site,
     Extension(operator): Operator,
     Json(MerchantEventsRequest { mch, external_refunds }): Json<MerchantEventsRequest>,
@@ -91,7 +81,7 @@ async fn events(
     Ok(json(&Done { done: format!("events for external refunds of {mch} are {state}") }))
 }
 
-pub(super) fn events_change(is_on: bool) -> Change {
+pub(crate) fn events_change(is_on: bool) -> Change {
     match is_on {
         true => Change::set(Kind::Policy, EXTERNAL_REFUND_EVENTS, "on", b""),
         false => Change::remove(Kind::Policy, EXTERNAL_REFUND_EVENTS),

@@ -1,13 +1,12 @@
 //! Handlers that tell a payment's story.
 
-use super::access::{Access, Table};
-use super::api::{Explain, ExplainText, ServiceAnswer, SilentLeader, percent_encode};
-use super::booked;
-use super::client::ClientError;
-use super::cluster::silent;
-use super::control::ControlError;
-use super::request::{Query, Refusal, Routed, json, mch_id, out_trade_no, wait};
-use super::routes::{Context, Site};
+use super::books_search;
+use crate::api::{Explain, ExplainText, ServiceAnswer, SilentLeader, percent_encode};
+use crate::client::ClientError;
+use crate::control::ControlError;
+use crate::shared::lists::silent;
+use crate::shared::request::{Query, Refusal, Routed, json, mch_id, out_trade_no, wait};
+use crate::shared::{Context, Site};
 use axum::extract::State;
 use axum::http::StatusCode;
 use protocol::id::{MchId, OutTradeNo};
@@ -18,16 +17,8 @@ const LEADER_MAX: Duration = Duration::from_secs(6);
 /// How long the books may take for a payment's tags.
 const TAGS_MAX: Duration = Duration::from_secs(2);
 
-pub(super) fn routes(table: Table) -> Table {
-    table.get("/v1/story", Access::Read, story).get("/v1/explain", Access::Lists, explain).get(
-        "/v1/answers",
-        Access::Read,
-        answers,
-    )
-}
-
 /// Only the leader answers.
-async fn explain(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn explain(State(site): Site, query: Query) -> Routed {
     let (mch_id, out_trade_no) = names(&query)?;
     if let Some(elsewhere) = site.control.led_elsewhere(mch_id) {
         return Err(elsewhere.into());
@@ -36,7 +27,7 @@ async fn explain(State(site): Site, query: Query) -> Routed {
 }
 
 /// Any site answers: with the leader's story, or else with its own and the remark that it may lag.
-async fn story(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn story(State(site): Site, query: Query) -> Routed {
     let (mch_id, out_trade_no) = names(&query)?;
     let silent = match site.control.led_elsewhere(mch_id) {
         None => None,
@@ -77,7 +68,7 @@ fn names(query: &Query) -> Result<(MchId, OutTradeNo), Refusal> {
 }
 
 /// Each site responds for itself, because a callback may arrive at any of them.
-async fn answers(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn answers(State(site): Site, query: Query) -> Routed {
     let (mch_id, out_trade_no) = names(&query)?;
     Ok(json(&kept_answers(&site, mch_id, out_trade_no)))
 }
@@ -117,7 +108,7 @@ async fn booked_tags(site: &Context, explain: &Explain) -> Option<Vec<ExplainTex
     };
     let Explain { mch_id, transaction_id, .. } = explain;
     let filter = format!("mch={mch_id}&transaction_id={transaction_id}&{when}");
-    let lines = booked::search(site, &filter, Instant::now() + TAGS_MAX).await.ok()?.lines;
+    let lines = books_search::search(site, &filter, Instant::now() + TAGS_MAX).await.ok()?.lines;
     let tags = lines.into_iter().find_map(|line| line.tags)?;
     let tag =
         |of: &str, text: &str| ExplainText { kind: "tag".into(), of: of.into(), text: text.into() };

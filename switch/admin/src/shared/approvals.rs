@@ -2,12 +2,11 @@
 //!
 //! Proposals live only in the leader's process. After a restart or failover, both send theirs again.
 
-use super::api::Approval;
-use super::decisions::PROPOSAL_LIFE;
+use super::Context;
 use super::request::{Refusal, json};
-use super::routes::Context;
-use super::session::now_ms;
-use super::staff::{self, Person};
+use crate::api::Approval;
+use crate::auth::session::now_ms;
+use crate::auth::staff::{self, Person};
 use crate::engine::settings::Settings;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -15,35 +14,38 @@ use protocol::id::ShortText;
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// How long a proposal waits for the second operator.
+pub(crate) const PROPOSAL_LIFE: Duration = Duration::from_secs(15 * 60);
 
 const PROPOSALS_MAX: usize = 10_000;
 
 /// At most one open proposal `V` for each subject `K`.
-pub(super) struct Approvals<K, V>(Mutex<HashMap<K, Proposal<V>>>);
+pub(crate) struct Approvals<K, V>(Mutex<HashMap<K, Proposal<V>>>);
 
 #[derive(Clone)]
-pub(super) struct Proposal<V> {
-    pub(super) change: V,
-    pub(super) operator: ShortText,
+pub(crate) struct Proposal<V> {
+    pub(crate) change: V,
+    pub(crate) operator: ShortText,
     expires: Instant,
 }
 
 /// Decides which proposals still count: the time, and who is an operator.
-pub(super) struct Moment {
+pub(crate) struct Moment {
     now: Instant,
     settings: Option<Settings>,
 }
 
 impl Moment {
-    pub(super) fn at(site: &Context) -> Self {
+    pub(crate) fn at(site: &Context) -> Self {
         let settings = site.control.cluster_settings().map(|(settings, _)| settings);
         Self { now: Instant::now(), settings }
     }
 
     /// Whether a proposal's author is an operator, and has not been disabled since making it. It may
     /// come from a stolen key, so enabling them again must not revive it.
-    pub(super) fn counts(&self, author: ShortText, expires: Instant) -> bool {
+    pub(crate) fn counts(&self, author: ShortText, expires: Instant) -> bool {
         let age = PROPOSAL_LIFE.saturating_sub(expires.saturating_duration_since(self.now));
         let made_ms = now_ms().saturating_sub(age.as_millis() as u64);
         self.settings.as_ref().is_some_and(|settings| {
@@ -62,7 +64,7 @@ impl<K, V> Default for Approvals<K, V> {
 impl<K: Clone + Eq + Hash, V: Clone + PartialEq> Approvals<K, V> {
     /// If another operator has proposed this change, ends that proposal and returns the operator.
     /// Otherwise the change becomes the subject's proposal.
-    pub(super) fn submit(
+    pub(crate) fn submit(
         &self,
         request: (K, V),
         operator: ShortText,
@@ -72,7 +74,7 @@ impl<K: Clone + Eq + Hash, V: Clone + PartialEq> Approvals<K, V> {
     }
 
     /// As [`Self::submit`], but returns the whole proposal.
-    pub(super) fn confirm(
+    pub(crate) fn confirm(
         &self,
         (subject, change): (K, V),
         operator: ShortText,
@@ -94,7 +96,7 @@ impl<K: Clone + Eq + Hash, V: Clone + PartialEq> Approvals<K, V> {
     }
 
     /// The open proposals about these subjects, in any order.
-    pub(super) fn list(
+    pub(crate) fn list(
         &self,
         is_wanted: impl Fn(&K) -> bool,
         at: &Moment,
@@ -114,12 +116,12 @@ impl<K: Clone + Eq + Hash, V: Clone + PartialEq> Approvals<K, V> {
 }
 
 /// The response to the first operator.
-pub(super) fn pending(change: &str) -> Response {
+pub(crate) fn pending(change: &str) -> Response {
     let done = pending_text(change, false);
     (StatusCode::ACCEPTED, json(&Approval { done, pending: true })).into_response()
 }
 
-pub(super) fn pending_text(change: &str, survives_failover: bool) -> String {
+pub(crate) fn pending_text(change: &str, survives_failover: bool) -> String {
     let minutes = PROPOSAL_LIFE.as_secs() / 60;
     let caveat = if survives_failover { "" } else { "; a failover discards the proposal" };
     format!(
@@ -128,7 +130,7 @@ pub(super) fn pending_text(change: &str, survives_failover: bool) -> String {
 }
 
 /// The response once the change is in effect.
-pub(super) fn in_effect(done: String) -> Response {
+pub(crate) fn in_effect(done: String) -> Response {
     json(&Approval { done, pending: false })
 }
 

@@ -1,14 +1,11 @@
 //! Lists of the whole cluster. A site asks each leader for the part of its shards, because only a
 //! leader knows the open proposals and the pending requests to channels.
 
-use super::access::{Access, Caller, Table};
-use super::api::{ClusterList, Listed, Part, SilentLeader};
-use super::client::ClientError;
-use super::control::ControlError;
-use super::decide;
-use super::request::{Query, Refusal, Routed, json, mch_id, wait};
-use super::routes::{Context, Site};
-use axum::extract::{Extension, State};
+use super::Context;
+use super::request::Refusal;
+use crate::api::{ClusterList, Listed, Part, SilentLeader};
+use crate::client::ClientError;
+use crate::control::ControlError;
 use protocol::id::MchId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,31 +15,9 @@ use tokio::task::JoinSet;
 /// How long a list waits for a leader's part.
 const PART_MAX: Duration = Duration::from_secs(2);
 
-pub(super) fn routes(table: Table) -> Table {
-    table.get("/v1/cluster/in-doubt", Access::Read, in_doubt).get(
-        "/v1/cluster/events",
-        Access::Read,
-        given_up_events,
-    )
-}
-
-async fn in_doubt(State(site): Site, Extension(caller): Extension<Caller>, query: Query) -> Routed {
-    let own = |shards, limit| decide::with_proposals(&site, Some(shards), limit);
-    let mut list = collect(&site, ("/v1/in-doubt", None), query.limit()?, own).await?;
-    decide::veil(&caller, &mut list.items);
-    Ok(json(&list))
-}
-
-async fn given_up_events(State(site): Site, query: Query) -> Routed {
-    let of = query.optional("mch")?.as_deref().map(mch_id).transpose()?;
-    let path = of.map_or("/v1/events".to_owned(), |mch_id| format!("/v1/events?mch={mch_id}"));
-    let own = |shards, limit| wait(site.control.given_up_events(of, Some(shards), limit));
-    Ok(json(&collect(&site, (&path, of), query.limit()?, own).await?))
-}
-
 /// Collects a list from the leaders: of one merchant's shard, or of all. They give their parts at
 /// `path`, and `own` gives this site's. This site's copy also stands in for a silent leader.
-pub(super) async fn collect<T: Listed, F: Future<Output = Result<Vec<T>, Refusal>>>(
+pub(crate) async fn collect<T: Listed, F: Future<Output = Result<Vec<T>, Refusal>>>(
     site: &Arc<Context>,
     (path, of): (&str, Option<MchId>),
     limit: usize,
@@ -79,7 +54,7 @@ pub(super) async fn collect<T: Listed, F: Future<Output = Result<Vec<T>, Refusal
 }
 
 /// Why a leader's answer is missing.
-pub(super) fn silent(site: u16, error: &ClientError) -> SilentLeader {
+pub(crate) fn silent(site: u16, error: &ClientError) -> SilentLeader {
     let earlier_version = matches!(
         error,
         ClientError::Refused { code, .. } if code == "wrong_role" || code == "no_such_path"

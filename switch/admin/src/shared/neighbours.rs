@@ -1,14 +1,15 @@
 //! A site's client of the other sites' admin servers. It shows the site's own certificate, which
 //! may read figures and lists and change nothing.
 
-use super::client::{ClientError, Endpoint, Line, read};
-use super::control::Control;
-use super::page::Other;
+use crate::client::{ClientError, Endpoint, Line, read};
 use crate::config::{Address, Config, SiteConfig};
+use crate::control::Control;
 use crate::tls::{self, Credentials};
 use bytes::Bytes;
 use hyper::Method;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -23,11 +24,27 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 const IDLE_MAX: usize = 8;
 
 /// All other sites whose admin server the configuration names.
-pub(super) struct Neighbours {
+pub(crate) struct Neighbours {
     control: Arc<dyn Control>,
     own: u16,
     files: [PathBuf; 3],
     known: Mutex<Known>,
+}
+
+/// Another site's response.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct Other {
+    pub(crate) site: u16,
+    /// The site's host name or IP address.
+    pub(crate) machine: String,
+    /// The site's response to `GET /v1/sample`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<crate::cluster::live::Sample>"))]
+    pub(crate) sample: Option<Value>,
+    /// Why the site did not respond.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) why: Option<String>,
 }
 
 /// The neighbours in one version of `[[sites]]`.
@@ -57,7 +74,7 @@ impl Known {
 }
 
 impl Neighbours {
-    pub(super) fn new(config: &Config, control: Arc<dyn Control>) -> Self {
+    pub(crate) fn new(config: &Config, control: Arc<dyn Control>) -> Self {
         let (gateway, admin) = (&config.gateway, &config.admin);
         let files = [gateway.cert.clone(), gateway.key.clone(), admin.ca.clone()];
         let known = Mutex::new(Known::new(config.sites.as_slice().into(), config.site, &files));
@@ -73,7 +90,7 @@ impl Neighbours {
     }
 
     /// Sends `GET path` to all other sites and returns their answers, sorted by site number.
-    pub(super) async fn ask(&self, path: &str) -> Vec<Other> {
+    pub(crate) async fn ask(&self, path: &str) -> Vec<Other> {
         let mut asked = JoinSet::new();
         for neighbour in self.all() {
             let path = path.to_owned();
@@ -85,7 +102,7 @@ impl Neighbours {
     }
 
     /// Sends `GET path` to one site.
-    pub(super) async fn get<T: DeserializeOwned>(
+    pub(crate) async fn get<T: DeserializeOwned>(
         &self,
         site: u16,
         path: &str,
@@ -97,24 +114,24 @@ impl Neighbours {
 
     /// A new connection, for a request that must not be repeated. On an idle one that the other
     /// side closes just then, nobody could tell whether the request arrived.
-    pub(super) async fn connect(&self, site: u16) -> Result<Line, ClientError> {
+    pub(crate) async fn connect(&self, site: u16) -> Result<Line, ClientError> {
         let neighbour = self.find(site)?;
         neighbour.within(CONNECT_MAX, neighbour.connect()).await
     }
 
     /// An idle connection, for a request that may be retried.
-    pub(super) fn take_idle(&self, site: u16) -> Option<Line> {
+    pub(crate) fn take_idle(&self, site: u16) -> Option<Line> {
         self.find(site).ok()?.take_idle()
     }
 
     /// Keeps a connection whose response has been read.
-    pub(super) fn keep(&self, site: u16, line: Line) {
+    pub(crate) fn keep(&self, site: u16, line: Line) {
         if let Ok(neighbour) = self.find(site) {
             neighbour.keep(line);
         }
     }
 
-    pub(super) fn address(&self, site: u16) -> Option<Address> {
+    pub(crate) fn address(&self, site: u16) -> Option<Address> {
         self.find(site).ok().map(|neighbour| neighbour.endpoint.address.clone())
     }
 

@@ -1,11 +1,11 @@
 //! One address for all sites: a browser's request goes to the site that leads, with its token.
 //! That site verifies the token itself, so this one needs no right to change anything.
 
-use super::api::{ErrorBody, ErrorDetail};
-use super::client::{ClientError, ELECTION_MAX, ELECTION_POLL};
-use super::control::ControlError;
 use super::neighbours::Neighbours;
 use super::request::{JSON, LARGE_BODY_MAX, Refusal, Routed, read_body};
+use crate::api::{ErrorBody, ErrorDetail};
+use crate::client::{ClientError, ELECTION_MAX, ELECTION_POLL};
+use crate::control::ControlError;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, LOCATION};
@@ -21,7 +21,7 @@ const STATUS_MAX: Duration = Duration::from_secs(2);
 
 /// Carries a request out here, or at the site that the handler names as the leader. As the command
 /// line does, it repeats the request while a leader is elected.
-pub(super) async fn at_leader(neighbours: &Neighbours, request: Request, next: Next) -> Routed {
+pub(crate) async fn at_leader(neighbours: &Neighbours, request: Request, next: Next) -> Routed {
     let (head, body) = request.into_parts();
     let body = read_body(body, LARGE_BODY_MAX).await?;
     let until = Instant::now() + ELECTION_MAX;
@@ -40,7 +40,7 @@ pub(super) async fn at_leader(neighbours: &Neighbours, request: Request, next: N
 }
 
 /// Executes a request here. A response that names another site gets the request's URL there.
-pub(super) async fn with_location(
+pub(crate) async fn with_location(
     neighbours: &Neighbours,
     request: Request,
     next: Next,

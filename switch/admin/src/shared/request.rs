@@ -1,9 +1,8 @@
 //! Extractors and responses of the handlers: queries, bodies and refusals.
 
-use super::api::LINES_MAX;
-use super::api::{ErrorBody, ErrorDetail};
-use super::control::{Answer, ControlError};
+use crate::api::{ErrorBody, ErrorDetail, LINES_MAX};
 use crate::config::{Problem, quotes_a_value};
+use crate::control::{Answer, ControlError};
 use crate::engine::text::{Harmless, Note};
 use crate::engine::{Ground, Rejection};
 use crate::secret::Secret;
@@ -15,6 +14,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use http_body_util::LengthLimitError;
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
+use protocol::money::Currency;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
@@ -22,36 +22,36 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 /// Largest request body, bytes.
-pub(super) const BODY_MAX: usize = 64 << 10;
+pub(crate) const BODY_MAX: usize = 64 << 10;
 /// The same for many merchants at once.
-pub(super) const LARGE_BODY_MAX: usize = 4 << 20;
+pub(crate) const LARGE_BODY_MAX: usize = 4 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default length of a list, if the request gives no limit.
 const LINES_DEFAULT: usize = 100;
 
-pub(super) type Routed = Result<Response, Refusal>;
+pub(crate) type Routed = Result<Response, Refusal>;
 
 /// An error response, sent as JSON.
 #[derive(Debug)]
-pub(super) struct Refusal {
-    pub(super) status: StatusCode,
-    pub(super) code: &'static str,
-    pub(super) message: String,
+pub(crate) struct Refusal {
+    pub(crate) status: StatusCode,
+    pub(crate) code: &'static str,
+    pub(crate) message: String,
     leader: Option<u16>,
     ground: Option<Ground>,
 }
 
 impl Refusal {
-    pub(super) fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
+    pub(crate) fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
         Self { status, code, message: message.into(), leader: None, ground: None }
     }
 
-    pub(super) fn is(&self, ground: Ground) -> bool {
+    pub(crate) fn is(&self, ground: Ground) -> bool {
         self.ground == Some(ground)
     }
 
-    pub(super) fn bad_request(message: impl Into<String>) -> Self {
+    pub(crate) fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "bad_request", message)
     }
 }
@@ -106,7 +106,7 @@ impl IntoResponse for Refusal {
     }
 }
 
-pub(super) fn out_refund_no(text: &str) -> Result<OutRefundNo, Refusal> {
+pub(crate) fn out_refund_no(text: &str) -> Result<OutRefundNo, Refusal> {
     OutRefundNo::parse(text.as_bytes()).map_err(|_| {
         Refusal::bad_request(format!(
             "out_refund_no: {text:?}; allowed: 1 to 32 of 0-9 A-Z a-z _ | * -"
@@ -114,13 +114,13 @@ pub(super) fn out_refund_no(text: &str) -> Result<OutRefundNo, Refusal> {
     })
 }
 
-pub(super) fn mch_id(text: &str) -> Result<MchId, Refusal> {
+pub(crate) fn mch_id(text: &str) -> Result<MchId, Refusal> {
     MchId::parse(text.as_bytes()).map_err(|_| {
         Refusal::bad_request(format!("mch: {text:?}; allowed: 1 to 32 of 0-9 A-Z a-z _ -"))
     })
 }
 
-pub(super) fn out_trade_no(text: &str) -> Result<OutTradeNo, Refusal> {
+pub(crate) fn out_trade_no(text: &str) -> Result<OutTradeNo, Refusal> {
     OutTradeNo::parse(text.as_bytes()).map_err(|_| {
         Refusal::bad_request(format!(
             "out_trade_no: {text:?}; allowed: 1 to 32 of 0-9 A-Z a-z _ | * -"
@@ -128,18 +128,27 @@ pub(super) fn out_trade_no(text: &str) -> Result<OutTradeNo, Refusal> {
     })
 }
 
-pub(super) fn text(key: &str, text: &str) -> Result<ShortText, Refusal> {
+pub(crate) fn currency(code: &str) -> Result<Currency, Refusal> {
+    let currency = code.as_bytes().try_into().ok().and_then(Currency::new);
+    currency.ok_or_else(|| Refusal::bad_request("currency: expected an ISO 4217 code, such as CNY"))
+}
+
+pub(crate) fn site_number(site: u16) -> Result<u8, Refusal> {
+    u8::try_from(site).map_err(|_| Refusal::bad_request("site: no such site"))
+}
+
+pub(crate) fn text(key: &str, text: &str) -> Result<ShortText, Refusal> {
     ShortText::new(text.as_bytes()).filter(|text| !text.is_empty()).ok_or_else(|| {
         Refusal::bad_request(format!("{key}: expected 1 to 32 printable ASCII characters"))
     })
 }
 
-pub(super) fn note(text: &str) -> Result<Note, Refusal> {
+pub(crate) fn note(text: &str) -> Result<Note, Refusal> {
     Note::parse(text).ok_or_else(|| Refusal::bad_request(format!("note: {}", Note::ALLOWED)))
 }
 
 /// A name for people, trimmed; may be empty.
-pub(super) fn label<'a>(key: &str, text: &'a str) -> Result<&'a str, Refusal> {
+pub(crate) fn label<'a>(key: &str, text: &'a str) -> Result<&'a str, Refusal> {
     let text = text.trim();
     if text.chars().count() > 64 || Harmless(text).to_string() != text {
         return Err(Refusal::bad_request(format!("{key}: at most 64 printable characters")));
@@ -147,13 +156,13 @@ pub(super) fn label<'a>(key: &str, text: &'a str) -> Result<&'a str, Refusal> {
     Ok(text)
 }
 
-pub(super) fn invalid(problems: &[Problem]) -> Refusal {
+pub(crate) fn invalid(problems: &[Problem]) -> Refusal {
     let all: Vec<_> = problems.iter().map(ToString::to_string).collect();
     Refusal::bad_request(all.join("; "))
 }
 
 /// A JSON body. It may hold merchants' keys, so it is parsed from a buffer that is then zeroed.
-pub(super) struct Json<T, const BYTES_MAX: usize = BODY_MAX>(pub(super) T);
+pub(crate) struct Json<T, const BYTES_MAX: usize = BODY_MAX>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Sync, const BYTES_MAX: usize> FromRequest<S> for Json<T, BYTES_MAX> {
     type Rejection = Refusal;
@@ -165,7 +174,7 @@ impl<T: DeserializeOwned, S: Sync, const BYTES_MAX: usize> FromRequest<S> for Js
 }
 
 /// Reads a body, bounded in size and time.
-pub(super) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Refusal> {
+pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Refusal> {
     let read =
         tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await.map_err(|_| {
             Refusal::new(
@@ -198,7 +207,7 @@ fn parse<T: DeserializeOwned>(body: &Secret) -> Result<T, Refusal> {
     })
 }
 
-pub(super) async fn wait<T>(answer: Answer<T>) -> Result<T, Refusal> {
+pub(crate) async fn wait<T>(answer: Answer<T>) -> Result<T, Refusal> {
     match tokio::time::timeout(ANSWER_TIMEOUT, answer).await {
         Ok(Ok(answer)) => Ok(answer?),
         Ok(Err(_)) => {
@@ -213,7 +222,7 @@ pub(super) async fn wait<T>(answer: Answer<T>) -> Result<T, Refusal> {
 }
 
 /// A request's query string.
-pub(super) struct Query(String);
+pub(crate) struct Query(String);
 
 impl<S: Sync> FromRequestParts<S> for Query {
     type Rejection = Infallible;
@@ -224,7 +233,7 @@ impl<S: Sync> FromRequestParts<S> for Query {
 }
 
 impl Query {
-    pub(super) fn optional(&self, key: &str) -> Result<Option<String>, Refusal> {
+    pub(crate) fn optional(&self, key: &str) -> Result<Option<String>, Refusal> {
         let value =
             self.0.split('&').filter_map(|pair| pair.split_once('=')).find(|(k, _)| *k == key);
         match value {
@@ -235,7 +244,7 @@ impl Query {
         }
     }
 
-    pub(super) fn flag(&self, key: &str) -> Result<Option<bool>, Refusal> {
+    pub(crate) fn flag(&self, key: &str) -> Result<Option<bool>, Refusal> {
         match self.optional(key)?.as_deref() {
             None => Ok(None),
             Some("false") => Ok(Some(false)),
@@ -245,13 +254,13 @@ impl Query {
     }
 
     /// The `since` parameter in Unix seconds, or 0 if it is absent.
-    pub(super) fn since(&self) -> Result<u64, Refusal> {
+    pub(crate) fn since(&self) -> Result<u64, Refusal> {
         let since = self.optional("since")?.map_or(Ok(0), |since| since.parse());
         since.map_err(|_| Refusal::bad_request("since: expected Unix seconds"))
     }
 
     /// The `shards` parameter: numbers, separated by commas.
-    pub(super) fn shards(&self) -> Result<Option<BTreeSet<u16>>, Refusal> {
+    pub(crate) fn shards(&self) -> Result<Option<BTreeSet<u16>>, Refusal> {
         let Some(text) = self.optional("shards")? else { return Ok(None) };
         let shards = text.split(',').map(str::parse).collect::<Result<_, _>>();
         shards
@@ -259,13 +268,13 @@ impl Query {
             .map_err(|_| Refusal::bad_request("shards: expected comma-separated shard IDs"))
     }
 
-    pub(super) fn limit(&self) -> Result<usize, Refusal> {
+    pub(crate) fn limit(&self) -> Result<usize, Refusal> {
         let Some(text) = self.optional("limit")? else { return Ok(LINES_DEFAULT) };
         let limit = text.parse().ok().filter(|limit| (1..=LINES_MAX).contains(limit));
         limit.ok_or_else(|| Refusal::bad_request(format!("limit: expected 1 to {LINES_MAX}")))
     }
 
-    pub(super) fn required(&self, key: &str) -> Result<String, Refusal> {
+    pub(crate) fn required(&self, key: &str) -> Result<String, Refusal> {
         self.optional(key)?
             .ok_or_else(|| Refusal::bad_request(format!("{key} is missing in the query")))
     }
@@ -287,11 +296,11 @@ pub fn percent_decode(text: &str) -> Option<String> {
     String::from_utf8(decoded).ok()
 }
 
-pub(super) const TEXT: &str = "text/plain; charset=utf-8";
-pub(super) const JSON: &str = "application/json";
+pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
+pub(crate) const JSON: &str = "application/json";
 
 /// An answer in JSON.
-pub(super) fn json(body: &impl Serialize) -> Response {
+pub(crate) fn json(body: &impl Serialize) -> Response {
     // Texts and numbers always serialise.
     let body = serde_json::to_string(body).unwrap_or_default();
     ([(CONTENT_TYPE, JSON)], body).into_response()

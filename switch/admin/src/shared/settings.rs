@@ -1,7 +1,7 @@
 //! Reads and conditionally writes the settings of merchants and of the cluster.
 
+use super::Context;
 use super::request::{Refusal, wait};
-use super::routes::Context;
 use crate::engine::Ground;
 use crate::engine::input::AdminCommand;
 use crate::engine::settings::{Change, Edit, Owner, Settings};
@@ -15,7 +15,7 @@ const CONFLICTS_MAX: Duration = Duration::from_secs(3);
 const CONFLICT_PAUSE: Duration = Duration::from_millis(5);
 
 /// This site's copy of the settings, which may lag behind the leader's.
-pub(super) async fn read(site: &Context, owner: Owner) -> Result<Settings, Refusal> {
+pub(crate) async fn read(site: &Context, owner: Owner) -> Result<Settings, Refusal> {
     wait(site.control.settings(owner)).await.map_err(|mut refusal| {
         if let (StatusCode::NOT_FOUND, Some(mch_id)) = (refusal.status, owner.mch_id()) {
             refusal.message = format!("no merchant {mch_id}");
@@ -25,14 +25,14 @@ pub(super) async fn read(site: &Context, owner: Owner) -> Result<Settings, Refus
 }
 
 /// As [`read`], but redirects the caller unless this site leads the owner's shard.
-pub(super) async fn read_at_leader(site: &Context, owner: Owner) -> Result<Settings, Refusal> {
+pub(crate) async fn read_at_leader(site: &Context, owner: Owner) -> Result<Settings, Refusal> {
     site.control.check_leads(owner)?;
     read(site, owner).await
 }
 
 /// Commits the changes that `change` derives from the current settings. It is called again if they
 /// were changed meanwhile. The second operator may be empty.
-pub(super) async fn update(
+pub(crate) async fn update(
     site: &Context,
     [operator, second]: [ShortText; 2],
     owner: Owner,
@@ -51,7 +51,7 @@ pub(super) async fn update(
 
 /// As [`update`], and returns the result that belongs to the committed changes. Without changes,
 /// nothing is written.
-pub(super) async fn transact<T>(
+pub(crate) async fn transact<T>(
     site: &Context,
     operator: ShortText,
     owner: Owner,
@@ -70,12 +70,12 @@ pub(super) async fn transact<T>(
 }
 
 /// Commits an edit that does not depend on the current settings.
-pub(super) async fn commit(site: &Context, operator: ShortText, edit: Edit) -> Result<(), Refusal> {
+pub(crate) async fn commit(site: &Context, operator: ShortText, edit: Edit) -> Result<(), Refusal> {
     commit_if(site, operator, edit, |_| true).await
 }
 
 /// Commits an edit, provided that the settings meet a condition at that moment.
-pub(super) async fn commit_if(
+pub(crate) async fn commit_if(
     site: &Context,
     operator: ShortText,
     mut edit: Edit,

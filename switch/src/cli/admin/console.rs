@@ -2,8 +2,8 @@
 
 use super::show::{Screen, time};
 use crate::admin::api::{LinkRequest, LoginLink, SessionRole, Status};
+use crate::admin::auth::session::{HOURS_MAX, Statement, now_ms};
 use crate::admin::client::{Client, ClientError};
-use crate::admin::session::{HOURS_MAX, Statement, now_ms};
 use crate::cli::{Exit, Failure, tell};
 use crate::config::AdminView;
 use crate::tls::{Role, identity};

@@ -3,7 +3,7 @@
 use super::show::Screen;
 use crate::admin::api::{DrainDone, DrainOutcome, DrainPlan, DrainRequest, Status};
 use crate::admin::client::Client;
-use crate::admin::drain::{DRAIN_MAX, DRAIN_POLL, outcome};
+use crate::admin::cluster::drain::{DRAIN_MAX, DRAIN_POLL, outcome};
 use crate::cli::{Exit, Failure};
 use clap::Args;
 use std::io::Write;

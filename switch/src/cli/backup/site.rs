@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::admin::backup::{POSITIONS, Positions, rows_path};
 use crate::admin::client::{Client, ClientError};
+use crate::admin::cluster::backup::{POSITIONS, Positions, rows_path};
 use crate::backup::{Error, RowQuery, Site, Snapshot};
 use crate::clock;
 use crate::config::Config;
@@ -143,7 +143,7 @@ impl Barrier {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::backup::ShardPosition;
+    use crate::admin::cluster::backup::ShardPosition;
 
     fn at(index: u64, committed: Option<u64>) -> Positions {
         let mut shards = vec![ShardPosition { applied: Default::default(), leader: 2, committed }];

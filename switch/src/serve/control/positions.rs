@@ -5,7 +5,7 @@ use std::cell::Cell;
 use tokio::sync::oneshot;
 
 use super::{NodeControl, NotReadyReason, later};
-use crate::admin::backup::{Positions, ShardPosition};
+use crate::admin::cluster::backup::{Positions, ShardPosition};
 use crate::admin::control::{Answer, ControlError};
 use crate::clock;
 use crate::engine::Engine;

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use tracing::{info, warn};
 
 use super::NodeControl;
-use crate::admin::control::Work;
+use crate::admin::cluster::Work;
 use crate::clock;
 use crate::worker::Report;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::{NodeControl, refused};
-use crate::admin::RouteQuestion;
 use crate::admin::api::{Route, RouteChannel, RoutesStatus};
+use crate::admin::cluster::RouteQuestion;
 use crate::admin::control::{Answer, ControlError};
 use crate::config::{Config, RouteSection};
 use crate::engine::Engine;

@@ -8,7 +8,7 @@ use crate::admin::api::{
     LoadStatus, LogStatus, MerchantLoad, RestoreStatus, RiskStatus, ShardStatus, Status,
     WindowStatus,
 };
-use crate::admin::control::Work;
+use crate::admin::cluster::Work;
 use crate::clock;
 use crate::engine::capacity::ChannelLoad;
 use crate::inspect::{reach, sites};

@@ -1,10 +1,10 @@
 //! Finds out where a browser's request comes from, which a reverse proxy hides.
 
+use crate::auth::login::is_for_loopback;
 use crate::config::AdminConfig;
 use crate::engine::merchant::AddressRange;
 use crate::http::server::{Peer, Quota, WarningPause, caller, is_proxied, network};
-use crate::login::is_for_loopback;
-use crate::request::{Refusal, Routed};
+use crate::shared::request::{Refusal, Routed};
 use axum::extract::{Extension, Request, State};
 use axum::http::{StatusCode, Version};
 use axum::middleware::Next;

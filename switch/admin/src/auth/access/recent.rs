@@ -2,8 +2,8 @@
 //! unattended browser can neither move money nor create a credential that does.
 
 use super::Access;
-use crate::request::Refusal;
-use crate::session::{DECIDES_MS, Session};
+use crate::auth::session::{DECIDES_MS, Session};
+use crate::shared::request::Refusal;
 use axum::http::StatusCode;
 
 /// Changes that neither move nor redirect money, and grant no access.

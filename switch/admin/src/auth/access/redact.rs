@@ -3,7 +3,7 @@
 
 use crate::api::{RaisedAlarm, Status};
 use crate::metrics::alarms::Alarm;
-use crate::request::{Refusal, Routed};
+use crate::shared::request::{Refusal, Routed};
 use crate::tls::Audience;
 use axum::body::to_bytes;
 use axum::http::StatusCode;
@@ -139,10 +139,10 @@ fn sentence(alarm: Alarm, labels: &BTreeMap<String, String>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarms::Raised;
     use crate::api::{
         AccountQuota, CertificateStatus, ChannelStatus, LimitedMerchant, LoadStatus, MerchantLoad,
     };
+    use crate::cluster::alarms::Raised;
 
     #[test]
     fn no_text_of_this_site_or_another_names_a_merchant() {

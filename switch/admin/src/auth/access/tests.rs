@@ -7,8 +7,8 @@ mod staff;
 
 use super::Access;
 use crate::api::{LinkRequest, LoginLink, SessionRole};
+use crate::auth::session::{Statement, now_ms};
 use crate::routes::table;
-use crate::session::{Statement, now_ms};
 use crate::testing::{Site, site};
 use crate::tls::{ALPN_ADMIN, AdminTls, Credentials};
 use axum::http::Method;

@@ -1,6 +1,6 @@
 //! Bodies about the console's sessions. Those with a token or a code have no `Debug`.
 
-use super::{RefundLimits, StaffRole};
+use crate::api::{RefundLimits, StaffRole};
 use serde::{Deserialize, Serialize};
 
 /// The most that a session may do. The staff list can lower it.

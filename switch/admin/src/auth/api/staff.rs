@@ -1,4 +1,4 @@
-//! Bodies about staff, and their refunds.
+//! Bodies about staff.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -149,26 +149,4 @@ pub struct RecoverRequest {
     /// The names that are disabled in the same step.
     #[serde(default)]
     pub disable: Vec<String>,
-}
-
-/// `POST /v1/refund`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct RefundRequest {
-    /// Merchant.
-    pub mch: String,
-    /// Order ID.
-    pub out_trade_no: String,
-    /// Refund ID. Retry with the same one.
-    pub out_refund_no: String,
-    /// Minor units.
-    pub amount: i64,
-    /// The payment's currency.
-    pub currency: String,
-    /// The payment's `refunded` plus `reserved`, as the sender saw them.
-    pub seen_refunded: i64,
-    /// At most 80 bytes. The provider may show it to the payer.
-    #[serde(default)]
-    pub reason: String,
 }

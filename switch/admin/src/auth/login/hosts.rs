@@ -2,7 +2,7 @@
 //! send requests here, also under that site's own name; `Origin` and `Host` give it away.
 
 use crate::config::{Address, Config, origin_host, url_host};
-use crate::request::Refusal;
+use crate::shared::request::Refusal;
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};

@@ -2,12 +2,12 @@
 
 use super::BODY_MAX;
 use crate::api::{ChallengeRequest, PasskeyLogin, SessionRole};
+use crate::auth::session::{Statement, now_ms};
+use crate::auth::staff;
 use crate::control::ControlError;
 use crate::http::server::Peer;
-use crate::request::{Json, Refusal, Routed, json};
-use crate::routes::Site;
-use crate::session::{Statement, now_ms};
-use crate::staff;
+use crate::shared::Site;
+use crate::shared::request::{Json, Refusal, Routed, json};
 use axum::extract::{Extension, State};
 use axum::http::header::ORIGIN;
 use axum::http::{HeaderMap, StatusCode};
@@ -15,7 +15,7 @@ use axum::http::{HeaderMap, StatusCode};
 const SESSION_HOURS: u8 = 8;
 
 /// The site writes the statement, so the browser's clock does not matter.
-pub(super) async fn challenge(
+pub(crate) async fn challenge(
     State(site): Site,
     headers: HeaderMap,
     Json(ChallengeRequest { name }): Json<ChallengeRequest, BODY_MAX>,
@@ -32,7 +32,7 @@ pub(super) async fn challenge(
     Ok(json(&statement.map_err(|_| ControlError::Busy)?.challenge(rp_id)))
 }
 
-pub(super) async fn log_in(
+pub(crate) async fn log_in(
     State(site): Site,
     Extension(peer): Extension<Peer>,
     Json(PasskeyLogin { token }): Json<PasskeyLogin, BODY_MAX>,

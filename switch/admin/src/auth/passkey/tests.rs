@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::api::SessionRole;
-use crate::session::{Invalid, Session, Statement};
+use crate::auth::session::{Invalid, Session, Statement};
 use crate::tls::Role;
 use rcgen::{KeyPair, PublicKeyData, SigningKey};
 use serde_json::{Value, json};

@@ -4,12 +4,11 @@
 
 use super::{Person, check_operators, first, is_enforced, listed_operators, unlisted};
 use crate::api::{EnforceRequest, SiteState};
-use crate::approvals::{Moment, in_effect, pending};
 use crate::engine::Ground;
 use crate::engine::settings::{Change, Kind, LISTED_STAFF, Owner, Settings};
-use crate::request::{Json, Refusal, Routed};
-use crate::routes::{Context, Operator, Site};
-use crate::settings;
+use crate::shared::approvals::{Moment, in_effect, pending};
+use crate::shared::request::{Json, Refusal, Routed};
+use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 
@@ -17,7 +16,7 @@ pub(super) fn policy() -> Change {
     Change::set(Kind::Policy, LISTED_STAFF, "on", b"")
 }
 
-pub(super) async fn enforce(
+pub(crate) async fn enforce(
     State(site): Site,
     Extension(operator): Operator,
     Json(EnforceRequest { mut operators }): Json<EnforceRequest>,

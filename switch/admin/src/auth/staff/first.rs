@@ -1,13 +1,12 @@
 //! Records `admin.first_staff`, once. After that, editing a site's file changes nobody's rights.
 
 use super::{Person, enforce};
-use crate::accounts::APPROVAL;
 use crate::api::StaffRole;
 use crate::config::FirstStaff;
 use crate::engine::settings::{Change, Kind, Owner, Settings};
-use crate::request::Refusal;
-use crate::routes::Context;
-use crate::settings;
+use crate::merchants::accounts::APPROVAL;
+use crate::shared::request::Refusal;
+use crate::shared::{Context, settings};
 use protocol::id::ShortText;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,10 +2,9 @@
 
 use super::is_enforced;
 use crate::api::{RefundLimits, StaffMember, StaffRequest, StaffRole};
+use crate::auth::passkey::PublicKey;
 use crate::engine::settings::{Change, Kind, Settings};
-use crate::passkey::PublicKey;
-use crate::refund::currency;
-use crate::request::Refusal;
+use crate::shared::request::{Refusal, currency};
 use crate::tls::Role;
 use protocol::money::Amount;
 use serde::{Deserialize, Serialize};

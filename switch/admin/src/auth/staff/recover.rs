@@ -4,11 +4,10 @@
 
 use super::{Person, check_known, first, listed_operators, name, shortage};
 use crate::api::{Done, RecoverRequest, StaffRole};
+use crate::auth::session::now_ms;
 use crate::engine::settings::{Owner, Settings};
-use crate::request::{Json, Refusal, Routed, json};
-use crate::routes::{Operator, Site};
-use crate::session::now_ms;
-use crate::settings;
+use crate::shared::request::{Json, Refusal, Routed, json};
+use crate::shared::{Operator, Site, settings};
 use axum::extract::{Extension, State};
 use protocol::id::ShortText;
 
@@ -16,7 +15,7 @@ use protocol::id::ShortText;
 const AUTHOR: &[u8] = b"ca.recovery";
 const NAMES_MAX: usize = 8;
 
-pub(super) async fn recover(
+pub(crate) async fn recover(
     State(site): Site,
     Extension(holder): Operator,
     Json(request): Json<RecoverRequest>,

@@ -4,8 +4,8 @@ use super::{Person, is_enforced, settings};
 use crate::api::{SiteAccess, StaffRole, Unlisted};
 use crate::config::AdminConfig;
 use crate::engine::settings::Settings;
-use crate::request::{Routed, json};
-use crate::routes::{Context, Site};
+use crate::shared::request::{Routed, json};
+use crate::shared::{Context, Site};
 use crate::tls::{Identity, Role, identity};
 use axum::extract::State;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-pub(super) const PATH: &str = "/v1/staff/unlisted";
+pub(crate) const PATH: &str = "/v1/staff/unlisted";
 const NAMES_MAX: usize = 1_024;
 
 /// The unlisted certificates that have used this site since it started.
@@ -60,7 +60,7 @@ fn own(site: &Context, settings: &Settings) -> SiteAccess {
     SiteAccess { unlisted, default_identity: site.staff.default_identity.clone() }
 }
 
-pub(super) async fn at_this_site(State(site): Site) -> Routed {
+pub(crate) async fn at_this_site(State(site): Site) -> Routed {
     let settings = settings(&site, Duration::MAX).await?;
     Ok(json(&own(&site, &settings)))
 }

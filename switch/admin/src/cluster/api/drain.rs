@@ -53,3 +53,14 @@ pub struct DrainOutcome {
     /// A summary, as text.
     pub text: String,
 }
+
+/// `POST /v1/drain`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct DrainRequest {
+    /// Site.
+    pub site: u16,
+    /// `true` drains the site, so that it leads no shards; `false` undrains it.
+    pub drained: bool,
+}

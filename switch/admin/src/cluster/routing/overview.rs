@@ -4,11 +4,11 @@ use crate::api::{
     ApprovalCount, ChannelHealth, ChannelOverview, RoutesOverview, RuleChannel, RuleOverview,
     SilentSite, SiteState, Status,
 };
+use crate::cluster::live::{Approvals, RECENT_S};
 use crate::config::RouteSection;
 use crate::engine::routing::{Candidate, Choice, Passed};
-use crate::live::{Approvals, RECENT_S};
-use crate::request::{Routed, json};
-use crate::routes::Site;
+use crate::shared::Site;
+use crate::shared::request::{Routed, json};
 use axum::extract::State;
 use serde::Deserialize;
 

@@ -1,6 +1,6 @@
 //! Reconciliation results. Amounts are in fen, and days are written like `2026-12-17`.
 
-use super::{SilentLeader, percent_encode};
+use crate::api::{SilentLeader, percent_encode};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

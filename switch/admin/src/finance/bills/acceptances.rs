@@ -3,13 +3,12 @@
 
 use super::{BillError, details, require_here, with_store};
 use crate::api::{AcceptBillRequest, AcceptedDay, BillAcceptance, BillId, BillState, Done};
+use crate::auth::session::now_ms;
 use crate::engine::record::EDIT_ITEMS_MAX;
 use crate::engine::settings::{ACCEPTANCE_BYTES_MAX, Change, Kind, Owner, Setting, Settings};
 use crate::engine::{Ground, Rejection};
-use crate::request::{Json, Query, Refusal, Routed, json};
-use crate::routes::{Context, Operator, Site};
-use crate::session::now_ms;
-use crate::settings;
+use crate::shared::request::{Json, Query, Refusal, Routed, json};
+use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use protocol::id::ShortText;
 use std::time::Duration;
@@ -74,15 +73,15 @@ fn changes(settings: &Settings, new: &AcceptedDay) -> Result<Vec<Change>, Reject
     Ok(changes)
 }
 
-pub(super) async fn list(State(site): Site, query: Query) -> Routed {
-    let day = crate::statement::parse_day("day", &query.required("day")?)?;
+pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
+    let day = crate::finance::statement::parse_day("day", &query.required("day")?)?;
     let settings = settings::read(&site, Owner::CLUSTER).await?;
     let mut found = all(&settings);
     found.retain(|it| it.day == day.to_string());
     // Full settings have dropped acceptances, which the audit trail still has.
     if settings.acceptance_bytes() > ACCEPTANCE_BYTES_MAX / 2 {
         let start = format!(r#""settings":[{{"kind":"acceptance","name":"{day} "#);
-        for change in crate::books::changes_containing(&site, day, start).await? {
+        for change in crate::finance::books::changes_containing(&site, day, start).await? {
             let [name, value] =
                 ["name", "value"].map(|it| change["settings"][0][it].as_str().unwrap_or(""));
             let dropped = decode(Setting { kind: Kind::Acceptance, name, value, secret: b"" });
@@ -92,7 +91,7 @@ pub(super) async fn list(State(site): Site, query: Query) -> Routed {
     Ok(json(&found))
 }
 
-pub(super) async fn accept(
+pub(crate) async fn accept(
     State(site): Site,
     Extension(person): Operator,
     Json(request): Json<AcceptBillRequest>,

@@ -1,13 +1,13 @@
 //! For whom a question to the books is asked.
 
-use super::super::access::Caller;
-use super::super::request::{self, Refusal, wait};
-use super::super::routes::Context;
 use super::parameters;
+use crate::auth::access::Caller;
 use crate::bookkeeper::questions::{Asker, Parameters};
 use crate::config::GatewayEntry;
 use crate::http::CALLER;
 use crate::http::server::Peer;
+use crate::shared::Context;
+use crate::shared::request::{self, Refusal, wait};
 use axum::extract::{FromRequestParts, Path};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
@@ -18,14 +18,14 @@ use std::sync::Arc;
 use switch_base::merchants::directory::{contains, mapped};
 
 /// A question, and for whom it is asked.
-pub(super) struct Asked<W> {
+pub(crate) struct Asked<W> {
     pub(super) asker: Asker,
     pub(super) parameters: Parameters,
     who: PhantomData<W>,
 }
 
 /// Tells for whom the requests of a route ask. The route's guard has judged the role before.
-pub(super) trait Who: Send + 'static {
+pub(crate) trait Who: Send + 'static {
     fn asker(
         parts: &mut Parts,
         site: &Context,
@@ -43,7 +43,7 @@ impl<W: Who> FromRequestParts<Arc<Context>> for Asked<W> {
 }
 
 /// Whoever may read all lines.
-pub(super) struct Operator;
+pub(crate) struct Operator;
 
 impl Who for Operator {
     async fn asker(_: &mut Parts, _: &Context) -> Result<Asker, Refusal> {
@@ -53,7 +53,7 @@ impl Who for Operator {
 
 /// A gateway, for the merchant in the path. It is admitted if it could query that merchant's
 /// payments without a signature.
-pub(super) struct Merchant;
+pub(crate) struct Merchant;
 
 impl Who for Merchant {
     async fn asker(parts: &mut Parts, site: &Context) -> Result<Asker, Refusal> {

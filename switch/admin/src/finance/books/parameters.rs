@@ -1,8 +1,8 @@
 //! Reads the query string of a question to the books. Nothing in it is ignored: a misspelt filter
 //! would widen the answer.
 
-use super::super::request::{self, Refusal, percent_decode};
 use crate::bookkeeper::questions::{Asker, Parameters};
+use crate::shared::request::{self, Refusal, percent_decode};
 use protocol::id::{MchId, OutTradeNo};
 
 /// Names and values, as forms encode them: `+` is a space.

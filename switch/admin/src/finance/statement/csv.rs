@@ -94,7 +94,7 @@ fn billed_cells(
 }
 
 fn unbilled_cells(row: &UnbilledRow, at: usize) -> Result<String, String> {
-    let currency = crate::refund::currency(&row.currency).map_err(|it| it.message)?;
+    let currency = crate::shared::request::currency(&row.currency).map_err(|it| it.message)?;
     let texts = [row.channel_name.as_str(), "", BOOKS[at], currency.as_str()];
     let texts = texts.map(spreadsheet_cell).join(",");
     let moved = [row.paid, row.refunded, row.paid - row.refunded];

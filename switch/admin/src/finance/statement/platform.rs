@@ -9,12 +9,12 @@ use super::{
 use crate::api::{
     ExactSums, HolderDay, HolderPart, HolderSums, MerchantRow, PlatformStatement, StatementSums,
 };
-use crate::bills::{BillError, with_store};
-use crate::books::ANSWER_MAX;
 use crate::channel::bill::CURRENCY;
 use crate::engine::signer;
-use crate::request::{Query, Refusal, Routed, json, mch_id};
-use crate::routes::{Context, Site};
+use crate::finance::bills::{BillError, with_store};
+use crate::finance::books::ANSWER_MAX;
+use crate::shared::request::{Query, Refusal, Routed, json, mch_id};
+use crate::shared::{Context, Site};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
@@ -45,7 +45,7 @@ impl SumsQuery {
     }
 }
 
-pub(super) async fn part(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn part(State(site): Site, query: Query) -> Routed {
     let days = query.required("days")?;
     let days =
         days.split(',').map(|day| parse_day("days", day)).collect::<Result<BTreeSet<_>, _>>()?;
@@ -56,11 +56,11 @@ pub(super) async fn part(State(site): Site, query: Query) -> Routed {
     Ok(json(&with_store(&site, move |store| store.sums(&query)).await?))
 }
 
-pub(super) async fn show(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn show(State(site): Site, query: Query) -> Routed {
     Ok(json(&statement(&site, &query).await?))
 }
 
-pub(super) async fn export(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn export(State(site): Site, query: Query) -> Routed {
     let language = query.optional("lang")?.as_deref().unwrap_or("en").parse::<Language>();
     let language = language.map_err(|why| Refusal::bad_request(format!("lang: {why}")))?;
     let statement = statement(&site, &query).await?;
@@ -82,7 +82,7 @@ async fn statement(site: &Arc<Context>, query: &Query) -> Result<PlatformStateme
         })??;
     let mut ids = BTreeSet::from_iter(statement.rows.iter().filter_map(|it| mch_id(&it.mch).ok()));
     ids.extend(statement.unbilled.iter().filter_map(|it| mch_id(&it.mch).ok()));
-    let names = crate::names::of(site, Vec::from_iter(ids)).await?;
+    let names = crate::merchants::names::of(site, Vec::from_iter(ids)).await?;
     statement.names = names.into_iter().map(|(id, name)| (id.to_string(), name)).collect();
     Ok(statement)
 }

@@ -3,9 +3,9 @@
 
 use super::{StatementQuery, UNKNOWN_PROVIDER};
 use crate::api::{BooksStart, UnbilledRow};
-use crate::bills::SITE_TIMEOUT;
 use crate::channel::bill::{CURRENCY, Layout, UTC_OFFSET_MIN};
-use crate::routes::Context;
+use crate::finance::{self, bills::SITE_TIMEOUT};
+use crate::shared::Context;
 use books::{Day, Group, TOTALS_DAYS_MAX, Totals};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -20,7 +20,7 @@ pub(super) type Covered = BTreeSet<(String, u16)>;
 
 /// The first day whose bills can have the cluster's payments. If no site knows, every day can.
 pub(super) async fn first_day(site: &Context, others: &[u16]) -> Day {
-    let mut start_ms = crate::books::start(site).await.ok().and_then(|it| it.start_ms);
+    let mut start_ms = finance::books::start(site).await.ok().and_then(|it| it.start_ms);
     for other in others {
         if start_ms.is_none() {
             let start = site.neighbours.get::<BooksStart>(*other, "/v1/books/start", SITE_TIMEOUT);
@@ -158,7 +158,7 @@ impl Source<'_> {
             mch => format!("mch={mch}&{parameters}"),
         };
         let totals: Totals = match self.other {
-            None => crate::books::sums(self.site, &query).await.map_err(|it| it.message)?,
+            None => finance::books::sums(self.site, &query).await.map_err(|it| it.message)?,
             Some(other) => {
                 let path = format!("/v1/books/totals?{query}");
                 let totals = self.site.neighbours.get(other, &path, SITE_TIMEOUT).await;

@@ -1,25 +1,19 @@
 //! Sellers' authorisations at Alipay. Each is a setting named after its account, and outlasts a
 //! change of account, because refunds and bills still need it.
 
-use super::access::{Access, Table};
-use super::api::WrappedGrant;
-use super::request::{Query, Refusal, Routed, json, mch_id, text, wait};
-use super::routes::{Context, Site};
-use super::settings;
+use crate::api::WrappedGrant;
 use crate::channel::AccountCall;
 use crate::channel::alipay::sellers::seller_of;
 use crate::engine::settings::{Change, Kind, Owner};
 use crate::secret::Secret;
+use crate::shared::request::{Query, Refusal, Routed, json, mch_id, text, wait};
+use crate::shared::{Context, Site, settings};
 use axum::extract::State;
 use axum::http::StatusCode;
 use protocol::id::MchId;
 
 /// Alipay documents 40 characters.
 const TOKEN_MAX: usize = 128;
-
-pub(super) fn routes(table: Table) -> Table {
-    table.get("/v1/account/grants", Access::Read, wrapped_grants)
-}
 
 /// Verifies the token that an Alipay account needs, if any, and returns its setting.
 pub(super) async fn token_setting(
@@ -54,7 +48,7 @@ pub(super) async fn token_setting(
 }
 
 /// The timer has a viewer's certificate. The result is useless without `keys.kek`.
-async fn wrapped_grants(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn wrapped_grants(State(site): Site, query: Query) -> Routed {
     let owner = Owner::Merchant(mch_id(&query.required("mch")?)?);
     let settings = settings::read(&site, owner).await?;
     let service = text("service", "alipay")?;

@@ -3,11 +3,11 @@
 //! A code works once at Alipay. Its token stays in memory for a while, so that a request which
 //! fails afterwards can be corrected, and a second operator can send the same one.
 
-use super::decisions::PROPOSAL_LIFE;
-use super::request::{Refusal, wait};
-use super::routes::Context;
 use crate::channel::AccountCall;
 use crate::channel::alipay::sellers::seller_of;
+use crate::shared::Context;
+use crate::shared::approvals::PROPOSAL_LIFE;
+use crate::shared::request::{Refusal, wait};
 use protocol::id::MchId;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -18,7 +18,7 @@ const KEPT_MAX: usize = 1_000;
 
 /// Recent exchanges, oldest first.
 #[derive(Default)]
-pub(super) struct Exchanges(Mutex<VecDeque<Exchange>>);
+pub(crate) struct Exchanges(Mutex<VecDeque<Exchange>>);
 
 struct Exchange {
     /// A used code must not connect another merchant to the seller.
@@ -52,7 +52,7 @@ impl Exchanges {
 }
 
 /// The token that a request gives directly or as a code. It is not yet verified.
-pub(super) async fn token(
+pub(crate) async fn token(
     site: &Context,
     mch_id: Option<MchId>,
     account: &str,

@@ -4,17 +4,14 @@
 //! history. It stays until it is approved, replaced or rejected, also after it has expired.
 
 use super::{AccountChange, owner_of, requested_token, respond, token_change};
-use crate::access::{Access, Table};
 use crate::api::{AccountProposal, AccountRequest, Done, LINES_MAX, RejectAccountRequest};
-use crate::approvals::{Moment, pending_text};
-use crate::cluster::collect;
-use crate::decisions::PROPOSAL_LIFE;
+use crate::auth::session::now_ms;
 use crate::engine::Ground;
 use crate::engine::settings::{Change, Edit, Kind, Owner, Setting, Settings};
-use crate::request::{Json, Query, Refusal, Routed, json, mch_id, text, wait};
-use crate::routes::{Context, Operator, Site};
-use crate::session::now_ms;
-use crate::settings;
+use crate::shared::approvals::{Moment, PROPOSAL_LIFE, pending_text};
+use crate::shared::lists::collect;
+use crate::shared::request::{Json, Query, Refusal, Routed, json, mch_id, text, wait};
+use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use protocol::id::ShortText;
 use serde::{Deserialize, Serialize};
@@ -23,7 +20,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-const PART: &str = "/v1/proposed-accounts";
+pub(crate) const PART: &str = "/v1/proposed-accounts";
 
 /// Below format level 9, only the leader's process has the settings that hold proposals.
 pub(super) type Unlogged = HashMap<Owner, Settings>;
@@ -66,15 +63,6 @@ impl Present {
     fn term(&self, owner: Owner) -> u64 {
         self.terms.get(usize::from(self.shard(owner))).copied().unwrap_or(0)
     }
-}
-
-pub(super) fn routes(table: Table) -> Table {
-    table
-        .post("/v1/account/propose", Access::Decide, propose)
-        .post("/v1/account/reject", Access::Decide, reject)
-        .get("/v1/account/proposals", Access::Read, of_merchant)
-        .get("/v1/cluster/proposed-accounts", Access::Read, of_cluster)
-        .get(PART, Access::Lists, of_site)
 }
 
 impl Proposal {
@@ -203,7 +191,7 @@ impl<'a> Slot<'a> {
 }
 
 /// With `approve`, it never makes a proposal, which could revive one that was just withdrawn.
-async fn propose(
+pub(crate) async fn propose(
     State(site): Site,
     Extension(operator): Operator,
     query: Query,
@@ -245,7 +233,7 @@ async fn propose(
 }
 
 /// Any operator may reject a proposal, including its author.
-async fn reject(
+pub(crate) async fn reject(
     State(site): Site,
     Extension(operator): Operator,
     Json(RejectAccountRequest { mch, shard, service, account }): Json<RejectAccountRequest>,
@@ -269,7 +257,7 @@ async fn reject(
 }
 
 /// Expired ones are listed only on request, because released callers take every item for open.
-async fn of_merchant(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn of_merchant(State(site): Site, query: Query) -> Routed {
     let owner = Owner::Merchant(mch_id(&query.required("mch")?)?);
     let with_expired = query.flag("expired")?.unwrap_or(false);
     site.control.check_leads(owner)?;
@@ -279,13 +267,13 @@ async fn of_merchant(State(site): Site, query: Query) -> Routed {
     Ok(json(&all))
 }
 
-async fn of_site(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn of_site(State(site): Site, query: Query) -> Routed {
     let only = query.shards()?;
     let is_wanted = |_, shard| only.as_ref().is_none_or(|it| it.contains(&shard));
     Ok(json(&list(&site, is_wanted, query.limit()?).await?))
 }
 
-async fn of_cluster(State(site): Site, query: Query) -> Routed {
+pub(crate) async fn of_cluster(State(site): Site, query: Query) -> Routed {
     let own =
         |shards: BTreeSet<u16>, limit| list(&site, move |_, shard| shards.contains(&shard), limit);
     Ok(json(&collect(&site, (PART, None), query.limit()?, own).await?))

@@ -1,35 +1,28 @@
 //! Adds and removes the receivers of a merchant's shares. WeChat Pay keeps the list, and the log
 //! records who requested each change.
 
-use super::access::{Access, Table};
-use super::api::{AddReceiverRequest, Done, RemoveReceiverRequest};
-use super::approvals::{Approvals, Moment, in_effect, pending};
-use super::request::{Json, Refusal, Routed, json, label, mch_id, wait};
-use super::routes::{Context, Operator, Site};
-use super::{accounts, settings};
+use crate::api::{AddReceiverRequest, Done, RemoveReceiverRequest};
 use crate::channel::wechatpay::receivers::{RELATIONS, ReceiverChange, ReceiverDetails};
 use crate::channel::{AccountCall, wechatpay};
 use crate::engine::settings::{Change, Kind, Owner};
+use crate::shared::approvals::{Approvals, Moment, in_effect, pending};
+use crate::shared::request::{Json, Refusal, Routed, json, label, mch_id, wait};
+use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use protocol::id::{MchId, ShortText};
 use protocol::message::Receiver;
 
 /// By merchant and receiver.
-pub(super) type ReceiverApprovals = Approvals<(MchId, String), Request>;
+pub(crate) type ReceiverApprovals = Approvals<(MchId, String), Request>;
 
 #[derive(Clone, PartialEq)]
-pub(super) struct Request {
+pub(crate) struct Request {
     mch_id: MchId,
     account: String,
     change: ReceiverChange,
 }
 
-pub(super) fn routes(table: Table) -> Table {
-    let table = table.post("/v1/merchant/receiver/add", Access::Decide, add);
-    table.post("/v1/merchant/receiver/remove", Access::Merchants, remove)
-}
-
-async fn add(
+pub(crate) async fn add(
     State(site): Site,
     Extension(operator): Operator,
     Json(body): Json<AddReceiverRequest>,
@@ -37,7 +30,7 @@ async fn add(
     let change = ReceiverChange { details: Some(details(&body)?), receiver: body.receiver };
     let request = Request::new(&site, &body.mch, change).await?;
     let mut operators = [operator, ShortText::EMPTY];
-    if accounts::policy(&settings::read(&site, Owner::CLUSTER).await?).account_approval {
+    if super::policy(&settings::read(&site, Owner::CLUSTER).await?).account_approval {
         let proposal = ((request.mch_id, request.change.receiver.clone()), request.clone());
         match site.receiver_approvals.submit(proposal, operator, &Moment::at(&site))? {
             Some(first) => operators = [first, operator],
@@ -48,7 +41,7 @@ async fn add(
 }
 
 /// A removal sends money nowhere and may be urgent, so it never waits for approval.
-async fn remove(
+pub(crate) async fn remove(
     State(site): Site,
     Extension(operator): Operator,
     Json(RemoveReceiverRequest { mch, receiver }): Json<RemoveReceiverRequest>,

@@ -1,7 +1,7 @@
 //! Which proposals can be approved. `tests/it/proposals.rs` has the rest.
 
+use crate::auth::session::now_ms;
 use crate::engine::settings::{Change, Kind};
-use crate::session::now_ms;
 use crate::testing::site;
 use serde_json::{Value, json};
 

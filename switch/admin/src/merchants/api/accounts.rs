@@ -1,6 +1,6 @@
 //! Receiving accounts and their proposals.
 
-use super::Listed;
+use crate::api::Listed;
 use serde::{Deserialize, Serialize};
 
 /// The most merchants that a response names as having an account.
@@ -71,4 +71,77 @@ pub struct RejectAccountRequest {
     pub service: String,
     /// The proposed account.
     pub account: String,
+}
+
+/// `POST /v1/account` and `/v1/account/propose`: the provider account that receives payments.
+#[derive(Clone, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct AccountRequest {
+    /// Set the account of this merchant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mch: Option<String>,
+    /// Set the default account for this shard's merchants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard: Option<u16>,
+    /// Kind of the provider.
+    pub service: String,
+    /// The account; empty: none.
+    pub account: String,
+    /// The request is rejected unless this is the account being replaced; empty: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old: Option<String>,
+    /// The seller's authorisation, for an Alipay account `APP_ID/SELLER_ID`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app_auth_token: Option<String>,
+    /// Instead of the token: the code from Alipay's redirect, which is exchanged for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app_auth_code: Option<String>,
+}
+
+/// `GET` and `POST /v1/policy`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Policy {
+    /// Changing a receiving account takes two operators.
+    pub account_approval: bool,
+}
+
+/// A seller's token, with which `payswitch reconcile` downloads the seller's bill.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct WrappedGrant {
+    /// `APP_ID/SELLER_ID`.
+    pub account: String,
+    /// Whether new payments use this account.
+    pub current: bool,
+    /// Encrypted with the key-encryption key, in hexadecimal.
+    pub wrapped: String,
+}
+
+/// `POST /v1/merchant/receiver/add`.
+#[derive(Clone, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct AddReceiverRequest {
+    /// The merchant whose WeChat Pay account pays the shares.
+    pub mch: String,
+    /// `TYPE:ACCOUNT`, as in a share.
+    pub receiver: String,
+    /// WeChat Pay's `relation_type`, such as `STORE`.
+    pub relation: String,
+    /// The receiver's legal name; required for `MERCHANT_ID`. It is not stored.
+    pub name: Option<String>,
+}
+
+/// `POST /v1/merchant/receiver/remove`.
+#[derive(Clone, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RemoveReceiverRequest {
+    /// The merchant whose WeChat Pay account pays the shares.
+    pub mch: String,
+    /// `TYPE:ACCOUNT`, as in a share.
+    pub receiver: String,
 }

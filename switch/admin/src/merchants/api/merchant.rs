@@ -1,6 +1,6 @@
 //! Bodies about merchants and their limits.
 
-use super::ErrorDetail;
+use crate::api::ErrorDetail;
 use crate::config::Problem;
 use crate::config::merchants::{
     AmountsSpec, KindSpec, LimitsSpec, MerchantSpec, StatusSpec, format_range, parse_currency,
@@ -8,6 +8,7 @@ use crate::config::merchants::{
 };
 use crate::engine::merchant::{LimitsChange, Merchant};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The most merchants on a page.
 pub const MERCHANTS_MAX: usize = 1_000;
@@ -322,4 +323,21 @@ impl LimitRequest {
         };
         if problems.is_empty() { Ok(change) } else { Err(problems) }
     }
+}
+
+/// `POST /v1/merchants/names`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NamesRequest {
+    /// At most 1,000 merchant IDs.
+    pub ids: Vec<String>,
+}
+
+/// The response to a [`NamesRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct MerchantNames {
+    /// By merchant ID; empty if it has no name. Unknown merchants are omitted.
+    pub names: BTreeMap<String, String>,
 }

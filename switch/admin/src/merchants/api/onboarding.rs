@@ -1,5 +1,4 @@
-//! Bodies about new merchants, API tokens and the approval of accounts. Those that hold secrets
-//! have no `Debug`.
+//! Bodies about new merchants and API tokens. Those that hold secrets have no `Debug`.
 
 use crate::config::merchants::{KeySpec, LimitsSpec, StatusSpec};
 use serde::{Deserialize, Serialize};
@@ -150,23 +149,4 @@ pub struct TokenView {
     pub created_by: String,
     /// When, Unix milliseconds.
     pub created_ms: u64,
-}
-
-/// `GET` and `POST /v1/policy`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct Policy {
-    /// Changing a receiving account takes two operators.
-    pub account_approval: bool,
-}
-
-/// The result of a request that may need a second operator.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Approval {
-    /// The result, as text.
-    pub done: String,
-    /// Nothing has changed yet: a second operator must send the same request.
-    pub pending: bool,
 }

@@ -1,6 +1,6 @@
 //! What an HTTP API server relays for a merchant. `openapi.json` describes the fields.
 
-use super::CreateCodeRequest;
+use crate::api::CreateCodeRequest;
 use serde::Deserialize;
 
 /// `POST /v1/shops/{mch_id}`: an operation of the merchants' API for codes and stores.

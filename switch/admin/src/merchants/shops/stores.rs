@@ -7,8 +7,8 @@ use super::{Plan, conflict, reused, revoked};
 use crate::engine::Ground;
 use crate::engine::settings::stores::{self, Command, Error, Store};
 use crate::engine::settings::{Change, Kind, Settings};
-use crate::request::{self, Refusal};
 use crate::secret::Kek;
+use crate::shared::request::{self, Refusal};
 use serde_json::{Value, json};
 use switch_base::hex;
 use switch_base::merchants::StoreSecret;
@@ -99,6 +99,6 @@ fn view(Store { name, created_ms, issued_ms }: Store<'_>) -> Value {
 fn refusal(error: Error) -> Refusal {
     match error {
         Error::Exists => reused(&error.to_string()),
-        _ => crate::stores::rejection(error),
+        _ => crate::merchants::stores::rejection(error),
     }
 }

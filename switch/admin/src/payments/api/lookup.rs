@@ -1,6 +1,6 @@
 //! The answer to a lookup by any number.
 
-use super::{Listed, SilentLeader};
+use crate::api::{Listed, SilentLeader};
 use serde::{Deserialize, Serialize};
 
 /// The most payments that a lookup lists.

@@ -1,7 +1,7 @@
 //! The story of a payment: what command line and console tell about it. Its sentences hold no
 //! times, which each reader shows in its own zone.
 
-use super::{InDoubt, SilentLeader};
+use crate::api::{InDoubt, Said, SilentLeader};
 use serde::{Deserialize, Serialize};
 
 /// The part of [`super::Explain`] that a site of an earlier version leaves out.
@@ -164,7 +164,7 @@ pub struct StoryEvent {
     pub delivery: Delivery,
     /// Recent requests to the stored webhook, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub attempts: Vec<super::WebhookAttemptView>,
+    pub attempts: Vec<crate::api::WebhookAttemptView>,
     /// The next retry, Unix milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_retry_ms: Option<u64>,
@@ -187,4 +187,97 @@ pub enum Delivery {
     Dropped,
     /// The event is no longer pending, but the available records do not show its outcome.
     Unknown,
+}
+
+/// A payment's timeline.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Explain {
+    /// Merchant.
+    pub mch_id: String,
+    /// Order ID.
+    pub out_trade_no: String,
+    /// Transaction ID.
+    pub transaction_id: String,
+    /// Shard.
+    pub shard: u16,
+    /// State.
+    pub state: String,
+    /// The reason code for the state.
+    pub reason: String,
+    /// Requested amount, minor units.
+    pub amount: i64,
+    /// Currency.
+    pub currency: String,
+    /// Amount refunded, minor units.
+    pub refunded: i64,
+    /// Amount reserved by pending refunds, minor units.
+    pub reserved: i64,
+    /// The latest evidence of whether the newest attempt moved money.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub said: Option<Said>,
+    /// Set if the order was closed before its payment request arrived. Until this time (Unix
+    /// milliseconds), a request that was signed before the close gets CLOSED.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shut_until_ms: Option<u64>,
+    /// Free text: tags, refund reasons and operators' notes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub texts: Vec<ExplainText>,
+    /// Records of the payment, in log order.
+    pub records: Vec<ExplainRecord>,
+    /// The payment's earliest records are no longer in the log. Its state is still complete.
+    #[serde(default)]
+    pub beginning_gone: bool,
+    /// Only the parts of the log around the payment's timestamps were searched for records.
+    #[serde(default)]
+    pub excerpt: bool,
+    /// Recent provider responses that this site received for the payment, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub answers: Vec<ServiceAnswer>,
+    /// The payment's attempts, refunds and events, with explanations.
+    #[serde(flatten)]
+    pub story: Story,
+}
+
+/// A provider's response, with its original code and message.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ServiceAnswer {
+    /// When the response arrived, Unix milliseconds.
+    pub at_ms: u64,
+    /// The channel's name.
+    pub channel: String,
+    /// The call, the HTTP status, and the provider's code, message and request ID.
+    pub text: String,
+}
+
+/// A text about a payment.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ExplainText {
+    /// `tag`, `reason` or `note`.
+    pub kind: String,
+    /// The tag's name, the refund ID, or the operator.
+    pub of: String,
+    /// As it was written, control characters included.
+    pub text: String,
+}
+
+/// One record of a timeline.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ExplainRecord {
+    /// Log index of its block.
+    pub index: u64,
+    /// Raft term.
+    pub term: u64,
+    /// Unix milliseconds, as the leader stamped it.
+    pub at_ms: u64,
+    /// Kind.
+    pub kind: String,
+    /// Its content, as text.
+    pub text: String,
+    /// An explanation of the record.
+    #[serde(default)]
+    pub sentence: String,
 }

@@ -115,7 +115,7 @@ fn enforcing_takes_two_operators_who_know_the_list_and_whose_keys_no_site_holds(
 fn a_recovery_does_not_revive_passkeys() {
     let site = new_cluster(0);
     let [ann, lee] = ["admin", "admin-2"].map(|name| User::at(&site, Port::Certificate(name)));
-    let key = crate::passkey::tests::Device::new().public_key();
+    let key = crate::auth::passkey::tests::Device::new().public_key();
     let add = json!({ "name": "admin", "role": "operator", "add_key": key });
     assert_eq!([&ann, &lee].map(|it| it.post("/v1/staff", &add).status), [202, 200]);
     lee.post("/v1/staff/disable", &json!({ "name": "admin" }));

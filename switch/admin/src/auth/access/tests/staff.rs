@@ -1,7 +1,7 @@
 //! The staff list as callers meet it.
 
 use super::*;
-use crate::passkey::tests::Device;
+use crate::auth::passkey::tests::Device;
 use std::time::Duration;
 
 fn operators(site: &Site) -> [User<'_>; 2] {

@@ -1,0 +1,15 @@
+//! The feature's request and response bodies.
+
+mod drain;
+mod kek;
+mod restore;
+mod route;
+mod shards;
+mod status;
+
+pub use drain::*;
+pub use kek::*;
+pub use restore::*;
+pub use route::*;
+pub use shards::*;
+pub use status::*;

@@ -1,0 +1,102 @@
+//! Readiness, status, alarms and metrics, for probes and the first page of the console.
+
+use super::Work;
+use super::live::Sample;
+use crate::api::{RaisedAlarm, SiteState, Status};
+use crate::clock;
+use crate::metrics::alarms::Alarm;
+use crate::shared::Site;
+use crate::shared::neighbours::Other;
+use crate::shared::request::{JSON, Query, Refusal, Routed, TEXT, json};
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+
+const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// All sites, as seen from the responding site.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct Live {
+    own: Sample,
+    others: Vec<Other>,
+}
+
+pub(crate) async fn ready(State(site): Site, query: Query) -> Routed {
+    let work = match query.optional("for")?.as_deref() {
+        None | Some("payments") => Work::Payments,
+        Some("queries") => Work::Queries,
+        Some("liveness") => Work::Liveness,
+        Some(_) => return Err(Refusal::bad_request("for: expected payments, queries or liveness")),
+    };
+    let (status, text) = match site.control.ready(work) {
+        Ok(()) => (StatusCode::OK, "ready\n".to_owned()),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
+    };
+    Ok((status, [(CONTENT_TYPE, TEXT)], text).into_response())
+}
+
+pub(crate) async fn status(State(site): Site) -> Response {
+    json(&site.live.status())
+}
+
+/// Lists this site's alarms, then those of the other sites. A site that is there and does not tell
+/// its alarms gets a line of its own, because silence would pass for health.
+pub(crate) async fn alarms(State(site): Site) -> Response {
+    let Status { site: own, alarms, sites, .. } = site.live.status();
+    let mut all = alarms.unwrap_or_default();
+    let mut answers = site.neighbours.ask("/status").await;
+    for other in sites.iter().filter(|other| other.site != own) {
+        let at = answers.iter().position(|answer| answer.site == other.site);
+        let theirs = match alarms_of(at.map(|at| answers.swap_remove(at))) {
+            Ok(theirs) => theirs,
+            Err(_) if matches!(other.state, SiteState::Away | SiteState::NoMember) => continue,
+            Err(why) => vec![RaisedAlarm {
+                name: Alarm::SiteSilent.row().name.to_owned(),
+                severity: "ticket".to_owned(),
+                text: format!("cannot fetch the alarms of site {} ({why})", other.site),
+                since_ms: clock::now().wall_us / 1000,
+                command: "payswitch check".to_owned(),
+                ..RaisedAlarm::default()
+            }],
+        };
+        for alarm in theirs {
+            if !all.iter().any(|known| known.text == alarm.text) {
+                all.push(alarm);
+            }
+        }
+    }
+    json(&all)
+}
+
+/// The alarms in another site's answer to `GET /status`, or why there are none.
+fn alarms_of(answer: Option<Other>) -> Result<Vec<RaisedAlarm>, String> {
+    let answer = answer.ok_or("its [[sites]] entry has no `admin`")?;
+    let status = answer.sample.ok_or(answer.why.unwrap_or_default())?;
+    let status: Status = serde_json::from_value(status).map_err(|error| error.to_string())?;
+    status.alarms.ok_or_else(|| "it runs an older version".to_owned())
+}
+
+pub(crate) async fn metrics(State(site): Site) -> Response {
+    let mut text = String::with_capacity(64 << 10);
+    site.control.render_metrics(&mut text);
+    ([(CONTENT_TYPE, METRICS)], text).into_response()
+}
+
+pub(crate) async fn live(State(site): Site, query: Query) -> Routed {
+    let since = query.since()?;
+    let respond = async {
+        let others = site.neighbours.ask(&format!("/v1/sample?since={since}")).await;
+        let live = Live { own: site.live.sample(since), others };
+        // Texts and numbers always serialise.
+        bytes::Bytes::from(serde_json::to_vec(&live).unwrap_or_default())
+    };
+    let body = site.live.polls.share(since, respond).await;
+    Ok(([(CONTENT_TYPE, JSON)], body).into_response())
+}
+
+pub(crate) async fn sample(State(site): Site, query: Query) -> Routed {
+    Ok(json(&site.live.sample(query.since()?)))
+}

@@ -1,0 +1,39 @@
+//! Changes the shards' leaders, members and format level.
+
+use crate::api::{MemberRequest, MemberStep, RaiseRequest, TransferRequest};
+use crate::engine::input::AdminCommand;
+use crate::shared::command::{Command, done};
+use crate::shared::request::{Json, Refusal, Routed, json, site_number, wait};
+use crate::shared::{Operator, Site};
+use axum::extract::{Extension, State};
+
+pub(crate) async fn transfer(
+    State(site): Site,
+    Json(TransferRequest { shard, site: to }): Json<TransferRequest>,
+) -> Routed {
+    done(site.control.transfer(shard, to)).await
+}
+
+impl Command for MemberRequest {
+    fn command(self) -> Result<AdminCommand, Refusal> {
+        let MemberRequest { site, member } = self;
+        Ok(AdminCommand::SetMember { site: site_number(site)?, member })
+    }
+}
+
+pub(crate) async fn member_step(
+    State(site): Site,
+    Extension(operator): Operator,
+    Json(MemberStep { shard, site: number, member }): Json<MemberStep>,
+) -> Routed {
+    let step = site.control.seek_member(operator, shard, number, member);
+    Ok(json(&wait(step).await?))
+}
+
+pub(crate) async fn raise_level(
+    State(site): Site,
+    Extension(operator): Operator,
+    Json(RaiseRequest {}): Json<RaiseRequest>,
+) -> Routed {
+    done(site.control.raise_level(operator)).await
+}

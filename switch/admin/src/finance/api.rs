@@ -1,0 +1,7 @@
+//! The feature's request and response bodies.
+
+mod bills;
+mod statement;
+
+pub use bills::*;
+pub use statement::*;

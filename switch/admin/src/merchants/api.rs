@@ -1,0 +1,21 @@
+//! The feature's request and response bodies.
+
+mod accounts;
+mod codes;
+mod links;
+mod merchant;
+mod onboarding;
+mod risk;
+mod shops;
+mod stores;
+mod webhooks;
+
+pub use accounts::*;
+pub use codes::*;
+pub use links::*;
+pub use merchant::*;
+pub use onboarding::*;
+pub use risk::*;
+pub use shops::ShopCommand;
+pub use stores::*;
+pub use webhooks::*;

@@ -1,0 +1,79 @@
+//! Merchants: their limits, credentials, receiving accounts, codes, stores and links.
+//!
+//! It changes merchants' entries and settings, and the policy for accounts. It moves no money.
+
+pub(crate) mod accounts;
+pub(crate) mod api;
+pub(crate) mod codes;
+pub(crate) mod links;
+pub(crate) mod names;
+pub(crate) mod onboarding;
+#[cfg(test)]
+pub(crate) mod openapi;
+pub(crate) mod registry;
+pub(crate) mod risk;
+pub(crate) mod shops;
+pub(crate) mod stores;
+pub(crate) mod tokens;
+pub(crate) mod webhooks;
+
+use crate::api::{MerchantInUse, MerchantPage};
+use crate::channel::AccountCall;
+use crate::config::merchants::StatusSpec;
+use crate::control::Answer;
+use crate::engine::merchant::Merchant;
+use crate::engine::settings::{Owner, Settings};
+use protocol::id::{MchId, ShortText};
+
+/// What the merchants' routes need from the running node.
+pub trait MerchantControl {
+    /// A merchant as this site knows it.
+    fn merchant(&self, mch_id: MchId) -> Answer<Merchant>;
+
+    /// A merchant with its accounts and today's use, as this site knows it.
+    fn merchant_in_use(&self, mch_id: MchId) -> Answer<MerchantInUse>;
+
+    /// A page of merchants, as this site knows them.
+    fn merchants(&self, search: MerchantSearch) -> Answer<MerchantPage>;
+
+    /// The names of those merchants that this site knows; empty if one has none.
+    fn merchant_names(&self, ids: Vec<MchId>) -> Answer<Vec<(MchId, String)>>;
+
+    /// An owner's own account at a provider, as this site knows it; empty: none.
+    fn own_account(&self, owner: Owner, service: ShortText) -> Answer<String>;
+
+    /// The merchants that have this account as their own, up to `limit` from each shard.
+    fn account_holders(
+        &self,
+        service: ShortText,
+        account: &str,
+        limit: usize,
+    ) -> Answer<Vec<MchId>>;
+
+    /// Identifies the newest restore or forced quorum; 0: there was none.
+    fn newest_restore(&self) -> Answer<u64>;
+
+    /// The settings of every owner that may have a proposed account, as this site knows them.
+    fn settings_with_proposals(&self) -> Answer<Vec<(Owner, Settings)>>;
+
+    /// Sends a request about an account to its provider.
+    fn call_account(&self, account: &str, call: AccountCall) -> Answer<String>;
+
+    /// The delivery of a merchant's events. Only the leader knows attempts and retries.
+    fn webhook_state(&self, mch_id: MchId) -> Answer<crate::engine::WebhookState>;
+}
+
+/// Which merchants are listed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MerchantSearch {
+    /// Part of the id, the name or an own account, in any case; may be empty.
+    pub text: String,
+    /// The text must match in full.
+    pub exact: bool,
+    /// Only those with this status.
+    pub status: Option<StatusSpec>,
+    /// Only those whose id follows this one.
+    pub after: Option<MchId>,
+    /// At most so many; from 1.
+    pub limit: usize,
+}

@@ -1,0 +1,15 @@
+//! The feature's request and response bodies.
+
+mod actions;
+mod doubt;
+mod events;
+mod lookup;
+mod refunds;
+mod story;
+
+pub use actions::*;
+pub use doubt::*;
+pub use events::*;
+pub use lookup::*;
+pub use refunds::*;
+pub use story::*;

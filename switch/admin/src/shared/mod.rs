@@ -1,0 +1,53 @@
+//! What all features use: request parsing, commands, settings, approvals and calls to other sites.
+//!
+//! It has no route. `Context` holds the features' state, and each feature changes only its own.
+
+pub(crate) mod approvals;
+pub(crate) mod command;
+pub(crate) mod lists;
+pub(crate) mod neighbours;
+pub(crate) mod relay;
+pub mod request;
+pub(crate) mod settings;
+
+use crate::auth::login::Logins;
+use crate::auth::staff::Staff;
+use crate::cluster::live::Live;
+use crate::control::Control;
+use crate::finance::books::Books;
+use crate::finance::statement::ChannelKinds;
+use crate::merchants::accounts::{self, auth_codes, receivers};
+use crate::merchants::shops;
+use crate::payments::decisions::Proposals;
+use crate::payments::returned::ReturnedApprovals;
+use crate::secret::Kek;
+use axum::extract::{Extension, State};
+use neighbours::Neighbours;
+use protocol::id::ShortText;
+use std::sync::{Arc, Mutex};
+
+/// The state that the handlers share.
+pub(crate) struct Context {
+    pub(crate) control: Arc<dyn Control>,
+    pub(crate) books: Books,
+    pub(crate) live: Arc<Live>,
+    pub(crate) neighbours: Neighbours,
+    pub(crate) logins: Logins,
+    pub(crate) returned_approvals: ReturnedApprovals,
+    pub(crate) staff: Staff,
+    /// The sites that never lead.
+    pub(crate) witnesses: Vec<u64>,
+    pub(crate) channel_kinds: ChannelKinds,
+    pub(crate) kek: Arc<Kek>,
+    pub(crate) checkout_url: Option<crate::config::checkout::CheckoutUrl>,
+    pub(crate) shop_rates: shops::Rates,
+    pub(crate) link_key: Option<std::path::PathBuf>,
+    pub(crate) proposals: Mutex<Proposals>,
+    pub(crate) account_approvals: accounts::AccountApprovals,
+    pub(crate) receiver_approvals: receivers::ReceiverApprovals,
+    pub(crate) exchanges: auth_codes::Exchanges,
+}
+
+pub(crate) type Site = State<Arc<Context>>;
+/// The operator's name, for the routes that change something.
+pub(crate) type Operator = Extension<ShortText>;
