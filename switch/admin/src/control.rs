@@ -12,7 +12,7 @@ use crate::finance::FinanceControl;
 use crate::merchants::MerchantControl;
 use crate::metrics::Metrics;
 use crate::payments::PaymentControl;
-use protocol::id::{MchId, ShortText};
+use protocol::id::ShortText;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -52,9 +52,6 @@ pub trait Control:
     /// Executes a command through the log. The answer describes the effect and comes when the
     /// command's record is durable.
     fn command(&self, operator: ShortText, command: AdminCommand) -> Answer<String>;
-
-    /// The error to answer with if the request belongs to the site that leads the merchant's shard.
-    fn led_elsewhere(&self, mch_id: MchId) -> Option<ControlError>;
 }
 
 /// An answer that comes later. A dropped sender means that the node stops.

@@ -47,10 +47,6 @@ fn now<T>(value: Result<T, ControlError>) -> Answer<T> {
 }
 
 impl Control for StubNode {
-    fn led_elsewhere(&self, mch_id: MchId) -> Option<ControlError> {
-        (mch_id.as_str() == "M2").then_some(ControlError::NotLeader { leader: 2 })
-    }
-
     fn metrics(&self) -> &Metrics {
         self.metrics.get_or_init(|| Metrics::sized(1, 12, ["wallet".to_owned()]))
     }
@@ -78,7 +74,8 @@ impl Control for StubNode {
     }
 
     fn check_leads(&self, owner: Owner) -> Result<(), ControlError> {
-        owner.mch_id().and_then(|mch_id| self.led_elsewhere(mch_id)).map_or(Ok(()), Err)
+        let is_elsewhere = owner.mch_id().is_some_and(|mch_id| mch_id.as_str() == "M2");
+        if is_elsewhere { Err(ControlError::NotLeader { leader: 2 }) } else { Ok(()) }
     }
 
     fn command(&self, operator: ShortText, command: AdminCommand) -> Answer<String> {

@@ -518,10 +518,6 @@ impl Control for NodeControl {
         })
     }
 
-    fn led_elsewhere(&self, mch_id: MchId) -> Option<ControlError> {
-        self.elsewhere(mch_id.shard(self.shards))
-    }
-
     fn reloaded_sites(&self) -> Option<Arc<[SiteConfig]>> {
         self.reloaded_sites.lock().ok()?.clone()
     }

@@ -12,6 +12,7 @@ use crate::control::{Answer, Control, ControlError};
 use crate::engine::Existing;
 use crate::engine::input::AdminCommand;
 use crate::engine::merchant::Merchant;
+use crate::engine::settings::Owner;
 use crate::engine::text::Note;
 use crate::payments::number::words;
 use crate::shared::command::{Command, command, execute};
@@ -56,8 +57,8 @@ pub(crate) async fn show(
 ) -> Routed {
     let id = query.required("mch")?;
     if caller.session.is_some()
-        && let Some(elsewhere @ ControlError::NotLeader { .. }) =
-            site.control.led_elsewhere(mch_id(&id)?)
+        && let Err(elsewhere @ ControlError::NotLeader { .. }) =
+            site.control.check_leads(Owner::Merchant(mch_id(&id)?))
     {
         return Err(elsewhere.into());
     }

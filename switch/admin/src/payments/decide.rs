@@ -6,6 +6,7 @@ use crate::api::{AskRequest, DecideRequest, Done, InDoubt, Proposed, StaffRole};
 use crate::auth::access::Caller;
 use crate::clock;
 use crate::engine::input::{AdminCommand, Word};
+use crate::engine::settings::Owner;
 use crate::engine::text::Note;
 use crate::shared::approvals::{Moment, PROPOSAL_LIFE};
 use crate::shared::command::{command, done};
@@ -84,9 +85,7 @@ async fn weigh(
     };
     let (word, note) = (word(request)?, note(&request.note)?);
     // Proposals are local to a site, so both operators must send theirs to the shard's leader.
-    if let Some(elsewhere) = site.control.led_elsewhere(matter.mch_id) {
-        return Err(elsewhere.into());
-    }
+    site.control.check_leads(Owner::Merchant(matter.mch_id))?;
     let outlook = wait(site.control.command(operator, weighed(matter, word, note))).await?;
     let moment = Moment::at(site);
     proposals(site).review(&matter, |first| moment.counts(first.operator, first.expires));

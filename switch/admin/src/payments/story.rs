@@ -4,6 +4,7 @@ use super::books_search;
 use crate::api::{Explain, ExplainText, ServiceAnswer, SilentLeader, percent_encode};
 use crate::client::ClientError;
 use crate::control::ControlError;
+use crate::engine::settings::Owner;
 use crate::shared::lists::silent;
 use crate::shared::request::{Query, Refusal, Routed, json, mch_id, out_trade_no, wait};
 use crate::shared::{Context, Site};
@@ -20,18 +21,16 @@ const TAGS_MAX: Duration = Duration::from_secs(2);
 /// Only the leader answers.
 pub(crate) async fn explain(State(site): Site, query: Query) -> Routed {
     let (mch_id, out_trade_no) = names(&query)?;
-    if let Some(elsewhere) = site.control.led_elsewhere(mch_id) {
-        return Err(elsewhere.into());
-    }
+    site.control.check_leads(Owner::Merchant(mch_id))?;
     Ok(json(&told(&site, mch_id, out_trade_no).await?))
 }
 
 /// Any site answers: with the leader's story, or else with its own and the remark that it may lag.
 pub(crate) async fn story(State(site): Site, query: Query) -> Routed {
     let (mch_id, out_trade_no) = names(&query)?;
-    let silent = match site.control.led_elsewhere(mch_id) {
-        None => None,
-        Some(ControlError::NotLeader { leader }) => {
+    let silent = match site.control.check_leads(Owner::Merchant(mch_id)) {
+        Ok(()) => None,
+        Err(ControlError::NotLeader { leader }) => {
             let number = percent_encode(out_trade_no.as_str());
             let path = format!("/v1/explain?mch={mch_id}&out_trade_no={number}");
             match site.neighbours.get::<Explain>(leader, &path, LEADER_MAX).await {
@@ -42,7 +41,7 @@ pub(crate) async fn story(State(site): Site, query: Query) -> Routed {
                 Err(error) => Some(silent(leader, &error)),
             }
         }
-        Some(_) => Some(SilentLeader::none()),
+        Err(_) => Some(SilentLeader::none()),
     };
     match (told(&site, mch_id, out_trade_no).await, silent) {
         // A copy that may be cut off must not say that a payment never came.
