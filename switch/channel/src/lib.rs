@@ -34,10 +34,12 @@ pub use notice::{Notice, NoticeReply, operation, spelled};
 pub use switch_contract::Contract;
 
 use protocol::code::Method;
+use serde::Serialize;
 use switch_contract::ACCOUNT_MAX;
 use switch_contract::payer::PayerDetails;
 
-/// Every payment service that is reached over HTTP.
+/// Every payment service that is reached over HTTP. The configuration, the console, the checkout
+/// and reconciliation all read this table.
 pub const SERVICES: &[&Service] =
     &[&wechatpay::SERVICE, &alipay::SERVICE, &http::SERVICE, &unionpay::SERVICE];
 
@@ -45,6 +47,10 @@ pub const SERVICES: &[&Service] =
 pub struct Service {
     /// `kind` of a `[[channels]]` entry.
     pub kind: &'static str,
+    /// How people know it; `None` if it is no particular provider.
+    pub brand: Option<Brand>,
+    /// The layout of its daily bills, if it has any.
+    pub bill: Option<&'static bill::Layout>,
     /// Its ways to charge.
     pub products: &'static [&'static Product],
     /// Its templates for `payswitch init`.
@@ -57,6 +63,32 @@ pub struct Service {
     pub load: fn(&'static Product, &KeysFile<'_>) -> Result<Loaded, FileError>,
     /// Writes the reply to a notice: its acknowledgement, or a refusal with this status and reason.
     pub notice_reply: fn(Result<(), (u16, &str)>) -> NoticeReply,
+}
+
+/// What the pages show of a provider. Each text is in English and in Simplified Chinese.
+#[derive(Serialize)]
+pub struct Brand {
+    /// Its name for staff.
+    pub name: [&'static str; 2],
+    /// The format of an account.
+    pub account_hint: [&'static str; 2],
+    /// Set if payers pay with its app.
+    pub wallet: Option<Wallet>,
+}
+
+/// A wallet on the checkout page.
+#[derive(Serialize)]
+pub struct Wallet {
+    /// Its name on the button.
+    pub name: [&'static str; 2],
+    /// The app that scans its codes.
+    pub app: [&'static str; 2],
+    /// A CSS colour, on which white text is legible.
+    pub colour: &'static str,
+    /// An SVG path in a square of 24 units; `None`: a bank card.
+    pub icon: Option<&'static str>,
+    /// Whether it can close an order that nobody has scanned, so the payer can change wallets.
+    pub closes_unscanned: bool,
 }
 
 /// One way to charge at a payment service, selected by `kind` and `product` of a `[[channels]]`
@@ -110,6 +142,11 @@ pub fn service(kind: &str) -> Option<&'static Service> {
     SERVICES.iter().copied().find(|service| service.kind == kind)
 }
 
+/// Every service that has a brand, with its `kind`.
+pub fn brands() -> impl Iterator<Item = (&'static str, &'static Brand)> {
+    SERVICES.iter().filter_map(|service| Some((service.kind, service.brand.as_ref()?)))
+}
+
 /// Every product of every service.
 pub fn products() -> impl Iterator<Item = &'static Product> {
     SERVICES.iter().flat_map(|service| service.products).copied().chain([&iso8583::PURCHASE])
@@ -150,5 +187,15 @@ mod tests {
         }
         assert_eq!(product("wechatpay", "refund"), None);
         assert_eq!(product("native", "code"), None);
+    }
+
+    /// The checkout finds a route's wallet by `kind`, and reconciliation a bill.
+    #[test]
+    fn a_service_uses_its_own_kind_throughout() {
+        for Service { kind, brand, bill, products, .. } in SERVICES {
+            let wallet = brand.as_ref().and_then(|it| it.wallet.as_ref()).map(|_| *kind);
+            assert!(products.iter().all(|it| (it.kind, it.wallet) == (*kind, wallet)), "{kind}");
+            assert!(bill.is_none_or(|layout| layout.kind == *kind), "{kind}");
+        }
     }
 }

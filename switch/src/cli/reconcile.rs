@@ -9,7 +9,7 @@ use crate::admin::finance::bills::acceptances::parse_note;
 use crate::bills::compare::{Ledger, Scope};
 use crate::bills::results::Results;
 use crate::bills::{self, Account, Accounts, Desk, Report, Trouble};
-use crate::channel::bill::{LAYOUTS, Layout, UTC_OFFSET_MIN};
+use crate::channel::bill::{Layout, UTC_OFFSET_MIN};
 use crate::clock;
 use crate::config::Config;
 use books::Day;
@@ -74,7 +74,7 @@ pub(super) struct ReconcileArgs {
 }
 
 fn service() -> impl TypedValueParser<Value = &'static Layout> {
-    let kinds = PossibleValuesParser::new(LAYOUTS.map(|layout| layout.kind));
+    let kinds = PossibleValuesParser::new(Layout::all().map(|layout| layout.kind));
     kinds.try_map(|kind| Layout::of(&kind).ok_or("unknown provider"))
 }
 

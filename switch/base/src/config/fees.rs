@@ -1,7 +1,7 @@
 //! `[[fees]]`: the agreed rates. Only `payswitch reconcile` reads them.
 
 use super::{Config, Problem};
-use crate::channel::bill::{LAYOUTS, Layout, Rate};
+use crate::channel::bill::{Layout, Rate};
 use crate::channel::is_account;
 use books::Day;
 use serde::Deserialize;
@@ -35,7 +35,8 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
             problems.push(Problem { key: format!("fees[{at}].{key}"), message: message.into() });
         };
         if Layout::of(&fee.service).is_none() {
-            report("service", &format!("allowed: {}", LAYOUTS.map(|it| it.kind).join(", ")));
+            let kinds = Vec::from_iter(Layout::all().map(|it| it.kind));
+            report("service", &format!("allowed: {}", kinds.join(", ")));
         } else if !is_account(&fee.service, &fee.account) {
             report("account", "not a valid account ID for this provider");
         }

@@ -14,7 +14,7 @@ use summary::Sums;
 /// Alipay's bills.
 pub static LAYOUT: Layout = Layout {
     kind: "alipay",
-    title: "Alipay",
+    title: super::NAME[0],
     early_ms: 0,
     is_marked_by: |line| {
         ["#支付宝", "支付宝交易号", "_业务明细"].iter().any(|it| line.contains(it))

@@ -22,8 +22,8 @@ mod yuan;
 
 use super::bill::Downloads;
 use super::{
-    Adapter, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark, Service,
-    ServiceCall, ServiceReply, Unproven, Unsent, Unverified, form,
+    Adapter, Brand, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark,
+    Service, ServiceCall, ServiceReply, Unproven, Unsent, Unverified, Wallet, form,
 };
 use crate::setup::Setup;
 use account::Account;
@@ -32,9 +32,23 @@ use std::collections::HashMap;
 use switch_contract::Rules;
 use switch_contract::payer::PayerDetails;
 
+const NAME: [&str; 2] = ["Alipay", "支付宝"];
+
 /// Alipay. An account is the `app_id` of a merchant's own application, or see [`sellers`].
 pub static SERVICE: Service = Service {
     kind: "alipay",
+    brand: Some(Brand {
+        name: NAME,
+        account_hint: ["APP_ID, or APP_ID/SELLER_ID", "APPID，或 APPID/商家 PID"],
+        wallet: Some(Wallet {
+            name: NAME,
+            app: NAME,
+            colour: "#1268e3",
+            icon: Some("M5 7h14M12 4v7M7 11h10c-2 6-6 9-10 8.5s-3-5 1-4.5 8 2.5 12 4"),
+            closes_unscanned: false,
+        }),
+    }),
+    bill: Some(&bill::LAYOUT),
     products: &[&CODE, &ORDER, &AGREEMENT],
     setup: Setup {
         entry: r#"access = ["https://openapi.alipay.com"]"#,

@@ -21,10 +21,6 @@ use std::borrow::Cow;
 use std::fmt::{self, Display};
 use std::io::{Read, Seek};
 
-/// Every service whose bills can be read.
-pub const LAYOUTS: [&Layout; 3] =
-    [&super::wechatpay::bill::LAYOUT, &super::alipay::bill::LAYOUT, &super::unionpay::bill::LAYOUT];
-
 /// The currency of all these bills.
 pub const CURRENCY: &str = "CNY";
 /// Their clock is Beijing's: minutes east of UTC.
@@ -33,7 +29,7 @@ pub const UTC_OFFSET_MIN: i16 = 8 * 60;
 /// How a service writes its bills.
 #[derive(Debug)]
 pub struct Layout {
-    /// The service's name in commands, and the `kind` of its channels if it has an adapter.
+    /// The service's `kind`.
     pub kind: &'static str,
     /// Its name for people.
     pub title: &'static str,
@@ -45,9 +41,14 @@ pub struct Layout {
 }
 
 impl Layout {
+    /// The layouts of all services that have bills.
+    pub fn all() -> impl Iterator<Item = &'static Self> {
+        super::SERVICES.iter().filter_map(|service| service.bill)
+    }
+
     /// The layout of the service with this name.
     pub fn of(kind: &str) -> Option<&'static Self> {
-        LAYOUTS.into_iter().find(|layout| layout.kind == kind)
+        super::service(kind)?.bill
     }
 
     /// When a bill's day begins, Unix milliseconds.
@@ -83,7 +84,7 @@ impl Layout {
     /// Refuses a line that marks the file as another service's.
     pub(super) fn check_is_not_anothers(&self, line: &str) -> Result<(), String> {
         let is_its = |other: &&Self| other.kind != self.kind && (other.is_marked_by)(line);
-        match LAYOUTS.into_iter().find(is_its) {
+        match Self::all().find(is_its) {
             Some(other) => Err(format!("this is a bill of {}, not of {}", other.title, self.title)),
             None => Ok(()),
         }

@@ -356,7 +356,8 @@ fn only_a_delivered_bill_may_be_empty() {
     let empty = [lines[0], lines[46], "`0,`0,`0,`0,`0,`0,`0"].join("\n");
     WECHATPAY.refuses(&empty, "the bill has no records");
     let expected = Expected { account: "1", day: Day(0), is_delivered: true };
-    let read = LAYOUTS[0].read(&mut Cursor::new(empty), &expected, &mut |_| panic!());
+    let read =
+        crate::wechatpay::bill::LAYOUT.read(&mut Cursor::new(empty), &expected, &mut |_| panic!());
     assert_eq!(read, Ok(Totals::default()));
 }
 

@@ -26,6 +26,8 @@ use switch_contract::payer::PayerDetails;
 /// Any service that answers the five calls.
 pub static SERVICE: Service = Service {
     kind: "http",
+    brand: None,
+    bill: None,
     products: &[&CHARGE, &IRREVERSIBLE_CHARGE, &ORDER, &IRREVERSIBLE_ORDER],
     setup: Setup {
         entry: r#"access = ["https://FILL_IN"]"#,

@@ -15,7 +15,7 @@ use summary::Sums;
 /// UnionPay's bills.
 pub static LAYOUT: Layout = Layout {
     kind: "unionpay",
-    title: "UnionPay",
+    title: super::NAME[0],
     early_ms: EARLY_S as u64 * 1_000,
     is_marked_by: |line| has_fields(line.as_bytes()) || Name::parse(line).is_some(),
     read,

@@ -18,8 +18,8 @@ mod tests;
 use super::bill::Downloads;
 use super::keys::SigningKey;
 use super::{
-    Adapter, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark, Service,
-    ServiceCall, ServiceReply, Unproven, Unsent, Unverified,
+    Adapter, Brand, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark,
+    Service, ServiceCall, ServiceReply, Unproven, Unsent, Unverified, Wallet,
 };
 use crate::setup::Setup;
 use authority::Authority;
@@ -29,9 +29,23 @@ use std::sync::Arc;
 use switch_contract::Rules;
 use switch_contract::payer::PayerDetails;
 
+const NAME: [&str; 2] = ["UnionPay", "银联"];
+
 /// UnionPay. An account is a merchant's `merId`.
 pub static SERVICE: Service = Service {
     kind: "unionpay",
+    brand: Some(Brand {
+        name: NAME,
+        account_hint: ["UnionPay merchant ID", "银联商户代码"],
+        wallet: Some(Wallet {
+            name: ["UnionPay", "云闪付"],
+            app: ["UnionPay", "云闪付"],
+            colour: "#d3202f",
+            icon: None,
+            closes_unscanned: false,
+        }),
+    }),
+    bill: Some(&bill::LAYOUT),
     products: &[&CODE, &ORDER],
     setup: Setup {
         entry: r#"access = ["https://gateway.95516.com"]"#,

@@ -9,7 +9,7 @@ use crate::bill::{CURRENCY, Entry, Expected, Fee, Kind, Layout, Refusal, Source,
 /// WeChat Pay's bills.
 pub static LAYOUT: Layout = Layout {
     kind: "wechatpay",
-    title: "WeChat Pay",
+    title: super::NAME[0],
     early_ms: 0,
     is_marked_by: |line| line.contains("微信订单号") || line.contains("微信支付业务单号"),
     read,

@@ -23,8 +23,8 @@ pub use request::certificates_request;
 use super::bill::Downloads;
 use super::keys::{KeyError, SealingKey, SigningKey};
 use super::{
-    Adapter, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark, Service,
-    ServiceCall, ServiceReply, Unproven, Unsent, Unverified,
+    Adapter, Brand, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark,
+    Service, ServiceCall, ServiceReply, Unproven, Unsent, Unverified, Wallet,
 };
 use crate::setup::Setup;
 use apps::Apps;
@@ -34,9 +34,25 @@ use std::sync::Arc;
 use switch_contract::Rules;
 use switch_contract::payer::PayerDetails;
 
+const NAME: [&str; 2] = ["WeChat Pay", "微信支付"];
+
 /// WeChat Pay.
 pub static SERVICE: Service = Service {
     kind: "wechatpay",
+    brand: Some(Brand {
+        name: NAME,
+        account_hint: ["MCHID, or MCHID/SUB_MCHID", "商户号，或 服务商商户号/子商户号"],
+        wallet: Some(Wallet {
+            name: NAME,
+            app: ["WeChat", "微信"],
+            colour: "#078743",
+            icon: Some(
+                "M18.5 7A8.5 7.2 0 1 0 7 17.3L6.5 20l3-1.6a8.5 7.2 0 0 0 11-7.4M8.5 11l2 3L20 8",
+            ),
+            closes_unscanned: true,
+        }),
+    }),
+    bill: Some(&bill::LAYOUT),
     products: &[&CODE, &ORDER],
     setup: Setup {
         entry: r#"access = ["https://api.mch.weixin.qq.com", "https://api2.mch.weixin.qq.com"]"#,

@@ -3,6 +3,7 @@
 use super::problems;
 use crate::api::{MerchantRow, PlatformStatement, UnbilledRow};
 use crate::channel::bill::{CURRENCY, yuan};
+use crate::channel::brands;
 use books::spreadsheet_cell;
 use std::str::FromStr;
 
@@ -79,12 +80,8 @@ fn billed_cells(
     MerchantRow { service, account, differs, sums, .. }: &MerchantRow,
     at: usize,
 ) -> String {
-    let provider = match service.as_str() {
-        "wechatpay" => ["WeChat Pay", "微信支付"][at],
-        "alipay" => ["Alipay", "支付宝"][at],
-        "unionpay" => ["UnionPay", "银联"][at],
-        other => other,
-    };
+    let brand = brands().find(|(kind, _)| kind == service);
+    let provider = brand.map_or(service.as_str(), |(_, brand)| brand.name[at]);
     let source = if *differs { ACCEPTED } else { BILL };
     let texts = [provider, account.as_str(), source[at], CURRENCY].map(spreadsheet_cell).join(",");
     let moved = [sums.paid, sums.refunded, sums.paid - sums.refunded].map(yuan).join(",");
