@@ -84,6 +84,7 @@ pub struct Wallet {
     /// The app that scans its codes.
     pub app: [&'static str; 2],
     /// A CSS colour, on which white text is legible.
+    #[serde(skip)]
     pub colour: &'static str,
     /// An SVG path in a square of 24 units; `None`: a bank card.
     pub icon: Option<&'static str>,

@@ -6,6 +6,7 @@
 #[cfg(test)]
 mod tests;
 
+use crate::channel::brands;
 use crate::shared::Context;
 use crate::shared::request::{TEXT, json};
 use axum::Router;
@@ -15,7 +16,9 @@ use axum::http::header::{
 };
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use protocol::message::WithoutH5;
 use protocol::money::Currency;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::{Arc, LazyLock};
@@ -37,7 +40,7 @@ macro_rules! files {
 
 /// Path, type and content.
 pub(super) const FILES: &[(&str, &str, &str)] = files! {
-    shared: address api csv dialog format language names page parts redraw words zh;
+    shared: address api csv dialog format language names page parts providers redraw words zh;
     auth: changes login passkey staff tabs;
     merchants: accounts codes links merchant merchants onboarding risk stores tokens webhook;
     payments: actions clues decide evidence export payment payments receipt refund
@@ -65,7 +68,8 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
 pub(super) fn files() -> Router<Arc<Context>> {
     let files = Router::new()
         .route("/", get(index))
-        .route("/assets/currencies.json", get(async || json(&*DECIMALS)));
+        .route("/assets/currencies.json", get(async || json(&*DECIMALS)))
+        .route("/assets/providers.json", get(providers));
     FILES.iter().fold(files, |files, &(path, kind, content)| {
         let headers = move || [(CONTENT_TYPE, kind), (X_CONTENT_TYPE_OPTIONS, "nosniff")];
         files.route(path, get(move || ready((headers(), content))))
@@ -79,6 +83,12 @@ static DECIMALS: LazyLock<BTreeMap<String, u8>> = LazyLock::new(|| {
     let codes = pairs.flat_map(|(a, b)| letters().filter_map(move |c| Currency::new([a, b, c])));
     codes.filter_map(|code| Some((code.to_string(), code.exponent()?))).collect()
 });
+
+async fn providers() -> Response {
+    let has_h5 = |kind| WithoutH5::WALLETS.contains(&kind);
+    let row = |(kind, brand)| json!({ "kind": kind, "brand": brand, "has_h5": has_h5(kind) });
+    json(&Vec::from_iter(brands().map(row)))
+}
 
 async fn index(headers: HeaderMap) -> Response {
     let wanted = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();

@@ -100,7 +100,8 @@ pub(crate) async fn switch_h5(
     let mut wallets = WithoutH5::WALLETS.to_vec();
     wallets.retain(|known| wallet.as_deref().is_none_or(|it| it == *known));
     if wallets.is_empty() {
-        return Err(Refusal::bad_request("wallet: expected wechatpay or alipay"));
+        let known = WithoutH5::WALLETS.join(" or ");
+        return Err(Refusal::bad_request(format!("wallet: expected {known}")));
     }
     let changes: Vec<_> = wallets.iter().map(|wallet| Change::h5(wallet, enabled)).collect();
     let owner = Owner::Merchant(mch_id(&mch)?);

@@ -4,7 +4,7 @@ use super::visit::Shop;
 use axum::http::HeaderMap;
 use axum::http::header::USER_AGENT;
 use protocol::code::Method;
-use protocol::message::WalletRoute;
+use protocol::message::{WalletRoute, WithoutH5};
 use serde::Serialize;
 
 pub(super) const WECHATPAY: &str = "wechatpay";
@@ -35,7 +35,7 @@ impl Device {
     pub(super) fn routes(self, shop: &Shop, has_oauth: bool) -> Vec<WalletRoute> {
         let works = |route: &WalletRoute| match (self, route.wallet.as_str(), route.method) {
             (Self::Desktop, _, Method::QrCode) | (Self::Alipay, ALIPAY, Method::QrCode) => true,
-            (Self::Phone, wallet @ (WECHATPAY | ALIPAY), Method::Wallet) => {
+            (Self::Phone, wallet, Method::Wallet) if WithoutH5::WALLETS.contains(&wallet) => {
                 shop.without_h5.wallets().all(|it| it != wallet)
             }
             // Only JSAPI works inside WeChat, and it needs an openid.

@@ -11,22 +11,33 @@ use axum::http::header::{ACCEPT_LANGUAGE, CACHE_CONTROL, CONTENT_SECURITY_POLICY
 use axum::response::{Html, IntoResponse, Response};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
+use switch_channel::{Wallet, brands};
 
 const DOCUMENT: &str = include_str!("page/index.html");
-const STYLE: &str = include_str!("page/checkout.css");
 const SOURCE: &str = concat!(
     include_str!("page/texts.js"),
     include_str!("page/views.js"),
     include_str!("page/checkout.js")
 );
 
+static STYLE: LazyLock<String> = LazyLock::new(|| {
+    let rule = |(kind, it): (_, &Wallet)| format!(".{kind} {{ --tone: {}; }}\n", it.colour);
+    let rules: String = wallets().map(rule).collect();
+    let marker = "/* The server adds each wallet's tone. */\n";
+    // The page has a size budget, and each wallet uses some of it.
+    include_str!("page/checkout.css").replace(marker, &rules).replace("; }", "}").replace(" {", "{")
+});
+
 /// The source without comments. It is part of the document, because during an upgrade a second
 /// request could get the script of another version. Wallets inject globals, so it declares none.
 static SCRIPT: LazyLock<String> = LazyLock::new(|| {
-    let is_code = |line: &&str| !["//", "/**", "*"].iter().any(|it| line.starts_with(it));
+    let is_code =
+        |line: &&str| !line.is_empty() && !["//", "/**", "*"].iter().any(|it| line.starts_with(it));
     let lines: Vec<_> = SOURCE.lines().map(str::trim).filter(is_code).collect();
-    format!("'use strict';{{{}}}", lines.join("\n"))
+    let table = format!("const WALLETS = {};", json!(BTreeMap::from_iter(wallets())));
+    format!("'use strict';{{{}}}", lines.join("\n").replace("const WALLETS = {};", &table))
 });
 
 static PAGE_POLICY: LazyLock<String> = LazyLock::new(|| {
@@ -35,8 +46,12 @@ static PAGE_POLICY: LazyLock<String> = LazyLock::new(|| {
 });
 
 static VERSION: LazyLock<String> = LazyLock::new(|| {
-    hex::encode(&digest(&SHA256, [STYLE, SOURCE].concat().as_bytes()).as_ref()[..8])
+    hex::encode(&digest(&SHA256, [STYLE.as_str(), &SCRIPT].concat().as_bytes()).as_ref()[..8])
 });
+
+fn wallets() -> impl Iterator<Item = (&'static str, &'static Wallet)> {
+    brands().filter_map(|(kind, brand)| Some((kind, brand.wallet.as_ref()?)))
+}
 
 pub(super) fn of_link(visit: &Visit, status: &Status) -> Response {
     let (link, profile) = (&visit.link, &visit.profile);
@@ -88,7 +103,7 @@ pub(super) async fn script(uri: Uri) -> Response {
 }
 
 pub(super) async fn style(uri: Uri) -> Response {
-    file(&uri, "text/css; charset=utf-8", STYLE)
+    file(&uri, "text/css; charset=utf-8", STYLE.as_str())
 }
 
 fn file(uri: &Uri, kind: &'static str, text: &'static str) -> Response {
@@ -107,6 +122,12 @@ mod tests {
         let code = switch_base::qr::for_screen(&"aB".repeat(150)).unwrap();
         let bytes = DOCUMENT.len() + STYLE.len() + SCRIPT.len() + code.len() + 1_000;
         assert!(bytes < 40_000, "{bytes}");
+    }
+
+    #[test]
+    fn the_page_has_the_table_of_wallets() {
+        assert!(STYLE.contains("\n.unionpay{ --tone: #d3202f}\n"));
+        assert!(SCRIPT.contains(r#""wechatpay":{"app":["WeChat","微信"],"#));
     }
 
     #[test]

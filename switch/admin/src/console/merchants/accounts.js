@@ -7,6 +7,7 @@ import { minute } from "./format.js";
 import { t } from "./language.js";
 import { merchant_label, merchant_names } from "./names.js";
 import { aside, badge, card, change_button, facts, field, loaded, merchant_link, notice, select, silent_sites } from "./parts.js";
+import { PROVIDERS } from "./providers.js";
 import { SERVICES, word } from "./words.js";
 
 /** @import { Query } from "./address.js" */
@@ -21,13 +22,6 @@ import { SERVICES, word } from "./words.js";
 const LISTED_MAX = 1000, SHOWN_MAX = 50;
 /** How many accounts can be approved, as last loaded. */
 export let open_proposals = 0;
-
-/** @type {Record<string, string>} */
-export const ACCOUNT_HINTS = {
-  wechatpay: t("MCHID, or MCHID/SUB_MCHID"),
-  alipay: t("APP_ID, or APP_ID/SELLER_ID"),
-  unionpay: t("UnionPay merchant ID"),
-};
 
 /** Alipay's sellers authorise the platform with a token. @param {string} service @param {string | undefined} account */
 export const authorisation_field = (service, account) => (service === "alipay" && account?.includes("/")
@@ -54,8 +48,8 @@ function change_account({ id: mch, accounts }, needs_approval, after) {
   const request = (/** @type {Query} */ { service, account, app_auth_token }) => ({ mch, service, account, app_auth_token, old: old(service) });
   ask({
     title: t("Change an account of {mch}", { mch: merchant_label(mch) }),
-    body: ({ service = "wechatpay", account }) => html`${select(t("Provider"), "service", Object.entries(SERVICES))}
-      ${field(t("New account; empty for the platform's default"), "account", { hint: ACCOUNT_HINTS[service] })}${authorisation_field(service, account)}`,
+    body: ({ service = PROVIDERS[0].kind, account }) => html`${select(t("Provider"), "service", Object.entries(SERVICES))}
+      ${field(t("New account; empty for the platform's default"), "account", { hint: PROVIDERS.find(it => it.kind === service)?.hint })}${authorisation_field(service, account)}`,
     preview: async values => html`${describe(request(values))}${await sharing_warning(request(values))}`,
     action: needs_approval ? t("Propose") : t("Change the account"),
     is_grave: true,

@@ -11,12 +11,13 @@ import { by_code, rich, t } from "./language.js";
 import { links_card } from "./links.js";
 import { merchant_label, remember } from "./names.js";
 import { aside, card, change_button, empty, facts, field, heading, loaded, meter, notice, select, state, succeeded, table, translated, written } from "./parts.js";
+import { PROVIDERS } from "./providers.js";
 import { external_events_card } from "./returned.js";
 import { WATCHER, risk_card } from "./risk.js";
 import { stores_card } from "./stores.js";
 import { tokens_card } from "./tokens.js";
 import { webhook_card } from "./webhook.js";
-import { AMOUNTS, RATES, SERVICES } from "./words.js";
+import { AMOUNTS, RATES } from "./words.js";
 
 /** @import { Page, Query, Visit } from "./address.js" */
 /** @import { Watched } from "./api.js" */
@@ -129,7 +130,7 @@ const rename = ({ id, name }, after) => ask({
 /** @param {Merchant} merchant @param {() => void} after */
 function h5_card({ id: mch, without_h5 = [] }, after) {
   const help = t("The checkout offers H5 in a phone's browser. Each wallet requires a contract for it.");
-  const rows = /** @type {const} */ (["wechatpay", "alipay"]).map(wallet => ({ wallet, name: `${SERVICES[wallet]} H5`, is_off: without_h5.includes(wallet) }));
+  const rows = PROVIDERS.filter(it => it.has_h5).map(({ kind: wallet, name }) => ({ wallet, name: `${name} H5`, is_off: without_h5.includes(wallet) }));
   const change = (/** @type {typeof rows[0]} */ { wallet, name, is_off }) => {
     const action = is_off ? t("Enable") : t("Disable");
     const run = async () => succeeded((await post("/v1/merchant/h5", { mch, wallet, enabled: is_off })).done);

@@ -1,17 +1,17 @@
 // The form that creates a merchant.
 
 import { html, nothing } from "./lit-html.js";
-import { ACCOUNT_HINTS, authorisation_field, sharing_warning } from "./accounts.js";
+import { authorisation_field, sharing_warning } from "./accounts.js";
 import { Failure, post } from "./api.js";
 import { ask } from "./dialog.js";
 import { rich, t } from "./language.js";
 import { field, written } from "./parts.js";
+import { PROVIDERS } from "./providers.js";
 import { secrets } from "./tokens.js";
-import { SERVICES } from "./words.js";
 
 /** @import { Query } from "./address.js" */
 
-const WALLETS = ["wechatpay", "alipay", "unionpay"];
+const WALLETS = PROVIDERS.filter(it => it.is_wallet);
 
 /** @param {Query} values */
 const form = values => html`${field(t("Name that payers see"), "name", { required: true, max: 64 })}
@@ -19,15 +19,15 @@ const form = values => html`${field(t("Name that payers see"), "name", { require
     ${field(t("Time zone (UTC offset)"), "utc_offset", { value: "+08:00", required: true })}</div>
   ${field(t("Webhook URL (optional)"), "url", { type: "url", hint: "https://" })}
   <fieldset><legend>${t("Receiving accounts (optional)")}</legend>
-    ${WALLETS.map(service => html`${field(SERVICES[service], service, { hint: ACCOUNT_HINTS[service] })}${authorisation_field(service, values[service])}`)}</fieldset>`;
+    ${WALLETS.map(({ kind, name, hint }) => html`${field(name, kind, { hint })}${authorisation_field(kind, values[kind])}`)}</fieldset>`;
 
 /** @param {Query} values */
 async function summary(values) {
   const { merchant: id, name } = values;
   if (!/^[\w-]+$/.test(id)) throw new Failure("input", t("A merchant ID has only Latin letters, digits, hyphens and underscores"));
-  const warnings = await Promise.all(WALLETS.map(service => sharing_warning({ mch: id, service, account: values[service] })));
+  const warnings = await Promise.all(WALLETS.map(({ kind }) => sharing_warning({ mch: id, service: kind, account: values[kind] })));
   return html`${rich("“{name}” will be created as {id}. The ID cannot be changed later.", { id, name: written(name) })}
-    ${WALLETS.every(service => values[service]) ? nothing
+    ${WALLETS.every(({ kind }) => values[kind]) ? nothing
       : t("At providers where it has no account, its funds go to the platform's default account, if there is one.")}${warnings}`;
 }
 
@@ -35,7 +35,7 @@ async function summary(values) {
 function request(values) {
   const { merchant: id, name, url, utc_offset, app_auth_token } = values;
   const account = (/** @type {string} */ service) => [service, { account: values[service], app_auth_token: service === "alipay" ? app_auth_token : undefined }];
-  const accounts = Object.fromEntries(WALLETS.filter(service => values[service]).map(account));
+  const accounts = Object.fromEntries(WALLETS.map(it => it.kind).filter(service => values[service]).map(account));
   return { id, name, accounts, webhook: url ? { url } : undefined, limits: { utc_offset } };
 }
 

@@ -2,6 +2,7 @@
 
 import { capital } from "./format.js";
 import { t } from "./language.js";
+import { PROVIDERS } from "./providers.js";
 
 /** @typedef {"good" | "bad" | "wait" | "info" | "soft"} Tone */
 
@@ -56,7 +57,7 @@ export const METHODS = { QR_CODE: t("QR code"), MICROPAY: t("Barcode payment"), 
 export const SCENES = { POS: t("Point of sale"), WEB: t("Web page"), APP: t("App"), UNATTENDED: t("Unattended device"), RECURRING: t("Recurring charge") };
 
 /** Where a merchant has accounts. @type {Record<string, string>} */
-export const SERVICES = { wechatpay: t("WeChat Pay"), alipay: t("Alipay"), unionpay: t("UnionPay"), iso8583: t("Card acquirer") };
+export const SERVICES = { ...Object.fromEntries(PROVIDERS.map(it => [it.kind, it.name])), iso8583: t("Card acquirer") };
 
 /** What a line of the books is. @type {Record<string, string>} */
 export const KINDS = {

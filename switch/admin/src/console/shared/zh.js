@@ -3,9 +3,6 @@
 /** By the English text. @type {Record<string, string>} */
 export const TEXTS = {
   // accounts.js
-  "MCHID, or MCHID/SUB_MCHID": "商户号，或 服务商商户号/子商户号",
-  "APP_ID, or APP_ID/SELLER_ID": "APPID，或 APPID/商家 PID",
-  "UnionPay merchant ID": "银联商户代码",
   "The seller's app_auth_token": "商家授权令牌 app_auth_token",
   "the platform's default": "平台默认账户",
   "New payments at {service} will go to {to} instead of {from}.": "{service}的收款账户将由 {from} 变更为 {to}，适用于此后的支付。",
@@ -1030,9 +1027,6 @@ export const TEXTS = {
   "App": "App",
   "Unattended device": "自助设备",
   "Recurring charge": "周期扣款",
-  "WeChat Pay": "微信支付",
-  "Alipay": "支付宝",
-  "UnionPay": "银联",
   "Card acquirer": "银行卡收单机构",
   "Reversal": "撤销",
   "Late charge reversed": "延迟扣款退回",

@@ -154,8 +154,8 @@ function poll() {
 /** Asks first if the choice could charge twice, or block the link's other wallets. @param {string} wallet */
 function choose(wallet) {
   const has_others = link.scan.length > 0 || link.wallets.length > 1;
-  // Only WeChat Pay can close an order that nobody has scanned.
-  const blocks = !page.again && page.device == "desktop" && wallet != "wechatpay" && has_others;
+  const can_close = wallet in WALLETS && WALLETS[wallet].closes_unscanned;
+  const blocks = !page.again && page.device == "desktop" && !can_close && has_others;
   if (blocks || previous_notice()) change({ asking: wallet });
   else pay(wallet);
 }

@@ -1,11 +1,10 @@
 // This file, views.js and checkout.js are served as one script.
 
+/** The server fills it in. @type {Record<string, {name: string[], app: string[], icon: string | null, closes_unscanned: boolean}>} */
+const WALLETS = {};
+
 /** English and Chinese. `|` separates a title from its explanation. @type {Record<string, string[]>} */
 const TEXTS = {
-  wechatpay: ["WeChat Pay", "微信支付"],
-  wechatpay_app: ["WeChat", "微信"],
-  alipay: ["Alipay", "支付宝"],
-  unionpay: ["UnionPay", "云闪付"],
   or: [" or ", "或"],
   language: ["中文", "English"],
   powered: ["Powered by payswitch", "由 payswitch 提供技术支持"],
@@ -79,6 +78,7 @@ const TEXTS = {
   amount_too_large: ["The most that you can pay here is %.", "单笔最多可支付 %。"],
   over_limit: ["This amount exceeds the merchant's limit.", "金额超出商家的收款限额。"],
 };
+for (const [kind, { name, app }] of Object.entries(WALLETS)) Object.assign(TEXTS, { [kind]: name, [kind + "_app"]: app });
 
 /** @param {string} key */
 function t(key, value = "") {

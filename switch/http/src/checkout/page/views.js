@@ -5,8 +5,6 @@
 const RING = "M12 3a9 9 0 1 0 .01 0";
 /** @type {Record<string, string>} */
 const ICONS = {
-  wechatpay: "M18.5 7A8.5 7.2 0 1 0 7 17.3L6.5 20l3-1.6a8.5 7.2 0 0 0 11-7.4M8.5 11l2 3L20 8",
-  alipay: "M5 7h14M12 4v7M7 11h10c-2 6-6 9-10 8.5s-3-5 1-4.5 8 2.5 12 4",
   card: "M4 6h16v12H4zM4 10h16M7 14h3",
   check: "m5 12.5 5 5 9-10",
   clock: RING + "M12 7v5l3 2",
@@ -43,7 +41,7 @@ function icon(name) {
   svg.setAttribute("viewBox", "0 0 24 24");
   svg.setAttribute("class", name);
   svg.setAttribute("aria-hidden", "true");
-  path.setAttribute("d", ICONS[name] || ICONS.card);
+  path.setAttribute("d", (name in WALLETS ? WALLETS[name].icon : ICONS[name]) || ICONS.card);
   svg.append(path);
   return svg;
 }
@@ -57,7 +55,7 @@ function money(decimal = "") {
 /** In the payer's time zone. @param {number} ms */
 const date_time = (ms = 0) => new Date(ms - new Date(ms).getTimezoneOffset() * 60000).toISOString().slice(0, 19).replace("T", " ");
 /** @param {string[]} wallets */
-const apps = wallets => wallets.map(name => t(name == "wechatpay" ? "wechatpay_app" : name)).join(t("or"));
+const apps = wallets => wallets.map(name => t(name in WALLETS ? name + "_app" : name)).join(t("or"));
 /** @param {string} key */
 const heading = (key, value = "") => t(key, value).split("|").map((text, at) => h(at ? "p" : "h2", {}, text));
 /** @param {string} name */
