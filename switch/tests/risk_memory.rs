@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use protocol::id::MchId;
 use protocol::money::Currency;
-use switch::risk::{FINDINGS_MAX, Payment, Rules, Source, Watcher};
+use switch::bookkeeper::risk::{FINDINGS_MAX, Payment, Source, Watcher};
+use switch::risk::Rules;
 
 const MERCHANTS: usize = 100_000;
 const DEVICES: u64 = 10_000_000;

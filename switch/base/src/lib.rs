@@ -1,4 +1,4 @@
-//! What the threads of a site share: configuration, certificates, metrics, queues and risk rules.
+//! What the threads of a site share: configuration, certificates, metrics and queues.
 // A running site's logging must never block on a reader: see `messages`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 

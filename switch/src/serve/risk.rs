@@ -14,10 +14,11 @@ use tracing::{info, warn};
 
 use super::control::NodeControl;
 use crate::bookkeeper::View;
+use crate::bookkeeper::risk::{Freeze, OPERATOR};
 use crate::clock;
 use crate::engine::input::AdminCommand;
 use crate::engine::{Ground, NotDone};
-use crate::risk::{Freeze, OPERATOR, Rules};
+use crate::risk::Rules;
 
 /// The time between two looks for freezes.
 const PAUSE: Duration = Duration::from_millis(200);

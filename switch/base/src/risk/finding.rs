@@ -24,7 +24,7 @@ pub struct Finding {
 }
 
 /// Sorts findings by time. A block that is read again gives the same keys.
-pub(super) type Key = (u64, Mch, Rule);
+pub type Key = (u64, Mch, Rule);
 
 impl Finding {
     /// What an alarm says of it. Every gateway may read alarms, so this names no takings.
@@ -37,7 +37,8 @@ impl Finding {
         }
     }
 
-    pub(super) fn key(&self) -> Key {
+    /// Its place among all findings.
+    pub fn key(&self) -> Key {
         (self.at_ms, self.mch_id, self.figures.rule())
     }
 }
@@ -111,7 +112,7 @@ impl Figures {
     }
 
     /// The reason that a freeze has in the log.
-    pub(super) fn note(&self) -> Note {
+    pub fn note(&self) -> Note {
         let text = match self {
             Self::Sum { percent, .. } | Self::Count { percent, .. } => {
                 format!("takings {percent}%")
@@ -188,4 +189,32 @@ impl fmt::Display for Outcome {
             Self::Filled => "not frozen: books backfilled within 24 hours",
         })
     }
+}
+
+/// A merchant that a rule has frozen, and no operator has released.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Frozen {
+    /// The merchant.
+    pub mch_id: Mch,
+    /// When the merchant was frozen, in Unix milliseconds.
+    pub since_ms: u64,
+    /// The rule, and the measurement that triggered it.
+    pub note: String,
+}
+
+/// A merchant's totals for today, and its rounded daily averages. Amounts are in minor units.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Means {
+    /// The payments' currency.
+    pub currency: CurrencyCode,
+    /// Paid today.
+    pub sum: u64,
+    /// The number of payments today.
+    pub count: u64,
+    /// The number of days with payments that the averages cover.
+    pub days: u32,
+    /// The average amount paid per day.
+    pub mean_sum: u64,
+    /// The average number of payments per day.
+    pub mean_count: u64,
 }

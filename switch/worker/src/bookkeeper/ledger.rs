@@ -6,6 +6,7 @@ use protocol::text::decode;
 use storage::CHAIN_START;
 
 use super::changes::Change;
+use super::risk::Source;
 use super::tags::TagsOf;
 use super::tally::Tallies;
 use crate::engine::payer::PayerDetails;
@@ -13,7 +14,6 @@ use crate::engine::record::{Begin, Record, Suspend};
 use crate::engine::{ApplyError, Ended, Engine, EngineConfig, Now, Outputs};
 use crate::queues::books::Block;
 use crate::replica::{Base, Members};
-use crate::risk::Source;
 
 /// New payments from one eviction to the next, at least.
 const EVICT_AFTER: u64 = if cfg!(test) { 2 } else { 1 << 14 };

@@ -17,7 +17,7 @@
 //! | `fill` | lines whose blocks are gone |
 //! | `retention` | the time by which `keep_days` deletes |
 //! | `review` | lines that a restored log has lost |
-//! | `watch`, `recount` | the feed of the risk rules; their means after a filling |
+//! | `risk`, `watch`, `recount` | the risk rules, their feed, and their means after a filling |
 //! | `changes` | what operators have done |
 //! | `questions` | the thread that answers, and its waiting places |
 //! | `tally` | stores' totals for shopkeepers' pages |
@@ -35,6 +35,7 @@ pub mod questions;
 mod recount;
 mod retention;
 mod review;
+pub mod risk;
 mod shard;
 mod site;
 mod state;

@@ -9,12 +9,13 @@ use books::{Day, FileName, Part};
 use tracing::error;
 
 use super::error::Error;
+use super::risk::{Payment, Recount, Source};
 use super::shard::Shard;
 use super::site::Site;
 use super::watch::payment;
 use crate::clock;
+use crate::risk::Mode;
 use crate::risk::rules::MEAN_DAYS;
-use crate::risk::{Mode, Payment, Recount, Source};
 
 /// UTC days before today that hold the days of a mean in every time zone.
 const DAYS_BACK: i32 = MEAN_DAYS as i32 + 2;

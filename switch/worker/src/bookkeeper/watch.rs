@@ -13,9 +13,10 @@ use protocol::code::Reason;
 use tracing::warn;
 
 use super::ledger::Applied;
+use super::risk::{Due, Freeze, Payment, Source, Watcher};
 use crate::engine::Engine;
 use crate::metrics::Metrics;
-use crate::risk::{Due, Finding, Freeze, Mode, Payment, Rules, Source, Watcher};
+use crate::risk::{Finding, Mode, Rules};
 
 /// A site's watcher, with its messages and metrics.
 pub struct Watch {

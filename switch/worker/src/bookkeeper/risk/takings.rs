@@ -1,10 +1,9 @@
 //! A merchant's last days with takings in one currency.
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules::{MEAN_DAYS, Takings};
-use super::{CurrencyCode, Figures};
+use super::{CurrencyCode, Figures, Means};
 
 /// Those of the mean, and today.
 const DAYS: usize = MEAN_DAYS + 1;
@@ -16,23 +15,6 @@ pub(super) struct Days {
     days: [u16; DAYS],
     counts: [u32; DAYS],
     sums: [u64; DAYS],
-}
-
-/// A merchant's totals for today, and its rounded daily averages. Amounts are in minor units.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Means {
-    /// The payments' currency.
-    pub currency: CurrencyCode,
-    /// Paid today.
-    pub sum: u64,
-    /// The number of payments today.
-    pub count: u64,
-    /// The number of days with payments that the averages cover.
-    pub days: u32,
-    /// The average amount paid per day.
-    pub mean_sum: u64,
-    /// The average number of payments per day.
-    pub mean_count: u64,
 }
 
 /// The sums or the counts of a day and of those before it.

@@ -2,7 +2,7 @@
 
 mod freezes;
 
-pub use freezes::{Due, Freeze, Frozen};
+pub use freezes::{Due, Freeze};
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasherDefault, RandomState};
@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 
 use super::card_testing::CardPayers;
 use super::devices::Devices;
-use super::finding::Key;
 use super::payment::day_number;
 use super::profile::Profile;
 use super::{Figures, Finding, Mch, Means, Mode, Outcome, Payment, Rule, Rules, Source};
 use crate::engine::FoldHasher;
 use crate::engine::merchant::Merchant;
+use crate::risk::{Frozen, Key};
 
 /// The findings that stay in memory.
 pub const FINDINGS_MAX: usize = 10_000;
@@ -100,7 +100,8 @@ impl Watcher {
         let recount = (read > 0).then_some(Recount { through: read, next: None });
         let saved = saved.and_then(|text| serde_json::from_str(text).ok());
         let state = saved.unwrap_or_else(|| Shard { recount, ..Shard::default() });
-        let frozen = merchants.filter_map(Frozen::of).map(|it| (it.mch_id, it)).collect();
+        let frozen =
+            merchants.filter_map(freezes::frozen_by_rule).map(|it| (it.mch_id, it)).collect();
         self.resolve(shard, |_| Some(Outcome::Filled));
         state.pending.iter().for_each(|finding| self.list(*finding));
         *self.shard(shard) = Shard { read, frozen, ..state };

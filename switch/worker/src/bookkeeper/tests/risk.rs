@@ -1,10 +1,11 @@
 //! The risk rules count each paid line once, whatever happens to the books.
 
 use super::*;
+use crate::bookkeeper::risk::Source;
 use crate::bookkeeper::watch::payment;
 use crate::engine::merchant::MerchantStatus;
 use crate::engine::testing::paid_with_status;
-use crate::risk::{Means, Source};
+use crate::risk::Means;
 
 /// Compares a restarted watcher's sums with the lines. Returns how many were paid.
 fn assert_counted_once(scene: &Scene, seed: u64) -> usize {

@@ -147,7 +147,7 @@ fn takings_is_silent_until_its_means_are_whole() {
 
 #[test]
 fn no_certificate_can_name_the_watcher() {
-    assert_eq!(crate::tls::Identity::parse(&format!("{OPERATOR}.admin.payswitch")), None);
+    assert_eq!(switch_base::tls::Identity::parse(&format!("{OPERATOR}.admin.payswitch")), None);
 }
 
 #[test]

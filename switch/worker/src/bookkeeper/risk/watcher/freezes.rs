@@ -4,40 +4,22 @@
 //! one could not, and nobody needs the answer to a command.
 
 use protocol::id::MchId;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
 use super::{Shard, Watcher};
+use crate::bookkeeper::risk::{HOUR_MS, MINUTE_MS, OPERATOR, Payment};
 use crate::engine::merchant::Merchant;
 use crate::engine::record::Suspend;
 use crate::engine::text::Note;
-use crate::risk::{Finding, HOUR_MS, MINUTE_MS, Mch, Mode, OPERATOR, Outcome, Payment};
+use crate::risk::{Finding, Frozen, Mch, Mode, Outcome};
 
 /// An older finding freezes nobody.
 const AGE_MAX_MS: u64 = 10 * MINUTE_MS;
 /// A merchant is not frozen for so long after a release.
 const GRACE_MS: u64 = 24 * HOUR_MS;
 
-/// A merchant that a rule has frozen, and no operator has released.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Frozen {
-    /// The merchant.
-    pub mch_id: Mch,
-    /// When the merchant was frozen, in Unix milliseconds.
-    pub since_ms: u64,
-    /// The rule, and the measurement that triggered it.
-    pub note: String,
-}
-
-impl Frozen {
-    pub(super) fn of(merchant: &Merchant) -> Option<Self> {
-        let by = merchant.suspended.as_ref().filter(|by| by.operator.as_str() == OPERATOR)?;
-        Some(Self {
-            mch_id: Mch(merchant.mch_id),
-            since_ms: by.since_ms,
-            note: by.note.to_string(),
-        })
-    }
+pub(super) fn frozen_by_rule(merchant: &Merchant) -> Option<Frozen> {
+    let by = merchant.suspended.as_ref().filter(|by| by.operator.as_str() == OPERATOR)?;
+    Some(Frozen { mch_id: Mch(merchant.mch_id), since_ms: by.since_ms, note: by.note.to_string() })
 }
 
 /// A freeze to propose.
