@@ -2,7 +2,7 @@
 //! data, and the client data.
 #![no_main]
 
-#[path = "../../switch/admin/src/auth/passkey.rs"]
+#[path = "../../switch/admin/src/auth/passkey/mod.rs"]
 mod passkey;
 #[path = "../../switch/base/src/config"]
 mod config {
