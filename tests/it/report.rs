@@ -218,9 +218,9 @@ fn pages_tell_how_good_results_are() {
     let cases: [(Value, &[&str]); 21] = [
         (
             one(lossy(5)),
-            &["|Payments lost|7|", "|Reversed approvals|2|", "|QR orders|300|9|5|1|340 ms|"],
+            &["|Failed sales|7|", "|Reversed approvals|2|", "|QR orders|300|9|5|1|340 ms|"],
         ),
-        (two(lossy(5), lossy(10)), &["|QR orders lost|5|10|✗|"]),
+        (two(lossy(5), lossy(10)), &["|Failed sales: QR orders|5|10|✗|"]),
         (
             one(run_behind()),
             &["|not sustained|books fell behind|", "|✗| behind|2|40.0 s|", "1,200 MB"],

@@ -155,13 +155,13 @@ fn finish(args: &DrillArgs, summary: &Summary) -> Result<(), Failure> {
 fn table(rows: &[Row]) -> String {
     let ms = |ms: Option<f64>| ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1}"));
     let mut lines = vec![format!(
-        "{:<22}{:>9}{:>12}{:>17}{:>7}{:>8}{:>28}  verdict",
+        "{:<22}{:>9}{:>12}{:>17}{:>14}{:>17}{:>28}  verdict",
         "drill",
         "payments",
         "violations",
         "gap p50/max ms",
-        "lost",
-        "failed",
+        "failed sales",
+        "failed requests",
         "p99 before/during/after ms"
     )];
     for row in rows {
@@ -173,7 +173,7 @@ fn table(rows: &[Row]) -> String {
         let [violations, lost] = [row.violations, row.lost]
             .map(|count| count.map_or_else(|| "-".to_owned(), |count| count.to_string()));
         lines.push(format!(
-            "{:<22}{:>9}{violations:>12}{gap:>17}{lost:>7}{:>8}{p99:>28}  {}",
+            "{:<22}{:>9}{violations:>12}{gap:>17}{lost:>14}{:>17}{p99:>28}  {}",
             row.drill, row.payments, row.failed, row.verdict
         ));
     }

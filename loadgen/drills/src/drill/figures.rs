@@ -62,12 +62,21 @@ impl Spread {
 /// One target judged.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 struct Verdict {
+    #[serde(serialize_with = "released_label")]
     target: String,
     met: bool,
     measured: String,
     /// Without data, the drill is invalid rather than failed.
     #[serde(skip)]
     has_data: bool,
+}
+
+/// Scripts find a target by its label, so the JSON keeps the released name for failed sales.
+fn released_label<S: serde::Serializer>(label: &str, json: S) -> Result<S::Ok, S::Error> {
+    match label.strip_prefix("failed sales") {
+        Some(rest) => json.collect_str(&format_args!("payments lost{rest}")),
+        None => json.serialize_str(label),
+    }
 }
 
 #[derive(Serialize)]
@@ -93,7 +102,7 @@ pub(super) struct Report {
     /// One entry for each fault of the course, over all repetitions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unavailability_by_fault: Vec<Option<Spread>>,
-    /// The payments lost in all repetitions of a site drill.
+    /// The failed sales of all repetitions of a site drill.
     #[serde(skip_serializing_if = "Option::is_none")]
     losses: Option<Losses>,
     /// Its charges that a provider approved and then had to reverse.

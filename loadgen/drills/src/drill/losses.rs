@@ -1,7 +1,8 @@
-//! Counts the payments that a site drill lost, by type.
+//! Counts a site drill's failed sales, by type.
 //!
-//! A payment is lost unless its merchant learns within [`PATIENCE`] that it is paid or payable. A
-//! count of failed requests misses these, because a FAILED payment is reported with code OK.
+//! A sale fails unless its merchant learns within [`PATIENCE`] that it is paid or payable. A count
+//! of failed requests misses these, because a FAILED payment is reported with code OK. No money or
+//! record is lost, but the released JSON format calls them `lost`.
 
 #[cfg(test)]
 mod tests;
@@ -42,9 +43,9 @@ impl LossGoal {
     /// The losses that fail the drill.
     pub(super) const fn forbidden(self) -> Option<&'static str> {
         match self {
-            Self::Handover => Some("payments lost"),
-            Self::Crash => Some("payments lost (except cards and barcodes in flight)"),
-            Self::Upgrade => Some("payments lost (except QR orders and barcodes at the old level)"),
+            Self::Handover => Some("failed sales"),
+            Self::Crash => Some("failed sales (except cards and barcodes in flight)"),
+            Self::Upgrade => Some("failed sales (except QR orders and barcodes at the old level)"),
             Self::Degraded => None,
         }
     }
@@ -200,8 +201,8 @@ impl fmt::Display for Losses {
         for (name, Tally { sent, in_flight, lost, unexpected, slowest_ms }) in types {
             writeln!(
                 f,
-                "lost        {name:<10}{lost} of {sent} ({unexpected} unexpected); {in_flight} in \
-                 flight, slowest success {slowest_ms} ms"
+                "failed sales  {name:<10}{lost} of {sent} ({unexpected} unexpected); {in_flight} \
+                 in flight, slowest success {slowest_ms} ms"
             )?;
         }
         Ok(())

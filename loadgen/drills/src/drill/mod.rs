@@ -95,7 +95,7 @@ pub struct DrillArgs {
     sales: Option<u32>,
     /// Weights of the operations. Default: pay=80,query=15,refund=5; for steady
     /// pay=10,query=88,refund=2. With this option, site drills use only the native channel and do
-    /// not count lost payments.
+    /// not count failed sales.
     #[arg(long, conflicts_with = "plan", value_parser = Mix::parse, value_name = "OP=W,...")]
     mix: Option<Mix>,
     /// The binary `payswitch` of an earlier version, which all sites run at first (upgrade).

@@ -103,7 +103,7 @@ pub(super) struct Found {
     /// How often leaders changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) changes: Option<Changes>,
-    /// The payments lost, by type.
+    /// The failed sales, by type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) losses: Option<Losses>,
     /// Disk and memory use.

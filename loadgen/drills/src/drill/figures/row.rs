@@ -16,7 +16,7 @@ pub(in crate::drill) struct Row {
     pub(in crate::drill) payments: u64,
     /// Unavailability, median and maximum.
     pub(in crate::drill) gap_ms: Option<[f64; 2]>,
-    /// Payments lost, if the drill counts them.
+    /// Failed sales, if the drill counts them.
     pub(in crate::drill) lost: Option<u64>,
     /// Requests that failed.
     pub(in crate::drill) failed: u64,

@@ -118,6 +118,20 @@ fn a_lost_payment_fails_a_drill_and_too_few_in_flight_make_it_invalid() {
 }
 
 #[test]
+fn the_text_says_failed_sales_and_the_json_keeps_its_names() {
+    let mut one = repetition(trace(10), 0);
+    let qr = Tally { in_flight: 100, lost: 2, unexpected: 2, ..Tally::default() };
+    one.found.losses = Some(Losses { qr, ..Losses::default() });
+    let report = report("drain-site", vec![one], 0);
+    let message = report.verdict().unwrap_err().message;
+    assert!(message.ends_with("failed sales <= 0, measured 2.0"), "{message}");
+    assert!(report.losses.unwrap().to_string().contains("failed sales  QR orders 2 of"));
+    let json = serde_json::to_value(&report).unwrap();
+    assert_eq!(json["targets"][0]["target"], "payments lost <= 0");
+    assert_eq!(json["losses"]["qr"]["lost"], 2);
+}
+
+#[test]
 fn a_slow_provider_adds_no_latency_but_its_failures_count() {
     let mut all = trace(0);
     let slow =

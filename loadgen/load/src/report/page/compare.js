@@ -143,7 +143,8 @@ function compareDrills(a, b, names) {
       ...[["p50", "p50"], ["p99", "p99"], ["at most", "max"]].map(([name, key]) =>
         row(`unavailable, ${name}`, (drill) => gaps(drill)[key], millis, "less")),
       ...(a.losses && b.losses ? [
-        ...PAYMENT_TYPES.map(([type, name]) => row(`${name} lost`, (drill) => drill.losses[type]?.lost, count, "less")),
+        ...PAYMENT_TYPES.map(([type, name]) => row(`Failed sales: ${name}`,
+          (drill) => drill.losses[type]?.lost, count, "less")),
         row("reversed approvals", (drill) => drill.reversed_approvals, count, "less")] : []),
       row("failed requests", (drill) => sum(drill.errors_by_code), count, "less"),
       row("failures on unaffected shards", (drill) => drill.errors_elsewhere ?? 0, count, "less"),

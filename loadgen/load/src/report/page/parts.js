@@ -5,18 +5,21 @@ const TAKEOVER_MS = 400;
 /** Shards drawn, and violations listed, at most. */
 const [ROWS_MAX, VIOLATIONS_MAX] = [36, 50];
 
+/** The JSON keeps the released name for failed sales. @param {Json} one */
+const goalLabel = (one) => String(one.goal ?? one.target).replace(/^payments lost/, "failed sales");
+
 /** Goals or targets in a word. @param {string} subject @param {Json[]} all @returns {Badge} */
 function goalsBadge(subject, all = []) {
   const [first, ...more] = all.filter(({ met }) => !met);
   if (!first) return { grade: all.length ? "good" : "open", subject,
     verdict: all.length ? `all ${all.length} met` : "none set", detail: "" };
-  const detail = `${first.goal ?? first.target}, measured ${first.measured}`;
+  const detail = `${goalLabel(first)}, measured ${first.measured}`;
   return { grade: "bad", subject, verdict: `${more.length + 1} of ${all.length} missed`, detail };
 }
 
 /** @param {string} head @param {Json[]} [all] */
 const goals = (head, all) => (all?.length ? table("", ["", head, "measured"], all.map((one) =>
-  [graded(one.met ? "good" : "bad", one.met ? "met" : "missed"), one.goal ?? one.target, number(one.measured)]))
+  [graded(one.met ? "good" : "bad", one.met ? "met" : "missed"), goalLabel(one), number(one.measured)]))
   : null);
 
 /** @param {Json} audit @returns {Badge} */

@@ -131,8 +131,8 @@ const PAYMENT_TYPES = [["card", "cards"], ["qr", "QR orders"], ["barcode", "barc
 const lossTotal = ({ losses }, key) => (losses ? count(sum(PAYMENT_TYPES.map(([type]) => losses[type]?.[key]))) : "–");
 /** @param {Json} losses */
 const lossesTable = (losses) => table(
-  "Lost: neither paid nor payable within six seconds. Unexpected: lost although the drill's targets forbid it.",
-  ["type", "sent", "in flight", "lost", "unexpected", "slowest success"],
+  "Failed: neither paid nor payable within six seconds. Unexpected: failed although the drill's targets forbid it.",
+  ["type", "sent", "in flight", "failed", "unexpected", "slowest success"],
   PAYMENT_TYPES.map(([type, name]) => [name,
     ...["sent", "in_flight", "lost", "unexpected"].map((key) => number(count(losses[type]?.[key]))),
     number(millis(losses[type]?.slowest_ms))]));
@@ -200,14 +200,14 @@ function drillPage(drill) {
         ["Unavailable p99", millis(p99), "of the same shards"],
         ["Unavailable at most", millis(max), "of the same shards"]] : []),
       ...(drill.losses ? [
-        ["Payments lost", lossTotal(drill, "lost"), `with ${lossTotal(drill, "in_flight")} in flight`],
+        ["Failed sales", lossTotal(drill, "lost"), `with ${lossTotal(drill, "in_flight")} in flight`],
         ["Reversed approvals", count(drill.reversed_approvals), "charged, then returned"]] : []),
       ...(latency ? [["p99 during the fault", time(percentile(latency.during, "p99")),
         `before: ${time(percentile(latency.before, "p99"))}`]] : []),
       ...(level == null ? [] : [["Site caught up", millis(level), "longest time after the fault ended"]])],
     chapters: [
       ["Why the drill was aborted", ended == null ? null : h("pre", h("code", ended))],
-      ["Payments lost", drill.losses ? lossesTable(drill.losses) : null],
+      ["Failed sales", drill.losses ? lossesTable(drill.losses) : null],
       ["Over time", told && repetitions.length > 1
         ? h("p", `Repetition ${repetitions.indexOf(shown) + 1} of ${repetitions.length}, the one ` +
         "with the longest outage.") : null, ...told?.overTime ?? []],
@@ -230,8 +230,8 @@ function drillPage(drill) {
 function repetitionsTable(all) {
   const more = all.length - REPETITIONS_MAX;
   return table(more > 0 ? `${more} more are not listed.` : "",
-    ["no.", "site", "unavailable p50", "at most", "caught up", "lost", "failed", "on unaffected shards", "not final",
-      "retried"],
+    ["no.", "site", "unavailable p50", "at most", "caught up", "failed sales", "failed requests",
+      "on unaffected shards", "not final", "retried"],
     all.slice(0, REPETITIONS_MAX).map((one, at) => [number(String(at + 1)), (one.victims ?? []).join(", "),
       ...[rank((one.unavailability_ms ?? []).map(({ ms }) => ms), 0.5), worst(one),
         most(one.level_ms ?? [])].map((ms) => number(millis(ms))),
@@ -258,7 +258,8 @@ function summaryPage(drills) {
       of("Audits clean", drills.filter((drill) => drillAudit(drill).grade === "good").length)],
     tiles: [],
     chapters: [["All drills", table("Unavailable: the longest time that an affected shard did not respond.",
-      ["drill", "verdict", "audit", "unavailable p50", "at most", "lost", "failed", "repetitions"], drills.map(row))],
+      ["drill", "verdict", "audit", "unavailable p50", "at most", "failed sales", "failed requests", "repetitions"],
+      drills.map(row))],
     ...drills.map((drill) => {
       const { subtitle, badges: all, tiles: figures, chapters } = drillPage(drill);
       return /** @type {Chapter} */ ([drill.drill, h("p", subtitle), badges(all), tiles(figures),
