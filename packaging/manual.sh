@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the manual as the package ships it:
+# Installs the manual's Markdown as the package ships it. manual/build.sh adds the HTML.
 #   packaging/manual.sh DIR
 # docs/ becomes DIR, where alert rules expect RUNBOOK.md. Top-level pages go to DIR/project.
 set -euo pipefail

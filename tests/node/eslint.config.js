@@ -13,7 +13,7 @@ module.exports = [
   { languageOptions: { globals: { ...globals.node, ...globals.browser } } },
   {
     // Scripts of one page, which see each other's names: tsc knows them.
-    files: ["loadgen/load/src/report/page/*.js", "switch/http/src/checkout/*/*.js"],
+    files: ["loadgen/load/src/report/page/*.js", "switch/http/src/checkout/*/*.js", "packaging/manual/theme/*.js"],
     languageOptions: { sourceType: "script" },
     rules: { "no-undef": "off", "no-unused-vars": ["error", { vars: "local" }] },
   },

@@ -1,0 +1,54 @@
+#!/usr/bin/env bash
+# Builds the manual as the packages ship it: Markdown in target/manual, HTML in target/manual/html.
+# The first run downloads mdBook and Mermaid. It needs npm, and micromamba or cargo.
+set -euo pipefail
+umask 022
+cd "$(dirname "$0")/../.."
+# LICENSES.txt has the notices of exactly these versions.
+mdbook_version=0.5.2
+mermaid_version=11.17.2
+mermaid_sha256=7a644017d37f93c8359790884e6b67fb1f747c78eb20475952404bd87190a3f8
+tools=$PWD/target/manual-tools html=target/manual/html
+mermaid=$tools/mermaid-$mermaid_version.js
+PATH=$tools/mdbook/bin:$PATH
+
+fail() { echo "$0: $*" >&2; exit 1; }
+
+install_mdbook() {
+  rm -rf "$tools/mdbook"
+  if command -v micromamba >/dev/null; then
+    micromamba create --yes --quiet --prefix "$tools/mdbook" --override-channels --channel conda-forge \
+      "mdbook=$mdbook_version"
+  else
+    cargo install --locked --root "$tools/mdbook" --version "$mdbook_version" mdbook
+  fi
+  hash -r
+}
+
+# The "tiny" build is one file. It lacks only mind maps, architecture diagrams and formulas.
+download_mermaid() {
+  local archive
+  command -v npm >/dev/null || fail "npm is missing. It downloads Mermaid, which draws the diagrams"
+  archive=$(cd "$tools" && npm pack --loglevel=error "@mermaid-js/tiny@$mermaid_version")
+  tar -xOf "$tools/$archive" package/dist/mermaid.tiny.js >"$mermaid"
+  rm "$tools/$archive"
+  has_mermaid || fail "$mermaid does not have the expected SHA-256"
+}
+
+has_mermaid() { sha256sum --check --status <<<"$mermaid_sha256  $mermaid" 2>/dev/null; }
+
+mkdir -p "$tools"
+has_mermaid || download_mermaid
+[ "$(mdbook --version 2>/dev/null)" = "mdbook v$mdbook_version" ] || install_mdbook >&2
+
+rm -rf target/manual
+packaging/manual.sh target/manual
+MDBOOK_LOG=warn mdbook build packaging/manual
+rm $html/.nojekyll
+install -m644 "$mermaid" $html/mermaid.js
+install -m644 packaging/manual/LICENSES.txt $html
+# As an additional script it could run too late for a search that the address starts.
+{ echo; cat packaging/manual/theme/search.js; } >>$html/elasticlunr.min.js
+# mdBook has one language for all pages. Browsers choose the forms of characters by it.
+find $html -path '*zh-CN*.html' -exec sed -i 's/^<html lang="en"/<html lang="zh-CN"/' {} +
+echo "$PWD/$html/index.html"
