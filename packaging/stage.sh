@@ -18,6 +18,12 @@ END
   chmod 755 "$1"
 }
 
+stage_manual() { # DIR
+  packaging/manual/build.sh >/dev/null
+  install -Dm644 packaging/manual/LICENSES.txt "$1/licences/manual.txt"
+  cp -rT target/manual "$1"
+}
+
 stage_site() { # PROGRAMS ROOT
   local files=packaging/debian
   stage_program "$1/payswitch" "$2"
@@ -27,5 +33,5 @@ stage_site() { # PROGRAMS ROOT
   install -Dm644 $files/payswitch.sysusers "$2/usr/lib/sysusers.d/payswitch.conf"
   install -Dm644 -t "$2/usr/share/payswitch" $files/prometheus.yml \
     packaging/{alerts.yml,dashboard.json,nginx.conf,nginx-cells.conf} docs/{admin-,}openapi.json
-  packaging/manual.sh "$2/usr/share/doc/payswitch"
+  stage_manual "$2/usr/share/doc/payswitch"
 }

@@ -5,6 +5,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 [[ $* =~ ^(--pgo)?$ ]] || { echo "usage: $0 [--pgo]" >&2; exit 2; }
+# First, so that a missing tool is reported before the long build.
+packaging/manual/build.sh >/dev/null
 source packaging/tarball/toolchain.sh
 export CARGO_TARGET_DIR=$PWD/target/portable
 programs=$CARGO_TARGET_DIR/release

@@ -46,6 +46,9 @@ check "the notices cover crates, C libraries and JavaScript" '
   for text in "Tokio Contributors" "Jason Evans" BoringSSL Zstandard "Leon Sorokin"; do
     grep -q "$text" /usr/share/doc/payswitch/licences/third-party.txt
   done'
+check "a user can read the manual, as Markdown and as HTML" '
+  chroot --userspec payswitch / sh -ec "cd /usr/share/doc/payswitch
+    cat RUNBOOK.md html/index.html html/searchindex.js html/mermaid.js licences/manual.txt >/dev/null"'
 check "a full disk leaves the installed version intact" '
   before=$(stat -c %i /usr/bin/payswitch); mount -t tmpfs -o size=4k none /usr/share/payswitch
   fails ./install.sh; umount /usr/share/payswitch
