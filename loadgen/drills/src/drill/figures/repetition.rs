@@ -251,7 +251,7 @@ impl fmt::Display for Repetition {
             write!(f, "; their shards unavailable {gaps}, starting at {began:+.0} ms")?;
         }
         if let Some(losses) = self.found.losses {
-            write!(f, "; lost {}", losses.total().lost)?;
+            write!(f, "; failed sales {}", losses.total().lost)?;
         }
         if let Some(calm) = self.calm_gap_ms {
             write!(f, "; baseline gap {calm:.1} ms")?;
