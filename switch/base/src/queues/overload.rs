@@ -251,4 +251,29 @@ mod tests {
             (4_400..5_000).map(|ms| refused(if ms % 10 == 0 { 20 } else { 5 }, ms..ms + 1));
         assert_eq!(now_and_then.sum::<usize>(), 10, "a few refusals keep no overload up");
     }
+
+    fn load() -> Rc<Load> {
+        let settings = LoadSettings { outstanding_max: 100, gateways: 2, queue_delay_max_ms: 100 };
+        let exchange = Arc::new(Exchange::new(1, storage::Notify::new().unwrap(), Arc::default()));
+        let inbox = Inbox::new(Arc::clone(&exchange));
+        Load::new(settings, exchange, Arc::new(ClusterView::new(1, 1, 1)), inbox)
+    }
+
+    #[test]
+    fn merchants_are_counted_once_requests_wait_for_half_of_their_limit() {
+        let is_counted = |waited_ms: u64| {
+            load().caller(|| MchId::parse(b"shop").ok(), waited_ms * 1_000, 0).merchant.is_some()
+        };
+        assert_eq!([37, 38].map(is_counted), [false, true]);
+    }
+
+    #[test]
+    fn long_polls_leave_half_of_each_limit_to_other_requests() {
+        let may_hold = |(own, all)| {
+            let load = load();
+            load.outstanding.set(all);
+            load.may_hold(own)
+        };
+        assert_eq!([(24, 49), (25, 49), (24, 50)].map(may_hold), [true, false, false]);
+    }
 }

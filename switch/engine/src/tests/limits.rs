@@ -340,3 +340,18 @@ fn a_merchant_is_reported_only_if_it_keeps_hitting_a_limit() {
         assert!(hit.is_recent(hit.at_ms + 300_000) && !hit.is_recent(hit.at_ms + 400_000));
     }
 }
+
+#[test]
+fn a_restart_counts_payments_by_the_limits_of_their_time() {
+    let mut world = world(Limits { pay_per_minute: 60, burst: 3, ..limits() });
+    let raised = LimitsChange { pay_per_minute: Some(60_000), ..LimitsChange::default() };
+    world.change_limits(raised, world.now.wall_us / 1000 + 60_000).unwrap();
+    world.jump(world.now.mono_us + 61 * SECOND);
+    for number in ["a", "b", "c"] {
+        assert_eq!(code(&mut world, number, 1).0, Code::Ok);
+    }
+    world.settle();
+    world.crash_at(world.log.len());
+    assert_eq!(code(&mut world, "d", 1).0, Code::Ok, "the restart took a second");
+    assert_eq!(code(&mut world, "e", 1), (Code::RateLimited, 1000));
+}

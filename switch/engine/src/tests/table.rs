@@ -105,3 +105,12 @@ fn not_found_resends_fences_or_waits_by_contract() {
     let patient = Facts { reversible: true, settled_by_state: true, ..base };
     assert_eq!(ask(&patient), Step::Wait);
 }
+
+#[test]
+fn a_mismatched_charge_goes_to_operators_once_its_reversal_is_rejected() {
+    let next = [false, true].map(|reversal_refused| {
+        let facts = Facts { reversal_refused, ..Facts::default() };
+        step(AttemptState::Reversing, Asked::Query, Class::Integrity, &facts)
+    });
+    assert_eq!(next, [Step::Alarm, Step::To(AttemptState::Manual)]);
+}

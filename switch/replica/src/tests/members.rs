@@ -652,6 +652,10 @@ fn a_removed_site_that_was_elected_within_the_change_steps_down() {
     cluster.site(3).stuck = true;
     cluster.settle();
     assert!(!cluster.members(3).contains(3), "the end of the change is committed");
+    // Its first entry becomes durable before a tick can make it step down.
+    cluster.site(3).stuck = false;
+    cluster.settle();
+    assert!(!cluster.site(3).replica.is_elected());
     cluster.goes_on(&[1, 2]);
 }
 
@@ -694,4 +698,85 @@ fn a_distant_follower_is_not_paced_like_one_that_is_behind() {
         }
     }
     assert!(messages[2] <= 4 && messages[3..] == [20, 20], "{messages:?}");
+}
+
+#[test]
+fn a_switch_is_not_done_while_its_change_is_proposed_or_joint() {
+    let (mut cluster, wanted) = (Cluster::led(3), 1 << 1 | 1 << 2);
+    let mut steps = 0;
+    while cluster.site(1).replica.seek_voters(wanted, BY).unwrap() == Stage::Changing {
+        cluster.step();
+        steps += 1;
+        assert!(steps < 1_000);
+    }
+    assert_eq!(cluster.members(1), Members { learners: 1 << 3, ..Members::new(&[1, 2]) });
+}
+
+#[test]
+fn a_removal_takes_only_the_named_site() {
+    let mut cluster = Cluster::with_learner();
+    cluster.seek(3, false);
+    let voters = Members::new(&[1, 2]);
+    assert_eq!(cluster.members(1), Members { learners: 1 << 4, removed: 1 << 3, ..voters });
+    cluster.seek(4, false);
+    assert_eq!(cluster.members(1), Members { removed: 1 << 3 | 1 << 4, ..voters });
+}
+
+#[test]
+fn a_removed_voter_is_told_without_having_to_ask() {
+    let mut cluster = Cluster::led(3);
+    let end = cluster.site(1).replica.last() + 2;
+    cluster.site(1).replica.change_members(&[1, 2], &[], BY).unwrap();
+    // A tick ends the joint majority.
+    for _ in 0..5 {
+        cluster.site(1).replica.tick();
+        cluster.settle_but(|message| message.to == 3 && message.commit < end);
+    }
+    assert!(!cluster.members(3).contains(3));
+}
+
+impl Site {
+    /// What it sends back to the sender of a message.
+    fn responses(&mut self, message: Message) -> Vec<Message> {
+        let sender = message.from;
+        self.replica.receive(message);
+        let sent = [self.turn(), self.turn()].concat();
+        sent.into_iter().filter(|it| it.to == sender).collect()
+    }
+}
+
+#[test]
+fn only_the_leader_responds_to_a_removed_site_and_only_to_its_pre_vote() {
+    let mut cluster = Cluster::led(3);
+    cluster.seek(3, false);
+    cluster.ticks(5);
+    let (term, last) = (cluster.site(1).replica.term(), cluster.site(1).replica.last());
+    let mut responses = |kind, to, index| {
+        cluster.site(to).responses(Message { index, log_term: term, ..message(kind, 3, to, term) })
+    };
+    assert_eq!(responses(MessageType::MsgRequestPreVote, 2, last), []);
+    for to in [1, 2] {
+        assert_eq!(responses(MessageType::MsgHeartbeat, to, last), []);
+    }
+    // Whatever it lacks, the response commits the log up to its removal.
+    for index in last - 2..=last {
+        let told = responses(MessageType::MsgRequestPreVote, 1, index);
+        assert_eq!(Vec::from_iter(told.iter().map(|it| (it.index, it.commit))), [(index, last)]);
+    }
+}
+
+#[test]
+fn a_removed_leader_is_heard_only_in_its_own_term() {
+    let mut cluster = Cluster::led(3);
+    let term = cluster.site(1).replica.term();
+    cluster.site(1).replica.change_members(&[2, 3], &[], BY).unwrap();
+    while cluster.members(2).contains(1) {
+        cluster.step();
+    }
+    let follower = cluster.site(2);
+    follower.turn();
+    follower.turn();
+    let mut is_heard =
+        |term| !follower.responses(message(MessageType::MsgHeartbeat, 1, 2, term)).is_empty();
+    assert!(is_heard(term) && !is_heard(term + 1));
 }

@@ -236,4 +236,10 @@ mod tests {
         model.run(5, 100, 300);
         assert!(model.capacity.charges_max > 200, "{:?}", model.capacity);
     }
+
+    #[test]
+    fn a_charge_may_wait_for_a_third_of_the_time_that_its_response_leaves() {
+        let wait_s = |latency_s| Meter::new(40, 1, Duration::from_secs(5)).wait_s(latency_s, 0);
+        assert_eq!([0.3, 3.5, 5.0].map(wait_s), [1.0, 0.5, 0.1]);
+    }
 }

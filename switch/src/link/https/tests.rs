@@ -644,3 +644,18 @@ fn addresses_are_names_with_https_or_loopback() {
         assert_eq!(access(wrong), None, "{wrong}");
     }
 }
+
+#[test]
+fn charges_leave_a_quarter_of_the_connections_to_urgent_requests() {
+    let queue = super::queue::Queue::new(8);
+    let start = |priority, operation| {
+        for sequence in 0..8 {
+            let until = SendBy::after(Duration::from_secs(600));
+            queue.push(super::queue::Job::new(request(priority, operation, sequence, "m"), until));
+        }
+        Vec::from_iter(std::iter::from_fn(|| queue.pop()))
+    };
+    let charges = start(Priority::Normal, Operation::Charge);
+    assert_eq!(charges.len(), 6);
+    assert!(!start(Priority::Urgent, Operation::Query).is_empty());
+}

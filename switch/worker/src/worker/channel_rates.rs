@@ -104,6 +104,7 @@ fn decode(packet: &[u8]) -> Option<Vec<(u16, f32)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::testing::driver::World;
 
     #[test]
     fn busy_sites_borrow_what_quiet_ones_leave_and_together_keep_the_rate() {
@@ -134,5 +135,26 @@ mod tests {
             assert_eq!((decode(&damaged), decode(&packet[..at])), (None, None));
         }
         assert_eq!(decode(&encode(&[(1, f32::NAN)])), None);
+    }
+
+    /// Site 3 never reports, like one that is down.
+    #[test]
+    fn only_sites_that_lead_a_shard_have_a_part() {
+        let burst = |leaders: [u8; 2]| {
+            let (mut world, mut capacity) = (World::new(), Capacity::new(1));
+            let cluster = ClusterView::new(1, 3, 2);
+            for (shard, site) in (0..).zip(leaders) {
+                cluster.publish_leader(shard, 1, site);
+            }
+            ChannelRates::new(vec![(1, 120)]).run(&mut capacity, &cluster, world.now);
+            world.engine.swap_capacity(&mut capacity);
+            for order in 0..200 {
+                world.pay(&format!("order-{order}"), 100);
+                world.settle();
+            }
+            world.out.sends.len()
+        };
+        let (alone, shared) = (burst([1, 1]), burst([1, 3]));
+        assert!(alone == 120 && shared < 60, "{alone} {shared}");
     }
 }

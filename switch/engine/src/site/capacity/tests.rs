@@ -304,3 +304,60 @@ fn the_fair_level_leaves_unused_shares_to_the_others() {
     assert_eq!(level(&[f32::INFINITY, 0.0]), 100.0);
     assert_eq!((level(&[30.0, 60.0]), level(&[])), (f32::INFINITY, f32::INFINITY));
 }
+
+#[test]
+fn a_rate_allows_a_burst_of_a_quarter_second_unless_it_was_just_learnt() {
+    let burst = |mut rate: Rate, now_us| {
+        let mut admitted = 0;
+        while rate.has_room(now_us, |_| 0.0) {
+            rate.take(1, now_us);
+            admitted += 1;
+        }
+        admitted
+    };
+    let after = |ms: u64| burst(Rate::spent(100.0, MS), MS + ms * MS);
+    assert_eq!([0, 10, 100, 1_000].map(after), [0, 1, 10, 25]);
+}
+
+#[test]
+fn an_overfull_link_guarantees_a_third_of_the_fair_share() {
+    let link = LinkCapacity { charges_max: 100, per_second: 80, bottleneck: Bottleneck::Signing };
+    let admitted = |in_flight| {
+        let mut limits = Limits { link: Some(link), in_flight, ..Limits::default() };
+        while limits.admits(&merchant(0), "a", MS) {
+            limits.take(&merchant(0), "a", MS);
+        }
+        limits.in_flight - in_flight
+    };
+    assert_eq!([100, 200].map(admitted), [32, 11]);
+}
+
+/// Counts hold 0.9 s of a rate, and shares are compared with counts.
+#[test]
+fn two_floods_have_half_of_the_capacity_each() {
+    let mut shares: FairShares = FairShares::default();
+    for request in 0..1_000 {
+        shares.ask(&merchant(request % 2), MS);
+    }
+    assert_eq!(shares.fair_share(100.0), 45.0);
+}
+
+#[test]
+fn a_merchant_is_occasional_only_with_its_first_request_beside_a_flood() {
+    let mut shares: FairShares = FairShares::default();
+    let mut is_occasional = |number| {
+        let usage = shares.ask(&merchant(number), MS);
+        shares.is_occasional(usage)
+    };
+    assert!((0..8).all(|_| !is_occasional(0)));
+    assert_eq!([1, 1].map(is_occasional), [true, false]);
+}
+
+#[test]
+fn one_second_of_heavy_throttling_counts_after_calm_ones() {
+    let (mut throttling, account) = (Throttling::default(), "a".into());
+    (1..=500).for_each(|charge| throttling.sent(&account, charge * 10 * MS));
+    let extents = (489..=500)
+        .map(|charge| throttling.throttled(&account, charge * 10 * MS, 5_000 * MS).unwrap().extent);
+    assert_eq!(extents.collect::<Vec<_>>()[10..], [Extent::Mild, Extent::Heavy]);
+}

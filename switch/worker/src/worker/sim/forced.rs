@@ -79,6 +79,10 @@ fn old_sites_return(levels: LevelSettings, steps: usize, survivor: usize) -> (bo
     let kept = replica(&mut sites, survivor);
     assert!(kept.leads() && kept.term() == term, "{}", kept.describe());
     assert!(kept.members().is_only_member(survivor as u64 + 1));
+    let process = sites.process(survivor);
+    assert_eq!(process.worker.members(), 2 << survivor);
+    let removed = EVERYONE.map(|site| process.shared.cluster_view.is_removed(site as u8 + 1));
+    assert_eq!(removed, EVERYONE.map(|site| site != survivor));
     let key = &sites.setup.keys[key];
     let (mch_id, order) = (key.mch_id, key.out_trade_no);
     let view = sites.process(survivor).worker.shards[0].engine.order_view(&mch_id, &order);

@@ -290,3 +290,20 @@ fn a_preview_states_the_increase_and_the_excess_and_records_nothing() {
     }
     assert_eq!(recorded(&mut world), [10]);
 }
+
+#[test]
+fn a_lost_refund_leaves_room_for_one_that_is_only_proposed() {
+    let (mut world, _) = paid();
+    world.jump(RESTORABLE);
+    world.restore_with_hold(world.log.len());
+    world.command(AdminCommand::ReleaseChannels { keep_held: true }).unwrap();
+    world.pass(300 * SECOND);
+    world.command(full_import(1, Vec::new())).unwrap();
+    world.command(AdminCommand::FinishRestore { channel: 1 }).unwrap();
+    world.refund("a", "new", 70);
+    let lost = |amount| Lost(OutRefundNo::parse(b"lost").unwrap(), minor(amount));
+    assert!(record(&mut world, lost(31)).unwrap_err().contains("exceed the amount paid"));
+    assert_eq!(world.view("a").reserved, 70);
+    record(&mut world, lost(30)).unwrap();
+    assert_eq!(recorded(&mut world), [30]);
+}

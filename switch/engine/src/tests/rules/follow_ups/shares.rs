@@ -267,3 +267,15 @@ fn declined_shares_cannot_use_up_the_ordinals_of_finishes_and_refunds() {
         assert_eq!(refund_code(world, "a", &format!("r{n}"), 20), Code::Ok);
     }
 }
+
+#[test]
+fn operators_cannot_fail_a_share_that_the_provider_reports_as_pending() {
+    let world = &mut frozen();
+    share(world, "s", 30);
+    responds(world, SHARE, ChannelStatus::Pending);
+    world.pass(3 * 3_600 * SECOND);
+    world.decide(Some("s"), false, "ben");
+    world.settle();
+    let rejection = world.out.admin.pop().unwrap().1.unwrap_err().to_string();
+    assert!(rejection.contains("this share as pending"), "{rejection}");
+}

@@ -561,3 +561,20 @@ fn a_card_number_in_a_text_rejects_only_new_requests_about_card_payments() {
         }
     }
 }
+
+#[test]
+fn a_decline_or_an_error_behind_its_reversal_is_no_partial_approval() {
+    for (late_status, late_amount) in [(Declined, 100), (Unavailable, 0)] {
+        let mut world = world();
+        let (_, purchase) = in_doubt(&mut world, "a");
+        let reversal = next(&mut world, Operation::Reverse);
+        world.answer(&reversal, NotFound);
+        let mut late = success(&purchase, late_amount);
+        if let Evidence::Answered { status, .. } = &mut late {
+            *status = late_status;
+        }
+        world.evidence(purchase.operation, late);
+        assert_eq!(world.view("a").state, OrderState::Failed);
+        assert!(!has_alarm(&world, AlarmKind::Unverified));
+    }
+}

@@ -81,3 +81,19 @@ fn an_unpaid_unionpay_order_is_queried_five_times_in_two_hours() {
     }
     assert_eq!(minutes, [5, 10, 30, 60, 120]);
 }
+
+#[test]
+fn a_refund_is_not_in_doubt_while_it_waits_for_its_turn() {
+    let channel = service(1).under_contract("wechatpay", &alipay::CODE.contract, String::new());
+    let mut world = world_with(vec![ChannelConfig { manual_after_us: 7 * SECOND, ..channel }]);
+    world.paid("a", 100);
+    for refund in ["r1", "r2", "r3", "r4", "r5"] {
+        world.refund("a", refund, 10);
+    }
+    world.settle();
+    for _ in 0..5 {
+        let refund = next(&mut world, Operation::Refund);
+        world.answer(&refund, ChannelStatus::Success);
+    }
+    assert_eq!((world.view("a").refunded, world.out.alarms), (50, vec![]));
+}

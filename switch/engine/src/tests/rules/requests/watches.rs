@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::input::{Input, OrderInput};
-use crate::merchant::{Limits, Merchant};
+use crate::merchant::{Limits, LimitsChange, Merchant};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 use protocol::message::kind;
@@ -127,4 +127,18 @@ fn a_stop_ends_long_polls_once_their_payment_is_durable() {
     world.give(Input::EndWatches);
     assert_eq!(told(&mut world, asked), Some((Code::Ok, OrderState::Processing)));
     assert_eq!(told(&mut world, pay), None);
+}
+
+#[test]
+fn a_merchant_may_watch_again_when_a_temporary_ban_on_queries_ends() {
+    let mut world = with_rate(60);
+    let ban = LimitsChange { query_per_minute: Some(0), ..LimitsChange::default() };
+    world.change_limits(ban, world.now.wall_us / 1000 + 60_000).unwrap();
+    for (number, is_held) in [("a", false), ("b", true)] {
+        world.charged(number, 100);
+        let asked = watch(&mut world, number);
+        assert_eq!(told(&mut world, asked).is_none(), is_held);
+        world.jump(world.now.mono_us + 61 * SECOND);
+        world.out.sends.clear();
+    }
 }

@@ -333,3 +333,14 @@ fn new_native_refunds_do_not_wait_behind_a_new_leaders_queries() {
         world.sent(Operation::Refund);
     }
 }
+
+#[test]
+fn a_throttled_poll_pauses_for_two_timeouts() {
+    let world = &mut world_with(vec![wallet()]);
+    unpaid(world, "a", 600);
+    let poll = next(world, Operation::Query);
+    world.evidence(poll.operation, BY_LINK);
+    let throttled_us = world.now.mono_us;
+    next(world, Operation::Query);
+    assert!(world.now.mono_us - throttled_us >= 2 * wallet().reply_timeout_us);
+}

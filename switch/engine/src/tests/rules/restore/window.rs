@@ -661,3 +661,20 @@ fn a_listed_reversal_keeps_the_providers_reference() {
     assert_eq!(it.told(|world| world.reverse("a")), PAID);
     assert_eq!(it.world.view("a").refunds[0].channel_ref, reference);
 }
+
+#[test]
+fn a_wallet_is_asked_about_an_unknown_order_under_the_merchants_account() {
+    let mut it = Restored::wallets();
+    it.world.ask_order("a");
+    it.world.settle();
+    let probe = it.world.sent(Operation::Query);
+    assert_eq!(&*probe.service.expect("a wallet needs it").account, "1900000109/19");
+}
+
+#[test]
+fn an_order_that_a_query_adopts_has_no_time_left() {
+    let mut it = Restored::wallets();
+    it.has(1, charge_no("a", 1), Success, 100);
+    it.told(|world| world.ask_order("a"));
+    assert!(it.world.view("a").time_expire_ms <= it.world.now.wall_us / 1000);
+}

@@ -168,3 +168,14 @@ fn a_profile_has_the_tags_of_its_code() {
     store_code(&mut world, "tags=table=7 currency=CNY min=1 max=50 created_ms=1 ends_ms=0 store=a");
     assert_eq!(Vec::from_iter(tags(&mut world).unwrap().pairs()), [("table", "7")]);
 }
+
+#[test]
+fn only_the_address_of_the_last_scan_must_leave_some_of_the_rate() {
+    let mut world = shop_with(orders(2), Limits { pay_per_minute: 8, burst: 8, ..limits() });
+    set_code(&mut world, "min=1 max=9000 created_ms=1 ends_ms=0");
+    let mut scan = |number: u8, network: u8| {
+        rejection(&mut world, &format!("scan-{number}"), [network; 16], &[])
+    };
+    assert!((0..6).all(|number| scan(number, 1).is_none()));
+    assert_eq!([scan(6, 1), scan(7, 2), scan(8, 3)], [Some(Code::RateLimited), None, None]);
+}
