@@ -171,7 +171,9 @@ pub(crate) struct PhaseFigures {
     pub(crate) busy_merchant: Counts,
     pub(crate) bystanders: Counts,
     /// Time until a bystander had a QR code, a result or an error, unless the payer had to confirm.
+    bystanders_p50_ms: Option<u64>,
     bystanders_p99_ms: Option<u64>,
+    bystanders_p999_ms: Option<u64>,
     /// Rejections and failures, by cause.
     causes: BTreeMap<String, u64>,
     requests_per_sale: Option<f64>,
@@ -205,7 +207,8 @@ impl PhaseFigures {
             own().filter(|(sale, seen)| sale.is_bystander && sale.confirmed_ms(*seen).is_none());
         let mut waits: Vec<_> = timed.map(|it| wait(it.0)).collect();
         waits.sort_unstable();
-        it.bystanders_p99_ms = waits.get(waits.len() * 99 / 100).copied();
+        [it.bystanders_p50_ms, it.bystanders_p99_ms, it.bystanders_p999_ms] =
+            [500, 990, 999].map(|rank| waits.get(waits.len() * rank / 1_000).copied());
         it.capacity_used = phase.capacity.as_ref().map(|limit| limit.used(phase.from_ms, all));
         let refunds = all.iter().filter_map(|(sale, _)| sale.refund).filter(|it| it.phase == at);
         it.refunds = refunds.clone().count() as u64;
@@ -275,10 +278,11 @@ impl fmt::Display for Day {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "phase            merchants  offered completed abandoned rejected failed  p99 ms  \
-             requests/sale /QR order  CPU ms/sale  capacity used"
+            "phase            merchants  offered completed abandoned rejected failed  p50 ms  \
+             p99 ms  p99.9 ms  requests/sale /QR order  CPU ms/sale  capacity used"
         )?;
         let shown = |value: Option<f64>| value.map_or("-".to_owned(), |it| format!("{it:.2}"));
+        let ms = |value: Option<u64>| value.map_or("-".to_owned(), |it| it.to_string());
         let row = |name: &str, who: &str, it: Counts| {
             let Counts { offered, completed, abandoned, rejected, failed, .. } = it;
             format!(
@@ -288,9 +292,11 @@ impl fmt::Display for Day {
         for phase in &self.phases {
             writeln!(
                 f,
-                "{}{:>8}{:>15}{:>10}{:>13}{:>15}",
+                "{}{:>8}{:>8}{:>10}{:>15}{:>10}{:>13}{:>15}",
                 row(phase.name, "bystanders", phase.bystanders),
-                phase.bystanders_p99_ms.map_or("-".to_owned(), |ms| ms.to_string()),
+                ms(phase.bystanders_p50_ms),
+                ms(phase.bystanders_p99_ms),
+                ms(phase.bystanders_p999_ms),
                 shown(phase.requests_per_sale),
                 shown(phase.requests_per_qr_order),
                 shown(phase.cpu_ms_per_sale),

@@ -96,3 +96,16 @@ fn a_phase_counts_its_own_sales_and_the_capacity_after_the_learning() {
     assert_eq!((it.requests_per_sale, it.cpu_ms_per_sale), (Some(20.0 / 9.0), Some(100.0)));
     assert_eq!([it.refunds, it.refunds_succeeded, day.missing_events], [2, 1, 1]);
 }
+
+#[test]
+fn a_phase_shows_the_tail_of_its_bystanders_waits() {
+    let waiting =
+        |ms| Sale { responded_ms: Some(START_MS + ms), ..sale(Product::QrOrder, OrderState::Paid) };
+    let sales = Vec::from_iter((0..2_000).map(waiting));
+    let phase = Phase { name: "", from_ms: START_MS, cpu_s: None, capacity: None };
+    let day = Day::new((&[phase], &sales), &Evidence::new(), None, 0);
+    let it = &day.phases[0];
+    let waits = [it.bystanders_p50_ms, it.bystanders_p99_ms, it.bystanders_p999_ms];
+    assert_eq!(waits, [1_000, 1_980, 1_998].map(Some));
+    assert!(day.to_string().contains("    1000    1980      1998"), "{day}");
+}
