@@ -50,6 +50,7 @@ pub(super) fn searched(drill: &str, rate: &str, kinds: &[&str]) -> (String, Valu
         let drill = scope.spawn(|| told(&args));
         while !drill.is_finished() {
             pages += search.pages(dir.path()).unwrap_or(0);
+            search.live_log(&dir.path().join("data/site-1/worker-0"));
             std::thread::sleep(Duration::from_secs(1));
         }
         clean(&args, drill.join().unwrap())
@@ -88,6 +89,15 @@ impl Search {
             }
         }
         Some(pages)
+    }
+
+    /// By the end of a drill, every segment with a purchase may have been archived.
+    fn live_log(&mut self, dir: &Path) {
+        for path in std::fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path()) {
+            if !self.seen.contains("wal") && path.extension().is_some_and(|it| it == "wal") {
+                self.look("wal", &path.display(), &std::fs::read(&path).unwrap_or_default());
+            }
+        }
     }
 
     fn output(&mut self, kind: &str, words: &[&str], dir: &Path) {
