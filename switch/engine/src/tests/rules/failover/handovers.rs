@@ -211,6 +211,26 @@ fn an_order_whose_offer_was_lost_with_its_leader_gets_another() {
 }
 
 #[test]
+fn a_second_lost_offer_takes_the_next_channel_or_fails_the_order() {
+    for (channels, charged, state) in [
+        (vec![orders(1)], vec![], OrderState::Failed),
+        (vec![orders(1), orders(2)], vec![(2, charge_no("a", 3))], OrderState::Processing),
+    ] {
+        let mut world = world_with(channels);
+        world.charged("a", 100);
+        change_leader(&mut world, false);
+        retry(&mut world);
+        change_leader(&mut world, false);
+        let close = world.sent(Operation::Reverse);
+        assert_eq!((close.channel, close.operation.ordinal), (1, 2));
+        let rest = world.out.sends.iter().map(|it| (it.channel, it.request.charge_no));
+        assert_eq!(Vec::from_iter(rest), charged);
+        assert_eq!(world.view("a").state, state);
+        world.assert_follower_agrees();
+    }
+}
+
+#[test]
 fn a_restore_finds_a_retry_that_only_the_lost_log_had() {
     let mut world = world_with(vec![orders(1)]);
     world.charged("a", 100);
