@@ -10,6 +10,20 @@ mod promise;
 mod reach;
 #[path = "../../../switch/worker/src/worker/snapshot/packet.rs"]
 mod snapshot;
+mod lag {
+    #[derive(Debug, PartialEq)]
+    pub struct Position {
+        pub applied: u64,
+        pub stamp_us: u64,
+    }
+
+    #[derive(Debug, PartialEq)]
+    pub struct Progress {
+        pub disk_hung: bool,
+        pub positions: Vec<Position>,
+        pub lags_s: Vec<Option<u32>>,
+    }
+}
 mod rows {
     #[derive(Clone, Copy, Debug, PartialEq)]
     pub struct Gap {
@@ -45,7 +59,7 @@ pub fn check(data: &[u8]) -> bool {
             reach::encode_demand(*shard, demand.iter().copied())
         })
     } else if reach::is_reach(&packet) {
-        round_trip(&packet, reach::decode, reach::encode)
+        round_trip(&packet, reach::decode, |(row, progress)| reach::encode(row, progress.as_ref()))
     } else {
         round_trip(&packet, Probe::decode, Probe::encode) || check_snapshot(packet)
     }
@@ -71,8 +85,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let health = Some(Health { failing: [(target, 50)].into(), ..Health::default() });
     let row = Row { links: vec![Link::default()], unreachable: vec![2], health, ..Row::default() };
     let ends = vec![LogEnd { term: 1, index: Some(2) }];
+    let positions = vec![lag::Position { applied: 1, stamp_us: 2 }];
+    let progress = lag::Progress { disk_hung: true, positions, lags_s: vec![Some(3), None] };
     let mut seeds = vec![
-        reach::encode(&row),
+        reach::encode(&row, None),
+        reach::encode(&row, Some(&progress)),
         reach::encode_demand(1, [(target, 0.5)].into_iter()),
         Probe { is_response: true, sent_us: 1, sender: Default::default() }.encode(),
         Promise { time_ms: 2, watermark_ms: 1, ends }.encode(),
