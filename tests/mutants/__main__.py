@@ -6,7 +6,6 @@ finds the tests that reach each mutant. Only those run against it, the fastest f
 
 import argparse
 import hashlib
-import json
 import os
 import re
 import subprocess
@@ -19,7 +18,7 @@ from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
 
-from build import TREE, build
+from build import build
 from source import Mutant, find
 
 # Each part of a sample: its size, and its modules in `switch/`.
@@ -84,9 +83,8 @@ def shuffled(modules: str, seed: int) -> list[tuple[str, Mutant]]:
 
 
 def build_sample(seed: int) -> tuple[dict[str, str], list[tuple[str, Mutant]]]:
-    """Replaces mutants that do not compile with the next ones, and remembers them."""
-    memory = TREE / "rejected.json"
-    rejected = set(json.loads(memory.read_text())) if memory.exists() else set()
+    """Replaces mutants that do not compile with the next ones."""
+    rejected: set[str] = set()
     parts = [(size, shuffled(modules, seed)) for size, modules in PARTS.values()]
     while True:
         sample: list[tuple[str, Mutant]] = []
@@ -96,7 +94,7 @@ def build_sample(seed: int) -> tuple[dict[str, str], list[tuple[str, Mutant]]]:
         if not failed:
             return programs, sample
         rejected |= {sample[number][0] for number in failed}
-        memory.write_text(json.dumps(sorted(rejected)))
+        print(f"{len(rejected)} mutants do not compile", flush=True)
 
 
 def list_tests(program: str, folder: str) -> list[Test]:
@@ -117,8 +115,11 @@ def trace(test: Test) -> tuple[float, set[int]]:
 
 
 def catcher(number: int, traces: dict[Test, tuple[float, set[int]]]) -> Test | None:
+    """A test must fail twice, and pass without the mutant in between: some depend on real time."""
+    runs = [(str(number), False), ("", True), (str(number), False)]
     for test, (seconds, reached) in sorted(traces.items(), key=lambda it: it[1][0]):
-        if number in reached and not test.passes(20 + 5 * seconds, MUTANT=str(number)):
+        limit = 20 + 5 * seconds
+        if number in reached and all(test.passes(limit, MUTANT=it) == ok for it, ok in runs):
             return test
     return None
 
@@ -144,10 +145,12 @@ def main() -> None:
             chosen, pool.map(lambda it: catcher(it, traces), chosen), strict=True
         ):
             name, mutant = sample[number]
-            result = "caught" if test else "equivalent" if name in equivalent else "SURVIVED"
+            # With its code, an entry cannot come to name another mutant after an edit.
+            entry = f"{name}: {' '.join(mutant.code.decode().split())}"
+            result = "caught" if test else "equivalent" if entry in equivalent else "SURVIVED"
             results[result] += 1
             print(
-                f"{result:<10} {name} (line {mutant.line})",
+                f"{result:<10} {name if test else entry} (line {mutant.line})",
                 f"by {test.name}" if test else "",
                 flush=True,
             )
