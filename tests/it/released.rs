@@ -2,6 +2,7 @@
 //! from, raised to the newest format level, and opened again.
 
 mod cards;
+mod forced;
 mod restore;
 mod shops;
 

@@ -18,21 +18,21 @@ fn world() -> World {
     World::unpack("level-9.tar.gz", 215)
 }
 
-fn saved(world: &World, name: &str) -> Value {
+pub(super) fn saved(world: &World, name: &str) -> Value {
     world.read(&format!("saved/{name}.json")).parse().unwrap()
 }
 
-fn admin(world: &World, line: &str) -> String {
+pub(super) fn admin(world: &World, line: &str) -> String {
     done(&world.admin_as("alice", line))
 }
 
 #[track_caller]
-fn assert_rejected(world: &World, name: &str, line: &str, reason: &str) {
+pub(super) fn assert_rejected(world: &World, name: &str, line: &str, reason: &str) {
     let output = world.admin_as(name, line);
     assert!(!output.status.success() && text(&output).contains(reason), "{output:?}");
 }
 
-fn refund(shop: &Shop<'_>, path: &str, amount: i64) -> String {
+pub(super) fn refund(shop: &Shop<'_>, path: &str, amount: i64) -> String {
     shop.outcome("PUT", path, &json!({ "amount": amount, "currency": "CNY" }).to_string())
 }
 
@@ -41,7 +41,7 @@ fn assert_link(shop: &Shop<'_>, id: &str, expected: &Value) {
 }
 
 /// What the wallet has charged and refunded.
-fn moved(world: &World) -> [i64; 2] {
+pub(super) fn moved(world: &World) -> [i64; 2] {
     let ledger = world.read("data/channel/wechatpay.jsonl");
     ["charge", "refund"].map(|did| {
         let entries = ledger.lines().filter_map(|line| line.parse::<Value>().ok());

@@ -71,7 +71,7 @@ impl World {
         fs::write(self.deployment.file(name), self.read(name)).unwrap();
     }
 
-    fn command(&self, program: &str, line: &str) -> Command {
+    pub(super) fn command(&self, program: &str, line: &str) -> Command {
         let mut command = Command::new(binaries().join(program));
         command.args(line.split_whitespace()).current_dir(self.deployment.file(""));
         let site = self.deployment.site_command(1);
