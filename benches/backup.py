@@ -49,7 +49,7 @@ def measure(setup: Setup, load: str, seconds: int, follows: bool) -> tuple[float
                 shipped = (cell.folder / "data/site-1/last-tail").stat().st_mtime
                 lag = max(lag, time.time() - shipped)
             time.sleep(0.1)
-        return cell.result()["ok"] / seconds, lag
+        return cell.paid() / seconds, lag
 
 
 def main() -> None:

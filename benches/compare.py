@@ -53,8 +53,10 @@ def measure(setup: Setup, load: str) -> Figures:
         threads = thread_times(cell.sites) - sites_before
         simulator = thread_times([cell.simulator]) - simulator_before
         counts, result = counters(cell), cell.result()
+        if "sales" not in result:
+            cell.fail("this loadgen does not count sales: pass a newer one as --loadgen")
         # Includes the warm-up, as the times and counters do.
-        paid = sum(second["ok"] for second in result["seconds"])
+        paid = result["completed_with_warmup"]
         if not paid:
             cell.fail("no payment succeeded")
         # Work that the books defer until the load ends is still part of a payment's cost.
@@ -64,9 +66,9 @@ def measure(setup: Setup, load: str) -> Figures:
         idle = idle_cores(cell)
         memory = max(map(peak_memory, cell.sites))
     return {
-        RATE: result["achieved_rate"],
-        **{name: (result["latency_us"][p] or math.inf) / 1e3 for name, p in PERCENTILES.items()},
-        "not paid": result["sent"] + result["not_sent"] - result["ok"],
+        RATE: result["completed_rate"],
+        **{name: (result["outcome_latency_us"][p] or math.inf) / 1e3 for name, p in PERCENTILES.items()},
+        "not paid": result["sales"]["offered"] - result["sales"]["completed"],
         "books catch up, s": catch_up,
         **{f"{name}/payment": (counts[name] - counts_before[name]) / paid for name in counts},
         "peak memory of a site, MB": memory / 1e6,

@@ -55,9 +55,9 @@ def measure(way: Way, binaries: Path, seconds: int) -> Times:
         for load in [cell.start_load(load_options(way, cell, seconds)) for cell in cells]:
             load.wait()
         for cell in cells:
-            cell.wait_for_books(cell.result()["ok"])
+            cell.wait_for_books(cell.paid())
         used = thread_times(sites) - before
-        paid = sum(cell.result()["ok"] for cell in cells)
+        paid = sum(cell.paid() for cell in cells)
     if paid < 0.95 * way.rate * way.cells * seconds:
         raise SystemExit(f"only {paid} payments succeeded: {way} is too much for this machine")
     return Times({name: spent // paid for name, spent in used.items()})

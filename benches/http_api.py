@@ -117,7 +117,7 @@ class Bench:
             f"--rate {rate} --mix pay=100 --tick-us {self.args.tick_us} --duration {seconds} "
             f"--warmup 0 --http 127.0.0.1:{cell.base + 6} --connections 16"
         ).wait()
-        paid = cell.result()["ok"]
+        paid = cell.paid()
         if paid < 0.95 * rate * seconds:
             cell.fail(f"only {paid} payments succeeded: lower --rate")
         wait_until("the webhooks", lambda: delivered(cell) >= events + paid * has_webhooks)

@@ -41,8 +41,8 @@ def train(setup: Setup) -> None:
         for index, load in enumerate(LOADS[setup.sites]):
             (cell.folder / "run.json").unlink(missing_ok=True)
             cell.start_load(f"{load} --duration 6").wait()
-            if not cell.result()["ok"]:
-                cell.fail(f"no request succeeded with {load}")
+            if not cell.paid():
+                cell.fail(f"no sale was completed with {load}")
             if index == 0:
                 restart_with_frequent_checkpoints(cell)
         stop(cell)

@@ -481,12 +481,13 @@ class Payswitch(Peer):
         if not out.exists():
             raise Skip("loadgen: " + done.stderr.strip()[-300:])
         told = json.loads(out.read_text())
-        if told["ok"] != told["sent"]:
-            print(f"# payswitch: {told['sent'] - told['ok']} of {told['sent']} payments not paid", file=sys.stderr)
+        offered, paid = told["sales"]["offered"], told["sales"]["completed"]
+        if paid != offered:
+            print(f"# payswitch: {offered - paid} of {offered} payments not paid", file=sys.stderr)
         # What was not paid is infinitely slow.
         p50, p99 = (float("inf") if us is None else us / 1e3
-                    for us in (told["latency_us"]["p50"], told["latency_us"]["p99"]))
-        return {"rate": told["achieved_rate"], "p50": p50, "p99": p99}
+                    for us in (told["outcome_latency_us"]["p50"], told["outcome_latency_us"]["p99"]))
+        return {"rate": told["completed_rate"], "p50": p50, "p99": p99}
 
 
 def tuned_peers() -> dict[str, Peer]:

@@ -150,6 +150,7 @@ fn driven(command: Command) -> Result<(), Failure> {
     match command {
         Command::Run(args) => on_runtime(async {
             let report = run::run(&args, &stop).await?;
+            report.print_conclusion();
             report.verdict()
         }),
         Command::Channel(args) => on_runtime(async { loadgen_simulators::run(&args, &stop).await }),

@@ -497,7 +497,7 @@ fn what_cannot_be_written_is_told_with_the_figures_of_the_run() {
         let output = deployment.loadgen(&[&short[..], &[option, place]].concat());
         assert_eq!(output.status.code(), Some(ENVIRONMENT), "{option}");
         let text = tests::text(&output);
-        assert!(text.contains("/s succeeded") && text.contains("No space left"), "{text}");
+        assert!(text.contains("sales/s completed") && text.contains("No space left"), "{text}");
     }
     let output = deployment.loadgen(&[&short[..], &["--json", "/nowhere/run.json"]].concat());
     assert_eq!(output.status.code(), Some(ENVIRONMENT));

@@ -214,8 +214,20 @@ fn pages_tell_how_good_results_are() {
             json!({"sent": 300, "in_flight": 9, "lost": lost, "unexpected": 1, "slowest_ms": 340});
         with(drill(), json!({"losses": {"qr": qr, "card": {"lost": 2}}, "reversed_approvals": 2}))
     };
+    let unsold = json!({
+        "errors": 7, "outcome_latency_us": {"p50": 4_000_000, "count": 9},
+        "conclusion": {"passed": false, "headline": "FAILED: x", "lines": ["9 sales offered", "MISSED y"]},
+    });
     // Results, and text that their page must contain.
-    let cases: [(Value, &[&str]); 21] = [
+    let cases: [(Value, &[&str]); 22] = [
+        (
+            one(with(run(), unsold)),
+            &[
+                "|✗|Verdict|FAILED: x|9 sales offered|MISSED y|✓|",
+                "|7 failed|",
+                "|Latency p50|4 s|",
+            ],
+        ),
         (
             one(lossy(5)),
             &["|Failed sales|7|", "|Reversed approvals|2|", "|QR orders|300|9|5|1|340 ms|"],
@@ -227,7 +239,7 @@ fn pages_tell_how_good_results_are() {
         ),
         (
             one(with(run(), json!({"by_state": {"PAID": 950, "FAILED": 50}}))),
-            &["|none failed|", "; 50 declined|", "|FAILED|50|5 %|"],
+            &["|all answered|", "; 50 declined|", "|FAILED|50|5 %|"],
         ),
         (one(drill()), &["; 7 declined|", "|FAILED|7|"]),
         (one(json!({"offered_rate": 10.0})), &["|not audited|", "|none set|", "|no data|"]),

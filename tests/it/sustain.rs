@@ -103,6 +103,32 @@ fn a_slow_provider_gets_the_connections_that_it_needs() {
 }
 
 #[test]
+fn a_processing_payment_is_followed_to_its_outcome_and_a_rerun_meets_no_goal() {
+    let deployment = Deployment::init(2);
+    deployment.set("engine.sync_wait_ms", 50);
+    let _running = (deployment.channel(&["--latency", "700ms"]), deployment.serve());
+    let http = format!("--http={}", deployment.http_address());
+    for (id, transport) in [("--run-id=7", "--workers=2"), ("--run-id=8", &http)] {
+        let run = |more: &[&str]| {
+            let load = ["--rate=50", "--duration=0.2", "--warmup=0", "--goal=p50=600ms", transport];
+            let mut run = start_run(&deployment, &[&load, more].concat());
+            (run.wait(WITHIN).code(), result(&deployment))
+        };
+        let (_, slow) = run(&[id, "--follow=100"]);
+        assert_eq!([&slow["sales"]["completed"], &slow["ok"], &slow["errors"]], [10, 10, 0]);
+        assert_eq!(slow["goals"][0]["met"], false, "{slow}");
+
+        let (code, rerun) = run(&[id]);
+        assert_eq!((code, &rerun["sales"]["replayed"]), (Some(1), &10.into()), "{rerun}");
+        assert!(rerun["conclusion"].to_string().contains("replays an earlier run"));
+
+        let (_, overdue) = run(&["--follow=0.2"]);
+        assert!(overdue["errors"].as_u64() > Some(0), "{overdue}");
+        assert_eq!(overdue["sales"]["causes"]["PROCESSING"], overdue["errors"]);
+    }
+}
+
+#[test]
 fn stopped_books_limit_the_rate_and_leave_the_exit_code_of_run_alone() {
     let deployment = Deployment::init(2);
     deployment.set("books.dir", "books");

@@ -459,6 +459,7 @@ async fn requery(config: &Path, dir: &Path, stop: &Stop) -> Result<(), Failure> 
             in_flight_max: 10_000,
             ignores_throttle: false,
             deadline: Duration::from_secs(20),
+            follow: Duration::ZERO,
             pace: Pace::Tick,
             tick: TICK,
             part: Part::ALL,

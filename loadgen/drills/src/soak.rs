@@ -15,6 +15,7 @@ use loadgen_common::{Exit, Failure, Stop, Watch, exit, interrupt};
 use loadgen_load::drive::{Outcome, Phase};
 use loadgen_load::measure::live::Progress;
 use loadgen_load::report::{self, Events, Mark, Origin, Report};
+use loadgen_load::run::FOLLOW_S;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -98,6 +99,7 @@ pub async fn demo(args: &DemoArgs, stop: &Stop) -> Result<(), Failure> {
     println!("1. {sites}, one simulated provider in its own process, {MERCHANTS} merchants.");
     println!("   Injected provider faults: {}.", faults.join(" ").replace("--", ""));
     let stage = Stage::build(&args.story, &cast).await?;
+    stage.session.follow(Duration::from_secs_f64(FOLLOW_S));
     println!(
         "2. {} requests/s for {} s, with 2 % retries and 1 % conflicting retries; kill -9 of {} \
          in the middle.",
@@ -153,11 +155,14 @@ async fn summed_up(
     if let Ok(audit) = &audit {
         audit.print();
     }
+    let verdict = audit.and_then(|audit| verdict(&outcome, left, &audit));
+    let ended = broke.map_or(Ok(()), Err);
+    report.conclusion = Some(report.conclude(&drill::weighed(verdict.clone(), ended.clone())));
     // A failure to write one file does not stop the other.
     let json = args.json.as_ref().map_or(Ok(()), |path| report::write_json(&report, path));
     let page = report::write_page(&report, &args.report.clone().unwrap_or_else(default_page));
-    let verdict = audit.and_then(|audit| verdict(&outcome, left, &audit));
-    drill::weighed(verdict, broke.map_or(Ok(()), Err).and(json).and(page))?;
+    report.print_conclusion();
+    drill::weighed(verdict, ended.and(json).and(page))?;
     println!("clean: nothing acknowledged was lost, nothing was charged twice, the books agree.");
     Ok(())
 }

@@ -44,6 +44,10 @@ pub struct SustainArgs {
     /// provider's.
     #[arg(long = "goal", value_parser = Goal::parse)]
     goals: Vec<Goal>,
+    /// Seconds, from its first send, for which a PROCESSING payment is followed to its outcome.
+    /// After that it counts as failed.
+    #[arg(long, default_value_t = run::FOLLOW_S, value_parser = run::parse_follow)]
+    follow: f64,
     /// Pay over HTTP instead of QUIC. Several sites get one HTTP API server.
     #[arg(long)]
     http: bool,
@@ -52,7 +56,7 @@ pub struct SustainArgs {
     webhooks: bool,
     /// Send the ordinary traffic of `drill peak-day`: QR orders and barcodes at two wallets, over
     /// HTTP and with webhooks.
-    #[arg(long, conflicts_with_all = ["goals", "label", "report", "tick_us"])]
+    #[arg(long, conflicts_with_all = ["follow", "goals", "label", "report", "tick_us"])]
     wallets: bool,
     /// How long the provider takes: 300ms, uniform:100ms..500ms or exp:300ms.
     #[arg(long, value_parser = parse_latency)]
@@ -109,6 +113,7 @@ impl SustainArgs {
             format!("--tick-us={}", self.tick_us),
             format!("--seed={}", self.story.seed),
             format!("--warmup={}", self.warmup),
+            format!("--follow={}", self.follow),
             format!("--label={}", self.label()),
             // The deployment is new, and the webhook receiver must know the order IDs.
             "--run-id=1".to_owned(),
@@ -158,14 +163,17 @@ pub async fn run(args: &SustainArgs, stop: &Stop) -> Result<(), Failure> {
     drop(simulator);
     let checked = stopped.and_then(|()| check(&deployment, args.full_audit, &mut report));
     let events = deliveries.map(|it| it.compare(&deployment.file("acks"))).transpose();
-    let report = report.with_events(events.as_ref().ok().copied().flatten());
+    let mut report = report.with_events(events.as_ref().ok().copied().flatten());
     if let Ok(Some(events)) = &events {
         println!("webhooks  {events}");
     }
+    let checked = checked.and(events).map(drop);
+    report.conclusion = Some(report.conclude(&checked.clone().and(report.sustained_verdict())));
     let json = args.json.clone().unwrap_or_else(|| deployment.file("result.json"));
     let json = report::write_json(&report, &json);
     let page = args.report.as_ref().map_or(Ok(()), |path| report::write_page(&report, path));
-    checked.and(events).and(json).and(page).and(report.sustained_verdict())
+    report.print_conclusion();
+    checked.and(json).and(page).and(report.sustained_verdict())
 }
 
 /// Starts the sites and their HTTP API server, and waits until the leaders have stopped moving.

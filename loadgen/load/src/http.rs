@@ -9,10 +9,11 @@ mod json;
 mod pool;
 pub mod server;
 
-use crate::acks::{AckWriter, flag};
+use crate::acks::{Ack, AckWriter, flag};
 use crate::drive::{Answer, Expiry, Known, Options, Outcome, Phase, cpu_seconds};
 use crate::measure::host::{CpuTimes, Host};
 use crate::measure::live::{Frame, View};
+use crate::measure::sales::Sale;
 use crate::measure::{Measure, Sample};
 use crate::pace::Pacer;
 use crate::plan::encode::Encoder;
@@ -157,6 +158,7 @@ struct Load {
     plan: Rc<Plan>,
     encoder: Encoder,
     deadline: Duration,
+    follow: Duration,
     start: Instant,
     /// Until when a closed loop sends; 0 if requests are due by a schedule.
     closed_until_ns: Cell<u64>,
@@ -197,6 +199,7 @@ pub async fn drive(
         plan,
         encoder,
         deadline: options.deadline,
+        follow: options.follow,
         start,
         closed_until_ns: Cell::new(phase.closed.map_or(0, |_| until_ns)),
         is_halted: Cell::new(false),
@@ -354,15 +357,20 @@ impl Load {
         self.measure.borrow_mut().sent(sample);
         let response = timeout(self.deadline, self.ask(slot, &call)).await;
         let now_ns = self.now_ns();
-        let response = response.ok();
-        let ack = match response.as_ref().and_then(|(_, body)| json::told(op, body)) {
+        let (response, was_retried) = response.ok().unzip();
+        match response.as_ref().and_then(|(_, body)| json::told(op, body)) {
             Some(answer) => {
-                let told = (answer.code, answer.state);
-                if op == Op::Pay {
-                    self.known.borrow_mut()[n as usize].learn(told, false);
+                self.acknowledge(n, op, &answer, now_ns);
+                let response = (&answer, was_retried == Some(true));
+                let is_open = self.measure.borrow_mut().responded(sample, response, 1, now_ns);
+                if is_open {
+                    let left =
+                        self.follow.saturating_sub(Duration::from_nanos(now_ns - sample.sent_ns));
+                    // Boxed, so that the task of each request stays small.
+                    let sale = Box::pin(timeout(left, self.follow(slot, n, &call, answer))).await;
+                    let sale = sale.unwrap_or(Sale::OVERDUE);
+                    self.measure.borrow_mut().end_sale(planned_ns, sale, self.now_ns());
                 }
-                self.measure.borrow_mut().answered(sample, told, 1, now_ns);
-                answer.ack(n, now_ns, 0)
             }
             None => {
                 let mut measure = self.measure.borrow_mut();
@@ -371,11 +379,36 @@ impl Load {
                     None => measure.unanswered(sample),
                 }
                 // A proxy's error does not say whether it forwarded the request.
-                Answer::bare(Code::Ok).ack(n, now_ns, flag::UNKNOWN)
+                self.record(&Answer::bare(Code::Ok).ack(n, now_ns, flag::UNKNOWN));
             }
-        };
+        }
+    }
+
+    /// Retries payment `n` until it has an outcome.
+    async fn follow(&self, slot: &mut Slot, n: u64, call: &Call, mut last: Answer) -> Sale {
+        while !self.is_halted.get() {
+            sleep(last.follow_pause()).await;
+            let ((_, body), _) = self.ask(slot, call).await;
+            // A proxy's error gets the same pause as a site's.
+            last = json::told(Op::Pay, &body).unwrap_or(Answer::bare(Code::Overloaded));
+            if let Some(sale) = Sale::of(&last) {
+                self.acknowledge(n, Op::Pay, &last, self.now_ns());
+                return sale;
+            }
+        }
+        Sale::OVERDUE
+    }
+
+    fn acknowledge(&self, n: u64, op: Op, answer: &Answer, now_ns: u64) {
+        if op == Op::Pay {
+            self.known.borrow_mut()[n as usize].learn((answer.code, answer.state), false);
+        }
+        self.record(&answer.ack(n, now_ns, 0));
+    }
+
+    fn record(&self, ack: &Ack) {
         if let Some(acks) = &self.acks {
-            acks.borrow_mut().push(&ack);
+            acks.borrow_mut().push(ack);
         }
     }
 
@@ -391,8 +424,10 @@ impl Load {
     }
 
     /// Resends a request until it is answered; its numbers make that idempotent. The connection is
-    /// put back only then, so a late answer is never matched to another request.
-    async fn ask(&self, connection: &mut Slot, call: &Call) -> Answered {
+    /// put back only then, so a late answer is never matched to another request. Also returns
+    /// whether it was resent.
+    async fn ask(&self, connection: &mut Slot, call: &Call) -> (Answered, bool) {
+        let mut was_retried = false;
         loop {
             // A proxy may close the connection after any response, which causes no retry.
             if let Some(open) = connection
@@ -412,9 +447,10 @@ impl Load {
             if let Some(mut taken) = taken {
                 if let Ok(answer) = self.front.ask(&mut taken, call).await {
                     *connection = Some(taken);
-                    return answer;
+                    return (answer, was_retried);
                 }
                 self.measure.borrow_mut().resent += 1;
+                was_retried = true;
             }
             if is_new {
                 sleep(PAUSE).await;

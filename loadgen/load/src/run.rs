@@ -20,6 +20,8 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+/// The default of --follow: about as long as a payer waits.
+pub const FOLLOW_S: f64 = 10.0;
 const DAY_MS: u64 = 86_400_000;
 /// Longest wait for the last events: longer than the switch waits before it repeats one.
 const EVENTS_MAX: Duration = Duration::from_secs(15);
@@ -78,8 +80,8 @@ pub struct LoadArgs {
     /// Seed for all random choices.
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
-    /// Part of every order ID: the same id and seed on the same day (UTC) repeat the same payments.
-    /// Default: the time.
+    /// Part of every order ID: the same id and seed on the same day (UTC) repeat the same payments,
+    /// which needs an empty cluster. Default: the time.
     #[arg(long)]
     pub(crate) run_id: Option<u64>,
     /// Maximum requests in flight or waiting; more are dropped and counted.
@@ -92,6 +94,10 @@ pub struct LoadArgs {
     /// Seconds after which a request without a response counts as unknown.
     #[arg(long, default_value_t = 10.0)]
     pub(crate) deadline: f64,
+    /// Seconds, from its first send, for which a PROCESSING payment is followed to its outcome.
+    /// After that it counts as failed.
+    #[arg(long, default_value_t = FOLLOW_S, value_parser = parse_follow)]
+    pub(crate) follow: f64,
     /// How the sender waits for the next planned send time.
     #[arg(long, value_enum, default_value_t = Pace::Tick)]
     pub(crate) pace: Pace,
@@ -221,6 +227,7 @@ impl LoadArgs {
             in_flight_max: self.in_flight,
             ignores_throttle: self.ignore_throttle,
             deadline: seconds("deadline", self.deadline)?,
+            follow: Duration::from_secs_f64(self.follow),
             pace: self.pace,
             tick: Duration::from_micros(self.tick_us),
             part: Part::ALL,
@@ -282,6 +289,12 @@ impl RunArgs {
     }
 }
 
+/// Reads --follow. Retries keep their signature, so it must end within the sites' timestamp window.
+pub fn parse_follow(text: &str) -> Result<f64, String> {
+    let seconds = text.parse::<f64>().ok().filter(|seconds| (0.0..=120.0).contains(seconds));
+    seconds.ok_or_else(|| "expected 0 to 120 seconds".to_owned())
+}
+
 fn parse_expire(text: &str) -> Result<f64, String> {
     let seconds = text.parse::<f64>().ok().filter(|seconds| (0.1..=86_400.0).contains(seconds));
     seconds.ok_or_else(|| "expected 0.1 to 86400 seconds".to_owned())
@@ -302,7 +315,7 @@ pub fn label(sites: usize, is_http: bool) -> String {
     format!("{sites} site{plural}, {}", if is_http { "HTTP" } else { "QUIC" })
 }
 
-/// Runs the load and reports. `stop` ends it early.
+/// Runs the load and reports, but leaves the conclusion unprinted. `stop` ends it early.
 pub async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> {
     let gateway = GatewayFile::load(&args.load.config)?;
     for path in [&args.json, &args.report, &args.hlog].into_iter().flatten() {
@@ -369,6 +382,9 @@ pub async fn run(args: &RunArgs, stop: &Stop) -> Result<Report, Failure> {
     let scope = Scope { keep_mib: args.keep_mib, events: options.events || args.http.notify };
     let mut report = report.with_backlogs(monitor, &outcome, scope);
     report.label = Some(label);
+    let conclusion = report.conclude(&ended.clone().and(report.verdict()));
+    report.conclusion =
+        Some(if args.goals.is_empty() { conclusion.without_goals() } else { conclusion });
     report.print();
     // A failure to write one file does not stop the others.
     let json = args.json.as_ref().map_or(Ok(()), |path| report::write_json(&report, path));

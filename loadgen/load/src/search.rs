@@ -10,8 +10,9 @@ pub use bisect::{Search, Verdict, Want};
 use crate::backlog::{self, Monitor, Sustained};
 use crate::drive::{Phase, Session};
 use crate::measure::goal::Goal;
+use crate::measure::sales::Sales;
 use crate::plan::schedule::Arrival;
-use crate::report::{self, Origin, Report};
+use crate::report::{self, Conclusion, Origin, Report};
 use crate::run::{LoadArgs, lag_at};
 use bisect::{CONFIRMATIONS, RATE_MIN, TRIES_MAX};
 use clap::Args;
@@ -116,15 +117,14 @@ struct Findings {
     generator_limited: bool,
     /// The sites were full, so that there is none.
     sites_full: bool,
+    conclusion: Conclusion,
     steps: Vec<Step>,
 }
 
 impl Findings {
     /// Prints whether the rate that was found is sustained, and why the next higher one failed.
     fn print_limit(&self, rate: f64) {
-        let confirmations =
-            self.steps.iter().filter(|it| it.confirmation && it.kept && it.rate == rate);
-        let verdicts = confirmations.filter_map(|step| step.report.sustained.as_ref());
+        let verdicts = confirmations(rate, &self.steps).filter_map(|it| it.sustained.as_ref());
         if let Some(worst) = verdicts.min_by_key(|it| it.verdict.map_or(1, |is| 2 * u8::from(is))) {
             println!("sustained {worst}");
         }
@@ -150,7 +150,7 @@ impl Findings {
                 step.report.offered_rate,
                 ms(p50),
                 ms(p99),
-                ms(step.report.latency_us.max()),
+                ms(step.report.outcome_latency_us.max()),
                 bar(p99),
                 if step.kept { "" } else { " missed" },
             );
@@ -193,7 +193,7 @@ pub async fn run(args: &SearchArgs, stop: &Stop) -> Result<(), Failure> {
     let (origin, mut ended) = (Origin::now(), Ok(()));
     println!(
         "{:>10}  {:>10}  {:>9}  {:>9}  {:>8}  {:>8}  verdict",
-        "offered/s", "ok/s", "p50 ms", "p99 ms", "rejected", "unsent"
+        "offered/s", "sales/s", "p50 ms", "p99 ms", "rejected", "unsent"
     );
     while let Want::Try(rate) = search.want() {
         let phase = Phase {
@@ -226,43 +226,65 @@ pub async fn run(args: &SearchArgs, stop: &Stop) -> Result<(), Failure> {
         let (kept, confirmation) = (verdict == Verdict::Kept, search.confirming());
         print_step(&report, verdict, confirmation, &reason);
         let inconclusive = matches!(verdict, Verdict::Generator | Verdict::Full);
+        // A rerun says nothing about any rate.
+        let rerun = report.sales.warning().filter(|_| report.sales.replayed > 0);
         steps.push(Step { rate, kept, confirmation, inconclusive, reason, report });
         search.tell(verdict);
+        if let Some(warning) = rerun {
+            ended = Err(Failure::new(Exit::Missed, warning));
+            search.stop();
+        }
     }
     session.close().await;
     let found = search.want();
     let rate = if let Want::Found(rate) = found { Some(rate) } else { None };
+    let names: Vec<String> = args.goals.iter().map(ToString::to_string).collect();
+    let goals = names.join(", ");
+    let verdict = ended.clone().and(conclusion(found, &goals));
+    // The rate's worst confirmation, or else the last attempt.
+    let decisive = rate.and_then(|rate| least(rate, &steps)).or(steps.last().map(|it| &it.report));
     let result = Findings {
         origin,
         version: env!("CARGO_PKG_VERSION"),
         seed: args.load.seed,
-        goals: args.goals.iter().map(ToString::to_string).collect(),
+        goals: names,
         rate,
-        achieved_rate: rate.and_then(|rate| least(rate, &steps)),
+        achieved_rate: rate.and_then(|rate| {
+            confirmations(rate, &steps).map(|it| it.achieved_rate).reduce(f64::min)
+        }),
         ended: if ended.is_err() { Ended::Failed } else { Ended::of(found) },
         generator_limited: matches!(found, Want::Limited { .. }),
         sites_full: matches!(found, Want::Full { .. }),
+        conclusion: decisive.map_or_else(
+            || Conclusion::new(&verdict, &Sales::default(), []),
+            |report| report.conclude(&verdict),
+        ),
         steps,
     };
     result.print_curve();
     let json = args.json.as_ref().map_or(Ok(()), |path| report::write_json(&result, path));
     let page = args.report.as_ref().map_or(Ok(()), |path| report::write_page(&result, path));
-    ended.and(json).and(page)?;
-    let goals = result.goals.join(", ");
-    if let Some((rate, achieved)) = rate.zip(result.achieved_rate) {
+    if let Some(rate) = rate
+        && let Some(Report { served_rate, completed_rate, .. }) = least(rate, &result.steps)
+    {
         println!(
-            "\n{achieved:.0} requests/s meet {goals}: the lowest of {CONFIRMATIONS} \
-             confirmations at {rate:.0}/s"
+            "\n{served_rate:.0} requests/s meet {goals}, with {completed_rate:.0} sales/s completed: \
+             the lowest of {CONFIRMATIONS} confirmations at {rate:.0}/s"
         );
         result.print_limit(rate);
     }
-    conclusion(found, &goals)
+    result.conclusion.print();
+    ended.and(json).and(page).and(verdict)
 }
 
-/// The lowest answered rate among a rate's confirmations.
-fn least(rate: f64, steps: &[Step]) -> Option<f64> {
-    let confirmed = steps.iter().filter(|step| step.confirmation && step.kept && step.rate == rate);
-    confirmed.map(|step| step.report.achieved_rate).reduce(f64::min)
+fn confirmations(rate: f64, steps: &[Step]) -> impl Iterator<Item = &Report> {
+    let confirmed = move |step: &&Step| step.confirmation && step.kept && step.rate == rate;
+    steps.iter().filter(confirmed).map(|step| &step.report)
+}
+
+/// The confirmation of a rate that served the fewest requests.
+fn least(rate: f64, steps: &[Step]) -> Option<&Report> {
+    confirmations(rate, steps).min_by(|a, b| a.served_rate.total_cmp(&b.served_rate))
 }
 
 /// How the search ends.
@@ -313,16 +335,18 @@ fn known(good: Option<f64>, goals: &str) -> String {
 
 fn judge(report: &Report) -> (Verdict, String) {
     let (ok, refused, unanswered, not_sent) = report.counts();
-    let bad = refused + unanswered + not_sent;
+    let (all, bad) = (ok + refused + unanswered + not_sent, report.errors);
     if report.is_full() {
         (Verdict::Full, "the sites are full".to_owned())
     } else if ok == 0 {
         (Verdict::Missed, "no request succeeded".to_owned())
+    } else if let Some(warning) = report.sales.warning() {
+        (Verdict::Missed, warning.to_owned())
     } else if !report.is_valid() {
         (Verdict::Generator, GENERATOR.to_owned())
     } else if report.rate_share() < RATE_SHARE_MIN {
         (Verdict::Missed, format!("rate {:.1} %", report.rate_share() * 100.0))
-    } else if bad as f64 > (ok + bad) as f64 * (1.0 - RATE_SHARE_MIN) {
+    } else if bad as f64 > all as f64 * (1.0 - RATE_SHARE_MIN) {
         (Verdict::Missed, format!("{bad} errors"))
     } else if let Some(behind) = report.sustained.as_ref().and_then(Sustained::behind) {
         (Verdict::Missed, behind)
@@ -339,7 +363,7 @@ fn print_step(report: &Report, verdict: Verdict, confirmation: bool, reason: &st
     println!(
         "{:>10.0}  {:>10.0}  {:>9}  {:>9}  {refused:>8}  {not_sent:>8}  {}{}",
         report.offered_rate,
-        report.achieved_rate,
+        report.completed_rate,
         ms(p50),
         ms(p99),
         match verdict {
@@ -356,9 +380,10 @@ fn print_step(report: &Report, verdict: Verdict, confirmation: bool, reason: &st
 mod tests {
     use super::bisect::PRECISION;
     use super::*;
-    use crate::report::tests::report_of;
+    use crate::measure::sales::tests::answer;
+    use crate::report::tests::{report_of, report_of_sales};
     use clap::Parser;
-    use protocol::code::Code;
+    use protocol::code::{Code, OrderState, Reason};
 
     #[derive(Parser)]
     struct Command {
@@ -466,6 +491,17 @@ mod tests {
     }
 
     #[test]
+    fn a_step_needs_sales_and_not_only_responses() {
+        let judged = |states: [OrderState; 2]| {
+            let answers = states.map(|state| answer(state, Reason::None));
+            judge(&report_of_sales(&["p50=1s"], &answers.each_ref())).0
+        };
+        assert_eq!(judged([OrderState::Paid, OrderState::Failed]), Verdict::Kept);
+        assert_eq!(judged([OrderState::Paid, OrderState::Processing]), Verdict::Missed);
+        assert_eq!(judged([OrderState::Failed; 2]), Verdict::Missed);
+    }
+
+    #[test]
     fn single_spoilt_runs_do_not_decide() {
         // Every fourth run is spoilt by something else.
         let (end, _) = search(5_000.0, |rate, tries| rate <= 84_321.0 && tries % 4 != 1);
@@ -530,8 +566,8 @@ mod tests {
             step(90.0, 5, true, true),
         ];
         // The runs last a second.
-        assert_eq!(least(100.0, &steps), Some(90.0));
-        assert_eq!(least(80.0, &steps), None);
+        assert_eq!(least(100.0, &steps).map(|it| it.served_rate), Some(90.0));
+        assert!(least(80.0, &steps).is_none());
     }
 
     /// Searches an endless switch with a generator that is the bottleneck as `limited` says.

@@ -25,6 +25,7 @@ const OPTIONS: Options = Options {
     in_flight_max: 50_000,
     ignores_throttle: false,
     deadline: Duration::from_secs(10),
+    follow: Duration::ZERO,
     pace: Pace::Tick,
     tick: TICK,
     part: Part::ALL,

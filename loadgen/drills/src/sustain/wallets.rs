@@ -6,7 +6,8 @@ use crate::peak::{self, ABANDONED, Day, LATENCY, Traffic};
 use crate::stage::{Cast, Gear, MIX, Stage};
 use loadgen_common::{Exit, Failure, Watch};
 use loadgen_load::backlog::{Load, Monitor, Scope, Sustained};
-use loadgen_load::report;
+use loadgen_load::measure::sales::Sales;
+use loadgen_load::report::{self, Conclusion};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -30,10 +31,30 @@ pub(super) async fn run(args: &SustainArgs) -> Result<(), Failure> {
     let (audit, ended) = stage.ended().await;
     let audit = audit?;
     audit.print();
-    let result = json!({ "rate": rate, "wallets": day, "sustained": sustained, "audit": audit });
+    let verdict = audit.verdict().and(complete(&day)).and(sustained.require());
+    let sales = sales(&day);
+    let conclusion = Conclusion::new(&weighed(verdict.clone(), ended.clone()), &sales, []);
+    conclusion.print();
+    let result = json!({
+        "rate": rate, "wallets": day, "sustained": sustained, "audit": audit,
+        "sales": sales, "conclusion": conclusion,
+    });
     let path = args.json.clone().or(kept);
     let written = path.map_or(Ok(()), |path| report::write_json(&result, &path));
-    weighed(audit.verdict().and(complete(&day)).and(sustained.require()), ended.and(written))
+    weighed(verdict, ended.and(written))
+}
+
+/// The sales after the warm-up.
+fn sales(day: &Day) -> Sales {
+    let counts = day.phases[1].bystanders;
+    Sales {
+        offered: counts.offered,
+        completed: counts.completed,
+        awaiting_payer: counts.abandoned,
+        rejected: counts.rejected,
+        failed: counts.failed,
+        ..Sales::default()
+    }
 }
 
 async fn sell(args: &SustainArgs, stage: &Stage) -> Result<(Day, Sustained), Failure> {

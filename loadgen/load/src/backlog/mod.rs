@@ -166,9 +166,9 @@ fn requests_seen(rounds: &[Round]) -> Result<u64, String> {
 pub struct Load {
     /// How long the load lasted.
     pub duration_s: f64,
-    /// Requests that got the expected response.
+    /// Requests that ended without an error.
     pub ok: u64,
-    /// Requests that were rejected, unanswered or not sent.
+    /// Requests that ended in an error.
     pub failed: u64,
     /// The run reached its end, and the generator was not the bottleneck.
     pub is_valid: bool,
@@ -272,7 +272,7 @@ impl Sustained {
 }
 
 fn too_short() -> String {
-    format!("the run is shorter than {DURATION_MIN_S} s")
+    format!("the run is shorter than {DURATION_MIN_S} s; let it run longer")
 }
 
 /// Why the samples say nothing about this load.

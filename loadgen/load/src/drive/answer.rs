@@ -6,6 +6,7 @@ use crate::acks::{Ack, flag};
 use crate::measure::Business;
 use protocol::code::{Code, OrderState, Reason};
 use protocol::message::{ErrorFrame, OrderReply, RefundReply, kind, part};
+use std::time::Duration;
 
 /// An answer with the request that it names.
 pub(super) struct Arrived {
@@ -23,6 +24,8 @@ pub struct Answer {
     pub code: Code,
     /// State of the payment or refund.
     pub state: Business,
+    /// Why it has that state.
+    pub reason: Reason,
     /// Transaction id; 0 if the answer had none.
     pub transaction: u64,
     /// Minor units.
@@ -45,6 +48,7 @@ impl Answer {
         Self {
             code,
             state: Business::Order(OrderState::None),
+            reason: Reason::None,
             transaction: 0,
             amount: 0,
             refunded: 0,
@@ -53,6 +57,13 @@ impl Answer {
             leader_hint: 0,
             offers: false,
         }
+    }
+
+    /// The pause before a payment without an outcome is retried. The site holds that retry until
+    /// the outcome, so a longer pause after `PROCESSING` would only blur the latency.
+    pub(crate) fn follow_pause(&self) -> Duration {
+        let ms = if self.code == Code::Ok { 20 } else { self.retry_after_ms.max(250) };
+        Duration::from_millis(ms.into())
     }
 
     /// Its record in the acknowledgement log, as the response to request `n`.
@@ -86,6 +97,7 @@ pub(super) fn decode(frame_kind: u8, body: &[u8]) -> Option<Answer> {
             Some(Answer {
                 code: reply.code,
                 state: Business::Order(reply.state),
+                reason: reply.reason,
                 transaction: reply.transaction_id.map_or(0, |id| id.as_u64()),
                 amount: reply.amount,
                 refunded: reply.refunded,
@@ -100,6 +112,7 @@ pub(super) fn decode(frame_kind: u8, body: &[u8]) -> Option<Answer> {
             Some(Answer {
                 code: reply.code,
                 state: Business::Refund(reply.state),
+                reason: reply.reason,
                 transaction: reply.transaction_id.map_or(0, |id| id.as_u64()),
                 amount: reply.amount,
                 refunded: reply.refunded,

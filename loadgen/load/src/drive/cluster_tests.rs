@@ -114,6 +114,28 @@ fn requests_go_straight_to_the_site_that_leads() {
 }
 
 #[test]
+fn a_processing_payment_is_followed_through_rejections_and_counted_once() {
+    let (dir, tries) = (sandbox(), Mutex::new(std::collections::HashMap::new()));
+    let script: Script = Arc::new(move |pay| {
+        let mut tries = tries.lock().unwrap();
+        Some(
+            match *tries.entry(pay.out_trade_no.to_string()).and_modify(|it| *it += 1).or_insert(1)
+            {
+                // Copies of the first request may reach both sites.
+                1..=4 => OrderReply { state: OrderState::Processing, ..reply(Code::Ok, 0) },
+                5 => reply(Code::NotLeader, 0),
+                6 => reply(Code::Overloaded, 0),
+                _ => OrderReply { replayed: true, ..reply(Code::Ok, 0) },
+            },
+        )
+    });
+    let sites = [(); 2].map(|()| site(dir.path(), Arc::clone(&script)));
+    let Outcome { measure, trace, .. } = drive(dir.path(), &sites, 50);
+    assert_eq!((measure.sales().offered, measure.sales().completed), (50, 50));
+    assert_eq!((measure.answered, measure.by_state()["PROCESSING"], trace.len()), (50, 50, 50));
+}
+
+#[test]
 fn refusals_about_the_site_are_tried_elsewhere_and_only_the_end_is_reported() {
     let dir = sandbox();
     let refuse = |code: Code, hint: u8| -> Script { Arc::new(move |_| Some(reply(code, hint))) };

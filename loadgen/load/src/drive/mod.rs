@@ -61,6 +61,8 @@ pub struct Options {
     pub ignores_throttle: bool,
     /// A request without answer for this long is given up as unknown.
     pub deadline: Duration,
+    /// A `PROCESSING` payment is retried until it has an outcome, or was first sent this long ago.
+    pub follow: Duration,
     /// How the pacer waits.
     pub pace: Pace,
     /// Its tick.
@@ -306,6 +308,11 @@ impl Session {
         pacer.map_or(Ok(()), |pacer| pacer.wait_for(state.next_due()).map_err(cannot_pace))
     }
 
+    /// Changes [`Options::follow`].
+    pub fn follow(&self, limit: Duration) {
+        self.state.borrow_mut().options.follow = limit;
+    }
+
     /// Shows a note about the current fault in the live view.
     pub fn note(&self, text: String) {
         self.state.borrow_mut().note(text);
@@ -318,7 +325,7 @@ impl Session {
 
     /// The options that it was connected with.
     pub fn options(&self) -> Options {
-        self.options
+        self.state.borrow().options
     }
 
     /// Requests of the session that were planned so far.

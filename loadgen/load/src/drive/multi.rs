@@ -5,7 +5,7 @@
 use super::answer::Answer;
 use super::link::Link;
 use super::sites::{Echo, LINK_GONE_NS, LINK_QUIET_NS, Sites};
-use super::slots::{NO_LINK, Slot};
+use super::slots::{Attempt, NO_LINK, Slot};
 use super::state::State;
 use protocol::code::Code;
 use protocol::message::Leaders;
@@ -152,7 +152,7 @@ impl State {
         flags: u8,
         now_ns: u64,
     ) -> bool {
-        let deadline_ns = self.deadline(&slot.sample());
+        let deadline_ns = self.deadline(slot);
         let Some(sites) = &mut self.sites else { return false };
         let extra = *sites.extra(index);
         let number = link.number as u16;
@@ -231,6 +231,9 @@ impl State {
         }
         let mut copies = self.waiting_on(&suspects);
         self.slow(now_ns, &mut copies);
+        // A slow provider keeps many followed payments open, and copying them all at each short
+        // silence would overload the sites. A lost link or a new leader still moves them.
+        copies.retain(|(_, slot)| slot.attempt != Attempt::Follow);
         copies.sort_unstable_by_key(|(index, _)| *index);
         copies.dedup_by_key(|(index, _)| *index);
         copies.truncate(COPIES_AT_ONCE);

@@ -32,6 +32,17 @@ pub(super) struct Slot {
     pub(super) own: bool,
     /// Which link carries it.
     pub(super) link: u16,
+    pub(super) attempt: Attempt,
+}
+
+/// Why a request was last sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Attempt {
+    First,
+    /// It has had no response, or only redirects.
+    Retry,
+    /// Its response was `PROCESSING`, and has been counted.
+    Follow,
 }
 
 const _: () = assert!(size_of::<Slot>() == 32);
@@ -58,7 +69,8 @@ impl Slots {
     pub(super) fn new(capacity: usize) -> Self {
         let capacity = capacity.min(IN_FLIGHT_LIMIT);
         let (op, own, link) = (Op::Pay, false, NO_LINK);
-        let empty = Slot { n: FREE, planned_ns: 0, sent_ns: 0, op, own, link };
+        let empty =
+            Slot { n: FREE, planned_ns: 0, sent_ns: 0, op, own, link, attempt: Attempt::First };
         Self {
             slots: vec![empty; capacity],
             free: (0..capacity as u32).rev().collect(),
@@ -127,7 +139,15 @@ mod tests {
     use super::*;
 
     fn slot(n: u64) -> Slot {
-        Slot { n, planned_ns: 0, sent_ns: 0, op: Op::Pay, own: true, link: 0 }
+        Slot {
+            n,
+            planned_ns: 0,
+            sent_ns: 0,
+            op: Op::Pay,
+            own: true,
+            link: 0,
+            attempt: Attempt::First,
+        }
     }
 
     #[test]

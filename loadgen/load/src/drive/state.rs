@@ -10,12 +10,13 @@ use super::events::Events;
 use super::known::{Expiry, Known};
 use super::link::Link;
 use super::sites::Sites;
-use super::slots::{NO_LINK, Slot, Slots, correlation};
+use super::slots::{Attempt, NO_LINK, Slot, Slots, correlation};
 use super::{Options, Part, Phase};
 use crate::acks::{AckWriter, flag};
+use crate::measure::Measure;
 use crate::measure::live::Frame;
+use crate::measure::sales::Sale;
 use crate::measure::trace::{Done, End};
-use crate::measure::{Measure, Sample};
 use crate::plan::encode::Encoder;
 use crate::plan::schedule::Schedule;
 use crate::plan::{Op, Plan};
@@ -298,8 +299,11 @@ impl State {
         }
         if let Some(slot) = self.slots.get_mut(index, slot.n) {
             slot.link = place.0 as u16;
+            if slot.attempt != Attempt::Follow {
+                slot.attempt = Attempt::Retry;
+                self.measure.resent += 1;
+            }
         }
-        self.measure.resent += 1;
         self.write(place, index, slot, self.payment(slot), now_ns);
     }
 
@@ -369,7 +373,8 @@ impl State {
         }
         let Some(place) = self.place(k) else { return false };
         let link = place.0 as u16;
-        let slot = Slot { n, planned_ns, sent_ns: now_ns, op, own: n == k, link };
+        let slot =
+            Slot { n, planned_ns, sent_ns: now_ns, op, own: n == k, link, attempt: Attempt::First };
         let Some(index) = self.slots.insert(slot) else { return false };
         self.measure.sent(slot.sample());
         if self.sites.is_some() {
@@ -505,8 +510,11 @@ impl State {
         found.map(|(index, slot)| (index, *slot)).collect()
     }
 
-    pub(super) fn deadline(&self, sample: &Sample) -> u64 {
-        sample.planned_ns + self.options.deadline.as_nanos() as u64
+    pub(super) fn deadline(&self, slot: &Slot) -> u64 {
+        match slot.attempt {
+            Attempt::Follow => slot.sent_ns + self.options.follow.as_nanos() as u64,
+            _ => slot.planned_ns + self.options.deadline.as_nanos() as u64,
+        }
     }
 
     /// Looks after silent sites, gives up what is past its deadline, and writes acknowledgements.
@@ -516,7 +524,7 @@ impl State {
             series.look(now_ns, self.slots.len(), self.backlog.len());
         }
         self.watch_sites(now_ns);
-        let expired = self.slots_on(|slot| self.deadline(&slot.sample()) <= now_ns);
+        let expired = self.slots_on(|slot| self.deadline(slot) <= now_ns);
         for (index, slot) in expired {
             self.give_up(index, &slot, now_ns);
         }
@@ -559,13 +567,16 @@ impl State {
             link.in_flight.set(link.in_flight.get().saturating_sub(1));
         }
         self.forget_copy(index);
+        self.slots.remove(index);
+        if slot.attempt == Attempt::Follow {
+            return self.measure.end_sale(slot.planned_ns, Sale::OVERDUE, now_ns);
+        }
         self.measure.unanswered(slot.sample());
         self.trace(slot.op, self.payment(slot), slot.planned_ns, End::Unanswered, false, now_ns);
         let requery = slot.own && slot.op == Op::Query;
         let flags = flag::UNKNOWN | if requery { flag::REQUERY } else { 0 };
         let unknown = Answer::bare(Code::Ok);
         self.record(slot.n, &unknown, now_ns, flags);
-        self.slots.remove(index);
     }
 
     /// Shows the drill's action in the live view.

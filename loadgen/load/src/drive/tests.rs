@@ -134,6 +134,7 @@ fn pays(deadline: Duration, events: bool) -> (Rc<Plan>, Encoder, Options) {
         in_flight_max: 50_000,
         ignores_throttle: false,
         deadline,
+        follow: deadline,
         pace,
         tick: TICK,
         part: Part::ALL,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hyper::Method;
 use hyper::header::HeaderValue;
 use loadgen_common::config::Merchant;
-use protocol::code::{Code, OrderState, RefundState};
+use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::message::Auth;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -103,13 +103,14 @@ pub(super) fn told(op: Op, body: &[u8]) -> Option<Answer> {
     #[serde(default)]
     struct Body<'a> {
         state: Option<&'a str>,
+        reason: Option<&'a str>,
         code: Option<&'a str>,
         transaction_id: Option<&'a str>,
         amount: i64,
         refunded: i64,
         replayed: bool,
     }
-    let Body { state, code, transaction_id, amount, refunded, replayed } =
+    let Body { state, reason, code, transaction_id, amount, refunded, replayed } =
         serde_json::from_slice(body).ok()?;
     if let Some(code) = code {
         return Code::ALL.iter().copied().find(|known| known.name() == code).map(Answer::bare);
@@ -120,8 +121,10 @@ pub(super) fn told(op: Op, body: &[u8]) -> Option<Answer> {
         _ => OrderState::ALL.iter().copied().map(Business::Order).find(is_named),
     };
     let transaction = transaction_id.map_or(Ok(0), str::parse::<u64>).ok()?;
+    let reason = Reason::ALL.iter().copied().find(|known| Some(known.name()) == reason);
     Some(Answer {
         state: state?,
+        reason: reason.unwrap_or(Reason::None),
         transaction,
         amount,
         refunded,

@@ -7,11 +7,12 @@ use crate::plan::Op;
 use loadgen_common::units::{parse_duration_ns, parse_percent};
 use std::fmt;
 
+const NO_DATA: &str = "no data";
+
 /// A goal of a run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Goal {
-    /// A percentile of the planned-time latency is at most this. Refused, unanswered and unsent
-    /// requests count as infinitely slow.
+    /// A percentile of the time to the outcome is at most this. Errors count as infinitely slow.
     Latency {
         /// Which, 1.0 for the maximum.
         quantile: f64,
@@ -22,7 +23,7 @@ pub enum Goal {
         /// As it was written.
         text: String,
     },
-    /// Share of requests that were refused, unanswered or not sent is at most this.
+    /// Share of requests that ended in an error is at most this.
     Errors {
         /// Bound, 0 to 1.
         at_most: f64,
@@ -59,6 +60,17 @@ pub(crate) struct Verdict {
     pub(crate) met: bool,
     /// The measured value.
     pub(crate) measured: String,
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let word = if self.met { "met   " } else { "MISSED" };
+        write!(f, "{word} {} (measured {})", self.goal, self.measured)?;
+        if self.measured == NO_DATA {
+            f.write_str(": raise --rate or --duration, or add its operation to --mix")?;
+        }
+        Ok(())
+    }
 }
 
 impl Goal {
@@ -99,7 +111,7 @@ impl Goal {
     /// Judges a run.
     pub(crate) fn judge(&self, figures: &Figures<'_>) -> Verdict {
         let share = |value: Option<f64>| {
-            value.map_or_else(|| "no data".to_owned(), |share| format!("{:.3} %", share * 100.0))
+            value.map_or_else(|| NO_DATA.to_owned(), |share| format!("{:.3} %", share * 100.0))
         };
         match self {
             Self::Latency { quantile, op, at_most_ns, text } => {
@@ -107,7 +119,7 @@ impl Goal {
                 let value = latency.quantile(*quantile);
                 let measured = match value {
                     Some(ns) => format!("{:.3} ms", ns as f64 / 1e6),
-                    None if latency.count() == 0 => "no data".to_owned(),
+                    None if latency.count() == 0 => NO_DATA.to_owned(),
                     None => {
                         let share = latency.infinite() as f64 / latency.count() as f64;
                         format!("infinite: {:.3} % failed", share * 100.0)

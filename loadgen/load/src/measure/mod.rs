@@ -11,6 +11,7 @@ pub mod hlog;
 pub mod host;
 pub mod live;
 pub(super) mod machine;
+pub mod sales;
 pub mod series;
 pub mod trace;
 
@@ -18,6 +19,7 @@ use crate::plan::Op;
 use live::Frame;
 pub use loadgen_common::latency::Latency;
 use protocol::code::{Code, OrderState, RefundState};
+use sales::{Outcomes, Sale};
 use series::Timeline;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -122,6 +124,8 @@ pub struct Measure {
     until_ns: u64,
     /// Per operation, indexed by [`Op`].
     pub(crate) ops: Vec<OpFigures>,
+    /// All other figures describe first responses.
+    pub(crate) outcomes: Outcomes,
     /// Real send minus planned send.
     pub(crate) lateness: Latency,
     /// Time at which the generator was ready to send, minus the planned time. Unlike `lateness`, it
@@ -190,6 +194,7 @@ impl Measure {
     /// unlike the histograms of `series`.
     pub(crate) fn add(&mut self, other: &Self) {
         self.ops.iter_mut().zip(&other.ops).for_each(|(all, one)| all.add(one));
+        self.outcomes.add(&other.outcomes);
         self.lateness.add(&other.lateness);
         self.own_lateness.add(&other.own_lateness);
         self.refusals.add(&other.refusals);
@@ -256,6 +261,10 @@ impl Measure {
         planned_ns >= self.from_ns
     }
 
+    fn is_in_span(&self, now_ns: u64) -> bool {
+        (self.from_ns..self.until_ns).contains(&now_ns)
+    }
+
     /// A request became due and the generator was there to send it.
     pub(crate) fn pulled(&mut self, planned_ns: u64, now_ns: u64) {
         if let Some(series) = &mut self.series {
@@ -281,6 +290,7 @@ impl Measure {
 
     /// A request was planned and not sent.
     pub fn not_sent(&mut self, op: Op, planned_ns: u64) {
+        self.lose_sale(op, planned_ns, Sale::Failed("DROPPED"));
         self.second.record_infinite();
         if let Some(series) = &mut self.series {
             series.failed(planned_ns, "NOT_SENT");
@@ -333,7 +343,8 @@ impl Measure {
         let latency = now_ns.saturating_sub(sample.planned_ns);
         self.all_ok += 1;
         self.second.record(latency);
-        self.ok_in_span += u64::from((self.from_ns..self.until_ns).contains(&now_ns));
+        self.ok_in_span += u64::from(self.is_in_span(now_ns));
+        self.outcomes.served_in_span += u64::from(sample.op != Op::Pay && self.is_in_span(now_ns));
         if self.counts(sample.planned_ns) {
             self.answered += 1;
             *self.codes.entry(code.name()).or_default() += 1;
@@ -354,6 +365,7 @@ impl Measure {
         if let Some(series) = &mut self.series {
             series.failed(sample.planned_ns, cause);
         }
+        self.lose_sale(sample.op, sample.planned_ns, Sale::Rejected(cause));
         self.all_refused += 1;
         self.second.record_infinite();
         if self.counts(sample.planned_ns) {
@@ -387,6 +399,7 @@ impl Measure {
 
     /// The deadline passed without an answer.
     pub(crate) fn unanswered(&mut self, sample: Sample) {
+        self.lose_sale(sample.op, sample.planned_ns, Sale::Failed("UNANSWERED"));
         self.second.record_infinite();
         if let Some(series) = &mut self.series {
             series.failed(sample.planned_ns, "UNANSWERED");

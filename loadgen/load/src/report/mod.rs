@@ -6,6 +6,7 @@
 //! the generator was the bottleneck says nothing about the switch and is
 //! invalid. Tested on its verdicts.
 
+mod conclusion;
 mod health;
 mod page;
 mod plot;
@@ -17,10 +18,12 @@ use crate::drive::{EventCounts, Outcome, Phase};
 use crate::measure::goal::{Figures, Goal, Verdict};
 use crate::measure::host::Host;
 use crate::measure::machine::{self, Machine};
+use crate::measure::sales::{Sales, joined};
 use crate::measure::series::Columns;
 use crate::measure::{Latency, Second, hlog};
 use crate::pace::Pacing;
 use crate::plan::{Op, Params};
+pub use conclusion::Conclusion;
 use health::Health;
 pub use health::was_bottleneck;
 use loadgen_common::{Exit, Failure};
@@ -176,6 +179,19 @@ pub struct Report {
     pub(crate) offered_rate: f64,
     /// Requests per second that got the expected answer.
     pub(crate) achieved_rate: f64,
+    /// Requests per second that ended without an error.
+    pub(crate) served_rate: f64,
+    /// Sales per second that were paid.
+    pub(crate) completed_rate: f64,
+    completed_with_warmup: u64,
+    pub(crate) sales: Sales,
+    /// Rejected, failed and replayed sales, and other requests without their expected response.
+    pub(crate) errors: u64,
+    /// What goals use: `latency_us`, but to each sale's outcome instead of its first response.
+    pub(crate) outcome_latency_us: Percentiles,
+    /// Absent from a part of a larger result.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conclusion: Option<Conclusion>,
     duration_s: f64,
     warmup_s: f64,
     sent: u64,
@@ -261,14 +277,16 @@ impl Report {
             Some(_) => achieved_rate,
             None => per_second(planned),
         };
-        let errors = measure.refused + measure.unanswered + measure.not_sent;
+        let outcomes = measure.overall_outcome_latency();
+        let errors = outcomes.infinite();
+        let served_rate = per_second(measure.outcomes.served_in_span);
         let figures = Figures {
-            overall: &overall,
-            of: &|op| &measure.ops[op as usize].planned,
+            overall: &outcomes,
+            of: &|op| measure.outcome_latency(op),
             errors: (planned > 0).then(|| errors as f64 / planned as f64),
             // A closed loop has no offered rate to compare with.
             rate: (offered_rate > 0.0 && phase.closed.is_none())
-                .then(|| achieved_rate / offered_rate),
+                .then(|| served_rate / offered_rate),
         };
         let operation = |op: Op| {
             let figures = &measure.ops[op as usize];
@@ -292,6 +310,13 @@ impl Report {
             closed_loop: phase.closed.is_some(),
             offered_rate,
             achieved_rate,
+            served_rate,
+            completed_rate: per_second(measure.outcomes.completed_in_span),
+            completed_with_warmup: measure.outcomes.completed_with_warmup,
+            sales: measure.sales().clone(),
+            errors,
+            outcome_latency_us: Percentiles::of(&outcomes),
+            conclusion: None,
             duration_s: phase.warmup.as_secs_f64() + span,
             warmup_s: phase.warmup.as_secs_f64(),
             sent: measure.sent,
@@ -340,9 +365,11 @@ impl Report {
 
     /// Adds the details that a report page shows beyond the totals.
     pub fn with_story(mut self, outcome: &Outcome, origin: Origin, events: Events) -> Self {
+        let outcomes = outcome.measure.overall_outcome_latency();
         let (planned, raw) = outcome.measure.overall();
         let admitted = outcome.measure.admitted();
-        let all = [("planned", &planned), ("admitted", &admitted), ("raw", &raw)];
+        let all =
+            [("outcome", &outcomes), ("planned", &planned), ("admitted", &admitted), ("raw", &raw)];
         self.distribution = all.map(|(name, latency)| (name, curve(latency))).into();
         // The wait for the last answers is no part of the picture.
         let mut timeline = outcome.timeline.clone();
@@ -372,10 +399,12 @@ impl Report {
     /// Adds whether the rate was sustained.
     pub(crate) fn with_backlogs(self, monitor: Monitor, outcome: &Outcome, scope: Scope) -> Self {
         let rounds = monitor.finish(outcome.start + Duration::from_secs_f64(self.duration_s));
+        // Declines are no errors, but nothing but declines sustains no rate.
+        let failed = self.errors + self.sales.warning().map_or(0, |_| self.sales.declined);
         let load = Load {
             duration_s: self.duration_s,
-            ok: self.ok,
-            failed: self.refused + self.unanswered + self.not_sent,
+            ok: self.outcome_latency_us.count - failed,
+            failed,
             is_valid: self.is_valid() && !self.interrupted,
             scope,
         };
@@ -392,14 +421,14 @@ impl Report {
         self.goals.iter().all(|verdict| verdict.met)
     }
 
-    /// Achieved over offered rate.
+    /// Served over offered rate.
     pub(crate) fn rate_share(&self) -> f64 {
-        if self.offered_rate > 0.0 { self.achieved_rate / self.offered_rate } else { 0.0 }
+        if self.offered_rate > 0.0 { self.served_rate / self.offered_rate } else { 0.0 }
     }
 
     /// 50th and 99th percentile, microseconds.
     pub(crate) fn p50_p99_us(&self) -> (Option<u64>, Option<u64>) {
-        (self.latency_us.p50, self.latency_us.p99)
+        (self.outcome_latency_us.p50, self.outcome_latency_us.p99)
     }
 
     /// Whether payments were refused for lack of room at the sites.
@@ -420,6 +449,18 @@ impl Report {
         failures.min_by_key(|failure| failure.exit != Exit::Missed).map_or(Ok(()), Err)
     }
 
+    /// Sums up the run, which ended with `result`.
+    pub fn conclude(&self, result: &Result<(), Failure>) -> Conclusion {
+        let missed = self.goals.iter().filter(|goal| !goal.met && !self.interrupted);
+        let unsustained = self.sustained.as_ref().filter(|it| it.verdict == Some(false));
+        let unsustained = unsustained.and_then(|it| it.require().err()).map(|it| it.message);
+        let warnings = self.sales.warning().map(str::to_owned).into_iter().chain(unsustained);
+        let headline = result.as_ref().err().map(|failure| &failure.message);
+        let warnings =
+            warnings.filter(|it| Some(it) != headline).map(|it| format!("warning: {it}"));
+        Conclusion::new(result, &self.sales, missed.map(Verdict::to_string).chain(warnings))
+    }
+
     /// The exit status. A run is invalid if it was stopped or the generator was the bottleneck.
     pub fn verdict(&self) -> Result<(), Failure> {
         if self.interrupted {
@@ -429,10 +470,15 @@ impl Report {
             );
             return Err(Failure::new(Exit::Invalid, text));
         }
+        if let Some(warning) = self.sales.warning().filter(|_| !self.goals.is_empty()) {
+            return Err(Failure::new(Exit::Missed, warning));
+        }
         if let Some(reason) = &self.generator.reason {
-            let advice = match self.ok == 0 && self.refused > 0 {
-                true => format!("responses: {}", text::joined(&self.by_code)),
-                false => "lower the rate or give the generator a core".to_owned(),
+            let advice = match self.counts() {
+                (0, 0, 0, 0) => "raise --rate or --duration".to_owned(),
+                (0, 0, ..) => "check that the sites are ready, or raise --deadline".to_owned(),
+                (0, ..) => format!("responses: {}", joined(&self.by_code)),
+                _ => "lower the rate or give the generator a core".to_owned(),
             };
             let text = format_args!("the run is invalid: {reason} ({advice})");
             return Err(Failure::new(Exit::Invalid, text));
@@ -494,10 +540,12 @@ pub(crate) fn write_hlog(path: &Path, phase: &Phase, outcome: &Outcome) -> Resul
 pub(crate) mod tests {
     use super::*;
     use crate::backlog::tests::with;
-    use crate::measure::{Business, Measure, Sample};
+    use crate::drive::Answer;
+    use crate::measure::sales::{Sale, tests::answer};
+    use crate::measure::{Measure, Sample};
     use crate::plan::schedule::Arrival;
     use crate::testing::{outcome_of, params};
-    use protocol::code::OrderState;
+    use protocol::code::{OrderState, Reason};
 
     fn report(late_ns: u64, goals: &[&str], answers: u64) -> Report {
         report_of(late_ns, goals, &vec![Code::Ok; answers as usize])
@@ -511,8 +559,8 @@ pub(crate) mod tests {
             let sample = Sample { op: Op::Pay, planned_ns, sent_ns: planned_ns + late_ns };
             measure.pulled(planned_ns, planned_ns + late_ns);
             measure.sent(sample);
-            let paid = Business::Order(OrderState::Paid);
-            measure.answered(sample, (*code, paid), 1, planned_ns + late_ns + 500_000);
+            let paid = Answer { code: *code, ..answer(OrderState::Paid, Reason::None) };
+            measure.responded(sample, (&paid, false), 1, planned_ns + late_ns + 500_000);
         }
         report_of_measure(measure, goals)
     }
@@ -533,6 +581,54 @@ pub(crate) mod tests {
 
     fn exit(report: &Report) -> Option<Exit> {
         report.verdict().err().map(|failure| failure.exit)
+    }
+
+    /// A run with these immediate responses. Those without an outcome never get one.
+    pub(crate) fn report_of_sales(goals: &[&str], answers: &[&Answer]) -> Report {
+        let mut measure = Measure::new(0, 1_000_000_000);
+        let sample = Sample { op: Op::Pay, planned_ns: 0, sent_ns: 0 };
+        for answer in answers {
+            measure.sent(sample);
+            if measure.responded(sample, (answer, false), 1, 1_000) {
+                measure.end_sale(0, Sale::OVERDUE, 2_000);
+            }
+        }
+        report_of_measure(measure, goals)
+    }
+
+    #[test]
+    fn goals_count_sales_and_a_run_without_goals_only_warns() {
+        let paid = answer(OrderState::Paid, Reason::None);
+        let declined = answer(OrderState::Failed, Reason::ChannelDeclined);
+        let waiting = answer(OrderState::WaitPayer, Reason::None);
+        for (answers, is_missed, warns) in [
+            ([&paid, &declined], false, false),
+            ([&waiting, &waiting], false, false),
+            ([&paid, &answer(OrderState::Processing, Reason::None)], true, false),
+            ([&paid, &answer(OrderState::Failed, Reason::NotSent)], true, false),
+            ([&declined, &declined], true, true),
+            ([&Answer { replayed: true, ..paid }, &paid], true, true),
+        ] {
+            for goal in ["errors=1%", "rate=99%", "p99=1s", "p99@pay=1s"] {
+                let report = report_of_sales(&[goal], &answers);
+                assert_eq!(
+                    exit(&report),
+                    is_missed.then_some(Exit::Missed),
+                    "{goal} {}",
+                    report.sales
+                );
+            }
+            let report = report_of_sales(&[], &answers);
+            assert_eq!((exit(&report), report.ok), (None, 2));
+            assert_eq!(format!("{:?}", report.conclude(&Ok(()))).contains("warning"), warns);
+        }
+    }
+
+    #[test]
+    fn a_run_without_data_says_what_to_change() {
+        let failure = report(0, &["p99=1s"], 0).verdict().unwrap_err();
+        assert!(failure.message.contains("raise --rate"), "{}", failure.message);
+        assert!(report(0, &["p99@refund=1s"], 9).goals[0].to_string().contains("--mix"));
     }
 
     #[test]
@@ -558,12 +654,12 @@ pub(crate) mod tests {
     /// Pays in one second, and what was refused and never sent beside them.
     fn with_failures(goals: &[&str], ok: u64, refused: u64, not_sent: u64) -> Report {
         let mut measure = Measure::new(0, 1_000_000_000);
-        let paid = Business::Order(OrderState::Paid);
+        let paid = answer(OrderState::Paid, Reason::None);
         for n in 0..ok + refused {
             let sample = Sample { op: Op::Pay, planned_ns: n, sent_ns: n };
             let code = if n < ok { Code::Ok } else { Code::Overloaded };
             measure.sent(sample);
-            measure.answered(sample, (code, paid), 1, n + 500_000);
+            measure.responded(sample, (&Answer { code, ..paid }, false), 1, n + 500_000);
         }
         (0..not_sent).for_each(|n| measure.not_sent(Op::Query, n));
         report_of_measure(measure, goals)
@@ -594,6 +690,7 @@ pub(crate) mod tests {
         let rows = report.latencies();
         let names: Vec<&str> = rows.iter().map(|(name, _)| name.as_str()).collect();
         let expected = [
+            "outcome",
             "planned, all",
             "planned, admitted",
             "raw, admitted",

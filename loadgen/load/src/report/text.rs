@@ -1,7 +1,7 @@
 //! A run's result in lines for people.
 
-use super::{Percentiles, Report};
-use std::collections::BTreeMap;
+use super::{Conclusion, Percentiles, Report};
+use crate::measure::sales::joined;
 
 impl Report {
     /// Prints the summary.
@@ -15,13 +15,13 @@ impl Report {
             println!("\nThe first {:.1} s are warm-up and are not measured.", self.warmup_s);
         }
         println!(
-            "\n{:.0} requests/s offered, {:.0}/s succeeded over {:.1} s{label}",
+            "\n{:.0} requests/s offered, {:.0} sales/s completed over {:.1} s{label}",
             self.offered_rate,
-            self.achieved_rate,
+            self.completed_rate,
             self.duration_s - self.warmup_s,
         );
         println!(
-            "sent {}, ok {}, rejected {}, unanswered {}, not sent {}, skipped {}, retried {}",
+            "sent {}, accepted {}, rejected {}, unanswered {}, not sent {}, skipped {}, retried {}",
             self.sent,
             self.ok,
             self.refused,
@@ -59,9 +59,13 @@ impl Report {
             println!("events    {events}");
         }
         for verdict in &self.goals {
-            let word = if verdict.met { "met   " } else { "MISSED" };
-            println!("goal      {word} {} (measured {})", verdict.goal, verdict.measured);
+            println!("goal      {verdict}");
         }
+    }
+
+    /// Prints the verdict that ends the text.
+    pub fn print_conclusion(&self) {
+        self.conclusion.iter().for_each(Conclusion::print);
     }
 
     fn print_latencies(&self) {
@@ -73,8 +77,9 @@ impl Report {
             print_row(&name, latency);
         }
         println!(
-            "Planned: measured from the planned send time, so it includes queueing behind a \
-             stall.\n  Rejected, unanswered and unsent requests count as infinitely slow.\n\
+            "Outcome: from the planned send time until a sale's outcome is known. Goals use this.\n\
+             Planned: from that time to the first response, which may be PROCESSING.\n  \
+             Both include queueing behind a stall, and count errors as infinitely slow.\n\
              Admitted: excludes rejected and unsent requests.\n\
              Raw: measured from the actual send time, so it hides that queueing.\n"
         );
@@ -84,7 +89,10 @@ impl Report {
 impl Report {
     /// The rows of the latency table. The admitted row appears only if it differs from the total.
     pub(super) fn latencies(&self) -> Vec<(String, &Percentiles)> {
-        let mut rows = vec![("planned, all".to_owned(), &self.latency_us)];
+        let mut rows = vec![
+            ("outcome".to_owned(), &self.outcome_latency_us),
+            ("planned, all".to_owned(), &self.latency_us),
+        ];
         if self.refused + self.not_sent > 0 {
             rows.push(("planned, admitted".to_owned(), &self.latency_admitted_us));
         }
@@ -103,11 +111,6 @@ impl Report {
         }
         rows
     }
-}
-
-pub(super) fn joined(counts: &BTreeMap<&'static str, u64>) -> String {
-    let parts: Vec<String> = counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
-    if parts.is_empty() { "none".to_owned() } else { parts.join(", ") }
 }
 
 fn print_row(name: &str, percentiles: &Percentiles) {

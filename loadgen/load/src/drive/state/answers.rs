@@ -4,8 +4,9 @@ use super::State;
 use crate::acks::flag;
 use crate::drive::answer::{Answer, Arrived, decode};
 use crate::drive::link::Link;
-use crate::drive::slots::{NO_LINK, uncorrelate};
+use crate::drive::slots::{Attempt, NO_LINK, Slot, uncorrelate};
 use crate::measure::Business;
+use crate::measure::sales::Sale;
 use crate::measure::trace::End;
 use crate::plan::Op;
 use protocol::code::{Code, OrderState, RefundState};
@@ -44,6 +45,10 @@ impl State {
             }
             return;
         };
+        // A followed payment keeps its slot, so another copy's response still finds it.
+        if slot.attempt == Attempt::Follow && self.echoed(link, n, answer, now_ns) {
+            return;
+        }
         // In a plan only a pay is about the payment of its own number.
         let requery = slot.own && slot.op == Op::Query;
         let flags = if requery { flag::REQUERY } else { 0 };
@@ -54,8 +59,7 @@ impl State {
         } else if slot.link != NO_LINK {
             link.in_flight.set(link.in_flight.get().saturating_sub(1));
         }
-        if matches!(answer.code, Code::NotLeader | Code::NoLeader)
-            && now_ns < self.deadline(&slot.sample())
+        if matches!(answer.code, Code::NotLeader | Code::NoLeader) && now_ns < self.deadline(&slot)
         {
             self.send_later(index, &slot, now_ns + REDIRECT_NS);
             return;
@@ -68,6 +72,9 @@ impl State {
         {
             self.measure.malformed += 1;
         }
+        if slot.attempt == Attempt::Follow {
+            return self.followed(index, &slot, answer, now_ns);
+        }
         self.record(n, answer, now_ns, flags);
         if slot.own && slot.op != Op::BadSignature {
             self.learn(n, answer, requery);
@@ -76,11 +83,38 @@ impl State {
             self.expect_event(n, answer);
         }
         self.measure.hint(answer.code, answer.retry_after_ms);
-        let told = (answer.code, answer.state);
-        self.measure.answered(slot.sample(), told, link.site, now_ns);
+        let response = (answer, slot.attempt == Attempt::Retry);
+        let is_open = self.measure.responded(slot.sample(), response, link.site, now_ns);
         let end = End::Answered(answer.code);
         let is_payable = waits || answer.state == Business::Order(OrderState::Paid);
         self.trace(slot.op, self.payment(&slot), slot.planned_ns, end, is_payable, now_ns);
+        if is_open {
+            self.follow(index, &slot, answer, now_ns);
+        } else {
+            self.slots.remove(index);
+        }
+    }
+
+    /// Retries a payment that has no outcome yet. Unlike a query, a retry uses no rate limit.
+    fn follow(&mut self, index: u32, slot: &Slot, answer: &Answer, now_ns: u64) {
+        let slot = Slot { attempt: Attempt::Follow, link: NO_LINK, ..*slot };
+        let due_ns = now_ns + answer.follow_pause().as_nanos() as u64;
+        if due_ns >= self.deadline(&slot) {
+            return self.give_up(index, &slot, now_ns);
+        }
+        if let Some(stored) = self.slots.get_mut(index, slot.n) {
+            *stored = slot;
+        }
+        self.send_later(index, &slot, due_ns);
+    }
+
+    /// Handles the response to such a retry.
+    fn followed(&mut self, index: u32, slot: &Slot, answer: &Answer, now_ns: u64) {
+        let Some(sale) = Sale::of(answer) else { return self.follow(index, slot, answer, now_ns) };
+        self.record(slot.n, answer, now_ns, 0);
+        self.learn(slot.n, answer, false);
+        self.expect_event(slot.n, answer);
+        self.measure.end_sale(slot.planned_ns, sale, now_ns);
         self.slots.remove(index);
     }
 

@@ -104,10 +104,11 @@ function compareRuns(a, b, names) {
       ...audits((run) => auditBadge(run.audit))],
     figures: ({ row, latencies }) => [
       row("offered per second", (run) => run.offered_rate, count, null),
-      row("succeeded per second", (run) => run.achieved_rate, count, "more"),
+      row("succeeded per second", servedRate, count, "more"),
+      row("completed sales per second", (run) => run.completed_rate, count, "more"),
       row("failed share", failedShare, percent, "less"),
       ...latencies(closed ? "latency (closed loop: uncorrected)" : "latency from the planned time",
-        (run) => run.latency_us),
+        outcomeLatency),
       ...(admitted(a) || admitted(b) ? latencies("admitted requests", (run) => admitted(run) ?? run.latency_us)
         : []),
       ...latencies("raw latency", (run) => run.latency_raw_us),

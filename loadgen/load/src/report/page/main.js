@@ -17,6 +17,7 @@ function show({ results, files, summary }) {
   const { version, started_unix: started, machine } = page.origin;
   document.title = page.title;
   document.querySelector("main")?.replaceChildren(h("header", h("h1", page.title), h("p.subtitle", page.subtitle)),
+    ...(results.length === 1 && first.conclusion ? [conclusion(first.conclusion)] : []),
     badges(page.badges),
     tiles(page.tiles), ...sections("h2", page.chapters),
     h("footer", [`loadgen ${version ?? ""}`, started && date(started),

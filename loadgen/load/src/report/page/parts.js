@@ -8,18 +8,31 @@ const [ROWS_MAX, VIOLATIONS_MAX] = [36, 50];
 /** The JSON keeps the released name for failed sales. @param {Json} one */
 const goalLabel = (one) => String(one.goal ?? one.target).replace(/^payments lost/, "failed sales");
 
+/** The verdict that also ends the command's text. @param {{passed: boolean?, headline: string, lines: string[]}} of */
+function conclusion({ passed, headline, lines }) {
+  const grade = passed == null ? "open" : passed ? "good" : "bad";
+  return h("ul.badges", h(`li.badge.${grade}`, h("span.sign", SIGNS[grade]),
+    h("div", h("span.subject", "Verdict"), h("strong", headline), lines.map((line) => h("div", line)))));
+}
+
+/** @param {Json} one */
+const goalWord = ({ met, waived, target, measured }) =>
+  (met ? "met" : waived ? "waived" : target && /^no data/.test(measured) ? "unknown" : "missed");
+
 /** Goals or targets in a word. @param {string} subject @param {Json[]} all @returns {Badge} */
 function goalsBadge(subject, all = []) {
   const [first, ...more] = all.filter(({ met }) => !met);
   if (!first) return { grade: all.length ? "good" : "open", subject,
     verdict: all.length ? `all ${all.length} met` : "none set", detail: "" };
   const detail = `${goalLabel(first)}, measured ${first.measured}`;
-  return { grade: "bad", subject, verdict: `${more.length + 1} of ${all.length} missed`, detail };
+  const word = more.every((one) => goalWord(one) === goalWord(first)) ? goalWord(first) : "not met";
+  const verdict = `${more.length + 1} of ${all.length} ${word}`;
+  return { grade: word === "waived" ? "open" : "bad", subject, verdict, detail };
 }
 
 /** @param {string} head @param {Json[]} [all] */
 const goals = (head, all) => (all?.length ? table("", ["", head, "measured"], all.map((one) =>
-  [graded(one.met ? "good" : "bad", one.met ? "met" : "missed"), goalLabel(one), number(one.measured)]))
+  [graded(one.met ? "good" : one.waived ? "open" : "bad", goalWord(one)), goalLabel(one), number(one.measured)]))
   : null);
 
 /** @param {Json} audit @returns {Badge} */
@@ -58,13 +71,13 @@ function auditChapter(audit) {
  */
 function failuresBadge(failed, any, detail, states) {
   return { grade: any && !failed ? "good" : "open", subject: "Requests",
-    verdict: !any ? "no data" : failed ? `${count(failed)} failed` : "none failed",
+    verdict: !any ? "no data" : failed ? `${count(failed)} failed` : "all answered",
     detail: sum(states) ? `${detail}; ${count(states.FAILED)} declined` : detail };
 }
 
 /** What the answers said of the money. @param {Json} states */
-const outcomes = (states) => codes("Responses by payment state. FAILED is a decline: the request was " +
-  "processed, and no money moved.", states, "state");
+const outcomes = (states) => codes("First responses by payment state. FAILED is a decline, or a payment " +
+  "that reached no provider.", states, "state");
 
 /**
  * Machine, versions, what the host took away, and the command.
@@ -168,14 +181,14 @@ function story(line, { warmup_s: warmup, marks = [], windows = [], leaders_befor
       marks.length ? table("", ["from", "until", "event"],
         marks.map((mark) => [number(millis(mark.at_ms)), number(millis(mark.until_ms)), mark.text])) : null,
       over("Throughput", `Requests per second in intervals of ${millis(line.interval_ms)}: planned by the generator, ` +
-        "and succeeded, by time of response. A dip followed by a peak is a backlog that was cleared; " +
+        "and accepted, by time of first response. A dip followed by a peak is a backlog that was cleared; " +
         "a dip without one is lost work.", compact,
-      [{ label: "succeeded", colour: "c1", values: line.ok.map(rate), fill: "29" },
+      [{ label: "accepted", colour: "c1", values: line.ok.map(rate), fill: "29" },
         { label: "planned", colour: "line", values: line.planned.map(rate), dash: [5, 4], width: 1 },
         ...(lost ? [{ label: "failed, by planned time", colour: "bad",
           values: x.map((_, at) => rate(across(line.failed, at))) }] : [])]),
       over("Latency from the planned time",
-        "Requests are grouped by planned send time, so the delay " +
+        "To the first response. Requests are grouped by planned send time, so the delay " +
         `caused by a stall is counted for every request behind it.${lost ? ` ${count(lost)} requests were rejected, ` +
         "unanswered or not sent: where a percentile falls on them, its line has a gap." : ""}`, time,
         latencies.map(([label, key]) => ({ label, colour: `p${key.replace("p", "")}`, values: line[`${key}_us`] })),

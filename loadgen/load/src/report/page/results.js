@@ -18,7 +18,12 @@ const inWords = ({ verdict, detail }) => (detail ? `${verdict}: ${detail}` : ver
 /** Latency of what was sent and not refused, where that is not everything. @param {Json} run */
 const admitted = (run) => (run.refused || run.not_sent ? run.latency_admitted_us : null);
 /** @param {Json} run */
-const failedOf = ({ refused = 0, unanswered = 0, not_sent: unsent = 0 }) => refused + unanswered + unsent;
+const failedOf = ({ errors, refused = 0, unanswered = 0, not_sent: unsent = 0 }) =>
+  errors ?? refused + unanswered + unsent;
+/** What goals use. Results of 0.5.0 and earlier have only first responses. @param {Json} run */
+const outcomeLatency = (run) => run.outcome_latency_us ?? run.latency_us;
+/** @param {Json} run */
+const servedRate = (run) => run.served_rate ?? run.achieved_rate;
 /** @param {Json} run */
 const failedShare = (run) => {
   const planned = (run.sent ?? 0) + (run.not_sent ?? 0);
@@ -75,30 +80,33 @@ function runPage(run) {
     run.interrupted && "interrupted"].filter(Boolean).join(", "),
     badges: [generatorBadge(run), ...sustainedBadges(run), goalsBadge("Goals", run.goals), audit,
       failuresBadge(failedOf(run), share != null,
-      `${count(run.refused)} rejected, ${count(run.unanswered)} unanswered, ${count(run.not_sent)} not sent`,
-      run.by_state)],
-    tiles: [["Succeeded", `${compact(run.achieved_rate ?? 0)}/s`, `${count(run.ok)} in total`],
+      run.sales ? "sales and other requests"
+        : `${count(run.refused)} rejected, ${count(run.unanswered)} unanswered, ${count(run.not_sent)} not sent`,
+      run.sales ? { FAILED: run.sales.declined } : run.by_state)],
+    tiles: [run.sales ? ["Completed sales", `${compact(run.completed_rate)}/s`, `${count(run.sales.completed)} in total`]
+      : ["Accepted", `${compact(run.achieved_rate ?? 0)}/s`, `${count(run.ok)} in total`],
       ...[["Latency p50", "p50"], ["Latency p99", "p99"],
-        ["Slowest", "max"]].map(([name, key]) => [name, time(percentile(run.latency_us, key)),
+        ["Slowest", "max"]].map(([name, key]) => [name, time(percentile(outcomeLatency(run), key)),
         some ? `${time(percentile(some, key))} for admitted requests` : "from the planned time"]),
-      ["Failed", share == null ? "–" : percent(share), "rejected, unanswered, not sent"],
+      ["Failed", share == null ? "–" : percent(share), "of all requests"],
       ...(longest == null ? [] : [["Longest outage", millis(longest), "of any shard"]])],
     chapters: [
       ["Over time", ...told?.overTime ?? []],
       ["Sites and shards", ...told?.sites ?? []],
-      ["Failures and declines", told?.failures, outcomes(run.by_state),
+      ["Failures and declines", codes("Rejected and failed sales.", run.sales?.causes, "cause"),
+        told?.failures, outcomes(run.by_state),
         codes("Responses by code, during the measured period.", run.by_code),
         codes("Redirects, after which the request was retried " +
           `(${count(run.resent)} times in total).`, run.retried_by_code)],
-      ["Latency", distribution([["from the planned time", "c1", run.distribution?.planned],
+      ["Latency", distribution([["to the outcome", "c5", run.distribution?.outcome],
+        ["from the planned time", "c1", run.distribution?.planned],
         ["from the planned time, admitted", "c3", some && run.distribution?.admitted],
         ["raw: from the actual send time", "c2", run.distribution?.raw, [5, 4]]],
-      some ? "Rejected and unsent requests count only in the first line. The " +
-        "gap between the other two is queueing time, which raw latency hides."
-        : "The gap between the two lines is queueing time, which raw latency hides."),
-      percentiles([...rows("all", run), ...operations.flatMap(([name, of]) => rows(name, of))]),
-      operations.length > 1 ? table("Requests by operation. A deliberate conflict succeeds if it is rejected.",
-        ["operation", "sent", "succeeded"],
+      "All lines but the outcome's end at the first response. Raw latency hides queueing time."),
+      percentiles([...(run.sales ? [["all, to the outcome", run.outcome_latency_us]] : []),
+        ...rows("all", run), ...operations.flatMap(([name, of]) => rows(name, of))]),
+      operations.length > 1 ? table("Requests by operation. A deliberate conflict expects a rejection.",
+        ["operation", "sent", "expected response"],
         operations.map(([name, of]) => [name, number(count(of.sent)), number(count(of.ok))])) : null],
       backlogChapter(run),
       ["The generator", told?.generator, h("p", `The generator used ${(run.cpu_s ?? 0).toFixed(2)} CPU seconds, ` +
@@ -145,11 +153,11 @@ const hasPassed = (drill) => Boolean(drill.passed && drill.ended == null);
  * @returns {Badge}
  */
 function verdictBadge(drill) {
-  const missed = drill.targets?.find((target) => !target.met);
+  const missed = drill.targets?.find((target) => !target.met && !target.waived);
   const [verdict, detail] = hasPassed(drill) ? ["passed", ""]
     : drill.audit?.violation_count ? ["failed", "the audit found violations"]
       : drill.ended != null ? ["aborted", drill.ended.split("\n")[0]]
-        : missed ? ["missed", `${missed.target}, measured ${missed.measured}`]
+        : missed ? [goalWord(missed), `${missed.target}, measured ${missed.measured}`]
           : ["failed", "no data: nothing was audited"];
   return { grade: hasPassed(drill) ? "good" : "bad", subject: "Drill", verdict, detail };
 }
@@ -277,9 +285,9 @@ const confirmations = ({ rate, steps }) => steps.filter((step) => step.confirmat
  * @returns {number | null}
  */
 const found = (search) =>
-  (search.rate == null ? null : Math.min(...confirmations(search).map((step) => step.report.achieved_rate)));
+  (search.rate == null ? null : Math.min(...confirmations(search).map((step) => servedRate(step.report))));
 /** The slowest of them stands for the rate: nothing is picked. @param {Json} search */
-const slowest = (search) => confirmations(search).map((step) => step.report.latency_us)
+const slowest = (search) => confirmations(search).map((step) => outcomeLatency(step.report))
   .reduce((all, one) => (all && percentile(all, "p99") >= percentile(one, "p99") ? all : one), null);
 
 /**
@@ -321,7 +329,7 @@ function overLoad(title, lines) {
   // Runs at the same rate stand beside each other.
   const [x, ...values] = joined(lines.map(([, , { steps }, key]) =>
     [by(steps).map(({ rate }, at) => rate * (1 + at * 1e-9)),
-      by(steps).map(({ report }) => report.latency_us?.[key] ?? null)]));
+      by(steps).map(({ report }) => outcomeLatency(report)?.[key] ?? null)]));
   const missed = [...new Set(lines.map(([, , search]) => search))].flatMap(({ steps }) =>
     steps.filter((step) => !step.kept));
   return figure({
@@ -343,8 +351,8 @@ function searchPage(search) {
   const row = ({ rate: offered, report, reason, kept, confirmation, inconclusive }) => {
     // Results of 0.3.0 and earlier have only the reason.
     const silent = inconclusive ?? ["generator", "the sites are full"].includes(reason);
-    return [number(count(offered)), number(count(report.achieved_rate)),
-      ...["p50", "p99", "max"].map((key) => number(time(percentile(report.latency_us, key)))),
+    return [number(count(offered)), number(count(servedRate(report))),
+      ...["p50", "p99", "max"].map((key) => number(time(percentile(outcomeLatency(report), key)))),
       number(count(report.not_sent)),
       number(time(report.generator?.own_lateness_us?.p99)),
       kept ? graded("good", confirmation ? "met (confirmation)" : "met")
