@@ -225,6 +225,7 @@ impl Stage {
             in_flight_max: 100_000,
             ignores_throttle: false,
             deadline: Duration::from_secs(10),
+            follow: Duration::ZERO,
             pace: Pace::Tick,
             tick: TICK,
             part: Part::ALL,
