@@ -37,9 +37,8 @@ impl Deployment {
             &format!("checkout_return_url = '{url}/back'\n{alipay}"),
         )?;
         self.write("link.key", &random_hex::<32>())?;
-        let local = "\n[http]\nwebhook_networks = ['127.0.0.1']";
-        let server = self.read(front::FILE)?.replace("\n[http]", local);
-        self.write(front::FILE, &(server + &self.checkout_section()?))
+        self.allow_local_webhooks()?;
+        self.write(front::FILE, &(self.read(front::FILE)? + &self.checkout_section()?))
     }
 
     /// All simulated payers share one address, so its limits are high.

@@ -40,6 +40,12 @@ impl Deployment {
             })
     }
 
+    /// Lets stored webhooks point at this machine. The HTTP API server must not run yet.
+    pub fn allow_local_webhooks(&self) -> Result<(), Failure> {
+        let local = "\n[http]\nwebhook_networks = ['127.0.0.1']";
+        self.write(FILE, &self.read(FILE)?.replace("\n[http]", local))
+    }
+
     /// Starts the front, and waits until it reaches a site.
     pub async fn front(&self) -> Result<Process, Failure> {
         self.start_front(FILE, self.front_address()).await

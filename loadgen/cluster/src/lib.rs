@@ -11,6 +11,7 @@ extern crate loadgen_common;
 
 mod backup;
 mod checkout;
+mod dedicated;
 mod folder;
 mod front;
 mod process;
@@ -24,6 +25,7 @@ pub mod under;
 pub mod wan;
 
 pub use checkout::MANUAL_PAYERS;
+pub use dedicated::DedicatedRoute;
 use folder::Folder;
 use loadgen_common::admin;
 use loadgen_common::admin::{Status, total};

@@ -69,15 +69,26 @@ impl Deployment {
                 entries +=
                     &numbered.replace("CODE_NUMBER", &code.to_string()).replace("ACCESS", &access);
             }
-            self.write_plan(name, faults)?;
-            let mut command = Command::new(here()?);
-            command.args(["channel", "--config"]).arg(config).arg(format!("--seed={seed}"));
-            command.arg("--plan").arg(self.plan_file(name));
-            let (title, output) = (format!("loadgen channel ({name})"), format!("{name}.out"));
-            processes.push(self.printing_ready(&title, command, &output).await?);
+            processes.push(self.simulator(name, faults, seed).await?);
         }
         self.name_channels(all, &entries)?;
         Ok(processes)
+    }
+
+    /// Starts the simulator that `NAME.toml` configures.
+    pub(super) async fn simulator(
+        &self,
+        name: &str,
+        faults: &[String],
+        seed: u64,
+    ) -> Result<Process, Failure> {
+        let config = self.file(&format!("{name}.toml"));
+        self.write_plan(name, faults)?;
+        let mut command = Command::new(here()?);
+        command.args(["channel", "--config"]).arg(config).arg(format!("--seed={seed}"));
+        command.arg("--plan").arg(self.plan_file(name));
+        let (title, output) = (format!("loadgen channel ({name})"), format!("{name}.out"));
+        self.printing_ready(&title, command, &output).await
     }
 
     /// Adds the wallets' `entries` and all that goes with the services to the sites' files.

@@ -61,6 +61,11 @@ impl Client {
         Ok(Front { prefer, ..front }.into())
     }
 
+    /// Sends plain requests, which do not ask the server to wait for an offer.
+    pub fn plain(self) -> Self {
+        Front { prefer: None, ..self.front }.into()
+    }
+
     /// Sends request `n`, which does `op` to payment `k`, once. `None`: there was no response.
     pub async fn send(
         &self,

@@ -3,7 +3,7 @@
 //! Never touches a socket. Tested through the services.
 
 use super::bill::Downloads;
-use super::book::{Book, Terms};
+use super::book::{Book, Place, Terms};
 use super::entry::{Next, State};
 use super::fold;
 use super::ledger::Ledger;
@@ -11,6 +11,7 @@ use super::message::{Answer, Notice, Now, Reply, Request};
 use super::payer::offers::Offers;
 use super::plan::{WebFaults, hit, stream};
 use super::quota::{self, Class, Logged, Usage};
+use super::reject;
 use super::server::down::Way;
 use crate::FaultArgs;
 use crate::faults::{Fate, Faults, Rate};
@@ -58,6 +59,9 @@ pub(crate) struct Exchange {
     /// Random bits of the number, for choices among the service's words.
     pub(crate) bits: u64,
     fate: Fate,
+    /// Random bits of this request, which differ for its retry.
+    draw: u64,
+    rejected: Option<reject::Way>,
     /// Since the fault plan was loaded.
     elapsed: Duration,
     /// Whether the connection ends if the exchange is lost. Half of them do.
@@ -180,7 +184,10 @@ impl<T: Terms> Frame<T> {
         let elapsed = now.at.duration_since(self.start);
         let (seed, number) = (self.faults.seed, fold(number.as_bytes()));
         let mut count = 0;
-        if self.faults.count_operations() || self.plan.bad_signature > 0.0 {
+        if self.faults.count_operations()
+            || self.plan.bad_signature > 0.0
+            || self.plan.reject.is_some()
+        {
             let asked = self.asked.entry(number).or_default();
             count = *asked;
             *asked += 1;
@@ -205,15 +212,23 @@ impl<T: Terms> Frame<T> {
             wrong_amount: fate.wrong_amount,
             bits: Stream::new(seed, stream::KINDS).draw(number),
             fate,
+            draw,
+            rejected: None,
             elapsed,
             ends,
         })
     }
 
-    /// Counts a valid request about `id` against the account's quota.
+    /// Counts a valid request about `id` against the account's quota, unless `--reject` hits it.
     pub(crate) fn meter(&mut self, exchange: &mut Exchange, class: Class, account: &str, id: &str) {
-        exchange.limited |= !exchange.unavailable
-            && self.usage.exceeds(&self.plan.quota, (class, account), exchange.elapsed);
+        let reject = self.plan.reject.filter(|it| {
+            it.class.is_none_or(|only| only == class)
+                && hit(self.faults.seed, stream::REJECTED, exchange.draw, it.share)
+        });
+        exchange.rejected = reject.map(|it| it.way);
+        exchange.limited |= reject.is_some()
+            || !exchange.unavailable
+                && self.usage.exceeds(&self.plan.quota, (class, account), exchange.elapsed);
         if let Some(log) = &mut self.request_log {
             let (at_ms, throttled) = (exchange.now_ms, exchange.limited);
             log.push(&Logged { at_ms, class, id: id.to_owned(), throttled });
@@ -236,7 +251,11 @@ impl<T: Terms> Frame<T> {
             return Answer::Lost { ends: exchange.ends };
         }
         self.counters.flawed += u64::from(exchange.bad_signature.is_some());
-        Answer::Reply(reply, Duration::from_nanos(exchange.fate.delay_ns))
+        let delay = Duration::from_nanos(exchange.fate.delay_ns);
+        match exchange.rejected {
+            Some(way) => way.answer(reply, delay),
+            None => Answer::Reply(reply, delay),
+        }
     }
 
     /// The scheduled state changes of a new refund that the service does not finish at once.
@@ -279,6 +298,11 @@ impl<T: Terms> Frame<T> {
     pub(super) fn leaving(&mut self, now: Instant) -> Vec<(Instant, Notice)> {
         let mut leaving = Vec::new();
         for notice in std::mem::take(&mut self.notices) {
+            if let (Place::Order(at), Some(nth)) = (notice.place, self.plan.notice_never)
+                && (at + 1).is_multiple_of(nth)
+            {
+                continue;
+            }
             let hit = |stream, share| hit(self.faults.seed, stream, notice.number, share);
             let late = self.plan.notice_late.filter(|late| hit(stream::NOTICE_LATE, late.share));
             let due = now + Duration::from_nanos(late.map_or(0, |late| late.delay_ns));

@@ -13,9 +13,16 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
+const INSTANCES: &str = "instances";
+
 /// Beside the ledger of the native channel, so that one folder holds all of a deployment.
 fn file(dir: &Path, kind: &str) -> PathBuf {
     dir.join(format!("{kind}.jsonl"))
+}
+
+/// The folder for a further instance of a simulator. Readers of `dir` include its ledger.
+pub fn instance_dir(dir: &Path, name: &str) -> PathBuf {
+    dir.join(INSTANCES).join(name)
 }
 
 /// An open ledger.
@@ -81,14 +88,22 @@ pub(crate) fn asked(
     .map(drop)
 }
 
-/// Hands each line of a ledger to `apply`; `false` when there is none.
+/// Hands each line of a service's ledgers to `apply`; `false` when there is none.
 pub fn lines<T: DeserializeOwned>(
     dir: &Path,
     kind: &str,
-    apply: impl FnMut(T),
+    mut apply: impl FnMut(T),
 ) -> Result<bool, Failure> {
-    let path = file(dir, kind);
-    if path.exists() { each(&path, apply).map(|_| true) } else { Ok(false) }
+    let (mut paths, instances) = (vec![file(dir, kind)], dir.join(INSTANCES));
+    if instances.exists() {
+        let failed = |error| Failure::environment(format_args!("{}: {error}", instances.display()));
+        for entry in instances.read_dir().map_err(failed)? {
+            paths.push(file(&entry.map_err(failed)?.path(), kind));
+        }
+    }
+    paths.retain(|path| path.exists());
+    paths.iter().try_for_each(|path| each(path, &mut apply).map(drop))?;
+    Ok(!paths.is_empty())
 }
 
 /// Hands all whole lines to `apply`; returns where they end.

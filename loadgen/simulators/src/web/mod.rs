@@ -19,6 +19,7 @@ pub mod payer;
 pub(crate) mod plan;
 pub mod post;
 pub mod quota;
+mod reject;
 pub mod server;
 pub(crate) mod service;
 pub mod time;

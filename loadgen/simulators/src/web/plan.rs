@@ -3,6 +3,7 @@
 //! Pure. Tested with the plans of all channels.
 
 use super::quota::Quota;
+use super::reject::Reject;
 use super::server::down::Down;
 use crate::faults::Late;
 use crate::waiting::Slow;
@@ -27,6 +28,7 @@ pub(crate) mod stream {
     pub(crate) const NOTICE_TWICE: u64 = 32;
     pub(crate) const KINDS: u64 = 33;
     pub(crate) const BILL_FAULTS: u64 = 34;
+    pub(crate) const REJECTED: u64 = 35;
     pub(crate) const QUERY_MISSES: u64 = 70;
     pub(crate) const OLDER_FORMS: u64 = 71;
 }
@@ -43,6 +45,11 @@ pub(crate) struct WebFaults {
     /// charges:N, queries:N or refunds:N. With :ACCOUNT, only that one. May be repeated.
     #[arg(long, value_parser = Quota::parse)]
     pub(crate) quota: Vec<Quota>,
+    /// WeChat Pay and Alipay: requests that are rejected at random and not executed:
+    /// all:PERCENT:WAY or charges:PERCENT:WAY. WAY is throttle (as for --quota), an unsigned 429 or
+    /// 503, or hang.
+    #[arg(long, value_parser = Reject::parse)]
+    pub(crate) reject: Option<Reject>,
     /// WeChat Pay and Alipay: write each valid request to KIND-requests.jsonl, beside the ledger.
     /// Read only at the start.
     #[arg(long)]
@@ -103,6 +110,9 @@ pub(crate) struct WebFaults {
     /// Callbacks that do not arrive, in percent of all attempts.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) notice_lost: f64,
+    /// Every Nth order gets no callback, not even a retry.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) notice_never: Option<u32>,
     /// Callbacks that come late: PERCENT:MILLISECONDS.
     #[arg(long, value_parser = Late::parse)]
     pub(crate) notice_late: Option<Late>,

@@ -81,7 +81,7 @@ pub struct Logged {
     pub class: Class,
     /// The order or refund ID that the request names, if any.
     pub id: String,
-    /// It was rejected for exceeding the quota.
+    /// It was rejected for exceeding the quota, or by `--reject`.
     pub throttled: bool,
 }
 

@@ -157,6 +157,34 @@ fn a_quota_throttles_only_its_class_and_its_merchant() {
 }
 
 #[test]
+fn rejected_charges_are_not_executed_while_queries_work() {
+    for (way, status, is_json) in
+        [("throttle", 429, true), ("429", 429, false), ("503", 503, false), ("hang", 0, false)]
+    {
+        let mut bench = Bench::new(&format!("--reject=charges:100%:{way}"));
+        let response = bench.scan("no-1", 100);
+        assert_eq!((response.0, response.1.is_object()), (status, is_json));
+        assert_eq!(bench.state("no-1"), "ORDER_NOT_EXIST");
+    }
+    let mut bench = Bench::new("--reject=all:50%:throttle");
+    let passed = (0..40).filter(|_| bench.state("no-1") == "ORDER_NOT_EXIST").count();
+    assert!((10..30).contains(&passed), "each retry has a new chance: {passed}");
+    for bad in ["all:1%", "some:1%:hang", "all:101%:hang", "all:1%:200"] {
+        assert!(crate::FaultArgs::parse(&format!("--reject={bad}")).is_err(), "{bad}");
+    }
+}
+
+#[test]
+fn every_nth_order_gets_no_callback() {
+    let mut bench = Bench::new("--notice-never=3");
+    for n in 0..7 {
+        bench.order(&format!("order-{n}"));
+    }
+    bench.passes(SECOND);
+    assert_eq!(leaving(&mut bench.service, bench.now).len(), 5);
+}
+
+#[test]
 fn barcodes_can_have_payers_of_their_own() {
     let mut bench = Bench::new("--payers=1s --payers-never=100% --barcode-payers=100%:2s");
     assert_eq!([bench.scan("no-1", 100).0, bench.order("order-2").0], [202, 200]);
