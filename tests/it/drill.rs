@@ -124,7 +124,7 @@ fn what_was_done_before_a_drill_is_stopped_is_audited() {
     let args = ["drill", "kill-site", "--quick", "--duration", "3", "--repeat", "20"];
     let mut args = [&args[..], &[NATIVE_ONLY, "--json", json.to_str().unwrap()]].concat();
     let ports = format!("--port-base={}", deployment.port_base());
-    args.push(&ports);
+    args.extend([&ports, "--waive-timing"]);
     let mut drill = deployment.start_loadgen("drill.out", &args);
     drill.says("; payments ");
     drill.says("audited later");
@@ -196,8 +196,31 @@ fn a_load_too_thin_for_its_targets_proves_nothing() {
     assert!(measured.starts_with("no data: only one request every"), "{printed}");
     assert_eq!(p50["met"], false, "{printed}");
     assert!(matches!(code, Some(1 | 5)), "{printed}");
+    assert!(
+        printed.contains("ms): raise --rate") && !printed.contains("MISSED unavailable p50"),
+        "{printed}"
+    );
     let spacing = &result["repetitions"][0]["unavailability_ms"][0]["spacing_ms"];
     assert!(spacing.as_f64().unwrap() > 50.0, "{printed}");
+}
+
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn a_broken_drill_fails_although_its_times_are_waived() {
+    let dir = tempfile::tempdir().unwrap();
+    let plan = dir.path().join("plan.toml");
+    let text = "rate = 200\n[[phases]]\nseconds = 7\n\
+        [[faults]]\nat = 2\nhold = 4\nwhat = 'channel'\nfaults = ['--decline=100%']\n\
+        [goals]\ncannot_pay_ms = 1000\n";
+    std::fs::write(&plan, text).unwrap();
+    let (code, printed, result) = told(&["--plan", plan.to_str().unwrap(), "--waive-timing"]);
+    assert_eq!(code, Some(1), "{printed}");
+    let verdict = printed.rsplit_once("\naudit ").unwrap().1;
+    for part in ["offered", "MISSED could not pay"] {
+        assert!(verdict.contains(part), "{part}: {printed}");
+    }
+    let sales = |name| result["repetitions"][0]["sales"][name].as_u64().unwrap();
+    assert!(sales("completed") > 0 && sales("declined") > 0, "{printed}");
 }
 
 #[test]
@@ -233,6 +256,8 @@ fn the_list_explains_every_drill() {
     for name in ["kill-site", "fsync-error", "damaged-middle", "channel-outage", "overload"] {
         assert!(printed.lines().any(|line| line.starts_with(name)), "{name}: {printed}");
     }
-    assert_eq!(printed.matches("measures  ").count(), 51);
-    assert_eq!(printed.matches("passes    ").count(), 51);
+    // `.ci/run long` takes the names from the unindented lines after the introduction.
+    let drills = printed.split_once("\n\n").unwrap().1;
+    let names = drills.lines().filter(|line| !line.starts_with(' ')).count();
+    assert_eq!(["measures  ", "passes    "].map(|it| printed.matches(it).count()), [names; 2]);
 }

@@ -6,7 +6,7 @@ mod switches;
 
 use clap::Args;
 use loadgen_audit::{Audit, EventsDue, Evidence, Moment, Source};
-use loadgen_cluster::{Deployment, Process, Provider, Relay, Served, Setup, Stats};
+use loadgen_cluster::{DedicatedRoute, Deployment, Process, Provider, Relay, Served, Setup, Stats};
 use loadgen_common::admin::values;
 use loadgen_common::authority::Authority;
 use loadgen_common::rng::Stream;
@@ -96,6 +96,8 @@ pub(crate) struct Gear<'a> {
     pub(crate) settings: &'a [(String, String)],
     /// The simulated HTTPS services.
     pub(crate) services: &'a [Served],
+    /// Routes with simulators of their own.
+    pub(crate) dedicated: &'a [DedicatedRoute],
     /// As `settings`, for the services' channels and routes.
     pub(crate) tuning: &'a [(String, String)],
     /// Changes the sites' configurations once they have the services' channels.
@@ -136,6 +138,7 @@ pub(crate) struct Stage {
     witness: Option<u8>,
     channel: Process,
     pub(crate) services: Vec<(Served, Process)>,
+    dedicated: Vec<(String, Process)>,
     usual: Vec<String>,
     /// A site with a damaged log: it is left out.
     out: Cell<u8>,
@@ -194,6 +197,8 @@ impl Stage {
         let channel = deployment.channel(&[plan, format!("--seed={}", args.seed)]).await?;
         let processes = deployment.services(cast.gear.services, args.seed).await?;
         let services = cast.gear.services.iter().cloned().zip(processes).collect();
+        let dedicated =
+            deployment.dedicate(cast.gear.services, cast.gear.dedicated, args.seed).await?;
         if cast.gear.checkout {
             deployment.add_checkout(cast.gear.services)?;
         }
@@ -255,6 +260,7 @@ impl Stage {
             witness,
             channel,
             services,
+            dedicated,
             usual,
             out: Cell::new(0),
             joined: Cell::new(false),
@@ -377,6 +383,17 @@ impl Stage {
         let (served, process) =
             found.ok_or_else(|| Failure::usage("this deployment has no such provider"))?;
         self.replan((kind.name, process), &[&served.faults, more].concat()).await
+    }
+
+    /// Replaces the faults of a channel of [`Gear::dedicated`].
+    pub(crate) async fn spoil_dedicated(
+        &self,
+        name: &str,
+        faults: &[String],
+    ) -> Result<(), Failure> {
+        let found = self.dedicated.iter().find(|it| it.0 == name);
+        let (_, process) = found.ok_or_else(|| Failure::usage("there is no such channel"))?;
+        self.replan((name, process), faults).await
     }
 
     /// Writes a channel's plan of faults, and waits until it counts.
@@ -515,11 +532,18 @@ impl Stage {
                 }
             }
         }
-        let Some(status) = self.deployment.status(site).await else { return false };
-        status.shards.len() == wanted.len()
-            && status.shards.iter().all(|shard| {
+        // Under load, a site whose status is older than the others' would always seem behind.
+        for _ in 0..12 {
+            let Some(status) = self.deployment.status(site).await else { return false };
+            let reached = status.shards.iter().filter(|shard| {
                 wanted.get(usize::from(shard.shard)).is_some_and(|w| shard.applied >= *w)
-            })
+            });
+            if reached.count() == wanted.len() {
+                return true;
+            }
+            tokio::time::sleep(loadgen_cluster::STATUS_AGE / 6).await;
+        }
+        false
     }
 
     /// Asks for payments until they have a final answer, and waits for refunds in doubt and for

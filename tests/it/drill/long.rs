@@ -1,4 +1,5 @@
-//! Drills that fill two cores for a minute or more.
+//! Drills that fill two cores for a minute or more. `.ci/run long` also runs every listed drill;
+//! these tests check what a drill's own targets do not.
 
 use serde_json::Value;
 
@@ -134,102 +135,20 @@ fn every_purchase_in_doubt_is_reversed_and_no_site_keeps_card_data() {
     }
 }
 
-/// Plays a site drill, which must lose only what its goal allows. The long round trip keeps a busy
-/// machine from causing elections.
-fn loses_nothing_unexpected(name: &str) -> (String, Value) {
-    let (printed, result) = played(&[name, "--quick", "--round-trip=40"]);
-    for goal in ["payments lost", "payments in flight", "payments not final"] {
-        assert_eq!(targets(&result, goal)[0]["met"], true, "{printed}");
-    }
-    (printed, result)
-}
-
-#[test]
-#[ignore = "a long drill: .ci/run long"]
-fn planned_handovers_lose_no_payment() {
-    for name in ["drain-site", "rolling-restart", "transfer-storm"] {
-        let (printed, result) = loses_nothing_unexpected(name);
-        assert_eq!(result["reversed_approvals"], 0, "{printed}");
-    }
-}
-
+/// The long round trip keeps a busy machine from causing elections.
 #[test]
 #[ignore = "a long drill: .ci/run long"]
 fn a_crash_loses_only_cards_and_barcodes_in_flight() {
-    let (printed, result) = loses_nothing_unexpected("kill-site");
+    let (printed, result) = played(&["kill-site", "--quick", "--round-trip=40", "--waive-timing"]);
+    assert_eq!(result["passed"], true, "{printed}");
+    let sales = |name| result["repetitions"][0]["sales"][name].as_u64().unwrap();
+    assert!(
+        Some(sales("failed") + sales("rejected")) >= result["losses"]["card"]["lost"].as_u64(),
+        "{printed}"
+    );
     let [lost, reversed] =
         [&result["losses"]["card"]["lost"], &result["reversed_approvals"]].map(Value::as_u64);
     assert!(lost > Some(0) && reversed > Some(0), "{printed}");
-}
-
-/// On a busy machine a leader may lose an election, and that does reverse its purchases.
-#[test]
-#[ignore = "needs a quiet machine: .ci/run long"]
-fn a_rolling_restart_reverses_no_purchase() {
-    let (printed, result) = played(&["cards-restart", "--rate", "4000"]);
-    assert_eq!(result["audit"]["checked"]["purchases"]["reversed"], 0, "{printed}");
-}
-
-#[test]
-#[ignore = "a long drill: .ci/run long"]
-fn each_risk_pattern_is_frozen_once_although_its_leader_dies() {
-    let (printed, result) = played(&["risk", "--quick"]);
-    for begins in [
-        "risky merchants not frozen exactly once",
-        "other merchants frozen",
-        "unexpected risk findings",
-    ] {
-        assert_eq!(targets(&result, begins)[0]["met"], true, "{begins}: {printed}");
-    }
-}
-
-/// Plays a drill of a degraded site. A busy machine may miss its goal, but payments must resume
-/// before the repair: a cluster that does not fail over is out for the whole fault.
-fn payments_resume_during_the_fault(name: &str) -> (String, Value) {
-    let (printed, result) = played(&[name, "--quick"]);
-    let repetition = &result["repetitions"][0];
-    let [from, until] = ["at_ms", "until_ms"].map(|key| repetition["marks"][0][key].as_f64());
-    let share = repetition["cannot_pay"]["ms"].as_f64().unwrap() / (until.unwrap() - from.unwrap());
-    assert!(share < 0.75, "{printed}");
-    assert_eq!(targets(&result, "payments not final")[0]["met"], true, "{printed}");
-    (printed, result)
-}
-
-#[test]
-#[ignore = "a long drill: .ci/run long"]
-fn merchants_pay_while_a_site_cannot_reach_the_native_provider() {
-    payments_resume_during_the_fault("partition-provider");
-}
-
-#[test]
-#[ignore = "a long drill: .ci/run long"]
-fn merchants_pay_while_a_site_cannot_reach_a_wallet() {
-    payments_resume_during_the_fault("partition-wallet");
-}
-
-#[test]
-#[ignore = "a long drill: .ci/run long"]
-fn merchants_pay_while_the_link_between_two_sites_is_cut() {
-    payments_resume_during_the_fault("partition-link");
-}
-
-#[test]
-#[ignore = "a long drill: .ci/run long"]
-fn merchants_pay_while_one_site_is_slow() {
-    payments_resume_during_the_fault("slow-site");
-}
-
-#[test]
-#[ignore = "a long drill: .ci/run long"]
-fn merchants_pay_while_all_links_are_slow() {
-    payments_resume_during_the_fault("slow-links");
-}
-
-#[test]
-#[ignore = "needs a quiet machine: .ci/run long"]
-fn merchants_pay_while_a_site_flaps_and_its_shards_stay_away() {
-    let (printed, result) = payments_resume_during_the_fault("flapping-site");
-    assert_eq!(targets(&result, "elections")[0]["met"], true, "{printed}");
 }
 
 #[test]

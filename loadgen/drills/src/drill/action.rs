@@ -270,6 +270,8 @@ pub(super) enum Course {
     Checkout,
     /// Wallet traffic, overloads of one merchant, a drain and a kill.
     PeakDay(super::scenarios::peak_day::Options),
+    /// Many troubles of providers, shops and sites, each with a score.
+    BadDays(super::scenarios::bad_days::Options),
     /// Faults with their times, and the load's length and shape.
     Planned {
         /// They may overlap.
@@ -294,7 +296,7 @@ impl Course {
             | Self::Risk
             | Self::Checkout
             | Self::Restore => 0,
-            Self::Lifecycle | Self::PeakDay(_) => 0,
+            Self::Lifecycle | Self::PeakDay(_) | Self::BadDays(_) => 0,
             Self::Planned { faults, .. } => {
                 faults.iter().filter(|fault| fault.action == Action::DamagedMiddle).count()
             }
@@ -304,7 +306,10 @@ impl Course {
     /// Whether it can be played only once.
     pub(super) fn is_for_good(&self) -> bool {
         self.left_out() > 0
-            || matches!(self, Self::Upgrade | Self::Risk | Self::Restore | Self::PeakDay(_))
+            || matches!(
+                self,
+                Self::Upgrade | Self::Risk | Self::Restore | Self::PeakDay(_) | Self::BadDays(_)
+            )
     }
 
     /// The prerequisites of all its faults.
@@ -318,6 +323,7 @@ impl Course {
             Self::Checkout => super::scenarios::checkout::needs(),
             Self::Restore => super::scenarios::restore::needs(),
             Self::Lifecycle => super::scenarios::lifecycle::needs(),
+            Self::BadDays(_) => super::scenarios::bad_days::needs(),
             Self::PeakDay(_) => super::scenarios::peak_day::needs(),
             Self::Second => Action::Kill.needs(),
             Self::Steady(_) => Needs::default(),

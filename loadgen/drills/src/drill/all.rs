@@ -61,7 +61,11 @@ pub(super) async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
     summary.interrupted = !watch.quiet();
     summary.seconds = started.elapsed().as_secs_f64();
     let written = finish(args, &summary);
-    weighed(verdict(&summary, verdicts), written)
+    let result = weighed(verdict(&summary, verdicts), written);
+    let failed = summary.drills.iter().filter(|it| it.verdict().is_err()).map(Report::row);
+    let lines = failed.map(|row| format!("{}: {}", row.drill, row.verdict));
+    report::Conclusion::new(&result, &Report::sales(&summary.drills), lines).print();
+    result
 }
 
 /// Estimated bytes that all playable drills will write.

@@ -270,7 +270,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
  Each(Action::Restart), handover()),
         case(["upgrade", "rolling upgrade from an earlier version (--from); one site is rolled \
          back and upgraded again; then the format level is raised, and a site is restarted",
- "the leadership transfers; the effect of raising the format level"],
+ "the leadership transfers; the effect of raising the format level. From level 9 on, no sale may fail"],
  Upgrade, Targets { losses: Some(LossGoal::Upgrade), ..no_failure() }),
         case(["double-failure", "a site is killed and catches up, then the next is killed",
  "both failovers; catch-up time"],
@@ -414,6 +414,7 @@ all.push(super::scenarios::checkout::case());
     all.push(super::scenarios::lifecycle::case());
 all.push(super::scenarios::restore::case());
     all.push(super::scenarios::peak_day::case());
+    all.push(super::scenarios::bad_days::case());
     all
 }
 
@@ -438,6 +439,10 @@ fn adapted(mut case: Case, args: &DrillArgs) -> Case {
         let (settings, section) = (&mut case.needs.settings, "[replication]");
         settings.retain(|(_, line)| !line.contains("round_trip_ms"));
         settings.push((section.to_owned(), format!("{section}\nround_trip_ms = {ms}")));
+    }
+    if let Course::BadDays(options) = &mut case.course {
+        (options.only, options.is_quick) = (args.only.clone(), args.quick);
+        case.share = super::scenarios::bad_days::NATIVE_RATE / args.full_rate();
     }
     if let Course::PeakDay(options) = &mut case.course {
         (options.sales, options.is_quick) = (args.sales, args.quick);
@@ -521,12 +526,14 @@ mod tests {
         let undrilled = [
             "test-values",          // Only for the sandbox.
             "quota",                // In peak-day.
+            "reject",               // In bad-days.
             "log-requests",         // Not a fault.
             "barcode-payers",       // In peak-day.
             "manual-payers",        // Not a fault.
             "decline-code",         // Only chooses the code of --decline.
             "follow-up-code",       // No refund or share could succeed.
             "blocked",              // No payment of that account could.
+            "notice-never",         // In bad-days.
             "platform-certificate", // --rotate-at raises it.
             "v2",                   // Chooses a reading of the protocol.
             // Under these, nothing ends without an operator.

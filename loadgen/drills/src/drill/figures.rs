@@ -3,6 +3,7 @@
 //!
 //! Pure except for output. Missing data never passes. Tested on hand-made traces.
 
+mod conclusion;
 mod outage;
 mod repetition;
 mod row;
@@ -13,12 +14,12 @@ mod verdicts;
 use super::DrillArgs;
 use super::before::Prepared;
 use super::catalogue::Case;
-use super::losses::Losses;
+use super::losses::{LossGoal, Losses};
 use super::targets::Targets;
 use loadgen_audit::Audit;
-use loadgen_common::{Exit, Failure};
+use loadgen_common::Failure;
 use loadgen_load::measure::{Latency, hlog};
-use loadgen_load::report::{Curve, Origin, Percentiles, curve};
+use loadgen_load::report::{Conclusion, Curve, Origin, Percentiles, curve};
 pub(super) use repetition::Repetition;
 pub(super) use row::Row;
 use serde::Serialize;
@@ -29,6 +30,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Placeholder for a missing figure; the reason may follow.
 const NO_DATA: &str = "no data";
+const MORE_LOAD: &str = "raise --rate, or the plan's `rate`";
 /// Names of the stretches of a drill.
 const PHASES: [&str; 3] = ["before", "during", "after"];
 /// Only this many repetitions, the worst, keep their timelines.
@@ -69,6 +71,45 @@ struct Verdict {
     /// Without data, the drill is invalid rather than failed.
     #[serde(skip)]
     has_data: bool,
+    /// A slow machine can explain a miss.
+    #[serde(skip)]
+    is_timing: bool,
+    /// It was missed, and `--waive-timing` excuses that.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    waived: bool,
+    /// What to change if there is no data.
+    #[serde(skip)]
+    remedy: &'static str,
+}
+
+impl Verdict {
+    /// `met` is `None` without data.
+    fn new(target: String, met: Option<bool>, measured: String) -> Self {
+        let (met, has_data, remedy) = (met == Some(true), met.is_some(), MORE_LOAD);
+        Self { target, met, measured, has_data, is_timing: false, waived: false, remedy }
+    }
+
+    /// Marks a time or a throughput. One without data stays binding: its event may never have come.
+    fn timing(self) -> Self {
+        Self { is_timing: self.has_data, ..self }
+    }
+
+    fn timing_if(self, is_timing: bool) -> Self {
+        if is_timing { self.timing() } else { self }
+    }
+
+    fn fails(&self) -> bool {
+        !self.met && !self.waived
+    }
+
+    fn word(&self) -> &'static str {
+        match self {
+            Self { met: true, .. } => "met",
+            Self { waived: true, .. } => "waived",
+            Self { has_data: true, .. } => "MISSED",
+            _ => "UNKNOWN",
+        }
+    }
 }
 
 /// Scripts find a target by its label, so the JSON keeps the released name for failed sales.
@@ -119,6 +160,7 @@ pub(super) struct Report {
     audited: u32,
     targets: Vec<Verdict>,
     passed: bool,
+    conclusion: Option<Conclusion>,
     /// The error, if the drill ended early.
     ended: Option<String>,
     repetitions: Vec<Repetition>,
@@ -127,6 +169,8 @@ pub(super) struct Report {
     origin: Origin,
     #[serde(skip)]
     wanted: Targets,
+    #[serde(skip)]
+    waives_timing: bool,
     #[serde(skip)]
     began: Instant,
 }
@@ -155,11 +199,13 @@ impl Report {
             audited: 0,
             targets: Vec::new(),
             passed: false,
+            conclusion: None,
             repetitions: Vec::new(),
             distribution: BTreeMap::new(),
             origin: Origin::now(),
             ended: None,
             wanted: case.targets.clone(),
+            waives_timing: args.waive_timing,
             began: Instant::now(),
         }
     }
@@ -204,6 +250,11 @@ impl Report {
         let kept = self.repetitions.iter_mut().filter(|one| one.timeline.is_some());
         let mildest = kept.min_by(|a, b| worst_ms(a).total_cmp(&worst_ms(b)));
         mildest.into_iter().for_each(|one| one.timeline = None);
+    }
+
+    /// Replaces the catalogue's goal for failed sales.
+    pub(super) fn set_loss_goal(&mut self, goal: LossGoal) {
+        self.wanted.losses = Some(goal);
     }
 
     /// Records the version of the switch under test.
@@ -279,12 +330,15 @@ impl Report {
         self.reversed_approvals =
             self.losses.and(self.audit.as_ref()).map(|audit| audit.checked.reversed_approvals);
         self.targets = self.verdicts(&latencies);
+        for target in &mut self.targets {
+            target.waived = self.waives_timing && target.is_timing && !target.met;
+        }
         self.distribution = PHASES.into_iter().zip(latencies.iter().map(curve)).collect();
         let [before, during, after] = latencies.map(|latency| Percentiles::of(&latency));
         self.latency_us = Some(Latencies { before, during, after });
         self.passed = !self.repetitions.is_empty()
             && self.ended.is_none()
-            && self.targets.iter().all(|target| target.met)
+            && !self.targets.iter().any(Verdict::fails)
             && self.audit.as_ref().is_some_and(|audit| audit.verdict().is_ok());
     }
 
@@ -336,9 +390,10 @@ impl Report {
                 println!("latency     {name:<8}{latency}");
             }
         }
-        for verdict in &self.targets {
-            let word = if verdict.met { "met   " } else { "MISSED" };
-            println!("target      {word} {} (measured {})", verdict.target, verdict.measured);
+        // An abort explains all missing data.
+        for verdict in self.targets.iter().filter(|it| it.has_data || self.ended.is_none()) {
+            let word = verdict.word();
+            println!("target      {word:<6} {} (measured {})", verdict.target, verdict.measured);
         }
         println!("audited     {} of {} repetitions", self.audited, self.repetitions.len());
         if let Some(audit) = &self.audit {
@@ -347,25 +402,7 @@ impl Report {
         if let Some(ended) = &self.ended {
             println!("aborted     {}", ended.lines().next().unwrap_or_default());
         }
-    }
-
-    /// The audit first, then whether there is data, then the targets.
-    pub(super) fn verdict(&self) -> Result<(), Failure> {
-        let no_data = || Failure::new(Exit::Invalid, "no data: nothing was audited");
-        self.audit.as_ref().ok_or_else(no_data)?.verdict()?;
-        let missed: Vec<&Verdict> = self.targets.iter().filter(|target| !target.met).collect();
-        // A measured miss is reported in preference to missing data.
-        let first = missed.iter().find(|target| target.has_data).or(missed.first());
-        match first {
-            None if self.passed => Ok(()),
-            None => Err(no_data()),
-            Some(first) => {
-                let (target, measured, count) = (&first.target, &first.measured, missed.len());
-                let exit = if first.has_data { Exit::Missed } else { Exit::Invalid };
-                let text = format_args!("{count} targets missed: {target}, measured {measured}");
-                Err(Failure::new(exit, text))
-            }
-        }
+        self.conclusion.iter().for_each(Conclusion::print);
     }
 }
 

@@ -7,21 +7,18 @@
 #[cfg(test)]
 mod tests;
 
+use super::sales::{Later, PATIENCE};
 use super::script::{Fault, Home};
-use crate::stage::Stage;
-use loadgen_common::Failure;
-use loadgen_load::acks::{self, Ack, AckLog, flag};
 use loadgen_load::drive::Outcome;
 use loadgen_load::measure::trace::Done;
 use loadgen_load::plan::Op;
-use protocol::code::{Method, OrderState};
+use protocol::code::Method;
 use serde::Serialize;
-use std::collections::HashMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// How long a payer waits.
-const PATIENCE: Duration = Duration::from_secs(6);
+/// From this format level on, sites hand over their wallet payments in flight.
+const HANDOVER_LEVEL: u16 = 9;
 /// A failing leader may still accept payments for this long: the longest pause that a crash drill
 /// allows.
 const FAILOVER: Duration = Duration::from_millis(500);
@@ -33,13 +30,19 @@ pub(super) enum LossGoal {
     Handover,
     /// Cards and barcodes that were in flight at the failed site.
     Crash,
-    /// QR orders and barcodes until the format level rises, because 0.3.0 hands neither over.
+    /// QR orders and barcodes until the format level rises, if it was below [`HANDOVER_LEVEL`].
     Upgrade,
     /// Any. The site fails gradually or repeatedly, so losses are only reported.
     Degraded,
 }
 
 impl LossGoal {
+    /// The goal for a cluster that begins at this format level.
+    pub(super) fn at_level(self, level: Option<u16>) -> Self {
+        let hands_over = level.is_none_or(|level| level >= HANDOVER_LEVEL);
+        if self == Self::Upgrade && hands_over { Self::Handover } else { self }
+    }
+
     /// The losses that fail the drill.
     pub(super) const fn forbidden(self) -> Option<&'static str> {
         match self {
@@ -134,23 +137,25 @@ pub(super) struct Losses {
 impl Losses {
     /// Counts all payments of a load, once they are final.
     pub(super) fn count(
-        stage: &Stage,
         outcome: &Outcome,
+        later: &Later,
         faults: &[Fault],
         goal: LossGoal,
-    ) -> Result<Self, Failure> {
+    ) -> Self {
         let pays = outcome.trace.iter().filter(|done| done.op == Op::Pay);
-        let unpaid = pays.clone().filter(|done| !done.is_payable);
-        let later = payable_later(stage, unpaid.map(|done| done.payment))?;
         let at = |ns| outcome.start + Duration::from_nanos(ns);
         let payment = |done: &Done| Payment {
             method: done.method,
             shard: done.shard,
             begun: at(done.planned_ns),
             responded: at(done.done_ns),
-            payable: if done.is_payable { Some(at(done.done_ns)) } else { later[&done.payment] },
+            payable: if done.is_payable {
+                Some(at(done.done_ns))
+            } else {
+                later[&done.payment].map(|it| it.0)
+            },
         };
-        Ok(Self::of(pays.map(payment), faults, goal))
+        Self::of(pays.map(payment), faults, goal)
     }
 
     fn of(payments: impl Iterator<Item = Payment>, faults: &[Fault], goal: LossGoal) -> Self {
@@ -207,28 +212,4 @@ impl fmt::Display for Losses {
         }
         Ok(())
     }
-}
-
-/// When an event or a later response first reported each of these payments as paid or payable.
-fn payable_later(
-    stage: &Stage,
-    payments: impl Iterator<Item = u64>,
-) -> Result<HashMap<u64, Option<Instant>>, Failure> {
-    let epoch = Instant::now() - Duration::from_micros(stage.session.now_us());
-    let mut first: HashMap<_, _> = payments.map(|payment| (payment, None)).collect();
-    for path in acks::logs_of(&stage.deployment.file("acks"))? {
-        AckLog::open(&path)?.each(|ack| {
-            if let Some(first) = first.get_mut(&ack.n).filter(|_| reports_payable(&ack)) {
-                first.get_or_insert(epoch + Duration::from_micros(ack.at_us));
-            }
-        })?;
-    }
-    Ok(first)
-}
-
-fn reports_payable(ack: &Ack) -> bool {
-    let is_event = ack.flags & flag::EVENT != 0;
-    let has_state = if is_event { ack.flags & flag::REFUND == 0 } else { ack.is_ok() };
-    let state = OrderState::from_wire(ack.state);
-    has_state && matches!(state, Some(OrderState::Paid | OrderState::WaitPayer))
 }

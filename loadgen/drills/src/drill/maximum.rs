@@ -263,7 +263,8 @@ async fn run(stage: &Stage, offered: f64, length: Duration, stop: &Stop) -> Resu
         true => Err(Failure::new(
             Exit::Invalid,
             format_args!(
-                "cannot measure the maximum: the generator was the bottleneck at {offered:.0}/s"
+                "cannot measure the maximum: the generator was the bottleneck at {offered:.0}/s; \
+                 stop other programs, or use a faster machine"
             ),
         )),
         false => Ok(step),

@@ -13,6 +13,7 @@ mod losses;
 mod maximum;
 pub(crate) mod operators;
 mod plan;
+mod sales;
 mod scenarios;
 mod script;
 mod targets;
@@ -93,6 +94,9 @@ pub struct DrillArgs {
     /// Ordinary sales per second (peak-day). Default: a hundredth of this host's RSA signatures.
     #[arg(long, conflicts_with = "plan", value_parser = clap::value_parser!(u32).range(1..=2_000))]
     sales: Option<u32>,
+    /// Run only these scenarios (bad-days).
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with = "plan", value_parser = scenarios::bad_days::names())]
+    only: Vec<String>,
     /// Weights of the operations. Default: pay=80,query=15,refund=5; for steady
     /// pay=10,query=88,refund=2. With this option, site drills use only the native channel and do
     /// not count failed sales.
@@ -114,6 +118,10 @@ pub struct DrillArgs {
     /// Use a light load, for a first look or a busy machine.
     #[arg(long, conflicts_with = "rate")]
     quick: bool,
+    /// Report missed times and throughput without failing, for a shared or slow machine. Failed
+    /// sales and requests, the audit and all other targets still count.
+    #[arg(long)]
+    waive_timing: bool,
     /// Write the result to this JSON file.
     #[arg(long)]
     json: Option<PathBuf>,
@@ -187,6 +195,9 @@ pub async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
             if args.sales.is_some() && !matches!(case.course, Course::PeakDay(_)) {
                 return Err(Failure::usage(format_args!("--sales does not apply to {name}")));
             }
+            if !args.only.is_empty() && !case.targets.bad_days {
+                return Err(Failure::usage(format_args!("--only does not apply to {name}")));
+            }
             if args.from.is_some() && case.needs.earlier.is_none() {
                 return Err(Failure::usage(format_args!("--from does not apply to {name}")));
             }
@@ -232,6 +243,7 @@ async fn drill(setting: &Setting<'_>, stop: &Stop) -> (Report, Result<(), Failur
         report.broke_off(failure);
     }
     report.judge();
+    report.conclude(ended.clone());
     report.print();
     (report, ended)
 }
@@ -277,6 +289,11 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
     if case.course == Course::Lifecycle {
         gear.configure = Some(lifecycle::configure);
         gear.is_deaf = true;
+    }
+    let routes;
+    if let Course::BadDays(options) = &case.course {
+        routes = options.routes();
+        options.equip(&mut gear, &routes);
     }
     let tuning;
     if let Course::PeakDay(options) = case.course {
@@ -360,10 +377,13 @@ async fn loaded(
     let Setting { case, rate, args, .. } = *setting;
     let first = rate * case.share * HALF;
     report.with(case.before.prepare(stage, (first, step(args)), stop).await?);
-    if case.targets.losses.is_some() {
+    let mut case = case.clone();
+    if let Some(goal) = &mut case.targets.losses {
         providers::warm_up(stage, stop).await?;
+        *goal = goal.at_level(stage.deployment.levels().await.into_iter().max());
+        report.set_loss_goal(*goal);
     }
-    repeat(stage, case, args, report, stop).await?;
+    repeat(stage, &case, args, report, stop).await?;
     stage.ask_again(stop).await
 }
 
@@ -436,14 +456,18 @@ async fn play(
     let Driven { outcome, phase, told } = drive(stage, &case.course, script, load, stop).await?;
     let mut told = told?;
     // After a site fault alone, every payment must end without operators.
-    let has_operators =
-        !case.needs.services.is_empty() && case.targets.losses.is_none() && !case.targets.peak_day;
+    let has_operators = !case.needs.services.is_empty()
+        && case.targets.losses.is_none()
+        && !case.targets.peak_day
+        && !case.targets.bad_days;
     let unsettled = tokio::select! {
         unsettled = stage.settle(stop) => unsettled?,
         never = services::attend(stage), if has_operators => match never {},
     };
+    let later = sales::payable_later(stage, &outcome)?;
+    told.0.found.sales.add(&sales::of_load(&outcome, &later));
     if let Some(goal) = case.targets.losses {
-        told.0.found.losses = Some(Losses::count(stage, &outcome, &told.0.faults, goal)?);
+        told.0.found.losses = Some(Losses::count(&outcome, &later, &told.0.faults, goal));
     }
     if case.targets.wallets {
         told.0.found.wallets = Some(wallet_down::judge(stage, &told.0.faults)?);

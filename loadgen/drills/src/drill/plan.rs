@@ -431,6 +431,7 @@ fn goals_of(table: Table, mistakes: &mut Vec<String>) -> Targets {
         restores: false,
         links: false,
         peak_day: false,
+        bad_days: false,
     };
     goals.end();
     targets

@@ -15,6 +15,7 @@ use crate::stage::Stage;
 use loadgen_cluster::STATUS_AGE;
 use loadgen_common::rng::Stream;
 use loadgen_common::{Exit, Failure};
+use loadgen_load::measure::sales::Sales;
 use loadgen_load::plan::schedule::Arrival;
 use serde::Serialize;
 use std::cell::{Cell, RefCell};
@@ -100,6 +101,8 @@ pub(super) struct ScriptRecord {
 /// Measurements that only some drills take.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Found {
+    /// The scenario's own sales. Those of the load are added when it has ended.
+    pub(super) sales: Sales,
     /// How often leaders changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) changes: Option<Changes>,
@@ -133,6 +136,9 @@ pub(super) struct Found {
     /// What became of each phase's sales.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) peak_day: Option<super::scenarios::peak_day::PeakDay>,
+    /// The scorecard.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) bad_days: Vec<super::scenarios::bad_days::Score>,
 }
 
 /// When a drill's own faults begin, and how long they last.
@@ -254,7 +260,14 @@ impl<'a> Script<'a> {
             Course::Lifecycle => self.lifecycle().await?,
             Course::PeakDay(options) => {
                 let (faults, day) = self.peak_day(*options).await?;
+                found.sales = super::sales::of_counts(day.counts());
                 found.peak_day = Some(day);
+                faults
+            }
+            Course::BadDays(options) => {
+                let (faults, scores) = self.bad_days(options).await?;
+                scores.iter().for_each(|score| found.sales.add(&score.sales));
+                found.bad_days = scores;
                 faults
             }
             Course::Risk => {

@@ -59,6 +59,8 @@ pub(super) struct Targets {
     pub(super) links: bool,
     /// The goals of each phase of a peak day.
     pub(super) peak_day: bool,
+    /// The aims of each scenario of the scorecard.
+    pub(super) bad_days: bool,
 }
 
 impl fmt::Display for Targets {
@@ -107,6 +109,7 @@ impl fmt::Display for Targets {
         let links = "no link is paid twice, a try paid while it is abandoned stays PAID";
         parts.extend(self.links.then(|| links.to_owned()));
         parts.extend(self.peak_day.then(|| super::scenarios::peak_day::GOALS.to_owned()));
+        parts.extend(self.bad_days.then(|| super::scenarios::bad_days::GOALS.to_owned()));
         parts.push("every payment is final".to_owned());
         f.write_str(&parts.join(", "))
     }

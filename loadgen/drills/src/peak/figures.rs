@@ -33,6 +33,8 @@ pub(super) struct Sale {
     pub(super) sent_ms: u64,
     /// When it first had a state other than `PROCESSING`, or an error.
     pub(super) responded_ms: Option<u64>,
+    /// When it first had a final state.
+    pub(super) ended_ms: Option<u64>,
     pub(super) state: OrderState,
     /// The code that ended it, and whether that was a retryable rejection of its first request.
     pub(super) error: Option<(Box<str>, bool)>,

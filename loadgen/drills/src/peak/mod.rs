@@ -8,8 +8,9 @@ mod evidence;
 mod figures;
 mod traffic;
 
-pub(crate) use figures::{Capacity, Day, Kill, PhaseFigures, Product, Scope};
-pub(crate) use traffic::Traffic;
+pub(crate) use figures::{Capacity, Counts, Day, Kill, PhaseFigures, Product, Scope};
+pub(crate) use traffic::shop::{Receipt, Then};
+pub(crate) use traffic::{Stream, Traffic};
 
 use crate::stage::Stage;
 use loadgen_cluster::{Deployment, Served};

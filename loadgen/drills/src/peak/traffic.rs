@@ -3,6 +3,8 @@
 //!
 //! Every response and event about a payment goes into an acknowledgement log, for the audit.
 
+pub(super) mod shop;
+
 use super::evidence;
 use super::figures::{Capacity, Day, Kill, PATIENCE_MS, Phase, Product, Refund, Sale};
 use super::{WALLETS, now_ms};
@@ -52,6 +54,7 @@ pub(crate) struct Stream {
 
 struct Shared {
     client: Client,
+    plain_client: Client,
     start: Instant,
     shards: u16,
     /// From an order's creation to its `time_expire`.
@@ -71,6 +74,7 @@ pub(crate) struct Traffic<'a> {
     phases: RefCell<Vec<Phase>>,
     /// Each site's process ID and CPU seconds when the current phase began.
     cpu: RefCell<Vec<Option<(u32, f64)>>>,
+    pub(crate) webhook: Webhook,
     _server: Option<Process>,
 }
 
@@ -78,8 +82,10 @@ impl<'a> Traffic<'a> {
     /// Starts the webhook receiver and the HTTP API server.
     pub(crate) async fn open(stage: &'a Stage, life: Duration) -> Result<Self, Failure> {
         let deployment = &stage.deployment;
+        let client = || Client::new(deployment.front_address(), &deployment.file("gateway.toml"));
         let shared = Rc::new(Shared {
-            client: Client::new(deployment.front_address(), &deployment.file("gateway.toml"))?,
+            client: client()?,
+            plain_client: client()?.plain(),
             start: Instant::now(),
             shards: deployment.gateway.shards,
             life,
@@ -104,7 +110,7 @@ impl<'a> Traffic<'a> {
             _ => Some(deployment.front().await?),
         };
         let (phases, cpu) = Default::default();
-        Ok(Self { stage, shared, streams, phases, cpu, _server: server })
+        Ok(Self { stage, shared, streams, phases, cpu, webhook, _server: server })
     }
 
     /// All merchants but the first: six QR orders for two barcodes at each wallet.
@@ -114,18 +120,37 @@ impl<'a> Traffic<'a> {
 
     /// The first merchant, selling one product.
     pub(crate) fn busy_merchant(&self, product: Product) -> Result<Rc<Stream>, Failure> {
-        let [qr, barcodes @ ..] =
-            [Product::QrOrder, Product::WechatBarcode, Product::AlipayBarcode]
-                .map(|it| u32::from(it == product));
-        self.stream(false, Mix { qr, ..Mix::of(0, 0, 0) }.with_barcodes(WALLETS, barcodes))
+        self.stream(false, mix_of(product))
+    }
+
+    /// These merchants, selling one product. Their order IDs follow from `run_id`.
+    pub(crate) fn shop(
+        &self,
+        ids: &[String],
+        product: Product,
+        run_id: u64,
+    ) -> Result<Rc<Stream>, Failure> {
+        let mut merchants = self.stage.deployment.gateway.load_merchants()?;
+        merchants.retain(|merchant| ids.iter().any(|id| id == merchant.id.as_str()));
+        self.stream_of(merchants, false, mix_of(product), run_id)
     }
 
     fn stream(&self, is_bystanders: bool, mix: Mix) -> Result<Rc<Stream>, Failure> {
-        let deployment = &self.stage.deployment;
-        let mut first = deployment.gateway.load_merchants()?;
+        let mut first = self.stage.deployment.gateway.load_merchants()?;
         let others = first.split_off(1);
         let merchants = if is_bystanders { others } else { first };
-        let (base, run_id) = (self.stage.plan.params(), self.streams.borrow().len() as u64 + 1);
+        let run_id = self.streams.borrow().len() as u64 + 1;
+        self.stream_of(merchants, is_bystanders, mix, run_id)
+    }
+
+    fn stream_of(
+        &self,
+        merchants: Vec<Merchant>,
+        is_bystanders: bool,
+        mix: Mix,
+        run_id: u64,
+    ) -> Result<Rc<Stream>, Failure> {
+        let (deployment, base) = (&self.stage.deployment, self.stage.plan.params());
         let params = Params {
             seed: base.seed.wrapping_add(run_id),
             run_id,
@@ -191,17 +216,27 @@ impl<'a> Traffic<'a> {
         while is_waiting() && started.elapsed() < EVENTS_MAX {
             sleep(POLL).await;
         }
-        if let Some(bound) = open_max {
-            deployment.settled(bound).await;
-            deployment.delivered(EVENTS_MAX).await;
-        }
-        self.streams.take();
-        streams.iter().try_for_each(|stream| stream.acks.borrow_mut().flush())?;
+        self.close(open_max).await?;
         let sales: Vec<_> = streams.iter().flat_map(|it| it.sales.borrow().clone()).collect();
         let evidence = evidence::read(&deployment.gateway.channel_ledger_dir)?;
         let phases = self.phases.take();
         Ok(Day::new((&phases, &sales), &evidence, kill.as_ref(), self.shared.late.get()))
     }
+
+    /// Gives open payments `open_max` to end, and writes the acknowledgement logs.
+    pub(crate) async fn close(&self, open_max: Option<Duration>) -> Result<(), Failure> {
+        if let Some(bound) = open_max {
+            self.stage.deployment.settled(bound).await;
+            self.stage.deployment.delivered(EVENTS_MAX).await;
+        }
+        self.streams.take().iter().try_for_each(|stream| stream.acks.borrow_mut().flush())
+    }
+}
+
+fn mix_of(product: Product) -> Mix {
+    let [qr, barcodes @ ..] = [Product::QrOrder, Product::WechatBarcode, Product::AlipayBarcode]
+        .map(|it| u32::from(it == product));
+    Mix { qr, ..Mix::of(0, 0, 0) }.with_barcodes(WALLETS, barcodes)
 }
 
 impl Stream {
@@ -261,6 +296,7 @@ impl Stream {
             digest: order_digest(merchant, &self.plan.out_trade_no(k)),
             sent_ms: now_ms(),
             responded_ms: None,
+            ended_ms: None,
             state: OrderState::None,
             error: None,
             is_reported: false,
@@ -333,6 +369,9 @@ impl Stream {
         let Business::Order(state) = answer.state else { return };
         // An event can overtake the response.
         self.with(k, |sale| sale.state = if sale.state.is_final() { sale.state } else { state });
+        if state.is_final() {
+            self.with(k, |sale| sale.ended_ms = sale.ended_ms.or(Some(now_ms())));
+        }
         if state != OrderState::Processing {
             self.with(k, |sale| sale.responded_ms = sale.responded_ms.or(Some(now_ms())));
         }

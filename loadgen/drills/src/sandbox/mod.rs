@@ -9,7 +9,7 @@ mod keyboard;
 mod orders;
 mod payer;
 mod ready;
-mod setup;
+pub(crate) mod setup;
 mod shops;
 pub(crate) mod webhook;
 

@@ -104,7 +104,7 @@ pub(super) async fn assign_accounts(stage: &Stage) -> Result<(), Failure> {
 }
 
 /// Stores a merchant's webhook, and returns its secret.
-pub(super) async fn set_webhook(
+pub(crate) async fn set_webhook(
     deployment: &Deployment,
     merchant: &str,
     url: &str,
@@ -126,7 +126,7 @@ pub(super) async fn admin(deployment: &Deployment, words: &[&str]) -> Result<Str
 }
 
 /// Retries a step of the start-up, during which leaders still change.
-pub(super) async fn retry<T>(step: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+pub(crate) async fn retry<T>(step: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
     let started = Instant::now();
     loop {
         match step().await {

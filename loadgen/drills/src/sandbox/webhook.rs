@@ -51,6 +51,8 @@ struct Receiver {
     keys: RefCell<Vec<hmac::Key>>,
     taken: Cell<u64>,
     handler: Handler,
+    /// The merchant whose refund events get no response.
+    hanging: RefCell<Option<String>>,
 }
 
 impl Webhook {
@@ -71,17 +73,23 @@ impl Webhook {
             keys: RefCell::new(vec![key]),
             taken: Cell::new(0),
             handler: Box::new(handler),
+            hanging: RefCell::default(),
         });
         tokio::task::spawn_local(Rc::clone(&receiver).serve(listener));
         Ok(Self { url, secret: format!("whsec_{}", BASE64.encode(&secret)), receiver })
     }
 
     /// Also accepts the signatures of a stored webhook's secret.
-    pub(super) fn accept(&self, secret: &str) -> Result<(), Failure> {
+    pub(crate) fn accept(&self, secret: &str) -> Result<(), Failure> {
         let bytes = BASE64.decode(secret.trim_start_matches("whsec_").as_bytes());
         let bytes = bytes.map_err(|_| Failure::environment("a webhook's secret is not Base64"))?;
         self.receiver.keys.borrow_mut().push(hmac::Key::new(hmac::HMAC_SHA256, &bytes));
         Ok(())
+    }
+
+    /// From now on, this merchant's refund events get no response.
+    pub(crate) fn hang_on_refunds_of(&self, merchant: Option<&str>) {
+        self.receiver.hanging.replace(merchant.map(str::to_owned));
     }
 
     /// Messages with a good signature until now.
@@ -110,6 +118,7 @@ impl Receiver {
         let body = Limited::new(body, BODY_MAX).collect().await.map(|body| body.to_bytes());
         let mut response = Response::new(Empty::new());
         match body.ok().filter(|body| self.is_signed(&head.headers, body)) {
+            Some(body) if self.hangs_on(&body) => std::future::pending().await,
             Some(body) => {
                 self.taken.set(self.taken.get() + 1);
                 (self.handler)(&body);
@@ -117,6 +126,13 @@ impl Receiver {
             None => *response.status_mut() = StatusCode::UNAUTHORIZED,
         }
         Ok(response)
+    }
+
+    fn hangs_on(&self, body: &[u8]) -> bool {
+        self.hanging.borrow().as_deref().is_some_and(|merchant| {
+            let event: Value = serde_json::from_slice(body).unwrap_or_default();
+            event["type"] == "refund.success" && event["data"]["mch_id"] == merchant
+        })
     }
 
     fn is_signed(&self, headers: &HeaderMap, body: &[u8]) -> bool {

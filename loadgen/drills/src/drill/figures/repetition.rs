@@ -227,6 +227,12 @@ impl Repetition {
         asked.map(|shard| shard.ms.unwrap_or(f64::INFINITY)).fold(0.0, f64::max)
     }
 
+    /// Whether payments resumed well before the first fault was repaired.
+    pub(super) fn has_failed_over(&self) -> bool {
+        let fault_ms = self.marks.first().and_then(|it| Some(it.until_ms? - it.at_ms));
+        self.cannot_pay.zip(fault_ms).is_some_and(|(outage, ms)| outage.ms < 0.75 * ms as f64)
+    }
+
     pub(super) fn failed(&self) -> u64 {
         self.failed_by_code.values().sum()
     }

@@ -27,13 +27,11 @@ pub(in crate::drill) struct Row {
 impl Report {
     /// A line of the table of many drills.
     pub(in crate::drill) fn row(&self) -> Row {
-        let missed = self.targets.iter().find(|target| !target.met);
+        let missed = self.targets.iter().find(|target| target.fails());
         let verdict = match (&self.ended, missed) {
             _ if self.passed => "passed".to_owned(),
             (Some(ended), _) => format!("failed: {}", ended.lines().next().unwrap_or_default()),
-            (None, Some(missed)) => {
-                format!("MISSED: {}, measured {}", missed.target, missed.measured)
-            }
+            (None, Some(missed)) => missed.explanation(),
             (None, None) => "failed".to_owned(),
         };
         let latency = self.latency_us.as_ref();

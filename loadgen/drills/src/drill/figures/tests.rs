@@ -5,8 +5,10 @@ use super::super::before::Prepared;
 use super::super::catalogue;
 use super::super::losses::Tally;
 use super::super::maximum::{Distance, Maximum};
+use super::super::scenarios::wallet_down::Wallets;
 use super::super::script::{Fault, Found, Home, ScriptRecord};
 use super::*;
+use loadgen_common::Exit;
 use loadgen_load::drive::Outcome;
 use loadgen_load::measure::Measure;
 use loadgen_load::measure::trace::{Done, End};
@@ -374,7 +376,7 @@ fn what_was_missed_counts_more_than_what_was_not_measured() {
     let report = report("wan-delay", vec![repetition(slow, 0)], 0);
     let told = report.verdict().err().unwrap();
     assert_eq!(told.exit, Exit::Missed);
-    assert!(told.message.starts_with("2 targets missed: p50 latency increase"), "{}", told.message);
+    assert!(told.message.starts_with("1 targets missed: p50 latency increase"), "{}", told.message);
 }
 
 #[test]
@@ -546,4 +548,64 @@ fn payments_that_fail_with_code_ok_are_an_outage_even_between_successes() {
     let (ms, missed) = judged(|done| done.is_payable = done.planned_ns.is_multiple_of(100 * MS));
     assert!(ms > Some(2_800.0) && missed == Some(Exit::Missed), "{ms:?}");
     assert_eq!(judged(|done| done.op = Op::Query), (None, Some(Exit::Invalid)));
+}
+
+fn waiving(drill: &str, repetition: Repetition, violations: u64) -> Report {
+    let mut report = Report { waives_timing: true, ..report(drill, vec![repetition], violations) };
+    report.judge();
+    report
+}
+
+#[test]
+fn a_waived_time_passes_and_is_still_reported() {
+    let mut slow = waiving("kill-site", repetition(trace(150), 0), 0);
+    slow.conclude(Ok(()));
+    assert_eq!((exit(&slow), slow.passed), (None, true));
+    let json = serde_json::to_value(&slow).unwrap();
+    let p50 = &json["targets"][2];
+    assert!(p50["met"] == false && p50["waived"] == true, "{p50}");
+    assert!(json["conclusion"].to_string().contains("waived unavailable p50"));
+}
+
+#[test]
+fn no_waiver_excuses_a_broken_cluster() {
+    let exit_of = |drill, change: fn(&mut Repetition)| {
+        let mut one = repetition(trace(150), 0);
+        assert_eq!(exit(&waiving(drill, repetition(trace(150), 0), 0)), None);
+        change(&mut one);
+        exit(&waiving(drill, one, 0))
+    };
+    let missed = Some(Exit::Missed);
+    assert_eq!(exit_of("kill-site", |it| it.unsettled = 1), missed);
+    assert_eq!(exit_of("kill-site", |it| it.failed_elsewhere = 1), missed);
+    assert_eq!(exit_of("kill-site", |it| it.not_home = Some(1)), missed);
+    assert_eq!(
+        exit_of("kill-site", |it| it.found.losses.as_mut().unwrap().qr.unexpected = 1),
+        missed
+    );
+    assert_eq!(exit_of("kill-site", |it| it.unavailability_ms[0].ms = None), Some(Exit::Invalid));
+    assert_eq!(exit_of("channel-outage", |it| it.answered_at_end *= 0.8), None);
+    assert_eq!(exit_of("channel-outage", |it| it.answered_at_end *= 0.2), missed);
+    assert_eq!(exit(&waiving("kill-site", repetition(trace(150), 0), 1)), Some(Exit::Audit));
+}
+
+#[test]
+fn a_slow_failover_is_waived_but_not_a_missing_one() {
+    for (fault_ms, expected) in [(10_000, None), (3_000, Some(Exit::Missed))] {
+        let mut one = of_faults(&[(1, 1_000, 1_000 + fault_ms)], trace(0), 0);
+        one.cannot_pay.as_mut().unwrap().ms = 2_900.0;
+        assert_eq!(exit(&waiving("slow-site", one, 0)), expected);
+    }
+    let missed = Some(Exit::Missed);
+    for (failed, ms, expected) in [(0, 16_000, None), (0, 19_900, missed), (925, 1, missed)] {
+        let (mut one, late, none) = (repetition(trace(0), 0), Some(ms), Some(0));
+        one.found.wallets = Some(Wallets {
+            orders_failed: Some(failed),
+            left_ms: late,
+            returned_ms: late,
+            codes_failed: none,
+            codes_astray: none,
+        });
+        assert_eq!(exit(&waiving("wallet-down", one, 0)), expected);
+    }
 }

@@ -3,21 +3,34 @@
 use super::super::losses::LossGoal;
 use super::super::maximum::Distance;
 use super::super::scenarios::cards::CardGoal;
-use super::super::scenarios::peak_day::{Goal, PeakDay};
-use super::super::scenarios::wallet_down::{MOVED_IN_MS, Wallets};
+use super::super::scenarios::peak_day::{CAPACITY_USED, Goal, PeakDay};
+use super::super::scenarios::wallet_down::{MOVED_IN_MS, NEVER_MOVED_MS, Wallets};
 use super::repetition::Affected;
-use super::{NO_DATA, Repetition, Report, Spread, Verdict};
+use super::{MORE_LOAD, NO_DATA, Repetition, Report, Spread, Verdict};
 use crate::drill::scenarios::restore;
 use loadgen_load::measure::Latency;
 
+/// With a lower share of its throughput at the end, a cluster is not slow but has not recovered.
+const RECOVERED_MIN: f64 = 0.5;
+const SEE_LOGS: &str = "run it with --dir, and read the sites' logs";
+
 /// A figure that may have a bound.
 fn at_most(what: &str, unit: &str, bound: Option<f64>, value: Option<f64>) -> Option<Verdict> {
-    bound.map(|bound| Verdict {
-        target: format!("{what} <= {bound}{unit}"),
-        met: value.is_some_and(|value| value <= bound),
-        has_data: value.is_some(),
-        measured: value.map_or_else(|| NO_DATA.to_owned(), |v| format!("{v:.1}{unit}")),
-    })
+    let measured = value.map_or_else(|| NO_DATA.to_owned(), |it| format!("{it:.1}{unit}"));
+    let bound = bound?;
+    Some(Verdict::new(format!("{what} <= {bound}{unit}"), value.map(|it| it <= bound), measured))
+}
+
+fn share_at_least(what: &str, bound: f64, share: Option<f64>) -> Verdict {
+    let measured = share.map_or_else(|| NO_DATA.to_owned(), |it| format!("{:.1} %", it * 100.0));
+    Verdict::new(format!("{what} >= {:.0} %", bound * 100.0), share.map(|it| it >= bound), measured)
+}
+
+/// A check of `of` cases, which has no data without any.
+fn none_of(what: &str, failed: u64, of: u64) -> Verdict {
+    let measured = if of == 0 { NO_DATA.to_owned() } else { format!("{failed} of {of}") };
+    let verdict = Verdict::new(format!("no {what}"), (of > 0).then_some(failed == 0), measured);
+    Verdict { remedy: "raise --duration, or try another --seed", ..verdict }
 }
 
 impl Report {
@@ -37,21 +50,25 @@ impl Report {
                 let what = format!("{of}unavailable {name}");
                 let mut verdict = at_most(&what, " ms", bound, gaps.as_ref().map(rank));
                 if let Some(verdict) = verdict.as_mut().filter(|verdict| !verdict.has_data) {
-                    verdict.measured = self.unseen(fault);
+                    (verdict.measured, verdict.remedy) = self.unseen(fault);
                 }
-                verdicts.extend(verdict);
+                verdicts.extend(verdict.map(Verdict::timing));
             };
             judge("p50", wanted.p50_ms, |gaps| gaps.p50);
             judge("p99", wanted.p99_ms, |gaps| gaps.p99);
             judge("max", wanted.max_ms, |gaps| gaps.max);
         }
-        let mut at_most = |what: &str, unit: &str, bound: Option<f64>, value: Option<f64>| {
-            verdicts.extend(at_most(what, unit, bound, value));
-        };
         let outages =
             self.repetitions.iter().map(|one| one.cannot_pay?.seen_ms(wanted.cannot_pay_ms?));
         let longest = Spread::of(outages).map(|all| all.max);
-        at_most("could not pay", " ms", wanted.cannot_pay_ms, longest);
+        let has_failed_over = self.repetitions.iter().all(Repetition::has_failed_over);
+        let outage = at_most("could not pay", " ms", wanted.cannot_pay_ms, longest);
+        verdicts.extend(outage.map(|it| it.timing_if(has_failed_over)));
+        // Counts have no unit. The other figures here are times, or ratios of times.
+        let mut at_most = |what: &str, unit: &str, bound: Option<f64>, value: Option<f64>| {
+            verdicts
+                .extend(at_most(what, unit, bound, value).map(|it| it.timing_if(!unit.is_empty())));
+        };
         let elections =
             self.repetitions.iter().map(|one| Some(one.found.changes?.elections as f64));
         at_most("elections", "", wanted.elections, Spread::of(elections).map(|all| all.max));
@@ -105,32 +122,24 @@ impl Report {
             answered.reduce(f64::min).map(|answered| answered / maximum.answered)
         });
         let distance = self.prepared.distance.as_ref();
-        let far = wanted.far_maximum.map(|bound| {
-            (
-                "share of maximum throughput with WAN delay",
-                bound,
-                distance.and_then(Distance::share),
-            )
-        });
-        let during = wanted.throughput.map(|bound| match of_maximum {
-            Some(share) => ("share of maximum throughput", bound, share),
-            None => ("throughput", bound, share(|one| one.answered_during)),
-        });
-        let end = wanted
-            .recovered
-            .map(|bound| ("throughput at the end", bound, share(|one| one.answered_at_end)));
-        verdicts.extend(during.into_iter().chain(far).chain(end).map(|(what, bound, share)| {
-            Verdict {
-                target: format!("{what} >= {:.0} %", bound * 100.0),
-                met: share.is_some_and(|share| share >= bound),
-                has_data: share.is_some(),
-                measured: share
-                    .map_or_else(|| NO_DATA.to_owned(), |share| format!("{:.1} %", share * 100.0)),
-            }
+        verdicts.extend(wanted.throughput.map(|bound| match of_maximum {
+            Some(share) => share_at_least("share of maximum throughput", bound, share).timing(),
+            None => share_at_least("throughput", bound, share(|one| one.answered_during)).timing(),
+        }));
+        verdicts.extend(wanted.far_maximum.map(|bound| {
+            let what = "share of maximum throughput with WAN delay";
+            let verdict = share_at_least(what, bound, distance.and_then(Distance::share));
+            // A busy relay makes the measurement inconclusive.
+            Verdict { is_timing: distance.is_some(), remedy: "use a faster machine", ..verdict }
+        }));
+        verdicts.extend(wanted.recovered.map(|bound| {
+            let share = share(|one| one.answered_at_end);
+            share_at_least("throughput at the end", bound, share)
+                .timing_if(share >= Some(RECOVERED_MIN))
         }));
         verdicts.extend(self.restores());
         verdicts.extend(self.links());
-        verdicts.extend(self.peak_day());
+        verdicts.extend(self.sales_goals());
         if wanted.wallets {
             verdicts.extend(self.wallets());
         }
@@ -152,39 +161,34 @@ impl Report {
         let each = self.repetitions.iter().map(|one| one.found.losses.unwrap_or_default());
         let fewest = each.map(|losses| losses.slow().in_flight).min().unwrap_or(0);
         let met = fewest >= goal.in_flight_min();
-        verdicts.push(Verdict {
-            target: format!("payments in flight >= {}", goal.in_flight_min()),
-            met,
-            has_data: met,
-            measured: if met { fewest.to_string() } else { format!("{NO_DATA}: only {fewest}") },
-        });
+        verdicts.push(Verdict::new(
+            format!("payments in flight >= {}", goal.in_flight_min()),
+            met.then_some(true),
+            if met { fewest.to_string() } else { format!("{NO_DATA}: only {fewest}") },
+        ));
         verdicts
     }
 
-    fn peak_day(&self) -> impl Iterator<Item = Verdict> {
+    fn sales_goals(&self) -> impl Iterator<Item = Verdict> {
         let days = self.repetitions.iter().filter_map(|one| one.found.peak_day.as_ref());
-        days.flat_map(PeakDay::goals).map(|Goal { what, is_minimum, bound, value }| Verdict {
-            target: format!("{what} {} {bound}", if is_minimum { ">=" } else { "<=" }),
-            met: value.is_some_and(|it| if is_minimum { it >= bound } else { it <= bound }),
-            has_data: value.is_some(),
-            measured: value.map_or_else(|| NO_DATA.to_owned(), |it| format!("{it:.1}")),
+        let scores = self.repetitions.iter().flat_map(|one| &one.found.bad_days);
+        let goals = days.flat_map(PeakDay::goals).chain(scores.flat_map(|score| score.goals()));
+        goals.map(|Goal { what, is_minimum, bound, value }| {
+            let verdict = Verdict::new(
+                format!("{what} {} {bound}", if is_minimum { ">=" } else { "<=" }),
+                value.map(|it| if is_minimum { it >= bound } else { it <= bound }),
+                value.map_or_else(|| NO_DATA.to_owned(), |it| format!("{it:.1}")),
+            );
+            let is_throughput = is_minimum && what.ends_with(CAPACITY_USED) && value > Some(0.0);
+            Verdict { remedy: "raise --sales", ..verdict.timing_if(is_throughput) }
         })
     }
 
     /// The checks of payment links. A race that never happened has no data.
     fn links(&self) -> impl Iterator<Item = Verdict> {
         let all = self.repetitions.iter().filter(|_| self.wanted.links);
-        all.flat_map(|one| one.found.links.unwrap_or_default().checks()).map(|(what, count)| {
-            Verdict {
-                target: format!("no {what}"),
-                met: count.of > 0 && count.failed == 0,
-                has_data: count.of > 0,
-                measured: match count.of {
-                    0 => NO_DATA.to_owned(),
-                    of => format!("{} of {of}", count.failed),
-                },
-            }
-        })
+        all.flat_map(|one| one.found.links.unwrap_or_default().checks())
+            .map(|(what, count)| none_of(what, count.failed, count.of))
     }
 
     /// The checks of a restore. One that had nothing to check has no data.
@@ -192,31 +196,26 @@ impl Report {
         let restored = self.repetitions.first().and_then(|one| one.found.restored);
         let restored = restored.unwrap_or_default();
         let lag = at_most("backup lag", " s", Some(restore::LAG_MAX_S), restored.lag_s);
-        let resumed = Verdict {
-            target: "wallets resume before any import".to_owned(),
-            met: restored.resumed_s.is_some(),
-            has_data: true,
-            measured: restored
-                .resumed_s
-                .map_or("never".to_owned(), |it| format!("after {it:.1} s")),
-        };
-        let checks = restored.checks().map(|(what, check)| Verdict {
-            target: format!("no {what}"),
-            met: check.of > 0 && check.failed == 0,
-            has_data: check.of > 0,
-            measured: match check.of {
-                0 => NO_DATA.to_owned(),
-                of => format!("{} of {of}", check.failed),
-            },
-        });
-        lag.into_iter().chain([resumed]).chain(checks).filter(|_| self.wanted.restores)
+        let resumed = Verdict::new(
+            "wallets resume before any import".to_owned(),
+            Some(restored.resumed_s.is_some()),
+            restored.resumed_s.map_or("never".to_owned(), |it| format!("after {it:.1} s")),
+        );
+        let checks = restored.checks().map(|(what, check)| none_of(what, check.failed, check.of));
+        lag.map(Verdict::timing)
+            .into_iter()
+            .chain([resumed])
+            .chain(checks)
+            .filter(|_| self.wanted.restores)
     }
 
     /// Whether the payments went round a wallet that was down.
     fn wallets(&self) -> impl Iterator<Item = Verdict> {
         let goal = |what, unit, bound: u64, figure: fn(Wallets) -> Option<u64>| {
             let all = self.repetitions.iter().map(|one| Some(figure(one.found.wallets?)? as f64));
-            at_most(what, unit, Some(bound as f64), Spread::of(all).map(|all| all.max))
+            let worst = Spread::of(all).map(|all| all.max);
+            let has_moved = bound == MOVED_IN_MS && worst < Some(NEVER_MOVED_MS);
+            at_most(what, unit, Some(bound as f64), worst).map(|it| it.timing_if(has_moved))
         };
         let goals = [
             goal("QR orders without a QR code", "", 0, |it| it.orders_failed),
@@ -231,11 +230,9 @@ impl Report {
     /// Whether the host's ledger shows what the drill is about.
     fn cards(&self, goal: CardGoal) -> impl Iterator<Item = Verdict> {
         let counts = self.audit.as_ref().map(|audit| audit.checked.purchases);
-        let seen = |(what, count): (&str, u64)| Verdict {
-            target: format!("{what} >= 1"),
-            met: count > 0,
-            has_data: count > 0,
-            measured: if count > 0 { count.to_string() } else { NO_DATA.to_owned() },
+        let seen = |(what, count): (&str, u64)| {
+            let measured = if count > 0 { count.to_string() } else { NO_DATA.to_owned() };
+            Verdict::new(format!("{what} >= 1"), (count > 0).then_some(true), measured)
         };
         let bound = (goal == CardGoal::NoReversal).then_some(0.0);
         let reversed =
@@ -248,12 +245,9 @@ impl Report {
         let checked = self.audit.as_ref().map(|audit| audit.checked).unwrap_or_default();
         let share = checked.waited as f64 / checked.payments.max(1) as f64;
         let (met, measured) = (share >= least, format!("{:.1} %", share * 100.0));
-        Verdict {
-            target: format!("payers who must confirm >= {:.0} %", least * 100.0),
-            met,
-            has_data: met,
-            measured: if met { measured } else { format!("{NO_DATA}: {measured}") },
-        }
+        let target = format!("payers who must confirm >= {:.0} %", least * 100.0);
+        let measured = if met { measured } else { format!("{NO_DATA}: {measured}") };
+        Verdict { remedy: "lower --rate", ..Verdict::new(target, met.then_some(true), measured) }
     }
 
     /// Unavailability during one fault or all, for comparison with `bound`. `None` if a shard had
@@ -268,20 +262,20 @@ impl Report {
         all.filter(move |shard| fault.is_none_or(|fault| shard.fault == fault))
     }
 
-    /// The main reason why unavailability could not be measured.
-    fn unseen(&self, fault: Option<usize>) -> String {
+    /// The main reason why unavailability could not be measured, and its remedy.
+    fn unseen(&self, fault: Option<usize>) -> (String, &'static str) {
         let all = || self.affected(fault);
         if all().next().is_none() {
-            return NO_DATA.to_owned();
+            return (NO_DATA.to_owned(), "add a fault at a site that leads a shard");
         }
         if all().any(|shard| shard.spacing_ms.is_none()) {
-            return format!("{NO_DATA}: a shard received no requests");
+            return (format!("{NO_DATA}: a shard received no requests"), MORE_LOAD);
         }
         if all().any(|shard| shard.ms.is_none()) {
-            return format!("{NO_DATA}: a shard never responded");
+            return (format!("{NO_DATA}: a shard never responded"), SEE_LOGS);
         }
         let seldom = all().filter_map(|shard| shard.spacing_ms).fold(0.0, f64::max);
-        format!("{NO_DATA}: only one request every {seldom:.1} ms")
+        (format!("{NO_DATA}: only one request every {seldom:.1} ms"), MORE_LOAD)
     }
 
     /// Whether requests failed with these codes only.
@@ -293,11 +287,8 @@ impl Report {
             .filter(other)
             .map(|(code, count)| format!("{count} {code}"))
             .collect();
-        Verdict {
-            target: format!("only {}", codes.join(" or ")),
-            met: others.is_empty(),
-            has_data: true,
-            measured: if others.is_empty() { "nothing else".to_owned() } else { others.join(", ") },
-        }
+        let measured =
+            if others.is_empty() { "nothing else".to_owned() } else { others.join(", ") };
+        Verdict::new(format!("only {}", codes.join(" or ")), Some(others.is_empty()), measured)
     }
 }

@@ -72,7 +72,7 @@ impl Script<'_> {
         match decided {
             0 => Err(Failure::new(
                 Exit::Invalid,
-                "no payment with a wrong amount was escalated to operators",
+                "no payment with a wrong amount was escalated to operators: raise --rate",
             )),
             _ => Ok(fault),
         }

@@ -57,15 +57,8 @@ fn each_goal_allows_only_its_own_losses() {
 }
 
 #[test]
-fn only_a_report_about_the_payment_itself_makes_it_payable() {
-    let reports = |state: OrderState, code, flags| {
-        let (state, transaction) = (state.wire(), 1);
-        let ack = Ack { n: 0, transaction, amount: 1, refunded: 0, at_us: 0, code, state, flags };
-        reports_payable(&ack)
-    };
-    // An event's `code` is its sequence number.
-    assert!(reports(OrderState::Paid, 1, flag::EVENT));
-    assert!(reports(OrderState::WaitPayer, 0, flag::REQUERY));
-    assert!(!reports(OrderState::Paid, 0, flag::EVENT | flag::REFUND));
-    assert!(!reports(OrderState::Failed, 0, 0));
+fn only_an_upgrade_from_before_level_9_may_fail_wallet_sales() {
+    let goals = [Some(8), Some(9), Some(10), None].map(|level| Upgrade.at_level(level));
+    assert_eq!(goals, [Upgrade, Handover, Handover, Handover]);
+    assert_eq!(Crash.at_level(Some(10)), Crash);
 }

@@ -104,7 +104,9 @@ impl Script<'_> {
         match unmet.first() {
             None => Ok(faults),
             Some((state, channel)) => {
-                let text = format_args!("no leader was killed while {state} at channel {channel}");
+                let text = format_args!(
+                    "no leader was killed while {state} at channel {channel}: try another --seed"
+                );
                 Err(Failure::new(Exit::Invalid, text))
             }
         }

@@ -2,6 +2,7 @@
 //!
 //! `catalogue` lists them, and `script` runs them on the stage.
 
+pub(super) mod bad_days;
 pub(super) mod cards;
 pub(super) mod checkout;
 pub(super) mod degraded;

@@ -48,6 +48,7 @@ const UNPAID: &str = "unpaid orders";
 const DRAIN: &str = "drain";
 const KILL: &str = "kill";
 
+pub(crate) const CAPACITY_USED: &str = "% of capacity used";
 pub(crate) const GOALS: &str = "no sale fails, except those in flight at the kill and two seconds' \
     excess of a new quota or slowdown; no bystander is rejected before the kill; 90 % of a full \
     pool and 70 % of a quota or configured rate become sales; at most 2.5 provider requests per \
@@ -175,6 +176,10 @@ pub(crate) struct Goal {
 }
 
 impl PeakDay {
+    pub(crate) fn counts(&self) -> impl Iterator<Item = peak::Counts> {
+        self.day.phases.iter().flat_map(|it| [it.busy_merchant, it.bystanders])
+    }
+
     pub(crate) fn goals(&self) -> Vec<Goal> {
         let (Self { scale, day }, mut goals) = (self, Vec::new());
         let mut goal = |what: String, is_minimum, bound: f64, value| {
@@ -199,7 +204,7 @@ impl PeakDay {
                 _ => ("failed or rejected sales of bystanders", failed + bystanders.rejected),
             };
             goal(format!("{name}: {what}"), false, 0.0, count(noticed));
-            let (what, used) = (format!("{name}: % of capacity used"), phase.capacity_used);
+            let (what, used) = (format!("{name}: {CAPACITY_USED}"), phase.capacity_used);
             let used = used.map(|share| share * 100.0);
             match name {
                 FLASH_SALE => goal(what, true, 90.0, used),

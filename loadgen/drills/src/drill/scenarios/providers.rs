@@ -27,7 +27,7 @@ const CARDS_IN_FLIGHT: u32 = 140;
 const CARD_SHARE: f64 = 0.04;
 const CARDS_MAX: u32 = 400;
 /// As `payswitch init` configures them.
-const SHARDS: u32 = 12;
+pub(super) const SHARDS: u32 = 12;
 /// Each simulator has one thread. On a busy machine, the sites' many threads would starve it.
 pub(super) const SITE_NICE: u8 = 10;
 pub(super) const BALANCED_MAX: Duration = Duration::from_secs(30);

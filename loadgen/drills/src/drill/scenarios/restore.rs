@@ -200,6 +200,7 @@ pub(crate) async fn run(
         unsettled = recover(&stage, (&shops, &offers), (disaster, window), &mut restored) => unsettled,
         () = stop.notified() => Err(stopped()),
     };
+    told.0.found.sales.add(outcome.measure.sales());
     told.0.found.restored = Some(restored);
     let played = played(&stage, (outcome, phase), told, *unsettled.as_ref().unwrap_or(&0));
     report.add(1, played.repetition, Some(audit));

@@ -94,8 +94,9 @@ impl Script<'_> {
         match self.unmet.borrow().first() {
             None => Ok(()),
             Some(state) => {
-                let text =
-                    format_args!("no leader was killed while a payment or refund was {state}");
+                let text = format_args!(
+                    "no leader was killed while a payment or refund was {state}: raise --rate"
+                );
                 Err(Failure::new(Exit::Invalid, text))
             }
         }

@@ -45,7 +45,12 @@ impl Script<'_> {
         // The other sites follow their leaders.
         self.steady().await?;
         let after = self.stage.deployment.levels().await;
-        let rose = before.iter().max() < after.iter().min();
+        // Two versions may have the same level. The command succeeds only at the newest, and names it.
+        let newest = self.stage.deployment.ask(1, &["level", "raise"]).await?;
+        let rose = after
+            .iter()
+            .min()
+            .is_some_and(|it| newest.contains(&format!("level {it} is in force")));
         let text = || format!("the format level did not rise: {before:?}, then {after:?}");
         if rose { Ok(fault) } else { Err(Failure::new(Exit::Missed, text())) }
     }

@@ -23,6 +23,8 @@ const ALARM: &str = "ChannelDown";
 const ALARM_POLL: Duration = Duration::from_secs(1);
 /// Orders must leave a wallet, and return to it, within this time.
 pub(crate) const MOVED_IN_MS: u64 = 15_000;
+/// Orders that never move measure at least this: almost the time between two faults.
+pub(crate) const NEVER_MOVED_MS: f64 = 19_000.0;
 
 /// What became of the wallets' payments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

@@ -19,6 +19,7 @@ fn sale(product: Product, state: OrderState) -> Sale {
         digest: [0; 16],
         sent_ms: START_MS,
         responded_ms: Some(START_MS + 300),
+        ended_ms: None,
         state,
         error: None,
         is_reported: state.is_final(),

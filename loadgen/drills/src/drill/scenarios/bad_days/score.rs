@@ -1,0 +1,217 @@
+//! Plans a scenario's sales, and compares their outcomes with what was possible. Pure.
+
+use super::table::{AIM, Also, Limit, RECOVERY_S, Scenario, Standby, Step};
+use crate::drill::scenarios::peak_day::Goal;
+use crate::peak::{Receipt, Then};
+use loadgen_load::measure::sales::Sales;
+use protocol::code::OrderState;
+use serde::Serialize;
+use std::fmt;
+
+/// Beside a refund batch. The rate limit alone would allow these cancellations.
+const CANCELLED_ONE_IN: u32 = 3;
+/// Where chance decides which sales are possible, it may cost so many standard deviations.
+const DEVIATIONS: f64 = 3.0;
+/// One sale in twenty may test a bad channel, which uses up the aim's whole margin. These are for
+/// the tests at both ends of the scored time.
+const EXTRA_TESTS: f64 = 2.0;
+
+pub(super) const HEADER: &str = "scenario            offered  raw %  completed/possible  score %  \
+    afterwards  standby  requests/sale  elections  normal after";
+
+/// A sale, as its scenario plans it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Planned {
+    /// Since its step began.
+    pub(super) at_s: f64,
+    pub(super) then: Then,
+    limit: Limit,
+}
+
+impl Scenario {
+    /// The steps before, during and after the trouble.
+    pub(super) fn periods(&self) -> [Vec<Step>; 3] {
+        let calm = |seconds| Vec::from_iter((seconds > 0).then_some((seconds, "", Limit::Nothing)));
+        [calm(self.before_s), self.trouble.to_vec(), calm(self.after_s)]
+    }
+
+    /// Evenly spaced, so that their number does not depend on chance.
+    pub(super) fn sales(&self, step: Step) -> impl Iterator<Item = Planned> {
+        let cancels = self.also == Also::RefundBatch && self.trouble.contains(&step);
+        (0..(f64::from(step.0) * self.rate).round() as u32).map(move |n| {
+            let then = match self.also {
+                Also::ShopPolls => Then::Poll,
+                _ if cancels && n.is_multiple_of(CANCELLED_ONE_IN) => Then::Cancel,
+                _ => Then::Wait,
+            };
+            Planned { at_s: f64::from(n) / self.rate, then, limit: step.2 }
+        })
+    }
+}
+
+type Sale = (Planned, Receipt);
+
+fn is_completed((planned, receipt): &Sale) -> bool {
+    let wanted = if planned.then == Then::Cancel { OrderState::Closed } else { OrderState::Paid };
+    receipt.state == Some(wanted)
+}
+
+fn used_standby((_, receipt): &Sale) -> bool {
+    receipt.requests[1] > 0
+}
+
+/// The scored sales of one period.
+#[derive(Clone, Copy, Debug, Serialize)]
+struct Count {
+    possible: u64,
+    needed: u64,
+    completed: u64,
+    on_standby: u64,
+}
+
+impl Count {
+    fn new(scenario: &Scenario, sales: &[Sale], from_s: u32, aim: u32) -> Self {
+        let scored = || sales.iter().filter(|it| it.0.at_s >= f64::from(from_s));
+        let (mut possible, mut variance, mut tests) = (0.0, 0.0, 0.0);
+        for (Planned { limit, .. }, _) in scored() {
+            let share = scenario.possible(*limit);
+            possible += share;
+            match limit {
+                Limit::Fails(_) if scenario.standby == Standby::Healthy => tests = EXTRA_TESTS,
+                Limit::Fails(_) | Limit::Declines(_) => variance += share * (1.0 - share),
+                Limit::Nothing | Limit::Quota(_) => {}
+            }
+        }
+        let possible = f64::round(possible);
+        let unlucky = possible - DEVIATIONS * f64::sqrt(variance);
+        Self {
+            possible: possible as u64,
+            needed: unlucky.min(possible * f64::from(aim) / 100.0 - tests) as u64,
+            completed: scored().filter(|it| is_completed(it)).count() as u64,
+            on_standby: scored().filter(|it| used_standby(it)).count() as u64,
+        }
+    }
+}
+
+/// One line of the scorecard.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Score {
+    name: &'static str,
+    deadline_s: u32,
+    detection_s: u32,
+    /// All its sales, also those that are not scored.
+    pub(crate) sales: Sales,
+    /// The sales during the trouble, including the time for detection, and how many completed.
+    offered: u64,
+    raw_percent: f64,
+    during: Count,
+    /// From [`RECOVERY_S`] after the trouble.
+    afterwards: Count,
+    /// Of `during`, or of `afterwards` if the trouble leaves nothing possible.
+    score_percent: f64,
+    requests_per_sale: Option<f64>,
+    elections: u64,
+    /// From the trouble's end until all further sales completed on the first channel.
+    normal_after_s: Option<f64>,
+    #[serde(skip)]
+    scenario: &'static Scenario,
+}
+
+impl Score {
+    /// `receipts` are in the order of the planned sales.
+    pub(super) fn new(scenario: &'static Scenario, receipts: &[Receipt], elections: u64) -> Self {
+        let mut rest = receipts.iter().copied();
+        let periods: [Vec<Sale>; 3] = scenario.periods().map(|steps| {
+            steps.into_iter().flat_map(|step| scenario.sales(step)).zip(&mut rest).collect()
+        });
+        let [_, trouble, after] = &periods;
+        let during = Count::new(scenario, trouble, scenario.detection_s, scenario.aim);
+        let afterwards = Count::new(scenario, after, RECOVERY_S, scenario.aim.max(AIM));
+        let scored = if during.possible > 0 { during } else { afterwards };
+        let sales = totals(periods.iter().flatten());
+        let requests: u64 = receipts.iter().flat_map(|it| it.requests).sum();
+        let normal = after.iter().rev().take_while(|it| is_completed(it) && !used_standby(it));
+        let completed = trouble.iter().filter(|it| is_completed(it)).count();
+        Self {
+            name: scenario.name,
+            deadline_s: scenario.deadline_s,
+            detection_s: scenario.detection_s,
+            offered: trouble.len() as u64,
+            raw_percent: 100.0 * completed as f64 / trouble.len() as f64,
+            during,
+            afterwards,
+            score_percent: 100.0 * scored.completed as f64 / scored.possible as f64,
+            requests_per_sale: (sales.completed > 0)
+                .then(|| requests as f64 / sales.completed as f64),
+            elections,
+            // A last few lucky sales are no recovery.
+            normal_after_s: normal
+                .last()
+                .map(|it| it.0.at_s)
+                .filter(|at_s| at_s + 2.0 <= scenario.after_s.into()),
+            sales,
+            scenario,
+        }
+    }
+
+    pub(crate) fn goals(&self) -> Vec<Goal> {
+        let Self { name, during, afterwards, scenario, .. } = *self;
+        let goal = |what: &str, is_minimum, bound: u64, value: u64| Goal {
+            what: format!("{name}: {what}"),
+            is_minimum,
+            bound: bound as f64,
+            value: Some(value as f64),
+        };
+        let mut goals = Vec::new();
+        for (when, count) in [("", during), (" afterwards", afterwards)] {
+            let what = format!("sales{when} ({} possible)", count.possible);
+            goals.extend(
+                (count.possible > 0).then(|| goal(&what, true, count.needed, count.completed)),
+            );
+        }
+        if matches!(scenario.trouble, [(.., Limit::Declines(_))]) {
+            goals.push(goal("sales on the standby", false, 0, during.on_standby));
+        } else if scenario.standby == Standby::Healthy {
+            let Count { possible, on_standby, .. } = afterwards;
+            goals.push(goal("sales on the standby afterwards", false, possible / 2, on_standby));
+        }
+        goals
+    }
+}
+
+fn totals<'a>(sales: impl Iterator<Item = &'a Sale>) -> Sales {
+    let mut all = Sales::default();
+    for sale @ (planned, receipt) in sales {
+        all.offered += 1;
+        *match (receipt.state, planned.limit) {
+            (Some(OrderState::Paid), _) if is_completed(sale) => &mut all.completed,
+            _ if is_completed(sale) => &mut all.cancelled,
+            (Some(OrderState::Failed), Limit::Declines(_)) => &mut all.declined,
+            _ if receipt.is_rejected => &mut all.rejected,
+            _ => &mut all.failed,
+        } += 1;
+    }
+    all
+}
+
+impl fmt::Display for Score {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, offered, raw_percent, score_percent, elections, .. } = self;
+        let [during, afterwards] = [self.during, self.afterwards].map(|it| match it.possible {
+            0 => "-".to_owned(),
+            possible => format!("{}/{possible}", it.completed),
+        });
+        let requests = self.requests_per_sale.map_or("-".to_owned(), |it| format!("{it:.2}"));
+        let normal = match (self.normal_after_s, self.scenario.after_s) {
+            (Some(seconds), _) => format!("{seconds:.1} s"),
+            (None, 0) => "-".to_owned(),
+            (None, _) => "not yet".to_owned(),
+        };
+        write!(
+            f,
+            "{name:<20}{offered:>7}{raw_percent:>7.0}{during:>20}{score_percent:>9.0}\
+             {afterwards:>12}{:>9}{requests:>15}{elections:>11}{normal:>14}",
+            self.during.on_standby
+        )
+    }
+}

@@ -1,0 +1,177 @@
+//! The scenarios, and the sales that each makes possible. Pure data.
+
+use crate::peak::Product::{self, QrOrder, WechatBarcode};
+use Limit::{Declines, Fails, Nothing, Quota};
+
+/// What keeps even an ideal switch from completing every sale.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Limit {
+    /// Patience, or a retry of what provably was not sent, saves them all.
+    Nothing,
+    /// This share of the charges fails, without proof that they were not executed.
+    Fails(f64),
+    /// This share of the payers is declined.
+    Declines(f64),
+    /// Charges per second.
+    Quota(f64),
+}
+
+/// A part of a trouble: its seconds, the simulator's faults, and their effect.
+pub(super) type Step = (u32, &'static str, Limit);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Standby {
+    None,
+    Healthy,
+    /// It has the first channel's faults.
+    Bad,
+}
+
+/// What happens besides the provider's faults.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Also {
+    Nothing,
+    ShopPolls,
+    /// At the default rate limit, the shop refunds its earlier sales and cancels some new ones.
+    RefundBatch,
+    /// The shop refunds its earlier sales, and its stored webhook hangs on their events.
+    WebhookHangs,
+    /// So many sites freeze, again and again.
+    Freeze(u8),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Scenario {
+    pub(super) name: &'static str,
+    pub(super) product: Product,
+    /// Sales per second.
+    pub(super) rate: f64,
+    pub(super) standby: Standby,
+    pub(super) also: Also,
+    /// Faults before, during and after the trouble.
+    pub(super) always: &'static str,
+    pub(super) before_s: u32,
+    pub(super) trouble: &'static [Step],
+    pub(super) after_s: u32,
+    /// The first seconds of each step are not scored.
+    pub(super) detection_s: u32,
+    /// From a sale's start until its shop must know the outcome.
+    pub(super) deadline_s: u32,
+    /// In percent of the possible sales.
+    pub(super) aim: u32,
+}
+
+impl Scenario {
+    /// The share of sales that an ideal switch completes.
+    pub(super) fn possible(&self, limit: Limit) -> f64 {
+        match limit {
+            Nothing => 1.0,
+            Fails(_) if self.standby == Standby::Healthy => 1.0,
+            // Nobody has seen its offer, so an order gets a second attempt. A barcode works once.
+            Fails(share) if self.product == QrOrder => 1.0 - share * share,
+            Fails(share) | Declines(share) => 1.0 - share,
+            Quota(per_second) => (per_second / self.rate).min(1.0),
+        }
+    }
+}
+
+pub(super) const AIM: u32 = 95;
+/// Service must be normal so many seconds after a trouble.
+pub(super) const RECOVERY_S: u32 = 10;
+
+const BARCODES: Scenario = Scenario {
+    name: "",
+    product: WechatBarcode,
+    rate: 2.0,
+    standby: Standby::None,
+    also: Also::Nothing,
+    always: "",
+    before_s: 3,
+    trouble: &[(20, "", Nothing)],
+    after_s: RECOVERY_S + 5,
+    detection_s: 0,
+    deadline_s: 10,
+    aim: AIM,
+};
+const ORDERS: Scenario = Scenario { product: QrOrder, deadline_s: 15, ..BARCODES };
+const SHED: Scenario = Scenario { rate: 8.0, aim: 80, ..BARCODES };
+const QUOTA: Scenario = Scenario { rate: 9.0, detection_s: 5, ..BARCODES };
+const STANDBY: Scenario =
+    Scenario { rate: 4.0, standby: Standby::Healthy, detection_s: 10, ..BARCODES };
+const BOTH_BAD: Scenario = Scenario { standby: Standby::Bad, ..BARCODES };
+const SLOW: Scenario = Scenario { rate: 1.0, deadline_s: 25, ..BARCODES };
+/// Its payers outwait the first polls, after which a switch may rely on callbacks.
+const POLLED: Scenario = Scenario {
+    also: Also::ShopPolls,
+    trouble: &[(10, "--payers=48s", Nothing)],
+    after_s: 0,
+    deadline_s: 90,
+    ..ORDERS
+};
+const FREEZE: Scenario = Scenario {
+    rate: 8.0,
+    trouble: &[(25, "", Nothing)],
+    after_s: RECOVERY_S + 2,
+    deadline_s: 25,
+    aim: 100,
+    ..ORDERS
+};
+
+/// The scenarios of a round run side by side. Those that leave payments in doubt for minutes come
+/// early, so that the audit need not wait for them. `--quick` runs the first round and the last.
+#[rustfmt::skip]
+pub(super) const ROUNDS: &[&[Scenario]] = &[
+    &[
+        Scenario { name: "shed-10", trouble: &[(25, "--reject=all:10%:throttle", Nothing)], ..SHED },
+        Scenario { name: "quota-after-503", rate: 6.0, always: "--rate-limit=10", trouble: &[(10, "--reject=charges:100%:503", Fails(1.0))], after_s: 30, ..BARCODES },
+        Scenario { name: "fail-30-standby", trouble: &[(25, "--reject=charges:30%:503", Fails(0.3))], ..STANDBY },
+        Scenario { name: "fail-100-standby", trouble: &[(25, "--reject=charges:100%:503", Fails(1.0))], ..STANDBY },
+        Scenario { name: "fail-30-orders", trouble: &[(25, "--reject=charges:30%:503", Fails(0.3))], ..ORDERS },
+        Scenario { name: "slow-6-orders", product: QrOrder, trouble: &[(20, "--latency=6s", Nothing)], ..SLOW },
+        Scenario { name: "refund-batch", also: Also::RefundBatch, before_s: 20, trouble: &[(15, "--payers=6s", Nothing)], after_s: 0, ..ORDERS },
+        Scenario { name: "webhook-hangs", also: Also::WebhookHangs, before_s: 12, trouble: &[(25, "", Nothing)], after_s: 0, ..ORDERS },
+        Scenario { name: "calm-0.2", rate: 0.2, trouble: &[(40, "", Nothing)], after_s: 0, aim: 100, ..ORDERS },
+    ],
+    &[
+        Scenario { name: "fail-30", trouble: &[(30, "--reject=charges:30%:503", Fails(0.3))], ..BARCODES },
+        Scenario { name: "fail-100", rate: 1.0, after_s: 25, trouble: &[(20, "--reject=charges:100%:503", Fails(1.0))], ..BARCODES },
+        Scenario { name: "fail-30-both", trouble: &[(30, "--reject=charges:30%:503", Fails(0.3))], ..BOTH_BAD },
+        Scenario { name: "fail-100-both", rate: 1.0, after_s: 25, trouble: &[(20, "--reject=charges:100%:503", Fails(1.0))], ..BOTH_BAD },
+        Scenario { name: "hang-30", trouble: &[(30, "--reject=charges:30%:hang", Fails(0.3))], ..BARCODES },
+        Scenario { name: "hang-100", rate: 1.0, after_s: 25, trouble: &[(20, "--reject=charges:100%:hang", Fails(1.0))], ..BARCODES },
+        Scenario { name: "hang-30-both", trouble: &[(30, "--reject=charges:30%:hang", Fails(0.3))], ..BOTH_BAD },
+        Scenario { name: "hang-100-both", rate: 1.0, after_s: 25, trouble: &[(20, "--reject=charges:100%:hang", Fails(1.0))], ..BOTH_BAD },
+        Scenario { name: "hang-30-standby", detection_s: 15, trouble: &[(30, "--reject=charges:30%:hang", Fails(0.3))], ..STANDBY },
+        Scenario { name: "hang-100-standby", trouble: &[(30, "--reject=charges:100%:hang", Fails(1.0))], ..STANDBY },
+    ],
+    &[
+        Scenario { name: "shed-1-unsigned", trouble: &[(25, "--reject=all:1%:429", Fails(0.01))], ..SHED },
+        Scenario { name: "shed-10-unsigned", trouble: &[(25, "--reject=all:10%:429", Fails(0.1))], ..SHED },
+        Scenario { name: "shed-20-unsigned", trouble: &[(25, "--reject=all:20%:429", Fails(0.2))], ..SHED },
+        Scenario { name: "down-10", trouble: &[(10, "--down=all:502", Fails(1.0))], ..BARCODES },
+    ],
+    &[
+        Scenario { name: "slow-2", trouble: &[(30, "--latency=2s", Nothing)], ..SLOW },
+        Scenario { name: "slow-6", trouble: &[(50, "--latency=6s", Nothing)], ..SLOW },
+        Scenario { name: "slow-12", trouble: &[(50, "--latency=12s", Nothing)], ..SLOW },
+        Scenario { name: "slow-exponential", product: QrOrder, rate: 3.0, trouble: &[(40, "--latency=exp:2s", Nothing)], ..SLOW },
+        Scenario { name: "lost-responses", deadline_s: 45, trouble: &[(30, "--drop-reply=20%", Nothing)], ..BARCODES },
+        Scenario { name: "lost-offers", rate: 4.0, deadline_s: 45, trouble: &[(30, "--drop-reply=20%", Fails(0.2))], ..ORDERS },
+        Scenario { name: "declines", detection_s: 0, trouble: &[(30, "--decline=50%", Declines(0.5))], ..STANDBY },
+        Scenario { name: "shed-1", trouble: &[(25, "--reject=all:1%:throttle", Nothing)], ..SHED },
+        Scenario { name: "shed-20", trouble: &[(25, "--reject=all:20%:throttle", Nothing)], ..SHED },
+    ],
+    &[
+        Scenario { name: "quota-charges", trouble: &[(60, "--quota=charges:6", Quota(6.0))], after_s: 0, ..QUOTA },
+        Scenario { name: "quota-all-calls", trouble: &[(60, "--rate-limit=6", Quota(6.0))], after_s: 0, ..QUOTA },
+        Scenario { name: "quota-shrinks", trouble: &[(30, "--quota=charges:8", Quota(8.0)), (30, "--quota=charges:4", Quota(4.0))], after_s: 0, ..QUOTA },
+        Scenario { name: "quota-lifted", trouble: &[(30, "--quota=charges:6", Quota(6.0))], after_s: 45, ..QUOTA },
+        Scenario { name: "lost-callback", rate: 1.0, always: "--notice-never=10", aim: 100, ..POLLED },
+        Scenario { name: "lost-callbacks-10", rate: 3.0, always: "--notice-never=10", ..POLLED },
+        Scenario { name: "lost-callbacks-all", trouble: &[(10, "--payers=48s --notice-never=1", Nothing)], before_s: 5, ..POLLED },
+    ],
+    &[Scenario { name: "calm-40", rate: 40.0, trouble: &[(15, "", Nothing)], after_s: 0, aim: 100, ..BARCODES }],
+    &[Scenario { name: "freeze-one", also: Also::Freeze(1), ..FREEZE }],
+    &[Scenario { name: "freeze-all", also: Also::Freeze(3), ..FREEZE }],
+    &[Scenario { name: "freeze-two", also: Also::Freeze(2), ..FREEZE }],
+];

@@ -1,0 +1,77 @@
+use super::*;
+use crate::peak::Then;
+use loadgen_simulators::FaultArgs;
+use protocol::code::OrderState;
+
+const PAID: Receipt =
+    Receipt { state: Some(OrderState::Paid), is_rejected: false, requests: [1, 0] };
+const LOST: Receipt = Receipt { state: None, ..PAID };
+const MOVED: Receipt = Receipt { requests: [0, 1], ..PAID };
+
+/// The goals that a scenario misses, given each sale's receipt by its period and plan.
+fn missed(name: &str, receipt: impl Fn(usize, score::Planned) -> Receipt) -> Vec<String> {
+    let scenario = ROUNDS.iter().copied().flatten().find(|it| it.name == name).unwrap();
+    let mut receipts = Vec::new();
+    for (period, steps) in scenario.periods().into_iter().enumerate() {
+        let sales = steps.into_iter().flat_map(|step| scenario.sales(step));
+        receipts.extend(sales.map(|sale| receipt(period, sale)));
+    }
+    let goals = Score::new(scenario, &receipts, 0).goals().into_iter();
+    let missed = goals.filter(|it| match it.is_minimum {
+        true => it.value < Some(it.bound),
+        false => it.value > Some(it.bound),
+    });
+    missed.map(|it| format!("{} {}", &it.what[name.len() + 2..], it.bound)).collect()
+}
+
+#[test]
+fn every_scenario_has_valid_faults_and_its_own_merchants_and_can_fail() {
+    let mut used = std::collections::HashSet::new();
+    for Lane { scenario, route, .. } in Options::default().rounds().into_iter().flatten() {
+        assert!(!route.merchants.is_empty());
+        assert!(route.merchants.into_iter().chain(route.channels).all(|it| used.insert(it)));
+        for (_, faults, _) in scenario.trouble {
+            FaultArgs::parse(&plan(scenario, faults).join(" ")).unwrap();
+        }
+        assert!(!missed(scenario.name, |_, _| LOST).is_empty(), "{}", scenario.name);
+    }
+}
+
+#[test]
+fn possible_sales_follow_from_the_scenario_alone() {
+    for (name, goal) in [
+        ("shed-10", "sales (200 possible) 160"),
+        ("shed-20-unsigned", "sales (160 possible) 128"),
+        ("quota-shrinks", "sales (300 possible) 285"),
+        ("fail-30", "sales (42 possible) 31"),
+        ("lost-offers", "sales (115 possible) 108"),
+        ("fail-100", "sales afterwards (15 possible) 14"),
+        ("freeze-all", "sales (200 possible) 200"),
+    ] {
+        assert_eq!(missed(name, |_, _| LOST)[0], goal);
+    }
+}
+
+#[test]
+fn traffic_must_leave_a_bad_channel_in_time_and_return() {
+    let moving = |leaves_s, returns_s| {
+        missed("fail-100-standby", |period, sale| match period {
+            1 if sale.at_s < leaves_s => LOST,
+            1 => MOVED,
+            2 if sale.at_s < returns_s => MOVED,
+            _ => PAID,
+        })
+    };
+    assert!(moving(10.0, 10.0).is_empty());
+    assert_eq!(moving(12.0, 10.0), ["sales (60 possible) 55"]);
+    assert_eq!(moving(10.0, 13.0), ["sales on the standby afterwards 10"]);
+    assert_eq!(missed("declines", |_, _| MOVED), ["sales on the standby 0"]);
+}
+
+#[test]
+fn a_cancelled_sale_must_not_be_paid() {
+    let closed = Receipt { state: Some(OrderState::Closed), ..PAID };
+    let obeyed = |_, sale: score::Planned| if sale.then == Then::Cancel { closed } else { PAID };
+    assert!(missed("refund-batch", obeyed).is_empty());
+    assert_eq!(missed("refund-batch", |_, _| PAID), ["sales (30 possible) 28"]);
+}
