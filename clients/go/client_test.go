@@ -320,43 +320,60 @@ func TestLimitsAreRetriedSlowly(t *testing.T) {
 	}
 }
 
-func TestCancelledCallsLeaveASilentServer(t *testing.T) {
-	ctx, cancel := context.WithCancel(background)
-	silent := func(w http.ResponseWriter, r *http.Request) { cancel(); hang(w, r) }
-	client := connect(t, serve(t, silent), serve(t, paid))
-	expect(t, outcome(client.Pay(ctx, purchase)), "unknown")
-	expect(t, outcome(client.Pay(background, purchase)), "PAID")
-}
-
-func TestCancelledCallsLeaveAServerThatDropsPackets(t *testing.T) {
-	ctx, cancel := context.WithCancel(background)
-	ended := make(chan struct{})
-	defer close(ended)
-	client := connect(t, serve(t), serve(t, paid))
-	client.transport.(*httpTransport).pool.DialContext = func(_ context.Context, network, address string) (net.Conn, error) {
-		if ctx.Err() == nil {
-			cancel()
-			<-ended
-			return nil, net.ErrClosed
-		}
-		return net.Dial(network, address)
+func TestCancellationLeavesOnlyASilentServer(t *testing.T) {
+	for name, c := range map[string]struct {
+		connects, polls, silent, leaves bool
+	}{
+		"sent":                {connects: true},
+		"connecting":          {},
+		"silent":              {connects: true, silent: true, leaves: true},
+		"drops packets":       {silent: true, leaves: true},
+		"long poll":           {connects: true, polls: true, silent: true},
+		"long poll, not sent": {polls: true, silent: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(background)
+			var first, second script
+			if c.connects {
+				first = script{func(w http.ResponseWriter, r *http.Request) { cancel(); hang(w, r) }}
+			}
+			if c.leaves {
+				second = script{paid}
+			} else {
+				first = append(first, paid)
+			}
+			client := connect(t, serve(t, first...), serve(t, second...))
+			transport := client.transport.(*httpTransport)
+			transport.silenceMax = time.Hour
+			if c.silent {
+				transport.silenceMax = 0
+			}
+			transport.pool.DialContext = func(_ context.Context, network, address string) (net.Conn, error) {
+				if !c.connects && ctx.Err() == nil {
+					cancel()
+					return nil, net.ErrClosed
+				}
+				return net.Dial(network, address)
+			}
+			if c.polls {
+				client.Wait(ctx, "m", "o")
+			} else {
+				client.Pay(ctx, purchase)
+			}
+			expect(t, outcome(client.Pay(background, purchase)), "PAID")
+			expect(t, transport.silence.total.String(), "0s")
+		})
 	}
-	expect(t, outcome(client.Wait(ctx, "m", "o")), "unknown")
-	expect(t, outcome(client.Pay(background, purchase)), "PAID")
 }
 
-func TestCancelledCallsStayWithAWorkingServer(t *testing.T) {
-	arrived := make(chan struct{})
-	holds := func(w http.ResponseWriter, r *http.Request) { arrived <- struct{}{}; hang(w, r) }
-	client := connect(t, serve(t, holds, holds, paid, paid), serve(t))
-	client.options.AttemptTimeout = time.Minute
-	wait, cancelWait := context.WithCancel(background)
-	go func() { <-arrived; cancelWait() }()
-	client.Wait(wait, "m", "o")
-	pay, cancelPay := context.WithCancel(background)
-	go func() { <-arrived; client.Query(background, "m", "o"); cancelPay() }()
-	client.Pay(pay, purchase)
-	expect(t, outcome(client.Pay(background, purchase)), "PAID")
+func TestSilenceIsTheTimeSpentWaitingSinceTheLastResponse(t *testing.T) {
+	var s silence
+	at := func(second int64) time.Time { return time.Unix(second, 0) }
+	expect(t, s.add(at(0), at(1)).String(), "1s")
+	expect(t, s.add(at(0), at(1)).String(), "1s")   // concurrent calls
+	expect(t, s.add(at(60), at(61)).String(), "2s") // after an idle minute
+	s.reset(at(70))
+	expect(t, s.add(at(65), at(71)).String(), "1s")
 }
 
 func TestResumedCallsStartInDoubt(t *testing.T) {

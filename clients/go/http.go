@@ -67,16 +67,19 @@ func NewHTTP(config HTTPConfig) (*Client, error) {
 			MaxResponseHeaderBytes: responseMax,
 		}
 	}
-	return New(t, config.Options), nil
+	client := New(t, config.Options)
+	t.silenceMax = client.options.AttemptTimeout / 2
+	return client, nil
 }
 
 type httpTransport struct {
-	urls      []string
-	token     string
-	pool      *http.Transport
-	current   atomic.Int64 // the index in urls at which new calls start
-	headers   func(context.Context, http.Header)
-	responses atomic.Uint64 // counts those from the current server
+	urls       []string
+	token      string
+	pool       *http.Transport
+	current    atomic.Int64 // the index in urls at which new calls start
+	headers    func(context.Context, http.Header)
+	silence    silence       // of the current server
+	silenceMax time.Duration // a working server may wait this long for a provider
 }
 
 func (t *httpTransport) Close() error {
@@ -93,23 +96,31 @@ func (t *httpTransport) Attempt(ctx context.Context, r *call.Request, result any
 		server = r.Server % len(t.urls)
 	}
 	r.Server = server + 1
-	responses := t.responses.Load()
+	started := time.Now()
 	status, failure := t.exchange(ctx, t.urls[server], r, result)
-	if status != 0 && t.current.Load() == int64(server) {
-		t.responses.Add(1)
+	if t.current.Load() != int64(server) {
+		return failure
 	}
-	if failure == nil {
-		return nil
+	if status != 0 {
+		t.silence.reset(time.Now())
 	}
-	// Callers may always cancel before an attempt times out. So a cancellation counts against the
-	// server, unless it was holding a long poll or has responded to others meanwhile.
-	held := r.Watch != call.NoWatch && failure.Doubt
-	if ctx.Err() != context.Canceled || !held && t.responses.Load() == responses {
-		if _, rejected := failure.Err.(*RejectedError); !rejected || status >= 500 {
-			t.current.CompareAndSwap(int64(server), int64(r.Server%len(t.urls)))
-		}
+	if failure == nil || ctx.Err() == context.Canceled && !t.cancellationCounts(r, failure, started) {
+		return failure
+	}
+	if _, rejected := failure.Err.(*RejectedError); !rejected || status >= 500 {
+		t.silence.reset(time.Now())
+		t.current.CompareAndSwap(int64(server), int64(r.Server%len(t.urls)))
 	}
 	return failure
+}
+
+// cancellationCounts records a cancelled attempt, and reports whether to leave its server.
+func (t *httpTransport) cancellationCounts(r *call.Request, failure *call.Failure, started time.Time) bool {
+	limit := t.silenceMax
+	if !failure.Doubt {
+		limit /= 5 // still connecting, which waits for no provider
+	}
+	return r.Watch == call.NoWatch && t.silence.add(started, time.Now()) >= limit
 }
 
 func (t *httpTransport) exchange(ctx context.Context, base string, r *call.Request, result any) (int, *call.Failure) {
