@@ -203,6 +203,14 @@ func TestFailover(t *testing.T) {
 	}
 }
 
+func TestOneCallersLimitMovesNoOtherCall(t *testing.T) {
+	limited := respond(503, "application/problem+json", `{"code":"CHANNEL_UNAVAILABLE","money":"no","again":"same"}`)
+	client := connect(t, serve(t, limited, paid), serve(t))
+	client.options.FailFast = true
+	expect(t, outcome(client.Pay(background, purchase)), "CHANNEL_UNAVAILABLE")
+	expect(t, outcome(client.Pay(background, purchase)), "PAID")
+}
+
 func TestNothingSent(t *testing.T) {
 	client := connect(t, unreachable(t))
 	client.options.Timeout = 50 * time.Millisecond

@@ -107,7 +107,7 @@ func (t *httpTransport) Attempt(ctx context.Context, r *call.Request, result any
 	if failure == nil || ctx.Err() == context.Canceled && !t.cancellationCounts(r, failure, started) {
 		return failure
 	}
-	if _, rejected := failure.Err.(*RejectedError); !rejected || status >= 500 {
+	if _, rejected := failure.Err.(*RejectedError); !rejected || status >= 500 && !isLimit(codeOf(failure)) {
 		t.silence.reset(time.Now())
 		t.current.CompareAndSwap(int64(server), int64(r.Server%len(t.urls)))
 	}

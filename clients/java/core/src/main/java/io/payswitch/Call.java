@@ -29,7 +29,7 @@ final class Call<T> {
   private static final long BACKOFF_MAX_MS = 1000;
 
   /** Every server would reject the request alike. */
-  private static final Set<String> LIMITS =
+  static final Set<String> LIMITS =
       Set.of("RATE_LIMITED", "CHANNEL_UNAVAILABLE", "DAILY_CAP_EXCEEDED", "CAPACITY_REACHED");
 
   /** A limit rarely clears within milliseconds. The pause is at least half of this. */

@@ -69,7 +69,9 @@ public final class HttpTransport implements Transport {
         reply -> {
           if (reply.value == null && reply.again == Again.SAME) {
             reply.failedServer = server;
-            preferred.compareAndSet(server, after(server));
+            if (reply.code == null || !Call.LIMITS.contains(reply.code)) {
+              preferred.compareAndSet(server, after(server));
+            }
           }
           return reply;
         });

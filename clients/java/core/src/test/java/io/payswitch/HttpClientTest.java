@@ -144,6 +144,15 @@ class HttpClientTest {
   }
 
   @Test
+  void oneCallersLimitMovesNoOtherCall() throws Exception {
+    client = builder().failFast(true).build();
+    expect(problem("RATE_LIMITED", "no", "same", ""), ok(PAID));
+    assertThrows(RejectedException.class, () -> client.pay(order));
+    client.pay(order);
+    assertEquals(requests.take(), requests.take());
+  }
+
+  @Test
   void stalledBodyTimesOut() throws Exception {
     expect(ok(PAID));
     client.pay(order);
