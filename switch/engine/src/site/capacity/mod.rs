@@ -12,7 +12,7 @@ mod tests;
 mod throttling;
 
 pub use fair_shares::{FairShares, fair_level};
-pub use throttling::{Extent, Throttled, Throttling};
+pub use throttling::{Throttled, Throttling};
 
 use super::routing::Choice;
 use crate::Engine;
@@ -132,7 +132,7 @@ impl Capacity {
             LinkReport::Capacity(link) => limits.link = Some(*link),
             LinkReport::Throttled(throttled) => match limits.quotas.get_mut(&throttled.account) {
                 Some(quota) => quota.throttled(throttled, now.mono_us),
-                None if throttled.extent > Extent::Sporadic => {
+                None if throttled.is_heavy => {
                     let quota = Quota::new(throttled, now.mono_us);
                     limits.quotas.insert(Arc::clone(&throttled.account), quota);
                 }

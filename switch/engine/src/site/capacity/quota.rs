@@ -1,81 +1,120 @@
 //! An account's quota at its provider, learnt from throttled charges.
 //!
-//! The rate starts just below what the provider has accepted, and then rises along a cubic curve,
-//! as in TCP CUBIC: slowly near the known quota, because each probe beyond it fails a payment, and
-//! ever faster once that quota no longer holds.
+//! The rate starts just below what the provider has accepted, and then rises much as in TCP CUBIC:
+//! slowly near the known quota, because each probe beyond it may fail a payment, and ever faster
+//! once that quota no longer holds.
+//!
+//! A quota throttles charges in runs, when the rate reaches it. A provider that sheds requests at
+//! random throttles isolated ones at any rate. No limit helps against that, so it is suspended.
 
 use super::fair_shares::FairShares;
 use super::rate::Rate;
-use super::throttling::{Extent, Throttled};
+use super::throttling::Throttled;
 use protocol::id::MchId;
 
-/// The part of the quota that is used right after a throttled charge.
-const USED: f32 = 0.95;
+/// The rate right after a throttled charge: a part of the quota, plus charges per second, because
+/// [`Rate`] admits only whole ones.
+const USED: (f32, f32) = (0.93, 1.0);
+/// What a probe adds to that, in the same units.
+const PROBED: (f32, f32) = (0.05, 0.5);
+/// The duration of a probe: after a first guess, and once the quota is confirmed.
+const PROBE_US: (u64, u64) = (3_000_000, 6_500_000);
+/// Up to this part of a probe, the rate has hardly risen.
+const PLATEAU: f32 = 0.8;
+/// The quota is dropped after so many probe durations, when the rate is over ten times as high.
+const PROBES_MAX: f32 = 2.0;
 /// Some charges must go on, or nobody would notice that the provider has recovered.
 const QUOTA_MIN: f32 = 2.0;
 /// Throttled charges with less time between them have one cause, microseconds.
 const EPISODE_US: u64 = 1_000_000;
-/// The time from [`USED`] to the whole quota: after a first guess, and once it is confirmed.
-const PROBE_US: (u64, u64) = (1_000_000, 20_000_000);
 /// A quota is confirmed if it is at least this part of the rate at which it was hit.
-const CONFIRMED: f32 = 0.7;
-/// The quota is dropped after so many such times, when the rate is seven times as high.
-const PROBES_MAX: u64 = 5;
-/// Mild throttling that goes on below this part of the first estimate does not depend on the rate.
-const FUTILE: f32 = 0.8;
+const CONFIRMED: f32 = 0.5;
+/// How far an unreliable measurement moves the estimate.
+const DAMPING: f32 = 0.25;
+/// The provider's window stays full for about this long after the rate has fallen, microseconds.
+const SETTLE_US: u64 = 500_000;
+/// The doubt about a proven quota.
+const DOUBT_MIN: f32 = -4.0;
+/// A suspended quota is then forgotten, because it could hide a mild overload, microseconds.
+const SUSPENDED_US: u64 = 60_000_000;
+/// The excess that each charge pays off, and that an isolated throttled one adds; one in a run adds
+/// 1. They balance at 30 % of random shedding.
+const EXCESS: (f32, f32) = (0.18, 0.4);
+const UNLIMITED: f32 = 1e9;
 
 pub(super) struct Quota {
     pub(super) rate: Rate,
     /// The merchants that share the account.
     pub(super) shares: FairShares,
     per_second: f32,
-    /// The last throttled charge that counted, and the last of all.
+    /// The last throttled charge that counted.
     throttled_us: u64,
-    seen_us: u64,
     latency_us: u64,
     /// The rate at which the last episode began.
     hit_at: f32,
-    /// How far mild throttling may lower the quota; `None`: that did not end it.
-    floor: Option<f32>,
+    /// Isolated throttled charges on the plateau, less the probes that have hit the quota.
+    doubt: f32,
+    /// Charges that left earlier say nothing about the current limit.
+    settled_us: u64,
+    /// While the limit is suspended: the throttling that shedding does not explain (a CUSUM test).
+    excess: Option<f32>,
 }
 
 impl Quota {
     pub(super) fn new(first: &Throttled, now_us: u64) -> Self {
         let per_second = (first.accepted as f32).max(QUOTA_MIN);
         Self {
-            rate: Rate::spent(per_second * USED, now_us),
+            rate: Rate::spent(per_second * USED.0, now_us),
             shares: FairShares::default(),
             per_second,
             throttled_us: now_us,
-            seen_us: now_us,
             latency_us: first.latency_us,
             hit_at: f32::INFINITY,
-            floor: Some(per_second * FUTILE),
+            doubt: 0.0,
+            settled_us: now_us + SETTLE_US,
+            excess: None,
         }
     }
 
     pub(super) fn throttled(&mut self, charge: &Throttled, now_us: u64) {
-        let quiet_us = now_us.saturating_sub(std::mem::replace(&mut self.seen_us, now_us));
-        // One charge shows the quota only if it ends a long probe. Otherwise chance would hold a
-        // quota for ever.
-        if charge.extent == Extent::Sporadic && quiet_us < PROBE_US.1 * 3 / 4 {
+        if let Some(excess) = &mut self.excess {
+            *excess = (*excess - charge.newly_sent as f32 * EXCESS.0).max(0.0);
+            *excess += if charge.is_isolated { EXCESS.1 } else { 1.0 };
+            // Chance produces larger clusters at a higher rate.
+            if *excess > 3.0 + 0.4 * (charge.accepted as f32).sqrt() {
+                let shares = std::mem::take(&mut self.shares);
+                *self = Self { shares, doubt: DOUBT_MIN, ..Self::new(charge, now_us) };
+            }
             return;
         }
-        // A provider that throttles a few charges at any rate would drive the quota to nothing.
-        self.floor = match charge.extent {
-            Extent::Heavy => Some(charge.accepted as f32 * FUTILE),
-            Extent::Mild => self.floor.filter(|floor| self.per_second >= *floor),
-            Extent::Sporadic => self.floor,
-        };
-        if self.is_futile() {
-            return;
+        let sent_us = now_us.saturating_sub(charge.latency_us);
+        if self.progress(sent_us) > PLATEAU {
+            (self.doubt, self.settled_us) = ((self.doubt - 1.0).max(DOUBT_MIN), now_us + SETTLE_US);
+        } else if charge.is_isolated && sent_us > self.settled_us {
+            self.doubt += 1.0;
+            self.excess = (self.doubt > self.doubt_max(now_us)).then_some(0.0);
         }
-        if now_us >= self.throttled_us + EPISODE_US {
+        self.estimate(charge, now_us);
+    }
+
+    /// The more charges a wrong suspension would fail, the more evidence it needs. That is capped,
+    /// because a low limit yields little evidence.
+    fn doubt_max(&mut self, now_us: u64) -> f32 {
+        let held_back =
+            (self.shares.demand(now_us) - self.per_second).clamp(0.0, 3.0 * self.per_second);
+        1.0 + 0.8 * held_back.sqrt() * (1.0 + self.latency_us as f32 / 1e6)
+    }
+
+    fn estimate(&mut self, charge: &Throttled, now_us: u64) {
+        let begins_episode = now_us >= self.throttled_us + EPISODE_US;
+        if begins_episode {
             self.hit_at = self.allowed(now_us);
         }
-        let accepted = (charge.accepted as f32).min(self.hit_at).max(QUOTA_MIN);
-        let is_chance = charge.extent == Extent::Sporadic;
-        self.per_second = if is_chance { accepted.max(self.per_second) } else { accepted };
+        let change = (charge.accepted as f32).min(self.hit_at).max(QUOTA_MIN) - self.per_second;
+        // Within an episode, throttled charges count as accepted until their responses arrive.
+        let is_reliable =
+            if change > 0.0 { begins_episode } else { !charge.is_isolated || self.doubt < 0.0 };
+        self.per_second += if is_reliable { change } else { change * DAMPING };
         (self.throttled_us, self.latency_us) = (now_us, charge.latency_us);
     }
 
@@ -92,26 +131,27 @@ impl Quota {
     }
 
     pub(super) fn has_expired(&self, now_us: u64) -> bool {
-        // A futile one stays, although it soon limits nothing, or it would be learnt again at once.
-        let probe_us = if self.is_futile() { PROBE_US.1 } else { self.probe_us() };
-        now_us >= self.throttled_us + PROBES_MAX * probe_us
+        match self.excess {
+            Some(_) => now_us >= self.throttled_us + SUSPENDED_US,
+            None => self.progress(now_us) >= PROBES_MAX,
+        }
     }
 
     pub(super) fn is_futile(&self) -> bool {
-        self.floor.is_none()
+        self.excess.is_some()
     }
 
     fn allowed(&self, now_us: u64) -> f32 {
-        let progress = now_us.saturating_sub(self.throttled_us) as f32 / self.probe_us() as f32;
-        self.per_second * (USED + (1.0 - USED) * progress.powi(3))
+        let [used, probed] = [USED, PROBED].map(|(part, plus)| self.per_second * part + plus);
+        if self.is_futile() { UNLIMITED } else { used + probed * self.progress(now_us).powi(8) }
     }
 
-    /// A first or a deep drop may be a fault of the provider, which can end at any moment. But the
-    /// rate must not run away before the provider has responded.
-    fn probe_us(&self) -> u64 {
-        let is_confirmed = !self.is_futile()
-            && self.per_second > QUOTA_MIN
-            && self.per_second >= CONFIRMED * self.hit_at;
-        if is_confirmed { PROBE_US.1 } else { PROBE_US.0 + 2 * self.latency_us }
+    /// The time since the last throttled charge, in probe durations. A first or a deep drop may be a
+    /// fault of the provider, which can end at any moment. But the rate must not run away before
+    /// the provider has responded.
+    fn progress(&self, now_us: u64) -> f32 {
+        let is_confirmed = self.per_second >= (CONFIRMED * self.hit_at).max(QUOTA_MIN + 0.5);
+        let probe_us = if is_confirmed { PROBE_US.1 } else { PROBE_US.0 } + 5 * self.latency_us;
+        now_us.saturating_sub(self.throttled_us) as f32 / probe_us as f32
     }
 }

@@ -136,7 +136,7 @@ fn a_quota_is_learnt_and_mostly_used_and_slows_no_other_account() {
         let learning = site.run(10, &[("a", 60), ("b", 60)]);
         let learnt = site.run(120, &[("a", 60), ("b", 60)]);
         assert!(learning[0].failed <= 60 - 33, "{seed}: {learning:?}");
-        assert!(learnt[0].failed <= 40 && learnt[0].sold >= 120 * 28, "{seed}: {learnt:?}");
+        assert!(learnt[0].failed <= 70 && learnt[0].sold >= 120 * 29, "{seed}: {learnt:?}");
         assert_eq!(learning[1].rejected + learnt[1].rejected, 0);
     }
 }
@@ -147,7 +147,7 @@ fn a_slow_providers_quota_is_learnt_once() {
         let mut site = Site { latency_us: latency_ms * MS, ..Site::new(seed, 33) };
         site.run(2 + latency_ms / 1_000, &[("a", 100)]);
         let counts = site.run(120, &[("a", 100)])[0];
-        assert!(counts.failed < 80 && counts.sold >= 120 * 28, "{latency_ms}: {counts:?}");
+        assert!(counts.failed < 140 && counts.sold >= 120 * 28, "{latency_ms}: {counts:?}");
     }
 }
 
@@ -157,7 +157,8 @@ fn a_quota_that_no_longer_holds_is_dropped() {
     site.run(30, &[("a", 200)]);
     assert_eq!(site.load().unwrap().quotas[0].0.as_ref(), "a");
     site.quota = usize::MAX;
-    site.run(101, &[("a", 200)]);
+    site.run(10, &[("a", 80)]);
+    assert_eq!(site.run(4, &[("a", 80)])[0].rejected, 0);
     assert_eq!(site.load(), None);
 }
 
@@ -221,13 +222,46 @@ fn sporadic_throttling_is_no_quota() {
 }
 
 #[test]
-fn throttling_that_no_rate_ends_does_not_ratchet_the_quota_down() {
-    for per_second in [40, 500] {
-        let mut site = Site::new(0, usize::MAX);
-        site.sporadic = 30;
-        let counts = site.run(600, &[("a", per_second)])[0];
-        assert!(counts.rejected < counts.sold / 6, "{counts:?}");
+fn random_shedding_is_no_quota() {
+    for (per_second, sporadic) in [(5, 200), (15, 100), (15, 200), (40, 30), (200, 200)] {
+        let mut rejected = 0;
+        for seed in 0..10 {
+            let mut site = Site { sporadic, latency_us: 100 * MS, ..Site::new(seed, usize::MAX) };
+            rejected += u64::from(site.run(20, &[("a", per_second)])[0].rejected);
+        }
+        assert!(rejected < 10 * 20 * per_second / 5, "{per_second}/s, {sporadic}: {rejected}");
     }
+}
+
+#[test]
+fn a_quota_is_learnt_right_after_shedding() {
+    let mut site = Site { sporadic: 200, ..Site::new(0, 100) };
+    site.run(10, &[("a", 50)]);
+    assert!(site.load().unwrap().quotas.is_empty());
+    site.sporadic = 0;
+    let counts = site.run(20, &[("a", 300)])[0];
+    assert!(counts.sold > 1_700 && counts.failed < 60, "{counts:?}");
+}
+
+#[test]
+fn three_sites_share_a_quota_and_protect_a_small_merchant() {
+    let mut sites = [1, 2, 3].map(|seed| Site::new(seed, 30));
+    let ([mut flood, mut small], mut accepted) = ([Counts::default(); 2], VecDeque::new());
+    for _ in 0..120_000 {
+        for site in &mut sites {
+            site.now.mono_us += MS;
+            site.accepted = accepted;
+            for (per_second, number, counts) in [(30, 0, &mut flood), (1, 1, &mut small)] {
+                if site.chance(per_second) {
+                    site.pay(&merchant(number), "a", counts);
+                }
+            }
+            site.report_throttling();
+            accepted = std::mem::take(&mut site.accepted);
+        }
+    }
+    assert!(flood.sold + small.sold > 120 * 26 && flood.failed < flood.sold / 6, "{flood:?}");
+    assert!(small.rejected < small.sold / 8 && flood.rejected > flood.sold, "{small:?}");
 }
 
 #[test]
@@ -356,8 +390,9 @@ fn a_merchant_is_occasional_only_with_its_first_request_beside_a_flood() {
 #[test]
 fn one_second_of_heavy_throttling_counts_after_calm_ones() {
     let (mut throttling, account) = (Throttling::default(), "a".into());
-    (1..=500).for_each(|charge| throttling.sent(&account, charge * 10 * MS));
-    let extents = (489..=500)
-        .map(|charge| throttling.throttled(&account, charge * 10 * MS, 5_000 * MS).unwrap().extent);
-    assert_eq!(extents.collect::<Vec<_>>()[10..], [Extent::Mild, Extent::Heavy]);
+    (1..=100).for_each(|charge| throttling.sent(&account, charge * 50 * MS));
+    let is_heavy = |charge: &u64| {
+        throttling.throttled(&account, charge * 50 * MS, 5_000 * MS).unwrap().is_heavy
+    };
+    assert_eq!((95..=100).find(is_heavy), Some(99));
 }

@@ -5,10 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 const SECOND_US: u64 = 1_000_000;
-/// Throttling is mild if it hits this many charges, and one in so many, within [`RECENT_US`].
-const MILD: (usize, usize) = (3, 50);
-/// The same for heavy throttling, for which a second is enough too.
-const HEAVY: (usize, usize) = (6, 8);
+/// Throttling is heavy if, within one of these times, it hits this many charges and one in so many.
+const HEAVY: [(u64, usize, usize); 3] = [(SECOND_US, 5, 6), (RECENT_US, 7, 6), (RECENT_US, 16, 50)];
 const RECENT_US: u64 = 5 * SECOND_US;
 /// It covers [`RECENT_US`] before a charge whose response is late.
 const KEPT_US: u64 = 2 * RECENT_US;
@@ -20,38 +18,34 @@ pub struct Throttled {
     pub account: Arc<str>,
     /// The account's charges that the provider has accepted in the second before it.
     pub accepted: u32,
-    /// How many others it has throttled.
-    pub extent: Extent,
+    /// The account's charges that have left since the previous report.
+    pub newly_sent: u32,
+    /// So many others were throttled that the account may have reached a quota.
+    pub is_heavy: bool,
+    /// Neither the charge before it nor the one after it is known to be throttled.
+    pub is_isolated: bool,
     /// How long its response took, microseconds.
     pub latency_us: u64,
-}
-
-/// How many of an account's recent charges were throttled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Extent {
-    /// So few that it may be chance.
-    Sporadic,
-    /// A few in a hundred.
-    Mild,
-    /// More.
-    Heavy,
 }
 
 /// When recent charges left, by account.
 #[derive(Default)]
 pub struct Throttling(BTreeMap<Arc<str>, Charges>);
 
-/// Both in ascending order.
+/// Times are in ascending order.
 #[derive(Default)]
 struct Charges {
     sent_us: VecDeque<u64>,
     throttled_us: VecDeque<u64>,
+    newly_sent: u32,
 }
 
 impl Throttling {
     /// Counts a charge that leaves.
     pub fn sent(&mut self, account: &Arc<str>, now_us: u64) {
-        self.0.entry(Arc::clone(account)).or_default().sent_us.push_back(now_us);
+        let charges = self.0.entry(Arc::clone(account)).or_default();
+        charges.sent_us.push_back(now_us);
+        charges.newly_sent = charges.newly_sent.saturating_add(1);
     }
 
     /// Counts by the time of sending, because rejections come faster than other responses.
@@ -71,22 +65,22 @@ impl Throttling {
                     - times.partition_point(|it| it + span_us <= sent_us)
             })
         };
-        let (second, recent) = (within(SECOND_US), within(RECENT_US));
-        let reaches = |[sent, throttled]: [usize; 2], (least, one_in): (usize, usize)| {
+        let is_heavy = HEAVY.into_iter().any(|(span_us, least, one_in)| {
+            let [sent, throttled] = within(span_us);
             throttled >= least.max(sent / one_in)
-        };
-        let extent = if reaches(second, HEAVY) || reaches(recent, HEAVY) {
-            Extent::Heavy
-        } else if reaches(recent, MILD) {
-            Extent::Mild
-        } else {
-            Extent::Sporadic
-        };
-        let accepted = second[0].saturating_sub(second[1]) as u32;
+        });
+        let position = |at_us: u64| charges.sent_us.partition_point(|it| *it < at_us);
+        let is_isolated = [at.wrapping_sub(1), at + 1]
+            .into_iter()
+            .filter_map(|neighbour| charges.throttled_us.get(neighbour))
+            .all(|at_us| position(*at_us).abs_diff(position(sent_us)) > 1);
+        let [sent, throttled] = within(SECOND_US);
         Some(Throttled {
             account: Arc::clone(account),
-            accepted,
-            extent,
+            accepted: sent.saturating_sub(throttled) as u32,
+            newly_sent: std::mem::take(&mut charges.newly_sent),
+            is_heavy,
+            is_isolated,
             latency_us: now_us.saturating_sub(sent_us),
         })
     }
@@ -113,10 +107,10 @@ mod tests {
             throttling.sent(&account, at_us);
             throttling.sent(&other, at_us);
         }
-        let reports = [1_500_000, 1_510_000, 1_490_000, 1_520_000]
+        let reports = [1_500_000, 1_510_000, 1_490_000, 1_530_000]
             .map(|sent_us| throttling.throttled(&account, sent_us, sent_us).unwrap())
-            .map(|it| (it.accepted, it.extent == Extent::Mild));
-        assert_eq!(reports, [(99, false), (98, false), (99, false), (96, true)]);
+            .map(|it| (it.accepted, it.newly_sent, it.is_isolated));
+        assert_eq!(reports, [(99, 200, true), (98, 0, false), (99, 0, false), (96, 0, true)]);
         throttling.forget_old(2 * KEPT_US);
         assert!(
             throttling.0.is_empty()

@@ -6,7 +6,7 @@ use protocol::code::OrderState;
 
 use super::super::setup::{MS, SECOND};
 use super::Cluster;
-use crate::engine::capacity::{Bottleneck, Extent, LinkCapacity, LinkReport, Throttled};
+use crate::engine::capacity::{Bottleneck, LinkCapacity, LinkReport, Throttled};
 use crate::engine::input::{Evidence, Operation};
 use crate::engine::output::{Priority, Send};
 use crate::queues::exchange::Item;
@@ -63,7 +63,9 @@ impl Cluster {
             let charge = Throttled {
                 account,
                 accepted: accepted.len() as u32,
-                extent: Extent::Heavy,
+                newly_sent: 1,
+                is_heavy: true,
+                is_isolated: false,
                 latency_us: 0,
             };
             self.give(site, [(0, Item::Link(send.channel, LinkReport::Throttled(charge)))]);
