@@ -335,6 +335,8 @@ pub struct ChannelMetrics {
     pub answered: Counter,
     /// Operations without answer by their deadline.
     pub timeouts: Counter,
+    /// Paid offers that a poll reported before any callback.
+    pub found_by_poll: Counter,
     /// Operations lost with their connection.
     pub lost: Counter,
     /// Operations proven not sent.
@@ -796,6 +798,7 @@ impl ChannelMetrics {
             sent: Counter::default(),
             answered: Counter::default(),
             timeouts: Counter::default(),
+            found_by_poll: Counter::default(),
             lost: Counter::default(),
             not_sent: Counter::default(),
             account_missing: Gauge::default(),

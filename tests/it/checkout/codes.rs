@@ -75,13 +75,20 @@ fn one_unpaid_scan_cannot_use_up_a_daily_cap() {
     let world = World::new();
     world.admin(&format!("limit set {SHOP} --daily-cap 500000"));
     let code = world.admin(&format!("merchant code create {SHOP}"));
-    let errors = ["5000", "4000", "800", "200"].map(|amount| {
+    let errors = ["5000", "4500", "450", "50"].map(|amount| {
         let mut payer = world.payer(1);
         let (purchase, choice) =
             (payer.scan(&code), json!({ "wallet": "wechatpay", "amount": amount }));
         payer.pay(&purchase, &choice.to_string())["error"].take()
     });
     assert_eq!(json!(errors), json!(["over_limit", null, null, "busy"]));
+
+    let order = json!({ "amount": 150_000, "method": "QR_CODE", "scene": "WEB", "subject": null });
+    let (path, order) = (format!("payments/{SHOP}/till"), terms(order));
+    assert_eq!(world.api("PUT", &path, &order)["code"], "DAILY_CAP_EXCEEDED");
+    wait_until("the till's retry", || {
+        world.api("PUT", &path, &order)["transaction_id"].is_string()
+    });
 }
 
 #[test]

@@ -92,7 +92,7 @@ pub struct LimitsSpec {
     pub pay_per_minute: u32,
     /// Queries per minute; 0 allows none.
     pub query_per_minute: u32,
-    /// Refunds, closes and reversals per minute; 0 allows none.
+    /// Refunds, shares and reversals of paid payments per minute; 0 allows none.
     pub refund_per_minute: u32,
     /// Operations allowed in a burst before a rate limit applies.
     pub burst: u32,

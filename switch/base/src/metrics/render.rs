@@ -470,6 +470,12 @@ impl Metrics {
                 c.timeouts.value()
             }),
             (
+                "channel_found_by_poll_total",
+                "counter",
+                "Paid orders that a poll found before any callback arrived.",
+                |c| c.found_by_poll.value(),
+            ),
+            (
                 "channel_lost_total",
                 "counter",
                 "Requests whose connection closed before the response.",

@@ -61,7 +61,8 @@ impl Engine {
         now: Now,
     ) -> Refused {
         self.note_hit(merchant, limit, now);
-        Refused(Code::RateLimited, retry_ms)
+        let merchant = &self.state.merchants.at(merchant).merchant;
+        Refused(Code::RateLimited, merchant.retry_ms(retry_ms, now.wall_us / 1000))
     }
 
     /// Notes a rejected payment if a limit on amounts is the cause.

@@ -67,6 +67,8 @@ pub(super) struct Leader {
     pub(super) payer_usage: PayerUsage,
     /// What each merchant has used of its rate for creating links.
     pub(super) link_rates: BTreeMap<u32, Gcra>,
+    /// The same for cancelling unknown order IDs.
+    pub(super) tombstone_rates: BTreeMap<u32, Gcra>,
     pub(super) limit_hits: LimitHits,
     pub(super) unlogged: Unlogged,
     /// Sites whose drain this leader has proposed, a bit per number.

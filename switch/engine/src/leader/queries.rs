@@ -21,6 +21,7 @@ impl Engine {
                 && !self.awaits_capture(*sequence, now.wall_us)
         });
         open.is_some_and(|sequence| {
+            self.keep_polling(sequence, now);
             self.attach_watch(Owner::Order(sequence), (&query.origin, query.known_state), now, out)
         })
     }
@@ -112,6 +113,7 @@ impl Engine {
         }
         match found {
             Ok(sequence) => {
+                self.keep_polling(sequence, now);
                 if query.refresh {
                     self.ask_soon(sequence, now, out);
                 }

@@ -151,6 +151,11 @@ impl Engine {
             .zip(self.site.channels.iter_mut().map(|channel| std::mem::take(&mut channel.timeouts)))
     }
 
+    /// Paid offers that a poll reported before any callback, since the last call, by channel.
+    pub fn take_found_by_poll(&mut self) -> impl Iterator<Item = (u16, u64)> {
+        (1..).zip(self.site.channels.iter_mut().map(|it| std::mem::take(&mut it.found_by_poll)))
+    }
+
     /// The contract of a channel, or the fallback if the channel cannot be used here.
     pub(crate) fn contract(&self, number: u16) -> &ChannelConfig {
         self.channel(number).unwrap_or(&self.site.no_contract)

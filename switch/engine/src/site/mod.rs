@@ -126,6 +126,8 @@ pub(crate) struct Channel {
     pub(crate) ended: [u64; 3],
     /// Requests whose answer did not come in time.
     pub(crate) timeouts: u64,
+    /// Paid offers that a poll reported before any callback.
+    pub(crate) found_by_poll: u64,
     /// Payments that passed it over, by [`Passed::NAMES`].
     passed: [u64; Passed::NAMES.len()],
 }

@@ -263,7 +263,61 @@ fn new_payments_are_in_a_currency_that_exists() {
 }
 
 #[test]
-fn refunds_closes_and_reverses_share_a_rate_and_queries_have_their_own() {
+fn cancelling_open_payments_neither_needs_nor_uses_the_refund_rate() {
+    for refund_per_minute in [0, 1] {
+        let mut world = world(Limits { refund_per_minute, burst: 1, ..limits() });
+        world.paid("paid", 100);
+        for id in ["close", "reverse", "staff"] {
+            world.pass(SECOND);
+            let charge = world.charged(id, 100);
+            world.answer(&charge, ChannelStatus::Pending);
+            match id {
+                "close" => _ = world.close(id),
+                "reverse" => _ = world.reverse(id),
+                _ => world.act(id, crate::Action::Close).unwrap(),
+            }
+            world.settle();
+            let reversal = world.sent(crate::input::Operation::Reverse);
+            world.answer(&reversal, ChannelStatus::Reversed);
+            assert_eq!(world.view(id).state, OrderState::Closed);
+        }
+        world.crash_at(world.log.len());
+        let asked = world.reverse("paid");
+        let rejection = world.order_reply(asked).map(|it| it.code);
+        assert_eq!(rejection, (refund_per_minute == 0).then_some(Code::RateLimited));
+    }
+}
+
+#[test]
+fn every_rate_of_zero_asks_for_a_retry_in_a_minute() {
+    let mut world = World::new();
+    world.paid("a", 100);
+    world.put_merchant(Merchant { limits: Limits { burst: 1, ..Limits::default() }, ..merchant() });
+    world.settle();
+    for asked in [world.pay("b", 1), world.ask_order("a"), world.reverse("a")] {
+        let reply = world.order_reply(asked).unwrap();
+        assert_eq!((reply.code, reply.retry_after_ms), (Code::RateLimited, 60_000));
+    }
+}
+
+#[test]
+fn no_retry_delay_outlasts_a_temporary_limit() {
+    let paused = LimitsChange { pay_per_minute: Some(0), ..LimitsChange::default() };
+    let amounts = Amounts { daily_cap: Some(1), ..Amounts::default() };
+    let capped = LimitsChange { amounts, ..LimitsChange::default() };
+    for (change, first_ms) in [(paused, 60_000), (capped, 600_000)] {
+        let mut world = World::new();
+        world.change_limits(change, world.now.wall_us / 1000 + 600_000).unwrap();
+        assert_eq!(code(&mut world, "a", 2).1, first_ms);
+        world.pass(595 * SECOND);
+        assert_eq!(code(&mut world, "a", 2).1, 5_000);
+        world.pass(5 * SECOND);
+        assert_eq!(code(&mut world, "a", 2).0, Code::Ok);
+    }
+}
+
+#[test]
+fn refunds_and_queries_have_separate_rates() {
     let mut world =
         world(Limits { refund_per_minute: 60, query_per_minute: 60, burst: 1, ..limits() });
     world.paid("a", 100);

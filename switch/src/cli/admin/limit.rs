@@ -18,7 +18,7 @@ struct Limits {
     /// Queries per minute; 0 blocks all.
     #[arg(long, value_name = "N")]
     query_per_minute: Option<u32>,
-    /// Refunds, closes and reversals per minute; 0 blocks all.
+    /// Refunds, shares and reversals of paid payments per minute; 0 blocks all.
     #[arg(long, value_name = "N")]
     refund_per_minute: Option<u32>,
     /// Requests allowed in a burst before the rate limits apply.

@@ -150,6 +150,9 @@ impl<D: Disk> Worker<D> {
             for (channel, timeouts) in shard.engine.take_timeouts() {
                 self.shared.metrics.channel(channel).inspect(|it| it.timeouts.add(timeouts));
             }
+            for (channel, found) in shard.engine.take_found_by_poll() {
+                self.shared.metrics.channel(channel).inspect(|it| it.found_by_poll.add(found));
+            }
         }
         report.channel_loads.clear();
         report.channel_loads.extend(self.capacity.loads(now));

@@ -71,12 +71,9 @@ impl Engine {
         if !durable && !self.may_wait(owner) {
             return Err(TOO_MANY_ASK);
         }
-        if first {
-            self.take_refund_rate(merchant, now)?;
-        }
         let waits = self.attach(owner, waiter, input.origin.wait_us, again, now);
         if first && !settling {
-            self.start_cancel(sequence, CancelCause::Merchant, true, now, out);
+            self.start_cancel(sequence, CancelCause::Merchant, now, out);
         }
         if !waits {
             let body = self.order_body(sequence, Code::Ok, again);
@@ -101,7 +98,7 @@ impl Engine {
         self.goes_back(order, order.cancel) || order.state.is_final()
     }
 
-    /// Takes one operation of the rate that refunds, closes and reverses share.
+    /// Takes one operation of the rate that refunds and reversals of paid orders share.
     pub(super) fn take_refund_rate(&mut self, merchant: u32, now: Now) -> Result<(), Refused> {
         let entry = self.state.admission(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
@@ -114,12 +111,12 @@ impl Engine {
         Ok(())
     }
 
-    /// Proposes the cancel record of an order that is not final.
+    /// Proposes the cancel record of an order that is not final. No rate limits that: it happens
+    /// once for each admitted payment, and a rejection would let its payer be charged.
     pub(super) fn start_cancel(
         &mut self,
         sequence: u64,
         cause: CancelCause,
-        counted: bool,
         now: Now,
         out: &mut Outputs,
     ) {
@@ -149,7 +146,7 @@ impl Engine {
         let live = self.state.live_mut(sequence);
         live.cancelling = cause;
         live.reversing |= reversing;
-        let record = CancelStart { sequence, attempt, cause, reversing, counted };
+        let record = CancelStart { sequence, attempt, cause, reversing, counted: false };
         self.propose(now, &Record::CancelStart(record), out);
     }
 
@@ -279,7 +276,7 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let undecided = !order.state.is_final() && !self.goes_back(order, order.cancel_wish());
         if undecided && self.has_waiter(order.live.waiters, &[kind::CLOSE, kind::REVERSE]) {
-            self.start_cancel(sequence, CancelCause::Merchant, true, now, out);
+            self.start_cancel(sequence, CancelCause::Merchant, now, out);
         }
     }
 

@@ -22,6 +22,8 @@ use protocol::money::{Amount, Currency};
 const NUMBERS_MAX: usize = 65_536;
 /// Most numbers of one merchant, so that the others always have room.
 const OF_MERCHANT_MAX: u32 = 16_384;
+/// A payment may be in transit even while its merchant's rates are 0.
+const PER_MINUTE_MIN: u32 = 60;
 
 /// The target of a cancel that arrived under a pay's number before the pay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +102,7 @@ impl Asker {
 
 impl Tombstones {
     /// Checks that one more number may be shut. Proposals are not counted: the excess is bounded by
-    /// what the refund rates admit while a block is written.
+    /// what the merchants' rates admit while a block is written.
     fn judge_room(&self, merchant: u32, now: Now) -> Result<(), Refused> {
         let own = self.of_merchant.get(&merchant).copied().unwrap_or(0);
         let full = self.numbers.len() >= NUMBERS_MAX || own >= OF_MERCHANT_MAX;
@@ -230,7 +232,7 @@ impl Engine {
         {
             until_ms = end_ms;
         }
-        self.take_refund_rate(merchant, now)?;
+        self.take_tombstone_rate(merchant, now)?;
         let record = Shut { mch_id: cancel.origin.mch_id, out_trade_no, signed_ms, until_ms };
         self.propose(now, &Record::Shut(record), out);
         let new =
@@ -240,6 +242,20 @@ impl Engine {
         proposed.until_ms = proposed.until_ms.max(until_ms);
         proposed.records += 1;
         proposed.askers.push(Asker::of_cancel(cancel, false));
+        Ok(())
+    }
+
+    /// Unknown IDs have their own allowance, so that refunds cannot use it up. It is at least the
+    /// payment rate, because each payment may be overtaken by its cancellation.
+    fn take_tombstone_rate(&mut self, merchant: u32, now: Now) -> Result<(), Refused> {
+        let limits = self.state.merchants.at(merchant).merchant.limits_at(now.wall_us / 1000);
+        let (per_minute, name) = (limits.pay_per_minute.max(PER_MINUTE_MIN), "pay_per_minute")
+            .max((limits.refund_per_minute, "refund_per_minute"));
+        let rate = self.leader.tombstone_rates.entry(merchant).or_default();
+        if let Err(retry) = rate.check(now.wall_us, per_minute, limits.burst) {
+            return Err(self.rate_limited(merchant, name, retry, now));
+        }
+        rate.take(now.wall_us, per_minute, limits.burst);
         Ok(())
     }
 

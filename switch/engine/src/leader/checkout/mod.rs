@@ -222,15 +222,17 @@ impl Engine {
     }
 
     fn expire_early(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let order = &self.state.orders[sequence];
-        // Without a recorded offer, an expired payment is refunded. After a restore, an expiry
-        // would count as proof that the lost log had no failover.
-        if order.state == OrderState::WaitPayer
+        if self.may_expire_early(sequence) {
+            self.start_cancel(sequence, CancelCause::Expired, now, out);
+        }
+    }
+
+    /// Without a recorded offer, an expired payment is refunded. After a restore, an expiry would
+    /// count as proof that the lost log had no failover.
+    fn may_expire_early(&self, sequence: u64) -> bool {
+        self.state.orders[sequence].state == OrderState::WaitPayer
             && self.state.offers.contains_key(&sequence)
             && !self.state.ids.predates_restore(sequence)
-        {
-            self.start_cancel(sequence, CancelCause::Expired, false, now, out);
-        }
     }
 
     /// The response to a query for the merchant's profile.

@@ -1,23 +1,28 @@
 //! Bounds on open code payments, which anybody can start and leave unpaid.
 //!
-//! They count towards the daily cap, because each may still be paid. The *remainder* is what the cap
-//! would leave without them. None takes all that is free, and once they have blocked one of the
-//! merchant's own payments they share only half. Closing them instead would not help: a wallet may
-//! take minutes to confirm that.
+//! They count towards the daily cap until their wallets have closed them, because each may still be
+//! paid. An amount that a payer chose never takes all that is free, and a payment of the merchant's
+//! own displaces the scans that block it.
 
-use crate::Engine;
 use crate::input::{Now, PayInput};
 use crate::leader::Refused;
 use crate::order::{Order, PayFlags};
-use protocol::code::Code;
+use crate::routing::Wish;
+use crate::state::until_tomorrow_ms;
+use crate::{Engine, Outputs};
+use protocol::code::{Code, OrderState};
+use protocol::id::OutTradeNo;
 use protocol::money::Currency;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 
 /// Of one merchant. Each is queried until it ends, which counts towards the wallet's rate limits.
 const OPEN_MAX: usize = 512;
 const OPEN_OF_NETWORK_MAX: usize = OPEN_MAX / 2;
-const HALVED_US: u64 = 3_600_000_000;
+/// Long enough for a cashier to retry by hand.
+const RESERVED_US: u64 = 60_000_000;
+const DAY_MS: u64 = 86_400_000;
 const HELD_RETRY_MS: u32 = 2_000;
 
 /// One merchant's open code payments, including proposed ones.
@@ -25,22 +30,28 @@ const HELD_RETRY_MS: u32 = 2_000;
 pub(super) struct Scans {
     /// By order digest.
     open: BTreeMap<[u8; 16], Scan>,
-    halved_until_us: u64,
+    reservation: Option<Reservation>,
     /// That of the newest payment.
     last_network: Option<u128>,
 }
 
 #[derive(Clone, Copy)]
 struct Scan {
+    out_trade_no: OutTradeNo,
+    is_displaced: bool,
     amount: i64,
     currency: Currency,
     /// Unknown after a failover.
     network: Option<u128>,
 }
 
-/// A code payment takes at most four fifths of what is free, so that it leaves room for the next.
-fn amount_max(free: i64) -> i64 {
-    free - free / 5
+/// Keeps new scans from taking the room that was made for a payment, before its retry.
+#[derive(Clone, Copy)]
+struct Reservation {
+    currency: Currency,
+    /// What that payment leaves for scans. Once it is accepted, the cap implies this bound.
+    held_max: i64,
+    until_us: u64,
 }
 
 /// An IPv4 address, or an IPv6 /64.
@@ -52,8 +63,13 @@ fn network(address: [u8; 16]) -> Option<u128> {
 
 impl Scans {
     pub(super) fn insert(&mut self, order: &Order, address: [u8; 16]) {
-        let scan =
-            Scan { amount: order.amount, currency: order.currency, network: network(address) };
+        let scan = Scan {
+            out_trade_no: order.out_trade_no,
+            is_displaced: false,
+            amount: order.amount,
+            currency: order.currency,
+            network: network(address),
+        };
         self.open.insert(order.digest, scan);
         self.last_network = scan.network;
     }
@@ -74,14 +90,14 @@ impl Scans {
         self.open.len() >= OPEN_MAX || network(address).map_or(0, count) >= OPEN_OF_NETWORK_MAX
     }
 
-    /// What they may hold together.
-    fn share(&self, remainder: i64, now: Now) -> i64 {
-        if now.mono_us < self.halved_until_us { remainder / 2 } else { remainder }
+    fn takes_reserved(&self, pay: &PayInput<'_>, now: Now) -> bool {
+        let staying = || self.held(|it| it.currency == pay.currency && !it.is_displaced);
+        (self.reservation.filter(|it| it.currency == pay.currency && now.mono_us < it.until_us))
+            .is_some_and(|it| pay.amount.minor() > it.held_max - staying())
     }
 
-    fn held(&self, currency: Currency) -> i64 {
-        let open = self.open.values().filter(|it| it.currency == currency);
-        open.map(|it| it.amount).fold(0, i64::saturating_add)
+    fn held(&self, counts: impl Fn(&&Scan) -> bool) -> i64 {
+        self.open.values().filter(counts).map(|it| it.amount).fold(0, i64::saturating_add)
     }
 }
 
@@ -96,15 +112,24 @@ impl Engine {
         if self.scans(merchant).is_full_for(pay.client_ip) {
             return Err(Code::RateLimited);
         }
-        let Some((remainder, held)) = self.remainder(merchant, pay.currency, now) else {
+        let Some((free, remainder)) = self.room_under_cap(merchant, pay.currency, now) else {
             return Ok(());
         };
-        let share = self.scans(merchant).share(remainder, now);
-        match pay.amount.minor() {
-            amount if amount <= amount_max(share.saturating_sub(held)) => Ok(()),
-            amount if amount <= amount_max(share) => Err(Code::RateLimited),
-            _ => Err(Code::DailyCapExceeded),
+        match self.room_needed(merchant, pay, now) {
+            needed if needed > remainder => Err(Code::DailyCapExceeded),
+            needed if needed > free => Err(Code::RateLimited),
+            _ if self.scans(merchant).takes_reserved(pay, now) => Err(Code::RateLimited),
+            _ => Ok(()),
         }
+    }
+
+    /// An amount that the payer chose takes at most nine tenths of the room, rounded up.
+    fn room_needed(&self, merchant: u32, pay: &PayInput<'_>, now: Now) -> i64 {
+        let checkout = pay.origin.checkout.filter(|_| pay.flags.has(PayFlags::CODE));
+        let code = checkout.and_then(|it| self.valid_code(merchant, &it, now));
+        let (amount, is_chosen) =
+            (pay.amount.minor(), code.is_some_and(|it| it.terms.min < it.terms.max));
+        if is_chosen { amount.saturating_add((amount - 1) / 9) } else { amount }
     }
 
     /// Prepares an early retry if a payment exceeds the cap only because of open code payments.
@@ -114,37 +139,101 @@ impl Engine {
         (merchant, refused): (u32, Refused),
         pay: &PayInput<'_>,
         now: Now,
+        out: &mut Outputs,
     ) -> Refused {
         let is_capped = refused.0 == Code::DailyCapExceeded;
-        let capped = is_capped.then(|| self.remainder(merchant, pay.currency, now));
-        let Some((remainder, _)) = capped.flatten() else { return refused };
+        let capped = is_capped.then(|| self.room_under_cap(merchant, pay.currency, now));
+        let Some((free, remainder)) = capped.flatten() else { return refused };
         // A void link must have no effect.
         if let Some(checkout) = &pay.origin.checkout
-            && let Err(code) = self.check_validity(merchant, pay, checkout, now)
+            && let Err(code) = (self.check_terms(merchant, pay, checkout))
+                .and_then(|()| self.check_validity(merchant, pay, checkout, now))
         {
             return code.into();
         }
-        let (scans, amount) = (self.scans(merchant), pay.amount.minor());
-        let is_code = pay.flags.has(PayFlags::CODE);
-        let largest = if is_code { amount_max(scans.share(remainder, now)) } else { remainder };
-        if amount > largest {
+        // A new leader has yet to find all scans.
+        let knows_all = self.leader.untouched.is_empty();
+        if knows_all && self.room_needed(merchant, pay, now) > remainder {
             return refused;
         }
-        if !is_code && amount <= remainder / 2 {
-            scans.halved_until_us = now.mono_us + HALVED_US;
+        // No payer is interrupted for a payment that would be rejected anyway.
+        if knows_all
+            && !pay.flags.has(PayFlags::CODE)
+            && self.pay_rate(merchant, pay, now).is_ok()
+            && self.first_choice(merchant, &Wish::of(pay)).is_taken()
+        {
+            self.displace_scans(merchant, pay, (free, remainder), now, out);
         }
         Refused(if pay.origin.is_payer() { Code::RateLimited } else { refused.0 }, HELD_RETRY_MS)
     }
 
-    /// The remainder, and how much of it is held. `None`: there is no cap.
-    fn remainder(&mut self, merchant: u32, currency: Currency, now: Now) -> Option<(i64, i64)> {
+    /// Closes enough scans for a payment to fit, or none.
+    fn displace_scans(
+        &mut self,
+        merchant: u32,
+        pay: &PayInput<'_>,
+        (free, remainder): (i64, i64),
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let (amount, currency) = (pay.amount.minor(), pay.currency);
+        let all = self.closable_scans(merchant, currency, now);
+        // The others may take minutes to end.
+        let quick = Vec::from_iter(all.iter().copied().filter(|it| {
+            let channel = self.state.orders[*it].attempt.channel;
+            self.is_up(channel) && !self.offers_stand(channel)
+        }));
+        let enough = [&quick, &all].into_iter().find_map(|scans| {
+            let mut room = free;
+            let last = scans.iter().position(|it| {
+                room += self.state.orders[*it].amount;
+                room >= amount
+            })?;
+            Some(&scans[..=last])
+        });
+        let Some(enough) = enough else { return };
+        for &sequence in enough {
+            self.expire_early(sequence, now, out);
+            let digest = self.state.orders[sequence].digest;
+            self.scans(merchant).open.entry(digest).and_modify(|it| it.is_displaced = true);
+        }
+        let (held_max, until_us) = (remainder - amount, now.mono_us + RESERVED_US);
+        self.scans(merchant).reservation = Some(Reservation { currency, held_max, until_us });
+    }
+
+    /// The scans whose close frees some of today's cap, largest first. Those that are closing
+    /// already precede the others, so that a retry closes no more.
+    fn closable_scans(&self, merchant: u32, currency: Currency, now: Now) -> Vec<u64> {
+        let (orders, now_ms) = (&self.state.orders, now.wall_us / 1000);
+        let limits = self.state.merchants.at(merchant).merchant.limits_at(now_ms);
+        let tomorrow_ms = now_ms + u64::from(until_tomorrow_ms(now.wall_us, limits));
+        let is_closing =
+            |it: &Order| it.cancel_wish().is_cancel() && it.state != OrderState::Manual;
+        let scans = self.leader.payer_usage.scans.get(&merchant);
+        let mut found: Vec<_> = (scans.into_iter().flat_map(|it| &it.open))
+            .filter_map(|(digest, scan)| orders.find(digest, merchant, &scan.out_trade_no))
+            .filter(|it| orders[*it].currency == currency)
+            .filter(|it| orders[*it].created_ms + DAY_MS >= tomorrow_ms)
+            .filter(|it| is_closing(&orders[*it]) || self.may_expire_early(*it))
+            .collect();
+        found.sort_by_key(|it| (!is_closing(&orders[*it]), Reverse(orders[*it].amount), *it));
+        found
+    }
+
+    /// What is free, and the remainder: what would be free without scans. `None`: there is no cap.
+    fn room_under_cap(
+        &mut self,
+        merchant: u32,
+        currency: Currency,
+        now: Now,
+    ) -> Option<(i64, i64)> {
         let entry = self.state.admission(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
         let cap = Some(limits.bounds(currency).daily_cap).filter(|cap| *cap > 0)?;
         let used = entry.admitted.daily.used(now.wall_us, currency, limits);
-        let held = self.scans(merchant).held(currency);
+        let held = self.scans(merchant).held(|it| it.currency == currency);
         // `used` lacks those that began before midnight.
-        Some((cap - (used - held).max(0), held))
+        Some((cap - used, cap - (used - held).max(0)))
     }
 
     fn scans(&mut self, merchant: u32) -> &mut Scans {

@@ -96,7 +96,7 @@ impl Engine {
         let money = (pay.amount.minor(), pay.currency);
         self.judge_merchant(merchant, money, pay.second_signature, now)
             .inspect_err(|refused| self.note_amount_limit(merchant, refused.0, now))
-            .map_err(|refused| self.retry_after_scans((merchant, refused), pay, now))?;
+            .map_err(|refused| self.retry_after_scans((merchant, refused), pay, now, out))?;
         if let Some(checkout) = &pay.origin.checkout {
             self.check_terms(merchant, pay, checkout)?;
             self.check_link(merchant, pay, checkout, now)
@@ -151,6 +151,7 @@ impl Engine {
             out.replies.push(self.conflict(sequence, pay, now));
             return Ok(());
         }
+        self.keep_polling(sequence, now);
         if running && self.attach(owner, pay.origin.waiter, pay.origin.wait_us, true, now) {
             return Ok(());
         }
@@ -207,7 +208,9 @@ impl Engine {
         }
         let money = (amount, currency);
         if !entry.admitted.daily.fits(now.wall_us, money, bounds.daily_cap, limits) {
-            return Err(Refused(Code::DailyCapExceeded, until_tomorrow_ms(now.wall_us, limits)));
+            let wait_ms = until_tomorrow_ms(now.wall_us, limits);
+            let retry_ms = entry.merchant.retry_ms(wait_ms, now.wall_us / 1000);
+            return Err(Refused(Code::DailyCapExceeded, retry_ms));
         }
         Ok(())
     }

@@ -156,7 +156,7 @@ impl Engine {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         // A reversal comes before escalation: an attempt that can be reversed needs no operator.
         if let Some(undo) = self.undo(sequence, open, now).filter(|undo| undo.may_start) {
-            self.start_cancel(sequence, undo.cause, false, now, out);
+            self.start_cancel(sequence, undo.cause, now, out);
         } else if spent && !waits_for_payer || self.is_unknowable(sequence) {
             self.give_up(sequence, now, out);
         }

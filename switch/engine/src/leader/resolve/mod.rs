@@ -135,6 +135,8 @@ pub(crate) struct Case {
     bulk: bulk::Bulk,
     /// Until when polls are skipped while callbacks work.
     rests_until_us: u64,
+    /// Until when none is skipped, because a caller has asked for the order.
+    wanted_until_us: u64,
     /// Its payer has an offer, and still has time. Nothing is in doubt.
     is_unpaid: bool,
 }
@@ -274,6 +276,7 @@ impl Engine {
             queued: false,
             bulk: bulk::Bulk::default(),
             rests_until_us: 0,
+            wanted_until_us: 0,
             is_unpaid: false,
         });
         self.link_case(subject, case);

@@ -1,7 +1,7 @@
 //! When unpaid offers are polled (docs/internals/state-machine.md, C27).
 //!
 //! A case keeps the timer of its plan, and skips polls while callbacks work. So the plan applies
-//! again as soon as they fail, or a caller waits. Tested in `tests/rules/resolve/polls.rs`.
+//! again as soon as they fail, or a caller asks. Tested in `tests/rules/resolve/polls.rs`.
 
 use super::{Case, Subject};
 use crate::collections::NIL;
@@ -12,6 +12,8 @@ use protocol::channel::ChannelStatus;
 
 /// How long a callback proves anything.
 const PROOF_US: u64 = 1_800_000_000;
+/// How long a request shows that somebody waits for the order. Some shops ask once a minute.
+const WANTED_US: u64 = 120_000_000;
 const SCORE_MAX: i8 = 6;
 /// What a missing callback costs after one of the first polls, which may merely have overtaken it.
 const EARLY_MISS: i8 = 3;
@@ -74,7 +76,11 @@ impl Engine {
         if !self.is_unpaid_offer(order) || !is_paid || order.live.ending {
             return;
         }
-        let Some(open) = self.leader.resolver.cases.get(order.live.case) else { return };
+        let (case, account) = (order.live.case, self.account_of(order));
+        if let Some(channel) = self.live_channel(account.0) {
+            channel.found_by_poll += u64::from(operation != Operation::Charge);
+        }
+        let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let is_early = usize::from(open.step) <= self.contract(open.channel).payer_plan_us.len();
         let change = match operation {
             Operation::Charge => 1,
@@ -83,11 +89,19 @@ impl Engine {
             _ if is_early => -EARLY_MISS,
             _ => -2 * SCORE_MAX,
         };
-        let account = self.account_of(order);
         let record = self.leader.resolver.callbacks.entry(account).or_default();
         record.score = (record.score + change).clamp(-SCORE_MAX, SCORE_MAX);
         if change > 0 {
             record.last_us = now.mono_us;
+        }
+    }
+
+    /// Keeps an order on its plan for a while, because a caller would notice a lost callback.
+    pub(crate) fn keep_polling(&mut self, sequence: u64, now: Now) {
+        if let Some(open) =
+            self.leader.resolver.cases.get_mut(self.state.orders[sequence].live.case)
+        {
+            open.wanted_until_us = now.mono_us + WANTED_US;
         }
     }
 
@@ -98,7 +112,8 @@ impl Engine {
         let Some(order) = self.unpaid_offer(open).filter(|_| rests) else { return false };
         let record = self.leader.resolver.callbacks.get(&self.account_of(order));
         let work = record.is_some_and(|it| it.score > 0 && now.mono_us < it.last_us + PROOF_US);
-        if !work || order.live.waiters != NIL || order.expired(now.wall_us) {
+        let is_wanted = order.live.waiters != NIL || now.mono_us < open.wanted_until_us;
+        if !work || is_wanted || order.expired(now.wall_us) {
             return false;
         }
         let next_us = now.mono_us.saturating_add(self.pause(open, now));

@@ -356,7 +356,7 @@ impl Engine {
                 self.go_on(sequence, now, out);
             }
             Step::Resend => self.resend(sequence, now, out),
-            Step::Fence => self.start_cancel(sequence, CancelCause::GaveUp, false, now, out),
+            Step::Fence => self.start_cancel(sequence, CancelCause::GaveUp, now, out),
             Step::AskCharge => self.ask_charge(sequence, now),
             Step::Reopen => {
                 let to = match statement.class {

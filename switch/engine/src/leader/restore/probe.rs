@@ -249,7 +249,7 @@ impl Engine {
                 self.record_lost_refund(sequence, refund, now, out)
             }
             Verdict::Cancel(sequence) => {
-                self.start_cancel(sequence, CancelCause::Merchant, false, now, out);
+                self.start_cancel(sequence, CancelCause::Merchant, now, out);
                 return self.screen_again(probe.waiting, now, out);
             }
             Verdict::Orphan(sequence) => {

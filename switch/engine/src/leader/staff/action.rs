@@ -5,7 +5,7 @@
 
 use crate::input::{CaptureInput, Now, Origin, ShareInput, Waiter};
 use crate::leader::{Postponed, Refused};
-use crate::order::{CancelCause, FollowUpKind, Order};
+use crate::order::{CancelCause, FollowUpKind};
 use crate::record::{Record, RefundedBy, StaffRecord};
 use crate::text::WireReason;
 use crate::{Engine, GivenUpEvents, Ground, NotDone, Outputs, Rejection};
@@ -163,7 +163,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<Step, NotDone> {
-        let Order { state, merchant, .. } = self.state.orders[sequence];
+        let state = self.state.orders[sequence].state;
         if state == OrderState::Paid {
             return Err(Ground::AlreadyPaid.into());
         }
@@ -181,10 +181,9 @@ impl Engine {
         if self.may_hide_payment(sequence) {
             return Err(Ground::NotFinal.into());
         }
-        self.take_refund_rate(merchant, now)?;
         // It comes first, because a block can be split and lose its end.
         self.propose(now, &Record::Staff(pending.record(sequence)), out);
-        self.start_cancel(sequence, CancelCause::Merchant, true, now, out);
+        self.start_cancel(sequence, CancelCause::Merchant, now, out);
         Ok(Step::Wait)
     }
 

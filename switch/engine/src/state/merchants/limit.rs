@@ -10,6 +10,9 @@ use super::merchant::Limits;
 use crate::Level;
 use protocol::money::Currency;
 
+/// An operator may lift a rate of 0 at any time.
+const FORBIDDEN_RETRY_MS: u32 = 60_000;
+
 /// A rate limiter: the theoretical arrival time of the next operation, Unix
 /// nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,7 +44,7 @@ impl Gcra {
         per_minute: u32,
         burst: u32,
     ) -> Result<(), u32> {
-        let interval = interval_ns(per_minute).ok_or(u32::MAX)?;
+        let interval = interval_ns(per_minute).ok_or(FORBIDDEN_RETRY_MS)?;
         let ahead = self.tat_ns.saturating_sub(wall_us.saturating_mul(1000));
         let allowed = interval.saturating_mul(u64::from(burst.max(1)) - 1);
         // Further ahead than a spent burst: the clock went back, or the limits changed. Allow one
@@ -105,7 +108,7 @@ mod tests {
         assert_eq!(limiter.check(start, 60, 5), Err(1000));
         assert_eq!(limiter.check(start + 999_999, 60, 5), Err(1));
         assert_eq!(limiter.check(start + 1_000_000, 60, 5), Ok(()));
-        assert_eq!(limiter.check(start, 0, 5), Err(u32::MAX));
+        assert_eq!(limiter.check(start, 0, 5), Err(60_000));
     }
 
     #[test]

@@ -89,7 +89,7 @@ pub struct Limits {
     pub pay_per_minute: u32,
     /// Queries (and refund queries) per minute.
     pub query_per_minute: u32,
-    /// Refunds (and closes, reverses) per minute.
+    /// Refunds, shares and reversals of paid payments per minute.
     pub refund_per_minute: u32,
     /// Burst: how many operations may come at once before the rate bites.
     pub burst: u32,
@@ -309,6 +309,12 @@ impl Merchant {
     pub fn limits_at(&self, wall_ms: u64) -> &Limits {
         let temporary = self.temporary.iter().find(|temporary| wall_ms < temporary.until_ms);
         temporary.map_or(&self.limits, |temporary| &temporary.limits)
+    }
+
+    /// Shortens the wait that a limit asks for, if temporary limits end sooner.
+    pub(crate) fn retry_ms(&self, wait_ms: u32, wall_ms: u64) -> u32 {
+        let next = self.temporary.iter().find(|temporary| wall_ms < temporary.until_ms);
+        next.map_or(wait_ms, |it| (it.until_ms - wall_ms).min(wait_ms.into()) as u32)
     }
 
     /// Describes how the limits differ from `before`: the permanent limits for a permanent change,

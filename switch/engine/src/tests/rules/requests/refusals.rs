@@ -29,20 +29,19 @@ fn a_refused_close_or_reverse_tells_the_payments_state_and_number() {
 }
 
 #[test]
-fn a_close_above_the_rate_tells_the_payments_state_and_when_to_come_back() {
+fn a_reversal_above_the_rate_tells_the_payments_state_and_when_to_come_back() {
     let mut world = World::new();
     let limits = Limits { refund_per_minute: 1, burst: 1, ..limits() };
     world.put_merchant(Merchant { limits, ..merchant() });
     world.settle();
     for number in ["a", "b"] {
-        world.pay(number, 100);
-        world.settle();
+        world.paid(number, 100);
         world.pass(SECOND);
     }
-    world.close("a");
-    let asked = world.close("b");
+    world.reverse("a");
+    let asked = world.reverse("b");
     let reply = world.order_reply(asked).expect("refused");
-    assert_eq!((reply.code, reply.state), (Code::RateLimited, OrderState::Processing));
+    assert_eq!((reply.code, reply.state), (Code::RateLimited, OrderState::Paid));
     assert!(reply.transaction_id.is_some() && reply.retry_after_ms > 0);
 }
 

@@ -174,7 +174,7 @@ fn c10_a_signed_cancel_can_block_later_pays_for_ten_minutes() {
 fn c10_replays_of_a_blocking_cancel_take_no_rate_whatever_the_signers_clock() {
     for ahead_ms in [-200_000, 0, 200_000] {
         let mut world = World::new();
-        let limits = Limits { refund_per_minute: 1, burst: 1, ..limits() };
+        let limits = Limits { pay_per_minute: 1, refund_per_minute: 1, burst: 1, ..limits() };
         world.put_merchant(Merchant { limits, ..merchant() });
         world.settle();
         let signed_ms = moment(&world).saturating_add_signed(ahead_ms);
@@ -282,20 +282,26 @@ fn c10_invented_numbers_fill_no_memory() {
 }
 
 #[test]
-fn c10_cancels_of_unknown_numbers_use_the_refund_rate_also_behind_a_crash() {
-    let mut world = World::new();
-    let limits = Limits { refund_per_minute: 1, burst: 2, ..limits() };
-    world.put_merchant(Merchant { limits, ..merchant() });
-    world.settle();
-    for number in ["a", "b"] {
-        let asked = world.reverse(number);
+fn c10_cancels_of_unknown_ids_have_their_own_rate() {
+    for (pay_per_minute, refund_per_minute, wait_ms) in
+        [(120, 0, 500), (1, 600, 100), (0, 0, 1_000)]
+    {
+        let mut world = World::new();
+        world.paid("paid", 100);
+        let limits = Limits { pay_per_minute, refund_per_minute, burst: 2, ..limits() };
+        world.put_merchant(Merchant { limits, ..merchant() });
         world.settle();
-        assert_eq!(told(&mut world, asked), CLOSED);
-    }
-    for _ in 0..2 {
+        for id in ["a", "b"] {
+            let refund = world.refund("paid", id, 1);
+            assert_eq!(world.refund_reply(refund).is_none(), refund_per_minute > 0);
+            let asked = world.reverse(id);
+            world.settle();
+            assert_eq!(told(&mut world, asked), CLOSED);
+        }
         let asked = world.reverse("c");
-        assert_eq!(told(&mut world, asked).map(|told| told.0), Some(Code::RateLimited));
-        world.crash_at(world.log.len());
+        let reply = world.order_reply(asked).unwrap();
+        assert_eq!((reply.code, reply.retry_after_ms), (Code::RateLimited, wait_ms));
+        world.assert_follower_agrees();
     }
 }
 

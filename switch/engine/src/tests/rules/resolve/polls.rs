@@ -174,6 +174,37 @@ fn an_order_for_which_a_caller_waits_keeps_the_plan() {
 }
 
 #[test]
+fn an_order_keeps_the_plan_until_two_minutes_after_the_last_request_for_it() {
+    for (retries, every_s) in [(false, 2), (false, 60), (true, 2)] {
+        let mut it = Provider::of(wallet());
+        it.calls_back("paid");
+        let [asked, other] = ["a", "b"].map(|id| it.open(id));
+        while it.second <= 60 {
+            let request = if retries { it.world.pay("a", 100) } else { it.world.ask_order("a") };
+            assert_eq!(it.world.order_reply(request).unwrap().state, OrderState::WaitPayer);
+            it.run(every_s);
+        }
+        it.run(200);
+        assert_eq!(it.heard[&asked], [10, 40, 70, 100, 130, 160]);
+        assert_eq!(it.heard[&other], [15, 45]);
+    }
+}
+
+#[test]
+fn a_lost_callback_costs_a_polling_shop_one_interval_and_is_counted() {
+    let mut it = Provider::of(wallet());
+    it.calls_back("paid");
+    let charge = unpaid(&mut it.world, "a", 1_800);
+    it.run(50);
+    it.paid.insert(charge.operation.sequence);
+    assert_eq!(it.world.query("a").state, OrderState::WaitPayer);
+    it.run(30);
+    assert_eq!(it.world.query("a").state, OrderState::Paid);
+    it.world.answer(&charge, Success);
+    assert_eq!(Vec::from_iter(it.world.engine.take_found_by_poll()), [(1, 1)]);
+}
+
+#[test]
 fn a_new_leader_spreads_its_polls_and_they_stay_spread() {
     let mut it = Provider::with_unpaid(900);
     it.world.hand_over(false);

@@ -123,6 +123,24 @@ fn an_abandoned_try_stays_paid_or_closes_without_an_event() {
 }
 
 #[test]
+fn a_try_is_polled_by_the_plan_while_its_page_is_open() {
+    let mut world = shop_with(ChannelConfig { slow_poll_us: 300 * SECOND, ..orders(2) }, limits());
+    let charge = start(&mut world, "calls-back", 100, Some(LINK)).unwrap();
+    offer(&mut world, &charge, "calls-back");
+    world.answer(&charge, ChannelStatus::Success);
+    show(&mut world, "a", 100, LINK).unwrap();
+    for second in 0..80 {
+        ask(&mut world, kind::QUERY, "a", LINK);
+        world.pass(SECOND);
+        let status = if second < 50 { ChannelStatus::Pending } else { ChannelStatus::Success };
+        for poll in std::mem::take(&mut world.out.sends) {
+            world.answer(&poll, status);
+        }
+    }
+    assert_eq!(world.view("a").state, OrderState::Paid);
+}
+
+#[test]
 fn a_payer_can_touch_only_a_try_with_an_offer() {
     let mut world = shop();
     start(&mut world, "api", 100, None).unwrap();

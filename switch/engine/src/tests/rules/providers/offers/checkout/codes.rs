@@ -39,7 +39,7 @@ fn flood(world: &mut World, largest: i64) -> i64 {
 #[test]
 fn payers_can_use_the_whole_cap_and_no_more() {
     let mut world = capped(5_000);
-    for amount in [4_000, 800, 160, 32, 7, 1] {
+    for amount in [4_500, 450, 45, 5] {
         assert_eq!(show(&mut world, "over", amount + 1, CODE), Err(Code::DailyCapExceeded));
         let number = amount.to_string();
         show(&mut world, &number, amount, CODE).unwrap();
@@ -52,49 +52,130 @@ fn payers_can_use_the_whole_cap_and_no_more() {
 fn no_single_scan_stops_a_shop() {
     for amount in (250..=5_000).step_by(250) {
         let mut world = capped(5_000);
-        assert_eq!(show(&mut world, "unpaid", amount, CODE).is_ok(), amount <= 4_000);
-        show(&mut world, "next", 800, CODE).unwrap();
-        show(&mut world, "link", 200, LINK).unwrap();
+        assert_eq!(show(&mut world, "unpaid", amount, CODE).is_ok(), amount <= 4_500);
+        show(&mut world, "next", 450, CODE).unwrap();
+        show(&mut world, "link", 50, LINK).unwrap();
     }
 }
 
 #[test]
-fn scans_that_block_the_merchants_own_payment_get_half_for_an_hour() {
-    let mut world = capped(5_000);
-    show(&mut world, "large", 4_000, CODE).unwrap();
-    world.crash_at(world.log.len());
-    name_wallets(&mut world);
-    assert_eq!(start(&mut world, "api", 2_500, None).err(), Some(Code::DailyCapExceeded));
-    assert_eq!(show(&mut world, "more", 1, CODE), Err(Code::RateLimited));
-    world.jump(world.now.mono_us + 3_600 * SECOND);
-    show(&mut world, "later", 800, CODE).unwrap();
+fn a_fixed_amount_may_take_all_that_is_free() {
+    let mut world = capped(500);
+    set_code(&mut world, "min=500 max=500 created_ms=1 ends_ms=0");
+    show(&mut world, "a", 500, CODE).unwrap();
+    assert_eq!(show(&mut world, "b", 500, CODE), Err(Code::RateLimited));
+    assert_eq!(finish(&mut world, "a", ChannelStatus::Success), OrderState::Paid);
+    assert_eq!(show(&mut world, "b", 500, CODE), Err(Code::DailyCapExceeded));
+}
+
+fn is_closing(world: &mut World, id: &str) -> bool {
+    world.query(id).state == OrderState::Processing
+}
+
+/// Sends an API payment that the cap must reject.
+fn block_till(world: &mut World, amount: i64) {
+    assert_eq!(start(world, "till", amount, None).err(), Some(Code::DailyCapExceeded));
 }
 
 #[test]
-fn renewed_scans_cannot_keep_the_merchants_own_payment_out() {
+fn a_blocked_till_closes_a_scan_that_counts_until_its_wallet_responds() {
+    for (is_paid, fails_over) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut world = capped(5_000);
+        show(&mut world, "large", 3_800, CODE).unwrap();
+        if fails_over {
+            world.crash_at(world.log.len());
+            name_wallets(&mut world);
+        }
+        block_till(&mut world, 1_500);
+        assert!(is_closing(&mut world, "large"));
+        show(&mut world, "small", 12, CODE).unwrap();
+        block_till(&mut world, 1_500);
+        assert!(!is_closing(&mut world, "small"));
+        let status = if is_paid { ChannelStatus::Success } else { ChannelStatus::Reversed };
+        assert_eq!(finish(&mut world, "large", status) == OrderState::Paid, is_paid);
+        assert_eq!(start(&mut world, "till", 1_500, None).is_err(), is_paid);
+        world.assert_follower_agrees();
+    }
+}
+
+#[test]
+fn only_the_largest_closable_scans_are_closed_and_only_if_that_helps() {
+    for (amount, closed) in [(1_500, [0, 1, 0]), (1_501, [0, 1, 1]), (2_501, [0; 3])] {
+        let mut world = capped(5_000);
+        start(&mut world, "no-offer", 2_500, Some(CODE)).unwrap();
+        for (id, amount) in [("a", 300), ("b", 1_000), ("c", 700)] {
+            show(&mut world, id, amount, CODE).unwrap();
+        }
+        (0..3).for_each(|_| block_till(&mut world, amount));
+        assert_eq!(["a", "b", "c"].map(|id| u8::from(is_closing(&mut world, id))), closed);
+    }
+}
+
+#[test]
+fn a_scan_that_its_wallet_cannot_withdraw_is_the_last_choice() {
+    for (amount, closed) in [(2_000, [false, true]), (2_001, [true, false])] {
+        let standing = ChannelConfig { reversible: false, fence_on_cancel: false, ..orders(1) };
+        let mut world = world_with(vec![standing, orders(2)]);
+        let limits = Limits { daily_cap: 5_000, ..limits() };
+        world.put_merchant(Merchant { limits, ..merchant() });
+        name_wallets(&mut world);
+        set_code(&mut world, "min=1 max=9000 created_ms=1 ends_ms=0");
+        show(&mut world, "stands", 3_000, CODE).unwrap();
+        world.give(Input::ChannelUp { channel: 1, up: false });
+        show(&mut world, "closes", 1_000, CODE).unwrap();
+        world.give(Input::ChannelUp { channel: 1, up: true });
+        (0..3).for_each(|_| block_till(&mut world, amount));
+        assert_eq!(["stands", "closes"].map(|id| is_closing(&mut world, id)), closed);
+    }
+}
+
+#[test]
+fn yesterdays_scans_neither_count_nor_are_closed() {
+    let (mut world, day_us) = (capped(5_000), 86_400 * SECOND);
+    world.jump(world.now.mono_us + day_us - world.now.wall_us % day_us - SECOND);
+    show(&mut world, "old", 4_500, CODE).unwrap();
+    world.pass(2 * SECOND);
+    show(&mut world, "new", 3_800, CODE).unwrap();
+    block_till(&mut world, 1_500);
+    assert_eq!(["old", "new"].map(|id| is_closing(&mut world, id)), [false, true]);
+}
+
+#[test]
+fn neither_a_scan_nor_a_payment_without_a_channel_closes_a_scan() {
     let mut world = capped(5_000);
-    show(&mut world, "large", 4_000, CODE).unwrap();
-    assert_eq!(show(&mut world, "link", 2_500, LINK), Err(Code::RateLimited));
-    ask(&mut world, kind::CLOSE, "large", CODE);
-    assert_eq!(finish(&mut world, "large", ChannelStatus::Reversed), OrderState::Closed);
-    assert_eq!(flood(&mut world, 5_000), 2_500);
-    show(&mut world, "link", 2_500, LINK).unwrap();
+    show(&mut world, "large", 3_800, CODE).unwrap();
+    assert_eq!(show(&mut world, "next", 1_500, CODE), Err(Code::RateLimited));
+    (1..=2).for_each(|channel| world.give(Input::ChannelUp { channel, up: false }));
+    block_till(&mut world, 1_500);
+    assert!(!is_closing(&mut world, "large"));
+}
+
+#[test]
+fn new_scans_leave_room_for_the_retry_for_a_minute() {
+    for (pause_s, held) in [(0, 2_000), (60, 5_000)] {
+        let mut world = capped(5_000);
+        show(&mut world, "large", 4_000, CODE).unwrap();
+        assert_eq!(show(&mut world, "link", 3_000, LINK), Err(Code::RateLimited));
+        assert_eq!(finish(&mut world, "large", ChannelStatus::Reversed), OrderState::Closed);
+        world.pass(pause_s * SECOND);
+        assert_eq!(flood(&mut world, 5_000), held);
+        assert_eq!(show(&mut world, "link", 3_000, LINK).is_ok(), pause_s == 0);
+    }
 }
 
 #[test]
 fn only_a_payment_that_fits_once_the_scans_end_is_told_to_retry_soon() {
     let mut world = capped(5_000);
     show(&mut world, "unpaid", 4_000, CODE).unwrap();
-    let codes = [801, 4_000, 4_001].map(|it| show(&mut world, "next", it, CODE).unwrap_err());
+    let codes = [901, 4_500, 4_501].map(|it| show(&mut world, "next", it, CODE).unwrap_err());
     assert_eq!(codes, [Code::RateLimited, Code::RateLimited, Code::DailyCapExceeded]);
     for (amount, is_soon) in [(5_000, true), (5_001, false)] {
         let asked = world.pay("api", amount);
         let reply = world.order_reply(asked).unwrap();
         assert_eq!((reply.code, reply.retry_after_ms == 2_000), (Code::DailyCapExceeded, is_soon));
     }
-    ask(&mut world, kind::CLOSE, "unpaid", CODE);
     assert_eq!(finish(&mut world, "unpaid", ChannelStatus::Reversed), OrderState::Closed);
-    show(&mut world, "next", 4_000, CODE).unwrap();
+    start(&mut world, "api", 5_000, None).unwrap();
 }
 
 #[test]
