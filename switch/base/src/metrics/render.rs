@@ -424,7 +424,7 @@ impl Metrics {
 
     fn channel_links(&self, page: &mut Page<'_>) {
         type Field = fn(&ChannelMetrics) -> u64;
-        let fields: [(&str, &str, &str, Field); 20] = [
+        let fields: [(&str, &str, &str, Field); 21] = [
             (
                 "channel_load_percent",
                 "gauge",
