@@ -61,6 +61,7 @@ fn config() -> EngineConfig {
         fence_on_cancel: true,
         max_msg_life_us: 0,
         reply_timeout_us: 5_000_000,
+        reply_grace_us: 0,
         first_query_after_us: 1_000_000,
         query_plan_us: vec![1_000_000],
         payer_plan_us: vec![1_000_000],

@@ -49,6 +49,7 @@ fn config() -> EngineConfig {
             fence_on_cancel: true,
             max_msg_life_us: 60 * SECOND,
             reply_timeout_us: 5 * SECOND,
+            reply_grace_us: 0,
             first_query_after_us: SECOND,
             query_plan_us: vec![SECOND],
             payer_plan_us: vec![SECOND],

@@ -9,7 +9,6 @@ pub mod backups;
 pub mod bills;
 pub mod books;
 pub mod contact;
-pub mod failure_rates;
 mod histogram;
 pub mod reach;
 mod reading;
@@ -378,7 +377,7 @@ impl ChannelMetrics {
     /// Counts the outcome of a request.
     pub fn count(&self, evidence: &Evidence) {
         match evidence {
-            Evidence::NotSent => self.not_sent.add(1),
+            Evidence::NotSent | Evidence::NotSentYet(_) => self.not_sent.add(1),
             Evidence::Lost => self.lost.add(1),
             Evidence::RefundedTotal { .. } | Evidence::Throttled { by_provider: false } => {}
             _ => self.answered.add(1),

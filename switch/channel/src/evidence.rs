@@ -4,7 +4,7 @@ use super::{ServiceCall, ServiceReply};
 use protocol::channel::{ChannelStatus, kind};
 use protocol::message::Offer;
 use std::sync::Arc;
-use switch_contract::Evidence;
+use switch_contract::{Evidence, Obstacle};
 
 const KEYS_REJECTED: &str = "the provider rejects this site's keys: install the current ones and \
     send SIGHUP; the request is retried automatically";
@@ -39,7 +39,11 @@ impl ServiceReply {
 
     fn about_charge(&self, call: &ServiceCall<'_>) -> Option<Evidence> {
         if self.turned_away {
-            return Some(Evidence::NotSent);
+            return Some(if self.slow {
+                Obstacle::Busy.evidence(call.id)
+            } else {
+                Evidence::NotSent
+            });
         }
         if self.authorised {
             let Self { amount, currency, channel_ref, .. } = *self;

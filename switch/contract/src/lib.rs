@@ -12,6 +12,6 @@ mod rules;
 pub mod testing;
 
 pub use discount::Discount;
-pub use operation::{Evidence, Operation, OperationId, Phase};
+pub use operation::{Evidence, Obstacle, Operation, OperationId, Phase};
 pub use request::{ACCOUNT_MAX, CardRequest, Payer, Priority, Send, ServiceRequest};
 pub use rules::{CardRefunds, Contract, Rules};

@@ -169,14 +169,48 @@ pub enum Evidence {
     },
     /// Proof that not one byte was handed to the transport, in this process's life.
     NotSent,
+    /// The same proof about a charge, for a cause that may soon be gone.
+    NotSentYet(Obstacle),
     /// Something may have been sent and no answer will come on this path
     /// (connection lost, unparsable answer).
     Lost,
 }
 
+/// A momentary reason why a charge was not sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Its site had no lease.
+    Lease,
+    /// The provider has throttled it, or the link was full.
+    Busy,
+    /// There was no connection to the provider.
+    Connection,
+}
+
+impl Obstacle {
+    /// The evidence that it has kept a request from being sent.
+    pub fn evidence(self, id: OperationId) -> Evidence {
+        if id.operation == Operation::Charge {
+            Evidence::NotSentYet(self)
+        } else {
+            Evidence::NotSent
+        }
+    }
+}
+
 impl Evidence {
     /// The `detail` of a closed charge that had been paid, in the response to a query.
     pub const WAS_PAID: u16 = u16::MAX;
+    /// The `detail` of an inconclusive response to a charge, if the provider has failed. Without
+    /// it, the payer may merely be entering a password.
+    pub const PROVIDER_ERROR: u16 = u16::MAX - 1;
+    /// The `detail` of an inconclusive response to a query, if the provider has throttled it.
+    pub const THROTTLED: u16 = u16::MAX - 2;
+
+    /// Whether it proves that this copy of a request was never executed.
+    pub fn is_unsent(&self) -> bool {
+        matches!(self, Self::NotSent | Self::NotSentYet(_) | Self::Throttled { by_provider: false })
+    }
 
     /// The discount, if the provider reports it.
     pub fn discount(&self) -> Option<Discount> {

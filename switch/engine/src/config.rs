@@ -91,6 +91,8 @@ pub struct ChannelConfig {
     pub max_msg_life_us: u64,
     /// Time to wait for a reply, microseconds.
     pub reply_timeout_us: u64,
+    /// The last part of that time, in which a charge already counts as overdue, microseconds.
+    pub reply_grace_us: u64,
     /// First query after the time-out, microseconds.
     pub first_query_after_us: u64,
     /// Delays between queries, microseconds; the last repeats.
@@ -165,6 +167,11 @@ impl ChannelConfig {
     #[inline]
     pub fn cards(&self) -> Option<&CardConfig> {
         self.service.as_ref()?.cards.as_ref()
+    }
+
+    /// The time after which a charge without a response is overdue, microseconds.
+    pub fn overdue_us(&self) -> u64 {
+        self.reply_timeout_us - self.reply_grace_us
     }
 
     /// Whether a query follows each reversal.

@@ -1,7 +1,7 @@
 //! The engine's inputs. They are plain values: the runtime builds them from frames, channel replies
 //! and operator requests.
 
-pub use switch_contract::{Discount, Evidence, Operation, OperationId, Phase};
+pub use switch_contract::{Discount, Evidence, Obstacle, Operation, OperationId, Phase};
 
 use crate::order::PayFlags;
 use crate::text::{Note, WireReason};
@@ -498,15 +498,6 @@ pub enum Input<'a> {
         /// Channel number.
         channel: u16,
     },
-    /// Pauses or resumes one signer's new charges at a channel.
-    ChannelOpen {
-        /// Channel number.
-        channel: u16,
-        /// The signer whose charges are affected.
-        signer: ShortText,
-        /// `false` pauses: the channel becomes the last choice of its routes.
-        open: bool,
-    },
     /// Which accounts this site can sign for at a payment service.
     ChannelKeys {
         /// Channel number.
@@ -533,7 +524,7 @@ pub enum Input<'a> {
         /// Channel number.
         channel: u16,
         /// Its link's report.
-        health: Arc<crate::LinkHealth>,
+        health: crate::LinkHealth,
     },
     /// This site's routing table from now on.
     Routes(Arc<crate::routing::Routes>),
@@ -589,7 +580,6 @@ impl Input<'_> {
                 | Self::ChannelReached { .. }
                 | Self::ChannelHealth { .. }
                 | Self::Routes(_)
-                | Self::ChannelOpen { .. }
                 | Self::ChannelKeys { .. }
                 | Self::LinkLost { .. }
         )

@@ -212,11 +212,6 @@ impl Engine {
             }
             Input::ChannelHealth { channel, health } => self.set_health(channel, health, now),
             Input::Routes(routes) => self.site.routes = routes,
-            Input::ChannelOpen { channel, signer, open } => {
-                if let Some(channel) = self.live_channel(channel) {
-                    channel.signers.set_open(signer, open);
-                }
-            }
             Input::ChannelKeys { channel, verdicts } => {
                 if let Some(channel) = self.live_channel(channel) {
                     channel.signers.judge(verdicts);

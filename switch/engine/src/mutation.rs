@@ -53,6 +53,8 @@ pub enum Mutation {
     SharesTwice,
     /// A new share is checked only against the shares that have succeeded.
     OpenSharesDoNotCount,
+    /// A charge whose connection broke is retried like one that was not sent.
+    LostChargeIsRetried,
 }
 
 impl Engine {

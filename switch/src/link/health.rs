@@ -1,5 +1,6 @@
 //! The health of a payment service, whichever transport reaches it. Pure: time is an argument.
 
 pub(super) mod addresses;
-pub(super) mod gate;
-pub(super) mod reporter;
+
+/// How often a link checks its health for a change.
+pub(super) const REPORT_EVERY: std::time::Duration = std::time::Duration::from_millis(200);

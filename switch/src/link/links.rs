@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::channel::iso8583;
 use crate::clock;
 use crate::engine::Input;
-use crate::engine::input::Evidence;
+use crate::engine::input::Obstacle;
 use crate::engine::output::Send;
 use crate::link::iso8583::CardLink;
 use crate::link::native::Link;
@@ -138,8 +138,7 @@ impl Links {
         }
         gate.settle(&self.cluster_view, clock::mono_us(), |send, fate| match fate {
             Fate::Sent => self.send(send),
-            Fate::TooLate => self.was_handed_over(send, false),
-            Fate::Forgotten => {}
+            Fate::TooLate | Fate::Forgotten => self.report_unsent(send, Obstacle::Lease),
         });
     }
 
@@ -151,19 +150,16 @@ impl Links {
     /// Gives a request to its channel's link.
     fn send(&self, send: &Send) {
         let link = usize::from(send.channel).checked_sub(1).and_then(|at| self.links.get(at));
-        self.was_handed_over(send, link.is_some_and(|link| link.send(send)));
+        if !link.is_some_and(|link| link.send(send)) {
+            self.report_unsent(send, Obstacle::Connection);
+        } else if let Some(channel) = self.metrics.channel(send.channel) {
+            channel.sent.add(1);
+        }
     }
 
-    fn was_handed_over(&self, send: &Send, sent: bool) {
-        if let Some(channel) = self.metrics.channel(send.channel) {
-            if sent { channel.sent.add(1) } else { channel.not_sent.add(1) }
-        }
-        if !sent {
-            let item = Item::Input(Input::Evidence {
-                operation: send.operation,
-                evidence: Evidence::NotSent,
-            });
-            self.inbox.push(send.operation.shard, item);
-        }
+    fn report_unsent(&self, &Send { channel, operation, .. }: &Send, obstacle: Obstacle) {
+        self.metrics.channel(channel).inspect(|it| it.not_sent.add(1));
+        let input = Input::Evidence { operation, evidence: obstacle.evidence(operation) };
+        self.inbox.push(operation.shard, Item::Input(input));
     }
 }

@@ -95,6 +95,7 @@ impl ServiceLink {
             kek: Arc::clone(kek),
             connections: channel.connections,
             reply_timeout: Duration::from_millis(channel.reply_timeout_ms),
+            overdue: Duration::from_millis(channel.reply_timeout_ms - channel.reply_grace_ms),
             write_timeout,
             tls: tls::service_client(ca).map_err(|error| config(&error))?,
         };
@@ -235,7 +236,6 @@ impl ServiceLink {
                     inbox.push_for_all(Item::Input(input));
                 }
                 LinkEvent::Health(health) => {
-                    metrics.inspect(|it| it.failing.set(health.worst().into()));
                     let input = Input::ChannelHealth { channel: self.number, health };
                     inbox.push_for_all(Item::Input(input));
                 }
@@ -243,13 +243,6 @@ impl ServiceLink {
                     if let Some(metrics) = metrics {
                         metrics.clock_off.set(is.into());
                     }
-                }
-                LinkEvent::Open(signer, is) => {
-                    inbox.push_for_all(Item::Input(Input::ChannelOpen {
-                        channel: self.number,
-                        signer,
-                        open: is,
-                    }))
                 }
             }
             if let Some(metrics) = metrics {

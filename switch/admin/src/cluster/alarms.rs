@@ -127,7 +127,9 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
             raise(
                 Alarm::ChannelDown,
                 &labels,
-                &format_args!("{failing}% of recent requests failed"),
+                &format_args!(
+                    "{failing}% of recent charges failed or were slow; payments prefer other channels"
+                ),
             );
         }
     }

@@ -105,6 +105,7 @@ impl Config {
             fence_on_cancel: section.fence_on_cancel,
             max_msg_life_us: if life_us == 0 { 0 } else { life_us + own_us },
             reply_timeout_us: section.reply_timeout_ms * MS,
+            reply_grace_us: section.reply_grace_ms * MS,
             first_query_after_us: section.first_query_after_ms * MS,
             query_plan_us: section.query_plan_ms.iter().map(|delay| delay * MS).collect(),
             payer_plan_us: section.payer_plan_ms.iter().map(|delay| delay * MS).collect(),

@@ -450,6 +450,9 @@ pub struct ChannelSection {
     /// Time to wait for a reply.
     #[serde(default = "defaults::reply_timeout_ms")]
     pub reply_timeout_ms: u64,
+    /// The last part of a wallet's default timeout, in which a response is overdue but still used.
+    #[serde(skip)]
+    pub reply_grace_ms: u64,
     /// First query after the time-out.
     #[serde(default = "defaults::first_query_after_ms")]
     pub first_query_after_ms: u64,
@@ -490,9 +493,14 @@ impl<'de> Deserialize<'de> for ChannelSection {
         let cards = super::cards::take(&mut entry).map_err(D::Error::custom)?;
         let has_default_pool = is_service && !entry.contains_key("connections");
         super::services::complete(&mut entry).map_err(D::Error::custom)?;
-        Self::deserialize(toml::Value::Table(entry))
-            .map(|section| Self { cards, states_payer_plan, has_default_pool, ..section })
-            .map_err(|error| D::Error::custom(error.message()))
+        let states_timeout = entry.contains_key("reply_timeout_ms");
+        let mut section = Self::deserialize(toml::Value::Table(entry))
+            .map_err(|error| D::Error::custom(error.message()))?;
+        if !states_timeout && section.service().is_some_and(super::services::is_wallet) {
+            section.reply_grace_ms = super::services::WALLET_GRACE_MS;
+            section.reply_timeout_ms += section.reply_grace_ms;
+        }
+        Ok(Self { cards, states_payer_plan, has_default_pool, ..section })
     }
 }
 

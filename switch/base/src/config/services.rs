@@ -26,6 +26,13 @@ const SERVICE: [&str; 3] = ["product", "keys", "access"];
 /// The default `connections`: at least, and where the limit on open files allows it.
 const POOL: (u16, u16) = (256, 2_048);
 
+/// What a wallet adds to the default `reply_timeout_ms`. On a bad day it is slow for all payers.
+pub(super) const WALLET_GRACE_MS: u64 = 10_000;
+
+pub(super) fn is_wallet(product: &Product) -> bool {
+    product.service().and_then(|it| it.brand.as_ref()).is_some_and(|it| it.wallet.is_some())
+}
+
 /// Sizes the pools that the file leaves open. Together they get a quarter of the open files, so
 /// that storage and listeners keep the rest.
 pub(super) fn size_pools(channels: &mut [super::ChannelSection], open_files: u64) {

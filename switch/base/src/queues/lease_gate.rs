@@ -2,13 +2,14 @@
 //!
 //! On an overloaded machine a lease can lapse briefly although no other site leads. The engine's
 //! requests then wait here, in order, instead of failing payments. A request is sent when the lease
-//! returns, and discarded when the term ends (the next leader queries the channel first). It counts
+//! returns, and discarded when the term ends. It counts
 //! as not sent [`HOLD_US`] after the engine released it, wherever it waited, because the engine's
 //! conclusions from silence are timed from the release.
 
 use std::collections::VecDeque;
 
 use crate::config::HOLD_US;
+use crate::engine::input::Operation;
 use crate::engine::output::Send;
 use crate::queues::cluster_view::ClusterView;
 
@@ -43,7 +44,8 @@ impl LeaseGate {
     }
 
     /// Removes the requests that need not wait any longer, and calls `each` for those of the
-    /// current term. Requests of a shard keep their order.
+    /// current term and for all charges, which the next leader can send instead. Requests of a shard
+    /// keep their order.
     pub fn settle(
         &mut self,
         cluster_view: &ClusterView,
@@ -61,7 +63,7 @@ impl LeaseGate {
                 waits.push(shard);
                 return true;
             };
-            if fate != Fate::Forgotten {
+            if fate != Fate::Forgotten || send.operation.operation == Operation::Charge {
                 each(send, fate);
             }
             cluster_view.count_passed(shard);
@@ -88,7 +90,7 @@ mod tests {
     use protocol::money::{Amount, Currency};
 
     use super::*;
-    use crate::engine::input::{Operation, OperationId};
+    use crate::engine::input::OperationId;
 
     fn send(shard: u16, sequence: u64, since_us: u64) -> Send {
         let operation = OperationId {
@@ -145,7 +147,10 @@ mod tests {
         cluster_view.publish_leader(0, 6, 2);
         cluster_view.publish_leader(1, 7, 1);
         cluster_view.publish_lease(1, u64::MAX);
-        assert_eq!(settled(&mut gate, &cluster_view, HOLD_US), []);
+        assert_eq!(
+            settled(&mut gate, &cluster_view, HOLD_US),
+            [(0, Fate::Forgotten), (1, Fate::Forgotten)]
+        );
         assert_eq!(settled(&mut gate, &cluster_view, HOLD_US + 1), [(2, Fate::TooLate)]);
         assert!(gate.is_empty());
         // Time spent before the request reached the gate counts too.

@@ -38,6 +38,7 @@ use cancel::tombstones::ProposedTombstone;
 use checkout::PayerUsage;
 use limit_hits::LimitHits;
 use pay::agreements::Unlogged;
+use pay::retries::Retries;
 use protocol::code::Code;
 use protocol::id::MchId;
 use protocol::message::OrderRef;
@@ -60,8 +61,9 @@ pub(super) struct Leader {
     pub(super) untouched: Snapshot,
     /// The packed IDs of requests whose response a former leader will forward.
     pub(super) inherited: BTreeSet<u64>,
-    /// Payments whose offer was due at a former leader, unless the provider has responded since.
+    /// Payments whose offer is lost, or was due at a former leader and has not arrived.
     pub(super) interrupted: BTreeSet<u64>,
+    pub(super) retries: Retries,
     /// Authorisations that are not final, including proposed ones.
     pub(super) authorisations: BTreeSet<u64>,
     pub(super) payer_usage: PayerUsage,
@@ -141,7 +143,7 @@ impl Engine {
     pub(super) fn lead(&mut self, term: u64, now: Now, out: &mut Outputs) {
         debug_assert_eq!(self.state.orders.len(), self.state.orders.committed);
         self.state.clear_leader_fields(usize::MAX);
-        self.term = Some(term);
+        (self.term, self.site.last_term) = (Some(term), Some(term));
         // A leader asks about everything that is open.
         self.site.late_successes.clear();
         self.state.reset_admission();
@@ -177,6 +179,7 @@ impl Engine {
             channel.silent_us = None;
             channel.naming = false;
             channel.replies.clear();
+            channel.slow_replies.clear();
             channel.ready.clear();
         }
         self.forget_offers();
@@ -227,7 +230,12 @@ impl Engine {
             return Some(self.now.mono_us);
         }
         self.term?;
-        let replies = self.site.channels.iter().filter_map(|channel| channel.replies.front());
+        let replies = self
+            .site
+            .channels
+            .iter()
+            .flat_map(|it| [it.replies.front(), it.slow_replies.front()])
+            .flatten();
         // Where there is no room the next answer makes some.
         let ready =
             self.site.channels.iter().zip(&self.config.channels).filter_map(|(channel, config)| {
@@ -241,6 +249,7 @@ impl Engine {
             .into_iter()
             .flatten()
             .chain(self.probes_due())
+            .chain(self.leader.retries.next_due())
             .chain(replies.map(|(due, _)| due))
             .chain(ready)
             .min()
@@ -253,6 +262,7 @@ impl Engine {
         self.continue_takeover(now, out);
         self.waits_over(now, out);
         self.reply_timeouts(now, out);
+        self.send_due_retries(now, out);
         self.work_due(now, out);
         self.ask_again_due(now, out);
         self.deliver_due(now, out);

@@ -43,6 +43,7 @@ pub(crate) fn no_contract() -> ChannelConfig {
         fence_on_cancel: false,
         max_msg_life_us: 0,
         reply_timeout_us: 0,
+        reply_grace_us: 0,
         first_query_after_us: 0,
         query_plan_us: Vec::new(),
         payer_plan_us: Vec::new(),

@@ -124,7 +124,11 @@ impl Engine {
         }
     }
 
-    fn target<'a>(&self, channel: u16, account: impl Fn() -> Option<&'a str>) -> Option<Target> {
+    pub(super) fn target<'a>(
+        &self,
+        channel: u16,
+        account: impl Fn() -> Option<&'a str>,
+    ) -> Option<Target> {
         let has_keys =
             self.site.channels.get(usize::from(channel).checked_sub(1)?)?.signers.has_keys();
         Some((channel, if has_keys { crate::signer(account()?) } else { ShortText::EMPTY }))

@@ -6,6 +6,7 @@
 pub mod capacity;
 pub(crate) mod channels;
 pub(crate) mod demand;
+mod failure_rates;
 pub(crate) mod health;
 mod late_successes;
 pub mod routing;
@@ -15,7 +16,8 @@ pub(crate) mod signers;
 use crate::collections::{Budget, Fifo, Heap};
 use crate::config::{ChannelConfig, EngineConfig};
 use crate::input::OperationId;
-use crate::leader::resolve::Backlog;
+use crate::leader::pay::retries::RetryBudget;
+use crate::leader::resolve::{Backlog, FirstSend};
 use crate::output::Payer;
 use crate::{ChannelNames, Drains, Ended, Engine, RestoreWindow};
 use capacity::Capacity;
@@ -43,6 +45,9 @@ pub(crate) struct Site {
     pub(crate) late_successes: VecDeque<OperationId>,
     /// What has become final, for the bookkeeper; `None` in an engine that serves.
     pub(crate) ended: Option<Vec<Ended>>,
+    /// The term in which this engine last led, and its charges that committed too late to be sent.
+    pub(crate) last_term: Option<u64>,
+    pub(crate) unsent: Vec<FirstSend>,
     /// Responses about payments that do not exist here.
     pub(crate) unmatched: u64,
 }
@@ -75,6 +80,8 @@ impl Site {
             payers: HashMap::new(),
             late_successes: VecDeque::new(),
             ended: None,
+            last_term: None,
+            unsent: Vec::new(),
             unmatched: 0,
         }
     }
@@ -84,7 +91,7 @@ impl Site {
         for (channel, old) in self.channels.iter_mut().zip(&mut from.channels) {
             (channel.up, channel.reached) = (old.up, old.reached);
             channel.missed_us = old.missed_us;
-            channel.health = Arc::clone(&old.health);
+            channel.health = old.health;
             channel.signers.inherit(&mut old.signers);
         }
         self.demand = std::mem::take(&mut from.demand);
@@ -100,7 +107,7 @@ pub(crate) struct Channel {
     pub(crate) missed_us: u64,
     /// Its service answers, as far as its link can tell.
     pub(crate) reached: bool,
-    pub(crate) health: Arc<LinkHealth>,
+    pub(crate) health: LinkHealth,
     pub(crate) signers: Signers,
     /// Since when nothing comes back from it, monotonic microseconds.
     pub(crate) silent_us: Option<u64>,
@@ -116,6 +123,9 @@ pub(crate) struct Channel {
     pub(crate) later_attempts: u32,
     /// Time-outs of first sends.
     pub(crate) replies: Fifo<(u64, u8)>,
+    /// The ends of their grace periods.
+    pub(crate) slow_replies: Fifo<(u64, u8)>,
+    pub(crate) retry_budget: RetryBudget,
     /// Cases that want to ask, oldest doubt first.
     pub(crate) ready: Heap<(u32, u32)>,
     pub(crate) backlog: Backlog,

@@ -1,4 +1,4 @@
-//! Which accounts this site can sign for, and which of them need a pause.
+//! Which accounts this site can sign for.
 //!
 //! Each site has keys in its own files, so nothing here is replicated. A site that lacks keys which
 //! its shard needs starts nothing under that account, and lets another site lead. The same holds
@@ -51,8 +51,6 @@ pub fn signer(account: &str) -> ShortText {
 pub(crate) struct Signers {
     /// `None`: the channel needs no keys, or has not been tried.
     verdicts: Option<Arc<Verdicts>>,
-    /// Signers whose new charges go to another channel if possible.
-    paused: BTreeSet<ShortText>,
     /// A signer that the shard needs and the site [lacks](Self::lacks).
     missing: Option<ShortText>,
     /// The shard needs a signer that the service could not be asked about.
@@ -64,13 +62,6 @@ pub(crate) struct Signers {
 impl Signers {
     pub(crate) fn judge(&mut self, verdicts: Arc<Verdicts>) {
         (self.verdicts, self.look_us) = (Some(verdicts), Some(0));
-    }
-
-    pub(crate) fn set_open(&mut self, signer: ShortText, open: bool) {
-        match open {
-            true => self.paused.remove(&signer),
-            false => self.paused.insert(signer),
-        };
     }
 
     /// Takes over from a replaced engine, and checks again: the new state may need other accounts.
@@ -99,10 +90,6 @@ impl Signers {
 
     fn is_awaited(&self, account: &str) -> bool {
         self.verdicts.as_ref().is_some_and(|it| it.open.contains(&signer(account)))
-    }
-
-    pub(crate) fn is_paused(&self, account: &str) -> bool {
-        !self.paused.is_empty() && self.paused.contains(&signer(account))
     }
 
     pub(crate) fn has_all(&self) -> bool {

@@ -40,6 +40,7 @@ pub fn channel(number: u16) -> ChannelConfig {
         fence_on_cancel: true,
         max_msg_life_us: 60 * SECOND,
         reply_timeout_us: 5 * SECOND,
+        reply_grace_us: 0,
         first_query_after_us: SECOND,
         query_plan_us: vec![SECOND, 2 * SECOND, 4 * SECOND],
         payer_plan_us: vec![10 * SECOND, 30 * SECOND],

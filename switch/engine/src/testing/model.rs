@@ -153,6 +153,8 @@ impl Model {
         let short_patience = random.percent(30);
         let liar = rogue && random.percent(40);
         for channel in &mut channels {
+            channel.reply_grace_us = seed / 3 % 2 * 10 * SECOND;
+            channel.reply_timeout_us += channel.reply_grace_us;
             channel.reversible = random.percent(70);
             channel.queryable = random.percent(90) || !channel.reversible;
             channel.idempotent_pay = random.percent(60);
@@ -626,6 +628,12 @@ impl Model {
             6..=8 => {
                 let evidence = Evidence::NotSent;
                 return self.plan(1000, Happening::Reply(send.operation, evidence));
+            }
+            70..=84 if charge => {
+                use crate::input::Obstacle::{Busy, Connection, Lease};
+                let evidence = Evidence::NotSentYet([Busy, Connection, Lease][fate as usize % 3]);
+                let delay = self.delay();
+                return self.plan(delay, Happening::Reply(send.operation, evidence));
             }
             9..=11 => {
                 let evidence = Evidence::Lost;

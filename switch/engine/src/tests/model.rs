@@ -83,6 +83,7 @@ fn every_mutated_rule_is_caught() {
         Mutation::NewNumberOnRefundRetry,
         Mutation::CopyIsNew,
         Mutation::LeavesUnstored,
+        Mutation::LostChargeIsRetried,
     ] {
         must_be_caught(mutation);
     }

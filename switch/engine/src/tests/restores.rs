@@ -228,6 +228,7 @@ fn a_lost_order_that_was_paid_goes_back_when_it_is_sent_again() {
     world.evidence(charge.operation, crate::input::Evidence::Lost);
     world.sent(Operation::Reverse);
     let query = world.sent(Operation::Query);
+    assert_eq!(world.sent(Operation::Charge).operation.ordinal, 2);
     world.answer(&query, ChannelStatus::Success);
     assert_eq!(world.sent(Operation::Refund).request.amount.minor(), 100);
 }

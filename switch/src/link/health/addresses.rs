@@ -21,6 +21,8 @@ pub(in crate::link) struct Addresses {
     has_responded: bool,
     /// Consecutive failures of the current address.
     failures: u32,
+    /// Its consecutive responses that were overdue.
+    overdue: u32,
     /// Addresses that were given up since the last answer.
     given_up: usize,
     /// Rounds of probes that have failed since all addresses did.
@@ -36,6 +38,7 @@ impl Addresses {
             current: 0,
             has_responded: false,
             failures: 0,
+            overdue: 0,
             given_up: 0,
             failed_rounds: 0,
             left: None,
@@ -92,6 +95,19 @@ impl Addresses {
         }
     }
 
+    /// A slow address yields to a later one. It still works, so it never makes the provider down.
+    pub(in crate::link) fn timed(&mut self, at: usize, is_overdue: bool, now: Instant) {
+        if at != self.current || at + 1 == self.count {
+            return;
+        }
+        self.overdue = if is_overdue { self.overdue + 1 } else { 0 };
+        if self.overdue >= FAILURES_MAX {
+            let given_up = self.given_up;
+            self.give_up(now);
+            self.given_up = given_up;
+        }
+    }
+
     /// Leaves the current address for the next.
     pub(in crate::link) fn give_up(&mut self, now: Instant) {
         if self.current == 0 && !self.is_away() {
@@ -99,7 +115,7 @@ impl Addresses {
             self.left = Some((now, recent.map_or(STAY.0, |(_, stay)| (stay * 2).min(STAY.1))));
         }
         (self.current, self.failures) = ((self.current + 1) % self.count, 0);
-        self.has_responded = false;
+        (self.has_responded, self.overdue) = (false, 0);
         self.given_up = (self.given_up + 1).min(self.count);
     }
 }
@@ -141,6 +157,15 @@ mod tests {
         }
         addresses.worked(1);
         assert!(!addresses.is_down() && !addresses.is_away() && addresses.current() == 1);
+    }
+
+    #[test]
+    fn slow_addresses_yield_to_the_last_and_never_take_the_provider_down() {
+        let (now, mut addresses) = (Instant::now(), Addresses::new(2));
+        (0..100).for_each(|at| addresses.timed(0, at % FAILURES_MAX > 0, now));
+        assert_eq!(addresses.current(), 0);
+        (0..100).for_each(|_| addresses.timed(addresses.current(), true, now));
+        assert_eq!((addresses.current(), addresses.is_away()), (1, false));
     }
 
     #[test]

@@ -10,7 +10,6 @@
 
 use super::addresses::Addresses;
 use super::connection::Answer;
-use super::gate::{Gate, Sign};
 use super::grants;
 use super::meter::Meter;
 use super::pool::Pool;
@@ -23,11 +22,11 @@ use crate::channel::{
 use crate::clock;
 use crate::config::{Access, Proxy};
 use crate::engine::capacity::{LinkReport, Throttling};
-use crate::engine::input::{Evidence, Operation, OperationId};
+use crate::engine::input::{Evidence, Obstacle, Operation, OperationId};
 use crate::engine::output::{Priority, Send, ServiceRequest};
 use crate::engine::payer::PayerDetails;
 use crate::engine::{LinkHealth, Verdicts, signer};
-use crate::link::health::reporter::{REPORT_EVERY, Reporter};
+use crate::link::health::REPORT_EVERY;
 use crate::link::send_by::SendBy;
 use crate::metrics::service::{CALLBACK_REMARK, KeptRemark, ServiceState};
 use crate::secret::Kek;
@@ -35,12 +34,12 @@ use hyper::body::Bytes;
 use protocol::channel::{ChannelStatus, kind};
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 use tracing::{error, info, warn};
 
 /// A link's settings.
@@ -55,6 +54,8 @@ pub struct Settings {
     pub connections: u16,
     /// How long an answer is waited for.
     pub reply_timeout: Duration,
+    /// A response that takes longer counts against its address.
+    pub overdue: Duration,
     /// How long sent data may stay unacknowledged by the service.
     pub write_timeout: Duration,
     /// The TLS settings that authenticate the service.
@@ -75,12 +76,10 @@ pub enum LinkEvent {
     KeysRefused,
     /// Whether the service answers at all.
     Reached(bool),
-    /// How well requests are served.
-    Health(Arc<LinkHealth>),
+    /// Whether probes fail too.
+    Health(LinkHealth),
     /// How many charges the link or an account can take.
     Capacity(LinkReport),
-    /// Whether an account's gate is open, so that its new charges may go to this service first.
-    Open(ShortText, bool),
     /// Whether the service's answers fail verification only because of their timestamps.
     ClockOff(bool),
 }
@@ -191,12 +190,9 @@ pub(super) struct Link {
     pub(super) unknown_key: Notify,
     pub(super) addresses: RefCell<Addresses>,
     pub(super) address_moved: Notify,
-    health: RefCell<Reporter>,
+    is_down: Cell<bool>,
     meter: RefCell<Meter>,
     throttling: RefCell<Throttling>,
-    /// The gates of accounts with recent trouble.
-    gates: RefCell<BTreeMap<ShortText, Gate>>,
-    gate_moved: Notify,
     /// Stale answers since the last verified one.
     stale: Cell<u32>,
     callbacks: Semaphore,
@@ -228,9 +224,7 @@ impl Link {
             suspected: Notify::new(),
             unknown_key: Notify::new(),
             address_moved: Notify::new(),
-            health: RefCell::default(),
-            gates: RefCell::default(),
-            gate_moved: Notify::new(),
+            is_down: Cell::new(false),
             stale: Cell::new(0),
             callbacks: Semaphore::new(CALLBACKS_MAX),
         })
@@ -241,7 +235,6 @@ impl Link {
         tokio::task::spawn_local(Rc::clone(&self).keep_keys(replacements));
         tokio::task::spawn_local(Rc::clone(&self).watch_addresses());
         tokio::task::spawn_local(Rc::clone(&self).probe_when_idle());
-        tokio::task::spawn_local(Rc::clone(&self).tell_gates());
         tokio::task::spawn_local(Rc::clone(&self).watch_health());
         let link = Rc::clone(&self);
         tokio::task::spawn_local(async move { link.queue.sweep(|job| link.give_up(job)).await });
@@ -282,31 +275,9 @@ impl Link {
         Arc::clone(&self.service.borrow())
     }
 
-    /// Opens the gates that failures have closed.
-    pub(super) fn open_gates(&self) {
-        let now = Instant::now();
-        self.gates.borrow_mut().values_mut().for_each(|gate| gate.sees(Sign::Answered, now));
-        self.gate_moved.notify_one();
-    }
-
-    fn sees(&self, signer: ShortText, sign: Sign) {
-        let mut gates = self.gates.borrow_mut();
-        if sign != Sign::Answered || gates.contains_key(&signer) {
-            gates.entry(signer).or_default().sees(sign, Instant::now());
-            self.gate_moved.notify_one();
-        }
-    }
-
-    fn record(&self, job: &Job, signer: ShortText, failed: bool) {
-        // The only account's failures are the channel's.
-        let signer =
-            if self.proven.borrow().iter().eq([&signer]) { ShortText::EMPTY } else { signer };
-        self.health.borrow_mut().record(&job.send, signer, failed, clock::mono_us());
-    }
-
     pub(super) fn report_health(&self, is_down: bool) {
-        if let Some(health) = self.health.borrow_mut().change(is_down, clock::mono_us()) {
-            self.tell(LinkEvent::Health(health));
+        if self.is_down.replace(is_down) != is_down {
+            self.tell(LinkEvent::Health(LinkHealth { is_down, is_silent: false }));
         }
     }
 
@@ -320,30 +291,6 @@ impl Link {
             self.throttling.borrow_mut().forget_old(clock::mono_us());
             tokio::time::sleep(REPORT_EVERY).await;
             self.report_health(self.addresses.borrow().is_down());
-        }
-    }
-
-    /// Reports whenever a gate opens or closes.
-    async fn tell_gates(self: Rc<Self>) {
-        let mut told = BTreeSet::new();
-        loop {
-            let (now, mut closed, mut ends) = (Instant::now(), BTreeSet::new(), Vec::new());
-            self.gates.borrow_mut().retain(|signer, gate| {
-                if let Some(until) = gate.closed_until(now) {
-                    closed.insert(*signer);
-                    ends.push(until);
-                }
-                *gate != Gate::default()
-            });
-            for signer in closed.symmetric_difference(&told) {
-                self.tell(LinkEvent::Open(*signer, !closed.contains(signer)));
-            }
-            told = closed;
-            let moved = self.gate_moved.notified();
-            match ends.into_iter().min() {
-                None => moved.await,
-                Some(until) => drop(timeout_at(until, moved).await),
-            }
         }
     }
 
@@ -429,11 +376,11 @@ impl Link {
             }
         };
         self.meter_charge(job);
-        let evidence = match self.send(&request, job.until, line).await {
+        match self.send(&request, job.until, line).await {
             Sent::Answered(answer, at) => {
                 let status = answer.status;
                 let (reply, remark) = self.verify(adapter, job, answer, nonce).await?;
-                self.weigh(job, &reply, (status, at), signer);
+                let detail = self.weigh(job, &reply, (status, at), signer);
                 self.keep_remark(remark, &reply, &asked, status);
                 self.heed(&reply, &asked);
                 if let Some(total) = reply.refunded_total {
@@ -442,18 +389,15 @@ impl Link {
                         Evidence::RefundedTotal { charge_no: asked.request.charge_no, total };
                     self.tell(LinkEvent::Evidence(job.send.operation, total));
                 }
-                return Some(match job.is_throttled(&reply) {
+                Some(match job.is_throttled(&reply) {
                     true => Evidence::Throttled { by_provider: true },
-                    false => reply.evidence(&asked),
-                });
+                    false => ServiceReply { detail, ..reply }.evidence(&asked),
+                })
             }
-            Sent::Never => Some(Evidence::NotSent),
+            Sent::Never => Some(Obstacle::Connection.evidence(job.send.operation)),
             Sent::Lost => Some(Evidence::Lost),
             Sent::Silence => None,
-        };
-        self.sees(signer, Sign::Failed);
-        self.record(job, signer, true);
-        evidence
+        }
     }
 
     /// The evidence of a [`Call::SendAs`]. It does not affect the health of address or channel.
@@ -562,14 +506,15 @@ impl Link {
         }
     }
 
-    /// Counts an answer, of this status and address, for or against address, gate and keys.
+    /// Counts an answer, of this status and address, for or against address and keys. Returns the
+    /// `detail` for the engine, which keeps the health of the channel.
     fn weigh(
         &self,
         job: &Job,
         reply: &ServiceReply,
         (status, at): (u16, usize),
         signer: ShortText,
-    ) {
+    ) -> u16 {
         let doubts_keys = reply.keys_refused
             || matches!(reply.unverified, Some(Unverified::UnknownKey | Unverified::Forged));
         if doubts_keys {
@@ -581,13 +526,18 @@ impl Link {
         let has_erred = status >= 500 && reply.status != ChannelStatus::Declined;
         match has_erred || reply.failed && !is_our_fault {
             true => self.judge(at, Err(&format!("the request failed with HTTP status {status}"))),
+            false if job.since.elapsed() > self.settings.overdue => self.responded_late(at),
             false => self.judge(at, Ok(())),
         }
-        // Keys have their own verdicts, and another site would be throttled too.
-        self.record(job, signer, (has_erred || reply.failed) && !doubts_keys && !reply.slow);
-        match reply.slow {
-            true => self.report_throttling(job),
-            false => self.sees(signer, if reply.failed { Sign::Failed } else { Sign::Answered }),
+        if reply.slow {
+            self.report_throttling(job);
+        }
+        let has_failed = (has_erred || reply.failed) && !reply.slow;
+        match job.send.operation.operation {
+            _ if reply.status != ChannelStatus::Unavailable => reply.detail,
+            Operation::Charge if has_failed => Evidence::PROVIDER_ERROR,
+            Operation::Query if reply.slow => Evidence::THROTTLED,
+            _ => reply.detail,
         }
     }
 

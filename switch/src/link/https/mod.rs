@@ -24,7 +24,7 @@ mod reload;
 pub(crate) mod tests;
 mod transport;
 
-use super::health::{addresses, gate};
+use super::health::addresses;
 pub use client::Client;
 pub(crate) use connection::Answer;
 pub use http::{HttpLink, LinkEvent, Settings, start};

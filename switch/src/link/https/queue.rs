@@ -2,7 +2,7 @@
 
 use super::priority_queues::PriorityQueues;
 use crate::channel::ServiceReply;
-use crate::engine::input::{Evidence, Operation};
+use crate::engine::input::{Evidence, Obstacle, Operation};
 use crate::engine::output::{Priority, Send};
 use crate::link::send_by::SendBy;
 use protocol::channel::ChannelStatus;
@@ -53,7 +53,7 @@ impl Job {
     pub(super) fn too_late(&self) -> Evidence {
         match self.send.priority {
             Priority::Bulk => Evidence::Throttled { by_provider: false },
-            _ => Evidence::NotSent,
+            _ => Obstacle::Busy.evidence(self.send.operation),
         }
     }
 

@@ -352,6 +352,7 @@ impl World {
             access,
             connections,
             reply_timeout: Duration::from_secs(30),
+            overdue: Duration::from_secs(30),
             write_timeout: Duration::from_secs(3),
             tls: Arc::new(tls),
         };
@@ -417,7 +418,7 @@ fn a_request_that_met_a_closed_connection_takes_another_one() {
             world.ask(Operation::Query, ANSWERS_AND_CLOSES);
             let (_, evidence) = world.heard().await;
             // If it was written just as the connection closed, its outcome is unknown.
-            assert!(!matches!(evidence, Evidence::NotSent), "{evidence:?}");
+            assert!(!evidence.is_unsent(), "{evidence:?}");
         }
     });
 }
@@ -452,15 +453,13 @@ fn a_service_that_fails_is_told_to_be_away_and_found_again_without_a_payment() {
         let played = play().await;
         let mut world = World::new(&played, vec![played.access.clone()], 1).await;
         (0..5).for_each(|_| world.ask(Operation::Charge, ENDS));
-        let (mut reached, mut paused) = (Vec::new(), None);
-        while reached.len() < 2 || paused.is_none() {
-            match world.news.recv().await.unwrap() {
-                LinkEvent::Reached(is) => reached.push(is),
-                LinkEvent::Open(signer, false) => paused = Some(signer),
-                _ => {}
+        let mut reached = Vec::new();
+        while reached.len() < 2 {
+            if let LinkEvent::Reached(is) = world.news.recv().await.unwrap() {
+                reached.push(is);
             }
         }
-        assert_eq!((reached, paused.unwrap().as_str()), (vec![false, true], "1900000109"));
+        assert_eq!(reached, [false, true]);
     });
 }
 
@@ -479,12 +478,12 @@ fn a_redirect_is_not_followed() {
 }
 
 #[test]
-fn a_question_is_sent_behind_a_closed_gate() {
+fn a_query_is_sent_although_all_addresses_have_failed() {
     run(async {
         let played = play().await;
         let mut world = World::new(&played, vec![played.access.clone()], 1).await;
         (0..5).for_each(|_| world.ask(Operation::Charge, ENDS));
-        while !matches!(world.news.recv().await.unwrap(), LinkEvent::Open(_, false)) {}
+        while !matches!(world.news.recv().await.unwrap(), LinkEvent::Reached(false)) {}
         world.ask(Operation::Query, ANSWERS);
         let evidence = loop {
             if let (ANSWERS, evidence) = world.heard().await {
@@ -578,7 +577,7 @@ fn what_has_waited_too_long_costs_no_signature() {
         let played = play().await;
         let mut world = World::new(&played, vec![played.access.clone()], 1).await;
         world.ask(Operation::Charge, LATE);
-        assert!(matches!(world.heard().await, (LATE, Evidence::NotSent)));
+        assert!(matches!(world.heard().await, (LATE, Evidence::NotSentYet(_))));
         assert!(!LATE_WAS_SIGNED.load(Ordering::Relaxed));
     });
 }
@@ -591,7 +590,7 @@ fn a_request_is_given_up_at_its_deadline_while_no_connection_is_free() {
         for does in [WAITS, WAITS, LATE] {
             world.ask(Operation::Charge, does);
         }
-        assert!(matches!(world.heard().await, (LATE, Evidence::NotSent)));
+        assert!(matches!(world.heard().await, (LATE, Evidence::NotSentYet(_))));
         played.release.notify_one();
         assert!(matches!(world.heard().await, (WAITS, Evidence::Answered { .. })), "not timed out");
     });

@@ -15,8 +15,10 @@ use crate::engine::signer;
 use crate::link::send_by::SendBy;
 use crate::link::stream;
 use protocol::id::ShortText;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{info, warn};
 
@@ -97,8 +99,9 @@ impl Link {
             };
             let Some(open) = open.filter(|_| !until.has_passed()) else { break };
             let (open, _) = line.connection.insert((open, at));
-            let deadline = Instant::now() + self.settings.reply_timeout;
-            let (sent, why) = match timeout_at(deadline, open.exchange(request, until)).await {
+            let exchange =
+                self.await_response(open.exchange(request, until), at, &mut line.ways[at]);
+            let (sent, why) = match exchange.await {
                 Ok(Exchange::Answered(answer)) => {
                     // A gateway that has lost its servers would keep the connection.
                     if matches!(answer.status, 502..=504) {
@@ -127,6 +130,28 @@ impl Link {
             return sent;
         }
         Sent::Never
+    }
+
+    /// Waits until the timeout, but steers new requests elsewhere once the response is overdue.
+    async fn await_response(
+        &self,
+        exchange: impl Future<Output = Exchange>,
+        at: usize,
+        way: &mut Egress,
+    ) -> Result<Exchange, Elapsed> {
+        let (mut exchange, Settings { overdue, reply_timeout, .. }) =
+            (pin!(exchange), &self.settings);
+        let timely = timeout(*overdue, &mut exchange).await;
+        if overdue == reply_timeout {
+            return timely;
+        }
+        let is_overdue = timely.is_err();
+        self.change_addresses("slow responses", |it| it.timed(at, is_overdue, Instant::now()));
+        if !is_overdue {
+            return timely;
+        }
+        way.pass_over();
+        timeout(*reply_timeout - *overdue, exchange).await
     }
 
     /// As [`Self::send`], on a connection that presents the account's certificate and ends with
@@ -203,6 +228,12 @@ impl Link {
         }
     }
 
+    /// The address works. Leader placement is not told, because an idle site's probe would have
+    /// given up by now, and all sites must look alike while a provider is slow.
+    pub(super) fn responded_late(&self, at: usize) {
+        self.change_addresses("", |addresses| addresses.worked(at));
+    }
+
     /// Changes the addresses' health, and reports what follows from that.
     fn change_addresses(&self, why: &str, change: impl FnOnce(&mut Addresses)) {
         let mut addresses = self.addresses.borrow_mut();
@@ -241,9 +272,11 @@ impl Link {
                 continue;
             }
             for at in 0..if is_away { line.ways.len() } else { usize::from(may_return) } {
-                if self.answers_probe(at, round, &mut line).await {
+                let overdue = Instant::now() + self.settings.overdue;
+                if self.answers_probe(at, round, &mut line).await
+                    && (is_away || Instant::now() < overdue)
+                {
                     self.change_addresses("", |addresses| addresses.choose(at));
-                    self.open_gates();
                     break;
                 }
             }

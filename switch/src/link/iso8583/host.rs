@@ -12,9 +12,8 @@ use crate::egress::Egress;
 use crate::engine::LinkHealth;
 use crate::engine::input::{Evidence, Operation, OperationId};
 use crate::engine::output::Send;
+use crate::link::health::REPORT_EVERY;
 use crate::link::health::addresses::Addresses;
-use crate::link::health::gate::{Gate, Sign};
-use crate::link::health::reporter::{REPORT_EVERY, Reporter};
 use crate::link::send_by::SendBy;
 use crate::metrics::service::{KeptRemark, ServiceState};
 use protocol::channel::ChannelStatus;
@@ -102,10 +101,8 @@ pub(super) enum Event {
     Evidence(OperationId, Evidence),
     /// Whether a session is signed on.
     Up(bool),
-    /// Whether host and vault serve requests.
-    Healthy(bool),
-    /// Whether the vault is down, and how many requests fail.
-    Health(Arc<LinkHealth>),
+    /// Whether the vault is down, or the host silent.
+    Health(LinkHealth),
     /// A frame could not be decoded, or answers nothing.
     Dropped,
     /// The host has reversed or rejected something on its own.
@@ -140,8 +137,7 @@ pub(super) struct Link {
     network_messages: Cell<u64>,
     /// How many sites share the network trace numbers.
     sites: Cell<u32>,
-    gate: RefCell<Gate>,
-    pub(super) health: RefCell<Reporter>,
+    pub(super) is_silent: Cell<bool>,
     /// The warnings that were logged lately.
     warned: RefCell<BTreeSet<String>>,
 }
@@ -179,8 +175,7 @@ impl Link {
             tls: tls.into(),
             events,
             current: RefCell::default(),
-            gate: RefCell::default(),
-            health: RefCell::default(),
+            is_silent: Cell::new(false),
             warned: RefCell::default(),
         }
     }
@@ -286,7 +281,6 @@ impl Link {
             self.queue(job);
         }
         for send in self.outstanding.borrow_mut().lose(number) {
-            self.record(send, true);
             self.tell(Event::Evidence(send.operation, Evidence::Lost));
         }
     }
@@ -322,7 +316,6 @@ impl Link {
                 why
             }
             Err(Unprepared::Vault(why)) => {
-                self.sees(&send, Sign::Failed);
                 format!("the vault: {why}")
             }
             Err(Unprepared::Unfit(why)) => why,
@@ -362,12 +355,6 @@ impl Link {
             self.remark(send, &format!("{:04} with code {}", answer.mti, answer.code()));
         }
         self.watch_account(send, answer.code());
-        let failed = matches!(
-            evidence,
-            Evidence::Inconclusive { .. }
-                | Evidence::Answered { status: ChannelStatus::Unavailable, .. }
-        );
-        self.sees(send, if failed { Sign::Failed } else { Sign::Answered });
         self.tell(Event::Evidence(outstanding.answered(&key, Instant::now())?, evidence));
         Some(())
     }
@@ -406,15 +393,9 @@ impl Link {
     }
 
     async fn sweep(self: Rc<Self>) {
-        let mut was_healthy = true;
         for round in 1_u64.. {
             sleep(SWEEP).await;
-            let now = Instant::now();
-            self.outstanding.borrow_mut().sweep(now, |send| self.sees(send, Sign::Failed));
-            let is_healthy = self.gate.borrow().closed_until(now).is_none();
-            if std::mem::replace(&mut was_healthy, is_healthy) != is_healthy {
-                self.tell(Event::Healthy(is_healthy));
-            }
+            self.outstanding.borrow_mut().sweep(Instant::now());
             self.vault.sweep();
             if round.is_multiple_of(WARNINGS.0) {
                 self.warned.take();
@@ -432,23 +413,15 @@ impl Link {
     }
 
     async fn watch_health(self: Rc<Self>) {
+        let mut reported = LinkHealth::default();
         loop {
             sleep(REPORT_EVERY).await;
-            if let Some(health) =
-                self.health.borrow_mut().change(self.vault.is_down(), clock::mono_us())
-            {
+            let health =
+                LinkHealth { is_down: self.vault.is_down(), is_silent: self.is_silent.get() };
+            if std::mem::replace(&mut reported, health) != health {
                 self.tell(Event::Health(health));
             }
         }
-    }
-
-    fn record(&self, send: &Send, failed: bool) {
-        self.health.borrow_mut().record(send, ShortText::EMPTY, failed, clock::mono_us());
-    }
-
-    fn sees(&self, send: &Send, sign: Sign) {
-        self.record(send, sign == Sign::Failed);
-        self.gate.borrow_mut().sees(sign, Instant::now());
     }
 
     pub(super) fn tell(&self, event: Event) {

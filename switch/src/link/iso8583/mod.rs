@@ -196,13 +196,9 @@ impl CardLink {
                     inbox.push_for_all(Item::Input(Input::ChannelUp { channel, up }));
                     self.tried.notify_one();
                 }
-                Event::Healthy(reached) => {
-                    inbox.push_for_all(Item::Input(Input::ChannelReached { channel, reached }));
-                }
                 Event::Health(health) => {
                     has_vault = !health.is_down;
                     metrics.inspect(|it| it.up.set((self.up.get() && has_vault).into()));
-                    metrics.inspect(|it| it.failing.set(health.worst().into()));
                     inbox.push_for_all(Item::Input(Input::ChannelHealth { channel, health }));
                 }
                 Event::Objection => conflicts.add(1),

@@ -98,11 +98,11 @@ impl Outstanding {
         })
     }
 
-    /// Forgets old requests, and reports those that have timed out since the last call.
-    pub(super) fn sweep(&mut self, now: Instant, timed_out: impl Fn(&Send)) {
+    /// Forgets old requests, and stops awaiting those that have timed out.
+    pub(super) fn sweep(&mut self, now: Instant) {
         let overdue =
             self.requests.values_mut().filter(|it| now >= it.written + self.reply_timeout);
-        overdue.filter_map(|it| it.session.take().map(|_| &it.send)).for_each(timed_out);
+        overdue.for_each(|it| it.session = None);
         self.requests.retain(|_, request| now < request.written + self.memory);
         self.reversals.retain(|_, key| self.requests.contains_key(key));
     }

@@ -147,7 +147,7 @@ impl Session {
             }
             Some((_, Check::Report)) => {
                 self.link.warn("the acquirer responds neither to requests nor to an echo".into());
-                self.link.health.borrow_mut().is_silent = true;
+                self.link.is_silent.set(true);
                 return Ok(());
             }
             None => {}
@@ -252,7 +252,7 @@ impl Session {
         let pause = Duration::from_millis(self.link.acquirer.profile.echo_after_ms);
         (self.echoes, self.echo_due) = (0, Instant::now() + pause);
         self.check = None;
-        self.link.health.borrow_mut().is_silent = false;
+        self.link.is_silent.set(false);
     }
 
     fn deadline(&self) -> Instant {

@@ -103,8 +103,8 @@ impl Rig {
     }
 
     /// Skips events until the link reports this health.
-    async fn reports(&mut self, is_down: bool, worst: u8) {
-        let is_it = |event| matches!(event, Event::Health(it) if (it.is_down, it.worst()) == (is_down, worst));
+    async fn reports(&mut self, is_down: bool, is_silent: bool) {
+        let is_it = |event| matches!(event, Event::Health(it) if (it.is_down, it.is_silent) == (is_down, is_silent));
         soon(async { while !is_it(self.events.recv().await.unwrap()) {} }).await;
     }
 
@@ -295,7 +295,7 @@ fn an_answer_that_may_be_to_an_early_reversal_does_not_pass_for_a_later_one() {
             assert_eq!(all.answered(&key, at(seconds)).unwrap().phase, phase);
         }
         for (seconds, is_known) in [(139, true), (140, false)] {
-            all.sweep(at(seconds), |_| panic!("each has its response"));
+            all.sweep(at(seconds));
             assert_eq!(all.find(&key).is_some(), is_known);
         }
     }
@@ -419,12 +419,11 @@ async fn a_vault_that_responds_500_is_failing_and_down_once_its_probes_start_to_
         assert!(rig.vault_says(probe_status, "").await.starts_with("GET /health "));
         tokio::time::sleep(Duration::from_millis(300)).await;
     }
-    rig.reports(false, 90).await;
     rig.fail_at_vault(3).await;
     rig.vault_says(500, "").await;
-    rig.reports(true, 100).await;
+    rig.reports(true, false).await;
     rig.vault_says(404, "").await;
-    rig.reports(false, 90).await;
+    rig.reports(false, false).await;
 }
 
 #[tokio::test]
@@ -433,12 +432,11 @@ async fn a_vault_that_fails_only_its_probes_gets_purchases_again() {
     let _host = rig.sign_on(0, "00").await;
     rig.fail_at_vault(3).await;
     rig.vault_says(503, "").await;
-    rig.reports(true, 100).await;
+    rig.reports(true, false).await;
     for _ in 0..5 {
         rig.vault_says(503, "").await;
     }
-    // Three failures are too few for a failure rate.
-    rig.reports(false, 0).await;
+    rig.reports(false, false).await;
 }
 
 #[tokio::test]
@@ -447,9 +445,9 @@ async fn a_silent_session_is_reported_but_keeps_its_purchase() {
     let mut host = rig.sign_on(0, "00").await;
     let purchase = rig.purchase(&mut host, 1).await;
     let echo = host.read(800).await;
-    rig.reports(false, 100).await;
+    rig.reports(false, true).await;
     host.write(810, &echo, "00").await;
-    rig.reports(false, 0).await;
+    rig.reports(false, false).await;
     host.write(210, &purchase, "00").await;
     rig.hears(&["1 Success 0"]).await;
 }

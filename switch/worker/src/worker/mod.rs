@@ -667,7 +667,7 @@ impl<D: Disk> Worker<D> {
         self.set_away();
         self.publish_standing();
         let excluded = reach::Excluded { away: self.away, in_backoff: self.probes.in_backoff(now) };
-        self.reach.run(&mut self.shards, &self.shared, excluded, now);
+        self.reach.run(&mut self.shards, &self.capacity, &self.shared, excluded, now);
         self.adapt_replicas(now);
         // The shards share a disk, so a stall that one detects applies to all.
         let stalled = self.shards.iter().any(|shard| shard.replica.is_stalled());
@@ -765,7 +765,8 @@ impl<D: Disk> Worker<D> {
             }
             shard.due_us = shard.engine.next_due();
             if shard.due_us.is_some_and(|due| due <= now.mono_us) {
-                shard.engine.handle(Input::Tick, now, &mut shard.out).map_err(apply)?;
+                let tick = |it: &mut Shard| it.engine.handle(Input::Tick, now, &mut it.out);
+                shard.with_capacity(&mut self.capacity, tick).map_err(apply)?;
                 shard.due_us = shard.engine.next_due();
             }
         }

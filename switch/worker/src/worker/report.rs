@@ -154,6 +154,12 @@ impl<D: Disk> Worker<D> {
                 self.shared.metrics.channel(channel).inspect(|it| it.found_by_poll.add(found));
             }
         }
+        if let Some(first) = self.shards.first() {
+            let rates = self.capacity.age_failures(&first.engine, now);
+            rates
+                .zip(self.shared.metrics.channels())
+                .for_each(|(rate, it)| it.failing.set(rate.into()));
+        }
         report.channel_loads.clear();
         report.channel_loads.extend(self.capacity.loads(now));
         for (metrics, load) in self.shared.metrics.channels().iter().zip(&report.channel_loads) {

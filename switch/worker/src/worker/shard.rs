@@ -271,6 +271,7 @@ impl Shard {
                     let input = Input::Committed { index, term, block: &block };
                     let forgot = self.engine.level().forgets();
                     self.handle(input, now)?;
+                    self.note_applied(term);
                     self.newest.apply(index, &block, now);
                     if let Some(blocks) = &mut self.for_books
                         && let Some(chain) = self.replica.chain_at(index)
@@ -291,6 +292,7 @@ impl Shard {
                         )));
                     };
                     engine.inherit(&mut self.engine);
+                    self.handover.expected.skipped_blocks();
                     // Publishes the merchants, as applying their records would have done.
                     self.out.merchants.extend(engine.merchants().cloned());
                     old = Some(std::mem::replace(&mut self.engine, engine));

@@ -348,7 +348,7 @@ fn a_charge_that_has_failed_needs_a_reversal_and_one_that_is_refused_needs_none(
     let refused = |status, body| evidence(kind::CHARGE, false, &Recorded::signed(status, body));
     let heard = refused(403, r#"{"code":"NOT_ENOUGH"}"#);
     assert!(matches!(heard, Evidence::Answered { status: ChannelStatus::Declined, .. }));
-    assert!(matches!(refused(429, r#"{"code":"RATELIMIT_EXCEEDED"}"#), Evidence::NotSent));
+    assert!(matches!(refused(429, r#"{"code":"RATELIMIT_EXCEEDED"}"#), Evidence::NotSentYet(_)));
 }
 
 #[test]

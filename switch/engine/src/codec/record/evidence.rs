@@ -24,7 +24,9 @@ type Charge = (ChannelNo, i64, Currency, ShortText);
 pub fn write_evidence(b: &mut Vec<u8>, evidence: &Evidence) {
     match *evidence {
         Evidence::Lost | Evidence::Stuck { .. } => b.push(LOST),
-        Evidence::NotSent | Evidence::Throttled { by_provider: false } => b.push(NOT_SENT),
+        Evidence::NotSent
+        | Evidence::NotSentYet(_)
+        | Evidence::Throttled { by_provider: false } => b.push(NOT_SENT),
         Evidence::Answered {
             status,
             detail,

@@ -139,7 +139,9 @@ impl Engine {
         let reversible = self.channel(order.attempt.channel).is_some_and(|c| c.reversible);
         // No reversal is needed for an attempt that is only proposed (the cancel stops its send),
         // for one without an offer (it ends with its answer), or if a proposed cancel reverses it.
-        let ends = order.live.starting || self.lacks_offer(sequence);
+        let ends = order.live.starting
+            || self.leader.retries.is_waiting(sequence)
+            || self.lacks_offer(sequence);
         let is_first = order.live.cancelling == CancelCause::None;
         let reversing = open && reversible && !ends && is_first;
         let attempt = order.attempt.ordinal;

@@ -72,14 +72,13 @@ impl Engine {
     }
 
     /// Keeps the payer details of a committed payment, if a channel may need them. Followers keep
-    /// them only for a later attempt.
+    /// them for a later attempt, or for a charge that the leader fails to send.
     pub(crate) fn remember_payer(&mut self, begin: &Begin<'_>, merchant: u32) {
         let unlogged = self.take_unlogged(begin.sequence);
         if unlogged.is_none() && self.omits_token(begin) {
             return;
         }
-        let may_continue =
-            || self.site.ended.is_none() && self.contract(begin.channel).rules.may_fail_over;
+        let may_continue = || self.site.ended.is_none() && self.cards(begin.channel).is_none();
         if let Some(ForService { account, client_ip, .. }) = begin.service
             && (self.term.is_some() || may_continue())
             && (!account.is_empty() || self.may_tell_payer(merchant))

@@ -1,5 +1,6 @@
 //! The leader's next step once an attempt or its outcome is committed: send, fail over or end.
 
+use crate::input::Obstacle;
 use crate::leader::{Owner, Statement};
 use crate::order::{AttemptState, Class, FollowUpKind};
 use crate::payer::token_of;
@@ -14,7 +15,6 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let (number, ordinal) = (order.attempt.channel, order.attempt.ordinal);
         let unwanted = order.cancel_wish().is_cancel() || order.expired(now.wall_us);
-        let timeout = self.channel(number).map_or(0, |channel| channel.reply_timeout_us);
         let up = self.is_up(number);
         let is_lost = self.may_have_been_paid(sequence);
         if unwanted || !up || is_lost {
@@ -26,12 +26,30 @@ impl Engine {
             let statement = Statement::plain(Class::NotSent, Reason::NotSent);
             return self.conclude(sequence, AttemptState::Void, &statement, now, out);
         }
+        let is_repeat = ordinal == 2
+            && self.state.orders.attempt(sequence, 1).is_some_and(|it| it.channel == number);
+        if let Some(channel) = self.live_channel(number).filter(|_| !is_repeat) {
+            channel.retry_budget.earn();
+        }
+        if self.leader.lacks_lease && self.plan_retry(sequence, Obstacle::Lease, now) {
+            return;
+        }
         if !self.mutated(Mutation::SendBeforeCommitted) {
             self.send_charge(sequence, out);
         }
+        self.await_reply(sequence, now);
+    }
+
+    /// Starts the timer of a charge that has just been sent. Returns when it is overdue.
+    #[inline]
+    pub(super) fn await_reply(&mut self, sequence: u64, now: Now) -> u64 {
+        let attempt = &self.state.orders[sequence].attempt;
+        let (number, ordinal) = (attempt.channel, attempt.ordinal);
+        let overdue_us = now.mono_us + self.contract(number).overdue_us();
         if let Some(channel) = self.live_channel(number) {
-            channel.replies.push(now.mono_us + timeout, (sequence, ordinal));
+            channel.replies.push(overdue_us, (sequence, ordinal));
         }
+        overdue_us
     }
 
     /// The leader's steps after an outcome of the newest attempt.
@@ -65,6 +83,9 @@ impl Engine {
             self.advance(sequence, now, out);
         }
         self.cancel_if_asked(sequence, now, out);
+        if !self.leader.interrupted.is_empty() {
+            self.leader.interrupted.remove(&sequence);
+        }
     }
 
     /// An order between attempts, or cancelled with money standing: the next

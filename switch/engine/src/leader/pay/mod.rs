@@ -12,6 +12,7 @@ mod authorise;
 mod cards;
 mod conflict;
 pub(crate) mod offers;
+pub(crate) mod retries;
 
 use super::{BUSY_RETRY_MS, Owner, Refused, TOO_MANY_ASK};
 use crate::capacity::FULL_RETRY_MS;
@@ -117,6 +118,7 @@ impl Engine {
     /// The channel for a new payment.
     fn first_channel(&mut self, merchant: u32, pay: &PayInput<'_>) -> Result<u16, NotTaken> {
         let mut choice = self.first_choice(merchant, &Wish::of(pay));
+        self.admit_trial(&mut choice, merchant, &pay.digest);
         self.skip_full_channels(&mut choice, merchant, pay);
         self.take_choice(&choice, merchant, &pay.digest).ok_or_else(|| match choice.refusal() {
             (code, _) if choice.lacks_capacity() => Refused(code, FULL_RETRY_MS).into(),

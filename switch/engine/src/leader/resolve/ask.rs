@@ -1,6 +1,6 @@
 //! Due cases queue at their channel, and send their next operation when it has room and budget.
 
-use super::{REFUSALS_MAX, Subject};
+use super::{FirstCopy, REFUSALS_MAX, Subject};
 use crate::config::ChannelConfig;
 use crate::input::{Now, Operation};
 use crate::order::{AttemptState, CancelCause};
@@ -59,7 +59,8 @@ impl Engine {
             // Silence is followed up by the plan from its start.
             (open.step, open.plan_us) = (0, now.mono_us);
         }
-        if open.plan_us <= now.mono_us && (owed || !self.skip_poll(case, now)) {
+        let is_due = open.plan_us <= now.mono_us && (owed || !self.skip_poll(case, now));
+        if is_due && !self.back_off(case, owed, now) {
             self.queue(case, now);
         } else {
             self.schedule_next(case, now);
@@ -159,7 +160,10 @@ impl Engine {
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         let (again, phase) = (open.sent, open.quiet.send(operation, life_us, now));
         match operation {
-            Operation::Charge => open.resend = false,
+            Operation::Charge => {
+                (open.resend, open.first_copy) = (false, FirstCopy::MaybeSent);
+                open.left_us = now.mono_us + timeout;
+            }
             Operation::Refund => {
                 // The refusal of an earlier request says nothing about this one.
                 (open.resend, open.sent, open.refusal) = (false, true, None);
@@ -182,6 +186,7 @@ impl Engine {
             Operation::QueryRefund => {}
         }
         (open.asked, open.asked_us, open.is_inherited) = (Some(operation), now.mono_us, false);
+        open.backoff.request_is_sent();
         if open.unheard_us == 0 && operation != Operation::Reverse {
             open.unheard_us = now.mono_us;
         }
@@ -242,8 +247,11 @@ impl Engine {
                 Some(Operation::Reverse)
             }
             AttemptState::Started | AttemptState::Unknown | AttemptState::Awaiting => {
-                let may_resend = channel.idempotent_pay && !self.may_have_been_paid(sequence);
-                if may_resend && wanted && (open.resend || !channel.queryable) {
+                let may_resend = channel.idempotent_pay
+                    && !order.live.in_flight
+                    && !self.may_have_been_paid(sequence);
+                let resends = may_resend && (open.resend || !channel.queryable);
+                if wanted && (resends || open.first_copy == FirstCopy::Unsent) {
                     return Some(Operation::Charge);
                 }
                 channel.queryable.then_some(Operation::Query)

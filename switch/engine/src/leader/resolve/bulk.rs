@@ -268,7 +268,7 @@ impl Engine {
     /// that an order which is always throttled blocks no other.
     fn wait_again(&mut self, case: u32, due_us: u64, now: Now) {
         let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
-        let pause_us = 2 * self.contract(channel).reply_timeout_us;
+        let pause_us = 2 * self.contract(channel).overdue_us();
         // A late response may have queued it while its request was in flight.
         self.leave_backlog(case);
         let Some((open, backlog)) = self.with_backlog(case) else { return };

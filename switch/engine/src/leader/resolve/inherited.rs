@@ -5,10 +5,13 @@
 
 use super::Subject;
 use crate::collections::NIL;
-use crate::input::{Evidence, Now, Operation, OperationId, Phase};
+use crate::input::{Evidence, Now, Obstacle, Operation, OperationId, Phase};
 use crate::order::{AttemptState, FollowUp};
 use crate::{Engine, Outputs};
 use protocol::code::RefundState;
+
+/// How long the proof that a charge was not sent is offered to a successor.
+const PROOF_US: u64 = 5_000_000;
 
 /// The only copy of a charge or follow-up, which has no response yet.
 #[derive(Clone, Copy, Debug)]
@@ -23,21 +26,65 @@ pub struct FirstSend {
     pub is_sent: bool,
 }
 
+/// What a leader knows about the charge of an attempt in doubt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FirstCopy {
+    MaybeSent,
+    /// This leader found the attempt STARTED, and has sent no copy.
+    WithPredecessor,
+    /// The predecessor has proved that it sent none either.
+    Unsent,
+}
+
 impl Engine {
     /// The requests that a successor should wait for.
     pub fn first_sends(&self, now: Now) -> Vec<FirstSend> {
         let charges = (1..).zip(&self.site.channels).flat_map(|(channel, live)| {
+            let grace_us = self.contract(channel).reply_grace_us;
+            let timely = live.replies.iter().filter(|&(due_us, it)| self.is_timed_by(due_us, it));
+            let all = timely
+                .map(move |(due_us, it)| (due_us + grace_us, it))
+                .chain(live.slow_replies.iter());
             let is_open = |&(_, (sequence, ordinal)): &(u64, (u64, u8))| {
                 self.waits_for_reply(sequence, ordinal)
                     && self.state.orders[sequence].live.case == NIL
             };
-            live.replies.iter().filter(is_open).map(move |(due_us, (sequence, ordinal))| {
+            all.filter(is_open).map(move |(due_us, (sequence, ordinal))| {
                 let operation = self.first_send_id(sequence, Operation::Charge, ordinal);
                 FirstSend { operation, channel, due_us, is_sent: true }
             })
         });
+        let unsent =
+            self.leader.retries.waiting().map(|sequence| self.unsent_charge(sequence, now));
         let cases = self.leader.resolver.cases.indexes();
-        charges.chain(cases.filter_map(|case| self.first_follow_up(case, now))).collect()
+        charges
+            .chain(unsent)
+            .chain(cases.filter_map(|case| self.first_follow_up(case, now)))
+            .collect()
+    }
+
+    fn unsent_charge(&self, sequence: u64, now: Now) -> FirstSend {
+        let attempt = &self.state.orders[sequence].attempt;
+        let operation = self.first_send_id(sequence, Operation::Charge, attempt.ordinal);
+        FirstSend {
+            operation,
+            channel: attempt.channel,
+            due_us: now.mono_us + PROOF_US,
+            is_sent: false,
+        }
+    }
+
+    /// An attempt that this site proposed has committed after its term, which so never sent it.
+    #[cold]
+    pub(crate) fn note_unsent(&mut self, sequence: u64, now: Now) {
+        if !self.may_have_been_paid(sequence) {
+            self.site.unsent.push(self.unsent_charge(sequence, now));
+        }
+    }
+
+    /// The charges of this site's last term that have committed since its end and the last call.
+    pub fn take_unsent(&mut self) -> Vec<FirstSend> {
+        std::mem::take(&mut self.site.unsent)
     }
 
     fn first_follow_up(&self, case: u32, now: Now) -> Option<FirstSend> {
@@ -57,7 +104,12 @@ impl Engine {
         Some(FirstSend { operation, channel, due_us, is_sent: open.sent })
     }
 
-    fn first_send_id(&self, sequence: u64, operation: Operation, ordinal: u8) -> OperationId {
+    pub(crate) fn first_send_id(
+        &self,
+        sequence: u64,
+        operation: Operation,
+        ordinal: u8,
+    ) -> OperationId {
         OperationId { shard: self.config.shard, sequence, operation, ordinal, phase: Phase::Open }
     }
 
@@ -78,6 +130,14 @@ impl Engine {
             }),
             _ => self.follow_up_of(id).is_some_and(|it| it.state == RefundState::Processing),
         }
+    }
+
+    /// Whether a leader could still use the proof that this charge was not sent.
+    pub fn is_charge_in_doubt(&self, id: OperationId) -> bool {
+        let attempt = self.state.orders.committed(id.sequence).map(|order| &order.attempt);
+        id.operation == Operation::Charge
+            && attempt
+                .is_some_and(|it| (it.ordinal, it.state) == (id.ordinal, AttemptState::Unknown))
     }
 
     /// Call it just before [`crate::Input::Lead`]. Each of these requests must later get an
@@ -141,7 +201,11 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
+        let is_unsent = evidence.is_unsent();
         if !self.take_inherited(id) {
+            if is_unsent && is_only_copy && id.operation == Operation::Charge {
+                self.send_after_late_proof(id, now, out);
+            }
             return;
         }
         let case = self.follow_up_of(id).map_or(NIL, |it| it.live.case);
@@ -154,16 +218,31 @@ impl Engine {
             let Some(open) = open.filter(|open| open.is_inherited) else { return };
             open.repeated = !is_only_copy;
         }
-        let is_unsent =
-            matches!(evidence, Evidence::NotSent | Evidence::Throttled { by_provider: false });
         let evidence = match is_unsent {
-            true if is_only_copy => &Evidence::NotSent,
+            // The cause does not travel. If it lasts, this site will meet it too.
+            true if is_only_copy => &Obstacle::Lease.evidence(id),
             true => &Evidence::Lost,
             false => evidence,
         };
         self.evidence(id, evidence, now, out);
         if is_unsent && is_only_copy {
             self.start_now(case, now, out);
+        }
+    }
+
+    /// A predecessor that had stalled reports only after its charges are in doubt here.
+    fn send_after_late_proof(&mut self, id: OperationId, now: Now, out: &mut Outputs) {
+        let Some(order) = self.state.orders.committed(id.sequence) else { return };
+        let (case, attempt) = (order.live.case, order.attempt);
+        let may_send = attempt.ordinal == id.ordinal
+            && matches!(attempt.state, AttemptState::Started | AttemptState::Unknown)
+            && self.may_send_unsent(id.sequence, now);
+        if let Some(open) = self.leader.resolver.cases.get_mut(case)
+            && may_send
+            && open.first_copy == FirstCopy::WithPredecessor
+        {
+            open.first_copy = FirstCopy::Unsent;
+            self.ask(case, false, now, out);
         }
     }
 }

@@ -20,6 +20,7 @@ mod quiet;
 mod repeats;
 mod silence;
 mod spacing;
+mod throttled;
 
 pub(crate) use backlog::Backlog;
 pub use inherited::FirstSend;
@@ -33,6 +34,7 @@ use crate::input::{Evidence, Now, Operation, OperationId, Phase};
 use crate::order::AttemptState;
 use crate::record::Record;
 use crate::{Engine, Outputs};
+use inherited::FirstCopy;
 use protocol::channel::ChannelStatus;
 use protocol::code::{OrderState, Reason, RefundState};
 use protocol::id::ShortText;
@@ -133,6 +135,8 @@ pub(crate) struct Case {
     /// It waits in its channel's `ready` queue, or in a lane of its backlog.
     queued: bool,
     bulk: bulk::Bulk,
+    backoff: throttled::Backoff,
+    first_copy: FirstCopy,
     /// Until when polls are skipped while callbacks work.
     rests_until_us: u64,
     /// Until when none is skipped, because a caller has asked for the order.
@@ -154,6 +158,8 @@ pub(crate) struct Resolver {
     /// When a follow-up last succeeded.
     succeeded_us: BTreeMap<missing::Endpoint, u64>,
     callbacks: BTreeMap<crate::Target, polls::Callbacks>,
+    /// When the provider last throttled a query about a charge in doubt.
+    throttled_us: BTreeMap<crate::Target, u64>,
     /// The cases that are merely unpaid.
     pub(crate) unpaid: u64,
 }
@@ -275,6 +281,8 @@ impl Engine {
             alarmed: false,
             queued: false,
             bulk: bulk::Bulk::default(),
+            backoff: throttled::Backoff::default(),
+            first_copy: FirstCopy::MaybeSent,
             rests_until_us: 0,
             wanted_until_us: 0,
             is_unpaid: false,
@@ -325,7 +333,7 @@ impl Engine {
             open.heard_us = open.heard_us.max(std::mem::take(&mut open.unheard_us));
         }
         if open.asked == Some(operation) {
-            if !answered {
+            if !answered && !open.backoff.excuses_silence() {
                 open.silent_us = open.asked_us;
             }
             open.end_request();
@@ -687,7 +695,13 @@ impl Engine {
         match self.inherit_charge(sequence) {
             true => {}
             false if lacks_offer => self.hear_nothing(sequence, now, out),
-            false => self.doubt(sequence, now.mono_us, now, out),
+            false => {
+                self.doubt(sequence, now.mono_us, now, out);
+                let case = self.state.orders[sequence].live.case;
+                if let Some(open) = self.leader.resolver.cases.get_mut(case) {
+                    open.first_copy = FirstCopy::WithPredecessor;
+                }
+            }
         }
     }
 }

@@ -59,7 +59,7 @@ impl Engine {
         }
     }
 
-    fn account_of(&self, order: &Order) -> Target {
+    pub(super) fn account_of(&self, order: &Order) -> Target {
         (order.attempt.channel, signer(self.state.accounts.text(order.attempt.account)))
     }
 

@@ -1,11 +1,11 @@
 //! Requests that get no answer: reply time-outs, lost links, channels that are away and return.
 
 use super::{Case, Recovery, Subject};
+use crate::collections::NIL;
 use crate::leader::{Asked, Statement};
 use crate::order::Class;
 use crate::{Engine, LinkHealth, Mutation, Now, Outputs};
 use protocol::code::Reason;
-use std::sync::Arc;
 
 /// A channel that gave no answer for this long was away.
 pub(super) const AWAY_US: u64 = 10_000_000;
@@ -14,15 +14,45 @@ impl Engine {
     /// First sends whose answer is overdue.
     pub(crate) fn reply_timeouts(&mut self, now: Now, out: &mut Outputs) {
         for at in 0..self.site.channels.len() {
-            let first_query = self.config.channels[at].first_query_after_us;
-            while let Some((sequence, ordinal)) =
-                self.site.channels[at].replies.pop_due(now.mono_us)
+            while let Some((due_us, charge)) = self.site.channels[at].replies.front()
+                && due_us <= now.mono_us
             {
-                self.site.channels[at].timeouts +=
-                    u64::from(self.waits_for_reply(sequence, ordinal));
-                self.silence(sequence, ordinal, now.mono_us + first_query, now, out);
+                self.site.channels[at].replies.pop();
+                if self.is_timed_by(due_us, charge) {
+                    self.overdue(at, charge, now, out);
+                }
+            }
+            while let Some(charge) = self.site.channels[at].slow_replies.pop_due(now.mono_us) {
+                self.time_out(at, charge, now, out);
             }
         }
+    }
+
+    /// Counts a silent charge against its channel. During a grace period it stays in flight.
+    fn overdue(
+        &mut self,
+        at: usize,
+        charge @ (sequence, _): (u64, u8),
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        self.rate_charge(sequence, true);
+        let channel = &self.config.channels[at];
+        if channel.reply_grace_us == 0 {
+            return self.time_out(at, charge, now, out);
+        }
+        self.site.channels[at].slow_replies.push(now.mono_us + channel.reply_grace_us, charge);
+        self.state.live_mut(sequence).is_slow = true;
+        // A query can find a barcode's result, but never an offer.
+        if !self.state.orders[sequence].live.ending && !self.lacks_offer(sequence) {
+            self.doubt(sequence, now.mono_us + channel.first_query_after_us, now, out);
+        }
+    }
+
+    fn time_out(&mut self, at: usize, (sequence, ordinal): (u64, u8), now: Now, out: &mut Outputs) {
+        self.site.channels[at].timeouts += u64::from(self.waits_for_reply(sequence, ordinal));
+        let query_us = now.mono_us + self.config.channels[at].first_query_after_us;
+        self.silence(sequence, ordinal, query_us, now, out);
     }
 
     /// The first send of an attempt stays without answer.
@@ -30,6 +60,7 @@ impl Engine {
         if !self.waits_for_reply(sequence, ordinal) {
             return;
         }
+        let was_slow = self.state.orders[sequence].live.is_slow;
         self.set_charge_in_flight(sequence, false);
         let order = &self.state.orders[sequence];
         let (channel, ending, case) = (order.attempt.channel, order.live.ending, order.live.case);
@@ -42,7 +73,9 @@ impl Engine {
         if self.mutated(Mutation::TimeoutIsDecline) || self.lacks_offer(sequence) {
             return self.hear_nothing(sequence, now, out);
         }
-        self.doubt(sequence, due_us, now, out);
+        if !was_slow || case == NIL {
+            self.doubt(sequence, due_us, now, out);
+        }
     }
 
     /// The first send of an attempt has no answer, and that decides.
@@ -51,7 +84,13 @@ impl Engine {
         self.decide(sequence, Asked::Charge, &silent, now, out);
     }
 
-    pub(super) fn waits_for_reply(&self, sequence: u64, ordinal: u8) -> bool {
+    /// Whether an entry of a channel's `replies` is that of an outstanding send.
+    #[inline]
+    pub(super) fn is_timed_by(&self, due_us: u64, (sequence, ordinal): (u64, u8)) -> bool {
+        self.waits_for_reply(sequence, ordinal) && !self.leader.retries.supersedes(sequence, due_us)
+    }
+
+    pub(crate) fn waits_for_reply(&self, sequence: u64, ordinal: u8) -> bool {
         let order = self.state.orders.committed(sequence);
         order.is_some_and(|order| order.live.in_flight && order.attempt.ordinal == ordinal)
     }
@@ -59,8 +98,8 @@ impl Engine {
     /// Removes answered sends from the front of the time-out queues.
     pub(crate) fn trim_replies(&mut self) {
         for at in 0..self.site.channels.len() {
-            while let Some((_, (sequence, ordinal))) = self.site.channels[at].replies.front()
-                && !self.waits_for_reply(sequence, ordinal)
+            while let Some((due_us, charge)) = self.site.channels[at].replies.front()
+                && !self.is_timed_by(due_us, charge)
             {
                 self.site.channels[at].replies.pop();
             }
@@ -74,10 +113,12 @@ impl Engine {
         }
         self.channel_is_silent(number, now);
         let at = usize::from(number).wrapping_sub(1);
-        while let Some((_, (sequence, ordinal))) =
+        while let Some((due_us, (sequence, ordinal))) =
             self.site.channels.get_mut(at).and_then(|channel| channel.replies.pop())
         {
-            self.silence(sequence, ordinal, now.mono_us, now, out);
+            if self.is_timed_by(due_us, (sequence, ordinal)) {
+                self.silence(sequence, ordinal, now.mono_us, now, out);
+            }
         }
         for case in self.cases_of(number, |open| open.asked.is_some() && !open.is_inherited) {
             if let Some(open) = self.leader.resolver.cases.get_mut(case) {
@@ -127,7 +168,7 @@ impl Engine {
     }
 
     /// A card link stays up while its vault is down.
-    pub(crate) fn set_health(&mut self, number: u16, health: Arc<LinkHealth>, now: Now) {
+    pub(crate) fn set_health(&mut self, number: u16, health: LinkHealth, now: Now) {
         let Some(channel) = self.live_channel(number) else { return };
         let has_recovered = channel.health.is_down && !health.is_down;
         channel.health = health;

@@ -8,7 +8,7 @@ pub(crate) mod deferred;
 pub(crate) mod late;
 pub(crate) mod transitions;
 
-use crate::input::{Discount, Evidence, Now, Operation, OperationId, Phase};
+use crate::input::{Discount, Evidence, Now, Obstacle, Operation, OperationId, Phase};
 use crate::order::{AttemptState, CancelCause, Class, Order};
 use crate::output::{AlarmKind, Outputs, raise};
 use crate::record::{Outcome, Record};
@@ -80,7 +80,7 @@ impl Engine {
             return;
         }
         match operation.operation {
-            Operation::Charge => self.charge_evidence(operation, Asked::Charge, evidence, now, out),
+            Operation::Charge => self.charge_response(operation, evidence, now, out),
             Operation::Query => self.charge_evidence(operation, Asked::Query, evidence, now, out),
             Operation::Reverse => {
                 self.charge_evidence(operation, Asked::Reverse, evidence, now, out);
@@ -91,7 +91,25 @@ impl Engine {
         }
     }
 
-    fn charge_evidence(
+    #[inline]
+    fn charge_response(
+        &mut self,
+        id: OperationId,
+        evidence: &Evidence,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        self.rate_response(id, evidence);
+        match *evidence {
+            Evidence::NotSentYet(obstacle) => self.retry_or_end(id, obstacle, now, out),
+            Evidence::Lost if self.mutated(Mutation::LostChargeIsRetried) => {
+                self.retry_or_end(id, Obstacle::Lease, now, out);
+            }
+            _ => self.charge_evidence(id, Asked::Charge, evidence, now, out),
+        }
+    }
+
+    pub(super) fn charge_evidence(
         &mut self,
         operation: OperationId,
         asked: Asked,
@@ -142,6 +160,7 @@ impl Engine {
             self.request_has_left(case, now);
             self.release_in_flight(channel);
         } else {
+            self.note_query_result(case, operation, evidence, now);
             self.case_answered(case, operation, is_answer(evidence));
         }
         if operation.operation == Operation::Reverse && matches!(evidence, Evidence::NotSent) {
@@ -174,6 +193,7 @@ impl Engine {
                 return Some(Statement { phase: operation.phase, ..reversed });
             }
             Evidence::NotSent
+            | Evidence::NotSentYet(_)
             | Evidence::Duplicate
             | Evidence::RefundedTotal { .. }
             | Evidence::Lost
@@ -323,6 +343,9 @@ impl Engine {
         if self.stays_unseen(sequence, sound, statement, facts.wanted)
             || self.is_unpaid_repeat(sequence, state, class)
         {
+            if class != Class::Pending && !statement.has_code && facts.wanted {
+                self.note_lost_offer(sequence);
+            }
             let unseen = Statement::plain(Class::Silent, Reason::None);
             let unseen = if statement.has_code { statement } else { &unseen };
             return self.conclude(sequence, AttemptState::Void, unseen, now, out);
@@ -582,7 +605,10 @@ impl Engine {
 pub(crate) fn is_answer(evidence: &Evidence) -> bool {
     match evidence {
         Evidence::Answered { status, .. } => *status != ChannelStatus::Unavailable,
-        Evidence::Inconclusive { .. } | Evidence::NotSent | Evidence::Lost => false,
+        Evidence::Inconclusive { .. }
+        | Evidence::NotSent
+        | Evidence::NotSentYet(_)
+        | Evidence::Lost => false,
         _ => true,
     }
 }

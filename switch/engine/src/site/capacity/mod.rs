@@ -14,6 +14,7 @@ mod throttling;
 pub use fair_shares::{FairShares, fair_level};
 pub use throttling::{Throttled, Throttling};
 
+use super::failure_rates::FailureRates;
 use super::routing::Choice;
 use crate::Engine;
 use crate::input::{Now, PayInput};
@@ -95,11 +96,12 @@ pub struct ChannelLoad {
     pub merchants: Vec<(MchId, u32, u32)>,
 }
 
-/// A site's account of its channels' capacity.
+/// A site's account of its channels' capacity and health.
 #[derive(Default)]
 pub struct Capacity {
     /// By channel number - 1.
     channels: Vec<Limits>,
+    pub(super) failures: Vec<FailureRates>,
 }
 
 #[derive(Default)]
@@ -118,7 +120,10 @@ struct Limits {
 impl Capacity {
     /// So many channels, without limits.
     pub fn new(channels: usize) -> Self {
-        Self { channels: (0..channels).map(|_| Limits::default()).collect() }
+        Self {
+            channels: (0..channels).map(|_| Limits::default()).collect(),
+            failures: (0..channels).map(|_| FailureRates::default()).collect(),
+        }
     }
 
     fn channel(&mut self, number: u16) -> Option<&mut Limits> {
@@ -323,6 +328,8 @@ impl Engine {
     pub(crate) fn set_charge_in_flight(&mut self, sequence: u64, in_flight: bool) {
         let (live, number) = self.state.find_live_mut(sequence).expect("the payment is in memory");
         let was = std::mem::replace(&mut live.in_flight, in_flight);
+        live.is_slow = false;
+        self.leader.retries.forget(sequence);
         if let Some(channel) = self.live_channel(number) {
             channel.charges = (channel.charges + u32::from(in_flight)).saturating_sub(was.into());
         }

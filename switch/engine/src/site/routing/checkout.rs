@@ -25,7 +25,11 @@ impl Engine {
                     continue;
                 };
                 let Some(account) = self.account(merchant, channel) else { continue };
-                let is_up = self.serves(channel, account).is_ok();
+                // A wallet that is slow or fails some charges may be the only one that a payer has.
+                let is_up = matches!(
+                    self.serves(channel, merchant, account),
+                    Ok(()) | Err(super::Passed::Unhealthy(..crate::ALL_FAIL))
+                );
                 match routes.iter_mut().find(|it| (it.wallet, it.method) == (wallet, method)) {
                     Some(known) => known.is_up |= is_up,
                     None => routes.push(WalletRoute { wallet, method, is_up }),

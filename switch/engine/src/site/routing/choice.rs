@@ -1,6 +1,7 @@
 //! The channels of a route with what speaks against each, and the pick among them.
 
 use super::table::ROUTE_MAX;
+use crate::ALL_FAIL;
 use protocol::code::Code;
 
 /// Why a payment passes over a channel of its route.
@@ -26,8 +27,8 @@ pub enum Passed {
     Down,
     /// Too many of its requests are without an answer.
     Full,
-    /// Its service fails. It is chosen only if no other channel is left.
-    Unhealthy,
+    /// This percentage of its charges fails. It is chosen only if no better channel is left.
+    Unhealthy(u8),
     /// The shard has used its trace numbers for purchases in this period.
     NoTrace,
     /// The shard is about to change its leader, who would reverse an open purchase.
@@ -79,7 +80,7 @@ impl Passed {
             Self::Drained => 7,
             Self::Down => 8,
             Self::Full => 9,
-            Self::Unhealthy => 10,
+            Self::Unhealthy(_) => 10,
             Self::NoTrace => 11,
             Self::Handover => 12,
             Self::Unsupported => 13,
@@ -135,10 +136,29 @@ impl Choice {
 
     /// The channel that gets all payments where no weights share them.
     fn first(&self) -> Option<u16> {
-        let last = || self.candidates().iter().find(|it| it.passed == Some(Passed::Unhealthy));
-        // The excess of a full channel is better rejected than failed.
-        let last = || last().filter(|_| !self.lacks_capacity());
-        self.healthy().next().or_else(last).map(|candidate| candidate.channel)
+        let last = || {
+            let (channel, percent) = self.unhealthy().min_by_key(|(_, percent)| *percent)?;
+            // The excess of a full channel is better rejected than certain to fail.
+            (percent < ALL_FAIL || !self.lacks_capacity()).then_some(channel)
+        };
+        self.healthy().next().map(|candidate| candidate.channel).or_else(last)
+    }
+
+    /// The unhealthy channels, with their failure rates.
+    pub(crate) fn unhealthy(&self) -> impl Iterator<Item = (u16, u8)> {
+        self.candidates().iter().filter_map(|it| match it.passed {
+            Some(Passed::Unhealthy(percent)) => Some((it.channel, percent)),
+            _ => None,
+        })
+    }
+
+    /// The choice as it would be if a channel were healthy.
+    pub(crate) fn trusting(mut self, channel: u16) -> Self {
+        self.candidates
+            .iter_mut()
+            .filter(|it| it.channel == channel)
+            .for_each(|it| it.passed = None);
+        self
     }
 
     /// Whether any channel takes the payment.
@@ -178,7 +198,7 @@ impl Choice {
         all.filter_map(move |(place, it)| {
             let has_fault = matches!(
                 it.passed,
-                Some(Passed::Down | Passed::Full | Passed::Capacity | Passed::Unhealthy)
+                Some(Passed::Down | Passed::Full | Passed::Capacity | Passed::Unhealthy(_))
             );
             let is_preferred =
                 it.weight > 0 || served.is_none_or(|(at, by)| by.weight == 0 && place < at);

@@ -217,7 +217,10 @@ impl Engine {
             weight: rule.weights.get(place).copied().unwrap_or(0),
             passed: match tried.clone().any(|tried| tried == channel) {
                 true => Some(Passed::Tried),
-                false => self.suits(channel, &seeker).and_then(|it| self.serves(channel, it)).err(),
+                false => self
+                    .suits(channel, &seeker)
+                    .and_then(|it| self.serves(channel, merchant, it))
+                    .err(),
             },
         });
         Choice::new(at, candidates)
@@ -259,7 +262,7 @@ impl Engine {
     }
 
     /// Checks that a channel that [suits](Self::suits) takes a charge of this account now.
-    fn serves(&self, number: u16, account: &str) -> Result<(), Passed> {
+    fn serves(&self, number: u16, merchant: u32, account: &str) -> Result<(), Passed> {
         let channel = &self.site.channels[usize::from(number) - 1];
         if self.is_drained(number) {
             Err(Passed::Drained)
@@ -269,10 +272,11 @@ impl Engine {
             Err(Passed::Full)
         } else if let Some(passed) = self.refuses_purchase(number) {
             Err(passed)
-        } else if !channel.reached || channel.signers.is_paused(account) {
-            Err(Passed::Unhealthy)
+        } else if !channel.reached {
+            Err(Passed::Unhealthy(crate::ALL_FAIL))
         } else {
-            Ok(())
+            self.failure_rate(number, merchant, account)
+                .map_or(Ok(()), |it| Err(Passed::Unhealthy(it)))
         }
     }
 }

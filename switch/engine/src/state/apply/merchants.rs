@@ -37,7 +37,7 @@ impl Engine {
     pub(super) fn apply_limits(&mut self, edit: &LimitsEdit, at: At, out: &mut Outputs) -> Applied {
         let place = self.state.merchant_place(&edit.mch_id)?;
         let merchant = &mut self.state.inner.merchants.at_mut(place).merchant;
-        let At { us, leads } = at;
+        let At { us, leads, .. } = at;
         match merchant.with_limits(&edit.change, edit.until_ms, us / 1000) {
             Ok(changed) => {
                 let before = std::mem::replace(merchant, changed);

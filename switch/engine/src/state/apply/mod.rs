@@ -94,6 +94,8 @@ struct At {
     us: u64,
     /// This replica leads in the block's term.
     leads: bool,
+    /// This replica proposed the block, and has stepped down since.
+    has_led: bool,
 }
 
 impl Engine {
@@ -128,6 +130,7 @@ impl Engine {
             return Err(ApplyError::BlockGap { last: self.state.inner.applied, found: index });
         }
         let leads = self.term == Some(term);
+        let has_led = self.term.is_none() && self.site.last_term == Some(term);
         let (mut far, mut near) = (Sequences::new(block), Sequences::new(block));
         far.by_ref().take(WARM_FAR).for_each(|next| self.warm_record(next, leads));
         near.by_ref().take(WARM_NEAR).for_each(drop);
@@ -144,7 +147,7 @@ impl Engine {
             if let Some(observer) = &mut observer {
                 observer(self, record, raw.at_us);
             }
-            self.apply_one(record, At { us: raw.at_us, leads }, now, out)?;
+            self.apply_one(record, At { us: raw.at_us, leads, has_led }, now, out)?;
         }
         self.state.inner.applied = index;
         if leads {

@@ -104,6 +104,8 @@ impl Engine {
                 self.answer_overdue(Owner::Order(sequence), out);
             }
             self.start_attempt(sequence, now, out);
+        } else if at.has_led {
+            self.note_unsent(sequence, now);
         }
         Ok(())
     }
@@ -150,6 +152,8 @@ impl Engine {
         }
         if at.leads {
             self.start_attempt(next.sequence, now, out);
+        } else if at.has_led {
+            self.note_unsent(next.sequence, now);
         }
         Ok(())
     }

@@ -248,6 +248,8 @@ pub(crate) struct Live {
     pub(crate) starting: bool,
     /// The charge is without answer and inside its time-out.
     pub(crate) in_flight: bool,
+    /// That charge is overdue, but its response would still be used.
+    pub(crate) is_slow: bool,
 }
 
 impl Live {
@@ -263,6 +265,7 @@ impl Live {
         becomes: None,
         starting: false,
         in_flight: false,
+        is_slow: false,
     };
 }
 
@@ -305,6 +308,12 @@ pub(crate) struct Order {
 }
 
 impl Order {
+    /// A time in a range that is not empty. It differs between payments, and between calls.
+    pub(crate) fn jitter(&self, range: std::ops::Range<u64>, now: crate::Now) -> u64 {
+        let mixed = (u128::from_le_bytes(self.digest) as u64).wrapping_mul(now.mono_us | 1);
+        range.start + (mixed >> 16) % (range.end - range.start)
+    }
+
     /// The placeholder for slot 0, which no payment uses.
     pub(crate) fn nothing() -> Self {
         let text = |raw: &[u8]| OutTradeNo::parse(raw);

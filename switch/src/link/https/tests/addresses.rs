@@ -113,7 +113,7 @@ fn a_watched_link_without_traffic_notices_an_outage_and_its_end() {
     });
 }
 
-async fn health(world: &mut World) -> Arc<crate::engine::LinkHealth> {
+async fn health(world: &mut World) -> crate::engine::LinkHealth {
     loop {
         if let LinkEvent::Health(health) = world.news.recv().await.unwrap() {
             return health;
@@ -127,16 +127,17 @@ fn a_provider_is_down_only_while_probes_fail_too() {
         let played = play().await;
         let mut world = World::new(&played, vec![played.access.clone()], 1).await;
         (0..10).for_each(|at| world.ask(Operation::Charge, if at < 3 { ANSWERS } else { ENDS }));
-        let mut rate = 0;
-        while rate < 70 {
-            rate = health(&mut world).await.worst();
+        loop {
+            match world.news.recv().await.unwrap() {
+                LinkEvent::Reached(true) => break,
+                LinkEvent::Health(health) => panic!("{health:?}, although probes pass"),
+                _ => {}
+            }
         }
-        assert_eq!(rate, 70, "it is not down, because probes pass");
         played.status.store(502, Ordering::Relaxed);
         (0..20).for_each(|_| world.ask(Operation::Charge, ANSWERS));
         while !health(&mut world).await.is_down {}
         played.status.store(0, Ordering::Relaxed);
-        let reopened = health(&mut world).await;
-        assert!(!reopened.is_down && reopened.worst() >= 70, "a probe erases no failures");
+        assert!(!health(&mut world).await.is_down);
     });
 }

@@ -151,7 +151,7 @@ async fn a_request_whose_time_ends_at_the_pool_is_reported_at_once_and_never_lea
     while watched.count("request") < 2 {
         (0..3).for_each(|_| world.ask_within(Operation::Charge, ENDS, Duration::from_millis(200)));
         for _ in 0..3 {
-            assert!(matches!(world.heard().await, (ENDS, Evidence::NotSent)));
+            assert!(matches!(world.heard().await, (ENDS, Evidence::NotSentYet(_))));
         }
     }
     watched.is_stuck.store(false, Ordering::Relaxed);
@@ -191,7 +191,7 @@ async fn a_charge_that_waits_during_a_suspend_is_not_sent() {
     machine.suspend_for_an_hour();
     watched.is_stuck.store(false, Ordering::Relaxed);
     for _ in 0..2 {
-        assert!(matches!(world.heard().await, (ANSWERS, Evidence::NotSent)));
+        assert!(matches!(world.heard().await, (ANSWERS, Evidence::NotSentYet(_))));
     }
 }
 

@@ -24,9 +24,23 @@ pub(in crate::worker) struct Expected {
     /// Entries for the engine. Those without a response will get none.
     ended: VecDeque<Entry>,
     sweep_us: u64,
+    /// The last two terms in the applied log. A leader acts only after it has committed an entry,
+    /// so nobody has acted in the terms between them.
+    terms: [Option<u64>; 2],
 }
 
 impl Expected {
+    pub(super) fn applied(&mut self, term: u64) {
+        if self.terms[1] != Some(term) {
+            self.terms = [self.terms[1], Some(term)];
+        }
+    }
+
+    /// A snapshot hides the terms that it covers.
+    pub(in crate::worker) fn skipped_blocks(&mut self) {
+        self.terms = [None; 2];
+    }
+
     pub(super) fn receive(&mut self, sender: u8, entry: Entry, now: Now) {
         let progress = |it: &Entry| (it.term, it.is_only_copy, it.response.is_some());
         let key = entry.operation.pack();
@@ -72,11 +86,13 @@ impl Expected {
     /// The next response for the leader of `term`. A follower's engine ignores it.
     pub(super) fn next_input(&mut self, term: u64) -> Option<Input<'static>> {
         let entry = self.ended.pop_front()?;
+        let is_successor =
+            entry.term.checked_add(1) == Some(term) || self.terms == [Some(entry.term), Some(term)];
         Some(Input::Forwarded {
             operation: entry.operation,
             evidence: entry.response.unwrap_or(Evidence::Lost),
             // A leader in between may have sent another copy.
-            is_only_copy: entry.is_only_copy && entry.term.checked_add(1) == Some(term),
+            is_only_copy: entry.is_only_copy && is_successor,
         })
     }
 }
@@ -94,6 +110,24 @@ mod tests {
         }
         let input = expected.next_input(8);
         assert!(matches!(input, Some(Input::Forwarded { evidence: Evidence::Duplicate, .. })));
+    }
+
+    #[test]
+    fn a_term_without_a_leader_separates_nobody_unless_a_snapshot_may_hide_one() {
+        const SNAPSHOT: u64 = 0;
+        for (log, counts) in [([5, 7, 7], true), ([5, 6, 7], false), ([5, SNAPSHOT, 7], false)] {
+            let (operation, response) = (OperationId::unpack(1), Some(Evidence::NotSent));
+            let entry = Entry { operation, term: 5, left_us: 0, is_only_copy: true, response };
+            let mut expected = Expected::default();
+            for term in log {
+                if term == SNAPSHOT { expected.skipped_blocks() } else { expected.applied(term) }
+            }
+            expected.receive(1, entry, Now::default());
+            let input = expected.next_input(7);
+            assert!(
+                matches!(input, Some(Input::Forwarded { is_only_copy, .. }) if is_only_copy == counts)
+            );
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@ use storage::disk::Disk;
 
 use super::Worker;
 use super::shard::Shard;
+use crate::engine::input::Operation;
 use crate::engine::{Input, Level, Now};
 use crate::queues::cluster_view::{ClusterView, Urgency};
 use crate::queues::exchange::Item;
@@ -89,10 +90,18 @@ impl Shard {
     /// Notes the requests whose responses the next leader will need. `is_final`: the engine is
     /// about to step down, planned or not.
     pub(super) fn list_requests(&mut self, is_final: bool, now: Now) {
-        // The gate discards requests when their term ends, and no response would come for those.
-        if self.has_sent_all() {
-            let Handover { outstanding, term, .. } = &mut self.handover;
-            outstanding.add(self.engine.first_sends(now), *term, is_final);
+        let mut sends = self.engine.first_sends(now);
+        // The gate discards follow-ups when their term ends, and no response would come for those.
+        sends.retain(|it| it.operation.operation == Operation::Charge || self.has_sent_all());
+        self.handover.outstanding.add(sends, self.handover.term, is_final);
+    }
+
+    /// Call it after each applied block.
+    pub(super) fn note_applied(&mut self, term: u64) {
+        self.handover.expected.applied(term);
+        let unsent = self.engine.take_unsent();
+        if !unsent.is_empty() {
+            self.handover.outstanding.add(unsent, term, true);
         }
     }
 

@@ -74,8 +74,11 @@ impl Outstanding {
     pub(super) fn due(&mut self, engine: &Engine, now: Now) -> Vec<Entry> {
         if now.mono_us >= self.repeat_us {
             self.repeat_us = now.mono_us + REPEAT_US;
-            self.requests.retain(|_, Request { send, .. }| {
-                now.mono_us < send.due_us + REPEAT_US && engine.lacks_result(send.operation)
+            self.requests.retain(|_, Request { send, response, .. }| {
+                let is_useful = engine.lacks_result(send.operation)
+                    || response.as_ref().is_none_or(Evidence::is_unsent)
+                        && engine.is_charge_in_doubt(send.operation);
+                now.mono_us < send.due_us + REPEAT_US && is_useful
             });
             self.changed = self.requests.keys().copied().collect();
         }

@@ -10,6 +10,7 @@ mod ranking;
 
 use super::Shared;
 use super::shard::Shard;
+use crate::engine::capacity::Capacity;
 use crate::engine::{ALL_FAIL, Engine, Now};
 use crate::metrics::reach::SiteHealth;
 use crate::queues::cluster_view::{Route, Urgency};
@@ -67,6 +68,8 @@ pub(super) struct Reach {
     started_us: Option<u64>,
     age_demand_us: u64,
     demand_sent_us: u64,
+    /// Until when this site's failure rates are probably the provider's fault.
+    common_fault_until_us: u64,
     /// By shard: whether this site led it at the last measurement.
     has_led: Vec<bool>,
     /// All voters place shards by demand.
@@ -91,6 +94,7 @@ impl Reach {
             started_us: None,
             age_demand_us: 0,
             demand_sent_us: 0,
+            common_fault_until_us: 0,
             has_led: Vec::new(),
             weighs_demand: false,
             #[cfg(test)]
@@ -136,6 +140,7 @@ impl Reach {
     pub(super) fn run(
         &mut self,
         shards: &mut [Shard],
+        capacity: &Capacity,
         shared: &Shared,
         excluded: Excluded,
         now: Now,
@@ -150,7 +155,8 @@ impl Reach {
         self.expire(site, now_us);
         self.measure_links(&mut own, shared, now_us);
         self.measure_lags(shards, site, now);
-        let mut health = if self.is_witness { Health::default() } else { measure_health(shards) };
+        let mut health =
+            if self.is_witness { Health::default() } else { measure_health(shards, capacity) };
         self.measure_channels((&mut own, &mut health), &first.engine, shared, shares, now_us);
         health.sees_older_voter = self.rows_of(voters).any(|row| row.health.is_none());
         own.health = Some(health);
@@ -309,6 +315,9 @@ impl Reach {
 
     /// Tells each replica which sites would serve more of its payments, and which fewer.
     fn rank(&mut self, shards: &mut [Shard], site: u8, excluded: Excluded, now_us: u64) {
+        if ranking::shares_a_fault(&self.table, site) {
+            self.common_fault_until_us = now_us + ranking::COMMON_FAULT_US;
+        }
         let mut peers = std::mem::take(&mut self.peers);
         peers.iter_mut().for_each(|it| it.rankings.resize_with(shards.len(), Ranking::default));
         for (at, Shard { engine, replica, .. }) in shards.iter_mut().enumerate() {
@@ -323,7 +332,12 @@ impl Reach {
                     rows.is_some_and(|(own, theirs)| !theirs.covers(own)),
                     now_us,
                 );
-                better |= u64::from(ranking.is_better(now_us)) << other;
+                let healths =
+                    rows.and_then(|(own, it)| own.health.as_ref().zip(it.health.as_ref()));
+                let may_be_common = now_us < self.common_fault_until_us
+                    && healths
+                        .is_some_and(|(own, theirs)| ranking::differ_in_rates_only(own, theirs));
+                better |= u64::from(ranking.is_worth_a_move(may_be_common, now_us)) << other;
                 worse |= u64::from(ranking.is_worse(now_us)) << other;
             }
             replica.set_reach(better & eligible, worse);
@@ -343,12 +357,12 @@ impl Reach {
     }
 }
 
-/// What the links have told the engines.
-fn measure_health(shards: &[Shard]) -> Health {
+/// What the links and the charges have shown.
+fn measure_health(shards: &[Shard], capacity: &Capacity) -> Health {
     let (mut health, engines) = (Health::default(), shards.iter().map(|shard| &shard.engine));
-    let unconfirmed = engines.clone().flat_map(Engine::unconfirmed_demand).map(|it| (it, ALL_FAIL));
-    for (target, rate) in engines.clone().take(1).flat_map(Engine::link_failures).chain(unconfirmed)
-    {
+    let unconfirmed = engines.clone().flat_map(Engine::unconfirmed_demand);
+    let down = engines.clone().take(1).flat_map(Engine::failed_links).chain(unconfirmed);
+    for (target, rate) in down.map(|it| (it, ALL_FAIL)).chain(capacity.unavoided_failures()) {
         let fits = target.1.is_empty() || health.failing.len() < FAILING_SIGNERS_MAX;
         if fits && rate > health.failure_rate(target) {
             health.failing.insert(target, rate);

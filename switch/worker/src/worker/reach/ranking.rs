@@ -3,13 +3,17 @@
 //! No voluntary move increases the unserved demand, so sites do not pass a shard around.
 
 use crate::engine::{ALL_FAIL, Engine};
-use crate::queues::reach::{Health, Row};
+use crate::queues::reach::{Health, Row, Table};
 use protocol::id::ShortText;
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 /// A difference counts after this long. When a provider fails for all sites, they notice it up to
 /// one probe interval apart, and that must move nothing.
 const LASTING_US: u64 = 3_000_000;
+/// The same for failure rates that another site has too. Each measures its own traffic, so they
+/// notice a fault and its end further apart.
+pub(super) const COMMON_FAULT_US: u64 = 20_000_000;
 /// A site that lacked a channel gets its shards back after this long. That is more than a single
 /// response counts for, so a path that rarely works attracts no shards.
 const PROBATION_US: u64 = 10_000_000;
@@ -50,6 +54,22 @@ fn excess(rate: u8, best: u8) -> f64 {
     if rate > best.saturating_mul(2) { f64::from(rate - best) } else { 0.0 }
 }
 
+/// Whether some of a channel's charges fail both at this site and at another.
+pub(super) fn shares_a_fault(table: &Table, own: u8) -> bool {
+    let channels = |site| {
+        let failing =
+            table.row(site).into_iter().flat_map(|row| &row.health).flat_map(|it| &it.failing);
+        failing.filter(|(_, rate)| **rate < ALL_FAIL).map(|((channel, _), _)| *channel)
+    };
+    let ours = BTreeSet::from_iter(channels(own));
+    table.rows().any(|(site, _)| site != own && channels(site).any(|it| ours.contains(&it)))
+}
+
+/// Whether the other site lacks every channel and key that this one lacks.
+pub(super) fn differ_in_rates_only(own: &Health, theirs: &Health) -> bool {
+    own.failing.iter().all(|(it, rate)| *rate < ALL_FAIL || theirs.failure_rate(*it) == ALL_FAIL)
+}
+
 /// The comparison of version 0.3, which would reverse moves by any other rule.
 pub(super) fn by_channels(own: &Row, theirs: &Row) -> Ordering {
     order(!own.covers(theirs), !theirs.covers(own))
@@ -81,7 +101,12 @@ impl Ranking {
         }
     }
 
-    pub(super) fn is_better(&self, now_us: u64) -> bool {
+    pub(super) fn is_worth_a_move(&self, may_be_common: bool, now_us: u64) -> bool {
+        let wait_us = if may_be_common { COMMON_FAULT_US } else { LASTING_US };
+        self.better_since_us.is_some_and(|since_us| now_us >= since_us + wait_us)
+    }
+
+    fn is_better(&self, now_us: u64) -> bool {
         has_lasted(self.better_since_us, now_us)
     }
 

@@ -512,6 +512,7 @@ fn channel(number: u16, own_us: u64, patient: bool, random: &mut Random) -> Chan
         fence_on_cancel: random.percent(80),
         max_msg_life_us: WANDER_US + own_us,
         reply_timeout_us: 300 * MS,
+        reply_grace_us: 0,
         first_query_after_us: 100 * MS,
         query_plan_us: vec![100 * MS, 200 * MS, 400 * MS],
         payer_plan_us: vec![500 * MS, 1000 * MS],
@@ -540,6 +541,10 @@ fn service(product: &Product, native: &ChannelConfig) -> ChannelConfig {
     channel.rules.reverse_not_before_us /= HASTE;
     channel.rules.refund_spacing_us /= HASTE;
     channel.rules.share_spacing_us /= HASTE;
+    if product.wallet.is_some() {
+        channel.reply_grace_us = 2 * channel.reply_timeout_us;
+        channel.reply_timeout_us += channel.reply_grace_us;
+    }
     channel.refund_plan_us = vec![200 * MS, 600 * MS];
     channel
 }

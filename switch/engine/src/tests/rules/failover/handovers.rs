@@ -7,6 +7,7 @@ use super::services::{next, service, world_with};
 use super::*;
 use crate::Input;
 use crate::config::CardRefunds;
+use crate::input::Obstacle;
 use protocol::channel::ChannelStatus::{self, Declined, NotFound, Reversed, Success};
 use protocol::code::{OrderState, RefundState};
 
@@ -257,4 +258,59 @@ fn a_successor_waits_one_timeout_for_a_card_refund_that_is_still_queued() {
     let [queued] = world.engine.first_sends(world.now).try_into().unwrap();
     let timeout_us = world.config.channels[0].reply_timeout_us;
     assert_eq!((queued.is_sent, queued.due_us), (false, world.now.mono_us + timeout_us));
+}
+
+fn charges_within(world: &mut World, seconds: u64) -> usize {
+    world.pass(seconds * SECOND);
+    world.out.sends.drain(..).filter(|it| it.operation.operation == Operation::Charge).count()
+}
+
+#[test]
+fn a_predecessors_proof_allows_one_send_whether_it_comes_early_or_late() {
+    for (is_planned, is_only_copy) in [(true, true), (false, true), (true, false), (false, false)] {
+        let mut world = world_with(vec![service(1)]);
+        let charge = world.charged("a", 100);
+        change_leader(&mut world, is_planned);
+        for expected in [usize::from(is_only_copy), 0] {
+            forward(&mut world, &charge, Evidence::NotSent, is_only_copy);
+            assert_eq!(charges_within(&mut world, 1), expected);
+        }
+        world.answer(&charge, Success);
+        assert_eq!(world.view("a").state, OrderState::Paid);
+    }
+}
+
+#[test]
+fn a_late_proof_charges_no_closed_payment() {
+    let mut world = world_with(vec![service(1)]);
+    let charge = world.charged("a", 100);
+    change_leader(&mut world, false);
+    world.close("a");
+    forward(&mut world, &charge, Evidence::NotSent, true);
+    assert_eq!(charges_within(&mut world, 60), 0);
+}
+
+#[test]
+fn a_retry_is_listed_as_unsent_only_while_it_waits() {
+    let mut world = world_with(vec![service(1)]);
+    let charge = world.charged("a", 100);
+    let listed =
+        |it: &World| Vec::from_iter(it.engine.first_sends(it.now).iter().map(|it| it.is_sent));
+    world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Busy));
+    assert_eq!(listed(&world), [false]);
+    next(&mut world, Operation::Charge);
+    assert_eq!(listed(&world), [true]);
+}
+
+#[test]
+fn only_a_charge_that_commits_after_its_term_is_reported_as_unsent() {
+    let mut world = world_with(vec![service(1)]);
+    let sent = world.charged("a", 100);
+    world.pay("b", 100);
+    let block = world.propose();
+    world.give(Input::StepDown);
+    world.apply(&block);
+    let unsent = Vec::from_iter(world.engine.take_unsent().iter().map(|it| it.operation.sequence));
+    assert_eq!(unsent, [sent.operation.sequence + 1]);
+    assert!(world.replay(world.log.len()).take_unsent().is_empty(), "a restart forgets its sends");
 }

@@ -33,7 +33,7 @@ pub(super) fn rename(world: &mut World, channel: u16, name: &str) -> Result<Stri
 fn a_channel_that_needs_a_pause_is_the_last_choice_and_never_refused() {
     let mut world = World::with(config(vec![channel(1), channel(2)]));
     let mut tell = |no: &str, channel, open| {
-        world.give(Input::ChannelOpen { channel, signer: short(""), open });
+        world.give(Input::ChannelReached { channel, reached: open });
         world.charged(no, 100).channel
     };
     assert_eq!(tell("a", 1, true), 1);

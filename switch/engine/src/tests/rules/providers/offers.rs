@@ -139,6 +139,9 @@ fn what_nobody_was_shown_ends_with_its_answer_and_is_closed_once() {
         let mut world = world_with(vec![orders(1)]);
         let asked = world.pay("a", 100);
         world.settle();
+        let first = world.sent(Operation::Charge);
+        world.evidence(first.operation, Evidence::Lost);
+        world.sent(Operation::Reverse);
         let charge = world.sent(Operation::Charge);
         match answer {
             Some(status) => world.answer(&charge, status),

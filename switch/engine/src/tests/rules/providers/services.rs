@@ -356,19 +356,10 @@ fn a_refund_that_is_taken_after_long_doubt_is_asked_about_soon() {
 }
 
 #[test]
-fn a_pause_of_one_account_sends_no_other_elsewhere() {
-    let mut world = world_with(vec![service(1), channel(2)]);
-    world.give(Input::ChannelOpen { channel: 1, signer: short("1900000110"), open: false });
-    assert_eq!(world.charged("a", 100).channel, 1);
-    world.give(Input::ChannelOpen { channel: 1, signer: short("1900000109"), open: false });
-    assert_eq!(world.charged("b", 100).channel, 2);
-}
-
-#[test]
 fn questions_go_on_while_the_gate_for_new_charges_is_closed() {
     let mut world = world_with(vec![service(1), channel(2)]);
     let charge = world.charged("a", 100);
-    world.give(Input::ChannelOpen { channel: 1, signer: short("1900000109"), open: false });
+    world.give(Input::ChannelReached { channel: 1, reached: false });
     world.evidence(charge.operation, Evidence::Lost);
     assert_eq!(next(&mut world, Operation::Query).channel, 1);
     assert_eq!(world.charged("b", 100).channel, 2, "it is still closed");

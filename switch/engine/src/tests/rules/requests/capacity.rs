@@ -105,11 +105,7 @@ fn what_exceeds_a_merchants_own_limit_is_no_demand() {
 #[test]
 fn the_excess_is_not_sent_to_a_channel_that_fails() {
     let mut world = world_with([1, 100]);
-    world.give(Input::ChannelOpen {
-        channel: 2,
-        signer: protocol::id::ShortText::EMPTY,
-        open: false,
-    });
+    world.give(Input::ChannelReached { channel: 2, reached: false });
     world.pay("a", 100);
     let asked = world.pay("b", 100);
     assert_eq!(world.order_reply(asked).unwrap().code, Code::ChannelUnavailable);

@@ -438,7 +438,7 @@ fn operators_are_told_the_shares_and_reasons_that_payments_meet() {
     };
     let choice = world.engine.route(&mch(), &wish).unwrap();
     let told: Vec<_> = choice.candidates().iter().map(|it| (it.passed, choice.share(it))).collect();
-    let (drained, unhealthy) = (Some(Passed::Drained), Some(Passed::Unhealthy));
+    let (drained, unhealthy) = (Some(Passed::Drained), Some(Passed::Unhealthy(100)));
     assert_eq!(told, [(drained, 0.0), (unhealthy, 0.0), (None, 0.75), (None, 0.25), (None, 0.0)]);
     assert_eq!((choice.rule, world.passed()), (Some(1), Vec::new()), "asking counts nothing");
 
@@ -473,7 +473,7 @@ fn a_channel_has_work_until_its_last_payment_is_final() {
 }
 
 fn set_down(world: &mut World, channel: u16, is_down: bool) {
-    let health = Arc::new(crate::LinkHealth { is_down, failing: Vec::new() });
+    let health = crate::LinkHealth { is_down, is_silent: false };
     world.give(Input::ChannelHealth { channel, health });
 }
 

@@ -9,5 +9,6 @@ mod missing;
 mod overtaken;
 pub(super) mod polls;
 mod slow;
+mod throttled;
 
 use super::*;

@@ -7,7 +7,7 @@ use protocol::code::OrderState;
 use super::super::setup::{MS, SECOND};
 use super::Cluster;
 use crate::engine::capacity::{Bottleneck, LinkCapacity, LinkReport, Throttled};
-use crate::engine::input::{Evidence, Operation};
+use crate::engine::input::{Evidence, Obstacle, Operation};
 use crate::engine::output::{Priority, Send};
 use crate::queues::exchange::Item;
 
@@ -72,7 +72,7 @@ impl Cluster {
         }
         let is_wallet = send.service.as_ref().is_some_and(|it| it.card.is_none());
         Some(match operation {
-            Operation::Charge => Evidence::NotSent,
+            Operation::Charge => Evidence::NotSentYet(Obstacle::Busy),
             _ if is_wallet
                 && (operation == Operation::Refund || send.priority == Priority::Bulk) =>
             {

@@ -8,6 +8,7 @@ use super::super::setup::{LATE_US, MS, SECOND, START_WALL, WANDER_US};
 use super::{Cluster, Event};
 use crate::engine::Existing;
 use crate::engine::Input;
+use crate::engine::input::Obstacle;
 use crate::engine::input::{AdminCommand, AdminInput, Evidence, Operation, Word};
 use crate::engine::order::{AttemptState, FollowUpKind};
 use crate::engine::output::{Fields, Priority, ReplyBody, Send};
@@ -201,7 +202,9 @@ impl Cluster {
                     None => self.transmit(site, life, send),
                 }
             } else {
-                let evidence = Box::new(Evidence::NotSent);
+                let obstacle =
+                    if fate == Fate::Sent { Obstacle::Connection } else { Obstacle::Lease };
+                let evidence = Box::new(obstacle.evidence(operation));
                 self.plan(MS, Event::Evidence { site, life, operation, evidence });
             }
         }
@@ -215,7 +218,13 @@ impl Cluster {
         let mut said = None;
         match fate {
             0..=5 => copies = 0,
-            6..=8 => (copies, said) = (0, Some(Evidence::NotSent)),
+            6 => (copies, said) = (0, Some(Evidence::NotSent)),
+            7..=8 => (copies, said) = (0, Some(Obstacle::Connection.evidence(operation))),
+            // These proofs can come late, also after a timeout or a change of leader.
+            80..=94 if operation.operation == Operation::Charge => {
+                let obstacle = if fate % 2 == 0 { Obstacle::Busy } else { Obstacle::Lease };
+                return self.reply(site, life, &send, Evidence::NotSentYet(obstacle));
+            }
             9..=11 => said = Some(Evidence::Lost),
             // A channel that is not idempotent is spoken to over a transport
             // that does not repeat.

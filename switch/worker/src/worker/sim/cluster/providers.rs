@@ -2,21 +2,17 @@
 
 use std::sync::Arc;
 
-use protocol::id::ShortText;
-
 use super::super::setup::SECOND;
 use super::Cluster;
+use crate::engine::Input;
 use crate::engine::output::Send;
 use crate::engine::routing::{RouteRule, Routes};
-use crate::engine::{Input, LinkHealth};
-use crate::metrics::failure_rates::FailureRates;
 use crate::queues::exchange::Item;
 
 /// A site's link to channel 1.
 pub(super) struct Flaky {
     site: u8,
     percent: u64,
-    rates: FailureRates,
 }
 
 impl Cluster {
@@ -31,17 +27,13 @@ impl Cluster {
     }
 
     pub(in crate::worker::sim) fn fail_requests(&mut self, site: u8, percent: u64) {
-        self.flaky.push(Flaky { site, percent, rates: FailureRates::default() });
+        self.flaky.push(Flaky { site, percent });
     }
 
-    /// Decides and records whether a request fails.
+    /// Decides whether a request fails.
     pub(super) fn fails(&mut self, site: u8, send: &Send) -> bool {
-        let now_us = self.now();
-        self.flaky.iter_mut().find(|it| (it.site, 1) == (site, send.channel)).is_some_and(|link| {
-            let failed = self.random.percent(link.percent);
-            link.rates.record(ShortText::EMPTY, failed, now_us);
-            failed
-        })
+        let link = self.flaky.iter().find(|it| (it.site, 1) == (site, send.channel));
+        link.is_some_and(|link| self.random.percent(link.percent))
     }
 
     /// Gives shard 0 a payment for each of these channels every second, with no standby. Returns
@@ -59,19 +51,9 @@ impl Cluster {
         for channel in (0..seconds).flat_map(|_| channels) {
             self.start_payment(0, i64::from(*channel), false);
             self.run_until(self.now() + SECOND / channels.len() as u64);
-            self.report_failures();
             leaders.extend(self.leader_of(0));
         }
         leaders.dedup();
         leaders
-    }
-
-    fn report_failures(&mut self) {
-        let now_us = self.now();
-        for at in 0..self.flaky.len() {
-            let failing = self.flaky[at].rates.failing(now_us);
-            let health = Arc::new(LinkHealth { is_down: false, failing });
-            self.input(self.flaky[at].site, Input::ChannelHealth { channel: 1, health });
-        }
     }
 }

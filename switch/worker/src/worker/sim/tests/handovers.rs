@@ -106,3 +106,16 @@ fn a_crash_loses_card_purchases_but_no_order_with_an_offer() {
     play(&shapes_of(|it| it.contract.rules.offers), crash, |it| it.lost == 0 && it.retried > 0);
     play(&shapes_of(|it| *it == PURCHASE), crash, |it| it.lost > 0);
 }
+
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn sites_that_freeze_lose_no_wallet_sale() {
+    for frozen in [&[1][..], &[2, 3], &[1, 2, 3]] {
+        let freeze = |cluster: &mut Cluster, step| {
+            for &site in frozen.iter().filter(|_| step == 30) {
+                cluster.inject(Fault::Pause { victim: Victim::Site(site), for_us: 550 * MS });
+            }
+        };
+        play(&shapes_of(|it| it.kind == "wechatpay"), freeze, |it| it.lost == 0);
+    }
+}

@@ -1,0 +1,95 @@
+//! Keeps queries about charges in doubt from using up a quota that they share with new charges
+//! (docs/internals/state-machine.md, C11). Tested in `tests/rules/resolve/throttled.rs`.
+
+use super::Subject;
+use crate::Engine;
+use crate::input::{Evidence, Now, Operation, OperationId};
+use protocol::channel::ChannelStatus;
+
+const SECOND_US: u64 = 1_000_000;
+/// The extra pause after one throttled query, which doubles with each further one up to the limit.
+const PAUSE_US: u64 = 4 * SECOND_US;
+const PAUSE_MAX_US: u64 = 40 * SECOND_US;
+/// How long a quota counts as scarce: about as long as the doubts of one outage last.
+const SCARCE_US: u64 = 120 * SECOND_US;
+/// After more throttled queries in a row, a charge is reversed like one at a silent provider.
+const EXCUSED_MAX: u8 = 5;
+
+#[derive(Default)]
+pub(super) struct Backoff {
+    /// Throttled queries in a row.
+    throttled: u8,
+    /// The provider does not know the charge, so probably no sale waits for the next query.
+    is_absent: bool,
+    /// The end of the extra pause before the next request.
+    until_us: Option<u64>,
+}
+
+impl Backoff {
+    /// Whether the last query was merely throttled. Reversing on that would undo paid barcodes.
+    pub(super) fn excuses_silence(&self) -> bool {
+        (1..=EXCUSED_MAX).contains(&self.throttled)
+    }
+
+    pub(super) fn request_is_sent(&mut self) {
+        self.until_us = None;
+    }
+}
+
+impl Engine {
+    pub(crate) fn note_query_result(
+        &mut self,
+        case: u32,
+        id: OperationId,
+        evidence: &Evidence,
+        now: Now,
+    ) {
+        let open = self.leader.resolver.cases.get_mut(case);
+        let Some(open) = open.filter(|_| id.operation == Operation::Query) else { return };
+        let backoff = &mut open.backoff;
+        match *evidence {
+            Evidence::Answered {
+                status: ChannelStatus::Unavailable,
+                detail: Evidence::THROTTLED,
+                ..
+            } => {
+                backoff.throttled = backoff.throttled.saturating_add(1);
+                let account = self.account_of(&self.state.orders[id.sequence]);
+                self.leader.resolver.throttled_us.insert(account, now.mono_us);
+            }
+            Evidence::Answered { status, .. } => {
+                (backoff.throttled, backoff.is_absent) = (0, status == ChannelStatus::NotFound);
+            }
+            _ => backoff.throttled = 0,
+        }
+    }
+
+    /// Postpones a request that is due, once. Returns whether it must still wait. `is_owed`: a
+    /// deadline calls for it.
+    pub(super) fn back_off(&mut self, case: u32, is_owed: bool, now: Now) -> bool {
+        let Some(pause_us) = self.extra_pause_us(case, is_owed, now) else { return false };
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return false };
+        open.plan_us = *open.backoff.until_us.get_or_insert(now.mono_us + pause_us);
+        open.plan_us > now.mono_us
+    }
+
+    fn extra_pause_us(&self, case: u32, is_owed: bool, now: Now) -> Option<u64> {
+        let resolver = &self.leader.resolver;
+        let open = resolver.cases.get(case).filter(|_| !resolver.throttled_us.is_empty())?;
+        let Subject::Attempt(sequence) = open.subject else { return None };
+        let order = &self.state.orders[sequence];
+        let throttled_us = resolver.throttled_us.get(&self.account_of(order))?;
+        // The backlog paces the polls of offers.
+        if now.mono_us > throttled_us + SCARCE_US || self.brings_offers(open.channel) {
+            return None;
+        }
+        let steps = match open.backoff.throttled {
+            // The more such cases there are, the less often each is queried.
+            _ if open.backoff.is_absent => u64::from(*resolver.per_channel.get(&open.channel)?),
+            throttled @ 1.. if !is_owed => 1 << (throttled - 1).min(8),
+            _ => return None,
+        };
+        let most_us = (steps * PAUSE_US).min(PAUSE_MAX_US);
+        Some(order.jitter(most_us / 2..most_us, now))
+    }
+}

@@ -1,0 +1,59 @@
+//! Queries about charges in doubt at a provider that throttles them (C11).
+
+use super::services::{service, world_with};
+use super::*;
+use protocol::channel::ChannelStatus;
+use protocol::code::OrderState;
+
+fn throttle(world: &mut World, send: &Send) {
+    let mut evidence = success(send, 0);
+    if let Evidence::Answered { status, detail, .. } = &mut evidence {
+        (*status, *detail) = (ChannelStatus::Unavailable, Evidence::THROTTLED);
+    }
+    world.evidence(send.operation, evidence);
+}
+
+/// Returns the requests of so many seconds.
+fn serve(world: &mut World, seconds: u64, respond: impl Fn(&mut World, &Send)) -> Vec<Operation> {
+    let mut requests = Vec::new();
+    for _ in 0..seconds {
+        world.pass(SECOND);
+        for send in std::mem::take(&mut world.out.sends) {
+            respond(world, &send);
+            requests.push(send.operation.operation);
+        }
+    }
+    requests
+}
+
+#[test]
+fn the_doubts_of_an_outage_yield_to_a_scarce_quota_and_still_end() {
+    let requests = [false, true].map(|is_scarce| {
+        let world = &mut world_with(vec![service(1)]);
+        let payments = Vec::from_iter((0..20).map(|at| format!("p{at}")));
+        payments.iter().for_each(|it| drop(in_doubt(world, it)));
+        serve(world, 4 * u64::from(is_scarce), throttle);
+        let absent = |world: &mut World, send: &Send| world.answer(send, ChannelStatus::NotFound);
+        let requests = serve(world, 210, absent).len();
+        assert!(payments.iter().all(|it| world.view(it).state == OrderState::Failed));
+        requests
+    });
+    assert!(requests[1] < requests[0] / 4, "{requests:?}");
+}
+
+#[test]
+fn a_barcode_is_not_reversed_because_its_last_query_was_throttled() {
+    let world = &mut world_with(vec![service(1)]);
+    in_doubt(world, "a");
+    let requests = serve(world, 50, throttle);
+    assert!(requests.len() <= 5 && !requests.contains(&Operation::Reverse), "{requests:?}");
+    serve(world, 50, |world, query| world.answer(query, ChannelStatus::Success));
+    assert_eq!(world.view("a").state, OrderState::Paid);
+}
+
+#[test]
+fn a_barcode_whose_queries_are_always_throttled_is_reversed_in_the_end() {
+    let world = &mut world_with(vec![service(1)]);
+    in_doubt(world, "a");
+    assert!(serve(world, 200, throttle).contains(&Operation::Reverse));
+}
