@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `file`, `stored` | the two kinds of webhook: which one gets an event, and what is counted |
 //! | `courier` | the delivery loop of both |
-//! | `queues`, `pace` | which event is sent when |
+//! | `queues`, `pace`, `bypass` | which event is sent when |
 //! | `target` | a webhook's URL and keys; the signed request |
 //! | `sender`, `trust`, `budget` | connections |
 //! | `outcome` | how a request ended, and why |
@@ -16,6 +16,7 @@
 
 mod acks;
 mod budget;
+mod bypass;
 mod courier;
 mod file;
 mod health;

@@ -23,18 +23,26 @@ pub(super) struct Pace {
     limit: usize,
     paused_until: Option<Instant>,
     guess: Duration,
+    /// The window is still narrow because the receiver asked for a pause.
+    is_throttled: bool,
 }
 
 impl Default for Pace {
     fn default() -> Self {
-        Self { window: WINDOW, limit: WINDOW, paused_until: None, guess: GUESS_MIN }
+        Self {
+            window: WINDOW,
+            limit: WINDOW,
+            paused_until: None,
+            guess: GUESS_MIN,
+            is_throttled: false,
+        }
     }
 }
 
 impl Pace {
     /// One request at a time, until the receiver accepts events.
     pub(super) fn slowed(self) -> Self {
-        Self { window: 1, ..self }
+        Self { window: 1, is_throttled: self.paused_until.is_some(), ..self }
     }
 
     pub(super) fn set_limit(&mut self, limit: usize) {
@@ -44,6 +52,11 @@ impl Pace {
     /// How many requests may be in flight.
     pub(super) fn window(&self) -> usize {
         if self.paused_until.is_some() { 0 } else { self.window }
+    }
+
+    /// The same, including requests that bypass the window.
+    pub(super) fn ceiling(&self) -> usize {
+        if self.is_throttled { self.window() } else { self.limit }
     }
 
     pub(super) fn paused_until(&self) -> Option<Instant> {
@@ -59,6 +72,7 @@ impl Pace {
         // In a pause the request is one from before it, and says nothing about the time after it.
         if self.paused_until.is_none() {
             self.window += usize::from(self.window < WINDOW.min(self.limit));
+            self.is_throttled &= self.window < WINDOW;
             self.guess = GUESS_MIN;
         }
     }
@@ -81,7 +95,7 @@ impl Pace {
             pause = self.guess;
             self.guess = (self.guess * 2).min(GUESS_MAX);
         }
-        self.window = 1;
+        (self.window, self.is_throttled) = (1, true);
         self.paused_until = self.paused_until.max(Some(now + pause));
         begins
     }

@@ -4,6 +4,7 @@
 //! to one after a failure. [`Lane`]s keep dead and busy endpoints from taking all requests. A file
 //! webhook serves many merchants, so it slows down only when it asks for a pause.
 
+use super::bypass::{Bypass, Mark};
 use super::outcome::Outcome;
 use super::pace::Pace;
 use super::target::Target;
@@ -40,7 +41,7 @@ enum Lane {
     First,
     /// Its concurrent requests.
     Further,
-    /// To an endpoint whose last request hung.
+    /// To an endpoint whose last request hung, or past a full window.
     Slow,
 }
 
@@ -66,6 +67,7 @@ pub(super) struct Job {
     pub(super) retries: u8,
     pub(super) target: Arc<Target>,
     lane: Lane,
+    is_bypass: bool,
 }
 
 struct Queue {
@@ -73,23 +75,48 @@ struct Queue {
     offered_at: Instant,
     /// With their [`Job::retries`].
     waiting: VecDeque<(FullEvent, u8)>,
-    /// Event IDs.
-    in_flight: Vec<u64>,
+    /// By event ID.
+    in_flight: Vec<(u64, Mark)>,
     pace: Pace,
+    bypass: Bypass,
+    /// The latest start of a request that succeeded.
+    worked_at: Option<Instant>,
     is_slow: bool,
     /// By lane: whether it is in `turns`.
     has_turn: [bool; 3],
 }
 
 impl Queue {
-    /// The lane of its next request; `None`: it has none to make now.
-    fn lane(&self) -> Option<Lane> {
+    /// The lane of its next request, and that event's position; `None`: it has none to make now.
+    fn next(&self) -> Option<(Lane, usize)> {
+        if self.in_flight.len() >= self.pace.ceiling() {
+            return None;
+        }
+        if self.is_window_full() {
+            let waiting = self.waiting.iter().map(|(full, _)| &full.event);
+            return Some((Lane::Slow, self.bypass.choose(waiting, &self.in_flight)?));
+        }
         let lane = match self.in_flight.len() {
             _ if self.is_slow => Lane::Slow,
             0 => Lane::First,
             _ => Lane::Further,
         };
-        (!self.waiting.is_empty() && self.in_flight.len() < self.pace.window()).then_some(lane)
+        (!self.waiting.is_empty()).then_some((lane, 0))
+    }
+
+    fn is_window_full(&self) -> bool {
+        self.in_flight.len() >= self.pace.window()
+    }
+
+    fn start(&mut self, key: Key, lane: Lane, position: usize) -> Option<Job> {
+        let (full, retries) = self.waiting.remove(position)?;
+        let (mark, is_bypass) = (Mark::of(&full.event), self.is_window_full());
+        if is_bypass {
+            self.bypass.start(mark);
+        }
+        self.bypass.is_stuck &= !self.waiting.is_empty();
+        self.in_flight.push((full.event.event_id, mark));
+        Some(Job { key, full, retries, target: Arc::clone(&self.target), lane, is_bypass })
     }
 
     fn has_room(&self, key: Key, all: usize) -> bool {
@@ -141,6 +168,8 @@ impl<R> Queues<R> {
             waiting: VecDeque::new(),
             in_flight: Vec::new(),
             pace: Pace::default(),
+            bypass: Bypass::default(),
+            worked_at: None,
             is_slow: false,
             has_turn: [false; 3],
         });
@@ -158,7 +187,7 @@ impl<R> Queues<R> {
         self.by_key.retain(|key, _| is_kept(*key));
         self.by_key.values_mut().for_each(|queue| queue.waiting = VecDeque::new());
         let in_flight = self.by_key.values().flat_map(|queue| &queue.in_flight);
-        self.receipts = in_flight.filter_map(|id| self.receipts.remove_entry(id)).collect();
+        self.receipts = in_flight.filter_map(|(id, _)| self.receipts.remove_entry(id)).collect();
     }
 
     pub(super) fn has_room(&self, key: Key) -> bool {
@@ -210,10 +239,8 @@ impl<R> Queues<R> {
             let Some(queue) = self.by_key.get_mut(&key) else { continue };
             queue.has_turn[at] = false;
             // If its lane has changed, it has a turn there.
-            if queue.lane() == Some(lane) {
-                let (full, retries) = queue.waiting.pop_front()?;
-                queue.in_flight.push(full.event.event_id);
-                let job = Job { key, full, retries, target: Arc::clone(&queue.target), lane };
+            if let Some((_, position)) = queue.next().filter(|(its, _)| *its == lane) {
+                let job = queue.start(key, lane, position)?;
                 self.in_flight[at] += 1;
                 self.line_up(key);
                 return Some(job);
@@ -224,24 +251,31 @@ impl<R> Queues<R> {
     /// Ends a request. Returns its event's receipt, unless the event is queued again or its queue
     /// is gone.
     pub(super) fn finish(&mut self, job: Job, outcome: &Outcome, now: Instant) -> Option<R> {
-        let Job { key, full, retries, target, lane } = job;
+        let Job { key, full, retries, target, lane, is_bypass } = job;
         let event_id = full.event.event_id;
         self.in_flight[lane as usize] -= 1;
         let queue = self.by_key.get_mut(&key)?;
-        queue.in_flight.retain(|id| *id != event_id);
+        queue.in_flight.retain(|(id, _)| *id != event_id);
+        if is_bypass {
+            queue.bypass.finish(Mark::of(&full.event), outcome.is_delivered());
+        }
+        let started = now - Duration::from_millis(outcome.attempt.duration_ms.into());
         let is_prompt = outcome.is_delivered() && outcome.attempt.duration_ms < SLOW_MS;
         queue.pace.adapt(is_prompt && !queue.waiting.is_empty());
         let mut is_queued = false;
         if outcome.is_delivered() {
-            queue.is_slow = false;
+            (queue.is_slow, queue.worked_at) = (false, queue.worked_at.max(Some(started)));
             queue.pace.taken();
         } else if !key.is_file() && !Arc::ptr_eq(&queue.target, &target) {
             // The offer for the new endpoint came while this request was in flight.
             queue.waiting.push_front((full, retries));
             is_queued = true;
         } else {
-            if !key.is_file() {
+            // If a much later request succeeded meanwhile, the receiver fails only on this event.
+            let works = queue.worked_at >= Some(started + Duration::from_millis(SLOW_MS.into()));
+            if !key.is_file() && !works {
                 queue.is_slow = outcome.attempt.duration_ms >= SLOW_MS;
+                queue.bypass.is_stuck |= queue.is_slow && !queue.waiting.is_empty();
                 queue.pace = queue.pace.slowed();
             }
             if outcome.pause.is_some_and(|asked| queue.pace.pause(asked, now)) {
@@ -293,7 +327,7 @@ impl<R> Queues<R> {
     /// Gives a queue a turn, if it can make a request.
     fn line_up(&mut self, key: Key) {
         if let Some(queue) = self.by_key.get_mut(&key)
-            && let Some(lane) = queue.lane()
+            && let Some((lane, _)) = queue.next()
             && !std::mem::replace(&mut queue.has_turn[lane as usize], true)
         {
             self.turns[lane as usize].push_back(key);

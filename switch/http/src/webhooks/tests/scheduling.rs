@@ -221,3 +221,118 @@ fn a_saturated_receiver_is_not_driven_into_timeouts() {
         bench.queues.finish(job, &delivered, bench.now);
     }
 }
+
+/// An event's time in milliseconds, whether it is about a refund, and whether the receiver fails.
+type Planned = (u64, bool, bool);
+
+#[derive(Default)]
+struct Run {
+    /// The longest time until a good event was sent.
+    delay_ms: u64,
+    /// At each step.
+    in_flight: Vec<usize>,
+}
+
+/// Runs five minutes, with the sites' retries. A good event takes 100 ms.
+fn simulate(key: Key, limit: usize, plan: &[Planned], failure: &Outcome) -> Run {
+    let (mut bench, mut run) = (Bench { sender: sender(limit), ..Bench::new() }, Run::default());
+    bench.set_target(key, "first");
+    let mut offers = std::collections::BTreeSet::new();
+    for (number, (at_ms, _, is_bad)) in plan.iter().enumerate() {
+        let seconds = [0, 15, 45, 105, 225].into_iter().take(if *is_bad { 5 } else { 1 });
+        offers.extend(seconds.map(|second| (at_ms + second * 1_000, number)));
+    }
+    let (delivered, mut good) = (outcome(DeliveryResult::Delivered), 0);
+    let mut sending: Vec<(u64, Job, &Outcome)> = Vec::new();
+    for now_ms in (0..300_000).step_by(100) {
+        bench.now += SECOND / 10;
+        bench.queues.tick(bench.now);
+        let mut started = bench.start();
+        for (_, job, outcome) in sending.extract_if(.., |(ends_ms, ..)| *ends_ms <= now_ms) {
+            bench.queues.finish(job, outcome, bench.now);
+            started.extend(bench.start());
+        }
+        for (_, number) in offers.range((now_ms, 0)..(now_ms + 100, 0)) {
+            let (mut full, (at_ms, is_refund, _)) = (event(0, *number as u64), plan[*number]);
+            full.event.at_ms += at_ms;
+            if is_refund {
+                full.event.refund_state = RefundState::Success;
+            }
+            bench.queues.add(key, full, (), bench.now);
+            started.extend(bench.start());
+        }
+        for job in started {
+            let (at_ms, _, is_bad) = plan[job.full.event.event_id as usize];
+            if !is_bad {
+                good += 1;
+                run.delay_ms = run.delay_ms.max(now_ms.saturating_sub(at_ms));
+            }
+            let outcome = if is_bad { failure } else { &delivered };
+            sending.push((now_ms + u64::from(outcome.attempt.duration_ms), job, outcome));
+        }
+        run.in_flight.push(sending.len());
+    }
+    assert_eq!(good, plan.iter().filter(|(.., is_bad)| !is_bad).count());
+    run
+}
+
+fn stored() -> Key {
+    Key::Stored(event(0, 0).event.mch_id)
+}
+
+/// The worst delay of sales among 20 bad events: for a new and a proven receiver, from quiet to busy.
+fn delay_of_sales(are_refunds: bool, failure: &Outcome) -> u64 {
+    let mut worst = 0;
+    for (from_ms, bad_gap_ms) in [(0, 10), (0, 700), (30_000, 10), (30_000, 700)] {
+        for gap_ms in [50, 1_000, 7_000, 31_000] {
+            let bad = (0..20).map(|it| (from_ms + it * bad_gap_ms, are_refunds, true));
+            // Nothing distinguishes a good event within a batch of its own type.
+            let batch = from_ms..from_ms + 20 * bad_gap_ms + 1_000;
+            let times =
+                (500..150_000).step_by(gap_ms).filter(|it| are_refunds || !batch.contains(it));
+            let sales = times.map(|at_ms| (at_ms, false, false));
+            let plan: Vec<_> = bad.chain(sales).collect();
+            let delay_ms = simulate(stored(), 256, &plan, failure).delay_ms;
+            println!("bad from {from_ms} every {bad_gap_ms}, sales every {gap_ms}: {delay_ms} ms");
+            worst = worst.max(delay_ms);
+        }
+    }
+    worst
+}
+
+#[test]
+fn refunds_that_hang_or_fail_hardly_delay_sales() {
+    for duration_ms in [10_000, 1_500, 5] {
+        let mut failure = outcome(DeliveryResult::Broken);
+        failure.attempt.duration_ms = duration_ms;
+        // The worst case is a new, busy webhook, whose window has yet to grow.
+        assert!(delay_of_sales(true, &failure) <= 4_000, "{duration_ms}");
+    }
+}
+
+#[test]
+fn sales_that_hang_delay_later_sales_by_about_one_timeout() {
+    assert!(delay_of_sales(false, &outcome(DeliveryResult::Timeout)) <= 11_000);
+}
+
+#[test]
+fn refunds_that_fill_a_whole_window_do_not_delay_sales() {
+    let sales = (1..100).map(|second| (second * 1_000, false, false));
+    let plan: Vec<_> = (0..500).map(|at_ms| (at_ms, true, true)).chain(sales).collect();
+    for key in [stored(), Key::File(0)] {
+        assert_eq!(simulate(key, 256, &plan, &outcome(DeliveryResult::Timeout)).delay_ms, 0);
+    }
+}
+
+#[test]
+fn a_receiver_that_is_down_gets_at_most_three_requests_and_one_without_new_events() {
+    let plan: Vec<_> = (0..1_000).map(|it| (it * 100, it % 3 == 0, it >= 100)).collect();
+    let hangs = outcome(DeliveryResult::Timeout);
+    let mut throttles = paused(1);
+    throttles.attempt.duration_ms = 3_000;
+    for (limit, failure, most) in [(256, &hangs, 3), (1, &hangs, 1), (256, &throttles, 1)] {
+        let Run { in_flight, .. } = simulate(stored(), limit, &plan, failure);
+        assert!(in_flight[300..].iter().all(|count| *count <= most));
+        assert_eq!(in_flight[1_500..].iter().max(), Some(&1));
+    }
+}
