@@ -13,7 +13,8 @@ const CHARGES_MIN: f32 = 40.0;
 const FAILING: f32 = 0.12;
 /// A lower rate is not worth a change of leader.
 const SERIOUS: f32 = 0.2;
-/// On average, one in so many of the payments that avoid a channel tries it.
+/// After a failure, so many payments avoid a channel before one tries it; after a run of trials,
+/// twice as many.
 const TRIAL_EVERY: i32 = 20;
 /// So many successes in a row show a recovery.
 const RUN: u8 = 12;
@@ -187,7 +188,7 @@ impl Window {
     fn record(&mut self, part: Option<Part>, failed: bool, now_us: u64) {
         (self.seen, self.trial_until_us) = (self.seen + 1, 0);
         if failed {
-            (self.credit, self.has_tried) = (self.credit.min(0), false);
+            (self.credit, self.has_tried) = (self.credit.clamp(-TRIAL_EVERY, 0), false);
         }
         // One part's failures say nothing about the others.
         if failed && part.is_some() && std::mem::replace(&mut self.last_failed, part) == part {
@@ -274,7 +275,7 @@ mod tests {
         for per_second in [10, 40, 1_000] {
             let shares = [2, 20, 30].map(|percent| avoided(per_second, percent));
             assert!(
-                shares[0] == 0 && shares[1] >= 80 && shares[2] >= 88,
+                shares[0] == 0 && shares[1] >= 75 && shares[2] >= 85,
                 "{per_second}: {shares:?}"
             );
         }

@@ -95,16 +95,23 @@ impl Addresses {
         }
     }
 
-    /// A slow address yields to a later one. It still works, so it never makes the provider down.
-    pub(in crate::link) fn timed(&mut self, at: usize, is_overdue: bool, now: Instant) {
-        if at != self.current || at + 1 == self.count {
-            return;
+    /// Counts a response as timely or overdue. A slow address works, so this fails none.
+    pub(in crate::link) fn timed(&mut self, at: usize, is_overdue: bool) {
+        if at == self.current {
+            self.overdue = if is_overdue { self.overdue.saturating_add(1) } else { 0 };
         }
-        self.overdue = if is_overdue { self.overdue + 1 } else { 0 };
-        if self.overdue >= FAILURES_MAX {
-            let given_up = self.given_up;
+    }
+
+    /// The address to test, if the current one is slow.
+    pub(in crate::link) fn alternative(&self) -> Option<usize> {
+        Some(self.current + 1).filter(|next| *next < self.count && self.overdue >= FAILURES_MAX)
+    }
+
+    /// The alternative has responded in time.
+    pub(in crate::link) fn prefer(&mut self, at: usize, now: Instant) {
+        if self.alternative() == Some(at) {
             self.give_up(now);
-            self.given_up = given_up;
+            self.choose(at);
         }
     }
 
@@ -160,12 +167,15 @@ mod tests {
     }
 
     #[test]
-    fn slow_addresses_yield_to_the_last_and_never_take_the_provider_down() {
-        let (now, mut addresses) = (Instant::now(), Addresses::new(2));
-        (0..100).for_each(|at| addresses.timed(0, at % FAILURES_MAX > 0, now));
-        assert_eq!(addresses.current(), 0);
-        (0..100).for_each(|_| addresses.timed(addresses.current(), true, now));
-        assert_eq!((addresses.current(), addresses.is_away()), (1, false));
+    fn a_slow_address_yields_only_to_a_tested_one_and_never_takes_the_provider_down() {
+        let mut addresses = Addresses::new(2);
+        (0..100).for_each(|at| addresses.timed(0, at % FAILURES_MAX > 0));
+        assert_eq!(addresses.alternative(), None);
+        (0..100).for_each(|_| addresses.timed(0, true));
+        assert_eq!((addresses.current(), addresses.alternative()), (0, Some(1)));
+        addresses.prefer(1, Instant::now());
+        (0..100).for_each(|_| addresses.timed(1, true));
+        assert!(addresses.is_on_standby() && !addresses.is_away());
     }
 
     #[test]

@@ -234,6 +234,7 @@ impl Link {
         let (fresh, replacements) = mpsc::unbounded_channel();
         tokio::task::spawn_local(Rc::clone(&self).keep_keys(replacements));
         tokio::task::spawn_local(Rc::clone(&self).watch_addresses());
+        tokio::task::spawn_local(Rc::clone(&self).seek_faster_address());
         tokio::task::spawn_local(Rc::clone(&self).probe_when_idle());
         tokio::task::spawn_local(Rc::clone(&self).watch_health());
         let link = Rc::clone(&self);

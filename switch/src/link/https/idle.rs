@@ -17,15 +17,21 @@ impl Link {
         let (contact, mut round) = (&self.settings.state.contact, 0);
         loop {
             sleep(if has_failed { RETRY_AFTER } else { CHECK_EVERY }).await;
-            // `watch_addresses` probes a provider that is down.
-            if self.addresses.borrow().is_away() || !contact.needs_probe(clock::mono_us()) {
+            // `watch_addresses` probes a provider that is down. If that waits for slow responses,
+            // it would notice the end of a hang too late.
+            let is_away = self.addresses.borrow().is_away();
+            let is_due = match is_away {
+                true => self.settings.overdue < self.settings.reply_timeout,
+                false => contact.needs_probe(clock::mono_us()),
+            };
+            if !is_due {
                 continue;
             }
             let current = self.addresses.borrow().current();
             let responder = self.first_to_respond(current, round, &mut line).await;
             // A probe only makes up for failed probes: an address may respond to probes and still
             // fail payments.
-            if let Some(at) = responder.filter(|_| has_failed) {
+            if let Some(at) = responder.filter(|_| has_failed || is_away) {
                 self.judge(at, Ok(()));
             }
             (has_failed, round) = (responder != Some(current), round + 1);

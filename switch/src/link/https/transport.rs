@@ -146,7 +146,7 @@ impl Link {
             return timely;
         }
         let is_overdue = timely.is_err();
-        self.change_addresses("slow responses", |it| it.timed(at, is_overdue, Instant::now()));
+        self.addresses.borrow_mut().timed(at, is_overdue);
         if !is_overdue {
             return timely;
         }
@@ -286,6 +286,21 @@ impl Link {
             line.close();
             sleep(pause).await;
             pause = (pause * 2).min(PROBE_PAUSE.1);
+        }
+    }
+
+    /// Leaves a slow address, if the next one responds to a probe in time.
+    pub(super) async fn seek_faster_address(self: Rc<Self>) {
+        let mut line = Line::new(&self.settings);
+        for round in 0.. {
+            sleep(PROBE_PAUSE.0).await;
+            let Some(at) = self.addresses.borrow().alternative() else { continue };
+            let probe = self.answers_probe(at, round, &mut line);
+            if timeout(self.settings.overdue, probe).await == Ok(true) {
+                self.change_addresses("slow responses", |it| it.prefer(at, Instant::now()));
+            }
+            line.close();
+            sleep(PROBE_PAUSE.1).await;
         }
     }
 

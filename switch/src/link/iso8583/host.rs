@@ -16,7 +16,6 @@ use crate::link::health::REPORT_EVERY;
 use crate::link::health::addresses::Addresses;
 use crate::link::send_by::SendBy;
 use crate::metrics::service::{KeptRemark, ServiceState};
-use protocol::channel::ChannelStatus;
 use protocol::channel::kind;
 use protocol::code::Reason;
 use protocol::id::ShortText;

@@ -101,8 +101,18 @@ impl Engine {
         // Other leaders may have sent copies of an inherited charge.
         let is_proof = self.waits_for_reply(id.sequence, id.ordinal)
             && !self.leader.inherited.contains(&id.pack());
-        if !(is_proof && self.plan_retry(id.sequence, obstacle, now)) {
-            self.charge_evidence(id, Asked::Charge, &Evidence::NotSent, now, out);
+        if is_proof && self.plan_retry(id.sequence, obstacle, now) {
+            return;
+        }
+        // An overdue order ends like one whose offer is lost. An overdue barcode is in doubt.
+        let is_overdue = is_proof && self.state.orders[id.sequence].live.is_slow;
+        let lacks_offer = self.lacks_offer(id.sequence);
+        if is_overdue && lacks_offer {
+            self.note_lost_offer(id.sequence);
+        }
+        self.charge_evidence(id, Asked::Charge, &Evidence::NotSent, now, out);
+        if is_overdue && !lacks_offer && self.admit_retry(id.sequence) {
+            self.send_from_doubt(id.sequence, now, out);
         }
     }
 

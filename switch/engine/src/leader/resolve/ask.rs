@@ -139,11 +139,15 @@ impl Engine {
             return self.schedule_deadline(case, now);
         }
         let Some(channel) = self.channel(number) else { return };
-        let timeout = channel.reply_timeout_us;
         let Some(operation) = self.next_operation(case, channel, now) else {
             self.resume_follow_up(case, now, out);
             return self.schedule_deadline(case, now);
         };
+        // A customer waits for a barcode's next query, and a late response still counts.
+        let is_hurried = operation == Operation::Query
+            && !channel.rules.offers
+            && !self.silence_would_reverse(case, now);
+        let timeout = if is_hurried { channel.overdue_us() } else { channel.reply_timeout_us };
         if operation == Operation::Refund && self.awaits_resume() {
             return self.refund_is_turned_away(case, Some(NOT_RESUMED), now);
         }

@@ -97,6 +97,13 @@ impl Engine {
             || self.undo(sequence, open, now).is_some_and(|undo| unasked(undo.from_us))
     }
 
+    /// Whether a query that is sent now is the last one before a reversal.
+    pub(super) fn silence_would_reverse(&self, case: u32, now: Now) -> bool {
+        self.leader.resolver.cases.get(case).is_some_and(|open| {
+            matches!(open.subject, Subject::Attempt(it) if self.undo(it, open, now).is_some())
+        })
+    }
+
     /// Acts on the deadlines that a case has passed. `true`: it may go on querying.
     pub(crate) fn judge(&mut self, case: u32, now: Now, out: &mut Outputs) -> bool {
         let Some(open) = self.leader.resolver.cases.get(case) else { return false };

@@ -32,7 +32,7 @@ pub(super) enum FirstCopy {
     MaybeSent,
     /// This leader found the attempt STARTED, and has sent no copy.
     WithPredecessor,
-    /// The predecessor has proved that it sent none either.
+    /// Provably nobody has sent one.
     Unsent,
 }
 
@@ -233,16 +233,32 @@ impl Engine {
     /// A predecessor that had stalled reports only after its charges are in doubt here.
     fn send_after_late_proof(&mut self, id: OperationId, now: Now, out: &mut Outputs) {
         let Some(order) = self.state.orders.committed(id.sequence) else { return };
-        let (case, attempt) = (order.live.case, order.attempt);
-        let may_send = attempt.ordinal == id.ordinal
-            && matches!(attempt.state, AttemptState::Started | AttemptState::Unknown)
-            && self.may_send_unsent(id.sequence, now);
-        if let Some(open) = self.leader.resolver.cases.get_mut(case)
-            && may_send
-            && open.first_copy == FirstCopy::WithPredecessor
+        let open = self.leader.resolver.cases.get(order.live.case);
+        if order.attempt.ordinal == id.ordinal
+            && open.is_some_and(|it| it.first_copy == FirstCopy::WithPredecessor)
         {
-            open.first_copy = FirstCopy::Unsent;
+            self.send_from_doubt(id.sequence, now, out);
+        }
+    }
+
+    /// Charges an attempt in doubt, given proof that no copy was sent.
+    pub(crate) fn send_from_doubt(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+        let state = self.state.orders[sequence].attempt.state;
+        if matches!(state, AttemptState::Started | AttemptState::Unknown)
+            && self.may_send_unsent(sequence, now)
+        {
+            // The payer's time begins now.
+            let case = self.restart_case(sequence, now.mono_us, now);
+            if let Some(open) = self.leader.resolver.cases.get_mut(case) {
+                open.first_copy = FirstCopy::Unsent;
+            }
             self.ask(case, false, now, out);
         }
+    }
+
+    pub(crate) fn is_charge_outstanding(&self, sequence: u64) -> bool {
+        let live = &self.state.orders[sequence].live;
+        let open = self.leader.resolver.cases.get(live.case);
+        live.in_flight || open.is_some_and(|it| it.asked == Some(Operation::Charge))
     }
 }

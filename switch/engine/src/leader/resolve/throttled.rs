@@ -37,17 +37,18 @@ impl Backoff {
 }
 
 impl Engine {
-    pub(crate) fn note_query_result(
+    pub(crate) fn update_backoff(
         &mut self,
         case: u32,
         id: OperationId,
         evidence: &Evidence,
         now: Now,
     ) {
-        let open = self.leader.resolver.cases.get_mut(case);
-        let Some(open) = open.filter(|_| id.operation == Operation::Query) else { return };
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         let backoff = &mut open.backoff;
         match *evidence {
+            _ if id.operation == Operation::Charge => *backoff = Backoff::default(),
+            _ if id.operation != Operation::Query => {}
             Evidence::Answered {
                 status: ChannelStatus::Unavailable,
                 detail: Evidence::THROTTLED,
@@ -84,8 +85,11 @@ impl Engine {
             return None;
         }
         let steps = match open.backoff.throttled {
+            _ if order.cancel.is_cancel() && !open.has_reversed => return None,
             // The more such cases there are, the less often each is queried.
-            _ if open.backoff.is_absent => u64::from(*resolver.per_channel.get(&open.channel)?),
+            _ if open.backoff.is_absent && !open.known => {
+                u64::from(*resolver.per_channel.get(&open.channel)?)
+            }
             throttled @ 1.. if !is_owed => 1 << (throttled - 1).min(8),
             _ => return None,
         };

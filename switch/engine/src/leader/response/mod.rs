@@ -155,12 +155,14 @@ impl Engine {
         let order = &self.state.orders[operation.sequence];
         let (channel, case) = (order.attempt.channel, order.live.case);
         let first = operation.operation == Operation::Charge && order.live.in_flight;
+        if case != crate::collections::NIL {
+            self.update_backoff(case, operation, evidence, now);
+        }
         if first {
             self.set_charge_in_flight(operation.sequence, false);
             self.request_has_left(case, now);
             self.release_in_flight(channel);
         } else {
-            self.note_query_result(case, operation, evidence, now);
             self.case_answered(case, operation, is_answer(evidence));
         }
         if operation.operation == Operation::Reverse && matches!(evidence, Evidence::NotSent) {
@@ -331,7 +333,15 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let state = self.state_with_proposals(order);
         let facts = self.facts(sequence, statement, now);
-        let sound = step(state, asked, class, &facts);
+        let sound = match step(state, asked, class, &facts) {
+            // The query has overtaken the charge.
+            Step::Resend | Step::Fence
+                if class == Class::NotFound && self.is_charge_outstanding(sequence) =>
+            {
+                Step::Wait
+            }
+            step => step,
+        };
         if facts.reversal_started
             && self.keeps_reversing(sequence, (asked, statement), sound, &facts, now, out)
         {

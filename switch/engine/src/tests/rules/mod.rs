@@ -40,3 +40,8 @@ fn refund_code(world: &mut World, number: &str, refund: &str, minor: i64) -> Cod
     let asked = world.refund(number, refund, minor);
     world.refund_reply(asked).map_or(Code::Ok, |reply| reply.code)
 }
+
+/// Takes the requests that were sent.
+fn operations(world: &mut World) -> Vec<Operation> {
+    world.out.sends.drain(..).map(|it| it.operation.operation).collect()
+}

@@ -314,3 +314,39 @@ fn only_a_charge_that_commits_after_its_term_is_reported_as_unsent() {
     assert_eq!(unsent, [sent.operation.sequence + 1]);
     assert!(world.replay(world.log.len()).take_unsent().is_empty(), "a restart forgets its sends");
 }
+
+#[test]
+fn a_query_from_before_a_late_proof_neither_reverses_nor_repeats_the_charge() {
+    for idempotent_pay in [false, true] {
+        let mut world = world_with(vec![ChannelConfig { idempotent_pay, ..channel(1) }]);
+        let charge = world.charged("a", 100);
+        change_leader(&mut world, false);
+        let query = next(&mut world, Operation::Query);
+        forward(&mut world, &charge, Evidence::NotSent, true);
+        world.answer(&query, ChannelStatus::NotFound);
+        assert_eq!(operations(&mut world), [Operation::Charge], "idempotent: {idempotent_pay}");
+        world.answer(&charge, ChannelStatus::Success);
+        assert_eq!(world.view("a").state, OrderState::Paid);
+    }
+}
+
+#[test]
+fn a_charge_after_a_late_proof_is_not_reversed_within_its_timeout() {
+    let mut world = world_with(vec![ChannelConfig { query_plan_us: vec![SECOND], ..service(1) }]);
+    let charge = world.charged("a", 100);
+    change_leader(&mut world, false);
+    let serve = |world: &mut World, seconds| {
+        for _ in 0..seconds {
+            world.pass(SECOND);
+            for query in std::mem::take(&mut world.out.sends) {
+                world.answer(&query, ChannelStatus::NotFound);
+            }
+        }
+    };
+    serve(&mut world, 44);
+    forward(&mut world, &charge, Evidence::NotSent, true);
+    world.sent(Operation::Charge);
+    world.evidence(charge.operation, Evidence::Lost);
+    serve(&mut world, 3);
+    assert_eq!(world.view("a").attempts[0].state, crate::order::AttemptState::Unknown);
+}

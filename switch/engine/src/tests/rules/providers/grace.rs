@@ -3,12 +3,16 @@
 use super::offers::{orders, qr_code};
 use super::services::{next, service, world_with};
 use super::*;
+use crate::input::Obstacle;
 use protocol::channel::ChannelStatus;
 use protocol::code::OrderState;
 
+fn with_grace(channel: ChannelConfig) -> ChannelConfig {
+    ChannelConfig { reply_timeout_us: 15 * SECOND, reply_grace_us: 10 * SECOND, ..channel }
+}
+
 fn charged_at(channel: ChannelConfig) -> (World, Send) {
-    let (reply_timeout_us, reply_grace_us) = (15 * SECOND, 10 * SECOND);
-    let mut world = world_with(vec![ChannelConfig { reply_timeout_us, reply_grace_us, ..channel }]);
+    let mut world = world_with(vec![with_grace(channel)]);
     let charge = world.charged("a", 100);
     (world, charge)
 }
@@ -54,4 +58,67 @@ fn the_pause_before_a_reversal_counts_from_the_timeout() {
         }
     };
     assert!(reversal.since_us - charge.since_us >= (15 + 15) * SECOND);
+}
+
+#[test]
+fn a_lost_query_delays_a_paid_barcode_no_longer_than_without_grace() {
+    let [before, after] = [service(1), with_grace(service(1))].map(|channel| {
+        let mut world = world_with(vec![channel]);
+        let charge = world.charged("a", 100);
+        next(&mut world, Operation::Query);
+        next(&mut world, Operation::Query).since_us - charge.since_us
+    });
+    assert_eq!(after, before);
+}
+
+#[test]
+fn a_slow_signed_rejection_of_an_order_is_retried() {
+    let mut world = world_with(vec![with_grace(orders(1))]);
+    let charge = world.charged("a", 100);
+    world.pass(6 * SECOND);
+    world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Busy));
+    next(&mut world, Operation::Charge);
+}
+
+#[test]
+fn a_slow_signed_rejection_of_a_barcode_is_retried_once() {
+    let mut world = world_with(vec![with_grace(service(1))]);
+    let charge = world.charged("a", 100);
+    world.pass(6 * SECOND);
+    world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Busy));
+    world.sent(Operation::Charge);
+    world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Busy));
+    next(&mut world, Operation::Query);
+}
+
+#[test]
+fn a_payer_who_enters_a_password_does_not_count_as_absent() {
+    let wallet = ChannelConfig { payer_plan_us: vec![5 * SECOND], ..with_grace(service(1)) };
+    let mut world = world_with(vec![wallet]);
+    let charges = Vec::from_iter((0..10).map(|at| world.charged(&format!("p{at}"), 1)));
+    (0..9).for_each(|_| world.pass(SECOND));
+    for query in std::mem::take(&mut world.out.sends) {
+        let mut evidence = success(&query, 0);
+        if let Evidence::Answered { status, detail, .. } = &mut evidence {
+            (*status, *detail) = match query.operation.sequence == charges[9].operation.sequence {
+                true => (ChannelStatus::Unavailable, Evidence::THROTTLED),
+                false => (ChannelStatus::NotFound, 0),
+            };
+        }
+        world.evidence(query.operation, evidence);
+    }
+    world.answer(&charges[0], ChannelStatus::Pending);
+    (0..7).for_each(|_| world.pass(SECOND));
+    let sequence = charges[0].operation.sequence;
+    assert!(world.out.sends.iter().any(|it| it.operation.sequence == sequence));
+}
+
+#[test]
+fn an_absent_slow_charge_is_queried_by_its_plan() {
+    let wallet = ChannelConfig { idempotent_pay: true, ..with_grace(service(1)) };
+    let mut world = world_with(vec![wallet]);
+    world.charged("a", 100);
+    let query = next(&mut world, Operation::Query);
+    world.answer(&query, ChannelStatus::NotFound);
+    world.nothing_sent();
 }
