@@ -145,6 +145,15 @@ const lossesTable = (losses) => table(
     ...["sent", "in_flight", "lost", "unexpected"].map((key) => number(count(losses[type]?.[key]))),
     number(millis(losses[type]?.slowest_ms))]));
 
+/** @param {Json} scores */
+const scorecard = (scores) => table(
+  "Score: sales completed in time, as a share of the possible ones. Raw: as a share of all during the trouble.",
+  ["scenario", "score", "raw", "afterwards", "requests per sale", "elections", "normal after"],
+  scores.map((it) => [it.name, ...[percent(it.score_percent / 100), percent(it.raw_percent / 100),
+    it.afterwards.possible ? `${it.afterwards.completed} of ${it.afterwards.possible}` : "–",
+    it.requests_per_sale?.toFixed(2) ?? "–", count(it.elections),
+    it.normal_after_s == null ? "–" : `${it.normal_after_s.toFixed(1)} s`].map(number)]));
+
 /** @param {Json} drill */
 const hasPassed = (drill) => Boolean(drill.passed && drill.ended == null);
 /**
@@ -215,6 +224,7 @@ function drillPage(drill) {
       ...(level == null ? [] : [["Site caught up", millis(level), "longest time after the fault ended"]])],
     chapters: [
       ["Why the drill was aborted", ended == null ? null : h("pre", h("code", ended))],
+      ["Scorecard", shown?.bad_days ? scorecard(shown.bad_days) : null],
       ["Failed sales", drill.losses ? lossesTable(drill.losses) : null],
       ["Over time", told && repetitions.length > 1
         ? h("p", `Repetition ${repetitions.indexOf(shown) + 1} of ${repetitions.length}, the one ` +
