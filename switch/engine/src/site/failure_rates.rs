@@ -11,6 +11,8 @@ const SECOND_US: u64 = 1_000_000;
 const CHARGES_MIN: f32 = 40.0;
 /// Unhealthy from this rate, which lies well between 2% and 20%, and healthy again below half of it.
 const FAILING: f32 = 0.12;
+/// The rate after a run of successes. That may have been luck, which two more failures then show.
+const PROBATION: f32 = 0.09;
 /// A lower rate is not worth a change of leader.
 const SERIOUS: f32 = 0.2;
 /// After a failure, so many payments avoid a channel before one tries it; after a run of trials,
@@ -211,6 +213,9 @@ impl Window {
         let has_run = self.successes >= RUN && now_us >= self.failed_us + RUN_MIN_US;
         if self.is_failing && (has_run || self.rate() < FAILING / 2.0) {
             self.reset(0, now_us);
+            if has_run {
+                (self.charges, self.failures) = (CHARGES_MIN, PROBATION * CHARGES_MIN);
+            }
         }
     }
 
