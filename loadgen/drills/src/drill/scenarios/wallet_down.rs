@@ -23,6 +23,9 @@ const ALARM: &str = "ChannelDown";
 const ALARM_POLL: Duration = Duration::from_secs(1);
 /// Orders must leave a wallet, and return to it, within this time.
 pub(crate) const MOVED_IN_MS: u64 = 15_000;
+/// Each site tests a failed wallet with single orders: so many among [`NEIGHBOURS`] at most.
+const TESTS_MAX: usize = 3;
+const NEIGHBOURS: usize = 12;
 /// Orders that never move measure at least this: almost the time between two faults.
 pub(crate) const NEVER_MOVED_MS: f64 = 19_000.0;
 
@@ -35,7 +38,7 @@ pub(crate) struct Wallets {
     pub(crate) codes_failed: Option<u64>,
     /// Codes that were sent to a wallet whose they are not; `None`: there were none.
     pub(crate) codes_astray: Option<u64>,
-    /// The longest time into a fault at which an order still tried the failed wallet.
+    /// The longest time into a fault at which orders still tried the failed wallet, beyond its tests.
     pub(crate) left_ms: Option<u64>,
     /// The longest time after a recovery at which an order still passed it over.
     pub(crate) returned_ms: Option<u64>,
@@ -187,19 +190,27 @@ impl Sent {
             orders_failed: count(&self.orders, &|order| !order.offered),
             codes_failed: count(&self.other_codes, &|code| !code.paid),
             codes_astray: astray.map(|(ours, theirs)| ours + theirs),
-            left_ms: self.last_ms(faults, tries),
-            returned_ms: self.last_ms(&healthy, |order| !tries(order)),
+            left_ms: self.last_ms(faults, TESTS_MAX, tries),
+            returned_ms: self.last_ms(&healthy, 0, |order| !tries(order)),
         }
     }
 
-    /// The longest time into one of the spans at which a stray order began. `None` if a span has
-    /// no order behind [`MOVED_IN_MS`], and so proves nothing.
-    fn last_ms(&self, spans: &[(u64, u64)], strays: impl Fn(&Logged) -> bool) -> Option<u64> {
+    /// The longest time into one of the spans at which more than `allowed` neighbours strayed.
+    /// `None` if a span has no order behind [`MOVED_IN_MS`], and so proves nothing.
+    fn last_ms(
+        &self,
+        spans: &[(u64, u64)],
+        allowed: usize,
+        strays: impl Fn(&Logged) -> bool,
+    ) -> Option<u64> {
         let mut longest = None;
         for (from, until) in spans {
             let within = self.orders.iter().filter(|it| (*from..*until).contains(&it.begun_ms));
             let into = |order: &Logged| order.begun_ms - from;
-            let last = within.clone().filter(|order| strays(order)).map(into).max().unwrap_or(0);
+            let stray = Vec::from_iter(within.clone().enumerate().filter(|(_, it)| strays(it)));
+            let dense =
+                stray.windows(allowed + 1).filter(|it| it[allowed].0 - it[0].0 < NEIGHBOURS);
+            let last = dense.map(|it| into(it[allowed].1)).max().unwrap_or(0);
             within.map(into).find(|ms| *ms > MOVED_IN_MS)?;
             longest = longest.max(Some(last));
         }
@@ -218,8 +229,8 @@ mod tests {
     #[test]
     fn orders_leave_a_wallet_and_return_in_the_time_of_the_last_one() {
         let channels = |second| match second {
-            10..17 => &[2, 4][..],
-            17..43 => &[4],
+            10..17 | 37 => &[2, 4][..],
+            17..37 | 38..43 => &[4],
             _ => &[2],
         };
         let orders = (0..60).map(|second| sent(second, channels(second))).collect();

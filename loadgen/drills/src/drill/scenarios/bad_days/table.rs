@@ -97,7 +97,7 @@ const ORDERS: Scenario = Scenario { product: QrOrder, deadline_s: 15, ..BARCODES
 const SHED: Scenario = Scenario { rate: 8.0, aim: 80, ..BARCODES };
 const QUOTA: Scenario = Scenario { rate: 9.0, detection_s: 5, ..BARCODES };
 const STANDBY: Scenario =
-    Scenario { rate: 4.0, standby: Standby::Healthy, detection_s: 10, ..BARCODES };
+    Scenario { rate: 4.0, standby: Standby::Healthy, detection_s: 10, after_s: 28, ..BARCODES };
 const BOTH_BAD: Scenario = Scenario { standby: Standby::Bad, ..BARCODES };
 const SLOW: Scenario = Scenario { rate: 1.0, deadline_s: 25, ..BARCODES };
 /// Its payers outwait the first polls, after which a switch may rely on callbacks.
