@@ -30,7 +30,7 @@ use crate::signals::Signals;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::ffi::OsString;
 use std::fmt;
-use std::io::Write as _;
+use std::io::{BufRead, IsTerminal, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -249,6 +249,24 @@ fn run_http(path: &Path) -> Result<(), Failure> {
 /// choice and no failure.
 fn print(out: &mut impl std::io::Write, text: fmt::Arguments<'_>) -> Result<(), Failure> {
     written(out.write_fmt(text))
+}
+
+/// Asks on the standard error. `None`: the reply is neither yes nor no.
+fn ask(input: &mut impl BufRead, question: &str) -> Option<bool> {
+    const REPLY_MAX: u64 = 256;
+    drop(write!(std::io::stderr(), "{question} "));
+    let mut reply = String::new();
+    input.take(REPLY_MAX).read_line(&mut reply).ok()?;
+    match reply.trim().to_lowercase().as_str() {
+        "y" | "yes" => Some(true),
+        "n" | "no" => Some(false),
+        _ => None,
+    }
+}
+
+/// Whether a person can see a question and reply to it.
+fn is_interactive() -> bool {
+    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
 }
 
 /// Writes a line to the standard error, and ignores errors such as a closed pipe.

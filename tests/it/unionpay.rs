@@ -279,6 +279,9 @@ fn the_survivor_of_three_sites_starts_with_held_channels() {
     wait_until("UnionPay's channels are held", || held() == [false, true, true]);
     done(&deployment.admin(&["channel", "undrain", "2"]));
     wait_until("one is released", || held() == [false, false, true]);
+    let asked = done(&deployment.run_on_terminal("admin channel release", "y\n"));
+    assert!(asked.contains("[y/N]"), "{asked}");
+    wait_until("all are released", || held() == [false; 3]);
 }
 
 /// `recover` goes back to the backup, and returns what its command prints.

@@ -60,6 +60,15 @@ impl Deployment {
         run(&mut self.command("payswitch", line), &phrase)
     }
 
+    /// Runs such a line on a terminal.
+    pub fn run_on_terminal(&self, line: &str, typed: &str) -> Output {
+        let inner = self.command("payswitch", "");
+        let line = format!("'{}' {line}", inner.get_program().display());
+        let mut script = Command::new("script");
+        script.envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        run(script.args(["-qec", &line, "/dev/null"]).current_dir(self.file("")), typed)
+    }
+
     /// Replaces the data of site 1, which must not run, by a new cluster from `backups/`.
     pub fn restore_in_place(&self) {
         std::fs::remove_dir_all(self.file("data/site-1")).expect("its data");

@@ -118,6 +118,7 @@ grounds! {
     RefundReported "refund_reported" "the provider reports the operation as pending or done",
     RefundsChanged "refunds_changed" "the payment's refunds have changed since you viewed it",
     ReleaseTogether "release_together" "after a restore, all channels must be released together",
+    HeldUntilFinish "held_until_finish" "the channel is held until its restore window is finished",
     RestoreStep "restore_step" "this step of the restore is not possible now",
     ReversalInFlight "reversal_in_flight"
         "a reversal was just sent; check the payment again in two minutes",

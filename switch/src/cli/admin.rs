@@ -173,13 +173,14 @@ enum ChannelCommand {
         /// Channel ID.
         number: u16,
     },
-    /// Send new charges to a drained channel again, or release one that a restore put on hold.
+    /// Send new charges to a drained channel again. In a restore window, this lifts only an
+    /// operator's drain.
     Undrain {
         /// Channel ID.
         number: u16,
     },
     /// After a restore, let all channels take new charges again, at the same moment. Retries can
-    /// then move money twice, which `admin restore` prevents.
+    /// then move money twice, which `admin restore` prevents. On a terminal, it asks first.
     Release {
         /// Leave UnionPay and card channels held, for example until they are reconciled.
         #[arg(long)]
@@ -289,6 +290,9 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
             screen.done(&client.post("/v1/channel/drain", &request)?)
         }
         AdminCommand::Channel(ChannelCommand::Release { keep_held }) => {
+            if !keep_held {
+                restore::confirm_release()?;
+            }
             screen.done(&client.post("/v1/channel/release", &ReleaseRequest { keep_held })?)
         }
         AdminCommand::Routes => screen.show(&client.get("/v1/routes")?, routes::text),

@@ -246,6 +246,10 @@ fn retries_at_unionpay_wait_for_the_import_and_move_no_money() {
     assert_eq!(requests(&world), ["PAID", "PAID", "SUCCESS"]);
     world.restore();
     world.admin("channel release --keep-held");
+    let undrained = text(&world.run("admin channel undrain 3"));
+    assert!(undrained.contains("restore finish 3"), "{undrained}");
+    let released = text(&world.deployment.run_on_terminal("admin channel release", "\n"));
+    assert!(released.contains("no channel was released"), "{released}");
     assert_eq!(world.once(|| requests(&world)), [UNAVAILABLE; 3]);
     assert_eq!(world.once(|| world.outcome("POST", "code/close", "")), UNAVAILABLE);
     assert_eq!(world.pay("wallet", Some(WECHAT)), "PAID", "UnionPay cannot have taken it");

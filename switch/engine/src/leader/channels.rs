@@ -112,7 +112,7 @@ impl Engine {
         }
         if !wish.drained {
             return Err(Ground::ReleaseTogether.because(
-                "after a restore, use `payswitch admin channel release`: with only some \
+                "after a restore, use `payswitch admin restore resume`: with only some \
                  channels, a retried payment could be charged twice",
             ));
         }
@@ -129,12 +129,19 @@ impl Engine {
     /// and not yet applied.
     pub(super) fn judge_channel_drain(&self, wish: &ChannelDrain) -> Result<(), Rejection> {
         self.state.level.require(6)?;
+        let ChannelDrain { channel, drained, .. } = *wish;
+        let is_held = self.state.drains.by(RECOVERY).any(|held| held == channel);
+        if !drained && is_held && self.state.restore.is_open(channel) {
+            return Err(Ground::HeldUntilFinish.because(format!(
+                "channel {channel} stays held: in a restore window, undrain lifts only an \
+                 operator's drain. Import the channel's list, then run `payswitch admin restore \
+                 finish {channel}` (docs/operate/backup.md#finish)"
+            )));
+        }
         // A channel that has left the configuration can still be undrained.
-        match self.is_configured(wish.channel) || self.drain_of(wish.channel).is_some() {
+        match self.is_configured(channel) || self.drain_of(channel).is_some() {
             true => Ok(()),
-            false => {
-                Err(Ground::NoChannel.because(format!("there is no channel {}", wish.channel)))
-            }
+            false => Err(Ground::NoChannel.because(format!("there is no channel {channel}"))),
         }
     }
 }

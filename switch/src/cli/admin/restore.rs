@@ -10,7 +10,7 @@ use crate::admin::api::{
     UnclaimedCharge,
 };
 use crate::admin::client::Client;
-use crate::cli::tell;
+use crate::cli::{ask, is_interactive, tell};
 use clap::Subcommand;
 use std::fs::File;
 use std::io::Write;
@@ -81,6 +81,17 @@ pub(super) fn run<W: Write>(
             });
         }
     })
+}
+
+/// Lets a person back out of `channel release`.
+pub(super) fn confirm_release() -> Result<(), Failure> {
+    let question = "After a release, a retry of a lost payment or refund can move money twice.\n\
+        In a restore window, use `payswitch admin restore resume` and `restore finish` instead.\n\
+        Release all channels? [y/N]";
+    if is_interactive() && ask(&mut std::io::stdin().lock(), question) != Some(true) {
+        return Err(Failure::new(Exit::Usage, "not confirmed: no channel was released"));
+    }
+    Ok(())
 }
 
 fn describe_unclaimed(Unclaimed { count, charges }: &Unclaimed) -> String {

@@ -8,8 +8,8 @@ use crate::{Engine, Outputs};
 use protocol::code::RefundState;
 
 const HELD: &str = "its channel is held since a restore: if the provider's bill shows that the \
-    money was already refunded, decide it as moved; only then release the channel \
-    (docs/providers/setup.md#held-channels)";
+    money was already refunded, decide it as moved; only then end the hold with the steps in \
+    `payswitch admin status` (docs/providers/setup.md#held-channels)";
 const NOT_RESUMED: &str = "it is sent after `payswitch admin restore resume`";
 /// Bulk work gets at least one request in so many of a channel's budget.
 const BULK_EVERY: u64 = 10;

@@ -56,6 +56,7 @@ impl Engine {
 
     /// Whether requests that depend on the channel's list must wait for it.
     fn awaits_list(&self, channel: u16) -> bool {
+        // Up to version 0.5.0, `undrain` could end the hold within a window.
         let is_undrained =
             self.contract(channel).rules.held_after_restore && !self.is_held(channel);
         self.window().channels.get(&channel).is_some_and(|it| !it.is_released) && !is_undrained

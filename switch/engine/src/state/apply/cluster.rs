@@ -70,6 +70,7 @@ impl Engine {
             all.remove(&channel);
         }
         let awaits_release = self.awaits_release();
+        let has_window = self.state.restore.is_open(channel);
         self.answer_ticket(at.leads, out, || {
             let state = match (was_drained, drained) {
                 (false, true) => "is drained: it gets no new charges until it is undrained",
@@ -78,6 +79,7 @@ impl Engine {
                     "takes new charges once the hold after the restore ends"
                 }
                 (true, false) if awaited_release => return "the channels are released".into(),
+                (true, false) if has_window => "is undrained, but its restore window stays open",
                 (true, false) => "takes new charges again",
                 (false, false) => "is not drained",
             };

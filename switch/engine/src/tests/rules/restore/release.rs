@@ -43,7 +43,7 @@ fn no_channel_is_used_until_all_are_released() {
     let mut world = restored();
     assert_closed(&mut world);
     let single = command(&mut world, AdminCommand::DrainChannel { channel: 2, drained: false });
-    assert!(single.unwrap_err().contains("channel release"));
+    assert!(single.unwrap_err().contains("restore resume"));
     // A failover has cut off the rest of a release.
     commit(&mut world, [ChannelDrain { operator: short("anna"), channel: 1, drained: false }]);
     assert_closed(&mut world);

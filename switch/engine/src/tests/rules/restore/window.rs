@@ -439,6 +439,19 @@ fn unionpay_waits_for_its_list_and_repeats_nothing() {
 }
 
 #[test]
+fn undrain_lifts_only_an_operators_drain() {
+    let channels = vec![wallet(1, &unionpay::CODE.contract), service(2)];
+    let mut it = Restored::resumed(world_with(channels));
+    let [held, drained] = [1, 2].map(|channel| {
+        it.world.command(AdminCommand::DrainChannel { channel, drained: true }).unwrap();
+        it.world.command(AdminCommand::DrainChannel { channel, drained: false })
+    });
+    assert!(held.unwrap_err().contains("restore finish 1"));
+    assert!(drained.unwrap().contains("window stays open"));
+    assert_eq!([1, 2].map(|channel| it.world.engine.is_drained(channel)), [true, false]);
+}
+
+#[test]
 fn a_listed_reversal_is_not_sent_again() {
     let mut it = Restored::resumed(with_payment(wallet(1, &unionpay::CODE.contract)));
     it.finish(1, vec![lost(own_id(FollowUpKind::Reversal), true, 100)]);
