@@ -91,6 +91,7 @@ enum Command {
         #[arg(long, group = "loss")]
         restored: bool,
         /// Move no money until `admin restore resume`, and ask the providers about unknown orders.
+        /// Recommended: without it, lost payments are reported as unpaid.
         #[arg(long)]
         hold: bool,
     },
@@ -200,6 +201,7 @@ impl Cli {
                 recover::restored(out, &config()?, hold)
             }
             Command::Recover { hold, .. } => {
+                let hold = (hold || !is_interactive()).then_some(hold);
                 recover::run(out, &mut std::io::stdin().lock(), &config()?, hold)
             }
             Command::Log(command) => log::run(out, command),

@@ -8,9 +8,7 @@
 mod ids;
 mod survivor;
 
-use super::finish;
-use super::print;
-use super::{Exit, Failure};
+use super::{Exit, Failure, ask, finish, print};
 use crate::config::Config;
 use crate::engine::record::Records;
 use crate::inspect::known::{self, NotRead};
@@ -30,6 +28,8 @@ use storage::{
 const PHRASE_MAX: u64 = 256;
 /// The pause between two polls of a write, microseconds.
 const WAIT_US: u64 = 10_000;
+const WITHOUT_HOLD: &str = "Without --hold, a lost payment is reported as unpaid. Its order can \
+    close with the\nmoney kept, or be charged again (docs/reference/restore-window.md).\n";
 
 impl From<LogError> for Failure {
     fn from(error: LogError) -> Self {
@@ -44,18 +44,19 @@ impl From<LogError> for Failure {
     }
 }
 
-/// Runs `--force-quorum`; the confirmation comes from `input`.
+/// Runs `--force-quorum`; the confirmation comes from `input`, as does `hold` if it is `None`.
 pub(super) fn run(
     out: &mut impl Write,
     input: &mut impl BufRead,
     config: &Path,
-    hold: bool,
+    hold: Option<bool>,
 ) -> Result<(), Failure> {
     let config = Config::load(config)?;
     let (log, read, replayed) = open(out, &config)?;
     let history = survivor::whole_history(&config, &replayed)?;
     tell(out, &config, &read.shards)?;
     print(out, format_args!("{}\n\n", log_end(&read.newest_us)))?;
+    let hold = choose_hold(out, input, hold)?;
     let has_others = |it: &&Recovering| !it.members().is_only_member(config.site.into());
     let forced = read.shards.iter().filter(has_others).count();
     // Each shard has its own leader, so one may lag behind the others.
@@ -72,11 +73,29 @@ pub(super) fn run(
     print(
         out,
         format_args!(
-            "{forced} of {} shards forced; any others needed no change\n{}",
+            "{forced} of {} shards forced; any others needed no change\n{}{}",
             config.shards,
+            hold_advice(hold),
             next_steps(&config)
         ),
     )
+}
+
+fn choose_hold(
+    out: &mut impl Write,
+    input: &mut impl BufRead,
+    given: Option<bool>,
+) -> Result<bool, Failure> {
+    if given != Some(true) {
+        print(out, format_args!("{WITHOUT_HOLD}Using --hold is recommended.\n\n"))?;
+        finish(out)?;
+    }
+    Ok(given.or_else(|| ask(input, "Continue with --hold? [Y/n]")).unwrap_or(true))
+}
+
+fn hold_advice(hold: bool) -> String {
+    let advice = "Recommended: run this command again with --hold before you start the site.";
+    if hold { String::new() } else { format!("{WITHOUT_HOLD}{advice}\n") }
 }
 
 /// Runs `--restored`.
@@ -89,13 +108,7 @@ pub(super) fn restored(out: &mut impl Write, config: &Path, hold: bool) -> Resul
     let history = survivor::whole_history(&config, &replayed)?;
     survivor::fit_history(history, &config, &replayed)?;
     log.finish(&frames)?;
-    let retries = match hold {
-        true => "",
-        false => {
-            "Without --hold, lost payments are reported as unpaid and can be charged again \
-                  (docs/reference/restore-window.md).\n"
-        }
-    };
+    let retries = hold_advice(hold);
     let end = jiff::Timestamp::from_second((end_us / 1_000_000) as i64).unwrap_or_default();
     print(
         out,
@@ -422,7 +435,7 @@ mod tests {
 
     fn recover(config: &Config, typed: &str) -> (Result<(), Failure>, String) {
         let mut out = Vec::new();
-        let result = run(&mut out, &mut typed.as_bytes(), &config.path, false);
+        let result = run(&mut out, &mut typed.as_bytes(), &config.path, Some(false));
         (result, String::from_utf8(out).unwrap())
     }
 
@@ -446,7 +459,7 @@ mod tests {
         rustix::fs::mkfifoat(rustix::fs::CWD, &peers, rustix::fs::Mode::RWXU).unwrap();
         let path = config.path.clone();
         let command =
-            std::thread::spawn(move || run(&mut Vec::new(), &mut &b""[..], &path, false).is_ok());
+            std::thread::spawn(move || run(&mut Vec::new(), &mut &b""[..], &path, None).is_ok());
         let pipe = std::fs::File::create(&peers).unwrap();
         let is_locked = Closed::lock(&config.worker_log(), Notify::new().unwrap()).is_err();
         drop(pipe);
@@ -506,6 +519,8 @@ mod tests {
         let (result, text) = recover(&config, &phrase);
         result.unwrap();
         assert!(text.contains("12 of 12 shards forced"), "{text}");
+        let (preview, outcome) = text.split_once("To continue").unwrap();
+        assert!(preview.contains("--hold is recommended") && outcome.contains("again with --hold"));
         let (log, _, shards) = open(&config);
         for shard in &shards {
             assert!(shard.members().is_alone(1));
@@ -516,5 +531,11 @@ mod tests {
         let (result, text) = recover(&config, &phrase);
         result.unwrap();
         assert!(text.contains("0 of 12 shards forced"), "{text}");
+        assert!(text.contains("end time is unknown"), "the first run is not the log's end: {text}");
+        for (reply, holds) in [("n", false), ("", true)] {
+            let (mut out, typed) = (Vec::new(), format!("{reply}\n{phrase}"));
+            run(&mut out, &mut typed.as_bytes(), &config.path, None).unwrap();
+            assert_eq!(String::from_utf8(out).unwrap().contains("restore resume"), holds);
+        }
     }
 }

@@ -335,7 +335,12 @@ fn a_forced_quorum_with_a_hold_adopts_what_it_lost_and_passes_the_audit() {
     assert_eq!(requests(&world), ["PAID", "PAID", "SUCCESS"]);
     world.site = None;
     super::put_back(&world.deployment);
-    done(&world.run("recover --force-quorum --hold"));
+    // An operator forgets the option twice, and is reminded in time.
+    let forced = done(&world.run("recover --force-quorum"));
+    assert!(forced.contains("again with --hold"), "{forced}");
+    let cluster = world.deployment.site(1).text("cluster");
+    let typed = format!("\nlose acknowledged payments of {cluster}\n");
+    done(&world.deployment.run_on_terminal("recover --force-quorum", &typed));
     world.start_at(20);
     assert_eq!(world.once(|| world.pay("new", None)), UNAVAILABLE);
     world.admin("restore resume");

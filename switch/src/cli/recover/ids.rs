@@ -219,6 +219,8 @@ pub(super) fn is_of_recovery(record: &Record<'_>) -> bool {
     match record {
         Record::ChannelDrain(drain) => drain.operator.as_str() == RECOVERY,
         Record::Restore(it) => matches!(it.step, RestoreStep::Open { .. }),
+        // One without changes ends a joint configuration, and has no time.
+        Record::Members(it) => it.forced || it.changes.is_empty(),
         _ => matches!(record, Record::Level(..) | Record::FirstId(_)),
     }
 }
