@@ -48,7 +48,19 @@ fn text(items: &[InDoubt], remarks: &[String], now_ms: u64) -> String {
             time(proposed.until_ms)
         );
     }
-    remarks.iter().fold(text, |text, remark| text + remark + "\n")
+    let remarks = payout_warning(items).into_iter().chain(remarks.iter().map(String::as_str));
+    remarks.fold(text, |text, remark| text + remark + "\n")
+}
+
+/// MANUAL does not stop retries, so staff who pay by hand could pay a second time.
+pub(super) fn payout_warning(items: &[InDoubt]) -> Option<&'static str> {
+    let pays_out = |it: &InDoubt| {
+        it.out_refund_no.is_some() && !matches!(it.kind.as_deref(), Some("CAPTURE" | "FINISH"))
+    };
+    items.iter().any(|it| it.state == "MANUAL" && pays_out(it)).then_some(
+        "A MANUAL refund or share can still succeed. Before you pay it by hand, two operators must \
+         decide it: payswitch admin decide MERCHANT ORDER --refund ID --moved --note TICKET",
+    )
 }
 
 fn rows(items: &[InDoubt], now_ms: u64) -> String {
@@ -94,7 +106,30 @@ pub(super) fn moved(said: &Said, currency: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::api::Proposed;
+    use crate::admin::api::{Explain, Proposed};
+
+    #[test]
+    fn staff_are_told_to_decide_a_manual_refund_before_they_pay_it() {
+        for (state, kind, warns) in [
+            ("MANUAL", Some("MERCHANT"), true),
+            ("MANUAL", Some("SHARE"), true),
+            ("MANUAL", Some("CAPTURE"), false),
+            ("MANUAL", None, false),
+            ("PROCESSING", Some("MERCHANT"), false),
+        ] {
+            let mut explain = Explain::default();
+            explain.story.waits.push(InDoubt {
+                state: state.into(),
+                kind: kind.map(Into::into),
+                out_refund_no: kind.map(|_| "r-1".into()),
+                ..InDoubt::default()
+            });
+            let story = crate::cli::admin::story::text(&explain, false);
+            for shown in [story, text(&explain.story.waits, &[], 0)] {
+                assert_eq!(shown.contains("Before you pay it by hand"), warns, "{shown}");
+            }
+        }
+    }
 
     #[test]
     fn a_payment_says_why_it_waits_and_who_proposed_what() {

@@ -1,6 +1,6 @@
 //! A payment's story as text. The site has made its sentences.
 
-use super::doubt::moved;
+use super::doubt::{moved, payout_warning};
 use super::lists::remark;
 use super::show::{amount, table, time};
 use crate::admin::api::{CardIds, Explain, ExplainRecord, ExplainText, Said, ServiceAnswer, Story};
@@ -105,6 +105,7 @@ fn steps(story: &Story) -> Vec<String> {
         lines.extend(it.next_retry_ms.map(|at_ms| format!("  {} next retry", time(at_ms))));
     }
     lines.extend(story.waits.iter().map(|it| format!("unresolved: {}. {}", it.why, it.look_up)));
+    lines.extend(payout_warning(&story.waits).map(str::to_owned));
     lines
 }
 

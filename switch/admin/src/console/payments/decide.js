@@ -5,7 +5,7 @@ import { proposal_cards, watch_proposals } from "./accounts.js";
 import { address, payment_address } from "./address.js";
 import { Failure, get, may_change, post, propose, session, watch } from "./api.js";
 import { ask } from "./dialog.js";
-import { what_was_asked, what_was_said, why_waiting } from "./evidence.js";
+import { payout_warning, what_was_asked, what_was_said, why_waiting } from "./evidence.js";
 import { duration, minute, money, parse_amount, sentence } from "./format.js";
 import { by_code, rich, t } from "./language.js";
 import { merchant_label } from "./names.js";
@@ -110,7 +110,7 @@ const order = item => html`<a class="number" href=${payment_address(item)}>${ite
 
 /** @param {InDoubt} item @param {(() => void) | false} after `false`: this session cannot decide. */
 function item_card(item, after) {
-  const is_own = item.proposed?.operator === session()?.name;
+  const is_own = item.proposed?.operator === session()?.name, warning = payout_warning(item);
   return card(t("{kind} of {amount}", { kind: kind_of(item), amount: money(item.amount, item.currency) }), html`<div class="long">${facts([
     [t("Order ID"), order(item)],
     [t("Merchant"), merchant_link(item.mch_id)],
@@ -121,7 +121,7 @@ function item_card(item, after) {
     [t("Look up at {channel}", { channel: item.channel_name }), item.number && lookup_id(item)],
     [t("Provider's transaction ID"), item.said?.channel_ref && copyable(item.said.channel_ref)],
     [t("Account"), item.account],
-  ])}</div>${progress(item)}`, html`${badge(t("Waiting for {time}", { time: duration(item.age_s) }), "wait")}
+  ])}</div>${warning ? notice("wait", warning) : nothing}${progress(item)}`, html`${badge(t("Waiting for {time}", { time: duration(item.age_s) }), "wait")}
     ${after ? html`<button class=${is_own ? "" : "main"} @click=${() => decide(item, after)}>${is_own ? t("Change my choice") : t("Decide")}</button>` : nothing}`);
 }
 

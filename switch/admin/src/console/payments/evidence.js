@@ -1,7 +1,7 @@
 // The evidence about a payment in doubt. The site writes it in English, and its codes give the translation.
 
 import { decimal, money, sentence } from "./format.js";
-import { by_code } from "./language.js";
+import { by_code, t } from "./language.js";
 import { translated } from "./parts.js";
 import { FOLLOW_UPS, word } from "./words.js";
 
@@ -14,6 +14,10 @@ export function why_waiting({ cause, why, channel_down }) {
   if (!text || cause === "NEEDS_ACTION") return translated(text, sentence(why));
   return channel_down ? text + by_code("doubt.channel_down") : text;
 }
+
+/** MANUAL does not stop the retries of a refund or share. @param {InDoubt} item */
+export const payout_warning = ({ out_refund_no, kind }) => (out_refund_no && kind !== "CAPTURE" && kind !== "FINISH"
+  ? t("It can still succeed. Before you pay it by hand, two operators must decide “It succeeded”.") : "");
 
 /** Sites of earlier versions send no `cause`, and do not mark authorisations. @param {InDoubt} item */
 export function what_was_asked({ cause, kind, authorisation, channel_name: channel, amount, currency, asked }) {

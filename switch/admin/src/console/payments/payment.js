@@ -4,7 +4,7 @@ import { html, nothing } from "./lit-html.js";
 import { action_buttons } from "./actions.js";
 import { address, payment_address } from "./address.js";
 import { get, may_change, may_support, watch } from "./api.js";
-import { why_waiting } from "./evidence.js";
+import { payout_warning, why_waiting } from "./evidence.js";
 import { money } from "./format.js";
 import { IS_CHINESE, by_code, t } from "./language.js";
 import { merchant_label } from "./names.js";
@@ -145,7 +145,7 @@ function told(story, after) {
       ${may_change() && refundable(story) > 0 ? html`<button @click=${() => record_returned(story, after)}>${t("Record an external refund")}</button>` : nothing}`)}
     <p class="lead">${summary(story, code)}</p>${silent}
     ${story.waits.filter(wait => wait.state === "MANUAL").map(wait => notice("wait",
-      html`<span>${t("Two operators must decide.")} ${why_waiting(wait)}</span>
+      html`<span>${t("Two operators must decide.")} ${why_waiting(wait)} <b>${payout_warning(wait)}</b></span>
         <a href=${address("decide", { mch, out_trade_no })}>${t("Go to the decision")}</a>`))}
     <div class="split"><div class="stack">${card(t("Details"), details(story))}${texts(story)}</div>
       <div class="stack">${card(t("Attempts at providers"), items(story.attempts.map(attempt => attempt_item(story, attempt))))}${follow_up_cards(story)}

@@ -291,6 +291,7 @@ export const TEXTS = {
   "Back": "返回",
 
   // decide.js
+  "It can still succeed. Before you pay it by hand, two operators must decide “It succeeded”.": "该笔款项仍可能成功。线下付款前，须先由两位管理员判定为“已成功”。",
   "It succeeded": "已成功",
   "The provider shows this refund, capture or share as done.": "支付机构显示这笔退款、请款或分账已完成。",
   "It failed": "未成功",
