@@ -101,6 +101,15 @@ groups:
           summary: "channel {{ $labels.channel }} is unreachable or failing at site {{ $labels.site }}"
           command: "journalctl -u payswitch -r -g channel"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#channel-down
+      - alert: PayswitchChannelBlocking
+        expr: "max by (channel) (payswitch_channel_blocking) == 1"
+        for: 30s
+        labels:
+          severity: page
+        annotations:
+          summary: "channel {{ $labels.channel }} is unfinished after a restore and cannot be queried, so payments that it could have taken are rejected"
+          command: "journalctl -u payswitch -r -g channel"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#channel-blocking
       - alert: PayswitchAccountMissing
         expr: "payswitch_channel_account_missing == 1"
         for: 0s

@@ -215,6 +215,19 @@ def restore_is_not_finished(it: Deployment) -> Steps:
     it.serve()
 
 
+@causes("ChannelBlocking")
+def unfinished_channel_dies(it: Deployment) -> Steps:
+    it.up()
+    it.stop("site-1")
+    it.run(it.payswitch, "recover", "--restored", "--hold", "--config=site-1.toml")
+    it.serve()
+    wait_until("queries work", lambda: bool(request(it.port(ADMIN), "/ready?for=queries")))
+    it.admin("restore", "resume")
+    wait_until("payments work", lambda: bool(request(it.port(ADMIN), "/ready")))
+    yield
+    it.kill("channel")
+
+
 @causes("UnclaimedCharges")
 def lost_charge_has_no_order(it: Deployment) -> Steps:
     it.up()

@@ -324,6 +324,8 @@ pub struct ChannelMetrics {
     pub misfit: Gauge,
     /// 1: it is on no route, and has no open payment or refund in shards led here.
     pub unused: Gauge,
+    /// 1 while its restore window blocks payments in shards led here.
+    pub blocking: Gauge,
     /// Operations without answer.
     pub in_flight: Gauge,
     /// The limit on those operations, over all shards.
@@ -792,6 +794,7 @@ impl ChannelMetrics {
             silent: Gauge::default(),
             misfit: Gauge::default(),
             unused: Gauge::default(),
+            blocking: Gauge::default(),
             in_flight: Gauge::default(),
             in_flight_max: Gauge::default(),
             sent: Counter::default(),

@@ -145,7 +145,10 @@ fn it_passes_through_a_killed_leader_and_ignores_other_merchants() {
 
 /// Site 3 falls behind, the others are lost, and a quorum is forced at site 3.
 fn lose_payments(over_https: bool, recover: &str) -> (Cluster, Value) {
-    let (mut cluster, _provider) = cluster(3).serve();
+    let cluster = cluster(3);
+    // Only a channel with a restore window has its payments adopted.
+    cluster.deployment.all_sites().unset("channels[1].simulated");
+    let (mut cluster, _provider) = cluster.serve();
     let server = over_https.then(|| https(&cluster.deployment));
     let target = server.as_ref().map_or(QUIC, |(_, options)| options.as_str());
     let mut drill = start(&cluster.deployment, &format!("{target} --audit-timeout 10"));
@@ -189,8 +192,40 @@ fn it_fails_and_shows_the_loss_even_if_the_payments_are_adopted() {
 }
 
 #[test]
+fn after_a_forced_quorum_the_idle_simulator_blocks_payments_only_without_its_key() {
+    let cluster = cluster(1);
+    // Between drills, no route names the simulator.
+    cluster.deployment.site(1).set("routes[0].channels", [1]);
+    let (mut cluster, _provider) = cluster.serve();
+    for is_simulated in [true, false] {
+        cluster.stop(1);
+        if !is_simulated {
+            cluster.deployment.site(1).unset("channels[1].simulated");
+        }
+        done(&cluster.deployment.run_confirmed("recover --force-quorum --hold"));
+        cluster.bring_up(1);
+        let resumed = cluster.admin(1, &["restore", "resume"]);
+        assert_eq!(resumed.contains("channel 2 (drill) is down"), !is_simulated, "{resumed}");
+        let (deployment, order) = (&cluster.deployment, format!("order-{is_simulated}"));
+        let (_front, caller) = (deployment.http_front(), Caller::new(deployment));
+        let body = json!({
+            "amount": 100, "currency": "CNY", "method": "WALLET", "scene": "APP",
+            "payer_token": "tok_1", "time_expire": deployment.now_ms() + 600_000,
+        });
+        let expected = if is_simulated { "PAID" } else { "CHANNEL_UNAVAILABLE" };
+        wait_until(expected, || caller.put(&order, &body).to_string().contains(expected));
+        wait_until("the alarm agrees", || {
+            cluster.admin(1, &["status"]).contains("ChannelBlocking: channel drill") != is_simulated
+        });
+    }
+}
+
+#[test]
 fn it_does_not_start_and_stops_while_routes_are_unsafe_at_any_site() {
-    let (mut cluster, _provider) = cluster(3).serve();
+    let cluster = cluster(3);
+    // With the key, the site itself would reject the default route below.
+    cluster.deployment.all_sites().unset("channels[1].simulated");
+    let (mut cluster, _provider) = cluster.serve();
     let routes = cluster.deployment.site(3);
     let standby = "at site 3, routes[0] can send test merchant M000001 to channel 1";
     routes.set("routes[0].channels", [2, 1]).set("routes[0].weights", [1, 0]);

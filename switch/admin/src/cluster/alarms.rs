@@ -119,6 +119,9 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         let labels: [(&str, &dyn Display); 2] = [("site", &site), ("channel", &channel.name)];
         let is_unused = metrics.channel(channel.number).is_some_and(|it| it.unused.value() > 0);
         let failing = metrics.channel(channel.number).map_or(0, |it| it.failing_percent());
+        if metrics.channel(channel.number).is_some_and(|it| it.blocking.value() > 0) {
+            raise(Alarm::ChannelBlocking, &labels, &"");
+        }
         if !channel.misfit.is_empty() {
             raise(Alarm::ChannelMisfit, &labels, &channel.misfit);
         } else if !channel.up && !is_unused {

@@ -544,6 +544,7 @@ impl Check<'_> {
     fn routes(&mut self, config: &Config) {
         if !config.default_route.is_empty() {
             self.route_channels("default_route", &config.default_route, &[], config);
+            self.real_channels("default_route", &config.default_route, config);
         } else if config.routes.is_empty() {
             let allowed = "at least one channel ID, unless there are [[routes]]";
             self.refuse("default_route", &config.default_route, allowed);
@@ -553,6 +554,16 @@ impl Check<'_> {
             self.route(&format!("routes[{at}]"), route);
             let key = format!("routes[{at}].channels");
             self.route_channels(&key, &route.channels, &route.methods, config);
+            if route.merchants.is_empty() {
+                self.real_channels(&key, &route.channels, config);
+            }
+        }
+    }
+
+    /// A route for every merchant must not report payments as paid without money.
+    fn real_channels(&mut self, key: &str, numbers: &[u16], config: &Config) {
+        for it in config.channels.iter().filter(|it| it.simulated && numbers.contains(&it.number)) {
+            self.refuse(key, it.number, "a simulated channel only in a route with `merchants`");
         }
     }
 

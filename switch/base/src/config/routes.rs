@@ -80,6 +80,7 @@ fn takes(section: &ChannelSection) -> Takes {
         methods: product.map_or(&[], |product| product.methods),
         currencies: currencies.filter_map(currency).chain(of_host.filter_map(currency)).collect(),
         fits: product.map(|product| product.fits),
+        is_simulated: section.simulated,
     }
 }
 

@@ -435,6 +435,9 @@ pub struct ChannelSection {
     /// merchant's number and so keep their meaning after a restore.
     #[serde(default)]
     pub hashed_refund_numbers: bool,
+    /// Of a native channel: it moves no money, so a restore need not find what it has lost.
+    #[serde(default)]
+    pub simulated: bool,
     /// A repeated charge with the same number does not charge twice.
     pub idempotent_pay: bool,
     /// Charges can be queried.

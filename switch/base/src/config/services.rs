@@ -7,7 +7,8 @@ use crate::channel::{Product, iso8583, kinds, product, products_of, wechatpay};
 use toml::{Table, Value};
 
 /// Keys that only a native channel has.
-const NATIVE: [&str; 11] = [
+const NATIVE: [&str; 12] = [
+    "simulated",
     "details",
     "hashed_refund_numbers",
     "address",

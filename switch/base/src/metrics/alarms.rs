@@ -116,6 +116,10 @@ alarms! {
         "(payswitch_channel_up == 0 or payswitch_channel_failing == 1) unless payswitch_channel_unused == 1"
         "channel {channel} is unreachable or failing at site {site}"
         "journalctl -u payswitch -r -g channel"
+    ChannelBlocking Page 30
+        "max by (channel) (payswitch_channel_blocking) == 1"
+        "channel {channel} is unfinished after a restore and cannot be queried, so payments that it could have taken are rejected"
+        "journalctl -u payswitch -r -g channel"
     AccountMissing Page 0
         "payswitch_channel_account_missing == 1"
         "site {site} has no working keys for a provider account that channel {channel} needs"

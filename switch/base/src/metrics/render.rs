@@ -424,7 +424,7 @@ impl Metrics {
 
     fn channel_links(&self, page: &mut Page<'_>) {
         type Field = fn(&ChannelMetrics) -> u64;
-        let fields: [(&str, &str, &str, Field); 21] = [
+        let fields: [(&str, &str, &str, Field); 22] = [
             (
                 "channel_load_percent",
                 "gauge",
@@ -447,6 +447,9 @@ impl Metrics {
                 "1 if no route, open payment or refund uses the channel.",
                 |c| c.unused.value(),
             ),
+            ("channel_blocking", "gauge", "1 if its restore window blocks payments.", |c| {
+                c.blocking.value()
+            }),
             ("channel_misfit", "gauge", "1 if the channel's ID conflicts with stored data.", |c| {
                 c.misfit.value()
             }),

@@ -74,6 +74,8 @@ pub struct ChannelStats {
     pub charges: u32,
     /// Whether this leader has an open payment or refund there.
     pub has_work: bool,
+    /// Whether its restore window makes this leader reject payments after the resume.
+    pub is_blocking: bool,
     /// The mismatch with the log's channel names, if any. This site then sends nothing over it.
     pub misfit: Option<Misfit>,
 }
@@ -385,6 +387,8 @@ impl Engine {
                     in_flight: live.in_flight,
                     charges: live.charges,
                     has_work: live.in_flight > 0 || self.leader.resolver.has_case_at(config.number),
+                    is_blocking: !self.awaits_resume()
+                        && self.blocking_cause(config.number).is_some(),
                     misfit: if live.fits { None } else { self.misfit(config) },
                 })
                 .collect(),

@@ -23,6 +23,8 @@ pub(crate) struct NewIds {
     held: Vec<ChannelConfig>,
     /// With a hold: the number of channels, each of which gets a window.
     windows: Option<u16>,
+    /// The channels whose window is finished as it opens.
+    simulated: Vec<u16>,
     /// Shard 0's, which a shard may not have copied yet.
     namespace: Namespace,
     new_cluster: Option<NewCluster>,
@@ -66,11 +68,13 @@ impl NewIds {
         };
         let mut held = config.engine(0).channels;
         held.retain(|channel| channel.rules.held_after_restore);
+        let simulated = config.channels.iter().filter(|channel| hold && channel.simulated);
         Ok(Self {
             at_us,
             lost_from_ms,
             first,
             windows: hold.then_some(config.channels.len() as u16),
+            simulated: simulated.map(|channel| channel.number).collect(),
             namespace: engines.clone().next().map_or(Namespace::NONE, Engine::namespace),
             levels: engines.map(|engine| engine.level()).collect(),
             held,
@@ -201,10 +205,16 @@ impl NewIds {
                 has_sequential_refunds: self.has_sequential_refunds(),
             },
         });
+        let simulated = self.simulated.iter().filter(move |_| shard == 0);
+        let finished = simulated.map(move |&channel| RestoreRecord {
+            operator,
+            channel,
+            step: RestoreStep::Finish,
+        });
         level
             .into_iter()
             .chain(drains)
-            .chain(open.map(Record::Restore))
+            .chain(open.into_iter().chain(finished).map(Record::Restore))
             .chain([Record::FirstId(self.first)])
             .map(|record| {
                 let mut block = Vec::new();
@@ -218,7 +228,7 @@ impl NewIds {
 pub(super) fn is_of_recovery(record: &Record<'_>) -> bool {
     match record {
         Record::ChannelDrain(drain) => drain.operator.as_str() == RECOVERY,
-        Record::Restore(it) => matches!(it.step, RestoreStep::Open { .. }),
+        Record::Restore(it) => it.operator.as_str() == RECOVERY,
         // One without changes ends a joint configuration, and has no time.
         Record::Members(it) => it.forced || it.changes.is_empty(),
         _ => matches!(record, Record::Level(..) | Record::FirstId(_)),

@@ -71,6 +71,7 @@ impl NodeControl {
             let is_used = routed.contains(&number) || engines.clone().any(|c| c.has_work);
             channel.unused.set((!is_used).into());
             channel.misfit.set(engines.clone().any(|c| c.misfit.is_some()).into());
+            channel.blocking.set(engines.clone().any(|c| c.is_blocking).into());
         }
         if let Some(log) = &report.log {
             let segments =

@@ -1364,6 +1364,7 @@ export const CODES = {
   "alarm.DiskFull": "磁盘已满",
   "alarm.HistoryDamaged": "历史数据已损坏",
   "alarm.MerchantsLockedOut": "无法读取部分商户的密钥",
+  "alarm.ChannelBlocking": "渠道尚未完成数据恢复且无法查询，可能经过该渠道的支付均被拒绝",
   "alarm.ChannelMisfit": "渠道配置与日志记录不一致",
   "alarm.ChannelDown": "有渠道无法连接",
   "alarm.AccountMissing": "缺少收款账户的密钥",

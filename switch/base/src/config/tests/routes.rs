@@ -80,3 +80,19 @@ fn rules_make_the_default_route_optional() {
         assert!(reloaded.routing().otherwise.channels.is_empty());
     }
 }
+
+#[test]
+fn only_native_channels_are_simulated_and_only_for_listed_merchants() {
+    let listed = "merchants = [\"drill-1\"]";
+    let text = (good() + CODES + listed).replace(NATIVE, &format!("{NATIVE}\nsimulated = true"));
+    let text = text.replace("default_route = [1]", "default_route = []");
+    assert!(parse(&text).unwrap().routing().takes[0].is_simulated);
+    for (old, new, expected) in [
+        (listed, "", "routes[0].channels: 1; allowed: a simulated"),
+        ("default_route = []", "default_route = [1]", "default_route: 1; allowed: a simulated"),
+        (PRODUCT, "product = \"code\"\nsimulated = true", "simulated: not allowed"),
+    ] {
+        let error = refused(&text, old, new);
+        assert!(error.contains(expected), "{error}");
+    }
+}

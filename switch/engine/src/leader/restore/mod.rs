@@ -24,7 +24,7 @@ mod verdict;
 
 use super::Refused;
 use crate::order::PayFlags;
-use crate::{Engine, LostEntry, Now};
+use crate::{ChannelName, Engine, LostEntry, Now};
 use protocol::code::Code;
 
 /// The response while an outcome cannot be known.
@@ -60,6 +60,34 @@ impl Engine {
         let is_undrained =
             self.contract(channel).rules.held_after_restore && !self.is_held(channel);
         self.window().channels.get(&channel).is_some_and(|it| !it.is_released) && !is_undrained
+    }
+
+    /// Why the channel's window makes this leader reject new payments, if it does.
+    pub(crate) fn blocking_cause(&self, channel: u16) -> Option<&'static str> {
+        if self.term.is_none() || !self.window().is_open(channel) {
+            return None;
+        }
+        if !self.is_unqueryable(channel) {
+            return (!self.is_up(channel)).then_some("is down");
+        }
+        let mut routes = self.site.routes.rules.iter().chain([&self.site.routes.otherwise]);
+        let counts =
+            self.channel(channel).is_none() || routes.any(|it| it.channels.contains(&channel));
+        (counts && self.awaits_list(channel)).then_some("cannot be queried")
+    }
+
+    /// The response to `restore resume`.
+    pub(crate) fn describe_resume(&self) -> String {
+        let blocking = self.config.channels.iter().filter_map(|it| {
+            let (number, cause) = (it.number, self.blocking_cause(it.number)?);
+            let (name, _) = ChannelName::split(&it.name);
+            Some(format!(
+                "Unfinished channel {number} ({name}) {cause}, and blocks every payment that it \
+                 could have taken. "
+            ))
+        });
+        let blocking = String::from_iter(blocking);
+        format!("payments are resumed. {blocking}`payswitch admin status` lists the next steps")
     }
 
     /// When every lost order has expired, Unix microseconds.

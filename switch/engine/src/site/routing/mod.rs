@@ -130,7 +130,7 @@ impl Engine {
     }
 
     /// The channels to which a lost log could have failed over, with those of today's route first.
-    /// Routes are not in the log and may have changed, so every channel that fits counts.
+    /// Routes are not in the log and may have changed, so every real channel that fits counts.
     #[cold]
     pub(crate) fn untried_channels(&self, sequence: u64) -> Vec<u16> {
         let Some(choice) = self.next_choice(sequence) else { return Vec::new() };
@@ -140,14 +140,13 @@ impl Engine {
                 .filter_map(|at| self.state.orders.attempt(sequence, at))
                 .any(|attempt| attempt.channel == channel)
         };
-        let fits = |channel| {
-            self.account(order.merchant, channel).is_some()
-                && self
-                    .site
-                    .routes
-                    .takes(channel)
-                    .is_none_or(|it| it.accepts(order.method, order.currency))
-        };
+        let fits =
+            |channel| {
+                self.account(order.merchant, channel).is_some()
+                    && self.site.routes.takes(channel).is_none_or(|it| {
+                        !it.is_simulated && it.accepts(order.method, order.currency)
+                    })
+            };
         let all = self.config.channels.iter().map(|channel| channel.number);
         let mut left: Vec<u16> = all.filter(|it| !is_tried(*it) && fits(*it)).collect();
         left.extend(self.is_retriable(sequence).then_some(order.attempt.channel));

@@ -65,6 +65,8 @@ pub struct Takes {
     pub currencies: Vec<Currency>,
     /// What else its product demands.
     pub fits: Option<Fits>,
+    /// It moves no money.
+    pub is_simulated: bool,
 }
 
 impl Routes {

@@ -116,7 +116,7 @@ impl Engine {
             }
             RestoreStep::Resume => {
                 window.is_held = false;
-                "payments are resumed. `payswitch admin status` lists the next steps".to_owned()
+                self.describe_resume()
             }
             RestoreStep::Release => {
                 window.is_held = false;

@@ -468,8 +468,10 @@ fn an_unqueryable_channel_blocks_only_its_routes_and_only_until_a_release() {
         world.put_account(None, "1").unwrap();
         let mut it = Restored::resumed(world);
         assert_eq!(it.told(|world| world.pay("a", 100)), expected);
+        assert_eq!(it.world.engine.stats().channels[0].is_blocking, expected == UNAVAILABLE);
         it.world.command(AdminCommand::ReleaseChannels { keep_held: false }).unwrap();
         assert_eq!(it.told(|world| world.pay("a", 100)), PAID);
+        assert!(!it.world.engine.stats().channels[0].is_blocking);
     }
 }
 

@@ -90,6 +90,21 @@ fn a_closed_offer_waits_for_unionpays_list_without_operators() {
 }
 
 #[test]
+fn a_closed_offer_does_not_wait_for_a_simulated_channel() {
+    for (is_simulated, expected) in [(false, OrderState::Processing), (true, OrderState::Closed)] {
+        let mut it = closed_offer();
+        let mut routes = crate::routing::Routes::new(Vec::new(), vec![1, 3]);
+        routes.takes.resize_with(3, Default::default);
+        routes.takes[1].is_simulated = is_simulated;
+        it.world.give(Input::Routes(routes.into()));
+        it.world.give(Input::ChannelUp { channel: 2, up: false });
+        (2..=3).for_each(|channel| it.finish(channel, vec![]));
+        it.wait(900);
+        assert_eq!(state(&mut it), expected);
+    }
+}
+
+#[test]
 fn another_wallets_charge_does_not_wait_for_that_list() {
     let mut it = closed_offer();
     it.has(2, charge_no("a", 2), Success, 100);
