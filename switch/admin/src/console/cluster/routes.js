@@ -75,7 +75,7 @@ function drain({ rules, channels }, { number, name, drained: was_drained, last_o
   ask({
     title: was_drained ? t("Undrain channel {name}?", { name }) : t("Drain channel {name}?", { name }),
     body: () => (was_drained ? html`<p>${t("The channel immediately receives new payments again, at every site.")}</p>
-      ${was_drained.operator === "payswitch recover" ? html`<p><b>${t("It has been on hold since a restore.")}</b> ${t("Reconcile first: a lost payment or refund that is retried moves money twice.")}</p>` : nothing}`
+      ${was_drained.operator === "payswitch recover" ? html`<p><b>${t("It has been on hold since a restore.")}</b> ${t("In a restore window, use payswitch admin restore finish instead. Otherwise reconcile first: a lost payment or refund that is retried moves money twice.")}</p>` : nothing}`
       : html`<p>${t("The channel receives no new payments until it is undrained. Open payments and refunds are not affected.")}</p>
         <ul>${rules.filter(rule => rule.channels.some(of => of.number === number)).map(effect)}</ul>`),
     action: was_drained ? t("Undrain {name}", { name }) : t("Drain {name}", { name }),

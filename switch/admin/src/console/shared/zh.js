@@ -722,7 +722,7 @@ export const TEXTS = {
   "Drain channel {name}?": "摘除渠道 {name} 的流量？",
   "The channel immediately receives new payments again, at every site.": "所有站点将立即恢复向该渠道分配新的支付。",
   "It has been on hold since a restore.": "该渠道自数据恢复后一直处于挂起状态。",
-  "Reconcile first: a lost payment or refund that is retried moves money twice.": "请先对账：丢失的支付或退款一旦重试，会造成重复扣款或退款。",
+  "In a restore window, use payswitch admin restore finish instead. Otherwise reconcile first: a lost payment or refund that is retried moves money twice.": "数据恢复窗口期内，请改用 payswitch admin restore finish。否则请先对账：丢失的支付或退款一旦重试，会造成重复扣款或退款。",
   "The channel receives no new payments until it is undrained. Open payments and refunds are not affected.": "恢复之前，所有站点都不再向该渠道分配新的支付。处理中的支付和退款不受影响。",
   "Undrain {name}": "恢复 {name}",
   "Drain {name}": "摘流 {name}",
