@@ -24,6 +24,7 @@ fn support_finance_and_two_operators_do_their_work_in_the_console() {
     a_drain_under_load_fails_no_request(&mut desk);
     desk.leave_a_payment_in_doubt();
     every_page_fits_a_telephone_and_a_keyboard(&mut desk);
+    a_manual_refund_is_to_be_decided_before_it_is_paid(&mut desk);
     a_viewer_has_no_controls(&mut desk);
     two_operators_decide_and_one_alone_cannot(&mut desk, &first);
     an_ended_session_says_what_to_type(&mut desk);
@@ -270,6 +271,23 @@ fn a_viewer_has_no_controls(desk: &mut Desk) {
         buttons.retain(|(_, name)| CHANGES.iter().any(|change| name.starts_with(change)));
         assert_eq!(buttons, [], "{view}");
     }
+}
+
+fn a_manual_refund_is_to_be_decided_before_it_is_paid(desk: &mut Desk) {
+    // Shows the payment in doubt as a refund.
+    const AS_REFUND: &str = "window.real_fetch = fetch; window.fetch = async (path, options) => {
+        const response = await real_fetch(path, options);
+        if (!/in-doubt|story/.test(path)) return response;
+        const body = await response.json();
+        for (const it of body.items ?? body.waits ?? []) it.out_refund_no = 'r-1';
+        return Response.json(body);
+    }";
+    desk.page.value(AS_REFUND);
+    for view in ["decide", &story_of(IN_DOUBT)] {
+        desk.visit(view);
+        desk.page.shows("main", "Before you pay it by hand");
+    }
+    desk.page.value("window.fetch = real_fetch");
 }
 
 fn two_operators_decide_and_one_alone_cannot(desk: &mut Desk, first: &Tab) {
