@@ -68,9 +68,17 @@ fn a_slow_disk_raises_a_ticket_and_a_hung_one_pages_and_warns_a_drain() {
         "warning: the other sites cannot commit without site 3, because the disk of site 1";
     says(&cluster, 2, &["drain", "3", "--dry-run"], &[warning]);
     says(&cluster, 2, &["drain", "3"], &["site 3 is drained", warning]);
+    let removal = deployment.configured(2, "admin", &["member", "remove", "3"]);
+    assert_fails(&removal, 1, "with a working disk");
+    cluster.admin(2, &["switch", "to", "2", "3"]);
+    let back = deployment.configured(2, "admin", &["switch", "back"]);
+    assert_fails(&back, 1, "the disk of site 1 hangs");
 
     faults.delay_writes(0).unwrap();
     deployment.wait_alarm("DiskHung", false);
+    wait_until("site 1 votes again", || {
+        deployment.configured(2, "admin", &["switch", "back"]).status.success()
+    });
     wait_until("site 1 has recovered", || {
         let status = cluster.admin(2, &["status"]);
         status.contains("replication lag: 0 s at site 1, 0 s at site 2, 0 s at site 3\n")

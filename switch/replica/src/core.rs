@@ -190,10 +190,15 @@ pub struct Replica {
     /// See [`Self::set_reach`].
     pub(super) reach_better: u64,
     pub(super) reach_worse: u64,
+    /// See [`Self::set_hung_disks`].
+    pub(super) hung_disks: u64,
     /// The replica accepts no further blocks.
     pub(super) is_full: bool,
     /// The site lacks part of the state.
     pub(super) incomplete: bool,
+    /// See [`Self::set_clocks`].
+    pub(super) wrong_clocks: u64,
+    pub(super) is_clock_compared: bool,
     /// A rule that the simulation breaks on purpose. No effect in a release build.
     pub early: bool,
 }
@@ -239,6 +244,7 @@ impl Replica {
             fitness: Fitness::Full,
             reach_better: 0,
             reach_worse: 0,
+            hung_disks: 0,
             is_full: false,
             plans_transfers: false,
             planned: None,
@@ -272,6 +278,8 @@ impl Replica {
             anew,
             forgotten: None,
             incomplete: false,
+            wrong_clocks: 0,
+            is_clock_compared: true,
             early: false,
         };
         replica.after_input();

@@ -24,7 +24,8 @@ pub enum ChangeError {
     #[error("site {0} has not caught up: add it as a learner first, and wait until it has")]
     NotLevel(u64),
     #[error(
-        "without that site, fewer than a majority of the voters would be reachable and caught up"
+        "without that site, fewer than a majority of the voters would be reachable and caught up, \
+         with a working disk"
     )]
     NoMajority,
     #[error("no remaining site could become leader")]
@@ -44,6 +45,8 @@ pub enum Stage {
     CannotRead,
     /// The site lacks this many blocks.
     Behind(u64),
+    /// The disk of this site hangs.
+    DiskHung(u64),
     /// The site leads, and transfers leadership first.
     TransfersLeadership,
     /// None of the requested voters is ready to lead.
@@ -59,6 +62,12 @@ impl Replica {
     /// Sites that can read the log's format level, a bit each. Only these become members.
     pub fn set_readers(&mut self, readers: u64) {
         self.readers = readers;
+    }
+
+    /// Sites whose disks hang, a bit each. They still respond to heartbeats, and may lack no block
+    /// of a quiet shard, but could not help to commit the next one.
+    pub fn set_hung_disks(&mut self, sites: u64) {
+        self.hung_disks = sites;
     }
 
     /// Proposes new members. The change is done when [`Self::members`] says so and is not joint. If
@@ -123,7 +132,7 @@ impl Replica {
                 return Ok(Stage::CannotRead);
             }
             true if !has(learners, site) => (voters, learners | bit(site)),
-            true if !self.has_caught_up(site) => return Ok(Stage::Behind(self.lacks(site))),
+            true if !self.has_caught_up(site) => return Ok(self.waiting_for(site)),
             true => (voters | bit(site), learners & !bit(site)),
             false if !self.members.contains(site) => return Ok(Stage::Done),
             false if self.candidates() == bit(site) => return Err(ChangeError::NoLeader),
@@ -164,7 +173,7 @@ impl Replica {
             return Err(ChangeError::NoLeader);
         }
         if let Some(site) = sites(wanted).find(|site| !self.has_caught_up(*site)) {
-            return Ok(Stage::Behind(self.lacks(site)));
+            return Ok(self.waiting_for(site));
         }
         let next = if has(wanted, self.config.site) { wanted } else { voters | wanted };
         if next == voters {
@@ -195,7 +204,18 @@ impl Replica {
         self.last().saturating_sub(matched)
     }
 
+    /// Why a site has not caught up.
+    fn waiting_for(&self, site: u64) -> Stage {
+        match has(self.hung_disks, site) {
+            true => Stage::DiskHung(site),
+            false => Stage::Behind(self.lacks(site)),
+        }
+    }
+
     fn has_caught_up(&self, site: u64) -> bool {
+        if has(self.hung_disks, site) {
+            return false;
+        }
         site == self.config.site
             || self.health.is_live(site, self.tick)
                 && self.node.raft.prs().get(site).is_some()
@@ -224,7 +244,8 @@ impl Replica {
     }
 
     pub fn candidates(&self) -> u64 {
-        self.members.voters & !self.witnesses()
+        let able = self.members.voters & !self.witnesses();
+        if able & !self.wrong_clocks == 0 { able } else { able & !self.wrong_clocks }
     }
 
     pub(super) fn apply_change(&mut self, entry: &Entry) {

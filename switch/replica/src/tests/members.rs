@@ -713,6 +713,20 @@ fn a_switch_is_not_done_while_its_change_is_proposed_or_joint() {
 }
 
 #[test]
+fn no_change_counts_on_a_site_whose_disk_hangs() {
+    let mut cluster = Cluster::with_learner();
+    let leader = &mut cluster.site(1).replica;
+    leader.set_hung_disks(1 << 2 | 1 << 4);
+    assert_eq!(leader.seek_member(3, false, BY), Err(ChangeError::NoMajority));
+    assert_eq!(leader.seek_member(4, true, BY), Ok(Stage::DiskHung(4)));
+    assert_eq!(leader.seek_voters(1 << 1 | 1 << 4, BY), Ok(Stage::DiskHung(4)));
+    cluster.seek(2, false);
+    cluster.site(1).replica.set_hung_disks(0);
+    cluster.seek(4, true);
+    cluster.goes_on(&[1, 3, 4]);
+}
+
+#[test]
 fn a_removal_takes_only_the_named_site() {
     let mut cluster = Cluster::with_learner();
     cluster.seek(3, false);

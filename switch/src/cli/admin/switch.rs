@@ -113,9 +113,14 @@ fn check(status: &Status, voters: &[u16]) -> Result<(), String> {
             status.site
         ));
     }
+    let is_hung = |it: &&SiteStatus| it.disk_hung && voters.contains(&it.site);
+    if let Some(SiteStatus { site, .. }) = status.sites.iter().find(is_hung) {
+        return Err(format!(
+            "the disk of site {site} hangs: repair it, or name the voters with `switch to`"
+        ));
+    }
     if leaders(status, voters).is_empty() {
-        return Err("none of these sites may lead: each is drained, a witness, or has a hung disk"
-            .to_owned());
+        return Err("none of these sites may lead: each is drained or a witness".to_owned());
     }
     lost_channel(status, voters).map_or(Ok(()), |(channel, leader)| {
         Err(format!(

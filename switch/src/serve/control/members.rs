@@ -96,6 +96,7 @@ fn progress(stage: Result<Stage, ChangeError>, done: &str) -> Progress {
         Ok(Stage::Behind(blocks)) => {
             return Ok((false, format!("catching up, {blocks} blocks behind")));
         }
+        Ok(Stage::DiskHung(site)) => return Ok((false, format!("the disk of site {site} hangs"))),
         Ok(Stage::TransfersLeadership) => "transferring leadership first",
         Ok(Stage::NoSuccessor) => {
             "no named site is ready to lead: look for their alarms in `payswitch admin status`"

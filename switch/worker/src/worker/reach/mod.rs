@@ -175,6 +175,8 @@ impl Reach {
         self.weighs_demand = shares && self.rows_of(voters).all(is_current);
         self.share_demand(shards, shared, now_us);
         self.rank(shards, site, excluded, now_us);
+        let hung_disks = self.hung_disks(site, now);
+        shards.iter_mut().for_each(|shard| shard.replica.set_hung_disks(hung_disks));
         shared.metrics.gateways_missing.set((serves && self.table.lacks_gateways(site)).into());
         if std::mem::take(&mut self.has_changed) || is_new {
             shared.cluster_view.publish_reach(self.table.clone());
@@ -183,16 +185,21 @@ impl Reach {
 
     /// The disk and the lag of this site, and of the other members.
     pub(super) fn sites(&self, shards: &[Shard], own: u8, now: Now) -> Vec<SiteHealth> {
-        let one = |(site, peer): (u8, &Peer)| {
+        let hung_disks = self.hung_disks(own, now);
+        let one = |site: u8| {
             let is_member = shards.iter().any(|it| it.replica.members().contains(site.into()));
-            let disk_hung = match site == own {
-                true => self.disk.is_hung(),
-                false => peer.meter.recent(now).is_some_and(|it| it.disk_hung),
-            };
+            let disk_hung = hung_disks >> site & 1 == 1;
             let lag_s = self.lags.of(site, site == own, now).filter(|_| is_member);
             (is_member || site == own).then_some(SiteHealth { site, disk_hung, lag_s })
         };
-        (1..).zip(&self.peers).filter_map(one).collect()
+        (1..=self.peers.len() as u8).filter_map(one).collect()
+    }
+
+    /// The sites whose disks hang, a bit each.
+    fn hung_disks(&self, own: u8, now: Now) -> u64 {
+        let is_hung = |peer: &Peer| peer.meter.recent(now).is_some_and(|it| it.disk_hung);
+        let others = (1_u8..).zip(&self.peers).filter(|(_, peer)| is_hung(peer));
+        others.fold(u64::from(self.disk.is_hung()) << own, |all, (site, _)| all | 1 << site)
     }
 
     fn measure_lags(&mut self, shards: &[Shard], own: u8, now: Now) {
