@@ -1,11 +1,13 @@
 //! Sites 1 and 2 in one city, and site 3 in another.
 
+use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use protocol::code::OrderState;
+use tests::caller::barcode;
 use tests::cluster::Cluster;
 use tests::gateway::Merchant;
-use tests::{Process, assert_fails, done, http, wait_until};
+use tests::{Caller, Process, assert_fails, done, http, wait_until};
 
 use crate::cluster::{MERCHANTS, connect_to, one_of_each_shard, paid, queried};
 use crate::reach::{control, wire};
@@ -193,4 +195,70 @@ fn a_site_without_a_vote_takes_over_and_the_single_voter_stops_when_the_cities_m
     assert_eq!(cluster.status(3)["ready"], true, "nothing has told it yet");
     set_links(&cluster, "cut=off");
     assert!(cluster.process(3).exits(2).contains("site 1 reports that a forced quorum"));
+}
+
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn a_channel_that_no_payment_uses_does_not_stop_a_switch() {
+    let mut cluster = Cluster::init(3, 1).with_quick_returns();
+    cluster.deployment.site(3).set("channels[0].address", cluster.deployment.local(89));
+    let _provider = cluster.deployment.channel(&[]);
+    cluster.sites().for_each(|site| cluster.start_site(site));
+    wait_until("site 3 lacks the channel, and leads nothing", || {
+        cluster.status(1)["reach"][2]["unreachable_channels"][0].is_string()
+            && matches!(cluster.leads(1)[..], [0, _, _, 0])
+    });
+    let printed = cluster.admin(1, &["switch", "to", "3", "--single-voter"]);
+    assert!(printed.contains("all 12 shards are switched"), "{printed}");
+}
+
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn a_stopping_single_voter_awaits_its_provider_but_no_successor() {
+    let mut cluster = Cluster::init(3, 1).with_quick_returns();
+    cluster.deployment.set("engine.sync_wait_ms", 100).set("channels[0].reply_timeout_ms", 20_000);
+    let provider = cluster.deployment.channel(&["--latency", "5s"]);
+    cluster.start();
+    cluster.admin(3, &["switch", "to", "3", "--single-voter"]);
+    cluster.deployment.settings("http.toml").set("http.deadline_ms", 2_000);
+    let (_server, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+    assert_eq!(caller.pay("open", barcode("134567890123456789"))["state"], "PROCESSING");
+    cluster.process(3).signal("TERM");
+    cluster.process(3).says("stopping: ");
+    let late = caller.pay("late", barcode("134567890123456780"));
+    assert!(late["state"].is_null(), "{late}");
+    cluster.process(3).exits(0);
+    provider.kill();
+    cluster.start_site(3);
+    caller.reaches("open", "PAID");
+}
+
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn a_forced_quorum_on_hold_is_undone_without_a_loss() {
+    let (mut cluster, _provider) = Cluster::serving(3, MERCHANTS);
+    pay_at(&cluster, 3, "copied");
+    cluster.stop(3);
+    pay_at(&cluster, 1, "not-copied");
+    done(&cluster.deployment.run_confirmed("recover --force-quorum --hold --config site-3.toml"));
+    cluster.start_site(3);
+    for site in [1, 2] {
+        cluster.process(site).exits(2);
+    }
+
+    cluster.kill(3);
+    fs::remove_dir_all(cluster.deployment.file("data/site-3")).unwrap();
+    for site in [1, 2] {
+        fs::remove_file(cluster.deployment.file(&format!("data/site-{site}/forced-out"))).unwrap();
+        cluster.start_site(site);
+    }
+    [1, 2].into_iter().for_each(|site| cluster.wait_ready(site));
+    cluster.admin(1, &["member", "remove", "3"]);
+    pay_at(&cluster, 1, "after");
+    run(async {
+        let client = connect_to(&cluster, |site| site == 1).await;
+        for merchant in one_of_each_shard(&cluster) {
+            assert_eq!(queried(&client, &merchant, "not-copied").await.state, OrderState::Paid);
+        }
+    });
 }

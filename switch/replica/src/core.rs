@@ -190,6 +190,9 @@ pub struct Replica {
     /// See [`Self::set_reach`].
     pub(super) reach_better: u64,
     pub(super) reach_worse: u64,
+    pub(super) has_demand: bool,
+    /// Until this tick, the shard does not move to a site that would serve more.
+    pub(super) keeps_until: u64,
     /// See [`Self::set_hung_disks`].
     pub(super) hung_disks: u64,
     /// The replica accepts no further blocks.
@@ -244,6 +247,8 @@ impl Replica {
             fitness: Fitness::Full,
             reach_better: 0,
             reach_worse: 0,
+            has_demand: false,
+            keeps_until: 0,
             hung_disks: 0,
             is_full: false,
             plans_transfers: false,
@@ -447,6 +452,12 @@ impl Replica {
             && (self.undurable > UNDURABLE_MAX || self.is_full)
         {
             return;
+        }
+        if message.get_msg_type() == MessageType::MsgTimeoutNow
+            && members::has(self.reach_better, message.from)
+        {
+            // A better site hands over for a switch, whose next step must find the shard here.
+            self.keeps_until = self.tick + placement::HOLD_TICKS;
         }
         let head = Head::of(&message);
         if message.get_msg_type() == MessageType::MsgHeartbeatResponse {

@@ -23,9 +23,10 @@ impl Replica {
     }
 
     /// The sites that would serve more of the shard's payments than this one, and those that would
-    /// serve fewer, a bit each. This outranks the order of preference.
-    pub fn set_reach(&mut self, better: u64, worse: u64) {
-        (self.reach_better, self.reach_worse) = (better, worse);
+    /// serve fewer, a bit each. This outranks the order of preference. Without `has_demand`, the
+    /// shard has no recent payments, and the sites were compared by all channels.
+    pub fn set_reach(&mut self, better: u64, worse: u64, has_demand: bool) {
+        (self.reach_better, self.reach_worse, self.has_demand) = (better, worse, has_demand);
     }
 
     /// Sets the sites' priorities, and the sites that should lead only if no other can.
@@ -40,6 +41,21 @@ impl Replica {
         debug_assert!(!incomplete || !self.leads(), "it is known from the start");
         self.incomplete = incomplete;
         self.placement.set_witnesses(self.witnesses());
+    }
+
+    /// Sites with a `wrong` clock, a bit each, are witnesses while there is another candidate. Until
+    /// this site's clock `is_compared` with a majority's, it may be elected but does not act on that.
+    pub fn set_clocks(&mut self, wrong: u64, is_compared: bool) {
+        (self.wrong_clocks, self.is_clock_compared) = (wrong, is_compared);
+    }
+
+    pub fn has_wrong_clock(&self) -> bool {
+        members::has(self.wrong_clocks & !self.candidates(), self.config.site)
+    }
+
+    /// One step of a leader whose clock is ahead would expire open payments for good.
+    pub(super) fn trusts_clock(&self) -> bool {
+        self.is_clock_compared && !self.has_wrong_clock() || self.members.is_alone(self.config.site)
     }
 
     /// From now on a leader that can still commit only plans its transfers.
@@ -181,7 +197,7 @@ impl Replica {
             self.placement.rest();
             return;
         }
-        if let Some(site) = self.successor(stuck) {
+        if let Some(site) = self.successor(stuck || self.has_wrong_clock()) {
             if stuck {
                 self.start_transfer(site);
             } else {
@@ -212,7 +228,9 @@ impl Replica {
         let partial = |site: u64| has_caught_up(site) && health.is_partial(site);
         let able = |site: u64| willing(site) || partial(site);
         let better = |site: u64| able(site) && members::has(self.reach_better, site);
-        if let Some(best) = placement.stalled(site, tick, better) {
+        if tick >= self.keeps_until
+            && let Some(best) = placement.stalled(site, tick, better)
+        {
             return Some(best);
         }
         // A site that lacks a channel is only the last resort of a leader that has to go.

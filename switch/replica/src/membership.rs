@@ -184,10 +184,16 @@ impl Replica {
         Ok(Stage::Changing)
     }
 
-    /// Skips the sites that would hand the shard straight back.
+    /// The members to which a switch would not hand this leader's shard, a bit each. A missing
+    /// channel costs an idle shard nothing, and a learner is unwilling only until it votes.
+    pub fn unfit_successors(&self) -> u64 {
+        let worse = if self.has_demand { self.reach_worse } else { 0 };
+        let unwilling = sites(self.members.voters).filter(|site| self.health.is_unwilling(*site));
+        unwilling.fold(worse, |all, site| all | bit(site)) & !bit(self.config.site)
+    }
+
     fn transfer_to_one_of(&mut self, wanted: u64) -> Stage {
-        let mut able = sites(wanted & self.candidates() & !self.reach_worse);
-        match able.find(|site| !self.health.is_unwilling(*site)) {
+        match sites(wanted & self.candidates() & !self.unfit_successors()).next() {
             Some(site) if self.transfer(site) => Stage::TransfersLeadership,
             _ => Stage::NoSuccessor,
         }

@@ -14,7 +14,7 @@ pub(super) const TIMEOUT_SPREAD: u32 = 4;
 /// A site at most this many entries behind is caught up: under load as many are in flight.
 pub(super) const LAG_ENTRIES_MAX: u64 = 256;
 /// A preferred site must have caught up for this long before it takes over.
-const HOLD_TICKS: u64 = 200;
+pub(super) const HOLD_TICKS: u64 = 200;
 /// Pause after a leadership transfer that did not work.
 const RETRY_TICKS: u64 = 60;
 /// How long a site does not lead after its disk hung, at first and at most.

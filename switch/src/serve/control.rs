@@ -224,6 +224,21 @@ impl NodeControl {
         (0..self.shards).any(|shard| u16::from(self.cluster_view().leader(shard)) == self.site)
     }
 
+    /// Whether this site leads a shard that another member may lead.
+    pub fn awaits_successor(&self) -> bool {
+        let Ok(report) = self.shared.report.lock() else { return false };
+        report.shards.iter().any(|it| self.leads(it.shard) && it.candidates != 1 << self.site)
+    }
+
+    /// Whether a shard that no other member may lead still expects a provider's response. Requests
+    /// were accepted until `closed_us`, so an earlier report cannot rule that out.
+    pub fn awaits_provider(&self, closed_us: u64) -> bool {
+        let Ok(report) = self.shared.report.lock() else { return false };
+        let mut kept = report.shards.iter().filter(|it| it.candidates == 1 << self.site);
+        self.cluster_view().sites() > 1
+            && kept.any(|it| it.awaits_provider || report.at_us < closed_us)
+    }
+
     /// Whether this site leads the shard.
     pub fn leads(&self, shard: u16) -> bool {
         u16::from(self.cluster_view().leader(shard)) == self.site

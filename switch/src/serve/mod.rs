@@ -69,7 +69,7 @@ const CHANNELS_TRIED_MAX: Duration = Duration::from_millis(500);
 
 /// How long a stopping node tries to hand its shards to other sites.
 const TRANSFER_MAX: Duration = Duration::from_secs(3);
-/// How long a stopping site waits for providers' responses that its successors need.
+/// How long a stopping site waits for providers' responses.
 const FORWARDING_MAX: Duration = Duration::from_secs(35);
 
 /// How long the log of a stopping node may take to be sealed: a disk that takes nothing more
@@ -591,7 +591,7 @@ async fn transfer_leadership(control: &NodeControl, awaits_host: impl Fn() -> bo
     }
     control.leave();
     let mut started = Instant::now();
-    while control.leads_any() && started.elapsed() < TRANSFER_MAX {
+    while control.awaits_successor() && started.elapsed() < TRANSFER_MAX {
         if awaits_host() {
             started = Instant::now();
         }
@@ -622,7 +622,10 @@ async fn drain(front: &Front, links: &Links, control: &NodeControl) {
     for connection in front.connections.all() {
         connection.close(protocol::code::CloseCode::Draining, "the site is stopping");
     }
-    while control.cluster_view().is_forwarding() && stopping.elapsed() < FORWARDING_MAX {
+    let closed_us = crate::clock::mono_us();
+    let awaits_response =
+        || control.cluster_view().is_forwarding() || control.awaits_provider(closed_us);
+    while awaits_response() && stopping.elapsed() < FORWARDING_MAX {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     for link in links.cards() {

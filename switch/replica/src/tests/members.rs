@@ -727,6 +727,23 @@ fn no_change_counts_on_a_site_whose_disk_hangs() {
 }
 
 #[test]
+fn a_switch_hands_only_an_idle_shard_to_a_worse_site_which_keeps_it_for_a_while() {
+    let mut cluster = Cluster::led(3);
+    cluster.ticks(20);
+    cluster.site(3).replica.set_reach(1 << 1 | 1 << 2, 0, false);
+    let leader = &mut cluster.site(1).replica;
+    leader.set_reach(0, 1 << 3, true);
+    assert_eq!(leader.unfit_successors(), 1 << 3);
+    assert_eq!(leader.seek_voters(1 << 3, BY), Ok(Stage::NoSuccessor));
+    leader.set_reach(0, 1 << 3, false);
+    assert_eq!(leader.seek_voters(1 << 3, BY), Ok(Stage::TransfersLeadership));
+    cluster.ticks(100);
+    assert_eq!(cluster.leader(), Some(3));
+    cluster.ticks(200);
+    assert_eq!(cluster.leader(), Some(1), "the switch was abandoned");
+}
+
+#[test]
 fn a_removal_takes_only_the_named_site() {
     let mut cluster = Cluster::with_learner();
     cluster.seek(3, false);

@@ -18,6 +18,8 @@ use crate::engine::Level;
 const REPORT_EVERY: Duration = Duration::from_secs(3);
 /// How long the command waits for the shards to return to the voters with the highest priority.
 const PLACEMENT_MAX: Duration = Duration::from_secs(20);
+/// How long it waits for a site that has just recovered to become fit to lead.
+const RECOVERY_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Args, Debug)]
 pub(super) struct SwitchArgs {
@@ -54,6 +56,7 @@ pub(super) fn run<W: Write>(
         Direction::Back => members(&status),
     };
     check(&status, &voters).map_err(|why| Failure::new(Exit::Missed, why))?;
+    check_successors(client, &status, &voters)?;
     let preview = preview(&status, &voters);
     if args.dry_run {
         return screen.done(&Done { done: preview });
@@ -128,6 +131,28 @@ fn check(status: &Status, voters: &[u16]) -> Result<(), String> {
              anyway, first move the shards with `payswitch admin drain {leader} --force`"
         ))
     })
+}
+
+/// Asks the sites that must hand over shards, because only a leader knows what its shard needs.
+fn check_successors(client: &Client, status: &Status, voters: &[u16]) -> Result<(), Failure> {
+    let (next, started) = (leaders(status, voters), Instant::now());
+    let is_stuck = |it: &&ShardStatus| next.iter().all(|to| it.unfit_successors.contains(&to.site));
+    let leaving = status.sites.iter().filter(|it| it.leads > 0 && !voters.contains(&it.site));
+    for (site, leader) in leaving.filter_map(|it| Some((it.site, client.at(it.site)?))) {
+        while let Some(stuck) = leader.get::<Status>("/status")?.shards.iter().find(is_stuck) {
+            if started.elapsed() > RECOVERY_MAX {
+                let text = format!(
+                    "none of these sites is fit to lead shard {}: look for their alarms in \
+                     `payswitch admin status`. To switch anyway, first move the shards with \
+                     `payswitch admin drain {site} --force`",
+                    stuck.shard
+                );
+                return Err(Failure::new(Exit::Missed, text));
+            }
+            sleep(POLL);
+        }
+    }
+    Ok(())
 }
 
 /// A channel in use that a current leader reaches, and none of the next ones.

@@ -129,6 +129,7 @@ impl NodeControl {
             leader: shard.leader,
             voters: site_numbers(shard.members.voters),
             learners: site_numbers(shard.members.learners | shard.members.learners_next),
+            unfit_successors: site_numbers(if shard.leads { shard.unfit_successors } else { 0 }),
             joint: shard.members.is_joint(),
             level: shard.level,
             term: shard.term,

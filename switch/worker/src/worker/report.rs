@@ -86,6 +86,12 @@ pub struct ShardReport {
     pub term: u64,
     /// The shard's members.
     pub members: replica::Members,
+    /// The members that may lead, a bit each.
+    pub candidates: u64,
+    /// While leading: the sites to which a switch would not hand the shard, a bit each.
+    pub unfit_successors: u64,
+    /// The site is stopping, and a provider has yet to respond to a charge or follow-up.
+    pub awaits_provider: bool,
     /// Format level.
     pub level: u16,
     /// Highest committed index.
@@ -167,6 +173,7 @@ impl<D: Disk> Worker<D> {
         }
         report.shards.clear();
         let checkpoints = &self.checkpoints;
+        let is_stopping = self.shared.leave.load(Ordering::Acquire);
         report.shards.extend(self.shards.iter_mut().enumerate().map(|(at, shard)| ShardReport {
             shard: shard.engine.shard(),
             leads: shard.replica.leads(),
@@ -175,6 +182,10 @@ impl<D: Disk> Worker<D> {
             counters: shard.replica.counters(),
             term: shard.replica.term(),
             members: shard.replica.members(),
+            candidates: shard.replica.candidates(),
+            unfit_successors: shard.replica.unfit_successors(),
+            awaits_provider: is_stopping
+                && shard.engine.first_sends(now).iter().any(|it| it.is_sent),
             level: shard.engine.level().number(),
             committed: shard.replica.committed(),
             applied: shard.engine.applied(),

@@ -193,6 +193,9 @@ pub struct ShardStatus {
     /// Sites that get the log without a vote.
     #[serde(default)]
     pub learners: Vec<u16>,
+    /// Only at the leader: sites that decline to lead, or would fail some of the shard's payments.
+    #[serde(default)]
+    pub unfit_successors: Vec<u16>,
     /// Whether a change of voters is under way.
     #[serde(default)]
     pub joint: bool,

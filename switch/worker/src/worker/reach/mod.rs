@@ -347,7 +347,7 @@ impl Reach {
                 better |= u64::from(ranking.is_worth_a_move(may_be_common, now_us)) << other;
                 worse |= u64::from(ranking.is_worse(now_us)) << other;
             }
-            replica.set_reach(better & eligible, worse);
+            replica.set_reach(better & eligible, worse, engine.demand().len() > 0);
         }
         self.peers = peers;
     }
