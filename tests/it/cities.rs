@@ -1,13 +1,12 @@
 //! Sites 1 and 2 in one city, and site 3 in another.
 
 use std::fs;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use protocol::code::OrderState;
 use tests::caller::barcode;
 use tests::cluster::Cluster;
 use tests::gateway::Merchant;
-use tests::{Caller, Process, assert_fails, done, http, wait_until};
+use tests::{Caller, Process, done, wait_until};
 
 use crate::cluster::{MERCHANTS, connect_to, one_of_each_shard, paid, queried};
 use crate::reach::{control, wire};
@@ -33,33 +32,6 @@ fn set_links(cluster: &Cluster, setting: &str) {
     BETWEEN_CITIES.iter().for_each(|way| control(cluster, &format!("set {way} {setting}")));
 }
 
-/// An HTTP API server that never reaches site 3.
-fn server_of_first_city(cluster: &Cluster) -> Process {
-    let deployment = &cluster.deployment;
-    deployment.settings("http.toml").set("sites[2].address", deployment.local(99));
-    deployment.http_front()
-}
-
-/// Whether `printed` is the page's output, in which `...` omits text.
-fn is_shown(shown: &str, printed: &str) -> bool {
-    let mut rest = printed;
-    shown
-        .split("...")
-        .map(str::trim)
-        .all(|part| rest.split_once(part).map(|(_, after)| rest = after).is_some())
-}
-
-/// Runs a block of the page at site 3.
-fn run_block(cluster: &Cluster, block: &str) {
-    let (command, shown) = block.split_once('\n').unwrap();
-    let args = Vec::from_iter(command.strip_prefix("$ payswitch admin ").unwrap().split(' '));
-    if args == ["status"] {
-        return wait_until(shown, || is_shown(shown, &cluster.admin(3, &args)));
-    }
-    let printed = cluster.admin(3, &args);
-    assert!(is_shown(shown, &printed), "{command}\n{printed}");
-}
-
 /// Pays once in every shard, all at the same time.
 async fn pay_all(client: &protocol::client::Client, merchants: &[Merchant], order: &str) {
     let mut all = Vec::from_iter(merchants.iter().map(|it| Box::pin(paid(client, it, order))));
@@ -68,61 +40,6 @@ async fn pay_all(client: &protocol::client::Client, merchants: &[Merchant], orde
         if all.is_empty() { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }
     })
     .await;
-}
-
-#[test]
-#[ignore = "slow: .ci/run tests"]
-fn the_manuals_exercise_fails_no_payment() {
-    let (cluster, _others) = two_cities();
-    let blocks = PAGE.split("```console\n").skip(1).map(|it| it.split_once("```").unwrap().0);
-    let [preview, switch, disconnected, reconnected, back] = Vec::from_iter(blocks)[..] else {
-        panic!("the exercise has five steps")
-    };
-    let _server = server_of_first_city(&cluster);
-    let server_status = || http::get(&cluster.deployment.http_address(), "/ready").unwrap().status;
-    let (merchants, rounds) = (one_of_each_shard(&cluster), AtomicU64::new(0));
-    let step = |block| {
-        run_block(&cluster, block);
-        let before = rounds.load(Ordering::Relaxed);
-        wait_until("every shard takes payments", || rounds.load(Ordering::Relaxed) > before + 1);
-    };
-    let exercise = || {
-        wait_until("the first city leads", || cluster.leads(3) == [0, 6, 6, 0]);
-        step(preview);
-        let unconfirmed = cluster.deployment.configured(3, "admin", &["switch", "to", "3"]);
-        assert_fails(&unconfirmed, 2, "--single-voter");
-        step(switch);
-        set_links(&cluster, "cut=on");
-        step(disconnected);
-        wait_until("the first city is not ready", || server_status() == 503);
-        set_links(&cluster, "cut=off");
-        step(reconnected);
-        wait_until("the first city is ready", || server_status() == 200);
-        step(back);
-    };
-    std::thread::scope(|scope| {
-        let operator = scope.spawn(exercise);
-        run(async {
-            let client = connect_to(&cluster, |site| site == 3).await;
-            while !operator.is_finished() {
-                pay_all(&client, &merchants, &format!("o-{}", rounds.load(Ordering::Relaxed)))
-                    .await;
-                rounds.fetch_add(1, Ordering::Relaxed);
-            }
-        });
-    });
-    wait_until("redundancy is back", || !cluster.admin(3, &["status"]).contains("Redundancy"));
-    // The first city has every payment, and its votes suffice.
-    set_links(&cluster, "cut=on");
-    run(async {
-        let client = connect_to(&cluster, |site| site == 1).await;
-        pay_all(&client, &merchants, "alone").await;
-        for round in 0..rounds.into_inner() {
-            let found =
-                queried(&client, &merchants[round as usize % 12], &format!("o-{round}")).await;
-            assert_eq!(found.state, OrderState::Paid);
-        }
-    });
 }
 
 fn force_quorum(cluster: &Cluster, site: u8) -> String {
@@ -261,4 +178,28 @@ fn a_forced_quorum_on_hold_is_undone_without_a_loss() {
             assert_eq!(queried(&client, &merchant, "not-copied").await.state, OrderState::Paid);
         }
     });
+}
+
+/// The provider has the charge when its site loses the majority.
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn a_cut_off_server_rejects_only_what_it_has_not_forwarded() {
+    let mut cluster = Cluster::init(3, 1).with_quick_returns();
+    cluster.deployment.set("engine.sync_wait_ms", 10_000);
+    let _provider = cluster.deployment.channel(&["--latency", "5s"]);
+    cluster.start();
+    cluster.deployment.settings("http.toml").set("http.deadline_ms", 10_000);
+    let (_server, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+    std::thread::scope(|scope| {
+        let forwarded = scope.spawn(|| caller.pay("forwarded", barcode("134567890123456789")));
+        caller.until("forwarded", |it| it["state"].is_string());
+        [2, 3].into_iter().for_each(|site| cluster.kill(site));
+        wait_until("it is cut off", || caller.ask("GET", "/ready", "").status == 503);
+        assert_eq!(caller.pay("new", barcode("134567890123456780"))["code"], "NO_SITE");
+        let response = forwarded.join().unwrap();
+        assert!(response["money"] == "possibly" || response["state"].is_string(), "{response}");
+    });
+    cluster.bring_up(2);
+    caller.reaches("forwarded", "PAID");
+    assert_eq!(caller.get("new")["code"], "ORDER_NOT_FOUND");
 }

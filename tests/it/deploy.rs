@@ -3,6 +3,7 @@
 //! A machine is a directory with its own loopback address, and absolute paths become relative to
 //! it. The public URL leads to machine 2. The test does what the guide leaves to an editor.
 
+mod cities;
 mod restore;
 mod staff;
 

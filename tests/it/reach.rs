@@ -31,7 +31,11 @@ pub(crate) fn wire(deployment: &Deployment, links: &[(u8, u8, &str)]) -> Process
 }
 
 pub(crate) fn control(cluster: &Cluster, line: &str) {
-    let mut stream = TcpStream::connect(local(&cluster.deployment, CONTROL)).unwrap();
+    control_at(&local(&cluster.deployment, CONTROL), line);
+}
+
+pub(crate) fn control_at(address: &str, line: &str) {
+    let mut stream = TcpStream::connect(address).unwrap();
     writeln!(stream, "{line}").unwrap();
     let response = BufReader::new(stream).lines().next().unwrap().unwrap();
     assert!(response.starts_with("ok"), "{response}");

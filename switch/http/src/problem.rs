@@ -329,6 +329,11 @@ impl Problem {
         self
     }
 
+    /// Adjusts the problem of a later step, when an earlier one may have changed something.
+    pub(super) fn after_sending(self) -> Self {
+        if self.code == NO_SITE.code { OUTCOME_UNKNOWN.into() } else { self }
+    }
+
     /// Adjusts the problem for a read-only request, which cannot have moved money.
     pub(super) fn of_reading(mut self) -> Self {
         if self.money == Money::Possibly && !self.is(Code::IdempotencyConflict) {

@@ -230,7 +230,8 @@ impl Asked {
         let mut result = Position::Shut;
         for ordinal in 1..=TRIES_MAX {
             let request = tries::request(self.mch_id, &self.id, ordinal)?;
-            let told = client.close_with_parts(&request, &signer, self.front.deadline).await?;
+            let told = client.close_with_parts(&request, &signer, self.front.deadline).await;
+            let told = told.map_err(|error| Problem::from(error).after_sending())?;
             match Try::new(ordinal, &told).position()? {
                 None => {}
                 Some(open @ Position::Open(_)) => result = open,

@@ -20,11 +20,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 /// How long a request waits for a site while none is connected. Nothing is sent meanwhile.
 const REACH_MAX: Duration = Duration::from_secs(5);
+/// The same while all connected sites are cut off. They report that after two seconds, and a
+/// connection to another site may still be opening.
+const CUT_OFF_MAX: Duration = Duration::from_secs(1);
+const CUT_OFF_POLL: Duration = Duration::from_millis(50);
 /// How often names are looked up.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(10);
 /// The placeholder for a name that is not resolved yet. Nothing is sent to it.
@@ -131,21 +135,28 @@ impl Way {
         self.connected().unwrap_or_else(|| self.connecting())
     }
 
-    /// A client for one request, once it reaches a site: one may just be starting.
+    /// A client for one request, once it reaches a site that is not cut off: one may just be
+    /// starting. A cut-off site's rejection would leave the outcome unknown, so it gets nothing.
     pub(super) async fn client(&self) -> Result<Arc<Client>, Problem> {
         if let Some(client) = self.connected() {
             return Ok(client);
         }
         let client = self.connecting();
-        match client.greeted(REACH_MAX).await {
-            Ok(()) => Ok(client),
-            // Drop the cause: callers could do nothing about it.
-            Err(_) => self.connected().ok_or_else(|| NO_SITE.into()),
+        // Drop the cause: callers could do nothing about it.
+        if client.greeted(REACH_MAX).await.is_ok() {
+            let until = Instant::now() + CUT_OFF_MAX;
+            while Instant::now() < until {
+                if client.reaches_leader() {
+                    return Ok(client);
+                }
+                sleep(CUT_OFF_POLL).await;
+            }
         }
+        self.connected().ok_or_else(|| NO_SITE.into())
     }
 
     fn connected(&self) -> Option<Arc<Client>> {
-        self.read().with_room().find(|client| sites_up(client) > 0).cloned()
+        self.read().with_room().find(|client| client.reaches_leader()).cloned()
     }
 
     /// A client with room, a new one if need be. Failing that, a full one refuses the request.

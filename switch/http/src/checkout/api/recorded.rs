@@ -168,7 +168,7 @@ pub(super) async fn close(
         return Err(problem);
     }
     asked.close(Checkout::FOREVER).await?;
-    let link = asked.report(terms.as_ref()).await?;
+    let link = asked.report(terms.as_ref()).await.map_err(Problem::after_sending)?;
     Ok(json(!matches!(link.state.0, LinkState::Open), 0, &link))
 }
 
