@@ -104,7 +104,7 @@ fn requests_are_judged_by_a_clock_that_is_set_and_no_deadline_moves() {
         channel = swap_channel(&deployment, channel, false);
         run(async {
             let mut gateway = Gateway::open(&deployment).await;
-            doubtful(&mut gateway, &m, &name("before")).await;
+            let before = doubtful(&mut gateway, &m, &name("before")).await;
             faults.step_clock(step).unwrap();
             wait_until("the step is shown", || {
                 deployment.metric("clock_offset_seconds").abs_diff(3_600) < 60
@@ -117,7 +117,15 @@ fn requests_are_judged_by_a_clock_that_is_set_and_no_deadline_moves() {
                 status == 503 && reason.contains("the host's clock is 3")
             });
             // Requests by the new clock are served.
-            let order = Pay { wait_ms: 1, ..timely(&by_host, &name("after")) };
+            let mut order = Pay { wait_ms: 1, ..timely(&by_host, &name("after")) };
+            if step > 0 {
+                // As after a pause of the machine: only new payments expire by the host's clock.
+                let late = gateway.order(&signed_pay(&by_host, &order, 1)).await;
+                assert_eq!(late.code, Code::Expired);
+                let retry = gateway.order(&signed_pay(&by_host, &before, 1)).await;
+                assert_eq!((retry.code, retry.state), (Code::Ok, OrderState::Processing));
+                order.time_expire_ms = by_host.now_ms() + 600_000;
+            }
             let reply = gateway.order(&signed_pay(&by_host, &order, 1)).await;
             assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Processing));
             wait_until("somebody is served", || ready(&deployment).0 == 200);
@@ -151,7 +159,7 @@ fn requests_are_judged_by_a_clock_that_is_set_and_no_deadline_moves() {
 /// An hour ahead from its start on; then its host's clock is put right.
 #[test]
 #[ignore = "slow: .ci/run tests"]
-fn a_site_whose_clock_is_not_the_others_says_so_and_is_not_ready_while_it_serves_nobody() {
+fn a_site_whose_clock_is_not_the_others_says_so_and_does_not_lead() {
     let mut cluster = Cluster::init(3, 40).with_quick_returns();
     let _channel = cluster.deployment.channel(&[]);
     (2..=3).for_each(|site| cluster.start_site(site));
@@ -166,10 +174,8 @@ fn a_site_whose_clock_is_not_the_others_says_so_and_is_not_ready_while_it_serves
     let deployment = &cluster.deployment;
     let off = deployment.labelled_metric("peer_clock_offset_seconds", "peer=\"2\"");
     assert!(off.abs_diff(3_600) < 60, "{off}");
-    let led = |cluster: &Cluster, m: &Merchant| cluster.leader(1, m.id.shard(12)) == 1;
-    let merchants = || (0..40).map(move |at| merchant(deployment, at));
-    wait_until("site 1 leads something", || merchants().any(|m| led(&cluster, &m)));
-    let m = merchants().find(|m| led(&cluster, m)).unwrap();
+    cluster.process(1).says("this site does not lead");
+    let m = merchant(deployment, 0);
     run(async {
         let mut gateway = Gateway::open(deployment).await;
         let refused = gateway.order(&signed_pay(&m, &pay(&m, "stale", 100), 1)).await;
@@ -178,20 +184,15 @@ fn a_site_whose_clock_is_not_the_others_says_so_and_is_not_ready_while_it_serves
 
         faults.step_clock(0).unwrap();
         wait_until("the clock is right", || ready(deployment).0 == 200);
-        // The site's own clock is still wrong.
-        let refused = gateway.order(&signed_pay(&m, &pay(&m, "early", 100), 1)).await;
-        assert_eq!(refused.code, Code::Expired);
-        wait_until("it says what helps", || ready(deployment).1.contains("Restart the site"));
-        let known = query(&mut gateway, &m, "early").await;
-        assert_eq!(known.code, Code::OrderNotFound);
+        // The site's own clock is still wrong, so it forwards everything.
+        for at in 0..40 {
+            paid(&mut gateway, &merchant(deployment, at), "early").await;
+        }
     });
+    assert!(!cluster.process(1).printed().contains("site 1 leads"));
     cluster.stop(1);
     cluster.bring_up(1);
-    wait_until("it leads again", || led(&cluster, &m));
-    run(async {
-        let mut gateway = Gateway::open(&cluster.deployment).await;
-        paid(&mut gateway, &m, "early").await;
-    });
+    wait_until("it leads again", || (0..12).any(|shard| cluster.leader(1, shard) == 1));
 }
 
 #[test]
@@ -230,11 +231,18 @@ fn a_step_over_a_restart_charges_nothing_twice_and_shuts_nobody_out() {
         assert_eq!((again.state, again.finished_at_ms), (OrderState::Paid, early.finished_at_ms));
         (paid(&mut gateway, &m, "late").await, doubt)
     });
-    switch.kill();
 
     faults.step_clock(0).unwrap();
-    let switch = deployment.serve();
     m.ahead_ms = 0;
+    wait_until("it says what helps", || {
+        let early = signed_pay(&m, &pay(&m, "too-early", 100), 1);
+        let refused = run(async { Gateway::open(&deployment).await.order(&early).await });
+        assert_eq!(refused.code, Code::Expired);
+        ready(&deployment).1.contains("Restart the site")
+    });
+    switch.kill();
+
+    let switch = deployment.serve();
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
         assert!(gateway.hello.time_ms.abs_diff(now_ms()) < SLACK_MS);

@@ -50,21 +50,30 @@ pub fn host_ahead_us() -> i64 {
 }
 
 /// The handle through which one worker steers the carried clock.
-pub struct SlewedClock(Now);
+pub struct SlewedClock {
+    last: Now,
+    host_us: u64,
+}
 
 impl SlewedClock {
     /// Starts from the current value of the shared clock.
     pub fn start() -> Self {
-        Self(now())
+        Self { last: now(), host_us: system_us() }
     }
 
     /// The monotonic and the carried clock.
     pub fn now(&mut self) -> Now {
         let mono_us = mono_us();
-        self.0 = follow(self.0, mono_us, system_us());
-        let steered_us = self.0.wall_us.wrapping_sub(start().1 + mono_us) as i64;
+        self.host_us = system_us();
+        self.last = follow(self.last, mono_us, self.host_us);
+        let steered_us = self.last.wall_us.wrapping_sub(start().1 + mono_us) as i64;
         STEERED_US.store(steered_us, Ordering::Relaxed);
-        self.0
+        self.last
+    }
+
+    /// As [`host_ahead_us`], at the last reading.
+    pub fn host_ahead_us(&self) -> i64 {
+        self.host_us.wrapping_sub(self.last.wall_us) as i64
     }
 }
 

@@ -128,7 +128,7 @@ impl Replica {
         }
         // A witness transfers leadership without ever leading for the engine.
         let applied = self.applied_term == self.node.raft.term || self.leads_early();
-        let settled = applied && !self.is_witness();
+        let settled = applied && !self.is_witness() && self.trusts_clock();
         if self.leading.is_none() && self.is_leader() && settled {
             self.leading = Some(self.node.raft.term);
             self.counters.elections += 1;

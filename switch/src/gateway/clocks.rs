@@ -167,7 +167,8 @@ fn say(site: Option<u8>, ahead_ms: i64, is_off: bool) {
     match (site, is_off) {
         (None, true) => warn!(
             "clock: the host's clock jumped, and is {} this site's time. Request timestamps are \
-             checked against it at once; expiry, limits and records adjust by 1 s every 10 s",
+             checked against it at once; expiry, limits and records adjust by 1 s every 10 s. If the \
+             host's clock is right, restart the site",
             distance(-ahead_ms)
         ),
         (None, false) => info!("clock: this site's time matches the host's clock again"),

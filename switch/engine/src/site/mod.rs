@@ -8,6 +8,7 @@ pub(crate) mod channels;
 pub(crate) mod demand;
 mod failure_rates;
 pub(crate) mod health;
+mod isolation;
 mod late_successes;
 pub mod routing;
 mod shard0;
@@ -19,7 +20,7 @@ use crate::input::OperationId;
 use crate::leader::pay::retries::RetryBudget;
 use crate::leader::resolve::{Backlog, FirstSend};
 use crate::output::Payer;
-use crate::{ChannelNames, Drains, Ended, Engine, RestoreWindow};
+use crate::{ChannelNames, Drains, Ended, Engine, Now, RestoreWindow};
 use capacity::Capacity;
 use channels::no_contract;
 use demand::Demand;
@@ -50,6 +51,10 @@ pub(crate) struct Site {
     pub(crate) unsent: Vec<FirstSend>,
     /// Responses about payments that do not exist here.
     pub(crate) unmatched: u64,
+    /// How far the site clock is known to be behind.
+    clock_lag_us: u64,
+    /// Until when a member was unreachable; all ones while one is.
+    lacked_member_us: u64,
 }
 
 /// What shard 0 has applied at this site.
@@ -83,6 +88,8 @@ impl Site {
             last_term: None,
             unsent: Vec::new(),
             unmatched: 0,
+            clock_lag_us: 0,
+            lacked_member_us: 0,
         }
     }
 
@@ -111,6 +118,7 @@ pub(crate) struct Channel {
     pub(crate) signers: Signers,
     /// Since when nothing comes back from it, monotonic microseconds.
     pub(crate) silent_us: Option<u64>,
+    pub(crate) responses: isolation::Responses,
     /// It is the service that the log means.
     pub(crate) fits: bool,
     /// This leader has proposed its name.
@@ -143,6 +151,17 @@ pub(crate) struct Channel {
 }
 
 impl Engine {
+    /// Sets how far the site clock is behind, as after a pause of its machine.
+    #[inline]
+    pub fn set_clock_lag(&mut self, lag_us: u64) {
+        self.site.clock_lag_us = lag_us;
+    }
+
+    /// The time by which something new has expired. Open payments keep to the site clock.
+    pub(crate) fn without_lag(&self, now: Now) -> Now {
+        Now { wall_us: now.wall_us + self.site.clock_lag_us, ..now }
+    }
+
     /// The channel, where it is the service that the log means.
     pub(crate) fn channel(&self, number: u16) -> Option<&ChannelConfig> {
         let at = usize::from(number).checked_sub(1)?;

@@ -21,7 +21,7 @@
 //! | `shard` | one shard: engine, replica, queries that wait for a read barrier |
 //! | `handover` | planned changes of leader, and the responses that arrive after them |
 //! | `lapse` | a leader without a lease |
-//! | `probes` | round trips, priorities, slow and flapping sites |
+//! | `probes` | round trips, priorities, slow and flapping sites, wrong clocks |
 //! | `level`, `rise` | when the format level rises, and how a shard raises it |
 //! | `reach` | which sites reach each other, and which channels; their disks and lags |
 //! | `standing` | removed sites, and whether this one is cut off |
@@ -408,7 +408,7 @@ impl Worker {
 
 impl<D: Disk> Worker<D> {
     fn over(
-        shards: Vec<Shard>,
+        mut shards: Vec<Shard>,
         log: Log<D>,
         catch_up: Option<CatchUp>,
         shared: Arc<Shared>,
@@ -416,6 +416,7 @@ impl<D: Disk> Worker<D> {
     ) -> Self {
         // Before any link is up.
         standing::publish_removals(&shards, &shared.cluster_view);
+        shards.iter_mut().for_each(|shard| shard.replica.set_clocks(0, settings.alone()));
         Self {
             shards,
             log,
@@ -516,6 +517,8 @@ impl<D: Disk> Worker<D> {
         if !self.rising {
             self.share_channel_names(now);
             self.share_drains();
+            let lag_us = self.probes.clock_lag_us(&self.shards, now);
+            self.shards.iter_mut().for_each(|shard| shard.engine.set_clock_lag(lag_us));
             self.channel_rates.run(&mut self.capacity, &self.shared.cluster_view, now);
             self.capacity.count(self.shards.iter_mut().map(|shard| &mut shard.engine), now);
             if let Some(looks) = &mut self.looks {
@@ -669,6 +672,7 @@ impl<D: Disk> Worker<D> {
         let excluded = reach::Excluded { away: self.away, in_backoff: self.probes.in_backoff(now) };
         self.reach.run(&mut self.shards, &self.capacity, &self.shared, excluded, now);
         self.adapt_replicas(now);
+        self.share_isolation(now);
         // The shards share a disk, so a stall that one detects applies to all.
         let stalled = self.shards.iter().any(|shard| shard.replica.is_stalled());
         let bad_disk = self.shared.metrics.history_damaged.value() > 0
@@ -702,6 +706,15 @@ impl<D: Disk> Worker<D> {
     fn share_drains(&mut self) {
         let Some((first, others)) = self.shards.split_first_mut() else { return };
         others.iter_mut().for_each(|shard| shard.engine.heed_drains(&first.engine));
+    }
+
+    /// Tells the engines whether a member is unreachable, and then which channels still respond.
+    fn share_isolation(&mut self, now: Now) {
+        let lacks_member = self.members() & !self.probes.live() != 0;
+        self.shards.iter_mut().for_each(|shard| shard.engine.set_lacks_member(lacks_member, now));
+        if lacks_member && let Some((first, others)) = self.shards.split_first_mut() {
+            others.iter_mut().for_each(|shard| shard.engine.share_responses(&mut first.engine));
+        }
     }
 
     /// Tells the replicas which sites shall not lead.

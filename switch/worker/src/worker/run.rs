@@ -17,6 +17,7 @@ impl Worker {
         let mut clock = SlewedClock::start();
         loop {
             let now = clock.now();
+            self.probes.host_ahead_us = clock.host_ahead_us();
             let busy = self.turn(now)?;
             if self.may_stop() {
                 return self.stop(now);
@@ -39,6 +40,7 @@ impl Worker {
         let (mut clock, mut was_busy) = (SlewedClock::start(), false);
         loop {
             let now = clock.now();
+            self.probes.host_ahead_us = clock.host_ahead_us();
             let busy = self.turn(now)?;
             if self.may_stop() {
                 return self.stop(now);

@@ -145,6 +145,7 @@ impl Shard {
         let serves = is_health_known || self.engine.has_all_keys() && !self.engine.lacks_host(now);
         self.replica.set_fitness(match self.engine.fits() && serves {
             _ if bad_disk || self.lapse.is_unfit() || fills && held >= max => Fitness::Unfit,
+            _ if self.replica.has_wrong_clock() => Fitness::Unfit,
             false => Fitness::Partial,
             true if self.is_clock_behind => Fitness::Partial,
             true => Fitness::Full,

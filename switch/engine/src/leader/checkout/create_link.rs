@@ -121,7 +121,7 @@ impl Engine {
         }
         self.check_room_for_marker()?;
         let life_ms = link.expire_ms.saturating_sub(now.wall_us / 1000);
-        if life_ms == 0 {
+        if link.expire_ms <= self.without_lag(now).wall_us / 1000 {
             return Err(Code::Expired.into());
         }
         if life_ms > LINK_LIFE_MAX_MS + SKEW_MS {

@@ -136,7 +136,7 @@ impl Engine {
             return Ok(());
         }
         let codes::Code { terms, tags, .. } =
-            self.valid_code(merchant, checkout, now).ok_or(Code::Expired)?;
+            self.valid_code(merchant, checkout, self.without_lag(now)).ok_or(Code::Expired)?;
         let amount = pay.amount.minor();
         if pay.currency != terms.currency || !(terms.min..=terms.max).contains(&amount) {
             return Err(Code::InvalidAmount);

@@ -173,7 +173,7 @@ impl Engine {
 
     fn judge_expiry(&self, pay: &PayInput<'_>, now: Now) -> Result<(), NotTaken> {
         let expire_us = pay.time_expire_ms.saturating_mul(1000);
-        if expire_us <= now.wall_us {
+        if expire_us <= self.without_lag(now).wall_us {
             return Err(Code::Expired.into());
         }
         if expire_us - now.wall_us > self.config.expire_max_us {

@@ -162,10 +162,13 @@ impl Engine {
         }
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         // A reversal comes before escalation: an attempt that can be reversed needs no operator.
-        if let Some(undo) = self.undo(sequence, open, now).filter(|undo| undo.may_start) {
-            self.start_cancel(sequence, undo.cause, now, out);
-        } else if spent && !waits_for_payer || self.is_unknowable(sequence) {
-            self.give_up(sequence, now, out);
+        match self.undo(sequence, open, now) {
+            Some(undo) if undo.is_postponed => {}
+            Some(undo) if undo.may_start => self.start_cancel(sequence, undo.cause, now, out),
+            _ if spent && !waits_for_payer || self.is_unknowable(sequence) => {
+                self.give_up(sequence, now, out);
+            }
+            _ => {}
         }
     }
 
@@ -179,7 +182,8 @@ impl Engine {
             _ => return None,
         };
         if order.cancel.is_cancel() {
-            return Some(Undo { cause: CancelCause::GaveUp, from_us: 0, may_start: true });
+            let cause = CancelCause::GaveUp;
+            return Some(Undo { cause, from_us: 0, may_start: true, is_postponed: false });
         }
         // After a restore, only what the provider still shows as unpaid may expire.
         let is_unpaid = open.took == 0 && self.suspects_failover(sequence).is_none();
@@ -206,7 +210,10 @@ impl Engine {
         let told = open.heard_us >= from_us || !channel.queryable;
         let gives_up = gave_up_us.is_some() && open.silent_us >= from_us;
         let cause = if expired && told { CancelCause::Expired } else { CancelCause::GaveUp };
-        Some(Undo { cause, from_us, may_start: told || gives_up })
+        let is_postponed = !told
+            && gave_up_us.is_some()
+            && self.may_be_isolated(open.channel, open.silent_us.max(from_us), now);
+        Some(Undo { cause, from_us, may_start: told || gives_up, is_postponed })
     }
 
     fn alarm_case(&mut self, case: u32, sequence: u64, ordinal: u8, out: &mut Outputs) {
@@ -239,4 +246,6 @@ struct Undo {
     from_us: u64,
     /// That query was made, so the reversal may start.
     may_start: bool,
+    /// It waits for the channel's response, because another city may report the charge as paid.
+    is_postponed: bool,
 }

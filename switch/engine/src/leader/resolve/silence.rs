@@ -164,6 +164,9 @@ impl Engine {
     /// The channel is there. When it was away, everything that waits for it is
     /// asked about at once, within the budget, and its plan begins anew.
     pub(crate) fn channel_answers(&mut self, number: u16, now: Now) {
+        if let Some(channel) = self.live_channel(number) {
+            channel.responses.add(now);
+        }
         self.end_outage(number, Recovery::Responded, now);
     }
 

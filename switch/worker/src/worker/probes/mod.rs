@@ -1,4 +1,5 @@
-//! Probes between workers: they measure round trips, and find slow and flapping sites.
+//! Probes between workers: they measure round trips, and find slow and flapping sites and wrong
+//! clocks.
 //!
 //! A probe takes the same path as a heartbeat, but needs no leader. It also carries the sender's
 //! priority, so that sites agree on the order of preference while their configurations differ.
@@ -6,6 +7,7 @@
 //! Tested in `sim/tests/degraded.rs`.
 
 mod backoff;
+mod clocks;
 mod packet;
 mod stalls;
 
@@ -46,6 +48,7 @@ struct Peer {
     /// Time since its last packet of any kind. `None`: long enough for a stall.
     quiet_us: Option<u64>,
     backoff: Backoff,
+    clock: Option<clocks::Offset>,
     /// As last logged.
     flapping: bool,
 }
@@ -78,6 +81,11 @@ pub(super) struct Probes {
     /// Until then, stalls of other sites are ignored.
     tolerant_until_us: u64,
     due_us: u64,
+    /// The sites whose version responds to probes, a bit each.
+    readers: u64,
+    is_clock_compared: bool,
+    /// How far the host's clock is ahead of the site clock.
+    pub(super) host_ahead_us: i64,
 }
 
 impl Probes {
@@ -94,6 +102,9 @@ impl Probes {
             ticked_us: None,
             tolerant_until_us: 0,
             due_us: 0,
+            readers: u64::MAX,
+            is_clock_compared: false,
+            host_ahead_us: 0,
         }
     }
 
@@ -110,10 +121,16 @@ impl Probes {
         let Some(peer) = self.peers.get_mut(usize::from(from).wrapping_sub(1)) else { return };
         peer.condition = probe.sender;
         if !probe.is_response {
-            return send(shared, from, Probe { is_response: true, sender: self.own, ..probe });
+            let (sender, clocks) = (self.own, Some(self.read_clocks(now)));
+            return send(shared, from, Probe { is_response: true, sender, clocks, ..probe });
         }
         // A response to an earlier process of this site may lie in the future.
         let Some(sample_us) = now.mono_us.checked_sub(probe.sent_us) else { return };
+        let announced = || shared.cluster_view.route(from)?.clock_ahead_ms();
+        peer.clock = match probe.clocks {
+            Some(reading) => Some(clocks::Offset::measured(reading, sample_us, now)),
+            None => announced().map(|ahead_ms| clocks::Offset::announced(ahead_ms, now)),
+        };
         peer.samples_us.rotate_right(1);
         peer.samples_us[0] = sample_us.try_into().unwrap_or(u32::MAX);
         if peer.silent_us.replace(0).is_none() {
@@ -138,6 +155,12 @@ impl Probes {
                 peer.backoff = Backoff::default();
             }
         }
+    }
+
+    /// This site and those that are not known to be down, a bit each.
+    pub(super) fn live(&self) -> u64 {
+        let live = (1..).zip(&self.peers).filter(|(_, peer)| peer.silent_us.is_some());
+        live.fold(1 << self.site | !self.readers, |sites, (site, _)| sites | 1 << site)
     }
 
     /// Whether a majority is far from timing out. Otherwise the fault is probably this site's.
@@ -243,6 +266,8 @@ impl<D: Disk> Worker<D> {
             true => u64::MAX,
             false => self.levels.readers(Level::PROBES, now),
         };
+        probes.readers = readers;
+        probes.own.incomplete = self.shards.iter().any(|shard| shard.gap.is_some());
         probes.count_silence(&members, first.engine.drained(), now);
         probes.compare_with_peers(&members);
         let all_agree =
@@ -251,7 +276,8 @@ impl<D: Disk> Worker<D> {
         probes.report_flapping(&self.shared, now);
         self.load.set_round_trip(probes.excess_us().unwrap_or(0).into());
 
-        let probe = Probe { is_response: false, sent_us: now.mono_us, sender: probes.own };
+        let probe =
+            Probe { is_response: false, sent_us: now.mono_us, sender: probes.own, clocks: None };
         for site in self.shared.cluster_view.others().filter(|site| readers >> site & 1 == 1) {
             send(&self.shared, site, probe);
         }
@@ -260,6 +286,7 @@ impl<D: Disk> Worker<D> {
     /// Passes the probes' results to the replicas. Call it once a tick.
     pub(super) fn adapt_replicas(&mut self, now: Now) {
         self.probes.count_stalls(&self.shards, &self.settings.witnesses, now);
+        self.probes.compare_clocks(&mut self.shards, &self.settings.witnesses, now);
         for shard in &mut self.shards {
             let extends = shard.engine.level().extends_leases();
             if extends {

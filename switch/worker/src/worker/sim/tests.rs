@@ -7,12 +7,14 @@ use super::cluster::{Cluster, Summary};
 use super::setup::{MS, Shape};
 
 mod cities;
+mod clocks;
 mod congestion;
 mod degraded;
 // A release build cannot break a rule.
 #[cfg(debug_assertions)]
 mod flaws;
 mod handovers;
+mod lost_city;
 mod reach;
 
 /// Seeds of a full run, by number of sites.

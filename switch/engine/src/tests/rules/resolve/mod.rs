@@ -4,6 +4,7 @@ mod bulk;
 mod decisions;
 mod doubt;
 mod endings;
+mod isolation;
 mod late;
 mod missing;
 mod overtaken;

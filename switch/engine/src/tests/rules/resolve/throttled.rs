@@ -14,7 +14,11 @@ fn throttle(world: &mut World, send: &Send) {
 }
 
 /// Returns the requests of so many seconds.
-fn serve(world: &mut World, seconds: u64, respond: impl Fn(&mut World, &Send)) -> Vec<Operation> {
+pub(super) fn serve(
+    world: &mut World,
+    seconds: u64,
+    respond: impl Fn(&mut World, &Send),
+) -> Vec<Operation> {
     let mut requests = Vec::new();
     for _ in 0..seconds {
         world.pass(SECOND);

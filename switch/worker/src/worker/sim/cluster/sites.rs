@@ -25,8 +25,24 @@ use crate::worker::{WorkerError, catchup};
 const TURN_US: u64 = 15;
 
 impl Cluster {
+    /// Restarts a site whose host's clock is ahead at that moment.
+    pub(in crate::worker::sim) fn restart_ahead(&mut self, number: u8, ahead_us: u64) {
+        self.crash(number, Tear::Nothing, SECOND, true);
+        self.boot_ahead(number, ahead_us);
+    }
+
+    /// The terms in which a site has led since its start.
+    pub(in crate::worker::sim) fn terms_led(&self, number: u8) -> u64 {
+        let process = self.sites[usize::from(number) - 1].process.as_ref().expect("it runs");
+        process.worker.shards.iter().map(|shard| shard.replica.counters().elections).sum()
+    }
+
     pub(super) fn boot(&mut self, number: u8) {
-        let skew_us = self.random.below(self.setup.skew_us);
+        self.boot_ahead(number, 0);
+    }
+
+    fn boot_ahead(&mut self, number: u8, ahead_us: u64) {
+        let skew_us = ahead_us + self.random.below(self.setup.skew_us);
         let site = &mut self.sites[usize::from(number) - 1];
         if site.process.is_some() {
             return;

@@ -1,0 +1,62 @@
+//! Reversals while a member is unreachable (C10).
+
+use super::services::{service, world_with};
+use super::throttled::serve;
+use super::*;
+use protocol::channel::ChannelStatus;
+use protocol::code::OrderState;
+
+fn barcode_in_doubt(lacks_member: bool) -> World {
+    let mut world = world_with(vec![service(1)]);
+    world.engine.set_lacks_member(lacks_member, world.now);
+    in_doubt(&mut world, "a");
+    world
+}
+
+fn reverses_in_silence(world: &mut World, seconds: u64) -> bool {
+    serve(world, seconds, |_, _| {}).contains(&Operation::Reverse)
+}
+
+#[test]
+fn a_silent_channel_is_queried_afresh_before_a_reversal_however_long_it_was_away() {
+    assert!(reverses_in_silence(&mut barcode_in_doubt(false), 100));
+    for seconds in [100, 2 * service(1).manual_after_us / SECOND] {
+        for status in [ChannelStatus::Success, ChannelStatus::Pending, ChannelStatus::NotFound] {
+            let world = &mut barcode_in_doubt(true);
+            assert!(!reverses_in_silence(world, seconds));
+            assert_eq!(world.view("a").state, OrderState::Processing);
+            let requests = serve(world, 100, |world, send| world.answer(send, status));
+            let state = world.view("a").state;
+            let is_undone = requests.contains(&Operation::Reverse) || state == OrderState::Failed;
+            let is_paid = status == ChannelStatus::Success;
+            assert_eq!((state == OrderState::Paid, is_undone), (is_paid, !is_paid), "{status:?}");
+        }
+    }
+}
+
+#[test]
+fn the_members_return_ends_the_wait_after_one_more_query() {
+    let world = &mut barcode_in_doubt(true);
+    assert!(!reverses_in_silence(world, 100));
+    world.engine.set_lacks_member(false, world.now);
+    let requests = serve(world, 100, |_, _| {});
+    assert!(requests[0] == Operation::Query && requests.contains(&Operation::Reverse));
+}
+
+#[test]
+fn a_merchants_cancellation_does_not_wait() {
+    let world = &mut barcode_in_doubt(true);
+    assert!(!reverses_in_silence(world, 100));
+    world.reverse("a");
+    assert!(reverses_in_silence(world, 20));
+}
+
+#[test]
+fn one_silent_barcode_is_reversed_while_another_shard_gets_responses() {
+    let (world, other) = (&mut barcode_in_doubt(true), &mut barcode_in_doubt(true));
+    assert!((0..100).any(|_| {
+        other.engine.channel_answers(1, world.now);
+        world.engine.share_responses(&mut other.engine);
+        reverses_in_silence(world, 1)
+    }));
+}

@@ -1,0 +1,141 @@
+//! Compares this site's clocks with the other voters' (docs/operate/production.md#clocks).
+//! Tested in `sim/tests/clocks.rs`.
+
+use std::cmp::Ordering;
+
+use tracing::{info, warn};
+
+use super::packet::Reading;
+use super::{Peer, Probes};
+use crate::engine::Now;
+use crate::worker::shard::Shard;
+use crate::worker::watermark::SKEW_MAX_MS;
+
+const SKEW_MAX_US: i64 = SKEW_MAX_MS as i64 * 1_000;
+/// A silent site's clock counts for this long, so that its restart changes no majority.
+const REMEMBERED_US: u64 = 60_000_000;
+/// Sites that started within this time have run equally long.
+const SAME_START_US: i64 = 2_000_000;
+
+/// How far another site's clocks are ahead of this site's monotonic clock and site clock, at least.
+#[derive(Clone, Copy)]
+pub(super) struct Offset {
+    mono_us: i64,
+    wall_us: i64,
+    host_us: i64,
+    /// They may be this much further ahead.
+    round_trip_us: i64,
+    at_us: u64,
+}
+
+impl Offset {
+    pub(super) fn measured(reading: Reading, round_trip_us: u64, now: Now) -> Self {
+        Self {
+            mono_us: reading.mono_us.wrapping_sub(now.mono_us) as i64,
+            wall_us: reading.wall_us.wrapping_sub(now.wall_us) as i64,
+            host_us: reading.host_us.wrapping_sub(now.wall_us) as i64,
+            round_trip_us: round_trip_us as i64,
+            at_us: now.mono_us,
+        }
+    }
+
+    /// An earlier version announces only its site clock. It never yields, so it counts as older.
+    pub(super) fn announced(ahead_ms: i64, now: Now) -> Self {
+        let wall_us = ahead_ms.saturating_mul(1_000);
+        Self { mono_us: i64::MAX, wall_us, host_us: wall_us, round_trip_us: 0, at_us: now.mono_us }
+    }
+
+    fn side(&self) -> Ordering {
+        self.side_of(self.wall_us)
+    }
+
+    fn side_of(&self, ahead_us: i64) -> Ordering {
+        match ahead_us {
+            _ if ahead_us > SKEW_MAX_US => Ordering::Greater,
+            _ if ahead_us < -SKEW_MAX_US - self.round_trip_us => Ordering::Less,
+            _ => Ordering::Equal,
+        }
+    }
+}
+
+impl Probes {
+    pub(super) fn read_clocks(&self, Now { mono_us, wall_us }: Now) -> Reading {
+        Reading { mono_us, wall_us, host_us: wall_us.saturating_add_signed(self.host_ahead_us) }
+    }
+
+    fn clocks_of(&self, sites: u64, now: Now) -> impl Iterator<Item = (&Peer, Offset)> {
+        let peers = (1..).zip(&self.peers).filter(move |(site, _)| sites >> *site & 1_u64 == 1);
+        let clocks = peers.filter_map(|(_, peer): (u32, _)| Some((peer, peer.clock?)));
+        clocks.filter(move |(_, clock)| now.mono_us < clock.at_us + REMEMBERED_US)
+    }
+
+    /// Tells the replicas whose clocks are wrong. Without a majority, the last result stands.
+    pub(super) fn compare_clocks(&mut self, shards: &mut [Shard], witnesses: &[u64], now: Now) {
+        let live = self.live();
+        let is_majority = |voters: u64| (voters & live).count_ones() * 2 > voters.count_ones();
+        if shards.iter().any(|shard| is_majority(shard.replica.members().voters)) {
+            let voters = voters(shards);
+            let able = witnesses.iter().fold(voters & live, |able, site| able & !(1 << site));
+            let is_wrong = self.prevailing_side(voters, now).is_some_and(|side| {
+                self.clocks_of(able, now).any(|(Peer { condition, .. }, clock)| {
+                    clock.side() == side && !condition.wrong_clock && !condition.incomplete
+                })
+            });
+            self.set_wrong_clock(is_wrong);
+        }
+        let wrong = (1..).zip(&self.peers).filter(|(_, peer)| peer.condition.wrong_clock);
+        let own = u64::from(self.own.wrong_clock) << self.site;
+        let wrong = wrong.fold(own, |sites, (site, _)| sites | 1 << site);
+        for shard in shards {
+            shard.replica.set_clocks(wrong, self.is_clock_compared);
+        }
+    }
+
+    /// The side of this site's clock on which most voters are. A tie goes to the site that has run
+    /// longest, and then to the earlier clock, which can expire nothing too soon.
+    fn prevailing_side(&self, voters: u64, now: Now) -> Option<Ordering> {
+        let [behind, same, ahead] =
+            [Ordering::Less, Ordering::Equal, Ordering::Greater].map(|side| {
+                let group = self.clocks_of(voters, now).filter(|(_, clock)| clock.side() == side);
+                let starts = group.map(|(_, clock)| clock.mono_us).chain(side.is_eq().then_some(0));
+                starts.fold((0, i64::MIN), |(count, oldest), it| (count + 1, oldest.max(it)))
+            });
+        let beats = |(count, oldest): (u32, i64), (others, _): (u32, i64), margin_us: i64| {
+            (count, oldest) > (same.0 + others, same.1.saturating_add(margin_us))
+        };
+        let earlier = beats(behind, ahead, -SAME_START_US).then_some(Ordering::Less);
+        earlier.or(beats(ahead, behind, SAME_START_US).then_some(Ordering::Greater))
+    }
+
+    fn set_wrong_clock(&mut self, is_wrong: bool) {
+        self.is_clock_compared = true;
+        match (std::mem::replace(&mut self.own.wrong_clock, is_wrong), is_wrong) {
+            (false, true) => warn!(
+                kind = "ClockOff",
+                "this site does not lead, because its clock differs from the other voters'. \
+                 Correct the host's clock, and restart the site"
+            ),
+            (true, false) => info!("this site's clock no longer prevents it from leading"),
+            _ => {}
+        }
+    }
+
+    /// How far the host's clock is ahead of the site clock, as after a pause of the machine. It is
+    /// 0 if at least half of the voters' hosts contradict that.
+    #[inline]
+    pub(in crate::worker) fn clock_lag_us(&self, shards: &[Shard], now: Now) -> u64 {
+        if self.host_ahead_us <= SKEW_MAX_US {
+            return 0;
+        }
+        let votes = self.clocks_of(voters(shards), now).map(|(_, clock)| {
+            let side = clock.side_of(clock.host_us.saturating_sub(self.host_ahead_us));
+            if side.is_lt() { -1 } else { 1 }
+        });
+        if votes.sum::<i32>() >= 0 { self.host_ahead_us as u64 } else { 0 }
+    }
+}
+
+/// A change of members reaches the shards one by one.
+fn voters(shards: &[Shard]) -> u64 {
+    shards.iter().fold(0, |all, shard| all | shard.replica.members().voters)
+}
