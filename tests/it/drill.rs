@@ -257,7 +257,7 @@ fn the_list_explains_every_drill() {
         assert!(printed.lines().any(|line| line.starts_with(name)), "{name}: {printed}");
     }
     // `.ci/run long` takes the names from the unindented lines after the introduction.
-    let drills = printed.split_once("\n\n").unwrap().1;
+    let drills = str::from_utf8(&output.stdout).unwrap().split_once("\n\n").unwrap().1;
     let names = drills.lines().filter(|line| !line.starts_with(' ')).count();
     assert_eq!(["measures  ", "passes    "].map(|it| printed.matches(it).count()), [names; 2]);
 }

@@ -147,6 +147,7 @@ fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
 
 /// The generator's two windows let the site refuse nothing: all else would wait in the generator.
 #[test]
+#[ignore = "needs the CPU, because a starved site never throttles: .ci/run tests"]
 fn a_site_that_stays_behind_tells_gateways_to_send_less() {
     let deployment = Deployment::init(20).with_production_log();
     deployment.set("worker.queue_delay_max_ms", 100);

@@ -26,6 +26,7 @@ fn link() -> HttpLink {
         access: vec![nobody],
         connections: 0,
         reply_timeout: Duration::ZERO,
+        overdue: Duration::ZERO,
         write_timeout: Duration::from_secs(1),
         tls,
         proxy: None,

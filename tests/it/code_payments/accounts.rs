@@ -117,9 +117,9 @@ fn charges_that_get_no_connection_fail_as_not_sent() {
             for [hasty, _] in &orders {
                 gateway.order(hasty).await;
             }
-            // A repeated pay waits for the outcome.
+            // A repeated pay waits for the outcome, which follows two retries.
             let mut unsent = [false; 3];
-            for (at, [_, patient]) in orders.iter().enumerate().cycle().take(6) {
+            for (at, [_, patient]) in orders.iter().enumerate().cycle().take(9) {
                 unsent[at] = gateway.order(patient).await.reason == Reason::NotSent;
             }
             if unsent[1..] == [true; 2] {
