@@ -578,6 +578,11 @@ fn no_waiver_excuses_a_broken_cluster() {
     let missed = Some(Exit::Missed);
     assert_eq!(exit_of("kill-site", |it| it.unsettled = 1), missed);
     assert_eq!(exit_of("kill-site", |it| it.failed_elsewhere = 1), missed);
+    for (code, expected) in [("OVERLOADED", None), ("NO_LEADER", missed)] {
+        let mut one = repetition(trace(150), 0);
+        (one.failed_by_code, one.failed_elsewhere) = ([(code, 1)].into(), 1);
+        assert_eq!(exit(&waiving("kill-site", one, 0)), expected);
+    }
     assert_eq!(exit_of("kill-site", |it| it.not_home = Some(1)), missed);
     assert_eq!(
         exit_of("kill-site", |it| it.found.losses.as_mut().unwrap().qr.unexpected = 1),

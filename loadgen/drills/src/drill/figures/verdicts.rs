@@ -64,6 +64,18 @@ impl Report {
         let has_failed_over = self.repetitions.iter().all(Repetition::has_failed_over);
         let outage = at_most("could not pay", " ms", wanted.cannot_pay_ms, longest);
         verdicts.extend(outage.map(|it| it.timing_if(has_failed_over)));
+        let any = !self.repetitions.is_empty();
+        let none = |wanted: bool| wanted.then_some(0.0);
+        // Load shedding is a lack of throughput.
+        let is_shed = self.errors_by_code.keys().all(|code| *code == "OVERLOADED");
+        for (what, is_wanted, count) in [
+            ("failed requests", wanted.no_failure, self.errors_by_code.values().sum::<u64>()),
+            ("failures on unaffected shards", wanted.no_failure_elsewhere, self.errors_elsewhere),
+        ] {
+            let verdict = at_most(what, "", none(is_wanted), any.then_some(count as f64));
+            verdicts
+                .extend(verdict.map(|it| it.timing_if(is_shed && !self.errors_by_code.is_empty())));
+        }
         // Counts have no unit. The other figures here are times, or ratios of times.
         let mut at_most = |what: &str, unit: &str, bound: Option<f64>, value: Option<f64>| {
             verdicts
@@ -72,12 +84,6 @@ impl Report {
         let elections =
             self.repetitions.iter().map(|one| Some(one.found.changes?.elections as f64));
         at_most("elections", "", wanted.elections, Spread::of(elections).map(|all| all.max));
-        let any = !self.repetitions.is_empty();
-        let none = |wanted: bool| wanted.then_some(0.0);
-        let failed = any.then(|| self.errors_by_code.values().sum::<u64>() as f64);
-        at_most("failed requests", "", none(wanted.no_failure), failed);
-        let elsewhere = any.then_some(self.errors_elsewhere as f64);
-        at_most("failures on unaffected shards", "", none(wanted.no_failure_elsewhere), elsewhere);
         let hints = self.repetitions.iter().map(|one| one.hints);
         let hints = hints.reduce(|all, one| [all[0] + one[0], all[1] + one[1]]);
         // Without a refusal there was no overload.
