@@ -10,6 +10,8 @@ const SECOND_US: u64 = 1_000_000;
 /// The extra pause after one throttled query, which doubles with each further one up to the limit.
 const PAUSE_US: u64 = 4 * SECOND_US;
 const PAUSE_MAX_US: u64 = 40 * SECOND_US;
+/// Throttled queries are spread this far apart, or a burst of them would return as a burst.
+const SPACING_US: u64 = 700_000;
 /// How long a quota counts as scarce: about as long as the doubts of one outage last.
 const SCARCE_US: u64 = 120 * SECOND_US;
 /// After more throttled queries in a row, a charge is reversed like one at a silent provider.
@@ -84,16 +86,17 @@ impl Engine {
         if now.mono_us > throttled_us + SCARCE_US || self.brings_offers(open.channel) {
             return None;
         }
+        let cases = u64::from(*resolver.per_channel.get(&open.channel)?);
         let steps = match open.backoff.throttled {
             _ if order.cancel.is_cancel() && !open.has_reversed => return None,
             // The more such cases there are, the less often each is queried.
-            _ if open.backoff.is_absent && !open.known => {
-                u64::from(*resolver.per_channel.get(&open.channel)?)
-            }
+            _ if open.backoff.is_absent && !open.known => cases,
             throttled @ 1.. if !is_owed => 1 << (throttled - 1).min(8),
             _ => return None,
         };
         let most_us = (steps * PAUSE_US).min(PAUSE_MAX_US);
-        Some(order.jitter(most_us / 2..most_us, now))
+        // A payer may be confirming a charge that the provider knows.
+        let spread_us = if open.known { 0 } else { cases * SPACING_US };
+        Some(order.jitter(most_us / 2..spread_us.clamp(most_us, PAUSE_MAX_US), now))
     }
 }

@@ -61,3 +61,16 @@ fn a_barcode_whose_queries_are_always_throttled_is_reversed_in_the_end() {
     in_doubt(world, "a");
     assert!(serve(world, 200, throttle).contains(&Operation::Reverse));
 }
+
+#[test]
+fn a_burst_of_throttled_queries_does_not_return_as_a_burst() {
+    let world = &mut world_with(vec![service(1)]);
+    let charges = Vec::from_iter((0..40).map(|at| world.charged(&format!("p{at}"), 100)));
+    charges.iter().for_each(|it| world.evidence(it.operation, Evidence::Lost));
+    let mut first = 0;
+    while first < charges.len() {
+        first += serve(world, 1, throttle).len();
+    }
+    let busiest = (0..15).map(|_| serve(world, 1, throttle).len()).max();
+    assert!(matches!(busiest, Some(1..=8)), "{busiest:?}");
+}
