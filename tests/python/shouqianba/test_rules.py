@@ -320,6 +320,13 @@ class Keys(Simulated):
         self.restart()
         self.check("NOT_FOUND", "GET", "A", checkin="unsent")
 
+    def test_a_waiting_call_counts_as_pending_only_while_the_provider_responds(self):
+        self.check("UNAVAILABLE", "PUT", "A", charge(), pay="lost")
+        lock = self.bridge.locks["A"] = server.threading.Lock()
+        with lock, patch.object(server, "LOCK_WAIT_S", 0):
+            self.check("PENDING", "GET", "A")
+            self.check("UNAVAILABLE", "GET", "A", query="unsent")
+
     def test_a_query_at_a_new_terminal_blocks_no_charge(self):
         self.restart(self.REPLACED)
         self.call("GET", "A")

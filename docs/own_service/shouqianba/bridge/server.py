@@ -64,6 +64,8 @@ class Dispatcher:
             # A payer who is typing a password must not look like an outage.
             is_open = Charge(self.terminal, payway, no).record.status == "PENDING"
             if is_open and verb != "PUT" and not refund_no:
+                # Nor may an outage look like a payer: payswitch reverses what stays pending.
+                self.terminal.query(PROBE)
                 return {"status": "PENDING"}
             raise Unknown("an earlier call is still waiting for Shouqianba")
         try:

@@ -8,7 +8,6 @@ pub(crate) mod channels;
 pub(crate) mod demand;
 mod failure_rates;
 pub(crate) mod health;
-mod isolation;
 mod late_successes;
 pub mod routing;
 mod shard0;
@@ -54,7 +53,7 @@ pub(crate) struct Site {
     /// How far the site clock is known to be behind.
     clock_lag_us: u64,
     /// Until when a member was unreachable; all ones while one is.
-    lacked_member_us: u64,
+    pub(crate) lacked_member_us: u64,
 }
 
 /// What shard 0 has applied at this site.
@@ -118,7 +117,8 @@ pub(crate) struct Channel {
     pub(crate) signers: Signers,
     /// Since when nothing comes back from it, monotonic microseconds.
     pub(crate) silent_us: Option<u64>,
-    pub(crate) responses: isolation::Responses,
+    /// When it last responded, monotonic microseconds.
+    pub(crate) responded_us: u64,
     /// It is the service that the log means.
     pub(crate) fits: bool,
     /// This leader has proposed its name.

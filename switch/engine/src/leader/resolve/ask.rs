@@ -161,6 +161,7 @@ impl Engine {
         if operation == Operation::Refund && self.postpone_refund(case, now) {
             return;
         }
+        self.count_ignored_query(case, now);
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         let (again, phase) = (open.sent, open.quiet.send(operation, life_us, now));
         match operation {

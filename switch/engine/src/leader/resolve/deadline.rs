@@ -210,9 +210,8 @@ impl Engine {
         let told = open.heard_us >= from_us || !channel.queryable;
         let gives_up = gave_up_us.is_some() && open.silent_us >= from_us;
         let cause = if expired && told { CancelCause::Expired } else { CancelCause::GaveUp };
-        let is_postponed = !told
-            && gave_up_us.is_some()
-            && self.may_be_isolated(open.channel, open.silent_us.max(from_us), now);
+        let is_postponed =
+            !told && gave_up_us.is_some() && self.may_be_isolated(open, from_us, now);
         Some(Undo { cause, from_us, may_start: told || gives_up, is_postponed })
     }
 

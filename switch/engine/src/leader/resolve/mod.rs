@@ -13,6 +13,7 @@ mod codes;
 mod deadline;
 mod held_up;
 mod inherited;
+mod isolation;
 mod manual;
 mod missing;
 mod polls;
@@ -69,6 +70,8 @@ pub(crate) struct Case {
     pub(crate) heard_us: u64,
     /// The newest moment of a question that timed out.
     pub(crate) silent_us: u64,
+    /// Queries in a row that got no response, although other requests did.
+    ignored: u8,
     quiet: Quiet,
     /// The latest time at which the charge or refund can have left, unless it is in flight.
     left_us: u64,
@@ -247,6 +250,7 @@ impl Engine {
             unheard_us: 0,
             heard_us: 0,
             silent_us: 0,
+            ignored: 0,
             quiet: Quiet::since(now),
             left_us: now.mono_us,
             code: ShortText::EMPTY,

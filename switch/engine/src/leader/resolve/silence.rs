@@ -165,7 +165,7 @@ impl Engine {
     /// asked about at once, within the budget, and its plan begins anew.
     pub(crate) fn channel_answers(&mut self, number: u16, now: Now) {
         if let Some(channel) = self.live_channel(number) {
-            channel.responses.add(now);
+            channel.responded_us = now.mono_us;
         }
         self.end_outage(number, Recovery::Responded, now);
     }

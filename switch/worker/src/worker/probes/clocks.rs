@@ -15,12 +15,14 @@ const SKEW_MAX_US: i64 = SKEW_MAX_MS as i64 * 1_000;
 /// A silent site's clock counts for this long, so that its restart changes no majority.
 const REMEMBERED_US: u64 = 60_000_000;
 /// Sites that started within this time have run equally long.
-const SAME_START_US: i64 = 2_000_000;
+const SAME_START_US: u64 = 2_000_000;
+/// After a blackout, machines boot up to this far apart.
+const BOOT_SPREAD_US: u64 = 300_000_000;
 
-/// How far another site's clocks are ahead of this site's monotonic clock and site clock, at least.
+/// How far another site's clocks are ahead of this site's clock, at least.
 #[derive(Clone, Copy)]
 pub(super) struct Offset {
-    mono_us: i64,
+    seniority_us: u64,
     wall_us: i64,
     host_us: i64,
     /// They may be this much further ahead.
@@ -31,7 +33,7 @@ pub(super) struct Offset {
 impl Offset {
     pub(super) fn measured(reading: Reading, round_trip_us: u64, now: Now) -> Self {
         Self {
-            mono_us: reading.mono_us.wrapping_sub(now.mono_us) as i64,
+            seniority_us: reading.seniority_us,
             wall_us: reading.wall_us.wrapping_sub(now.wall_us) as i64,
             host_us: reading.host_us.wrapping_sub(now.wall_us) as i64,
             round_trip_us: round_trip_us as i64,
@@ -39,10 +41,10 @@ impl Offset {
         }
     }
 
-    /// An earlier version announces only its site clock. It never yields, so it counts as older.
-    pub(super) fn announced(ahead_ms: i64, now: Now) -> Self {
+    /// An earlier version announces only its site clock. It counts as being as old as this site.
+    pub(super) fn announced(ahead_ms: i64, seniority_us: u64, now: Now) -> Self {
         let wall_us = ahead_ms.saturating_mul(1_000);
-        Self { mono_us: i64::MAX, wall_us, host_us: wall_us, round_trip_us: 0, at_us: now.mono_us }
+        Self { seniority_us, wall_us, host_us: wall_us, round_trip_us: 0, at_us: now.mono_us }
     }
 
     fn side(&self) -> Ordering {
@@ -60,7 +62,17 @@ impl Offset {
 
 impl Probes {
     pub(super) fn read_clocks(&self, Now { mono_us, wall_us }: Now) -> Reading {
-        Reading { mono_us, wall_us, host_us: wall_us.saturating_add_signed(self.host_ahead_us) }
+        // The running time breaks ties, but must not favour a clock that is known to be wrong.
+        let seniority_us = match self.is_clock_confirmed {
+            Some(true) => mono_us,
+            Some(false) => 0,
+            None => mono_us.saturating_sub(BOOT_SPREAD_US),
+        };
+        Reading {
+            seniority_us,
+            wall_us,
+            host_us: wall_us.saturating_add_signed(self.host_ahead_us),
+        }
     }
 
     fn clocks_of(&self, sites: u64, now: Now) -> impl Iterator<Item = (&Peer, Offset)> {
@@ -71,14 +83,16 @@ impl Probes {
 
     /// Tells the replicas whose clocks are wrong. Without a majority, the last result stands.
     pub(super) fn compare_clocks(&mut self, shards: &mut [Shard], witnesses: &[u64], now: Now) {
-        let live = self.live();
+        let unknown = (1..).zip(&self.peers).filter(|(_, peer)| peer.clock.is_none());
+        let unknown = unknown.fold(0_u64, |sites, (site, _)| sites | 1 << site);
+        let live = self.live() & !(unknown & self.readers) | 1 << self.site;
         let is_majority = |voters: u64| (voters & live).count_ones() * 2 > voters.count_ones();
         if shards.iter().any(|shard| is_majority(shard.replica.members().voters)) {
             let voters = voters(shards);
             let able = witnesses.iter().fold(voters & live, |able, site| able & !(1 << site));
             let is_wrong = self.prevailing_side(voters, now).is_some_and(|side| {
                 self.clocks_of(able, now).any(|(Peer { condition, .. }, clock)| {
-                    clock.side() == side && !condition.wrong_clock && !condition.incomplete
+                    clock.side() == side && !condition.wrong_clock && !condition.unable
                 })
             });
             self.set_wrong_clock(is_wrong);
@@ -93,18 +107,22 @@ impl Probes {
 
     /// The side of this site's clock on which most voters are. A tie goes to the site that has run
     /// longest, and then to the earlier clock, which can expire nothing too soon.
-    fn prevailing_side(&self, voters: u64, now: Now) -> Option<Ordering> {
-        let [behind, same, ahead] =
-            [Ordering::Less, Ordering::Equal, Ordering::Greater].map(|side| {
-                let group = self.clocks_of(voters, now).filter(|(_, clock)| clock.side() == side);
-                let starts = group.map(|(_, clock)| clock.mono_us).chain(side.is_eq().then_some(0));
-                starts.fold((0, i64::MIN), |(count, oldest), it| (count + 1, oldest.max(it)))
-            });
-        let beats = |(count, oldest): (u32, i64), (others, _): (u32, i64), margin_us: i64| {
-            (count, oldest) > (same.0 + others, same.1.saturating_add(margin_us))
-        };
-        let earlier = beats(behind, ahead, -SAME_START_US).then_some(Ordering::Less);
-        earlier.or(beats(ahead, behind, SAME_START_US).then_some(Ordering::Greater))
+    fn prevailing_side(&mut self, voters: u64, now: Now) -> Option<Ordering> {
+        let own_us = self.read_clocks(now).seniority_us;
+        let sides = [Ordering::Less, Ordering::Equal, Ordering::Greater].map(|side| {
+            let group = self.clocks_of(voters, now).filter(|(_, clock)| clock.side() == side);
+            let ages = group.map(|(_, it)| it.seniority_us).chain(side.is_eq().then_some(own_us));
+            ages.fold((0, 0_u64), |(count, oldest), it| (count + 1, oldest.max(it)))
+        });
+        if let Some(side) = sides.iter().position(|(count, _)| count * 2 > voters.count_ones()) {
+            self.is_clock_confirmed = Some(side == 1);
+        }
+        let [behind, same, ahead] = sides;
+        if (behind.0, behind.1.saturating_add(SAME_START_US)) > (same.0 + ahead.0, same.1) {
+            return Some(Ordering::Less);
+        }
+        (ahead > (same.0 + behind.0, same.1.saturating_add(SAME_START_US)))
+            .then_some(Ordering::Greater)
     }
 
     fn set_wrong_clock(&mut self, is_wrong: bool) {

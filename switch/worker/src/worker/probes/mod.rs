@@ -84,6 +84,8 @@ pub(super) struct Probes {
     /// The sites whose version responds to probes, a bit each.
     readers: u64,
     is_clock_compared: bool,
+    /// Whether the last majority of clocks was on this site's side. `None`: there was none.
+    is_clock_confirmed: Option<bool>,
     /// How far the host's clock is ahead of the site clock.
     pub(super) host_ahead_us: i64,
 }
@@ -104,6 +106,7 @@ impl Probes {
             due_us: 0,
             readers: u64::MAX,
             is_clock_compared: false,
+            is_clock_confirmed: None,
             host_ahead_us: 0,
         }
     }
@@ -118,10 +121,11 @@ impl Probes {
     }
 
     pub(super) fn receive(&mut self, from: u8, probe: Probe, shared: &Shared, now: Now) {
+        let own = self.read_clocks(now);
         let Some(peer) = self.peers.get_mut(usize::from(from).wrapping_sub(1)) else { return };
         peer.condition = probe.sender;
         if !probe.is_response {
-            let (sender, clocks) = (self.own, Some(self.read_clocks(now)));
+            let (sender, clocks) = (self.own, Some(own));
             return send(shared, from, Probe { is_response: true, sender, clocks, ..probe });
         }
         // A response to an earlier process of this site may lie in the future.
@@ -129,7 +133,8 @@ impl Probes {
         let announced = || shared.cluster_view.route(from)?.clock_ahead_ms();
         peer.clock = match probe.clocks {
             Some(reading) => Some(clocks::Offset::measured(reading, sample_us, now)),
-            None => announced().map(|ahead_ms| clocks::Offset::announced(ahead_ms, now)),
+            None => announced()
+                .map(|ahead_ms| clocks::Offset::announced(ahead_ms, own.seniority_us, now)),
         };
         peer.samples_us.rotate_right(1);
         peer.samples_us[0] = sample_us.try_into().unwrap_or(u32::MAX);
@@ -267,7 +272,8 @@ impl<D: Disk> Worker<D> {
             false => self.levels.readers(Level::PROBES, now),
         };
         probes.readers = readers;
-        probes.own.incomplete = self.shards.iter().any(|shard| shard.gap.is_some());
+        probes.own.unable =
+            self.reach.disk.is_hung() || self.shards.iter().any(|shard| shard.gap.is_some());
         probes.count_silence(&members, first.engine.drained(), now);
         probes.compare_with_peers(&members);
         let all_agree =

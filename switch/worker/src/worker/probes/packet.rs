@@ -4,12 +4,12 @@
 //! |---|---|---|
 //! | 0 | bytes after this field | u32 |
 //! | 4 | kind: 144 | u8 |
-//! | 5 | flags: 1 response, 2 slow, 4 leaving, 8 wrong clock, 16 incomplete | u8 |
+//! | 5 | flags: 1 response, 2 slow, 4 leaving, 8 wrong clock, 16 unable | u8 |
 //! | 6 | leadership priority | u8 |
 //! | 7 | zero | u8 |
 //! | 8 | the requester's monotonic clock, microseconds | u64 |
 //! | 16 | round trip to a majority, microseconds; all ones: unknown | u32 |
-//! | 20 | in responses since 0.6.0: the sender's monotonic, site and host clocks, microseconds | 3 u64 |
+//! | 20 | in responses since 0.6.0: the sender's seniority, site clock and host clock, microseconds | 3 u64 |
 
 const KIND: u8 = 144;
 const LEN: usize = 20;
@@ -25,14 +25,14 @@ pub(super) struct Condition {
     pub(super) leaving: bool,
     /// It does not lead because of its clock.
     pub(super) wrong_clock: bool,
-    /// It cannot lead a shard whose history it lacks.
-    pub(super) incomplete: bool,
+    /// It cannot lead: its disk hangs, or its history has a gap.
+    pub(super) unable: bool,
 }
 
 /// A site's clocks at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reading {
-    pub(super) mono_us: u64,
+    pub(super) seniority_us: u64,
     pub(super) wall_us: u64,
     pub(super) host_us: u64,
 }
@@ -47,9 +47,8 @@ pub(in crate::worker) struct Probe {
 
 impl Probe {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let Condition { priority, majority_us, slow, leaving, wrong_clock, incomplete } =
-            self.sender;
-        let flags = [self.is_response, slow, leaving, wrong_clock, incomplete];
+        let Condition { priority, majority_us, slow, leaving, wrong_clock, unable } = self.sender;
+        let flags = [self.is_response, slow, leaving, wrong_clock, unable];
         let flags = flags.into_iter().rfold(0, |bits, flag| bits << 1 | u8::from(flag));
         let len = LEN + self.clocks.map_or(0, |_| size_of::<[u64; 3]>());
         let mut packet = Vec::with_capacity(len);
@@ -57,8 +56,8 @@ impl Probe {
         packet.extend([KIND, flags, priority, 0]);
         packet.extend(self.sent_us.to_le_bytes());
         packet.extend(majority_us.unwrap_or(u32::MAX).to_le_bytes());
-        if let Some(Reading { mono_us, wall_us, host_us }) = self.clocks {
-            packet.extend([mono_us, wall_us, host_us].map(u64::to_le_bytes).as_flattened());
+        if let Some(Reading { seniority_us, wall_us, host_us }) = self.clocks {
+            packet.extend([seniority_us, wall_us, host_us].map(u64::to_le_bytes).as_flattened());
         }
         packet
     }
@@ -73,8 +72,8 @@ impl Probe {
         let (majority_us, rest) = rest.split_first_chunk()?;
         let majority_us = Some(u32::from_le_bytes(*majority_us));
         let clocks = rest.as_chunks::<8>().0.first_chunk::<3>().map(|words| {
-            let [mono_us, wall_us, host_us] = words.map(u64::from_le_bytes);
-            Reading { mono_us, wall_us, host_us }
+            let [seniority_us, wall_us, host_us] = words.map(u64::from_le_bytes);
+            Reading { seniority_us, wall_us, host_us }
         });
         let sender = Condition {
             priority,
@@ -82,7 +81,7 @@ impl Probe {
             slow: flags & 2 != 0,
             leaving: flags & 4 != 0,
             wrong_clock: flags & 8 != 0,
-            incomplete: flags & 16 != 0,
+            unable: flags & 16 != 0,
         };
         let (is_response, sent_us) = (flags & 1 != 0, u64::from_le_bytes(*sent_us));
         let is_whole = u32::from_le_bytes(*length) as usize == body.len();
@@ -97,12 +96,11 @@ mod tests {
     #[test]
     fn a_probe_may_be_extended_but_not_truncated() {
         for bits in 0..128 {
-            let [is_response, slow, leaving, known, wrong_clock, incomplete, has_clocks] =
+            let [is_response, slow, leaving, known, wrong_clock, unable, has_clocks] =
                 std::array::from_fn(|bit| bits >> bit & 1 != 0);
             let majority_us = known.then_some(9);
-            let sender =
-                Condition { priority: 7, majority_us, slow, leaving, wrong_clock, incomplete };
-            let clocks = has_clocks.then_some(Reading { mono_us: 1, wall_us: 2, host_us: 3 });
+            let sender = Condition { priority: 7, majority_us, slow, leaving, wrong_clock, unable };
+            let clocks = has_clocks.then_some(Reading { seniority_us: 1, wall_us: 2, host_us: 3 });
             let probe = Probe { is_response, sent_us: 1 << 40, sender, clocks };
             let mut packet = probe.encode();
             assert_eq!(Probe::decode(&packet), Some(probe));

@@ -53,10 +53,12 @@ fn a_merchants_cancellation_does_not_wait() {
 
 #[test]
 fn one_silent_barcode_is_reversed_while_another_shard_gets_responses() {
-    let (world, other) = (&mut barcode_in_doubt(true), &mut barcode_in_doubt(true));
-    assert!((0..100).any(|_| {
-        other.engine.channel_answers(1, world.now);
-        world.engine.share_responses(&mut other.engine);
-        reverses_in_silence(world, 1)
-    }));
+    for every_s in [1, 20] {
+        let (world, other) = (&mut barcode_in_doubt(true), &mut barcode_in_doubt(true));
+        assert!((0..160 / every_s).any(|_| {
+            other.engine.channel_answers(1, world.now);
+            world.engine.share_responses(&mut other.engine);
+            reverses_in_silence(world, every_s)
+        }));
+    }
 }

@@ -81,7 +81,18 @@ fn of_two_sites_that_disagree_the_older_leads_even_if_it_wants_to_leave() {
 fn after_a_blackout_the_earlier_of_two_clocks_leads() {
     let sites = &mut running(None);
     restart(sites, 0, 2 * OFF_US);
-    run(sites, &[0], 1);
+    run(sites, &[0], 5);
+    restart(sites, 1, OFF_US);
+    run(sites, &[0, 1], 4);
+    assert!(leads_all(sites, 1) && !has_led(sites, 0));
+}
+
+#[test]
+fn a_clock_that_a_majority_has_contradicted_wins_no_tie_by_its_age() {
+    let sites = &mut running(None);
+    restart(sites, 0, 2 * OFF_US);
+    run(sites, &EVERYONE, 1);
+    sites.clock.set(sites.clock.get() + 600 * SECOND);
     restart(sites, 1, OFF_US);
     run(sites, &[0, 1], 4);
     assert!(leads_all(sites, 1) && !has_led(sites, 0));
