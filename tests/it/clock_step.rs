@@ -171,10 +171,10 @@ fn a_site_whose_clock_is_not_the_others_says_so_and_does_not_lead() {
         let says = |site: u8| cluster.process(site).printed().contains("one of them is wrong");
         (1..=3).all(says)
     });
+    cluster.process(1).says("this site does not lead");
     let deployment = &cluster.deployment;
     let off = deployment.labelled_metric("peer_clock_offset_seconds", "peer=\"2\"");
     assert!(off.abs_diff(3_600) < 60, "{off}");
-    cluster.process(1).says("this site does not lead");
     let m = merchant(deployment, 0);
     run(async {
         let mut gateway = Gateway::open(deployment).await;
