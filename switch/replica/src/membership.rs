@@ -189,7 +189,8 @@ impl Replica {
     pub fn unfit_successors(&self) -> u64 {
         let worse = if self.has_demand { self.reach_worse } else { 0 };
         let unwilling = sites(self.members.voters).filter(|site| self.health.is_unwilling(*site));
-        unwilling.fold(worse, |all, site| all | bit(site)) & !bit(self.config.site)
+        unwilling.fold(worse | self.wrong_clocks, |all, site| all | bit(site))
+            & !bit(self.config.site)
     }
 
     fn transfer_to_one_of(&mut self, wanted: u64) -> Stage {

@@ -736,6 +736,9 @@ fn a_switch_hands_only_an_idle_shard_to_a_worse_site_which_keeps_it_for_a_while(
     assert_eq!(leader.unfit_successors(), 1 << 3);
     assert_eq!(leader.seek_voters(1 << 3, BY), Ok(Stage::NoSuccessor));
     leader.set_reach(0, 1 << 3, false);
+    leader.set_clocks(1 << 3, true);
+    assert_eq!(leader.unfit_successors(), 1 << 3);
+    leader.set_clocks(0, true);
     assert_eq!(leader.seek_voters(1 << 3, BY), Ok(Stage::TransfersLeadership));
     cluster.ticks(100);
     assert_eq!(cluster.leader(), Some(3));

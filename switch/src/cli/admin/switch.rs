@@ -143,8 +143,8 @@ fn check_successors(client: &Client, status: &Status, voters: &[u16]) -> Result<
             if started.elapsed() > RECOVERY_MAX {
                 let text = format!(
                     "none of these sites is fit to lead shard {}: look for their alarms in \
-                     `payswitch admin status`. To switch anyway, first move the shards with \
-                     `payswitch admin drain {site} --force`",
+                     `payswitch admin status`. A wrong clock must be corrected. To switch despite \
+                     another fault, first move the shards with `payswitch admin drain {site} --force`",
                     stuck.shard
                 );
                 return Err(Failure::new(Exit::Missed, text));
