@@ -48,6 +48,9 @@ pub enum Error {
         "the books have deleted days before {0}T00:00:00Z; start the range at or after that time"
     )]
     NotKept(crate::Day),
+    /// An export's filter on tags has met a line whose tags are unknown.
+    #[error("some records' tags are unknown; remove the tag filter, or choose other days")]
+    TagsMissing,
     /// The question was too wide.
     #[error("by: more than {GROUPS_MAX} groups; request fewer days or add filters")]
     TooManyGroups,

@@ -35,13 +35,6 @@ impl View {
     }
 }
 
-impl Export {
-    /// Whether a filter on tags has met a line whose tags are unknown.
-    pub fn tags_missing(&self) -> bool {
-        self.scan.tags_missing()
-    }
-}
-
 impl Iterator for Export {
     type Item = Result<Vec<u8>, Error>;
 
@@ -49,6 +42,7 @@ impl Iterator for Export {
         let mut writer = self.writer.take()?;
         let (lines, last) = match self.scan.next() {
             Some(Err(error)) => return Some(Err(error)),
+            Some(Ok(_)) if self.scan.tags_missing() => return Some(Err(Error::TagsMissing)),
             Some(Ok(lines)) => (lines, false),
             None => (Vec::new(), true),
         };

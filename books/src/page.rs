@@ -30,6 +30,9 @@ pub struct Page {
     /// Up to when the books are complete, if a site answers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub as_of: Option<u64>,
+    /// The range reaches into deleted days, which end at this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted_before: Option<u64>,
     /// A line has unknown tags: one of the page, or one that a filter on tags could not judge.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tags_missing: bool,
@@ -72,6 +75,7 @@ impl View {
             searched_back_to: next.map(|next| next.at),
             from: query.filter.from,
             days: searched,
+            deleted_before: self.deleted_before(&query.filter)?.map(Day::start_ms),
             as_of: self.live.as_of,
         })
     }

@@ -130,6 +130,14 @@ impl Books {
         self.check_seal(name, keys).map(|(_, data)| data)
     }
 
+    /// The lines of a file that matches its seal, and the place in the log that the seal names.
+    pub fn read_sealed(&self, name: FileName) -> Result<(Growing, Chain), Error> {
+        let (Seal { last_block, chain, .. }, data) = self.check_seal(name, &self.keys()?)?;
+        let value = HEXLOWER.decode(chain.as_bytes()).ok().and_then(|it| it.try_into().ok());
+        let value = value.ok_or_else(|| Error::damaged(&self.seal_path(name), "invalid chain"))?;
+        Ok((Growing::read(name, &data)?, Chain { last_block, value }))
+    }
+
     /// The block up to which a file's seal says that it reaches.
     pub fn sealed_through(&self, name: FileName, keys: &KeySet) -> Result<u64, Error> {
         self.read_seal(name, keys).map(|seal| seal.last_block)

@@ -8,7 +8,7 @@ use crate::chunk::Chunk;
 use crate::column::{Cell, Column};
 use crate::filter::is_of_account;
 use crate::format::{Cells, Data, Needle, RowGroup, RowGroupIndex};
-use crate::{Error, Filter, Line, Position, States, tags};
+use crate::{Error, Filter, Line, Position, States, Tags, tags};
 use protocol::channel::is_part_of_card_ref;
 use protocol::code::Method;
 use protocol::id::TransactionId;
@@ -64,6 +64,19 @@ impl Rows<'_> {
             Self::Memory(chunk) => Ok(rows.iter().map(|row| chunk.row(*row).line()).collect()),
             Self::File(group) => group.lines(rows),
         }
+    }
+
+    pub(crate) fn tags(&self, rows: &[usize]) -> Result<Vec<Option<Tags>>, Error> {
+        let read = |cell: Cell<'_>| cell.text().map(Tags::from_stored);
+        Ok(match self {
+            Self::Memory(chunk) => {
+                rows.iter().map(|row| read(chunk.row(*row).cell(Column::Tags))).collect()
+            }
+            Self::File(group) => {
+                let cells = group.cells(Column::Tags, rows)?;
+                (0..rows.len()).map(|place| read(cells.get(place))).collect()
+            }
+        })
     }
 
     pub(crate) fn positions(&self, rows: &[usize]) -> Result<Vec<Position>, Error> {

@@ -1,12 +1,11 @@
 //! The books as one question sees them: the files, and what the writer holds in memory.
 
 use crate::books::Stored;
-use crate::column::Column;
 use crate::format::Data;
-use crate::search::{Rows, Run, Search};
-use crate::{Books, Day, Error, Filter, Growing, Key, Kind, Line, Listed, Tags, chunk};
+use crate::search::{Run, Search};
+use crate::{Books, Day, Error, FileName, Filter, Growing, Key, Kind, Line, Listed, Tags, chunk};
 use protocol::id::{MchId, TransactionId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// What a site knows beyond its files. A directory without a site has the default.
@@ -104,6 +103,56 @@ impl View {
         Ok(first_tags(&all, &mut search)?.flatten())
     }
 
+    /// The known tags in one day's lines of `count` consecutive transaction IDs.
+    pub fn tags_from(
+        &self,
+        day: Day,
+        first: TransactionId,
+        count: u64,
+    ) -> Result<BTreeMap<u64, Tags>, Error> {
+        let (mut search, mut known) = (Search::new(&Filter::default()), BTreeMap::new());
+        let ids = first.as_u64()..first.as_u64().saturating_add(count);
+        for run in self.runs_of(day, Some(first.shard()), self.books.files(day)?, &search)? {
+            if let Run::File { file, group, .. } = &run
+                && let held = &file.index.groups[*group].transaction_ids
+                && (*held.end() < first || held.start().as_u64() >= ids.end)
+            {
+                continue;
+            }
+            run.read(|rows| {
+                let mut wanted = search.select(&rows)?;
+                let all = rows.positions(&wanted)?;
+                wanted.retain(|row| ids.contains(&all[*row].transaction_id));
+                let found = wanted.iter().zip(rows.tags(&wanted)?);
+                known.extend(
+                    found.filter_map(|(row, tags)| Some((all[*row].transaction_id, tags?))),
+                );
+                Ok(())
+            })?;
+        }
+        Ok(known)
+    }
+
+    /// The transaction ID and the time of each line of a file whose tags are unknown, sorted.
+    pub fn untagged(&self, name: FileName) -> Result<Vec<(u64, u64)>, Error> {
+        let (mut search, mut runs, mut found) = (Search::new(&Filter::default()), vec![], vec![]);
+        match self.live.growing.iter().find(|file| file.name() == name) {
+            Some(file) => runs.extend(file.chunks.iter().cloned().map(Run::Memory)),
+            None => add_groups(&mut runs, &self.books.stored(name)?, None, &search),
+        }
+        for run in runs {
+            let positions = run.read(|rows| {
+                let mut wanted = search.select(&rows)?;
+                let tags = rows.tags(&wanted)?;
+                wanted.retain(|row| tags[*row].is_none());
+                rows.positions(&wanted)
+            })?;
+            found.extend(positions.iter().map(|it| (it.transaction_id, it.at)));
+        }
+        found.sort_unstable();
+        Ok(found)
+    }
+
     /// The days that can hold a line that passes, oldest first.
     pub(crate) fn days_of(&self, search: &Search) -> Result<Vec<Day>, Error> {
         let mut days = match search.filter.wants_open() {
@@ -119,19 +168,22 @@ impl View {
     /// As [`Self::days_of`], unless the search reaches into days that are deleted.
     fn all_days_of(&self, search: &Search) -> Result<Vec<Day>, Error> {
         let days = self.days_of(search)?;
-        if let Some(from) = search.filter.from.filter(|_| !search.filter.wants_open())
-            && let Some(noted) = self.books.kept_from()?
-            && from < noted.start_ms()
+        if search.filter.from.is_some()
+            && let Some(first_kept) = self.deleted_before(&search.filter)?
         {
-            // Operators may have copied days back, and not all of them.
-            let mut gone =
-                (Day::of(from).0..noted.0).map(Day).filter(|day| !self.books.is_restored(*day));
-            let is_asked = |day: &Day| search.filter.to.is_none_or(|to| day.start_ms() < to);
-            if let Some(first) = gone.next().filter(is_asked) {
-                return Err(Error::NotKept(gone.next_back().unwrap_or(first).plus(1)));
-            }
+            return Err(Error::NotKept(first_kept));
         }
         Ok(days)
+    }
+
+    /// The day after the last deleted one, if the filter reaches into any.
+    pub(crate) fn deleted_before(&self, filter: &Filter) -> Result<Option<Day>, Error> {
+        let noted = if filter.wants_open() { None } else { self.books.kept_from()? };
+        let days = Day::of(filter.from.unwrap_or(0)).0..noted.map_or(0, |day| day.0);
+        // Operators may have copied days back, and not all of them.
+        let mut gone = days.map(Day).filter(|day| !self.books.is_restored(*day));
+        let first = gone.next().filter(|day| filter.to.is_none_or(|to| day.start_ms() < to));
+        Ok(first.map(|first| gone.next_back().unwrap_or(first).plus(1)))
     }
 
     /// As [`Self::days_of`], unless a list would show part of a day. A search by ID needs no more.
@@ -212,14 +264,7 @@ fn first_tags(runs: &[Run], search: &mut Search) -> Result<Option<Option<Tags>>,
     for run in runs {
         let tags = run.read(|rows| {
             let Some(&row) = search.select(&rows)?.first() else { return Ok(None) };
-            Ok(Some(match rows {
-                Rows::Memory(chunk) => {
-                    chunk.row(row).cell(Column::Tags).text().map(Tags::from_stored)
-                }
-                Rows::File(group) => {
-                    group.cells(Column::Tags, &[row])?.get(0).text().map(Tags::from_stored)
-                }
-            }))
+            Ok(rows.tags(&[row])?.pop())
         })?;
         if tags.is_some() {
             return Ok(tags);

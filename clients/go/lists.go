@@ -25,6 +25,9 @@ type Page struct {
 	Next        string    `json:"next"`         // the next page's filter "after"; empty at the end
 	AsOf        UnixMilli `json:"as_of"`        // no earlier record will appear later
 	TagsMissing bool      `json:"tags_missing"` // the search met records whose tags are unknown
+
+	// DeletedBefore is set if the range includes deleted days. Earlier records may be missing.
+	DeletedBefore UnixMilli `json:"deleted_before"`
 }
 
 // Line is a record of the books. TransactionID and Ordinal identify it.

@@ -228,6 +228,8 @@ def cluster(api: Api) -> None:
     api.post("/v1/switch/step", {"shard": 0, "voters": [2]}, status=400)
     api.post("/v1/kek/rewrap", {"shard": 0, "from": 0})
     api.post("/v1/level/raise", {})
+    api.get("/v1/books/trail", {"as_of": 0}, "site-2")
+    api.get("/v1/books/tags", {"day": "2020-01-01", "first": "103000000000000001", "as_of": 0}, "site-2")
     api.get("/v1/backup/positions", {}, "site-2")
     api.get("/v1/backup/rows", dict.fromkeys(("shard", "since", "through", "payments", "from"), 0), "site-2")
 

@@ -266,6 +266,8 @@ fn no_total_or_export_reaches_into_deleted_days() {
         let totals = site.view().totals(&TotalsQuery { filter, zone: Zone::Fixed(480), by: None });
         let net = totals.finish().map(|it| it.groups[0].net).map_err(|it| it.to_string());
         assert_eq!(site.view().export(&export).next().unwrap().is_ok(), net.is_ok());
+        let page = site.view().page(&ListQuery::of(export.filter), None).unwrap();
+        assert_eq!(page.deleted_before.is_none(), net.is_ok());
         net
     };
     site.books.delete_before(day).unwrap();

@@ -129,6 +129,8 @@ fn finance(table: Table) -> Table {
         .get("/v1/books/refunds", Read, books::refunds::<Operator>)
         .get("/v1/books/receipt", Read, books::receipt::<Operator>)
         .get("/v1/books/changes", Read, books::list_changes)
+        .get("/v1/books/trail", Sites, books::copies::trail)
+        .get("/v1/books/tags", Sites, books::copies::tags)
         .get("/v1/books/start", Lists, books::show_start)
         .get("/v1/books/merchants/{mch_id}/lines", Gateways, books::lines::<Merchant>)
         .get("/v1/books/merchants/{mch_id}/totals", Gateways, books::totals::<Merchant>)

@@ -152,6 +152,7 @@ fn join(mut first: Page, second: Page) -> Page {
         next: second.next,
         searched_back_to: second.searched_back_to,
         tags_missing: first.tags_missing || second.tags_missing,
+        deleted_before: first.deleted_before.max(second.deleted_before),
         days,
         ..first
     }

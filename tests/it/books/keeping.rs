@@ -185,8 +185,16 @@ fn released_data_gets_complete_books_and_without_its_archives_says_where_tags_ar
     assert!(view.page(&all, None).unwrap().tags_missing);
     let day = filled.iter().find(|line| line.tags.is_none()).unwrap().day().to_string();
     let export = ["books", "export", "--tag", "store=7", "--day", &day, "--dir"];
-    let said = done(&deployment.payswitch(&[&export[..], &[dir.to_str().unwrap()]].concat()));
-    assert!(said.contains("without their tags"), "{said}");
+    let output = deployment.payswitch(&[&export[..], &[dir.to_str().unwrap()]].concat());
+    assert!(!output.status.success() && tests::text(&output).contains("tags are unknown"));
+
+    let _switch = deployment.serve();
+    booked(&deployment, 1);
+    let output = deployment.run(&export[..6].join(" "));
+    assert!(
+        tests::text(&output).contains("tags are unknown"),
+        "an error, not an abort: {output:?}"
+    );
 }
 
 #[test]

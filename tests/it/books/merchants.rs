@@ -67,6 +67,12 @@ fn deleted_days_give_no_smaller_answer(shop: &Shop) {
         assert_eq!(at_site.unwrap_err().0, "not_kept");
         shop.own(&format!("/v1/{path}/{OWN}?from={kept}T00:00:00Z"));
     }
+    for (from, end) in [(kept.plus(-80), true), (kept, false)] {
+        let page = shop.get(&format!("/v1/payments/{OWN}?from={from}T00:00:00Z"));
+        assert_eq!((page.status, page.json()["deleted_before"].is_u64()), (200, end));
+        let list = done(&shop.deployment.run(&format!("books list --from {from}T00:00:00Z")));
+        assert_eq!((list.contains("were deleted"), list.contains("Complete")), (end, !end));
+    }
 }
 
 impl Shop {

@@ -258,7 +258,6 @@ fn an_incomplete_export_fails(desk: &mut Desk) {
     desk.page.value("void (window.real_fetch = fetch)");
     for (path, body, error) in [
         ("/v1/books/export", r#"{"kind":"pay"#, "error: The download was interrupted"),
-        ("/v1/books/lines", r#"{"tags_missing":true}"#, "error: Some payments' tags"),
         ("/v1/payments/refunded", r#"{"refunded":{}}"#, "error: The refunds of order"),
     ] {
         desk.page.value(&format!(

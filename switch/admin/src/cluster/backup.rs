@@ -1,11 +1,10 @@
 //! The routes that `payswitch backup` reads, with the site's own certificate.
 
 use crate::shared::Site;
-use crate::shared::request::{Query, Refusal, Routed, json, wait};
+use crate::shared::request::{Query, Routed, json, wait};
 use axum::extract::State;
 use axum::response::IntoResponse;
 use serde::{Deserialize, Serialize};
-use std::str::FromStr;
 use switch_worker::backup::{Position, RowQuery};
 
 /// The path that returns [`Positions`].
@@ -54,18 +53,11 @@ pub(crate) async fn positions(State(site): Site) -> Routed {
 
 pub(crate) async fn rows(State(site): Site, query: Query) -> Routed {
     let query = RowQuery {
-        shard: number(&query, "shard")?,
-        since: number(&query, "since")?,
-        through: number(&query, "through")?,
-        payments: number(&query, "payments")?,
-        from: number(&query, "from")?,
+        shard: query.number("shard")?,
+        since: query.number("since")?,
+        through: query.number("through")?,
+        payments: query.number("payments")?,
+        from: query.number("from")?,
     };
     Ok(wait(site.control.backup_rows(query)).await?.into_response())
-}
-
-fn number<T: FromStr>(query: &Query, key: &str) -> Result<T, Refusal> {
-    query
-        .required(key)?
-        .parse()
-        .map_err(|_| Refusal::bad_request(format!("{key}: expected a number")))
 }

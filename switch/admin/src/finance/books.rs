@@ -1,6 +1,7 @@
 //! The books' routes: for operators, and for gateways that speak for one merchant.
 
 pub(crate) mod asker;
+pub(crate) mod copies;
 mod parameters;
 
 use crate::api::BooksStart;
@@ -232,6 +233,9 @@ impl From<QuestionError> for Refusal {
                 (StatusCode::BAD_REQUEST, "bad_request")
             }
             QuestionError::Books(books::Error::NotKept(_)) => (StatusCode::NOT_FOUND, "not_kept"),
+            QuestionError::Books(books::Error::TagsMissing) => {
+                (StatusCode::CONFLICT, "tags_missing")
+            }
             QuestionError::Full(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
             QuestionError::Unavailable(_)
             | QuestionError::Incomplete

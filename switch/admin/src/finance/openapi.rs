@@ -3,6 +3,7 @@
 use crate::api::*;
 use crate::openapi::Content::{Bytes, Csv, Like};
 use crate::openapi::{LIMIT, Operation, get, post};
+use std::collections::BTreeMap;
 use switch_base::merchants::store::{TALLIES_PATH, TallyRequest, TallyResponse};
 
 pub(crate) fn reports() -> Vec<Operation> {
@@ -15,6 +16,10 @@ pub(crate) fn reports() -> Vec<Operation> {
         get::<super::books::Changes>("/v1/books/changes", "List staff actions, newest first")
             .query("mch? after?")
             .query(LIMIT),
+        get::<super::books::copies::TrailPart>("/v1/books/trail", "Copy the audit trail")
+            .query("as_of:integer after?"),
+        get::<BTreeMap<String, BTreeMap<String, String>>>("/v1/books/tags", "Copy payments' tags")
+            .query("day first as_of:integer"),
     ];
     for (name, summary, like, query) in [
         ("lines", "List payments and refunds", "/v1/payments/{mch_id}", ""),

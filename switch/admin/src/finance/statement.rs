@@ -120,7 +120,7 @@ pub(crate) async fn statement(State(site): Site, query: Query) -> Routed {
 }
 
 /// This site, and the other members.
-fn sites(site: &Context) -> (u16, Vec<u16>) {
+pub(super) fn sites(site: &Context) -> (u16, Vec<u16>) {
     let status = site.control.status();
     let members = status.sites.iter().filter(|it| it.state != SiteState::NoMember);
     (status.site, members.map(|it| it.site).filter(|other| *other != status.site).collect())

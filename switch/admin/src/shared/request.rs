@@ -274,6 +274,11 @@ impl Query {
         limit.ok_or_else(|| Refusal::bad_request(format!("limit: expected 1 to {LINES_MAX}")))
     }
 
+    pub(crate) fn number<T: std::str::FromStr>(&self, key: &str) -> Result<T, Refusal> {
+        let number = self.required(key)?.parse();
+        number.map_err(|_| Refusal::bad_request(format!("{key}: expected a number")))
+    }
+
     pub(crate) fn required(&self, key: &str) -> Result<String, Refusal> {
         self.optional(key)?
             .ok_or_else(|| Refusal::bad_request(format!("{key} is missing in the query")))

@@ -182,6 +182,7 @@ fn lines() -> Value {
         maybe("next", text(), "Pass this cursor as `after` to get the next page. Absent on the last page."),
         maybe("searched_back_to", whole(), "With `next`: the earliest time searched so far, in Unix milliseconds."),
         maybe("from", whole(), "The earliest time that the list covers, in Unix milliseconds."),
+        maybe("deleted_before", whole(), "Present if the range includes deleted days: records before this time, in Unix milliseconds, may be missing."),
         maybe("days", days, "The range of stored days searched for this page."),
         maybe("as_of", whole(), AS_OF),
         maybe("tags_missing", flag(), TAGS_MISSING),

@@ -248,7 +248,7 @@ impl Site {
             "too_long" => Err(Problem::from(NO_ANSWER).because("request fewer days")),
             // Earlier versions do not know the path.
             "no_books" | "no_such_path" => Ok(Passed::NoBooks),
-            "not_found" | "not_kept" => Ok(Passed::NotFound(message)),
+            "not_found" | "not_kept" | "tags_missing" => Ok(Passed::NotFound(message)),
             "not_booked" => Ok(Passed::NotBooked),
             // The message may name files, which are nothing for callers.
             _ => {

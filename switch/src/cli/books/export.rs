@@ -2,8 +2,7 @@
 
 use super::filter::{FilterArgs, Pairs};
 use super::source::Source;
-use super::tables::TAGS_MISSING;
-use crate::cli::{Exit, Failure, tell, written};
+use crate::cli::{Exit, Failure, written};
 use clap::Args;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Write};
@@ -40,8 +39,7 @@ pub(super) fn run(
         return Err(Failure::new(Exit::Usage, text));
     }
     let format = args.format.or_else(|| json.then_some("jsonl").or(named).map(String::from));
-    let filter = args.filter.pairs();
-    let mut pairs = filter.clone();
+    let mut pairs = args.filter.pairs();
     pairs.extend(format.map(|format| ("format".into(), format)));
     pairs.extend(args.excel.then(|| ("excel".into(), "true".into())));
     match args.out {
@@ -52,21 +50,6 @@ pub(super) fn run(
             Err(Failure::new(Exit::Usage, text))
         }
         None => written(copy(source, &pairs, out)?),
-    }?;
-    warn_of_unknown_tags(source, &filter);
-    Ok(())
-}
-
-/// A file has no place to say that a filter has passed over lines with unknown tags. Totals have.
-fn warn_of_unknown_tags(source: &Source, filter: &Pairs) {
-    if filter.iter().any(|(name, _)| name.starts_with("tag.")) {
-        match source.totals(filter) {
-            Ok(totals) if totals.tags_missing => tell(format_args!("payswitch: {TAGS_MISSING}")),
-            Ok(_) => {}
-            Err(Failure { message, .. }) => tell(format_args!(
-                "payswitch: exported, but not checked for records with unknown tags: {message}"
-            )),
-        }
     }
 }
 

@@ -8,7 +8,7 @@ use books::{By, Group, Line, Page, Totals, Zone};
 use jiff::tz::{Offset, TimeZone};
 use std::collections::BTreeMap;
 
-pub(super) const TAGS_MISSING: &str =
+const TAGS_MISSING: &str =
     "Some records were backfilled without their tags. Tag filters skip them.";
 
 pub(super) fn page(page: &Page) -> String {
@@ -40,7 +40,7 @@ pub(super) fn page(page: &Page) -> String {
             format!("{}{}{end}\n", table(&head, &rows), counted(count as u64, "record"))
         }
     };
-    text.extend(notes(page.as_of, page.tags_missing));
+    text.extend(notes(page.as_of, page.deleted_before, page.tags_missing));
     text
 }
 
@@ -96,7 +96,7 @@ pub(super) fn totals(totals: &Totals) -> String {
         totals.from.map(|from| format!(" Counted since {}.", time_in(from, start_zone(totals))));
     let zone = totals.time_zone.as_ref().unwrap_or(&totals.utc_offset);
     text += &format!("Days begin at 00:00 {zone}.{}\n", since.unwrap_or_default());
-    text.extend(notes(totals.as_of, totals.tags_missing));
+    text.extend(notes(totals.as_of, None, totals.tags_missing));
     text
 }
 
@@ -133,12 +133,18 @@ fn by_currency(groups: &[Group]) -> Vec<Group> {
     sums.into_values().collect()
 }
 
-fn notes(as_of: Option<u64>, tags_missing: bool) -> impl Iterator<Item = String> {
-    let complete = match as_of {
-        Some(as_of) => format!("Complete up to {}.\n", time(as_of)),
+fn notes(
+    as_of: Option<u64>,
+    deleted_before: Option<u64>,
+    tags_missing: bool,
+) -> impl Iterator<Item = String> {
+    let deleted = deleted_before.map(|ms| format!("Records before {} were deleted.\n", time(ms)));
+    let word = if deleted.is_some() || tags_missing { "Recorded" } else { "Complete" };
+    let end = match as_of {
+        Some(as_of) => format!("{word} up to {}.\n", time(as_of)),
         None => "These books may lack recent records.\n".into(),
     };
-    std::iter::once(complete).chain(tags_missing.then(|| format!("{TAGS_MISSING}\n")))
+    [Some(end), deleted, tags_missing.then(|| format!("{TAGS_MISSING}\n"))].into_iter().flatten()
 }
 
 pub(super) fn report(report: &Report) -> String {

@@ -29,14 +29,15 @@ pub(super) fn copy(repository: &Repository, dir: &Path, previous: &Files) -> Res
     let mut pending: Vec<String> = COPIED.iter().rev().map(ToString::to_string).collect();
     while let Some(name) = pending.pop() {
         let path = dir.join(&name);
+        let is_optional = !name.contains('/') || name.ends_with(".jws");
         let metadata = match path.metadata() {
-            Err(error) if error.kind() == ErrorKind::NotFound && !name.contains('/') => continue,
+            Err(error) if error.kind() == ErrorKind::NotFound && is_optional => continue,
             metadata => metadata.map_err(Error::io(&path))?,
         };
         if metadata.is_dir() {
             pending.extend(entries(&path)?.iter().map(|entry| format!("{name}/{entry}")));
         } else if metadata.is_file() {
-            let version = (metadata.len(), metadata.mtime(), metadata.mtime_nsec());
+            let version = version(&metadata);
             let file = match previous.get(&name) {
                 // A seal needs the exact bytes, and may come after the last write.
                 Some(known)
@@ -50,7 +51,21 @@ pub(super) fn copy(repository: &Repository, dir: &Path, previous: &Files) -> Res
             files.insert(name, file);
         }
     }
+    // A file that got its tags meanwhile has a new seal. A restored site seals the copy again.
+    let is_exact = |name: &str, copy: &BookFile| {
+        copy.increments.is_none()
+            && dir.join(name).metadata().is_ok_and(|it| version(&it) == copy.version)
+    };
+    let changed = files.iter().filter(|(name, copy)| !is_exact(name, copy));
+    let changed = changed.filter_map(|(name, _)| name.rsplit_once('/'));
+    for seal in Vec::from_iter(changed.map(|(day, file)| format!("{day}/_{file}.jws"))) {
+        files.remove(&seal);
+    }
     Ok(files)
+}
+
+fn version(file: &std::fs::Metadata) -> (u64, i64, i64) {
+    (file.len(), file.mtime(), file.mtime_nsec())
 }
 
 /// Omits temporary files, and seals whose file was written too late for this listing.

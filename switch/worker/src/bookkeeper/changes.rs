@@ -6,12 +6,11 @@
 use std::collections::HashSet;
 use std::fmt::{self, Write as _};
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use books::Day;
-use hashing::Sha256;
 use protocol::id::MchId;
 use serde::Deserialize;
 use serde_json::Value;
@@ -23,10 +22,12 @@ use crate::engine::RestoreStep;
 use crate::engine::record::{Record, Stamped};
 
 const DIR: &str = "changes";
+/// Another site copies about this much at a time.
+const PART_BYTES: u64 = if cfg!(test) { 300 } else { 1 << 20 };
 
 /// An operator's record.
 pub(super) struct Change {
-    at_us: u64,
+    position: Position,
     /// JSON, with its end of line.
     line: String,
 }
@@ -57,7 +58,16 @@ impl Change {
         let mut dump = String::new();
         Stamped { at_us, record: record.clone() }.to_json(&mut dump);
         line.extend([dump.strip_prefix('{')?, "\n"]);
-        Some(Self { at_us, line })
+        let position = Position { at_us, shard: shard.into(), block, record: place as u64 };
+        Some(Self { position, line })
+    }
+
+    /// The intact lines of a file, or of a part of one.
+    pub(super) fn parse_all(bytes: &[u8]) -> impl Iterator<Item = Self> {
+        whole_lines(bytes).filter_map(|line| {
+            let line = str::from_utf8(line).ok()?;
+            Some(Self { position: serde_json::from_str(line).ok()?, line: line.into() })
+        })
     }
 }
 
@@ -119,8 +129,8 @@ pub(super) struct Changes {
 struct Month {
     path: PathBuf,
     file: File,
-    /// The digests of its lines.
-    known: HashSet<[u8; 32]>,
+    /// Those of its lines. Another version may print the same record differently.
+    known: HashSet<Position>,
     is_synced: bool,
 }
 
@@ -130,9 +140,9 @@ impl Changes {
     }
 
     pub(super) fn append(&mut self, changes: &[Change]) -> Result<(), Error> {
-        for Change { at_us, line } in changes {
-            let month = self.month(self.dir.join(file_name(*at_us)))?;
-            if month.known.insert(Sha256::digest(line)) {
+        for Change { position, line } in changes {
+            let month = self.month(self.dir.join(file_name(position.at_us)))?;
+            if month.known.insert(*position) {
                 month.is_synced = false;
                 month.file.write_all(line.as_bytes()).map_err(Error::at(&month.path))?;
             }
@@ -171,14 +181,14 @@ impl Month {
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
         file.set_len(whole_lines(&bytes).map(|line| line.len() as u64).sum())?;
-        let known = whole_lines(&bytes).map(Sha256::digest).collect();
+        let known = Change::parse_all(&bytes).map(|change| change.position).collect();
         // An earlier process may have left lines that are not durable.
         Ok(Self { path: path.to_owned(), file, known, is_synced: false })
     }
 }
 
 /// The place of a change among all. It is the same at every site.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 pub struct Position {
     at_us: u64,
     shard: u64,
@@ -268,7 +278,35 @@ pub fn containing(books: &Path, since: Day, text: &str) -> io::Result<Vec<Value>
             }
         }
     }
+    // Lines from another site are appended out of order.
+    found.sort_by_cached_key(|change: &Value| Position::deserialize(change).ok());
     Ok(found)
+}
+
+/// Some lines exactly as stored, newest month first, and the cursor for more. The first cursor is
+/// empty. `None`: there are no more.
+///
+/// # Errors
+/// A file cannot be read.
+pub fn part(books: &Path, cursor: &str) -> io::Result<Option<(String, String)>> {
+    let after = cursor.split_once('.').and_then(|(month, at)| Some((month, at.parse().ok()?)));
+    for path in months(&books.join(DIR))? {
+        let month = path.file_stem().unwrap_or_default().to_string_lossy();
+        let start = match after {
+            Some((last, _)) if *last < *month => continue,
+            Some((last, end)) if last == month => end,
+            _ => 0,
+        };
+        let (mut file, mut bytes) = (BufReader::new(File::open(&path)?), Vec::new());
+        file.seek(SeekFrom::Start(start))?;
+        file.by_ref().take(PART_BYTES).read_to_end(&mut bytes)?;
+        file.read_until(b'\n', &mut bytes)?;
+        if !bytes.is_empty() {
+            let next = format!("{month}.{}", start + bytes.len() as u64);
+            return Ok(Some((Change::parse_all(&bytes).map(|it| it.line).collect(), next)));
+        }
+    }
+    Ok(None)
 }
 
 /// The time of the oldest change, Unix milliseconds.

@@ -103,6 +103,7 @@ fn checkpoint(site: &Site, shard: &Shard) -> Result<Ledger, Error> {
 
 /// Takes lost lines out, fills in those of the ledger's payments, and lets the shard follow.
 fn begin(site: &Site, shard: &mut Shard, fill: Fill, files: &[Listed]) -> Result<(), Error> {
+    super::copies::reset(site)?;
     shard.seal_strays(site, files)?;
     let since = fill.since.min(review(site, shard.number, fill.since, files)?);
     let mut payments = site.view.ledger(shard.number).engine.unstored().peekable();

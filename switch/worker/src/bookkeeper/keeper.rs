@@ -10,7 +10,7 @@ use super::catch_up::{Behind, Stuck, catch_up};
 use super::error::Error;
 use super::shard::Shard;
 use super::site::Site;
-use super::{fill, recount};
+use super::{copies, fill, recount};
 use crate::clock;
 use crate::engine::record::Records;
 use crate::queues::books::{Blocks, Delivery, Mark, Position};
@@ -227,7 +227,8 @@ impl Keeper {
             }
         }
         Ok(fill::step(&self.site, &mut self.shards, booked.map_or(0, |booked| booked.mono_us))?
-            || recount::step(&self.site, &mut self.shards, mark.now.wall_us / 1000)?)
+            || recount::step(&self.site, &mut self.shards, mark.now.wall_us / 1000)?
+            || copies::step(&self.site, &mut self.shards)?)
     }
 
     /// Holds the archives that a start would read.

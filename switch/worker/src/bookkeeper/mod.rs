@@ -15,6 +15,7 @@
 //! | `site` | the disk, the log and the history, as the writing thread uses them |
 //! | `catch_up` | blocks that are read from the log |
 //! | `fill` | lines whose blocks are gone |
+//! | `copies` | their tags and the audit trail, from other sites |
 //! | `retention` | the time by which `keep_days` deletes |
 //! | `review` | lines that a restored log has lost |
 //! | `risk`, `watch`, `recount` | the risk rules, their feed, and their means after a filling |
@@ -27,6 +28,7 @@
 
 mod catch_up;
 pub mod changes;
+pub mod copies;
 mod error;
 mod fill;
 mod keeper;

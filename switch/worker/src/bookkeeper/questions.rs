@@ -29,6 +29,8 @@ use places::{Place, Places, Stay};
 
 /// A page ends after this time with what it has.
 const PAGE_MAX: Duration = Duration::from_millis(200);
+/// How long an export looks for unknown tags before it begins. Later ones abort it.
+const TAGS_CHECK_MAX: Duration = Duration::from_secs(1);
 /// A long question gives way after the row group in which this time ends.
 const SLICE: Duration = Duration::from_millis(5);
 /// A line counts as coming until the books are complete this far beyond its time. Its stamp is the
@@ -160,13 +162,22 @@ impl Questions {
             let query = ExportQuery::parse(parameters, defaults)?;
             // Before the lines, which are at least as new as it says.
             let as_of = view.as_of();
-            let export = view.read(&query.filter)?.export(&query);
+            let books = view.read(&query.filter)?;
             // For operators too: a saved file does not say how far it reaches.
             require_complete(as_of, query.filter.to)?;
-            Ok((query.format, as_of, export))
+            Ok((query, as_of, books))
         });
-        let (format, as_of, rest) = begun.await?;
-        Ok(Export { format, as_of, question, rest: Some(rest) })
+        let (query, as_of, books) = begun.await?;
+        if !query.filter.tags.is_empty() {
+            // An error before the first byte lets the HTTP API server try another site.
+            let since = Instant::now();
+            let check = move |scan: &mut books::Scan| match scan.next().transpose()? {
+                _ if scan.tags_missing() => Err(books::Error::TagsMissing.into()),
+                lines => Ok((lines.is_none() || since.elapsed() > TAGS_CHECK_MAX).then_some(())),
+            };
+            question.finish(books.scan(&query.filter), check).await?;
+        }
+        Ok(Export { format: query.format, as_of, question, rest: Some(books.export(&query)) })
     }
 
     /// The refunds that a merchant has asked for one payment, open ones too, in the order of asking.

@@ -87,10 +87,13 @@ impl Shard {
             Some(State::Follows(ledger, fill, risk)) => {
                 // The crash may have come between the state and its files.
                 shard.unwritten_us = (!ledger.files.is_empty()).then(clock::mono_us);
-                // Only filling writes files that the state does not hold.
-                let is_filled = |file: &Listed| matches!(file.name.part, Part::Fill(_));
-                let strays: Vec<_> =
-                    files.iter().copied().filter(|it| fill.is_some() && is_filled(it)).collect();
+                // Only filling and copying write files that the state does not hold.
+                let resealed = fs::read_to_string(super::copies::resealing_path(site, number));
+                let is_stray = |Listed { name, .. }: &Listed| {
+                    fill.is_some() && matches!(name.part, Part::Fill(_))
+                        || resealed.as_ref().is_ok_and(|it| *it == name.to_string())
+                };
+                let strays: Vec<_> = files.iter().copied().filter(is_stray).collect();
                 shard.fill = fill;
                 shard.replace(site, *ledger);
                 site.view.watch().load(&site.view.ledger(number).engine, risk.as_deref());
@@ -238,6 +241,9 @@ fn book(site: &Site, ledger: &mut Ledger, applied: &mut Applied) -> Result<(), E
         if ended.ordinal > 0 && line.tags.is_none() {
             recall_tags(site, ledger, ended.sequence)?;
             line.tags = ledger.tags_of(ended.sequence);
+        }
+        if line.tags.is_none() {
+            site.view.copies().note_gap();
         }
     }
     for lines in applied.lines.chunk_by(|a, b| a.day() == b.day()) {

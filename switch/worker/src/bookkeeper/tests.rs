@@ -15,6 +15,7 @@ use history::History;
 use storage::chain_next;
 
 use super::changes;
+use super::copies::{self, Copied};
 use super::error::Error;
 use super::ledger::{Applied, Ledger};
 use crate::engine::record::Records;
@@ -193,6 +194,62 @@ fn filling_gives_the_lines_of_a_replay_but_for_their_tags_whenever_it_crashes() 
         assert!(!scene.books().dir().join("lost").exists(), "seed {seed}");
     }
     assert!(filled > 10 && from_history > 0, "{filled} lines, {from_history} rows");
+}
+
+/// Does the admin server's part.
+fn copy_all(from: &Scene, to: &mut Scene, writes: u64) -> Result<(), Error> {
+    let (mut all, mut cursor, books) = (Vec::new(), String::new(), to.books());
+    let mut keeper = to.open(writes)?;
+    to.settle(&mut keeper)?;
+    while let Some((lines, next)) = changes::part(from.books().dir(), &cursor).unwrap() {
+        all.push(Copied::Trail(lines));
+        cursor = next;
+    }
+    for file in books.days()?.into_iter().flat_map(|day| books.files(day).unwrap()) {
+        let own = keeper.site.view.read(&Filter::default()).unwrap();
+        for (id, _) in own.untagged(file.name)? {
+            let id = protocol::id::TransactionId::from_u64(id).unwrap();
+            let tags = from.books().view(Default::default()).tags_from(file.name.day, id, 1)?;
+            assert_eq!(tags.len(), 1);
+            all.push(Copied::Tags(file.name, tags));
+        }
+    }
+    for copied in all {
+        let mut result = keeper.site.view.copies().store(copied);
+        let delivered = to.deliver(&mut keeper);
+        if let Ok(name) = fs::read_to_string(copies::resealing_path(&keeper.site, 0))
+            && delivered.is_err()
+        {
+            // The crash comes between the old seal and the new one.
+            let seal = format!("lines/{}.jws", name.replace('/', "/_"));
+            fs::remove_file(books.dir().join(seal)).unwrap();
+        }
+        delivered?;
+        result.try_recv().unwrap()?;
+    }
+    keeper.finish(PATIENCE)
+}
+
+#[test]
+fn a_new_site_gets_the_tags_and_the_trail_of_another_whenever_it_crashes() {
+    let cluster = Cluster::new(3);
+    for seed in 0..4 {
+        let (blocks, _) = history(seed);
+        let (mut old, mut new) = (Scene::new(&cluster), Scene::new(&cluster));
+        old.commit(&blocks);
+        old.book_all();
+        new.install(&blocks[..blocks.len() / 2]);
+        new.commit(&blocks[blocks.len() / 2..]);
+        new.book_all();
+        assert!(new.lines().iter().any(|line| line.tags.is_none()), "seed {seed}");
+        crash_at_each_write(|writes| survived(copy_all(&old, &mut new, writes)));
+        let content = |scene: &Scene| {
+            let lines = scene.lines().into_iter().map(|line| Line { block: None, ..line });
+            (Vec::from_iter(lines), changes::read(scene.books().dir(), None, None, 100).unwrap())
+        };
+        assert_eq!(content(&new), content(&old), "seed {seed}");
+        assert_sealed_files_verify(&new);
+    }
 }
 
 fn expected_payment<'a>(lines: &'a [Line], of: &Line) -> &'a Line {

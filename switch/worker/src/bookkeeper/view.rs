@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use books::{Books, Filter, Live, ReceiptKey};
 use protocol::id::MchId;
 
+use super::copies::Copies;
 use super::ledger::Ledger;
 use super::{KeyFileError, Watch, read_key};
 use crate::clock;
@@ -41,6 +42,7 @@ struct Shared {
     ledgers: Vec<Mutex<Ledger>>,
     queue: Arc<BookQueue>,
     watch: Watch,
+    copies: Copies,
     is_stopping: AtomicBool,
 }
 
@@ -64,6 +66,7 @@ impl View {
             ledgers: (0..config.shards).map(ledger).map(Mutex::new).collect(),
             watch: Watch::new(config.risk_rules().unwrap_or_default(), config.shards, metrics),
             queue: Arc::default(),
+            copies: Copies::default(),
             is_stopping: AtomicBool::new(false),
         }))))
     }
@@ -87,6 +90,7 @@ impl View {
             ledgers: Vec::new(),
             watch: Watch::new(Default::default(), 0, &Arc::new(Metrics::sized(1, 1, []))),
             queue: Arc::default(),
+            copies: Copies::default(),
             is_stopping: AtomicBool::new(false),
         }))
     }
@@ -169,6 +173,11 @@ impl View {
         &self.0.watch
     }
 
+    /// Takes what other sites have, and these books lack.
+    pub fn copies(&self) -> &Copies {
+        &self.0.copies
+    }
+
     /// Where the worker puts the blocks that it has applied.
     pub fn queue(&self) -> &Arc<BookQueue> {
         &self.0.queue
@@ -217,6 +226,6 @@ impl View {
 }
 
 /// Readers change nothing, and a writer that panics replaces the ledgers: poison means nothing.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

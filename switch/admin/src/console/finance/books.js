@@ -135,8 +135,9 @@ export function filters(page, query) {
     ${is_filtered ? html`<a href=${address(page, { by: query.by })}>${t("Clear filters")}</a>` : nothing}</form>`;
 }
 
-/** Says what an answer of the books may lack. @param {{ as_of?: number, tags_missing?: boolean }} answer @param {number} asked_ms */
-export const gaps = ({ as_of, tags_missing }, asked_ms) => html`
+/** Says what an answer of the books may lack. @param {{ as_of?: number, tags_missing?: boolean, deleted_before?: number }} answer @param {number} asked_ms */
+export const gaps = ({ as_of, tags_missing, deleted_before }, asked_ms) => html`
+  ${deleted_before ? notice("wait", t("Records before {time} have been deleted.", { time: clock(deleted_before) })) : nothing}
   ${!as_of || asked_ms - as_of > LATE_MS ? notice("wait", t("The books are behind, so {what} may be missing. You can still search by ID.",
     { what: as_of ? t("payments that finished after {time}", { time: clock(as_of) }) : t("some payments") })) : nothing}
   ${tags_missing ? notice("wait", t("Some payments' tags are unknown. Tag filters skip those payments.")) : nothing}`;
@@ -148,7 +149,7 @@ export const gaps = ({ as_of, tags_missing }, asked_ms) => html`
  * @param {(rows: T[]) => Promise<T[]>} complete Adds what the books do not have.
  */
 export function paged(signal, what, asked, complete = async rows => rows) {
-  /** @type {{ rows: T[], next?: string, as_of?: number, tags_missing?: boolean, searched_back_to?: number }} */
+  /** @type {{ rows: T[], next?: string, as_of?: number, tags_missing?: boolean, deleted_before?: number, searched_back_to?: number }} */
   let list = { rows: [] };
   let is_busy = false;
   async function load() {
@@ -159,7 +160,7 @@ export function paged(signal, what, asked, complete = async rows => rows) {
       for (let answers = 0; answers < ANSWERS_MAX; answers++) {
         const page = await get(`/v1/books/${what}`, { ...asked(), limit: wanted - list.rows.length, after: list.next }, signal);
         const [rows, tags_missing] = [[...list.rows, ...await complete(page[what])], list.tags_missing || page.tags_missing];
-        list = { rows, next: page.next, as_of: list.as_of ?? page.as_of, tags_missing, searched_back_to: page.searched_back_to };
+        list = { rows, next: page.next, as_of: list.as_of ?? page.as_of, tags_missing, deleted_before: page.deleted_before, searched_back_to: page.searched_back_to };
         if (!list.next || rows.length >= wanted) break;
       }
       return list;

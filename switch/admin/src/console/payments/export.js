@@ -24,16 +24,6 @@ const CLOCK_MARGIN_MS = 86_400_000;
 /** The site rejects an export while its books are behind, and aborts one that fails. @param {Parameters} filter @param {(line: Line) => void} take */
 const scan = (filter, take) => each_record("/v1/books/export", { ...filter, format: "jsonl" }, take);
 
-/** A tag filter skips records whose tags are unknown, which only the list reports. @param {Parameters} filter */
-async function require_tags(filter) {
-  let after = "";
-  do {
-    const page = await get("/v1/books/lines", { ...filter, limit: 1000, after });
-    if (page.tags_missing) throw new Failure("incomplete", t("Some payments' tags are unknown. Remove the tag filter, or choose other days"));
-    after = page.next;
-  } while (after);
-}
-
 /** Adds up the refunds until now, whatever days and amounts the list is limited to. @param {Line[]} paid Oldest first. @param {Parameters} filter */
 export async function scan_refunds(paid, { mch, currency, method }) {
   const amounts = new Map(paid.map(line => [line.transaction_id, 0]));
@@ -109,7 +99,6 @@ export async function payments_file(query) {
   const headers = await scan(filter, line => {
     if (lines.push(line) > RECORDS_MAX) throw new Failure("input", t("More than {most} records match. Choose fewer days", { most: number(RECORDS_MAX) }));
   });
-  if (query.tag) await require_tags(filter);
   lines.sort((a, b) => time_of(a) - time_of(b));
   await add_refunds(lines.filter(line => line.state === "PAID"), filter);
   /** @type {[Map<string, string>, { channel: number, name: string }[]]} */

@@ -41,6 +41,11 @@ public final class Page {
     return Values.time(data.asOf);
   }
 
+  /** Returns the end of the deleted days, if the range includes any. */
+  public Optional<Instant> getDeletedBefore() {
+    return Values.time(data.deletedBefore);
+  }
+
   /** Returns whether the search met records whose tags are unknown. */
   public boolean isTagsMissing() {
     return data.tagsMissing;

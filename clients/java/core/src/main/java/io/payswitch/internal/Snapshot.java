@@ -52,6 +52,7 @@ public final class Snapshot {
   public List<Snapshot> lines;
   public String next;
   public long asOf;
+  public long deletedBefore;
   public boolean tagsMissing;
   public String kind;
   public int ordinal;

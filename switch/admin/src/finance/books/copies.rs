@@ -1,0 +1,193 @@
+//! Copies tags and the audit trail between sites, because a backfill recovers neither. Tested by
+//! `tests/it/replacement.rs`.
+
+use super::answer;
+use crate::api::percent_encode;
+use crate::bookkeeper::copies::{Copied, Progress};
+use crate::bookkeeper::questions::{Asker, QuestionError};
+use crate::bookkeeper::{View, changes};
+use crate::client::ClientError;
+use crate::finance::statement::{parse_day, sites};
+use crate::shared::request::{Query, Refusal, Routed, json};
+use crate::shared::{Context, Site};
+use axum::extract::State;
+use books::{FileName, Filter, Tags};
+use protocol::id::TransactionId;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+use tracing::info;
+
+/// The transaction IDs that one response covers. Sites of all versions must agree on it.
+const IDS: u64 = 16_384;
+const PAUSE: Duration = Duration::from_secs(2);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+const TRAIL: &str = "changes";
+
+type Outcome = Result<(), Box<dyn std::error::Error + Send + Sync>>;
+
+/// A part of the audit trail.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct TrailPart {
+    /// JSON lines, exactly as stored.
+    lines: String,
+    /// The `after` of the next part; empty at the end.
+    next: String,
+}
+
+pub(crate) async fn trail(State(site): Site, query: Query) -> Routed {
+    let after = query.optional("after")?.unwrap_or_default();
+    let part = read(&site, query.number("as_of")?, move |view| {
+        changes::part(view.dir(), &after).map_err(QuestionError::Changes)
+    });
+    let (lines, next) = part.await?.unwrap_or_default();
+    Ok(json(&TrailPart { lines, next }))
+}
+
+pub(crate) async fn tags(State(site): Site, query: Query) -> Routed {
+    let day = parse_day("day", &query.required("day")?)?;
+    let first = TransactionId::from_u64(query.number("first")?)
+        .ok_or_else(|| Refusal::bad_request("first: expected a transaction ID"))?;
+    let work =
+        move |view: &View| Ok(json(&view.read(&Filter::default())?.tags_from(day, first, IDS)?));
+    read(&site, query.number("as_of")?, work).await
+}
+
+/// Reads books that are complete up to `as_of`, so that what they lack will not come later.
+async fn read<T: Send + 'static>(
+    site: &Context,
+    as_of: u64,
+    work: impl FnOnce(&View) -> Result<T, QuestionError> + Send + 'static,
+) -> Result<T, Refusal> {
+    let checked = move |view: &View| match view.as_of() < Some(as_of) || view.is_filling() {
+        true => Err(QuestionError::Incomplete),
+        false => work(view),
+    };
+    answer(site.books.questions()?.ask(Asker::Operator, checked)).await
+}
+
+/// Asks each member after a start, and whenever the books have a new gap.
+pub(crate) async fn keep(site: Arc<Context>) {
+    let Some(view) = site.control.books() else { return };
+    let (mut outcomes, mut backoff) = (HashMap::new(), Duration::ZERO);
+    loop {
+        // The pause lets the others' books pass this time.
+        let (gaps, as_of) = (view.copies().gaps(), view.as_of().filter(|_| !view.is_filling()));
+        sleep(PAUSE).await;
+        let mut others = sites(&site).1;
+        others.retain(|other| outcomes.get(other) != Some(&Ok(gaps)));
+        let Some(as_of) = as_of.filter(|_| !others.is_empty()) else { continue };
+        for other in others {
+            let outcome = Pull { site: &site, view: &view, other }.all(as_of).await;
+            let outcome = outcome.map(|()| gaps).map_err(|error| error.to_string());
+            if outcomes.insert(other, outcome.clone()).as_ref() != Some(&outcome)
+                && let Err(why) = outcome
+            {
+                info!(
+                    "books: will retry copying tags and the audit trail from site {other}: {why}"
+                );
+            }
+        }
+        // Payments that were open in a backfill end for days, and each round seals their files.
+        sleep(backoff).await;
+        backoff = BACKOFF_MAX.min(backoff + PAUSE / 2);
+    }
+}
+
+struct Pull<'a> {
+    site: &'a Context,
+    view: &'a View,
+    other: u16,
+}
+
+impl Pull<'_> {
+    async fn all(&self, as_of: u64) -> Outcome {
+        let other = self.other;
+        let (progress, files) = self.local(move |view| remaining(view, other)).await?;
+        let progress = Arc::new(progress);
+        let finish = |name: String| {
+            let progress = Arc::clone(&progress);
+            self.local(move |_| {
+                progress.add(&name);
+                Ok(())
+            })
+        };
+        if !progress.has(TRAIL) {
+            self.trail(as_of).await?;
+            finish(TRAIL.into()).await?;
+        }
+        let mut outcome = Ok(());
+        for (name, is_sealed) in files.into_iter().rev() {
+            match self.tags(name).await {
+                Ok(()) if is_sealed => finish(name.to_string()).await?,
+                Err(error) if error.downcast_ref().is_some_and(ClientError::is_silence) => {
+                    return Err(error);
+                }
+                // One damaged file does not hold up the others.
+                result => outcome = outcome.and(result),
+            }
+        }
+        outcome
+    }
+
+    async fn trail(&self, as_of: u64) -> Outcome {
+        let mut after = String::new();
+        loop {
+            let path = format!("/v1/books/trail?as_of={as_of}&after={}", percent_encode(&after));
+            let TrailPart { lines, next } =
+                self.site.neighbours.get(self.other, &path, super::ANSWER_MAX).await?;
+            if next.is_empty() {
+                return Ok(());
+            }
+            self.view.copies().store(Copied::Trail(lines)).await??;
+            after = next;
+        }
+    }
+
+    async fn tags(&self, name: FileName) -> Outcome {
+        let Self { site, view, other } = *self;
+        let wanted =
+            self.local(move |view| Ok(view.read(&Filter::default())?.untagged(name)?)).await?;
+        let (day, as_of) = (name.day, wanted.iter().map(|(_, at)| at + 1).max().unwrap_or(0));
+        let (mut found, mut known, mut end) = (BTreeMap::new(), BTreeMap::<u64, Tags>::new(), 0);
+        for (id, _) in wanted {
+            if id >= end {
+                let path = format!("/v1/books/tags?day={day}&first={id}&as_of={as_of}");
+                known = site.neighbours.get(other, &path, super::ANSWER_MAX).await?;
+                end = id + IDS;
+            }
+            found.extend(known.remove_entry(&id));
+        }
+        if !found.is_empty() {
+            view.copies().store(Copied::Tags(name, found)).await??;
+            info!("books: copied tags for {name} from site {other}");
+        }
+        Ok(())
+    }
+
+    /// Keeps the disk off the admin server's thread.
+    async fn local<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&View) -> Result<T, QuestionError> + Send + 'static,
+    ) -> Result<T, String> {
+        read(self.site, 0, work).await.map_err(|refusal| refusal.message)
+    }
+}
+
+/// The files for which that site may have tags, and whether each is sealed.
+fn remaining(
+    view: &View,
+    other: u16,
+) -> Result<(Progress, BTreeMap<FileName, bool>), QuestionError> {
+    let progress = Progress::open(view, other).map_err(QuestionError::Changes)?;
+    let (books, live) = view.live(None)?;
+    let mut files = BTreeMap::from_iter(live.growing.iter().map(|file| (file.name(), false)));
+    for day in books.days()? {
+        files.extend(books.files(day)?.iter().map(|file| (file.name, file.sealed)));
+    }
+    files.retain(|name, _| !progress.has(&name.to_string()));
+    Ok((progress, files))
+}
