@@ -37,6 +37,31 @@ fn pays(cluster: &Cluster, merchant: &Merchant, order: &Pay<'_>) -> (Code, Order
     (reply.code, reply.state)
 }
 
+fn omitted_caps_are_kept(cluster: &Cluster) {
+    let put = |lines: &str, options: &[&str]| {
+        let file = entries(cluster, std::iter::once("capped".into()), lines);
+        let said = cluster.admin(1, &[&["merchant", "put", &file], options].concat());
+        said.trim().replace("merchant capped replaced", "")
+    };
+    let caps = "limits = { daily_cap = 900, single_max = 80, currency.JPY.daily_cap = 7 }";
+    put(&format!("addresses = ['192.0.2.0/24']\n{caps}"), &[]);
+    assert_eq!(
+        put("limits.pay_per_minute = 601", &[]),
+        "; kept daily_cap, single_max, JPY daily_cap; warning: removed the address allowlist"
+    );
+    tests::wait_until("it has the new rate and the old caps", || {
+        let shown = text(&cluster.deployment.admin(&["merchant", "show", "capped"]));
+        [" 601", " 900 minor", " 80 minor", " 7 JPY"].iter().all(|it| shown.contains(it))
+    });
+    let lifted = "limits = { daily_cap = 0, currency.JPY.single_max = 5 }";
+    assert_eq!(put(lifted, &[]), "; kept single_max, JPY daily_cap");
+    assert_eq!(put("", &["--replace"]), "; warning: removed a currency's own limits");
+    assert_eq!(put("gateways = ['gw-1']\nlimits.burst = 20", &[]), "");
+    let many = (0..21).map(|at| format!("plain-{at}")).chain(["capped".into()]);
+    let said = cluster.admin(1, &["merchant", "put", &entries(cluster, many, "")]);
+    assert!(said.contains("capped replaced; warning: removed the gateway allowlist"), "{said}");
+}
+
 #[test]
 fn merchants_are_put_by_the_thousand_and_suspended_one_by_one() {
     let (mut cluster, _channel) = Cluster::serving(3, 20);
@@ -58,6 +83,7 @@ fn merchants_are_put_by_the_thousand_and_suspended_one_by_one() {
         assert!(cluster.admin(3, &["merchant", "show", id]).contains("1 (ed25519)"));
     }
 
+    omitted_caps_are_kept(&cluster);
     // Settings that an entry leaves out stay.
     let known = merchant(&cluster.deployment, 0);
     let id = || std::iter::once(known.id.to_string());

@@ -233,8 +233,8 @@ fn operators_put_many_merchants_at_once() {
         _ => panic!("{:?}", commands[at]),
     };
     assert_eq!(commands.len(), 299);
-    assert_eq!(existing(6), Existing::Guarded { names_limits: true });
-    assert_eq!(existing(7), Existing::Guarded { names_limits: false });
+    assert!(matches!(existing(6), Existing::Guarded { names_limits: true, .. }));
+    assert!(matches!(existing(7), Existing::Guarded { names_limits: false, .. }));
 }
 
 #[test]

@@ -44,7 +44,11 @@ impl PutMode {
         match self {
             Self { keep: true, .. } => Existing::Kept,
             Self { replace: true, .. } => Existing::Replaced,
-            _ => Existing::Guarded { names_limits: spec.limits.is_some() },
+            _ => Existing::Guarded {
+                names_limits: spec.limits.is_some(),
+                names_cap: spec.limits.as_ref().is_some_and(|it| it.daily_cap.is_some()),
+                names_max: spec.limits.as_ref().is_some_and(|it| it.single_max.is_some()),
+            },
         }
     }
 }

@@ -97,9 +97,15 @@ pub struct LimitsSpec {
     /// Operations allowed in a burst before a rate limit applies.
     pub burst: u32,
     /// The maximum total of payments per day and currency, in minor units; 0 for no cap.
-    pub daily_cap: i64,
+    /// If it is absent, a put with `replace=false` keeps the existing value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "i64")]
+    pub daily_cap: Option<i64>,
     /// The largest single payment, in minor units; 0 for no limit.
-    pub single_max: i64,
+    /// If it is absent, a put with `replace=false` keeps the existing value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "i64")]
+    pub single_max: Option<i64>,
     /// Amounts of at least this value require a second signature; 0 for never.
     pub second_signature_from: i64,
     /// The merchant's offset from UTC, such as `+08:00`. It decides when the merchant's day begins.
@@ -132,8 +138,8 @@ impl Default for LimitsSpec {
             query_per_minute: 300,
             refund_per_minute: 50,
             burst: 20,
-            daily_cap: 0,
-            single_max: 0,
+            daily_cap: None,
+            single_max: None,
             second_signature_from: 0,
             utc_offset: String::new(),
             currency: BTreeMap::new(),
@@ -338,8 +344,8 @@ impl LimitsSpec {
             problems.push(problem("limits.burst", self.burst, "from 1"));
         }
         let general = AmountsSpec {
-            daily_cap: Some(self.daily_cap),
-            single_max: Some(self.single_max),
+            daily_cap: self.daily_cap,
+            single_max: self.single_max,
             second_signature_from: Some(self.second_signature_from),
         };
         general.parse("limits", problems);
@@ -356,8 +362,8 @@ impl LimitsSpec {
             query_per_minute: self.query_per_minute,
             refund_per_minute: self.refund_per_minute,
             burst: self.burst,
-            daily_cap: self.daily_cap,
-            single_max: self.single_max,
+            daily_cap: self.daily_cap.unwrap_or(0),
+            single_max: self.single_max.unwrap_or(0),
             second_signature_from: self.second_signature_from,
             own: own.collect(),
             utc_offset_min: match self.utc_offset.as_str() {
@@ -444,8 +450,8 @@ impl From<&Limits> for LimitsSpec {
             query_per_minute: limits.query_per_minute,
             refund_per_minute: limits.refund_per_minute,
             burst: limits.burst,
-            daily_cap: limits.daily_cap,
-            single_max: limits.single_max,
+            daily_cap: Some(limits.daily_cap),
+            single_max: Some(limits.single_max),
             second_signature_from: limits.second_signature_from,
             utc_offset: format_offset(limits.utc_offset_min),
             currency: own.collect(),

@@ -16,6 +16,10 @@ fn say(world: &mut World, operator: &str, command: AdminCommand) -> Result<Strin
     world.out.admin.pop().expect("answered").1.map_err(|why| why.to_string())
 }
 
+fn guarded(names_limits: bool) -> Existing {
+    Existing::Guarded { names_limits, names_cap: false, names_max: false }
+}
+
 fn suspend(world: &mut World, operator: &str, note: &str) -> Result<String, String> {
     let command = AdminCommand::SuspendMerchant {
         mch_id: mch(),
@@ -115,7 +119,7 @@ fn an_entry_takes_no_setting_away_that_it_does_not_name() {
     world.settle();
     let poor = Merchant { limits: Default::default(), ..merchant() };
     let judge = |entry: &Merchant, names_limits| {
-        world.engine.judge_entry(entry, Existing::Guarded { names_limits }).map_err(|it| it.message)
+        world.engine.judge_entry(entry, guarded(names_limits)).map_err(|it| it.message)
     };
     let refused = judge(&poor, false).expect_err("it would lose them");
     assert!(refused.contains("its keys and limits") && refused.contains("--replace"), "{refused}");
@@ -209,7 +213,7 @@ fn a_merchant_whose_creation_is_lost_is_not_told_as_kept() {
 fn a_merchant_that_is_being_created_does_not_lose_its_limits() {
     let mut world = World::new();
     let new = put(&mut world, "new", 1, Existing::Replaced);
-    put(&mut world, "new", 2, Existing::Guarded { names_limits: false });
+    put(&mut world, "new", 2, guarded(false));
     world.settle();
     assert_eq!(world.engine.merchant(&new).expect("created").limits.single_max, 1);
 }

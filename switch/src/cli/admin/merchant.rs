@@ -67,7 +67,7 @@ pub(super) enum MerchantCommand {
         mch: String,
     },
     /// Create or replace merchants from a file in the format of merchants.toml. An entry that omits
-    /// a merchant's existing keys or limits is rejected.
+    /// a merchant's existing keys or all its limits is rejected. An omitted cap or maximum is kept.
     Put {
         /// The file.
         file: PathBuf,
@@ -214,9 +214,9 @@ mod tests {
     #[test]
     fn temporary_limits_are_shown_with_what_follows_and_when() {
         let own = AmountsSpec { daily_cap: Some(9), ..AmountsSpec::default() };
-        let standing = LimitsSpec { single_max: 10, ..LimitsSpec::default() };
+        let standing = LimitsSpec { single_max: Some(10), ..LimitsSpec::default() };
         let raised = LimitsSpec {
-            single_max: 100,
+            single_max: Some(100),
             currency: [("KWD".to_owned(), own)].into(),
             ..standing.clone()
         };

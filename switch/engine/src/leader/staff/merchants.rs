@@ -1,10 +1,11 @@
 //! Operators' changes to merchants: a new entry is validated against the existing one, and a
 //! suspension is kept apart from the entry.
 //!
-//! A new entry replaces the old one as a whole. Tested in `tests/merchants.rs`.
+//! A record replaces the entry as a whole, so the leader copies into it what is kept. Tested
+//! in `tests/merchants.rs`.
 
 use super::check_limits;
-use crate::merchant::{Merchant, replaces};
+use crate::merchant::{Amounts, CURRENCIES_MAX, Limits, Merchant, replaces};
 use crate::record::{KEY_MATERIAL_MAX, KEYS_MAX, MerchantPut, RANGES_MAX, Record, Suspend};
 use crate::{Engine, Ground, Now, Outputs, Rejection};
 use protocol::id::{MchId, ShortText};
@@ -17,10 +18,14 @@ pub enum Existing {
     /// It is replaced: settings that the new entry omits return to their defaults.
     Replaced,
     /// As [`Self::Replaced`], unless the merchant would lose its keys, or its limits to
-    /// an entry that names none.
+    /// an entry that names none. Omitted caps and maximums are kept.
     Guarded {
         /// The new entry names limits.
         names_limits: bool,
+        /// They include the general `daily_cap`.
+        names_cap: bool,
+        /// They include the general `single_max`.
+        names_max: bool,
     },
 }
 
@@ -42,6 +47,8 @@ pub(crate) struct ProposedEntry {
     pub(crate) ticket: u64,
     /// How many commands wait behind that ticket to hear that the entry is kept.
     pub(crate) kept: usize,
+    /// The end of the response: what it keeps and removes.
+    pub(crate) remarks: String,
 }
 
 impl Engine {
@@ -54,9 +61,7 @@ impl Engine {
         merchant: &Merchant,
         existing: Existing,
     ) -> Result<Effect, Rejection> {
-        let proposed = self.leader.entries.iter().map(|entry| &entry.merchant);
-        let newest = proposed.rev().find(|known| known.mch_id == merchant.mch_id);
-        let known = newest.or_else(|| self.merchant(&merchant.mch_id));
+        let known = self.newest_entry(&merchant.mch_id);
         if known.is_some() && existing == Existing::Kept {
             return Ok(Effect::Kept);
         }
@@ -70,7 +75,7 @@ impl Engine {
         }
         self.judge_level(&merchant.limits)?;
         let Some(known) = known else { return Ok(Effect::Created) };
-        if let Existing::Guarded { names_limits } = existing
+        if let Existing::Guarded { names_limits, .. } = existing
             && let Some(lost) = lost(known, merchant, names_limits)
         {
             return Err(Ground::Invalid.because(format!(
@@ -81,11 +86,16 @@ impl Engine {
         Ok(Effect::Replaced)
     }
 
+    fn newest_entry(&self, mch_id: &MchId) -> Option<&Merchant> {
+        let mut proposed = self.leader.entries.iter().map(|entry| &entry.merchant);
+        proposed.rfind(|known| known.mch_id == *mch_id).or_else(|| self.merchant(mch_id))
+    }
+
     /// Proposes an entry, unless the existing one is kept. `Ok(None)`: the answer comes with a
     /// record's commit.
     pub(super) fn put_entry(
         &mut self,
-        put: MerchantPut,
+        mut put: MerchantPut,
         (existing, ticket): (Existing, u64),
         now: Now,
         out: &mut Outputs,
@@ -93,8 +103,20 @@ impl Engine {
         if self.judge_entry(&put.merchant, existing)? == Effect::Kept {
             return Ok(self.keep_entry(&put.merchant.mch_id, ticket));
         }
+        let mut remarks = String::new();
+        if let Some(known) = self.newest_entry(&put.merchant.mch_id) {
+            let kept = keep_caps(&known.limits, &mut put.merchant.limits, existing);
+            let removed = removed_guards(known, &put.merchant, now.wall_us / 1000);
+            for (verb, names) in
+                [("kept", kept.join(", ")), ("warning: removed", removed.join(", "))]
+            {
+                if !names.is_empty() {
+                    remarks += &format!("; {verb} {names}");
+                }
+            }
+        }
         let merchant = put.merchant.clone();
-        self.leader.entries.push_back(ProposedEntry { merchant, ticket, kept: 0 });
+        self.leader.entries.push_back(ProposedEntry { merchant, ticket, kept: 0, remarks });
         self.leader.tickets.push_back(ticket);
         self.propose(now, &Record::MerchantPut(Box::new(put)), out);
         Ok(None)
@@ -169,6 +191,43 @@ fn lost(known: &Merchant, new: &Merchant, names_limits: bool) -> Option<&'static
         (false, true) => Some("limits"),
         (false, false) => None,
     }
+}
+
+/// Copies the caps and maximums that a guarded entry omits, and names them.
+fn keep_caps(known: &Limits, new: &mut Limits, existing: Existing) -> Vec<String> {
+    let Existing::Guarded { names_cap, names_max, .. } = existing else { return Vec::new() };
+    let given = new.clone();
+    new.daily_cap = if names_cap { new.daily_cap } else { known.daily_cap };
+    new.single_max = if names_max { new.single_max } else { known.single_max };
+    for &(currency, old) in &known.own {
+        let old = Amounts { second_signature_from: None, ..old };
+        match new.own.binary_search_by_key(&currency, |(of, _)| *of) {
+            Ok(at) => {
+                let own = &mut new.own[at].1;
+                own.daily_cap = own.daily_cap.or(old.daily_cap);
+                own.single_max = own.single_max.or(old.single_max);
+            }
+            Err(_) if old == Amounts::default() || new.own.len() == CURRENCIES_MAX => {}
+            Err(at) => new.own.insert(at, (currency, old)),
+        }
+    }
+    new.changed(&given).into_iter().map(|(name, ..)| name).collect()
+}
+
+/// Names the protections that the new entry ends.
+fn removed_guards(known: &Merchant, new: &Merchant, now_ms: u64) -> Vec<&'static str> {
+    let signs_twice = |it: &Limits| {
+        it.second_signature_from > 0 || it.own.iter().any(|it| it.1.second_signature_from > Some(0))
+    };
+    let is_gone = |currency| new.limits.own.iter().all(|(of, _)| *of != currency);
+    let all = [
+        ("the gateway allowlist", !known.gateways.is_empty() && new.gateways.is_empty()),
+        ("the address allowlist", !known.addresses.is_empty() && new.addresses.is_empty()),
+        ("second_signature_from", signs_twice(&known.limits) && !signs_twice(&new.limits)),
+        ("a currency's own limits", known.limits.own.iter().any(|(of, _)| is_gone(*of))),
+        ("temporary limits", known.temporary.iter().any(|it| it.until_ms > now_ms)),
+    ];
+    all.into_iter().filter_map(|(name, is_removed)| is_removed.then_some(name)).collect()
 }
 
 fn check_merchant(merchant: &Merchant) -> Result<(), Rejection> {

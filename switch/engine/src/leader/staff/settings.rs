@@ -43,7 +43,8 @@ impl Engine {
         }
         let Edit { owner, second, entry, accounts, changes, rewrapped, .. } = edit;
         if let Some(merchant) = entry.clone() {
-            self.leader.entries.push_back(ProposedEntry { merchant, ticket, kept: 0 });
+            let entry = ProposedEntry { merchant, ticket, kept: 0, remarks: String::new() };
+            self.leader.entries.push_back(entry);
         }
         let mch_id = owner.mch_id();
         self.leader.edits.push_back(mch_id);

@@ -133,8 +133,9 @@ impl Engine {
         let merchant = self.state.inner.merchants.put(put.merchant.clone(), self.state.level);
         out.merchants.push(merchant.clone());
         self.need_keys_of_all();
-        self.answer_ticket(leads, out, || format!("merchant {mch_id} {answer}"));
         let proposed = self.leader.entries.pop_front();
+        let remarks = proposed.as_ref().map_or("", |entry| &entry.remarks);
+        self.answer_ticket(leads, out, || format!("merchant {mch_id} {answer}{remarks}"));
         for _ in 0..proposed.map_or(0, |entry| entry.kept) {
             self.answer_ticket(leads, out, || kept(&mch_id));
         }

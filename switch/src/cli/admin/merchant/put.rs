@@ -129,7 +129,8 @@ impl Outcome {
             return Ok(());
         }
         let done = done.unwrap_or_default();
-        if self.one_by_one {
+        // A remark follows a semicolon, and is of no use without its merchant.
+        if self.one_by_one || done.contains(';') {
             return screen.done(&Done { done });
         }
         let what = done.strip_prefix(&format!("merchant {id} ")).unwrap_or(&done);
