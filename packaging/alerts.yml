@@ -524,6 +524,15 @@ groups:
           summary: "the continuous backup is over five minutes behind, according to site {{ $labels.site }}"
           command: "journalctl -u payswitch-backup-follow -r"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#backup-stalled
+      - alert: PayswitchBackupLost
+        expr: "payswitch_backup_lost == 1"
+        for: 0s
+        labels:
+          severity: ticket
+        annotations:
+          summary: "the off-site storage has lost backups of site {{ $labels.site }}"
+          command: "journalctl -u payswitch-backup -r"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#backup-lost
       - alert: PayswitchHistoryIncomplete
         expr: "payswitch_history_incomplete_shards > 0"
         for: 0s

@@ -578,13 +578,14 @@ def checkpoint_is_truncated(it: Deployment) -> Steps:
     it.serve()
 
 
-@causes("BackupOld")
+@causes("BackupOld", "BackupLost")
 def backups_stop(it: Deployment) -> Steps:
     it.up()
     it.run(it.payswitch, "backup", "backups", "--config=site-1.toml")
     yield
     long_ago = (datetime.now(UTC) - timedelta(hours=2)).timestamp()
     os.utime(it.folder / "data/site-1/last-backup", (long_ago, long_ago))
+    (it.folder / "data/site-1/backup-lost").touch()
 
 
 @causes("BackupLagging", "BackupStalled")

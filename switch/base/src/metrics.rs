@@ -500,6 +500,8 @@ pub struct Metrics {
     pub backup_lag_s: Gauge,
     /// The source of both.
     pub backups: Mutex<backups::Backups>,
+    /// 1 if the remote has lost backups of this site.
+    pub backup_lost: Gauge,
     /// Lookups of payments that are no longer in memory.
     pub history_reads: Counter,
     /// Those that failed.
@@ -672,6 +674,7 @@ impl Metrics {
             backup_age_s: Gauge::default(),
             backup_lag_s: Gauge::default(),
             backups: Mutex::default(),
+            backup_lost: Gauge::default(),
             history_reads: Counter::default(),
             history_failures: Counter::default(),
             history_merge_failures: Counter::default(),

@@ -10,7 +10,7 @@ mod events;
 mod explain;
 mod kek;
 mod level;
-mod limit;
+pub(super) mod limit;
 mod lists;
 mod member;
 mod merchant;

@@ -17,7 +17,7 @@ use super::{Exit, Failure, print, tell};
 use crate::backup::{self, Created, Error};
 use crate::config::Config;
 use crate::secret::User;
-use crate::serve::backup::stamp_path;
+use crate::serve::backup::{loss_path, stamp_path};
 use offsite::PruneArgs;
 pub(super) use offsite::RemoteArgs;
 use program::Program;
@@ -115,6 +115,17 @@ fn start_alarm_clock(config: &Config, stamp: &Path) {
     }
 }
 
+/// Raises the alarm. A full data disk must not prevent the repair.
+fn report_loss(config: &Config, folder: &str) {
+    tell(format_args!(
+        "warning: the remote has lost backups in {folder}: replacing the missing data"
+    ));
+    let path = loss_path(config);
+    if let Err(error) = books::write_atomically(&path, folder.as_bytes()) {
+        tell(format_args!("warning: cannot raise the alarm: {}: {error}", path.display()));
+    }
+}
+
 fn exact_time(ms: u64) -> jiff::Timestamp {
     jiff::Timestamp::from_millisecond(ms as i64).unwrap_or_default()
 }
@@ -142,7 +153,8 @@ fn create(
     print(out, format_args!("{line}"))?;
     if let Some(remote) = remote {
         let new = format!("{}-site-{}", exact_time(time_ms), config.site).replace(':', "");
-        let folder = as_service(config, dir, || backup::ship(dir, number, remote, &new))??;
+        let ship = || backup::ship(dir, number, remote, &new, &|it| report_loss(config, it));
+        let folder = as_service(config, dir, ship)??;
         print(out, format_args!("shipped to {folder}\n"))?;
     } else if backup::is_shipped(dir) {
         tell(format_args!("warning: {NOT_SHIPPED}"));

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::admin::limit::duration_ms;
 use super::backup::RemoteArgs;
 use super::recover::{NewIds, confirm};
 use super::{Exit, Failure, init, print, tell};
@@ -34,6 +35,9 @@ pub(super) struct Source {
     /// are lost.
     #[arg(long, value_name = "TIME")]
     until: Option<jiff::Timestamp>,
+    /// Fail if the backup ends longer ago than this, such as 90m or 1d.
+    #[arg(long = "max-age", value_name = "DURATION", value_parser = duration_ms)]
+    max_age_ms: Option<u64>,
     #[command(flatten)]
     remote: RemoteArgs,
 }
@@ -85,7 +89,12 @@ impl Source {
         } else if self.remote.is_given() {
             return Err(Failure::new(Exit::Usage, "--folder and --ship need --fetch"));
         }
-        Ok(Backup::open_until(&self.backups, number, until_ms)?)
+        let backup = Backup::open_until(&self.backups, number, until_ms)?;
+        if self.max_age_ms.is_some_and(|max_ms| age_ms(&backup) > max_ms) {
+            let text = format!("the backup is {} old, which exceeds --max-age", age(&backup));
+            return Err(Failure::new(Exit::Missed, text));
+        }
+        Ok(backup)
     }
 
     fn open(&self, saved: &Config, fetch: bool) -> Result<(Backup, RestoreKeys), Failure> {
@@ -161,7 +170,8 @@ pub(super) fn verify(out: &mut impl Write, path: &Path, args: &VerifyArgs) -> Re
         Failure::new(Exit::Usage, format_args!("{why}: {error}"))
     })?;
     let (number, time) = (backup.number(), timestamp(backup.time_ms()));
-    print(out, format_args!("backup {number} of {time} is intact: {payments} payments\n"))
+    print(out, format_args!("backup {number} of {time} is intact: {payments} payments\n"))?;
+    print(out, format_args!("it is {} old\n", age(&backup)))
 }
 
 /// Fills the directories of `config`. Returns the number of payments, and the changes made.
@@ -244,13 +254,25 @@ pub(super) fn timestamp(ms: u64) -> jiff::Timestamp {
     jiff::Timestamp::from_second((ms / 1000) as i64).unwrap_or_default()
 }
 
+fn age_ms(backup: &Backup) -> u64 {
+    (clock::host().wall_us / 1000).saturating_sub(backup.time_ms())
+}
+
+fn age(backup: &Backup) -> String {
+    match age_ms(backup) / 1000 {
+        seconds @ ..172_800 => format!("{:#}", jiff::SignedDuration::from_secs(seconds as i64)),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
 fn warning(backup: &Backup) -> String {
     format!(
-        "Backup {} ends at {}. Later payments, refunds and changes are lost.\n\
+        "Backup {} ends at {}. It is {} old. Later payments, refunds and changes are lost.\n\
          The old sites could still move money if they returned. Destroy them, block their\n\
          outbound traffic, or replace the providers' credentials.\n",
         backup.number(),
-        timestamp(backup.time_ms())
+        timestamp(backup.time_ms()),
+        age(backup)
     )
 }
 
@@ -267,7 +289,7 @@ fn next_steps(config: &Config, args: &RestoreArgs) -> String {
         "Next, with {} (docs/operate/backup.md#restore):\n\
          1. Start the site and its backups, and restart gateways and HTTP API servers.\n\
          2. {others}, and start it.\n\
-         3. Save this configuration: only it restores new backups.\n\
+         3. Save this configuration beside the old one: each restores only its own backups.\n\
          Then, with an operator's profile (--config NAME/admin.toml):\n\
          4. Run `payswitch admin member add N` for each other site.\n\
          5. Repeat lost suspensions, revocations, and staff and account changes.\n\

@@ -37,6 +37,11 @@ pub(crate) fn tail_stamp_path(config: &Config) -> PathBuf {
     config.data_dir.join("last-tail")
 }
 
+/// The file that raises the alarm about a purged remote, until an operator deletes it.
+pub(crate) fn loss_path(config: &Config) -> PathBuf {
+    config.data_dir.join("backup-lost")
+}
+
 /// The queue of the thread, which ends with it.
 pub struct RowReader(SyncSender<Job>);
 

@@ -193,4 +193,14 @@ fn after_a_killed_pruning_each_backup_is_fetched_by_time_or_number() {
     let local =
         done(&deployment.run(&format!("backup verify local --scratch . --until {}", times[1])));
     assert!(local.starts_with("backup 2 "), "{local}");
+
+    assert!(deployment.alarm("BackupLost").is_none());
+    fs::remove_dir_all(deployment.file("bucket")).unwrap();
+    fs::remove_dir_all(deployment.file("copy")).unwrap();
+    assert!(done(&remotely(deployment, "backup local")).contains("has lost backups"));
+    deployment.wait_alarm("BackupLost", true);
+    assert!(done(&verify("--max-age 1d")).contains(": 4 payments\nit is "));
+    assert_fails(&verify("--max-age 1ms"), 1, "exceeds --max-age");
+    fs::remove_file(deployment.file("data/site-1/backup-lost")).unwrap();
+    deployment.wait_alarm("BackupLost", false);
 }

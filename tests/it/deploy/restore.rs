@@ -99,5 +99,5 @@ pub(super) fn all_sites_are_lost_and_rebuilt(
     }
     wait_until("the payment is restored", || is_paid(world));
     // The guide's earlier steps leave no archive either.
-    fs::remove_file(world.path(1, "payswitch-keys.tar")).unwrap();
+    run(world, "rm payswitch-keys.tar payswitch-keys-old.tar");
 }

@@ -266,6 +266,7 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         (Alarm::BackupOld, metrics.backup_age_s.value() > BACKUP_AGE_MAX_S),
         (Alarm::BackupLagging, metrics.backup_lag_s.value() > backups::LAG_MAX_S),
         (Alarm::BackupStalled, metrics.backup_lag_s.value() > backups::STALLED_S),
+        (Alarm::BackupLost, metrics.backup_lost.value() > 0),
         (Alarm::HistoryIncomplete, metrics.history_incomplete.value() > 0),
         (Alarm::BooksShortOfDisk, metrics.books.short_of_disk.value() > 0),
         (Alarm::BooksBehind, metrics.books.is_behind()),

@@ -304,6 +304,10 @@ alarms! {
         "payswitch_backup_lag_seconds > 300"
         "the continuous backup is over five minutes behind, according to site {site}"
         "journalctl -u payswitch-backup-follow -r"
+    BackupLost Ticket 0
+        "payswitch_backup_lost == 1"
+        "the off-site storage has lost backups of site {site}"
+        "journalctl -u payswitch-backup -r"
     HistoryIncomplete Ticket 0
         "payswitch_history_incomplete_shards > 0"
         "site {site} is still copying past payments from the other sites"

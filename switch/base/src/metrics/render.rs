@@ -291,6 +291,8 @@ impl Metrics {
         page.gauge("backup_age_seconds", help, &self.backup_age_s);
         let help = "How far the newest continuous backup of any site is behind; 0 without one.";
         page.gauge("backup_lag_seconds", help, &self.backup_lag_s);
+        let help = "1 if the off-site storage has lost backups of this site.";
+        page.gauge("backup_lost", help, &self.backup_lost);
         let help = "Lookups of final payments in the on-disk history.";
         page.counter("history_reads_total", help, &self.history_reads);
         let help = "History lookups that failed.";

@@ -73,7 +73,7 @@ pub(super) fn run<W: Write>(
 }
 
 /// Reads a duration such as `2h`, in milliseconds.
-pub(super) fn duration_ms(text: &str) -> Result<u64, &'static str> {
+pub(in crate::cli) fn duration_ms(text: &str) -> Result<u64, &'static str> {
     let span = text.parse::<Span>().ok();
     let duration = span.and_then(|it| it.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
     let ms = duration.and_then(|duration| u64::try_from(duration.as_millis()).ok());

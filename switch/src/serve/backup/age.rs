@@ -4,7 +4,7 @@ use std::fs::{self, Metadata};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use super::{stamp_path, tail_stamp_path};
+use super::{loss_path, stamp_path, tail_stamp_path};
 use crate::clock;
 use crate::config::Config;
 use crate::metrics::Metrics;
@@ -16,6 +16,7 @@ const REPORTS_WAIT: Duration = Duration::from_secs(60);
 pub(super) struct Watch {
     full: PathBuf,
     tail: PathBuf,
+    loss: PathBuf,
     /// Written when the log was created.
     identity: PathBuf,
     expects_backups: bool,
@@ -28,6 +29,7 @@ impl Watch {
         Self {
             full: stamp_path(config),
             tail: tail_stamp_path(config),
+            loss: loss_path(config),
             identity: config.worker_log().dir.join("identity"),
             expects_backups: config.log.expect_backups,
             sites: config.sites.len(),
@@ -36,6 +38,7 @@ impl Watch {
     }
 
     pub(super) fn update(&self, metrics: &Metrics) {
+        metrics.backup_lost.set(self.loss.exists().into());
         let [full, tail, log] =
             [&self.full, &self.tail, &self.identity].map(|path| fs::metadata(path).ok());
         let Ok(mut backups) = metrics.backups.lock() else { return };

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::manifest::Manifest;
+use super::manifest::{Manifest, Object};
 use super::offsite::{Action, Remote, stored_objects};
-use super::repository::{Repository, Store};
+use super::repository::{Repository, Store, manifest_number};
 use super::tail::Chain;
 use super::{Error, write_file};
 
@@ -23,6 +23,8 @@ struct State {
     folder: String,
     /// The [`Manifest::head`] of the last full backup that was uploaded completely.
     head: Option<Manifest>,
+    /// The manifest that the next successful listing must show, if not that of `head`.
+    unconfirmed: Option<u64>,
 }
 
 impl State {
@@ -52,7 +54,8 @@ pub fn is_shipped(dir: &Path) -> bool {
     dir.join(STATE).exists()
 }
 
-/// Uploads a full backup, and returns its remote folder. A new copy goes to `new_folder`.
+/// Uploads a full backup, and returns its remote folder. A new copy goes to `new_folder`. If the
+/// remote has lost the previous backup, this calls `on_loss`, and then replaces the lost objects.
 ///
 /// # Errors
 /// [`Error`]. The next call repeats what may be missing.
@@ -61,12 +64,14 @@ pub fn ship(
     number: u64,
     remote: &dyn Remote,
     new_folder: &str,
+    on_loss: &dyn Fn(&str),
 ) -> Result<String, Error> {
     // The lock keeps other backups from pruning the files.
     let repository = Repository::writer(dir)?;
     let manifest = repository.manifest(number)?;
     let state = State::load(dir)?.filter(|state| state.accepts(&manifest));
-    let mut state = state.unwrap_or(State { folder: new_folder.into(), head: None });
+    let mut state =
+        state.unwrap_or(State { folder: new_folder.into(), head: None, unconfirmed: None });
     if state.head.is_none() {
         state.save(dir)?;
     }
@@ -74,18 +79,38 @@ pub fn ship(
     let load = |head: &Manifest| {
         repository.manifest(head.number).ok().filter(|it| it.time_ms == head.time_ms)
     };
-    let is_today = |head: &&Manifest| head.time_ms / DAY_MS == manifest.time_ms / DAY_MS;
-    let stored = match state.head.as_ref().filter(is_today).and_then(load) {
-        Some(previous) => previous.objects().copied().collect(),
+    let previous = state.head.as_ref().and_then(load);
+    let stored = match &previous {
+        Some(it) if it.time_ms / DAY_MS == manifest.time_ms / DAY_MS => {
+            it.objects().copied().collect()
+        }
         None if state.head.is_none() => HashSet::new(),
         // Each day's first upload replaces the objects that the remote has lost. A program that
         // cannot list is offered all of them.
-        None => stored_objects(remote, &state.folder, dir).unwrap_or_default(),
+        _ => stored_objects(remote, &state.folder, dir).unwrap_or_default(),
     };
-    let missing = manifest.objects().filter(|object| !stored.contains(object));
-    let files: BTreeSet<_> = missing.map(|object| repository.object_path(object)).collect();
-    remote.transfer(Action::Upload, &state.folder, dir, &Vec::from_iter(files))?;
-    remote.transfer(Action::Upload, &state.folder, dir, &[repository.manifest_path(number)])?;
+    if !stored.is_empty()
+        && previous.iter().flat_map(Manifest::objects).any(|it| !stored.contains(it))
+    {
+        on_loss(&state.folder);
+    }
+    let upload = |files: &[_]| remote.transfer(Action::Upload, &state.folder, dir, files);
+    let missing = |stored: HashSet<Object>| {
+        let objects = manifest.objects().filter(|object| !stored.contains(object));
+        Vec::from_iter(BTreeSet::from_iter(objects.map(|object| repository.object_path(object))))
+    };
+    upload(&missing(stored))?;
+    upload(&[repository.manifest_path(number)])?;
+    if let Some(earlier) = state.unconfirmed.or(state.head.as_ref().map(|head| head.number)) {
+        // Only the new manifest tells an emptied remote from a program that cannot list.
+        let listed = remote.list(&state.folder, dir, "manifests").unwrap_or_default();
+        let has = |number| listed.iter().any(|(name, _)| manifest_number(name) == Some(number));
+        state.unconfirmed = (!has(number)).then_some(earlier);
+        if has(number) && !has(earlier) {
+            on_loss(&state.folder);
+            upload(&missing(stored_objects(remote, &state.folder, dir)?))?;
+        }
+    }
     state.head = Some(manifest.head());
     state.save(dir)?;
     Ok(state.folder)
@@ -106,7 +131,7 @@ impl TailShipper {
         goal: Option<&Manifest>,
     ) -> Result<(), Error> {
         let waiting = || Error::unavailable("waiting for a full backup to be shipped");
-        let Some(State { folder, head: Some(full) }) = State::load(dir)? else {
+        let Some(State { folder, head: Some(full), .. }) = State::load(dir)? else {
             return Err(waiting());
         };
         let base = match &self.reached {

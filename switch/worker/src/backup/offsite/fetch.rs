@@ -5,7 +5,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use super::{Folder, Remote, folders};
+use super::{Folder, Remote, folders, superseded};
 use crate::backup::manifest::Manifest;
 use crate::backup::repository::Repository;
 use crate::backup::restore::choose;
@@ -38,7 +38,7 @@ impl Wanted<'_> {
 
 /// A folder's backup, of which the manifest's root and the tails were downloaded.
 struct Candidate<'a> {
-    folder: Folder<'a>,
+    folder: &'a Folder<'a>,
     root: Manifest,
     /// How far its tails reach without a gap.
     head: Manifest,
@@ -62,13 +62,14 @@ pub fn fetch(
     }
     let (repository, scratch) = (Repository::writer(dir)?, dir.join(".folders"));
     remove_dir(&scratch)?;
-    let mut candidates = Vec::new();
-    for name in folders(remote, dir, wanted.folder)? {
-        let folder = Folder::new(remote, &name, scratch.join(&name))?;
-        match find_root(&folder, wanted)? {
+    let open = |name: String| Folder::new(remote, &name, scratch.join(&name));
+    let all = folders(remote, dir, wanted.folder)?.into_iter().map(open);
+    let (all, mut candidates) = (all.collect::<Result<Vec<_>, _>>()?, Vec::new());
+    for folder @ Folder { name, .. } in &all {
+        match find_root(folder, wanted)? {
             Ok(root) => {
                 let [_, tails] = folder.tails(&root, false)?;
-                let head = download_tails(&folder, &root, &tails, wanted)?;
+                let head = download_tails(folder, &root, &tails, wanted)?;
                 let listed = tails.last().and_then(|it| tail::progress(it.file_name()?.to_str()?));
                 report(&format!("{name} reaches {}", books::rfc3339(head.time_ms, 0)));
                 candidates.push(Candidate { folder, root, head, listed: listed.unwrap_or(0) });
@@ -76,7 +77,11 @@ pub fn fetch(
             Err(why) => report(&format!("{name} {why}")),
         }
     }
-    let name = best(candidates, wanted, dir)?.install(dir)?;
+    let best = best(candidates, wanted, dir)?;
+    if all.len() > 1 && !wanted.is_reached(&best.head) {
+        superseded::check(best.folder, &best.head, &all, wanted.number.is_some())?;
+    }
+    let name = best.install(dir)?;
     remove_dir(&scratch)?;
     repository.prune()?;
     Ok(name)
@@ -168,7 +173,7 @@ impl Candidate<'_> {
                 fs::rename(from.local.manifest_path(number), to.local.manifest_path(number))
             })
             .map_err(Error::io(dir))?;
-        Ok(from.name)
+        Ok(from.name.clone())
     }
 }
 

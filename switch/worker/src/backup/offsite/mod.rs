@@ -3,6 +3,7 @@
 
 mod fetch;
 mod prune;
+mod superseded;
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::DirBuilder;

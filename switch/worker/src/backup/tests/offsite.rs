@@ -429,3 +429,71 @@ fn a_fetch_by_time_chooses_the_folder_that_overshoots_it_least() {
     fixture.assert_reaches(copy.path(), None, end);
     assert_eq!(fixture.fetch(&bucket, copy.path(), Some(end + 1)).unwrap(), "late");
 }
+
+#[test]
+fn an_older_folder_needs_an_explicit_choice() {
+    let (bucket, copy, mut fixture) =
+        (Bucket::new(), tempfile::tempdir().unwrap(), Fixture::new(0));
+    for eighths in 1..=3 {
+        fixture.advance(eighths);
+        fixture.ship(&bucket, "old").unwrap();
+    }
+    (fixture.dir, fixture.start_ms) = (tempfile::tempdir().unwrap(), DAY_MS);
+    fixture.advance(5);
+    fixture.ship(&bucket, "new").unwrap();
+    let cluster = fixture.config.cluster;
+    let take = |number, folder| {
+        let wanted = Wanted { cluster, number, folder, until_ms: None };
+        fetch(&bucket, copy.path(), wanted, &mut |_| {}).unwrap_or_else(|it| it.to_string())
+    };
+    let repository = Repository::reader(&bucket.to.path().join("new"));
+    put(&repository.manifest_path(2), b"cut");
+    let error = take(Some(3), None);
+    assert!(error.contains("--folder new") && error.ends_with("--folder old"), "{error}");
+    assert_eq!([take(Some(3), Some("old")), take(Some(1), None)], ["old", "new"]);
+    fs::remove_file(repository.manifest_path(2)).unwrap();
+
+    let other_cell = crate::engine::Cell::new(1).unwrap().cluster_id(cluster);
+    for (other, keys, (newest_restore, time_ms), is_successor) in [
+        (cluster ^ 1, "next,kek", (1, DAY_MS), true),
+        (cluster ^ 1, "kek", (1, 0), true),
+        (cluster ^ 1, "kek", (0, 0), false),
+        (cluster ^ 1, "staging", (1, DAY_MS), false),
+        (other_cell, "kek", (1, DAY_MS), false),
+    ] {
+        let mut root = Manifest { kek_check: keys.into(), time_ms, ..repository.root(1).unwrap() };
+        root.origin.cluster = format!("{other:016x}");
+        root.origin.newest_restore = newest_restore;
+        put(&repository.manifest_path(1), &root.encode().unwrap());
+        for result in [take(None, None), take(Some(3), None)] {
+            assert!(if is_successor { result.ends_with("--folder old") } else { result == "old" });
+        }
+        assert_eq!(take(None, Some("old")), "old");
+        let wanted = Wanted { cluster: other, ..Wanted::default() };
+        assert_eq!(fetch(&bucket, copy.path(), wanted, &mut |_| {}).is_ok(), newest_restore > 0);
+    }
+}
+
+#[test]
+fn a_loss_at_the_remote_is_reported_and_repaired_even_after_a_failed_listing() {
+    let (mut bucket, mut fixture) = (Bucket::new(), Fixture::backed_up());
+    let finds_loss = |fixture: &Fixture, bucket: &Bucket| {
+        let (number, is_lost) = (fixture.back_up().unwrap().number, Cell::new(false));
+        ship(fixture.dir.path(), number, bucket, FOLDER, &|_| is_lost.set(true)).unwrap();
+        assert_eq!(Backup::open(&bucket.folder(), None).is_ok(), bucket.can_list);
+        is_lost.get()
+    };
+    assert!(!finds_loss(&fixture, &bucket));
+    fs::remove_dir_all(bucket.folder()).unwrap();
+    for (can_list, is_found) in [(false, false), (true, true), (true, false)] {
+        bucket.can_list = can_list;
+        assert_eq!(finds_loss(&fixture, &bucket), is_found);
+    }
+    let remote = Repository::reader(&bucket.folder());
+    let newest = remote.manifest(remote.numbers().unwrap().pop().unwrap()).unwrap();
+    fs::remove_file(remote.object_path(newest.objects().next().unwrap())).unwrap();
+    for is_found in [true, false] {
+        fixture.start_ms += DAY_MS;
+        assert_eq!(finds_loss(&fixture, &bucket), is_found);
+    }
+}

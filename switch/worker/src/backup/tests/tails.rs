@@ -32,7 +32,7 @@ impl Fixture {
     }
 
     pub(super) fn ship(&self, bucket: &dyn Remote, new_folder: &str) -> Result<String, Error> {
-        ship(self.dir.path(), self.back_up()?.number, bucket, new_folder)
+        ship(self.dir.path(), self.back_up()?.number, bucket, new_folder, &|_| {})
     }
 }
 
@@ -113,7 +113,7 @@ fn after_a_snapshot_tails_wait_for_a_full_backup_and_after_a_recovery_they_stop(
     let number = fixture.back_up().unwrap().number;
     let (_, end) = fixture.follow(&mut follower, 6);
     assert!(follower.ship(&bucket).is_err(), "the remote copy cannot use this tail yet");
-    ship(fixture.dir.path(), number, &bucket, "").unwrap();
+    ship(fixture.dir.path(), number, &bucket, "", &|_| {}).unwrap();
     follower.ship(&bucket).unwrap();
     fixture.assert_reaches(&bucket.to.path().join("a"), None, end);
     fixture.newest_restore = 1;

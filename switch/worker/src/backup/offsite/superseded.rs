@@ -1,0 +1,60 @@
+//! Rejects a folder that only an outdated configuration or a manifest's number has selected.
+
+use std::path::Path;
+
+use super::Folder;
+use crate::backup::Error;
+use crate::backup::manifest::Manifest;
+use crate::backup::tail::{self, TAILS};
+use crate::engine::Cell;
+
+/// Fails if another folder has later data than `chosen`, whose download ends at `head`.
+pub(super) fn check(
+    chosen: &Folder<'_>,
+    head: &Manifest,
+    all: &[Folder<'_>],
+    is_by_number: bool,
+) -> Result<(), Error> {
+    let own = newest(chosen)?.map_or_else(|| head.clone(), |root| head.merged(&root));
+    for other in all.iter().filter(|it| it.name != chosen.name) {
+        let Some(root) = newest(other)? else { continue };
+        let (name, cluster) = (&other.name, &root.origin.cluster);
+        let remedy = if *cluster != own.origin.cluster {
+            // An old site that nobody has stopped may upload later than its successor.
+            let order = |it: &Manifest| (it.origin.newest_restore, it.time_ms);
+            (is_related(&root, &own) && order(&root) > order(&own)).then(|| {
+                format!("the configuration of cluster {cluster}, as saved after a restore")
+            })
+        } else {
+            // Without a number, the choice has already compared the folders of this cluster.
+            (is_by_number && reach(other, &root)? > reach(chosen, &own)?)
+                .then(|| format!("--folder {name}, which numbers its backups separately"))
+        };
+        if let Some(remedy) = remedy {
+            let older = &chosen.name;
+            let why =
+                format!("has later data. Use {remedy}, or accept the loss with --folder {older}");
+            return Err(Error::mismatch(Path::new(name), why));
+        }
+    }
+    Ok(())
+}
+
+/// A restore changes the cluster's ID, but keeps its cell and keys.
+fn is_related(one: &Manifest, other: &Manifest) -> bool {
+    let cell = |it: &Manifest| u64::from_str_radix(&it.origin.cluster, 16).map(Cell::of_cluster);
+    cell(one) == cell(other)
+        && one.kek_check.split(',').any(|key| crate::secret::has_keys(&other.kek_check, key))
+}
+
+/// Skips damaged manifests, which are the usual reason to ask for a number.
+fn newest(folder: &Folder<'_>) -> Result<Option<Manifest>, Error> {
+    let mut roots = folder.manifests()?.into_keys().rev().map(|number| folder.root(number));
+    roots.find(|root| !matches!(root, Err(Error::Damaged { .. }))).transpose()
+}
+
+/// Orders the folders of one cluster, whatever the sites' clocks say.
+fn reach(folder: &Folder<'_>, root: &Manifest) -> Result<(u64, u64), Error> {
+    let tails = folder.list(TAILS)?.into_iter().filter_map(|(name, _)| tail::progress(&name));
+    Ok((root.origin.newest_restore, tails.fold(root.progress(), u64::max)))
+}
