@@ -49,6 +49,13 @@ fn a_slow_disk_raises_a_ticket_and_a_hung_one_pages_and_warns_a_drain() {
         says(&cluster, 2, &["status"], &[alarm, "site-1/worker-0"]);
         assert_eq!(deployment.metric("disk_slow"), 1);
         assert_eq!(ready("queries"), "ready\n");
+        wait_until("site 1 declines to lead", || cluster.leads(2)[..2] == [0, 0]);
+        let mut preview = std::process::Command::new(tests::binaries().join("payswitch"));
+        preview.args(["admin", "switch", "to", "1", "--dry-run", "--config"]);
+        preview.arg(deployment.file("site-2.toml"));
+        let preview = std::thread::spawn(move || preview.output().unwrap());
+        pay_until(&cluster, &client, "previewed", || preview.is_finished()).await;
+        assert_fails(&preview.join().unwrap(), 1, "none of these sites is fit to lead");
 
         faults.delay_writes(u32::MAX).unwrap();
         let is_known = |site: Value| site["disk_hung"] == true && site["lag_s"].as_u64() > Some(3);

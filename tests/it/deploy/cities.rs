@@ -179,12 +179,12 @@ fn the_manuals_exercise_fails_no_payment() {
         while !operator.is_finished() {
             let sale = sell(&till, sales.fetch_add(1, Ordering::Relaxed));
             assert!(sale["state"].is_string(), "{sale}");
-            // The merchant may take 600 payments a minute.
-            std::thread::sleep(Duration::from_millis(120));
+            // Within the merchant's rate limits, also for the queries below.
+            std::thread::sleep(Duration::from_millis(250));
         }
     });
+    assert_eq!(till.get(&order(REJECTED))["code"], "ORDER_NOT_FOUND");
     // The first city has every payment, and its votes suffice.
     set_links("cut=on");
     (0..sales.into_inner()).for_each(|number| drop(first_city.reaches(&order(number), "PAID")));
-    assert_eq!(first_city.get(&order(REJECTED))["code"], "ORDER_NOT_FOUND");
 }
