@@ -93,24 +93,6 @@ fn assert_newcomer_is_known(cluster: &Cluster, caller: &Caller) {
     });
 }
 
-fn assert_tags_and_trail_are_copied(cluster: &Cluster, payments: usize) {
-    let deployment = &cluster.deployment;
-    wait_until("the newcomer exports every payment by its tag", || {
-        let export = "books export --format jsonl --tag 店=<b>\r\nA&B=1%";
-        let output = deployment.run_as(4, "viewer", export);
-        output.status.success() && tests::text(&output).lines().count() == payments
-    });
-    let trail = |site: u8| {
-        let months = fs::read_dir(deployment.file(&format!("data/site-{site}/books/changes")));
-        let text: String =
-            months.unwrap().map(|it| fs::read_to_string(it.unwrap().path()).unwrap()).collect();
-        let mut lines = Vec::from_iter(text.lines().map(String::from));
-        lines.sort();
-        lines
-    };
-    wait_until("it has each change once", || trail(4) == trail(2));
-}
-
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_wiped_site_is_replaced_under_load_without_a_restart_or_a_failed_request() {
@@ -152,7 +134,6 @@ fn a_wiped_site_is_replaced_under_load_without_a_restart_or_a_failed_request() {
         outcome.unwrap();
         callers.map(|caller| caller.join().unwrap()).concat()
     });
-    assert_tags_and_trail_are_copied(&cluster, payments.len());
     for (number, transaction) in payments {
         assert_eq!(paid(&caller, "GET", number, ""), transaction);
     }

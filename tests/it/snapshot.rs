@@ -187,10 +187,27 @@ fn a_new_site_joins_when_the_logs_have_lost_their_beginning() {
     all_books_pass_the_audit(&mut cluster);
 }
 
-/// Site 4 has had to fill its books in, so it knows only the later payments' tags.
+/// Site 4 has had to backfill its books, which recovers neither.
+fn wait_for_tags_and_trail(cluster: &Cluster) {
+    let deployment = &cluster.deployment;
+    wait_until("the new site can export by a tag", || {
+        deployment.run_as(4, "viewer", "books export --tag store=7").status.success()
+    });
+    let trail = |site: u8| {
+        let months = std::fs::read_dir(deployment.file(&format!("data/site-{site}/books/changes")));
+        let files = months.into_iter().flatten().map(|it| it.unwrap().path());
+        let text: String = files.map(|it| std::fs::read_to_string(it).unwrap()).collect();
+        let mut lines = Vec::from_iter(text.lines().map(String::from));
+        lines.sort();
+        lines
+    };
+    wait_until("it has each change once", || trail(4) == trail(1));
+}
+
 fn all_books_pass_the_audit(cluster: &mut Cluster) {
     wait_until("nothing is open", || cluster.deployment.total(1, "open") == 0);
     cluster.sites().for_each(|site| booked(&cluster.deployment, site));
+    wait_for_tags_and_trail(cluster);
     cluster.sites().for_each(|site| cluster.stop(site));
     let [dir, json] = ["", "audit.json"].map(|name| cluster.deployment.file(name));
     let args = ["audit", dir.to_str().unwrap(), "--json", json.to_str().unwrap()];
@@ -199,8 +216,7 @@ fn all_books_pass_the_audit(cluster: &mut Cluster) {
     let due = audit["books"]["sums"]["CNY"]["lines"].as_u64().unwrap();
     let of_sites = |key: &str| [0, 1, 2, 3].map(|at| audit["books"]["sites"][at][key].as_u64());
     assert_eq!(of_sites("lines"), [Some(due); 4], "{said}");
-    let unknown = of_sites("tags_unknown")[3].unwrap();
-    assert!((1..=due - SHARDS as u64).contains(&unknown), "{said}");
+    assert_eq!(of_sites("tags_unknown"), [Some(0); 4], "{said}");
 }
 
 #[test]

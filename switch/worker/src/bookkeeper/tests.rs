@@ -578,7 +578,7 @@ fn changes_name_the_payment_and_the_notes_and_are_read_in_pages() {
     let decides = |block: &Vec<u8>| {
         Records::new(block).unwrap().any(|it| it.unwrap().record.name() == "decided")
     };
-    let blocks = (0..100).map(|seed| history(seed).0).find(|blocks| blocks.iter().any(decides));
+    let blocks = (0..5_000).map(scene::blocks).find(|blocks| blocks.iter().any(decides));
     let mut scene = Scene::new(&cluster);
     scene.commit(&blocks.unwrap());
     scene.book(u64::MAX).unwrap();

@@ -1,5 +1,5 @@
 //! Copies tags and the audit trail between sites, because a backfill recovers neither. Tested by
-//! `tests/it/replacement.rs`.
+//! `tests/it/snapshot.rs`.
 
 use super::answer;
 use crate::api::percent_encode;

@@ -61,10 +61,15 @@ fn each_line_counts_once_whether_it_is_booked_before_during_or_after_the_scan() 
 fn history_with_payment(cluster: &Cluster) -> (Vec<Vec<u8>>, Line) {
     let with_payment = |seed| {
         let blocks = history(seed).0;
-        let payment = paid(&replayed(cluster, &blocks).1).next()?.clone();
-        Some((blocks, payment))
+        let lines = replayed(cluster, &blocks).1;
+        let payment = paid(&lines).next()?.clone();
+        // The tests expect an empty next day.
+        lines
+            .iter()
+            .all(|it| it.moved == 0 || it.day() <= payment.day())
+            .then_some((blocks, payment))
     };
-    (0..20).find_map(with_payment).unwrap()
+    (0..100).find_map(with_payment).unwrap()
 }
 
 #[test]
