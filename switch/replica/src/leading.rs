@@ -29,6 +29,11 @@ impl Replica {
         (self.reach_better, self.reach_worse, self.has_demand) = (better, worse, has_demand);
     }
 
+    /// Restarts the wait before leadership returns to a preferred site. Urgent moves do not wait.
+    pub fn postpone_return(&mut self) {
+        self.placement.rest();
+    }
+
     /// Sets the sites' priorities, and the sites that should lead only if no other can.
     pub fn set_ranks(&mut self, priorities: &Priorities, demoted: u64) {
         if self.placement.set_ranks(priorities, demoted) {

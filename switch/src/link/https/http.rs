@@ -536,7 +536,7 @@ impl Link {
         let has_failed = (has_erred || reply.failed) && !reply.slow;
         match job.send.operation.operation {
             _ if reply.status != ChannelStatus::Unavailable => reply.detail,
-            Operation::Charge if has_failed => Evidence::PROVIDER_ERROR,
+            Operation::Charge | Operation::Query if has_failed => Evidence::PROVIDER_ERROR,
             Operation::Query if reply.slow => Evidence::THROTTLED,
             _ => reply.detail,
         }

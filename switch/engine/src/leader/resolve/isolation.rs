@@ -4,7 +4,9 @@
 //! reversal that this city logged meanwhile would undo them as soon as the provider is reachable.
 
 use super::Case;
+use crate::input::{Evidence, Operation};
 use crate::{Engine, Now};
+use protocol::channel::ChannelStatus;
 
 /// After so many queries were lost while the channel responded to others, the lines are not to blame.
 const IGNORED_MIN: u8 = 2;
@@ -28,11 +30,35 @@ impl Engine {
         }
     }
 
+    /// Notes a response such as `USERPAYING`, which settles nothing but comes from the provider.
+    #[inline]
+    pub(crate) fn note_unconfirmed(
+        &mut self,
+        case: u32,
+        operation: Operation,
+        evidence: &Evidence,
+    ) {
+        let is_unconfirmed = match *evidence {
+            Evidence::Answered { status: ChannelStatus::Unavailable, detail, .. } => detail == 0,
+            _ => matches!(evidence, Evidence::Inconclusive { .. }),
+        };
+        if is_unconfirmed
+            && operation != Operation::Reverse
+            && let Some(open) = self.leader.resolver.cases.get_mut(case)
+            && let at = usize::from(open.channel).wrapping_sub(1)
+            && self.config.channels.get(at).is_some_and(|it| it.service.is_some())
+        {
+            open.unconfirmed_us = self.now.mono_us;
+            self.site.channels[at].responded_us = self.now.mono_us;
+        }
+    }
+
     /// Call it before a case's next request.
     pub(super) fn count_ignored_query(&mut self, case: u32, now: Now) {
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         let responded_us = self.site.channels[usize::from(open.channel) - 1].responded_us;
-        if open.unheard_us == 0 || now.mono_us > responded_us + OUTAGE_US {
+        let was_answered = open.unheard_us == 0 || open.unconfirmed_us >= open.asked_us;
+        if was_answered || now.mono_us > responded_us + OUTAGE_US {
             open.ignored = 0;
         } else if responded_us > open.asked_us {
             open.ignored = open.ignored.saturating_add(1);
@@ -44,6 +70,7 @@ impl Engine {
         let responded_us = self.site.channels[usize::from(open.channel) - 1].responded_us;
         let sent_us = open.silent_us.max(from_us);
         self.site.lacked_member_us >= sent_us.max(now.mono_us.saturating_sub(GRACE_US))
+            && open.unconfirmed_us < sent_us
             && (open.ignored < IGNORED_MIN || responded_us <= sent_us)
     }
 }

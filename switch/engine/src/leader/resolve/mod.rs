@@ -72,6 +72,8 @@ pub(crate) struct Case {
     pub(crate) silent_us: u64,
     /// Queries in a row that got no response, although other requests did.
     ignored: u8,
+    /// When a wallet last reported that the charge has no outcome yet; 0: never.
+    unconfirmed_us: u64,
     quiet: Quiet,
     /// The latest time at which the charge or refund can have left, unless it is in flight.
     left_us: u64,
@@ -251,6 +253,7 @@ impl Engine {
             heard_us: 0,
             silent_us: 0,
             ignored: 0,
+            unconfirmed_us: 0,
             quiet: Quiet::since(now),
             left_us: now.mono_us,
             code: ShortText::EMPTY,

@@ -14,6 +14,8 @@ const PAUSE_MAX_US: u64 = 40 * SECOND_US;
 const SPACING_US: u64 = 700_000;
 /// How long a quota counts as scarce: about as long as the doubts of one outage last.
 const SCARCE_US: u64 = 120 * SECOND_US;
+/// So many queries at once do no harm.
+const BURST_MAX: u64 = 8;
 /// After more throttled queries in a row, a charge is reversed like one at a silent provider.
 const EXCUSED_MAX: u8 = 5;
 
@@ -39,6 +41,13 @@ impl Backoff {
 }
 
 impl Engine {
+    /// Whether a new leader, which queries all doubts at once, would exhaust a scarce quota.
+    pub fn rations_queries(&self, now_us: u64) -> bool {
+        let resolver = &self.leader.resolver;
+        u64::from(resolver.count()) > resolver.unpaid + BURST_MAX
+            && resolver.throttled_us.values().any(|at_us| now_us <= at_us + SCARCE_US)
+    }
+
     pub(crate) fn update_backoff(
         &mut self,
         case: u32,
@@ -96,7 +105,7 @@ impl Engine {
         };
         let most_us = (steps * PAUSE_US).min(PAUSE_MAX_US);
         // A payer may be confirming a charge that the provider knows.
-        let spread_us = if open.known { 0 } else { cases * SPACING_US };
+        let spread_us = if open.known || open.unconfirmed_us > 0 { 0 } else { cases * SPACING_US };
         Some(order.jitter(most_us / 2..spread_us.clamp(most_us, PAUSE_MAX_US), now))
     }
 }

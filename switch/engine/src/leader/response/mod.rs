@@ -146,7 +146,9 @@ impl Engine {
         }
         self.decide(sequence, asked, &statement, now, out);
         // Only now is the case sure to exist.
-        self.note_code(self.state.orders[sequence].live.case, operation.operation, evidence);
+        let case = self.state.orders[sequence].live.case;
+        self.note_code(case, operation.operation, evidence);
+        self.note_unconfirmed(case, operation.operation, evidence);
     }
 
     /// Marks an operation in flight as answered. Returns whether it is the charge's first send,
@@ -157,6 +159,7 @@ impl Engine {
         let first = operation.operation == Operation::Charge && order.live.in_flight;
         if case != crate::collections::NIL {
             self.update_backoff(case, operation, evidence, now);
+            self.note_unconfirmed(case, operation.operation, evidence);
         }
         if first {
             self.set_charge_in_flight(operation.sequence, false);

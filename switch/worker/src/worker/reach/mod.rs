@@ -348,6 +348,15 @@ impl Reach {
                 worse |= u64::from(ranking.is_worse(now_us)) << other;
             }
             replica.set_reach(better & eligible, worse, engine.demand().len() > 0);
+            // The preferred site would fare no better, and would soon pass the shard on again.
+            let is_failing =
+                self.table.row(site).and_then(|row| row.health.as_ref()).is_some_and(|own| {
+                    now_us < self.common_fault_until_us
+                        && engine.demand().any(|(target, _)| own.failure_rate(target) > 0)
+                });
+            if is_failing || engine.rations_queries(now_us) {
+                replica.postpone_return();
+            }
         }
         self.peers = peers;
     }

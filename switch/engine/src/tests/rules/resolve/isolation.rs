@@ -1,7 +1,7 @@
 //! Reversals while a member is unreachable (C10).
 
 use super::services::{service, world_with};
-use super::throttled::serve;
+use super::throttled::{inconclusive, serve};
 use super::*;
 use protocol::channel::ChannelStatus;
 use protocol::code::OrderState;
@@ -21,13 +21,16 @@ fn reverses_in_silence(world: &mut World, seconds: u64) -> bool {
 fn a_silent_channel_is_queried_afresh_before_a_reversal_however_long_it_was_away() {
     assert!(reverses_in_silence(&mut barcode_in_doubt(false), 100));
     for seconds in [100, 2 * service(1).manual_after_us / SECOND] {
-        for status in [ChannelStatus::Success, ChannelStatus::Pending, ChannelStatus::NotFound] {
+        // Wallets' adapters report a payer who has not confirmed as `Unavailable`.
+        for status in [ChannelStatus::Success, ChannelStatus::Unavailable, ChannelStatus::NotFound]
+        {
             let world = &mut barcode_in_doubt(true);
             assert!(!reverses_in_silence(world, seconds));
             assert_eq!(world.view("a").state, OrderState::Processing);
             let requests = serve(world, 100, |world, send| world.answer(send, status));
             let state = world.view("a").state;
-            let is_undone = requests.contains(&Operation::Reverse) || state == OrderState::Failed;
+            let is_undone = requests.contains(&Operation::Reverse)
+                || matches!(state, OrderState::Failed | OrderState::Closed);
             let is_paid = status == ChannelStatus::Success;
             assert_eq!((state == OrderState::Paid, is_undone), (is_paid, !is_paid), "{status:?}");
         }
@@ -61,4 +64,12 @@ fn one_silent_barcode_is_reversed_while_another_shard_gets_responses() {
             reverses_in_silence(world, every_s)
         }));
     }
+}
+
+#[test]
+fn the_errors_of_a_bridge_in_the_same_city_count_as_silence() {
+    let requests = serve(&mut barcode_in_doubt(true), 200, |world, send| {
+        inconclusive(world, send, Evidence::PROVIDER_ERROR);
+    });
+    assert!(!requests.contains(&Operation::Reverse));
 }

@@ -6,9 +6,13 @@ use protocol::channel::ChannelStatus;
 use protocol::code::OrderState;
 
 fn throttle(world: &mut World, send: &Send) {
+    inconclusive(world, send, Evidence::THROTTLED);
+}
+
+pub(super) fn inconclusive(world: &mut World, send: &Send, cause: u16) {
     let mut evidence = success(send, 0);
     if let Evidence::Answered { status, detail, .. } = &mut evidence {
-        (*status, *detail) = (ChannelStatus::Unavailable, Evidence::THROTTLED);
+        (*status, *detail) = (ChannelStatus::Unavailable, cause);
     }
     world.evidence(send.operation, evidence);
 }
@@ -73,4 +77,14 @@ fn a_burst_of_throttled_queries_does_not_return_as_a_burst() {
     }
     let busiest = (0..15).map(|_| serve(world, 1, throttle).len()).max();
     assert!(matches!(busiest, Some(1..=8)), "{busiest:?}");
+}
+
+#[test]
+fn payers_who_are_confirming_do_not_wait_for_each_other() {
+    let world = &mut world_with(vec![service(1)]);
+    let charges = Vec::from_iter((0..40).map(|at| world.charged(&format!("p{at}"), 100)));
+    charges.iter().for_each(|it| inconclusive(world, it, 0));
+    assert!(!serve(world, 4, throttle).is_empty());
+    serve(world, 12, |world, query| world.answer(query, ChannelStatus::Success));
+    assert!((0..40).all(|at| world.view(&format!("p{at}")).state == OrderState::Paid));
 }
