@@ -449,7 +449,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "the clock of site {{ $labels.site }} has jumped, or differs from other sites' or a provider's: once the host's clock is right, restart the site"
+          summary: "the clock of site {{ $labels.site }} has jumped, or differs from other sites' or a provider's; once the host's clock is right, restart the site"
           command: "timedatectl"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#clock-off
       - alert: PayswitchPeerTooFar

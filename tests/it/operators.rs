@@ -56,6 +56,11 @@ fn omitted_caps_are_kept(cluster: &Cluster) {
     let lifted = "limits = { daily_cap = 0, currency.JPY.single_max = 5 }";
     assert_eq!(put(lifted, &[]), "; kept single_max, JPY daily_cap");
     assert_eq!(put("", &["--replace"]), "; warning: removed a currency's own limits");
+    put("status = 'limited'\nlimits = { refund_per_minute = 0, utc_offset = '+08:00' }", &[]);
+    assert_eq!(
+        put("limits.burst = 20", &[]),
+        "; warning: removed the restricted status, a rate of 0, utc_offset"
+    );
     assert_eq!(put("gateways = ['gw-1']\nlimits.burst = 20", &[]), "");
     let many = (0..21).map(|at| format!("plain-{at}")).chain(["capped".into()]);
     let said = cluster.admin(1, &["merchant", "put", &entries(cluster, many, "")]);

@@ -207,7 +207,14 @@ impl World {
 
         self.pay("unseen", ORDER, json!({"device_id": "lost"}));
         self.caller.reaches("unseen", "FAILED");
-        wait_until("it is closed", || self.at_service("unseen")["status"] == "REVERSED");
+        wait_until("both attempts are closed", || {
+            let sent = self.calls().into_iter().filter(|call| call[2]["out_trade_no"] == "unseen");
+            let paths = std::collections::BTreeSet::from_iter(
+                sent.map(|call| call[1].as_str().unwrap().to_owned()),
+            );
+            paths.len() == 2
+                && paths.iter().all(|it| self.example.call("GET", it, "")["status"] == "REVERSED")
+        });
     }
 
     fn irreversible_charges(&self) {

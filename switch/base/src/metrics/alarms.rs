@@ -270,7 +270,7 @@ alarms! {
         "curl -sS 127.0.0.1:7402/metrics | grep -E 'replication_lag|peer_up|disk_hung|disk_slow'"
     ClockOff Ticket 60
         "payswitch_clock_offset_seconds > 2 or min without (peer) (payswitch_peer_clock_offset_seconds and payswitch_peer_up == 1) > 2 or max without (channel) (payswitch_channel_clock_off) == 1"
-        "the clock of site {site} has jumped, or differs from other sites' or a provider's: once the host's clock is right, restart the site"
+        "the clock of site {site} has jumped, or differs from other sites' or a provider's; once the host's clock is right, restart the site"
         "timedatectl"
     PeerTooFar Ticket 60
         "payswitch_peer_too_far == 1"

@@ -5,7 +5,7 @@
 //! in `tests/merchants.rs`.
 
 use super::check_limits;
-use crate::merchant::{Amounts, CURRENCIES_MAX, Limits, Merchant, replaces};
+use crate::merchant::{Amounts, CURRENCIES_MAX, Limits, Merchant, MerchantStatus, replaces};
 use crate::record::{KEY_MATERIAL_MAX, KEYS_MAX, MerchantPut, RANGES_MAX, Record, Suspend};
 use crate::{Engine, Ground, Now, Outputs, Rejection};
 use protocol::id::{MchId, ShortText};
@@ -220,7 +220,12 @@ fn removed_guards(known: &Merchant, new: &Merchant, now_ms: u64) -> Vec<&'static
         it.second_signature_from > 0 || it.own.iter().any(|it| it.1.second_signature_from > Some(0))
     };
     let is_gone = |currency| new.limits.own.iter().all(|(of, _)| *of != currency);
+    let ends_zero = |rate: fn(&Limits) -> u32| rate(&known.limits) == 0 && rate(&new.limits) > 0;
+    let is_active = |it: &Merchant| it.status == MerchantStatus::Active;
     let all = [
+        ("the restricted status", !is_active(known) && is_active(new)),
+        ("a rate of 0", ends_zero(|it| it.pay_per_minute) || ends_zero(|it| it.refund_per_minute)),
+        ("utc_offset", known.limits.utc_offset_min != 0 && new.limits.utc_offset_min == 0),
         ("the gateway allowlist", !known.gateways.is_empty() && new.gateways.is_empty()),
         ("the address allowlist", !known.addresses.is_empty() && new.addresses.is_empty()),
         ("second_signature_from", signs_twice(&known.limits) && !signs_twice(&new.limits)),

@@ -3,7 +3,7 @@
 use super::At;
 use crate::leader::resolve::Recovery;
 use crate::record::{ChannelDrain, ChannelNamed, Members, SiteDrain, members};
-use crate::{Drain, Engine, LostEntry, Now, Outputs, RestoreRecord, RestoreStep};
+use crate::{Drain, Engine, LostEntry, Now, Outputs, RECOVERY, RestoreRecord, RestoreStep};
 use std::sync::Arc;
 
 /// The highest `expire_max_h`. Applying a record must not depend on a site's configuration.
@@ -70,10 +70,14 @@ impl Engine {
             all.remove(&channel);
         }
         let awaits_release = self.awaits_release();
+        let is_held = self.state.drains.by(RECOVERY).any(|held| held == channel);
         let has_window = self.state.restore.is_open(channel);
         self.answer_ticket(at.leads, out, || {
             let state = match (was_drained, drained) {
                 (false, true) => "is drained: it gets no new charges until it is undrained",
+                (true, true) if is_held => {
+                    "is only held: drain it again once it is finished or released"
+                }
                 (true, true) => "is drained already",
                 (true, false) if awaits_release => {
                     "takes new charges once the hold after the restore ends"

@@ -64,7 +64,7 @@ fn traffic_must_leave_a_bad_channel_in_time_and_return() {
     };
     assert!(moving(10.0, 10.0).is_empty());
     assert_eq!(moving(12.0, 10.0), ["sales (60 possible) 55"]);
-    assert_eq!(moving(10.0, 13.0), ["sales on the standby afterwards 10"]);
+    assert_eq!(moving(10.0, 20.0), ["sales on the standby afterwards 36"]);
     assert_eq!(missed("declines", |_, _| MOVED), ["sales on the standby 0"]);
 }
 
