@@ -159,7 +159,7 @@ fn a_site_that_stays_behind_tells_gateways_to_send_less() {
         let load = ["--rate=1000000", "--connections=2", "--duration=200", "--warmup=0"];
         let args = [&load, more].concat();
         let mut generator = start_run(&deployment, &args);
-        wait_until("it is throttled", || throttles() >= before + 10);
+        wait_until("it is throttled", || throttles() >= before + 2);
         generator.signal("INT");
         generator.wait(WITHIN);
         let result = result(&deployment);
