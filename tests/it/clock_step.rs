@@ -122,6 +122,7 @@ fn requests_are_judged_by_a_clock_that_is_set_and_no_deadline_moves() {
                 // As after a pause of the machine: only new payments expire by the host's clock.
                 let late = gateway.order(&signed_pay(&by_host, &order, 1)).await;
                 assert_eq!(late.code, Code::Expired);
+                let before = Pay { auth: order.auth, ..before };
                 let retry = gateway.order(&signed_pay(&by_host, &before, 1)).await;
                 assert_eq!((retry.code, retry.state), (Code::Ok, OrderState::Processing));
                 order.time_expire_ms = by_host.now_ms() + 600_000;
@@ -234,11 +235,17 @@ fn a_step_over_a_restart_charges_nothing_twice_and_shuts_nobody_out() {
 
     faults.step_clock(0).unwrap();
     m.ahead_ms = 0;
-    wait_until("it says what helps", || {
-        let early = signed_pay(&m, &pay(&m, "too-early", 100), 1);
-        let refused = run(async { Gateway::open(&deployment).await.order(&early).await });
-        assert_eq!(refused.code, Code::Expired);
-        ready(&deployment).1.contains("Restart the site")
+    run(async {
+        let mut gateway = Gateway::open(&deployment).await;
+        for _ in 0..120 {
+            let refused = gateway.order(&signed_pay(&m, &pay(&m, "too-early", 100), 1)).await;
+            assert_eq!(refused.code, Code::Expired);
+            if ready(&deployment).1.contains("Restart the site") {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        panic!("it never says what helps");
     });
     switch.kill();
 

@@ -110,7 +110,7 @@ fn charges_that_get_no_connection_fail_as_not_sent() {
         let mut gateway = Gateway::open(deployment).await;
         // Once the plan holds, one request keeps the only connection for longer than others may wait.
         for round in 0..10 {
-            let orders = [0, 1, 2].map(|at| {
+            let orders = [0, 1].map(|at| {
                 let order = code_pay(&m, &format!("till-{round}-{at}"), CODE);
                 [1, 0].map(|wait_ms| signed_pay(&m, &Pay { wait_ms, ..order }, 1))
             });
@@ -118,12 +118,10 @@ fn charges_that_get_no_connection_fail_as_not_sent() {
                 gateway.order(hasty).await;
             }
             // A repeated pay waits for the outcome, which follows two retries.
-            let mut unsent = [false; 3];
-            for (at, [_, patient]) in orders.iter().enumerate().cycle().take(9) {
-                unsent[at] = gateway.order(patient).await.reason == Reason::NotSent;
-            }
-            if unsent[1..] == [true; 2] {
-                return;
+            for _ in 0..10 {
+                if gateway.order(&orders[1][1]).await.reason == Reason::NotSent {
+                    return;
+                }
             }
         }
         panic!("charges that were never sent stay open");

@@ -35,8 +35,9 @@ const HEALTHY: [&str; 3] =
     ["--latency=uniform:200ms..400ms", "--payers=1s", "--barcode-payers=0%:1s"];
 /// Longer than every deadline, so that the query at an order's expiry saves no sale.
 const ORDER_LIFE: Duration = Duration::from_secs(150);
-/// A barcode payment that never reached its wallet ends after two minutes.
-const OPEN_MAX: Duration = Duration::from_secs(180);
+/// A barcode payment that never reached its wallet ends after two minutes, or up to six under a
+/// scarce quota.
+const OPEN_MAX: Duration = Duration::from_secs(360);
 const FREEZES_MS: [u64; 10] = [1_200, 100, 1_000, 1_200, 400, 1_100, 1_200, 700, 1_000, 1_200];
 const FREEZE_EVERY: Duration = Duration::from_millis(2_500);
 /// Requests per second on the native channel, which are not scored.

@@ -41,11 +41,12 @@ impl Backoff {
 }
 
 impl Engine {
-    /// Whether a new leader, which queries all doubts at once, would exhaust a scarce quota.
+    /// Whether a new leader, which queries all doubts at once, would exhaust a scarce quota. This
+    /// outlasts their longer pauses, because a takeover also restarts their wait for a proof.
     pub fn rations_queries(&self, now_us: u64) -> bool {
         let resolver = &self.leader.resolver;
         u64::from(resolver.count()) > resolver.unpaid + BURST_MAX
-            && resolver.throttled_us.values().any(|at_us| now_us <= at_us + SCARCE_US)
+            && resolver.throttled_us.values().any(|at_us| now_us <= at_us + 2 * SCARCE_US)
     }
 
     pub(crate) fn update_backoff(
