@@ -419,6 +419,10 @@ pub struct PeerMetrics {
     pub round_trip_us: Gauge,
     /// 1 while that is too long for the configured time-outs.
     pub far: Gauge,
+    /// The number of its [`reach::LatencyCause`].
+    pub far_cause: Gauge,
+    /// Round trip of the liveness connection's last probe, microseconds; 0: unknown.
+    pub probe_us: Gauge,
     /// The settings in which it differs from this site, a bit each.
     pub differing_settings: Gauge,
     /// 1 while it has failed repeatedly.

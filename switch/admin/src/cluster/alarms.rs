@@ -5,7 +5,7 @@ use crate::api::{SiteState, Status};
 use crate::clock;
 use crate::engine::output::AlarmKind;
 use crate::metrics::alarms::Alarm;
-use crate::metrics::reach::LinkFault;
+use crate::metrics::reach::{LatencyCause, LinkFault};
 use crate::metrics::{Metrics, Reading, backups};
 use crate::tls::Audience;
 use protocol::code::Code;
@@ -238,13 +238,14 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
             let names = super::drift::names(set);
             raise(Alarm::SettingsDiffer, &[("site", &site), ("peer", &other.site)], &names);
         }
-        for (alarm, gauge) in [
-            (Alarm::SecondCluster, &peer.second_cluster),
-            (Alarm::SiteFlapping, &peer.flapping),
-            (Alarm::PeerTooFar, &peer.far),
+        let cause = LatencyCause::ALL.get(peer.far_cause.value() as usize);
+        for (alarm, gauge, detail) in [
+            (Alarm::SecondCluster, &peer.second_cluster, ""),
+            (Alarm::SiteFlapping, &peer.flapping, ""),
+            (Alarm::PeerTooFar, &peer.far, cause.map_or("", |it| it.text())),
         ] {
             if gauge.value() == 1 {
-                raise(alarm, &[("site", &site), ("peer", &other.site)], &"");
+                raise(alarm, &[("site", &site), ("peer", &other.site)], &detail);
             }
         }
     }
@@ -419,10 +420,12 @@ mod tests {
     }
 
     #[test]
-    fn the_settings_in_which_a_peer_differs_are_named() {
+    fn a_peers_differing_settings_and_the_cause_of_its_latency_are_named() {
         let metrics = Metrics::sized(1, 1, []);
         metrics.grow_peers(2);
         metrics.peer(2).unwrap().differing_settings.set(0b11);
+        metrics.peer(2).unwrap().far.set(1);
+        metrics.peer(2).unwrap().far_cause.set(LatencyCause::BusySite as u64);
         let (peer, now) = (SiteStatus { site: 2, ..SiteStatus::default() }, &metrics.read());
         let status = Status { site: 1, ready: true, sites: vec![peer], ..Status::default() };
         let past = Past {
@@ -434,6 +437,8 @@ mod tests {
         };
         let all = raised(&status, &metrics, &past);
         assert_eq!((all[0].alarm, &*all[0].detail), (Alarm::SettingsDiffer, "routes, tokens"));
+        let far = all.iter().find(|it| it.alarm == Alarm::PeerTooFar).unwrap();
+        assert_eq!(far.detail, LatencyCause::BusySite.text());
     }
 
     #[test]

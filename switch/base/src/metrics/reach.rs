@@ -54,3 +54,28 @@ impl LinkFault {
         }
     }
 }
+
+/// Why the round trip to a site is too long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LatencyCause {
+    /// No probe has measured the link.
+    Unknown,
+    /// Probes are fast, so packets wait inside one of the two sites.
+    BusySite,
+    /// Probes are slow too.
+    SlowLink,
+}
+
+impl LatencyCause {
+    /// All causes, by number.
+    pub const ALL: [Self; 3] = [Self::Unknown, Self::BusySite, Self::SlowLink];
+
+    /// The cause and its remedy, for operators.
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Unknown => "the cause is unknown; check the link and both sites' CPU load",
+            Self::BusySite => "the link is fast, but a site is busy; reduce the load or add CPU",
+            Self::SlowLink => "the link is slow; repair it, or raise replication.round_trip_ms",
+        }
+    }
+}

@@ -13,14 +13,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use protocol::code::CloseCode;
 use quinn::{RecvStream, SendStream};
-use tracing::{error, info};
+use tracing::info;
 
 use super::hello::HELLO_LEN;
+use super::latency::Episode;
 use super::packets::LENGTH_LEN;
-use super::{Core, Settings, Whose};
+use super::{Core, Whose};
 use crate::lookup::Target;
 use crate::queues::cluster_view::{Queue, Traffic};
-use crate::queues::reach::Path;
 use crate::tls::channel_endpoint;
 use crate::udp::dialling_endpoint;
 
@@ -41,10 +41,6 @@ const TICK: Duration = Duration::from_millis(100);
 /// Ticks without a packet before a link is dropped. A process that stood still itself finds the
 /// packets of that time before its second tick.
 const SILENT_TICKS: u32 = 6;
-
-/// Ticks in a row with too long a round trip before payswitch reports it. One lost packet does not
-/// make a site distant.
-const FAR_TICKS: u32 = 10;
 
 /// Packets up to this size share a chunk.
 const SMALL: usize = 16 << 10;
@@ -357,7 +353,7 @@ impl Core {
     async fn watch(&self, site: u8, quic: &quinn::Connection) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut seen, mut silent, mut far) = (0, 0, 0);
+        let (mut seen, mut silent, mut episode) = (0, 0, Episode::default());
         // A new site learns of forced removals from its log, when it may already have a link.
         while silent < SILENT_TICKS && !self.shared.cluster_view.is_forced_out(site) {
             ticks.tick().await;
@@ -365,38 +361,12 @@ impl Core {
             silent = if received == seen { silent + 1 } else { 0 };
             seen = received;
             let round_trip_us = quic.rtt().as_micros() as u64;
-            let is_over = round_trip_us > self.settings.round_trip_max_us;
-            far = if is_over { (far + 1).min(FAR_TICKS) } else { 0 };
-            self.is_far(site, far == FAR_TICKS, round_trip_us);
+            self.check_latency(site, &mut episode, round_trip_us);
             let route = self.shared.cluster_view.route(site);
             if let (Some(metrics), Some(route)) = (self.metrics(site), route) {
                 metrics.round_trip_us.set(round_trip_us);
                 metrics.dropped.set(route.dropped());
             }
-        }
-    }
-}
-
-impl Core {
-    /// Tells the operator once that a site is farther away than the time-outs allow.
-    fn is_far(&self, site: u8, far: bool, round_trip_us: u64) {
-        // A relay's detour says nothing about the distance.
-        let far =
-            far && self.shared.cluster_view.route(site).is_some_and(|it| it.path() == Path::Direct);
-        if let Some(metrics) = self.metrics(site) {
-            metrics.far.set(far.into());
-        }
-        if far && !self.peer(site).said_far.replace(true) {
-            let Settings { round_trip_max_us, hello, .. } = &self.settings;
-            error!(
-                peer = site,
-                "peer site {site}: TOO FAR for the configured timeouts: its round trip is {:.1} \
-                 ms, but an election timeout of {} ms allows {:.1} ms. Payments and failovers are \
-                 slower; repair the link, or raise replication.round_trip_ms",
-                round_trip_us as f64 / 1e3,
-                hello.election_us / 1_000,
-                *round_trip_max_us as f64 / 1e3
-            );
         }
     }
 }

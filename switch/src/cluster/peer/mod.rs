@@ -9,6 +9,7 @@ mod accept;
 mod dial;
 mod forced_out;
 mod hello;
+mod latency;
 mod liveness;
 mod logs;
 mod loss;
@@ -39,6 +40,7 @@ use tracing::warn;
 
 use crate::config::{Address, Config, SITES_MAX, SiteConfig};
 use crate::failure::ServeError;
+use crate::metrics::reach::LatencyCause;
 use crate::metrics::{Metrics, PeerMetrics};
 use crate::queues::cluster_view::{ClusterView, Traffic};
 use crate::queues::exchange::{Exchange, Packet};
@@ -333,8 +335,8 @@ struct Peer {
     inbound: RefCell<Option<quinn::Connection>>,
     /// The last message about our connection and about its own, so that each is told once.
     said: [RefCell<String>; 2],
-    /// The operator knows that the site is too far away.
-    said_far: Cell<bool>,
+    /// The causes of too long a round trip that were logged.
+    said_far: [Cell<bool>; LatencyCause::ALL.len()],
     /// When it last showed that it runs on the other side of a forced quorum.
     rival_seen: Cell<Option<Instant>>,
 }

@@ -605,6 +605,7 @@ fn a_site_too_far_away_for_the_time_outs_is_said() {
     eventually("its figures are there", || {
         two.shared.metrics.peer(1).unwrap().round_trip_us.value() > 0
     });
+    eventually("a probe returns", || two.shared.metrics.peer(1).unwrap().probe_us.value() > 0);
     // A busy machine can make any link too long for a while.
     eventually("its own link goes straight", || two.is_up(1) && far(&two, 1) == 0);
     relay.open.store(false, Ordering::Relaxed);

@@ -12,12 +12,15 @@ use tracing::error;
 use super::{Liveness, STOP};
 use crate::clock;
 use crate::config::SITES_MAX;
+use crate::metrics::PeerMetrics;
 
 const MAGIC: [u8; 4] = *b"PSLV";
 /// Magic, site, three reserved bytes, cluster.
 const GREETING_LEN: usize = 16;
 const GOODBYE: u8 = b'G';
 const BEAT: u8 = 0;
+/// A heartbeat that the other site returns, to measure the link. Up to 0.5.0, sites do not.
+const PROBE: u8 = b'P';
 const BEAT_EVERY: Duration = Duration::from_secs(1);
 /// Time limit for connecting and greeting.
 const GREET_MAX: Duration = Duration::from_secs(1);
@@ -94,6 +97,8 @@ enum Link {
     Watched {
         stream: TcpStream,
         beat: Instant,
+        /// When the outstanding probe was sent.
+        probed: Option<Instant>,
     },
 }
 
@@ -215,10 +220,17 @@ impl Watch {
         match &mut dialled.link {
             Link::Idle { at: when } if *when <= now => self.dial(at, now),
             Link::Greeting { until, .. } if *until <= now => dialled.retry(now),
-            Link::Watched { stream, beat } if *beat <= now => {
+            Link::Watched { stream, beat, probed } if *beat <= now => {
                 *beat = now + BEAT_EVERY;
+                let byte = if probed.is_some() {
+                    self.of.metrics.peer(at as u8 + 1).inspect(|it| it.probe_us.set(0));
+                    BEAT
+                } else {
+                    *probed = Some(now);
+                    PROBE
+                };
                 // The read tells whether a connection is broken.
-                drop(stream.write(&[BEAT]));
+                drop(stream.write(&[byte]));
             }
             _ => {}
         }
@@ -335,9 +347,10 @@ impl Watch {
             }
             Ok(Some(_)) | Err(_) => return dialled.retry(now),
         }
-        let Some(end) = dialled.end() else { return };
+        let Some(end) = dialled.end(now, metrics) else { return };
         dialled.retry(now);
         metrics.inspect(|metrics| metrics.watched.set(0));
+        metrics.inspect(|metrics| metrics.probe_us.set(0));
         if end == End::Gone {
             metrics.inspect(|metrics| metrics.gone.add(1));
             self.of.cluster_view.report_gone(site);
@@ -369,7 +382,10 @@ impl Watch {
             match held.stream.read(&mut beats) {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
                 Ok(BEATS_MAX) => return Err(ErrorKind::InvalidData.into()),
-                Ok(_) => {
+                Ok(len) => {
+                    if beats[..len].contains(&PROBE) {
+                        drop(held.stream.write(&[PROBE]));
+                    }
                     held.until = now + SILENT_MAX;
                     self.of.metrics.peer(held.site).inspect(|it| it.beat_us.set(clock::mono_us()));
                 }
@@ -400,7 +416,7 @@ impl Dialled {
         self.pause = REDIAL_MIN;
         let before = std::mem::replace(&mut self.link, Link::Idle { at: now });
         if let Link::Greeting { stream, .. } = before {
-            self.link = Link::Watched { stream, beat: now + BEAT_EVERY };
+            self.link = Link::Watched { stream, beat: now + BEAT_EVERY, probed: None };
         }
     }
 
@@ -420,10 +436,18 @@ impl Dialled {
         theirs.read(stream)
     }
 
-    /// How an established connection ended, if it has.
-    fn end(&mut self) -> Option<End> {
-        let Link::Watched { stream, .. } = &mut self.link else { return None };
-        match stream.read(&mut [0]) {
+    /// How an established connection ended, if it has. Records a returned probe.
+    fn end(&mut self, now: Instant, metrics: Option<&PeerMetrics>) -> Option<End> {
+        let Link::Watched { stream, probed, .. } = &mut self.link else { return None };
+        let mut byte = [0];
+        let mut read = stream.read(&mut byte);
+        if let Some(sent) = probed.take_if(|_| byte == [PROBE]) {
+            let round_trip_us = now.saturating_duration_since(sent).as_micros() as u64;
+            metrics.inspect(|it| it.probe_us.set(round_trip_us.max(1)));
+            // An end right behind the probe causes no further event.
+            read = stream.read(&mut byte);
+        }
+        match read {
             Ok(0) => Some(End::Gone),
             Err(error) if error.kind() == ErrorKind::ConnectionReset => Some(End::Gone),
             Err(error) if error.kind() == ErrorKind::WouldBlock => None,
@@ -488,6 +512,22 @@ mod tests {
         let mut end = Vec::new();
         peer.read_to_end(&mut end).unwrap();
         assert_eq!(end, [GOODBYE]);
+    }
+
+    #[test]
+    fn an_end_right_behind_a_returned_probe_is_seen() {
+        for (last, end) in [(&[PROBE][..], End::Gone), (&[PROBE, GOODBYE][..], End::Other)] {
+            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            // It stays blocking, so that the reads need no poll.
+            let stream = Peer::connect(listener.local_addr().unwrap()).unwrap();
+            listener.accept().unwrap().0.write_all(last).unwrap();
+            let (stream, sent) = (TcpStream::from_std(stream), Instant::now());
+            let link = Link::Watched { stream, beat: sent, probed: Some(sent) };
+            let mut dialled = Dialled { link, pause: REDIAL_MIN };
+            let metrics = PeerMetrics::default();
+            assert_eq!(dialled.end(sent + Duration::from_millis(3), Some(&metrics)), Some(end));
+            assert_eq!(metrics.probe_us.value(), 3_000);
+        }
     }
 
     #[test]
