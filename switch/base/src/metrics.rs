@@ -9,6 +9,7 @@ pub mod backups;
 pub mod bills;
 pub mod books;
 pub mod contact;
+mod cpu;
 mod histogram;
 pub mod reach;
 mod reading;
@@ -601,6 +602,8 @@ pub struct Metrics {
     pub inbox_batches: Gauge,
     /// Resident memory of the process; 0 if the kernel does not report it.
     pub resident_memory_bytes: Gauge,
+    /// Only scrapes lock it.
+    cpu: Mutex<cpu::CpuTimes>,
     /// Unanswered requests of all gateway connections.
     pub in_flight: Gauge,
     /// Requests that wait for the worker or its log.
@@ -726,6 +729,7 @@ impl Metrics {
             handshakes: Gauge::default(),
             inbox_batches: Gauge::default(),
             resident_memory_bytes: Gauge::default(),
+            cpu: Mutex::default(),
             in_flight: Gauge::default(),
             waiting: Gauge::default(),
             waiting_max: Gauge::default(),

@@ -13,6 +13,7 @@ use crate::engine::routing::Passed;
 use crate::risk::{Mode, Rule};
 use protocol::code::{Code, OrderState, RefundState};
 use std::fmt::Write;
+use std::path::Path;
 use std::time::Instant;
 
 /// Upper bounds of times: 16 us to 67 s, two per octave. Each is an edge of
@@ -135,6 +136,7 @@ impl Metrics {
         let mut page = Page { out, site: self.site };
         self.operations(&mut page);
         self.queues(&mut page);
+        self.cpu_times(&mut page);
         self.certificate_ends(&mut page);
         self.webhooks(&mut page);
         self.log(&mut page);
@@ -174,6 +176,15 @@ impl Metrics {
         let help = "Merchants whose keys, webhook or Alipay tokens cannot be decrypted.";
         page.gauge("merchants_locked_out", help, &self.merchants_locked_out);
         page.counter("events_total", "Events sent to subscribers.", &self.events);
+    }
+
+    fn cpu_times(&self, page: &mut Page<'_>) {
+        let Ok(mut times) = self.cpu.lock() else { return };
+        times.update(Path::new("/proc/self"));
+        page.head("cpu_seconds_total", "counter", "User and system CPU time, by kind of work.");
+        for (work, seconds) in times.seconds() {
+            page.sample("cpu_seconds_total", &format!(",work=\"{work}\""), seconds);
+        }
     }
 
     fn certificate_ends(&self, page: &mut Page<'_>) {

@@ -60,6 +60,7 @@ fn renders_what_prometheus_reads() {
     let (kinds, samples) = parse(&text);
 
     assert_eq!(value(&samples, "payswitch_requests_total", ("op", "pay")), 5.0);
+    assert_eq!(value(&samples, "payswitch_cpu_seconds_total", ("work", "archive")), 0.0);
     assert_eq!(value(&samples, "payswitch_refusals_total", ("code", "RATE_LIMITED")), 2.0);
     assert_eq!(value(&samples, "payswitch_refusals_total", ("code", "INTERNAL")), 1.0);
     assert_eq!(value(&samples, "payswitch_orders_in_doubt", ("shard", "1")), 4.0);
