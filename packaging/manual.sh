@@ -5,8 +5,10 @@
 set -euo pipefail
 to=$(realpath -m "$1")
 cd "$(dirname "$0")/../docs"
-find . \( -name '.?*' -o -name __pycache__ -o -name ruff.toml -o -name '*.db' \) -prune \
+# own_service/shouqianba links to bridges/, because released commands use that path.
+find -L . \( -name '.?*' -o -name __pycache__ -o -name ruff.toml -o -name '*.db' \) -prune \
   -o -type f -exec install -Dm644 {} "$to/{}" \;
+sed -i 's|](\.\./\.\./bridges/|](../own_service/|g' "$to"/*/*.md
 sed -i 's|](\.\./\.\./|](../project/|g' "$to"/*/*.md
 sed -i 's|](\.\./|](project/|g' "$to"/*.md
 install -Dm644 -t "$to/project" ../{README,README.zh-CN,CONTRIBUTING,CHANGELOG,SECURITY}.md ../LICENSE

@@ -1,4 +1,4 @@
-"""Runs the bridge: python3 docs/own_service/shouqianba CONFIG."""
+"""Runs the bridge: python3 bridges/shouqianba CONFIG."""
 
 import sys
 

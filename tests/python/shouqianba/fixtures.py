@@ -8,7 +8,7 @@ import unittest
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
-SOURCE = ROOT / "docs/own_service/shouqianba"
+SOURCE = ROOT / "bridges/shouqianba"
 sys.path.insert(0, str(SOURCE))
 simulator = importlib.import_module("simulator")
 config, refunds, server, store, terminal, upay = (
