@@ -6,25 +6,47 @@
 Every run gets a new deployment with the defaults of that build's `init`. All builds are driven by
 the same loadgen. The table shows medians, ranges and the change against the first build. A change
 is marked with * if the ranges of at least four runs each do not overlap. Linux only.
+
+Short runs end before checkpoints, merges and archives begin. For the steady state:
+
+    benches/compare.py OLD NEW --sites 3 --rate 30000 --seconds 600 --rounds 1
+
+Runs of a minute or more also show the verdict of `loadgen sustain`, each minute's p99, disk space,
+and the background work of their second half. Costs are sums over the sites, per completed sale.
 """
 
 import argparse
+import collections
 import contextlib
 import json
 import math
 import os
+import re
 import statistics
+import subprocess
 import sys
 import time
 from pathlib import Path
 
-from deployment import PORT_BASE, Cell, Setup, peak_memory, thread_times, wake_ups
+from deployment import (
+    PORT_BASE,
+    Cell,
+    Setup,
+    Times,
+    peak_memory,
+    thread_times,
+    wake_ups,
+    written_bytes,
+)
+from hlog import p99_by_minute
 
 Figures = dict[str, float]
 RATE = "payments/s"
 STEAL = "steal, %"
 PERCENTILES = {"p50, ms": "p50", "p99, ms": "p99", "p99.9, ms": "p999"}
 IDLE_SECONDS = 0.5
+LONG_RUN_SECONDS = 60
+BACKGROUND = ("books", "checkpoint", "history", "history-merge", "fjall", "log-archive")
 # Equal builds have disjoint ranges in 3 % of comparisons with four runs each, in 10 % with three.
 RUNS_TO_MARK = 4
 
@@ -34,7 +56,7 @@ def counters(cell: Cell) -> Figures:
     if len(cell.sites) > 1:
         names["peer packets"] = "peer_packets_sent_total"
     counts = {label: sum(cell.metric(name)) for label, name in names.items()}
-    return {**counts, "wake-ups": wake_ups(cell.sites)}
+    return {**counts, "wake-ups": wake_ups(cell.sites), "bytes written": written_bytes(cell.sites)}
 
 
 def idle_cores(cell: Cell) -> float:
@@ -43,12 +65,56 @@ def idle_cores(cell: Cell) -> float:
     return (thread_times(cell.sites) - before).total() / (time.monotonic_ns() - started)
 
 
-def measure(setup: Setup, load: str) -> Figures:
+def background_us(threads: Times) -> float:
+    return sum(threads[name] for name in BACKGROUND) / 1e3
+
+
+def disk_space(cell: Cell) -> collections.Counter[str]:
+    """Allocated bytes, by kind of file."""
+    space = collections.Counter[str]()
+    for part in cell.folder.glob("data/site-*/*"):
+        for folder, _, names in os.walk(part):
+            for path in (Path(folder, name) for name in names):
+                kind = f"log, {path.suffix or 'other'}" if part.match("worker-*") else part.name
+                with contextlib.suppress(FileNotFoundError):
+                    space[kind] += path.stat().st_blocks * 512
+    return space
+
+
+def long_run(cell: Cell, load: str, seconds: int) -> Figures:
+    """Applies the load, and returns the figures that mean nothing in a short run."""
+    keep_mib = re.findall(r"\nkeep_mib = (\d+)", (cell.folder / "site-1.toml").read_text())[0]
+    generator = cell.start_load(f"{load} --keep-mib {keep_mib} --hlog run.hlog")
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        generator.wait(seconds // 2)
+    halfway = thread_times(cell.sites)
+    generator.wait()
+    background = background_us(thread_times(cell.sites) - halfway)
+    result, space = cell.result(), disk_space(cell)
+    paid = result.get("completed_with_warmup", 0)
+    paid_late = paid - sum(second["ok"] for second in result["seconds"] if second["at_s"] <= seconds // 2)
+    if paid_late <= 0:
+        cell.fail("no sale was counted in the second half")
+    print(f"{cell.setup.payswitch}: {result['sustained']['reason']}", file=sys.stderr)
+    return {
+        "sustained (1: yes)": float(result["sustained"]["verdict"] is True),
+        "background in the second half, µs/payment": background / paid_late,
+        "disk space, bytes/payment": space.total() / paid,
+        **{f"- {kind}": size / paid for kind, size in space.most_common() if size >= paid / 10},
+    }
+
+
+def measure(setup: Setup, load: str, seconds: int) -> Figures:
     with contextlib.ExitStack() as stack:
         cell = Cell(setup, stack)
         counts_before = counters(cell)
         sites_before, simulator_before = thread_times(cell.sites), thread_times([cell.simulator])
-        cell.start_load(load).wait()
+        elections = -sum(cell.metric("shard_elections"))
+        steady: Figures = {}
+        if seconds >= LONG_RUN_SECONDS:
+            steady = long_run(cell, load, seconds)
+        else:
+            cell.start_load(load).wait()
         ended = time.monotonic()
         threads = thread_times(cell.sites) - sites_before
         simulator = thread_times([cell.simulator]) - simulator_before
@@ -65,10 +131,16 @@ def measure(setup: Setup, load: str) -> Figures:
         threads["books"] = (thread_times(cell.sites) - sites_before)["books"]
         idle = idle_cores(cell)
         memory = max(map(peak_memory, cell.sites))
+        elections += sum(cell.metric("shard_elections"))
+        minutes = p99_by_minute(cell.folder / "run.hlog") if steady else {}
     return {
         RATE: result["completed_rate"],
         **{name: (result["outcome_latency_us"][p] or math.inf) / 1e3 for name, p in PERCENTILES.items()},
+        **{f"p99 in minute {minute}, ms": p99 for minute, p99 in minutes.items()},
         "not paid": result["sales"]["offered"] - result["sales"]["completed"],
+        "- failed": result["sales"]["failed"],
+        "elections": elections,
+        **steady,
         "books catch up, s": catch_up,
         **{f"{name}/payment": (counts[name] - counts_before[name]) / paid for name in counts},
         "peak memory of a site, MB": memory / 1e6,
@@ -76,6 +148,7 @@ def measure(setup: Setup, load: str) -> Figures:
         STEAL: result["host"]["steal_percent"] or 0,
         "generator, µs/payment": result["cpu_us_per_request"],
         "simulator, µs/payment": simulator.total() / paid / 1e3,
+        "background, µs/payment": background_us(threads) / paid,
         "sites, µs/payment": threads.total() / paid / 1e3,
         **{f"- `{name}`": spent / paid / 1e3 for name, spent in threads.most_common()},
     }
@@ -112,11 +185,11 @@ def table(builds: list[Path], rounds: list[list[Figures]]) -> str:
     return "\n".join(f"| {' | '.join(map(str.ljust, row, widths))} |" for row in rows)
 
 
-def run_round(index: int, setups: list[Setup], load: str) -> list[Figures]:
+def run_round(index: int, setups: list[Setup], load: str, seconds: int) -> list[Figures]:
     """Every other round runs in reverse, so that drift in the host's speed favours no build."""
     runs = {}
     for at in sorted(range(len(setups)), reverse=index % 2 == 1):
-        run = runs[at] = measure(setups[at], load)
+        run = runs[at] = measure(setups[at], load, seconds)
         progress = f"{run[RATE]:,.0f}/s, steal {run[STEAL]:.1f} %"
         print(f"round {index + 1}, {setups[at].payswitch}: {progress}", file=sys.stderr)
     return [runs[at] for at in sorted(runs)]
@@ -169,7 +242,7 @@ def main() -> None:
     ]
     load = f"--rate {args.rate}" if args.rate else f"--closed {args.clients}"
     load += f" --duration {args.seconds} --warmup {args.warmup}"
-    rounds = [run_round(index, setups, load) for index in range(args.rounds)]
+    rounds = [run_round(index, setups, load, args.seconds) for index in range(args.rounds)]
     print(table(args.builds, quiet_rounds(rounds, args.max_steal)))
     if args.json:
         args.json.write_text(json.dumps(rounds, indent=2) + "\n")

@@ -33,6 +33,9 @@ methods = ["MICROPAY"]
 channels = [2]
 """
 
+# Threads whose work differs from that of others with the same first word.
+WHOLE_NAMES = ("log-archive", "history-merge")
+
 Times = collections.Counter[str]
 
 
@@ -48,12 +51,13 @@ class Setup:
 
 
 def thread_times(processes: Iterable[subprocess.Popen[bytes]]) -> Times:
-    """Nanoseconds of CPU time, by the first word of a thread's name."""
+    """Nanoseconds of CPU time, by the first word of a thread's name, or by one of WHOLE_NAMES."""
     times = Times()
     for process in processes:
         for task in Path(f"/proc/{process.pid}/task").iterdir():
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                name = (task / "comm").read_text().strip().split("-")[0]
+                name = (task / "comm").read_text().strip()
+                name = name if name in WHOLE_NAMES else re.split("[-:]", name)[0]
                 times[name] += int((task / "schedstat").read_text().split()[0])
     return times
 
@@ -66,6 +70,11 @@ def wake_ups(processes: Iterable[subprocess.Popen[bytes]]) -> int:
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                 count += int(re.findall(r"\nvoluntary_ctxt_switches:\s+(\d+)", status.read_text())[0])
     return count
+
+
+def written_bytes(processes: Iterable[subprocess.Popen[bytes]]) -> int:
+    texts = (Path(f"/proc/{process.pid}/io").read_text() for process in processes)
+    return sum(int(re.findall(r"\nwrite_bytes: (\d+)", text)[0]) for text in texts)
 
 
 def peak_memory(process: subprocess.Popen[bytes]) -> int:

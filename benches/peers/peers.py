@@ -15,6 +15,11 @@ The default loads were the best on two cores. To tune a server for another machi
 
     benches/peers/peers.py --only postgres-2 --load clients=64 --load clients=128,commit_delay=500
 
+Short runs end before any background work begins, and the peers' maintenance is off. --sustained
+turns it on, and gives each load one run of ten minutes on new servers:
+
+    benches/peers/peers.py --sustained --only payswitch-3,nats-3,postgres-2 --mode requests
+
 PATH must have PostgreSQL's programs, redis-server 7.2, etcd and nats-server 2.15, or later ones.
 A server that is missing or fails is named, and the exit code is 3. Needs Python 3.10.
 For results and caveats, see docs/internals/benchmarks.md.
@@ -22,6 +27,8 @@ For results and caveats, see docs/internals/benchmarks.md.
 
 import abc
 import argparse
+import contextlib
+import copy
 import dataclasses
 import functools
 import http.client
@@ -37,7 +44,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 TARGET = pathlib.Path(__file__).resolve().parents[2] / "target"
@@ -46,6 +53,8 @@ CLOCK = os.sysconf("SC_CLK_TCK")
 GO_SERVER = {"GOGC": "400", **os.environ}
 # The relay's TCP timers fire up to this much late. It is deducted, in favour of the peers.
 TCP_LATENESS_MS = 1.5
+MODES = ("one", "requests", "batched")
+FREE_BYTES_MIN = 2 << 30
 
 Row = dict[str, Any]
 
@@ -64,6 +73,9 @@ class Load:
         if min(load.clients, load.batch, load.streams, load.threads) < 1 or load.clients % load.batch:
             raise argparse.ArgumentTypeError("counts must be positive, and clients a multiple of batch")
         return load
+
+    def mode(self) -> str:
+        return "one" if self.clients == 1 else "requests" if self.batch == 1 else "batched"
 
     def settings(self) -> str:
         return ", ".join(f"{field.name}={getattr(self, field.name)}" for field in dataclasses.fields(self)[1:]
@@ -158,6 +170,19 @@ class Servers:
                 raise Skip(f"{what} does not come up: {' '.join(' '.join(tails).split())[-300:]}")
             time.sleep(0.05)
 
+    def drive(self, command: Sequence[object], **options: Any) -> subprocess.CompletedProcess[str]:
+        """Runs a client. A long run is stopped before it fills the disk."""
+        words = [str(word) for word in command]
+        with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, **options) as client:
+            try:
+                while shutil.disk_usage(self.folder).free > FREE_BYTES_MIN:
+                    with contextlib.suppress(subprocess.TimeoutExpired):
+                        output = client.communicate(timeout=1)
+                        return subprocess.CompletedProcess(words, client.returncode, *output)
+            finally:
+                client.kill()
+        raise Skip("the disk is nearly full: lower --seconds, or choose another --folder")
+
     def pids(self) -> set[int]:
         return {process.pid for process in self.running if process is not self.relay}
 
@@ -223,7 +248,7 @@ class Store(Peer):
 
     def run(self, servers: Servers, load: Load, seconds: float, run: int) -> Row | None:
         addresses = ",".join(f"127.0.0.1:{port}" for port in self.leaders(load))
-        done = capture(
+        done = servers.drive(
             [find(str(servers.args.client)), "-clients", load.clients, "-batch", load.batch, "-run", run,
              f"-duration={seconds}s", f"-replicated={self.nodes > 1}", self.kind, addresses],
             env={"GOMAXPROCS": str(load.threads), "PGOPTIONS": f"-c commit_delay={load.commit_delay}"})
@@ -277,7 +302,8 @@ class Postgres(Store):
             raise Skip(f"{create[0]}: {made.stderr.strip()[-200:]}")
         settings = {"port": port, "listen_addresses": "127.0.0.1", "unix_socket_directories": "",
                     "fsync": "on", "synchronous_commit": "on", "full_page_writes": "on",
-                    "shared_buffers": "1GB", "max_wal_size": "8GB", "autovacuum": "off",
+                    "shared_buffers": "1GB", "max_wal_size": "8GB",
+                    "autovacuum": "on" if servers.args.sustained else "off",
                     "max_connections": 10 + max(load.clients // load.batch for load in self.loads), **more}
         flags = [f"--{key}={value}" for key, value in settings.items()]
         servers.start([find("postgres"), "-D", data, *flags], **self.options)
@@ -328,8 +354,10 @@ class Redis(Store):
     def serve(servers: Servers, port: int, *more: object) -> None:
         data = servers.folder / f"data-{port}"
         data.mkdir()
+        maintenance = (["--maxmemory", servers.args.retain_mib << 20, "--maxmemory-policy", "allkeys-random"]
+                       if servers.args.sustained else ["--auto-aof-rewrite-percentage", 0])
         servers.start([find("redis-server"), "--port", port, "--bind", "127.0.0.1", "--dir", data, "--save", "",
-                       "--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", 0,
+                       "--appendonly", "yes", "--appendfsync", "always", *maintenance,
                        "--repl-diskless-sync-delay", 0, *more])
         servers.wait("Redis", lambda: listens(port))
 
@@ -362,6 +390,7 @@ class Etcd(Store):
                            "--listen-client-urls", urls[0], "--advertise-client-urls", urls[0],
                            "--listen-peer-urls", urls[1], "--initial-advertise-peer-urls", advertised[at],
                            "--initial-cluster", cluster, "--quota-backend-bytes", 8 << 30,
+                           "--auto-compaction-retention", "1m" if servers.args.sustained else "0",
                            "--max-txn-ops", 4096, "--log-level", "error"], env=GO_SERVER)
         servers.wait("etcd", lambda: all(listens(port) for port in self.ports))
         self.version = capture([etcd, "--version"]).stdout.split()[2]
@@ -403,11 +432,13 @@ class Nats(Store):
                 + (cluster if self.nodes > 1 else ""))
             servers.start([nats, "-c", config], env=GO_SERVER)
         servers.wait("NATS", lambda: all(listens(port) for port in self.ports))
-        for number in range(max(load.streams for load in self.loads)):
-            servers.wait("the stream", functools.partial(self.create, number))
+        streams = max(load.streams for load in self.loads)
+        max_bytes = (servers.args.retain_mib << 20) // streams if servers.args.sustained else 0
+        for number in range(streams):
+            servers.wait("the stream", functools.partial(self.create, number, max_bytes or -1))
 
-    def create(self, number: int) -> bool:
-        config = {"name": f"PAY{number}", "subjects": [f"pay.{number}"], "storage": "file",
+    def create(self, number: int, max_bytes: int) -> bool:
+        config = {"name": f"PAY{number}", "subjects": [f"pay.{number}"], "storage": "file", "max_bytes": max_bytes,
                   "num_replicas": self.nodes, "allow_batched" if self.nodes > 1 else "allow_atomic": True}
         return "config" in self.ask(f"CREATE.PAY{number}", json.dumps(config))
 
@@ -475,15 +506,16 @@ class Payswitch(Peer):
         if load.batch > 1:
             return None
         out = servers.folder / f"run-{run}.json"
-        done = capture([self.loadgen, "run", "--config", self.folder / "gateway.toml", "--closed",
-                        load.clients, "--duration", str(seconds), "--warmup", str(seconds / 5),
-                        "--json", out])
+        done = servers.drive([self.loadgen, "run", "--config", self.folder / "gateway.toml", "--closed",
+                              load.clients, "--duration", seconds, "--warmup", seconds / 5, "--json", out])
         if not out.exists():
             raise Skip("loadgen: " + done.stderr.strip()[-300:])
         told = json.loads(out.read_text())
         offered, paid = told["sales"]["offered"], told["sales"]["completed"]
         if paid != offered:
             print(f"# payswitch: {offered - paid} of {offered} payments not paid", file=sys.stderr)
+        if servers.args.sustained:
+            print(f"# payswitch: {told['sustained']['reason']}", file=sys.stderr)
         # What was not paid is infinitely slow.
         p50, p99 = (float("inf") if us is None else us / 1e3
                     for us in (told["outcome_latency_us"]["p50"], told["outcome_latency_us"]["p99"]))
@@ -533,6 +565,14 @@ def measure(peer: Peer, args: argparse.Namespace) -> list[Row]:
     return rows
 
 
+def measure_apart(peer: Peer, args: argparse.Namespace) -> Iterator[Row]:
+    """Starts new servers for each load, so that none inherits the maintenance of another's data."""
+    for load in peer.loads:
+        alone = copy.copy(peer)
+        alone.loads = [load]
+        yield from measure(alone, args)
+
+
 def medians(measured: list[Row]) -> list[Row]:
     """One row for each peer and load."""
     groups: dict[tuple[str, int, Load], list[Row]] = {}
@@ -578,6 +618,12 @@ def parse_arguments() -> tuple[argparse.Namespace, dict[str, Peer]]:
     parser.add_argument("--load", type=Load.parse, action="append", metavar="KEY=N,...",
                         help="replaces the default loads; may be repeated. Keys: "
                         + ", ".join(field.name for field in dataclasses.fields(Load)))
+    parser.add_argument("--mode", choices=MODES, action="append",
+                        help="only the loads with one client, a request per write, or batches; may be repeated")
+    parser.add_argument("--sustained", action="store_true",
+                        help="with the peers' maintenance; defaults to one round of 600 s instead of three of 3 s")
+    parser.add_argument("--retain-mib", type=int, default=1024,
+                        help="with --sustained, what a node of NATS or Redis retains; 0: all (default: 1024)")
     parser.add_argument("--seconds", type=float, default=3,
                         help="length of each run, a fifth of it warm-up; one client runs for a third")
     parser.add_argument("--rounds", type=int, default=3, help="alternating rounds; the tables show medians")
@@ -588,9 +634,11 @@ def parse_arguments() -> tuple[argparse.Namespace, dict[str, Peer]]:
     parser.add_argument("--client", type=pathlib.Path, default=TARGET / "peers-client")
     parser.add_argument("--folder", help="where the temporary folders are made: on the disk to be measured")
     parser.add_argument("--json", type=pathlib.Path, help="write the figures here, too")
+    if parser.parse_args().sustained:
+        parser.set_defaults(seconds=600, rounds=1)
     args = parser.parse_args()
-    if not 1 <= args.seconds <= 600 or not 1 <= args.rounds <= 99:
-        parser.error("--seconds: 1 to 600, --rounds: 1 to 99")
+    if not 1 <= args.seconds <= 3600 or not 1 <= args.rounds <= 99 or args.retain_mib < 0:
+        parser.error("--seconds: 1 to 3600, --rounds: 1 to 99, --retain-mib: at least 0")
     if args.round_trip_ms and not (5 <= args.round_trip_ms <= 200 and args.load):
         parser.error("--round-trip-ms: 5 to 200, and with --load, because the default loads are tuned for loopback")
     if args.round_trip_ms or args.only == "replicated":
@@ -599,7 +647,9 @@ def parse_arguments() -> tuple[argparse.Namespace, dict[str, Peer]]:
     if unknown := [name for name in wanted if name not in peers]:
         parser.error(f"--only: no {', '.join(unknown)}")
     for peer in peers.values():
-        peer.loads = args.load or peer.loads
+        peer.loads = [load for load in args.load or peer.loads if load.mode() in (args.mode or MODES)]
+    if not (wanted := [name for name in wanted if peers[name].loads]):
+        parser.error("--mode: these servers have no such load")
     return args, {name: peers[name] for name in wanted}
 
 
@@ -613,7 +663,7 @@ def main() -> int:
         for name, peer in peers.items():
             if name not in skipped:
                 try:
-                    measured += measure(peer, args)
+                    measured += measure_apart(peer, args) if args.sustained else measure(peer, args)
                 except Skip as reason:
                     skipped[name] = f"{name}: skipped: {reason}"
     rows = medians(measured)
