@@ -97,6 +97,7 @@ class Provider:
         self.orders: dict[str, Order] = {}
         self.used_codes: set[str] = set()
         self.has_balance = True
+        self.is_closed = False
         self.code_uses, self.lag_s = 1, 0.0
         self.activations: Counter[str] = Counter()
         # Each order as it was until a given time, oldest first.
@@ -113,6 +114,8 @@ class Provider:
             valid = [hashlib.md5(content + key.encode()).hexdigest() for key in keys if key]
             if digest.lower() not in valid:
                 return client_error("ILLEGAL_SIGN")
+            if self.is_closed and name in ("pay", "precreate", "refund"):
+                return {"result_code": "500", "error_code": "PAY_STATUS_CLOSED"}
             if name in ("pay", "precreate", "cancel", "refund"):
                 self.remember(body["client_sn"])
             response: Json = getattr(self, name)(body)
@@ -340,12 +343,14 @@ def main() -> None:
     add("--quota", type=int, default=50, help="calls per second; 0 is unlimited")
     add("--lag", type=float, default=0.5, help="seconds until queries show a change")
     add("--code-uses", type=int, default=1, help="terminals that one activation code creates")
+    add("--closed", action="store_true", help="charges and refunds get the outer code 500")
     for name, text in READINGS.items():
         add(f"--{name}", dest="readings", action="append_const", const=name, help=text)
     options = parser.parse_args()
     with Server(options.port, set(options.readings or ())) as server, suppress(KeyboardInterrupt):
         server.delay_s, server.faults, server.quota = options.delay, options.faults, options.quota
         server.provider.lag_s, server.provider.code_uses = options.lag, options.code_uses
+        server.provider.is_closed = options.closed
         server.serve_forever()
 
 

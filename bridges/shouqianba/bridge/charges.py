@@ -8,8 +8,9 @@ import re
 import time
 from dataclasses import dataclass
 
+from .server_errors import ServerErrors
 from .terminal import NotAtWallet, Terminal
-from .upay import Json, NotSent, Response, Throttled, Unknown
+from .upay import Json, NotSent, Response, ServerError, Throttled, Unknown
 
 FRESH_S = 60
 # Shouqianba closes an unpaid order after about four minutes; 267 s have been observed.
@@ -53,6 +54,7 @@ class Charge:
         self.terminal, self.payway, self.no = terminal, payway, no
         self.key = f"{terminal.account.id}/{no}"
         self.record = terminal.store.load(Record, self.key) or Record()
+        self.errors = ServerErrors(terminal, self.key)
 
     def start(self, request: Json) -> Json:
         record = self.record
@@ -130,6 +132,11 @@ class Charge:
             record.if_absent, record.reason = "DECLINED", "NOT_SENT"
             self.save()
             return False
+        except ServerError as error:
+            record.reason = error.code
+            self.save()
+            self.errors.add()
+            raise
         if response.result in ("FAIL", "PAY_FAIL", "PRECREATE_FAIL"):
             is_known = response.error in KNOWN_ORDER
             record.if_absent = "PENDING" if is_known else "DECLINED"
@@ -162,6 +169,8 @@ class Charge:
             self.save()
             raise
         is_rejected = response.result == "FAIL" and response.error != "UPAY_CANCEL_ORDER_NOOP"
+        if not is_rejected or response["order_status"]:  # The order may exist.
+            self.errors.clear()
         if is_rejected or response.error == "UPAY_TCP_ORDER_NOT_REFUNDABLE":
             record.cancels -= 1
             self.save()
@@ -170,16 +179,24 @@ class Charge:
         record.kept |= was_paid and record.status == "SUCCESS"
 
     def refresh(self) -> Response | None:
-        order = self.terminal.query(self.no)
+        queried_at = time.time()
+        try:
+            order = self.terminal.query(self.no)
+        except NotAtWallet:
+            self.errors.clear()
+            raise
         if not self.is_final():
             if order:
                 self.observe(order)
+            elif not (self.record.sn or self.may_be_hidden()) and self.errors.resolve(queried_at):
+                self.record.status = "DECLINED"
             else:
                 self.observe_absence()
             self.save()
         return order
 
     def observe(self, order: Response) -> None:
+        self.errors.clear()
         record, state = self.record, order["order_status"]
         record.sn, record.if_absent = order["sn"] or record.sn, "PENDING"
         if state in PAID:

@@ -6,7 +6,9 @@ import time
 from dataclasses import dataclass
 
 from .charges import OPEN, PAID, Charge
-from .upay import Json, NotSent, Response, Unknown
+from .server_errors import ServerErrors
+from .terminal import NO_ORDER
+from .upay import Json, NotSent, Response, ServerError, Unknown
 
 CLOSED = {"PAY_CANCELED", "CANCELED"}
 FAILED = {"FAIL_CANCELED", "ABORTED"}
@@ -37,6 +39,7 @@ class Refund:
         self.key, self.id = f"{charge.key}/{no}", short_id(no)
         self.names = {"client_sn": charge.no, "refund_request_no": self.id}
         self.record = self.store.load(Record, self.key) or Record(amount=0)
+        self.errors = ServerErrors(self.terminal, self.key)
 
     def start(self, request: Json) -> Json:
         if not self.record.amount:
@@ -56,21 +59,28 @@ class Refund:
 
     def find(self) -> bool:
         """Queries the refund. Returns False if it should be sent."""
+        queried_at = time.time()
         record, found = self.record, self.terminal.call("query", self.names)
         # For an unknown refund, Shouqianba may report the order's latest operation instead.
         if found.result != "SUCCESS" or not found["client_tsn"].endswith(self.id):
+            if found["client_tsn"] and found.result == "SUCCESS" or found.error in NO_ORDER:
+                self.count(copies=0, unresolved=-self.errors.resolve(queried_at))
             return False
         if found["status"] == "SUCCESS":
             if not record.copies and self.unexplained(self.order()) < record.amount:
                 raise Unknown("an earlier refund under this ID had a smaller amount")
             self.finish("SUCCESS")
         elif found["status"] in FAILED:
+            self.count(copies=0, unresolved=-self.errors.resolve(queried_at))
             if record.unresolved and record.copies > 1:  # Another copy may yet succeed.
                 return False
+            self.errors.clear()
             record.unresolved = 0
             self.confirm_rejection(found.error or "REFUND_FAIL")
-        elif found["status"] not in ("CREATED", "IN_PROG"):
-            raise Unknown("Shouqianba does not know the refund's outcome; contact its support")
+        else:
+            self.errors.clear()  # One of those copies may be running.
+            if found["status"] not in ("CREATED", "IN_PROG"):
+                raise Unknown("Shouqianba does not know the refund's outcome; contact its support")
         return True
 
     def check_order(self) -> bool:
@@ -100,6 +110,9 @@ class Refund:
             response = self.terminal.call("refund", self.names | fields)
         except NotSent:
             self.count(copies=-1, unresolved=-1)
+            raise
+        except ServerError:
+            self.errors.add()
             raise
         if response.result == "REFUND_SUCCESS" or response.error == "UPAY_REFUND_ORDER_NOOP":
             return self.finish("SUCCESS")

@@ -27,6 +27,14 @@ class Throttled(Unknown):
     """HTTP status 429, which a proxy may have sent."""
 
 
+class ServerError(Unknown):
+    """Shouqianba's own outer code 500."""
+
+    def __init__(self, error: str) -> None:
+        super().__init__(f"Shouqianba failed: {error}")
+        self.code = error
+
+
 class NotSent(Unknown):
     """The call did not execute, and never will."""
 
@@ -44,6 +52,8 @@ class Response:
                 self.result = code(business.get("result_code"))
             case "400":
                 self.result = "FAIL"
+            case "500":
+                raise ServerError(self.error or "UNKNOWN_SYSTEM_ERROR")
             case _:
                 raise Unknown(f"Shouqianba failed: {self.error or 'unreadable response'}")
 

@@ -37,6 +37,7 @@ class Released(Simulated):
         self.check("SUCCESS", "GET", "offered")
 
     def test_calls_in_transit_stay_in_doubt(self) -> None:
+        self.now += 600
         self.check("PENDING", "GET", "cancelling")
         self.check("PENDING", "POST", "in-transit")
 

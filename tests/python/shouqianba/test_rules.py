@@ -397,6 +397,74 @@ class Keys(Simulated):
             self.assertRaisesRegex(ValueError, "already 2", self.restart)
 
 
+class ServerErrors(Simulated):
+    WAIT = 61
+
+    def put_while_closed(self, *call, **faults):
+        with patch.object(self.provider, "is_closed", True):
+            self.check("UNAVAILABLE", "PUT", *call, **faults)
+
+    def test_only_a_query_that_is_sent_after_the_wait_declines_a_charge(self):
+        for verb in ("GET", "POST"):
+            self.reset()
+            self.put_while_closed("A", charge())
+            self.restart()
+            self.now += self.WAIT - 1
+            self.check("PENDING", verb, "A")
+            self.check("PENDING", "GET", "A", query="slow")
+            self.check("DECLINED", verb, "A")
+            self.check("DECLINED", "PUT", "A", charge())
+            self.assertEqual((self.last["reason"], self.orders), ("PAY_STATUS_CLOSED", {}))
+
+    def test_other_failures_and_other_terminals_prove_nothing(self):
+        for no, fault in [("A", "lost"), ("B", "late"), ("C", {"result_code": "502"})]:
+            self.put_while_closed(no, charge(), pay=fault)
+            self.now += self.WAIT
+            self.check("PENDING", "GET", no)
+        self.put_while_closed("D", charge())
+        self.restart(Keys.REPLACED + "\nintact_generation = 2")
+        self.now += self.WAIT
+        self.check("PENDING", "GET", "D")
+
+    def test_an_order_that_was_seen_is_never_absent(self):
+        for verb, faults in [
+            ("GET", {"query": simulator.result("SUCCESS", {"order_status": "CREATED"})}),
+            ("GET", {"query": simulator.fail("TRADE_NOT_EXIST")}),
+            ("POST", {"cancel": simulator.result("CANCEL_ERROR", None)}),
+        ]:
+            self.reset()
+            self.put_while_closed("A", charge())
+            self.check("PENDING", verb, "A", **faults)
+            self.now += self.WAIT
+            self.check("PENDING", "GET", "A")
+
+    def test_a_call_that_executed_succeeds(self):
+        error = {"result_code": "500"}
+        for path, body in [("A", charge()), ("A/R", money(30))]:
+            self.check("UNAVAILABLE", "PUT", path, body, pay=error, refund=error)
+            self.arrive()
+            self.now += self.WAIT
+            self.check("SUCCESS", "GET", path)
+
+    def test_an_absent_refund_is_retried(self):
+        self.check("SUCCESS", "PUT", "A", charge())
+        self.put_while_closed("A/R", money(30))
+        self.now += self.WAIT
+        self.check("NOT_FOUND", "GET", "A/R")
+        self.check("SUCCESS", "PUT", "A/R", money(30))
+
+    def test_the_wait_resolves_only_the_refunds_copy_that_got_the_error(self):
+        self.check("SUCCESS", "PUT", "A", charge())
+        self.provider.has_balance = False
+        for path, fault, status in [("A/R", None, "DECLINED"), ("A/S", "late", "UNAVAILABLE")]:
+            self.put_while_closed(path, money(30))
+            self.put_while_closed(path, money(30), refund=fault)
+            self.check("UNAVAILABLE", "PUT", path, money(30))
+            for _ in range(3):
+                self.now += self.WAIT
+                self.check(status, "PUT", path, money(30))
+
+
 class Histories(Simulated):
     FAULTS = (None,) * 8 + (
         "unsent",
