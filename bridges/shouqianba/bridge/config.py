@@ -3,11 +3,14 @@
 import re
 import ssl
 import tomllib
+from codecs import BOM_UTF8
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import SplitResult, urlsplit
+
+from .upay import Proxy
 
 T = TypeVar("T")
 # A charge does not name its channel's wallet, so each has a listener. A barcode names its own.
@@ -32,6 +35,7 @@ class Account:
 @dataclass(frozen=True)
 class Config:
     url: SplitResult
+    proxy: Proxy | None
     database: Path
     app_id: str
     vendor_sn: str
@@ -62,7 +66,7 @@ class Table:
     def secret(self, key: str) -> str:
         path = self.path(key)
         require(not path.stat().st_mode & 0o007, f"{path} is open to all users; run chmod o= on it")
-        text = path.read_bytes().strip()
+        text = path.read_bytes().removeprefix(BOM_UTF8).strip()
         require(re.fullmatch(rb"[!-~]{16,512}", text), f"{path}: expected 16 to 512 ASCII bytes")
         return text.decode()
 
@@ -72,13 +76,14 @@ class Table:
 
 def load(path: Path) -> Config:
     """Raises ValueError or OSError."""
-    top = Table(tomllib.loads(path.read_text("utf-8")), path.parent)
+    top = Table(tomllib.loads(path.read_text("utf-8-sig")), path.parent)
     tls = None
     if "cert" in top.values:
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.load_cert_chain(top.path("cert"), top.path("key"))
     config = Config(
         url=provider_url(top.take("url", str)),
+        proxy=proxy(top.take("proxy", str)) if "proxy" in top.values else None,
         database=top.path("database"),
         app_id=top.take("app_id", str),
         vendor_sn=top.take("vendor_sn", str),
@@ -91,6 +96,8 @@ def load(path: Path) -> Config:
         accounts=[account(Table(it, path.parent)) for it in top.take("accounts", list)],
     )
     top.finish()
+    is_remote = config.proxy and config.proxy.host != "127.0.0.1"
+    require(config.url.scheme == "https" or not is_remote, "a remote proxy needs an https url")
     require(re.fullmatch("[!-~]+", config.vendor_sn), "vendor_sn: expected ASCII without spaces")
     require(1 <= config.transit_s <= 3600, "transit_s: expected 1 to 3600")
     require(config.listen and config.accounts, "listen and accounts must not be empty")
@@ -122,6 +129,15 @@ def provider_url(text: str) -> SplitResult:
     is_bare = re.fullmatch(r"(?a)\w+://[\w.:-]+/?", text) and url.hostname and url.port != 0
     require(is_safe and is_bare, "url: expected https://HOST[:PORT] or http://127.0.0.1:PORT")
     return url
+
+
+def proxy(text: str) -> Proxy:
+    """As in a channel, the password is not percent-decoded."""
+    host = r"(?:[\w-]{1,63}\.)*[\w-]{1,63}\.?|\[[0-9A-Fa-f:.]+\]"
+    parts = re.fullmatch(rf"(?a)http://(?:(.*)@)?({host}):(\d{{1,5}})/?", text)
+    if not parts or not 0 < int(parts[3]) < 65536:
+        raise ValueError("proxy: expected http://[USER:PASSWORD@]HOST:PORT")
+    return Proxy(parts[2].strip("[]"), int(parts[3]), parts[1] or "")
 
 
 def address(name: str, text: object, has_tls: bool) -> tuple[str, int]:

@@ -65,11 +65,11 @@ class Terminal:
         return f"payswitch-{self.account.id}-{self.account.generation}{suffix}"
 
     def call(self, name: str, fields: Json, deadline: float = math.inf) -> Response:
-        key = ""
+        key, config = "", self.config
         for _ in range(2):
             sn, key = self.signer(rejected=key)
             body = {"terminal_sn": sn} | fields
-            response = post(self.config.url, f"/upay/v2/{name}", sn, key, body, deadline)
+            response = post(config.url, f"/upay/v2/{name}", sn, key, body, deadline, config.proxy)
             if (response.result, response.error) != ("FAIL", "ILLEGAL_SIGN"):
                 break
         if response.result == "FAIL" and response.error in NO_ACCESS:
@@ -151,8 +151,9 @@ class Terminal:
         self.store.save(self.account.id, self.credentials)
 
     def request_key(self, name: str, signer: str, key: str, fields: Json) -> Response:
+        config = self.config
         try:
-            return post(self.config.url, f"/terminal/{name}", signer, key, fields)
+            return post(config.url, f"/terminal/{name}", signer, key, fields, proxy=config.proxy)
         except NotSent:
             self.credentials.requested_at = 0
             raise

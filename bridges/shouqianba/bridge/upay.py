@@ -6,7 +6,9 @@ import math
 import re
 import ssl
 import time
+from base64 import b64encode
 from contextlib import closing
+from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any
 from urllib.parse import SplitResult
@@ -17,6 +19,13 @@ CONNECT_TIMEOUT_S = 3
 RESPONSE_TIMEOUT_S = 60
 RESPONSE_MAX = 65_536
 TLS = ssl.create_default_context()
+
+
+@dataclass(frozen=True, repr=False)
+class Proxy:
+    host: str
+    port: int
+    credentials: str
 
 
 class Unknown(Exception):
@@ -68,12 +77,18 @@ class Response:
 
 
 def post(
-    url: SplitResult, path: str, signer: str, key: str, fields: Json, deadline: float = math.inf
+    url: SplitResult,
+    path: str,
+    signer: str,
+    key: str,
+    fields: Json,
+    deadline: float = math.inf,
+    proxy: Proxy | None = None,
 ) -> Response:
     body = json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()
     # Never log this header: with its body, a query's is also a valid cancellation.
     headers = {"Authorization": f"{signer} {sign(body, key)}", "Content-Type": "application/json"}
-    with closing(connect(url)) as connection:
+    with closing(connect(url, proxy)) as connection:
         if time.time() >= deadline:
             raise NotSent("the request has expired")
         try:
@@ -92,17 +107,25 @@ def sign(body: bytes, key: str) -> str:
     return hashlib.md5(body + key.encode()).hexdigest()
 
 
-def connect(url: SplitResult) -> HTTPConnection:
+def connect(url: SplitResult, proxy: Proxy | None) -> HTTPConnection:
     """Connections are not reused: a write to a stale one would leave its payment in doubt."""
+    host, port = (proxy.host, proxy.port) if proxy else (url.netloc, None)
     connection = (
-        HTTPSConnection(url.netloc, timeout=CONNECT_TIMEOUT_S, context=TLS)
+        HTTPSConnection(host, port, timeout=CONNECT_TIMEOUT_S, context=TLS)
         if url.scheme == "https"
-        else HTTPConnection(url.netloc, timeout=CONNECT_TIMEOUT_S)
+        else HTTPConnection(host, port, timeout=CONNECT_TIMEOUT_S)
     )
+    if proxy:
+        headers = {"Host": f"{url.hostname}:{url.port or connection.default_port}"}
+        if token := b64encode(proxy.credentials.encode()).decode():
+            headers["Proxy-Authorization"] = f"Basic {token}"
+        connection.set_tunnel(url.netloc, headers=headers)
     try:
         connection.connect()
-    except OSError as error:
-        raise NotSent(f"cannot connect to {url.netloc}: {error}") from None
+    except (OSError, HTTPException) as error:
+        connection.close()
+        route = f"{url.netloc} through {host}" if proxy else host
+        raise NotSent(f"cannot connect to {route}: {error!s:.200}") from None
     connection.sock.settimeout(RESPONSE_TIMEOUT_S)
     return connection
 

@@ -6,8 +6,10 @@ import json
 import logging
 import os
 import random
+import socket
 import sqlite3
-from unittest.mock import patch
+from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import Mock, patch
 
 from fixtures import (
     CONFIG,
@@ -39,7 +41,7 @@ class Simulated(Case):
     def setUp(self):
         super().setUp()
         self.enterContext(patch("time.time", lambda: self.now))
-        self.enterContext(patch.object(upay, "connect", lambda _: self))
+        self.enterContext(patch.object(upay, "connect", lambda *_: self))
         self.store = store.Store(self.folder / "db")
         self.addCleanup(os.close, self.store.owner)
         self.addCleanup(self.store.db.close)
@@ -550,7 +552,42 @@ class Histories(Simulated):
             self.assertEqual(done[no], status == "SUCCESS", (no, status, order))
 
 
+class Proxy(Case):
+    def call_through_proxy(self, *responses):
+        """Plays a proxy and its tunnel. Returns the requests' headers and the call's future."""
+        with socket.create_server(("127.0.0.1", 0)) as proxy, ThreadPoolExecutor() as pool:
+            proxy.settimeout(60)
+            line = f'proxy = "http://pay:p@ss#%31@127.0.0.1:{proxy.getsockname()[1]}"\n'
+            loaded = config.load(self.write("proxy.toml", line + CONFIG))
+            self.assertNotIn("p@ss", repr(loaded))
+            own = terminal.Terminal(loaded, loaded.accounts[0], Mock(load=lambda *_: None))
+            call, heads = pool.submit(own.request_key, "checkin", "1", "key", {}), []
+            with proxy.accept()[0] as client, client.makefile("rb") as lines:
+                for response in responses:
+                    heads.append(b"".join(itertools.takewhile(bytes.strip, lines)).decode())
+                    client.sendall(response)
+                call.exception()
+            return heads, call
+
+    def test_only_the_proxy_gets_its_literal_password(self):
+        ok = b"HTTP/1.1 200 OK\r\n"
+        body = b'Content-Length: 21\r\n\r\n{"result_code":"400"}'
+        (tunnel, request), call = self.call_through_proxy(ok + b"\r\n", ok + body)
+        self.assertRegex(tunnel, "(?s)^CONNECT 127.0.0.1:.*Basic cGF5OnBAc3MjJTMx")
+        self.assertNotIn("Basic", request)
+        self.assertEqual(call.result().result, "FAIL")
+
+    def test_a_failed_tunnel_has_sent_nothing(self):
+        for response in (b"HTTP/1.1 407 No\r\n\r\n", b"nonsense\r\n"):
+            self.assertIs(type(self.call_through_proxy(response)[1].exception()), upay.NotSent)
+
+
 class Formats(Case):
+    def test_byte_order_marks_are_ignored(self):
+        self.write("vendor.key", "\ufeff" + simulator.VENDOR_KEY)
+        loaded = config.load(self.write("marked.toml", "\ufeff" + CONFIG))
+        self.assertEqual(loaded.vendor_key, simulator.VENDOR_KEY)
+
     def test_the_signature_and_the_refund_id_are_fixed(self):
         body = '{"terminal_sn":"100000000000000001","client_sn":"茶1"}'.encode()
         self.assertEqual(
@@ -564,6 +601,8 @@ class Formats(Case):
             ("http://127.0.0.1", "http://pay.invalid", "url"),
             ('barcode = "127.0.0.1', 'barcode = "0.0.0.0', "without cert"),
             ('app_id = "1"', "", "app_id is missing"),
+            ("app_id", 'proxy = "http://a:secret@127.0.0.1"\napp_id', "^proxy: (?!.*secret)"),
+            ("app_id", 'proxy = "http://proxy.invalid:1"\napp_id', "needs an https url"),
             ("alipay", "alipai", "listen.alipai"),
             ("transit_s", "transit", "unknown keys: transit"),
             ("transit_s = 1", "transit_s = true", "transit_s"),
