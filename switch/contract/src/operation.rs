@@ -206,6 +206,11 @@ impl Evidence {
     pub const PROVIDER_ERROR: u16 = u16::MAX - 1;
     /// The `detail` of an inconclusive response to a query, if the provider has throttled it.
     pub const THROTTLED: u16 = u16::MAX - 2;
+    /// The `detail` of an inconclusive response that shows that the provider has the charge.
+    pub const FOUND: u16 = u16::MAX - 3;
+    /// The `detail` of a reversed order, in the response to a query. Only a charge that had not
+    /// arrived before the reversal can still be paid.
+    pub const REVOKED: u16 = u16::MAX - 4;
 
     /// Whether it proves that this copy of a request was never executed.
     pub fn is_unsent(&self) -> bool {

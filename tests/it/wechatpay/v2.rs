@@ -178,7 +178,7 @@ fn each_reversal_has_its_own_certificate_whose_failure_stops_no_charge() {
     let [trusted, distrusted] = &shops;
     wait_until("all are reversed", || trusted.count("REVOKED") == trusted.count("USERPAYING"));
     wait_until("a query confirms it", || trusted.explain("till-11").contains("订单已撤销"));
-    assert_eq!(trusted.caller.get("till-11")["final"], false, "its charge could still arrive");
+    trusted.caller.ends("till-11", "FAILED");
     assert!(!sites[0].printed().contains("failed verification"), "{}", sites[0].printed());
 
     wait_until("a reversal has failed", || sites[1].printed().contains("with the certificate of"));

@@ -8,6 +8,7 @@ use crate::xml::{self, Fields};
 use crate::{FileError, KeysFile, Loaded};
 use proptest::prelude::*;
 use protocol::channel::ChannelStatus::{Declined, NotFound, Reversed, Success, Unavailable};
+use switch_contract::Evidence;
 
 const KEY: &[u8] = b"TESTapiv2key0123456789ABCDEFGHIJ\r\n";
 const BARCODE: &str = "130061098828009406";
@@ -191,6 +192,22 @@ fn a_probe_needs_a_signature_unless_it_lacks_a_sub_merchant() {
     assert_eq!(proves(PARTNER, "<html/>"), Err(Unproven::Unasked));
     for body in [no_sub, failure("签名错误"), absent.replace("FAIL", "SUCCESS")] {
         assert!(matches!(proves(PARTNER, &body), Err(Unproven::Refused(_))), "{body}");
+    }
+}
+
+#[test]
+fn only_signed_responses_have_a_detail() {
+    for (kind, text, expected) in [
+        (kind::CHARGE, "result_code=FAIL err_code=USERPAYING", Evidence::FOUND),
+        (kind::CHARGE, "result_code=FAIL err_code=SYSTEMERROR", 0),
+        (kind::QUERY, "trade_state=USERPAYING", Evidence::FOUND),
+        (kind::QUERY, "trade_state=REVOKED", Evidence::REVOKED),
+        (kind::QUERY, "trade_state=CLOSED", 0),
+    ] {
+        let text = format!("result_code=SUCCESS {text}");
+        let it = reply(asked(kind), &body(&text)).evidence(&asked(kind));
+        assert!(matches!(it, Evidence::Answered { detail, .. } if detail == expected), "{text}");
+        assert_eq!(reply(asked(kind), &failure(&format!("x {text}"))).detail, 0, "{text}");
     }
 }
 

@@ -14,7 +14,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use protocol::channel::{ChannelStatus, kind};
 use protocol::code::Reason::{ChannelDeclined, InsufficientFunds, PayerInvalid};
 use protocol::money::Currency;
-use switch_contract::Discount;
+use switch_contract::{Discount, Evidence};
 
 /// A decline counts only for a charge, and `Absent` only for a query.
 const CODES: Table = &[
@@ -120,6 +120,9 @@ fn error(call: &ServiceCall<'_>, code: &str) -> ServiceReply {
     let nothing = ServiceReply::nothing(currency);
     let reply = match (call.request.kind, codes::meaning(CODES, code)) {
         (kind::CHARGE, Declined(reason)) if !call.again => ServiceReply::declined(currency, reason),
+        (kind::CHARGE, _) if code == "USERPAYING" => {
+            ServiceReply { detail: Evidence::FOUND, ..nothing }
+        }
         (kind::QUERY, Absent) => ServiceReply { status: ChannelStatus::NotFound, ..nothing },
         // API v2 does not promise that a throttled charge was not executed.
         (_, Slow) => ServiceReply { slow: true, ..nothing },
@@ -156,7 +159,14 @@ impl Response {
             "SUCCESS" => self.paid()?,
             // The amount that remains charged is unknown.
             "REFUND" => ServiceReply { status: ChannelStatus::Success, ..self.named(nothing)? },
-            "NOTPAY" | "USERPAYING" | "ACCEPT" => nothing,
+            "NOTPAY" | "USERPAYING" | "ACCEPT" => {
+                ServiceReply { detail: Evidence::FOUND, ..nothing }
+            }
+            "REVOKED" if call.request.kind == kind::QUERY => ServiceReply {
+                status: ChannelStatus::Reversed,
+                detail: Evidence::REVOKED,
+                ..nothing
+            },
             "CLOSED" | "REVOKED" => ServiceReply { status: ChannelStatus::Reversed, ..nothing },
             "PAYERROR" => ServiceReply {
                 needs_reversal: true,

@@ -39,7 +39,9 @@ impl Engine {
         evidence: &Evidence,
     ) {
         let is_unconfirmed = match *evidence {
-            Evidence::Answered { status: ChannelStatus::Unavailable, detail, .. } => detail == 0,
+            Evidence::Answered { status: ChannelStatus::Unavailable, detail, .. } => {
+                matches!(detail, 0 | Evidence::FOUND)
+            }
             _ => matches!(evidence, Evidence::Inconclusive { .. }),
         };
         if is_unconfirmed

@@ -22,6 +22,7 @@ mod repeats;
 mod silence;
 mod spacing;
 mod throttled;
+mod unfenced;
 
 pub(crate) use backlog::Backlog;
 pub use inherited::FirstSend;
@@ -87,6 +88,8 @@ pub(crate) struct Case {
     pub(crate) known: bool,
     /// The amount that the channel last reported as charged during the reversal; 0: none.
     pub(crate) took: i64,
+    /// The provider had the charge before any leader sent a reversal.
+    has_arrived: bool,
     /// Reversals refused.
     refused: u8,
     /// Reversals without answer: they may be carried out yet.
@@ -261,6 +264,7 @@ impl Engine {
             step: 0,
             known: false,
             took: 0,
+            has_arrived: false,
             refused: 0,
             reversals: 0,
             failure: None,

@@ -37,6 +37,8 @@ pub(crate) struct Statement {
     pub(crate) has_code: bool,
     /// The charge was paid, and then refunded in full.
     pub(crate) is_refunded: bool,
+    /// See [`Evidence::REVOKED`].
+    pub(crate) is_revoked: bool,
 }
 
 impl Statement {
@@ -52,6 +54,7 @@ impl Statement {
             needs_reversal: false,
             has_code: false,
             is_refunded: false,
+            is_revoked: false,
         }
     }
 }
@@ -148,6 +151,7 @@ impl Engine {
         // Only now is the case sure to exist.
         let case = self.state.orders[sequence].live.case;
         self.note_code(case, operation.operation, evidence);
+        self.note_arrival(sequence, evidence);
         self.note_unconfirmed(case, operation.operation, evidence);
     }
 
@@ -274,7 +278,9 @@ impl Engine {
             ChannelStatus::Unavailable => (Class::Silent, Reason::None),
         };
         let plain = Statement { discount: evidence.discount(), ..Statement::plain(class, reason) };
-        let statement = Statement { amount, channel_ref, offer, phase: operation.phase, ..plain };
+        let is_revoked = class == Class::Reversed && detail == Evidence::REVOKED;
+        let statement =
+            Statement { amount, channel_ref, offer, is_revoked, phase: operation.phase, ..plain };
         if order.is_authorisation() {
             return Some(self.about_authorisation(order, evidence, statement));
         }
@@ -467,7 +473,9 @@ impl Engine {
         let mut facts = Facts {
             idempotent_pay: channel.idempotent_pay,
             reversible: channel.reversible,
-            fences: channel.fence_on_cancel || self.void_is_last(sequence),
+            fences: channel.fence_on_cancel
+                || self.void_is_last(sequence)
+                || statement.is_revoked && self.charge_came_first(sequence),
             wanted: !order.cancel_wish().is_cancel() && !order.expired(now.wall_us),
             lifetime_over,
             known: self.case_is_known(case),

@@ -1,0 +1,75 @@
+//! Reversals over WeChat Pay's API v2, which has no fence.
+
+use super::services::{service, world_with};
+use super::*;
+use protocol::channel::ChannelStatus::{self, Declined, Reversed, Success, Unavailable};
+use protocol::code::OrderState;
+use switch_channel::wechatpay::CODE_V2;
+
+type Response = (ChannelStatus, u16);
+const NOTHING: Response = (Unavailable, 0);
+const USERPAYING: Response = (Unavailable, Evidence::FOUND);
+const REVOKED: Response = (Reversed, Evidence::REVOKED);
+const PAYERROR: Response = (Declined, 0);
+
+fn charged((status, detail): Response) -> World {
+    let times = ChannelConfig {
+        max_msg_life_us: 120 * SECOND,
+        manual_after_us: 600 * SECOND,
+        ..service(1)
+    };
+    let mut world =
+        world_with(vec![times.under_contract("wechatpay", &CODE_V2.contract, String::new())]);
+    let charge = world.charged("a", 100);
+    world.answer_as(charge.operation, &charge, status, detail);
+    world
+}
+
+/// Responds to queries and reversals, and counts the reversals.
+fn play(world: &mut World, seconds: u32, query: Response, reversal: Response) -> u32 {
+    let mut reversals = 0;
+    for _ in 0..seconds {
+        world.settle();
+        // The driver cannot stop exactly at a deadline that makes a query due at once.
+        world.pass(SECOND + 7);
+        for send in std::mem::take(&mut world.out.sends) {
+            assert_ne!(send.operation.operation, Operation::Charge);
+            let is_reversal = send.operation.operation == Operation::Reverse;
+            reversals += u32::from(is_reversal);
+            let response = if is_reversal { reversal } else { query };
+            if response == PAYERROR {
+                world.evidence(send.operation, Evidence::NeedsReversal { detail: 0 });
+            } else {
+                world.answer_as(send.operation, &send, response.0, response.1);
+            }
+        }
+    }
+    reversals
+}
+
+#[test]
+fn revoked_is_final_only_for_a_charge_that_was_found_before_its_first_reversal() {
+    for row @ (charge, early_query, fails_over, last_query, is_final) in [
+        (USERPAYING, NOTHING, false, REVOKED, true),
+        (NOTHING, USERPAYING, false, REVOKED, true),
+        (NOTHING, PAYERROR, false, REVOKED, true),
+        (NOTHING, (Success, 0), false, REVOKED, true),
+        (NOTHING, NOTHING, false, REVOKED, false),
+        (USERPAYING, USERPAYING, true, REVOKED, false),
+        (USERPAYING, USERPAYING, false, (Reversed, 0), false),
+    ] {
+        let mut world = charged(charge);
+        world.close("a");
+        assert_eq!(play(&mut world, 10, early_query, NOTHING), 0);
+        assert!(play(&mut world, 20, NOTHING, NOTHING) > 0);
+        if fails_over {
+            world.hand_over(false);
+        }
+        play(&mut world, 30, USERPAYING, NOTHING);
+        play(&mut world, 60, last_query, NOTHING);
+        assert_eq!(world.view("a").state.is_final(), is_final, "{row:?}");
+        play(&mut world, 240, last_query, NOTHING);
+        assert_eq!(world.query("a").state, OrderState::Closed, "{row:?}");
+        world.assert_follower_agrees();
+    }
+}
