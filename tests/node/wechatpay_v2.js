@@ -25,7 +25,7 @@ async function until(holds) {
 
 async function replan(...variants) {
   const printed = read('wechatpay.out');
-  writeFileSync(planFile, variants.map((variant) => `--v2=${variant}\n`).join(''));
+  writeFileSync(planFile, variants.map((it) => `${it.startsWith('--') ? '' : '--v2='}${it}\n`).join(''));
   process.kill(Number(pid), 'SIGHUP');
   await until(() => read('wechatpay.out') !== printed);
 }
@@ -97,6 +97,8 @@ async function offersBothReadings(shop) {
   assert.equal(await shop.reverse('c'), 'SUCCESS');
   assert.equal(await shop.charge('c'), 'ORDERREVERSED');
   assert.equal(await shop.charge('d', expiring(200)), 'PARAM_ERROR');
+  await replan('unsigned-throttle', '--reject=charges:100%:throttle');
+  assert.equal(await shop.charge('e'), '频率限制');
 }
 
 async function main() {

@@ -92,6 +92,13 @@ fn a_merchant_and_a_partner_charge_over_v2_and_refund_over_v3() {
     assert_eq!(shop.wallet.ledger().matches("\"is_v2\":true").count(), plans.len());
     shop.wallet.replan("--decline=100%");
     assert_eq!(shop.caller.ends(&shop.scan(9), "FAILED")["reason"], "INSUFFICIENT_FUNDS");
+
+    let stranger = format!("{}/1234567890", shop.wallet.partner()[0]);
+    done(&shop.deployment.admin(&["account", "M000001", "wechatpay", &stranger]));
+    (10..13).for_each(|number| drop(shop.scan(number)));
+    wait_until("an alarm names the sub-merchant", || {
+        shop.deployment.alarm("AccountOut").is_some_and(|it| it.to_string().contains(&stranger))
+    });
 }
 
 #[test]

@@ -156,10 +156,14 @@ fn listed(table: Table, code: &str) -> Option<Meaning> {
     table.iter().chain(ANY).find(|(known, _)| known.bytes().eq(plain())).map(|it| it.1)
 }
 
+/// Our name for an unsigned failure of an API v2 charge, which has no code.
+pub(super) const UNSIGNED_FAIL: &str = "UNSIGNED_FAIL";
+
 /// Whether a decline says that the merchant is blocked, unknown or lacks a contract.
 pub(super) fn blames_account(code: &str) -> bool {
-    matches!(
-        &*code.replace('_', ""),
-        "APPIDMCHIDNOTMATCH" | "APPIDNOTEXIST" | "MCHIDNOTEXIST" | "MCHNOTEXISTS" | "NOAUTH"
-    )
+    code == UNSIGNED_FAIL
+        || matches!(
+            &*code.replace('_', ""),
+            "APPIDMCHIDNOTMATCH" | "APPIDNOTEXIST" | "MCHIDNOTEXIST" | "MCHNOTEXISTS" | "NOAUTH"
+        )
 }

@@ -417,7 +417,7 @@ impl Link {
         };
         let (asked, status) = (asked(&job.send)?, answer.status);
         let (reply, remark) = self.verify(adapter, job, answer, nonce).await?;
-        if reply.keys_refused || reply.unverified.is_some() {
+        if reply.keys_refused || reply.unverified.is_some() && !reply.slow {
             self.suspect(signer(asked.account));
         }
         self.keep_remark(remark, &reply, &asked, status);
@@ -594,8 +594,9 @@ impl Link {
             self.settings.state.reject_grant(asked.account, asked.mch_id);
         }
         match (asked.id.operation, said.status) {
-            (Operation::Charge, ChannelStatus::Declined)
-                if self.adapter().blames_account(said.channel_ref.as_str()) =>
+            (Operation::Charge, status)
+                if (status == ChannelStatus::Declined || said.unverified.is_some())
+                    && self.adapter().blames_account(said.channel_ref.as_str()) =>
             {
                 self.settings.state.blame_account(asked.account, asked.mch_id, said.channel_ref);
             }

@@ -42,6 +42,8 @@ pub(super) enum Variant {
     CertificateHttp,
     /// A missing or wrong certificate ends the connection.
     CertificateHangup,
+    /// Throttling is an unsigned FAIL, instead of FREQUENCY_LIMITED.
+    UnsignedThrottle,
 }
 
 /// What a restart forgets.
@@ -81,6 +83,9 @@ impl WechatPay {
         }
         let merchant = party.sub_mchid.as_ref().unwrap_or(&party.mchid);
         self.frame.meter(&mut exchange, call.class(), merchant, call.number());
+        if exchange.limited && self.has(Variant::UnsignedThrottle) {
+            return self.reject("频率限制", &exchange);
+        }
         let outcome = match &asked.0 {
             _ if exchange.limited => Err(("FREQUENCY_LIMITED", "频率限制")),
             Call::Pay(pay) => self.charge_v2(pay, message.get("auth_code"), &asked, &exchange),

@@ -212,6 +212,21 @@ fn only_signed_responses_have_a_detail() {
 }
 
 #[test]
+fn an_unsigned_failure_slows_down_or_blames_the_account_and_proves_nothing() {
+    for (text, is_slow) in [("频率限制", true), ("受理关系不存在", false)] {
+        let it = reply(asked(kind::CHARGE), &failure(text));
+        assert_eq!((it.status, it.turned_away, it.slow), (Unavailable, false, is_slow));
+        assert_eq!(v2().blames_account(it.channel_ref.as_str()), !is_slow);
+    }
+    for body in [failure("子商户频率限制"), body("result_code=FAIL err_code=FREQUENCY_LIMITED")]
+    {
+        for account in [PARTNER, "1900000109"] {
+            assert_eq!(v2().proves_second(account, &message(&body)), Err(Unproven::Unasked));
+        }
+    }
+}
+
+#[test]
 fn xml_is_flat_bounded_and_without_entities() {
     let valid = b"<?xml version='1.0'?>\n<xml>\n<a>&lt;&#49;<![CDATA[&]]></a><b/></xml>";
     assert_eq!(xml::decode(valid), Some(fields("a=<1& b=")));

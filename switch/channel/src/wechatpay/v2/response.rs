@@ -63,8 +63,16 @@ impl Caller<'_> {
         let read = || self.interpret(call, &response).ok_or(Unverified::Unreadable);
         let reply = self.verify(&response).and_then(|()| read()).unwrap_or_else(|why| {
             // One misconfigured sub-merchant must not count against the address.
-            let (failed, slow) = (!response.is_unsigned_failure(), message.status == 429);
-            ServiceReply { failed, slow, ..ServiceReply::unverified(call.request.currency, why) }
+            let (failed, slow) =
+                (!response.is_unsigned_failure(), message.status == 429 || response.is_throttled());
+            let is_rejected = call.request.kind == kind::CHARGE && !(failed || slow);
+            let channel_ref = short(if is_rejected { codes::UNSIGNED_FAIL } else { "" });
+            ServiceReply {
+                failed,
+                slow,
+                channel_ref,
+                ..ServiceReply::unverified(call.request.currency, why)
+            }
         });
         ServiceReply { keys_refused: response.blames_credentials(), ..reply }
     }
@@ -77,6 +85,7 @@ impl Caller<'_> {
         let is_partner =
             self.merchant.sub_mchid.is_none() && response.mentions(["sub_mch", "子商户"]);
         let problem = match self.verify(&response) {
+            _ if response.is_throttled() => return Err(Unproven::Unasked),
             _ if response.blames_credentials() => "WeChat Pay rejected api_v2_key",
             Ok(()) => return Ok(()),
             Err(Unverified::Forged) => "api_v2_key does not verify WeChat Pay's response",
@@ -202,10 +211,16 @@ impl Response {
         self.get("return_code") == Some("FAIL")
     }
 
-    /// An unsigned failure has no code. Its text decides only whether an account is used.
+    /// An unsigned failure has no code. Its text decides only whether and how fast an account is
+    /// used.
     fn mentions(&self, words: [&str; 2]) -> bool {
         let text = self.get("return_msg").unwrap_or_default().to_ascii_lowercase();
         self.is_unsigned_failure() && words.iter().any(|word| text.contains(word))
+    }
+
+    fn is_throttled(&self) -> bool {
+        self.mentions(["频率限制", "频率超限"])
+            || self.get("err_code").is_some_and(|code| codes::meaning(codes::ANY, code) == Slow)
     }
 
     fn blames_credentials(&self) -> bool {
