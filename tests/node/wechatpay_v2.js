@@ -99,6 +99,12 @@ async function offersBothReadings(shop) {
   assert.equal(await shop.charge('d', expiring(200)), 'PARAM_ERROR');
   await replan('unsigned-throttle', '--reject=charges:100%:throttle');
   assert.equal(await shop.charge('e'), '频率限制');
+  await replan('recalls', 'rule-limit');
+  assert.equal(await shop.reverse('b'), 'SYSTEMERROR');
+  assert.equal(await shop.query('b'), 'SUCCESS');
+  assert.equal(await shop.charge('e'), 'RULELIMIT');
+  await replan('abnormal-payer');
+  assert.equal(await shop.charge('e'), 'USER_ACCOUNT_ABNORMAL');
 }
 
 async function main() {

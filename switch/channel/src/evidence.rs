@@ -24,7 +24,9 @@ impl ServiceReply {
             kind::CHARGE | kind::AUTHORISE | kind::QUERY | kind::REVERSE => self.about_charge(call),
             _ => self.about_refund(call),
         };
-        let is_inconclusive = self.unknown_code && self.status == ChannelStatus::Unavailable;
+        let is_inconclusive = self.unknown_code
+            && self.status == ChannelStatus::Unavailable
+            && self.detail != Evidence::NO_RECALL;
         let coded = is_inconclusive.then_some(Evidence::Inconclusive { code: self.channel_ref });
         special.or(coded).unwrap_or(Evidence::Answered {
             status: self.status,

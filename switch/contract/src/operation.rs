@@ -211,6 +211,8 @@ impl Evidence {
     /// The `detail` of a reversed order, in the response to a query. Only a charge that had not
     /// arrived before the reversal can still be paid.
     pub const REVOKED: u16 = u16::MAX - 4;
+    /// The `detail` of a response to a reversal, if the provider asks for no retry.
+    pub const NO_RECALL: u16 = u16::MAX - 5;
 
     /// Whether it proves that this copy of a request was never executed.
     pub fn is_unsent(&self) -> bool {

@@ -69,6 +69,9 @@ pub struct Rules {
     pub held_after_restore: bool,
     /// The default account is not used, because one merchant could charge another's payers.
     pub needs_own_account: bool,
+    /// It says whether to retry a reversal. Only one that needs no retry counts as tried, and the
+    /// others back off.
+    pub recalls_reversals: bool,
 }
 
 impl Rules {
@@ -87,6 +90,7 @@ impl Rules {
         hashed_refund_numbers: false,
         held_after_restore: false,
         needs_own_account: false,
+        recalls_reversals: false,
     };
 }
 

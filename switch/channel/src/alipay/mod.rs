@@ -91,6 +91,7 @@ pub static CODE: Product = Product {
             hashed_refund_numbers: true,
             held_after_restore: false,
             needs_own_account: false,
+            recalls_reversals: false,
         },
     },
     methods: &[Method::Micropay],

@@ -86,6 +86,7 @@ pub static ORDER: Product = Product {
             hashed_refund_numbers: true,
             held_after_restore: false,
             needs_own_account: false,
+            recalls_reversals: false,
         },
     },
     methods: Method::ALL,

@@ -82,6 +82,7 @@ pub static PURCHASE: Product = Product {
             hashed_refund_numbers: false,
             held_after_restore: true,
             needs_own_account: false,
+            recalls_reversals: false,
         },
     },
     methods: &[Method::Card],

@@ -91,6 +91,7 @@ pub static CODE: Product = Product {
             // A lost number that is sent again has another `txnTime`, so it moves money again.
             held_after_restore: true,
             needs_own_account: false,
+            recalls_reversals: false,
         },
     },
     methods: &[Method::Micropay],

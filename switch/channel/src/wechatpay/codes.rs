@@ -72,6 +72,16 @@ pub(super) const CHARGE: Table = &[
     ("XMLFORMATERROR", Declined(ChannelDeclined)),
 ];
 
+/// Where API v2, which has one table for its three calls, differs from [`CHARGE`].
+const V2: Table = &[
+    // Another payer may have paid this order.
+    ("BUYERMISMATCH", Doubt),
+    ("CERTERROR", Doubt),
+    ("INVALIDTRANSACTIONID", Doubt),
+    ("ORDERNOTEXIST", Absent),
+    ("REVERSEEXPIRE", Doubt),
+];
+
 /// Codes in answer to a charge query.
 pub(super) const QUERY: Table = &[
     ("APPIDMCHIDNOTMATCH", Doubt),
@@ -139,6 +149,11 @@ pub(super) const QUERY_SHARE: Table = &[("RESOURCENOTEXISTS", Absent)];
 
 /// Codes in answer to a reversal or a close. None settles it: only a reported state does.
 pub(super) const REVERSE: Table = &[];
+
+/// The table for a code of API v2.
+pub(super) fn v2_table(code: &str) -> Table {
+    if listed(V2, code).is_some() { V2 } else { CHARGE }
+}
 
 /// The meaning of a code, however it is spelled.
 pub(super) fn meaning(table: Table, code: &str) -> Meaning {

@@ -123,6 +123,7 @@ pub static ORDER: Product = Product {
             hashed_refund_numbers: true,
             held_after_restore: false,
             needs_own_account: false,
+            recalls_reversals: false,
         },
     },
     methods: &[Method::QrCode, Method::Wallet],

@@ -44,6 +44,12 @@ pub(super) enum Variant {
     CertificateHangup,
     /// Throttling is an unsigned FAIL, instead of FREQUENCY_LIMITED.
     UnsignedThrottle,
+    /// Reversals have no effect, and get recall=Y.
+    Recalls,
+    /// New charges get RULELIMIT.
+    RuleLimit,
+    /// New charges get USER_ACCOUNT_ABNORMAL.
+    AbnormalPayer,
 }
 
 /// What a restart forgets.
@@ -90,6 +96,7 @@ impl WechatPay {
             _ if exchange.limited => Err(("FREQUENCY_LIMITED", "频率限制")),
             Call::Pay(pay) => self.charge_v2(pay, message.get("auth_code"), &asked, &exchange),
             Call::Query(order) => self.query_v2(order, &asked, &exchange),
+            Call::Reverse(_) if self.has(Variant::Recalls) => Err(("SYSTEMERROR", "系统错误")),
             Call::Reverse(order) => self.reverse_v2(order, &asked, &exchange),
             _ => unreachable!("API v2 has three calls here"),
         };
@@ -159,6 +166,10 @@ impl WechatPay {
         match known.map(|order| order.state).or(is_fenced.then_some(State::Revoked)) {
             Some(State::Success) => return Err(("ORDERPAID", "订单已支付")),
             Some(State::Revoked) => return Err(("ORDERREVERSED", "订单已撤销")),
+            None if self.has(Variant::RuleLimit) => return Err(("RULELIMIT", "业务规则限制")),
+            None if self.has(Variant::AbnormalPayer) => {
+                return Err(("USER_ACCOUNT_ABNORMAL", "用户账户异常"));
+            }
             None if !self.v2.used_barcodes.insert(barcode.into()) => {
                 return Err(("AUTH_CODE_INVALID", "每个二维码仅限使用一次，请刷新再试"));
             }

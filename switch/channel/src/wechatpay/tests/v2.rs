@@ -131,11 +131,11 @@ fn missing_keys_are_named() {
 #[test]
 fn an_error_counts_only_for_its_own_call() {
     let unknown = "SYSTEMERROR BANKERROR USERPAYING ORDERPAID OUT_TRADE_NO_USED BUYER_MISMATCH \
-                   FREQUENCY_LIMITED RULELIMIT NEW_CODE";
+                   FREQUENCY_LIMITED INVALID_TRANSACTIONID NEW_CODE";
     let declines = "AUTHCODEEXPIRE AUTH_CODE_ERROR AUTH_CODE_INVALID NOTENOUGH NOTSUPORTCARD \
         TRADE_ERROR ORDERCLOSED ORDERREVERSED NOAUTH APPID_NOT_EXIST MCHID_NOT_EXIST SIGNERROR \
         APPID_MCHID_NOT_MATCH PARAM_ERROR LACK_PARAMS INVALID_REQUEST XML_FORMAT_ERROR NOT_UTF8 \
-        REQUIRE_POST_METHOD";
+        REQUIRE_POST_METHOD RULELIMIT USER_ACCOUNT_ABNORMAL";
     let retry = ServiceCall { again: true, ..asked(kind::CHARGE) };
     let calls = [asked(kind::CHARGE), asked(kind::QUERY), asked(kind::REVERSE), retry];
     for (codes, charge, query) in [
@@ -203,6 +203,10 @@ fn only_signed_responses_have_a_detail() {
         (kind::QUERY, "trade_state=USERPAYING", Evidence::FOUND),
         (kind::QUERY, "trade_state=REVOKED", Evidence::REVOKED),
         (kind::QUERY, "trade_state=CLOSED", 0),
+        (kind::REVERSE, "recall=N", Evidence::NO_RECALL),
+        (kind::REVERSE, "recall=N result_code=FAIL err_code=NEW_CODE", Evidence::NO_RECALL),
+        (kind::REVERSE, "recall=N result_code=FAIL err_code=FREQUENCY_LIMITED", 0),
+        (kind::REVERSE, "recall=Y", 0),
     ] {
         let text = format!("result_code=SUCCESS {text}");
         let it = reply(asked(kind), &body(&text)).evidence(&asked(kind));

@@ -12,6 +12,7 @@ use crate::{Contract, HostTime, Product};
 use aws_lc_rs::hmac;
 use protocol::channel::kind;
 use std::net::IpAddr;
+use switch_contract::Rules;
 use switch_contract::payer::PayerDetails;
 use zeroize::Zeroizing;
 
@@ -26,6 +27,7 @@ pub static CODE_V2: Product = Product {
         // `time_expire` must be over a minute ahead. If it is ignored, this still covers a barcode's
         // minute twice. A channel may raise it.
         max_msg_life_ms: 120_000,
+        rules: Rules { recalls_reversals: true, ..CODE.contract.rules },
         ..CODE.contract
     },
     fits,

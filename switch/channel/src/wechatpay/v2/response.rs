@@ -5,50 +5,16 @@
 
 use super::Caller;
 use crate::message::short;
-use crate::wechatpay::codes::Meaning::{Absent, Declined, Doubt, Slow};
-use crate::wechatpay::codes::{self, Table};
+use crate::wechatpay::codes;
+use crate::wechatpay::codes::Meaning::{Absent, Declined, Slow};
 use crate::wechatpay::request::CURRENCY;
 use crate::xml::{self, Fields};
 use crate::{HttpMessage, Remark, ServiceCall, ServiceReply, Unproven, Unverified};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use protocol::channel::{ChannelStatus, kind};
-use protocol::code::Reason::{ChannelDeclined, InsufficientFunds, PayerInvalid};
+use protocol::code::Reason::ChannelDeclined;
 use protocol::money::Currency;
 use switch_contract::{Discount, Evidence};
-
-/// A decline counts only for a charge, and `Absent` only for a query.
-const CODES: Table = &[
-    ("APPIDMCHIDNOTMATCH", Declined(ChannelDeclined)),
-    ("APPIDNOTEXIST", Declined(ChannelDeclined)),
-    ("AUTHCODEERROR", Declined(PayerInvalid)),
-    ("AUTHCODEEXPIRE", Declined(PayerInvalid)),
-    ("AUTHCODEINVALID", Declined(PayerInvalid)),
-    ("BANKERROR", Doubt),
-    // Another payer may have paid this order.
-    ("BUYERMISMATCH", Doubt),
-    ("CERTERROR", Doubt),
-    ("INVALIDREQUEST", Declined(ChannelDeclined)),
-    ("INVALIDTRANSACTIONID", Doubt),
-    ("LACKPARAMS", Declined(ChannelDeclined)),
-    ("MCHIDNOTEXIST", Declined(ChannelDeclined)),
-    ("NOAUTH", Declined(ChannelDeclined)),
-    ("NOTENOUGH", Declined(InsufficientFunds)),
-    ("NOTSUPORTCARD", Declined(PayerInvalid)),
-    ("NOTUTF8", Declined(ChannelDeclined)),
-    ("ORDERCLOSED", Declined(ChannelDeclined)),
-    ("ORDERNOTEXIST", Absent),
-    ("ORDERPAID", Doubt),
-    ("ORDERREVERSED", Declined(ChannelDeclined)),
-    ("OUTTRADENOUSED", Doubt),
-    ("PARAMERROR", Declined(ChannelDeclined)),
-    ("REQUIREPOSTMETHOD", Declined(ChannelDeclined)),
-    ("REVERSEEXPIRE", Doubt),
-    ("SIGNERROR", Declined(ChannelDeclined)),
-    ("SYSTEMERROR", Doubt),
-    ("TRADEERROR", Declined(ChannelDeclined)),
-    ("USERPAYING", Doubt),
-    ("XMLFORMATERROR", Declined(ChannelDeclined)),
-];
 
 /// It has no fields if the body is not valid XML.
 struct Response(Fields);
@@ -114,20 +80,25 @@ impl Caller<'_> {
         if ids.iter().any(|(name, ours)| response.get(name).is_some_and(|it| Some(it) != *ours)) {
             return None;
         }
-        match (response.get("result_code")?, call.request.kind) {
+        let reply = match (response.get("result_code")?, call.request.kind) {
             ("FAIL", _) => Some(error(call, response.get("err_code")?)),
             ("SUCCESS", kind::REVERSE) => Some(ServiceReply::nothing(call.request.currency)),
             ("SUCCESS", kind::CHARGE) if response.get("trade_state").is_none() => response.paid(),
             ("SUCCESS", _) => response.state(call),
             _ => None,
-        }
+        }?;
+        let needs_retry = response.get("recall") == Some("Y") || reply.slow || reply.failed;
+        let is_last = call.request.kind == kind::REVERSE && !needs_retry;
+        Some(if is_last { ServiceReply { detail: Evidence::NO_RECALL, ..reply } } else { reply })
     }
 }
 
+/// A decline counts only for a charge, and `Absent` only for a query.
 fn error(call: &ServiceCall<'_>, code: &str) -> ServiceReply {
     let currency = call.request.currency;
     let nothing = ServiceReply::nothing(currency);
-    let reply = match (call.request.kind, codes::meaning(CODES, code)) {
+    let table = codes::v2_table(code);
+    let reply = match (call.request.kind, codes::meaning(table, code)) {
         (kind::CHARGE, Declined(reason)) if !call.again => ServiceReply::declined(currency, reason),
         (kind::CHARGE, _) if code == "USERPAYING" => {
             ServiceReply { detail: Evidence::FOUND, ..nothing }
@@ -137,7 +108,7 @@ fn error(call: &ServiceCall<'_>, code: &str) -> ServiceReply {
         (_, Slow) => ServiceReply { slow: true, ..nothing },
         _ => ServiceReply { failed: code == "SYSTEMERROR", ..nothing },
     };
-    let unknown_code = codes::is_unknown(CODES, true, code);
+    let unknown_code = codes::is_unknown(table, true, code);
     ServiceReply { channel_ref: short(code), unknown_code, ..reply }
 }
 

@@ -157,6 +157,7 @@ impl Engine {
         let is_manual = |it: u64| self.state.orders[it].attempt.state == AttemptState::Manual;
         let delays_decision =
             channel.queryable && matches!(subject, Subject::Attempt(it) if is_manual(it));
+        let recalls = channel.rules.recalls_reversals;
         let (takes_turns, life_us) = (channel.takes_turns(), channel.max_msg_life_us);
         if operation == Operation::Refund && self.postpone_refund(case, now) {
             return;
@@ -186,7 +187,8 @@ impl Engine {
                 open.reversals = open.reversals.saturating_add(1);
                 (open.sent, open.repeated) = (true, again);
                 open.ask_charge |= takes_turns;
-                (open.has_reversed, open.reversal_left) = (true, true);
+                (open.has_reversed, open.reversal_left) = (true, !recalls);
+                open.recalls = open.recalls.saturating_add(recalls.into());
             }
             Operation::QueryRefund => {}
         }

@@ -98,6 +98,8 @@ pub(crate) struct Case {
     failure: Option<Reason>,
     /// How often the channel has asked for that again after a reversal.
     failed_again: u8,
+    /// Reversals since the provider last said that one needs no retry, if it says so.
+    recalls: u8,
     /// This leader has sent a reversal or a close.
     pub(crate) has_reversed: bool,
     /// The last of them may have reached the channel, and no failure was heard since.
@@ -175,6 +177,8 @@ pub(crate) struct Resolver {
 /// Refused reversals after which the success or failure that the channel still reports is taken as
 /// standing.
 const REFUSALS_MAX: u8 = 3;
+/// How often the pause between recalled reversals doubles.
+const RECALL_DOUBLINGS: u8 = 3;
 /// Timers of no use that a sweep is not worth.
 const STALE_TIMERS: usize = 64;
 /// Where pauses grow they double up to this.
@@ -269,6 +273,7 @@ impl Engine {
             reversals: 0,
             failure: None,
             failed_again: 0,
+            recalls: 0,
             has_reversed: false,
             reversal_left: false,
             resend: false,
@@ -493,7 +498,7 @@ impl Engine {
         // One millisecond at least, so that an empty or zero plan cannot spin.
         let delay = plan.get(step.min(last)).copied().unwrap_or(1_000_000).max(1000);
         if !grows {
-            return delay;
+            return delay.saturating_mul(1 << open.recalls.saturating_sub(1).min(RECALL_DOUBLINGS));
         }
         let doubled = delay.saturating_mul(1 << (step - step.min(last)).min(20));
         doubled.min(PAUSE_MAX_US.max(delay))

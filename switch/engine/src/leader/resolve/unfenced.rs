@@ -21,6 +21,15 @@ impl Engine {
         open.has_arrived |= is_found && !may_be_reversed;
     }
 
+    /// Counts a reversal as tried once the provider says that it needs no retry.
+    pub(crate) fn note_recall(&mut self, case: u32, evidence: &Evidence) {
+        if matches!(*evidence, Evidence::Answered { detail: Evidence::NO_RECALL, .. })
+            && let Some(open) = self.leader.resolver.cases.get_mut(case)
+        {
+            open.reversal_left |= std::mem::take(&mut open.recalls) > 0;
+        }
+    }
+
     /// Whether no reversal can have overtaken the charge.
     pub(crate) fn charge_came_first(&self, sequence: u64) -> bool {
         let open = self.leader.resolver.cases.get(self.state.orders[sequence].live.case);

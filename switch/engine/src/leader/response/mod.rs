@@ -163,6 +163,7 @@ impl Engine {
         let first = operation.operation == Operation::Charge && order.live.in_flight;
         if case != crate::collections::NIL {
             self.update_backoff(case, operation, evidence, now);
+            self.note_recall(case, evidence);
             self.note_unconfirmed(case, operation.operation, evidence);
         }
         if first {

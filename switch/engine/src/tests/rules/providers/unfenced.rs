@@ -73,3 +73,26 @@ fn revoked_is_final_only_for_a_charge_that_was_found_before_its_first_reversal()
         world.assert_follower_agrees();
     }
 }
+
+#[test]
+fn a_recalled_reversal_backs_off_and_stays_manual_until_it_works() {
+    let mut world = charged(USERPAYING);
+    let reversals = play(&mut world, 700, PAYERROR, NOTHING);
+    assert!((10..30).contains(&reversals), "{reversals}");
+    for _ in 0..100 {
+        assert_eq!(world.view("a").state, OrderState::Manual);
+        play(&mut world, 10, PAYERROR, NOTHING);
+    }
+    world.hand_over(false);
+    play(&mut world, 700, PAYERROR, NOTHING);
+    assert_eq!(world.view("a").state, OrderState::Manual);
+    play(&mut world, 600, REVOKED, NOTHING);
+    assert!(world.query("a").state.is_final());
+}
+
+#[test]
+fn a_failure_counts_after_three_reversals_that_need_no_retry() {
+    let mut world = charged(USERPAYING);
+    assert_eq!(play(&mut world, 60, PAYERROR, (Unavailable, Evidence::NO_RECALL)), 3);
+    assert_eq!(world.view("a").state, OrderState::Failed);
+}
