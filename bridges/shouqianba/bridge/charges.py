@@ -8,7 +8,7 @@ import re
 import time
 from dataclasses import dataclass
 
-from .server_errors import ServerErrors
+from .server_errors import ServerErrors, now
 from .terminal import NotAtWallet, Terminal
 from .upay import Json, NotSent, Response, ServerError, Throttled, Unknown
 
@@ -179,7 +179,7 @@ class Charge:
         record.kept |= was_paid and record.status == "SUCCESS"
 
     def refresh(self) -> Response | None:
-        queried_at = time.time()
+        queried_at = now()
         try:
             order = self.terminal.query(self.no)
         except NotAtWallet:

@@ -6,7 +6,7 @@ import time
 from dataclasses import dataclass
 
 from .charges import OPEN, PAID, Charge
-from .server_errors import ServerErrors
+from .server_errors import ServerErrors, now
 from .terminal import NO_ORDER
 from .upay import Json, NotSent, Response, ServerError, Unknown
 
@@ -59,7 +59,7 @@ class Refund:
 
     def find(self) -> bool:
         """Queries the refund. Returns False if it should be sent."""
-        queried_at = time.time()
+        queried_at = now()
         record, found = self.record, self.terminal.call("query", self.names)
         # For an unknown refund, Shouqianba may report the order's latest operation instead.
         if found.result != "SUCCESS" or not found["client_tsn"].endswith(self.id):
@@ -147,7 +147,8 @@ class Refund:
 
     def count(self, copies: int, unresolved: int) -> None:
         self.record.copies += copies
-        self.record.unresolved += unresolved
+        # After a rollback, 0.5.0 may have resolved a copy that is still among the errors.
+        self.record.unresolved = max(0, self.record.unresolved + unresolved)
         self.save()
 
     def finish(self, status: str, reason: str = "") -> None:

@@ -402,6 +402,11 @@ class Keys(Simulated):
 class ServerErrors(Simulated):
     WAIT = 61
 
+    def setUp(self):
+        super().setUp()
+        self.booted_at = 0
+        self.enterContext(patch("time.monotonic", lambda: self.now - self.booted_at))
+
     def put_while_closed(self, *call, **faults):
         with patch.object(self.provider, "is_closed", True):
             self.check("UNAVAILABLE", "PUT", *call, **faults)
@@ -447,6 +452,32 @@ class ServerErrors(Simulated):
             self.arrive()
             self.now += self.WAIT
             self.check("SUCCESS", "GET", path)
+
+    def test_a_clock_step_does_not_shorten_the_wait(self):
+        self.check("UNAVAILABLE", "PUT", "A", charge(), pay={"result_code": "500"})
+        self.now += self.WAIT
+        self.booted_at += self.WAIT
+        self.check("PENDING", "GET", "A")
+        self.arrive()
+        self.check("SUCCESS", "GET", "A")
+
+    def test_the_wait_survives_a_reboot(self):
+        self.put_while_closed("A", charge())
+        self.booted_at = self.now
+        self.restart()
+        self.check("PENDING", "GET", "A")
+        self.now += self.WAIT
+        self.check("DECLINED", "GET", "A")
+
+    def test_a_copy_that_an_older_version_resolved_does_not_count_twice(self):
+        self.check("SUCCESS", "PUT", "A", charge())
+        self.put_while_closed("A/R", money(30))
+        change = '"unresolved": 1', '"unresolved": 0'
+        self.restore([(key, value.replace(*change)) for key, value in self.backup()])
+        self.now += self.WAIT
+        self.check("UNAVAILABLE", "PUT", "A/R", money(30), refund="late")
+        self.provider.has_balance = False
+        self.check("UNAVAILABLE", "PUT", "A/R", money(30))
 
     def test_an_absent_refund_is_retried(self):
         self.check("SUCCESS", "PUT", "A", charge())
