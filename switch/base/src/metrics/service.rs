@@ -93,7 +93,7 @@ impl ServiceState {
         let is_out = |it: &Declines| it.count >= DECLINES_MIN && now_us < it.at_us + OUT_US;
         for (account, it) in lock(&self.declined).iter().filter(|(_, it)| is_out(it)) {
             let Declines { count, mch_id, code, .. } = it;
-            let why = format!("{count} payments declined with {code}, last for merchant {mch_id}");
+            let why = format!("{count} payments rejected with {code}, last for merchant {mch_id}");
             out.entry(account.clone()).or_insert(why);
         }
         out
