@@ -16,7 +16,6 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const MESSAGE_BYTES_MAX: u64 = 2_000;
-const LOWEST_PRIORITY: i32 = 19;
 
 /// Reconciles one list of bills at a time.
 #[derive(Default)]
@@ -109,9 +108,9 @@ impl Runner {
     }
 
     fn work(&self, identity: &[PathBuf; 2], bills: Vec<BillId>, list: Option<&Path>) {
-        // The processes inherit this thread's priority. Lowering it needs no privilege.
-        let _ =
-            rustix::process::setpriority_process(Some(rustix::thread::gettid()), LOWEST_PRIORITY);
+        // The processes inherit this thread's priority. At the lowest one, a busy host would starve
+        // them past the admin API's timeouts.
+        storage::disk::become_background();
         for id in bills {
             let message = self.reconcile(identity, &id, list).err().map(|error| error.to_string());
             let mut run = self.locked();
