@@ -20,6 +20,8 @@ pub(crate) struct Chunk {
     pub(crate) at: RangeInclusive<u64>,
 }
 
+/// Rows whose texts are loaded in one short loop, so that their cache misses overlap.
+const GATHERED: usize = 32;
 const IDS: usize = 7;
 const FREE_TEXTS: usize = 3;
 const ORIGIN_SHIFT: u32 = 29;
@@ -86,7 +88,48 @@ pub(crate) fn rows(chunks: &[Arc<Chunk>]) -> impl Iterator<Item = Row<'_>> {
     chunks.iter().flat_map(|chunk| (0..chunk.len()).map(|row| chunk.row(row)))
 }
 
+/// The columns in which these rows may differ, a bit each. Most columns have one value for a whole
+/// page, and one pass over the rows costs less than one for each of them.
+pub(crate) fn varying_columns(rows: &[Row<'_>]) -> u32 {
+    let Some(first) = rows.first() else { return 0 };
+    let compare = |row: &Row<'_>| {
+        let (a, b) = (first.fixed, row.fixed);
+        let same = [
+            (Column::Kind, a.kind == b.kind),
+            (Column::Ordinal, a.ordinal == b.ordinal),
+            (Column::State, a.state == b.state),
+            (Column::Reason, a.reason == b.reason),
+            (Column::Method, a.method == b.method),
+            (Column::Scene, a.scene == b.scene),
+            (Column::Currency, a.currency == b.currency),
+            (Column::Channel, a.channel == b.channel),
+            (Column::Origin, (a.nulls ^ b.nulls) >> ORIGIN_SHIFT == 0),
+        ];
+        let same = same.iter().fold(0, |all, (it, is)| all | u32::from(*is) << *it as u32);
+        !(same | a.nulls) | (a.nulls ^ b.nulls)
+    };
+    rows.iter().fold(0, |all, row| all | compare(row))
+}
+
 impl Chunk {
+    /// Copies rows that lie all over the memory. Otherwise every column would miss the cache and
+    /// the TLB for each of them.
+    pub(crate) fn gather(rows: &[Row<'_>]) -> Self {
+        let mut texts = Vec::with_capacity(rows.len() * size_of::<Fixed>());
+        let mut fixed = Vec::with_capacity(rows.len());
+        for rows in rows.chunks(GATHERED) {
+            let first = fixed.len();
+            fixed.extend(rows.iter().map(|row| row.fixed.clone()));
+            let touch = |sum, it: &[u8]| sum | it[0] | it[it.len() / 2] | it[it.len() - 1];
+            std::hint::black_box(rows.iter().map(|row| row.all_texts()).fold(0, touch));
+            for (copy, row) in fixed[first..].iter_mut().zip(rows) {
+                copy.start = texts.len().try_into().expect("a record's texts are bounded");
+                texts.extend_from_slice(row.all_texts());
+            }
+        }
+        Self { rows: fixed, texts, at: 0..=u64::MAX }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.rows.len()
     }
@@ -245,11 +288,13 @@ impl<'a> Row<'a> {
         Line::from_cells(|column| self.cell(column)).expect("the cells are those of a line")
     }
 
-    /// Starts to load the row's texts into the cache.
     #[inline]
-    pub(crate) fn warm(self) {
-        let all = self.text(0_u8, self.fixed.free_ends[FREE_TEXTS - 1]);
-        std::hint::black_box(all[0] | all[all.len() / 2] | all[all.len() - 1]);
+    fn all_texts(self) -> &'a [u8] {
+        let end = self.fixed.free_ends[FREE_TEXTS - 1] + u32::from(self.fixed.receiver_len);
+        match self.cell(Column::CaptureRef) {
+            Cell::Text(text) => self.text(0_u8, end + 1 + text.len() as u32),
+            _ => self.text(0_u8, end),
+        }
     }
 
     #[inline(always)]

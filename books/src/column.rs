@@ -38,6 +38,12 @@ macro_rules! columns {
                 match self { $(Self::$column => $name,)* }
             }
 
+            /// Compiles `work` once for each column, so that its loops need not choose the cell.
+            #[inline(always)]
+            pub(crate) fn specialize(self, work: impl FnOnce(Self)) {
+                match self { $(Self::$column => work(Self::$column),)* }
+            }
+
             pub(crate) fn holds(self) -> Holds {
                 match self { $(Self::$column => Holds::$holds,)* }
             }

@@ -20,11 +20,14 @@ use parquet::file::statistics::Statistics;
 use parquet::file::writer::{SerializedPageWriter, TrackedWrite};
 use std::collections::HashMap;
 use zstd::bulk::Compressor;
+use zstd::zstd_safe::CParameter;
 
 /// How often a Bloom filter admits a number that its row group lacks.
 const BLOOM_FALSE: f64 = 0.001;
 /// Up to this size, scanning a dictionary is faster than hashing.
 const SCANNED_WORDS: usize = 8;
+/// A value resembles those just before it. A larger table mostly adds distant, costly matches.
+const HASH_LOG: u32 = 8;
 
 /// The buffers that all columns share.
 pub(super) struct Workspace {
@@ -39,8 +42,10 @@ pub(super) struct Workspace {
 
 impl Workspace {
     pub(super) fn new() -> Result<Self, ParquetError> {
+        let mut compressor = Compressor::new(ZstdLevel::default().compression_level())?;
+        compressor.set_parameter(CParameter::HashLog(HASH_LOG))?;
         Ok(Self {
-            compressor: Compressor::new(ZstdLevel::default().compression_level())?,
+            compressor,
             levels: Runs::default(),
             indexes: Runs::default(),
             values: Vec::new(),
@@ -96,22 +101,30 @@ impl<'a> Texts<'a> {
         })
     }
 
+    /// Adds a page that has each of the rows so many times.
     pub(super) fn add_page(
         &mut self,
         rows: &[Row<'a>],
+        times: usize,
         space: &mut Workspace,
     ) -> Result<(), ParquetError> {
-        let column = self.column;
+        let (column, mut cells) = (self.column, Vec::with_capacity(rows.len()));
+        column.specialize(
+            #[inline(always)]
+            |column| {
+                for row in rows {
+                    cells.push(if let Cell::Text(text) = row.cell(column) {
+                        Some(text)
+                    } else {
+                        None
+                    });
+                }
+            },
+        );
         // Most columns repeat one value many times, so the work is done once for each run.
-        let (mut value, mut count) = (None, 0);
-        for row in rows {
-            let next = if let Cell::Text(text) = row.cell(column) { Some(text) } else { None };
-            if count > 0 && !is_same(value, next) {
-                self.add_run(value, std::mem::take(&mut count), space);
-            }
-            (value, count) = (next, count + 1);
+        for run in cells.chunk_by(|a, b| is_same(*a, *b)) {
+            self.add_run(run[0], (run.len() * times) as u32, space);
         }
-        self.add_run(value, count, space);
         if let Some(dictionary) = &self.dictionary {
             let width = (dictionary.words.len().max(2) - 1).ilog2() + 1;
             space.values.push(width as u8);
@@ -121,14 +134,14 @@ impl<'a> Texts<'a> {
         let (buf, size) = space.take_page(column.is_nullable())?;
         let page = Page::DataPage {
             buf,
-            num_values: rows.len() as u32,
+            num_values: (rows.len() * times) as u32,
             encoding: self.encoding(),
             def_level_encoding: Encoding::RLE,
             rep_level_encoding: Encoding::RLE,
             statistics: None,
         };
         self.pages.push(CompressedPage::new(page, size));
-        self.rows += rows.len() as u64;
+        self.rows += (rows.len() * times) as u64;
         Ok(())
     }
 
@@ -149,9 +162,9 @@ impl<'a> Texts<'a> {
         // The bounds of JSON texts help no query, and may be long.
         if self.column != Column::Tags {
             let [least, most] = self.bounds.get_or_insert([text; 2]);
-            if text > *most {
+            if is_less(most, text) {
                 *most = text;
-            } else if text < *least {
+            } else if is_less(text, least) {
                 *least = text;
             }
         }
@@ -209,6 +222,15 @@ fn is_same(one: Option<&[u8]>, other: Option<&[u8]>) -> bool {
     match (one, other) {
         (Some(a), Some(b)) => std::ptr::eq(a, b) || a.last() == b.last() && a == b,
         (a, b) => a.is_none() && b.is_none(),
+    }
+}
+
+/// `a < b`. The first 16 bytes of IDs mostly decide that, without a call to `memcmp`.
+#[inline(always)]
+fn is_less(a: &[u8], b: &[u8]) -> bool {
+    match [a, b].map(|text| text.first_chunk().copied().map(u128::from_be_bytes)) {
+        [Some(a), Some(b)] if a != b => a < b,
+        _ => a < b,
     }
 }
 

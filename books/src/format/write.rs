@@ -13,6 +13,7 @@ use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPropertiesBuilder};
 use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
 use std::collections::HashMap;
+use std::iter::repeat_n;
 use std::sync::Arc;
 use storage::pace::pause_point;
 
@@ -93,21 +94,27 @@ impl Stream {
         bloom_rows: Option<usize>,
     ) -> Result<(), ParquetError> {
         let mut space = Workspace::new()?;
+        // The buffers borrow from them.
+        let mut copies = vec![None; rows.len().div_ceil(page_lines)];
         let buffers = Column::ALL.iter().map(|&column| match column.holds().is_integer() {
             true => Ok(Buffer::Integers(Integers::new(column, rows.len()))),
             false => Texts::new(column, bloom_rows).map(Buffer::Texts),
         });
         let mut buffers = buffers.collect::<Result<Vec<_>, _>>()?;
-        for page in rows.chunks(page_lines) {
-            // Sorted rows lie all over the memory. In a short loop their cache misses overlap.
-            page.iter().for_each(|row| row.warm());
-            for buffer in &mut buffers {
-                pause_point();
+        for (page, copy) in rows.chunks(page_lines).zip(&mut copies) {
+            let copy = &*copy.insert(Chunk::gather(page));
+            let page = &Vec::from_iter((0..copy.len()).map(|row| copy.row(row)))[..];
+            let varying = chunk::varying_columns(page);
+            for (column, buffer) in buffers.iter_mut().enumerate() {
+                let (rows, times) =
+                    if varying >> column & 1 == 1 { (page, 1) } else { (&page[..1], page.len()) };
                 match buffer {
-                    Buffer::Integers(integers) => integers.add(page),
-                    Buffer::Texts(texts) => texts.add_page(page, &mut space)?,
+                    Buffer::Integers(integers) => integers.add(rows, times),
+                    Buffer::Texts(texts) => texts.add_page(rows, times, &mut space)?,
                 }
             }
+            // Not between columns: the page's rows would leave the cache.
+            pause_point();
         }
         let mut group = self.0.next_row_group()?;
         for buffer in buffers {
@@ -155,16 +162,26 @@ impl Integers {
         Self { column, levels: Vec::with_capacity(rows), values: Vec::with_capacity(rows) }
     }
 
-    fn add(&mut self, rows: &[Row<'_>]) {
-        let (column, start) = (self.column, self.levels.len());
+    /// Adds the rows, or a single one so many times.
+    fn add(&mut self, rows: &[Row<'_>], times: usize) {
+        let (start, before) = (self.levels.len(), self.values.len());
         self.levels.resize(start + rows.len(), 1);
-        for (row, level) in rows.iter().zip(&mut self.levels[start..]) {
-            match row.cell(column) {
-                Cell::Integer(value) if column != Column::At || row.state().is_final() => {
-                    self.values.push(value);
+        self.column.specialize(
+            #[inline(always)]
+            |column| {
+                for (row, level) in rows.iter().zip(&mut self.levels[start..]) {
+                    match row.cell(column) {
+                        Cell::Integer(value) if column != Column::At || row.state().is_final() => {
+                            self.values.push(value);
+                        }
+                        _ => *level = 0,
+                    }
                 }
-                _ => *level = 0,
-            }
+            },
+        );
+        self.levels.extend(repeat_n(self.levels[start], times - 1));
+        if let Some(&value) = self.values.get(before) {
+            self.values.extend(repeat_n(value, times - 1));
         }
     }
 
