@@ -289,15 +289,24 @@ impl Stored {
 /// Replaces a file so that a crash leaves the old or the new one. Meanwhile there is `.NAME.tmp`,
 /// which readers of Parquet skip.
 pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    write_parts_atomically(path, &[bytes])
+}
+
+/// As [`write_atomically`], with the concatenation of these parts.
+pub fn write_parts_atomically(path: &Path, parts: &[impl AsRef<[u8]>]) -> io::Result<()> {
     let aside = temporary(path);
     let write = || {
-        let mut file = File::create(&aside)?;
-        // One large flush would hold up the log, which may share the disk.
-        for part in bytes.chunks(SYNC_BYTES) {
-            storage::pace::pause_point();
+        let (mut file, mut unsynced) = (File::create(&aside)?, 0);
+        for part in parts.iter().flat_map(|part| part.as_ref().chunks(SYNC_BYTES)) {
             file.write_all(part)?;
-            file.sync_data()?;
+            unsynced += part.len();
+            // One large flush would hold up the log, which may share the disk.
+            if unsynced >= SYNC_BYTES {
+                file.sync_data()?;
+                storage::pace::transferred(std::mem::take(&mut unsynced));
+            }
         }
+        file.sync_data()?;
         fs::rename(&aside, path)?;
         sync_parent(path)
     };

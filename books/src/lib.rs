@@ -33,7 +33,7 @@ mod totals;
 mod view;
 mod zone;
 
-pub use books::{Books, Listed, write_atomically};
+pub use books::{Books, Listed, write_atomically, write_parts_atomically};
 pub use calendar::{Day, rfc3339};
 pub use error::{Error, GROUPS_MAX};
 pub use export::{Export, spreadsheet_cell};

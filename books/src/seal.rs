@@ -3,6 +3,7 @@
 use crate::books::names;
 use crate::format::{Data, Index};
 use crate::{Books, Error, FileName, Growing, KeySet, Listed, Part, ReceiptKey, write_atomically};
+use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use hashing::Sha256;
 use serde::{Deserialize, Serialize};
@@ -44,21 +45,26 @@ struct Seal {
 impl Books {
     /// Writes a file for good, and then its seal.
     pub fn seal(&self, growing: &Growing, chain: Chain, key: &ReceiptKey) -> Result<(), Error> {
-        self.seal_encoded(growing.name(), &growing.encode(), chain, key)
+        self.seal_encoded(growing.name(), &growing.encode().into(), chain, key)
     }
 
     /// As [`Self::seal`], with the bytes of [`Growing::encode`].
     pub fn seal_encoded(
         &self,
         name: FileName,
-        bytes: &[u8],
+        bytes: &Bytes,
         chain: Chain,
         key: &ReceiptKey,
     ) -> Result<(), Error> {
-        let index = Index::read(&Data::in_memory(&self.path(name), bytes.to_vec().into()), name)?;
+        let index = Index::read(&Data::in_memory(&self.path(name), bytes.clone()), name)?;
+        let mut sha256 = Sha256::new();
+        for part in bytes.chunks(64 << 10) {
+            sha256.update(part);
+            storage::pace::pause_point();
+        }
         let seal = Seal {
             file: name.to_string(),
-            sha256: HEXLOWER.encode(&Sha256::digest(bytes)),
+            sha256: HEXLOWER.encode(&sha256.finalize()),
             lines: index.groups.iter().map(|group| group.rows as u64).sum(),
             last_block: chain.last_block,
             chain: HEXLOWER.encode(&chain.value),

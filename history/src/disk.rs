@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use std::thread::{self, JoinHandle};
 
+use storage::pace::Job;
+
 use crate::cold::PARTS;
 use crate::generations::{Generations, Loaded, Step};
 use crate::manifest::{self, Kind, Manifest};
@@ -76,6 +78,7 @@ impl Notices {
 pub struct Opening {
     dir: PathBuf,
     filter_mib: Option<u32>,
+    site: u64,
     loading: Option<JoinHandle<Result<Loaded, HistoryError>>>,
 }
 
@@ -85,7 +88,7 @@ impl Opening {
         let (store, thread) =
             (dir.join(NAMES[0]), thread::Builder::new().name("history-load".into()));
         let loading = thread.spawn(move || Loaded::read(&store)).ok();
-        Opening { dir: dir.to_owned(), filter_mib: None, loading }
+        Opening { dir: dir.to_owned(), filter_mib: None, site: 0, loading }
     }
 
     /// Limits the filters' memory, from [`History::allow_folding`] on.
@@ -94,12 +97,18 @@ impl Opening {
         Opening { filter_mib, ..self }
     }
 
+    /// Makes this site merge at other times than the others, although all store the same keys.
+    #[must_use]
+    pub fn at_site(self, site: u64) -> Opening {
+        Opening { site, ..self }
+    }
+
     /// As [`DiskHistory::open`], with generations of so many keys.
     ///
     /// # Errors
     /// [`HistoryError`].
     pub fn finish(self, cluster: u64, generation_keys: u64) -> Result<DiskHistory, HistoryError> {
-        let sizes = Sizes::new(generation_keys);
+        let sizes = Sizes::new(generation_keys).at_site(self.site);
         let sizes = self.filter_mib.map_or(sizes, |mib| sizes.with_filter_mib(mib));
         // What has failed is repeated under the store's lock, and reported then.
         let loaded =
@@ -304,7 +313,7 @@ impl DiskHistory {
     fn write_run(&self) -> Result<bool, HistoryError> {
         match self.ask(|store| Ok(self.generations.next_step(store)))? {
             Some(Step::Seal(kind, epoch)) => {
-                let mut entries = Vec::new();
+                let mut entries = Vec::with_capacity(self.sizes.filter_capacity() as usize);
                 self.ask(|store| store.entries(kind, epoch, |entry| entries.push(entry)))?;
                 self.generations.seal(kind, epoch, entries)?;
             }
@@ -391,9 +400,15 @@ impl DiskHistory {
         self.damaged.fetch_or(error.is_damage(), Ordering::Relaxed);
     }
 
+    /// A checkpoint may pause with this lock, and a snapshot must not wait for that.
+    fn lock_writes(&self) -> MutexGuard<'_, bool> {
+        let _hurry = Job::Checkpoint.hurry();
+        self.sound.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Takes the writer's lock, and reopens the store if it has failed.
     fn lock_sound(&self) -> Result<MutexGuard<'_, bool>, HistoryError> {
-        let mut sound = self.sound.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sound = self.lock_writes();
         if !*sound || !self.merges() {
             self.open_again().inspect_err(|error| self.note(error))?;
             *sound = true;
@@ -408,6 +423,8 @@ impl DiskHistory {
         // Nothing else depends on it.
         let _ = fs::remove_file(&probe);
         space?;
+        // A merge may pause with the read lock, and lookups queue behind a waiting writer.
+        let _hurry = Job::Merge.hurry();
         let mut store = self.store.write().unwrap_or_else(PoisonError::into_inner);
         self.note_failed_merge(&store);
         // The old instance must close before the new one opens.
@@ -457,7 +474,7 @@ impl History for DiskHistory {
     }
 
     fn cover(&self, shard: u16, block: u64) -> Result<(), HistoryError> {
-        let _writes = self.sound.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writes = self.lock_writes();
         let mut all = self.extents().clone();
         all.entry(shard).or_default().covered = block;
         let all = all.into_iter().map(|(shard, extent)| (shard, extent.covered));

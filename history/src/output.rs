@@ -40,8 +40,9 @@ impl Output {
         crash_point();
         self.sum.update(&self.buffer);
         self.file.write_all(&self.buffer)?;
-        self.buffer.clear();
         self.file.sync_data()?;
+        storage::pace::transferred(self.buffer.len());
+        self.buffer.clear();
         Ok(self.sum.digest128())
     }
 

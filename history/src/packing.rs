@@ -165,7 +165,7 @@ impl Packing {
         let Some(&(shard, _)) = self.ends.get(at) else { return Ok(false) };
         self.next = (at + 1, 0);
         let rows = store.rows_in(self.states, shard, self.epochs.clone(), from);
-        for (count, row) in rows.enumerate() {
+        for (count, row) in storage::pace::pausing(rows).enumerate() {
             let (sequence, state) = row?;
             if count == SLICE_ROWS {
                 self.next = (at, sequence);

@@ -39,6 +39,12 @@ impl Sizes {
         }
     }
 
+    /// Shortens the epochs by up to a quarter. Unlike a delay, that keeps long merges apart too.
+    pub(crate) fn at_site(self, site: u64) -> Sizes {
+        let rows_max = EPOCH_ROWS_MAX - storage::pace::stagger(site, 0, EPOCH_ROWS_MAX / 4);
+        Sizes { epoch_rows: self.epoch_rows.min(rows_max), ..self }
+    }
+
     pub(crate) fn with_filter_mib(self, mib: u32) -> Sizes {
         let keys_max = u64::from(mib.max(1)) * KEYS_PER_FILTER_MIB / GENERATIONS_MIN;
         Sizes {
@@ -64,5 +70,17 @@ impl Sizes {
     /// With room to spare: an epoch that ends within a sorted put fills its filter unevenly.
     pub(crate) fn filter_capacity(self) -> u64 {
         self.epoch_rows * 5 / 4
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sites_end_their_epochs_at_different_payments() {
+        let mut rows = [1, 2, 3, 4, 5].map(|it| Sizes::new(GENERATION_KEYS).at_site(it).epoch_rows);
+        rows.sort_unstable();
+        assert!(rows.is_sorted_by(|a, b| a + 50_000 < *b) && rows[4] <= EPOCH_ROWS_MAX, "{rows:?}");
     }
 }

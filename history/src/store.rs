@@ -311,7 +311,7 @@ impl Store {
         epoch: u32,
         mut take: impl FnMut(Entry),
     ) -> Result<(), HistoryError> {
-        for row in self.epochs(kind).all(epoch) {
+        for row in pausing(self.epochs(kind).all(epoch)) {
             let (key, value) = row?;
             let key = row_key(&key);
             take(match kind {

@@ -35,7 +35,7 @@ impl EarlySync {
         if self.unsynced < SYNC_BYTES {
             return Ok(());
         }
-        self.unsynced = 0;
+        storage::pace::transferred(std::mem::take(&mut self.unsynced));
         // The library does not name the file. It is the newest, unless a merge has just begun.
         let newest = list(keyspace).max().and_then(|(_, path)| File::open(path).ok());
         newest.map_or(Ok(()), |file| file.sync_data())

@@ -116,15 +116,11 @@ fn trim<F: Files>(files: &mut F, max_bytes: u64) -> Result<(), DiskError> {
 impl<F: Files, P: Pages> Release<F, P> {
     /// Compresses the segments that [`Self::run`] is going to delete, then removes the oldest
     /// archives beyond `max_bytes` (0: none). Returns the segments that cannot be read, which
-    /// go without an archive. `rest` is called between two reads, to leave the disk to others.
+    /// go without an archive.
     ///
     /// # Errors
     /// [`DiskError`]: some segments have no archive. To be called again.
-    pub fn archive(
-        &mut self,
-        max_bytes: u64,
-        rest: &mut dyn FnMut(),
-    ) -> Result<Vec<u64>, DiskError> {
+    pub fn archive(&mut self, max_bytes: u64) -> Result<Vec<u64>, DiskError> {
         let names = self.files.list()?;
         let numbers = names.iter().filter_map(|name| segment_of(name));
         let mut segments: Vec<u64> = numbers.filter(|segment| *segment < self.first).collect();
@@ -132,7 +128,7 @@ impl<F: Files, P: Pages> Release<F, P> {
         let mut unreadable = Vec::new();
         for segment in segments {
             // A clone for each segment, because a removed file keeps its space while it is open.
-            if !compress(&mut self.files.clone(), &mut self.pages, segment, rest)? {
+            if !compress(&mut self.files.clone(), &mut self.pages, segment)? {
                 unreadable.push(segment);
             }
         }
@@ -149,13 +145,12 @@ fn compress<F: Files, P: Pages>(
     files: &mut F,
     pages: &mut P,
     segment: u64,
-    rest: &mut dyn FnMut(),
 ) -> Result<bool, DiskError> {
     let name = archive_name(segment);
     // The next start removes a temporary file that a crash left.
     let temporary = format!("{name}.tmp");
     files.create(&temporary)?;
-    let written = write(files, pages, segment, rest).and_then(|whole| {
+    let written = write(files, pages, segment).and_then(|whole| {
         if whole {
             files.sync()?;
             files.rename(&temporary, &name)?;
@@ -172,7 +167,6 @@ fn write<F: Files, P: Pages>(
     files: &mut F,
     pages: &mut P,
     segment: u64,
-    rest: &mut dyn FnMut(),
 ) -> Result<bool, DiskError> {
     let bytes = files.size(&segment_name(segment))?;
     let failed = |error: io::Error| DiskError::io(DiskOp::Write, &error);
@@ -188,11 +182,11 @@ fn write<F: Files, P: Pages>(
             Ok(read) => {
                 encoder.write_all(&buffer[..read]).map_err(failed)?;
                 offset += read as u64;
+                crate::pace::transferred(read);
             }
             Err(PageFault::Gone | PageFault::Unreadable) => return Ok(false),
             Err(PageFault::Failed(error)) => return Err(error),
         }
-        rest();
     }
     encoder.finish().map_err(failed)?;
     Ok(true)

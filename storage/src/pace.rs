@@ -1,40 +1,191 @@
-//! Spreads bursts of background computation over time.
+//! One budget for a site's background work.
 //!
-//! A low priority does not keep them out of the payments' latency: the scheduler lets a running
-//! thread finish its time slice, and hosts throttle virtual cores that are never idle.
+//! A low priority does not keep that work out of the payments' latency: the scheduler lets a running
+//! thread finish its time slice, and hosts throttle virtual cores that are never idle. So jobs run in
+//! short slices, and `budget` decides when the next one may begin. The budget belongs to the process,
+//! as the cores do. Work outside [`Job::run`], such as recovery, never waits.
+
+mod budget;
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-const SLICE: Duration = Duration::from_micros(250);
-const PAUSE: Duration = Duration::from_micros(700);
+use crate::disk::cpu_time;
+use budget::{Budget, SLICE, Usage, must_yield};
 
-#[derive(Clone, Copy)]
-struct Pace {
-    slice_end: Instant,
-    end: Instant,
-}
+/// The time between two checks whether payments still queue.
+const YIELD: Duration = Duration::from_millis(3);
+/// A resting job notices within this time that it has become urgent.
+const SLEEP_MAX: Duration = Duration::from_millis(10);
+/// A job that was idle for this long has worked off its backlog.
+const BREAK: Duration = Duration::from_millis(100);
+
+/// Only jobs lock it. The worker uses the atomics below.
+static BUDGET: LazyLock<Mutex<Budget>> = LazyLock::new(|| Mutex::new(Budget::new(Instant::now())));
+static PRESSURE: AtomicU32 = AtomicU32::new(0);
+static URGENT: [AtomicU32; 4] = [const { AtomicU32::new(0) }; 4];
 
 thread_local! {
-    static PACE: Cell<Option<Pace>> = const { Cell::new(None) };
+    static CURRENT: Cell<Option<Slice>> = const { Cell::new(None) };
 }
 
-/// Runs `work`, which sleeps at its [`pause_point`]s. After `limit` it continues at full speed, so
-/// that it cannot starve.
-pub fn paced<T>(limit: Duration, work: impl FnOnce() -> T) -> T {
-    let now = Instant::now();
-    let outer = PACE.replace(Some(Pace { slice_end: now + SLICE, end: now + limit }));
-    let result = work();
-    PACE.set(outer);
-    result
+/// Reports how long payments queue, as a fraction of the time at which they are rejected.
+pub fn set_pressure(pressure: f32) {
+    PRESSURE.store(pressure.to_bits(), Relaxed);
 }
 
-/// Marks a place where [`paced`] work may sleep. The caller should hold no contended lock.
-pub fn pause_point() {
-    if let Some(pace) = PACE.get().filter(|pace| pace.is_due(Instant::now())) {
-        std::thread::sleep(PAUSE);
-        PACE.set(Some(Pace { slice_end: Instant::now() + SLICE, ..pace }));
+/// A kind of background work.
+#[derive(Clone, Copy, Debug)]
+pub enum Job {
+    /// Encoding and writing the books' files.
+    Books,
+    /// Writing checkpoints, and their rows of the history.
+    Checkpoint,
+    /// Merging the history.
+    Merge,
+    /// Compressing log segments.
+    Archive,
+}
+
+impl Job {
+    /// The age of a backlog from which the job runs at full speed. It bounds the memory and disk
+    /// space that waiting costs.
+    fn delay_max(self) -> Duration {
+        Duration::from_secs(match self {
+            Job::Books | Job::Checkpoint => 6,
+            Job::Merge => 15,
+            Job::Archive => 20,
+        })
     }
+
+    /// Runs `work`, which waits for the budget at its [`pause_point`]s.
+    pub fn run<T>(self, backlog: &Backlog, work: impl FnOnce() -> T) -> T {
+        let outer = CURRENT.replace(backlog.since.map(|since| Slice::begin(self, since)));
+        let result = work();
+        CURRENT.set(outer);
+        result
+    }
+
+    /// Exempts the job from the budget while something waits for it.
+    pub fn hurry(self) -> Hurry {
+        URGENT[self as usize].fetch_add(1, Relaxed);
+        Hurry(self)
+    }
+}
+
+/// The exemption ends when this is dropped.
+#[derive(Debug)]
+#[must_use]
+pub struct Hurry(Job);
+
+impl Drop for Hurry {
+    fn drop(&mut self) {
+        URGENT[self.0 as usize].fetch_sub(1, Relaxed);
+    }
+}
+
+/// How long a job has had work without a break.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Backlog {
+    since: Option<Instant>,
+    ended: Option<Instant>,
+}
+
+impl Backlog {
+    /// Notes that a task begins. One that directly follows another continues its backlog.
+    pub fn begin(&mut self) {
+        if self.ended.take().is_some_and(|ended| ended.elapsed() >= BREAK) {
+            self.since = None;
+        }
+        self.since.get_or_insert_with(Instant::now);
+    }
+
+    /// Notes that the task has ended.
+    pub fn end(&mut self) {
+        self.ended = Some(Instant::now());
+    }
+
+    /// The backlog of a job that knows its size: `debt` is 1 at the limit.
+    pub fn of(job: Job, debt: f32) -> Self {
+        let age = job.delay_max().mul_f32(debt.min(1.0));
+        Self { since: Instant::now().checked_sub(age), ended: None }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Slice {
+    job: Job,
+    backlog_since: Instant,
+    start: Instant,
+    cpu_before: Duration,
+    disk_bytes: usize,
+}
+
+impl Slice {
+    fn begin(job: Job, backlog_since: Instant) -> Self {
+        let cpu_before = cpu_time(libc::CLOCK_THREAD_CPUTIME_ID);
+        Self { job, backlog_since, start: Instant::now(), cpu_before, disk_bytes: 0 }
+    }
+
+    /// From 0 to 1. `None`: the job must not wait.
+    fn debt(&self) -> Option<f32> {
+        let debt = self.backlog_since.elapsed().div_duration_f32(self.job.delay_max());
+        (debt < 1.0 && URGENT[self.job as usize].load(Relaxed) == 0).then_some(debt)
+    }
+
+    /// Returns when the next slice may begin.
+    fn wait(&self) -> Option<()> {
+        let debt = self.debt()?;
+        let cpu = cpu_time(libc::CLOCK_THREAD_CPUTIME_ID).saturating_sub(self.cpu_before);
+        budget().measure(Instant::now(), usage);
+        let period = budget().charge(cpu, self.disk_bytes, debt);
+        self.sleep_until(self.start + period)?;
+        while must_yield(f32::from_bits(PRESSURE.load(Relaxed)), self.debt()?) {
+            std::thread::sleep(YIELD);
+        }
+        let turn = budget().reserve_turn(Instant::now(), debt);
+        self.sleep_until(turn)
+    }
+
+    fn sleep_until(&self, end: Instant) -> Option<()> {
+        while let Some(left) = end.checked_duration_since(Instant::now()) {
+            self.debt()?;
+            std::thread::sleep(left.min(SLEEP_MAX));
+        }
+        Some(())
+    }
+}
+
+fn budget() -> MutexGuard<'static, Budget> {
+    BUDGET.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn usage() -> Usage {
+    static CORES: LazyLock<usize> =
+        LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
+    let uptime = std::fs::read_to_string("/proc/uptime").unwrap_or_default();
+    Usage {
+        cores: *CORES as f64,
+        own_s: cpu_time(libc::CLOCK_PROCESS_CPUTIME_ID).as_secs_f64(),
+        idle_s: uptime.split_whitespace().nth(1).and_then(|idle| idle.parse().ok()),
+    }
+}
+
+/// Marks a place where a job may sleep. Whoever waits for a lock that the caller holds must
+/// [`Job::hurry`] it.
+pub fn pause_point() {
+    if let Some(slice) = CURRENT.get().filter(|slice| slice.start.elapsed() >= SLICE) {
+        slice.wait();
+        CURRENT.set(Some(Slice::begin(slice.job, slice.backlog_since)));
+    }
+}
+
+/// A [`pause_point`] after a transfer from or to the disk, which the log may share.
+pub fn transferred(bytes: usize) {
+    CURRENT.set(CURRENT.get().map(|it| Slice { disk_bytes: it.disk_bytes + bytes, ..it }));
+    pause_point();
 }
 
 /// Adds [`pause_point`]s to a loop whose steps take about a microsecond.
@@ -54,25 +205,36 @@ pub fn stagger(site: u64, shard: u16, period: u64) -> u64 {
     ((f64::from(shard) * GOLDEN_RATIO + site as f64 * SQRT_2).fract() * period as f64) as u64
 }
 
-impl Pace {
-    fn is_due(&self, now: Instant) -> bool {
-        (self.slice_end..self.end).contains(&now)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn work_pauses_after_each_slice_but_not_past_its_limit() {
-        paced(Duration::from_secs(3600), || {
-            let first = PACE.get().unwrap();
-            assert!(!first.is_due(first.slice_end - SLICE) && !first.is_due(first.end));
-            std::thread::sleep(SLICE);
-            pause_point();
-            assert!(PACE.get().unwrap().slice_end >= first.slice_end + PAUSE + SLICE);
-        });
-        assert!(PACE.get().is_none());
+    fn a_job_yields_to_payments_until_its_limit_or_until_it_is_urgent() {
+        let slice = |job, debt| Slice::begin(job, Backlog::of(job, debt).since.unwrap());
+        set_pressure(f32::MAX);
+        let late = slice(Job::Books, 0.99);
+        assert_eq!((late.wait(), late.debt()), (None, None));
+
+        let (merge, other) = (slice(Job::Merge, 0.0), slice(Job::Archive, 0.0));
+        let waiting = std::thread::spawn(move || merge.wait());
+        let hurry = Job::Merge.hurry();
+        assert_eq!(waiting.join().unwrap(), None);
+        assert!(other.debt().is_some());
+        drop(hurry);
+        set_pressure(0.0);
+        assert_eq!(merge.wait(), Some(()));
+    }
+
+    #[test]
+    fn a_backlog_ends_only_with_a_break() {
+        let mut backlog = Backlog::of(Job::Books, 0.5);
+        let since = backlog.since;
+        backlog.ended = Some(Instant::now() + Duration::from_secs(3600));
+        backlog.begin();
+        assert_eq!(backlog.since, since);
+        backlog.ended = Some(Instant::now() - BREAK);
+        backlog.begin();
+        assert!(backlog.since > since);
     }
 }

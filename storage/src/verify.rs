@@ -310,7 +310,7 @@ mod tests {
             read_from(&mut disk, &mut |at| bookmarks.push(at.bookmark.unwrap())).unwrap();
             let mut release = release(&mut log, &chains, 20);
             if archives {
-                release.archive(0, &mut || ()).unwrap();
+                release.archive(0).unwrap();
             }
             release.run().unwrap();
             let mut whole = crate::WholeLog::over(disk.clone(), disk).unwrap();

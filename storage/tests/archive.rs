@@ -113,7 +113,7 @@ fn a_crash_at_every_moment_of_compressing_loses_nothing() {
                 node.disk.fail_files_after(node.below(24));
             }
             // As in the switch, a segment is deleted only after it is compressed.
-            let is_done = release.archive(0, &mut || ()).is_ok() && release.run().is_ok();
+            let is_done = release.archive(0).is_ok() && release.run().is_ok();
             (done, cut_short) = (done + u64::from(is_done), cut_short + u64::from(!is_done));
             if node.below(2) == 0 || !is_done {
                 drop(log);
@@ -133,7 +133,7 @@ fn archived(max_bytes: u64) -> Node {
     node.write(&mut log, 120);
     let mut release = node.release(&mut log, 100).unwrap();
     assert!(release.first() > 5);
-    release.archive(max_bytes, &mut || ()).unwrap();
+    release.archive(max_bytes).unwrap();
     release.run().unwrap();
     log.close().unwrap();
     node
@@ -224,7 +224,7 @@ fn a_segment_that_cannot_be_read_goes_without_an_archive() {
     let mut release = node.release(&mut log, 100).unwrap();
     let at = Position { segment: 2, offset: 8 << 10 };
     node.disk.inject(Fault::Unreadable { at });
-    assert_eq!(release.archive(0, &mut || ()).unwrap(), [2]);
+    assert_eq!(release.archive(0).unwrap(), [2]);
     release.run().unwrap();
     assert_eq!(node.read().0.unwrap().gaps, [2..=2]);
 }
@@ -277,7 +277,7 @@ fn a_reader_follows_a_running_node_into_its_archives() {
         assert_eq!(at.frame.index, next);
         next += 1;
         if next == 30 {
-            release.archive(0, &mut || ()).unwrap();
+            release.archive(0).unwrap();
             release.run().unwrap();
             released = Some(release.first());
         }
@@ -322,7 +322,7 @@ fn with_detours(salt: u8, per_batch: u64, detour: u64) -> (Node, Log<SimDisk>) {
         }
     }
     let mut release = node.release(&mut log, 55).unwrap();
-    release.archive(0, &mut || ()).unwrap();
+    release.archive(0).unwrap();
     release.run().unwrap();
     (node, log)
 }
@@ -357,7 +357,7 @@ fn archives_that_a_copy_needs_stay_beyond_their_bound() {
     whole(&node).keep_archives_from(4).unwrap();
     node.write(&mut log, 30);
     let mut release = node.release(&mut log, 85).unwrap();
-    release.archive(1, &mut || ()).unwrap();
+    release.archive(1).unwrap();
     release.run().unwrap();
     assert_eq!(node.read().0.unwrap().gaps, [1..=3]);
 }
@@ -373,7 +373,7 @@ fn archives_stay_for_the_earlier_of_two_readers_until_its_hold_ends() {
         }
         node.write(&mut log, 30);
         let mut release = node.release(&mut log, 85).unwrap();
-        release.archive(1, &mut || ()).unwrap();
+        release.archive(1).unwrap();
         release.run().unwrap();
         assert_eq!(node.read().0.unwrap().gaps, [1..=gone]);
     }
@@ -399,7 +399,7 @@ fn a_damaged_note_of_what_a_copy_needs_keeps_all_archives() {
     node.disk.edit_file("keep-archives-from", |bytes| bytes.fill(0));
     node.write(&mut log, 30);
     let mut release = node.release(&mut log, 85).unwrap();
-    release.archive(1, &mut || ()).unwrap();
+    release.archive(1).unwrap();
     release.run().unwrap();
     node.check();
 }
@@ -533,7 +533,7 @@ fn a_gap_that_ends_among_replaced_blocks_is_filled() {
     }
     node.chains.clone_from(&other.chains);
     let mut release = node.release(&mut log, 35).unwrap();
-    release.archive(0, &mut || ()).unwrap();
+    release.archive(0).unwrap();
     release.run().unwrap();
     Files::remove(&mut node.disk, &format!("{:016x}.wal.zst", 2)).unwrap();
     assert_eq!(whole(&node).fill(2..=2, &mut whole(&other)).unwrap(), (7..=11).count());

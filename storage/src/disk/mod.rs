@@ -31,6 +31,7 @@ pub use files::{DirFiles, Files};
 pub use pages::{FilePages, PageFault, Pages};
 pub use remove::{LargeFile, remove_gradually};
 pub use sim::{Fault, SimDisk, Tear};
+pub(crate) use sys::cpu_time;
 pub use sys::{available_bytes, become_background};
 
 use crate::release::segment_name;

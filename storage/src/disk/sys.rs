@@ -84,6 +84,14 @@ pub fn become_background() {
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, 10) };
 }
 
+/// Reads a CPU-time clock.
+pub(crate) fn cpu_time(clock: libc::clockid_t) -> std::time::Duration {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the struct outlives the call; a failure leaves it at zero.
+    unsafe { libc::clock_gettime(clock, &raw mut time) };
+    std::time::Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
 /// Has the kernel begin to write part of a file out, without waiting for it.
 pub(crate) fn write_out(file: &File, offset: u64, bytes: u64) {
     let (offset, bytes) = (offset as libc::off64_t, bytes as libc::off64_t);

@@ -431,7 +431,7 @@ mod tests {
         }
         let checkpoint = Checkpoint { shard: 3, index: 50, term: 1, chain: chains[50] };
         let mut release = log.plan_release(&[checkpoint]).unwrap().unwrap();
-        release.archive(0, &mut || ()).unwrap();
+        release.archive(0).unwrap();
         release.run().unwrap();
         for (second, near) in [(20, 10..35), (90, 80..101)] {
             let told = time_line(dir.path(), 3, &payment(second)).unwrap().unwrap();

@@ -11,6 +11,7 @@ use std::{fs, io, thread};
 
 use history::{DiskHistory, History, HistoryError, Notice, Opening, Scrub, Status};
 use storage::disk::become_background;
+use storage::pace::{Backlog, Job};
 use tracing::{error, info, warn};
 
 use super::ServeError;
@@ -28,15 +29,15 @@ const WATCH_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// Added to the nice value of the thread that merges. It must keep up with the checkpoints' thread.
 const MERGE_NICE: i32 = 5;
-/// A backlog that lasts longer is worked off at full speed.
-const MERGE_PACE_MAX: Duration = Duration::from_secs(15);
 /// The remedy for a single site with a damaged or incomplete history.
 const RESTORE: &str = "`payswitch history copy DIR` rebuilds the history from the log: see \
                        docs/reference/older-recovery.md#restore-the-history";
 
 /// Loads the history's filters while the caller reads the log.
 pub(super) fn start_opening(config: &Config) -> Opening {
-    Opening::start(&config.data_dir.join(HISTORY)).with_filter_mib(config.history.filter_mib)
+    Opening::start(&config.data_dir.join(HISTORY))
+        .with_filter_mib(config.history.filter_mib)
+        .at_site(config.site.into())
 }
 
 /// Opens the history, and starts its threads. With other sites it need not be whole.
@@ -96,10 +97,11 @@ fn start_threads(history: &Arc<DiskHistory>, mib_s: u32, metrics: &Arc<Metrics>)
 fn merge(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<()>) {
     // Best effort: the lower priority only helps other threads.
     let _ = rustix::process::nice(MERGE_NICE);
-    let (mut was_converting, mut busy_since) = (false, Instant::now());
+    let (mut was_converting, mut backlog) = (false, Backlog::default());
     while let Some(history) = history.upgrade() {
-        let limit = MERGE_PACE_MAX.saturating_sub(busy_since.elapsed());
-        let stepped = storage::pace::paced(limit, || history.merge_step());
+        backlog.begin();
+        let stepped = Job::Merge.run(&backlog, || history.merge_step());
+        backlog.end();
         let is_converting = history.is_converting();
         drop(history);
         match (std::mem::replace(&mut was_converting, is_converting), is_converting) {
@@ -109,10 +111,7 @@ fn merge(history: &Weak<DiskHistory>, metrics: &Metrics, scrub_now: &SyncSender<
         }
         match stepped {
             Ok(true) => {}
-            Ok(false) => {
-                thread::sleep(WATCH_PAUSE);
-                busy_since = Instant::now();
-            }
+            Ok(false) => thread::sleep(WATCH_PAUSE),
             Err(error) => {
                 error!(
                     "history: cannot merge index files: {error}: see \
@@ -177,9 +176,7 @@ fn begin_anew(
         "{error}. It was moved to {}: delete that once this site leads shards again",
         aside.display()
     );
-    Opening::start(dir)
-        .with_filter_mib(config.history.filter_mib)
-        .finish(config.cluster, config.history.generation_keys)
+    start_opening(config).finish(config.cluster, config.history.generation_keys)
 }
 
 /// Reads all of the history again and again, until it is closed or found damaged. A call ends the

@@ -149,7 +149,7 @@ fn add_tags(
     }
     let marker = resealing_path(site, name.shard);
     write_atomically(&marker, name.to_string().as_bytes()).map_err(Error::at(&marker))?;
-    site.write_lines(name, &new.encode(), Some(chain))?;
+    site.seal(&new, chain)?;
     fs::remove_file(&marker).map_err(Error::at(&marker))?;
     // A store's page shows two local days, and loads them again.
     if name.day >= Day::of(clock::now().wall_us / 1000).plus(-2) {

@@ -214,7 +214,7 @@ fn fill_in(site: &Site, shard: u16, lines: Vec<Line>) -> Result<(), Error> {
         if !lines.is_empty() {
             let mut file = Growing::new(site.books.next_fill(day, shard)?);
             file.extend(&lines);
-            site.write_lines(file.name(), &file.encode(), Some(chain))?;
+            site.seal(&file, chain)?;
             site.view.figures().lines.add(file.len() as u64);
         }
     }

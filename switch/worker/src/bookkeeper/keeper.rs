@@ -1,13 +1,15 @@
 //! The rounds of the writing thread: it books all that the worker has delivered, and then does one
-//! piece of slow work. So a block waits for one write at most, unless full files pile up.
+//! piece of slow work. It keeps booking during an ordinary write, unless full files pile up.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use books::Day;
+use storage::pace::{Backlog, Job};
 
 use super::catch_up::{Behind, Stuck, catch_up};
 use super::error::Error;
+use super::offload::Offload;
 use super::shard::Shard;
 use super::site::Site;
 use super::{copies, fill, recount};
@@ -21,8 +23,6 @@ const WRITE_US: u64 = 600_000_000;
 const LOOK_US: u64 = 1_000_000;
 /// A day's files are sealed so long after its end, in case a leader's clock is late, milliseconds.
 const AFTER_MIDNIGHT_MS: u64 = 60_000;
-/// How long a write is paced. The books and the risk rules lag meanwhile.
-const PACE_MAX: Duration = Duration::from_millis(1200);
 
 const DIVERGED: &str = "the log differs from the blocks already recorded in the books";
 
@@ -32,6 +32,7 @@ pub(super) struct Keeper {
     deliveries: VecDeque<Delivery>,
     /// That of the last delivery that was booked.
     mark: Option<Mark>,
+    backlog: Backlog,
     /// The first segment whose archive is held for the books.
     held: Option<u64>,
     look_due_us: u64,
@@ -48,10 +49,18 @@ impl Keeper {
             let shard = Shard::open(&site, number, &files, held.unwrap_or(1))?;
             shards.push(Shard { since_us, ..shard });
         }
-        let (deliveries, mark) = (VecDeque::new(), None);
-        let mut keeper =
-            Self { site, shards, deliveries, mark, held, look_due_us: 0, write_before_us: 0 };
-        keeper.count_filling();
+        let (deliveries, mark, backlog) = (VecDeque::new(), None, Backlog::default());
+        let mut keeper = Self {
+            site,
+            shards,
+            deliveries,
+            mark,
+            backlog,
+            held,
+            look_due_us: 0,
+            write_before_us: 0,
+        };
+        count_filling(&keeper.site, &keeper.shards);
         keeper.hold_archives()?;
         keeper.site.view.show(keeper.site.books.clone());
         Ok(keeper)
@@ -78,9 +87,13 @@ impl Keeper {
     /// Runs one round. Returns whether more work may wait.
     pub(super) fn round(&mut self) -> Result<bool, Error> {
         self.book_queue()?;
+        self.work_once()
+    }
+
+    pub(super) fn work_once(&mut self) -> Result<bool, Error> {
         let Some(mark) = self.mark.take() else { return Ok(false) };
         let worked = self.work(&mark);
-        self.mark = Some(mark);
+        self.mark.get_or_insert(mark);
         worked
     }
 
@@ -157,37 +170,8 @@ impl Keeper {
                 }
             }
         }
-        for (shard, position) in self.shards.iter_mut().zip(&mark.shards) {
-            shard.note_segment(position.last, mark.segment);
-        }
-        self.publish(mark);
+        publish(site, &mut self.shards, mark);
         Ok(())
-    }
-
-    /// Says up to when the books are complete.
-    fn publish(&self, mark: &Mark) {
-        self.count_filling();
-        let figures = self.site.view.figures();
-        let is_whole = !self.shards.iter().any(Shard::is_filling) && self.has_reached(mark);
-        let has_advanced = mark.watermark_ms > figures.as_of_ms.value();
-        if let Some(current) = mark.current.filter(|_| is_whole && has_advanced) {
-            figures.lags_since_us.set(current.mono_us);
-            figures.initial_lag_ms.set((current.wall_us / 1000).saturating_sub(mark.watermark_ms));
-            figures.as_of_ms.set(mark.watermark_ms);
-        }
-    }
-
-    /// Whether the shards that follow the log have booked all that the site had applied.
-    fn has_reached(&self, mark: &Mark) -> bool {
-        let is_there = |(shard, position): (&Shard, &Position)| {
-            shard.adrift.is_some() || shard.booked >= position.applied.index
-        };
-        mark.shards.len() == self.shards.len() && self.shards.iter().zip(&mark.shards).all(is_there)
-    }
-
-    fn count_filling(&self) {
-        let filling = self.shards.iter().filter(|shard| shard.is_filling());
-        self.site.view.figures().filling.set(filling.count() as u64);
     }
 
     /// Does one piece of slow work, if there is any.
@@ -195,7 +179,7 @@ impl Keeper {
         if self.site.view.watch().take_new_rules() {
             self.write_soon();
         }
-        let booked = mark.current.filter(|_| self.has_reached(mark));
+        let booked = mark.current.filter(|_| has_reached(&self.shards, mark));
         if mark.now.mono_us >= self.look_due_us {
             self.look_due_us = mark.now.mono_us + LOOK_US;
             self.site.has_room()?;
@@ -209,6 +193,7 @@ impl Keeper {
         let booked_ms = booked.map_or(0, |booked| booked.wall_us / 1000);
         let today = Day::of(booked_ms.saturating_sub(AFTER_MIDNIGHT_MS));
         let before_us = mark.now.mono_us.saturating_sub(WRITE_US).max(self.write_before_us);
+        let is_recovering = booked.is_none() || self.shards.iter().any(Shard::is_filling);
         for shard in self.shards.iter_mut().filter(|shard| shard.adrift.is_none()) {
             let mut ledger = self.site.view.ledger(shard.number);
             ledger.close_before(today);
@@ -220,15 +205,38 @@ impl Keeper {
                     .unwritten_us
                     .is_some_and(|since_us| since_us < before_us || needs_archives);
             drop(ledger);
-            if is_due {
-                let is_behind = booked.is_none() || needs_archives;
-                let limit = if is_behind { Duration::ZERO } else { PACE_MAX };
-                return storage::pace::paced(limit, || shard.write(&self.site)).map(|()| true);
+            if is_due && (is_recovering || shard.unwritten_us == Some(0)) {
+                return shard.write(&self.site).map(|()| true);
+            } else if is_due {
+                let at = usize::from(shard.number);
+                return self.write_within_budget(at).map(|()| true);
             }
         }
         Ok(fill::step(&self.site, &mut self.shards, booked.map_or(0, |booked| booked.mono_us))?
             || recount::step(&self.site, &mut self.shards, mark.now.wall_us / 1000)?
             || copies::step(&self.site, &mut self.shards)?)
+    }
+
+    /// Writes a shard, and keeps booking. Whatever has to wait for the write lifts its budget.
+    fn write_within_budget(&mut self, at: usize) -> Result<(), Error> {
+        let Self { site, shards, deliveries, mark, backlog, .. } = self;
+        let mut write = shards[at].begin_write(site);
+        let (mut hurry, mut booked) = (None, Ok(true));
+        let meanwhile = &mut || {
+            if hurry.is_none() {
+                booked = book_beside_write(site, shards, deliveries, mark);
+                let is_awaited = !matches!(booked, Ok(true)) || site.view.is_stopping();
+                hurry = is_awaited.then(|| Job::Books.hurry());
+            }
+        };
+        backlog.begin();
+        let offload = &mut Offload::To { thread: &site.file_thread, backlog: *backlog, meanwhile };
+        let written = write.run(site, offload);
+        backlog.end();
+        // A failed block may have left a ledger inconsistent, so its error outranks a stop.
+        booked.and(written)?;
+        shards[at].end_write(site, &write);
+        Ok(())
     }
 
     /// Holds the archives that a start would read.
@@ -240,6 +248,62 @@ impl Keeper {
         }
         Ok(())
     }
+}
+
+/// Books the queue during a write. `false`: the next delivery needs the log or a write of its own.
+fn book_beside_write(
+    site: &Site,
+    shards: &mut [Shard],
+    deliveries: &mut VecDeque<Delivery>,
+    last_mark: &mut Option<Mark>,
+) -> Result<bool, Error> {
+    site.view.queue().take(deliveries);
+    while let Some(Delivery { mark, blocks }) = deliveries.front() {
+        if site.view.ledgers().any(|ledger| ledger.closed() > 1) {
+            return Ok(false);
+        }
+        for ((shard, position), blocks) in shards.iter_mut().zip(&mark.shards).zip(blocks) {
+            if !take(site, shard, blocks)? || !fits(site, shard, position, mark) {
+                return Ok(false);
+            }
+        }
+        if !has_reached(shards, mark) {
+            return Ok(false);
+        }
+        publish(site, shards, mark);
+        *last_mark = Some(mark.clone());
+        deliveries.pop_front().into_iter().for_each(|it| site.view.queue().give_back(it));
+    }
+    Ok(true)
+}
+
+/// Notes that the shards have reached a mark, and up to when the books are complete.
+fn publish(site: &Site, shards: &mut [Shard], mark: &Mark) {
+    for (shard, position) in shards.iter_mut().zip(&mark.shards) {
+        shard.note_segment(position.last, mark.segment);
+    }
+    count_filling(site, shards);
+    let figures = site.view.figures();
+    let is_whole = !shards.iter().any(Shard::is_filling) && has_reached(shards, mark);
+    let has_advanced = mark.watermark_ms > figures.as_of_ms.value();
+    if let Some(current) = mark.current.filter(|_| is_whole && has_advanced) {
+        figures.lags_since_us.set(current.mono_us);
+        figures.initial_lag_ms.set((current.wall_us / 1000).saturating_sub(mark.watermark_ms));
+        figures.as_of_ms.set(mark.watermark_ms);
+    }
+}
+
+/// Whether the shards that follow the log have booked all that the site had applied.
+fn has_reached(shards: &[Shard], mark: &Mark) -> bool {
+    let is_there = |(shard, position): (&Shard, &Position)| {
+        shard.adrift.is_some() || shard.booked >= position.applied.index
+    };
+    mark.shards.len() == shards.len() && shards.iter().zip(&mark.shards).all(is_there)
+}
+
+fn count_filling(site: &Site, shards: &[Shard]) {
+    let filling = shards.iter().filter(|shard| shard.is_filling());
+    site.view.figures().filling.set(filling.count() as u64);
 }
 
 /// Books those of a shard's blocks that are next. `false`: they do not continue its chain.

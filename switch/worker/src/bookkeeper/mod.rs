@@ -11,6 +11,7 @@
 //! | `ledger` | a shard in memory: its engine, the tags of open payments, the lines of unsealed files |
 //! | `tags` | the tags of recent and open payments |
 //! | `shard` | what a shard writes, and in which order |
+//! | `offload` | the thread for the slow steps of a write |
 //! | `state` | the file from which a shard goes on after a restart |
 //! | `site` | the disk, the log and the history, as the writing thread uses them |
 //! | `catch_up` | blocks that are read from the log |
@@ -33,6 +34,7 @@ mod error;
 mod fill;
 mod keeper;
 mod ledger;
+mod offload;
 pub mod questions;
 mod recount;
 mod retention;

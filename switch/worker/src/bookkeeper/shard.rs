@@ -8,12 +8,14 @@ use std::fs;
 use std::io::ErrorKind;
 
 use books::{Day, Growing, Line, Listed, Live, Part, Tags};
+use bytes::Bytes;
 use storage::chain_next;
 use tracing::{error, warn};
 
 use super::error::Error;
 use super::fill::{Fill, Rows};
 use super::ledger::{Applied, Ledger, Unsealed};
+use super::offload::Offload;
 use super::site::Site;
 use super::state::{Snapshot, State};
 use crate::clock;
@@ -117,9 +119,10 @@ impl Shard {
     /// Seals those of these files that a crash has left without a seal.
     pub(super) fn seal_strays(&self, site: &Site, files: &[Listed]) -> Result<(), Error> {
         let chain = site.view.ledger(self.number).chain();
-        files.iter().filter(|file| !file.sealed).try_for_each(|Listed { name, .. }| {
-            site.write_lines(*name, &site.books.read(*name)?.encode(), Some(chain))
-        })
+        files
+            .iter()
+            .filter(|file| !file.sealed)
+            .try_for_each(|Listed { name, .. }| site.seal(&site.books.read(*name)?, chain))
     }
 
     /// Applies the next block, and books what it has ended. A shard that is adrift books nothing,
@@ -165,39 +168,39 @@ impl Shard {
         }
     }
 
-    /// Writes the state, and then the files that have changed.
+    /// Writes the shard at once.
     pub(super) fn write(&mut self, site: &Site) -> Result<(), Error> {
-        let (mut snapshot, files) = self.snapshot(site);
-        let lines: Vec<_> = files.iter().map(|file| file.lines.encode()).collect();
-        site.write_state(self.number, &snapshot.encode(&lines))?;
-        let mut growing = Vec::new();
-        for (file, bytes) in files.iter().zip(lines) {
-            let (name, has_changed) = (file.lines.name(), file.written < file.lines.len());
-            if (has_changed || file.end.is_some()) && site.keeps(name.day)? {
-                site.write_lines(name, &bytes, file.end)?;
-            }
-            growing.extend(file.end.is_none().then_some(bytes));
-        }
-        let mut ledger = site.view.ledger(self.number);
-        ledger.files.retain(|file| file.end.is_none());
-        ledger.files.iter_mut().for_each(|file| file.written = file.lines.len());
-        drop(ledger);
-        if growing.len() < files.len() {
-            // Or a later start would write sealed files again that operators have replaced.
-            snapshot.forget_closed();
-            site.write_state(self.number, &snapshot.encode(&growing))?;
-        }
-        (self.unwritten_us, self.written_segment) = (None, self.start.segment);
+        let mut write = self.begin_write(site);
+        write.run(site, &mut Offload::No)?;
+        self.end_write(site, &write);
         Ok(())
     }
 
-    /// The state, and the files that it holds.
-    fn snapshot(&self, site: &Site) -> (Snapshot, Vec<Unsealed>) {
+    /// Until [`Self::end_write`], the shard may apply blocks, but must write nothing else.
+    pub(super) fn begin_write(&self, site: &Site) -> Write {
         let risk = site.view.watch().lock().save(self.number);
         let mut ledger = site.view.ledger(self.number);
         ledger.evict();
-        let snapshot = Snapshot::of(site.settings.cluster, &ledger, self.fill, risk);
-        (snapshot, ledger.files.clone())
+        Write {
+            shard: self.number,
+            snapshot: Snapshot::of(site.settings.cluster, &ledger, self.fill, risk),
+            files: ledger.files.clone(),
+            booked: self.booked,
+            segment: self.start.segment,
+        }
+    }
+
+    /// Notes what a successful write has saved. Later blocks remain unwritten.
+    pub(super) fn end_write(&mut self, site: &Site, write: &Write) {
+        // New files are appended, so the two lists begin alike.
+        let mut saved = write.files.iter();
+        site.view.ledger(self.number).files.retain_mut(|file| {
+            let Some(saved) = saved.next() else { return true };
+            file.written = saved.lines.len();
+            saved.end.is_none()
+        });
+        self.unwritten_us = (self.booked > write.booked).then(clock::mono_us);
+        self.written_segment = write.segment;
     }
 
     /// Seals what the shard has, and gives up its ledger: the log does not continue it.
@@ -209,7 +212,8 @@ impl Shard {
             self.write(site)?;
         }
         let since = self.fill.map_or(block, |fill| fill.since);
-        site.write_state(shard, &Snapshot::adrift(site.settings.cluster, since).encode(&[]))?;
+        let state = Snapshot::adrift(site.settings.cluster, since).encode(&[]);
+        site.write_state(shard, state, &mut Offload::No)?;
         (self.adrift, self.fill, self.rows, self.unwritten_us) = (Some(since), None, None, None);
         // Readers must not mistake the empty ledger for a shard without merchants.
         let filling = &site.view.figures().filling;
@@ -220,6 +224,39 @@ impl Shard {
 
     pub(super) fn is_filling(&self) -> bool {
         self.adrift.is_some() || self.fill.is_some()
+    }
+}
+
+/// A shard's state at one block, and the files that it holds.
+pub(super) struct Write {
+    shard: u16,
+    snapshot: Snapshot,
+    files: Vec<Unsealed>,
+    booked: u64,
+    segment: u64,
+}
+
+impl Write {
+    /// Writes the state, and then the files that have changed.
+    pub(super) fn run(&mut self, site: &Site, offload: &mut Offload<'_>) -> Result<(), Error> {
+        let files = self.files.clone();
+        let lines: Vec<Bytes> =
+            offload.run(move || files.iter().map(|file| file.lines.encode().into()).collect());
+        site.write_state(self.shard, self.snapshot.encode(&lines), offload)?;
+        let mut growing = Vec::new();
+        for (file, bytes) in self.files.iter().zip(lines) {
+            let (name, has_changed) = (file.lines.name(), file.written < file.lines.len());
+            if (has_changed || file.end.is_some()) && site.keeps(name.day)? {
+                site.write_lines(name, bytes.clone(), file.end, offload)?;
+            }
+            growing.extend(file.end.is_none().then_some(bytes));
+        }
+        if growing.len() < self.files.len() {
+            // Or a later start would write sealed files again that operators have replaced.
+            self.snapshot.forget_closed();
+            site.write_state(self.shard, self.snapshot.encode(&growing), offload)?;
+        }
+        Ok(())
     }
 }
 

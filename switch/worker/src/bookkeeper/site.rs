@@ -11,7 +11,11 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use books::{Books, Chain, Day, FILE_LINES, FileName, Listed, write_atomically};
+use books::{
+    Books, Chain, Day, FILE_LINES, FileName, Growing, Listed, write_atomically,
+    write_parts_atomically,
+};
+use bytes::Bytes;
 use history::History;
 use storage::WholeLog;
 use storage::disk::{available_bytes, make_dir};
@@ -19,6 +23,7 @@ use tracing::{info, warn};
 
 use super::changes::Changes;
 use super::error::Error;
+use super::offload::{FileThread, Offload};
 use super::retention::RetentionClock;
 use super::view::View;
 use crate::clock;
@@ -63,6 +68,8 @@ pub(super) struct Site {
     first_day: Cell<Option<Day>>,
     /// The latest day of which this process has left a line out.
     dropped_day: Cell<Option<Day>>,
+    /// Declared before the lock, so that it ends first.
+    pub(super) file_thread: FileThread,
     _lock: File,
     /// The writes that succeed before all fail.
     #[cfg(test)]
@@ -104,6 +111,7 @@ impl Site {
             free_bytes_min: RESERVES * config.worker_log().reserve_bytes,
             first_day: Cell::new(None),
             dropped_day: Cell::new(None),
+            file_thread: FileThread::start().map_err(Error::at(view.dir()))?,
             _lock: lock,
             #[cfg(test)]
             writes_left: Cell::new(u64::MAX),
@@ -137,27 +145,38 @@ impl Site {
         self.state_dir.join(format!("s{shard:03}"))
     }
 
-    pub(super) fn write_state(&self, shard: u16, bytes: &[u8]) -> Result<(), Error> {
+    pub(super) fn write_state(
+        &self,
+        shard: u16,
+        parts: Vec<Bytes>,
+        offload: &mut Offload<'_>,
+    ) -> Result<(), Error> {
         self.before_write()?;
         // A start does not read the blocks before the state again.
         self.changes.borrow_mut().sync()?;
         let path = self.state_path(shard);
-        write_atomically(&path, bytes).map_err(Error::at(&path))
+        offload.run(move || write_parts_atomically(&path, &parts).map_err(Error::at(&path)))
     }
 
     /// Writes a file, with its seal if it has an end.
     pub(super) fn write_lines(
         &self,
         name: FileName,
-        bytes: &[u8],
+        bytes: Bytes,
         end: Option<Chain>,
+        offload: &mut Offload<'_>,
     ) -> Result<(), Error> {
         self.before_write()?;
         self.books.mark_if_dropped(name.day)?;
-        Ok(match end {
-            Some(end) => self.books.seal_encoded(name, bytes, end, self.view.receipt_key()),
-            None => self.books.write_encoded(name, bytes),
-        }?)
+        let (books, view) = (self.books.clone(), self.view.clone());
+        Ok(offload.run(move || match end {
+            Some(end) => books.seal_encoded(name, &bytes, end, view.receipt_key()),
+            None => books.write_encoded(name, &bytes),
+        })?)
+    }
+
+    pub(super) fn seal(&self, lines: &Growing, end: Chain) -> Result<(), Error> {
+        self.write_lines(lines.name(), lines.encode().into(), Some(end), &mut Offload::No)
     }
 
     /// Notes the last block of each shard, once the files have all lines up to it.

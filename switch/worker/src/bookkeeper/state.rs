@@ -62,12 +62,12 @@ struct File {
 /// A shard's state but for its lines, which take long to encode.
 pub(super) struct Snapshot {
     head: Head,
-    chunks: Vec<u8>,
+    chunks: Bytes,
 }
 
 impl Snapshot {
     pub(super) fn adrift(cluster: u64, since: u64) -> Self {
-        Self { head: Head { cluster, place: Place::Adrift { since } }, chunks: Vec::new() }
+        Self { head: Head { cluster, place: Place::Adrift { since } }, chunks: Bytes::new() }
     }
 
     pub(super) fn of(cluster: u64, ledger: &Ledger, fill: Option<Fill>, risk: String) -> Self {
@@ -82,7 +82,10 @@ impl Snapshot {
         let follows = Follows { index, term, chain, members, fill, files, tags, risk: Some(risk) };
         let mut chunks = Vec::new();
         ledger.engine.checkpoint(&mut |chunk| put(&mut chunks, chunk));
-        Self { head: Head { cluster, place: Place::Follows(Box::new(follows)) }, chunks }
+        Self {
+            head: Head { cluster, place: Place::Follows(Box::new(follows)) },
+            chunks: chunks.into(),
+        }
     }
 
     /// Leaves out the files that have an end.
@@ -92,17 +95,17 @@ impl Snapshot {
         }
     }
 
-    /// The file, with the encoded lines of the ledger's files in their order.
-    pub(super) fn encode(&self, lines: &[Vec<u8>]) -> Vec<u8> {
-        let mut bytes = MAGIC.to_vec();
-        put(&mut bytes, &serde_json::to_vec(&self.head).expect("numbers and texts are JSON"));
-        // With their lengths and the sum, or the last bytes would copy all lines once more.
-        bytes.reserve(lines.iter().map(|it| 4 + it.len()).sum::<usize>() + self.chunks.len() + 4);
-        lines.iter().for_each(|lines| put(&mut bytes, lines));
-        bytes.extend_from_slice(&self.chunks);
-        let sum = crc32c::crc32c(&bytes);
-        bytes.extend_from_slice(&sum.to_le_bytes());
-        bytes
+    /// The file in pieces, which share the encoded lines of the ledger's files.
+    pub(super) fn encode(&self, lines: &[Bytes]) -> Vec<Bytes> {
+        let number = |number: u32| Bytes::copy_from_slice(&number.to_le_bytes());
+        let mut head = MAGIC.to_vec();
+        put(&mut head, &serde_json::to_vec(&self.head).expect("numbers and texts are JSON"));
+        let mut pieces = vec![head.into()];
+        pieces.extend(lines.iter().flat_map(|lines| [number(lines.len() as u32), lines.clone()]));
+        pieces.push(self.chunks.clone());
+        let sum = pieces.iter().fold(0, |sum, piece| crc32c::crc32c_append(sum, piece));
+        pieces.push(number(sum));
+        pieces
     }
 }
 

@@ -410,6 +410,38 @@ fn full_files_do_not_pile_up_while_the_queue_keeps_the_bookkeeper_busy() {
     assert_eq!(scene.lines(), replayed(&cluster, &blocks).1);
 }
 
+/// Some deliveries lack their blocks, which only the next round may read from the log.
+#[test]
+fn blocks_are_booked_during_a_write_and_survive_a_crash_at_any_write() {
+    let (cluster, mut overlaps) = (Cluster::new(1), 0);
+    for seed in 0..3 {
+        let (blocks, _) = history(seed);
+        crash_at_each_write(|writes| {
+            let (mut scene, mut random) = (Scene::new(&cluster), Random(seed));
+            let mut keeper = scene.open(writes).unwrap();
+            let ran = blocks.chunks(4).try_for_each(|some| {
+                scene.commit(some);
+                if random.percent(20) {
+                    scene.drop_blocks();
+                }
+                scene.enqueue(&keeper);
+                let before = keeper.site.view.ledger(0).base.index;
+                keeper.work_once()?;
+                overlaps += u32::from(keeper.site.view.ledger(0).base.index > before);
+                keeper.book_queue()
+            });
+            let is_whole = survived(ran.and_then(|()| keeper.finish(PATIENCE)));
+            if !is_whole {
+                scene.book(u64::MAX).unwrap();
+            }
+            assert_eq!(scene.lines(), replayed(&cluster, &blocks).1, "seed {seed}, write {writes}");
+            assert_sealed_files_verify(&scene);
+            is_whole
+        });
+    }
+    assert!(overlaps > 10, "{overlaps}");
+}
+
 #[test]
 fn the_lag_is_the_age_of_the_watermark() {
     let cluster = Cluster::new(1);

@@ -1,15 +1,13 @@
 //! Compresses log segments before they are deleted.
 //!
-//! A low-priority thread does the work and pauses between reads, so that it does not slow the log
-//! writer. If compression fails, the segments are kept and compression is retried, unless the disk
-//! is full and archives may be dropped.
+//! A low-priority thread does the work, within the site's budget. If compression fails, the segments
+//! are kept and compression is retried, unless the disk is full and archives may be dropped.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::thread;
-use std::time::Duration;
 
 use storage::disk::Disk;
+use storage::pace::{Backlog, Hurry, Job};
 use storage::{DiskError, FileDisk, LogRelease, Space};
 use tracing::{error, warn};
 
@@ -18,11 +16,6 @@ use super::release::AT_ONCE;
 use crate::engine::Now;
 use crate::queues::exchange::Exchange;
 
-/// Pause between two reads of 256 KiB with a full backlog. With a longer one, the archiver would
-/// fall behind a log of 100,000 payments a second.
-const PAUSE_MIN: Duration = Duration::from_micros(250);
-/// The same without a backlog: about 25 MB/s.
-const PAUSE_MAX: Duration = Duration::from_millis(10);
 /// Delay before a failed compression is retried, microseconds.
 const RETRY_US: u64 = 10_000_000;
 
@@ -33,6 +26,8 @@ pub(super) struct Archiver<D: Disk = FileDisk> {
     waiting: Option<Box<LogRelease<D>>>,
     is_working: bool,
     not_before_us: u64,
+    /// Set while the disk is full.
+    hurry: Option<Hurry>,
 }
 
 impl Archiver {
@@ -41,7 +36,7 @@ impl Archiver {
     /// # Errors
     /// A thread cannot be spawned.
     pub(super) fn start(max_bytes: u64, exchange: &Arc<Exchange>) -> std::io::Result<Self> {
-        let compressing = Compressing { max_bytes, first: 1, has_thread: true, disk: PhantomData };
+        let compressing = Compressing { max_bytes, first: 1, disk: PhantomData };
         Ok(Self::over(JobQueue::thread("log-archive", compressing, 1, exchange)?, max_bytes))
     }
 }
@@ -50,7 +45,7 @@ impl<D: Disk> Archiver<D> {
     /// An archiver without a thread: the test harness runs its jobs.
     #[cfg(test)]
     pub(super) fn here(max_bytes: u64) -> Self {
-        let compressing = Compressing { max_bytes, first: 1, has_thread: false, disk: PhantomData };
+        let compressing = Compressing { max_bytes, first: 1, disk: PhantomData };
         Self::over(JobQueue::here(compressing, 1), max_bytes)
     }
 
@@ -61,7 +56,7 @@ impl<D: Disk> Archiver<D> {
     }
 
     fn over(jobs: JobQueue<Compressing<D>>, max_bytes: u64) -> Self {
-        Self { jobs, max_bytes, waiting: None, is_working: false, not_before_us: 0 }
+        Self { jobs, max_bytes, waiting: None, is_working: false, not_before_us: 0, hurry: None }
     }
 
     /// Whether it can take a release.
@@ -77,6 +72,7 @@ impl<D: Disk> Archiver<D> {
 
     /// Does one turn's work. Returns a release that is ready to run.
     pub(super) fn run(&mut self, space: Space, now: Now) -> Option<LogRelease<D>> {
+        self.hurry = (space != Space::Ok).then(|| Job::Archive.hurry());
         if let Some((release, result)) = self.jobs.take() {
             self.is_working = false;
             let first = release.first();
@@ -127,7 +123,6 @@ pub(super) struct Compressing<D> {
     max_bytes: u64,
     /// The first segment after the previous release.
     first: u64,
-    has_thread: bool,
     disk: PhantomData<fn() -> D>,
 }
 
@@ -138,25 +133,15 @@ impl<D: Disk> Runner for Compressing<D> {
     const NICE: i32 = 10;
 
     fn run(&mut self, mut release: Self::Job) -> Option<Self::Done> {
-        let has_thread = self.has_thread;
-        let pause = pause(release.first().saturating_sub(self.first));
-        let result = release.archive(self.max_bytes, &mut || {
-            if has_thread {
-                thread::sleep(pause);
-            }
-        });
+        // An archiver that falls behind gets more segments with its next release.
+        let debt = release.first().saturating_sub(self.first) as f32 / AT_ONCE as f32;
+        let backlog = Backlog::of(Job::Archive, debt);
+        let result = Job::Archive.run(&backlog, || release.archive(self.max_bytes));
         if result.is_ok() {
             self.first = release.first();
         }
         Some((release, result))
     }
-}
-
-/// Spreads the work thinly, because a burst delays payments. An archiver that falls behind gets
-/// more segments with its next release, and speeds up.
-fn pause(segments: u64) -> Duration {
-    let room = AT_ONCE.saturating_sub(segments) as f64 / AT_ONCE as f64;
-    PAUSE_MAX.mul_f64(room * room).max(PAUSE_MIN)
 }
 
 #[cfg(test)]
@@ -188,13 +173,6 @@ mod tests {
         }
         let checkpoint = Checkpoint { shard: 0, index: 4, term: 1, chain };
         log.plan_release(&[checkpoint]).unwrap().expect("something to release")
-    }
-
-    #[test]
-    fn a_growing_backlog_shortens_the_pause_to_its_minimum() {
-        let pauses = [1, 4, 8, AT_ONCE].map(pause);
-        assert!(pauses.is_sorted_by(|a, b| a > b), "{pauses:?}");
-        assert_eq!([pause(AT_ONCE), pause(u64::MAX)], [PAUSE_MIN; 2]);
     }
 
     /// Uncompressed segments are kept until the disk is full.

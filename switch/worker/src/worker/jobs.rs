@@ -131,6 +131,9 @@ impl<L: Runner> JobQueue<L> {
     pub(super) fn work(&mut self) -> bool {
         let Way::Here { runner, waiting, .. } = &mut self.way else { return false };
         let Some(job) = waiting.pop_front() else { return false };
+        // The budget sleeps in real time.
+        let _unpaced =
+            [storage::pace::Job::Checkpoint.hurry(), storage::pace::Job::Archive.hurry()];
         if let Some(done) = runner.run(job) {
             assert!(self.done.push(done).is_ok(), "results are taken every turn");
         }

@@ -40,6 +40,11 @@ pub(super) struct LoadLimit {
     /// The shortest and the longest queue in the current span.
     fewest: u64,
     most: u64,
+    /// How many of the payments that waited at `marked_us` still do.
+    marked: u64,
+    marked_us: Option<u64>,
+    /// How long those of the previous mark waited.
+    waited_us: u64,
 }
 
 impl LoadLimit {
@@ -53,6 +58,9 @@ impl LoadLimit {
             begun: 0,
             fewest: 0,
             most: 0,
+            marked: 0,
+            marked_us: None,
+            waited_us: 0,
         }
     }
 
@@ -65,6 +73,20 @@ impl LoadLimit {
     /// Counts payments whose first record has become durable.
     pub(super) fn begun(&mut self, payments: u64) {
         self.begun += payments;
+        self.marked = self.marked.saturating_sub(payments);
+    }
+
+    /// How long payments wait at present, as a fraction of how long they may.
+    pub(super) fn pressure(&mut self, waiting: u64, now_us: u64) -> f32 {
+        let since_us = self.marked_us.filter(|_| waiting > 0);
+        let age_us = since_us.map_or(0, |since_us| now_us.saturating_sub(since_us));
+        // Queries, and proposals of a deposed leader, leave the queue without being written.
+        self.marked = self.marked.min(waiting);
+        if self.marked == 0 {
+            (self.marked, self.waited_us) = (waiting, age_us);
+            self.marked_us = (waiting > 0).then_some(now_us);
+        }
+        age_us.max(self.waited_us) as f32 / self.wait_us.max(1) as f32
     }
 
     #[cfg(test)]
@@ -164,6 +186,21 @@ mod tests {
             rooms.min().unwrap()
         };
         assert!(room(0) < 6_000 && room(300 * MS) > 6_000);
+    }
+
+    #[test]
+    fn pressure_is_the_wait_in_the_queue_at_any_rate() {
+        for per_ms in [1, 300] {
+            let mut limit = LoadLimit::new(100 * MS);
+            assert_eq!(limit.pressure(25 * per_ms, 1_000 * MS), 0.0, "idle time is no wait");
+            for ms in 1..=100 {
+                limit.begun(per_ms);
+                let pressure = limit.pressure(25 * per_ms, (1_000 + ms) * MS);
+                assert_eq!(pressure, ms.min(25) as f32 / 100.0);
+            }
+            assert_eq!(limit.pressure(25 * per_ms, 1_300 * MS), 2.0, "the log stalls");
+            assert_eq!(limit.pressure(0, 1_301 * MS), 0.0, "the leader was deposed");
+        }
     }
 
     #[test]

@@ -315,6 +315,8 @@ pub struct Worker<D: Disk = FileDisk> {
     proposals: Pace,
     rounds: Rounds,
     load: LoadLimit,
+    /// For the budget of background work, which a simulated worker must not touch.
+    pressure: f32,
     /// Lent to an engine for each pay request.
     capacity: Capacity,
     channel_rates: ChannelRates,
@@ -436,6 +438,7 @@ impl<D: Disk> Worker<D> {
             rounds: Rounds::new(settings.commit_interval_us),
             probes: Probes::new(&settings),
             load: LoadLimit::new(settings.queue_delay_max_us),
+            pressure: 0.0,
             capacity: Capacity::new(settings.engines.first().map_or(0, |it| it.channels.len())),
             channel_rates: ChannelRates::new(settings.channel_rates.clone()),
             peer_outbox: PeerOutbox::new(Arc::clone(&shared.cluster_view)),

@@ -202,5 +202,6 @@ impl<D: Disk> Worker<D> {
         exchange.begun.store(begun, Ordering::Relaxed);
         let room = self.load.room(exchange.load(), now.mono_us);
         exchange.room.store(room, Ordering::Relaxed);
+        self.pressure = self.load.pressure(exchange.load(), now.mono_us);
     }
 }

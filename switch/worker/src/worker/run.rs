@@ -19,6 +19,7 @@ impl Worker {
             let now = clock.now();
             self.probes.host_ahead_us = clock.host_ahead_us();
             let busy = self.turn(now)?;
+            storage::pace::set_pressure(self.pressure);
             if self.may_stop() {
                 return self.stop(now);
             }
@@ -42,6 +43,7 @@ impl Worker {
             let now = clock.now();
             self.probes.host_ahead_us = clock.host_ahead_us();
             let busy = self.turn(now)?;
+            storage::pace::set_pressure(self.pressure);
             if self.may_stop() {
                 return self.stop(now);
             }
@@ -66,6 +68,7 @@ impl Worker {
     }
 
     fn stop(mut self, now: Now) -> Result<(), WorkerError> {
+        storage::pace::set_pressure(0.0);
         self.deliver_last_blocks(now);
         self.resign(now);
         self.log.close()?;

@@ -11,11 +11,10 @@ mod tests;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use history::{History, HistoryError};
 use storage::disk::Disk;
-use storage::pace::paced;
+use storage::pace::{self, Backlog, Hurry};
 use storage::{
     Checkpoint, CheckpointError, CheckpointWriter, Checkpoints, FileDisk, Log, LogRelease, Space,
 };
@@ -48,8 +47,6 @@ const RETRY_US: u64 = 10_000_000;
 /// A checkpoint is due only when the log has grown by the last checkpoint's size divided by this,
 /// so that large states do not cost more writing than the log.
 const SIZE_PART: u64 = 2;
-/// How long a write of rows is paced at most, microseconds.
-const PACE_MAX_US: u64 = 1_500_000;
 
 /// A job for the writer thread.
 pub(super) enum Job<D: Disk> {
@@ -172,6 +169,7 @@ pub(super) struct Checkpointer<D: Disk = FileDisk> {
     payments: u64,
     /// Bytes appended to the log when the active checkpoint began.
     begun_at: u64,
+    hurry: Option<Hurry>,
 }
 
 impl Checkpointer {
@@ -233,6 +231,7 @@ impl<D: Disk> Checkpointer<D> {
             next_slice_us: 0,
             payments: 0,
             begun_at: 0,
+            hurry: None,
         }
     }
 
@@ -318,6 +317,7 @@ impl<D: Disk> Checkpointer<D> {
             self.begin(shards, appended, now);
         }
         self.report_busy(now);
+        self.hurry = self.is_awaited(shards, space).then(|| pace::Job::Checkpoint.hurry());
         let is_due = self.due_us().is_some_and(|due| due <= now.mono_us);
         let Some(active) = &mut self.active else { return };
         if is_due {
@@ -359,6 +359,16 @@ impl<D: Disk> Checkpointer<D> {
             Err(NotTaken::Full(Job::Release(release))) => self.release = Some(release),
             Err(_) => {}
         }
+    }
+
+    /// Whether a snapshot, a full disk or a shard that is short of memory waits for the thread.
+    fn is_awaited(&self, shards: &[Shard], space: Space) -> bool {
+        let waits = |Shard { engine, replica, .. }: &Shard| {
+            replica.wants_checkpoint() || engine.held() > engine.held_max() / 2
+        };
+        self.active.as_ref().is_some_and(|active| {
+            space != Space::Ok || self.held.contains(&active.at) || shards.iter().any(waits)
+        })
     }
 
     /// Whether another site or a fast-growing log is waiting for checkpoints.
@@ -493,11 +503,7 @@ pub(super) struct Writing<D: Disk> {
     history: Arc<dyn History>,
     /// `None` at a level that keeps all payments in checkpoints.
     rows: Option<Rows>,
-    /// When the last checkpoint ended.
-    ended_us: u64,
-    /// How long its rows are paced: no longer than the thread had been idle, so that a backlog of
-    /// checkpoints runs at full speed.
-    pace: Duration,
+    backlog: Backlog,
 }
 
 impl<D: Disk> Writing<D> {
@@ -507,14 +513,12 @@ impl<D: Disk> Writing<D> {
             current: None,
             history: Arc::clone(history),
             rows: None,
-            ended_us: 0,
-            pace: Duration::ZERO,
+            backlog: Backlog::default(),
         }
     }
 
     fn begin(&mut self, shard: u16, base: &Base, level: Level) -> Result<(), CheckpointError> {
-        let idle_us = clock::mono_us().saturating_sub(self.ended_us);
-        self.pace = Duration::from_micros(idle_us.min(PACE_MAX_US));
+        self.backlog.begin();
         self.rows = level.forgets().then(|| Rows::new(&self.history, shard, base.index));
         if let Some((_, _, writer)) = self.current.take() {
             writer.abandon();
@@ -531,7 +535,8 @@ impl<D: Disk> Writing<D> {
         add: impl FnOnce(&mut CheckpointWriter<D::Files>, &mut Option<Rows>) -> Result<(), NotWritten>,
     ) -> Option<Outcome> {
         let (shard, index, mut writer) = self.current.take()?;
-        if let Err(error) = paced(self.pace, || add(&mut writer, &mut self.rows)) {
+        let added = pace::Job::Checkpoint.run(&self.backlog, || add(&mut writer, &mut self.rows));
+        if let Err(error) = added {
             // Frees the file's space: the disk may be full.
             writer.abandon();
             return Some((shard, index, Err(error)));
@@ -570,7 +575,7 @@ impl<D: Disk> Runner for Writing<D> {
                 let committed = writer.commit().map_err(NotWritten::from);
                 // A failed listing only delays log compaction.
                 let kept = self.checkpoints.list(shard).unwrap_or_default();
-                self.ended_us = clock::mono_us();
+                self.backlog.end();
                 (shard, index, committed.map(|_| Written { bytes, kept }))
             }
             Job::Release(release) => return Some(Done::Release(run_release::<D>(release))),
