@@ -169,7 +169,11 @@ fn usage() -> Usage {
     Usage {
         cores: *CORES as f64,
         own_s: cpu_time(libc::CLOCK_PROCESS_CPUTIME_ID).as_secs_f64(),
-        idle_s: uptime.split_whitespace().nth(1).and_then(|idle| idle.parse().ok()),
+        idle_s: uptime
+            .split_whitespace()
+            .nth(1)
+            .and_then(|idle| idle.parse().ok())
+            .filter(|idle| *idle > 0.0),
     }
 }
 

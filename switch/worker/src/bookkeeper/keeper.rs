@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use books::Day;
 use storage::pace::{Backlog, Job};
+use tracing::error;
 
 use super::catch_up::{Behind, Stuck, catch_up};
 use super::error::Error;
@@ -205,13 +206,14 @@ impl Keeper {
                     .unwritten_us
                     .is_some_and(|since_us| since_us < before_us || needs_archives);
             drop(ledger);
-            if is_due && (is_recovering || shard.unwritten_us == Some(0)) {
+            if is_due && (is_recovering || needs_archives || shard.unwritten_us == Some(0)) {
                 return shard.write(&self.site).map(|()| true);
             } else if is_due {
                 let at = usize::from(shard.number);
                 return self.write_within_budget(at).map(|()| true);
             }
         }
+        self.backlog = Backlog::default();
         Ok(fill::step(&self.site, &mut self.shards, booked.map_or(0, |booked| booked.mono_us))?
             || recount::step(&self.site, &mut self.shards, mark.now.wall_us / 1000)?
             || copies::step(&self.site, &mut self.shards)?)
@@ -225,15 +227,21 @@ impl Keeper {
         let meanwhile = &mut || {
             if hurry.is_none() {
                 booked = book_beside_write(site, shards, deliveries, mark);
-                let is_awaited = !matches!(booked, Ok(true)) || site.view.is_stopping();
+                if let Err(error) = &booked {
+                    // The write may wait long for disk space, and a ledger may be inconsistent.
+                    site.view.withdraw(error.to_string());
+                    error!("books: stopped, will retry: {error}");
+                }
+                let is_awaited = !matches!(booked, Ok(true))
+                    || site.view.is_stopping()
+                    || site.view.watch().awaits_bookkeeper(shards.len() as u16);
                 hurry = is_awaited.then(|| Job::Books.hurry());
             }
         };
         backlog.begin();
         let offload = &mut Offload::To { thread: &site.file_thread, backlog: *backlog, meanwhile };
         let written = write.run(site, offload);
-        backlog.end();
-        // A failed block may have left a ledger inconsistent, so its error outranks a stop.
+        // After a failed block, an interrupted write must not pass for a clean stop.
         booked.and(written)?;
         shards[at].end_write(site, &write);
         Ok(())

@@ -61,6 +61,12 @@ impl Watch {
         self.has_new_rules.swap(false, Ordering::Relaxed)
     }
 
+    /// Whether new rules must be saved, or the means of one of the shards recounted.
+    pub(super) fn awaits_bookkeeper(&self, shards: u16) -> bool {
+        self.has_new_rules.load(Ordering::Relaxed)
+            || (0..shards).any(|shard| self.lock().recount(shard).is_some())
+    }
+
     /// Lets a shard go on where this engine stands.
     pub(super) fn load(&self, engine: &Engine, saved: Option<&str>) {
         let mut watcher = self.lock();

@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use storage::disk::Disk;
-use storage::pace::{Backlog, Hurry, Job};
+use storage::pace::{Backlog, Job};
 use storage::{DiskError, FileDisk, LogRelease, Space};
 use tracing::{error, warn};
 
@@ -26,8 +26,6 @@ pub(super) struct Archiver<D: Disk = FileDisk> {
     waiting: Option<Box<LogRelease<D>>>,
     is_working: bool,
     not_before_us: u64,
-    /// Set while the disk is full.
-    hurry: Option<Hurry>,
 }
 
 impl Archiver {
@@ -56,7 +54,7 @@ impl<D: Disk> Archiver<D> {
     }
 
     fn over(jobs: JobQueue<Compressing<D>>, max_bytes: u64) -> Self {
-        Self { jobs, max_bytes, waiting: None, is_working: false, not_before_us: 0, hurry: None }
+        Self { jobs, max_bytes, waiting: None, is_working: false, not_before_us: 0 }
     }
 
     /// Whether it can take a release.
@@ -72,7 +70,6 @@ impl<D: Disk> Archiver<D> {
 
     /// Does one turn's work. Returns a release that is ready to run.
     pub(super) fn run(&mut self, space: Space, now: Now) -> Option<LogRelease<D>> {
-        self.hurry = (space != Space::Ok).then(|| Job::Archive.hurry());
         if let Some((release, result)) = self.jobs.take() {
             self.is_working = false;
             let first = release.first();

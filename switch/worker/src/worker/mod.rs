@@ -315,8 +315,9 @@ pub struct Worker<D: Disk = FileDisk> {
     proposals: Pace,
     rounds: Rounds,
     load: LoadLimit,
-    /// For the budget of background work, which a simulated worker must not touch.
+    /// The last [`LoadLimit::pressure`].
     pressure: f32,
+    full_disk: Option<[storage::pace::Hurry; 4]>,
     /// Lent to an engine for each pay request.
     capacity: Capacity,
     channel_rates: ChannelRates,
@@ -439,6 +440,7 @@ impl<D: Disk> Worker<D> {
             probes: Probes::new(&settings),
             load: LoadLimit::new(settings.queue_delay_max_us),
             pressure: 0.0,
+            full_disk: None,
             capacity: Capacity::new(settings.engines.first().map_or(0, |it| it.channels.len())),
             channel_rates: ChannelRates::new(settings.channel_rates.clone()),
             peer_outbox: PeerOutbox::new(Arc::clone(&shared.cluster_view)),

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use storage::Space;
+use storage::pace::{Job, set_pressure};
+
 use super::{Worker, WorkerError};
 use crate::clock::SlewedClock;
 use crate::engine::Now;
@@ -19,7 +22,7 @@ impl Worker {
             let now = clock.now();
             self.probes.host_ahead_us = clock.host_ahead_us();
             let busy = self.turn(now)?;
-            storage::pace::set_pressure(self.pressure);
+            self.inform_budget();
             if self.may_stop() {
                 return self.stop(now);
             }
@@ -43,7 +46,7 @@ impl Worker {
             let now = clock.now();
             self.probes.host_ahead_us = clock.host_ahead_us();
             let busy = self.turn(now)?;
-            storage::pace::set_pressure(self.pressure);
+            self.inform_budget();
             if self.may_stop() {
                 return self.stop(now);
             }
@@ -63,12 +66,20 @@ impl Worker {
         }
     }
 
+    /// Not part of a turn, because simulated sites share their process.
+    fn inform_budget(&mut self) {
+        set_pressure(self.pressure);
+        // Every job frees disk space when it ends.
+        let all = [Job::Books, Job::Checkpoint, Job::Merge, Job::Archive];
+        self.full_disk = (self.log.space() != Space::Ok).then(|| all.map(Job::hurry));
+    }
+
     fn may_stop(&self) -> bool {
         self.shared.stop.load(Ordering::Acquire) && self.idle()
     }
 
     fn stop(mut self, now: Now) -> Result<(), WorkerError> {
-        storage::pace::set_pressure(0.0);
+        set_pressure(0.0);
         self.deliver_last_blocks(now);
         self.resign(now);
         self.log.close()?;

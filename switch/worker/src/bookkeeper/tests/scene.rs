@@ -199,6 +199,8 @@ impl Scene {
         let view = View::of(&self.config, &Arc::new(Metrics::sized(1, 1, []))).unwrap().unwrap();
         let mut site = Site::open(&self.config, &view, self.history.clone())?;
         site.file_lines = 2;
+        // All tests of this process would share one budget.
+        std::mem::forget(storage::pace::Job::Books.hurry());
         if self.is_clock_confirmed {
             site.retention.get_mut().confirm();
         }

@@ -317,7 +317,7 @@ impl<D: Disk> Checkpointer<D> {
             self.begin(shards, appended, now);
         }
         self.report_busy(now);
-        self.hurry = self.is_awaited(shards, space).then(|| pace::Job::Checkpoint.hurry());
+        self.hurry = self.is_awaited(shards, appended).then(|| pace::Job::Checkpoint.hurry());
         let is_due = self.due_us().is_some_and(|due| due <= now.mono_us);
         let Some(active) = &mut self.active else { return };
         if is_due {
@@ -361,13 +361,14 @@ impl<D: Disk> Checkpointer<D> {
         }
     }
 
-    /// Whether a snapshot, a full disk or a shard that is short of memory waits for the thread.
-    fn is_awaited(&self, shards: &[Shard], space: Space) -> bool {
-        let waits = |Shard { engine, replica, .. }: &Shard| {
-            replica.wants_checkpoint() || engine.held() > engine.held_max() / 2
-        };
+    /// Whether a snapshot, the log or a shard that is short of memory waits for the thread.
+    fn is_awaited(&self, shards: &[Shard], appended: u64) -> bool {
+        // Stored payments may fill half of a shard.
+        let is_filling = |shard: &Shard| shard.engine.held() > shard.engine.held_max() / 8 * 5;
         self.active.as_ref().is_some_and(|active| {
-            space != Space::Ok || self.held.contains(&active.at) || shards.iter().any(waits)
+            self.is_urgent(shards, appended)
+                || self.held.contains(&active.at)
+                || shards.iter().any(is_filling)
         })
     }
 
@@ -578,7 +579,15 @@ impl<D: Disk> Runner for Writing<D> {
                 self.backlog.end();
                 (shard, index, committed.map(|_| Written { bytes, kept }))
             }
-            Job::Release(release) => return Some(Done::Release(run_release::<D>(release))),
+            Job::Release(release) => {
+                // Its time is no break between two checkpoints.
+                self.backlog.begin();
+                let failed = run_release::<D>(release);
+                if self.current.is_none() {
+                    self.backlog.end();
+                }
+                return Some(Done::Release(failed));
+            }
         };
         Some(ended((shard, index, result)))
     }
