@@ -199,10 +199,10 @@ impl Probes {
             (self.own.slow, self.contrary_rounds) = (slow, 0);
             match slow {
                 true => warn!(
-                    "this site's network links are slow: moving leadership to other sites where \
-                     possible"
+                    "this site is busy, or its network links are slow: moving leadership to other \
+                     sites where possible"
                 ),
-                false => info!("this site's network links are no longer slow"),
+                false => info!("this site is no longer slow"),
             }
         }
     }
