@@ -105,6 +105,8 @@ def long_run(cell: Cell, load: str, seconds: int) -> Figures:
 
 
 def measure(setup: Setup, load: str, seconds: int) -> Figures:
+    # Freeing the previous run's files would stall this one's log.
+    os.sync()
     with contextlib.ExitStack() as stack:
         cell = Cell(setup, stack)
         counts_before = counters(cell)
@@ -138,7 +140,7 @@ def measure(setup: Setup, load: str, seconds: int) -> Figures:
         **{name: (result["outcome_latency_us"][p] or math.inf) / 1e3 for name, p in PERCENTILES.items()},
         **{f"p99 in minute {minute}, ms": p99 for minute, p99 in minutes.items()},
         "not paid": result["sales"]["offered"] - result["sales"]["completed"],
-        "- failed": result["sales"]["failed"],
+        **{f"- {cause}": count for cause, count in result["sales"]["causes"].items()},
         "elections": elections,
         **steady,
         "books catch up, s": catch_up,
