@@ -419,7 +419,8 @@ fn blocks_are_booked_during_a_write_and_survive_a_crash_at_any_write() {
         crash_at_each_write(|writes| {
             let (mut scene, mut random) = (Scene::new(&cluster), Random(seed));
             let mut keeper = scene.open(writes).unwrap();
-            let ran = blocks.chunks(4).try_for_each(|some| {
+            let mut rest = blocks.chunks(4);
+            let ran = rest.try_for_each(|some| {
                 scene.commit(some);
                 if random.percent(20) {
                     scene.drop_blocks();
@@ -432,6 +433,7 @@ fn blocks_are_booked_during_a_write_and_survive_a_crash_at_any_write() {
             });
             let is_whole = survived(ran.and_then(|()| keeper.finish(PATIENCE)));
             if !is_whole {
+                rest.for_each(|some| scene.commit(some));
                 scene.book(u64::MAX).unwrap();
             }
             assert_eq!(scene.lines(), replayed(&cluster, &blocks).1, "seed {seed}, write {writes}");
