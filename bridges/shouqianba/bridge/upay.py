@@ -124,7 +124,7 @@ def connect(url: SplitResult, proxy: Proxy | None) -> HTTPConnection:
         connection.connect()
     except (OSError, HTTPException) as error:
         connection.close()
-        route = f"{url.netloc} through {host}" if proxy else host
+        route = f"{url.netloc} through the proxy {host}" if proxy else host
         raise NotSent(f"cannot connect to {route}: {error!s:.200}") from None
     connection.sock.settimeout(RESPONSE_TIMEOUT_S)
     return connection
