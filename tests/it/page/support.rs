@@ -198,6 +198,9 @@ fn stores_and_last_digits_are_searched(desk: &mut Desk) {
             .clone();
         line.is_object()
     });
+    wait_until("this site has applied both stores, whose shards it may only follow", || {
+        call(desk, "api", "it.get('/v1/merchants/stores', { q: '望京' })")[1].is_object()
+    });
     let [ours, wallets] = ["transaction_id", "channel_ref"]
         .map(|name| line[name].as_str().unwrap())
         .map(|id| &id[id.len() - 4..]);
