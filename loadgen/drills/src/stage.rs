@@ -146,7 +146,7 @@ pub(crate) struct Stage {
     joined: Cell<bool>,
     /// All events had come when the load last settled.
     delivered: Cell<bool>,
-    leaves_open: bool,
+    pub(crate) leaves_open: bool,
     switches: Switches,
     rate: f64,
     /// Last, because the processes above write there.

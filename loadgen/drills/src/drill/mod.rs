@@ -404,8 +404,10 @@ async fn repeat(
         let script = Script::new(stage, args.story.seed, (number - 1).into(), duration);
         let load = (report.load_rate(), Progress::Terminal);
         let played = play(stage, case, script, load, stop).await?;
-        let due =
-            args.audit_each || played.unsettled > 0 || audit_is_due(number, audited, args.repeat);
+        let due = played.unsettled > 0 || audit_is_due(number, audited, args.repeat);
+        // Unsettled sites can begin a refund between the audit's reading of their logs and of the
+        // ledgers. The final audit applies the same rules after they have stopped.
+        let due = args.audit_each || due && !stage.leaves_open;
         let audit = if due { Some(stage.audit()?) } else { None };
         if due {
             audited = number;
