@@ -37,6 +37,11 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
     run(async {
         let mut gateway = Gateway::open(&deployment).await;
         for number in 0..20 {
+            // The site logs this once. Later it could count an event whose removal is uncommitted.
+            if number == 16 {
+                switch.says("capacity limit reached limit=outbox_events");
+                switch.says(" used=16 max=16");
+            }
             let number = format!("away-{number}");
             let order = Pay { notify: b"shop", ..pay(&m, &number, 100) };
             let paid = gateway.order(&signed_pay(&m, &order, 1)).await;
@@ -51,8 +56,6 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
         assert!(!events(&deployment, &["--limit", "4"]).contains("use --limit for more"));
         assert!(events(&deployment, &["--mch", "M000002"]).contains("no abandoned events"));
         assert_eq!(["events", "events_given_up"].map(|key| deployment.total(1, key)), [16, 4]);
-        switch.says("capacity limit reached limit=outbox_events");
-        switch.says(" used=16 max=16");
         assert_eq!(deployment.metric("limits_reached"), 0, "that would wake somebody");
 
         // The receiver is back and gets the waiting events, then those given up.
