@@ -122,12 +122,7 @@ fn a_site_with_an_older_keys_file_lets_the_others_lead_until_it_has_the_new_one(
         cluster.admin(other, &["status"]).contains(&format!("site {home} has no working keys"))
     });
     wait_until("another site leads", || ![0, home].contains(&cluster.leader(other, shard)));
-    run(async {
-        let (client, signer) = (connect(&cluster).await, m.signer());
-        let order = code_pay(&m, "till-1", b"134567890123456789");
-        let paid = client.pay(&order, &signer, Duration::from_secs(60)).await.unwrap();
-        assert_eq!(paid.state, OrderState::Paid);
-    });
+    assert_eq!(charge_anywhere(&cluster, "till-1"), (Code::Ok, OrderState::Paid));
 
     std::fs::copy(&new, &older).unwrap();
     cluster.process(home).signal("HUP");

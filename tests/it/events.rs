@@ -55,7 +55,9 @@ fn a_full_outbox_refuses_no_payment_and_operators_send_its_events_again() {
         assert!(events(&deployment, &["--limit", "3"]).contains("use --limit for more"));
         assert!(!events(&deployment, &["--limit", "4"]).contains("use --limit for more"));
         assert!(events(&deployment, &["--mch", "M000002"]).contains("no abandoned events"));
-        assert_eq!(["events", "events_given_up"].map(|key| deployment.total(1, key)), [16, 4]);
+        wait_until("the status counts them", || {
+            ["events", "events_given_up"].map(|key| deployment.total(1, key)) == [16, 4]
+        });
         assert_eq!(deployment.metric("limits_reached"), 0, "that would wake somebody");
 
         // The receiver is back and gets the waiting events, then those given up.
