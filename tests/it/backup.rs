@@ -51,7 +51,11 @@ fn retry(deployment: &Deployment, request: &[u8], expected: Option<Code>) -> Ord
 fn try_pay(deployment: &Deployment, number: &str) -> OrderReply {
     let m = merchant(deployment, 0);
     let request = signed_pay(&m, &Pay { wait_ms: 30_000, ..pay(&m, number, 100) }, 1);
-    retry(deployment, &request, Some(Code::ChannelUnavailable))
+    // The site waits no longer than `engine.sync_wait_ms`.
+    wait_for("it is processed", || {
+        Some(retry(deployment, &request, Some(Code::ChannelUnavailable)))
+            .filter(|it| it.state != OrderState::Processing)
+    })
 }
 
 fn paid(deployment: &Deployment, number: &str) -> Option<TransactionId> {

@@ -70,7 +70,12 @@ fn one_that_nobody_would_believe_does_not_replace_a_good_one() {
     // It only has to be valid now. A stalled machine may outlast it, so retry.
     wait_until("one with two seconds left is taken", || {
         issue(&authority, &deployment, "site-1", &Wanted { life: (-60, 2), ..good.clone() });
-        reload(&switch, "reload").contains(DONE)
+        // A reload logs several lines, and the next one must not take this one's last for its own.
+        let before = switch.printed().len();
+        let has_said = |end: &str| switch.printed()[before..].contains(end);
+        switch.signal("HUP");
+        wait_until("the reload has ended", || has_said(DONE) || has_said(STAYS));
+        has_said(DONE)
     });
     // The site's `ca` verifies gateways. Which CA they trust for the site is up to them.
     let other = Authority::new().unwrap();
