@@ -98,6 +98,10 @@ fn a_site_with_a_full_disk_lets_others_lead_and_is_ready() {
     assert_eq!(answers(&cluster.deployment, &m, "early"), (Code::Ok, OrderState::Paid));
     let drain = |site| cluster.deployment.configured(1, "admin", &["drain", site]);
     assert!(drain("2").status.success());
+    // A site checks a drain against its own status, which is refreshed periodically.
+    wait_until("all sites report the drain", || {
+        cluster.sites().all(|site| cluster.status(site)["drained"][0] == 2)
+    });
     let last = drain("3");
     assert!(last.status.code() == Some(1) && text(&last).contains("free disk"), "{}", text(&last));
     assert_eq!(answers(&cluster.deployment, &m, "later"), (Code::Ok, OrderState::Paid));

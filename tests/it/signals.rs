@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use tests::{Deployment, Process, wait_until};
+use tests::{Deployment, Process, http, wait_until};
 
 const WITHIN: Duration = Duration::from_secs(60);
 
@@ -88,6 +88,11 @@ fn a_site_whose_worker_hangs_ends_when_told() {
     let _channel = deployment.channel(&[]);
     let mut switch = deployment.serve();
     faults.hold_worker(true).unwrap();
+    // The hold begins at the worker's next sleep. A worker that first sees the stop ends cleanly.
+    wait_until("the worker hangs", || {
+        let ready = http::get(&deployment.admin_address(1), "/ready");
+        ready.is_ok_and(|it| it.body.contains("the worker thread has been stalled"))
+    });
     switch.signal("TERM");
     switch.exits(3);
     assert!(
