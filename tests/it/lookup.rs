@@ -138,7 +138,11 @@ fn every_site_finds_a_payment_by_each_of_its_numbers() {
     assert!(missed(deployment, 3, &["explain", "4.2E+27"]).contains("spreadsheet"));
     deployment.wait_booked(1, now_ms());
     for site in [1, 3] {
-        let said = missed(deployment, site, &["explain", "4200001234"]);
+        // It is incomplete while the books lag by 10 s, or another site's need 2 s to respond.
+        let said = wait_for("a complete search", || {
+            let said = missed(deployment, site, &["explain", "4200001234"]);
+            (!said.contains("is incomplete")).then_some(said)
+        });
         assert!(
             said.contains("Found no payment or refund") && said.contains("the books from 20"),
             "{said}"

@@ -22,13 +22,20 @@ fn full_pipe() -> (PipeReader, Stdio) {
 
 /// Pays some; the channel says of about every other one that it took another amount.
 fn pay_some(deployment: &Deployment, merchant: &Merchant, round: &str) -> u64 {
-    let replies = ask_all(
-        deployment,
-        (0..20).map(|nth| {
-            let order = Pay { wait_ms: 1000, ..pay(merchant, &format!("{round}-{nth}"), 500) };
-            signed_pay(merchant, &order, nth + 1)
-        }),
-    );
+    let requests = Vec::from_iter((0..20).map(|nth| {
+        let order = Pay { wait_ms: 1000, ..pay(merchant, &format!("{round}-{nth}"), 500) };
+        signed_pay(merchant, &order, nth + 1)
+    }));
+    let mut replies = ask_all(deployment, requests.iter().cloned());
+    // A payment that is merely slow raises no alarm, so it must not count as unpaid.
+    for (reply, request) in replies.iter_mut().zip(&requests) {
+        wait_until("the channel has responded", || {
+            if reply.state == OrderState::Processing {
+                *reply = ask(deployment, request);
+            }
+            reply.state != OrderState::Processing
+        });
+    }
     assert!(replies.iter().all(|reply| reply.code == Code::Ok), "{replies:?}");
     replies.iter().filter(|reply| reply.state == OrderState::Paid).count() as u64
 }

@@ -66,8 +66,8 @@ fn a_site_that_moves_is_found_by_its_name() {
     drop(silent);
     cluster.deployment.site(2).set("sites[1].peer", name);
     cluster.stop(2);
-    cluster.start_site(2);
     cluster.deployment.names(&[("site-2.test", "127.0.0.3")]);
+    cluster.start_site(2);
     cluster.wait_ready(2);
     cluster.wait_ready(1);
 }

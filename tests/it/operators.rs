@@ -104,7 +104,9 @@ fn merchants_are_put_by_the_thousand_and_suspended_one_by_one() {
     assert!(said.contains("new payments are rejected"), "{said}");
     assert_eq!(pays(&cluster, &known, &pay(&known, "suspended", 900)).0, Code::MerchantNotActive);
     assert_eq!(pays(&cluster, &known, &before), (Code::Ok, OrderState::Paid), "it is known");
-    assert!(cluster.admin(2, &["merchant", "show", &mch]).contains("suspended by admin (OPS-7)"));
+    wait_until("site 2, which may only follow, has the suspension", || {
+        cluster.admin(2, &["merchant", "show", &mch]).contains("suspended by admin (OPS-7)")
+    });
     cluster.admin(3, &["merchant", "resume", &mch]);
     assert_eq!(pays(&cluster, &known, &pay(&known, "resumed", 900)), (Code::Ok, OrderState::Paid));
 }

@@ -134,7 +134,11 @@ fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
             for at in 0..PAYS {
                 let no = OutTradeNo::parse(number(connection, at).as_bytes()).unwrap();
                 let query = signed_order(m, kind::QUERY, OrderRef::OutTradeNo(no), 1);
-                let found = gateway.order(&query).await;
+                let mut found = gateway.order(&query).await;
+                // This site sheds a request if its host stalls for 75 ms after reading it.
+                if found.code == Code::Overloaded {
+                    found = gateway.order(&query).await;
+                }
                 assert_eq!((found.code, found.state), (Code::Ok, OrderState::Paid), "{no:?}");
             }
         }
@@ -200,6 +204,8 @@ fn a_burst_larger_than_a_block_is_written_in_parts() {
     deployment.set("worker.block_max_bytes", 32_768);
     // Nothing is shed for its age: this is about bytes.
     deployment.set("worker.queue_delay_max_ms", 60_000);
+    // A slow host needs several seconds for the burst.
+    deployment.set("engine.sync_wait_ms", 30_000).set("channels[0].reply_timeout_ms", 20_000);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);

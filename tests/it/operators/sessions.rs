@@ -253,7 +253,9 @@ fn a_change_waits_for_the_next_leader(cluster: &mut Cluster, merchant: &Merchant
     assert_ne!(now["later"][0]["limits"]["pay_per_minute"].as_u64().unwrap(), 9);
     wait_until("the payments of the two other sites are counted", || {
         let routes = ok(&tab.get("/v1/routes"));
-        assert_eq!(routes["silent"][0]["site"], 3, "{routes}");
-        routes["channels"][0]["share"] == 1.0
+        // Site 2 is listed too whenever it needs more than 500 ms to respond.
+        let silent = routes["silent"].as_array().unwrap();
+        assert!(silent.iter().any(|it| it["site"] == 3), "{routes}");
+        silent.len() == 1 && routes["channels"][0]["share"] == 1.0
     });
 }

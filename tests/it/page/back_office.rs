@@ -225,6 +225,10 @@ fn a_merchant_is_created_and_its_token_revoked(desk: &mut Desk) {
     let query = || send(&server, "GET", "/v1/payments/shop/1", &[("Authorization", &bearer)], "");
     assert_eq!(query().unwrap().status, 404);
 
+    // The page searches only once.
+    wait_until("this site has the merchant, whose shard it may only follow", || {
+        desk.cluster.admin(1, &["merchant", "list", "店"]).contains("shop")
+    });
     desk.visit("search?q=店");
     desk.page.click(&format!("{MARKUP} shop"));
     desk.page.shows("h1", MARKUP);
