@@ -229,9 +229,6 @@ impl Credentials {
         config.alpn_protocols = vec![alpn.to_vec()];
         config.enable_early_data = false;
         config.resumption = rustls::client::Resumption::disabled();
-        // The first use of randomness takes about 0.1 s of CPU time. Within a handshake, a process
-        // of low priority would miss the server's timeout. The handshake reports a failure.
-        let _ = config.crypto_provider().secure_random.fill(&mut [0]);
         Ok(config)
     }
 
