@@ -63,5 +63,14 @@ pub(super) fn evidence(kind: u8, body: &[u8], details: bool) -> Evidence {
     {
         return Evidence::Offered { charge_no, offer: Arc::new(offer) };
     }
+    let detail = without_markers(detail);
     Evidence::Answered { status, detail, charge_no, amount, currency, channel_ref, discount: None }
+}
+
+/// Our adapters' markers can end a reversal early. On this wire they are merely unknown reasons.
+fn without_markers(detail: u16) -> u16 {
+    match detail {
+        Evidence::NO_RECALL..=Evidence::PROVIDER_ERROR => Evidence::NO_RECALL - 1,
+        _ => detail,
+    }
 }

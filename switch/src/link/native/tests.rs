@@ -294,3 +294,27 @@ fn only_a_pending_charge_at_a_channel_with_details_has_an_offer() {
         }
     }
 }
+
+#[test]
+fn a_provider_cannot_send_our_adapters_markers() {
+    let ChannelRequest { charge_no, currency, .. } = charge(1).request;
+    let (kind, status) = (kind::QUERY | kind::REPLY, ChannelStatus::Reversed);
+    let decoded = |detail| {
+        let (channel_ref, mut body) = (ShortText::EMPTY, Vec::new());
+        ChannelReply { kind, status, detail, charge_no, amount: 0, currency, channel_ref }
+            .encode(&mut body);
+        match frames::evidence(kind, &body, false) {
+            Evidence::Answered { detail, .. } => detail,
+            other => panic!("{other:?}"),
+        }
+    };
+    let markers = [
+        Evidence::PROVIDER_ERROR,
+        Evidence::THROTTLED,
+        Evidence::FOUND,
+        Evidence::REVOKED,
+        Evidence::NO_RECALL,
+    ];
+    assert!(markers.iter().all(|marker| !markers.contains(&decoded(*marker))));
+    assert_eq!([0, 3, Evidence::WAS_PAID].map(decoded), [0, 3, Evidence::WAS_PAID]);
+}
