@@ -134,11 +134,7 @@ fn what_is_too_much_is_refused_with_a_code_and_nothing_admitted_is_lost() {
             for at in 0..PAYS {
                 let no = OutTradeNo::parse(number(connection, at).as_bytes()).unwrap();
                 let query = signed_order(m, kind::QUERY, OrderRef::OutTradeNo(no), 1);
-                let mut found = gateway.order(&query).await;
-                // This site sheds a request if its host stalls for 75 ms after reading it.
-                if found.code == Code::Overloaded {
-                    found = gateway.order(&query).await;
-                }
+                let found = gateway.order(&query).await;
                 assert_eq!((found.code, found.state), (Code::Ok, OrderState::Paid), "{no:?}");
             }
         }
