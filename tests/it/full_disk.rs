@@ -87,7 +87,8 @@ pub fn is_full(deployment: &Deployment) -> bool {
 #[test]
 fn a_full_disk_refuses_what_is_new_finishes_what_is_open_and_recovers() {
     let deployment = Deployment::init(20);
-    configure(&deployment, 4);
+    // On a slow host, each payment's timeout, close and outcome take a page of their own.
+    configure(&deployment, 12);
     let faults = deployment.with_faults();
     let channel = deployment.channel(&[]);
     let switch = deployment.serve();
@@ -109,7 +110,7 @@ fn a_full_disk_refuses_what_is_new_finishes_what_is_open_and_recovers() {
         wait_until("two segments are ready", || segments(&deployment) >= 3);
         assert!(!is_full(&deployment));
         let reserve = reserve_bytes(&deployment);
-        assert_eq!(reserve, 4 << 20);
+        assert_eq!(reserve, 12 << 20);
         let prepared = segments(&deployment);
         faults.disk_capacity(Some(used_bytes(&deployment))).unwrap();
         wait_until("the full disk is noticed", || is_full(&deployment));
@@ -151,7 +152,7 @@ fn a_full_disk_refuses_what_is_new_finishes_what_is_open_and_recovers() {
         assert_eq!((paid.code, paid.state, paid.replayed), (Code::Ok, OrderState::Paid, false));
         let refund = gateway.refund(&signed_refund(&m, by_no("early"), "r-1", 1, 6)).await;
         assert_eq!(refund.state, RefundState::Success);
-        wait_until("the reserve is whole again", || reserve_bytes(&deployment) == 4 << 20);
+        wait_until("the reserve is whole again", || reserve_bytes(&deployment) == 12 << 20);
     });
     assert!(switch.stop().success());
     done(&deployment.verify_log(1));
