@@ -32,7 +32,7 @@ pub(super) struct Keeper {
     shards: Vec<Shard>,
     deliveries: VecDeque<Delivery>,
     /// That of the last delivery that was booked.
-    mark: Option<Mark>,
+    pub(super) mark: Option<Mark>,
     backlog: Backlog,
     /// The first segment whose archive is held for the books.
     held: Option<u64>,
@@ -220,7 +220,7 @@ impl Keeper {
     }
 
     /// Writes a shard, and keeps booking. Whatever has to wait for the write lifts its budget.
-    fn write_within_budget(&mut self, at: usize) -> Result<(), Error> {
+    pub(super) fn write_within_budget(&mut self, at: usize) -> Result<(), Error> {
         let Self { site, shards, deliveries, mark, backlog, .. } = self;
         let mut write = shards[at].begin_write(site);
         let (mut hurry, mut booked) = (None, Ok(true));
@@ -241,6 +241,8 @@ impl Keeper {
         backlog.begin();
         let offload = &mut Offload::To { thread: &site.file_thread, backlog: *backlog, meanwhile };
         let written = write.run(site, offload);
+        #[cfg(test)]
+        site.was_paced.set(hurry.is_none());
         // After a failed block, an interrupted write must not pass for a clean stop.
         booked.and(written)?;
         shards[at].end_write(site, &write);

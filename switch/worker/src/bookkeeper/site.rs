@@ -74,6 +74,9 @@ pub(super) struct Site {
     /// The writes that succeed before all fail.
     #[cfg(test)]
     pub(super) writes_left: Cell<u64>,
+    /// Whether the last offloaded write stayed under the budget.
+    #[cfg(test)]
+    pub(super) was_paced: Cell<bool>,
 }
 
 impl Site {
@@ -115,6 +118,8 @@ impl Site {
             _lock: lock,
             #[cfg(test)]
             writes_left: Cell::new(u64::MAX),
+            #[cfg(test)]
+            was_paced: Cell::new(false),
         })
     }
 

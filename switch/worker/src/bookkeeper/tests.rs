@@ -1,6 +1,7 @@
 //! The books of seeded histories, whatever happens to the bookkeeper on the way.
 
 mod adopted;
+mod budget;
 mod equivalence;
 mod risk;
 pub(crate) mod scene;

@@ -67,7 +67,7 @@ impl Worker {
     }
 
     /// Not part of a turn, because simulated sites share their process.
-    fn inform_budget(&mut self) {
+    pub(super) fn inform_budget(&mut self) {
         set_pressure(self.pressure);
         // Every job frees disk space when it ends.
         let all = [Job::Books, Job::Checkpoint, Job::Merge, Job::Archive];

@@ -3,7 +3,7 @@
 use super::*;
 use crate::engine::{Engine, EngineConfig};
 use crate::init::testing::{Cluster, eventually, history};
-use crate::replica::{ReplicaConfig, Timing};
+use crate::replica::{ReplicaConfig, Sending, Timing};
 use crate::worker::restore::{Whose, restore_all};
 use storage::{LogConfig, Notify};
 
@@ -107,6 +107,26 @@ fn slices_leave_the_payments_their_time() {
     assert_eq!(run(8_300, 1 << 20), (2, Some(11_300)));
     assert_eq!(run(11_300, (1 << 20) + 1), (3, Some(11_300)), "the log waits for it");
     assert_eq!(run(11_300, (1 << 20) + 1), (4, Some(11_300)));
+}
+
+#[test]
+fn an_outgoing_snapshot_waits_for_no_budget() {
+    let mut scene = Scene::new(1);
+    let (base, level) = (scene.shards[0].replica.base().unwrap(), Level::FIRST);
+    // The thread gets no job, so this checkpoint never ends.
+    let waiting = VecDeque::new();
+    let active = Active { at: 0, shard: 0, base, level, begun_us: 0, waiting, whole: true };
+    scene.checkpointer.active = Some(active);
+    let is_hurried = |scene: &mut Scene, held: Option<usize>| {
+        scene.checkpointer.hold(held.into_iter());
+        scene.checkpointer.run(&mut scene.shards, (0, Space::Ok), scene.now);
+        scene.checkpointer.hurry.is_some()
+    };
+    assert!(is_hurried(&mut scene, Some(0)), "the shard is being sent");
+    assert!(!is_hurried(&mut scene, None));
+    scene.shards[0].replica.offer(base);
+    scene.shards[0].replica.withdraw(&Sending { site: 2, term: 1, base });
+    assert!(is_hurried(&mut scene, None), "a follower needs a new checkpoint");
 }
 
 #[test]

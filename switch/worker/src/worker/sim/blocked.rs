@@ -1,13 +1,16 @@
 //! Tests of waiting and refusing in a worker: a shard that cannot propose, the pace of proposals,
-//! and the load limit.
+//! the load limit, and a full disk.
 
 use protocol::code::Code;
+use storage::{Log, LogConfig, Notify, Space};
 
 use super::hand::Sites;
 use crate::config::LevelSettings;
 use crate::engine::Input;
 use crate::engine::output::Fields;
+use crate::init::testing::eventually;
 use crate::queues::exchange::Item;
+use crate::worker::Worker;
 
 #[test]
 fn a_shard_that_cannot_propose_holds_up_no_other() {
@@ -130,4 +133,24 @@ fn the_limit_on_load_counts_every_payment() {
     let pay = sites.pay(0, 1);
     sites.push(0, vec![pay]);
     sites.until(|sites| sites.process(0).worker.load.counted() == 1);
+}
+
+/// Only a worker on real files informs the budget. It takes no turn, so the pressure stays zero.
+#[test]
+fn a_full_disk_waits_for_no_budget() {
+    let all = "Some([Hurry(Books), Hurry(Checkpoint), Hurry(Merge), Hurry(Archive)])";
+    // No disk has room for the second reserve, so it is never allocated.
+    for (reserve_bytes, space, held) in [(0, Space::Ok, "None"), (1 << 60, Space::Reserve, all)] {
+        let dir = tempfile::tempdir().unwrap();
+        let config = LogConfig::new(dir.path(), 1, 0);
+        let config = LogConfig { segment_bytes: 2 << 20, reserve_bytes, ..config };
+        let (log, _) = Log::open(config, Notify::new().unwrap(), &mut |_| Ok(())).unwrap();
+        eventually("the disk is measured", || log.space() == space);
+        let mut sites = Sites::new(3, LevelSettings::default());
+        let sim = &mut sites.process(0).worker;
+        let shards = std::mem::take(&mut sim.shards);
+        let mut worker = Worker::over(shards, log, None, sim.shared.clone(), sim.settings.clone());
+        worker.inform_budget();
+        assert_eq!(format!("{:?}", worker.full_disk), held);
+    }
 }
