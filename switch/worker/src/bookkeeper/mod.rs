@@ -194,18 +194,17 @@ fn release_archives(config: &Config) {
 fn keep(view: &View, open: &dyn Fn(u64) -> Result<Keeper, Error>) -> Option<Keeper> {
     let (mut pause, mut since_us) = (RETRY, 0);
     loop {
-        let why = match catch_unwind(AssertUnwindSafe(|| run(open(since_us)?, view))) {
+        let why = match catch_unwind(AssertUnwindSafe(|| run(open(since_us)?, view, &mut pause))) {
             Ok(Ok(keeper)) => return Some(keeper),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "the books' thread panicked, which is a bug in payswitch".to_owned(),
         };
-        let before = view.figures().stopped();
-        if before.as_ref() != Some(&why) {
+        if view.figures().stopped().as_ref() != Some(&why) {
             error!("books: stopped, will retry: {why}");
         }
         view.withdraw(why);
-        pause = if before.is_some() { (pause * 2).min(RETRY_MAX) } else { RETRY };
         thread::park_timeout(pause);
+        pause = (pause * 2).min(RETRY_MAX);
         if view.is_stopping() {
             return None;
         }
@@ -213,7 +212,7 @@ fn keep(view: &View, open: &dyn Fn(u64) -> Result<Keeper, Error>) -> Option<Keep
     }
 }
 
-fn run(mut keeper: Keeper, view: &View) -> Result<Keeper, Error> {
+fn run(mut keeper: Keeper, view: &View, retry_pause: &mut Duration) -> Result<Keeper, Error> {
     if view.figures().stopped().is_some() {
         // The failure is over only when writing works again.
         keeper.write_soon();
@@ -225,6 +224,7 @@ fn run(mut keeper: Keeper, view: &View) -> Result<Keeper, Error> {
                 if keeper.has_booked() && view.figures().stopped().is_some() {
                     info!("books: resumed");
                     view.figures().set_stopped(None);
+                    *retry_pause = RETRY;
                 }
                 thread::park_timeout(IDLE);
             }

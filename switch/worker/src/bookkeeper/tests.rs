@@ -641,3 +641,27 @@ fn changes_name_the_payment_and_the_notes_and_are_read_in_pages() {
     assert!(own.len() < all.changes.len() && own.contains(decided));
     assert!("1-2-3".parse::<changes::Position>().is_err());
 }
+
+#[test]
+fn books_that_resume_forget_their_retry_pause() {
+    let cluster = Cluster::new(1);
+    let (mut scene, mut pause) = (Scene::new(&cluster), super::RETRY_MAX);
+    let keeper = scene.open(u64::MAX).unwrap();
+    scene.commit(&history(1).0);
+    scene.enqueue(&keeper);
+    let view = keeper.site.view.clone();
+    view.figures().set_stopped(Some("an earlier failure".into()));
+    std::thread::scope(|scope| {
+        let has_resumed = || view.figures().stopped().is_none();
+        let waiting = scope.spawn(move || crate::init::testing::eventually("resumed", has_resumed));
+        // Also after a timeout, or the test would hang.
+        let stopping = scope.spawn(|| {
+            let resumed = waiting.join();
+            view.ask_to_stop();
+            resumed
+        });
+        super::run(keeper, &view, &mut pause).unwrap();
+        stopping.join().unwrap().unwrap();
+    });
+    assert_eq!(pause, super::RETRY);
+}
