@@ -132,6 +132,8 @@ struct Active<D: Disk> {
     waiting: VecDeque<Job<D>>,
     /// The engine has serialized the whole state.
     whole: bool,
+    /// An incoming snapshot waits for it to end.
+    delays_snapshot: bool,
 }
 
 /// Checkpoints of one worker's shards.
@@ -257,6 +259,13 @@ impl<D: Disk> Checkpointer<D> {
         self.held.extend(shards);
     }
 
+    /// Exempts the active checkpoint from the budget, which could outlast the sender's timeout.
+    pub(super) fn hurry_for_snapshot(&mut self) {
+        if let Some(active) = &mut self.active {
+            active.delays_snapshot = true;
+        }
+    }
+
     /// Records that a snapshot from another site has replaced the shard's state.
     pub(super) fn installed(&mut self, at: usize, base: Base, bytes: u64) {
         if self.active.as_ref().is_some_and(|active| active.at == at) {
@@ -367,6 +376,7 @@ impl<D: Disk> Checkpointer<D> {
         let is_filling = |shard: &Shard| shard.engine.held() > shard.engine.held_max() / 8 * 5;
         self.active.as_ref().is_some_and(|active| {
             self.is_urgent(shards, appended)
+                || active.delays_snapshot
                 || self.held.contains(&active.at)
                 || shards.iter().any(is_filling)
         })
@@ -418,7 +428,16 @@ impl<D: Disk> Checkpointer<D> {
             *begun = appended;
         }
         let (shard, level, begun_us) = (number, shard.engine.level(), now.mono_us);
-        self.active = Some(Active { at, shard, base, level, begun_us, waiting, whole: false });
+        self.active = Some(Active {
+            at,
+            shard,
+            base,
+            level,
+            begun_us,
+            waiting,
+            whole: false,
+            delays_snapshot: false,
+        });
     }
 
     /// Passes waiting jobs to the writer thread until its queue is full.

@@ -95,7 +95,16 @@ fn slices_leave_the_payments_their_time() {
     let base = scene.shards[0].replica.base().unwrap();
     let waiting = VecDeque::new();
     let level = Level::FIRST;
-    let active = Active { at: 0, shard: 0, base, level, begun_us: 0, waiting, whole: false };
+    let active = Active {
+        at: 0,
+        shard: 0,
+        base,
+        level,
+        begun_us: 0,
+        waiting,
+        whole: false,
+        delays_snapshot: false,
+    };
     scene.checkpointer.active = Some(active);
     let mut run = |mono_us, appended| {
         let now = Now { mono_us, ..scene.now };
@@ -110,19 +119,30 @@ fn slices_leave_the_payments_their_time() {
 }
 
 #[test]
-fn an_outgoing_snapshot_waits_for_no_budget() {
+fn a_snapshot_waits_for_no_budget() {
     let mut scene = Scene::new(1);
     let (base, level) = (scene.shards[0].replica.base().unwrap(), Level::FIRST);
     // The thread gets no job, so this checkpoint never ends.
-    let waiting = VecDeque::new();
-    let active = Active { at: 0, shard: 0, base, level, begun_us: 0, waiting, whole: true };
-    scene.checkpointer.active = Some(active);
+    let active = || Active {
+        at: 0,
+        shard: 0,
+        base,
+        level,
+        begun_us: 0,
+        waiting: VecDeque::new(),
+        whole: true,
+        delays_snapshot: false,
+    };
+    scene.checkpointer.active = Some(active());
     let is_hurried = |scene: &mut Scene, held: Option<usize>| {
         scene.checkpointer.hold(held.into_iter());
         scene.checkpointer.run(&mut scene.shards, (0, Space::Ok), scene.now);
         scene.checkpointer.hurry.is_some()
     };
     assert!(is_hurried(&mut scene, Some(0)), "the shard is being sent");
+    scene.checkpointer.hurry_for_snapshot();
+    assert!(is_hurried(&mut scene, None), "a snapshot was announced");
+    scene.checkpointer.active = Some(active());
     assert!(!is_hurried(&mut scene, None));
     scene.shards[0].replica.offer(base);
     scene.shards[0].replica.withdraw(&Sending { site: 2, term: 1, base });

@@ -231,7 +231,7 @@ impl<F: Files> Snapshots<F> {
         &mut self,
         shards: &mut [Shard],
         space: Space,
-        checkpoints: &Checkpointer<D>,
+        checkpoints: &mut Checkpointer<D>,
         now_us: u64,
     ) {
         let io = &mut self.io;
@@ -239,7 +239,7 @@ impl<F: Files> Snapshots<F> {
             let (which, at) = (Which { site, id }, usize::from(shard));
             match body {
                 // Ignored while the shard's own checkpoint is being written. The sender repeats it.
-                Body::Begin { .. } if checkpoints.writes(at) => {}
+                Body::Begin { .. } if checkpoints.writes(at) => checkpoints.hurry_for_snapshot(),
                 Body::Begin { term, base, bytes } => {
                     let index = checkpoints.last(at).index;
                     let since = shards.get(at).map_or(0, |it| self.repair.whole_until(it, index));
