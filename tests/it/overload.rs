@@ -156,10 +156,11 @@ fn a_site_that_stays_behind_tells_gateways_to_send_less() {
     let throttles = || deployment.metric("throttles_total");
     let flood = |more: &[&str]| {
         let before = throttles();
-        let load = ["--rate=1000000", "--connections=2", "--duration=200", "--warmup=0"];
+        // At ten times this rate, the generator stalls itself, and each pause ends the overload.
+        let load = ["--rate=100000", "--connections=2", "--duration=200", "--warmup=0"];
         let args = [&load, more].concat();
         let mut generator = start_run(&deployment, &args);
-        wait_until("it is throttled", || throttles() >= before + 2);
+        wait_until("it is throttled", || throttles() >= before + 10);
         generator.signal("INT");
         generator.wait(WITHIN);
         let result = result(&deployment);
