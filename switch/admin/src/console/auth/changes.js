@@ -1,17 +1,16 @@
 // Who changed what and when: the operators' records that the books keep, each as a sentence.
 
 import { html, nothing } from "./lit-html.js";
-import { address, go, payment_address, submitted } from "./address.js";
+import { address } from "./address.js";
 import { paged } from "./books.js";
 import { clock, day_text, minute, moment, money, number, offset_text } from "./format.js";
 import { rich, t } from "./language.js";
 import { channel_name } from "./live.js";
 import { limit_text } from "./merchant.js";
 import { merchant_field, merchant_label } from "./names.js";
-import { aside, empty, heading, loaded, merchant_link, state, table, time, written } from "./parts.js";
+import { aside, empty, filter_form, heading, loaded, merchant_link, order_link, refresh_button, state, table, time, written } from "./parts.js";
 import { AMOUNTS, ORIGINS, RATES, ROLES, SERVICES, word } from "./words.js";
 
-/** @import { Page, Visit } from "./address.js" */
 /** @typedef {{ at_us: number, kind: string, operator?: string } & Record<string, any>} Change A record, as `payswitch log dump` prints it. */
 
 /** One command may write the same record into every shard, within this time. */
@@ -35,7 +34,7 @@ function limits({ mch_id, until_ms, change, limits }) {
 
 /** @param {Change} record */
 const payment_of = ({ mch_id, out_trade_no }) => (!out_trade_no ? t("a payment") : rich("payment {order} of {merchant}",
-  { order: html`<a class="number" href=${payment_address({ mch_id, out_trade_no })}>${out_trade_no}</a>`, merchant: merchant_link(mch_id) }));
+  { order: order_link({ mch_id, out_trade_no }), merchant: merchant_link(mch_id) }));
 
 /** @param {Change} record */
 function decided(record) {
@@ -164,9 +163,9 @@ const change_table = records => table([
 export function open({ query: { mch }, signal }) {
   /** @type {ReturnType<typeof paged<Change>>} */
   const { watched, more } = paged(signal, "changes", () => ({ mch }));
-  const view = () => html`${heading(t("Changes"), html`<button @click=${() => go(location.hash)}>${t("Refresh")}</button>`)}
-    <form class="inline" aria-label=${t("Filters")} @submit=${submitted(values => go(address("changes", values)))}>
-      ${merchant_field(mch)}<button>${t("Apply")}</button></form>
+  const view = () => html`${heading(t("Changes"), refresh_button())}
+    ${filter_form("changes", html`
+      ${merchant_field(mch)}<button>${t("Apply")}</button>`)}
     ${loaded(watched, ({ rows, as_of }) => html`<section class="card" aria-label=${t("Changes")}>
       ${rows.length ? change_table(rows) : empty(mch ? t("No changes for {mch}", { mch: merchant_label(mch) }) : t("No changes"), t("Decisions, limits, suspensions and drains appear here with their notes."))}
       <div class="foot"><small>${as_of ? t("Newest first, as of {time}.", { time: clock(as_of) }) : nothing}</small>${more()}</div></section>`)}`;

@@ -50,7 +50,7 @@ export function forget_problem() {
 async function use_passkey(event) {
   event.preventDefault();
   if (is_busy) return;
-  const name = values_of(/** @type {HTMLFormElement} */ (event.currentTarget)).staff.toLowerCase();
+  const name = values_of(event).staff.toLowerCase();
   is_busy = true;
   await attempt(async () => {
     if (event.submitter?.id === "passkey-create") created = { name, key: await create_passkey(name) };

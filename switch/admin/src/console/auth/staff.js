@@ -5,12 +5,9 @@ import { get, post, session, watch } from "./api.js";
 import { approval, ask } from "./dialog.js";
 import { decimal, money, parse_amount } from "./format.js";
 import { t } from "./language.js";
-import { aside, badge, change_button, facts, field, heading, items, loaded, notice, select, succeeded } from "./parts.js";
+import { aside, badge, change_button, facts, field, heading, items, loaded, notice, posted, select } from "./parts.js";
 import { ROLES, word } from "./words.js";
 
-/** @import { Page, Query, Visit } from "./address.js" */
-/** @import { Watched } from "./api.js" */
-/** @import { Outcome } from "./dialog.js" */
 /**
  * @typedef {{ name: string, role?: string, disabled: boolean, refund_limits: Record<string, number>, keys: string[], is_unlisted?: boolean }} Person
  * @typedef {{ people: Person[], enforced?: boolean, unlisted?: Record<string, string>, proposals: { name: string, operator: string }[] }} List
@@ -90,7 +87,7 @@ const disable = (name, after, caution = nothing) => ask({
     <p>${t("Their sessions, passkeys and certificate stop working at once. Enabling them again takes two operators.")}</p>${caution}`,
   action: t("Disable"),
   is_grave: true,
-  run: async ({ person }) => succeeded((await post("/v1/staff/disable", { name: name ?? person.toLowerCase() })).done),
+  run: ({ person }) => posted("/v1/staff/disable", { name: name ?? person.toLowerCase() }),
   after,
 });
 

@@ -12,7 +12,6 @@ import { site_card } from "./sites.js";
 import { by_currency } from "./sums.js";
 import { verdict_in_full } from "./verdict.js";
 
-/** @import { Page, Visit } from "./address.js" */
 /** @import { Channel } from "./live.js" */
 /** @import { Totals } from "./sums.js" */
 

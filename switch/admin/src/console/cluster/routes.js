@@ -11,8 +11,6 @@ import { merchant_field, merchant_label } from "./names.js";
 import { aside, badge, card, field, heading, loaded, meter, notice, select, silent_sites, succeeded, table } from "./parts.js";
 import { METHODS, SCENES, word } from "./words.js";
 
-/** @import { Page, Query, Visit } from "./address.js" */
-/** @import { Watched } from "./api.js" */
 /**
  * @typedef {{ index: number | null, methods: string[], scenes: string[], currencies: string[], merchants: string[],
  *   amount_min: number, amount_max: number, any_wallet: boolean, channels: { number: number, weight: number, share: number }[] }} Rule

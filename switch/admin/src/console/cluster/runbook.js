@@ -6,8 +6,6 @@ import { file, watch } from "./api.js";
 import { IS_CHINESE, by_code, t } from "./language.js";
 import { loaded, notice, table } from "./parts.js";
 
-/** @import { Page, Visit } from "./address.js" */
-
 /** Code, bold text and links. Another page of the manual is named, as the console lacks it. @param {string} text @returns {unknown[]} */
 function inline(text) {
   return text.split(/(`[^`]+`|\*\*.+?\*\*|\[[^[\]]+\]\([^)]+\))/).map((part, at) => {

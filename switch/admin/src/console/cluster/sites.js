@@ -9,7 +9,6 @@ import { answer, is_fresh, last_step, samples, silent_ms } from "./live.js";
 import { aside, badge, card, facts, heading, succeeded, table, translated } from "./parts.js";
 import { word } from "./words.js";
 
-/** @import { Page, Query } from "./address.js" */
 /** @import { Reach, Shard, SiteState } from "./live.js" */
 
 /** @param {SiteState} site */

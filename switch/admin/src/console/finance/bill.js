@@ -2,19 +2,16 @@
 
 import { html, nothing } from "./lit-html.js";
 import { address } from "./address.js";
-import { file, get, may_reconcile, post, watch } from "./api.js";
+import { file, get, may_reconcile, watch } from "./api.js";
 import { bill_state } from "./bills.js";
 import { ask } from "./dialog.js";
 import { count, day_text, decimal, moment, money, number } from "./format.js";
 import { by_code, rich, t } from "./language.js";
-import { Download, aside, badge, card, copyable, empty, facts, field, heading, items, loaded, notice, succeeded, table, time, written } from "./parts.js";
+import { Download, aside, badge, card, copyable, empty, facts, field, heading, items, loaded, notice, posted, table, time, written } from "./parts.js";
 import { Reconciler } from "./reconcile.js";
 import { SERVICES, word } from "./words.js";
 
-/** @import { Page, Visit } from "./address.js" */
-/** @import { Watched } from "./api.js" */
 /** @import { BillDay } from "./bills.js" */
-/** @import { Tone } from "./words.js" */
 /**
  * @typedef {{ payments: number, paid: number, refunds: number, refunded: number, fees?: number, remarks?: string[] }} Sums
  * @typedef {{ finding: string, number: string, line?: number, billed?: number, booked?: number, transaction_id?: string, mch?: string, examples?: string[], text: string }} Finding
@@ -93,7 +90,7 @@ const accept = ({ id, fingerprint, differences }, after) => ask({
   body: () => html`<p>${t("This clears the alarm and is recorded in Changes. It changes no payment. New differences raise the alarm again.")}</p>
     ${field(t("Reason, such as a ticket number"), "note", { required: true, max: 300 })}`,
   action: t("Accept"),
-  run: async ({ note }) => succeeded((await post("/v1/bills/accept", { id, fingerprint, note })).done),
+  run: ({ note }) => posted("/v1/bills/accept", { id, fingerprint, note }),
   after,
 });
 

@@ -1,17 +1,14 @@
 // Reconciliation: the result of each account's day, from all sites.
 
 import { html, nothing } from "./lit-html.js";
-import { address, go, submitted } from "./address.js";
+import { address } from "./address.js";
 import { get, watch } from "./api.js";
 import { count, day_text } from "./format.js";
 import { t } from "./language.js";
-import { aside, badge, empty, field, heading, loaded, notice, table, tabs, written } from "./parts.js";
+import { aside, badge, empty, field, filter_form, heading, loaded, notice, refresh_button, table, tabs, written } from "./parts.js";
 import { bill_day } from "./reconcile.js";
 import { SERVICES, word } from "./words.js";
 
-/** @import { Page, Visit } from "./address.js" */
-/** @import { Watched } from "./api.js" */
-/** @import { Tone } from "./words.js" */
 /**
  * @typedef {{ id: { site: number, service: string, account: string, day: string }, state: string, differences: number,
  *   fingerprint: string, accepted?: { at_ms: number, by: string, note: string } }} BillDay
@@ -63,9 +60,9 @@ const listed = ({ days, more, silent }, day) => html`${silent.map(({ site, why }
 export function open({ query: { account, day }, signal }) {
   /** @type {Watched<List>} */
   const list = watch(signal, () => get("/v1/bills", { account, day, limit: LISTED_MAX }, signal));
-  const view = () => html`${reconciliation_heading("bills", html`<button @click=${() => go(location.hash)}>${t("Refresh")}</button>`)}
-    <form class="inline" aria-label=${t("Filters")} @submit=${submitted(values => go(address("bills", values)))}>
-      ${field(t("Account"), "account", { value: account, hint: t("Any") })}${field(t("Day"), "day", { value: day, type: "date" })}<button>${t("Apply")}</button></form>
+  const view = () => html`${reconciliation_heading("bills", refresh_button())}
+    ${filter_form("bills", html`
+      ${field(t("Account"), "account", { value: account, hint: t("Any") })}${field(t("Day"), "day", { value: day, type: "date" })}<button>${t("Apply")}</button>`)}
     ${loaded(list, value => listed(value, day))}`;
   return { title: t("Reconciliation"), view };
 }

@@ -1,17 +1,15 @@
 // Closing a month: every merchant's sums, what is still unresolved, and one file.
 
 import { html, nothing } from "./lit-html.js";
-import { address, go, submitted } from "./address.js";
+import { address } from "./address.js";
 import { Failure, file, watch } from "./api.js";
 import { missing_site, reconciliation_heading } from "./bills.js";
 import { count, day_text, money } from "./format.js";
 import { IS_CHINESE, t } from "./language.js";
-import { Download, aside, card, empty, field, loaded, notice, table, written } from "./parts.js";
+import { Download, aside, card, empty, field, filter_form, loaded, notice, table, written } from "./parts.js";
 import { Reconciler, bill_day } from "./reconcile.js";
 import { booked_card, gap_card, sum_table } from "./statement.js";
 
-/** @import { Page, Visit } from "./address.js" */
-/** @import { Watched } from "./api.js" */
 /** @import { Statement, Sums } from "./statement.js" */
 /**
  * @typedef {Omit<Statement, "mch" | "rows"> & { rows: ({ mch: string, service: string, account: string, differs: boolean } & Sums)[], names: Record<string, string>,
@@ -70,8 +68,8 @@ export function open({ query: { month = bill_day(Number(bill_day(0).slice(8))).s
   const save = (/** @type {Month} */ { from, to }) =>
     download.button(t("Save as CSV"), `statements_${from}_${to}.csv`, () => file("/v1/statements/export", { from, to, accepted_from_books, lang: IS_CHINESE ? "zh" : "en" }));
   const view = () => html`${reconciliation_heading("month", watched.value?.complete ? save(watched.value) : nothing)}
-    <form class="inline" aria-label=${t("Filters")} @submit=${submitted(values => go(address("month", values)))}>
-      ${field(t("Month"), "month", { value: month, type: "month", required: true })}<button>${t("Apply")}</button></form>
+    ${filter_form("month", html`
+      ${field(t("Month"), "month", { value: month, type: "month", required: true })}<button>${t("Apply")}</button>`)}
     ${download.notice()}${reconciler.notice()}${loaded(watched, value => shown(value, reconciler))}`;
   return { title: t("Month end"), view };
 }

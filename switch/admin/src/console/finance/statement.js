@@ -1,18 +1,16 @@
 // A merchant's statement: gross, refunds, fees and net of fees, by the providers' bills.
 
 import { html, nothing } from "./lit-html.js";
-import { address, current, go, submitted } from "./address.js";
+import { address, current } from "./address.js";
 import { get, watch } from "./api.js";
 import { account_cell, bill_state, missing_site, reconciliation_heading } from "./bills.js";
 import { day_text, decimal } from "./format.js";
 import { t } from "./language.js";
 import { merchant_field, merchant_label } from "./names.js";
-import { aside, card, empty, field, loaded, notice, print_button, table } from "./parts.js";
+import { aside, card, empty, field, filter_form, loaded, notice, print_button, table } from "./parts.js";
 import { Reconciler, bill_day } from "./reconcile.js";
 import { SERVICES, word } from "./words.js";
 
-/** @import { Page, Visit } from "./address.js" */
-/** @import { Watched } from "./api.js" */
 /** @import { Bill } from "./reconcile.js" */
 /**
  * @typedef {{ payments: number, paid: number, refunds: number, refunded: number, discounts: number | null, fees: number, expected_fees: number | null, net: number,
@@ -97,9 +95,9 @@ export function open({ query: { mch, from = bill_day(7), to = bill_day(1), accep
   const statement = mch ? watch(signal, () => get("/v1/statement", { mch, from, to, accepted_from_books }, signal)) : undefined;
   const reconciler = new Reconciler(signal, () => statement?.reload());
   const view = () => html`${reconciliation_heading("statement", statement?.value ? print_button() : nothing)}
-    <form class="inline" aria-label=${t("Filters")} @submit=${submitted(values => go(address("statement", values)))}>
+    ${filter_form("statement", html`
       ${field(t("From"), "from", { value: from, type: "date" })}${field(t("To"), "to", { value: to, type: "date" })}
-      ${merchant_field(mch, { required: true })}<button>${t("Apply")}</button></form>${reconciler.notice()}
+      ${merchant_field(mch, { required: true })}<button>${t("Apply")}</button>`)}${reconciler.notice()}
     ${statement ? loaded(statement, value => shown(value, reconciler))
       : html`<div class="card">${empty(t("Choose a merchant"), t("A statement shows gross, refunds, fees and net of fees."))}</div>`}`;
   return { title: t("Statement"), view };

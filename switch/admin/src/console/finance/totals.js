@@ -9,12 +9,11 @@ import { count, day_text, decimal, money, number, short_day } from "./format.js"
 import { t } from "./language.js";
 import { channel_name } from "./live.js";
 import { merchant_label, merchant_names } from "./names.js";
-import { Download, card, empty, heading, loaded, table, tabs, written } from "./parts.js";
+import { Download, card, empty, heading, loaded, refresh_button, table, tabs, written } from "./parts.js";
 import { by_currency } from "./sums.js";
 import { METHODS, word } from "./words.js";
 
 /** @import { Page, Parameters, Query, Visit } from "./address.js" */
-/** @import { Watched } from "./api.js" */
 /** @import { Column } from "./parts.js" */
 /** @import { Figure, Group, Sum, Totals } from "./sums.js" */
 /** @typedef {ReturnType<typeof by_currency>[0]} Block The rows of one currency. */
@@ -149,7 +148,7 @@ export function open({ query, signal }) {
     require_applied();
     return csv(query, all);
   });
-  const view = () => html`${heading(t("Totals"), html`<button @click=${() => go(location.hash)}>${t("Refresh")}</button>
+  const view = () => html`${heading(t("Totals"), html`${refresh_button()}
       ${totals.value?.all.length ? save(totals.value.all) : nothing}`)}
     ${filters("totals", query)}${group_by(query, tags.value ?? [])}${download.notice()}
     ${loaded(totals, answer => html`${gaps(answer, asked_ms)}

@@ -10,9 +10,6 @@ import { aside, badge, card, change_button, facts, field, loaded, merchant_link,
 import { PROVIDERS } from "./providers.js";
 import { SERVICES, word } from "./words.js";
 
-/** @import { Query } from "./address.js" */
-/** @import { Watched } from "./api.js" */
-/** @import { Merchant } from "./merchant.js" */
 /**
  * @typedef {{ mch?: string, service: string, old: string, account: string }} AccountChange An empty account is the platform's default.
  * @typedef {AccountChange & { operator: string, shard?: number, until_ms?: number, expired?: boolean, durable?: boolean }} Proposal

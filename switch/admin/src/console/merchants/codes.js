@@ -7,11 +7,8 @@ import { ask } from "./dialog.js";
 import { count, minute, money, parse_amount } from "./format.js";
 import { t } from "./language.js";
 import { merchant_label } from "./names.js";
-import { Download, aside, badge, card, change_button, field, heading, items, loaded, print_button, select, succeeded, written } from "./parts.js";
+import { Download, aside, badge, card, change_button, field, heading, items, loaded, posted, print_button, select, written } from "./parts.js";
 
-/** @import { Page, Query, Visit } from "./address.js" */
-/** @import { Watched } from "./api.js" */
-/** @import { Outcome } from "./dialog.js" */
 /** @typedef {{ id: string, store: string, currency: string, amount?: number, max_amount?: number, ends_ms?: number, url?: string, tags?: Record<string, string> }} Code */
 
 /** The wallets take no other. */
@@ -67,7 +64,7 @@ const revoke = (mch, { id, store }, after) => ask({
   body: () => html`<p>${t("Every printed copy stops working immediately. Open payments are not affected. This cannot be undone.")}</p>`,
   action: t("Revoke"),
   is_grave: true,
-  run: async () => succeeded((await post("/v1/merchant/code/revoke", { mch, id })).done),
+  run: () => posted("/v1/merchant/code/revoke", { mch, id }),
   after,
 });
 

@@ -10,7 +10,7 @@ import { count, minute, moment, money, number, parse_amount, percent, sentence, 
 import { by_code, rich, t } from "./language.js";
 import { links_card } from "./links.js";
 import { merchant_label, remember } from "./names.js";
-import { aside, card, change_button, empty, facts, field, heading, loaded, meter, notice, select, state, succeeded, table, translated, written } from "./parts.js";
+import { aside, card, change_button, empty, facts, field, heading, loaded, meter, notice, posted, select, state, succeeded, table, translated, written } from "./parts.js";
 import { PROVIDERS } from "./providers.js";
 import { external_events_card } from "./returned.js";
 import { WATCHER, risk_card } from "./risk.js";
@@ -19,8 +19,6 @@ import { tokens_card } from "./tokens.js";
 import { webhook_card } from "./webhook.js";
 import { AMOUNTS, RATES } from "./words.js";
 
-/** @import { Page, Query, Visit } from "./address.js" */
-/** @import { Watched } from "./api.js" */
 /**
  * @typedef {Record<string, number> & { utc_offset?: string, currency?: Record<string, Record<string, number>> }} Limits
  * @typedef {{ id: string, name?: string, external_refund_events?: boolean, without_h5?: string[], status: string, suspended?: { operator: string, note: string, since_ms: number },
@@ -88,7 +86,7 @@ function suspend({ id }, suspended, after) {
       ${field(suspended ? t("Reason or ticket number") : t("Reason (optional)"), "note", { required: suspended, max: NOTE_MAX })}`,
     action: suspended ? t("Suspend {id}", { id }) : t("Resume {id}", { id }),
     is_grave: suspended,
-    run: async ({ note }) => succeeded((await post("/v1/merchant/suspend", { mch: id, suspended, note })).done),
+    run: ({ note }) => posted("/v1/merchant/suspend", { mch: id, suspended, note }),
     after,
   });
 }
@@ -123,7 +121,7 @@ const rename = ({ id, name }, after) => ask({
   title: t("Rename merchant {id}", { id }),
   body: () => field(t("Name that payers see"), "name", { value: name, max: 64 }),
   action: t("Save"),
-  run: async ({ name }) => succeeded((await post("/v1/merchant/name", { mch: id, name })).done),
+  run: ({ name }) => posted("/v1/merchant/name", { mch: id, name }),
   after,
 });
 
@@ -133,7 +131,7 @@ function h5_card({ id: mch, without_h5 = [] }, after) {
   const rows = PROVIDERS.filter(it => it.has_h5).map(({ kind: wallet, name }) => ({ wallet, name: `${name} H5`, is_off: without_h5.includes(wallet) }));
   const change = (/** @type {typeof rows[0]} */ { wallet, name, is_off }) => {
     const action = is_off ? t("Enable") : t("Disable");
-    const run = async () => succeeded((await post("/v1/merchant/h5", { mch, wallet, enabled: is_off })).done);
+    const run = () => posted("/v1/merchant/h5", { mch, wallet, enabled: is_off });
     return change_button(action, () => ask({ title: name, preview: async () => help, action, run, after }), name);
   };
   return card(t("H5 payments"), table([

@@ -2,18 +2,14 @@
 
 import { html, nothing } from "./lit-html.js";
 import { policy_card } from "./accounts.js";
-import { address, go, submitted } from "./address.js";
+import { address } from "./address.js";
 import { get, may_change, watch } from "./api.js";
 import { count, minute, money, number } from "./format.js";
 import { t } from "./language.js";
 import { remember } from "./names.js";
 import { create_merchant } from "./onboarding.js";
-import { aside, empty, field, heading, loaded, merchant_link, select, state, table } from "./parts.js";
+import { aside, empty, field, filter_form, heading, loaded, merchant_link, select, state, table } from "./parts.js";
 import { SERVICES, STATES, word } from "./words.js";
-
-/** @import { Page, Query, Visit } from "./address.js" */
-/** @import { Watched } from "./api.js" */
-/** @import { Merchant } from "./merchant.js" */
 
 const PAGE_LINES = 50;
 
@@ -46,8 +42,8 @@ export function open({ query, signal }) {
   const policy = policy_card(signal);
   const create = html`<button class="main" @click=${() => create_merchant(list.reload)}>${t("New merchant")}</button>`;
   const view = () => html`${heading(t("Merchants"), may_change() ? create : nothing)}
-    <form class="inline" aria-label=${t("Filters")} @submit=${submitted((/** @type {Query} */ values) => go(address("merchants", values)))}>
-      ${field(t("Name, ID or account"), "part", { value: part })}${select(t("Status"), "status", [["", t("Any")], ...statuses], status)}<button>${t("Search")}</button></form>
+    ${filter_form("merchants", html`
+      ${field(t("Name, ID or account"), "part", { value: part })}${select(t("Status"), "status", [["", t("Any")], ...statuses], status)}<button>${t("Search")}</button>`)}
     ${loaded(list, ({ merchants, total, next }) => html`<section class="card" aria-label=${t("Merchants")}>${merchants.length ? merchant_table(merchants) : none()}
       <div class="foot"><small>${next || after ? t("{shown} of {total}", { shown: number(merchants.length), total: count(total, "merchant") }) : count(total, "merchant")}</small><div class="actions">
         ${after ? html`<a class="button" href=${address("merchants", { part, status })}>${t("First page")}</a>` : nothing}

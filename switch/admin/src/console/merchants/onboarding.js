@@ -9,8 +9,6 @@ import { field, written } from "./parts.js";
 import { PROVIDERS } from "./providers.js";
 import { secrets } from "./tokens.js";
 
-/** @import { Query } from "./address.js" */
-
 const WALLETS = PROVIDERS.filter(it => it.is_wallet);
 
 /** @param {Query} values */

@@ -7,7 +7,6 @@ import { by_code, rich, t } from "./language.js";
 import { aside, card, facts, loaded, table, time } from "./parts.js";
 import { word } from "./words.js";
 
-/** @import { Watched } from "./api.js" */
 /**
  * @typedef {{ currency: string, sum: number, count: number, days: number, mean_sum: number, mean_count: number }} Means
  * @typedef {{ at_ms: number, rule: string, figures: Record<string, any>, figures_text: string, outcome: string, outcome_text: string }} Finding

@@ -7,10 +7,8 @@ import { ask } from "./dialog.js";
 import { minute } from "./format.js";
 import { t } from "./language.js";
 import { merchant_label } from "./names.js";
-import { Download, aside, card, change_button, copyable, field, items, loaded, notice, succeeded, written } from "./parts.js";
+import { Download, aside, card, change_button, copyable, field, items, loaded, notice, posted, written } from "./parts.js";
 
-/** @import { Watched } from "./api.js" */
-/** @import { Outcome } from "./dialog.js" */
 /** @typedef {{ name: string, issued_ms: number }} Store */
 
 /** Only the open dialog holds the URL. @param {{ name: string, url: string, svg: string }} page @returns {Outcome} */
@@ -45,7 +43,7 @@ const remove = (mch, name, after) => ask({
   body: () => html`<p>${t("Its page stops working. Its collection codes still accept payments.")}</p>`,
   action: t("Remove"),
   is_grave: true,
-  run: async () => succeeded((await post("/v1/merchant/store/remove", { mch, name })).done),
+  run: () => posted("/v1/merchant/store/remove", { mch, name }),
   after,
 });
 

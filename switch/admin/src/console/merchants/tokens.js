@@ -6,9 +6,8 @@ import { ask } from "./dialog.js";
 import { moment } from "./format.js";
 import { t } from "./language.js";
 import { merchant_label } from "./names.js";
-import { aside, card, change_button, copyable, facts, field, items, loaded, notice, succeeded, written } from "./parts.js";
+import { aside, card, change_button, copyable, facts, field, items, loaded, notice, posted, written } from "./parts.js";
 
-/** @import { Watched } from "./api.js" */
 /** @typedef {{ id: string, label: string, created_by: string, created_ms: number }} Token */
 
 /** The secrets in a response. Only the open dialog holds them. @param {{ token?: string, webhook_secret?: string }} response */
@@ -32,7 +31,7 @@ const revoke = (mch, id, after) => ask({
   body: () => html`<p>${t("The token stops working immediately. This cannot be undone.")}</p>`,
   action: t("Revoke"),
   is_grave: true,
-  run: async () => succeeded((await post("/v1/merchant/token/revoke", { mch, id })).done),
+  run: () => posted("/v1/merchant/token/revoke", { mch, id }),
   after,
 });
 

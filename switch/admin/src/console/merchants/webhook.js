@@ -1,17 +1,15 @@
 // A merchant's webhook, and the attempts to deliver events to it.
 
 import { html, nothing } from "./lit-html.js";
-import { payment_address } from "./address.js";
 import { get, may_support, post, watch } from "./api.js";
 import { ask } from "./dialog.js";
 import { ms, number } from "./format.js";
 import { t } from "./language.js";
 import { merchant_label } from "./names.js";
-import { aside, badge, card, change_button, facts, field, loaded, notice, succeeded, table, time, written } from "./parts.js";
+import { aside, badge, card, change_button, facts, field, loaded, notice, order_link, posted, succeeded, table, time, written } from "./parts.js";
 import { secrets } from "./tokens.js";
 import { word } from "./words.js";
 
-/** @import { Watched } from "./api.js" */
 /**
  * @typedef {{ event_id: string, out_trade_no: string, at_ms: number, duration_ms: number, result: string, status?: number, cause?: string }} Delivery
  * @typedef {{ url?: string, old_secret_until_ms?: number, waiting: number, next_retry_ms?: number, attempts: Delivery[] }} Webhook
@@ -32,7 +30,7 @@ const CAUSES = {
 
 /** @param {Delivery[]} attempts @param {string} [mch_id] Adds a link to each payment. */
 export function delivery_table(attempts, mch_id) {
-  const order = (/** @type {Delivery} */ { out_trade_no }) => mch_id && html`<a class="number" href=${payment_address({ mch_id, out_trade_no })}>${out_trade_no}</a>`;
+  const order = (/** @type {Delivery} */ { out_trade_no }) => mch_id && order_link({ mch_id, out_trade_no });
   const listed = (/** @type {Delivery[]} */ rows) => table([
     { name: t("Delivery attempt"), cell: attempt => html`${time(attempt.at_ms)}${aside(order(attempt))}` },
     { name: t("Outcome"), cell: ({ result, status, cause }) => html`${badge(cause ? word(cause, CAUSES) : word(result, RESULTS), result === "DELIVERED" ? "good" : "bad")} <small>${status && `HTTP\u00a0${status}`}</small>` },
@@ -105,7 +103,7 @@ const remove = (mch, after) => ask({
   body: () => html`<p>${t("This URL gets no further events, and its secret is discarded.")}</p>`,
   action: t("Remove"),
   is_grave: true,
-  run: async () => succeeded((await post("/v1/merchant/webhook/remove", { mch })).done),
+  run: () => posted("/v1/merchant/webhook/remove", { mch }),
   after,
 });
 

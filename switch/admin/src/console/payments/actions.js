@@ -9,9 +9,6 @@ import { close_link } from "./links.js";
 import { merchant_label } from "./names.js";
 import { change_button, facts, field } from "./parts.js";
 
-/** @import { Outcome } from "./dialog.js" */
-/** @import { Story } from "./payment.js" */
-
 /** @param {Story} story */
 const subject = ({ mch_id, out_trade_no, amount, currency }) =>
   facts([[t("Merchant"), merchant_label(mch_id)], [t("Order ID"), out_trade_no], [t("Order amount"), money(amount, currency)]]);

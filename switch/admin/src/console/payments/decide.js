@@ -2,18 +2,16 @@
 
 import { html, nothing } from "./lit-html.js";
 import { proposal_cards, watch_proposals } from "./accounts.js";
-import { address, payment_address } from "./address.js";
+import { address } from "./address.js";
 import { Failure, get, may_change, post, propose, session, watch } from "./api.js";
 import { ask } from "./dialog.js";
 import { payout_warning, what_was_asked, what_was_said, why_waiting } from "./evidence.js";
 import { duration, minute, money, parse_amount, sentence } from "./format.js";
 import { by_code, rich, t } from "./language.js";
 import { merchant_label } from "./names.js";
-import { badge, card, copyable, empty, facts, field, heading, loaded, merchant_link, notice, silent_sites, succeeded, table, translated, written } from "./parts.js";
+import { badge, card, copyable, empty, facts, field, heading, loaded, merchant_link, notice, order_link, silent_sites, succeeded, table, translated, written } from "./parts.js";
 import { FOLLOW_UPS, KINDS, follow_up_id, word } from "./words.js";
 
-/** @import { Page, Query, Visit } from "./address.js" */
-/** @import { Watched } from "./api.js" */
 /**
  * @typedef {{ operator: string, word: string, note: string, until_ms: number, disputed_by?: string[] }} Proposed
  * @typedef {{ mch_id: string, out_trade_no: string, out_refund_no?: string, kind?: string, reason?: string, state: string, amount: number, currency: string,
@@ -105,14 +103,11 @@ function decide(item, after) {
 /** @param {InDoubt} item */
 const kind_of = ({ out_refund_no, kind = "MERCHANT" }) => (out_refund_no ? word(kind, FOLLOW_UPS) : KINDS.payment);
 
-/** @param {InDoubt} item */
-const order = item => html`<a class="number" href=${payment_address(item)}>${item.out_trade_no}</a>`;
-
 /** @param {InDoubt} item @param {(() => void) | false} after `false`: this session cannot decide. */
 function item_card(item, after) {
   const is_own = item.proposed?.operator === session()?.name, warning = payout_warning(item);
   return card(t("{kind} of {amount}", { kind: kind_of(item), amount: money(item.amount, item.currency) }), html`<div class="long">${facts([
-    [t("Order ID"), order(item)],
+    [t("Order ID"), order_link(item)],
     [t("Merchant"), merchant_link(item.mch_id)],
     [follow_up_id(item.kind), item.out_refund_no],
     [t("Why it needs a decision"), why_waiting(item)],
@@ -129,7 +124,7 @@ function item_card(item, after) {
 const still_asked = items => card(t("Open for more than a minute"), html`<p class="soft">${t("These need no decision yet. payswitch keeps querying the provider, and most resolve automatically.")}</p>
   ${table([
     { name: t("Amount"), cell: item => money(item.amount, item.currency), kind: "n" },
-    { name: t("Order ID"), cell: item => html`${order(item)}<small class="aside less">${merchant_label(item.mch_id)}, ${duration(item.age_s)}</small>` },
+    { name: t("Order ID"), cell: item => html`${order_link(item)}<small class="aside less">${merchant_label(item.mch_id)}, ${duration(item.age_s)}</small>` },
     { name: t("Merchant"), cell: item => merchant_link(item.mch_id), kind: "more" },
     { name: t("Channel"), cell: item => item.channel_name, kind: "more" },
     { name: t("Why"), cell: item => html`${item.out_refund_no ? `${kind_of(item)}: ` : nothing}${why_waiting(item)}` },

@@ -10,7 +10,6 @@ import { refunded_amounts } from "./refunded.js";
 import { KINDS, METHODS, ORIGINS, REASONS, record_state, word } from "./words.js";
 
 /** @import { Parameters, Query } from "./address.js" */
-/** @import { Line } from "./payments.js" */
 
 /** The browser holds every record in memory. */
 const RECORDS_MAX = 500_000;

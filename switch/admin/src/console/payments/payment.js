@@ -16,8 +16,6 @@ import { timeline } from "./timeline.js";
 import { delivery_table, resend_button, retry_button } from "./webhook.js";
 import { FOLLOW_UPS, METHODS, ORIGINS, REASONS, SCENES, follow_up_id, is_sharing, word } from "./words.js";
 
-/** @import { Page, Visit } from "./address.js" */
-/** @import { Watched } from "./api.js" */
 /**
  * @typedef {{ stan: string, rrn: string, transmission_time: string }} CardIds
  * @typedef {{ ordinal: number, channel_name: string, account: string, state: string, charge_no: string, card?: CardIds, channel_ref: string,

@@ -1,7 +1,7 @@
 // The books' list of payments and refunds.
 
 import { html, nothing } from "./lit-html.js";
-import { address, go, payment_address } from "./address.js";
+import { address } from "./address.js";
 import { site_now } from "./api.js";
 import { OPEN, as_of_text, file_name, filters, gaps, offset_of, paged, parameters, require_applied, span_text } from "./books.js";
 import { payments_file } from "./export.js";
@@ -9,11 +9,10 @@ import { count, decimal, moment } from "./format.js";
 import { t } from "./language.js";
 import { channel_name } from "./live.js";
 import { merchant_label } from "./names.js";
-import { Download, aside, empty, heading, loaded, merchant_link, table, time, written } from "./parts.js";
+import { Download, aside, empty, heading, loaded, merchant_link, order_link, refresh_button, table, time, written } from "./parts.js";
 import { listed_state, with_refunds } from "./refunded.js";
 import { KINDS, METHODS, ORIGINS, REASONS, is_sharing, word } from "./words.js";
 
-/** @import { Page, Visit } from "./address.js" */
 /** @import { Column } from "./parts.js" */
 /**
  * @typedef {{ kind: string, at?: number, created_at: number, mch_id: string, out_trade_no: string, out_refund_no?: string, origin?: string,
@@ -45,7 +44,7 @@ function tags({ tags }) {
 }
 
 /** @param {Line} line */
-const order = line => html`<a class="number" href=${payment_address(line)}>${line.out_trade_no}</a>
+const order = line => html`${order_link(line)}
   ${aside(line.kind === "payment" ? "" : `${line.origin ? word(line.origin, ORIGINS) : word(line.kind, KINDS)} ${line.out_refund_no ?? ""}`)}
   <small class="aside less">${written([merchant_label(line.mch_id), line.tags?.store].filter(Boolean).join(" · "))}, ${time(line.at ?? line.created_at)}</small>`;
 
@@ -74,7 +73,7 @@ export function open({ query, signal }) {
     ? empty(t("Nothing matches back to {time}", { time: moment(back_to) }), t("Select “Show older” to continue the search."))
     : empty(is_open ? t("No matching open payments {span}", { span: span_text(query) }) : t("No matching finished payments {span}", { span: span_text(query) }),
       t("Choose other days, or clear the filters. The search field finds a payment by any of its IDs, however old.")));
-  const view = () => html`${heading(t("Payments"), html`<button @click=${() => go(location.hash)}>${t("Refresh")}</button>
+  const view = () => html`${heading(t("Payments"), html`${refresh_button()}
       <a class="button" href=${address("totals", { ...query, state: "", amount: "", time: "" })}>${t("Totals")}</a>
       ${download.button(t("Save as CSV"), file_name("payments", query), csv)}`)}
     ${filters("payments", query)}${download.notice()}

@@ -7,9 +7,7 @@ import { t } from "./language.js";
 import { find_merchants, merchant_label } from "./names.js";
 import { aside, card, items, merchant_link, written } from "./parts.js";
 
-/** @import { Query } from "./address.js" */
 /** @import { Matches } from "./names.js" */
-/** @import { Line } from "./payments.js" */
 /**
  * @typedef {{ mch_id: string, name: string }} Store
  * @typedef {{ name: string, merchants: Matches, stores: Store[], total: number }} Places

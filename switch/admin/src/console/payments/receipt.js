@@ -9,8 +9,6 @@ import { channel_name } from "./live.js";
 import { Download, badge, facts, heading, loaded, print_button, state_of, written } from "./parts.js";
 import { KINDS, METHODS, ORIGINS, word } from "./words.js";
 
-/** @import { Page, Visit } from "./address.js" */
-/** @import { Line } from "./payments.js" */
 /** @typedef {Line & { at: number, as_of?: number }} Receipt */
 
 /** @param {string} jws @returns {Receipt} */

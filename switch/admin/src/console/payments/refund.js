@@ -8,9 +8,6 @@ import { t } from "./language.js";
 import { merchant_label } from "./names.js";
 import { facts, field, notice } from "./parts.js";
 
-/** @import { Query } from "./address.js" */
-/** @import { Story } from "./payment.js" */
-
 const REASON_BYTES_MAX = 80;
 
 /** What is left to refund, in minor units. @param {Story} story */

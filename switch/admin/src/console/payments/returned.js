@@ -5,13 +5,9 @@ import { Failure, post } from "./api.js";
 import { approval, ask } from "./dialog.js";
 import { money, parse_amount } from "./format.js";
 import { t } from "./language.js";
-import { card, change_button, facts, field, select, succeeded } from "./parts.js";
+import { card, change_button, facts, field, posted, select } from "./parts.js";
 import { refundable } from "./refund.js";
 import { ORIGINS } from "./words.js";
-
-/** @import { Query } from "./address.js" */
-/** @import { Merchant } from "./merchant.js" */
-/** @import { Story } from "./payment.js" */
 
 /** @type {[string, string][]} */
 const CHOICES = [["PROVIDER", ORIGINS.PROVIDER], ["CHARGEBACK", ORIGINS.CHARGEBACK]];
@@ -57,6 +53,6 @@ const events_text = is_on => (is_on ? t("Refunds at the provider and chargebacks
 /** @param {Merchant} merchant @param {() => void} after */
 export function external_events_card({ id: mch, external_refund_events: is_on = false }, after) {
   const title = t("External refund events"), action = is_on ? t("Stop sending") : t("Start sending");
-  const run = async () => succeeded((await post("/v1/merchant/events", { mch, external_refunds: !is_on })).done);
+  const run = () => posted("/v1/merchant/events", { mch, external_refunds: !is_on });
   return card(title, html`<p>${events_text(is_on)}</p>`, change_button(action, () => ask({ title, preview: async () => events_text(!is_on), action, run, after })));
 }

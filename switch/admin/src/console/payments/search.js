@@ -9,16 +9,14 @@ import { day_of, money } from "./format.js";
 import { by_code, rich, t } from "./language.js";
 import { unused_link_card } from "./links.js";
 import { merchant_label } from "./names.js";
-import { aside, card, empty, heading, loaded, merchant_link, notice, silent_sites, table, time, translated, written } from "./parts.js";
+import { aside, card, empty, heading, loaded, merchant_link, notice, order_link, silent_sites, table, time, translated, written } from "./parts.js";
 import { columns } from "./payments.js";
 import { NOWHERE, find_places, place_cards, place_filter } from "./places.js";
 import { listed_state, with_refunds } from "./refunded.js";
 
-/** @import { Page, Query, Visit } from "./address.js" */
 /** @import { Clues } from "./clues.js" */
 /** @import { UnusedLink } from "./links.js" */
 /** @import { Places } from "./places.js" */
-/** @import { Line } from "./payments.js" */
 /**
  * @typedef {{ mch_id: string, out_trade_no: string, out_refund_no?: string, by: string, state: string, amount: number, moved: number, currency: string,
  *   transaction_id: string, created_at_ms: number }} Hit
@@ -37,7 +35,7 @@ const is_found = (/** @type {Lookup | undefined} */ lookup) => !!(lookup?.hits.l
 const hit_table = hits => table([
   { name: t("Amount"), cell: hit => html`<b>${money(hit.moved, hit.currency)}</b>`, kind: "n" },
   { name: t("State"), cell: listed_state, kind: "whole" },
-  { name: t("Order ID"), cell: hit => html`<a class="number" href=${payment_address(hit)}>${hit.out_trade_no}</a>
+  { name: t("Order ID"), cell: hit => html`${order_link(hit)}
     ${aside(hit.out_refund_no && t("Refund {id}", { id: hit.out_refund_no }))}<small class="aside less">${written(merchant_label(hit.mch_id))}, ${time(hit.created_at_ms)}</small>` },
   { name: t("Merchant"), cell: hit => merchant_link(hit.mch_id), kind: "more" },
   { name: t("Accepted"), cell: hit => time(hit.created_at_ms), kind: "n more" },

@@ -6,7 +6,6 @@ import { by_code, t } from "./language.js";
 import { aside, time, written } from "./parts.js";
 import { FOLLOW_UPS, ORIGINS, REASONS, word } from "./words.js";
 
-/** @import { Story } from "./payment.js" */
 /** @typedef {{ kind: string } & Record<string, any>} Fields A record, as `payswitch log dump` prints it. */
 
 /** What tells the records of one kind apart. @type {Record<string, (fields: Fields, is_authorisation: boolean) => string>} */

@@ -34,11 +34,12 @@ export function go(to) {
   if (location.href === before) dispatchEvent(new HashChangeEvent("hashchange"));
 }
 
-/** What a form holds, without spaces around it. @param {HTMLFormElement} form @returns {Query} */
-export const values_of = form => Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, `${value}`.trim()]));
+/** What an event's form holds, without spaces around it. @param {Event} event @returns {Query} */
+export const values_of = event =>
+  Object.fromEntries([...new FormData(/** @type {HTMLFormElement} */ (event.currentTarget))].map(([name, value]) => [name, `${value}`.trim()]));
 
 /** A form's handler that takes its values. @param {(values: Query) => unknown} take */
 export const submitted = take => (/** @type {SubmitEvent} */ event) => {
   event.preventDefault();
-  take(values_of(/** @type {HTMLFormElement} */ (event.currentTarget)));
+  take(values_of(event));
 };

@@ -8,8 +8,6 @@ import { t } from "./language.js";
 import { forget_problem, login_problem, login_steps } from "./login.js";
 import { explained, notice, succeeded } from "./parts.js";
 
-/** @import { Query } from "./address.js" */
-/** @import { Tone } from "./words.js" */
 /** @typedef {[tone: Tone, text: unknown, details?: unknown]} Outcome */
 /**
  * @typedef {object} Question
@@ -92,12 +90,12 @@ export function ask({ title, body, preview, action, is_grave, run, after }) {
   }
 
   const edited = (/** @type {Event} */ event) => {
-    [values, outlook, problem] = [values_of(/** @type {HTMLFormElement} */ (event.currentTarget)), "", ""];
+    [values, outlook, problem] = [values_of(event), "", ""];
     draw();
   };
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
-    if (!outlook) values = values_of(/** @type {HTMLFormElement} */ (event.currentTarget));
+    if (!outlook) values = values_of(event);
     step();
   };
   const single = (/** @type {MouseEvent} */ event) => {

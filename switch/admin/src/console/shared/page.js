@@ -31,8 +31,6 @@ import * as statement from "./statement.js";
 import * as totals from "./totals.js";
 import { verdict, verdict_in_short } from "./verdict.js";
 
-/** @import { Page, Visit } from "./address.js" */
-
 /**
  * The pages by their address. `text` puts one into the bar, `under` marks another's place there,
  * and `is_public` ones need no session where the site tells its figures without one.

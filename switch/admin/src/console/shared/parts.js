@@ -1,16 +1,14 @@
 // The small parts that every page is made of.
 
 import { html, nothing } from "./lit-html.js";
-import { address } from "./address.js";
-import { Failure, may_change } from "./api.js";
+import { address, go, payment_address, submitted } from "./address.js";
+import { Failure, may_change, post } from "./api.js";
 import { ended, moment, sentence } from "./format.js";
 import { by_code, t } from "./language.js";
 import { merchant_name } from "./names.js";
 import { redraw } from "./redraw.js";
 import { record_state } from "./words.js";
 
-/** @import { Watched } from "./api.js" */
-/** @import { Tone } from "./words.js" */
 /**
  * `kind` has the cell's classes: `n` aligns figures, and a narrow window drops `more`.
  * @template T
@@ -35,6 +33,8 @@ export const time = (at_ms, text = moment) => html`<time datetime=${new Date(at_
 /** @param {string} id */
 export const merchant_link = id =>
   html`<a href=${address("merchant", { mch: id })}>${merchant_name(id) ? html`${written(merchant_name(id))} <small>${id}</small>` : id}</a>`;
+/** @param {{ mch_id: string, out_trade_no: string }} payment */
+export const order_link = payment => html`<a class="number" href=${payment_address(payment)}>${payment.out_trade_no}</a>`;
 /** What somebody wrote. It cannot turn the direction of the text around it. @param {string} text */
 export const written = text => html`<bdi>${text}</bdi>`;
 /** A second line in small print. @param {unknown} text */
@@ -45,6 +45,8 @@ export const translated = (translation, english) => (translation ? html`<span>${
 export const explained = ({ code, reason, message }) => translated(by_code(`reason.${reason}`) || by_code(`error.${code}`), sentence(message));
 /** The outcome of a change, in the site's words. @param {string} done @returns {[Tone, unknown]} */
 export const succeeded = done => ["good", translated(by_code("done"), sentence(done))];
+/** Makes a change, and returns its outcome. @param {string} path @param {object} body */
+export const posted = async (path, body) => succeeded((await post(path, body)).done);
 /** @param {number} share From 0 to 1. @param {Tone} tone */
 export const meter = (share, tone = "info") =>
   html`<span class="meter ${tone}" aria-hidden="true"><span .style=${`width: ${100 * Math.min(1, share)}%`}></span></span>`;
@@ -64,6 +66,7 @@ export const items = entries => html`<ul class="items">${entries}</ul>`;
 /** A button that only operators see. @param {string} text @param {() => void} click @param {string} subject Tells equal buttons apart. */
 export const change_button = (text, click, subject = "") =>
   (may_change() ? html`<button aria-label=${subject ? `${text}: ${subject}` : nothing} @click=${click}>${text}</button>` : nothing);
+export const refresh_button = () => html`<button @click=${() => go(location.hash)}>${t("Refresh")}</button>`;
 export const print_button = () => html`<button class="main" @click=${() => print()}>${t("Print")}</button>`;
 
 /** Names with their values. Those without a value are left out. @param {[unknown, unknown][]} pairs */
@@ -132,6 +135,10 @@ export function select(label, name, options, chosen) {
   return html`<label>${label}<select name=${name}>
     ${all.map(([value, text]) => html`<option value=${value} ?selected=${value === chosen}>${text}</option>`)}</select></label>`;
 }
+
+/** A form that opens a page with its values. @param {string} page @param {unknown} fields */
+export const filter_form = (page, fields) =>
+  html`<form class="inline" aria-label=${t("Filters")} @submit=${submitted(values => go(address(page, values)))}>${fields}</form>`;
 
 /** Links of which one is chosen. @param {string} label @param {[text: string, to: string, is_chosen: boolean][]} links */
 export const tabs = (label, links) => html`<div class="tabs" role="group" aria-label=${label}>

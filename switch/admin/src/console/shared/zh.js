@@ -2,7 +2,6 @@
 
 /** By the English text. @type {Record<string, string>} */
 export const TEXTS = {
-  // accounts.js
   "The seller's app_auth_token": "商家授权令牌 app_auth_token",
   "the platform's default": "平台默认账户",
   "New payments at {service} will go to {to} instead of {from}.": "{service}的收款账户将由 {from} 变更为 {to}，适用于此后的支付。",
@@ -76,14 +75,12 @@ export const TEXTS = {
   "On. Changing a receiving account takes two operators.": "已启用。变更收款账户需两位管理员确认。",
   "Off. One operator can change where a merchant's money goes. We recommend turning it on.": "未启用。一位管理员即可变更商户的收款账户，建议启用。",
 
-  // api.js
   "The site does not respond": "站点无响应",
   "The console could not read the site's response: {error}": "控制台无法解析站点的响应：{error}",
   "You have logged out": "您已退出登录",
   "The site responded with status {status}": "站点返回状态码 {status}",
   "Your session has ended": "登录已过期",
 
-  // bill.js
   "Only in the bill": "渠道单边账",
   "Only in the books": "平台单边账",
   "Amount differs": "金额不符",
@@ -120,7 +117,6 @@ export const TEXTS = {
   "This day has no saved report": "该日没有已保存的对账报告",
   "Reconciliation": "对账",
 
-  // bills.js
   "Differs": "有差异",
   "Overdue": "逾期未对账",
   "Bill missing": "缺少对账单",
@@ -141,7 +137,6 @@ export const TEXTS = {
   "Any": "全部",
   "Apply": "查询",
 
-  // books.js
   "More filters": "更多筛选",
   "from {first}": "{first}起",
   "until {last}": "截至{last}",
@@ -182,7 +177,6 @@ export const TEXTS = {
   "Loading…": "加载中…",
   "Show older": "加载更早记录",
 
-  // changes.js
   "Created a payment link for {merchant}": "为商户 {merchant} 创建了支付链接",
   "created": "已新建",
   "Name": "名称",
@@ -242,13 +236,11 @@ export const TEXTS = {
   "Decisions, limits, suspensions and drains appear here with their notes.": "人工判定、限额调整、暂停和摘流等操作及备注会显示在这里。",
   "Newest first, as of {time}.": "按时间倒序，截至 {time}。",
 
-  // charts.js
   "Time": "时间",
   "Total": "合计",
   "Median": "中位数",
   "p99": "P99",
 
-  // links.js
   "Store (optional)": "门店名称（选填）",
   "Valid for": "有效期",
   "QR code of the link": "支付链接二维码",
@@ -262,7 +254,6 @@ export const TEXTS = {
   "Links that staff created": "查看员工创建的链接",
   "New link": "新建链接",
 
-  // codes.js
   "Print": "打印",
   "Set admin.checkout_url to print it.": "配置 admin.checkout_url 后才能打印。",
   "The new code is ready.": "新的收款码已生成。",
@@ -290,7 +281,6 @@ export const TEXTS = {
   "Save as SVG": "下载 SVG",
   "Back": "返回",
 
-  // decide.js
   "It can still succeed. Before you pay it by hand, two operators must decide “It succeeded”.": "该笔款项仍可能成功。线下付款前，须先由两位管理员判定为“已成功”。",
   "It succeeded": "已成功",
   "The provider shows this refund, capture or share as done.": "支付机构显示这笔退款、请款或分账已完成。",
@@ -337,7 +327,6 @@ export const TEXTS = {
   "To decide": "待人工处理",
   "Show all": "查看全部",
 
-  // dialog.js
   "Log in again to continue": "请重新登录以继续",
   "This change requires a login within the last 30 minutes. Your input is kept.": "此操作要求 30 分钟内登录过。已填写的内容会保留。",
   "You are logged in again. Nothing has changed yet: submit the form again.": "已重新登录。操作尚未执行，请再次提交。",
@@ -349,7 +338,6 @@ export const TEXTS = {
   "Review": "下一步",
   "Close": "关闭",
 
-  // format.js
   "# seconds": "# 秒",
   "# minutes": "# 分钟",
   "# hours": "# 小时",
@@ -366,10 +354,8 @@ export const TEXTS = {
   "Enter an amount in {currency} like {example}": "{currency} 金额格式有误，示例：{example}",
   "The maximum amount is {amount}": "金额不能超过 {amount}",
 
-  // live.js
   "channel {number}": "渠道 {number}",
 
-  // login.js
   "This login link does not work. A link is valid once, for two minutes, and only at the site that issued it.": "登录链接无效。链接只能在生成它的站点使用一次，两分钟内有效。",
   "This passkey is not registered for this name. Two operators must add it first.": "此通行密钥未登记在该登录名下，需先由两位管理员添加。",
   "Passkeys are not enabled at this address. Use an address from admin.console_urls, or ask an operator to add this one.": "此地址未启用通行密钥。请使用 admin.console_urls 中的地址，或请管理员添加此地址。",
@@ -388,7 +374,6 @@ export const TEXTS = {
   "Log in": "登录",
   "Log in to see this page": "登录后可查看此页面",
 
-  // merchant.js
   "{limit}, in {currency}": "{limit}（{currency}）",
   "{limit}, in any other currency": "{limit}（其他币种）",
   "0 (forbidden)": "0（禁止）",
@@ -445,7 +430,6 @@ export const TEXTS = {
   "Browse all merchants.": "前往商户列表查找。",
   "Merchant {mch}": "商户 {mch}",
 
-  // merchants.js
   "of {cap}": "限额 {cap}",
   "Status": "状态",
   "Provider accounts": "支付机构",
@@ -471,7 +455,6 @@ export const TEXTS = {
   "First page": "首页",
   "Next page": "下一页",
 
-  // onboarding.js
   "Merchant ID": "商户号",
   "Webhook URL (optional)": "异步通知地址（选填）",
   "Receiving accounts (optional)": "收款账户（选填）",
@@ -481,7 +464,6 @@ export const TEXTS = {
   "Create the merchant": "确认新建",
   "Created merchant {id}.": "商户 {id} 已创建。",
 
-  // overview.js
   "No payment has finished today": "今日暂无已完成的交易",
   "{paid} paid, {failed} failed, {refunds}": "{paid}成功，{failed} 笔失败，{refunds}",
   "No channel": "无渠道",
@@ -519,7 +501,6 @@ export const TEXTS = {
   "See totals": "查看汇总",
   "Overview": "概览",
 
-  // page.js
   "Routes": "路由",
   "No such page": "页面不存在",
   "The console has no page at this address": "该地址没有对应的页面",
@@ -532,7 +513,6 @@ export const TEXTS = {
   "Runbook": "运维手册",
   "Licences": "开源许可",
 
-  // parts.js
   "Check that it is running, or open another site's console.": "请检查站点是否在运行，或打开其他站点的控制台。",
   "Add [books] to its configuration, or open the console of a site that keeps them.": "请在站点配置中添加 [books]，或打开已启用账本的站点的控制台。",
   "This site runs an earlier version.": "本站点的版本较旧。",
@@ -548,7 +528,6 @@ export const TEXTS = {
   "Saving…": "正在保存…",
   "No file was saved.": "文件未保存。",
 
-  // passkey.js
   "Passkeys do not work at an IP address. Open {url} instead.": "通过 IP 地址访问时无法使用通行密钥，请改用 {url}。",
   "Passkeys do not work at an IP address. Open the console by its host name.": "通过 IP 地址访问时无法使用通行密钥，请通过域名打开控制台。",
   "Passkeys require HTTPS. Open the console at its https:// address.": "通行密钥需要 HTTPS，请通过 https:// 地址打开控制台。",
@@ -559,7 +538,6 @@ export const TEXTS = {
   "This device cannot use passkeys. Try a security key or another device.": "此设备无法使用通行密钥，请改用安全密钥或其他设备。",
   "Browser message: {message}": "浏览器提示：{message}",
 
-  // payment.js
   "Check the webhook": "查看通知地址和记录",
   "Transaction ID": "平台交易号",
   "Order amount": "订单金额",
@@ -600,7 +578,6 @@ export const TEXTS = {
   "Search among all merchants": "在全部商户中搜索",
   "Payment {out_trade_no}": "交易 {out_trade_no}",
 
-  // payments.js
   "{amount} requested": "订单金额 {amount}",
   "and {rest} more": "另有 {rest} 个",
   "Nothing matches back to {time}": "{time} 之后没有符合条件的记录",
@@ -636,14 +613,12 @@ export const TEXTS = {
   "Full list": "完整列表",
   "ID, merchant, or amount and time": "单号、商户，或金额和时间：25.80 14:30",
 
-  // receipt.js
   "{kind} receipt": "{kind}电子回单",
   "Subject": "商品说明",
   "As of {time}.": "数据截至 {time}。",
   "This is not an invoice. Only the signed file can be verified.": "本回单不作为发票使用，验真请以带签名的电子文件为准。",
   "Save signed file": "下载签名文件",
 
-  // returned.js
   "Enter more than {least}, and at most {most}": "金额须大于 {least}，且不超过 {most}",
   "Another {amount} exceeds the payment and is not recorded.": "另有 {amount} 超出可退金额，不予登记。",
   "{amount} is recorded as refunded once two operators have entered the same details. This cannot be undone.": "两位管理员提交相同内容后，{amount} 将登记为已退款，且无法撤销。",
@@ -663,7 +638,6 @@ export const TEXTS = {
   "Recovered refund": "补录退款",
   "Recorded an external refund of {payment}": "登记了{payment}的外部退款",
   "External refunds recorded on another day": "跨日登记的外部退款",
-  // refund.js
   "{amount} was shared, and is not taken back from its receivers. Refunding that part costs the merchant, who must end the sharing first.": "已分账 {amount}，退款不会向接收方追回。这部分退款由商户承担，且须先完结分账。",
   "Enter more than 0, and at most {amount}": "金额须大于 0，且不超过 {amount}",
   "Your limit is {amount} for each payment, including earlier refunds. Ask an operator": "您的退款权限为每笔订单累计 {amount}，请联系管理员处理",
@@ -676,7 +650,6 @@ export const TEXTS = {
   "This refund was not made, because the payment's refunds have changed. Close this and review them.": "本次退款未执行：该订单的退款记录已有变化，请关闭窗口后核对。",
   "The refund is accepted. The payment's page shows its outcome.": "退款已受理，结果请在交易详情中查看。",
 
-  // risk.js
   "if payers at a till come from many networks": "门店付款人来自大量不同网络时",
   "if one payer has many declined cards": "同一付款人多张银行卡被拒时",
   "if one device pays at many merchants": "同一设备在大量商户付款时",
@@ -696,7 +669,6 @@ export const TEXTS = {
   "Some payments have not been counted yet.": "账本尚未统计全部交易。",
   "Risk rules": "风控规则",
 
-  // routes.js
   "The payment does not allow this wallet": "该支付不允许使用此钱包",
   "The barcode belongs to another wallet": "付款码属于其他钱包",
   "The payment is bound to another wallet": "该支付已限定其他钱包",
@@ -754,7 +726,6 @@ export const TEXTS = {
   "Rules": "路由规则",
   "Where would this payment go?": "路由试算",
 
-  // search.js
   "Refund {id}": "退款 {id}",
   "The newest payments may be missing.": "最新的交易可能未显示。",
   "Try the order ID, an ID from the payer's wallet, or an amount and a time such as 25.80 14:30.": "请尝试商户订单号、付款人钱包账单中的单号，或金额和时间，例如 25.80 14:30。",
@@ -762,7 +733,6 @@ export const TEXTS = {
   "View payments": "查看交易",
   "Search for “{text}”": "搜索“{text}”",
 
-  // sites.js
   "Down since {time}": "{time} 起中断",
   "Witness": "仅参与投票",
   "Not a member": "非集群成员",
@@ -800,7 +770,6 @@ export const TEXTS = {
   "Drain a site to move its shards to the other sites without failing payments.": "如需切走某个站点的流量，请对其摘流：分片会移交给其他站点，支付不受影响。",
   "Shards by leader": "主分片分布",
 
-  // staff.js
   "Reads everything, and changes nothing.": "可查看全部内容，不能修改。",
   "Reads, retries events, and refunds up to a limit for each payment.": "可查看、重发通知，并在每笔订单的额度内退款。",
   "Only creates merchants. For programs.": "只能新建商户，供程序调用。",
@@ -833,7 +802,6 @@ export const TEXTS = {
   "This name is not on the staff list. Two operators must add it.": "该登录名未登记，需由两位管理员添加。",
   "Granting access takes two operators, and removing it takes one.": "授权需两位管理员确认，收回权限只需一位。",
 
-  // statement.js
   "Gross": "交易总额",
   "Net of refunds": "退款后净额",
   "Net of fees": "扣费后净额",
@@ -897,13 +865,11 @@ export const TEXTS = {
   "Discounts": "商家优惠",
   "Discounts shown as – are not deducted. Reconcile those days again.": "显示为 – 的商家优惠尚未扣除，请对这些日期重新对账。",
 
-  // timeline.js
   "{channel} responded:": "{channel} 返回：",
   "The earliest records have been deleted from the log.": "日志中已没有最早的记录。",
   "Some records may be missing.": "部分记录可能缺失。",
   "State and amounts are complete.": "状态和金额不受影响。",
 
-  // tokens.js
   "Webhook secret": "通知签名密钥",
   "Stores": "门店",
   "New store": "新建门店",
@@ -928,7 +894,6 @@ export const TEXTS = {
   "API tokens": "API 令牌",
   "New token": "新建令牌",
 
-  // totals.js
   "Failed": "失败",
   "Closed": "已关闭",
   "Reversed unpaid": "异常扣款退回",
@@ -946,7 +911,6 @@ export const TEXTS = {
   "No payment that finished {span} matches": "没有符合条件的已完成交易（{span}）",
   "Choose other days, or clear the filters.": "请调整日期或重置筛选条件。",
 
-  // verdict.js
   "{alarm} (since {time}).": "{alarm}（{time} 起）。",
   "Also at site {sites}.": "站点 {sites} 情况相同。",
   "at any site": "在任一站点",
@@ -967,7 +931,6 @@ export const TEXTS = {
   "Checking the sites…": "正在获取站点状态…",
   "What to do": "查看处理建议",
 
-  // webhook.js
   "Delivered": "已送达",
   "Rejected": "被拒收",
   "Timed out": "超时",
@@ -1006,7 +969,6 @@ export const TEXTS = {
   "The last 20 attempts are kept, until a failover.": "保留最近 20 条通知记录，故障切换后清空。",
   "Set URL": "设置地址",
 
-  // words.js
   "Paid": "已支付",
   "Processing": "处理中",
   "Awaiting payer": "待支付",
