@@ -9,6 +9,7 @@ mod admin;
 mod backup;
 mod books;
 mod check;
+mod duration;
 mod format;
 mod history;
 mod init;

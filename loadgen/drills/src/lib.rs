@@ -10,6 +10,8 @@ extern crate loadgen_common;
 
 pub mod drill;
 pub mod examine;
+#[cfg(test)]
+mod flag_tests;
 pub mod live;
 mod page;
 mod peak;

@@ -11,6 +11,7 @@ use clap::Args;
 use loadgen_audit::Audit;
 use loadgen_common::config::SITES_MAX;
 use loadgen_common::rng::Stream;
+use loadgen_common::units::{SECONDS, whole};
 use loadgen_common::{Exit, Failure, Stop, Watch, exit, interrupt};
 use loadgen_load::drive::{Outcome, Phase};
 use loadgen_load::measure::live::Progress;
@@ -38,7 +39,7 @@ pub struct DemoArgs {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=i64::from(SITES_MAX)))]
     sites: u8,
     /// Seconds of load, 4 to 30.
-    #[arg(long, default_value_t = 12)]
+    #[arg(long, default_value_t = 12, value_parser = whole::<u64>(SECONDS, 4..=30))]
     seconds: u64,
     /// Write the HTML report here. Default: a file in the temporary folder.
     #[arg(long)]
@@ -73,9 +74,6 @@ struct Kill {
 
 /// Runs the demo.
 pub async fn demo(args: &DemoArgs, stop: &Stop) -> Result<(), Failure> {
-    if !(4..=30).contains(&args.seconds) {
-        return Err(Failure::usage("--seconds: expected 4 to 30"));
-    }
     for path in [&args.json, &args.report].into_iter().flatten() {
         exit::writable(path)?;
     }

@@ -9,6 +9,7 @@ use clap::{Args, FromArgMatches};
 use loadgen_audit::{EventsDue, Evidence, Moment, Source};
 use loadgen_cluster::{Deployment, Process, Setup};
 use loadgen_common::config::SITES_MAX;
+use loadgen_common::units::{MICROS, SECONDS, whole};
 use loadgen_common::{Exit, Failure, Stop, Watch, exit};
 use loadgen_load::measure::goal::Goal;
 use loadgen_load::pace::TICK_US;
@@ -34,11 +35,11 @@ pub struct SustainArgs {
     /// Number of sites.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=i64::from(SITES_MAX)))]
     sites: u8,
-    /// Duration in seconds. A rate counts as sustained only after 60 or more.
-    #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u32).range(2..=86_400))]
+    /// Seconds of load, or a duration such as 10m. A rate counts as sustained only after a minute.
+    #[arg(long, default_value_t = 600, value_parser = whole::<u32>(SECONDS, 2..=86_400))]
     duration: u32,
     /// Seconds at the start that are not measured.
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 1, value_parser = whole::<u32>(SECONDS, 0..=86_400))]
     warmup: u32,
     /// A goal that the whole run must meet, such as p99=10ms or p99.9=25ms. Latency includes the
     /// provider's.
@@ -65,7 +66,7 @@ pub struct SustainArgs {
     #[arg(long)]
     label: Option<String>,
     /// Microseconds between batches of requests. The wait counts as latency.
-    #[arg(long, default_value_t = TICK_US, value_parser = clap::value_parser!(u64).range(10..=10_000))]
+    #[arg(long, default_value_t = TICK_US, value_parser = whole::<u64>(MICROS, 10..=10_000))]
     tick_us: u64,
     /// Audit the logs even if acknowledgements, charges and books agree. Takes about 5 s for each
     /// million payments at one site.

@@ -14,7 +14,7 @@ use crate::report::{self, Events, Origin, Report};
 use crate::workers;
 use clap::Args;
 use loadgen_common::config::{GatewayFile, Merchant};
-use loadgen_common::units::parse_percent;
+use loadgen_common::units::{self, MICROS, parse_percent, whole};
 use loadgen_common::{Failure, Stop, Watch, exit};
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -92,7 +92,7 @@ pub struct LoadArgs {
     #[arg(long)]
     pub(crate) ignore_throttle: bool,
     /// Seconds after which a request without a response counts as unknown.
-    #[arg(long, default_value_t = 10.0)]
+    #[arg(long, default_value_t = 10.0, value_parser = units::seconds)]
     pub(crate) deadline: f64,
     /// Seconds, from its first send, for which a PROCESSING payment is followed to its outcome.
     /// After that it counts as failed.
@@ -102,7 +102,7 @@ pub struct LoadArgs {
     #[arg(long, value_enum, default_value_t = Pace::Tick)]
     pub(crate) pace: Pace,
     /// Microseconds between batches of requests. The wait counts as latency.
-    #[arg(long, default_value_t = TICK_US, value_parser = clap::value_parser!(u64).range(10..=10_000))]
+    #[arg(long, default_value_t = TICK_US, value_parser = whole::<u64>(MICROS, 10..=10_000))]
     pub(crate) tick_us: u64,
     /// Write every acknowledgement to a log in this directory, for the audit.
     #[arg(long)]
@@ -124,8 +124,8 @@ pub struct RunArgs {
     /// Requests per second.
     #[arg(long, required_unless_present = "closed")]
     pub(crate) rate: Option<f64>,
-    /// Duration in seconds.
-    #[arg(long, default_value_t = 10.0)]
+    /// Seconds of load, or a duration such as 90s or 5m. All other times accept units too.
+    #[arg(long, default_value_t = 10.0, value_parser = units::seconds)]
     pub(crate) duration: f64,
     /// constant, poisson, step:SECOND=FACTOR,.., ramp:SECOND=FACTOR,..,
     /// spike:SECOND+LENGTH=FACTOR,.. or daily:SECONDS (a day compressed into SECONDS, peaking at
@@ -137,7 +137,7 @@ pub struct RunArgs {
     #[arg(long, conflicts_with_all = ["rate", "arrival"])]
     pub(crate) closed: Option<usize>,
     /// Seconds at the start that are not measured.
-    #[arg(long, default_value_t = 1.0)]
+    #[arg(long, default_value_t = 1.0, value_parser = units::seconds)]
     pub(crate) warmup: f64,
     /// A goal, such as p99=10ms, p50@pay=2ms, errors=0.1%, rate=99%.
     #[arg(long = "goal", value_parser = Goal::parse)]
@@ -291,12 +291,12 @@ impl RunArgs {
 
 /// Reads --follow. Retries keep their signature, so it must end within the sites' timestamp window.
 pub fn parse_follow(text: &str) -> Result<f64, String> {
-    let seconds = text.parse::<f64>().ok().filter(|seconds| (0.0..=120.0).contains(seconds));
+    let seconds = units::seconds(text).ok().filter(|seconds| (0.0..=120.0).contains(seconds));
     seconds.ok_or_else(|| "expected 0 to 120 seconds".to_owned())
 }
 
 fn parse_expire(text: &str) -> Result<f64, String> {
-    let seconds = text.parse::<f64>().ok().filter(|seconds| (0.1..=86_400.0).contains(seconds));
+    let seconds = units::seconds(text).ok().filter(|seconds| (0.1..=86_400.0).contains(seconds));
     seconds.ok_or_else(|| "expected 0.1 to 86400 seconds".to_owned())
 }
 

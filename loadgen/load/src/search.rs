@@ -17,6 +17,7 @@ use crate::run::{LoadArgs, lag_at};
 use bisect::{CONFIRMATIONS, RATE_MIN, TRIES_MAX};
 use clap::Args;
 use loadgen_common::config::GatewayFile;
+use loadgen_common::units;
 use loadgen_common::{Exit, Failure, Stop, Watch, exit};
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -40,7 +41,7 @@ pub struct SearchArgs {
     #[arg(long, default_value_t = 2_000_000.0)]
     max: f64,
     /// Duration of each step, in seconds.
-    #[arg(long, default_value_t = 5.0)]
+    #[arg(long, default_value_t = 5.0, value_parser = units::seconds)]
     step_seconds: f64,
     /// Write the result to this JSON file.
     #[arg(long)]

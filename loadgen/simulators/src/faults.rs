@@ -5,7 +5,7 @@
 
 use super::waiting::Slow;
 use loadgen_common::rng::{Stream, unit};
-use loadgen_common::units::{parse_duration_ns, parse_percent};
+use loadgen_common::units::{MILLIS, parse_duration_ns, parse_percent, seconds, whole};
 use std::time::Duration;
 
 /// Streams of the seed, behind those of `waiting`.
@@ -63,14 +63,11 @@ pub(crate) struct Late {
 }
 
 impl Late {
-    /// Reads `1%:500` (milliseconds).
+    /// Reads `1%:500` (milliseconds) or `1%:2s`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let usage = || format!("{text:?}: expected PERCENT:MILLISECONDS, such as 1%:500");
         let (share, ms) = text.split_once(':').ok_or_else(usage)?;
-        let ms: u64 = ms.trim().trim_end_matches("ms").parse().map_err(|_| usage())?;
-        if ms > 3_600_000 {
-            return Err(usage());
-        }
+        let ms = whole::<u64>(MILLIS, 0..=3_600_000)(ms.trim()).map_err(|_| usage())?;
         Ok(Self { share: parse_percent(share)?, delay_ns: ms * 1_000_000 })
     }
 }
@@ -87,10 +84,7 @@ impl Outage {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let usage = || format!("{text:?}: expected FROM:UNTIL in seconds, such as 5:8");
         let (from, until) = text.split_once(':').ok_or_else(usage)?;
-        let second = |text: &str| {
-            let value: f64 = text.trim().parse().ok()?;
-            Duration::try_from_secs_f64(value).ok()
-        };
+        let second = |text: &str| Duration::try_from_secs_f64(seconds(text.trim()).ok()?).ok();
         let (from, until) = (second(from).ok_or_else(usage)?, second(until).ok_or_else(usage)?);
         if from < until { Ok(Self { from, until }) } else { Err(usage()) }
     }

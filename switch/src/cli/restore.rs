@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::admin::limit::duration_ms;
 use super::backup::RemoteArgs;
+use super::duration::duration_ms;
 use super::recover::{NewIds, confirm};
 use super::{Exit, Failure, init, print, tell};
 use crate::backup::{Backup, Destination, Error, Wanted, require_empty};

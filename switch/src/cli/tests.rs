@@ -237,3 +237,23 @@ fn operators_work_from_the_command_line() {
     }
     assert_eq!(site.commands(), 3, "no line of the table counts");
 }
+
+#[test]
+fn flags_named_after_a_unit_accept_whole_multiples_of_it() {
+    let parsed = |flag: &str, value: &str| {
+        let cli = Cli::try_parse_from(format!("payswitch {flag}={value}").split(' '));
+        cli.map(|cli| format!("{cli:?}")).map_err(|error| error.to_string())
+    };
+    for (flag, bare, with_unit, rejected) in [
+        ("admin console --hours", "2", "120m", ["0h", "25", "2d", "90m"]),
+        ("admin restore bills --offer-minutes", "90", "1h30m", ["90s", "60.5s", "-1m", "x"]),
+        ("backup prune --keep-days", "14", "14d", ["6m", "6mo", "36h", "65536"]),
+    ] {
+        let expected = parsed(flag, bare).unwrap();
+        assert!(expected.contains(bare), "{expected}");
+        assert_eq!(parsed(flag, with_unit), Ok(expected));
+        for value in rejected {
+            assert!(parsed(flag, value).unwrap_err().contains(" whole "), "{flag} {value}");
+        }
+    }
+}

@@ -27,6 +27,7 @@ use catalogue::{Case, HALF};
 use clap::Args;
 use figures::{Repetition, Report};
 use loadgen_common::config::SITES_MAX;
+use loadgen_common::units::{self, MILLIS, whole};
 use loadgen_common::{Exit, Failure, Stop};
 use loadgen_load::drive::{Outcome, Phase};
 use loadgen_load::measure::live::Progress;
@@ -79,7 +80,7 @@ pub struct DrillArgs {
     #[arg(long, default_value_t = 20_000.0)]
     rate: f64,
     /// Minimum seconds of load in each repetition. The load continues until the cluster recovers.
-    #[arg(long, default_value_t = 6.0)]
+    #[arg(long, default_value_t = 6.0, value_parser = units::seconds)]
     duration: f64,
     /// Number of repetitions. In `all`, a drill that can run only once runs once.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
@@ -89,7 +90,7 @@ pub struct DrillArgs {
     #[arg(long, value_name = "PAYMENTS", conflicts_with = "plan", value_parser = clap::value_parser!(u64).range(1..=20_000_000))]
     history: Option<u64>,
     /// Minutes without a fault (steady). Default: 30, or 0.1 with --quick.
-    #[arg(long, conflicts_with = "plan")]
+    #[arg(long, conflicts_with = "plan", value_parser = units::minutes)]
     minutes: Option<f64>,
     /// Ordinary sales per second (peak-day). Default: a hundredth of this host's RSA signatures.
     #[arg(long, conflicts_with = "plan", value_parser = clap::value_parser!(u32).range(1..=2_000))]
@@ -106,7 +107,7 @@ pub struct DrillArgs {
     #[arg(long, value_name = "PAYSWITCH", conflicts_with = "plan")]
     from: Option<PathBuf>,
     /// The sites' `replication.round_trip_ms`. Raise it if a busy machine causes elections.
-    #[arg(long, value_name = "MS", conflicts_with = "plan", value_parser = clap::value_parser!(u16).range(1..=200))]
+    #[arg(long, value_name = "MS", conflicts_with = "plan", value_parser = whole::<u16>(MILLIS, 1..=200))]
     round_trip: Option<u16>,
     /// The first of the 100 ports that the cluster uses. Default: any free range.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1_024..=65_400))]

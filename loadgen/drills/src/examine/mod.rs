@@ -13,6 +13,7 @@ mod trials;
 use clap::{Args, ValueEnum, value_parser};
 use data_encoding::HEXUPPER;
 use exam::{Exam, Finding, Found};
+use loadgen_common::units::{SECONDS, whole};
 use loadgen_common::{Exit, Failure, Stop};
 use loadgen_load::http::server::Url;
 use std::path::{Path, PathBuf};
@@ -65,7 +66,7 @@ pub struct ExamineArgs {
     ca: Option<PathBuf>,
     /// How long to wait for a response, and for a state to change.
     #[arg(long, value_name = "SECONDS", default_value_t = 20)]
-    #[arg(value_parser = value_parser!(u64).range(1..=600))]
+    #[arg(value_parser = whole::<u64>(SECONDS, 1..=600))]
     patience: u64,
 }
 

@@ -15,6 +15,7 @@ use clap::{Args, value_parser};
 use guard::Guard;
 use loadgen_audit::live::{Comparison, compare};
 use loadgen_common::config::ChannelFile;
+use loadgen_common::units::{self, SECONDS, whole};
 use loadgen_common::{Failure, Stop, exit, interrupt};
 use loadgen_load::acks::AckWriter;
 use loadgen_load::drive::{Outcome, Phase};
@@ -63,7 +64,7 @@ pub struct LiveArgs {
     #[arg(long, default_value_t = 100, value_parser = value_parser!(u32).range(1..=5_000))]
     rate: u32,
     /// Seconds of load. Ctrl-C ends it earlier, and starts the audit.
-    #[arg(long, default_value_t = 3_600, value_parser = value_parser!(u32).range(1..=86_400))]
+    #[arg(long, default_value_t = 3_600, value_parser = whole::<u32>(SECONDS, 1..=86_400))]
     duration: u32,
     /// Fail if an interruption is longer.
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
@@ -84,7 +85,7 @@ fn merchant(text: &str) -> Result<MchId, &'static str> {
 }
 
 fn seconds(text: &str) -> Result<f64, &'static str> {
-    let seconds = text.parse::<f64>().ok().filter(|it| (0.001..=86_400.0).contains(it));
+    let seconds = units::seconds(text).ok().filter(|it| (0.001..=86_400.0).contains(it));
     seconds.ok_or("expected 0.001 to 86400 seconds")
 }
 

@@ -4,6 +4,7 @@
 //! Pure. The same integral says how many requests are planned and when each of
 //! them is, so that the two never differ. Tested on both against each other.
 
+use loadgen_common::units;
 use std::time::Duration;
 
 /// Largest factor.
@@ -82,8 +83,8 @@ impl Shape {
             let (span, factor) = spike.split_once('=').ok_or_else(bad)?;
             let (at, length) = span.split_once('+').ok_or_else(bad)?;
             let factor = number(factor, FACTOR_MIN, FACTOR_MAX).ok_or_else(bad)?;
-            let at = number(at, 0.0, 1e9).ok_or_else(bad)?;
-            let length = number(length, 0.001, 1e9).ok_or_else(bad)?;
+            let at = seconds(at, 0.0, 1e9).ok_or_else(bad)?;
+            let length = seconds(length, 0.001, 1e9).ok_or_else(bad)?;
             if at < free_s {
                 return Err(format!("{spike:?}: spikes must be in order and not overlap"));
             }
@@ -102,7 +103,7 @@ impl Shape {
 
     /// A day in so many seconds, again and again.
     fn daily(numbers: &str) -> Result<Self, String> {
-        let period_s = number(numbers, 1.0, 604_800.0)
+        let period_s = seconds(numbers, 1.0, 604_800.0)
             .ok_or_else(|| format!("{numbers:?}: a day must last 1 to 604800 seconds"))?;
         let hour_s = period_s / 24.0;
         let hours = (0..=24).map(|hour| (f64::from(hour) * hour_s, DAY[hour as usize % 24]));
@@ -201,6 +202,10 @@ fn usage() -> String {
         .to_owned()
 }
 
+fn seconds(text: &str, from: f64, to: f64) -> Option<f64> {
+    units::seconds(text.trim()).ok().filter(|seconds| (from..=to).contains(seconds))
+}
+
 fn number(text: &str, from: f64, to: f64) -> Option<f64> {
     text.trim().parse().ok().filter(|number| (from..=to).contains(number))
 }
@@ -210,7 +215,7 @@ fn points(text: &str, factor_min: f64) -> Result<Vec<(f64, f64)>, String> {
     let mut points: Vec<(f64, f64)> = Vec::new();
     for point in text.split(',') {
         let read = point.split_once('=').and_then(|(at, factor)| {
-            Some((number(at, 0.0, 1e9)?, number(factor, factor_min, FACTOR_MAX)?))
+            Some((seconds(at, 0.0, 1e9)?, number(factor, factor_min, FACTOR_MAX)?))
         });
         let bad = || format!("{point:?} is not SECOND=FACTOR ({factor_min} to {FACTOR_MAX})");
         let read = read.ok_or_else(bad)?;

@@ -9,7 +9,7 @@ use crate::faults::Late;
 use crate::waiting::Slow;
 use clap::Args;
 use loadgen_common::rng::Stream;
-use loadgen_common::units::parse_percent;
+use loadgen_common::units::{SECONDS, parse_percent, whole};
 
 /// Streams of the seed, behind those of every channel.
 pub(crate) mod stream {
@@ -85,6 +85,7 @@ pub(crate) struct WebFaults {
     pub(crate) query_misses: f64,
     /// UnionPay: reversals are accepted without effect until their purchase is this old.
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
+    #[arg(value_parser = whole(SECONDS, 0..=u32::MAX))]
     pub(crate) reversal_lag: u32,
     /// Alipay: callbacks in GBK, and refunds that queries report without `refund_status`, in
     /// percent.
@@ -125,7 +126,7 @@ pub(crate) struct WebFaults {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) platform_certificate: u32,
     /// From this second on the next platform certificate signs.
-    #[arg(long, value_name = "SECOND")]
+    #[arg(long, value_name = "SECOND", value_parser = whole(SECONDS, 0..=u64::MAX))]
     pub(crate) rotate_at: Option<u64>,
 }
 

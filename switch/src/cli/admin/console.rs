@@ -4,16 +4,17 @@ use super::show::{Screen, time};
 use crate::admin::api::{LinkRequest, LoginLink, SessionRole, Status};
 use crate::admin::auth::session::{HOURS_MAX, Statement, now_ms};
 use crate::admin::client::{Client, ClientError};
+use crate::cli::duration::{HOURS, whole};
 use crate::cli::{Exit, Failure, tell};
 use crate::config::AdminView;
 use crate::tls::{Role, identity};
-use clap::{Args, value_parser};
+use clap::Args;
 use std::io::Write;
 
 #[derive(Args, Debug)]
 pub(super) struct ConsoleArgs {
     /// How long the session lasts. Most changes are allowed only in its first 30 minutes.
-    #[arg(long, default_value_t = 8, value_parser = value_parser!(u8).range(1..=i64::from(HOURS_MAX)))]
+    #[arg(long, default_value_t = 8, value_parser = whole(HOURS, 1..=HOURS_MAX))]
     hours: u8,
     /// Create a read-only session.
     #[arg(long)]

@@ -4,9 +4,9 @@ use super::Failure;
 use super::show::{Screen, now_ms};
 use crate::admin::api::{LimitDone, LimitRequest};
 use crate::admin::client::Client;
+use crate::cli::duration::duration_ms;
 use crate::cli::tell;
 use clap::Args;
-use jiff::{Span, SpanRelativeTo};
 use std::io::Write;
 
 #[derive(Args, Debug)]
@@ -70,14 +70,6 @@ pub(super) fn run<W: Write>(
         tell(format_args!("warning: {warning}"));
     }
     Ok(())
-}
-
-/// Reads a duration such as `2h`, in milliseconds.
-pub(in crate::cli) fn duration_ms(text: &str) -> Result<u64, &'static str> {
-    let span = text.parse::<Span>().ok();
-    let duration = span.and_then(|it| it.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
-    let ms = duration.and_then(|duration| u64::try_from(duration.as_millis()).ok());
-    ms.filter(|ms| *ms > 0).ok_or("expected a duration such as 90m, 2h or 3d")
 }
 
 pub(super) fn minor_units(text: &str) -> Result<i64, &'static str> {

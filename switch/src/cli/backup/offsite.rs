@@ -7,6 +7,7 @@ use clap::Args;
 
 use super::program::Program;
 use crate::backup::{self, Error, Pruned, Wanted};
+use crate::cli::duration::{DAYS, whole};
 use crate::cli::restore::timestamp;
 use crate::cli::{Exit, Failure, finish, print, tell};
 use crate::clock;
@@ -26,7 +27,7 @@ pub(in crate::cli) struct RemoteArgs {
 #[derive(Args, Debug)]
 pub(super) struct PruneArgs {
     /// Keep every moment of so many days restorable. Three complete backups always remain.
-    #[arg(long, value_name = "DAYS")]
+    #[arg(long, value_name = "DAYS", value_parser = whole(DAYS, 0..=u16::MAX))]
     keep_days: u16,
     #[command(flatten)]
     remote: RemoteArgs,

@@ -12,6 +12,7 @@ use super::frame::Frame;
 use super::keys::random_hex;
 use super::time;
 use clap::Args;
+use loadgen_common::units::{SECONDS, whole};
 use planted::Fault;
 use std::collections::VecDeque;
 use std::fmt;
@@ -33,7 +34,8 @@ pub(crate) struct BillFaults {
     bill_early: bool,
     /// Shift the time of every bill record by this many seconds. Near midnight, this moves it to
     /// another day.
-    #[arg(long, value_name = "SECONDS", default_value_t = 0, allow_negative_numbers = true)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, allow_hyphen_values = true)]
+    #[arg(value_parser = whole(SECONDS, i32::MIN..=i32::MAX))]
     bill_skew: i32,
     /// Inject these faults into every bill, each into a different record, and print where.
     #[arg(long, value_name = "KIND", value_delimiter = ',')]

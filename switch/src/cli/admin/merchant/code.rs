@@ -5,8 +5,9 @@ use crate::admin::api::{
     CodeCreated, CollectionCode, CreateCodeRequest, Done, Poster, ResetCodeRequest,
     RevokeCodeRequest,
 };
-use crate::cli::admin::limit::{duration_ms, minor_units};
+use crate::cli::admin::limit::minor_units;
 use crate::cli::admin::show::{amount, now_ms, percent_encode, table, time};
+use crate::cli::duration::duration_ms;
 use clap::Subcommand;
 use std::io::Write;
 use std::path::{Path, PathBuf};

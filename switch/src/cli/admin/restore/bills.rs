@@ -8,6 +8,7 @@ use crate::admin::api::{
 };
 use crate::admin::client::Client;
 use crate::channel::bill::Layout;
+use crate::cli::duration::{MINUTES, whole};
 use crate::cli::{Exit, Failure, tell};
 use clap::Args;
 use std::time::Duration;
@@ -18,7 +19,7 @@ const POLL: Duration = Duration::from_millis(250);
 pub(in crate::cli::admin) struct BillsArgs {
     /// No lost offer could be paid later than so many minutes after the restore; default:
     /// engine.expire_max_h.
-    #[arg(long, value_name = "MINUTES")]
+    #[arg(long, value_name = "MINUTES", value_parser = whole(MINUTES, 0..=u32::MAX))]
     offer_minutes: Option<u32>,
     /// The site that downloads the bills. It must keep books.
     #[arg(long, value_name = "ID")]
