@@ -10,6 +10,7 @@ mod forced_quorum;
 mod leaders;
 mod link;
 mod parts;
+mod rejection;
 mod reply;
 mod request;
 mod share;
@@ -36,6 +37,7 @@ pub use parts::{
     Caller, FieldAtFault, LongPoll, Moved, Offer, OfferKind, OfferWallet, Parts, RefundOrigin,
     RetryAdvice, Watch,
 };
+pub use rejection::{RouteWallets, Unavailable};
 pub use request::TimeDigits;
 pub use share::{Payout, Receiver, Share};
 pub use stalled::Stalled;
@@ -158,6 +160,10 @@ pub mod part {
     pub const CUT_OFF: u8 = 36;
     /// Empty. A signed close or reversal that finds no payment also blocks those signed later.
     pub const BLOCK_ORDER: u8 = 37;
+    /// See [`Unavailable`](super::Unavailable).
+    pub const UNAVAILABLE: u8 = 38;
+    /// See [`RouteWallets`](super::RouteWallets).
+    pub const ROUTE_WALLETS: u8 = 39;
 }
 
 /// The authentication fields of every signed request.

@@ -91,6 +91,8 @@ fn tables_list_exactly_what_the_code_has() {
         (part::FORCED_OUT, "FORCED_OUT"),
         (part::CUT_OFF, "CUT_OFF"),
         (part::BLOCK_ORDER, "BLOCK_ORDER"),
+        (part::UNAVAILABLE, "UNAVAILABLE"),
+        (part::ROUTE_WALLETS, "ROUTE_WALLETS"),
     ];
     let parts: Vec<_> = parts.map(|(number, name)| (u64::from(number), name.to_owned())).into();
     assert_eq!(table("part"), parts);

@@ -27,6 +27,7 @@ fn code(number: u64) -> Value {
 /// Sells until the status shows the channel as full. Returns the accepted sales, and the rejected.
 fn flood(deployment: &Deployment, limit: &str) -> (Vec<u64>, Vec<u64>) {
     let (caller, mut accepted, mut rejected) = (Caller::new(deployment), Vec::new(), Vec::new());
+    let mut is_named = false;
     for number in 0..5_000 {
         let response = caller.call("PUT", &format!("sale-{number}"), &payment(code(number)));
         if response.status != 503 {
@@ -35,12 +36,14 @@ fn flood(deployment: &Deployment, limit: &str) -> (Vec<u64>, Vec<u64>) {
         }
         assert!(response.body.contains("CHANNEL_UNAVAILABLE"), "{}", response.body);
         rejected.push(number);
+        is_named |= response.json()["detail"].as_str().is_some_and(|it| it.contains(limit));
         if rejected.len().is_multiple_of(20) {
             // Only the first of these begins a payment.
             assert_ne!(caller.call("PUT", BYSTANDER, &payment(code(9_999))).status, 503);
             let status = text(&deployment.admin(&["status"]));
             if status.contains(&format!("channel 2 is full, limited by {limit}")) {
                 assert!(status.contains("has more traffic than it can carry"), "{status}");
+                assert!(is_named, "{}", response.body);
                 return (accepted, rejected);
             }
         }

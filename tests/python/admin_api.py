@@ -151,7 +151,7 @@ def payments(api: Api) -> None:
     api.post("/v1/returned", payment | returned, status=202)
     for path in ("decide", "decide/check"):
         api.post(f"/v1/{path}", payment | {"success": True, "note": "T-2"}, status=409)
-    for path in ("story", "explain", "answers", "books/refunds", "books/receipt"):
+    for path in ("story", "explain", "attempts", "answers", "books/refunds", "books/receipt"):
         api.get(f"/v1/{path}", payment)
     hits = api.get("/v1/lookup", {"q": number})["hits"]
     api.post("/v1/payments/refunded", {"ids": [hit["transaction_id"] for hit in hits]})

@@ -96,6 +96,7 @@ fn payments(table: Table) -> Table {
         .get("/v1/lookup/part", Lists, lookup::part)
         .get("/v1/story", Read, story::story)
         .get("/v1/explain", Lists, story::explain)
+        .get("/v1/attempts", Lists, story::attempts)
         .get("/v1/answers", Read, story::answers)
         .post("/v1/refund", Refund, refund::refund)
         .post("/v1/payments/refunded", Read, refunded::list)

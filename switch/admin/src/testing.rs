@@ -195,6 +195,10 @@ impl PaymentControl for StubNode {
         now(Ok(Explain { mch_id, out_trade_no, amount, currency, ..Explain::default() }))
     }
 
+    fn attempts(&self, _: MchId, _: OutTradeNo) -> Answer<Vec<StoryAttempt>> {
+        now(Ok(Vec::new()))
+    }
+
     fn refunded(&self, _: Vec<TransactionId>) -> Answer<Vec<(TransactionId, i64)>> {
         now(Ok(Vec::new()))
     }

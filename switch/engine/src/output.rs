@@ -11,7 +11,7 @@ use protocol::id::ShortText;
 use protocol::message::{
     Authorised, ChannelRef, CodeTags, Event, EventContext, Existing, FieldAtFault, Marker, Moved,
     Offer, OfferWallet, OrderReply, PayerAmount, Profile, RefundOrigin, RefundReply, RetryAdvice,
-    WithoutH5, kind,
+    RouteWallets, Unavailable, WithoutH5, kind,
 };
 use std::sync::Arc;
 
@@ -187,13 +187,15 @@ pub struct ReplyBody {
     pub authorised: Option<Authorised>,
     /// What a decline means for another try.
     pub retry_advice: Option<RetryAdvice>,
+    /// Why no channel takes the payment now.
+    pub unavailable: Option<Unavailable>,
     /// Boxed, so that other responses stay small.
     pub rare: Option<Box<RareParts>>,
     /// Name of the field for which the request is refused.
     pub field_at_fault: Option<&'static str>,
 }
 
-/// The parts of a response that concern links, codes and conflicts.
+/// The parts of a response that concern links, codes, conflicts and invalid tags.
 #[derive(Clone, Debug, Default)]
 pub struct RareParts {
     /// The merchant.
@@ -206,6 +208,8 @@ pub struct RareParts {
     pub marker: Option<Marker>,
     /// The payment with which the request conflicts.
     pub existing: Option<ReplyBody>,
+    /// The valid values of the tag `wallets`.
+    pub wallets: Option<RouteWallets>,
 }
 
 impl RareParts {
@@ -219,6 +223,9 @@ impl RareParts {
         }
         if let Some(marker) = &self.marker {
             marker.encode(out);
+        }
+        if let Some(wallets) = &self.wallets {
+            wallets.encode(out);
         }
         if let Some(existing) = &self.existing {
             Existing::encode_with(out, |out| existing.encode(out));
@@ -245,6 +252,7 @@ impl From<Fields> for ReplyBody {
             discount: None,
             authorised: None,
             retry_advice: None,
+            unavailable: None,
             rare: None,
             field_at_fault: None,
         }
@@ -299,6 +307,9 @@ impl ReplyBody {
         }
         if let Some(advice) = self.retry_advice {
             advice.encode(out);
+        }
+        if let Some(cause) = self.unavailable {
+            cause.encode(out);
         }
         if let Some(rare) = &self.rare {
             rare.encode(out);

@@ -13,7 +13,7 @@ use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo};
 use protocol::message::{
     Existing, FieldAtFault, LinkTerms, Offer, OfferKind, OfferWallet, OrderReply, Parts,
-    PayerAmount, RefundReply, RetryAdvice,
+    PayerAmount, RefundReply, RetryAdvice, RouteWallets, Unavailable,
 };
 use serde::Serialize;
 
@@ -231,12 +231,36 @@ pub(super) fn payment_with_warning(
         };
         problem = problem.field(name.as_str(), why);
     }
+    if let Some(RouteWallets(wallets)) = RouteWallets::of(parts) {
+        let valid = Vec::from_iter(wallets.iter().map(|it| it.as_str())).join(", ");
+        let why = format!("`wallets` excludes every wallet on the route; valid wallets: {valid}");
+        problem = problem.field("tags", &why);
+    }
+    if let Some(detail) = Unavailable::of(parts).and_then(unavailable) {
+        problem = problem.because(detail);
+    }
     if reply.state != OrderState::None {
         problem.payment = Some(Box::new(known()));
     }
     problem.existing = Existing::of(parts)
         .map(|it| Box::new(Payment::new(mch_id, out_trade_no, &it.reply, it.parts)));
     Err(problem)
+}
+
+/// Merchants share channels, so these texts contain no figures or names.
+fn unavailable(cause: Unavailable) -> Option<&'static str> {
+    Some(match cause {
+        Unavailable::Down => "the channel is down",
+        Unavailable::Drained => "the channel is drained or under maintenance",
+        Unavailable::Connections => "the channel is limited by its connections to the provider",
+        Unavailable::Signing => "the channel is limited by the server's signing capacity",
+        Unavailable::Quota => "the channel is limited by the provider's quota",
+        Unavailable::Rate => "the channel is limited by its configured rate",
+        Unavailable::InFlight => "the channel is limited by its requests in flight",
+        Unavailable::TraceNumbers => "the channel is limited by its card trace numbers",
+        Unavailable::Handover => "the channel is paused while another site takes over",
+        _ => return None,
+    })
 }
 
 /// The explanation for a field that the switch refused, rather than the front.

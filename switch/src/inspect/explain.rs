@@ -15,7 +15,7 @@ use super::doubt::said_of_charge;
 use super::engines::Engines;
 use super::log_time::places_of;
 use super::story::Payment;
-use crate::admin::api::{Explain, ExplainRecord, ExplainText, GivenUpEvent, Story};
+use crate::admin::api::{Explain, ExplainRecord, ExplainText, GivenUpEvent, Story, StoryAttempt};
 use crate::admin::control::ControlError;
 use crate::clock;
 use crate::engine::payer::PayerDetails;
@@ -41,13 +41,25 @@ pub async fn explain(
     (mch_id, out_trade_no): (MchId, OutTradeNo),
 ) -> Result<Explain, ControlError> {
     let shard = mch_id.shard(engines.shards);
-    let wanted = Wanted::Number(order_digest(&mch_id, &out_trade_no));
-    let look = move |engine: &Engine| Subject::find(engine, &mch_id, &out_trade_no);
-    let subject = engines.look_with(shard, wanted, look).await?;
+    let subject = Subject::load(&engines, mch_id, out_trade_no).await?;
     // Reads the log: on a thread that may block.
     let read = tokio::task::spawn_blocking(move || time_line(&log_dir, shard, &subject)).await;
     let known = read.unwrap_or_else(|_| Err("the log reader failed".into()));
     known.map_err(ControlError::Refused)?.ok_or(ControlError::NotFound)
+}
+
+/// A payment's attempts, as this site has them.
+///
+/// # Errors
+/// There is no such payment, or the history cannot be read.
+pub async fn attempts(
+    engines: Engines,
+    (mch_id, out_trade_no): (MchId, OutTradeNo),
+) -> Result<Vec<StoryAttempt>, ControlError> {
+    match Subject::load(&engines, mch_id, out_trade_no).await? {
+        Subject::Payment(payment) => Ok(payment.story(|_| None).attempts),
+        Subject::Number { .. } => Err(ControlError::NotFound),
+    }
 }
 
 /// The subject that a merchant's number refers to.
@@ -67,6 +79,12 @@ enum Subject {
 }
 
 impl Subject {
+    async fn load(engines: &Engines, mch_id: MchId, id: OutTradeNo) -> Result<Self, ControlError> {
+        let wanted = Wanted::Number(order_digest(&mch_id, &id));
+        let look = move |engine: &Engine| Self::find(engine, &mch_id, &id);
+        engines.look_with(mch_id.shard(engines.shards), wanted, look).await
+    }
+
     /// Looks the number up in the engine.
     fn find(engine: &Engine, mch_id: &MchId, out_trade_no: &OutTradeNo) -> Self {
         match engine.order_view(mch_id, out_trade_no) {
@@ -373,6 +391,7 @@ mod tests {
         let order = OrderView { created_at_ms: at_ms, finished_at_ms: at_ms, ..order() };
         let teller = Teller::named(order, |_| String::new());
         Subject::Payment(Box::new(Payment {
+            skipped: Vec::new(),
             teller,
             events: Vec::new(),
             waits: Vec::new(),

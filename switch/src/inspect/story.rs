@@ -1,12 +1,16 @@
 //! The story of a payment, from its state alone: so it is told also when the log is gone.
 
 use crate::engine::order::PayFlags;
+use protocol::channel::order_digest;
 use protocol::id::OutRefundNo;
 
 use super::doubt;
 use super::sentences::Teller;
-use crate::admin::api::{CardIds, Delivery, InDoubt, Story, StoryAttempt, StoryEvent, StoryRefund};
+use crate::admin::api::{
+    CardIds, Delivery, InDoubt, SkippedChannel, Story, StoryAttempt, StoryEvent, StoryRefund,
+};
 use crate::engine::record::Record;
+use crate::engine::routing::{Passed, Skip};
 use crate::engine::{AttemptView, Engine, EventView, OrderView, RefundView};
 
 /// What an engine knows of a payment.
@@ -21,6 +25,8 @@ pub struct Payment {
     pub deliveries: Vec<crate::engine::WebhookAttempt>,
     /// The namespace of its log.
     pub namespace: crate::engine::Namespace,
+    /// By attempt: the channels that it skipped, if this site knows them.
+    pub skipped: Vec<Option<Vec<SkippedChannel>>>,
 }
 
 impl Payment {
@@ -32,6 +38,7 @@ impl Payment {
             waits,
             deliveries: engine.webhook_state(&order.mch_id).unwrap_or_default().attempts,
             namespace: engine.namespace(),
+            skipped: order.attempts.iter().map(|it| skipped(engine, &order, it)).collect(),
             teller: Teller::new(engine, order),
         }
     }
@@ -86,6 +93,7 @@ impl Payment {
             channel_ref: attempt.channel_ref.to_string(),
             moved: self.teller.moved(attempt),
             sentence: self.teller.attempt(attempt),
+            skipped: self.skipped.get(usize::from(attempt.ordinal) - 1).cloned().flatten(),
         }
     }
 
@@ -158,6 +166,17 @@ impl Payment {
         ended.sort_by_key(|refund| refund.finished_at_ms);
         ended.iter().rev().nth(later as usize).map(|refund| refund.out_refund_no)
     }
+}
+
+fn skipped(engine: &Engine, order: &OrderView, of: &AttemptView) -> Option<Vec<SkippedChannel>> {
+    let view = |skip: &Skip| SkippedChannel {
+        channel: skip.channel,
+        channel_name: engine.channel_name(skip.channel),
+        why: Passed::NAMES[usize::from(skip.why)].into(),
+        detail: skip.detail.map(str::to_owned),
+    };
+    let skips = engine.skips(&order_digest(&order.mch_id, &order.out_trade_no), of)?;
+    Some(skips.iter().map(view).collect())
 }
 
 fn about(refund: Option<OutRefundNo>) -> String {

@@ -32,7 +32,8 @@ use super::backup::RowReader;
 use super::certificates::Certificates;
 use crate::admin::api::{
     Explain, FoundStore, GivenUpEvent, Hit, InDoubt, KekUsage, KnownChannel, Listed,
-    MemberProgress, MerchantInUse, MerchantPage, RestorePlan, Route, Status, Unclaimed, UnusedLink,
+    MemberProgress, MerchantInUse, MerchantPage, RestorePlan, Route, Status, StoryAttempt,
+    Unclaimed, UnusedLink,
 };
 use crate::admin::auth::AuthControl;
 use crate::admin::cluster::backup::Positions;
@@ -628,6 +629,10 @@ impl PaymentControl for NodeControl {
 
     fn explain(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> Answer<Explain> {
         later(explain::explain(self.engines(), self.log_dir.clone(), (mch_id, out_trade_no)))
+    }
+
+    fn attempts(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> Answer<Vec<StoryAttempt>> {
+        later(explain::attempts(self.engines(), (mch_id, out_trade_no)))
     }
 
     fn refunded(&self, ids: Vec<TransactionId>) -> Answer<Vec<(TransactionId, i64)>> {

@@ -105,6 +105,7 @@ fn operators_steer_payments_between_wallets_and_unfit_requests_are_refused() {
     unfit_requests_are_refused(&world);
     a_drain_holds_at_every_site(&world);
     a_reload_takes_all_routes_or_none(&mut world);
+    skips_are_explained_while_the_site_that_routed_is_up(&mut world);
 }
 
 fn unfit_requests_are_refused(world: &World) {
@@ -121,7 +122,10 @@ fn unfit_requests_are_refused(world: &World) {
     });
     let (status, problem) = world.put("page", &page);
     assert_eq!((status, &problem["field"]), (400, &json!("client_ip")), "{problem}");
-    (page["client_ip"], page["tags"]) = (json!("192.0.2.10"), json!({ "wallets": "other" }));
+    (page["client_ip"], page["tags"]) = (json!("192.0.2.10"), json!({ "wallets": "wechat" }));
+    let problem = world.put("page", &page).1.to_string();
+    assert!(problem.contains("valid wallets: other, wechatpay"), "{problem}");
+    page["tags"] = json!({ "wallets": "other" });
     wait_until("the number was free", || world.put("page", &page).1["offer"]["wallet"] == "other");
 }
 
@@ -163,4 +167,20 @@ fn a_reload_takes_all_routes_or_none(world: &mut World) {
     assert_eq!(world.routes(2)["wait_for_restart"], json!(["channels[2].connections"]));
     assert_eq!((world.routes(1), world.wallet("e").unwrap()), (before, "other".into()));
     assert!(world.route(&[]).contains("0.0  standby\n"));
+}
+
+fn skips_are_explained_while_the_site_that_routed_is_up(world: &mut World) {
+    let (cluster, shop) = (&mut world.cluster, world.shop.id);
+    let explain =
+        |cluster: &Cluster, site, id| cluster.admin(site, &["explain", shop.as_str(), id]);
+    cluster.admin(2, &["drain", "2"]);
+    for site in cluster.sites() {
+        wait_until("the former leader responds", || {
+            explain(cluster, site, "b").contains("\n  skipped wechat-order: drained\n")
+        });
+    }
+    wait_until("nothing was skipped", || !explain(cluster, 1, "a").contains("skipped"));
+    cluster.kill(2);
+    let story = explain(cluster, 1, "b");
+    assert!(story.contains("no reachable site remembers"), "{story}");
 }

@@ -19,7 +19,7 @@ pub(crate) mod story;
 
 pub use number::Sought;
 
-use crate::api::{Explain, GivenUpEvent, Hit, InDoubt, UnusedLink};
+use crate::api::{Explain, GivenUpEvent, Hit, InDoubt, StoryAttempt, UnusedLink};
 use crate::control::Answer;
 use protocol::id::{MchId, OutTradeNo, ShortText, TransactionId};
 use std::collections::BTreeSet;
@@ -35,6 +35,9 @@ pub trait PaymentControl {
 
     /// The story and time line of a payment as this site knows it, whoever leads its shard.
     fn explain(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> Answer<Explain>;
+
+    /// The attempts of [`Self::explain`], without reading the log.
+    fn attempts(&self, mch_id: MchId, out_trade_no: OutTradeNo) -> Answer<Vec<StoryAttempt>>;
 
     /// The refunded amounts of those payments that this site knows.
     fn refunded(&self, ids: Vec<TransactionId>) -> Answer<Vec<(TransactionId, i64)>>;

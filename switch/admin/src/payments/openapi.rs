@@ -15,6 +15,8 @@ pub(crate) fn payments() -> Vec<Operation> {
         get::<Explain>("/v1/story", "Get a payment's timeline").query(PAYMENT),
         get::<Explain>("/v1/explain", "Get a payment's timeline from its shard's leader")
             .query(PAYMENT),
+        get::<Vec<StoryAttempt>>("/v1/attempts", "List a payment's attempts at this site")
+            .query(PAYMENT),
         get::<Vec<ServiceAnswer>>("/v1/answers", "List recent provider responses").query(PAYMENT),
         post::<RefundRequest, Done>("/v1/refund", "Refund a payment"),
         post::<PaymentActionRequest, Done>("/v1/payment/close", "Close or void a payment"),

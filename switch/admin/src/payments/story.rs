@@ -1,7 +1,7 @@
 //! Handlers that tell a payment's story.
 
 use super::books_search;
-use crate::api::{Explain, ExplainText, ServiceAnswer, SilentLeader, percent_encode};
+use crate::api::{Explain, ExplainText, ServiceAnswer, SilentLeader, StoryAttempt, percent_encode};
 use crate::client::ClientError;
 use crate::control::ControlError;
 use crate::engine::settings::Owner;
@@ -86,10 +86,33 @@ fn kept_answers(site: &Context, mch_id: MchId, number: OutTradeNo) -> Vec<Servic
     answers
 }
 
+/// Each site responds for itself, with the skipped channels that it remembers.
+pub(crate) async fn attempts(State(site): Site, query: Query) -> Routed {
+    let (mch_id, out_trade_no) = names(&query)?;
+    Ok(json(&wait(site.control.attempts(mch_id, out_trade_no)).await?))
+}
+
+/// Adds the skipped channels of attempts that an earlier leader has routed.
+async fn add_skips(site: &Context, explain: &mut Explain) {
+    let attempts = &mut explain.story.attempts;
+    if attempts.iter().all(|it| it.skipped.is_some()) {
+        return;
+    }
+    let number = percent_encode(&explain.out_trade_no);
+    let path = format!("/v1/attempts?mch={}&out_trade_no={number}", explain.mch_id);
+    for response in site.neighbours.ask(&path).await.into_iter().filter_map(|it| it.sample) {
+        let theirs: Vec<StoryAttempt> = serde_json::from_value(response).unwrap_or_default();
+        for (own, other) in attempts.iter_mut().zip(theirs) {
+            own.skipped = own.skipped.take().or(other.skipped);
+        }
+    }
+}
+
 /// What this site knows: from engine, history and log, from its links, and from the books.
 async fn told(site: &Context, mch_id: MchId, number: OutTradeNo) -> Result<Explain, Refusal> {
     let mut explain = wait(site.control.explain(mch_id, number)).await?;
     explain.answers = kept_answers(site, mch_id, number);
+    add_skips(site, &mut explain).await;
     if !explain.story.tags_known
         && let Some(tags) = booked_tags(site, &explain).await
     {

@@ -24,7 +24,7 @@ use capacity::Capacity;
 use channels::no_contract;
 use demand::Demand;
 use health::LinkHealth;
-use routing::{Passed, Routes};
+use routing::{Passed, RecentSkips, Routes};
 use signers::Signers;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -39,6 +39,7 @@ pub(crate) struct Site {
     /// The site's, while the worker lends it.
     capacity: Capacity,
     demand: Demand,
+    pub(crate) skips: RecentSkips,
     /// The payers of open payments that a provider may still charge. Checkpoints omit them.
     pub(crate) payers: HashMap<u64, Arc<Payer>>,
     /// Successes that came while this replica did not lead, about what is still open.
@@ -81,6 +82,7 @@ impl Site {
             no_contract: no_contract(),
             capacity: Capacity::default(),
             demand: Demand::default(),
+            skips: RecentSkips::default(),
             payers: HashMap::new(),
             late_successes: VecDeque::new(),
             ended: None,
@@ -101,6 +103,7 @@ impl Site {
             channel.signers.inherit(&mut old.signers);
         }
         self.demand = std::mem::take(&mut from.demand);
+        self.skips = std::mem::take(&mut from.skips);
         (self.shard0, self.routes) = (from.shard0.clone(), Arc::clone(&from.routes));
     }
 }

@@ -84,6 +84,13 @@ fn steps(story: &Story) -> Vec<String> {
     for it in &story.attempts {
         lines.push(format!("attempt {}: {}", it.ordinal, it.sentence));
         lines.push(ids(&it.charge_no, it.card.as_ref(), &it.channel_ref, &it.account));
+        for skip in it.skipped.iter().flatten() {
+            let detail = skip.detail.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
+            lines.push(format!("  skipped {}: {}{detail}", skip.channel_name, skip.why));
+        }
+        if it.skipped.is_none() {
+            lines.push("  no reachable site remembers whether it skipped a channel".into());
+        }
     }
     for it in &story.refunds {
         if it.kind == "CAPTURE" {

@@ -73,6 +73,23 @@ pub struct StoryAttempt {
     pub moved: i64,
     /// State and reason in a sentence.
     pub sentence: String,
+    /// The channels that routing skipped. Absent if no reachable site remembers them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<Vec<SkippedChannel>>,
+}
+
+/// A channel that could not take an attempt.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SkippedChannel {
+    /// Channel ID.
+    pub channel: u16,
+    /// The channel's name.
+    pub channel_name: String,
+    /// The reason, as in `why` of `payswitch_route_passed_total`.
+    pub why: String,
+    /// The payment's field with `unfit`, or the limit with `capacity`.
+    pub detail: Option<String>,
 }
 
 /// The ISO 8583 values by which an acquirer finds a transaction.

@@ -140,7 +140,7 @@ impl Engine {
         let expired = order.expired(now.wall_us);
         // A lost attempt may have started before the expiry.
         let goes_on = !wish.is_cancel() && (!expired || self.may_have_been_paid(sequence));
-        if goes_on && let Some(channel) = self.next_channel(sequence) {
+        if goes_on && let Some(channel) = self.next_channel(sequence, now) {
             return self.start_next(sequence, channel, now, out);
         }
         let (order_state, reason) = if wish.is_cancel() {

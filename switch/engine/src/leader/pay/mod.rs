@@ -21,14 +21,16 @@ use crate::leader::cancel::tombstones::{Asker, CancelBefore};
 use crate::leader::checkout::links::Requester;
 use crate::merchant::MerchantStatus;
 use crate::order::PayFlags;
-use crate::output::{Outputs, Reply};
+use crate::output::{Outputs, RareParts, Reply};
 use crate::payer::PayerDetails;
 use crate::record::{Begin, ForService};
-use crate::routing::Wish;
+use crate::routing::{Choice, Wish};
 use crate::state::until_tomorrow_ms;
 use crate::{Engine, Mutation};
 use protocol::code::{Code, OrderState};
+use protocol::message::RouteWallets;
 use protocol::money::Currency;
+use std::collections::BTreeSet;
 
 /// The refusal of a pay, with the field at fault.
 pub(crate) struct NotTaken(pub(crate) Refused, pub(crate) Option<&'static str>);
@@ -109,22 +111,35 @@ impl Engine {
         }
         self.require_lease()?;
         self.require_counts(pay)?;
-        let channel = self.first_channel(merchant, pay)?;
+        let mut choice = self.first_choice(merchant, &Wish::of(pay));
+        self.admit_trial(&mut choice, merchant, &pay.digest);
+        self.skip_full_channels(&mut choice, merchant, pay);
+        let Some(channel) = self.take_choice(&choice, merchant, &pay.digest) else {
+            out.replies.push(self.no_channel(&choice, pay));
+            return Ok(());
+        };
         self.take_pay_rate(merchant, pay, now)?;
+        self.site.skips.record((&pay.digest, 1), &choice, channel, now);
         self.begin((merchant, channel, before), pay, now, out);
         Ok(())
     }
 
-    /// The channel for a new payment.
-    fn first_channel(&mut self, merchant: u32, pay: &PayInput<'_>) -> Result<u16, NotTaken> {
-        let mut choice = self.first_choice(merchant, &Wish::of(pay));
-        self.admit_trial(&mut choice, merchant, &pay.digest);
-        self.skip_full_channels(&mut choice, merchant, pay);
-        self.take_choice(&choice, merchant, &pay.digest).ok_or_else(|| match choice.refusal() {
-            (code, _) if choice.lacks_capacity() => Refused(code, FULL_RETRY_MS).into(),
-            (code @ Code::ChannelUnavailable, _) => Refused(code, BUSY_RETRY_MS).into(),
-            (code, field) => NotTaken(code.into(), field),
-        })
+    /// The rejection of a payment that no channel takes.
+    fn no_channel(&self, choice: &Choice, pay: &PayInput<'_>) -> Reply {
+        let (code, field) = choice.refusal();
+        let refused = match code {
+            _ if choice.lacks_capacity() => Refused(code, FULL_RETRY_MS),
+            Code::ChannelUnavailable => Refused(code, BUSY_RETRY_MS),
+            _ => code.into(),
+        };
+        let mut reply = refused.reply(pay.origin.waiter);
+        (reply.body.field_at_fault, reply.body.unavailable) = (field, choice.unavailable());
+        if choice.is_unwanted() {
+            let wallets = choice.candidates().iter().filter_map(|it| self.wallet(it.channel));
+            let wallets = Some(RouteWallets(Vec::from_iter(BTreeSet::from_iter(wallets))));
+            reply.body.rare = Some(Box::new(RareParts { wallets, ..RareParts::default() }));
+        }
+        reply
     }
 
     /// Handles a pay whose number already has a payment.

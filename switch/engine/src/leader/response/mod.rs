@@ -538,7 +538,7 @@ impl Engine {
         let over = matches!(to, AttemptState::Declined | AttemptState::Void);
         if over
             && order_state == OrderState::Processing
-            && let Some(channel) = self.next_channel(sequence)
+            && let Some(channel) = self.next_channel(sequence, now)
         {
             // The next attempt follows its proof in the same block, which saves one commit.
             self.start_next(sequence, channel, now, out);

@@ -193,14 +193,14 @@ impl Limits {
         self.link.is_some() || self.rate.is_some() || !self.quotas.is_empty()
     }
 
-    /// Counts a request, and returns whether the channel can carry its charge.
-    fn admits(&mut self, merchant: &MchId, account: &str, now_us: u64) -> bool {
-        let Some(bottleneck) = self.reached(merchant, account, now_us) else { return true };
+    /// Counts a request, and returns the limit that its charge would exceed.
+    fn rejects(&mut self, merchant: &MchId, account: &str, now_us: u64) -> Option<Bottleneck> {
+        let bottleneck = self.reached(merchant, account, now_us)?;
         self.rejected[bottleneck as usize] += 1;
         if self.shares.is_short() {
             self.last_full = Some((bottleneck, now_us));
         }
-        false
+        Some(bottleneck)
     }
 
     /// A merchant below its fair share may exceed each limit a little. The others then wait until
@@ -293,9 +293,9 @@ impl Engine {
             return;
         }
         while let Some(channel) = choice.pick(&pay.digest)
-            && self.with_limits(channel, merchant, Limits::admits) == Some(false)
+            && let Some(Some(limit)) = self.with_limits(channel, merchant, Limits::rejects)
         {
-            choice.skip_full(channel);
+            choice.skip_full(channel, limit);
         }
     }
 

@@ -75,7 +75,7 @@ impl Site {
 
     fn pay(&mut self, merchant: &MchId, account: &str, counts: &mut Counts) {
         let (limits, now_us) = (&mut self.capacity.channels[0], self.now.mono_us);
-        if !limits.admits(merchant, account, now_us) {
+        if limits.rejects(merchant, account, now_us).is_some() {
             return counts.rejected += 1;
         }
         limits.take(merchant, account, now_us);
@@ -322,7 +322,7 @@ fn many_small_merchants_cannot_overfill_a_link() {
         ..Limits::default()
     };
     for number in 0..40_000 {
-        if limits.admits(&merchant(number), "a", MS) {
+        if limits.rejects(&merchant(number), "a", MS).is_none() {
             limits.take(&merchant(number), "a", MS);
         }
     }
@@ -358,7 +358,7 @@ fn an_overfull_link_guarantees_a_third_of_the_fair_share() {
     let link = LinkCapacity { charges_max: 100, per_second: 80, bottleneck: Bottleneck::Signing };
     let admitted = |in_flight| {
         let mut limits = Limits { link: Some(link), in_flight, ..Limits::default() };
-        while limits.admits(&merchant(0), "a", MS) {
+        while limits.rejects(&merchant(0), "a", MS).is_none() {
             limits.take(&merchant(0), "a", MS);
         }
         limits.in_flight - in_flight

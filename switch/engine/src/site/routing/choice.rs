@@ -2,7 +2,9 @@
 
 use super::table::ROUTE_MAX;
 use crate::ALL_FAIL;
+use crate::capacity::Bottleneck;
 use protocol::code::Code;
+use protocol::message::Unavailable;
 
 /// Why a payment passes over a channel of its route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +38,7 @@ pub enum Passed {
     /// It does not offer the operation, such as an authorisation.
     Unsupported,
     /// It cannot carry another new payment of this merchant.
-    Capacity,
+    Capacity(Bottleneck),
 }
 
 impl Passed {
@@ -67,6 +69,22 @@ impl Passed {
         }
     }
 
+    /// What the caller is told, if the channel could take the payment later.
+    fn unavailable(self) -> Option<Unavailable> {
+        Some(match self {
+            Self::Down => Unavailable::Down,
+            Self::Drained => Unavailable::Drained,
+            Self::Capacity(Bottleneck::Connections) => Unavailable::Connections,
+            Self::Capacity(Bottleneck::Signing) => Unavailable::Signing,
+            Self::Capacity(Bottleneck::Quota) => Unavailable::Quota,
+            Self::Capacity(Bottleneck::Rate) => Unavailable::Rate,
+            Self::Full => Unavailable::InFlight,
+            Self::NoTrace => Unavailable::TraceNumbers,
+            Self::Handover => Unavailable::Handover,
+            _ => return None,
+        })
+    }
+
     /// Its index in [`Self::NAMES`].
     pub fn index(self) -> usize {
         match self {
@@ -84,7 +102,7 @@ impl Passed {
             Self::NoTrace => 11,
             Self::Handover => 12,
             Self::Unsupported => 13,
-            Self::Capacity => 14,
+            Self::Capacity(_) => 14,
         }
     }
 }
@@ -181,14 +199,14 @@ impl Choice {
     }
 
     /// Takes a channel out of the choice, because it cannot carry the payment.
-    pub(crate) fn skip_full(&mut self, channel: u16) {
+    pub(crate) fn skip_full(&mut self, channel: u16, limit: Bottleneck) {
         for candidate in self.candidates.iter_mut().filter(|it| it.channel == channel) {
-            candidate.passed = Some(Passed::Capacity);
+            candidate.passed = Some(Passed::Capacity(limit));
         }
     }
 
     pub(crate) fn lacks_capacity(&self) -> bool {
-        self.candidates().iter().any(|it| it.passed == Some(Passed::Capacity))
+        self.reasons().any(|it| matches!(it, Passed::Capacity(_)))
     }
 
     /// The picked channel, and those that a site without faults might have picked instead.
@@ -198,7 +216,7 @@ impl Choice {
         all.filter_map(move |(place, it)| {
             let has_fault = matches!(
                 it.passed,
-                Some(Passed::Down | Passed::Full | Passed::Capacity | Passed::Unhealthy(_))
+                Some(Passed::Down | Passed::Full | Passed::Capacity(_) | Passed::Unhealthy(_))
             );
             let is_preferred =
                 it.weight > 0 || served.is_none_or(|(at, by)| by.weight == 0 && place < at);
@@ -215,27 +233,30 @@ impl Choice {
         }
     }
 
+    fn reasons(&self) -> impl Iterator<Item = Passed> {
+        self.candidates().iter().filter_map(|candidate| candidate.passed)
+    }
+
+    /// Why no channel takes the payment now. A full channel goes first, because it serves others.
+    pub(crate) fn unavailable(&self) -> Option<Unavailable> {
+        let full = self.reasons().filter(|it| matches!(it, Passed::Capacity(_)));
+        full.chain(self.reasons()).find_map(Passed::unavailable)
+    }
+
+    /// Whether the tag `wallets` excludes every channel.
+    pub(crate) fn is_unwanted(&self) -> bool {
+        self.len > 0 && self.candidates().iter().all(|it| it.passed == Some(Passed::Unwanted))
+    }
+
     /// The code and the field at fault with which a pay is refused that no channel takes. A channel
     /// that could take it later goes first: nobody shall be told to repair a sound request.
     pub fn refusal(&self) -> (Code, Option<&'static str>) {
-        let reasons = || self.candidates().iter().filter_map(|candidate| candidate.passed);
-        let field = reasons().find_map(Passed::field);
-        if self.lacks_capacity()
-            || reasons().any(|it| {
-                matches!(
-                    it,
-                    Passed::Drained
-                        | Passed::Down
-                        | Passed::Full
-                        | Passed::NoTrace
-                        | Passed::Handover
-                )
-            })
-        {
+        let field = self.reasons().find_map(Passed::field);
+        if self.unavailable().is_some() {
             (Code::ChannelUnavailable, None)
         } else if field.is_some() {
             (Code::InvalidField, field)
-        } else if self.len > 0 && reasons().all(|passed| passed == Passed::Unwanted) {
+        } else if self.is_unwanted() {
             (Code::InvalidField, Some("tags"))
         } else {
             (Code::NoRoute, None)

@@ -8,15 +8,18 @@ mod checkout;
 mod choice;
 mod lost;
 mod retry;
+mod skips;
 mod table;
 mod wallets;
 
 pub use choice::{Candidate, Choice, Passed};
+pub(crate) use skips::RecentSkips;
+pub use skips::Skip;
 pub use table::{Fits, ROUTE_MAX, RouteRule, Routes, Takes};
 pub use wallets::WALLETS_TAG;
 
 use crate::Engine;
-use crate::input::PayInput;
+use crate::input::{Now, PayInput};
 use crate::order::PayFlags;
 use crate::payer::PayerDetails;
 use protocol::code::{Method, Scene};
@@ -156,16 +159,17 @@ impl Engine {
     }
 
     /// The channel for the payment's next attempt.
-    pub(crate) fn next_channel(&mut self, sequence: u64) -> Option<u16> {
+    pub(crate) fn next_channel(&mut self, sequence: u64, now: Now) -> Option<u16> {
         if self.may_have_been_paid(sequence) {
             return self.untried_channels(sequence).first().copied();
         }
-        if let Some(same) = self.retry_channel(sequence) {
-            return Some(same);
-        }
-        let choice = self.next_choice(sequence)?;
-        let digest = self.state.orders[sequence].digest;
-        self.take_choice(&choice, self.state.orders[sequence].merchant, &digest)
+        let same = self.retry_channel(sequence);
+        let Some(choice) = self.next_choice(sequence) else { return same };
+        let order = &self.state.orders[sequence];
+        let (merchant, digest, ordinal) = (order.merchant, order.digest, order.attempt.ordinal + 1);
+        let channel = same.or_else(|| self.take_choice(&choice, merchant, &digest))?;
+        self.site.skips.record((&digest, ordinal), &choice, channel, now);
+        Some(channel)
     }
 
     /// Picks the payment's channel, and counts the others that were passed over.

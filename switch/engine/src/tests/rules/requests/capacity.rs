@@ -4,6 +4,7 @@ use super::*;
 use crate::capacity::{Bottleneck, Capacity, LinkCapacity, LinkReport};
 use crate::input::{Evidence, Input};
 use crate::merchant::{Limits, Merchant};
+use protocol::message::Unavailable;
 
 /// Two channels on one route, whose links take so many charges.
 fn world_with(charges_max: [u32; 2]) -> World {
@@ -109,4 +110,14 @@ fn the_excess_is_not_sent_to_a_channel_that_fails() {
     world.pay("a", 100);
     let asked = world.pay("b", 100);
     assert_eq!(world.order_reply(asked).unwrap().code, Code::ChannelUnavailable);
+}
+
+#[test]
+fn a_rejection_names_a_limit_before_an_outage() {
+    let mut world = world_with([0, 0]);
+    for (channel, cause) in [(1, Unavailable::Signing), (2, Unavailable::Down)] {
+        world.give(Input::ChannelUp { channel, up: false });
+        let asked = world.pay("a", 100);
+        assert_eq!(world.take_reply(asked).unwrap().unavailable, Some(cause));
+    }
 }

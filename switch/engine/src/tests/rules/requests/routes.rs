@@ -6,10 +6,11 @@ use super::*;
 use crate::input::{AdminCommand, AdminInput, Input, PayInput};
 use crate::output::Fields;
 use crate::payer::PayerDetails;
-use crate::routing::{Passed, RouteRule, Routes, Takes, Wish};
+use crate::routing::{Passed, RouteRule, Routes, Skip, Takes, Wish};
 use crate::{Engine, Level, Verdicts};
-use protocol::channel::ChannelStatus;
+use protocol::channel::{ChannelStatus, order_digest};
 use protocol::code::{Method, OrderState, Reason, Scene};
+use protocol::id::OutTradeNo;
 use protocol::message::{OfferWallet, OrderReply};
 use protocol::money::Currency;
 use std::sync::Arc;
@@ -418,6 +419,33 @@ fn an_engine_from_a_snapshot_routes_like_the_one_that_it_replaces() {
     world.engine.inherit(&mut replaced);
     world.lead();
     assert_eq!(world.tries(QR), [4, 3]);
+}
+
+#[test]
+fn only_the_site_that_routed_an_attempt_knows_what_it_skipped() {
+    let skipped = |engine: &Engine, number: &str| {
+        let (mch_id, id) = (merchant().mch_id, OutTradeNo::parse(number.as_bytes()).unwrap());
+        let text = |it: &Skip| format!("{} {};", it.channel, Passed::NAMES[usize::from(it.why)]);
+        let attempts = engine.order_view(&mch_id, &id).unwrap().attempts;
+        let skips = attempts.iter().map(|it| engine.skips(&order_digest(&mch_id, &id), it));
+        Vec::from_iter(
+            skips.map(|it| it.map_or("?".to_owned(), |it| it.iter().map(text).collect())),
+        )
+    };
+    let mut world = World::with(config((1..=4).map(channel).collect()));
+    world.first("direct", QR).unwrap();
+    world.drain(1, true).unwrap();
+    let first = world.first("a", QR).unwrap();
+    world.set_up(3, false);
+    assert_eq!(world.after(&first).unwrap().channel, 4);
+    world.drain(1, false).unwrap();
+    world.give(Input::StepDown);
+
+    let mut other = world.replay(world.log.len());
+    assert_eq!(skipped(&other, "direct"), ["?"]);
+    other.inherit(&mut world.engine);
+    assert_eq!(skipped(&other, "direct"), [""]);
+    assert_eq!(skipped(&other, "a"), ["1 drained;", "1 drained;3 down;"]);
 }
 
 #[test]

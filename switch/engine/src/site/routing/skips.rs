@@ -1,0 +1,115 @@
+//! The channels that recent attempts have skipped, for `explain`.
+//!
+//! Only the site that routed an attempt knows them, because they are not in the log.
+
+use super::{Choice, Passed};
+use crate::{AttemptView, Engine, Now};
+use std::collections::VecDeque;
+
+/// The length of each of a shard's two queues. Together they take 320 KiB.
+const KEPT: usize = 8_192;
+
+/// A channel that an attempt has skipped.
+#[derive(Clone, Copy, Debug)]
+pub struct Skip {
+    attempt: u64,
+    /// Channel ID.
+    pub channel: u16,
+    /// An index into [`Passed::NAMES`].
+    pub why: u8,
+    /// The field or limit at fault.
+    pub detail: Option<&'static str>,
+}
+
+#[derive(Default)]
+pub(crate) struct RecentSkips {
+    skips: VecDeque<Skip>,
+    /// Attempts that skipped nothing. They are kept apart so that they displace no reasons.
+    direct: VecDeque<u64>,
+}
+
+/// The time tells a committed attempt from one that a deposed leader has only proposed.
+fn attempt_key(digest: &[u8; 16], ordinal: u8, began_ms: u64) -> u64 {
+    u128::from_le_bytes(*digest) as u64 ^ (began_ms << 8 | u64::from(ordinal))
+}
+
+impl RecentSkips {
+    /// Records an attempt that is proposed now. Only the first call allocates.
+    #[inline]
+    pub(crate) fn record(
+        &mut self,
+        (digest, ordinal): (&[u8; 16], u8),
+        choice: &Choice,
+        picked: u16,
+        now: Now,
+    ) {
+        if self.direct.capacity() == 0 {
+            self.direct.reserve_exact(KEPT);
+            self.skips.reserve_exact(KEPT);
+        }
+        let attempt = attempt_key(digest, ordinal, now.wall_us / 1000);
+        let mut is_direct = true;
+        for it in choice.candidates().iter().filter(|it| it.channel != picked) {
+            let (passed, detail) = match it.passed {
+                None | Some(Passed::Tried) => continue,
+                Some(passed @ Passed::Capacity(limit)) => (passed, Some(limit.name())),
+                Some(passed) => (passed, passed.field()),
+            };
+            self.push(Skip { attempt, channel: it.channel, why: passed.index() as u8, detail });
+            is_direct = false;
+        }
+        if is_direct {
+            if self.direct.len() == KEPT {
+                self.direct.pop_front();
+            }
+            self.direct.push_back(attempt);
+        }
+    }
+
+    fn push(&mut self, skip: Skip) {
+        if self.skips.len() == KEPT {
+            // A part of an attempt's list would pass for all of it.
+            let oldest = self.skips[0].attempt;
+            while self.skips.pop_front_if(|it| it.attempt == oldest).is_some() {}
+        }
+        self.skips.push_back(skip);
+    }
+
+    fn find(&self, attempt: u64) -> Option<Vec<Skip>> {
+        let skips = Vec::from_iter(self.skips.iter().filter(|it| it.attempt == attempt).copied());
+        (!skips.is_empty() || self.direct.contains(&attempt)).then_some(skips)
+    }
+}
+
+impl Engine {
+    /// The channels that an attempt of this order has skipped; `None`: this site does not know.
+    pub fn skips(&self, digest: &[u8; 16], attempt: &AttemptView) -> Option<Vec<Skip>> {
+        self.site.skips.find(attempt_key(digest, attempt.ordinal, attempt.began_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::routing::Candidate;
+
+    #[test]
+    fn old_attempts_are_forgotten_whole_and_memory_is_constant() {
+        let (mut recent, attempts) = (RecentSkips::default(), 2 * KEPT as u64);
+        for (ordinal, passed) in [(1, Some(Passed::Down)), (2, None)] {
+            let route = (1..=4).map(|channel| Candidate { channel, weight: 0, passed });
+            let choice = Choice::new(None, route);
+            for ms in 0..attempts {
+                let now = Now { mono_us: 0, wall_us: ms * 1000 };
+                recent.record((&[7; 16], ordinal), &choice, 4, now);
+            }
+        }
+        let count = |ordinal, ms| Some(recent.find(attempt_key(&[7; 16], ordinal, ms))?.len());
+        for (ordinal, kept, skips) in [(1, KEPT / 3, 3), (2, KEPT, 0)] {
+            let oldest = attempts - kept as u64;
+            assert_eq!((count(ordinal, oldest - 1), count(ordinal, oldest)), (None, Some(skips)));
+        }
+        let bytes = recent.skips.capacity() * size_of::<Skip>() + recent.direct.capacity() * 8;
+        assert_eq!(bytes, 320 << 10);
+    }
+}
