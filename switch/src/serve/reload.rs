@@ -179,6 +179,7 @@ impl Reload {
 
     fn replace_routes(&self, routed: &Config, wait_for_restart: Vec<String>) {
         self.inbox.push_for_all(Item::Input(Input::Routes(Arc::new(routed.routing()))));
+        self.inbox.push_for_all(Item::Rates(routed.channel_rates()));
         info!("reload: new payments use the routing rules with digest {}", routed.routes_digest());
         if !wait_for_restart.is_empty() {
             warn!("reload: these settings need a restart: {}", wait_for_restart.join(", "));

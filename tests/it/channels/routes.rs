@@ -105,6 +105,7 @@ fn operators_steer_payments_between_wallets_and_unfit_requests_are_refused() {
     unfit_requests_are_refused(&world);
     a_drain_holds_at_every_site(&world);
     a_reload_takes_all_routes_or_none(&mut world);
+    a_rate_is_added_raised_lowered_and_removed_site_by_site(&mut world);
     skips_are_explained_while_the_site_that_routed_is_up(&mut world);
 }
 
@@ -167,6 +168,33 @@ fn a_reload_takes_all_routes_or_none(world: &mut World) {
     assert_eq!(world.routes(2)["wait_for_restart"], json!(["channels[2].connections"]));
     assert_eq!((world.routes(1), world.wallet("e").unwrap()), (before, "other".into()));
     assert!(world.route(&[]).contains("0.0  standby\n"));
+}
+
+/// Site 2 prefers the other wallet by now, so only the excess goes to WeChat Pay.
+fn a_rate_is_added_raised_lowered_and_removed_site_by_site(world: &mut World) {
+    const KEY: &str = "channels[2].charges_per_second";
+    let mut orders = (0..).map(|number| format!("rate-{number}"));
+    for rate in [Some(1), Some(1_000_000), Some(1), None] {
+        for site in world.cluster.sites() {
+            let settings = world.cluster.deployment.site(site);
+            match rate {
+                Some(rate) => settings.set(KEY, rate),
+                None => settings.unset(KEY),
+            };
+            world.cluster.process(site).signal("HUP");
+            let rates = rate.map(|rate| format!("3={rate}")).unwrap_or_default();
+            wait_until("the rate is in use", || world.routes(site)["rates"] == rates);
+            world.wallet(&orders.next().unwrap()).unwrap();
+        }
+        assert_eq!(world.routes(1)["wait_for_restart"], json!([]));
+        let mut burst = orders.by_ref().take(if rate == Some(1) { 100 } else { 4 });
+        let excess = burst.find(|id| world.wallet(id).unwrap() == "wechatpay");
+        assert_eq!(excess.is_some(), rate == Some(1), "{rate:?}");
+        if let Some(id) = excess {
+            let story = world.cluster.admin(3, &["explain", world.shop.id.as_str(), &id]);
+            assert!(story.contains("skipped other-order: capacity (rate)"), "{story}");
+        }
+    }
 }
 
 fn skips_are_explained_while_the_site_that_routed_is_up(world: &mut World) {

@@ -11,11 +11,12 @@ const RESPONSE_MAX: Duration = Duration::from_secs(3);
 type Digest = fn(&Status) -> Option<&String>;
 
 /// A setting's place is its bit in a set of differences.
-const SETTINGS: [(&str, Digest); 4] = [
+const SETTINGS: [(&str, Digest); 5] = [
     ("routes", |it| it.routes.as_ref().map(|routes| &routes.digest)),
     ("tokens", |it| it.tokens_digest.as_ref()),
     ("admin.console_urls, passkey_origins or passkey_domain", |it| it.passkeys_digest.as_ref()),
     ("keys.kek", |it| it.kek_check.as_ref()),
+    ("charges_per_second", |it| it.routes.as_ref()?.rates.as_ref()),
 ];
 
 /// Updates each peer's gauge, forever.
@@ -59,6 +60,7 @@ pub(super) fn names(differences: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::RoutesStatus;
 
     #[test]
     fn only_what_both_sites_report_can_differ() {
@@ -70,5 +72,11 @@ mod tests {
         let own = status(Some("a"), "k");
         assert_eq!(differences(&own, &status(None, "k")), 0);
         assert_eq!(names(differences(&own, &status(Some("b"), "l"))), "tokens, keys.kek");
+        let [limited, unlimited, released] = [Some("2=30"), Some(""), None].map(|rates| {
+            let routes = RoutesStatus { rates: rates.map(str::to_owned), ..Default::default() };
+            Status { routes: Some(routes), ..Status::default() }
+        });
+        assert_eq!(names(differences(&limited, &unlimited)), "charges_per_second");
+        assert_eq!(differences(&limited, &released), 0);
     }
 }

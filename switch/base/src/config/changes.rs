@@ -37,6 +37,7 @@ impl FixedKeys {
             Value::Array(list) if list.iter().any(Value::is_table) => {
                 (0..).zip(list).for_each(|(at, value)| self.add(format!("{path}[{at}]"), value));
             }
+            _ if path.ends_with("].charges_per_second") => {}
             _ => {
                 self.0.insert(path, Sha256::digest(format!("{value:?}")).into());
             }
@@ -59,13 +60,16 @@ impl Config {
         if is_pipe(&self.path) { Ok(self.clone()) } else { Self::load(&self.path) }
     }
 
-    /// This configuration with the routes and risk rules of a later version of its file.
+    /// This configuration with the routes, rates and risk rules of a later version of its file.
     ///
     /// # Errors
     /// [`ConfigError::Invalid`]: they do not fit the channels that run.
     pub fn with_routes_of(&self, fresh: &Self) -> Result<Self, ConfigError> {
         let (routes, default_route) = (fresh.routes.clone(), fresh.default_route.clone());
-        let config = Self { routes, default_route, risk: fresh.risk.clone(), ..self.clone() };
+        let mut config = Self { routes, default_route, risk: fresh.risk.clone(), ..self.clone() };
+        for (running, file) in config.channels.iter_mut().zip(&fresh.channels) {
+            running.charges_per_second = file.charges_per_second;
+        }
         let mut problems = Vec::new();
         if config.routes_digest() != self.routes_digest() {
             let routed: BTreeSet<u16> = config.routed().collect();

@@ -23,6 +23,11 @@ impl Config {
         }
     }
 
+    /// The channels that have `charges_per_second`, with its value.
+    pub fn channel_rates(&self) -> Vec<(u16, u32)> {
+        self.channels.iter().filter_map(|it| Some((it.number, it.charges_per_second?))).collect()
+    }
+
     /// The channels that routes name, some more than once.
     pub fn routed(&self) -> impl Iterator<Item = u16> {
         self.routes.iter().flat_map(|route| &route.channels).chain(&self.default_route).copied()

@@ -28,6 +28,8 @@ pub enum Item {
     Input(Input<'static>),
     /// What the link of this channel has learnt about its capacity.
     Link(u16, crate::engine::capacity::LinkReport),
+    /// The reloaded `charges_per_second` of the channels that have one.
+    Rates(Vec<(u16, u32)>),
     /// Leadership transfer: ticket of the answer, and site.
     Transfer(u64, u16),
     /// A final refusal that waits in the worker for proof that its shard still leads.

@@ -26,7 +26,9 @@ pub(super) struct RoutesInUse {
 
 impl RoutesInUse {
     pub(super) fn of(config: &Config, wait_for_restart: Vec<String>) -> Self {
-        let status = RoutesStatus { digest: config.routes_digest(), wait_for_restart };
+        let rates = config.channel_rates().into_iter().map(|(id, rate)| format!("{id}={rate}"));
+        let rates = Some(Vec::from_iter(rates).join(","));
+        let status = RoutesStatus { digest: config.routes_digest(), rates, wait_for_restart };
         let default =
             RouteSection { channels: config.default_route.clone(), ..RouteSection::default() };
         let rules = config.routes.iter().cloned().chain([default]).collect();

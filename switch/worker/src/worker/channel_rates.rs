@@ -36,6 +36,15 @@ impl ChannelRates {
         Self { rates, demands: BTreeMap::new(), due_us: 0 }
     }
 
+    /// Takes the rates of a reload. Until the other sites have them too, each divides its own.
+    pub(super) fn replace(&mut self, rates: &[(u16, u32)], capacity: &mut Capacity) {
+        for (channel, old) in std::mem::replace(&mut self.rates, rates.to_vec()) {
+            let new = rates.iter().find(|it| it.0 == channel).map(|it| it.1);
+            capacity.change_rate(channel, old, new);
+        }
+        self.due_us = 0;
+    }
+
     /// Sets this site's parts, and reports its demand to the other sites.
     pub(super) fn run(&mut self, capacity: &mut Capacity, cluster: &ClusterView, now: Now) {
         if self.rates.is_empty() || now.mono_us < self.due_us {

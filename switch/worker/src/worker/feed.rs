@@ -62,6 +62,7 @@ impl<D: Disk> Worker<D> {
                     }
                 }
                 Item::Link(channel, report) => self.capacity.report(*channel, report, now),
+                Item::Rates(rates) => self.channel_rates.replace(rates, &mut self.capacity),
                 Item::RaiseLevel(ticket, operator) => self.ask_for_level(*ticket, *operator),
                 _ => match (self.shards.get_mut(usize::from(*shard)), item.waiter()) {
                     (Some(shard), Some(waiter)) if shard.is_blocked(block_max) => {
@@ -179,7 +180,7 @@ pub(super) fn handle(shard: &mut Shard, item: &Item, arena: &[u8], now: Now) {
         Item::Input(input) => input.clone(),
         Item::Transfer(ticket, site) => return transfer(shard, *ticket, *site),
         // The worker handles these itself.
-        Item::RaiseLevel(..) | Item::Link(..) => return,
+        Item::RaiseLevel(..) | Item::Link(..) | Item::Rates(_) => return,
         Item::Refusal(reply) => return shard.out.replies.push(reply.clone()),
         Item::Reach(reach) => {
             if let Some(reach) = reach.take() {

@@ -196,9 +196,7 @@ impl WorkerSettings {
             commit_interval_us: config.log.commit_interval_us,
             blocks_bytes_max: config.worker.block_max_bytes as usize,
             engines: (0..config.shards).map(|shard| config.engine(shard)).collect(),
-            channel_rates: (config.channels.iter())
-                .filter_map(|it| Some((it.number, it.charges_per_second?)))
-                .collect(),
+            channel_rates: config.channel_rates(),
             recent_payments: config.recent_payments(),
             sites: config.sites.len() as u64,
             voters: config.first_voters(),

@@ -79,6 +79,9 @@ pub struct RouteChannel {
 pub struct RoutesStatus {
     /// 8 hex digits, equal at sites with equal `[[routes]]` and `default_route`.
     pub digest: String,
+    /// Channel IDs with their `charges_per_second`, such as `2=30,3=100`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rates: Option<String>,
     /// Changed configuration keys that the last reload could not apply. They need a restart.
     pub wait_for_restart: Vec<String>,
 }

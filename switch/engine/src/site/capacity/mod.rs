@@ -102,6 +102,8 @@ pub struct Capacity {
     /// By channel number - 1.
     channels: Vec<Limits>,
     pub(super) failures: Vec<FailureRates>,
+    /// No channel had a limit at the last count, so the engines' later attempts can be days old.
+    was_unlimited: bool,
 }
 
 #[derive(Default)]
@@ -123,6 +125,7 @@ impl Capacity {
         Self {
             channels: (0..channels).map(|_| Limits::default()).collect(),
             failures: (0..channels).map(|_| FailureRates::default()).collect(),
+            was_unlimited: false,
         }
     }
 
@@ -156,6 +159,16 @@ impl Capacity {
         }
     }
 
+    /// Prepares for a reloaded rate of the cluster; `None` removes the limit.
+    pub fn change_rate(&mut self, channel: u16, old: u32, new: Option<u32>) {
+        let Some(limits) = self.channel(channel) else { return };
+        match (&mut limits.rate, new) {
+            (Some(rate), Some(new)) if new < old => rate.lower(new as f32 / old as f32),
+            (rate, None) => *rate = None,
+            _ => {}
+        }
+    }
+
     /// The new payments per second that have recently asked for a channel, admitted or not.
     pub fn demand(&mut self, channel: u16, now: Now) -> f32 {
         self.channel(channel).map_or(0.0, |limits| limits.shares.demand(now.mono_us))
@@ -163,7 +176,9 @@ impl Capacity {
 
     /// Counts the charges of all the site's engines anew.
     pub fn count<'a>(&mut self, engines: impl Iterator<Item = &'a mut Engine>, now: Now) {
-        if !self.channels.iter().any(Limits::applies) {
+        let is_unlimited = !self.channels.iter().any(Limits::applies);
+        let is_stale = std::mem::replace(&mut self.was_unlimited, is_unlimited);
+        if is_unlimited {
             return;
         }
         self.channels.iter_mut().for_each(|limits| limits.in_flight = 0);
@@ -171,7 +186,8 @@ impl Capacity {
             for (limits, channel) in self.channels.iter_mut().zip(&mut engine.site.channels) {
                 limits.in_flight += channel.charges;
                 let later_attempts = std::mem::take(&mut channel.later_attempts);
-                if let Some(rate) = limits.rate.as_mut().filter(|_| later_attempts > 0) {
+                if let Some(rate) = limits.rate.as_mut().filter(|_| later_attempts > 0 && !is_stale)
+                {
                     rate.take(later_attempts, now.mono_us);
                 }
             }

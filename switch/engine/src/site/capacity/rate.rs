@@ -37,6 +37,12 @@ impl Rate {
         self.per_second = per_second;
     }
 
+    /// Shrinks the past charges with the rate, or they would block the channel for minutes.
+    pub(super) fn lower(&mut self, factor: f32) {
+        (self.per_second, self.debt) = (self.per_second * factor, self.debt * factor);
+        self.window = self.window.map(|charges| (charges as f32 * factor) as u32);
+    }
+
     /// Whether a charge fits. At the limit, `reserve` gets the rate, and returns the part of the
     /// reserve that the charge may use.
     pub(super) fn has_room(&mut self, now_us: u64, reserve: impl FnOnce(f32) -> f32) -> bool {

@@ -396,3 +396,19 @@ fn one_second_of_heavy_throttling_counts_after_calm_ones() {
     };
     assert_eq!((95..=100).find(is_heavy), Some(99));
 }
+
+#[test]
+fn a_changed_rate_holds_from_the_first_second_without_a_pause() {
+    let (mut site, mut old) = (Site::new(0, usize::MAX), 400);
+    for rate in [400, 10, 200, 100] {
+        site.capacity.change_rate(1, old, Some(rate));
+        site.capacity.set_rate(1, rate as f32, false, site.now);
+        for _ in 0..3 {
+            let sold = site.run(1, &[("b", 1_000)])[0].sold;
+            assert!((rate * 7 / 10..=rate * 3 / 2).contains(&sold), "{sold} at {rate}/s");
+        }
+        old = rate;
+    }
+    site.capacity.change_rate(1, old, None);
+    assert_eq!((site.run(1, &[("b", 1_000)])[0].rejected, site.load()), (0, None));
+}

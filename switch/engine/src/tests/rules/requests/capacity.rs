@@ -121,3 +121,16 @@ fn a_rejection_names_a_limit_before_an_outage() {
         assert_eq!(world.take_reply(asked).unwrap().unavailable, Some(cause));
     }
 }
+
+#[test]
+fn attempts_from_before_a_rate_was_added_do_not_use_it() {
+    let (mut world, mut capacity) = (World::new(), Capacity::new(1));
+    world.engine.site.channels[0].later_attempts = 1_000;
+    capacity.count([&mut world.engine].into_iter(), world.now);
+    capacity.set_rate(1, 10.0, false, world.now);
+    world.engine.swap_capacity(&mut capacity);
+    count(&mut world);
+    world.pay("a", 100);
+    world.settle();
+    assert_eq!(channels(&world), [1]);
+}
