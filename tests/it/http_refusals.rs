@@ -98,6 +98,10 @@ fn http_has_its_own_refusals() {
         );
         assert_eq!(answer.header("x-content-type-options"), Some("nosniff"));
     }
+    for guess in ["/v1/payments", "/v1/payments/M000001", payment] {
+        let body = front.ask("POST", guess, "").body;
+        assert!(body.contains("use PUT /v1/payments/{mch_id}/{out_trade_no};"), "{body}");
+    }
     let allowed = front.ask("DELETE", payment, "");
     assert_eq!(allowed.header("allow").unwrap().split(',').count(), 3, "{allowed:?}");
     let ready = front.ask("GET", "/ready/", "");

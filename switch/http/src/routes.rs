@@ -1,5 +1,6 @@
 //! The routes of the front, and the handlers that pass requests to the sites.
 
+mod hints;
 pub(super) mod share;
 
 use super::caller::Authority;
@@ -116,8 +117,8 @@ pub(super) fn router(front: Arc<Front>) -> Router {
         .route("/docs", get(openapi::reference::page))
         .route("/ready", get(ready))
         .route("/metrics", get(metrics))
-        .method_not_allowed_fallback(async || Problem::from(METHOD_NOT_ALLOWED))
-        .fallback(async || Problem::from(NO_SUCH_PATH))
+        .method_not_allowed_fallback(async |uri: Uri| hints::reject(METHOD_NOT_ALLOWED, uri.path()))
+        .fallback(async |uri: Uri| hints::reject(NO_SUCH_PATH, uri.path()))
         .with_state(front)
 }
 
