@@ -446,3 +446,13 @@ func TestListAcceptsLargePagesButNoForeignBody(t *testing.T) {
 		t.Error(page, err)
 	}
 }
+
+func TestListDetailedReportsDeletedDaysAndPageKeepsItsFields(t *testing.T) {
+	body := `{"lines":[],"next":"n","deleted_before":7}`
+	client := connect(t, serve(t, respond(200, "application/json", "{}"), respond(200, "application/json", body)))
+	page, err := client.ListDetailed(background, "m", nil)
+	if err != nil || page.DeletedBefore != 7 {
+		t.Fatal(page, err)
+	}
+	expect(t, fmt.Sprint(page.Page), fmt.Sprint(Page{nil, "n", 0, false}))
+}

@@ -89,6 +89,8 @@ func answers(result any, r *call.Request) bool {
 		return v.State != "" && same(v.MchID, v.OutTradeNo) && v.OutShareNo == r.OutShareNo
 	case *Page:
 		return v.Lines != nil
+	case *DetailedPage:
+		return v.Lines != nil
 	case *Link:
 		return v.State != "" && v.ID == r.OutTradeNo
 	case *LinkURL:
