@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# Installs, upgrades and removes a tarball in a temporary overlay of this machine's root:
-#   packaging/tarball/test.sh TARBALL
+# Installs, upgrades and removes a tarball in a temporary overlay of this machine's root. Then
+# installs and purges the Debian packages of the same programs:
+#   packaging/tarball/test.sh TARBALL [DEB...]
 # Needs root and systemd's programs. No service runs: calls of systemctl are only recorded.
 # shellcheck disable=SC2016 # The inner shell expands what is in single quotes.
 set -euo pipefail
 if [ $$ != 1 ]; then
   work=$(mktemp -d)
   trap 'rmdir "$work"' EXIT
-  unshare --mount --net --pid --kill-child "$0" "${1:?name a tarball}" "$work"
+  unshare --mount --net --pid --kill-child "$0" "${1:?name a tarball}" "$work" "${@:2}"
   exit
 fi
 work=$2 root=$2/root
@@ -67,4 +68,13 @@ check "removal stops the site, and keeps data and keys" '
   /usr/lib/payswitch/uninstall.sh; grep "^stop .* payswitch.service" /run/calls
   ls /etc/payswitch/site.toml /var/{lib,backups}/payswitch/data'
 find "$work/upper/usr" -path '*/usr/*payswitch*' | diff /dev/null -
+if [ $# -gt 2 ]; then
+  cp "${@:3}" "$root/run"
+  check "the Debian packages have the same programs, and the tarball does not replace them" '
+    dpkg --install /run/*.deb; cmp {,/}usr/bin/payswitch; cmp loadgen /usr/bin/loadgen
+    fails ./install.sh'
+  check "their purge keeps data and keys" '
+    dpkg --purge payswitch payswitch-tools; [ ! -e /usr/bin/payswitch ]
+    ls /etc/payswitch/site.toml /var/{lib,backups}/payswitch/data'
+fi
 echo "== passed"
