@@ -1,10 +1,12 @@
-//! Channels that only some merchants use. Each has its own instance of a wallet's simulator, so
-//! that its faults reach no other channel.
+//! Channels that have their own instance of a simulator, so that its faults reach no other channel.
 
 use super::{Channels, Deployment, Process, Served};
 use loadgen_common::Failure;
+use loadgen_simulators::acquirer::{self, drilled};
 use loadgen_simulators::web::{Kind, ledger};
 
+/// The name of a second acquirer's simulator, channel and account set.
+pub const SECOND_ACQUIRER: &str = "second";
 /// The first of the routes that all merchants share.
 const SHARED_ROUTES: &str = "\n[[routes]]\nmethods = [\"MICROPAY\"]";
 /// With more routes, the signatures of idle channels' probes would take a core, so these get rare.
@@ -41,7 +43,7 @@ impl Deployment {
             let mut numbers = Vec::new();
             for name in channels {
                 let number = Channels::at(wallets.len()).order + instances.len() as u16;
-                let process = self.instance(kind, name, seed).await?;
+                let process = self.instance(kind, name, seed, |config| config).await?;
                 let ready = process.printed();
                 let access: Vec<_> =
                     ready.split([' ', ',']).filter(|it| it.contains("://")).collect();
@@ -64,11 +66,46 @@ impl Deployment {
         Ok(instances)
     }
 
-    /// Starts another simulator of a wallet, on any free ports.
-    async fn instance(&self, kind: &Kind, name: &str, seed: u64) -> Result<Process, Failure> {
+    /// Gives half of the cards to a second acquirer, which has another terminal and the same vault.
+    /// The first must be the only service, and the sites must not run yet.
+    pub async fn add_acquirer(&self, seed: u64) -> Result<(String, Process), Failure> {
+        let terminal = format!("{:?}", drilled::OTHER_TERMINAL);
+        let with_terminal = |text: String| text.replace(drilled::TERMINALS, &terminal);
+        let process = self.instance(&acquirer::KIND, SECOND_ACQUIRER, seed, with_terminal).await?;
+        let host = process.printed().split(['/', ',']).find_map(|it| it.parse().ok());
+        let host = host.ok_or_else(|| process.failure("printed no address"))?;
+        // Only different institution IDs tell the sites that trace numbers cannot collide.
+        for (dialect, _) in acquirer::PROFILES {
+            let profile = self.read(&format!("channels/acquirer-{dialect}.toml"))?;
+            let profile = profile.replace("\nacquirer = \"1", "\nacquirer = \"7");
+            self.write(&format!("channels/other-acquirer-{dialect}.toml"), &profile)?;
+        }
+        let [_, vault] = self.addresses(&acquirer::KIND);
+        let names = format!("name = {SECOND_ACQUIRER:?}\naccount_set = {SECOND_ACQUIRER:?}");
+        let route = "\n[[routes]]\nmethods = [\"CARD\"]\nchannels = [2]\n";
+        for site in self.places() {
+            let entries = with_terminal(drilled::entries(site, 3, [host, vault]))
+                .replace("name = \"cards\"", &names)
+                .replace("keys = \"channels/", "keys = \"channels/other-")
+                .replace("channels = [3]", "channels = [2, 3]\nweights = [50, 50]");
+            self.rewrite(site, "route for cards", |text| {
+                text.contains(route).then(|| text.replace(route, &entries))
+            })?;
+        }
+        Ok((SECOND_ACQUIRER.to_owned(), process))
+    }
+
+    /// Starts another simulator of a service on any free ports, with a changed copy of its file.
+    async fn instance(
+        &self,
+        kind: &Kind,
+        name: &str,
+        seed: u64,
+        change: impl Fn(String) -> String,
+    ) -> Result<Process, Failure> {
         let dir = "data/channel";
         let own_dir = ledger::instance_dir(dir.as_ref(), name);
-        let mut config = self.read(&format!("{}.toml", kind.name))?;
+        let mut config = change(self.read(&format!("{}.toml", kind.name))?);
         for address in self.addresses(kind) {
             config = config.replace(&address.to_string(), "127.0.0.1:0");
         }

@@ -25,7 +25,7 @@ pub mod under;
 pub mod wan;
 
 pub use checkout::MANUAL_PAYERS;
-pub use dedicated::DedicatedRoute;
+pub use dedicated::{DedicatedRoute, SECOND_ACQUIRER};
 use folder::Folder;
 use loadgen_common::admin;
 use loadgen_common::admin::{Status, total};
@@ -132,12 +132,8 @@ impl Deployment {
         if !output.status.success() {
             return Err(not_made(output.status.code(), &output.stderr));
         }
-        let gateway = GatewayFile::load(&folder.path().join("gateway.toml"))?;
         let earlier = earlier.map(|earlier| (earlier, AtomicU64::new(u64::MAX)));
-        let (shim, shares_clock) = (OnceLock::new(), AtomicBool::new(false));
-        let nice = AtomicU8::new(0);
-        let made =
-            Self { folder, payswitch, earlier, base, founders, gateway, shim, shares_clock, nice };
+        let made = Self { earlier, ..Self::load(folder, payswitch, base, founders)? };
         // Only root can keep idle cores awake, and figures should hold for the packaged service.
         made.configure("[worker]\n", "[worker]\nawake_from_rate = 0\n")?;
         for spare in founders + 1..=sites {
@@ -145,6 +141,23 @@ impl Deployment {
             made.configure(&entry, &format!("{entry}voter = false\n"))?;
         }
         Ok(made)
+    }
+
+    /// Uses the files that [`Self::init`] has made for the same setup, with its folder and ports.
+    pub fn reopen(setup: Setup) -> Result<Self, Failure> {
+        let base = setup.port_base.ok_or_else(|| Failure::usage("the first port is unknown"))?;
+        Self::load(Folder::new(setup.dir)?, setup.payswitch, base, setup.founders)
+    }
+
+    fn load(folder: Folder, payswitch: PathBuf, base: u16, founders: u8) -> Result<Self, Failure> {
+        let gateway = GatewayFile::load(&folder.path().join("gateway.toml"))?;
+        let (earlier, shim, shares_clock, nice) = Default::default();
+        Ok(Self { folder, payswitch, earlier, base, founders, gateway, shim, shares_clock, nice })
+    }
+
+    /// The first of its hundred ports.
+    pub fn port_base(&self) -> u16 {
+        self.base
     }
 
     /// Sets the version that a site runs from its next start on.

@@ -98,6 +98,8 @@ pub(crate) struct Gear<'a> {
     pub(crate) services: &'a [Served],
     /// Routes with simulators of their own.
     pub(crate) dedicated: &'a [DedicatedRoute],
+    /// Half of the cards go to a second acquirer.
+    pub(crate) second_acquirer: bool,
     /// As `settings`, for the services' channels and routes.
     pub(crate) tuning: &'a [(String, String)],
     /// Changes the sites' configurations once they have the services' channels.
@@ -126,6 +128,8 @@ pub(crate) struct Gear<'a> {
     pub(crate) merchants: Option<u32>,
     /// So many further merchants come first, and get no load.
     pub(crate) idle_merchants: u32,
+    /// The folder has the deployment and the services of an earlier run.
+    pub(crate) resumes: bool,
 }
 
 pub(crate) struct Stage {
@@ -162,7 +166,8 @@ impl Stage {
     async fn started(args: &StoryArgs, cast: &Cast<'_>) -> Result<Self, Failure> {
         cast.check()?;
         let payswitch = args.payswitch.clone().map_or_else(loadgen_audit::payswitch_beside, Ok)?;
-        let deployment = Deployment::init(Setup {
+        let open = if cast.gear.resumes { Deployment::reopen } else { Deployment::init };
+        let deployment = open(Setup {
             cell: None,
             payswitch,
             earlier: cast.gear.earlier.map(Path::to_owned),
@@ -195,10 +200,16 @@ impl Stage {
         deployment.write_plan(CHANNEL, &usual)?;
         let plan = format!("--plan={}", deployment.plan_file(CHANNEL).display());
         let channel = deployment.channel(&[plan, format!("--seed={}", args.seed)]).await?;
-        let processes = deployment.services(cast.gear.services, args.seed).await?;
+        let processes = match cast.gear.resumes {
+            true => deployment.resume_services(cast.gear.services, args.seed).await?,
+            false => deployment.services(cast.gear.services, args.seed).await?,
+        };
         let services = cast.gear.services.iter().cloned().zip(processes).collect();
-        let dedicated =
+        let mut dedicated =
             deployment.dedicate(cast.gear.services, cast.gear.dedicated, args.seed).await?;
+        if cast.gear.second_acquirer {
+            dedicated.push(deployment.add_acquirer(args.seed).await?);
+        }
         if cast.gear.checkout {
             deployment.add_checkout(cast.gear.services)?;
         }
@@ -385,7 +396,7 @@ impl Stage {
         self.replan((kind.name, process), &[&served.faults, more].concat()).await
     }
 
-    /// Replaces the faults of a channel of [`Gear::dedicated`].
+    /// Replaces the faults of a channel of [`Gear::dedicated`], or of the second acquirer.
     pub(crate) async fn spoil_dedicated(
         &self,
         name: &str,

@@ -55,6 +55,9 @@ pub struct ChannelArgs {
     /// Where the provider of --init will listen.
     #[arg(long, requires = "init", default_value = "127.0.0.1:7491")]
     pub(crate) listen: SocketAddr,
+    /// Print a card acquirer's bill in CNY for this Beijing day, as CSV, and exit.
+    #[arg(long, value_name = "DAY", conflicts_with_all = ["init", "bill_fault", "bill_skew"])]
+    pub(crate) bill: Option<String>,
 }
 
 impl ChannelArgs {
@@ -69,6 +72,10 @@ impl ChannelArgs {
 pub async fn run(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> {
     if let Some(kind) = args.init.as_deref().and_then(services::named) {
         println!("{}", (kind.create)(&args.config, args.listen)?);
+        return Ok(());
+    }
+    if let Some(day) = &args.bill {
+        println!("{}", acquirer::bill::csv(&acquirer::bill::read(&args.config, day)?).trim_end());
         return Ok(());
     }
     let Some(name) = channel_kind(&args.config)? else { return native::run(args, stop).await };

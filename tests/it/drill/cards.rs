@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 use tests::http;
 
-use super::{clean, told};
+use super::{clean, played, told};
 use crate::simulated_host::CARD_PREFIX;
 
 /// How a drill's order numbers begin with the default seed. A search that misses them is blind.
@@ -21,6 +21,13 @@ const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 #[ignore = "slow: .ci/run tests"]
 fn a_rolling_restart_under_purchases_is_clean_and_leaves_no_card_data() {
     searched("cards-restart", "1600", &["wal", "dump", "export"]);
+}
+
+#[test]
+fn two_acquirers_share_a_merchant_and_their_bills_show_exactly_what_was_planted() {
+    let (printed, result) = played(&["two-acquirers", "--quick", "--duration", "3"]);
+    assert_eq!(result["passed"], true, "{printed}");
+    assert!(printed.contains("planted missing reversal found"), "{printed}");
 }
 
 #[test]

@@ -264,6 +264,8 @@ pub(super) enum Course {
     Risk,
     /// Captures, voids and shares, and a kill in each of their states.
     Lifecycle,
+    /// One of two acquirers fails, and both bills are reconciled.
+    TwoAcquirers,
     /// Backups, the loss of all sites, and a restore.
     Restore,
     /// Tabs that race for payment links, and a kill of their leader.
@@ -296,7 +298,7 @@ impl Course {
             | Self::Risk
             | Self::Checkout
             | Self::Restore => 0,
-            Self::Lifecycle | Self::PeakDay(_) | Self::BadDays(_) => 0,
+            Self::Lifecycle | Self::TwoAcquirers | Self::PeakDay(_) | Self::BadDays(_) => 0,
             Self::Planned { faults, .. } => {
                 faults.iter().filter(|fault| fault.action == Action::DamagedMiddle).count()
             }
@@ -306,6 +308,7 @@ impl Course {
     /// Whether it can be played only once.
     pub(super) fn is_for_good(&self) -> bool {
         self.left_out() > 0
+            || *self == Self::TwoAcquirers
             || matches!(
                 self,
                 Self::Upgrade | Self::Risk | Self::Restore | Self::PeakDay(_) | Self::BadDays(_)
@@ -323,6 +326,7 @@ impl Course {
             Self::Checkout => super::scenarios::checkout::needs(),
             Self::Restore => super::scenarios::restore::needs(),
             Self::Lifecycle => super::scenarios::lifecycle::needs(),
+            Self::TwoAcquirers => super::scenarios::cards::host(&[]),
             Self::BadDays(_) => super::scenarios::bad_days::needs(),
             Self::PeakDay(_) => super::scenarios::peak_day::needs(),
             Self::Second => Action::Kill.needs(),

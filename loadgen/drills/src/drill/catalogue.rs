@@ -412,6 +412,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
     all.extend(super::scenarios::degraded::all());
 all.push(super::scenarios::checkout::case());
     all.push(super::scenarios::lifecycle::case());
+    all.push(super::scenarios::two_acquirers::case());
 all.push(super::scenarios::restore::case());
     all.push(super::scenarios::peak_day::case());
     all.push(super::scenarios::bad_days::case());

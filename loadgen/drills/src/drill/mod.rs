@@ -37,7 +37,8 @@ use loadgen_load::report::{self, Events};
 use losses::Losses;
 use plan::PlanFile;
 use scenarios::{
-    checkout, lifecycle, peak_day, providers, restore, risk, services, steady, wallet_down,
+    checkout, lifecycle, peak_day, providers, restore, risk, services, steady, two_acquirers,
+    wallet_down,
 };
 use script::Script;
 use std::cell::Cell;
@@ -255,7 +256,7 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
     if args.repeat > 1 && case.course.is_for_good() {
         let text = "--repeat: this drill can run only once, because it changes the cluster \
              permanently (it uses the spare site, raises the format level, freezes a \
-             merchant or teaches the sites a quota)";
+             merchant, fills the day's bills or teaches the sites a quota)";
         return Err(Failure::usage(text));
     }
     let faults: Vec<&str> = case.channel.iter().map(String::as_str).collect();
@@ -279,8 +280,14 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
         // The old gateway takes no events of the new cluster.
         (gear.no_accounts, gear.is_deaf, gear.idle_merchants) = (true, true, restore::MERCHANTS);
         gear.checkout = true;
+    }
+    if case.course == Course::TwoAcquirers {
+        (gear.merchants, gear.second_acquirer, gear.one_account) = (Some(1), true, true);
+        gear.configure = Some(two_acquirers::configure);
+    }
+    if matches!(case.course, Course::Restore | Course::TwoAcquirers) {
         tokio::select! {
-            () = restore::avoid_change_of_day() => {}
+            () = restore::avoid_change_of_day(services) => {}
             () = stop.notified() => return Err(stopped()),
         }
     }
@@ -474,6 +481,12 @@ async fn play(
     }
     if case.targets.wallets {
         told.0.found.wallets = Some(wallet_down::judge(stage, &told.0.faults)?);
+    }
+    if let Some(phases) = told.0.found.phases.take() {
+        told.0.found.goals = tokio::select! {
+            goals = two_acquirers::judge(stage, phases) => goals?,
+            () = stop.notified() => return Err(stopped()),
+        };
     }
     if let Some(planted) = told.0.found.planted.take() {
         told.0.found.freezes = Some(planted.judge(stage).await?);

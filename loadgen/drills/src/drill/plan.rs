@@ -430,6 +430,7 @@ fn goals_of(table: Table, mistakes: &mut Vec<String>) -> Targets {
         freezes: false,
         restores: false,
         links: false,
+        two_acquirers: false,
         peak_day: false,
         bad_days: false,
     };

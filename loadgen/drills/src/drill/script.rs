@@ -136,6 +136,12 @@ pub(super) struct Found {
     /// What became of each phase's sales.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) peak_day: Option<super::scenarios::peak_day::PeakDay>,
+    /// The requests of each phase of `two-acquirers`, until they are judged.
+    #[serde(skip)]
+    pub(super) phases: Option<[std::ops::Range<u64>; 3]>,
+    /// The goals that the scenario has measured itself.
+    #[serde(skip)]
+    pub(super) goals: Vec<super::scenarios::peak_day::Goal>,
     /// The scorecard.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) bad_days: Vec<super::scenarios::bad_days::Score>,
@@ -258,6 +264,11 @@ impl<'a> Script<'a> {
                 faults
             }
             Course::Lifecycle => self.lifecycle().await?,
+            Course::TwoAcquirers => {
+                let (fault, phases) = self.degrade_acquirer().await?;
+                found.phases = Some(phases);
+                vec![fault]
+            }
             Course::PeakDay(options) => {
                 let (faults, day) = self.peak_day(*options).await?;
                 found.sales = super::sales::of_counts(day.counts());

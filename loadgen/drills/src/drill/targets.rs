@@ -57,6 +57,8 @@ pub(super) struct Targets {
     pub(super) restores: bool,
     /// No payment link is paid twice, and each paid one stays PAID and is reported.
     pub(super) links: bool,
+    /// Sales avoid a degraded acquirer, and reconciliation finds exactly what was planted.
+    pub(super) two_acquirers: bool,
     /// The goals of each phase of a peak day.
     pub(super) peak_day: bool,
     /// The aims of each scenario of the scorecard.
@@ -108,6 +110,7 @@ impl fmt::Display for Targets {
         parts.extend(self.restores.then(|| restores.to_owned()));
         let links = "no link is paid twice, a try paid while it is abandoned stays PAID";
         parts.extend(self.links.then(|| links.to_owned()));
+        parts.extend(self.two_acquirers.then(|| super::scenarios::two_acquirers::GOALS.to_owned()));
         parts.extend(self.peak_day.then(|| super::scenarios::peak_day::GOALS.to_owned()));
         parts.extend(self.bad_days.then(|| super::scenarios::bad_days::GOALS.to_owned()));
         parts.push("every payment is final".to_owned());

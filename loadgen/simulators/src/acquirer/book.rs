@@ -32,7 +32,7 @@ struct Booked {
 /// A terminal uses a trace number once in an hour.
 type Key = (String, u32, u64);
 
-fn key(terms: &Terms, name: Name) -> Key {
+pub(super) fn key(terms: &Terms, name: Name) -> Key {
     (terms.terminal.clone(), name.trace, name.time / 10_000)
 }
 

@@ -6,6 +6,10 @@ use std::net::SocketAddr;
 
 /// The first merchants, who make a fifth of the load, have the second terminal.
 const SECOND: u32 = 10;
+/// The terminals of a test set, as the host's and the sites' files list them.
+pub const TERMINALS: &str = r#""MERCHANT0000001/TERM0001", "SHOP2/T2""#;
+/// The only terminal of a second acquirer.
+pub const OTHER_TERMINAL: &str = "OTHERBANK000007/TERM0007";
 
 /// The sites reverse and repeat within seconds.
 pub(super) const CHANNEL: &str = r#"

@@ -2,8 +2,9 @@
 //!
 //! Written from the protocol's reference alone, and shares no code with the switch. `server` has the
 //! sockets and `wire` the bytes. `request` judges a message, `book` decides, and `host` adds the
-//! faults of `plan`. `ledger` is what the audit reads.
+//! faults of `plan`. `ledger` is what the audit and `bill` read.
 
+pub mod bill;
 mod book;
 mod create;
 pub mod drilled;

@@ -276,3 +276,26 @@ fn a_plan_sets_the_codes_of_unmatched_and_repeated_reversals() {
     assert_eq!(codes, ["00", "00", "00", "12"]);
     assert_eq!(Bench::new("--blocked MERCHANT0000001/TERM0001").code(message(PURCHASE)), "03");
 }
+
+#[test]
+fn a_bill_has_only_the_money_that_moved() {
+    let amount = |name| message(name).get(4).parse::<i64>().unwrap();
+    let (paid, refunded) = (amount(PURCHASE), amount(REFUND));
+    for (plan, then, expected) in [
+        ("", REFUND, vec![("charge", paid), ("refund", -refunded)]),
+        ("--system-error=100%", REVERSAL, vec![("charge", paid), ("reversal", -paid)]),
+        ("--host-partial=100%", REVERSAL, vec![("charge", paid / 2), ("reversal", -paid / 2)]),
+        ("--decline=100%", REVERSAL, vec![]),
+    ] {
+        let mut bench = Bench::new(plan);
+        for name in [PURCHASE, PURCHASE, then, then] {
+            bench.send(&message(name).with(49, "156"));
+        }
+        bench.ledger();
+        let rows = super::bill::rows(bench.dir.path()).unwrap();
+        assert_eq!(Vec::from_iter(rows.iter().map(|it| (it.kind, it.amount))), expected, "{plan}");
+        for (row, name) in rows.iter().zip([PURCHASE, then]) {
+            assert_eq!(row.reference, message(name).get(37));
+        }
+    }
+}

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 const INSTANCES: &str = "instances";
 
 /// Beside the ledger of the native channel, so that one folder holds all of a deployment.
-fn file(dir: &Path, kind: &str) -> PathBuf {
+pub(crate) fn file(dir: &Path, kind: &str) -> PathBuf {
     dir.join(format!("{kind}.jsonl"))
 }
 
@@ -107,7 +107,10 @@ pub fn lines<T: DeserializeOwned>(
 }
 
 /// Hands all whole lines to `apply`; returns where they end.
-fn each<T: DeserializeOwned>(path: &Path, mut apply: impl FnMut(T)) -> Result<u64, Failure> {
+pub(crate) fn each<T: DeserializeOwned>(
+    path: &Path,
+    mut apply: impl FnMut(T),
+) -> Result<u64, Failure> {
     let failed = |reason: &dyn std::fmt::Display| {
         Failure::environment(format_args!("ledger {}: {reason}", path.display()))
     };

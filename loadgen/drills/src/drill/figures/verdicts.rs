@@ -179,7 +179,8 @@ impl Report {
         let days = self.repetitions.iter().filter_map(|one| one.found.peak_day.as_ref());
         let scores = self.repetitions.iter().flat_map(|one| &one.found.bad_days);
         let goals = days.flat_map(PeakDay::goals).chain(scores.flat_map(|score| score.goals()));
-        goals.map(|Goal { what, is_minimum, bound, value }| {
+        let own = self.repetitions.iter().flat_map(|one| one.found.goals.clone());
+        goals.chain(own).map(|Goal { what, is_minimum, bound, value }| {
             let verdict = Verdict::new(
                 format!("{what} {} {bound}", if is_minimum { ">=" } else { "<=" }),
                 value.map(|it| if is_minimum { it >= bound } else { it <= bound }),

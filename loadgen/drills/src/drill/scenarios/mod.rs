@@ -13,5 +13,6 @@ pub(super) mod restore;
 pub(super) mod risk;
 pub(super) mod services;
 pub(super) mod steady;
+pub(super) mod two_acquirers;
 mod upgrade;
 pub(super) mod wallet_down;

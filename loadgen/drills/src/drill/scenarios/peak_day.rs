@@ -168,6 +168,7 @@ pub(crate) struct PeakDay {
 }
 
 /// A figure with its bound. One without data is missed.
+#[derive(Clone, Debug)]
 pub(crate) struct Goal {
     pub(crate) what: String,
     pub(crate) is_minimum: bool,

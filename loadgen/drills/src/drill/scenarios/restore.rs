@@ -25,6 +25,7 @@ use loadgen_common::{Exit, Failure, Stop};
 use loadgen_load::measure::live::Progress;
 use loadgen_load::plan::Mix;
 use loadgen_simulators::{acquirer, alipay, unionpay, wechatpay};
+pub(super) use operators::reconcile_day;
 pub(in crate::drill) use shops::MERCHANTS;
 use shops::Shops;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -65,7 +66,7 @@ pub(crate) struct Disaster {
     killed_ms: u64,
 }
 
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
@@ -75,11 +76,11 @@ fn seconds(from_ms: u64, to_ms: u64) -> f64 {
 
 /// Waits while a bill's day could end during the drill. An account without trade on one of the two
 /// days would have no bill for it.
-pub(crate) async fn avoid_change_of_day() {
+pub(crate) async fn avoid_change_of_day(services: &[Served]) {
     const DAY_MS: u64 = 86_400_000;
     const BEIJING_MS: u64 = 8 * 3_600_000;
     const DRILL_MS: u64 = 600_000;
-    for cut_off_ms in [unionpay::KIND.cut_off_ms, wechatpay::KIND.cut_off_ms] {
+    for cut_off_ms in services.iter().map(|it| it.kind.cut_off_ms) {
         let left_ms = DAY_MS - (now_ms() + BEIJING_MS + cut_off_ms) % DAY_MS;
         if left_ms < DRILL_MS {
             println!("   waiting {} s for the providers' next day", left_ms / 1_000);

@@ -94,13 +94,13 @@ fn failing(stage: &Stage) -> Result<&'static Kind, Failure> {
 
 /// A payment as the log has it. One that was refused has no channel.
 #[derive(Clone, Debug, Default)]
-struct Logged {
+pub(super) struct Logged {
     /// Unix milliseconds.
     begun_ms: u64,
     /// Of its attempts.
-    channels: Vec<u16>,
+    pub(super) channels: Vec<u16>,
     offered: bool,
-    paid: bool,
+    pub(super) paid: bool,
 }
 
 /// A line of the log's dump, as far as it matters here.
@@ -118,7 +118,7 @@ struct Line {
 }
 
 /// The payments of site 1's log, by their numbers.
-fn logged(stage: &Stage) -> Result<HashMap<String, Logged>, Failure> {
+pub(super) fn logged(stage: &Stage) -> Result<HashMap<String, Logged>, Failure> {
     let deployment = &stage.deployment;
     let log = Source::Dump { payswitch: deployment.payswitch.clone(), data: deployment.data(1) };
     let mut all: HashMap<(u16, u64), (String, Logged)> = HashMap::new();

@@ -9,6 +9,7 @@ use loadgen_cluster::{Channels, Deployment};
 use loadgen_common::Failure;
 use loadgen_simulators::web::{self, Kind, time};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
@@ -106,13 +107,17 @@ async fn reconcile(stage: &Stage, new: &Deployment, kind: &Kind) -> Result<Findi
     let mut findings = Findings::new();
     for (account, day) in holders.iter().flat_map(|it| days.iter().map(move |day| (*it, day))) {
         let words = ["--json", "--service", kind.name, "--account", account, "--day", day];
-        let report = reconcile_day(new, &words).await?;
+        let report: Reconciled = reconcile_day(new, &words).await?;
         findings.extend(report.findings.into_iter().map(|it| (it.number, it.finding)));
     }
     Ok(findings)
 }
 
-async fn reconcile_day(new: &Deployment, words: &[&str]) -> Result<Reconciled, Failure> {
+/// Runs `payswitch reconcile` until it prints a report as JSON.
+pub(crate) async fn reconcile_day<T: DeserializeOwned>(
+    new: &Deployment,
+    words: &[&str],
+) -> Result<T, Failure> {
     let mut printed = String::new();
     for _ in 0..RECONCILE_TRIES {
         printed = new.reconcile(1, words).await?;
