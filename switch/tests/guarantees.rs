@@ -1,4 +1,4 @@
-//! Every row of docs/concepts/guarantees.md is mapped to tests in docs/internals/testing.md, and
+//! Every row of docs/concepts/guarantees.md is mapped to tests in switch/tests/guarantees.md, and
 //! those tests exist.
 
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 const CLAIMS: &str = "docs/concepts/guarantees.md";
-const MAPPING: &str = "docs/internals/testing.md";
+const MAPPING: &str = "switch/tests/guarantees.md";
 
 /// The heading of each table of claims, and that of its mapping.
 const TABLES: [(&str, &str); 4] = [
