@@ -1,7 +1,8 @@
 //! `loadgen audit`: checks the gateways' acknowledgements, the providers' ledgers and the switch's
 //! log against the rules of money.
 //!
-//! It shares no code with the switch. `log` and `merge` read its dumps, `kept` reads its books,
+//! It shares only `protocol` with the switch, which includes the derivation of IDs.
+//! `log` and `merge` read the switch's dumps, `kept` reads its books,
 //! `auditor` compares, and `timeline` prints the history of a payment with a violation.
 #![forbid(unsafe_code)]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
