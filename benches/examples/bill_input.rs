@@ -1,9 +1,9 @@
-//! Writes books and WeChat Pay's bill for one busy day, to measure `payswitch reconcile`:
+//! Writes books, WeChat Pay's bill and a CSV bill for one busy day, to measure `payswitch reconcile`:
 //!
 //! ```text
 //! cargo run --release -p benches --example bill_input -- DIR 1000000
 //! ```
-//! It prints the command to measure. One line in fifty is a refund, of which every fifth ends on
+//! It prints the commands to measure. One line in fifty is a refund, of which every fifth ends on
 //! the next day. The bill lacks one payment and has one with another amount.
 
 use books::{Books, Chain, Day, FILE_LINES, FileName, Growing, Kind, Line, Part, ReceiptKey};
@@ -35,6 +35,8 @@ fn main() -> Result<()> {
     let books = Books::create(Path::new(dir).join("books").as_path())?;
     let mut bill = BufWriter::new(File::create(Path::new(dir).join("bill.csv"))?);
     write!(bill, "\u{feff}{HEADER}\r\n")?;
+    let mut neutral = BufWriter::new(File::create(Path::new(dir).join("neutral.csv"))?);
+    writeln!(neutral, "kind,reference,amount,currency,fee,time")?;
     let (key, mut files) = (ReceiptKey::from_seed([7; 32]), BTreeMap::new());
     let seal = |file: &Growing| books.seal(file, Chain { last_block: count, value: [0; 32] }, &key);
     let (mut billed, mut sums) = (0, [0; 2]);
@@ -44,6 +46,9 @@ fn main() -> Result<()> {
             let fen = line.moved + i64::from(number == count / 3);
             write_entry(&mut bill, &line, fen)?;
             sums[usize::from(line.kind == Kind::Refund)] += fen;
+            let kind = if line.kind == Kind::Refund { "refund" } else { "charge" };
+            let reference = line.channel_ref.unwrap_or_default();
+            writeln!(neutral, "{kind},{reference},{fen},CNY,1,{DAY} 12:00:00")?;
             billed += 1;
         }
         let name = FileName { day: line.day(), shard: 0, part: Part::Block(number) };
@@ -57,6 +62,17 @@ fn main() -> Result<()> {
     let [paid, refunded] = sums.map(yuan);
     write!(bill, "总交易单数,订单总金额,申请退款总金额\r\n`{billed},`{paid},`{refunded}\r\n")?;
     bill.flush()?;
+    neutral.flush()?;
+    let entry = format!("name = 'own'\nchannels = [1]\ncurrencies = ['CNY']\nfrom = '{DAY}'");
+    std::fs::write(
+        format!("{dir}/bills.toml"),
+        format!("[[bills]]\n{entry}\nclearing_days = 0\n"),
+    )?;
+    println!(
+        "payswitch init --dir {dir}/site && cat {dir}/bills.toml >> {dir}/site/site-1.toml\n\
+         payswitch reconcile --config {dir}/site/site-1.toml --service csv --account ownCNY \
+         --day {DAY} --bill {dir}/neutral.csv --dir {dir}/books"
+    );
     println!(
         "payswitch reconcile --service wechatpay --account {ACCOUNT} --day {DAY} \
          --bill {dir}/bill.csv --dir {dir}/books"

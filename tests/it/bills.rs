@@ -3,6 +3,7 @@
 //! A service hands a bill out only on the next day. So site, services and command run on one
 //! clock, which the test moves on.
 
+mod cards;
 mod external;
 mod finance;
 mod keeping;

@@ -133,6 +133,7 @@ impl AdminServer {
         let witnesses = config.witnesses();
         let logins = Logins::new(config, keys.clone(), (plain_at, console_at));
         let context = Arc::new(Context {
+            draining: Default::default(),
             control,
             books,
             live,
@@ -141,6 +142,7 @@ impl AdminServer {
             returned_approvals: Default::default(),
             staff: crate::auth::staff::Staff::new(&config.admin),
             witnesses,
+            csv_bills: config.bills.clone(),
             channel_kinds: config.channels.iter().map(|it| (it.number, it.kind.clone())).collect(),
             checkout_url: config.checkout_url().cloned(),
             link_key: config.link_key().cloned(),

@@ -1,11 +1,11 @@
 //! Whose bills there are, and through which channel each is downloaded.
 
-use super::compare::Scope;
+use super::compare::{CsvScope, Scope};
 use super::sellers::{Grant, Providers};
 use crate::admin::api::ListAccount;
 use crate::channel::alipay::sellers::{is_service_provider, seller_of};
-use crate::channel::bill::{Layout, NoTicket};
-use crate::channel::{self, Adapter, alipay};
+use crate::channel::bill::{Layout, NoTicket, csv};
+use crate::channel::{self, Adapter, alipay, iso8583};
 use crate::config::fees::FeeSection;
 use crate::config::{ChannelSection, Config};
 use crate::link::https::{Client, accounts, bill};
@@ -147,6 +147,7 @@ impl Accounts {
                 &Rc::new(Channel { section: section.clone(), adapter: loaded.adapter }),
             );
         }
+        all.add_csv(config);
         let providers = all.all().filter(|it| it.is_provider()).filter_map(|it| it.source.clone());
         let channels = providers.map(|source| (source.signer, source.channel)).collect();
         all.providers = Some(Rc::new(Providers { channels, config: config.clone() }));
@@ -162,9 +163,29 @@ impl Accounts {
         }
     }
 
+    fn add_csv(&mut self, config: &Config) {
+        for bill in &config.bills {
+            let mut own = config.channels.iter().filter(|it| bill.channels.contains(&it.number));
+            let is_cards = own.any(|it| it.kind == iso8583::KIND);
+            for name in bill.holders() {
+                let signers = bill.account.iter().chain([&name]).cloned().collect();
+                let mut account = self.without_keys(&csv::LAYOUT, &name, signers);
+                account.scope.channels.clone_from(&bill.channels);
+                account.scope.csv = Some(CsvScope { section: bill.clone(), is_cards });
+                self.known.insert((csv::KIND, name), account);
+            }
+        }
+    }
+
     fn without_keys(&self, layout: &'static Layout, name: &str, signers: Vec<String>) -> Account {
         Account {
-            scope: Scope { layout, name: name.to_owned(), signers, channels: Vec::new() },
+            scope: Scope {
+                layout,
+                name: name.to_owned(),
+                signers,
+                channels: Vec::new(),
+                csv: None,
+            },
             source: None,
             grants: BTreeSet::new(),
             providers: self.providers.clone(),
@@ -218,7 +239,8 @@ impl Accounts {
         let is_named = |account: &&Account| {
             let Scope { layout: of, name, signers, .. } = &account.scope;
             of.kind == layout.kind
-                && (names.contains(&Some(name)) || signers.iter().any(|it| it == text))
+                && (names.contains(&Some(name))
+                    || of.kind != csv::KIND && signers.iter().any(|it| it == text))
         };
         let known = self.all().find(is_named).cloned();
         Ok(known.unwrap_or_else(|| self.without_keys(layout, text, vec![text.to_owned()])))

@@ -3,6 +3,7 @@
 use super::compare::Scope;
 use super::{DAYS_BACK, days, file_name, files, last_due, last_overdue};
 use crate::admin::api::AcceptedDay;
+use crate::config::bills::BillSection;
 use books::Day;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,9 @@ pub struct Results {
     /// A seller's bills are expected only for these days.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub expected: BTreeSet<Day>,
+    /// A CSV bill is due so many days later than a wallet's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clearing_days: Option<u8>,
     /// The days that were compared, or accepted without a bill.
     pub days: BTreeMap<Day, Outcome>,
 }
@@ -157,7 +161,20 @@ impl Results {
     /// The days that should have been decided by now. That needs no run of the timer.
     pub fn overdue(&self, now_ms: u64) -> impl Iterator<Item = Day> {
         let undecided = self.days.iter().filter(|(_, it)| it.is_overdue(now_ms)).map(|it| *it.0);
-        BTreeSet::from_iter(self.missing(last_overdue(now_ms)).chain(undecided)).into_iter()
+        BTreeSet::from_iter(self.missing(last_overdue(now_ms).plus(-self.delay())).chain(undecided))
+            .into_iter()
+    }
+
+    /// Expects the bills of a `[[bills]]` entry, except for days that were pruned.
+    pub(super) fn follow(&mut self, section: &BillSection, now_ms: u64) {
+        let pruned = self.expected_from.filter(|it| *it <= last_due(now_ms).plus(-DAYS_BACK));
+        self.expected_from = pruned.max(Some(section.from));
+        self.expected.retain(|day| *day >= section.from);
+        self.clearing_days = Some(section.clearing_days);
+    }
+
+    pub(super) fn delay(&self) -> i32 {
+        self.clearing_days.map_or(0, i32::from)
     }
 
     fn missing(&self, last: Day) -> impl Iterator<Item = Day> {
@@ -170,7 +187,8 @@ impl Results {
     pub(super) fn pending(&self, now_ms: u64) -> Vec<Day> {
         let again = self.days.iter().filter(|(_, it)| it.unfinished || it.differs());
         let last = last_due(now_ms);
-        let mut pending: Vec<_> = self.missing(last).chain(again.map(|(day, _)| *day)).collect();
+        let mut pending: Vec<_> =
+            self.missing(last.plus(-self.delay())).chain(again.map(|(day, _)| *day)).collect();
         pending.retain(|day| *day > last.plus(-DAYS_BACK));
         pending.sort_unstable();
         pending

@@ -40,8 +40,12 @@ fn of_account(bills: &Path, name: &str, first_kept: Day, now_ms: u64) -> io::Res
     for day in old.iter().filter_map(|file| day_of(file)) {
         open.extend(sums.lacks_discounts(day)?.then_some(day));
     }
-    // Matching across midnight reads the adjacent days' bills.
-    let needed = BTreeSet::from_iter(open.iter().flat_map(|it| [it.plus(-1), *it, it.plus(1)]));
+    // Matching reads the adjacent days' bills, and those within the clearing delay. The CSV bills
+    // that are not due yet will too.
+    let reach = 1 + results.delay();
+    open.extend(results.clearing_days.map(|_| super::last_due(now_ms).plus(1 - reach)));
+    let needed = open.iter().flat_map(|it| super::days(it.plus(-reach), it.plus(reach)));
+    let needed = BTreeSet::from_iter(needed);
     old.retain(|file| day_of(file).is_some_and(|day| !needed.contains(&day)));
     old.iter().try_for_each(|file| fs::remove_file(folder.join(file)))?;
     Ok(old.len() as u64)

@@ -9,13 +9,16 @@ use super::{
     Account, Accounts, DAYS_BACK, due_ms, file_name, files, last_due, last_overdue, saved,
 };
 use crate::admin::api::{AcceptedDay, ExactSums, GapCause};
-use crate::channel::bill::{Layout, Totals, UTC_OFFSET_MIN};
+use crate::channel::bill::{Layout, Totals, UTC_OFFSET_MIN, csv};
 use books::Day;
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+
+/// Sites of earlier versions would add the sums of CSV bills to their statements as CNY.
+const CSV_LEVEL: u16 = 11;
 
 /// Why a day was not compared. Each is a sentence for people.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -112,6 +115,9 @@ impl Desk {
         match channels.is_empty() {
             true => channels.clone_from(&results.channels),
             false => results.channels.clone_from(channels),
+        }
+        if let Some(csv) = &account.scope.csv {
+            results.follow(&csv.section, now_ms);
         }
         let mut desk =
             Self { account, bills: bills.to_owned(), folder, results, results_path, now_ms, _lock };
@@ -269,6 +275,14 @@ impl Desk {
         named: Option<&Path>,
         ledger: &mut dyn Ledger,
     ) -> Result<Report, Trouble> {
+        self.check_csv(day, ledger)?;
+        if named.is_some() && self.scope().csv.is_some() {
+            // Files come in any order, and only the later of two bills reports a duplicate.
+            let later = day.plus(1)..=day.plus(1 + self.scope().delay());
+            for (_, outcome) in self.results.days.range_mut(later) {
+                outcome.unfinished |= !outcome.fingerprint.is_empty();
+            }
+        }
         let result = self.read_and_compare(day, named, ledger);
         if result.is_err() && named.is_none() {
             self.expect_if_needed(day, ledger)?;
@@ -276,10 +290,28 @@ impl Desk {
         result
     }
 
+    fn check_csv(&self, day: Day, ledger: &mut dyn Ledger) -> Result<(), Trouble> {
+        let (Scope { layout, name, .. }, first) = (self.scope(), self.scope().first_day());
+        let why = if layout.kind != csv::KIND {
+            return Ok(());
+        } else if self.scope().csv.is_none() {
+            format!("{name} is not the name of a [[bills]] entry followed by one of its currencies")
+        } else if day < first {
+            format!("the bills of {name} begin on {first}")
+        } else if ledger.level().map_err(Trouble::NotReady)?.is_some_and(|it| it < CSV_LEVEL) {
+            format!("CSV bills need format level {CSV_LEVEL}: finish the upgrade first")
+        } else {
+            return Ok(());
+        };
+        Err(Trouble::Refused(why))
+    }
+
     /// Only an overdue day can be accepted without a bill, and statements also need days that the
     /// timer never expected.
     fn expect_if_needed(&mut self, day: Day, ledger: &mut dyn Ledger) -> Result<(), Trouble> {
-        let is_known = self.account.can_download() || !self.results.days.is_empty();
+        let is_known = self.account.can_download()
+            || self.scope().csv.is_some()
+            || !self.results.days.is_empty();
         if is_known
             && day <= last_overdue(self.now_ms)
             && !self.with_sums(|sums| sums.is_closed(day))?
@@ -322,6 +354,7 @@ impl Desk {
     /// # Errors
     /// [`Trouble`]: nothing is recorded.
     pub fn resume(&mut self, day: Day, ledger: &mut dyn Ledger) -> Result<Report, Trouble> {
+        self.check_csv(day, ledger)?;
         let (shelf, mut comparison) = (self.shelf(), self.comparison(day));
         let bill = match shelf.kept(day) {
             Some(path) => Some(shelf.read_kept(path, day, &mut |it| comparison.add(it))?),
@@ -429,6 +462,7 @@ impl Desk {
     /// When a day that needs the `missing` bill becomes overdue. Unless this run has already tried
     /// to get that bill, the timer has as long as for any other.
     fn overdue_from(&self, missing: Day) -> u64 {
+        let missing = missing.plus(self.scope().delay());
         match due_ms(missing) {
             due_ms if due_ms <= self.now_ms => due_ms,
             _ => missing.plus(2).local_start_ms(UTC_OFFSET_MIN),

@@ -10,7 +10,7 @@ use crate::admin::finance::bills::acceptances::parse_note;
 use crate::bills::compare::{Ledger, Scope};
 use crate::bills::results::Results;
 use crate::bills::{self, Account, Accounts, Desk, Report, Trouble};
-use crate::channel::bill::{Layout, UTC_OFFSET_MIN};
+use crate::channel::bill::{Layout, UTC_OFFSET_MIN, csv};
 use crate::clock;
 use crate::config::Config;
 use books::Day;
@@ -24,10 +24,11 @@ use std::path::{Path, PathBuf};
 #[command(after_help = "Exit codes: 0 no differences, 1 differences, 2 invalid bill or usage, \
                         3 the bill or the books are not ready.")]
 pub(super) struct ReconcileArgs {
-    /// The provider.
+    /// The provider, or csv for the channels of a `[[bills]]` entry.
     #[arg(long, value_parser = service())]
     service: Option<&'static Layout>,
-    /// The merchant ID at the provider; at Alipay an app_id or the seller ID.
+    /// The merchant ID at the provider; at Alipay an app_id or the seller ID. With csv: the entry's
+    /// name followed by the currency, such as cardsEUR.
     #[arg(long, requires = "service")]
     account: Option<String>,
     /// The bill's day in Beijing: 2026-12-17, or yesterday. Without it, every day of every account
@@ -75,7 +76,7 @@ pub(super) struct ReconcileArgs {
 }
 
 fn service() -> impl TypedValueParser<Value = &'static Layout> {
-    let kinds = PossibleValuesParser::new(Layout::all().map(|layout| layout.kind));
+    let kinds = PossibleValuesParser::new(Layout::all().map(|it| it.kind).chain([csv::KIND]));
     kinds.try_map(|kind| Layout::of(&kind).ok_or("unknown provider"))
 }
 
@@ -105,6 +106,10 @@ pub(super) fn run(
     config: Result<PathBuf, Failure>,
     args: &ReconcileArgs,
 ) -> Result<(), Failure> {
+    let is_csv = args.service.is_some_and(|it| it.kind == csv::KIND);
+    if is_csv && (args.lost.is_some() || !args.channel.is_empty()) {
+        return Err(Failure::new(Exit::Usage, "--lost and --channel do not apply to CSV bills"));
+    }
     if args.site.is_some() || args.accept && args.dir.is_none() && args.keep.is_none() {
         return remote::run(out, &config?, args);
     }
@@ -167,7 +172,7 @@ impl Job<'_> {
         if self.args.dir.is_none() && !self.args.accept {
             account.find_grants().map_err(Trouble::NotReady)?;
         }
-        account.scope.channels.clone_from(&self.args.channel);
+        account.scope.channels.extend(&self.args.channel);
         account.scope.channels.sort_unstable();
         account.scope.channels.dedup();
         Ok(Some(account))

@@ -3,16 +3,17 @@
 use super::reconcile::day;
 use super::{Exit, Failure, print, written};
 use crate::admin::api::{
-    BookedRow, GapCause, MerchantStatement, PlatformStatement, StatementGap, StatementSums,
-    percent_encode,
+    BookedRow, GapCause, MerchantStatement, PlatformStatement, StatementGap, StatementRow,
+    StatementSums, percent_encode,
 };
 use crate::admin::client::Client;
 use crate::admin::finance::statement::csv::{self, Language};
 use crate::admin::finance::statement::problems;
-use crate::channel::bill::yuan;
+use crate::channel::bill::currency_of;
 use crate::config::AdminView;
 use books::Day;
 use clap::Args;
+use protocol::money::Currency;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -123,37 +124,53 @@ fn incomplete(gaps: &[StatementGap], message: &str) -> Failure {
 }
 
 fn lines(statement: &MerchantStatement) -> Vec<String> {
-    let MerchantStatement { mch, from, to, currency, rows, from_books, gaps, .. } = statement;
-    let mut lines = vec![format!("Merchant {mch}, bills of {from} to {to}, in {currency}")];
-    if !rows.is_empty() || !from_books.is_empty() {
-        lines.push(row("", HEADINGS.map(String::from)));
-        for it in rows {
-            lines
-                .push(row(&format!("{} {} {}", it.day, it.service, it.account), amounts(&it.sums)));
+    let MerchantStatement { mch, from, to, total, rows, from_books, gaps, .. } = statement;
+    let title = |currency: &str| format!("Merchant {mch}, bills of {from} to {to}, in {currency}");
+    let label = if statement.complete { "total" } else { "total so far" };
+    let others = statement.other_currencies.iter().map(|it| (&it.total, &it.rows, &it.from_books));
+    let mut lines = Vec::new();
+    for (total, rows, days) in [(total, rows, from_books)].into_iter().chain(others) {
+        let billed = rows.first().map(|it| currency_of(&it.service, &it.account));
+        let booked = days.first().map(|it| currency_of(&it.service, &it.account));
+        let Some(currency) = billed.or(booked) else { continue };
+        lines.push(title(currency.as_str()));
+        lines.extend(table(rows, currency));
+        match days.is_empty() {
+            true => lines.push(row(label, amounts(total, currency))),
+            false => lines.extend(with_books(label, total, days, currency)),
         }
-        let label = if statement.complete { "total" } else { "total so far" };
-        if from_books.is_empty() {
-            lines.push(row(label, amounts(&statement.total)));
-        } else {
-            lines.extend(with_books(label, &statement.total, from_books));
-        }
-        if statement.total.discounts.is_none() {
+        if total.discounts.is_none() {
             lines.push("Discounts shown as - are not deducted: reconcile those days again.".into());
         }
-    } else if statement.complete {
-        lines.push("No bill has a payment or refund of this merchant.".to_owned());
+    }
+    if lines.is_empty() {
+        lines.push(title(&statement.currency));
+        let none = "No bill has a payment or refund of this merchant.";
+        lines.extend(statement.complete.then(|| none.to_owned()));
     }
     let problems = problems(gaps, &statement.silent_sites, statement.books_error.as_deref());
     lines.extend(problems.iter().map(|problem| format!("Incomplete: {problem}.")));
     lines
 }
 
+fn table(rows: &[StatementRow], currency: Currency) -> impl Iterator<Item = String> {
+    let rows = rows.iter().map(move |StatementRow { day, service, account, sums, .. }| {
+        row(&format!("{day} {service} {account}"), amounts(sums, currency))
+    });
+    std::iter::once(row("", HEADINGS.map(String::from))).chain(rows)
+}
+
 /// The bills' total, the days without a bill, and the total of both, whose fees are unknown.
-fn with_books(label: &str, bills: &StatementSums, days: &[BookedRow]) -> Vec<String> {
+fn with_books(
+    label: &str,
+    bills: &StatementSums,
+    days: &[BookedRow],
+    currency: Currency,
+) -> Vec<String> {
     let without_fees = |paid, refunded, books_net| {
-        cells([Some(paid), Some(refunded), None, None, None, None, books_net, None])
+        cells([Some(paid), Some(refunded), None, None, None, None, books_net, None], currency)
     };
-    let mut lines = vec![row("bills", amounts(bills))];
+    let mut lines = vec![row("bills", amounts(bills, currency))];
     let (mut paid, mut refunded, mut books_net) = (bills.paid, bills.refunded, bills.books_net);
     for it in days {
         let (name, net) =
@@ -166,14 +183,14 @@ fn with_books(label: &str, bills: &StatementSums, days: &[BookedRow]) -> Vec<Str
     lines
 }
 
-fn amounts(sums: &StatementSums) -> [String; 8] {
+fn amounts(sums: &StatementSums, currency: Currency) -> [String; 8] {
     let [paid, refunded, fees, net] = [sums.paid, sums.refunded, sums.fees, sums.net].map(Some);
     let &StatementSums { discounts, expected_fees, books_net, difference, .. } = sums;
-    cells([paid, refunded, discounts, fees, expected_fees, net, books_net, difference])
+    cells([paid, refunded, discounts, fees, expected_fees, net, books_net, difference], currency)
 }
 
-fn cells(amounts: [Option<i64>; 8]) -> [String; 8] {
-    amounts.map(|it| it.map_or_else(|| "-".to_owned(), yuan))
+fn cells(amounts: [Option<i64>; 8], currency: Currency) -> [String; 8] {
+    amounts.map(|it| it.map_or_else(|| "-".to_owned(), |it| currency.decimal(it).to_string()))
 }
 
 fn row(label: &str, cells: [String; 8]) -> String {

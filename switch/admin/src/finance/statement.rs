@@ -12,10 +12,11 @@ pub use platform::SumsQuery;
 
 use super::bills::{SITE_TIMEOUT, with_store};
 use crate::api::{
-    ExactSums, GapCause, HolderDay, HolderPart, MerchantStatement, SiteState, StatementGap,
-    StatementRow, StatementSums, percent_encode,
+    BookedRow, ExactSums, GapCause, HolderDay, HolderPart, InCurrency, MerchantStatement,
+    SiteState, StatementGap, StatementRow, StatementSums, percent_encode,
 };
-use crate::channel::bill::{CURRENCY, Layout, rounded_fen};
+use crate::channel::bill::{self, CURRENCY, Layout, currency_of, rounded_fen};
+use crate::config::bills::BillSection;
 use crate::engine::signer;
 use crate::shared::request::{Query, Refusal, Routed, json, mch_id, wait};
 use crate::shared::{Context, Site};
@@ -109,6 +110,7 @@ pub(crate) async fn statement(State(site): Site, query: Query) -> Routed {
     found.extend(own.into_iter().map(|part| (here, part)));
     let parts = Vec::from_iter(found.into_iter().map(|(site, part)| located(site, part)));
     let mut bills = latest(&query, &parts, used::first_day(&site, &others).await);
+    limit_csv_bills(&mut bills, &site.csv_bills);
     let mut from_books = Vec::new();
     if uses_books {
         match from_books::take(&site, &others, &query, Vec::from_iter(&parts), &mut bills).await {
@@ -116,7 +118,7 @@ pub(crate) async fn statement(State(site): Site, query: Query) -> Routed {
             Err(why) => books_error = Some(why),
         }
     }
-    Ok(json(&MerchantStatement { from_books, ..assemble(&query, bills, silent, books_error) }))
+    Ok(json(&assemble(&query, &bills, &from_books, silent, books_error)))
 }
 
 /// This site, and the other members.
@@ -209,6 +211,40 @@ fn latest(query: &StatementQuery, parts: &[HolderPart], first_day: Day) -> Bills
     bills
 }
 
+/// A CSV bill is missing only while it is configured, and from its first day on.
+fn limit_csv_bills(bills: &mut Bills, sections: &[BillSection]) {
+    let named = sections.iter().flat_map(|it| it.holders().map(move |name| (name, it)));
+    let sections = BTreeMap::from_iter(named);
+    bills.retain(|(day, service, holder), state| {
+        if service != bill::csv::KIND || state.compared_ms > 0 {
+            return true;
+        }
+        let section = sections.get(holder).filter(|it| it.from.to_string() <= *day);
+        section.inspect(|it| state.channels.clone_from(&it.channels)).is_some()
+    });
+}
+
+fn is_in(currency: &str, service: &str, holder: &str) -> bool {
+    currency_of(service, holder).as_str() == currency
+}
+
+/// The part of a statement in CNY, and the others. `sum` returns a currency's rows and their total.
+fn by_currency<Row>(
+    bills: &Bills,
+    from_books: &[BookedRow],
+    sum: impl Fn(&str) -> (Vec<Row>, StatementSums),
+) -> (InCurrency<Row>, Vec<InCurrency<Row>>) {
+    let part = |currency: &str| {
+        let (rows, total) = sum(currency);
+        let days = from_books.iter().filter(|it| is_in(currency, &it.service, &it.account));
+        InCurrency { currency: currency.into(), total, rows, from_books: days.cloned().collect() }
+    };
+    let mut all = BTreeSet::from_iter(bills.keys().map(|it| currency_of(&it.1, &it.2)));
+    all.extend(from_books.iter().map(|it| currency_of(&it.service, &it.account)));
+    let others = all.iter().map(|it| it.as_str()).filter(|it| *it != CURRENCY).map(&part);
+    (part(CURRENCY), others.filter(|it| it.rows.len() + it.from_books.len() > 0).collect())
+}
+
 fn key(day: &str, part: &HolderPart) -> BillKey {
     (day.to_owned(), part.service.clone(), part.account.clone())
 }
@@ -262,37 +298,39 @@ pub fn problems(gaps: &[StatementGap], silent: &[u16], books_error: Option<&str>
 
 fn assemble(
     query: &StatementQuery,
-    bills: Bills,
+    bills: &Bills,
+    from_books: &[BookedRow],
     silent_sites: Vec<u16>,
     books_error: Option<String>,
 ) -> MerchantStatement {
-    let (mut rows, gaps, mut exact) = (Vec::new(), gaps(&bills), Vec::new());
-    let all_have_books = have_books(bills.values());
-    for ((day, service, account), HolderDay { sums, site, has_books, .. }) in bills {
-        if let Some(sums) = sums {
-            rows.push(StatementRow {
-                day,
-                service,
-                account,
-                site,
-                sums: rounded(&[sums], has_books),
-            });
-            exact.push(sums);
-        }
-    }
+    let (InCurrency { currency, total, rows, from_books }, other_currencies) =
+        by_currency(bills, from_books, |currency| merchant_rows(bills, currency));
+    let gaps = gaps(bills);
     MerchantStatement {
         mch: query.mch.clone(),
         from: query.from.to_string(),
         to: query.to.to_string(),
-        currency: CURRENCY.to_owned(),
+        currency,
         complete: gaps.is_empty() && silent_sites.is_empty() && books_error.is_none(),
-        total: rounded(&exact, all_have_books),
+        total,
         rows,
-        from_books: Vec::new(),
+        from_books,
+        other_currencies,
         gaps,
         silent_sites,
         books_error,
     }
+}
+
+fn merchant_rows(bills: &Bills, currency: &str) -> (Vec<StatementRow>, StatementSums) {
+    let (mut rows, mut exact) = (Vec::new(), Vec::new());
+    for (bill, &HolderDay { sums, site, has_books, .. }) in bills {
+        let Some(sums) = sums.filter(|_| is_in(currency, &bill.1, &bill.2)) else { continue };
+        let (day, service, account) = bill.clone();
+        rows.push(StatementRow { day, service, account, site, sums: rounded(&[sums], has_books) });
+        exact.push(sums);
+    }
+    (rows, rounded(&exact, have_books(bills.values())))
 }
 
 /// One day without the books' sums makes them unknown for all merchants, also for those whom its

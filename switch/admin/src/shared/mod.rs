@@ -37,7 +37,10 @@ pub(crate) struct Context {
     pub(crate) staff: Staff,
     /// The sites that never lead.
     pub(crate) witnesses: Vec<u64>,
+    /// Held from the check of a site's drain to its commit, so that the next check sees it.
+    pub(crate) draining: tokio::sync::Mutex<()>,
     pub(crate) channel_kinds: ChannelKinds,
+    pub(crate) csv_bills: Vec<crate::config::bills::BillSection>,
     pub(crate) kek: Arc<Kek>,
     pub(crate) checkout_url: Option<crate::config::checkout::CheckoutUrl>,
     pub(crate) shop_rates: shops::Rates,

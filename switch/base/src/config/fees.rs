@@ -1,7 +1,7 @@
 //! `[[fees]]`: the agreed rates. Only `payswitch reconcile` reads them.
 
 use super::{Config, Problem};
-use crate::channel::bill::{Layout, Rate};
+use crate::channel::bill::{Layout, Rate, csv};
 use crate::channel::is_account;
 use books::Day;
 use serde::Deserialize;
@@ -35,8 +35,12 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
             problems.push(Problem { key: format!("fees[{at}].{key}"), message: message.into() });
         };
         if Layout::of(&fee.service).is_none() {
-            let kinds = Vec::from_iter(Layout::all().map(|it| it.kind));
+            let kinds = Vec::from_iter(Layout::all().map(|it| it.kind).chain([csv::KIND]));
             report("service", &format!("allowed: {}", kinds.join(", ")));
+        } else if fee.service == csv::KIND {
+            if !config.bills.iter().flat_map(|it| it.holders()).any(|it| it == fee.account) {
+                report("account", "expected the name of a [[bills]] entry, followed by a currency");
+            }
         } else if !is_account(&fee.service, &fee.account) {
             report("account", "not a valid account ID for this provider");
         }

@@ -6,6 +6,7 @@
 //! values. Tested from files that `init` writes and from a table of bad values.
 
 mod address;
+pub mod bills;
 pub mod books;
 pub mod cards;
 mod changes;
@@ -37,6 +38,7 @@ pub mod webhooks;
 pub use address::{Access, Address};
 pub use changes::FixedKeys;
 pub use check::SITES_MAX;
+pub use check::is_set_name;
 pub use engine::HOLD_US;
 pub use first_staff::FirstStaff;
 pub use levels::LevelSettings;
@@ -126,6 +128,8 @@ pub struct Config {
     pub books: Option<books::BooksSection>,
     /// The providers' rates, against which reconciliation checks the bills.
     pub fees: Vec<fees::FeeSection>,
+    /// The channels that are reconciled from CSV files.
+    pub bills: Vec<bills::BillSection>,
     /// `[risk]`, if the file has it: see [`Self::risk_rules`].
     pub risk: Option<crate::risk::Rules>,
 }
@@ -275,7 +279,7 @@ impl Config {
         let webhooks = document.list("webhooks");
         let checkout = document.optional("checkout", || None);
         let notices = document.optional("notices", || None);
-        let fees = document.list("fees");
+        let (fees, bills) = (document.list("fees"), document.list("bills"));
         let books = document.optional("books", || None);
         let risk = document.optional("risk", || None);
         Some(Self {
@@ -308,6 +312,7 @@ impl Config {
             checkout: checkout?,
             notices: notices?,
             fees: fees?,
+            bills: bills?,
             books: books?,
             risk: risk?,
         })

@@ -4,6 +4,7 @@
 //! reader streams, and hands out each entry before it has seen the summary. So entries count only
 //! if it ends without a [`Refusal`].
 
+pub mod csv;
 mod download;
 pub(super) mod table;
 #[cfg(test)]
@@ -16,15 +17,24 @@ pub use download::{Delivery, Downloads, Enclosures, Holder, NoTicket, Ticket, Ti
 pub use value::{PARTS, Rate, rounded_fen, yuan};
 
 use books::Day;
+use protocol::money::Currency;
 use serde::Serialize;
 use std::borrow::Cow;
 use std::fmt::{self, Display};
 use std::io::{Read, Seek};
 
-/// The currency of all these bills.
+/// The currency of the wallets' bills.
 pub const CURRENCY: &str = "CNY";
 /// Their clock is Beijing's: minutes east of UTC.
 pub const UTC_OFFSET_MIN: i16 = 8 * 60;
+
+/// The currency of a holder's bills. The name of a [`csv`] holder ends with it, so that stored sums
+/// keep their meaning whatever happens to the configuration.
+pub fn currency_of(service: &str, holder: &str) -> Currency {
+    let at_end = |text: &str| Currency::new(*text.as_bytes().last_chunk()?);
+    let named = at_end(holder).filter(|_| service == csv::KIND);
+    named.or_else(|| at_end(CURRENCY)).expect("CNY is a currency")
+}
 
 /// How a service writes its bills.
 #[derive(Debug)]
@@ -48,7 +58,7 @@ impl Layout {
 
     /// The layout of the service with this name.
     pub fn of(kind: &str) -> Option<&'static Self> {
-        super::service(kind)?.bill
+        if kind == csv::KIND { Some(&csv::LAYOUT) } else { super::service(kind)?.bill }
     }
 
     /// When a bill's day begins, Unix milliseconds.
@@ -126,7 +136,7 @@ pub struct Entry<'a> {
     /// The order ID at WeChat Pay, and the subject at Alipay, which by default contains it. Empty
     /// elsewhere.
     pub order: &'a [u8],
-    /// UnionPay's `queryId`, without which it refunds no charge. Empty elsewhere.
+    /// UnionPay's `queryId`, without which it refunds no charge, or a CSV row's reference.
     pub reference: &'a [u8],
     /// The gross amount in fen, never negative.
     pub fen: i64,

@@ -46,6 +46,10 @@ impl Header {
         Self { names, separator }
     }
 
+    pub(crate) fn width(&self) -> usize {
+        self.names.len()
+    }
+
     pub(crate) fn has(&self, name: &str) -> bool {
         self.names.iter().any(|known| known == name)
     }

@@ -19,6 +19,14 @@ const SAVE_AS_CSV: &str = "use the provider's original file, or save it as CSV i
 /// Picks parts of a zip file by their names, or says why it cannot.
 pub(crate) type Choose<'a> = dyn FnMut(&[String]) -> Result<Vec<usize>, String> + 'a;
 
+/// Chooses the only file of an archive.
+pub(crate) fn only_file(names: &[String]) -> Result<Vec<usize>, String> {
+    match names {
+        [_] => Ok(vec![0]),
+        _ => Err(format!("expected one file in the archive, but found {}", listed(names))),
+    }
+}
+
 /// Calls `read` for each text that the file holds.
 pub(crate) fn each_text(
     layout: &Layout,

@@ -2,7 +2,7 @@
 //! of its own. Some merchants still get an early layout with other names.
 
 use crate::bill::table::{Column, Header, PREFACE_MAX, Row};
-use crate::bill::unpack::{Lines, each_text, listed};
+use crate::bill::unpack::{Lines, each_text, only_file};
 use crate::bill::value::{self, Calendar, Rate, yuan};
 use crate::bill::{CURRENCY, Entry, Expected, Fee, Kind, Layout, Refusal, Source, Tally, decode};
 
@@ -46,11 +46,7 @@ impl Sum {
 }
 
 fn read(file: &mut dyn Source, bill: &Expected<'_>, tally: &mut Tally<'_>) -> Result<(), Refusal> {
-    let mut only = |names: &[String]| match names {
-        [_] => Ok(vec![0]),
-        _ => Err(format!("expected one file in the archive, but found {}", listed(names))),
-    };
-    each_text(&LAYOUT, file, &mut only, &mut |lines| read_text(lines, bill, tally))
+    each_text(&LAYOUT, file, &mut only_file, &mut |lines| read_text(lines, bill, tally))
 }
 
 fn read_text(

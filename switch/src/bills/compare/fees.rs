@@ -1,12 +1,14 @@
 //! Checks a bill's fees against the configured rates, and sums the bill by merchant.
 
 use super::number::{Digest, Tail, spell};
+use super::references::Index;
 use super::{Class, Finding, Scope};
 use crate::admin::api::ExactSums;
-use crate::channel::bill::{CURRENCY, Entry, Fee, Kind, PARTS, Rate, rounded_fen, yuan};
+use crate::channel::bill::{Entry, Fee, Kind, PARTS, Rate, rounded_fen};
 use crate::config::fees::FeeSection;
 use books::{Day, Line};
 use protocol::id::MchId;
+use protocol::money::Currency;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -98,6 +100,17 @@ impl FeeLines {
         }
     }
 
+    /// Replaces references by our IDs. A row without exactly one record belongs to no merchant.
+    pub(super) fn resolve(&mut self, index: &Index) {
+        for line in self.lines.iter_mut().filter(|it| it.charge == Tail::UNKNOWN) {
+            (line.payment, line.charge, _) = index.find(line.payment, line.kind);
+            if line.charge.is_unmatched() {
+                line.party = NO_PARTY;
+            }
+        }
+        self.sort();
+    }
+
     /// A reversal undoes its whole charge, and bills differ on which of its amounts they fill in.
     fn complete_reversals(&mut self) {
         for lines in self.lines.chunk_by_mut(|a, b| a.payment == b.payment) {
@@ -129,7 +142,7 @@ impl FeeLines {
             if let Some((at, expected)) = rate.zip(expected)
                 && deviates(line.fee, expected, rates[at].percent)
             {
-                wrong.entry(at).or_default().add(line, mch_id, expected);
+                wrong.entry(at).or_default().add(line, mch_id, expected, scope.currency());
             }
         }
         for (mch_id, net) in &self.booked {
@@ -139,7 +152,10 @@ impl FeeLines {
         let rows = rows.into_iter().map(|(mch_id, row)| (mch_id.to_string(), row.finish()));
         Fees {
             sums: rows.chain([(String::new(), self.unmatched.finish())]).collect(),
-            findings: wrong.iter().map(|(at, wrong)| wrong.finding(&rates[*at])).collect(),
+            findings: wrong
+                .iter()
+                .map(|(at, wrong)| wrong.finding(&rates[*at], scope.currency()))
+                .collect(),
             unchecked,
         }
     }
@@ -232,18 +248,20 @@ impl Wrong {
         &FeeLine { payment, charge, fen, fee, line, kind, .. }: &FeeLine,
         mch_id: MchId,
         expected: i128,
+        currency: Currency,
     ) {
         self.merchants.insert(mch_id.to_string());
         self.total.add(kind, fen, fee, Some(expected));
         if self.examples.len() < EXAMPLES_MAX {
-            let [billed, base] = [fee.parts, fee.base].map(|parts| yuan(rounded_fen(parts.into())));
+            let [billed, base] = [fee.parts, fee.base]
+                .map(|parts| currency.decimal(rounded_fen(parts.into()) as i64));
             let stated = fee.rate.map(|rate| format!(" at {rate}")).unwrap_or_default();
             self.ids.push(spell(payment, charge));
             self.examples.push(format!("line {line} has {billed} on {base}{stated}"));
         }
     }
 
-    fn finding(&self, rate: &FeeSection) -> Finding {
+    fn finding(&self, rate: &FeeSection, currency: Currency) -> Finding {
         let Row { sums, expected, .. } = &self.total;
         let [billed, expected] =
             [sums.fee_parts.into(), expected / PART].map(|it| rounded_fen(it) as i64);
@@ -259,10 +277,10 @@ impl Wrong {
             order: None,
             examples: self.ids.clone(),
             text: format!(
-                "The bill deviates from {} in {count} {noun}, with fees of {} instead of {} {CURRENCY}: {}.{}",
+                "The bill deviates from {} in {count} {noun}, with fees of {} instead of {}: {}.{}",
                 rate.percent,
-                yuan(billed),
-                yuan(expected),
+                currency.decimal(billed),
+                currency.display(expected),
                 self.examples.join("; "),
                 self.several_merchants()
             ),

@@ -4,8 +4,9 @@ use super::judge::{Verdict, Why};
 use super::number::{Tail, spell};
 use super::sides::{Billed, Booked, Sides};
 use super::{Scope, external};
-use crate::channel::bill::{CURRENCY, Kind, yuan};
+use crate::channel::bill::Kind;
 use books::Day;
+use protocol::money::Currency;
 use serde::Serialize;
 
 /// The kinds of findings. Differences come first.
@@ -24,13 +25,15 @@ pub enum Class {
     Twice,
     /// Another account got the money.
     Account,
+    /// Several records have the reference of a CSV row.
+    Ambiguous,
     /// Fees deviate from a configured rate.
     Fee,
     /// It is not final here.
     Open,
     /// Another day's bill is missing.
     Undecided,
-    /// It has no number of ours.
+    /// It belongs to another system or cell.
     Foreign,
 }
 
@@ -49,6 +52,7 @@ impl Class {
             Self::State => "state",
             Self::Twice => "twice",
             Self::Account => "account",
+            Self::Ambiguous => "ambiguous",
             Self::Fee => "fee",
             Self::Open => "open",
             Self::Undecided => "undecided",
@@ -64,7 +68,9 @@ impl Class {
             Why::FailedHere | Why::UndoneThere => Self::State,
             Why::Twice => Self::Twice,
             Why::Account => Self::Account,
+            Why::Ambiguous => Self::Ambiguous,
             Why::Open => Self::Open,
+            Why::Foreign => Self::Foreign,
             Why::Lacks(_) | Why::Unclaimed => Self::Undecided,
         }
     }
@@ -107,7 +113,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    pub(super) fn foreign(line: u32, kind: Kind, number: &str, fen: i64) -> Self {
+    pub(super) fn foreign(line: u32, kind: Kind, number: &str, fen: i64, scope: &Scope) -> Self {
         Self {
             class: Class::Foreign,
             number: number.to_owned(),
@@ -120,7 +126,7 @@ impl Finding {
             examples: Vec::new(),
             text: format!(
                 "The bill has {}, which payswitch did not create.",
-                entry_words(kind, fen)
+                entry_words(kind, fen, scope.currency())
             ),
             next: None,
         }
@@ -131,7 +137,13 @@ impl Finding {
         let line = verdict.booked.map(|at| &sides.booked[at as usize]);
         let of_entry = entry.map(|it| (it.payment, own_tail(it.charge, it.refund)));
         let of_line = line.map(|it| (it.payment, own_tail(it.charge, it.refund)));
-        let number = of_entry.or(of_line).map(|it| spell(it.0, it.1)).unwrap_or_default();
+        let number = match of_entry.or(of_line) {
+            Some((key, tail)) if tail.is_unmatched() => {
+                sides.references.get(key).map(str::to_owned)
+            }
+            ours => ours.map(|it| spell(it.0, it.1)),
+        };
+        let number = number.unwrap_or_default();
         let is_same = of_entry.is_none() || of_entry == of_line;
         let transaction_id = line.map(|line| line.transaction_id.to_string());
         let record =
@@ -139,6 +151,10 @@ impl Finding {
         let next = match (verdict.why, record) {
             (Why::Lacks(lacking), _) => scope.command(lacking),
             (Why::RefundUnknown | Why::UndoneThere, Some(record)) => record,
+            // A reference is the provider's text, and the command gets pasted into a shell.
+            _ if !number.bytes().all(|it| it.is_ascii_alphanumeric()) => {
+                format!("payswitch admin explain '{}'", number.replace('\'', r"'\''"))
+            }
             _ => format!("payswitch admin explain {}", transaction_id.as_ref().unwrap_or(&number)),
         };
         Self {
@@ -151,8 +167,8 @@ impl Finding {
             mch: of_line.or(of_entry).and_then(|it| sides.merchants.get(it.0)).map(str::to_owned),
             order: entry.and_then(|it| sides.labels.get(it.payment)).map(str::to_owned),
             examples: Vec::new(),
-            text: text(verdict.why, (entry, line), sides, day),
-            next: Some(next),
+            text: text(verdict.why, (entry, line), sides, day, scope.currency()),
+            next: (verdict.why != Why::Foreign).then_some(next),
         }
     }
 }
@@ -166,8 +182,9 @@ fn text(
     (entry, line): (Option<&Billed>, Option<&Booked>),
     sides: &Sides,
     day: Day,
+    currency: Currency,
 ) -> String {
-    let here = line.map_or_else(|| "no such payment".to_owned(), line_words);
+    let here = line.map_or_else(|| "no such payment".to_owned(), |it| line_words(it, currency));
     let Some(entry) = entry else {
         return match why {
             Why::Lacks(lacking) if lacking == day => {
@@ -180,7 +197,7 @@ fn text(
             _ => format!("The books have {here}. No bill has it."),
         };
     };
-    let mut there = entry_words(entry.kind, entry.fen);
+    let mut there = entry_words(entry.kind, entry.fen, currency);
     if let (None, Some(order)) = (line, sides.labels.get(entry.payment)) {
         there = format!("{there} for \"{order}\"");
     }
@@ -188,6 +205,13 @@ fn text(
         (Why::ChargeUnknown, Some(_)) => {
             format!("The bill has {there}. The books have {here}, by another attempt.")
         }
+        (Why::Ambiguous, _) => format!(
+            "The bill has {there}. Several records have its reference: fill in the row's id."
+        ),
+        (Why::ChargeUnknown, None) if entry.charge == Tail::UNKNOWN => format!(
+            "The bill has {there}. No record has its reference. A reversal may have failed, or \
+             the row is of another channel or account."
+        ),
         (Why::ChargeUnknown, None) => format!(
             "The bill has {there}. The books have {here}. Another deployment may use this account, \
              or a restore has lost the payment."
@@ -195,6 +219,10 @@ fn text(
         (Why::RefundUnknown, Some(_)) => {
             format!("The bill has {there}. The books have {here}, and no such refund.")
         }
+        (Why::Foreign, _) => format!(
+            "The bill has {there}. This cell has no record of its sub-merchant, {}.",
+            sides.name(entry.owner)
+        ),
         (Why::Excess, _) => format!("The bill has {there}. Refunds exceed the charge."),
         (Why::Twice, _) => format!("The bill has {there}. It duplicates an earlier entry."),
         (Why::Account, Some(line)) => {
@@ -209,7 +237,7 @@ fn text(
     }
 }
 
-fn entry_words(kind: Kind, fen: i64) -> String {
+fn entry_words(kind: Kind, fen: i64, currency: Currency) -> String {
     let what = match kind {
         Kind::Charge => "a charge",
         Kind::Refund | Kind::RefundAccepted => "a refund",
@@ -217,10 +245,10 @@ fn entry_words(kind: Kind, fen: i64) -> String {
         Kind::Reversal => return "the reversal of a charge".to_owned(),
         Kind::Other => "another transaction",
     };
-    format!("{what} of {} {CURRENCY}", yuan(fen))
+    format!("{what} of {}", currency.display(fen))
 }
 
-fn line_words(line: &Booked) -> String {
+fn line_words(line: &Booked, currency: Currency) -> String {
     let what = match line.kind {
         books::Kind::Payment => "a payment",
         books::Kind::Refund if line.refund.is_external() => "an external refund",
@@ -232,7 +260,9 @@ fn line_words(line: &Booked) -> String {
     let state = line.state.name();
     match line.moved {
         0 => format!("{what} that is {state}"),
-        moved if line.is_in_yuan => format!("{what} of {} {CURRENCY} that is {state}", yuan(moved)),
+        moved if line.is_in_currency => {
+            format!("{what} of {} that is {state}", currency.display(moved))
+        }
         _ => format!("{what} in another currency that is {state}"),
     }
 }

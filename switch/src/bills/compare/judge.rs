@@ -3,12 +3,12 @@
 //! A line of a bill is judged on its own day. A line of the books is judged on the last day whose
 //! bill may have it. So no difference is reported on two days.
 
-use super::SLACK_MS;
 use super::external::billed_total;
 use super::number::Tail;
 use super::sides::{Billed, Booked, Payment};
+use super::{SLACK_MS, Scope};
 use crate::bills::days;
-use crate::channel::bill::{Kind, Layout};
+use crate::channel::bill::Kind;
 use books::Day;
 use std::collections::BTreeSet;
 
@@ -36,12 +36,16 @@ pub(super) enum Why {
     Twice,
     /// Another account got the money.
     Account,
+    /// Several records have this reference.
+    Ambiguous,
     /// It is not final here.
     Open,
     /// The bill of this day would tell.
     Lacks(Day),
     /// The charge was undone. That is in order, unless a line of another day counts it.
     Unclaimed,
+    /// It is unknown here, and this cell never had its sub-merchant.
+    Foreign,
 }
 
 /// A line that is listed, by places in the sides.
@@ -56,7 +60,7 @@ pub(super) struct Verdict {
 type Objection = Option<(Why, Option<usize>)>;
 
 pub(super) struct Judge<'a> {
-    pub(super) layout: &'a Layout,
+    pub(super) scope: &'a Scope,
     pub(super) day: Day,
     /// The days whose whole bills have been read.
     pub(super) read: &'a BTreeSet<Day>,
@@ -75,6 +79,7 @@ impl Judge<'_> {
         for (at, entry) in all.iter().enumerate().filter(|(_, it)| it.day == self.day) {
             let earlier = &all[..at];
             let objection = match entry.kind {
+                _ if entry.charge == Tail::AMBIGUOUS => Some((Why::Ambiguous, None)),
                 _ if at >= ENTRIES_MAX => Some((Why::Twice, None)),
                 Kind::Charge => self.charge(payment, entry, earlier),
                 // If it moved money here, its line in the books is listed.
@@ -102,13 +107,16 @@ impl Judge<'_> {
 
     /// Whether money moved by a line, and this is the last bill that may have it.
     fn is_due(&self, line: &Booked) -> bool {
-        line.day().is_some() && has_moved(line) && line.last == self.day
+        line.day() >= Some(self.scope.first_day()) && has_moved(line) && line.last == self.day
     }
 
     /// The days whose bills may have a line that explains this payment, or that doubles one.
     pub(super) fn days_of(&self, payment: Payment<'_>) -> impl Iterator<Item = Day> {
         let booked = payment.booked.iter().filter(|line| line.state.is_final());
-        let billed = payment.billed.iter().map(|entry| (entry.day, self.soon_after(entry)));
+        let billed = payment
+            .billed
+            .iter()
+            .map(|entry| (self.scope.earliest_related(entry.day), self.soon_after(entry)));
         let totals = payment.totals_since().map(|since| (since, self.day));
         booked
             .map(|line| (line.first, line.last))
@@ -118,12 +126,14 @@ impl Judge<'_> {
     }
 
     fn soon_after(&self, entry: &Billed) -> Day {
-        let at_ms = self.layout.start_ms(entry.day) + u64::from(entry.second) * 1_000;
-        self.layout.day_of(at_ms + SLACK_MS)
+        let at_ms = self.scope.layout.start_ms(entry.day) + u64::from(entry.second) * 1_000;
+        self.scope.layout.day_of(at_ms + SLACK_MS).plus(self.scope.delay())
     }
 
     fn lacking(&self, first: Day, last: Day) -> Option<Why> {
-        days(first, last).find(|day| !self.read.contains(day)).map(Why::Lacks)
+        days(first.max(self.scope.first_day()), last)
+            .find(|day| !self.read.contains(day))
+            .map(Why::Lacks)
     }
 
     fn charge(&self, payment: Payment<'_>, entry: &Billed, earlier: &[Billed]) -> Objection {
@@ -174,7 +184,7 @@ impl Judge<'_> {
     fn misfit(&self, entry: &Billed, line: &Booked) -> Option<Why> {
         if entry.owner != line.owner {
             Some(Why::Account)
-        } else if entry.fen != line.moved || !line.is_in_yuan {
+        } else if entry.fen != line.moved || !line.is_in_currency {
             Some(Why::Amount)
         } else if (line.first..=line.last).contains(&entry.day) {
             None

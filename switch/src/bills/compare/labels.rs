@@ -25,16 +25,18 @@ impl Labels {
 
     /// Frees the labels added since the last call, except the first of each of these payments.
     pub(super) fn keep(&mut self, wanted: &HashSet<Digest>) {
-        let Self { texts, payments, lengths, kept } = std::mem::take(self);
-        self.kept = kept;
-        let mut rest = &texts[..];
-        for (payment, length) in payments.into_iter().zip(lengths) {
-            let text;
-            (text, rest) = rest.split_at(length.into());
-            if wanted.contains(&payment) {
-                self.kept.entry(payment).or_insert_with(|| shown(text));
-            }
+        let mut kept = std::mem::take(&mut self.kept);
+        for (payment, text) in self.added().filter(|it| wanted.contains(&it.0)) {
+            kept.entry(payment).or_insert_with(|| shown(text));
         }
+        *self = Self { kept, ..Self::default() };
+    }
+
+    /// The labels since the last [`Self::keep`].
+    pub(super) fn added(&self) -> impl Iterator<Item = (Digest, &[u8])> {
+        let mut rest = &self.texts[..];
+        let texts = self.lengths.iter().map_while(move |it| rest.split_off(..usize::from(*it)));
+        self.payments.iter().copied().zip(texts)
     }
 
     /// The label of a kept payment.

@@ -7,29 +7,35 @@ mod bridge;
 mod external;
 mod fees;
 mod finding;
+mod foreign;
 mod judge;
 mod labels;
 mod lost;
 mod number;
+mod references;
 mod sides;
 #[cfg(test)]
 pub(super) mod tests;
 
 pub use bridge::{Adjustment, Cause};
 pub use finding::{Class, Finding};
+pub use foreign::sub_merchant;
 pub use lost::LostFile;
 pub use number::namespace_of;
+pub use references::CsvScope;
 
 use crate::admin::api::ExactSums;
-use crate::channel::bill::{Entry, Kind, Layout, shown};
+use crate::channel::bill::{Entry, Kind, Layout, currency_of, shown};
 use crate::config::fees::FeeSection;
 use crate::engine::Namespace;
 use books::{Day, Filter, Line, States};
 use bridge::Bridge;
 use fees::Fees;
+use foreign::ForeignOwners;
 use judge::{Judge, Verdict, Why};
 use number::{Digest, Tail};
 use protocol::id::ShortText;
+use protocol::money::Currency;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use sides::{Payment, Sides};
@@ -66,6 +72,30 @@ pub trait Ledger {
         Ok(Vec::new())
     }
 
+    /// Every account that this cell has or had, if known.
+    ///
+    /// # Errors
+    /// They cannot be read.
+    fn accounts(&mut self) -> Result<Option<BTreeSet<String>>, String> {
+        Ok(None)
+    }
+
+    /// The log's format level, if the books are a running site's.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    fn level(&mut self) -> Result<Option<u16>, String> {
+        Ok(None)
+    }
+
+    /// The retrieval reference number that was sent for a card record, if known.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    fn sent_rrn(&mut self, _: &Line) -> Result<Option<String>, String> {
+        Ok(None)
+    }
+
     /// A time before the cluster's first payment, if known, Unix milliseconds.
     fn start_ms(&mut self) -> Option<u64> {
         None
@@ -96,10 +126,46 @@ pub struct Scope {
     pub signers: Vec<String>,
     /// If there are any: only the lines of these channels, also those that name no account.
     pub channels: Vec<u16>,
+    /// Set for a configured CSV bill.
+    pub csv: Option<CsvScope>,
 }
 
 impl Scope {
+    /// The currency of its bills.
+    pub fn currency(&self) -> Currency {
+        currency_of(self.layout.kind, &self.name)
+    }
+
+    pub(super) fn first_day(&self) -> Day {
+        self.csv.as_ref().map_or(Day(0), |it| it.section.from)
+    }
+
+    /// How many days late a record may be billed.
+    pub(super) fn delay(&self) -> i32 {
+        self.csv.as_ref().map_or(0, |it| it.section.clearing_days.into())
+    }
+
+    /// How early it may be billed: a CSV bill follows its provider's time zone.
+    fn lead_ms(&self) -> u64 {
+        if self.csv.is_some() { 20 * super::HOUR_MS } else { SLACK_MS }
+    }
+
+    /// The first and the last day whose bill may have a record.
+    fn bill_days(&self, line: &Line) -> (Day, Day) {
+        let first = self.layout.day_of(line.created_at.saturating_sub(self.lead_ms()));
+        (first, self.layout.day_of(line.at + SLACK_MS).plus(self.delay()))
+    }
+
+    /// The first bill that can have a usual record of this day's bill.
+    fn earliest_related(&self, day: Day) -> Day {
+        day.plus(-self.delay() - i32::from(self.csv.is_some()))
+    }
+
     fn covers(&self, line: &Line) -> bool {
+        if let Some(CsvScope { section, .. }) = &self.csv {
+            return line.channel.is_some_and(|it| section.channels.contains(&it))
+                && section.covers(line.account.as_deref());
+        }
         let is_signer = line.account.as_deref().map(|account| {
             let signer = account.split('/').next().unwrap_or(account);
             self.signers.iter().any(|known| known == signer || known == account)
@@ -113,7 +179,9 @@ impl Scope {
     /// Filters that together let those lines pass, each once.
     fn filters(&self, base: &Filter) -> Vec<Filter> {
         let of_signer = |it: &String| Filter { account: Some(it.clone()), ..base.clone() };
-        let of_channel = |it: &u16| Filter { channel: Some(*it), ..base.clone() };
+        let account = || self.csv.as_ref()?.section.account.clone();
+        let of_channel =
+            |it: &u16| Filter { channel: Some(*it), account: account(), ..base.clone() };
         match &self.channels[..] {
             [] => self.signers.iter().map(of_signer).collect(),
             some => some.iter().map(of_channel).collect(),
@@ -147,6 +215,7 @@ pub struct Comparison {
     sides: Sides,
     /// Line, kind, number and amount.
     foreign: Vec<(u32, Kind, String, i64)>,
+    foreign_owners: ForeignOwners,
     counts: BTreeMap<Class, u64>,
     /// The latest entry's seconds since the day began.
     last_second: u32,
@@ -170,6 +239,8 @@ struct Puzzle {
     is_undone: bool,
     /// Whether the bill has none of its charges.
     is_older: bool,
+    /// Whether it seems to be another cell's. These get only the lookups that ours leave.
+    is_foreign: bool,
 }
 
 impl Puzzle {
@@ -187,6 +258,7 @@ impl Comparison {
             day,
             sides: Sides::default(),
             foreign: Vec::new(),
+            foreign_owners: ForeignOwners::default(),
             counts: BTreeMap::new(),
             last_second: 0,
             bridge: Bridge::default(),
@@ -204,10 +276,14 @@ impl Comparison {
         self.sides.fees.add(entry, billed.map(|it| (it.payment, it.charge)));
         if let Some(billed) = billed {
             self.sides.labels.add(billed.payment, entry.order);
-            if entry.kind == Kind::Charge {
+            if entry.kind == Kind::Charge || billed.charge == Tail::UNKNOWN {
                 self.sides.references.add(billed.payment, entry.reference);
             }
             return self.sides.billed.push(billed);
+        }
+        if self.scope.csv.is_some() {
+            // An authorisation or a void, of which only the fee counts.
+            return;
         }
         self.bridge.add_foreign(entry.kind, entry.fen);
         *self.counts.entry(Class::Foreign).or_default() += 1;
@@ -238,15 +314,17 @@ impl Comparison {
         // What is not open now is among the final lines afterwards.
         self.book(ledger, &Filter { state: Some(States::Open), ..Filter::default() }, None)?;
         let layout = self.scope.layout;
-        let from = layout.start_ms(self.day).saturating_sub(SLACK_MS);
-        let mut to = layout.end_ms(self.day) + SLACK_MS;
+        let from = layout.start_ms(self.day.plus(-self.scope.delay())).saturating_sub(SLACK_MS);
+        let mut to = layout.end_ms(self.day) + self.scope.lead_ms();
         self.book(ledger, &span(from, to), None)?;
+        self.match_references(ledger, bills)?;
+        self.foreign_owners = ForeignOwners::find(&self.sides, ledger)?;
         let kept = self.drop_settled();
         let mut puzzles = self.puzzles();
         if !puzzles.is_empty() {
             self.sides.namespace = ledger.namespace()?;
         }
-        while puzzles.len() > LOOKUPS_MAX && to <= as_of {
+        while puzzles.iter().filter(|it| !it.is_foreign).count() > LOOKUPS_MAX && to <= as_of {
             let next = span(to, to + 24 * super::HOUR_MS);
             self.book(ledger, &next, Some(&kept))?;
             (to, puzzles) = (next.to.unwrap_or(u64::MAX), self.puzzles());
@@ -292,7 +370,7 @@ impl Comparison {
                     self.sides.book(booked, line);
                 }
                 // The first pass has each final record of the day exactly once.
-                let counts = booked.day() == Some(self.day) && booked.is_in_yuan;
+                let counts = booked.day() == Some(self.day) && booked.is_in_currency;
                 if only.is_none() && counts && line.state.is_final() {
                     self.sides.fees.add_booked(line);
                 }
@@ -320,7 +398,7 @@ impl Comparison {
     }
 
     fn judge(&self) -> Judge<'_> {
-        Judge { layout: self.scope.layout, day: self.day, read: &self.read }
+        Judge { scope: &self.scope, day: self.day, read: &self.read }
     }
 
     /// Calls `each` for every payment with its verdicts.
@@ -330,6 +408,10 @@ impl Comparison {
         for payment in self.sides.payments() {
             verdicts.clear();
             judge.judge(payment, &mut verdicts);
+            if self.foreign_owners.have(payment) {
+                let listed = verdicts.iter_mut().filter(|it| it.why != Why::Unclaimed);
+                listed.for_each(|it| it.why = Why::Foreign);
+            }
             each(&judge, payment, &verdicts);
         }
     }
@@ -337,9 +419,10 @@ impl Comparison {
     /// Forgets the payments that are in order and that no earlier bill can have. Returns the rest.
     fn drop_settled(&mut self) -> HashSet<Digest> {
         let (mut kept, day) = (HashSet::new(), self.day);
+        let earliest = self.scope.earliest_related(day);
         let mut bridge = std::mem::take(&mut self.bridge);
         self.each_payment(|_, payment, verdicts| {
-            let began_earlier = payment.booked.iter().any(|line| line.first < day);
+            let began_earlier = payment.booked.iter().any(|line| line.first < earliest);
             if !verdicts.is_empty() || began_earlier && !payment.billed.is_empty() {
                 kept.insert(payment.digest);
             } else {
@@ -350,18 +433,20 @@ impl Comparison {
         self.sides.labels.keep(&kept);
         self.sides.references.keep(&kept);
         self.sides.merchants.keep(&kept);
-        self.sides.billed.retain(|it| kept.contains(&it.payment));
+        // Other days' bills are read again for the payments that are left.
+        self.read.retain(|it| *it == day);
+        self.sides.billed.retain(|it| it.day == day && kept.contains(&it.payment));
         self.sides.booked.retain(|it| kept.contains(&it.payment));
         kept
     }
 
     fn puzzles(&mut self) -> Vec<Puzzle> {
-        let mut puzzles = Vec::new();
+        let (mut puzzles, foreign) = (Vec::new(), self.foreign_owners.clone());
         self.each_payment(|_, payment, verdicts| {
             let unexplained = verdicts.iter().filter(|it| {
                 use Why::{ChargeUnknown, FailedHere, Lacks, RefundUnknown, Unclaimed};
                 matches!(it.why, ChargeUnknown | RefundUnknown | FailedHere | Lacks(_) | Unclaimed)
-                    || it.why == Why::UndoneThere
+                    || matches!(it.why, Why::UndoneThere | Why::Foreign)
             });
             let entries = unexplained.filter_map(|it| it.billed);
             let entries = entries.map(|at| &payment.billed[at as usize - payment.starts[0]]);
@@ -372,16 +457,16 @@ impl Comparison {
             tails.extend(lines.filter(|it| it.refund.is_external()).map(|it| it.charge));
             tails.sort_unstable();
             tails.dedup();
-            tails.retain(|tail| *tail != Tail::NONE);
+            tails.retain(|tail| *tail != Tail::NONE && !tail.is_unmatched());
             if !tails.is_empty() {
                 let is_known = payment.own_line().is_some();
                 let is_undone = verdicts.iter().all(|it| it.why == Why::Unclaimed);
                 let is_older = payment.billed.iter().all(|it| it.kind != Kind::Charge);
-                let payment = payment.digest;
-                puzzles.push(Puzzle { payment, tails, is_known, is_undone, is_older });
+                let (is_foreign, payment) = (foreign.have(payment), payment.digest);
+                puzzles.push(Puzzle { payment, tails, is_known, is_undone, is_older, is_foreign });
             }
         });
-        puzzles.sort_by_key(|puzzle| (puzzle.is_undone, puzzle.is_known));
+        puzzles.sort_by_key(|puzzle| (puzzle.is_foreign, puzzle.is_undone, puzzle.is_known));
         puzzles
     }
 
@@ -390,7 +475,8 @@ impl Comparison {
         let (first, rest) = puzzles.split_at(puzzles.len().min(LOOKUPS_MAX));
         let unknown = rest.iter().filter(|it| it.is_unknown());
         let older = unknown.clone().filter(|it| it.is_older).take(OLDER_LOOKUPS_MAX);
-        self.unsought = unknown.count() - older.clone().count();
+        let is_own = |it: &&Puzzle| !it.is_foreign;
+        self.unsought += unknown.filter(is_own).count() - older.clone().filter(is_own).count();
         first.iter().chain(older).try_for_each(|puzzle| self.look_up(ledger, puzzle))
     }
 
@@ -403,7 +489,7 @@ impl Comparison {
         // A payment's line has only its last attempt, which another account may have made.
         let since = self.scope.layout.start_ms(self.day).saturating_sub(SLACK_MS);
         let native = Some(payment.masked(self.sides.namespace)).filter(|it| *it != payment);
-        for tail in puzzle.tails[0].later_charges() {
+        for tail in puzzle.tails[0].later_charges().filter(|_| !puzzle.is_foreign) {
             for digest in std::iter::once(payment).chain(native) {
                 is_known = is_known || self.find(ledger, payment, (digest, tail), Some(since))?;
             }
@@ -452,16 +538,26 @@ impl Comparison {
                 *wanted.entry(day).or_default() |= is_needed;
             }
         });
-        for (day, is_needed) in wanted {
-            let before = self.sides.billed.len();
-            let is_read = bills.read(day, is_needed, &mut |entry| {
-                let billed = self.sides.of_entry(&self.scope, day, entry);
-                self.sides.billed.extend(billed.filter(|it| kept.contains(&it.payment)));
-            });
-            match is_read {
-                true => drop(self.read.insert(day)),
-                false => self.sides.billed.truncate(before),
-            }
+        for bill in wanted {
+            self.read_other_bill(bills, bill, |payment| kept.contains(payment));
+        }
+    }
+
+    fn read_other_bill(
+        &mut self,
+        bills: &mut dyn OtherBills,
+        (day, is_needed): (Day, bool),
+        is_wanted: impl Fn(&Digest) -> bool,
+    ) {
+        let before = self.sides.billed.len();
+        let is_read = bills.read(day, is_needed, &mut |entry| {
+            let Some(mut billed) = self.sides.of_entry(&self.scope, day, entry) else { return };
+            self.sides.index.resolve(&mut billed);
+            self.sides.billed.extend(is_wanted(&billed.payment).then_some(billed));
+        });
+        match is_read {
+            true => drop(self.read.insert(day)),
+            false => self.sides.billed.truncate(before),
         }
     }
 
@@ -488,13 +584,15 @@ impl Comparison {
     pub fn findings(&self) -> impl Iterator<Item = Finding> {
         let finding = |it: &Verdict| Finding::new(it, &self.sides, &self.scope, self.day);
         let fees_at = self.verdicts.partition_point(|it| Class::of(it.why) < Class::Fee);
-        let (before, after) = self.verdicts.split_at(fees_at);
+        let foreign_at = self.verdicts.partition_point(|it| it.why != Why::Foreign);
+        let end = self.verdicts.len().min(foreign_at + FOREIGN_MAX - self.foreign.len());
+        let (before, after) = self.verdicts[..end].split_at(fees_at);
         let fees = self.fees.findings.iter().cloned();
         let own = before.iter().map(finding).chain(fees).chain(after.iter().map(finding));
         let foreign = self.foreign.iter();
-        own.chain(
-            foreign.map(|(line, kind, number, fen)| Finding::foreign(*line, *kind, number, *fen)),
-        )
+        own.chain(foreign.map(|(line, kind, number, fen)| {
+            Finding::foreign(*line, *kind, number, *fen, &self.scope)
+        }))
     }
 
     /// How many findings there are of each kind.

@@ -4,6 +4,7 @@
 use crate::engine::Namespace;
 use books::Line;
 use protocol::channel::order_digest;
+use sha2::{Digest as _, Sha256};
 
 const CROCKFORD: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 const KINDS: &[u8; 4] = b"PRVX";
@@ -22,6 +23,12 @@ const VALUES: [u8; 256] = {
 pub(super) struct Digest([u64; 2]);
 
 impl Digest {
+    /// Stands for the payment of a reference.
+    pub(super) fn of(reference: &[u8]) -> Self {
+        let hash = Sha256::digest(reference);
+        Self([0, 8].map(|start| u64::from_be_bytes(std::array::from_fn(|at| hash[start + at]))))
+    }
+
     fn to_bytes(self) -> [u8; 16] {
         (u128::from(self.0[0]) << 64 | u128::from(self.0[1])).to_be_bytes()
     }
@@ -47,6 +54,10 @@ pub(super) struct Tail(u32);
 impl Tail {
     /// No number of ours.
     pub(super) const NONE: Self = Self(u32::MAX);
+    /// The charge of a reference that no record has.
+    pub(super) const UNKNOWN: Self = Self(256);
+    /// That of a reference that several have.
+    pub(super) const AMBIGUOUS: Self = Self(257);
     const KIND_SHIFT: u32 = 26;
     const HASHED: u32 = 1 << 25;
     const EXTERNAL: u32 = 4 << Self::KIND_SHIFT;
@@ -58,6 +69,10 @@ impl Tail {
 
     pub(super) fn is_external(self) -> bool {
         self.0 & !0xff == Self::EXTERNAL
+    }
+
+    pub(super) fn is_unmatched(self) -> bool {
+        self == Self::UNKNOWN || self == Self::AMBIGUOUS
     }
 
     pub(super) fn is_charge(self) -> bool {

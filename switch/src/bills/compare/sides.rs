@@ -1,16 +1,17 @@
 //! The two sides of a comparison, in 56 bytes a line.
 
+use super::Scope;
 use super::external::Orders;
 use super::fees::FeeLines;
 use super::labels::Labels;
 use super::number::{self, Digest, Tail};
-use super::{SLACK_MS, Scope};
-use crate::channel::bill::{CURRENCY, Entry, Kind};
+use super::references::Index;
+use crate::channel::bill::{Entry, Kind};
 use crate::engine::Namespace;
 use books::{Day, Line, State};
 use protocol::id::TransactionId;
 use protocol::message::RefundOrigin;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 /// A line of a bill that has one of our numbers.
 #[derive(Clone, Copy, Debug)]
@@ -42,33 +43,25 @@ pub(super) struct Booked {
     pub(super) owner: Owner,
     pub(super) kind: books::Kind,
     pub(super) state: State,
-    pub(super) is_in_yuan: bool,
-    cover: Cover,
+    pub(super) is_in_currency: bool,
+    /// How many days before `last` it ended, or [`NOT_COVERED`]. A `Day` has no room.
+    days_before: u8,
 }
 
-/// Whether a line belongs in the bills of this account, and when it ended. A `Day` has no room.
-#[derive(Clone, Copy, Debug)]
-enum Cover {
-    OtherAccount,
-    OnLastDay,
-    OnDayBefore,
-}
+/// The line does not belong in the bills of this account.
+const NOT_COVERED: u8 = u8::MAX;
 
 impl Booked {
     /// The day on which the books count it. `None`: it belongs to another account.
     pub(super) fn day(&self) -> Option<Day> {
-        match self.cover {
-            Cover::OtherAccount => None,
-            Cover::OnLastDay => Some(self.last),
-            Cover::OnDayBefore => Some(self.last.plus(-1)),
-        }
+        (self.days_before != NOT_COVERED).then(|| self.last.plus(-i32::from(self.days_before)))
     }
 }
 
 const _: () = assert!(size_of::<Billed>() <= 56 && size_of::<Booked>() <= 56);
 
 /// Who got the money: the bill's holder, one of a partner's merchants, or somebody else.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Owner(u32);
 
 /// Both sides, and the names of their owners.
@@ -77,6 +70,7 @@ pub(super) struct Sides {
     pub(super) billed: Vec<Billed>,
     pub(super) booked: Vec<Booked>,
     pub(super) fees: FeeLines,
+    pub(super) index: Index,
     /// Known once lines of other accounts are read.
     pub(super) namespace: Namespace,
     pub(super) orders: Orders,
@@ -103,6 +97,8 @@ impl Sides {
             Kind::Charge | Kind::Reversal => None,
             _ => number::parse(entry.refund_no).filter(|(_, tail)| !tail.is_charge()),
         };
+        let csv = scope.csv.as_ref().filter(|_| refund.is_none());
+        let charge = charge.or_else(|| Some((csv?.key(entry.reference), Tail::UNKNOWN)));
         let (payment, _) = charge.or(refund)?;
         let tail = |it: Option<(Digest, Tail)>| {
             it.filter(|(of, _)| *of == payment).map_or(Tail::NONE, |(_, tail)| tail)
@@ -130,10 +126,11 @@ impl Sides {
         // After a failover to a native channel, the bill knows the payment by another digest.
         let is_native = account.is_empty() && !is_covered;
         let payment = if is_native { payment.masked(self.namespace) } else { payment };
-        if is_covered {
+        if is_covered && scope.csv.is_none() {
             self.fees.attribute(payment, line);
         }
         let owner = match is_covered {
+            true if scope.csv.is_some() => self.own(scope, b""),
             // An Alipay seller holds a bill of its own.
             true if scope.signers.iter().any(|it| it == account) => self.own(scope, b""),
             true => self.own(scope, account.split('/').nth(1).unwrap_or("").as_bytes()),
@@ -144,26 +141,44 @@ impl Sides {
                 self.owner(name.as_bytes(), || name.clone())
             }
         };
-        let last = scope.layout.day_of(line.at + SLACK_MS);
-        let cover = match is_covered {
-            false => Cover::OtherAccount,
-            true if scope.layout.day_of(line.at) == last => Cover::OnLastDay,
-            true => Cover::OnDayBefore,
+        let (first, last) = scope.bill_days(line);
+        let is_in_currency = line.currency == scope.currency();
+        let days_before = match is_covered && (is_in_currency || scope.csv.is_none()) {
+            true => (last.0 - scope.layout.day_of(line.at).0) as u8,
+            false => NOT_COVERED,
         };
-        Some(Booked {
+        let booked = Booked {
             payment,
             charge: tail(charge),
             refund: if line.kind == books::Kind::Payment { Tail::NONE } else { tail(refund) },
             transaction_id: line.transaction_id,
             moved: line.moved,
-            first: scope.layout.day_of(line.created_at.saturating_sub(SLACK_MS)),
+            first,
             last,
             owner,
             kind: line.kind,
             state: line.state,
-            is_in_yuan: line.currency.as_str() == CURRENCY,
-            cover,
-        })
+            is_in_currency,
+            days_before,
+        };
+        if is_covered {
+            self.index_record(scope, &booked, line);
+        }
+        Some(booked)
+    }
+
+    /// Lets the rows of a CSV bill find a record, and its merchant.
+    fn index_record(&mut self, scope: &Scope, booked: &Booked, line: &Line) {
+        let Some(csv) = &scope.csv else { return };
+        let keys = csv.keys(line).into_iter().flatten();
+        keys.clone().for_each(|key| self.index.add(key, booked));
+        if csv.is_cards && keys.clone().next().is_none() {
+            self.index.add_unanswered(line);
+        }
+        // Statements take the days before the first bill from the books.
+        if line.net != 0 && booked.day() >= Some(scope.first_day()) {
+            keys.chain([booked.payment]).for_each(|key| self.fees.attribute(key, line));
+        }
     }
 
     /// Adds the result of [`Self::of_line`].
@@ -188,6 +203,12 @@ impl Sides {
         self.names.push(name());
         self.owners.insert(key.into(), owner);
         owner
+    }
+
+    /// The owners that are a partner's merchants.
+    pub(super) fn sub_merchants(&self) -> HashSet<Owner> {
+        let is_id = |key: &[u8]| !key.is_empty() && key.iter().all(u8::is_ascii_digit);
+        self.owners.iter().filter(|(key, _)| is_id(key)).map(|(_, owner)| *owner).collect()
     }
 
     pub(super) fn name(&self, Owner(at): Owner) -> &str {

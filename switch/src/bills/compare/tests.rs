@@ -1,5 +1,7 @@
 //! Comparisons in a small world: books, and a service that bills the same events by its own clock.
 
+mod cells;
+mod csv_bills;
 mod external_refunds;
 mod fee_rates;
 mod namespaces;
@@ -116,9 +118,14 @@ pub(in crate::bills) struct Lines {
     pub(in crate::bills) lines: Vec<Line>,
     pub(in crate::bills) as_of: u64,
     lookups: usize,
+    accounts: Option<BTreeSet<String>>,
 }
 
 impl Ledger for Lines {
+    fn accounts(&mut self) -> Result<Option<BTreeSet<String>>, String> {
+        Ok(self.accounts.clone())
+    }
+
     fn as_of(&mut self) -> Result<u64, String> {
         Ok(self.as_of)
     }
@@ -182,7 +189,8 @@ impl World {
 
     fn compare(&mut self, day: Day, is_over: bool) -> Comparison {
         let (name, signers) = (ACCOUNT.to_owned(), vec![ACCOUNT.to_owned()]);
-        let scope = Scope { layout: &LAYOUT, name, signers, channels: self.channels.clone() };
+        let scope =
+            Scope { layout: &LAYOUT, name, signers, channels: self.channels.clone(), csv: None };
         let mut comparison = Comparison::new(scope, day);
         self.service.read(day, true, &mut |entry| comparison.add(entry));
         comparison.run(&mut self.books, (at(10 * 24 * HOUR), is_over), &mut self.service).unwrap();

@@ -1,19 +1,23 @@
 //! Where a comparison gets the books' lines: from a site, or from a copy of its directory.
 
-use crate::admin::api::{AcceptedDay, BooksStart, Status};
+use crate::admin::api::{AcceptedDay, BooksStart, Explain, Status, percent_encode};
 use crate::admin::client::{Client, ClientError};
 use crate::bills::compare::{Ledger, namespace_of};
+use crate::bookkeeper::changes;
 use crate::cli::{Exit, Failure};
 use crate::config::Config;
 use crate::engine::Namespace;
 use books::{Books, Day, Filter, Line, Live, Page, View};
+use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(super) const DIRECTORY_REMARK: &str = "A copy of the books lacks open and recent records. \
     They appear as only_there (only in the bill).";
 
 pub(super) struct Directory {
+    dir: PathBuf,
     view: View,
     now_ms: u64,
 }
@@ -21,11 +25,17 @@ pub(super) struct Directory {
 impl Directory {
     pub(super) fn open(dir: &Path, now_ms: u64) -> Result<Self, Failure> {
         let books = Books::open(dir).map_err(|error| Failure::new(Exit::Usage, error))?;
-        Ok(Self { view: books.view(Live::default()), now_ms })
+        Ok(Self { dir: dir.to_owned(), view: books.view(Live::default()), now_ms })
     }
 }
 
 impl Ledger for Directory {
+    /// A copy may lack the audit trail.
+    fn accounts(&mut self) -> Result<Option<BTreeSet<String>>, String> {
+        let accounts = changes::accounts(&self.dir).map_err(|it| format!("audit trail: {it}"))?;
+        Ok(Some(accounts).filter(|it| !it.is_empty()))
+    }
+
     /// Files do not say how far they reach.
     fn as_of(&mut self) -> Result<u64, String> {
         Ok(self.now_ms)
@@ -58,6 +68,14 @@ impl Site {
         Client::new(config).map(Self).map_err(|error| Failure::new(Exit::Usage, error))
     }
 
+    /// `None`: the site still runs an earlier version.
+    fn get_if_supported<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, String> {
+        match self.0.get(path) {
+            Err(ClientError::Refused { code, .. }) if code == "no_such_path" => Ok(None),
+            response => response.map(Some).map_err(|error| error.to_string()),
+        }
+    }
+
     fn page(&self, query: &str) -> Result<Page, String> {
         self.0.get(&format!("/v1/books/lines?{query}")).map_err(|error| error.to_string())
     }
@@ -65,11 +83,30 @@ impl Site {
 
 impl Ledger for Site {
     fn acceptances(&mut self, day: Day) -> Result<Vec<AcceptedDay>, String> {
-        match self.0.get(&format!("/v1/bills/acceptances?day={day}")) {
-            // The site still runs an earlier version.
-            Err(ClientError::Refused { code, .. }) if code == "no_such_path" => Ok(Vec::new()),
-            response => response.map_err(|error| error.to_string()),
-        }
+        Ok(self.get_if_supported(&format!("/v1/bills/acceptances?day={day}"))?.unwrap_or_default())
+    }
+
+    fn accounts(&mut self) -> Result<Option<BTreeSet<String>>, String> {
+        self.get_if_supported("/v1/account/known")
+    }
+
+    fn level(&mut self) -> Result<Option<u16>, String> {
+        let status: Status = self.0.get("/status").map_err(|error| error.to_string())?;
+        Ok(status.shards.iter().map(|it| it.level).max())
+    }
+
+    fn sent_rrn(&mut self, line: &Line) -> Result<Option<String>, String> {
+        let (mch, order) = (line.mch_id, percent_encode(line.out_trade_no.as_str()));
+        let story =
+            match self.0.get::<Explain>(&format!("/v1/story?mch={mch}&out_trade_no={order}")) {
+                Err(ClientError::Refused { code, .. }) if code == "not_found" => return Ok(None),
+                response => response.map_err(|error| error.to_string())?.story,
+            };
+        let charges = story.attempts.into_iter().map(|it| (it.charge_no, it.card));
+        let mut all = charges.chain(story.refunds.into_iter().map(|it| (it.refund_no, it.card)));
+        let own = line.refund_no.or(line.charge_no);
+        let found = all.find(|(id, _)| own.is_some_and(|own| own.as_str() == id));
+        Ok(found.and_then(|(_, card)| Some(card?.rrn)))
     }
 
     fn start_ms(&mut self) -> Option<u64> {
@@ -89,7 +126,7 @@ impl Ledger for Site {
 
     fn lines(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
         let query = query(filter);
-        if !filter.wants_open() && filter.reference.is_none() {
+        if !filter.wants_open() && !filter.has_number() {
             let mut lines = JsonLines { rest: Vec::new(), each };
             let path = format!("/v1/books/export?format=jsonl{query}");
             self.0.download(&path, &mut lines).map_err(|error| error.to_string())?;
@@ -109,7 +146,7 @@ impl Ledger for Site {
     }
 }
 
-/// The parameters that a comparison uses, each behind `&`. Their values need no escaping.
+/// The parameters that a comparison uses, each behind `&`.
 fn query(filter: &Filter) -> String {
     let parameters = [
         ("state", filter.wants_open().then(|| "open".to_owned())),
@@ -118,11 +155,13 @@ fn query(filter: &Filter) -> String {
         ("account", filter.account.clone()),
         ("channel", filter.channel.map(|it| it.to_string())),
         ("ref", filter.reference.map(|it| it.to_string())),
+        ("card_ref", filter.card_ref.map(|it| it.to_string())),
         ("from", filter.from.map(|it| it.to_string())),
         ("to", filter.to.map(|it| it.to_string())),
     ];
-    let given =
-        parameters.into_iter().filter_map(|(name, value)| Some(format!("&{name}={}", value?)));
+    let given = parameters
+        .into_iter()
+        .filter_map(|(name, value)| Some(format!("&{name}={}", percent_encode(&value?))));
     given.collect()
 }
 

@@ -3,9 +3,10 @@
 use crate::bills::Report;
 use crate::bills::compare::{Adjustment, Class, Finding, Moved, Scope};
 use crate::bills::results::Acceptance;
-use crate::channel::bill::{CURRENCY, Totals, yuan};
+use crate::channel::bill::Totals;
 use crate::cli::{Failure, print, written};
 use books::Day;
+use protocol::money::Currency;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -21,9 +22,15 @@ pub(super) fn counted(count: u64, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
-fn sums(Moved { payments, paid, refunds, refunded }: Moved) -> String {
+fn decimal(minor: i128, currency: Currency) -> String {
+    let too_large = |_| format!("{minor} minor units of");
+    i64::try_from(minor).map_or_else(too_large, |it| currency.decimal(it).to_string())
+}
+
+fn sums(Moved { payments, paid, refunds, refunded }: Moved, currency: Currency) -> String {
     let (payments, refunds) = (counted(payments, "payment"), counted(refunds, "refund"));
-    format!("{payments} of {} {CURRENCY}, {refunds} of {} {CURRENCY}", yuan(paid), yuan(refunded))
+    let [paid, refunded] = [paid, refunded].map(|it| decimal(it, currency));
+    format!("{payments} of {paid} {currency}, {refunds} of {refunded} {currency}")
 }
 
 pub(super) fn text(out: &mut impl Write, scope: &Scope, report: &Report) -> Result<(), Failure> {
@@ -33,14 +40,16 @@ pub(super) fn text(out: &mut impl Write, scope: &Scope, report: &Report) -> Resu
         print(out, format_args!("file   {}\n", file.display()))?;
     }
     let &Totals { payments, paid, refunds, refunded, fees, .. } = totals;
-    let billed = sums(Moved { payments, paid: paid.into(), refunds, refunded: refunded.into() });
-    print(out, format_args!("bill   {billed}, fees of {} {CURRENCY}\n", yuan(fees)))?;
+    let currency = scope.currency();
+    let billed =
+        sums(Moved { payments, paid: paid.into(), refunds, refunded: refunded.into() }, currency);
+    print(out, format_args!("bill   {billed}, fees of {}\n", currency.display(fees)))?;
     for Adjustment { cause, paid, refunded } in comparison.bridge() {
-        let signed = |fen| format!("{}{}", if fen < 0 { "" } else { "+" }, yuan(fen));
+        let signed = |fen| format!("{}{}", if fen < 0 { "" } else { "+" }, decimal(fen, currency));
         let (paid, refunded, why) = (signed(paid), signed(refunded), cause.text());
         print(out, format_args!("       payments {paid}, refunds {refunded}: {why}\n"))?;
     }
-    print(out, format_args!("books  {}\n", sums(comparison.moved())))?;
+    print(out, format_args!("books  {}\n", sums(comparison.moved(), currency)))?;
     for remark in &totals.remarks {
         print(out, format_args!("note   {remark}\n"))?;
     }

@@ -9,7 +9,7 @@ import { count, day_text, decimal, moment, money, number } from "./format.js";
 import { by_code, rich, t } from "./language.js";
 import { Download, aside, badge, card, copyable, empty, facts, field, heading, items, loaded, notice, posted, table, time, written } from "./parts.js";
 import { Reconciler } from "./reconcile.js";
-import { SERVICES, word } from "./words.js";
+import { BILLERS, word } from "./words.js";
 
 /** @import { BillDay } from "./bills.js" */
 /**
@@ -20,8 +20,6 @@ import { SERVICES, word } from "./words.js";
  * @typedef {{ result: BillDay, report?: Report, file?: string }} Details
  */
 
-/** Of every provider that has bills. */
-const CURRENCY = "CNY";
 /** @type {Record<string, [string, Tone]>} */
 const FINDINGS = {
   only_there: [t("Only in the bill"), "bad"],
@@ -30,6 +28,7 @@ const FINDINGS = {
   state: [t("State differs"), "bad"],
   twice: [t("Billed twice"), "bad"],
   account: [t("Another account"), "bad"],
+  ambiguous: [t("Ambiguous"), "bad"],
   fee: [t("Fee differs"), "bad"],
   open: [t("Not finished"), "wait"],
   undecided: [t("Needs another day's bill"), "wait"],
@@ -47,25 +46,25 @@ const CAUSES = {
   foreign: FINDINGS.foreign[0],
 };
 
-/** From the bill's totals to the books'. @param {Report} report */
-function totals({ at_ms, bill, books, bridge }) {
+/** From the bill's totals to the books'. @param {Report} report @param {string} currency */
+function totals({ at_ms, bill, books, bridge }, currency) {
   const side = (/** @type {string} */ name, /** @type {Sums} */ sums) => [name,
-    html`${decimal(sums.paid, CURRENCY)}${aside(count(sums.payments, "payment"))}`, html`${decimal(sums.refunded, CURRENCY)}${aside(count(sums.refunds, "refund"))}`];
-  const steps = bridge.map(({ cause, paid, refunded }) => [word(cause, CAUSES), ...[paid, refunded].map(fen => `${fen > 0 ? "+" : ""}${decimal(fen, CURRENCY)}`)]);
+    html`${decimal(sums.paid, currency)}${aside(count(sums.payments, "payment"))}`, html`${decimal(sums.refunded, currency)}${aside(count(sums.refunds, "refund"))}`];
+  const steps = bridge.map(({ cause, paid, refunded }) => [word(cause, CAUSES), ...[paid, refunded].map(fen => `${fen > 0 ? "+" : ""}${decimal(fen, currency)}`)]);
   return html`${table([
-    { name: CURRENCY, cell: row => row[0] },
+    { name: currency, cell: row => row[0] },
     { name: t("Gross"), cell: row => row[1], kind: "n" },
     { name: t("Refunded"), cell: row => row[2], kind: "n" },
   ], [side(t("Provider's bill"), bill), ...steps], side(t("Our books"), books))}
-    ${facts([[t("Fees"), money(bill.fees ?? 0, CURRENCY)], [t("Reconciled"), time(at_ms)]])}${bill.remarks?.map(aside)}`;
+    ${facts([[t("Fees"), money(bill.fees ?? 0, currency)], [t("Reconciled"), time(at_ms)]])}${bill.remarks?.map(aside)}`;
 }
 
-/** @param {Finding} found */
-function finding_item({ finding, number: id, line, billed, booked, transaction_id, mch, examples = [], text }) {
+/** @param {Finding} found @param {string} currency */
+function finding_item({ finding, number: id, line, billed, booked, transaction_id, mch, examples = [], text }, currency) {
   const figures = [
     mch && t("Merchant {mch}", { mch }),
-    billed != null && t("Billed: {amount}", { amount: money(billed, CURRENCY) }),
-    booked != null && t("Expected: {amount}", { amount: money(booked, CURRENCY) }),
+    billed != null && t("Billed: {amount}", { amount: money(billed, currency) }),
+    booked != null && t("Expected: {amount}", { amount: money(booked, currency) }),
     line && t("Line {line} of the bill", { line }),
   ];
   const link = (/** @type {string} */ q, /** @type {string} */ label) => html`<a class="button" href=${address("search", { q })}>${label}</a>`;
@@ -76,12 +75,12 @@ function finding_item({ finding, number: id, line, billed, booked, transaction_i
     ${links ? html`<div class="actions">${links}</div>` : nothing}</li>`;
 }
 
-/** @param {Report} report @param {unknown} command */
-function finding_list({ findings, counts }, command) {
+/** @param {Report} report @param {unknown} command @param {string} currency */
+function finding_list({ findings, counts }, command, currency) {
   const total = Object.values(counts).reduce((sum, it) => sum + it, 0);
   if (!total) return html`<p class="soft">${t("The bill and the books agree.")}</p>`;
   return html`${total > findings.length ? notice("wait", html`<span>${rich("Only {shown} of {total} are shown. For all, run {command}",
-    { shown: findings.length, total: number(total), command })}</span>`) : nothing}${items(findings.map(finding_item))}`;
+    { shown: findings.length, total: number(total), command })}</span>`) : nothing}${items(findings.map(it => finding_item(it, currency)))}`;
 }
 
 /** The fingerprint limits the acceptance to what is shown. @param {BillDay} result @param {() => void} after */
@@ -108,15 +107,16 @@ function download_button(download, { result: { id }, file: name }) {
 function shown(details, reconciler, download) {
   const { result, report } = details;
   const { id: { site, service, account, day }, accepted } = result;
+  const currency = service === "csv" ? account.slice(-3) : "CNY";
   const command = copyable(`payswitch reconcile --service ${service} --account ${account} --day ${day}`);
   const can_accept = result.state === "overdue" || (result.state === "differs" && report);
   const actions = html`${download_button(download, details)}${reconciler.button(t("Reconcile again"), [result.id])}
     ${can_accept && may_reconcile() ? html`<button class="main" @click=${() => accept(result, reconciler.after)}>${t("Accept")}</button>` : nothing}`;
   return html`${heading(html`${day_text(day)} ${bill_state(result.state)}`, actions)}
-    <p class="lead">${word(service, SERVICES)} · ${account} · ${t("Site {site}", { site })}</p>${download.notice()}${reconciler.notice()}
+    <p class="lead">${word(service, BILLERS)} · ${account} · ${t("Site {site}", { site })}</p>${download.notice()}${reconciler.notice()}
     ${accepted ? notice("info", html`<span>${rich("{name} accepted it on {time}, with the note “{note}”.",
       { name: accepted.by, time: moment(accepted.at_ms), note: written(accepted.note) })}</span>`) : nothing}
-    ${report ? html`<div class="split">${card(t("Totals"), totals(report))}${card(t("Findings"), finding_list(report, command))}</div>`
+    ${report ? html`<div class="split">${card(t("Totals"), totals(report, currency))}${card(t("Findings"), finding_list(report, command, currency))}</div>`
       : html`<div class="card">${empty(t("This day has no saved report"), t("Finance staff or an operator can reconcile it again."))}</div>`}`;
 }
 

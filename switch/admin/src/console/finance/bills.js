@@ -7,7 +7,7 @@ import { count, day_text } from "./format.js";
 import { t } from "./language.js";
 import { aside, badge, empty, field, filter_form, heading, loaded, notice, refresh_button, table, tabs, written } from "./parts.js";
 import { bill_day } from "./reconcile.js";
-import { SERVICES, word } from "./words.js";
+import { BILLERS, word } from "./words.js";
 
 /**
  * @typedef {{ id: { site: number, service: string, account: string, day: string }, state: string, differences: number,
@@ -29,7 +29,7 @@ const RESULTS = {
 /** @param {string} code */
 export const bill_state = code => badge(...(RESULTS[code] ?? [word(code), "soft"]));
 /** @param {{ service: string, account: string }} of */
-export const account_cell = ({ service, account }) => html`<span class="number">${word(service, SERVICES)}</span>${aside(account)}`;
+export const account_cell = ({ service, account }) => html`<span class="number">${word(service, BILLERS)}</span>${aside(account)}`;
 /** @param {number} site @param {string} [why] */
 export const missing_site = (site, why) =>
   notice("bad", html`<span>${t("Results of site {site} are missing, so this page is incomplete.", { site })}${aside(why)}</span>`);

@@ -6,7 +6,7 @@ import { day_text } from "./format.js";
 import { t } from "./language.js";
 import { aside, explained, notice } from "./parts.js";
 import { redraw } from "./redraw.js";
-import { SERVICES, word } from "./words.js";
+import { BILLERS, word } from "./words.js";
 
 /**
  * @typedef {{ site?: number, day: string, service: string, account: string }} Bill
@@ -40,7 +40,7 @@ export class Reconciler {
 
   /** @param {string} label @param {Bill[]} bills */
   button(label, bills) {
-    const possible = bills.filter(({ day, service }) => day < bill_day(0) && service in SERVICES).slice(0, BILLS_MAX);
+    const possible = bills.filter(({ day, service }) => day < bill_day(0) && service in BILLERS).slice(0, BILLS_MAX);
     return may_reconcile() && possible.length ? html`<button aria-busy=${this.is_busy} @click=${() => this.start(possible)}>${label}</button>` : nothing;
   }
 
@@ -49,7 +49,7 @@ export class Reconciler {
     if (!this.progress) return nothing;
     const { total, finished, failures } = this.progress;
     if (this.is_busy) return notice("info", t("Reconciling: {finished} of {total} done…", { finished, total }));
-    const causes = failures.slice(0, FAILURES_SHOWN).map(({ id, message }) => aside(`${day_text(id.day)} · ${word(id.service, SERVICES)} ${id.account}: ${message}`));
+    const causes = failures.slice(0, FAILURES_SHOWN).map(({ id, message }) => aside(`${day_text(id.day)} · ${word(id.service, BILLERS)} ${id.account}: ${message}`));
     return failures.length ? notice("bad", html`<span>${t("Reconciliation failed for {failed} of {total}.", { failed: failures.length, total })}${causes}</span>`)
       : notice("info", t("Reconciliation has finished."));
   }

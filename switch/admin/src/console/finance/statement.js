@@ -9,7 +9,7 @@ import { t } from "./language.js";
 import { merchant_field, merchant_label } from "./names.js";
 import { aside, card, empty, field, filter_form, loaded, notice, print_button, table } from "./parts.js";
 import { Reconciler, bill_day } from "./reconcile.js";
-import { SERVICES, word } from "./words.js";
+import { BILLERS, word } from "./words.js";
 
 /** @import { Bill } from "./reconcile.js" */
 /**
@@ -17,7 +17,7 @@ import { SERVICES, word } from "./words.js";
  *   books_net: number | null, difference: number | null }} Sums
  * @typedef {Bill & { mch: string, paid: number, refunded: number }} Booked
  * @typedef {{ mch: string, from: string, to: string, currency: string, complete: boolean, total: Sums, rows: (Bill & Sums)[],
- *   from_books?: Booked[], gaps: (Bill & { why: string, accepted?: boolean })[], silent_sites: number[], books_error?: string | null }} Statement
+ *   from_books?: Booked[], other_currencies?: {}[], gaps: (Bill & { why: string, accepted?: boolean })[], silent_sites: number[], books_error?: string | null }} Statement
  */
 
 /** Figure, name and the classes of its column. @type {[keyof Sums, string, string][]} */
@@ -46,13 +46,17 @@ export function sum_table({ currency, total }, rows, name, first) {
   return html`<div class="fields sums">${FIGURES.filter(([figure]) => figure !== "expected_fees" && figure !== "books_net")
     .map(([figure, name]) => html`<div><small>${name} (${currency})</small><p class="figure">${amount(total[figure])}</p></div>`)}</div>
     ${table([
-      { name, cell: (/** @type {Row} */ row) => html`${first(row)}<small class="aside less">${word(row.service, SERVICES)}<br>
+      { name, cell: (/** @type {Row} */ row) => html`${first(row)}<small class="aside less">${word(row.service, BILLERS)}<br>
         ${t("Gross")} ${amount(row.paid)}<br>${t("Refunded")} ${amount(row.refunded)}<br>${t("Discounts")} ${amount(row.discounts)}
         ${row.difference ? html`<br>${t("Difference")} ${amount(row.difference)}` : nothing}</small>` },
       { name: t("Account"), cell: account_cell, kind: "more" },
       ...FIGURES.map(([figure, name, kind]) => ({ name, kind, cell: (/** @type {Sums} */ row) => amount(row[figure]) })),
     ], rows)}`;
 }
+
+/** @template {{ rows: unknown[], from_books?: Booked[], other_currencies?: {}[] }} T @param {T} all @returns {T[]} */
+export const by_currency = all => [all, ...(all.other_currencies ?? []).map(it => ({ ...all, ...it }))]
+  .filter(it => it.rows.length || it.from_books || !it.other_currencies);
 
 /** Opens this page again, with the option. */
 function books_button() {
@@ -83,11 +87,11 @@ const shown = (statement, reconciler) => html`${statement.silent_sites.map(site 
   ${statement.complete ? nothing : notice("wait",
     html`<span>${t("This statement is not final. Its totals leave out days without a bill.")}${aside(statement.books_error)}</span>`)}
   ${statement.total.discounts == null ? notice("wait", html`<span>${t("Discounts shown as – are not deducted. Reconcile those days again.")}</span>`) : nothing}
-  ${card(t("{mch}, {from} to {to}", { mch: merchant_label(statement.mch), from: day_text(statement.from), to: day_text(statement.to) }),
-    statement.rows.length ? sum_table(statement, statement.rows, t("Day"), day_link) : empty(t("No reconciled bill of these days includes this merchant"), nothing))}
-  ${booked_card(statement)}${gap_card(statement.gaps, reconciler)}
+  ${by_currency(statement).map(part => [card(t("{mch}, {from} to {to}", { mch: merchant_label(statement.mch), from: day_text(statement.from), to: day_text(statement.to) }),
+    part.rows.length ? sum_table(part, part.rows, t("Day"), day_link) : empty(t("No reconciled bill of these days includes this merchant"), nothing)), booked_card(part)])}
+  ${gap_card(statement.gaps, reconciler)}
   <small>${t("Days are those of the providers' bills. Net of fees is gross less refunds, the merchant's discounts and fees. Shares are not deducted.")}
-    ${t("Cards are not included.")}</small>`;
+    ${t("Channels without bills are not included.")}</small>`;
 
 /** @param {Visit} visit @returns {Page} */
 export function open({ query: { mch, from = bill_day(7), to = bill_day(1), accepted_from_books }, signal }) {

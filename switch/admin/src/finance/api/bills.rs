@@ -1,4 +1,4 @@
-//! Reconciliation results. Amounts are in fen, and days are written like `2026-12-17`.
+//! Reconciliation results. Amounts are in minor units, and days are written like `2026-12-17`.
 
 use crate::api::{SilentLeader, percent_encode};
 use serde::{Deserialize, Serialize};

@@ -13,7 +13,7 @@ pub struct MerchantStatement {
     pub from: String,
     /// The last.
     pub to: String,
-    /// The currency of all amounts.
+    /// The currency of `total`, `rows` and `from_books`.
     pub currency: String,
     /// Whether it has no gaps, no silent sites and no `books_error`.
     pub complete: bool,
@@ -24,6 +24,9 @@ pub struct MerchantStatement {
     /// With `accepted_from_books`: the accepted days without a bill. They are not in `total`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub from_books: Vec<BookedRow>,
+    /// The same for CSV bills in other currencies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_currencies: Vec<InCurrency<StatementRow>>,
     /// The bills that are missing or in question, by day.
     pub gaps: Vec<StatementGap>,
     /// The sites that did not respond, and may have more bills.
@@ -51,7 +54,10 @@ pub struct PlatformStatement {
     /// With `accepted_from_books`: the accepted days without a bill. They are not in `total`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub from_books: Vec<BookedRow>,
-    /// The books' sums for channels that have no bills, such as cards.
+    /// The same for CSV bills in other currencies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_currencies: Vec<InCurrency<MerchantRow>>,
+    /// The books' sums for channels that have no bills.
     pub unbilled: Vec<UnbilledRow>,
     /// The merchants' names, by ID.
     pub names: BTreeMap<String, String>,
@@ -61,6 +67,20 @@ pub struct PlatformStatement {
     pub silent_sites: Vec<u16>,
     /// Why the books could not be read.
     pub books_error: Option<String>,
+}
+
+/// The part of a statement in one currency. Amounts are in its minor units.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "{Row}sInCurrency"))]
+pub struct InCurrency<Row> {
+    /// ISO 4217.
+    pub currency: String,
+    /// The sum of `rows`.
+    pub total: StatementSums,
+    /// The shares of bills.
+    pub rows: Vec<Row>,
+    /// The accepted days without a bill.
+    pub from_books: Vec<BookedRow>,
 }
 
 /// A merchant's share of one account's bills.

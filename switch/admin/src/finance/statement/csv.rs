@@ -2,7 +2,7 @@
 
 use super::problems;
 use crate::api::{BookedRow, MerchantRow, PlatformStatement, UnbilledRow};
-use crate::channel::bill::{CURRENCY, yuan};
+use crate::channel::bill::currency_of;
 use crate::channel::brands;
 use books::spreadsheet_cell;
 use std::str::FromStr;
@@ -53,9 +53,11 @@ pub fn write(statement: &PlatformStatement, language: Language) -> Result<String
     let PlatformStatement { from, to, rows, from_books, unbilled, names, .. } = statement;
     let at = language as usize;
     let period = [from, to];
-    let mut rows =
-        Vec::from_iter(rows.iter().map(|row| (&*row.mch, period, billed_cells(row, at))));
-    rows.extend(from_books.iter().map(|row| (&*row.mch, [&row.day; 2], booked_cells(row, at))));
+    let others = || statement.other_currencies.iter();
+    let rows = rows.iter().chain(others().flat_map(|it| &it.rows));
+    let from_books = from_books.iter().chain(others().flat_map(|it| &it.from_books));
+    let mut rows = Vec::from_iter(rows.map(|row| (&*row.mch, period, billed_cells(row, at))));
+    rows.extend(from_books.map(|row| (&*row.mch, [&row.day; 2], booked_cells(row, at))));
     for row in unbilled {
         rows.push((&*row.mch, period, unbilled_cells(row, at)?));
     }
@@ -87,23 +89,26 @@ fn billed_cells(
     at: usize,
 ) -> String {
     let texts = account_cells(service, account, if *differs { ACCEPTED } else { BILL }, at);
-    let moved = [sums.paid, sums.refunded, sums.paid - sums.refunded].map(yuan).join(",");
+    let major = |minor| currency_of(service, account).decimal(minor).to_string();
+    let moved = [sums.paid, sums.refunded, sums.paid - sums.refunded].map(major).join(",");
     let (fees, net) = (Some(sums.fees), Some(sums.net));
     let rest = [sums.discounts, fees, sums.expected_fees, net, sums.books_net, sums.difference];
-    let rest = rest.map(|it| it.map(yuan).unwrap_or_default()).join(",");
+    let rest = rest.map(|it| it.map(major).unwrap_or_default()).join(",");
     format!("{texts},{},{},{moved},{rest}", sums.payments, sums.refunds)
 }
 
 fn booked_cells(row: &BookedRow, at: usize) -> String {
     let texts = account_cells(&row.service, &row.account, BILL_MISSING, at);
-    let [paid, refunded, net] = [row.paid, row.refunded, row.paid - row.refunded].map(yuan);
+    let major = |minor| currency_of(&row.service, &row.account).decimal(minor).to_string();
+    let [paid, refunded, net] = [row.paid, row.refunded, row.paid - row.refunded].map(major);
     format!("{texts},{},{},{paid},{refunded},{net},,,,,{net},", row.payments, row.refunds)
 }
 
 fn account_cells(service: &str, account: &str, source: [&str; 2], at: usize) -> String {
     let brand = brands().find(|(kind, _)| *kind == service);
     let provider = brand.map_or(service, |(_, brand)| brand.name[at]);
-    [provider, account, source[at], CURRENCY].map(spreadsheet_cell).join(",")
+    let currency = currency_of(service, account);
+    [provider, account, source[at], currency.as_str()].map(spreadsheet_cell).join(",")
 }
 
 fn unbilled_cells(row: &UnbilledRow, at: usize) -> Result<String, String> {

@@ -3,13 +3,14 @@
 
 use super::csv::{self, Language};
 use super::{
-    Bills, BySigner, StatementQuery, from_books, gaps, gather, have_books, key, latest, located,
-    parse_day, period, rounded, sites, used,
+    Bills, BySigner, StatementQuery, by_currency, from_books, gaps, gather, have_books, is_in, key,
+    latest, limit_csv_bills, located, parse_day, period, rounded, sites, used,
 };
 use crate::api::{
-    ExactSums, HolderDay, HolderPart, HolderSums, MerchantRow, PlatformStatement, StatementSums,
+    ExactSums, HolderDay, HolderPart, HolderSums, InCurrency, MerchantRow, PlatformStatement,
+    StatementSums,
 };
-use crate::channel::bill::CURRENCY;
+use crate::channel::bill::currency_of;
 use crate::engine::signer;
 use crate::finance::bills::{BillError, with_store};
 use crate::finance::books::ANSWER_MAX;
@@ -85,6 +86,10 @@ async fn statement(site: &Arc<Context>, query: &Query) -> Result<PlatformStateme
     let mut ids = BTreeSet::from_iter(statement.rows.iter().filter_map(|it| mch_id(&it.mch).ok()));
     ids.extend(statement.unbilled.iter().filter_map(|it| mch_id(&it.mch).ok()));
     ids.extend(statement.from_books.iter().filter_map(|it| mch_id(&it.mch).ok()));
+    for InCurrency { rows, from_books, .. } in &statement.other_currencies {
+        let all = rows.iter().map(|it| &it.mch).chain(from_books.iter().map(|it| &it.mch));
+        ids.extend(all.filter_map(|it| mch_id(it).ok()));
+    }
     let names = crate::merchants::names::of(site, Vec::from_iter(ids)).await?;
     statement.names = names.into_iter().map(|(id, name)| (id.to_string(), name)).collect();
     Ok(statement)
@@ -107,11 +112,12 @@ async fn collect(
     found.extend(own.into_iter().map(|sums| (here, sums)));
     let first_day = used::first_day(site, &others).await;
     let mut bills = needed_bills(&query, &accounts.unwrap_or_default(), &found, first_day);
-    let unbilled = used::unbilled(site, &others, &query, &covered(&bills)).await;
+    limit_csv_bills(&mut bills, &site.csv_bills);
+    let holders = Vec::from_iter(found.iter().map(|(_, it)| &it.holder));
+    let unbilled = used::unbilled(site, &others, &query, &covered(&bills, &holders)).await;
     let mut books_error = books_error.or(unbilled.as_ref().err().cloned());
     let mut from_books = Vec::new();
     if uses_books {
-        let holders = Vec::from_iter(found.iter().map(|(_, it)| &it.holder));
         match from_books::take(site, &others, &query, holders, &mut bills).await {
             Ok(rows) => from_books = rows,
             Err(why) => books_error = Some(why),
@@ -122,14 +128,22 @@ async fn collect(
         counted.extend(without_superseded(site, (at, at == here), sums, &bills).await?);
     }
     let (rows, gaps) = (rows(counted), gaps(&bills));
+    let (InCurrency { currency, total, rows, from_books }, other_currencies) =
+        by_currency(&bills, &from_books, |currency| {
+            let rows = rows.iter().filter(|it| is_in(currency, &it.service, &it.account));
+            let rows = Vec::from_iter(rows.cloned());
+            let total = total(&rows, have_books(bills.values()));
+            (rows, total)
+        });
     Ok(PlatformStatement {
         from: from.to_string(),
         to: to.to_string(),
-        currency: CURRENCY.to_owned(),
+        currency,
         complete: gaps.is_empty() && silent_sites.is_empty() && books_error.is_none(),
-        total: total(&rows, have_books(bills.values())),
+        total,
         rows,
         from_books,
+        other_currencies,
         unbilled: unbilled.unwrap_or_default(),
         names: BTreeMap::new(),
         gaps,
@@ -174,11 +188,15 @@ pub(super) fn needed_bills(
     latest(query, &parts, first_day).into_iter().chain(unknown).collect()
 }
 
-fn covered(bills: &Bills) -> used::Covered {
-    bills
-        .iter()
-        .flat_map(|((day, ..), it)| it.channels.iter().map(move |id| (day.clone(), *id)))
-        .collect()
+fn covered(bills: &Bills, holders: &[&HolderPart]) -> used::Covered {
+    let mut covered = used::Covered::new();
+    for ((day, service, name), state) in bills {
+        for id in &state.channels {
+            let key = (day.clone(), *id, currency_of(service, name).to_string());
+            covered.entry(key).or_default().insert(from_books::csv_account(holders, service, name));
+        }
+    }
+    covered
 }
 
 /// Reads a holder's sums again if some of its days were reconciled later at another site, or under

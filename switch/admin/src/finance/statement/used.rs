@@ -3,7 +3,7 @@
 
 use super::{StatementQuery, UNKNOWN_PROVIDER};
 use crate::api::{BooksStart, UnbilledRow, percent_encode};
-use crate::channel::bill::{CURRENCY, Layout, UTC_OFFSET_MIN};
+use crate::channel::bill::{CURRENCY, Layout, UTC_OFFSET_MIN, csv};
 use crate::finance::{self, bills::SITE_TIMEOUT};
 use crate::shared::Context;
 use books::{Day, Group, TOTALS_DAYS_MAX, Totals};
@@ -15,8 +15,8 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// Providers and accounts, each with the first day whose bill can have its records.
 pub(super) type Accounts = BTreeMap<(String, String), Day>;
-/// Days, each with a channel without accounts that one of its bills covers.
-pub(super) type Covered = BTreeSet<(String, u16)>;
+/// By day, channel and currency: the accounts whose bills name that channel. `None`: all accounts.
+pub(super) type Covered = BTreeMap<(String, u16, String), BTreeSet<Option<String>>>;
 
 /// The first day whose bills can have the cluster's payments. If no site knows, every day can.
 pub(super) async fn first_day(site: &Context, others: &[u16]) -> Day {
@@ -61,8 +61,32 @@ pub(super) async fn unbilled(
     found
 }
 
-/// A bill's accounts, and the channels that were named for it.
-type BillScope<'a> = (&'a BTreeSet<String>, &'a [u16]);
+/// The filters of the books that together select the records of a wallet's bill.
+pub(super) fn wallet_filters(
+    site: &Context,
+    signers: &BTreeSet<String>,
+    channels: &[u16],
+) -> Vec<String> {
+    let accounts = signers.iter().map(|it| format!("account={}", percent_encode(it)));
+    // The other channels' records name their account.
+    let channels = channels.iter().filter(|id| billing_provider(site, &id.to_string()).is_none());
+    let all = accounts.chain(channels.map(|id| format!("channel={id}")));
+    all.map(|filter| format!("currency={CURRENCY}&{filter}")).collect()
+}
+
+/// The same for a CSV bill.
+pub(super) fn csv_filters(channels: &[u16], account: Option<&str>, currency: &str) -> Vec<String> {
+    let account = account.map(|it| format!("&account={}", percent_encode(it))).unwrap_or_default();
+    channels.iter().map(|id| format!("currency={currency}&channel={id}{account}")).collect()
+}
+
+/// `None`: the channel's provider has no bills of its own.
+fn billing_provider(site: &Context, channel: &str) -> Option<&'static str> {
+    match site.channel_kinds.get(&channel.parse::<u16>().ok()?) {
+        Some(kind) => Layout::of(kind).map(|layout| layout.kind),
+        None => Some(UNKNOWN_PROVIDER),
+    }
+}
 
 /// The merchants' sums that one bill should have, from the same sources as [`accounts`].
 pub(super) async fn of_bill(
@@ -70,13 +94,13 @@ pub(super) async fn of_bill(
     others: &[u16],
     query: &StatementQuery,
     span: Range<u64>,
-    scope: BillScope<'_>,
+    filters: &[String],
 ) -> Result<Vec<Group>, String> {
-    let mut found = Source { site, other: None, query }.of_bill(&span, scope).await;
+    let mut found = Source { site, other: None, query }.of_bill(&span, filters).await;
     for other in others {
         if found.is_err() {
             found =
-                Source { site, other: Some(*other), query }.of_bill(&span, scope).await.or(found);
+                Source { site, other: Some(*other), query }.of_bill(&span, filters).await.or(found);
         }
     }
     found
@@ -96,19 +120,11 @@ impl Source<'_> {
     async fn of_bill(
         &self,
         Range { start, end }: &Range<u64>,
-        (signers, channels): BillScope<'_>,
+        filters: &[String],
     ) -> Result<Vec<Group>, String> {
-        let mut filters =
-            Vec::from_iter(signers.iter().map(|it| format!("account={}", percent_encode(it))));
-        // The other channels' records name their account.
-        for id in channels {
-            if self.billing_provider(&id.to_string()).is_none() {
-                filters.push(format!("channel={id}"));
-            }
-        }
         let mut groups = Vec::new();
         for filter in filters {
-            let parameters = format!("from={start}&to={end}&currency={CURRENCY}&{filter}&by=mch");
+            let parameters = format!("from={start}&to={end}&{filter}&by=mch");
             groups.extend(self.moved(&parameters).await?);
         }
         Ok(groups)
@@ -142,20 +158,60 @@ impl Source<'_> {
             let id =
                 channel.parse::<u16>().map_err(|_| format!("a payment of {day} has no channel"))?;
             let part = format!("{span}&channel={id}");
-            let is_billed = match self.billing_provider(&channel) {
+            let accounts = covered.get(&(day.to_string(), id, currency.clone()));
+            let is_billed = match billing_provider(self.site, &channel) {
+                _ if accounts.is_some_and(|it| it.contains(&None)) => true,
                 _ if currency != CURRENCY => false,
-                _ if covered.contains(&(day.to_string(), id)) => true,
                 Some(UNKNOWN_PROVIDER) => {
                     !self.groups(&format!("{part}&by=account")).await?.is_empty()
                 }
                 provider => provider.is_some(),
             };
             if !is_billed {
-                let groups = self.moved(&format!("{part}&currency={currency}&by=mch")).await?;
+                let billed = Vec::from_iter(accounts.into_iter().flatten().flatten());
+                let groups =
+                    self.except(&format!("{part}&currency={currency}&by=mch"), &billed).await?;
                 found.extend(groups.into_iter().map(|group| (id, group)));
             }
         }
         Ok(found)
+    }
+
+    /// One day's totals without those of some accounts.
+    async fn except(&self, parameters: &str, accounts: &[&String]) -> Result<Vec<Group>, String> {
+        let all = self.moved(parameters).await?.into_iter();
+        let mut groups = BTreeMap::from_iter(all.map(|it| (it.group.clone(), it)));
+        for account in accounts {
+            let parameters = format!("{parameters}&account={}", percent_encode(account));
+            for billed in self.moved(&parameters).await? {
+                let Some(rest) = groups.get_mut(&billed.group) else { continue };
+                rest.paid_count = rest.paid_count.saturating_sub(billed.paid_count);
+                rest.refund_count = rest.refund_count.saturating_sub(billed.refund_count);
+                rest.paid -= billed.paid;
+                rest.refunded -= billed.refunded;
+                if rest.paid_count + rest.refund_count == 0 {
+                    groups.remove(&billed.group);
+                }
+            }
+        }
+        Ok(groups.into_values().collect())
+    }
+
+    /// The CSV bills with records of the merchant in a `period`, or all of them for the platform.
+    async fn csv_holders(&self, period: &str) -> Result<Accounts, String> {
+        let mut holders = Accounts::new();
+        for bill in &self.site.csv_bills {
+            for currency in &bill.currencies {
+                for filter in csv_filters(&bill.channels, bill.account.as_deref(), currency) {
+                    if self.query.mch.is_empty()
+                        || !self.moved(&format!("{period}&{filter}")).await?.is_empty()
+                    {
+                        holders.insert((csv::KIND.into(), bill.holder(currency)), bill.from);
+                    }
+                }
+            }
+        }
+        Ok(holders)
     }
 
     async fn accounts(&self) -> Result<Accounts, String> {
@@ -164,8 +220,9 @@ impl Source<'_> {
         let step_ms = if self.query.mch.is_empty() { DAY_MS } else { TOTALS_DAYS_MAX * DAY_MS };
         for from in span.clone().step_by(step_ms as usize) {
             let part = format!("from={from}&to={}", span.end.min(from + step_ms));
+            accounts.extend(self.csv_holders(&part).await?);
             for channel in self.groups(&format!("{part}&by=channel")).await? {
-                let Some(service) = self.billing_provider(&channel) else { continue };
+                let Some(service) = billing_provider(self.site, &channel) else { continue };
                 for account in self.groups(&format!("{part}&channel={channel}&by=account")).await? {
                     let first = Day::local(from, UTC_OFFSET_MIN);
                     accounts.entry((service.to_owned(), account)).or_insert(first);
@@ -179,14 +236,6 @@ impl Source<'_> {
     fn span(&self) -> Range<u64> {
         let from = self.query.from.local_start_ms(UTC_OFFSET_MIN).saturating_sub(2 * HOUR_MS);
         from..self.query.to.plus(2).local_start_ms(UTC_OFFSET_MIN)
-    }
-
-    /// `None`: the channel has no bills.
-    fn billing_provider(&self, channel: &str) -> Option<&'static str> {
-        match self.site.channel_kinds.get(&channel.parse::<u16>().ok()?) {
-            Some(kind) => Layout::of(kind).map(|layout| layout.kind),
-            None => Some(UNKNOWN_PROVIDER),
-        }
     }
 
     /// The groups of these totals in which money moved.

@@ -21,3 +21,28 @@ fn a_rate_that_cannot_apply_or_is_ambiguous_is_rejected() {
         assert!(with(&RATE.replace("0.6", percent)).is_err(), "{percent}");
     }
 }
+
+#[test]
+fn csv_bills_cover_each_payment_at_most_once() {
+    let bill = "\n[[bills]]\nname = 'a'\nchannels = [1]\naccount = 'M/1'\ncurrencies = ['EUR']\n\
+                from = '2027-01-01'\nclearing_days = 2\n";
+    let rate = RATE.replace("wechatpay", "csv").replace("1900000109", "aEUR");
+    let with = |old: &str, new: &str| {
+        let second = bill.replace("'a'", "'b'").replace("M/1", "M/10") + &rate;
+        parse(&format!("{}{bill}{}", good(), second.replace(old, new))).map(drop)
+    };
+    assert_eq!(with("", ""), Ok(()));
+    for (old, new, key) in [
+        ("M/10", "M", "bills[1].name"),
+        ("'b'", "'a'", "bills[1].name"),
+        ("'b'", "'../b'", "bills[1].name"),
+        ("[1]", "[9]", "bills[1].channels"),
+        ("[1]", "[1, 1]", "bills[1].channels"),
+        ("'EUR'", "'eur'", "bills[1].currencies"),
+        ("= 2", "= 15", "bills[1].clearing_days"),
+        ("aEUR", "aUSD", "fees[0].account"),
+    ] {
+        let error = with(old, new).unwrap_err();
+        assert!(error.contains(key), "{key}: {error}");
+    }
+}

@@ -1,0 +1,85 @@
+//! `[[bills]]`: the channels that are reconciled from CSV files.
+
+use super::{Config, Problem};
+use crate::channel::bill::Layout;
+use books::Day;
+use protocol::money::Currency;
+use serde::Deserialize;
+
+/// A run holds the books of so many days in memory.
+const CLEARING_DAYS_MAX: u8 = 14;
+
+/// One provider's daily files.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BillSection {
+    /// With a currency appended, it names the holder of the bills.
+    pub name: String,
+    /// The channels that they cover.
+    pub channels: Vec<u16>,
+    /// Only this account and those below it; `None`: all.
+    pub account: Option<String>,
+    /// Each has its own files.
+    pub currencies: Vec<String>,
+    /// The first day that needs a bill.
+    pub from: Day,
+    /// How many days later a transaction may be billed.
+    pub clearing_days: u8,
+}
+
+impl BillSection {
+    /// The name of its bills in one currency.
+    pub fn holder(&self, currency: &str) -> String {
+        format!("{}{currency}", self.name)
+    }
+
+    /// Those of all its currencies.
+    pub fn holders(&self) -> impl Iterator<Item = String> {
+        self.currencies.iter().map(|currency| self.holder(currency))
+    }
+
+    /// Whether the bills cover this account of their channels.
+    pub fn covers(&self, account: Option<&str>) -> bool {
+        self.account.as_deref().is_none_or(|own| {
+            let rest = account.and_then(|it| it.strip_prefix(own));
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        })
+    }
+
+    fn overlaps(&self, other: &Self) -> bool {
+        let shares_records = self.channels.iter().any(|it| other.channels.contains(it))
+            && (self.covers(other.account.as_deref()) || other.covers(self.account.as_deref()));
+        (shares_records || self.name == other.name)
+            && self.currencies.iter().any(|it| other.currencies.contains(it))
+    }
+}
+
+pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
+    let kind = |id: &u16| Some(&config.channels.iter().find(|it| it.number == *id)?.kind);
+    let exponent = |it: &String| Currency::new(it.as_bytes().try_into().ok()?)?.exponent();
+    for (at, bill) in config.bills.iter().enumerate() {
+        let mut require = |holds: bool, key: &str, message: &str| {
+            let key = format!("bills[{at}].{key}");
+            problems.extend((!holds).then(|| Problem { key, message: message.into() }));
+        };
+        let BillSection { name, channels, account, currencies, clearing_days, .. } = bill;
+        let is_plain = name.bytes().all(|it| it.is_ascii_alphanumeric());
+        require(
+            is_plain && (1..=29).contains(&name.len()),
+            "name",
+            "expected 1 to 29 letters and digits",
+        );
+        let first = channels.first().and_then(kind).filter(|it| Layout::of(it).is_none());
+        let are_alike = first.is_some() && channels.iter().all(|it| kind(it) == first);
+        let message = "expected ascending IDs of channels of one kind: iso8583, http or native";
+        require(are_alike && channels.is_sorted_by(|a, b| a < b), "channels", message);
+        let is_account = account.as_ref().is_none_or(|it| !it.split('/').any(str::is_empty));
+        require(is_account, "account", "expected an account, or its part before a slash");
+        let are_known = currencies.iter().all(|it| exponent(it).is_some());
+        require(are_known && !currencies.is_empty(), "currencies", "expected codes such as EUR");
+        let message = format!("allowed: 0 to {CLEARING_DAYS_MAX}");
+        require(*clearing_days <= CLEARING_DAYS_MAX, "clearing_days", &message);
+        let is_new = !config.bills[..at].iter().any(|it| it.overlaps(bill));
+        require(is_new, "name", "an earlier entry has this name, or covers the same payments");
+    }
+}

@@ -1,0 +1,195 @@
+//! CSV bills of an acquirer that clears within two days, through a desk with real files.
+
+use super::*;
+use crate::bills::results::Results;
+use crate::bills::{Accounts, Desk, Report, Trouble, retention};
+use crate::channel::bill::csv;
+use crate::config::bills::BillSection;
+
+/// What was sent for payment 1, at noon.
+const RRN: &str = "635104000001";
+
+struct Site {
+    books: Lines,
+    level: u16,
+    dir: tempfile::TempDir,
+}
+
+impl Ledger for Site {
+    fn as_of(&mut self) -> Result<u64, String> {
+        Ok(at(9 * MIDNIGHT))
+    }
+
+    fn namespace(&mut self) -> Result<Namespace, String> {
+        self.books.namespace()
+    }
+
+    fn level(&mut self) -> Result<Option<u16>, String> {
+        Ok(Some(self.level))
+    }
+
+    fn sent_rrn(&mut self, line: &Line) -> Result<Option<String>, String> {
+        Ok(Some(format!("635104{:06}", line.transaction_id.sequence())))
+    }
+
+    fn lines(&mut self, filter: &Filter, each: &mut dyn FnMut(&Line)) -> Result<(), String> {
+        self.books.lines(filter, each)
+    }
+}
+
+impl Site {
+    fn new(lines: &[&Line]) -> Self {
+        Self { books: World::of(lines, &[]).books, level: 11, dir: tempfile::tempdir().unwrap() }
+    }
+
+    fn desk(&self) -> Desk {
+        let section = BillSection {
+            name: "a".into(),
+            channels: vec![2],
+            account: Some("SHOP".into()),
+            currencies: vec!["JPY".into()],
+            from: DAY,
+            clearing_days: 2,
+        };
+        let mut account = Accounts::default().named(&csv::LAYOUT, "aJPY").unwrap();
+        account.scope.channels = vec![2];
+        account.scope.csv = Some(CsvScope { section, is_cards: true });
+        Desk::open(self.dir.path(), account, at(9 * MIDNIGHT)).unwrap()
+    }
+
+    /// `rows` are separated by spaces, and have a kind, an ID, a reference and an amount.
+    fn give(&mut self, day: i32, rows: &str) -> Result<Report, Trouble> {
+        let (day, path) = (DAY.plus(day), self.dir.path().join("file"));
+        let rows =
+            String::from_iter(rows.split_whitespace().map(|it| format!("{it},JPY,1,{day}\n")));
+        std::fs::write(&path, format!("kind,id,reference,amount,currency,fee,time\n{rows}"))
+            .unwrap();
+        self.desk().compare(day, Some(&path), self)
+    }
+}
+
+/// The days and kinds of the findings once five bills are in. `|` separates the days.
+fn found(lines: &[&Line], bills: &str) -> String {
+    let (mut site, mut bills, mut all) = (Site::new(lines), bills.split('|'), Vec::new());
+    for day in 0..5 {
+        site.give(day, bills.next().unwrap_or("")).unwrap();
+    }
+    for day in 0..5 {
+        let Report { comparison, totals, .. } =
+            site.desk().resume(DAY.plus(day), &mut site).unwrap();
+        let bridged: i128 = comparison.bridge().map(|it| it.paid - it.refunded).sum();
+        let Moved { paid, refunded, .. } = comparison.moved();
+        assert_eq!(i128::from(totals.paid - totals.refunded) + bridged, paid - refunded);
+        all.extend(comparison.findings().map(|it| format!("{day} {}", it.class.name())));
+    }
+    all.join(", ")
+}
+
+fn approved(reference: &str) -> Option<ShortText> {
+    ShortText::new(format!("A1/{reference}").as_bytes()).filter(|_| !reference.is_empty())
+}
+
+fn card(payment: u64, reference: &str) -> Line {
+    Line {
+        method: Method::Card,
+        currency: Currency::new(*b"JPY").unwrap(),
+        account: Some("SHOP/T1/5411".into()),
+        channel_ref: approved(reference),
+        ..paid(payment, at(NOON), at(NOON))
+    }
+}
+
+#[test]
+fn a_purchase_is_billed_once_within_the_clearing_delay() {
+    let line = card(1, "000000000007");
+    for (bills, expected) in [
+        ("charge,X,1250", ""),
+        ("||charge,X,1250", ""),
+        ("||||charge,X,1250", "2 only_here"),
+        ("charge,X,1251", "0 amount"),
+        ("charge,X,1250 charge,X,1250", "0 twice"),
+        ("charge,X,1250||||charge,X,1250", "4 twice"),
+        ("||charge,X,1250|reversal,X,1250", "3 state"),
+        ("charge,X,1250||||refund,X,50", "4 only_there"),
+    ] {
+        for id in [",7".to_owned(), format!("{},", charge(1, 1))] {
+            assert_eq!(found(&[&line], &bills.replace('X', &id)), expected, "{bills} {id}");
+        }
+    }
+    let after_midnight = Line { at: at(30 * HOUR), created_at: at(30 * HOUR), ..line };
+    assert_eq!(found(&[&after_midnight], "charge,,7,1250"), "");
+}
+
+#[test]
+fn a_failed_purchase_must_be_reversed_in_full() {
+    let failed = unpaid(State::Failed, &card(1, ""));
+    for (bills, expected) in [
+        ("", ""),
+        ("charge,,X,600 reversal,,X,600", ""),
+        ("charge,,X,1250||reversal,,X,1250", ""),
+        ("charge,,X,600", "0 state"),
+        ("charge,,X,1250 reversal,,X,1000", "0 state"),
+        ("charge,,X,600 reversal,,X,1250", "0 amount"),
+        ("charge,,theirs,1250", "0 only_there"),
+    ] {
+        assert_eq!(found(&[&failed], &bills.replace('X', RRN)), expected, "{bills}");
+    }
+    let decided_as_paid = Line { at: at(2 * MIDNIGHT + NOON), ..card(1, "") };
+    assert_eq!(found(&[&decided_as_paid], &format!("charge,,{RRN},1250")), "");
+}
+
+#[test]
+fn captures_and_refunds_move_money_and_voids_do_not() {
+    let captured = Line { capture_ref: approved("8"), moved: 600, ..card(1, "7") };
+    let voided = unpaid(State::Closed, &card(2, "9"));
+    let back =
+        Line { channel_ref: approved("10"), ..refund(Of::Refund, &captured, at(NOON), at(NOON)) };
+    for (bills, expected) in [
+        ("authorisation,,7,1250 capture,,8,600 void,,7,650 void,,9,1250|refund,,10,250", ""),
+        ("capture,,7,600 refund,,10,250 capture,,9,1250", "0 state"),
+        ("capture,,7,600 capture,,8,600", "0 twice, 2 only_here"),
+    ] {
+        assert_eq!(found(&[&captured, &voided, &back], bills), expected, "{bills}");
+    }
+}
+
+#[test]
+fn a_reference_must_be_unique_within_its_channel_and_account() {
+    let (own, other) = (card(1, "7"), card(2, "007"));
+    let report = Site::new(&[&own, &other]).give(0, "charge,,7,1250").unwrap();
+    let finding = report.comparison.findings().next().unwrap();
+    assert_eq!((finding.class, &*finding.number), (Class::Ambiguous, "7"));
+    assert_eq!(report.comparison.sums()["M000001"].paid, 0);
+    let with_ids = format!("charge,{},7,1250 charge,{},7,1250", charge(1, 1), charge(2, 1));
+    assert_eq!(found(&[&own, &other], &with_ids), "");
+    let elsewhere = Line { channel: Some(3), ..other.clone() };
+    let neighbour = Line { account: Some("SHOP2/T1/5411".into()), ..card(3, "7") };
+    assert_eq!(found(&[&own, &elsewhere, &neighbour], "charge,,7,1250"), "");
+    let in_euro = Line { currency: Currency::new(*b"EUR").unwrap(), ..other };
+    assert_eq!(found(&[&in_euro], ""), "");
+    assert_eq!(found(&[&in_euro], "charge,,7,1250"), "0 amount");
+}
+
+#[test]
+fn nothing_before_the_first_day_is_expected_or_counted_again() {
+    let early = Line { at: at(0) - NOON, created_at: at(0) - NOON, ..card(1, "7") };
+    assert_eq!(found(&[&early], ""), "");
+    let mut site = Site::new(&[&early, &card(2, "8")]);
+    let comparison = site.give(0, "charge,,7,1250 charge,,8,1250").unwrap().comparison;
+    assert_eq!((comparison.differences(), comparison.sums()["M000001"].paid), (0, 1_250));
+    assert!(matches!(site.give(-1, ""), Err(Trouble::Refused(why)) if why.contains("begin on")));
+    let results = Results::read(&Results::path_of(site.dir.path(), site.desk().scope())).unwrap();
+    assert_eq!(Vec::from_iter(results.overdue(at(5 * MIDNIGHT))), [DAY.plus(1)]);
+    assert_eq!(retention::delete_old(site.dir.path(), 1, at(3 * MIDNIGHT)).unwrap(), 0);
+    site.level = 10;
+    assert!(matches!(site.give(1, ""), Err(Trouble::Refused(why)) if why.contains("level 11")));
+}
+
+#[test]
+fn a_file_that_comes_late_reopens_the_days_that_may_duplicate_it() {
+    let mut site = Site::new(&[&card(1, "7")]);
+    for day in [1, 0] {
+        assert_eq!(site.give(day, "charge,,7,1250").unwrap().comparison.differences(), 0);
+    }
+    assert_eq!(site.desk().pending().unwrap()[0], DAY.plus(1));
+}

@@ -1,0 +1,87 @@
+//! A card channel's CSV bills in a currency without decimals, up to the month's file.
+
+use super::*;
+
+/// Returns the RRN that was sent.
+fn purchase(deployment: &Deployment, mch: &str, order: &str, state: &str) -> String {
+    let (caller, path) = (Caller::new(deployment), format!("{mch}/{order}"));
+    let fields = json!({
+        "currency": "JPY", "method": "CARD", "scene": "WEB", "payer_token": "tok_1",
+        "time_expire": deployment.now_ms() + 10 * MINUTE_MS,
+    });
+    caller.pay(&path, fields);
+    caller.ends(&path, state);
+    let story = done(&deployment.admin(&["explain", mch, order]));
+    story.split_once("RRN ").unwrap().1[..12].to_owned()
+}
+
+/// Only the first merchant's account has bills.
+fn start_acquirer(deployment: &Deployment, from: Day) -> Process {
+    let [config, plan] = ["cards.toml", "cards.plan"].map(|it| deployment.path(it));
+    let listen = format!("--listen=127.0.0.1:{}", deployment.port_base() + 40);
+    let printed =
+        done(&deployment.loadgen(&["channel", "--config", &config, "--init=iso8583", &listen]));
+    deployment
+        .add(&printed[printed.find("[[channels]]").unwrap()..].replace("CNY = 156", "JPY = 392"));
+    let site = deployment.all_sites();
+    site.set("channels[1].fence_on_cancel", true);
+    site.set("channels[1].reply_timeout_ms", 10_000);
+    let bill = site.push("bills");
+    bill.set("name", "cards").set("channels", [2]).set("account", "SHOP2/T2/5411");
+    bill.set("currencies", ["JPY"]).set("from", from.to_string()).set("clearing_days", 0);
+    std::fs::write(&plan, "").unwrap();
+    deployment.loadgen_ready("cards.out", &["channel", "--config", &config, "--plan", &plan])
+}
+
+#[test]
+fn a_missing_reversal_holds_up_the_month_until_it_is_accepted() {
+    let (deployment, day) = (Deployment::init(2), Day::local(now_ms(), BEIJING_MIN).plus(2));
+    deployment.share_clock();
+    let host = start_acquirer(&deployment, day);
+    let noon = day.local_start_ms(BEIJING_MIN) + 12 * HOUR_MS;
+    deployment.set_time(noon);
+    let site = deployment.serve_providers();
+    done(&deployment.admin_line("account M000001 iso8583 SHOP2/T2/5411"));
+    done(&deployment.admin_line("account M000002 iso8583 SHOP2/T2/5732"));
+    let paid = purchase(&deployment, "M000001", "a", "PAID");
+    purchase(&deployment, "M000002", "b", "PAID");
+    host.replan(&deployment.file("cards.plan"), "--host-partial=100%");
+    let failed = purchase(&deployment, "M000001", "c", "FAILED");
+    assert!(site.stop().success());
+    deployment.set_time(noon + 48 * HOUR_MS);
+    let _site = deployment.serve();
+    deployment.wait_booked(1, noon + 48 * HOUR_MS);
+
+    let expect = |line: &str, code: i32, parts: &[&str]| {
+        let words = Vec::from_iter(line.split(' '));
+        let output = deployment.configured(1, words[0], &words[1..]);
+        let said = text(&output);
+        assert_eq!(output.status.code(), Some(code), "{line}: {said}");
+        assert!(parts.iter().all(|it| said.contains(it)), "{line}: {said}");
+        said
+    };
+    let month = format!("statement --from {} --to {day}", day.plus(-1));
+    let reconcile = format!("reconcile --service csv --account cardsJPY --day {day}");
+    let accept = format!("{reconcile} --accept --note t");
+    expect(&month, 3, &["csv cardsJPY is missing"]);
+    expect(&format!("{month} --mch M000001"), 3, &["csv cardsJPY is missing"]);
+    expect(&format!("{month} --mch M000002"), 0, &[]);
+    expect(&reconcile, 3, &["--bill FILE"]);
+    expect(&accept, 0, &[]);
+    let booked = expect(&format!("{month} --accepted-from-books"), 0, &["bill missing"]);
+    assert_eq!(booked.matches(",1,0,1250,0,1250,").count(), 2, "{booked}");
+
+    let file = deployment.path("bill.csv");
+    let rows = format!("charge,{paid},1250,JPY,8,{day}\ncharge,{failed},625,JPY,4,{day}\n");
+    std::fs::write(&file, format!("kind,reference,amount,currency,fee,time\n{rows}")).unwrap();
+    let finding = "a charge of 625 JPY. The books have a payment that is FAILED";
+    expect(&format!("{reconcile} --bill {file}"), 1, &[finding, "1 difference."]);
+    wait_until("the alarm names the bill", || {
+        text(&deployment.admin(&["status"])).contains(&format!("csv cardsJPY {day}"))
+    });
+    expect(&month, 1, &["has differences"]);
+    expect(&accept, 0, &[]);
+    let sums = [",1,0,1250,0,1250,0,8,,1242,1250,0", ",1,0,1250,0,1250,,,,,1250,", ",1,0,625,"];
+    assert_eq!(expect(&month, 0, &sums).matches("\r\n").count(), 4);
+    expect(&format!("{month} --mch M000001"), 0, &["in JPY", " 1242 "]);
+}
