@@ -151,6 +151,10 @@ impl MerchantControl for StubNode {
         now(Ok(String::new()))
     }
 
+    fn assigned_accounts(&self) -> Answer<Vec<Arc<str>>> {
+        now(Ok(Vec::new()))
+    }
+
     fn account_holders(&self, _: ShortText, _: &str, _: usize) -> Answer<Vec<MchId>> {
         now(Ok(Vec::new()))
     }
@@ -249,6 +253,10 @@ impl ClusterControl for StubNode {
 
     fn rules(&self) -> Vec<crate::config::RouteSection> {
         Vec::new()
+    }
+
+    fn usable_routes(&self) -> Answer<Vec<(usize, u16)>> {
+        now(Ok(Vec::new()))
     }
 
     fn route(&self, _: crate::cluster::RouteQuestion) -> Answer<Route> {

@@ -6,6 +6,7 @@ use super::{
     HostTime, HttpMessage, HttpRequest, Notice, Product, ServiceCall, ServiceReply, Unsent,
     Unverified,
 };
+use protocol::id::ShortText;
 use std::any::Any;
 use switch_contract::payer::PayerDetails;
 
@@ -82,6 +83,12 @@ pub trait Adapter: Any + Send + Sync {
     /// # Errors
     /// The request's field at fault.
     fn fits(&self, account: &str, payer: &PayerDetails<'_>) -> Result<(), &'static str>;
+
+    /// The application in which the account would look up the payer's openid; `None`: the payment
+    /// has none. It must not allocate.
+    fn appid(&self, _account: &str, _payer: &PayerDetails<'_>) -> Option<ShortText> {
+        None
+    }
 
     /// Writes and signs a request.
     ///

@@ -132,17 +132,18 @@ pub struct ChannelConfig {
 }
 
 impl ChannelConfig {
-    /// This channel's times and budgets under a product's contract. `keys` names the file of its
-    /// accounts.
-    pub fn under_contract(self, kind: &str, contract: &Contract, keys: String) -> Self {
-        let kind = ShortText::new(kind.as_bytes()).unwrap_or_default();
+    /// This channel's times and budgets under a product's contract. `set` names its accounts, and
+    /// `keys` their file.
+    pub fn under_contract(self, set: &str, contract: &Contract, keys: String) -> Self {
+        let [kind, set] = [crate::kind_of_set(set), set]
+            .map(|it| ShortText::new(it.as_bytes()).unwrap_or_default());
         Self {
             idempotent_pay: contract.idempotent,
             queryable: contract.queryable,
             reversible: contract.reversible,
             fence_on_cancel: contract.fences,
             rules: contract.rules,
-            service: Some(ServiceConfig { kind, keys, cards: None }),
+            service: Some(ServiceConfig { kind, set, keys, cards: None }),
             ..self
         }
     }
@@ -151,13 +152,13 @@ impl ChannelConfig {
     /// keeps its own.
     pub fn for_cards(
         self,
-        kind: &str,
+        set: &str,
         contract: &Contract,
         cards: CardConfig,
         keys: String,
     ) -> Self {
         let fence_on_cancel = self.fence_on_cancel;
-        let channel = self.under_contract(kind, contract, keys);
+        let channel = self.under_contract(set, contract, keys);
         let service =
             channel.service.map(|service| ServiceConfig { cards: Some(cards), ..service });
         Self { fence_on_cancel, service, ..channel }
@@ -190,6 +191,8 @@ impl ChannelConfig {
 pub struct ServiceConfig {
     /// Kind of its accounts.
     pub kind: ShortText,
+    /// The set of its accounts: the kind, or `KIND:SET`.
+    pub set: ShortText,
     /// The file with their keys, for messages.
     pub keys: String,
     /// Set for a card channel.

@@ -12,6 +12,7 @@ mod kek;
 mod level;
 pub(super) mod limit;
 mod lists;
+mod maintenance;
 mod member;
 mod merchant;
 mod payment;
@@ -45,7 +46,7 @@ use decide::DecideArgs;
 use drain::Wish;
 use merchant::MerchantCommand;
 use show::Screen;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 #[derive(Args, Debug)]
@@ -65,8 +66,13 @@ pub(super) struct AdminArgs {
 
 #[derive(Subcommand, Debug)]
 enum AdminCommand {
-    /// Show the state of the sites, active alarms, and this site's statistics.
-    Status,
+    /// Show whether payments work, the state of the sites, and active alarms.
+    Status {
+        /// Show every link, shard, channel and certificate. This is the default when the output is
+        /// not a terminal.
+        #[arg(long)]
+        all: bool,
+    },
     /// Print a link that logs a browser in to the console.
     Console(console::ConsoleArgs),
     /// List payments that are in doubt or need a manual decision, with causes and proposals.
@@ -172,12 +178,17 @@ enum ChannelCommand {
     Drain {
         /// Channel ID.
         number: u16,
+        #[command(flatten)]
+        times: maintenance::WindowArgs,
     },
     /// Send new charges to a drained channel again. In a restore window, this lifts only an
     /// operator's drain.
     Undrain {
         /// Channel ID.
         number: u16,
+        /// Cancel maintenance windows instead: those that include this time, `now`, or `all`.
+        #[arg(long, value_name = "TIME")]
+        window: Option<String>,
     },
     /// After a restore, let all channels take new charges again, at the same moment. Retries can
     /// then move money twice, which `admin restore` prevents. On a terminal, it asks first.
@@ -191,7 +202,8 @@ enum ChannelCommand {
     Rename {
         /// Channel ID.
         number: u16,
-        /// The new name. This site must already be running with it.
+        /// The new name, or NAME:SET to give a card channel its account_set. This site must already
+        /// be running with it.
         name: String,
     },
 }
@@ -249,7 +261,7 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
     let client = Client::of_view(&config)?;
     let mut screen = Screen { out, json: args.json };
     match args.command {
-        AdminCommand::Status => {
+        AdminCommand::Status { all } => {
             let mut status: Status = client.get("/status")?;
             // An earlier version has neither the `alarms` field nor `/alarms`.
             if status.alarms.is_some() {
@@ -260,7 +272,8 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
             if let Ok(of_all_sites) = client.get("/v1/limit/hits") {
                 status.limited_merchants = of_all_sites;
             }
-            screen.show(&status, status::text)
+            let is_short = !all && std::io::stdout().is_terminal();
+            screen.show(&status, if is_short { status::summary::text } else { status::text })
         }
         AdminCommand::Console(args) => console::run(&mut screen, &client, &config, &args),
         AdminCommand::InDoubt { limit } => doubt::run(&mut screen, &client, limit.into()),
@@ -281,13 +294,15 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
             is_used(&client.get("/status")?, number, &name)?;
             screen.done(&client.post("/v1/channel", &ChannelRequest { channel: number, name })?)
         }
-        AdminCommand::Channel(ChannelCommand::Drain { number }) => {
-            let request = ChannelDrainRequest { channel: number, drained: true };
-            screen.done(&client.post("/v1/channel/drain", &request)?)
+        AdminCommand::Channel(ChannelCommand::Drain { number, times }) => {
+            let windows = times.windows(show::now_ms())?;
+            let request = ChannelDrainRequest { channel: number, drained: true, windows };
+            maintenance::send(&mut screen, &client, &request)
         }
-        AdminCommand::Channel(ChannelCommand::Undrain { number }) => {
-            let request = ChannelDrainRequest { channel: number, drained: false };
-            screen.done(&client.post("/v1/channel/drain", &request)?)
+        AdminCommand::Channel(ChannelCommand::Undrain { number, window }) => {
+            let windows = window.map(|it| maintenance::find(&client, number, &it)).transpose()?;
+            let request = ChannelDrainRequest { channel: number, drained: false, windows };
+            maintenance::send(&mut screen, &client, &request)
         }
         AdminCommand::Channel(ChannelCommand::Release { keep_held }) => {
             if !keep_held {
@@ -328,9 +343,11 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
 fn is_used(status: &Status, number: u16, name: &str) -> Result<(), Failure> {
     let channel = status.channels.iter().find(|channel| channel.number == number);
     let found = channel.map_or("no channel", |channel| &channel.name);
-    if found == name {
+    let set = channel.and_then(|it| it.account_set.as_ref()?.split_once(':'));
+    if found == name || set.is_some_and(|(_, set)| name.split_once(':') == Some((found, set))) {
         return Ok(());
     }
+    let name = name.replace(':', " and account_set to ");
     let text = format!(
         "site {} has {found} configured for channel ID {number}: set the name to {name} in its \
          configuration and restart it first",

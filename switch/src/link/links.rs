@@ -5,11 +5,10 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::channel::iso8583;
 use crate::clock;
-use crate::engine::Input;
 use crate::engine::input::Obstacle;
 use crate::engine::output::Send;
+use crate::engine::{Input, kind_of_set};
 use crate::link::iso8583::CardLink;
 use crate::link::native::Link;
 use crate::link::service::ServiceLink;
@@ -91,18 +90,28 @@ impl Links {
         })
     }
 
-    /// Why no service of a kind can charge an account. `None`: one can, or there is none.
-    pub fn cannot_charge(&self, kind: &str, account: &str) -> Option<String> {
-        let mut why = None;
-        for link in &self.links {
+    /// Why no channel of a set can charge an account. `None`: one can, or an unnamed set has no
+    /// channel yet. `sets` has each channel's.
+    pub fn cannot_charge(&self, sets: &[String], set: &str, account: &str) -> Option<String> {
+        let (kind, is_configured) = (kind_of_set(set), sets.iter().any(|it| it == set));
+        let mut why = (kind != set).then(|| format!("no channel has the account set {set}"));
+        for (link, own) in self.links.iter().zip(sets) {
             match link {
-                AnyLink::Service(link) if link.product().kind == kind => {
+                AnyLink::Service(link) if own == set => {
                     let fault = link.can_sign(account).err()?;
                     why =
                         Some(format!("{fault}: add its keys at every site and send SIGHUP first"));
                 }
-                AnyLink::Cards(link) if kind == iso8583::KIND => {
-                    why = Some(link.can_charge(account).err()?)
+                AnyLink::Cards(link) if own == set => why = Some(link.can_charge(account).err()?),
+                AnyLink::Cards(link) if kind_of_set(own) == kind => {
+                    match link.can_charge(account) {
+                        // Accounts are assigned before their channel moves into a new set.
+                        Ok(()) if own == kind && !is_configured => return None,
+                        Ok(()) => {
+                            return Some(format!("this terminal's channel uses the set {own}"));
+                        }
+                        Err(_) => {}
+                    }
                 }
                 _ => {}
             }

@@ -92,6 +92,8 @@ pub struct NodeControl {
     reloaded_sites: Mutex<Option<Arc<[SiteConfig]>>>,
     /// The names that the configured channels get in the log.
     logged_names: Vec<String>,
+    /// Their sets of accounts.
+    account_sets: Vec<String>,
     shared: Arc<Shared>,
     started: Instant,
     commands: mpsc::Sender<(u16, Item)>,
@@ -142,6 +144,7 @@ impl NodeControl {
                 crate::channel::bill::Layout::of(it.service()?.kind).map(|_| it.number)
             })),
             logged_names: config.channels.iter().map(|it| it.logged_name()).collect(),
+            account_sets: config.channels.iter().map(|it| it.accounts_key()).collect(),
             segment_bytes: u64::from(config.log.segment_mib) << 20,
             orders_max: config.engine.orders_max_per_shard,
             routes: Mutex::new(RoutesInUse::of(config, Vec::new())),
@@ -417,7 +420,7 @@ pub async fn run_commands(open: Rc<Inbox>, links: Rc<Links>, control: Arc<NodeCo
     let Some(mut inbox) = inbox else { return };
     while let Some((shard, item)) = inbox.recv().await {
         if let Item::Input(Input::Admin(input)) = &item
-            && let Some(why) = cannot_charge(&links, &input.command)
+            && let Some(why) = cannot_charge(&links, &control.account_sets, &input.command)
         {
             control.answer(input.ticket, Err(Ground::AccountKeys.because(why).into()));
             continue;
@@ -427,9 +430,9 @@ pub async fn run_commands(open: Rc<Inbox>, links: Rc<Links>, control: Arc<NodeCo
 }
 
 /// Why charges with the account that a command names would fail here.
-fn cannot_charge(links: &Links, command: &AdminCommand) -> Option<String> {
+fn cannot_charge(links: &Links, sets: &[String], command: &AdminCommand) -> Option<String> {
     let check = |kind: &ShortText, account: &str| {
-        (!account.is_empty()).then(|| links.cannot_charge(kind.as_str(), account))?
+        (!account.is_empty()).then(|| links.cannot_charge(sets, kind.as_str(), account))?
     };
     match command {
         AdminCommand::PutAccount { kind, account, .. } => check(kind, account),
@@ -522,6 +525,7 @@ impl Control for NodeControl {
             }
             AdminCommand::RenameChannel { .. }
             | AdminCommand::DrainChannel { .. }
+            | AdminCommand::PlanMaintenance { .. }
             | AdminCommand::ImportLost { .. }
             | AdminCommand::FinishRestore { .. }
             | AdminCommand::DismissCharge { .. }
@@ -583,6 +587,10 @@ impl MerchantControl for NodeControl {
         self.look_at_owner(owner, move |engine| {
             Some(engine.own_account(owner, &service).unwrap_or_default().to_owned())
         })
+    }
+
+    fn assigned_accounts(&self) -> Answer<Vec<Arc<str>>> {
+        later(self.engines().gather(|engine| engine.assigned_accounts()))
     }
 
     fn account_holders(
@@ -729,6 +737,10 @@ impl ClusterControl for NodeControl {
 
     fn rules(&self) -> Vec<RouteSection> {
         self.routes().rules.to_vec()
+    }
+
+    fn usable_routes(&self) -> Answer<Vec<(usize, u16)>> {
+        later(self.engines().gather(Engine::usable_routes))
     }
 
     fn route(&self, question: RouteQuestion) -> Answer<Route> {

@@ -2,6 +2,8 @@
 //!
 //! Site and providers share a clock, which the tests advance to skip the waits.
 
+mod account_sets;
+mod cells;
 mod checkout;
 mod lists;
 mod open_offers;
@@ -341,6 +343,12 @@ fn a_forced_quorum_with_a_hold_adopts_what_it_lost_and_passes_the_audit() {
     let cluster = world.deployment.site(1).text("cluster");
     let typed = format!("\nlose acknowledged payments of {cluster}\n");
     done(&world.deployment.run_on_terminal("recover --force-quorum", &typed));
+    let dump = world.deployment.dump();
+    let lost_from_ms = |step: &str| {
+        let mut records = dump.lines().flat_map(serde_json::from_str::<serde_json::Value>);
+        records.find(|it| it["step"] == step).unwrap()["lost_from_ms"].as_u64().unwrap()
+    };
+    assert_eq!(lost_from_ms("open"), lost_from_ms("unlisted"), "the window covers both runs");
     world.start_at(20);
     assert_eq!(world.once(|| world.pay("new", None)), UNAVAILABLE);
     world.admin("restore resume");

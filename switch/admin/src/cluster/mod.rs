@@ -49,6 +49,9 @@ pub trait ClusterControl {
     /// The rules in use, and last the default route.
     fn rules(&self) -> Vec<RouteSection>;
 
+    /// The channels that can take some payment of their rule, each after the rule's index.
+    fn usable_routes(&self) -> Answer<Vec<(usize, u16)>>;
+
     /// Where a payment would go now.
     fn route(&self, question: RouteQuestion) -> Answer<Route>;
 

@@ -10,6 +10,7 @@ mod tests;
 use crate::api::{AccountChanged, AccountRequest, HOLDERS_MAX, Policy};
 use crate::channel::{is_account, kinds};
 use crate::engine::input::{AccountOf, AdminCommand};
+use crate::engine::kind_of_set;
 use crate::engine::settings::{Change, Edit, Kind, Owner, Settings};
 use crate::shared::approvals::{Approvals, Moment, in_effect, pending};
 use crate::shared::command::execute;
@@ -24,7 +25,7 @@ use std::sync::Mutex;
 /// The name of the policy's setting, which exists while it is on.
 pub(crate) const APPROVAL: &str = "account_approval";
 
-/// A kind of provider, and an account there; empty: none.
+/// A set of accounts, `KIND` or `KIND:SET`, and an account there; empty: none.
 type Account = (ShortText, Box<str>);
 
 /// What waits for a second operator.
@@ -42,7 +43,13 @@ struct AccountChange {
     shared_with: Vec<String>,
 }
 
-pub(super) fn parse(service: &str, account: &str) -> Result<Account, Refusal> {
+pub(super) fn parse(set: &str, account: &str) -> Result<Account, Refusal> {
+    if set.split_once(':').is_some_and(|(_, name)| !crate::config::is_set_name(name)) {
+        return Err(Refusal::bad_request(
+            "service: expected KIND, or KIND:SET with an account_set",
+        ));
+    }
+    let service = kind_of_set(set);
     if !account.is_empty() && !is_account(service, account) {
         return Err(Refusal::bad_request(match kinds().any(|kind| kind == service) {
             true => format!("account: not a valid {service} account"),
@@ -51,7 +58,7 @@ pub(super) fn parse(service: &str, account: &str) -> Result<Account, Refusal> {
             }
         }));
     }
-    Ok((text("service", service)?, account.into()))
+    Ok((text("service", set)?, account.into()))
 }
 
 /// Verifies the authorisation that an account needs, if any, and returns its setting.
@@ -61,7 +68,7 @@ pub(super) async fn token_change(
     (service, account): &Account,
     token: Option<&str>,
 ) -> Result<Option<Change>, Refusal> {
-    let is_alipay = service.as_str() == "alipay";
+    let is_alipay = kind_of_set(service.as_str()) == "alipay";
     match owner.mch_id() {
         Some(mch_id) if is_alipay && !account.is_empty() => {
             alipay::token_setting(site, &mch_id, account, token).await
@@ -156,6 +163,13 @@ fn respond(done: String, pending: bool, shared_with: Vec<String>) -> Response {
     let status = if pending { StatusCode::ACCEPTED } else { StatusCode::OK };
     let done = done + &sharing_warning("this account", &shared_with);
     (status, json(&AccountChanged { done, pending, shared_with })).into_response()
+}
+
+/// The audit trail alone would not do: books that were rebuilt from the history lack a part of it.
+pub(crate) async fn known(State(site): Site) -> Routed {
+    let mut all = crate::finance::books::recorded_accounts(&site).await?;
+    all.extend(wait(site.control.assigned_accounts()).await?.iter().map(ToString::to_string));
+    Ok(json(&all))
 }
 
 pub(crate) async fn holders(State(site): Site, query: Query) -> Routed {

@@ -33,6 +33,7 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
     super::cards::check(config, check.problems);
     super::notices::check(config, check.problems);
     super::books::check(config, check.problems);
+    super::bills::check(config, check.problems);
     super::fees::check(config, check.problems);
     super::risk::check(config, check.problems);
 }
@@ -46,6 +47,11 @@ pub(super) fn routes(config: &Config, problems: &mut Vec<Problem>) {
 pub(super) fn is_name(text: &str) -> bool {
     let legal = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     (1..=32).contains(&text.len()) && text.bytes().all(legal)
+}
+
+/// Whether it can be a channel's `account_set`.
+pub fn is_set_name(text: &str) -> bool {
+    is_name(text) && text.len() <= 16
 }
 
 struct Check<'a> {
@@ -414,8 +420,11 @@ impl Check<'_> {
 
     fn channel(&mut self, at: &str, channel: &ChannelSection) {
         self.name(format_args!("{at}.name"), &channel.name);
-        if is_name(&channel.name) && channel.logged_name().len() > 32 {
-            let allowed = "at most 29 characters for this product";
+        if let Some(set) = channel.account_set.as_ref().filter(|it| !is_set_name(it)) {
+            self.refuse(format_args!("{at}.account_set"), set, "1 to 16 of a-z, 0-9 and -");
+        } else if is_name(&channel.name) && channel.logged_name().len() > 32 {
+            let max = 32 + channel.name.len() - channel.logged_name().len();
+            let allowed = format_args!("at most {max} characters for this product and account_set");
             self.refuse(format_args!("{at}.name"), &channel.name, allowed);
         }
         if channel.service().is_none() {

@@ -126,12 +126,14 @@ impl Config {
         let keys = section.keys.display().to_string();
         match (&section.cards, section.service()) {
             (Some(cards), _) => channel.for_cards(
-                PURCHASE.kind,
+                &section.accounts_key(),
                 &PURCHASE.contract,
                 cards.engine(self.shards),
                 keys,
             ),
-            (None, Some(product)) => channel.under_contract(product.kind, &product.contract, keys),
+            (None, Some(product)) => {
+                channel.under_contract(&section.accounts_key(), &product.contract, keys)
+            }
             (None, None) => channel,
         }
     }

@@ -377,6 +377,9 @@ pub struct ChannelSection {
     /// Of a payment service: the file with its accounts and keys.
     #[serde(default)]
     pub keys: PathBuf,
+    /// Of a payment service: the set of merchants' accounts that it charges; `None`: its kind's.
+    #[serde(default)]
+    pub account_set: Option<String>,
     /// Of a payment service: its addresses, in order of preference.
     #[serde(default)]
     pub access: Vec<String>,
@@ -516,7 +519,16 @@ impl ChannelSection {
     /// The name by which the log recognises the channel.
     pub fn logged_name(&self) -> String {
         let is_v2 = self.service() == Some(&crate::channel::wechatpay::CODE_V2);
-        format!("{}{}", self.name, if is_v2 { crate::engine::ChannelName::V2_MARKER } else { "" })
+        self.with_set(&self.name) + if is_v2 { crate::engine::ChannelName::V2_MARKER } else { "" }
+    }
+
+    /// The name under which merchants have their accounts for it: `KIND` or `KIND:SET`.
+    pub fn accounts_key(&self) -> String {
+        self.with_set(&self.kind)
+    }
+
+    fn with_set(&self, name: &str) -> String {
+        self.account_set.as_ref().map_or_else(|| name.to_owned(), |set| format!("{name}:{set}"))
     }
 
     /// A link is dropped when it receives nothing, or accepts no request, for this long. Until then

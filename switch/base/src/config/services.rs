@@ -56,7 +56,7 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
             return Err(format!("unknown variant `{kind}`, expected one of `native`{kinds}"));
         }
         return of(&SERVICE)
-            .or_else(|| of(&["refund_plan_ms", "proxy"]))
+            .or_else(|| of(&["refund_plan_ms", "proxy", "account_set"]))
             .map_or(Ok(()), |key| Err(format!("{key}: not allowed for kind {kind:?}")));
     }
     let has_choice =

@@ -28,6 +28,7 @@ use super::{
 use crate::setup::Setup;
 use account::Account;
 use protocol::code::Method;
+use protocol::id::ShortText;
 use std::collections::HashMap;
 use switch_contract::Rules;
 use switch_contract::payer::PayerDetails;
@@ -196,6 +197,12 @@ impl Adapter for Alipay {
         let needs_appid = request::way(self.product, payer)? == request::Way::MiniProgram
             && sellers::seller_of(account).is_some();
         if needs_appid && payer.encoded_tag("appid").is_none() { Err("tags") } else { Ok(()) }
+    }
+
+    fn appid(&self, account: &str, payer: &PayerDetails<'_>) -> Option<ShortText> {
+        request::way(self.product, payer).ok().filter(|it| *it == request::Way::MiniProgram)?;
+        let own = account.split('/').next()?;
+        ShortText::new(payer.encoded_tag("appid").unwrap_or(own.as_bytes()))
     }
 
     fn request(&self, call: &ServiceCall<'_>, now: HostTime, _: &[u8; 16]) -> Result<Call, Unsent> {

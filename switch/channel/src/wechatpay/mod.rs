@@ -32,6 +32,7 @@ use super::{
 use crate::setup::Setup;
 use apps::Apps;
 use protocol::code::Method;
+use protocol::id::ShortText;
 use std::collections::HashMap;
 use std::sync::Arc;
 use switch_contract::Rules;
@@ -301,6 +302,13 @@ impl Adapter for WechatPay {
         let Ok((account, merchant)) = self.account(account) else { return Ok(()) };
         let way = request::way(self.product, payer)?;
         account.apps.choose(&self.shop.appid, merchant, way, Some(payer)).map(drop)
+    }
+
+    fn appid(&self, account: &str, payer: &PayerDetails<'_>) -> Option<ShortText> {
+        let (account, merchant) = self.account(account).ok()?;
+        let way = request::way(self.product, payer).ok().filter(|it| *it == request::Way::Jsapi)?;
+        let chosen = account.apps.choose(&self.shop.appid, merchant, way, Some(payer)).ok()?;
+        ShortText::new(chosen.sub_appid.unwrap_or(chosen.appid).as_bytes())
     }
 
     fn request(

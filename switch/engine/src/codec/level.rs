@@ -35,7 +35,7 @@ impl Level {
     /// A switch of cities needs it too, so that no earlier version can be put back.
     pub const FORCED_REMOVALS: Self = Self(10);
     /// The highest level that this program reads and writes.
-    pub const NEWEST: Self = Self(10);
+    pub const NEWEST: Self = Self(11);
 
     /// The level of this number, if this program knows it.
     pub fn known(number: u16) -> Option<Self> {
@@ -98,6 +98,11 @@ impl Level {
     /// A number that is cancelled before its payment comes is shut.
     pub(crate) fn shuts_numbers(self) -> bool {
         self.0 >= 2
+    }
+
+    /// Such a cancellation takes nothing of the refund rate.
+    pub(crate) fn shuts_without_refund_rate(self) -> bool {
+        self.0 >= 11
     }
 
     /// MANUAL attempts and refunds keep the channel's last statement. Decisions record how much
@@ -285,6 +290,11 @@ impl Level {
         self.0 >= 10
     }
 
+    /// A recovery without a hold records its lost period, which a later window may cover.
+    pub fn dates_unlisted_losses(self) -> bool {
+        self.0 >= 11
+    }
+
     /// The state says which sites a forced quorum has removed.
     pub(crate) fn remembers_forced_removals(self) -> bool {
         self >= Self::FORCED_REMOVALS
@@ -294,6 +304,17 @@ impl Level {
     /// is cancelled if that ID is.
     pub(crate) fn claims_lost_charges(self) -> bool {
         self.0 >= 10
+    }
+
+    /// Checks that every site knows named sets of accounts. An earlier version would pay their
+    /// holders' money into the default account.
+    pub(crate) fn check_account_sets(self) -> Result<(), Rejection> {
+        self.require(11)
+    }
+
+    /// Channels have maintenance windows, and an operator's drain outlasts a hold.
+    pub fn separates_drains(self) -> bool {
+        self.0 >= 11
     }
 
     /// Operators drain channels.

@@ -1,11 +1,14 @@
 //! Proposes the names, drains and releases of channels.
 
-use crate::record::{ChannelDrain, ChannelNamed, Record};
+use crate::record::{ChannelDrain, ChannelMaintenance, ChannelNamed, Record};
 use crate::{ChannelName, Engine, Ground, Now, Outputs, RECOVERY, RESTORE, Rejection};
 use protocol::id::ShortText;
 
 /// The ticket of a record whose result nobody waits for.
 const NO_TICKET: u64 = 0;
+/// The most maintenance windows of a channel.
+const WINDOWS_MAX: usize = 64;
+const DAY_MS: u64 = 86_400_000;
 
 impl Engine {
     /// As [`Self::look_at_channels`]. The leader also proposes the names that the log lacks, ahead
@@ -48,16 +51,24 @@ impl Engine {
         name: ShortText,
     ) -> Result<ChannelName, Rejection> {
         self.state.level.require(2)?;
-        let legal = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
-        if name.is_empty() || !name.as_bytes().iter().all(legal) {
+        let legal = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
+        if name.as_str().splitn(2, ':').any(|part| part.is_empty() || !part.bytes().all(legal)) {
             return Err(Ground::Invalid.because("a channel's name: 1 to 32 of a-z, 0-9 and -"));
         }
         let Some(known) = self.state.names.of(number) else {
             return Err(Ground::NoChannel.because(format!("there is no channel {number}")));
         };
-        let marked = format!("{name}{}", ChannelName::split(known.name.as_str()).1);
-        let Some(name) = ShortText::new(marked.as_bytes()) else {
-            return Err(Ground::Invalid.because("this channel's name: at most 29 characters"));
+        let ((name, set), (_, mut suffixes)) =
+            (ChannelName::split(name.as_str()), ChannelName::split(known.name.as_str()));
+        if !set.is_empty() && set != suffixes {
+            self.check_move(number, suffixes)?;
+            suffixes = set;
+        }
+        let Some(name) = ShortText::new(format!("{name}{suffixes}").as_bytes()) else {
+            let max = 32 - suffixes.len();
+            return Err(
+                Ground::Invalid.because(format!("this channel's name: at most {max} characters"))
+            );
         };
         if let Some(other) = self.state.names.iter().find(|other| other.name == name) {
             return match other.channel == number {
@@ -78,6 +89,26 @@ impl Engine {
             return Err(Ground::Busy.because("the channel is being renamed; retry"));
         }
         Ok(renamed)
+    }
+
+    /// Checks that a channel may move into a named set of accounts. A restore can lose the move,
+    /// and then only a card channel's terminals still tell which accounts it has charged.
+    fn check_move(&self, number: u16, old_suffixes: &str) -> Result<(), Rejection> {
+        self.state.level.check_account_sets()?;
+        let mut channels = self.config.channels.iter();
+        if !old_suffixes.is_empty()
+            || !channels.any(|it| it.number == number && it.cards().is_some())
+        {
+            return Err(Ground::Invalid.because(
+                "only a card channel without an account_set can get one: add a new channel instead",
+            ));
+        }
+        if self.window().channels().next().is_some() {
+            return Err(Ground::RestoreStep.because(
+                "a channel keeps its account_set until every restore window is finished",
+            ));
+        }
+        Ok(())
     }
 
     /// Proposes the records of a release except the last, which it returns. That one opens all
@@ -123,6 +154,35 @@ impl Engine {
     pub(super) fn propose_drain(&mut self, record: ChannelDrain, now: Now, out: &mut Outputs) {
         self.leader.tickets.push_back(NO_TICKET);
         self.propose(now, &Record::ChannelDrain(record), out);
+    }
+
+    /// The limits on a window's times catch a mistyped month or year.
+    pub(super) fn check_maintenance(
+        &self,
+        change: &ChannelMaintenance,
+        now_ms: u64,
+    ) -> Result<(), Rejection> {
+        self.state.level.require(11)?;
+        let ChannelMaintenance { channel, scheduled, ref periods, .. } = *change;
+        if scheduled && !self.is_configured(channel) {
+            return Err(Ground::NoChannel.because(format!("there is no channel {channel}")));
+        }
+        let known =
+            Vec::from_iter(self.state.drains.maintenance.of(channel, now_ms).map(|it| it.0));
+        let mut new = periods.iter().filter(|it| !known.contains(it));
+        let total = if scheduled { known.len() + new.clone().count() } else { 0 };
+        if periods.is_empty() || total.max(periods.len()) > WINDOWS_MAX {
+            return Err(Ground::Invalid
+                .because(format!("expected 1 to {WINDOWS_MAX} windows for a channel")));
+        }
+        let problem = new.find_map(|&(start, end)| match end.saturating_sub(start) {
+            _ if !scheduled => Some("the channel has no such window"),
+            0 => Some("a window must end after its start"),
+            _ if end <= now_ms => Some("a window has already ended"),
+            length if length > 7 * DAY_MS => Some("a window may last at most 7 days"),
+            _ => (start > now_ms + 365 * DAY_MS).then_some("a window must start within a year"),
+        });
+        problem.map_or(Ok(()), |problem| Err(Ground::Invalid.because(problem)))
     }
 
     /// Validates a command. One that changes nothing is recorded too: its opposite may be proposed

@@ -1,5 +1,5 @@
 //! Read-only searches for operators: payments by numbers that no request names, and merchants with
-//! their use of their limits. They run on the worker's thread, so none walks all payments or all
+//! their use of their limits. They run on the worker's thread, so none searches all payments or all
 //! merchants. Tested through `admin explain` and `admin merchant list` in `tests/it/lookup.rs`.
 
 use crate::merchant::Merchant;
@@ -172,11 +172,21 @@ impl Engine {
         found.map(|entry| entry.merchant.mch_id).collect()
     }
 
-    /// Up to `limit` merchants that have this account as their own.
-    pub fn account_holders(&self, kind: &ShortText, account: &str, limit: usize) -> Vec<MchId> {
+    /// Up to `limit` merchants that have this account as their own, in any set of the same kind.
+    pub fn account_holders(&self, set: &ShortText, account: &str, limit: usize) -> Vec<MchId> {
         let entries = self.state.merchants.may_hold(account);
-        let found = entries.filter(|it| it.accounts.of(kind).is_some_and(|own| &**own == account));
+        let kind = crate::kind_of_set(set.as_str());
+        let is_it = |(set, own): &(ShortText, Arc<str>)| {
+            crate::kind_of_set(set.as_str()) == kind && &**own == account
+        };
+        let found = entries.filter(|it| it.accounts.iter().any(is_it));
         found.take(limit).map(|entry| entry.merchant.mch_id).collect()
+    }
+
+    /// The defaults, and the accounts of all merchants. It copies only a pointer for each.
+    pub fn assigned_accounts(&self) -> Vec<Arc<str>> {
+        let own = self.state.merchants.entries().iter().flat_map(|it| it.accounts.iter());
+        own.chain(self.state.accounts_of_all.iter()).map(|(_, it)| Arc::clone(it)).collect()
     }
 
     /// The settings that may have a proposed account: the shard's, and those of some merchants.
@@ -193,7 +203,7 @@ impl Engine {
         let entry = self.state.merchants.at(self.state.merchants.find(mch_id)?);
         let limits = entry.merchant.limits_at(wall_us / 1000);
         let shared =
-            self.state.accounts_of_all.iter().filter(|(kind, _)| entry.accounts.of(kind).is_none());
+            self.state.accounts_of_all.iter().filter(|(set, _)| !entry.accounts.has_kind_of(set));
         let accounts =
             entry.accounts.iter().map(|it| (it, true)).chain(shared.map(|it| (it, false)));
         let daily = |(currency, used): (Option<Currency>, i64)| DailyUse {

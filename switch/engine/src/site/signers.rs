@@ -21,7 +21,12 @@ pub struct Verdicts {
     pub open: BTreeSet<ShortText>,
     /// What the keys file in use says about a payer at an account.
     pub fits: Option<Arc<AccountFits>>,
+    /// The application in which an account looks up a payer's openid, by the same file.
+    pub appid: Option<Arc<AccountAppid>>,
 }
+
+/// `None`: the payment has no openid, or the file lacks the account.
+type AccountAppid = dyn Fn(&str, &PayerDetails<'_>) -> Option<ShortText> + Send + Sync;
 
 /// Whether an account can charge a payer; the error names the request's field at fault.
 type AccountFits = dyn Fn(&str, &PayerDetails<'_>) -> Result<(), &'static str> + Send + Sync;
@@ -81,6 +86,10 @@ impl Signers {
     pub(crate) fn fits(&self, account: &str, payer: &PayerDetails<'_>) -> Result<(), &'static str> {
         let fits = self.verdicts.as_ref().and_then(|verdicts| verdicts.fits.as_ref());
         fits.map_or(Ok(()), |fits| fits(account, payer))
+    }
+
+    pub(crate) fn appid(&self, account: &str, payer: &PayerDetails<'_>) -> Option<ShortText> {
+        self.verdicts.as_ref()?.appid.as_ref()?(account, payer)
     }
 
     /// The site has no keys for it, or the service refuses them.
@@ -147,7 +156,7 @@ impl Engine {
     pub(crate) fn need_keys_of_all(&mut self) {
         for (channel, config) in self.site.channels.iter_mut().zip(&self.config.channels) {
             let service = config.service.as_ref();
-            if let Some(account) = service.and_then(|it| self.state.accounts_of_all.of(&it.kind)) {
+            if let Some(account) = service.and_then(|it| self.state.accounts_of_all.of(&it.set)) {
                 channel.signers.needs(account);
             }
         }

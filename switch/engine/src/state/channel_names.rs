@@ -8,7 +8,7 @@ use protocol::id::ShortText;
 pub struct ChannelName {
     /// The channel's number.
     pub channel: u16,
-    /// Its name.
+    /// Its name, then `:SET` if it has a named set of accounts, then any [`Self::V2_MARKER`].
     pub name: ShortText,
     /// How often operators have renamed the service.
     pub renames: u32,
@@ -19,9 +19,9 @@ impl ChannelName {
     /// other's orders, so no configured name contains it, and a rename keeps it.
     pub const V2_MARKER: &str = "/v2";
 
-    /// Splits a logged name into the configured name and its marker, which may be empty.
+    /// Splits a logged name into the configured name and its suffixes, which may be empty.
     pub(crate) fn split(name: &str) -> (&str, &str) {
-        name.strip_suffix(Self::V2_MARKER).map_or((name, ""), |name| (name, Self::V2_MARKER))
+        name.split_at(name.find([':', '/']).unwrap_or(name.len()))
     }
 }
 
@@ -38,6 +38,8 @@ pub enum Misfit {
     Service(u16),
     /// Only one of them has [`ChannelName::V2_MARKER`].
     Api,
+    /// The log has another set of accounts, in this name.
+    AccountSet(ShortText),
 }
 
 impl FromIterator<(u16, ShortText)> for ChannelNames {
@@ -65,6 +67,11 @@ impl Misfit {
                  find its paid orders: it is disabled here. Restore its previous entry in \
                  [[channels]], and add a new channel for the other product"
             ),
+            Self::AccountSet(known) => format!(
+                "channel {number} ({name}) has another account_set than in the log, which knows \
+                 it as {known}: it is disabled here. Restore its previous entry in [[channels]] \
+                 (docs/providers/routing.md#change-a-set)"
+            ),
             Self::Service(known) => format!(
                 "channel {number} is {name} in this site's configuration, which is channel {known} \
                  in the log: it is disabled here. Restore the previous IDs in [[channels]]"
@@ -85,10 +92,14 @@ impl ChannelNames {
 
     /// The mismatch, if any, between these names and a configured number and name.
     pub fn misfit(&self, channel: u16, name: &str) -> Option<Misfit> {
-        let marker = |name| ChannelName::split(name).1;
+        let marker = |name: &str| name.ends_with(ChannelName::V2_MARKER);
+        let suffixes = |name| ChannelName::split(name).1;
         match self.of(channel) {
             Some(known) if known.name.as_str() == name => None,
             Some(known) if marker(known.name.as_str()) != marker(name) => Some(Misfit::Api),
+            Some(known) if suffixes(known.name.as_str()) != suffixes(name) => {
+                Some(Misfit::AccountSet(known.name))
+            }
             Some(known) => Some(Misfit::Number(known.name)),
             None => {
                 let named = self.0.iter().find(|known| known.name.as_str() == name);

@@ -75,12 +75,19 @@ impl Comparison {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn append_lost(&self, file: &mut LostFile) -> io::Result<()> {
+    pub fn append_lost(&self, scope: &Scope, file: &mut LostFile) -> io::Result<()> {
+        // At the other wallets, a query tells which of a merchant's accounts has the charge.
+        let is_unionpay = scope.layout.kind == crate::channel::unionpay::SERVICE.kind;
+        let account = if is_unionpay { scope.name.as_str() } else { "" };
         // Undecided entries count too: a needless row is harmless, and a missing one is not.
         let unbooked = self.verdicts.iter().filter(|it| {
             matches!(it.why, Why::ChargeUnknown | Why::RefundUnknown | Why::Open | Why::Lacks(_))
+                // The restore may have lost the sub-merchant's onboarding.
+                || it.why == Why::Foreign
         });
-        for entry in unbooked.filter_map(|it| it.billed).map(|at| &self.sides.billed[at as usize]) {
+        for (why, at) in unbooked.filter_map(|it| Some((it.why, it.billed?))) {
+            let entry = &self.sides.billed[at as usize];
+            let account = if why == Why::Foreign { self.sides.name(entry.owner) } else { account };
             let (kind, tail, reference) = match entry.kind {
                 Kind::Charge => ("charge", entry.charge, self.reference(entry)),
                 _ if entry.refund == Tail::NONE => continue,
@@ -91,7 +98,10 @@ impl Comparison {
             let order = label.and_then(|it| order_id_in(it.as_bytes()));
             let order = order.as_ref().map_or("", |it| it.as_str());
             if file.listed.insert(id.to_string()) {
-                writeln!(file.out, "{kind},{id},{amount},{CURRENCY},{reference},,,,{order}")?;
+                writeln!(
+                    file.out,
+                    "{kind},{id},{amount},{CURRENCY},{reference},,,{account},{order}"
+                )?;
             }
         }
         Ok(())

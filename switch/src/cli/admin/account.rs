@@ -16,7 +16,7 @@ use std::path::PathBuf;
 pub(super) struct AccountArgs {
     /// Merchant, or `*` for all merchants without an account of their own.
     mch: String,
-    /// Kind of the provider, as `kind` of its [[channels]] entry.
+    /// Kind of the provider, as `kind` of its [[channels]] entry; KIND:SET for an `account_set`.
     service: String,
     /// The account: for wechatpay MCHID, or MCHID/SUB_MCHID of a partner; for alipay APP_ID or
     /// APP_ID/SELLER_ID; for http its id; for iso8583 MERCHANT/TERMINAL/CATEGORY; "" for none.

@@ -29,7 +29,10 @@ fn rule(rule: &RuleOverview) -> Vec<String> {
     let bounds = [("from", rule.amount_min), ("up to", rule.amount_max)].into_iter();
     let bounds = bounds.filter(|(_, it)| *it > 0).map(|(word, it)| format!("{word} {it}"));
     let matches = lists.chain(bounds).collect::<Vec<_>>().join(", ");
-    let shares = rule.channels.iter().map(|it| format!("{} ({:.0}%)", it.number, 100.0 * it.share));
+    let shares = rule.channels.iter().map(|it| {
+        let why = it.why.as_ref().map(|why| format!(", {why}")).unwrap_or_default();
+        format!("{} ({:.0}%{why})", it.number, 100.0 * it.share)
+    });
     vec![
         rule.index.map_or("default_route".to_owned(), |at| format!("routes[{at}]")),
         if matches.is_empty() { "everything".to_owned() } else { matches },
@@ -44,6 +47,7 @@ fn rule(rule: &RuleOverview) -> Vec<String> {
 fn channel(channel: &ChannelOverview) -> Vec<String> {
     let sites: Vec<_> = channel.down_at.iter().map(ToString::to_string).collect();
     let state = match (&channel.drained, channel.health) {
+        (Some(drain), _) if drain.until_ms.is_some() => "in maintenance".to_owned(),
         (Some(drain), _) => format!("drained by {}", drain.operator),
         (None, ChannelHealth::Up) => "up".to_owned(),
         (None, ChannelHealth::PartlyDown) => format!("down at site {}", sites.join(", ")),

@@ -115,7 +115,9 @@ fn compare(config: &Config, known: &[KnownChannel]) -> Vec<String> {
     for channel in &config.channels {
         if let Some(misfit) = names.misfit(channel.number, &channel.logged_name()) {
             let open = match misfit {
-                Misfit::Number(_) | Misfit::Api => open_at(known, channel.number),
+                Misfit::Number(_) | Misfit::Api | Misfit::AccountSet(_) => {
+                    open_at(known, channel.number)
+                }
                 Misfit::Service(number) => open_at(known, number),
             };
             let what = misfit.describe(channel.number, &channel.name);

@@ -15,7 +15,24 @@ pub(super) fn warnings(config: &Config) -> Result<Vec<String>, Failure> {
     let agreements = config.channels.iter().filter(|it| it.service() == Some(&AGREEMENT));
     let agreements: Vec<_> = agreements.map(|channel| channel.number).collect();
     let rules = config.routing().rules;
-    Ok([empty_lists(&file), hidden(&rules), without_scene(&rules, &agreements)].concat())
+    let cards = config.channels.iter().filter(|it| it.cards.is_some());
+    let cards: Vec<_> = cards.map(|it| (it.number, it.accounts_key())).collect();
+    let unsplit = unsplit(&rules, &cards);
+    Ok([empty_lists(&file), hidden(&rules), without_scene(&rules, &agreements), unsplit].concat())
+}
+
+/// Rules with two card channels of one set. They share no terminal, so no merchant can use both.
+fn unsplit(rules: &[RouteRule], cards: &[(u16, String)]) -> Vec<String> {
+    let warning = |(at, rule): (usize, &RouteRule)| {
+        let routed = || cards.iter().filter(|(number, _)| rule.channels.contains(number));
+        let mut pairs = routed().flat_map(|a| routed().map(move |b| (a, b)));
+        let ((a, _), (b, _)) = pairs.find(|(a, b)| a.0 < b.0 && a.1 == b.1)?;
+        Some(format!(
+            "routes[{at}]: a merchant can use only one of the card channels {a} and {b}. To use \
+             both, give one an account_set (docs/providers/routing.md#account-sets)"
+        ))
+    };
+    rules.iter().enumerate().filter_map(warning).collect()
 }
 
 /// Rules that send every scene to channels that can only charge agreements.
@@ -71,6 +88,16 @@ fn covers(wide: &RouteRule, narrow: &RouteRule) -> bool {
 mod tests {
     use super::*;
     use protocol::code::{Method, Scene};
+
+    #[test]
+    fn two_acquirers_need_two_sets() {
+        let rules =
+            [vec![1, 3], vec![2, 1]].map(|channels| RouteRule { channels, ..Default::default() });
+        let cards =
+            [(1, "iso8583"), (2, "iso8583"), (3, "iso8583:b")].map(|(at, it)| (at, it.into()));
+        let [warning] = &unsplit(&rules, &cards)[..] else { panic!() };
+        assert!(warning.starts_with("routes[1]") && warning.contains("1 and 2"), "{warning}");
+    }
 
     #[test]
     fn an_empty_list_is_named() {

@@ -27,7 +27,7 @@ impl<'a> List<'a> {
                        --bill, or import a list from the portal";
             return Err(Trouble::NotReady(why.to_owned()).into());
         }
-        report.comparison.append_lost(&mut self.file).map_err(unwritable(self.path))?;
+        report.comparison.append_lost(scope, &mut self.file).map_err(unwritable(self.path))?;
         // Last, so that an interrupted run covers nothing.
         let remark = if lacks_bill { "no bill" } else { "" };
         self.file.add_period(scope, &report.period, remark).map_err(unwritable(self.path))

@@ -154,7 +154,7 @@ impl<'a> Payment<'a> {
 
     fn check_merchant(&self) -> Result<(), String> {
         let (merchant, kind, account) =
-            (self.merchant, &self.trial.channel.kind, self.trial.account);
+            (self.merchant, &self.trial.channel.accounts_key(), self.trial.account);
         let entry: MerchantInUse =
             self.admin.get(&format!("/v1/merchant?mch={merchant}")).map_err(text)?;
         let is_assigned =

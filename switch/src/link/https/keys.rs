@@ -125,7 +125,9 @@ impl Link {
             }
         }
         let (confirmed, adapter) = (self.proven.borrow().clone(), self.adapter());
+        let apps = self.adapter();
         Verdicts {
+            appid: Some(Arc::new(move |account, payer| apps.appid(account, payer))),
             confirmed,
             open,
             fits: Some(Arc::new(move |account, payer| adapter.fits(account, payer))),

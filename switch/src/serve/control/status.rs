@@ -70,6 +70,7 @@ impl NodeControl {
             channel.in_flight.set(engines.clone().map(|c| u64::from(c.in_flight)).sum());
             let is_used = routed.contains(&number) || engines.clone().any(|c| c.has_work);
             channel.unused.set((!is_used).into());
+            channel.maintenance.set(report.is_in_maintenance(number).into());
             channel.misfit.set(engines.clone().any(|c| c.misfit.is_some()).into());
             channel.blocking.set(engines.clone().any(|c| c.is_blocking).into());
         }
@@ -149,7 +150,13 @@ impl NodeControl {
         let channels = channels.map(|(number, channel)| ChannelStatus {
             number,
             name: channel.name.clone(),
+            account_set: self
+                .account_sets
+                .get(usize::from(number) - 1)
+                .filter(|it| it.contains(':'))
+                .cloned(),
             up: channel.up.value() == 1,
+            failing_percent: channel.failing_percent() as u8,
             tls_binding: Some(channel.tls_binding.value())
                 .filter(|binding| *binding != 0)
                 .map(|binding| format!("{binding:016x}")),
@@ -158,10 +165,9 @@ impl NodeControl {
             answered: channel.answered.value(),
             unanswered: channel.lost.value() + channel.timeouts.value(),
             recently_used: report.used_channels.contains(&number),
-            drained: report.drained_channels.of(number).map(|drain| DrainStatus {
-                operator: drain.operator.to_string(),
-                since_ms: drain.since_ms,
-            }),
+            drained: drain_status(&report, number),
+            maintenance: maintenance(&report, number).collect(),
+            in_maintenance: report.is_in_maintenance(number),
             load: report
                 .channel_loads
                 .get(usize::from(number) - 1)
@@ -228,6 +234,26 @@ impl NodeControl {
             in_flight: metrics.in_flight.value(),
         }
     }
+}
+
+fn drain_status(report: &Report, channel: u16) -> Option<DrainStatus> {
+    let Some(drain) = report.drained_channels.of(channel) else {
+        return maintenance(report, channel).find(|it| it.since_ms <= report.wall_ms);
+    };
+    Some(DrainStatus {
+        operator: drain.operator.to_string(),
+        since_ms: drain.since_ms,
+        until_ms: None,
+    })
+}
+
+fn maintenance(report: &Report, channel: u16) -> impl Iterator<Item = DrainStatus> {
+    let windows = report.drained_channels.maintenance.of(channel, report.wall_ms);
+    windows.map(|((since_ms, until_ms), operator)| DrainStatus {
+        operator: operator.to_string(),
+        since_ms,
+        until_ms: Some(until_ms),
+    })
 }
 
 fn limited_merchants(report: &Report) -> Vec<LimitedMerchant> {

@@ -11,6 +11,21 @@ pub struct ChannelDrainRequest {
     pub channel: u16,
     /// `true` stops new charges on the channel; `false` resumes them.
     pub drained: bool,
+    /// Schedules these maintenance windows instead, or cancels them if `drained` is `false`. Needs
+    /// format level 11; older sites reject the field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub windows: Option<Vec<MaintenanceWindow>>,
+}
+
+/// A period in which a channel gets no new charges.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct MaintenanceWindow {
+    /// Its start, Unix milliseconds.
+    pub since_ms: u64,
+    /// Its end, at most 7 days later.
+    pub until_ms: u64,
 }
 
 /// `POST /v1/route`: a hypothetical payment. POST keeps its data out of logged URLs.
@@ -94,6 +109,16 @@ pub struct DrainStatus {
     pub operator: String,
     /// Unix milliseconds.
     pub since_ms: u64,
+    /// The end, if this is a maintenance window.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until_ms: Option<u64>,
+}
+
+impl DrainStatus {
+    /// Its period, if it is a maintenance window.
+    pub fn window(&self) -> Option<MaintenanceWindow> {
+        Some(MaintenanceWindow { since_ms: self.since_ms, until_ms: self.until_ms? })
+    }
 }
 
 /// `POST /v1/channel`.
@@ -183,6 +208,9 @@ pub struct RuleChannel {
     pub weight: u16,
     /// Its current share, from 0 to 1, of the payments that all the rule's channels can accept.
     pub share: f64,
+    /// `unhealthy`, or `unusable` if it lacks the accounts, methods or currencies for the rule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
 }
 
 /// A channel at all sites.
@@ -200,6 +228,9 @@ pub struct ChannelOverview {
     /// Present while the channel is drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drained: Option<DrainStatus>,
+    /// Its active and future maintenance windows, earliest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub maintenance: Vec<DrainStatus>,
     /// Attempts that finished in the last `seconds`.
     pub recent: ApprovalCount,
     /// Attempts that finished in the hour before `recent`.

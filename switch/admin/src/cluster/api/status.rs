@@ -257,8 +257,14 @@ pub struct ChannelStatus {
     pub number: u16,
     /// Name.
     pub name: String,
+    /// `KIND:SET`, if it has a named set of accounts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account_set: Option<String>,
     /// Whether it can take requests.
     pub up: bool,
+    /// The highest failure rate of its accounts and merchants; 0: it is healthy.
+    #[serde(default)]
+    pub failing_percent: u8,
     /// For a native channel, the first 16 hex digits of its newest connection's `tls-exporter`
     /// binding (RFC 9266). With it, a provider can verify that it is the other end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -280,6 +286,12 @@ pub struct ChannelStatus {
     /// Present while the channel is drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drained: Option<DrainStatus>,
+    /// Its active and future maintenance windows, earliest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub maintenance: Vec<DrainStatus>,
+    /// Whether one is active. The channel then counts as drained.
+    #[serde(default)]
+    pub in_maintenance: bool,
     /// How full it is at this site; absent if nothing limits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<LoadStatus>,

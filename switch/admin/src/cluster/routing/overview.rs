@@ -8,7 +8,7 @@ use crate::cluster::live::{Approvals, RECENT_S};
 use crate::config::RouteSection;
 use crate::engine::routing::{Candidate, Choice, Passed};
 use crate::shared::Site;
-use crate::shared::request::{Routed, json};
+use crate::shared::request::{Routed, json, wait};
 use axum::extract::State;
 use serde::Deserialize;
 
@@ -31,11 +31,17 @@ pub(crate) async fn overview(State(site): Site) -> Routed {
     }
     let own = site.live.sample(u64::MAX);
     let own = Figures { status: own.status, approvals: own.approvals };
-    Ok(json(&RoutesOverview { silent, ..combine(&site.control.rules(), &own, &others) }))
+    let usable = wait(site.control.usable_routes()).await?;
+    Ok(json(&RoutesOverview { silent, ..combine(&site.control.rules(), &usable, &own, &others) }))
 }
 
 /// The last of `rules` is the default route.
-fn combine(rules: &[RouteSection], own: &Figures, others: &[Figures]) -> RoutesOverview {
+fn combine(
+    rules: &[RouteSection],
+    usable: &[(usize, u16)],
+    own: &Figures,
+    others: &[Figures],
+) -> RoutesOverview {
     let all: Vec<_> = others.iter().chain([own]).collect();
     let channels = own.status.channels.iter().map(|it| channel(it.number, &own.status, &all));
     let mut channels: Vec<_> = channels.flatten().collect();
@@ -44,7 +50,13 @@ fn combine(rules: &[RouteSection], own: &Figures, others: &[Figures]) -> RoutesO
         channel.share = channel.recent.finished as f64 / finished.max(1) as f64;
     }
     let index = |at: usize| (at + 1 < rules.len()).then_some(at);
-    let rules = rules.iter().enumerate().map(|(at, it)| rule(index(at), it, &mut channels));
+    let rules = rules.iter().enumerate().map(|(at, it)| {
+        let obstacle = |channel| match usable.contains(&(at, channel)) {
+            true => failure_rate(channel, &all).map(Passed::Unhealthy),
+            false => Some(Passed::NoAccount),
+        };
+        rule(index(at), it, obstacle, &mut channels)
+    });
     let rules = rules.collect();
     let digest = |of: &Figures| of.status.routes.as_ref().map(|routes| routes.digest.clone());
     let differ = others.iter().filter(|it| digest(it).is_some() && digest(it) != digest(own));
@@ -84,6 +96,7 @@ fn channel(number: u16, own: &Status, all: &[&Figures]) -> Option<ChannelOvervie
         },
         down_at,
         drained: known.drained.clone(),
+        maintenance: known.maintenance.clone(),
         recent: sum(|it| it.recent),
         hour_before: sum(|it| it.hour_before),
         share: 0.0,
@@ -91,16 +104,36 @@ fn channel(number: u16, own: &Status, all: &[&Figures]) -> Option<ChannelOvervie
     })
 }
 
+/// `None` if the channel is healthy at a site that uses it, or fails nowhere.
+fn failure_rate(number: u16, all: &[&Figures]) -> Option<u8> {
+    let rates = all.iter().filter_map(|site| {
+        let channel = site.status.channels.iter().find(|it| it.number == number && it.up)?;
+        let is_used = site.approvals.iter().any(|it| it.channel == channel.name && it.recent.1 > 0);
+        Some(channel.failing_percent).filter(|percent| *percent > 0 || is_used)
+    });
+    rates.min().filter(|percent| *percent > 0)
+}
+
 /// A rule with the shares that the engine would give now. It also marks the rule's last channel.
-fn rule(index: Option<usize>, of: &RouteSection, all: &mut [ChannelOverview]) -> RuleOverview {
+fn rule(
+    index: Option<usize>,
+    of: &RouteSection,
+    obstacle: impl Fn(u16) -> Option<Passed>,
+    all: &mut [ChannelOverview],
+) -> RuleOverview {
     let candidates = of.channels.iter().enumerate().map(|(place, &channel)| {
         let takes = |it: &ChannelOverview| it.drained.is_none() && it.health != ChannelHealth::Down;
         let is_open = all.iter().any(|it| it.number == channel && takes(it));
         let weight = of.weights.get(place).copied().unwrap_or(0);
-        Candidate { channel, weight, passed: (!is_open).then_some(Passed::Down) }
+        Candidate {
+            channel,
+            weight,
+            passed: if is_open { obstacle(channel) } else { Some(Passed::Down) },
+        }
     });
     let choice = Choice::new(index, candidates);
-    let open: Vec<_> = choice.candidates().iter().filter(|it| it.passed.is_none()).collect();
+    let is_open = |it: &&Candidate| matches!(it.passed, None | Some(Passed::Unhealthy(_)));
+    let open: Vec<_> = choice.candidates().iter().filter(is_open).collect();
     if let [last] = open[..] {
         all.iter_mut().filter(|it| it.number == last.channel).for_each(|it| it.last_of.push(index));
     }
@@ -108,6 +141,11 @@ fn rule(index: Option<usize>, of: &RouteSection, all: &mut [ChannelOverview]) ->
         number: it.channel,
         weight: it.weight,
         share: choice.share(it),
+        why: match it.passed {
+            Some(Passed::NoAccount) => Some("unusable".to_owned()),
+            Some(Passed::Unhealthy(_)) => Some("unhealthy".to_owned()),
+            _ => None,
+        },
     };
     RuleOverview {
         index,
@@ -156,6 +194,23 @@ mod tests {
         Figures { status, approvals: approvals.collect() }
     }
 
+    const USABLE: [(usize, u16); 5] = [(0, 1), (0, 2), (0, 3), (1, 2), (1, 3)];
+
+    #[test]
+    fn a_channel_without_accounts_or_health_has_no_share() {
+        let rules =
+            [RouteSection { channels: vec![1, 2], weights: vec![1, 1], ..Default::default() }];
+        let mut own = figures(1, [true; 3], [9; 3]);
+        own.status.channels[0].failing_percent = 40;
+        let shares = |usable, elsewhere| {
+            let all = combine(&rules, usable, &own, &[figures(2, [true; 3], [elsewhere; 3])]);
+            [0, 1].map(|at| all.rules[0].channels[at].share)
+        };
+        assert_eq!(shares(&USABLE[..], 0), [0.0, 1.0]);
+        assert_eq!(shares(&USABLE[..], 9), [0.5, 0.5], "it works at the other site");
+        assert_eq!(shares(&USABLE[..1], 0), [1.0, 0.0], "there is no better one");
+    }
+
     #[test]
     fn shares_follow_health_and_drains_and_figures_add_up() {
         let rules = [
@@ -165,7 +220,7 @@ mod tests {
         let mut own = figures(1, [true, true, false], [10, 20, 0]);
         let others = [figures(2, [true, false, false], [50, 0, 0]), figures(3, [false; 3], [0; 3])];
         let shares = |rule: &RuleOverview| rule.channels.iter().map(|it| it.share).collect();
-        let all = combine(&rules, &own, &others);
+        let all = combine(&rules, &USABLE, &own, &others);
         let health: Vec<_> = all.channels.iter().map(|it| (it.health, &it.down_at[..])).collect();
         use ChannelHealth::{Down, PartlyDown, Up};
         assert_eq!(health, [(Up, &[][..]), (PartlyDown, &[2]), (Down, &[1, 2])]);
@@ -178,7 +233,7 @@ mod tests {
         assert_eq!((&all.channels[1].last_of[..], &all.other_routes[..]), (&[None][..], &[3][..]));
 
         own.status.channels[1].drained = Some(DrainStatus::default());
-        let all = combine(&rules, &own, &others);
+        let all = combine(&rules, &USABLE, &own, &others);
         assert_eq!(
             all.rules.iter().map(shares).collect::<Vec<Vec<_>>>(),
             [vec![1.0, 0.0, 0.0], vec![0.0, 0.0]]

@@ -9,7 +9,7 @@ import { channel_name } from "./live.js";
 import { limit_text } from "./merchant.js";
 import { merchant_field, merchant_label } from "./names.js";
 import { aside, empty, filter_form, heading, loaded, merchant_link, order_link, refresh_button, state, table, time, written } from "./parts.js";
-import { AMOUNTS, ORIGINS, RATES, ROLES, SERVICES, word } from "./words.js";
+import { AMOUNTS, ORIGINS, RATES, ROLES, set_name, word } from "./words.js";
 
 /** @typedef {{ at_us: number, kind: string, operator?: string } & Record<string, any>} Change A record, as `payswitch log dump` prints it. */
 
@@ -46,10 +46,10 @@ function decided(record) {
 
 /** The accounts and settings in a record. @param {Change} record */
 function settings({ accounts = [], settings = [] }) {
-  const account = (/** @type {Change} */ { service, account }) => aside(`${word(service, SERVICES)}: ${account || t("removed")}`);
+  const account = (/** @type {Change} */ { service, account }) => aside(`${set_name(service)}: ${account || t("removed")}`);
   const removal = (/** @type {string} */ kind) => (kind !== "account_proposal" ? t("removed") : accounts.length ? t("approved") : t("rejected"));
   const setting = (/** @type {Change} */ { kind, name, value, removed }) =>
-    aside(written(`${`${word(kind, SETTINGS)} ${kind === "account_proposal" ? word(name, SERVICES) : name}`.trim()}: ${removed ? removal(kind) : setting_text(kind, value)}`));
+    aside(written(`${`${word(kind, SETTINGS)} ${kind === "account_proposal" ? set_name(name) : name}`.trim()}: ${removed ? removal(kind) : setting_text(kind, value)}`));
   return [...accounts.map(account), ...settings.map(setting)];
 }
 
@@ -110,12 +110,14 @@ const SENTENCES = {
   resumed: ({ mch_id }) => rich("Resumed merchant {merchant}", { merchant: merchant_link(mch_id) }),
   account: record => SENTENCES.settings({ ...record, accounts: [record] }),
   acceptance: ({ day, service, account }) => html`${rich("Accepted the reconciliation of {day}",
-    { day: html`<a href=${address("bills", { day, account })}>${day_text(day)}</a>` })}${aside(`${word(service, SERVICES)}: ${account}`)}`,
+    { day: html`<a href=${address("bills", { day, account })}>${day_text(day)}</a>` })}${aside(`${set_name(service)}: ${account}`)}`,
   site: ({ site, drained }) => (drained ? t("Drained site {site}", { site }) : t("Undrained site {site}", { site })),
   member: ({ site, member }) => (member ? t("Asked to add site {site}", { site }) : t("Asked to remove site {site}", { site })),
   members: ({ forced, changes }) => html`${forced ? t("Forced a new set of voting sites") : t("Changed the voting sites")}
     ${aside(changes.map((/** @type {Change} */ { site, becomes }) => `${t("Site {site}", { site })}: ${word(becomes, MEMBERS)}`).join(" · "))}`,
   channel: ({ channel, name, renames }) => (renames ? t("Renamed channel {channel} “{name}”", { channel, name }) : t("Named channel {channel} “{name}”", { channel, name })),
+  channel_maintenance: ({ channel, scheduled, periods }) =>
+    `${scheduled ? t("Maintenance") : t("Cancel maintenance")}: ${channel_name(channel)}, ${periods.map((/** @type {number[]} */ it) => it.map(moment).join(" – ")).join(", ")}`,
   channel_drain: ({ channel, drained }) => (drained ? t("Drained channel {name}", { name: channel_name(channel) }) : t("Undrained channel {name}", { name: channel_name(channel) })),
   sent_again: ({ event_id }) => t("Retried event {event_id}", { event_id }),
   level: ({ level }) => t("Raised the log's format to level {level}", { level }),

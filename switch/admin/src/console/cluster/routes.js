@@ -4,7 +4,7 @@ import { html, nothing } from "./lit-html.js";
 import { address, go, submitted } from "./address.js";
 import { get, may_change, post, watch } from "./api.js";
 import { ask } from "./dialog.js";
-import { clock, duration, number, parse_amount, percent, sentence, money } from "./format.js";
+import { ZONE, clock, duration, minute, number, parse_amount, percent, sentence, money } from "./format.js";
 import { t } from "./language.js";
 import { channel_name } from "./live.js";
 import { merchant_field, merchant_label } from "./names.js";
@@ -13,9 +13,10 @@ import { METHODS, SCENES, word } from "./words.js";
 
 /**
  * @typedef {{ index: number | null, methods: string[], scenes: string[], currencies: string[], merchants: string[],
- *   amount_min: number, amount_max: number, any_wallet: boolean, channels: { number: number, weight: number, share: number }[] }} Rule
+ *   amount_min: number, amount_max: number, any_wallet: boolean, channels: { number: number, weight: number, share: number, why?: string }[] }} Rule
+ * @typedef {{ operator: string, since_ms: number, until_ms?: number }} Drain
  * @typedef {{ approved: number, finished: number }} Approvals
- * @typedef {{ number: number, name: string, health: string, down_at: number[], drained?: { operator: string, since_ms: number },
+ * @typedef {{ number: number, name: string, health: string, down_at: number[], drained?: Drain, maintenance?: Drain[],
  *   recent: Approvals, hour_before: Approvals, share: number, last_of: (number | null)[] }} Channel
  * @typedef {{ site: number, seconds: number, rules: Rule[], channels: Channel[], other_routes: number[], silent: { site: number }[] }} Routes
  * @typedef {{ rule: number | null, refused: string | null, field: string | null,
@@ -62,8 +63,26 @@ function health({ health, down_at, drained }) {
   return html`${link} ${drained ? badge(t("Drained"), "wait") : health === "up" ? badge(t("Up"), "good") : nothing}`;
 }
 
+/** @param {Drain} [drain] */
+const endless = drain => (drain?.until_ms ? undefined : drain);
+
+/** @param {number} channel @param {boolean} drained @param {object[]} [windows] */
+async function send(channel, drained, windows) {
+  const { done } = await post("/v1/channel/drain", { channel, drained, windows });
+  // No page shows a channel's number.
+  return succeeded(done.replace(`channel ${channel} `, () => `channel ${channel_name(channel)} `));
+}
+
+/** @param {Channel} channel @param {() => void} after */
+const windows = ({ number, name, maintenance }, after) => maintenance?.map(({ since_ms, until_ms = 0 }) => {
+  const text = `${t("Maintenance")} ${minute(since_ms)} – ${minute(until_ms)}`, action = t("Cancel maintenance");
+  const cancel = () => ask({ title: `${name}: ${text}`, action, run: () => send(number, false, [{ since_ms, until_ms }]), after });
+  return aside(html`${text} ${may_change() ? html`<button @click=${cancel}>${action}</button>` : nothing}`);
+});
+
 /** @param {Routes} routes @param {Channel} channel @param {() => void} after */
-function drain({ rules, channels }, { number, name, drained: was_drained, last_of }, after) {
+function drain({ rules, channels }, { number, name, drained, last_of }, after) {
+  const was_drained = endless(drained);
   const effect = (/** @type {Rule} */ rule) => {
     const others = channels.filter(it => it.number !== number && !it.drained && it.health !== "down" && rule.channels.some(of => of.number === it.number));
     const left = last_of.includes(rule.index) ? html`<b class="bad">${t("no channel is left, so they are rejected.")}</b>`
@@ -72,17 +91,15 @@ function drain({ rules, channels }, { number, name, drained: was_drained, last_o
   };
   ask({
     title: was_drained ? t("Undrain channel {name}?", { name }) : t("Drain channel {name}?", { name }),
-    body: () => (was_drained ? html`<p>${t("The channel immediately receives new payments again, at every site.")}</p>
+    body: ({ from }) => (was_drained ? html`<p>${t("The channel immediately receives new payments again, at every site.")}</p>
       ${was_drained.operator === "payswitch recover" ? html`<p><b>${t("It has been on hold since a restore.")}</b> ${t("In a restore window, use payswitch admin restore finish instead. Otherwise reconcile first: a lost payment or refund that is retried moves money twice.")}</p>` : nothing}`
       : html`<p>${t("The channel receives no new payments until it is undrained. Open payments and refunds are not affected.")}</p>
-        <ul>${rules.filter(rule => rule.channels.some(of => of.number === number)).map(effect)}</ul>`),
+        <ul>${rules.filter(rule => rule.channels.some(of => of.number === number)).map(effect)}</ul>
+        <p>${t("To drain it only for maintenance, enter the times ({zone}).", { zone: ZONE })}</p>
+        ${field(t("Starts"), "from", { type: "datetime-local" })}${field(t("Ends"), "until", { type: "datetime-local", required: !!from })}`),
     action: was_drained ? t("Undrain {name}", { name }) : t("Drain {name}", { name }),
     is_grave: !was_drained,
-    run: async () => {
-      const { done } = await post("/v1/channel/drain", { channel: number, drained: !was_drained });
-      // No page shows a channel's number.
-      return succeeded(done.replace(`channel ${number} `, () => `channel ${name} `));
-    },
+    run: ({ from, until }) => send(number, !was_drained, from || until ? [{ since_ms: from ? Date.parse(from) : Date.now(), until_ms: Date.parse(until) }] : undefined),
     after,
   });
 }
@@ -91,12 +108,12 @@ function drain({ rules, channels }, { number, name, drained: was_drained, last_o
 function channel_table(routes, after) {
   const approved = (/** @type {Approvals} */ { approved, finished }) => (finished ? percent(approved / finished) : "–");
   const control = (/** @type {Channel} */ channel) => {
-    const verb = channel.drained ? t("Undrain") : t("Drain");
+    const verb = endless(channel.drained) ? t("Undrain") : t("Drain");
     return html`<button aria-label="${verb} ${channel.name}" @click=${() => drain(routes, channel, after)}>${verb}</button>`;
   };
   return table([
     { name: t("Channel"), cell: it => it.name },
-    { name: t("State"), cell: it => html`${health(it)}${aside(it.drained && t("by {operator} since {time}", { operator: it.drained.operator, time: clock(it.drained.since_ms) }))}` },
+    { name: t("State"), cell: it => html`${health(it)}${aside(it.drained && t("by {operator} since {time}", { operator: it.drained.operator, time: clock(it.drained.since_ms) }))}${windows(it, after)}` },
     { name: t("Traffic"), cell: it => meter(it.share), kind: "more fill" },
     { name: t("Share"), cell: it => percent(it.share), kind: "n" },
     { name: t("Attempts"), cell: it => number(it.recent.finished), kind: "n more" },
@@ -108,9 +125,9 @@ function channel_table(routes, after) {
 
 /** @param {Routes} routes */
 function rule_list({ rules, channels }) {
-  const share = (/** @type {Rule["channels"][0]} */ { number, share }) => {
+  const share = (/** @type {Rule["channels"][0]} */ { number, share, why }) => {
     const channel = channels.find(it => it.number === number), is_out = channel && (channel.drained || channel.health !== "up");
-    return html`<span>${channel?.name ?? channel_name(number)} ${is_out ? health(channel) : nothing}</span>${meter(share)}<span class="n">${share || is_out ? percent(share) : t("Standby")}</span>`;
+    return html`<span>${channel?.name ?? channel_name(number)} ${is_out ? health(channel) : nothing}</span>${meter(share)}<span class="n">${share || why || is_out ? percent(share) : t("Standby")}</span>`;
   };
   return html`<p class="soft">${t("The first matching rule applies. Percentages are for payments that all of its channels support.")}
       ${t("Barcode payments go to the issuing wallet, even if it is on standby.")}</p>

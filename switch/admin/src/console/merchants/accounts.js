@@ -5,10 +5,11 @@ import { get, post, session, watch } from "./api.js";
 import { approval, ask } from "./dialog.js";
 import { minute } from "./format.js";
 import { t } from "./language.js";
+import { channels } from "./live.js";
 import { merchant_label, merchant_names } from "./names.js";
 import { aside, badge, card, change_button, facts, field, loaded, merchant_link, notice, select, silent_sites } from "./parts.js";
 import { PROVIDERS } from "./providers.js";
-import { SERVICES, word } from "./words.js";
+import { SERVICES, set_name } from "./words.js";
 
 /**
  * @typedef {{ mch?: string, service: string, old: string, account: string }} AccountChange An empty account is the platform's default.
@@ -20,14 +21,20 @@ const LISTED_MAX = 1000, SHOWN_MAX = 50;
 /** How many accounts can be approved, as last loaded. */
 export let open_proposals = 0;
 
+/** Adds each kind's named sets of accounts. @param {string[]} kinds */
+export const with_sets = kinds => kinds.flatMap(kind => [kind, ...new Set(channels().map(it => it.account_set ?? "").filter(it => it.startsWith(kind)))]);
+/** @param {string} set */
+export const account_hint = set => PROVIDERS.find(it => set.startsWith(it.kind))?.hint;
+
 /** Alipay's sellers authorise the platform with a token. @param {string} service @param {string | undefined} account */
-export const authorisation_field = (service, account) => (service === "alipay" && account?.includes("/")
-  ? field(t("The seller's app_auth_token"), "app_auth_token", { required: true }) : nothing);
+export const authorisation_field = (service, account, name = "app_auth_token") => (service.startsWith("alipay") && account?.includes("/")
+  ? field(t("The seller's app_auth_token"), name, { required: true }) : nothing);
 
 /** @param {AccountChange} change */
 function describe({ mch, service, old, account }) {
-  const [from, to] = [old, account].map(text => text || (mch ? t("the platform's default") : t("no account")));
-  return t("New payments at {service} will go to {to} instead of {from}.", { service: word(service, SERVICES), from, to });
+  const has_sets = with_sets(service.split(":", 1)).length > 1;
+  const [from, to] = [old, account].map(text => text || (mch && !has_sets ? t("the platform's default") : mch ? t("no account of its own") : t("no account")));
+  return t("New payments at {service} will go to {to} instead of {from}.", { service: set_name(service), from, to });
 }
 
 /** Names the other merchants that have an account. @param {{ mch?: string, service: string, account: string }} change */
@@ -45,8 +52,8 @@ function change_account({ id: mch, accounts }, needs_approval, after) {
   const request = (/** @type {Query} */ { service, account, app_auth_token }) => ({ mch, service, account, app_auth_token, old: old(service) });
   ask({
     title: t("Change an account of {mch}", { mch: merchant_label(mch) }),
-    body: ({ service = PROVIDERS[0].kind, account }) => html`${select(t("Provider"), "service", Object.entries(SERVICES))}
-      ${field(t("New account; empty for the platform's default"), "account", { hint: PROVIDERS.find(it => it.kind === service)?.hint })}${authorisation_field(service, account)}`,
+    body: ({ service = PROVIDERS[0].kind, account }) => html`${select(t("Provider"), "service", with_sets(Object.keys(SERVICES)).map(it => [it, set_name(it)]))}
+      ${field(t("New account; empty for the platform's default"), "account", { hint: account_hint(service) })}${authorisation_field(service, account)}`,
     preview: async values => html`${describe(request(values))}${await sharing_warning(request(values))}`,
     action: needs_approval ? t("Propose") : t("Change the account"),
     is_grave: true,
@@ -77,7 +84,7 @@ const approve = (parts, after) => ask({
 /** @param {Proposal[]} parts @param {string} action @param {() => void} after */
 const reject = (parts, action, after) => ask({
   title: t("Discard the proposed account for {mch}?", { mch: owner(parts[0]) }),
-  body: () => facts([[t("Provider"), word(parts[0].service, SERVICES)], [t("Proposed account"), parts[0].account || t("no account")]]),
+  body: () => facts([[t("Provider"), set_name(parts[0].service)], [t("Proposed account"), parts[0].account || t("no account")]]),
   action,
   run: async () => {
     for (const part of parts) await post("/v1/account/reject", target(part));
@@ -131,7 +138,7 @@ export function accounts_card(mch, signal, reload_merchant) {
   const proposals = watch(signal, () => get("/v1/account/proposals", { mch, expired: true }, signal), () => 5000);
   const policy = watch_policy(signal), after = () => [reload_merchant, proposals.reload, policy.reload].forEach(reload => reload());
   const list = (/** @type {Merchant} */ { accounts }) => (accounts.length ? html`<div class="long">${facts(accounts.map(({ service, account, own }) =>
-    [word(service, SERVICES), html`${account}${aside(own ? "" : t("shared with other merchants"))}`]))}</div>` : html`<p class="soft">${t("None yet.")}</p>`);
+    [set_name(service), html`${account}${aside(own ? "" : t("shared with other merchants"))}`]))}</div>` : html`<p class="soft">${t("None yet.")}</p>`);
   return (/** @type {Merchant} */ merchant) => card(t("Accounts at providers"),
     html`${list(merchant)}${loaded(proposals, all => all.map(proposal => proposal_notice([{ ...proposal, mch }], after)))}`,
     policy.value === undefined ? nothing : change_button(t("Change"), () => change_account(merchant, !!policy.value, after), t("Account")));

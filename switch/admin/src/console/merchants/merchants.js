@@ -9,7 +9,7 @@ import { t } from "./language.js";
 import { remember } from "./names.js";
 import { create_merchant } from "./onboarding.js";
 import { aside, empty, field, filter_form, heading, loaded, merchant_link, select, state, table } from "./parts.js";
-import { SERVICES, STATES, word } from "./words.js";
+import { STATES, set_name } from "./words.js";
 
 const PAGE_LINES = 50;
 
@@ -21,7 +21,7 @@ const used_today = ({ today }) => (today.some(({ used }) => used)
 const merchant_table = merchants => table([
   { name: t("Merchant"), cell: ({ id }) => merchant_link(id) },
   { name: t("Status"), cell: ({ status }) => state(status) },
-  { name: t("Provider accounts"), cell: ({ accounts }) => accounts.map(({ service }) => word(service, SERVICES)).join(", ") || "–", kind: "more" },
+  { name: t("Provider accounts"), cell: ({ accounts }) => accounts.map(({ service }) => set_name(service)).join(", ") || "–", kind: "more" },
   { name: t("Payments per minute"), cell: ({ limits, later }) => html`${number(limits.pay_per_minute)}${aside(later && t("limits changed until {time}", { time: minute(later[0].from_ms) }))}`, kind: "n more" },
   { name: t("Accepted today"), cell: used_today, kind: "n" },
 ], merchants);

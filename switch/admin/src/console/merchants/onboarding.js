@@ -1,15 +1,17 @@
 // The form that creates a merchant.
 
 import { html, nothing } from "./lit-html.js";
-import { authorisation_field, sharing_warning } from "./accounts.js";
+import { account_hint, authorisation_field, sharing_warning, with_sets } from "./accounts.js";
 import { Failure, post } from "./api.js";
 import { ask } from "./dialog.js";
 import { rich, t } from "./language.js";
 import { field, written } from "./parts.js";
 import { PROVIDERS } from "./providers.js";
 import { secrets } from "./tokens.js";
+import { set_name } from "./words.js";
 
-const WALLETS = PROVIDERS.filter(it => it.is_wallet);
+const WALLETS = PROVIDERS.filter(it => it.is_wallet).map(it => it.kind);
+const token_name = (/** @type {string} */ set) => set.replace(/^[^:]*/, "app_auth_token");
 
 /** @param {Query} values */
 const form = values => html`${field(t("Name that payers see"), "name", { required: true, max: 64 })}
@@ -17,23 +19,23 @@ const form = values => html`${field(t("Name that payers see"), "name", { require
     ${field(t("Time zone (UTC offset)"), "utc_offset", { value: "+08:00", required: true })}</div>
   ${field(t("Webhook URL (optional)"), "url", { type: "url", hint: "https://" })}
   <fieldset><legend>${t("Receiving accounts (optional)")}</legend>
-    ${WALLETS.map(({ kind, name, hint }) => html`${field(name, kind, { hint })}${authorisation_field(kind, values[kind])}`)}</fieldset>`;
+    ${with_sets(WALLETS).map(set => html`${field(set_name(set), set, { hint: account_hint(set) })}${authorisation_field(set, values[set], token_name(set))}`)}</fieldset>`;
 
 /** @param {Query} values */
 async function summary(values) {
   const { merchant: id, name } = values;
   if (!/^[\w-]+$/.test(id)) throw new Failure("input", t("A merchant ID has only Latin letters, digits, hyphens and underscores"));
-  const warnings = await Promise.all(WALLETS.map(({ kind }) => sharing_warning({ mch: id, service: kind, account: values[kind] })));
+  const warnings = await Promise.all(with_sets(WALLETS).map(service => sharing_warning({ mch: id, service, account: values[service] })));
   return html`${rich("“{name}” will be created as {id}. The ID cannot be changed later.", { id, name: written(name) })}
-    ${WALLETS.every(({ kind }) => values[kind]) ? nothing
+    ${WALLETS.every(kind => values[kind]) ? nothing
       : t("At providers where it has no account, its funds go to the platform's default account, if there is one.")}${warnings}`;
 }
 
 /** @param {Query} values */
 function request(values) {
-  const { merchant: id, name, url, utc_offset, app_auth_token } = values;
-  const account = (/** @type {string} */ service) => [service, { account: values[service], app_auth_token: service === "alipay" ? app_auth_token : undefined }];
-  const accounts = Object.fromEntries(WALLETS.map(it => it.kind).filter(service => values[service]).map(account));
+  const { merchant: id, name, url, utc_offset } = values;
+  const account = (/** @type {string} */ service) => [service, { account: values[service], app_auth_token: service.startsWith("alipay") ? values[token_name(service)] : undefined }];
+  const accounts = Object.fromEntries(with_sets(WALLETS).filter(service => values[service]).map(account));
   return { id, name, accounts, webhook: url ? { url } : undefined, limits: { utc_offset } };
 }
 

@@ -59,6 +59,10 @@ export const SCENES = { POS: t("Point of sale"), WEB: t("Web page"), APP: t("App
 /** Where a merchant has accounts. @type {Record<string, string>} */
 export const SERVICES = { ...Object.fromEntries(PROVIDERS.map(it => [it.kind, it.name])), iso8583: t("Card acquirer") };
 
+/** @param {string} set `KIND` or `KIND:SET`. */
+export const set_name = set => set.replace(/^[^:]*/, kind => word(kind, SERVICES)).replace(":", " · ");
+export const BILLERS = { ...SERVICES, csv: "CSV" };
+
 /** What a line of the books is. @type {Record<string, string>} */
 export const KINDS = {
   payment: t("Payment"), refund: t("Refund"), reversal: t("Reversal"), orphan: t("Late charge reversed"),

@@ -6,7 +6,7 @@ use crate::channel::AccountCall;
 use crate::channel::alipay::sellers::seller_of;
 use crate::engine::settings::{Change, Kind, Owner};
 use crate::secret::Secret;
-use crate::shared::request::{Query, Refusal, Routed, json, mch_id, text, wait};
+use crate::shared::request::{Query, Refusal, Routed, json, mch_id, wait};
 use crate::shared::{Context, Site, settings};
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -49,13 +49,12 @@ pub(super) async fn token_setting(
 
 /// The timer has a viewer's certificate. The result is useless without `keys.kek`.
 pub(crate) async fn wrapped_grants(State(site): Site, query: Query) -> Routed {
-    let owner = Owner::Merchant(mch_id(&query.required("mch")?)?);
-    let settings = settings::read(&site, owner).await?;
-    let service = text("service", "alipay")?;
-    let current = wait(site.control.own_account(owner, service)).await?;
+    let mch_id = mch_id(&query.required("mch")?)?;
+    let settings = settings::read(&site, Owner::Merchant(mch_id)).await?;
+    let current = wait(site.control.merchant_in_use(mch_id)).await?.accounts;
     let grants = settings.of(Kind::AlipayToken).map(|setting| WrappedGrant {
         account: setting.name.to_owned(),
-        current: setting.name == current,
+        current: current.iter().any(|it| it.account == setting.name),
         wrapped: switch_base::hex::encode(setting.secret),
     });
     Ok(json(&Vec::from_iter(grants)))

@@ -4,6 +4,7 @@
 use crate::api::{AddReceiverRequest, Done, RemoveReceiverRequest};
 use crate::channel::wechatpay::receivers::{RELATIONS, ReceiverChange, ReceiverDetails};
 use crate::channel::{AccountCall, wechatpay};
+use crate::engine::kind_of_set;
 use crate::engine::settings::{Change, Kind, Owner};
 use crate::shared::approvals::{Approvals, Moment, in_effect, pending};
 use crate::shared::request::{Json, Refusal, Routed, json, label, mch_id, wait};
@@ -11,6 +12,7 @@ use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use protocol::id::{MchId, ShortText};
 use protocol::message::Receiver;
+use std::collections::BTreeSet;
 
 /// By merchant and receiver.
 pub(crate) type ReceiverApprovals = Approvals<(MchId, String), Request>;
@@ -18,7 +20,8 @@ pub(crate) type ReceiverApprovals = Approvals<(MchId, String), Request>;
 #[derive(Clone, PartialEq)]
 pub(crate) struct Request {
     mch_id: MchId,
-    account: String,
+    /// One for each set, because a share is paid by the account that took the payment.
+    accounts: BTreeSet<String>,
     change: ReceiverChange,
 }
 
@@ -71,14 +74,18 @@ impl Request {
         let mch_id = mch_id(mch)?;
         settings::read_at_leader(site, Owner::Merchant(mch_id)).await?;
         let accounts = wait(site.control.merchant_in_use(mch_id)).await?.accounts;
-        match accounts.into_iter().find(|it| it.service == wechatpay::SERVICE.kind) {
-            Some(found) => Ok(Self { mch_id, account: found.account, change }),
-            None => Err(Refusal::bad_request("mch: the merchant has no wechatpay account")),
+        let accounts =
+            accounts.into_iter().filter(|it| kind_of_set(&it.service) == wechatpay::SERVICE.kind);
+        let accounts = BTreeSet::from_iter(accounts.map(|it| it.account));
+        if accounts.is_empty() {
+            return Err(Refusal::bad_request("mch: the merchant has no wechatpay account"));
         }
+        Ok(Self { mch_id, accounts, change })
     }
 
     fn describe(&self) -> String {
-        let Self { account, change: ReceiverChange { receiver, details }, .. } = self;
+        let ReceiverChange { receiver, details } = &self.change;
+        let account = Vec::from_iter(self.accounts.iter().map(String::as_str)).join(" and ");
         match details {
             Some(it) => format!("add {receiver} ({}) to account {account}", it.relation),
             None => format!("remove {receiver} from account {account}"),
@@ -90,7 +97,19 @@ impl Request {
         let (owner, text) = (Owner::Merchant(self.mch_id), self.describe());
         let record = Change::set(Kind::ReceiverRequest, "", &text, b"");
         settings::update(site, operators, owner, |_| Ok(vec![record.clone()])).await?;
-        wait(site.control.call_account(&self.account, AccountCall::Receiver(self.change))).await?;
-        Ok(format!("WeChat Pay confirmed: {text}"))
+        // All calls start at once, so that a frozen account cannot keep the change from the others.
+        let calls = Vec::from_iter(self.accounts.iter().map(|account| {
+            site.control.call_account(account, AccountCall::Receiver(self.change.clone()))
+        }));
+        let (mut failure, mut confirmed) = (None, String::new());
+        for (account, call) in self.accounts.iter().zip(calls) {
+            match wait(call).await {
+                Ok(_) => confirmed += &format!("; it succeeded at account {account}"),
+                Err(error) => failure = Some(error),
+            }
+        }
+        let Some(mut error) = failure else { return Ok(format!("WeChat Pay confirmed: {text}")) };
+        error.message += &confirmed;
+        Err(error)
     }
 }

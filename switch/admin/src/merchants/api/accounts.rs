@@ -29,7 +29,7 @@ pub struct AccountProposal {
     pub mch: Option<String>,
     /// Shard.
     pub shard: u16,
-    /// Kind of the provider.
+    /// Kind of the provider, or `KIND:SET` for a named set of accounts.
     pub service: String,
     /// The account that is replaced; empty: none.
     pub old: String,
@@ -67,7 +67,7 @@ pub struct RejectAccountRequest {
     /// Instead of `mch`: the shard whose default account was proposed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<u16>,
-    /// Kind of the provider.
+    /// Kind of the provider, or `KIND:SET` for a named set of accounts.
     pub service: String,
     /// The proposed account.
     pub account: String,
@@ -84,7 +84,7 @@ pub struct AccountRequest {
     /// Set the default account for this shard's merchants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<u16>,
-    /// Kind of the provider.
+    /// Kind of the provider, or `KIND:SET` for a named set of accounts.
     pub service: String,
     /// The account; empty: none.
     pub account: String,

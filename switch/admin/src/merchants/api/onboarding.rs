@@ -15,7 +15,7 @@ pub struct CreateRequest {
     pub name: Option<String>,
     /// Where its events go.
     pub webhook: Option<NewWebhook>,
-    /// Its receiving accounts, by kind of provider.
+    /// Its receiving accounts, by kind of provider or `KIND:SET`.
     #[serde(default)]
     pub accounts: BTreeMap<String, NewAccount>,
     /// Its status.

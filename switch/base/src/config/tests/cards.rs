@@ -65,6 +65,8 @@ fn a_faulty_key_is_named() {
         (", cert = \"vault.pem\"", "", "needs cert and key"),
         ("M/T", "M/T/5411", "terminals"),
         ("M/T", "*/T", "terminals"),
+        ("\"advice\"", "false\naccount_set = 'a:b'", "account_set"),
+        ("cards-2\"", "cards-of-the-second-acquirer\"\naccount_set = 'second'", "at most 25"),
         ("\"advice\"", "false\ntrace_range = [0, 20000]", "trace_range"),
         ("\"advice\"", "false\ntrace_range = [1, 9999]", "trace_range"),
         ("\"advice\"", "false\ntrace_range = [30000, 1]", "trace_range"),

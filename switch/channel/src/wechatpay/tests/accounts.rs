@@ -233,7 +233,10 @@ fn each_way_to_pay_has_its_appid_and_a_tag_chooses_among_the_listed() {
             serde_json::from_str(&request_of(&*adapter, &asked, NOW, &[0; 16]).body).unwrap();
         let ids =
             ["appid", "sp_appid", "sub_appid"].into_iter().filter_map(|key| body[key].as_str());
-        Ok::<_, &str>(ids.collect::<Vec<_>>().join(" "))
+        let ids = Vec::from_iter(ids);
+        let of_openid = ids.last().filter(|_| body["payer"].is_object()).map(ToString::to_string);
+        assert_eq!(adapter.appid(account, &payer).map(|it| it.to_string()), of_openid);
+        Ok::<_, &str>(ids.join(" "))
     };
     let (qr, app, page) =
         ((Method::QrCode, Scene::Web), (Method::Wallet, Scene::App), (Method::Wallet, Scene::Web));

@@ -1,8 +1,8 @@
 //! Merchants' accounts at payment services, and the payer details that those services need.
 //!
-//! A merchant has at most one account at each kind of service, set by operators. A default account
-//! covers merchants without their own. An attempt keeps the account that was current when it
-//! started, and every later request about it goes there. From format level 3 on.
+//! Each channel uses one set of accounts, in which a merchant has at most one. A set's default
+//! account covers the merchants that have none of that kind in any set. An attempt keeps the account
+//! that was current when it started, and every later request about it goes there.
 //!
 //! The log holds the payer details only for people and risk rules. The leader that accepted the
 //! payment keeps them in memory until the payment ends, and sends them to a service once. Another
@@ -32,11 +32,11 @@ impl Engine {
             let is_offered = !contract.details || self.state.level.names_accounts();
             return is_offered.then(|| self.state.accounts.text(0));
         };
-        let own = self.state.merchants.at(merchant).accounts.of(&service.kind);
-        let account = match contract.rules.needs_own_account {
-            true => own,
-            false => own.or_else(|| self.state.accounts_of_all.of(&service.kind)),
-        };
+        let own = &self.state.merchants.at(merchant).accounts;
+        let account = own.of(&service.set).or_else(|| {
+            let default = self.state.accounts_of_all.of(&service.set)?;
+            (!contract.rules.needs_own_account && !own.has_kind_of(&service.set)).then_some(default)
+        });
         account.filter(|account| match &service.cards {
             Some(cards) => self.state.level.takes_cards() && cards.charges(account),
             None => self.state.level.names_accounts(),
@@ -172,6 +172,9 @@ impl Engine {
     /// Validates a command that sets a merchant's account or the default account.
     pub(crate) fn judge_account(&self, put: &AccountPut) -> Result<(), Rejection> {
         self.state.level.require(3)?;
+        if put.kind.as_str().contains(':') {
+            self.state.level.check_account_sets()?;
+        }
         if put.kind.is_empty() || !is_account(put.account.as_bytes()) {
             return Err(Ground::Invalid
                 .because(format!("an account has at most {ACCOUNT_MAX} printable characters")));

@@ -41,11 +41,11 @@ impl Engine {
         let (order, untried) = (&self.state.orders[sequence], self.untried_channels(sequence));
         let own = self.state.orders.charge_number(sequence, order.attempt.ordinal);
         let lacks_list = |&channel: &u16| {
-            let account = self.account(order.merchant, channel).map_or("", |it| &**it);
+            let mut accounts = self.lost_accounts(order.merchant, channel);
             // After a release, the list may never come.
             let is_released = self.window().is_open(channel) && !self.awaits_list(channel);
             self.is_unqueryable(channel) && is_released
-                || self.unassigned((channel, account), now).next().is_some()
+                || accounts.any(|it| self.unassigned((channel, it), now).next().is_some())
         };
         let is_listed = self.window().charges(order.digest).any(|(channel, it)| {
             self.provider_of(channel) != self.provider_of(order.attempt.channel)

@@ -158,7 +158,8 @@ impl Engine {
     pub fn card_accounts(&self, channel: u16) -> Vec<String> {
         let terminals = self.cards(channel).into_iter().flat_map(|it| &it.terminals);
         let merchants = 0..self.state.merchants.entries().len() as u32;
-        let accounts = merchants.filter_map(|place| self.account(place, channel)).map(|it| &**it);
+        let accounts =
+            merchants.flat_map(|place| self.lost_accounts(place, channel)).map(|it| &**it);
         terminals.map(|it| it.trim_end_matches('*')).chain(accounts).map(str::to_owned).collect()
     }
 
@@ -183,7 +184,9 @@ impl Engine {
         let Some(order) = entry.order else { return Ok(entry) };
         let logged = self.view_by_digest(&order).filter(|it| it.method == Method::Card);
         let mut channels = self.config.channels.iter().filter(|it| it.cards().is_some());
-        if logged.is_none() && !channels.any(|it| self.account(merchant, it.number).is_some()) {
+        if logged.is_none()
+            && !channels.any(|it| self.lost_accounts(merchant, it.number).next().is_some())
+        {
             return Err(rejected(Ground::NoMerchant, "mch: the merchant has no card account"));
         }
         let is_listed = has_charge || self.window().charges(order).next().is_some();

@@ -12,7 +12,7 @@ use crate::input::{Discount, Evidence, Input, Now, PayInput};
 use crate::leader::{Refused, decline_reason};
 use crate::order::{FollowUpKind, PayFlags};
 use crate::routing::ATTEMPTS_MAX;
-use crate::state::restore::LostEntry;
+use crate::state::restore::{Digest, LostEntry};
 use crate::{Engine, ExternalRefund};
 use protocol::channel::{ChannelStatus, hashed_refund_number};
 use protocol::code::{Code, Reason};
@@ -197,12 +197,33 @@ impl Engine {
                 topic: Topic::Charge,
             }));
         }
-        let listed = self.window().charges(probe.digest);
+        let listed = self.listed_charges(probe.merchant, probe.digest);
         questions.extend(listed.map(|(channel, entry)| Found::listed(channel, entry).at));
         questions.retain(|it| !self.is_unqueryable(it.channel));
         questions.sort_unstable();
         questions.dedup();
         questions
+    }
+
+    /// An order's listed charges. A wallet's list is imported into the channels of all its sets, so
+    /// each charge counts only where the merchant's account fits it best.
+    fn listed_charges(
+        &self,
+        merchant: u32,
+        order: Digest,
+    ) -> impl Iterator<Item = (u16, &LostEntry)> {
+        let fit = move |channel, entry: &LostEntry| {
+            // It is empty at a disabled channel, which could have any account.
+            self.account(merchant, channel)
+                .map(|it| it.is_empty() || it.starts_with(&*entry.account))
+        };
+        self.window().charges(order).filter(move |&(channel, entry)| {
+            let mut copies = self.window().charges(order).filter(|(at, it)| {
+                (it.id, it.is_imported) == (entry.id, true)
+                    && self.wallet_kind(*at).is_some_and(|it| Some(it) == self.wallet_kind(channel))
+            });
+            copies.all(|(at, copy)| fit(at, copy) <= fit(channel, entry))
+        })
     }
 
     /// The charge that decides the order's state.
@@ -221,7 +242,7 @@ impl Engine {
             return Err(UNKNOWN);
         }
         // A callback may be about somebody else's account, so a query outranks it.
-        let listed = self.window().charges(probe.digest);
+        let listed = self.listed_charges(probe.merchant, probe.digest);
         let listed = listed.filter(|(channel, it)| it.is_imported || self.is_unqueryable(*channel));
         let listed: Vec<_> = listed
             .map(|(channel, entry)| Found::listed(channel, entry))
@@ -331,8 +352,9 @@ impl Engine {
             if self.awaits_list(channel) {
                 return Err(UNKNOWN);
             }
-            let account = self.account(probe.merchant, channel).map_or("", |it| &**it);
-            let mut charges = self.unassigned((channel, account), now).filter(|it| !it.is_refund);
+            let accounts = self.lost_accounts(probe.merchant, channel);
+            let entries = accounts.flat_map(|it| self.unassigned((channel, it), now));
+            let mut charges = entries.filter(|it| !it.is_refund);
             // Only the amount counts, because people type the currency too.
             let fits = |it: &&LostEntry| pay.is_none_or(|pay| pay.amount.minor() == it.amount);
             let guard = || {
@@ -359,7 +381,7 @@ impl Engine {
         let Some(&next) = later.first() else { return Ok(None) };
         let questions: Vec<_> =
             questions.iter().map(|it| Question { topic: Topic::NextTry(next), ..*it }).collect();
-        let listed = later.iter().flat_map(|digest| self.window().charges(*digest));
+        let listed = later.iter().flat_map(|digest| self.listed_charges(probe.merchant, *digest));
         let listed = listed.map(|(channel, entry)| Found::listed(channel, entry));
         match probe.results(&questions)?.into_iter().chain(listed).max_by_key(|it| it.state) {
             None | Some(Found { state: State::Absent, .. }) => Ok(None),

@@ -30,6 +30,10 @@ impl Engine {
         if edit.changes.iter().any(|it| it.grants_finance() || it.enforces_staff()) {
             self.state.level.require(9)?;
         }
+        let mut settings = edit.changes.iter().map(|change| change.setting());
+        if settings.any(|it| it.kind == Kind::AccountProposal && it.name.contains(':')) {
+            self.state.level.check_account_sets()?;
+        }
         edit.check_sizes()?;
         for (kind, account) in edit.accounts.iter().cloned() {
             self.judge_account(&AccountPut { operator, mch_id: None, kind, account })?;

@@ -8,8 +8,26 @@ use crate::order::PayFlags;
 use crate::payer::PayerDetails;
 use protocol::code::{Method, Scene};
 use protocol::money::Currency;
+use std::sync::Arc;
 
 impl Engine {
+    /// The merchant's accounts that a lost log can have charged at a channel, the current one first.
+    /// That log may have moved a card channel into another set.
+    pub(crate) fn lost_accounts(
+        &self,
+        merchant: u32,
+        channel: u16,
+    ) -> impl Iterator<Item = &Arc<str>> {
+        let own = &self.state.merchants.at(merchant).accounts;
+        let defaults = self.state.accounts_of_all.iter().filter(|(set, _)| !own.has_kind_of(set));
+        let others = own.iter().chain(defaults).filter_map(move |(set, account)| {
+            let service = self.service(channel).filter(|it| it.set != *set)?;
+            let is_same_kind = crate::kind_of_set(set.as_str()) == service.kind.as_str();
+            (is_same_kind && service.cards.as_ref()?.charges(account)).then_some(account)
+        });
+        self.account(merchant, channel).into_iter().chain(others)
+    }
+
     /// The channels that could have taken an unknown order, whatever their health.
     pub(crate) fn possible_channels(
         &self,
@@ -18,7 +36,7 @@ impl Engine {
         is_try: bool,
     ) -> Vec<u16> {
         let could_take = |channel: &u16| {
-            self.account(merchant, *channel).is_some()
+            self.lost_accounts(merchant, *channel).next().is_some()
                 && (!is_try || self.checkout_wallet(*channel).is_some())
                 && pay.is_none_or(|pay| self.could_take(*channel, merchant, pay))
         };
@@ -26,6 +44,7 @@ impl Engine {
         all.filter(|it| self.channel(*it).is_none() || could_take(it)).collect()
     }
 
+    /// For a channel at which the merchant has [some account](Self::lost_accounts).
     fn could_take(&self, channel: u16, merchant: u32, pay: &PayInput<'_>) -> bool {
         // Flags only narrow the choice.
         let wish = &Wish { flags: PayFlags::NONE, ..Wish::of(pay) };
@@ -36,6 +55,9 @@ impl Engine {
         // Routes are not in the log. They are trusted only where the alternative is an outage.
         match self.suits(channel, &seeker) {
             Ok(_) => !self.is_unqueryable(channel) || rule.channels.contains(&channel),
+            Err(Passed::NoAccount) => {
+                pay.method == Method::Card && rule.channels.contains(&channel)
+            }
             Err(passed) => matches!(passed, Passed::Down),
         }
     }

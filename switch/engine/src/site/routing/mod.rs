@@ -4,6 +4,7 @@
 //! picks among those that are left. Nothing here is random or allocates. Tested in
 //! `tests/rules/requests/routes.rs`.
 
+mod account_sets;
 mod checkout;
 mod choice;
 mod lost;
@@ -145,7 +146,7 @@ impl Engine {
         };
         let fits =
             |channel| {
-                self.account(order.merchant, channel).is_some()
+                self.lost_accounts(order.merchant, channel).next().is_some()
                     && self.site.routes.takes(channel).is_none_or(|it| {
                         !it.is_simulated && it.accepts(order.method, order.currency)
                     })
@@ -222,6 +223,7 @@ impl Engine {
                 true => Some(Passed::Tried),
                 false => self
                     .suits(channel, &seeker)
+                    .and_then(|it| self.knows_payer(channel, it, &seeker).map(|()| it))
                     .and_then(|it| self.serves(channel, merchant, it))
                     .err(),
             },

@@ -12,7 +12,12 @@ pub fn is_account(text: &[u8]) -> bool {
     text.len() <= ACCOUNT_MAX && text.iter().all(plain)
 }
 
-/// Accounts, sorted by the kind of their service.
+/// The provider's kind in the name of a set of accounts, which is `KIND` or `KIND:SET`.
+pub fn kind_of_set(set: &str) -> &str {
+    set.split_once(':').map_or(set, |(kind, _)| kind)
+}
+
+/// Accounts, sorted by their set.
 #[derive(Clone, Default)]
 pub(crate) struct Accounts(Vec<(ShortText, Arc<str>)>);
 
@@ -23,6 +28,11 @@ impl Accounts {
 
     pub(crate) fn of(&self, kind: &ShortText) -> Option<&Arc<str>> {
         self.0.iter().find(|(known, _)| known == kind).map(|(_, account)| account)
+    }
+
+    /// Whether it has an account in any set of this set's kind.
+    pub(crate) fn has_kind_of(&self, set: &ShortText) -> bool {
+        self.0.iter().any(|(own, _)| kind_of_set(own.as_str()) == kind_of_set(set.as_str()))
     }
 
     /// Appends an account; `false` if it is empty or its kind is out of order.

@@ -18,7 +18,8 @@ pub(in crate::cli::admin) struct CreateArgs {
     /// The URL that receives its webhook events.
     #[arg(long, value_name = "URL")]
     webhook: Option<String>,
-    /// A receiving account, such as wechatpay=MCHID/SUB_MCHID; once for each provider.
+    /// A receiving account, such as wechatpay=MCHID/SUB_MCHID; once for each provider, or
+    /// account set (PROVIDER:SET).
     #[arg(long, value_name = "PROVIDER=ACCOUNT")]
     account: Vec<String>,
     #[command(flatten)]
@@ -65,12 +66,15 @@ fn accounts(
     mut code: Option<String>,
 ) -> Result<BTreeMap<String, NewAccount>, Failure> {
     let mut accounts = BTreeMap::<String, NewAccount>::new();
+    // Of several Alipay accounts, the token is the seller's.
+    let alipay = options.iter().filter(|it| it.starts_with("alipay"));
+    let seller = alipay.min_by_key(|it| !it.contains('/'));
     for option in options {
         let pair = option.split_once('=').filter(|(service, _)| !accounts.contains_key(*service));
         let expected = "--account: expected PROVIDER=ACCOUNT, once for each provider";
         let (service, account) = pair.ok_or_else(|| Failure::new(Exit::Usage, expected))?;
-        let app_auth_token = token.take_if(|_| service == "alipay");
-        let app_auth_code = code.take_if(|_| service == "alipay");
+        let app_auth_token = token.take_if(|_| Some(option) == seller);
+        let app_auth_code = code.take_if(|_| Some(option) == seller);
         let new = NewAccount { account: account.into(), app_auth_token, app_auth_code };
         accounts.insert(service.to_owned(), new);
     }

@@ -32,7 +32,7 @@ pub(crate) fn host(number: u16, refunds: CardRefunds) -> ChannelConfig {
     };
     let mut host = times.for_cards(PURCHASE.kind, &PURCHASE.contract, cards, String::new());
     // The driver's accounts are of that kind.
-    host.service.as_mut().unwrap().kind = short("wechatpay");
+    host.service.as_mut().unwrap().set = short("wechatpay");
     host
 }
 

@@ -310,3 +310,19 @@ fn a_rename_during_a_proposed_cancel_leaves_a_log_that_can_be_applied() {
     assert_eq!(world.view("a").state, OrderState::Processing);
     world.assert_follower_agrees();
 }
+
+#[test]
+fn a_wallets_channel_keeps_its_set_of_accounts() {
+    use super::services::{in_set, service};
+    let mut world = World::with(config(vec![in_set(service(1), "wechatpay:b"), service(2)]));
+    for other in ["wechatpay", "wechatpay:c"] {
+        restart_with(&mut world, vec![in_set(service(1), other), service(2)]);
+        let misfit = world.engine.stats().channels[0].misfit;
+        assert_eq!(misfit, Some(Misfit::AccountSet(short("channel-1:b"))));
+    }
+    for channel in [1, 2] {
+        assert!(rename(&mut world, channel, "new:c").unwrap_err().contains("add a new channel"));
+    }
+    assert_eq!(rename(&mut world, 1, "new").unwrap(), "channel 1 is renamed to new:b");
+    assert_eq!(world.engine.channel_name(1), "new");
+}

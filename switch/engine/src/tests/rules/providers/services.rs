@@ -34,6 +34,25 @@ pub(crate) fn world_with(channels: Vec<ChannelConfig>) -> World {
     world
 }
 
+/// The channel in a named set of accounts, `KIND:SET`.
+pub(crate) fn in_set(mut channel: ChannelConfig, set: &str) -> ChannelConfig {
+    channel.name += set.trim_start_matches(crate::kind_of_set(set));
+    channel.service.as_mut().unwrap().set = short(set);
+    channel
+}
+
+/// Sets the shop's own account in a set, or else the default one.
+pub(crate) fn assign(
+    world: &mut World,
+    is_own: bool,
+    set: &str,
+    account: &str,
+) -> Result<String, String> {
+    use crate::input::{AccountOf, AdminCommand};
+    let whose = if is_own { AccountOf::Merchant(mch()) } else { AccountOf::Others(0) };
+    world.command(AdminCommand::PutAccount { whose, kind: short(set), account: account.into() })
+}
+
 fn account_of(send: &Send) -> &str {
     &send.service.as_ref().expect("a service is asked").account
 }
@@ -423,7 +442,7 @@ fn keys_that_nobody_needs_may_wait_for_the_service() {
     let (confirmed, open) = ([short("1900000109")].into(), [short("1900000110")].into());
     world.give(Input::ChannelKeys {
         channel: 1,
-        verdicts: Arc::new(Verdicts { confirmed, open, fits: None }),
+        verdicts: Arc::new(Verdicts { confirmed, open, ..Verdicts::default() }),
     });
     assert_eq!(missing(&mut world), None);
     world.put_account(Some(mch()), "1900000110").unwrap();

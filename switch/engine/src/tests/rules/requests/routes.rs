@@ -1,7 +1,7 @@
 //! Which channel a payment goes to (docs/providers/routing.md).
 
 use super::offers::{orders, qr_code};
-use super::services::{next, service, world_with};
+use super::services::{assign, in_set, next, service, world_with};
 use super::*;
 use crate::input::{AdminCommand, AdminInput, Input, PayInput};
 use crate::output::Fields;
@@ -539,4 +539,84 @@ fn demand_counts_standbys_in_use_and_each_rejected_payment_once() {
     assert_eq!(demand(&world)[..2], [(1, 2.0), (2, 1.0)]);
     (0..3_700).for_each(|_| world.engine.age_demand());
     assert_eq!(demand(&world), []);
+}
+
+const SECOND_SET: &str = "wechatpay:b";
+
+#[test]
+fn a_merchant_with_its_own_account_gets_no_default_of_that_kind() {
+    let config = config(vec![orders(1), in_set(orders(2), SECOND_SET)]);
+    let mut old = World::at_level(Level::FORCED_REMOVALS, config.clone(), None);
+    assert!(assign(&mut old, true, SECOND_SET, "2").unwrap_err().contains("format level 11"));
+    let mut world = World::with(config);
+    for (is_own, set, account, expected) in [
+        (false, "wechatpay", "8", &[1][..]),
+        (false, SECOND_SET, "9", &[1, 2]),
+        (true, "wechatpay", "1", &[1]),
+        (true, SECOND_SET, "2", &[1, 2]),
+        (true, "wechatpay", "", &[2]),
+    ] {
+        assign(&mut world, is_own, set, account).unwrap();
+        assert_eq!(world.tries(QR), expected, "{set} {account}");
+        assert_eq!(Vec::from_iter(world.engine.usable_routes().iter().map(|it| it.1)), expected);
+        assert_eq!(world.engine.merchant_use(&mch(), 0).unwrap().accounts.len(), expected.len());
+    }
+    assert_eq!(world.engine.account_holders(&short("wechatpay"), "2", 9), [mch()]);
+}
+
+/// The route prefers the second set. Both accounts have the application `19`.
+fn two_sets(channel: impl Fn(u16) -> ChannelConfig) -> World {
+    let mut world = world_with(vec![channel(1), in_set(channel(2), SECOND_SET)]);
+    assign(&mut world, true, SECOND_SET, "2/19").unwrap();
+    world.route(vec![rule(&[2, 1])], vec![wallet("wechatpay"), wallet("wechatpay")]);
+    world
+}
+
+#[test]
+fn an_openid_goes_only_to_accounts_with_its_appid() {
+    let mut world = two_sets(orders);
+    let appid = |account: &str, _: &PayerDetails<'_>| account.rsplit('/').next().map(short);
+    let confirmed = ["1900000109", "2"].map(short).into();
+    let verdicts =
+        Arc::new(Verdicts { confirmed, appid: Some(Arc::new(appid)), ..Verdicts::default() });
+    for channel in [1, 2] {
+        world.give(Input::ChannelKeys { channel, verdicts: Arc::clone(&verdicts) });
+    }
+    let openid = Ask { token: "openid", ..PAGE };
+    assert_eq!(world.tries(openid), [2, 1]);
+    assign(&mut world, true, SECOND_SET, "2/20").unwrap();
+    assert_eq!((world.tries(openid), world.tries(PAGE)), (vec![1], vec![2, 1]));
+    for (tag, expected) in [("19", 1), ("20", 2), ("unrelated", 1)] {
+        let content = &content("openid", "", &[("appid", tag)]);
+        let pay = PayInput { content, ..world.pay_input("a", 100) };
+        let choice = world.engine.route(&mch(), &Wish::of(&pay)).unwrap();
+        let open = choice.candidates().iter().filter(|it| it.passed.is_none());
+        assert_eq!(Vec::from_iter(open.map(|it| it.channel)), [expected], "{tag}");
+    }
+    world.set_up(1, false);
+    assert_eq!(world.goes(openid), UNAVAILABLE);
+}
+
+#[test]
+fn an_agreement_stays_with_the_first_account() {
+    let contract = &switch_channel::alipay::AGREEMENT.contract;
+    let mut world = two_sets(|at| service(at).under_contract("wechatpay", contract, String::new()));
+    let agreement = Ask { token: "agreement", scene: Scene::Recurring, ..PAGE };
+    assert_eq!(world.goes(agreement), Ok(1));
+    assign(&mut world, true, "wechatpay", "").unwrap();
+    assert_eq!(world.goes(agreement), Ok(2));
+}
+
+#[test]
+fn a_refund_goes_to_the_account_that_a_failover_has_charged() {
+    let mut world = two_sets(orders);
+    world.route(vec![rule(&[1, 2])], Vec::new());
+    let first = world.first("a", QR).unwrap();
+    let second = world.after(&first).unwrap();
+    world.answer(&second, ChannelStatus::Success);
+    assign(&mut world, true, SECOND_SET, "").unwrap();
+    world.refund("a", "r", 10);
+    world.settle();
+    let refund = world.sent(Operation::Refund);
+    assert_eq!((refund.channel, &*refund.service.unwrap().account), (2, "2/19"));
 }

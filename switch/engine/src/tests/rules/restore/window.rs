@@ -1,5 +1,6 @@
 //! The restore window (docs/internals/state-machine.md, C23).
 
+mod account_sets;
 mod checkout;
 mod claims;
 mod lists;

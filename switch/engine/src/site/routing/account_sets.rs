@@ -1,0 +1,84 @@
+//! Routing among a merchant's accounts of one kind. Tested in `tests/rules/requests/routes.rs`.
+
+use super::table::RouteRule;
+use super::{Passed, Seeker};
+use crate::Engine;
+use protocol::code::Method;
+use protocol::id::ShortText;
+
+impl Engine {
+    /// Checks that the payer's openid or agreement is valid at this account.
+    ///
+    /// Unless the tag `appid` says otherwise, it was issued for the merchant's first account: that
+    /// of the unnamed set, or else of the lowest channel ID. Routes and health must not affect
+    /// this, because they change just when the second account is needed.
+    #[inline]
+    pub(super) fn knows_payer(
+        &self,
+        channel: u16,
+        account: &str,
+        seeker: &Seeker<'_>,
+    ) -> Result<(), Passed> {
+        let payer = seeker.payer.as_ref();
+        let Some(payer) =
+            payer.filter(|it| it.method == Method::Wallet && !it.payer_token.is_empty())
+        else {
+            return Ok(());
+        };
+        let Some(own) = self.service(channel) else { return Ok(()) };
+        let is_agreement = self.contract(channel).rules.needs_own_account;
+        let accounts = self.config.channels.iter().filter_map(|it| {
+            let service = it.service.as_ref().filter(|service| service.kind == own.kind)?;
+            let is_alike = it.rules.needs_own_account == is_agreement
+                && self.site.routes.takes(it.number)?.accepts(payer.method, seeker.wish.currency);
+            let account = self.account(seeker.merchant, it.number).filter(|_| is_alike)?;
+            Some((&service.set, it.number, &**account))
+        });
+        let first = accounts.clone().min_by_key(|(set, ..)| **set != own.kind);
+        let first = first.filter(|(set, ..)| **set != own.set);
+        let appid = |channel: u16, account| {
+            self.site.channels[usize::from(channel) - 1].signers.appid(account, payer)
+        };
+        let is_valid = match (appid(channel, account), payer.encoded_tag("appid"), first) {
+            (_, _, Some((_, _, first))) if is_agreement => first == account,
+            (None, ..) | (_, None, None) => true,
+            (Some(id), None, Some((_, at, first))) => appid(at, first).ok_or(Passed::Down)? == id,
+            (Some(id), Some(tag), _) => {
+                let is_tagged = |id: ShortText| id.as_bytes() == tag;
+                let others = accounts.filter(|(set, ..)| **set != own.set);
+                let mut others = others.filter_map(|(_, at, account)| appid(at, account));
+                // In the unnamed set, a tag that no account knows may be the merchant's own data.
+                is_tagged(id) || own.set == own.kind && !others.any(is_tagged)
+            }
+        };
+        if is_valid { Ok(()) } else { Err(Passed::Unfit("payer_token")) }
+    }
+
+    /// The channels that can take some payment of their rule in this shard, each after the rule's
+    /// index. The default route comes last. It may walk over all merchants.
+    pub fn usable_routes(&self) -> Vec<(usize, u16)> {
+        let rules = self.site.routes.rules.iter().chain([&self.site.routes.otherwise]);
+        let usable = rules.enumerate().flat_map(|(at, rule)| {
+            let channels = rule.channels.iter().filter(move |it| self.is_usable(rule, **it));
+            channels.map(move |it| (at, *it))
+        });
+        usable.collect()
+    }
+
+    fn is_usable(&self, rule: &RouteRule, channel: u16) -> bool {
+        let merchants = &self.state.merchants;
+        let has_account = |merchant| self.account(merchant, channel).is_some();
+        self.site.routes.takes(channel).is_none_or(|it| {
+            overlap(it.methods, &rule.methods) && overlap(&it.currencies, &rule.currencies)
+        }) && match &rule.merchants[..] {
+            _ if self.service(channel).is_none() => true,
+            [] => (0..merchants.entries().len() as u32).any(has_account),
+            listed => listed.iter().filter_map(|it| merchants.find(it)).any(has_account),
+        }
+    }
+}
+
+/// An empty list allows everything.
+fn overlap<T: PartialEq>(a: &[T], b: &[T]) -> bool {
+    a.is_empty() || b.is_empty() || a.iter().any(|it| b.contains(it))
+}

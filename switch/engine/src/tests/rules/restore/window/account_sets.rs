@@ -1,0 +1,76 @@
+//! A restore with two accounts of one kind.
+
+use super::super::services::{assign, in_set};
+use super::*;
+
+fn two_accounts(contract: &Contract, accounts: [&str; 2]) -> Restored {
+    let mut world =
+        world_with(vec![wallet(1, contract), in_set(wallet(2, contract), "wechatpay:b")]);
+    for (set, account) in ["wechatpay", "wechatpay:b"].into_iter().zip(accounts) {
+        assign(&mut world, true, set, account).unwrap();
+    }
+    Restored::resumed(world)
+}
+
+fn charged_at(it: &Restored, order: &str) -> (u16, String) {
+    let view = it.world.view(order);
+    let attempt = &it.world.engine.state.orders[view.sequence].attempt;
+    (attempt.channel, it.world.engine.state.accounts.text(attempt.account).to_string())
+}
+
+#[test]
+fn a_retry_finds_its_charge_in_either_set() {
+    for (channel, ordinal) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
+        let mut it = two_accounts(&wechatpay::ORDER.contract, ["1", "2"]);
+        it.has(channel, charge_no("a", ordinal), Success, 100);
+        assert_eq!(it.told(|world| world.pay("a", 100)), PAID);
+        assert_eq!((charged_at(&it, "a"), it.moved), ((channel, channel.to_string()), vec![]));
+    }
+}
+
+#[test]
+fn a_list_that_all_sets_have_imported_is_adopted_at_its_own_account() {
+    for (accounts, listed, channel) in
+        [(["1", "2"], "1", 1), (["1", "2"], "2", 2), (["1", ""], "", 1)]
+    {
+        let mut it = two_accounts(&unionpay::CODE.contract, accounts);
+        let entry = LostEntry { account: listed.into(), ..lost(charge_no("a", 1), false, 100) };
+        (1..=2).for_each(|channel| it.finish(channel, vec![entry.clone()]));
+        assert_eq!(it.told(|world| world.pay("a", 100)), MANUAL);
+        assert_eq!((charged_at(&it, "a"), it.moved), ((channel, channel.to_string()), vec![]));
+    }
+}
+
+fn purchase(world: &mut World) -> u64 {
+    let content = &content("tok_1", "", &[]);
+    let pay = PayInput { method: Method::Card, content, ..world.pay_input("a", 100) };
+    world.give(Input::Pay(pay));
+    pay.origin.waiter.correlation
+}
+
+#[test]
+fn a_card_retry_waits_for_both_acquirers_even_if_a_move_into_the_set_is_lost() {
+    let host = |number, set| in_set(cards::host(number, CardRefunds::Advice), set);
+    let rename = |name| AdminCommand::RenameChannel { channel: 2, name: short(name) };
+    for is_lost in [false, true] {
+        let mut world = World::with(config(vec![host(1, "iso8583"), host(2, "iso8583")]));
+        assign(&mut world, true, "iso8583", "SHOP/T1/5411").unwrap();
+        assign(&mut world, true, "iso8583:b", "SHOP/T2/5411").unwrap();
+        if !is_lost {
+            world.command(rename("channel-2:b")).unwrap();
+            world.config.channels[1] = host(2, "iso8583:b");
+        }
+        let mut it = Restored::resumed(world);
+        it.finish(1, Vec::new());
+        it.world.pass(7_200 * SECOND);
+        assert_eq!(it.told(purchase), UNAVAILABLE);
+        it.world.command(rename("channel-2:c")).unwrap_err();
+        it.finish(
+            2,
+            vec![LostEntry { account: "SHOP/T2".into(), ..lost(short("rrn"), false, 100) }],
+        );
+        assert_eq!(it.told(purchase), MANUAL);
+        assert_eq!(it.world.command(rename("channel-2:c")).is_ok(), is_lost);
+        assert_eq!((charged_at(&it, "a"), it.moved), ((2, "SHOP/T2/5411".into()), vec![]));
+    }
+}
