@@ -93,7 +93,7 @@ groups:
           command: "payswitch check"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#channel-misfit
       - alert: PayswitchChannelDown
-        expr: "(payswitch_channel_up == 0 or payswitch_channel_failing == 1) unless payswitch_channel_unused == 1"
+        expr: "(payswitch_channel_up == 0 or payswitch_channel_failing == 1) unless payswitch_channel_unused == 1 unless payswitch_channel_maintenance == 1"
         for: 30s
         labels:
           severity: page
@@ -120,7 +120,7 @@ groups:
           command: "journalctl -u payswitch -r -g AccountMissing"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#account-missing
       - alert: PayswitchNotSent
-        expr: "increase(payswitch_channel_not_sent_total[1m]) > 10 and increase(payswitch_channel_not_sent_total[1m]) > increase(payswitch_channel_answered_total[1m])"
+        expr: "increase(payswitch_channel_not_sent_total[1m]) > 10 and increase(payswitch_channel_not_sent_total[1m]) > increase(payswitch_channel_answered_total[1m]) unless payswitch_channel_maintenance == 1"
         for: 60s
         labels:
           severity: page
@@ -183,7 +183,7 @@ groups:
           command: "payswitch admin risk"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#merchant-frozen
       - alert: PayswitchApprovalsFell
-        expr: "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) <= 0.5 * (sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) > 0) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50"
+        expr: "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) <= 0.5 * (sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) > 0) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50 unless on (channel) payswitch_channel_maintenance == 1"
         for: 60s
         labels:
           severity: page
@@ -201,7 +201,7 @@ groups:
           command: "vmstat 1 5"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#overloaded
       - alert: PayswitchChannelFull
-        expr: "payswitch_channel_full == 1"
+        expr: "payswitch_channel_full == 1 unless payswitch_channel_maintenance == 1"
         for: 30s
         labels:
           severity: page

@@ -95,6 +95,8 @@ tests:
       - { series: 'payswitch_channel_unused{site="1", channel="old"}', values: 1x20 }
       - { series: 'payswitch_channel_up{site="2", channel="old"}', values: 0x20 }
       - { series: 'payswitch_channel_unused{site="2", channel="old"}', values: 0x20 }
+      - { series: 'payswitch_channel_up{site="1", channel="planned"}', values: 0x20 }
+      - { series: 'payswitch_channel_maintenance{site="1", channel="planned"}', values: 1x20 }
       - { series: 'payswitch_channel_up{site="3", channel="old"}', values: 0x20 }
       - { series: 'payswitch_channel_up{site="4", channel="old"}', values: 1x20 }
       - { series: 'payswitch_channel_failing{site="4", channel="old"}', values: 1x20 }

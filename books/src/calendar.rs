@@ -111,7 +111,10 @@ pub(crate) fn parse_offset(text: &str) -> Result<i16, &'static str> {
 }
 
 /// The time that a text names: a day or a month, or an empty range at an instant.
-pub(crate) fn parse_time(text: &str, now_ms: u64, zone: &Zone) -> Result<Range<u64>, &'static str> {
+///
+/// # Errors
+/// What was expected instead.
+pub fn parse_time(text: &str, now_ms: u64, zone: &Zone) -> Result<Range<u64>, &'static str> {
     let days = |days: Range<Day>| zone.start_ms(days.start)..zone.start_ms(days.end);
     let today = zone.day_of(now_ms);
     let text = text.trim();

@@ -34,7 +34,7 @@ mod view;
 mod zone;
 
 pub use books::{Books, Listed, write_atomically, write_parts_atomically};
-pub use calendar::{Day, rfc3339};
+pub use calendar::{Day, parse_time, rfc3339};
 pub use error::{Error, GROUPS_MAX};
 pub use export::{Export, spreadsheet_cell};
 pub use filter::{Filter, States};

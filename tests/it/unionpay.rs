@@ -317,6 +317,8 @@ fn channels_are_held_after(recover: fn(&Deployment) -> String) {
         status.contains("channel 3 is held") && !status.contains("channel 2 is held"),
         "{status}"
     );
+    done(&world.deployment.admin(&["channel", "release"]));
+    assert!(text(&world.deployment.admin(&["status"])).contains("channel 3 is drained"));
     world.charge("new");
     world.caller.ends("new", "PAID");
     world.caller.refund("old/refunds/new", 250);

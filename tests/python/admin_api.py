@@ -207,6 +207,11 @@ def cluster(api: Api) -> None:
     """Each request leaves the cluster as it is."""
     api.post("/v1/channel", {"channel": 1, "name": api.get("/v1/channel")[0]["name"]}, status=409)
     api.post("/v1/channel/drain", {"channel": 1, "drained": False})
+    tomorrow_ms = int(time.time() + 86_400) * 1000
+    windows = [{"since_ms": tomorrow_ms, "until_ms": tomorrow_ms + 1}]
+    for drained in (True, False):
+        api.post("/v1/channel/drain", {"channel": 1, "drained": drained, "windows": windows})
+        api.get("/v1/routes")
     api.post("/v1/channel/release", {})
     api.post("/v1/restore/resume", {})
     period = {"provider": "channel 1", "from_ms": 0, "to_ms": 1}

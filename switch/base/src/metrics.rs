@@ -325,6 +325,8 @@ pub struct ChannelMetrics {
     pub misfit: Gauge,
     /// 1: it is on no route, and has no open payment or refund in shards led here.
     pub unused: Gauge,
+    /// 1 during a maintenance window.
+    pub maintenance: Gauge,
     /// 1 while its restore window blocks payments in shards led here.
     pub blocking: Gauge,
     /// Operations without answer.
@@ -805,6 +807,7 @@ impl ChannelMetrics {
             silent: Gauge::default(),
             misfit: Gauge::default(),
             unused: Gauge::default(),
+            maintenance: Gauge::default(),
             blocking: Gauge::default(),
             in_flight: Gauge::default(),
             in_flight_max: Gauge::default(),

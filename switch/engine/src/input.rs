@@ -313,6 +313,15 @@ pub enum AdminCommand {
         /// It shall get no new charges.
         drained: bool,
     },
+    /// Schedule or cancel maintenance windows, all or none. Kept by shard 0, valid for all.
+    PlanMaintenance {
+        /// The channel's number.
+        channel: u16,
+        /// `false` cancels them.
+        scheduled: bool,
+        /// The windows.
+        periods: Vec<crate::Period>,
+    },
     /// Release the channels that a restore has drained or held, together. Kept by shard 0.
     ReleaseChannels {
         /// Held channels stay held.

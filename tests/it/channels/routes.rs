@@ -104,6 +104,7 @@ fn operators_steer_payments_between_wallets_and_unfit_requests_are_refused() {
     let mut world = World::start();
     unfit_requests_are_refused(&world);
     a_drain_holds_at_every_site(&world);
+    maintenance_is_scheduled_and_cancelled(&world);
     a_reload_takes_all_routes_or_none(&mut world);
     a_rate_is_added_raised_lowered_and_removed_site_by_site(&mut world);
     skips_are_explained_while_the_site_that_routed_is_up(&mut world);
@@ -128,6 +129,32 @@ fn unfit_requests_are_refused(world: &World) {
     assert!(problem.contains("valid wallets: other, wechatpay"), "{problem}");
     page["tags"] = json!({ "wallets": "other" });
     wait_until("the number was free", || world.put("page", &page).1["offer"]["wallet"] == "other");
+}
+
+fn maintenance_is_scheduled_and_cancelled(world: &World) {
+    let cluster = &world.cluster;
+    let change = |args: &[&str], windows: usize, is_active: bool| {
+        let echo = cluster.admin(3, &[&["channel"], args].concat());
+        wait_until("every site knows", || {
+            cluster.sites().map(|site| cluster.status(site)["channels"][1].take()).all(|it| {
+                it["maintenance"].as_array().map_or(0, Vec::len) == windows
+                    && it["drained"].is_object() == is_active
+            })
+        });
+        echo
+    };
+    let until = books::rfc3339(now_ms() + 3_600_000, 0);
+    let echo =
+        change(&["drain", "2", "--from", "now", "--until", &until, "--nights", "3"], 3, true);
+    assert!(echo.contains("+08:00 (active, ends in ") && echo.contains("(starts in "), "{echo}");
+    assert!(cluster.admin(2, &["status"]).contains("\nchannel 2 has maintenance from "));
+    let gauge = "channel_maintenance{site=\"2\",channel=\"wechat-order\"} 1\n";
+    assert!(cluster.deployment.metrics(2).contains(gauge));
+    assert!(world.route(&[]).contains("0.0  drained"));
+    assert_eq!(world.wallet("in-window").unwrap(), "other");
+    change(&["undrain", "2", "--window", "now"], 2, false);
+    assert_eq!(world.wallet("between-windows").unwrap(), "wechatpay");
+    change(&["undrain", "2", "--window", "all"], 0, false);
 }
 
 fn a_drain_holds_at_every_site(world: &World) {

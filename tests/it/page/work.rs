@@ -167,6 +167,16 @@ fn a_drained_channel_is_passed_over(desk: &mut Desk) {
         desk.page.click("Close");
         desk.page.shows("#way", way);
     }
+    desk.page.click(&format!("Drain {name}"));
+    let later = "Math.round(Date.now() / 6e4 + 2880) * 6e4";
+    desk.page.until(&format!("!!(document.querySelector('[name=until]').valueAsNumber = {later})"));
+    desk.page.click(&format!("Drain {name}"));
+    desk.page.click("Close");
+    desk.page.shows("#way", "rejected with CHANNEL_UNAVAILABLE");
+    for button in ["Cancel maintenance", "Cancel maintenance", "Close"] {
+        desk.page.click(button);
+    }
+    desk.page.shows("#way", "it would go to ");
     desk.visit("");
     desk.page.shows(".events", &format!("undrained channel {name}"));
 }

@@ -26,6 +26,9 @@ const LAG_MAX_S: u32 = 30;
 const WINDOW_AGE_MAX_S: u64 = 2 * 24 * 3600;
 /// The fewest attempts from which a channel's approval rate is meaningful.
 const ATTEMPTS_MIN: u64 = 50;
+/// What a provider's maintenance causes.
+const PLANNED: [Alarm; 4] =
+    [Alarm::ChannelDown, Alarm::NotSent, Alarm::ApprovalsFell, Alarm::ChannelFull];
 
 /// The current counters and earlier readings of them.
 pub(super) struct Past<'a> {
@@ -285,6 +288,11 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
             raise(alarm, &[("site", &site)], &"");
         }
     }
+    for channel in status.channels.iter().filter(|it| it.in_maintenance) {
+        all.retain(|it| {
+            !PLANNED.contains(&it.alarm) || it.labels.get("channel") != Some(&channel.name)
+        });
+    }
     all.extend(links(status));
     all.extend(risks(metrics, past));
     all.retain(|it| metrics.non_member.value() == 0 || !it.alarm.is_only_for_members());
@@ -475,6 +483,27 @@ mod tests {
         assert!(stays(1, &[Alarm::Manual]));
         assert!(!stays(0, &[]));
         assert!(stays(1, &[]));
+    }
+
+    #[test]
+    fn maintenance_silences_only_its_own_channel() {
+        let metrics = Metrics::sized(1, 1, ["planned", "other"].map(str::to_owned));
+        let then = &metrics.read();
+        metrics.channels().iter().for_each(|it| it.not_sent.add(20));
+        let channels = [("planned", true), ("other", false)].map(|(name, in_maintenance)| {
+            ChannelStatus { name: name.into(), in_maintenance, ..Default::default() }
+        });
+        let status = Status { ready: true, channels: channels.into(), ..Status::default() };
+        let past = Past {
+            now: &metrics.read(),
+            minute_ago: then,
+            five_minutes_ago: then,
+            ten_minutes_ago: then,
+            hour_before: then,
+        };
+        let all = raised(&status, &metrics, &past);
+        let all = Vec::from_iter(all.iter().map(|it| (it.alarm, it.labels["channel"].as_str())));
+        assert_eq!(all, [(Alarm::ChannelDown, "other"), (Alarm::NotSent, "other")]);
     }
 
     #[test]

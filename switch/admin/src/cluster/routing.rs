@@ -95,7 +95,12 @@ pub(crate) async fn route(State(site): Site, Json(request): Json<RouteRequest>) 
 
 impl Command for ChannelDrainRequest {
     fn command(self) -> Result<AdminCommand, Refusal> {
-        Ok(AdminCommand::DrainChannel { channel: self.channel, drained: self.drained })
+        let Self { channel, drained, windows } = self;
+        let Some(windows) = windows else {
+            return Ok(AdminCommand::DrainChannel { channel, drained });
+        };
+        let periods = windows.iter().map(|it| (it.since_ms, it.until_ms)).collect();
+        Ok(AdminCommand::PlanMaintenance { channel, scheduled: drained, periods })
     }
 }
 

@@ -113,7 +113,7 @@ alarms! {
         "site {site} has disabled channel {channel} because its configured ID conflicts with stored data"
         "payswitch check"
     ChannelDown Page 30
-        "(payswitch_channel_up == 0 or payswitch_channel_failing == 1) unless payswitch_channel_unused == 1"
+        "(payswitch_channel_up == 0 or payswitch_channel_failing == 1) unless payswitch_channel_unused == 1 unless payswitch_channel_maintenance == 1"
         "channel {channel} is unreachable or failing at site {site}"
         "journalctl -u payswitch -r -g channel"
     ChannelBlocking Page 30
@@ -125,7 +125,7 @@ alarms! {
         "site {site} has no working keys for a provider account that channel {channel} needs"
         "journalctl -u payswitch -r -g AccountMissing"
     NotSent Page 60
-        "increase(payswitch_channel_not_sent_total[1m]) > 10 and increase(payswitch_channel_not_sent_total[1m]) > increase(payswitch_channel_answered_total[1m])"
+        "increase(payswitch_channel_not_sent_total[1m]) > 10 and increase(payswitch_channel_not_sent_total[1m]) > increase(payswitch_channel_answered_total[1m]) unless payswitch_channel_maintenance == 1"
         "most payments for channel {channel} are failing because site {site} cannot send them"
         "journalctl -u payswitch -r -g 'majority|channel'"
     NotReady Page 30
@@ -153,7 +153,7 @@ alarms! {
         "a risk rule has frozen a merchant, so its new payments are rejected"
         "payswitch admin risk"
     ApprovalsFell Page 60
-        "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) <= 0.5 * (sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) > 0) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50"
+        "sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[5m])) / sum by (channel) (rate(payswitch_channel_outcomes_total[5m])) <= 0.5 * (sum by (channel) (rate(payswitch_channel_outcomes_total{outcome=\"approved\"}[1h] offset 5m)) / sum by (channel) (rate(payswitch_channel_outcomes_total[1h] offset 5m)) > 0) and sum by (channel) (increase(payswitch_channel_outcomes_total[5m])) >= 50 unless on (channel) payswitch_channel_maintenance == 1"
         "the approval rate of channel {channel} has fallen by half or more since the previous hour"
         "payswitch books list --state FAILED --json"
     Overloaded Page 120
@@ -161,7 +161,7 @@ alarms! {
         "site {site} is overloaded and is rejecting or throttling payments"
         "vmstat 1 5"
     ChannelFull Page 30
-        "payswitch_channel_full == 1"
+        "payswitch_channel_full == 1 unless payswitch_channel_maintenance == 1"
         "channel {channel} has more traffic than it can carry at site {site}, so new payments are rerouted or rejected"
         "curl -sS 127.0.0.1:7402/metrics | grep -E 'channel_over_capacity|channel_load'"
     NoPayments Ticket 0

@@ -437,7 +437,7 @@ impl Metrics {
 
     fn channel_links(&self, page: &mut Page<'_>) {
         type Field = fn(&ChannelMetrics) -> u64;
-        let fields: [(&str, &str, &str, Field); 22] = [
+        let fields: [(&str, &str, &str, Field); 23] = [
             (
                 "channel_load_percent",
                 "gauge",
@@ -460,6 +460,9 @@ impl Metrics {
                 "1 if no route, open payment or refund uses the channel.",
                 |c| c.unused.value(),
             ),
+            ("channel_maintenance", "gauge", "1 during a maintenance window.", |c| {
+                c.maintenance.value()
+            }),
             ("channel_blocking", "gauge", "1 if its restore window blocks payments.", |c| {
                 c.blocking.value()
             }),

@@ -62,6 +62,8 @@ pub(crate) struct Site {
 pub(crate) struct Shard0 {
     pub(crate) names: Arc<ChannelNames>,
     drains: Arc<Drains>,
+    /// The time of the worker's turn, for the maintenance windows; Unix microseconds.
+    wall_us: u64,
     restore: Arc<RestoreWindow>,
     pub(crate) newest_restore: u64,
 }

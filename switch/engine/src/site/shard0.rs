@@ -24,7 +24,21 @@ impl Engine {
     }
 
     pub(crate) fn is_drained(&self, channel: u16) -> bool {
-        self.drain_of(channel).is_some() || self.is_held(channel) || self.awaits_release()
+        self.drain_of(channel).is_some()
+            || self.is_held(channel)
+            || self.awaits_release()
+            || self.is_in_maintenance(channel)
+    }
+
+    /// Lets maintenance windows start and end while the shard gets no input.
+    pub fn set_time(&mut self, now: Now) {
+        self.site.shard0.wall_us = now.wall_us;
+    }
+
+    fn is_in_maintenance(&self, channel: u16) -> bool {
+        let now_ms = self.now.wall_us.max(self.site.shard0.wall_us) / 1000;
+        let all = [&self.state.drains, &self.site.shard0.drains];
+        all.iter().any(|drains| drains.maintenance.is_active(channel, now_ms))
     }
 
     pub(crate) fn awaits_release(&self) -> bool {

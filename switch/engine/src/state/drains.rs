@@ -10,6 +10,7 @@
 //! on. Tested in `tests/rules/requests/routes.rs` and `tests/rules/restore/holds.rs`.
 
 use crate::record::{Body, ChannelDrain, put_text, put_u16, put_u64};
+use crate::{Level, Maintenance};
 use protocol::id::ShortText;
 use std::collections::BTreeMap;
 
@@ -25,7 +26,7 @@ impl ChannelDrain {
         Self { operator, channel, drained: true }
     }
 
-    /// The records that hold a channel. The first ends an operator's drain, which would stay.
+    /// The records that hold a channel. The first displaces an operator's drain.
     pub fn hold(channel: u16) -> [Self; 2] {
         let operator = ShortText::new(RECOVERY.as_bytes()).unwrap_or_default();
         [false, true].map(|drained| Self { operator, channel, drained })
@@ -43,39 +44,82 @@ pub struct Drain {
 
 /// The drained channels, by number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Drains(pub(super) BTreeMap<u16, Drain>);
+pub struct Drains {
+    in_force: BTreeMap<u16, Drain>,
+    /// Operators' drains of held channels. Each takes the place of its hold when that ends.
+    after_hold: BTreeMap<u16, Drain>,
+    /// The maintenance windows.
+    pub maintenance: Maintenance,
+}
 
 impl Drains {
     /// The drain of a channel, if it is drained.
     pub fn of(&self, channel: u16) -> Option<&Drain> {
-        self.0.get(&channel)
+        self.in_force.get(&channel)
     }
 
     /// The channels that this operator has drained.
     pub(crate) fn by(&self, operator: &'static str) -> impl Iterator<Item = u16> {
-        let named =
-            self.0.iter().filter(move |(_, it)| it.operator.as_bytes() == operator.as_bytes());
+        let named = self
+            .in_force
+            .iter()
+            .filter(move |(_, it)| it.operator.as_bytes() == operator.as_bytes());
         named.map(|(channel, _)| *channel)
     }
 
+    pub(super) fn apply(&mut self, record: &ChannelDrain, level: Level, since_ms: u64) {
+        let ChannelDrain { operator, channel, drained } = *record;
+        let outlasts_hold = |it: &Drain| {
+            level.separates_drains() && ![RECOVERY, RESTORE].contains(&it.operator.as_str())
+        };
+        if drained {
+            let drain = Drain { operator, since_ms };
+            let waits = outlasts_hold(&drain) && self.by(RECOVERY).any(|held| held == channel);
+            let all = if waits { &mut self.after_hold } else { &mut self.in_force };
+            all.entry(channel).or_insert(drain);
+            return;
+        }
+        let ended = self.in_force.remove_entry(&channel);
+        match operator.as_str() {
+            RECOVERY => self.after_hold.extend(ended.filter(|(_, it)| outlasts_hold(it))),
+            _ => self.in_force.extend(self.after_hold.remove_entry(&channel)),
+        }
+    }
+
     /// Appends them to a checkpoint's head.
-    pub(crate) fn encode(&self, b: &mut Vec<u8>) {
-        put_u16(b, self.0.len() as u16);
-        for (channel, drain) in &self.0 {
-            put_u16(b, *channel);
-            put_text(b, drain.operator.as_bytes());
-            put_u64(b, drain.since_ms);
+    pub(crate) fn encode(&self, level: Level, b: &mut Vec<u8>) {
+        encode(&self.in_force, b);
+        if level.separates_drains() {
+            encode(&self.after_hold, b);
+            self.maintenance.encode(b);
         }
     }
 
     /// Reads what [`Self::encode`] wrote.
-    pub(crate) fn read(b: &mut Body<'_>) -> Option<Self> {
-        let mut all = BTreeMap::new();
-        for _ in 0..b.u16()? {
-            let last = all.last_key_value().map_or(0, |(last, _)| *last);
-            let channel = b.u16().filter(|channel| *channel > last)?;
-            all.insert(channel, Drain { operator: b.short()?, since_ms: b.u64()? });
+    pub(crate) fn read(level: Level, b: &mut Body<'_>) -> Option<Self> {
+        let mut all = Self { in_force: read(b)?, ..Self::default() };
+        if level.separates_drains() {
+            (all.after_hold, all.maintenance) = (read(b)?, Maintenance::read(b)?);
         }
-        Some(Self(all))
+        Some(all)
     }
+}
+
+fn encode(all: &BTreeMap<u16, Drain>, b: &mut Vec<u8>) {
+    put_u16(b, all.len() as u16);
+    for (channel, drain) in all {
+        put_u16(b, *channel);
+        put_text(b, drain.operator.as_bytes());
+        put_u64(b, drain.since_ms);
+    }
+}
+
+fn read(b: &mut Body<'_>) -> Option<BTreeMap<u16, Drain>> {
+    let mut all = BTreeMap::new();
+    for _ in 0..b.u16()? {
+        let last = all.last_key_value().map_or(0, |(last, _)| *last);
+        let channel = b.u16().filter(|channel| *channel > last)?;
+        all.insert(channel, Drain { operator: b.short()?, since_ms: b.u64()? });
+    }
+    Some(all)
 }

@@ -15,6 +15,7 @@ pub(crate) mod checkpoint;
 pub(crate) mod drains;
 pub(crate) mod eviction;
 pub(crate) mod ids;
+pub(crate) mod maintenance;
 pub(crate) mod merchants;
 pub(crate) mod namespace;
 pub(crate) mod orders;

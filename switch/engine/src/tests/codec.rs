@@ -392,6 +392,17 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
         (short(), 1..u16::MAX, any::<bool>()).prop_map(|(operator, channel, drained)| {
             Record::ChannelDrain(ChannelDrain { operator, channel, drained })
         }),
+        (short(), 1..u16::MAX, any::<(bool, [(u64, u64); 2])>()).prop_map(
+            |(operator, channel, (scheduled, periods))| {
+                let periods = periods.into();
+                Record::ChannelMaintenance(crate::record::ChannelMaintenance {
+                    operator,
+                    channel,
+                    scheduled,
+                    periods,
+                })
+            }
+        ),
         (1..u16::MAX, 1..900_000_u32).prop_map(|(channel, first)| {
             let range = crate::config::TraceRange::new(first, first + 20_000).unwrap();
             Record::TraceRange { channel, range }

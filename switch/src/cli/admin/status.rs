@@ -1,5 +1,7 @@
 //! `payswitch admin status`: the state of each site, the alarms, then the figures.
 
+pub(super) mod summary;
+
 use super::certificate::certificates;
 use super::show::{table, time};
 use crate::admin::api::{
@@ -136,10 +138,7 @@ fn figures(status: &Status) -> String {
     );
     text.extend(status.books.as_ref().map(books));
     text.extend(status.risk.as_ref().map(super::risk::status_line));
-    if let lost @ 1.. = status.messages_lost {
-        let _ =
-            writeln!(text, "log messages: {lost} dropped; check the log collector and its disk");
-    }
+    text.extend(lost_messages(status));
     if let Some(namespace) = &status.namespace {
         let _ = writeln!(text, "namespace of provider IDs: {namespace}");
     }
@@ -179,7 +178,14 @@ fn figures(status: &Status) -> String {
         .collect();
     text += &table(&head, &rows);
     text.extend(status.channels.iter().filter_map(load));
-    text + &routes(status) + &certificates(&status.certificates)
+    text + &super::maintenance::windows(status)
+        + &routes(status)
+        + &certificates(&status.certificates)
+}
+
+fn lost_messages(&Status { messages_lost: lost, .. }: &Status) -> Option<String> {
+    (lost > 0)
+        .then(|| format!("log messages: {lost} dropped; check the log collector and its disk\n"))
 }
 
 /// How full a channel in use is, what limits it, and who uses it.
@@ -214,7 +220,7 @@ fn books(books: &BooksStatus) -> String {
 fn routes(status: &Status) -> String {
     let mut text = String::new();
     for channel in &status.channels {
-        if let Some(drain) = &channel.drained {
+        if let Some(drain) = channel.drained.as_ref().filter(|it| it.until_ms.is_none()) {
             let (number, operator, since) = (channel.number, &drain.operator, time(drain.since_ms));
             let state =
                 if operator == RECOVERY { "held (no charges, no refunds)" } else { "drained" };
@@ -262,7 +268,7 @@ mod tests {
     #[test]
     fn channels_wait_for_their_release_after_a_restore_but_not_after_a_drain() {
         for (operator, waits) in [(RESTORE, true), (RECOVERY, true), ("alice", false)] {
-            let drained = Some(DrainStatus { operator: operator.into(), since_ms: 0 });
+            let drained = Some(DrainStatus { operator: operator.into(), ..Default::default() });
             let channels = vec![ChannelStatus { drained, ..Default::default() }];
             let shown = text(&Status { channels, alarms: Some(Vec::new()), ..Status::default() });
             assert_eq!(shown.contains("Action needed"), waits, "{shown}");

@@ -35,7 +35,7 @@ pub(crate) struct NewIds {
 struct NewCluster {
     /// The channels that are not held. They are drained until the release.
     channels: Vec<u16>,
-    /// Held channels whose drain by an operator the hold replaces.
+    /// Held channels whose drain by an operator the hold replaces, below level 11.
     replaced_drains: Vec<u16>,
     /// The old cluster's drained sites, a bit each. Their IDs now name other sites.
     drained_sites: u64,
@@ -102,7 +102,8 @@ impl NewIds {
         let (mut replaced_drains, channels): (Vec<u16>, _) =
             numbers.partition(|number| ids.held.iter().any(|held| held.number == *number));
         replaced_drains.retain(|number| {
-            let drain = first.and_then(|engine| engine.drains().of(*number));
+            let older = first.filter(|engine| !engine.level().separates_drains());
+            let drain = older.and_then(|engine| engine.drains().of(*number));
             drain.is_some_and(|drain| drain.operator.as_str() != RECOVERY)
         });
         let drained_sites = first.map_or(0, Engine::drained);
@@ -205,6 +206,9 @@ impl NewIds {
                 has_sequential_refunds: self.has_sequential_refunds(),
             },
         });
+        let step = RestoreStep::Unlisted(self.lost_from_ms);
+        let is_dated = self.levels[usize::from(shard)].dates_unlisted_losses();
+        let loss = open.or(is_dated.then_some(RestoreRecord { operator, channel: 0, step }));
         let simulated = self.simulated.iter().filter(move |_| shard == 0);
         let finished = simulated.map(move |&channel| RestoreRecord {
             operator,
@@ -214,7 +218,7 @@ impl NewIds {
         level
             .into_iter()
             .chain(drains)
-            .chain(open.into_iter().chain(finished).map(Record::Restore))
+            .chain(loss.into_iter().chain(finished).map(Record::Restore))
             .chain([Record::FirstId(self.first)])
             .map(|record| {
                 let mut block = Vec::new();

@@ -107,6 +107,9 @@ impl NodeControl {
             return Some("the disk is full".into());
         }
         let routed = self.routes().channels;
+        // No other site would do better, and nobody should be paged.
+        let is_planned =
+            !routed.is_empty() && routed.iter().all(|it| report.is_in_maintenance(*it));
         led.find_map(|shard| {
             let number = shard.shard;
             if shard.engine.held >= self.orders_max {
@@ -115,7 +118,7 @@ impl NodeControl {
             let channels = shard.engine.channels.iter();
             let mut channels = channels.filter(|channel| routed.contains(&channel.number));
             let takes = channels.any(|channel| channel.up && channel.misfit.is_none());
-            (!takes).then(|| format!("shard {number} has no reachable channel"))
+            (!takes && !is_planned).then(|| format!("shard {number} has no reachable channel"))
         })
     }
 

@@ -3,7 +3,7 @@
 //! A line is a record as `payswitch log dump` prints it, so it holds no key. Blocks are read again
 //! after a crash, so a line is appended only if its month lacks it. Tested by `tests.rs`.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fmt::{self, Write as _};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write};
@@ -81,6 +81,7 @@ fn is_change(record: &Record<'_>, shard: u16) -> bool {
         | Record::Suspend(_)
         | Record::SiteDrain(_)
         | Record::SiteMember(_)
+        | Record::ChannelMaintenance(_)
         | Record::ChannelDrain(_) => true,
         Record::SentAgain { operator, .. } => !operator.as_bytes().is_empty(),
         Record::RefundStart(start) => start.by.is_some(),
@@ -89,8 +90,12 @@ fn is_change(record: &Record<'_>, shard: u16) -> bool {
         Record::SettingsPut(put) if put.rewrapped_keys.is_some() => false,
         Record::SettingsPut(put) => put.mch_id.is_some() || shard == 0,
         Record::Restore(it) => {
-            use RestoreStep::{Covered, Importing, Lost, Named};
-            shard == 0 && !matches!(it.step, Lost(_) | Named(..) | Importing | Covered { .. })
+            use RestoreStep::{Covered, Importing, Lost, Named, Unlisted};
+            shard == 0
+                && !matches!(
+                    it.step,
+                    Lost(_) | Named(..) | Importing | Covered { .. } | Unlisted(_)
+                )
         }
         // Every shard has these.
         Record::Members(_) | Record::ChannelNamed(_) | Record::Level(..) | Record::FirstId(_) => {
@@ -281,6 +286,17 @@ pub fn containing(books: &Path, since: Day, text: &str) -> io::Result<Vec<Value>
     // Lines from another site are appended out of order.
     found.sort_by_cached_key(|change: &Value| Position::deserialize(change).ok());
     Ok(found)
+}
+
+/// Every account that was assigned to a merchant or as a default, of any provider and set.
+///
+/// # Errors
+/// A file cannot be read.
+pub fn accounts(books: &Path) -> io::Result<BTreeSet<String>> {
+    let changes = containing(books, Day(0), r#""account":""#)?;
+    let nested = changes.iter().filter_map(|it| it["accounts"].as_array()).flatten();
+    let accounts = changes.iter().chain(nested).filter_map(|it| it["account"].as_str());
+    Ok(accounts.filter(|it| !it.is_empty()).map(str::to_owned).collect())
 }
 
 /// Some lines exactly as stored, newest month first, and the cursor for more. The first cursor is

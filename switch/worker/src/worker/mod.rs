@@ -348,6 +348,8 @@ pub struct Worker<D: Disk = FileDisk> {
     /// For how long this site has reached no leader.
     leaderless_us: u64,
     report_due_us: u64,
+    /// The drained sites and channels that the report has.
+    reported_drains: (u64, Arc<crate::engine::Drains>),
     /// How current this site's copy of shard 0 is.
     first_horizon: books::Horizon,
     /// Sites that shall not lead, as last told to the replicas.
@@ -455,6 +457,7 @@ impl<D: Disk> Worker<D> {
             settings,
             leaderless_us: 0,
             report_due_us: 0,
+            reported_drains: Default::default(),
             first_horizon: books::Horizon::default(),
             away: 0,
             channel_names: Arc::default(),
@@ -520,6 +523,7 @@ impl<D: Disk> Worker<D> {
         if !self.rising {
             self.share_channel_names(now);
             self.share_drains();
+            self.shards.iter_mut().for_each(|shard| shard.engine.set_time(now));
             let lag_us = self.probes.clock_lag_us(&self.shards, now);
             self.shards.iter_mut().for_each(|shard| shard.engine.set_clock_lag(lag_us));
             self.channel_rates.run(&mut self.capacity, &self.shared.cluster_view, now);
@@ -534,7 +538,7 @@ impl<D: Disk> Worker<D> {
         }
         self.run_timers(now)?;
         let written = self.write(now)?;
-        self.report_drains();
+        self.report_drains(now);
         self.release(now);
         let log = (self.writer.appended_bytes(), self.log.space());
         let shards = &mut self.shards;

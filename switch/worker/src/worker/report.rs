@@ -35,6 +35,8 @@ pub struct Report {
     pub drained: u64,
     /// Channels that get no new charges.
     pub drained_channels: Arc<Drains>,
+    /// The time that decides which of their maintenance windows are active, Unix milliseconds.
+    pub wall_ms: u64,
     /// The restore window.
     pub window: Arc<RestoreWindow>,
     /// The cluster's settings; `None`: this is not a worker's report yet.
@@ -63,7 +65,13 @@ impl Report {
         self.sites.iter().find(|it| u16::from(it.site) == site)
     }
 
-    fn set_cluster_state(&mut self, first: &Engine) {
+    /// Whether the channel is in a maintenance window.
+    pub fn is_in_maintenance(&self, channel: u16) -> bool {
+        self.drained_channels.maintenance.is_active(channel, self.wall_ms)
+    }
+
+    fn set_cluster_state(&mut self, first: &Engine, now: Now) {
+        self.wall_ms = now.wall_us / 1000;
         self.drained = first.drained();
         self.window = Arc::clone(first.window());
         self.drained_channels = Arc::clone(first.drains());
@@ -112,12 +120,18 @@ pub struct ShardReport {
 
 impl<D: Disk> Worker<D> {
     /// Reports shard 0's drains and settings before its answers leave. An operator who is told that
-    /// a channel is released must not find it held in the status.
-    pub(super) fn report_drains(&self) {
-        if let Some(first) = self.shards.first().filter(|first| !first.out.admin.is_empty())
+    /// a channel is released must not find it held in the status. Followers report a change of the
+    /// drains at once too: the next command is checked against it, often by a new leader.
+    pub(super) fn report_drains(&mut self, now: Now) {
+        let Some(first) = self.shards.first() else { return };
+        let (sites, channels) = (first.engine.drained(), first.engine.drains());
+        let is_reported =
+            self.reported_drains.0 == sites && Arc::ptr_eq(&self.reported_drains.1, channels);
+        if !(is_reported && first.out.admin.is_empty())
             && let Ok(mut report) = self.shared.report.lock()
         {
-            report.set_cluster_state(&first.engine);
+            report.set_cluster_state(&first.engine, now);
+            self.reported_drains = (sites, Arc::clone(channels));
         }
     }
 
@@ -134,7 +148,7 @@ impl<D: Disk> Worker<D> {
         report.at_us = now.mono_us;
         report.log = Some(self.log.stats());
         if let Some(first) = self.shards.first() {
-            report.set_cluster_state(&first.engine);
+            report.set_cluster_state(&first.engine, now);
             let current = self.first_horizon.look(std::slice::from_ref(first), now);
             report.settings_current_us = current.map(|current| current.mono_us);
         }

@@ -245,7 +245,10 @@ impl Restore {
             self.state.ids = Ids::read(b)?;
         }
         if self.state.level.drains_channels() {
-            self.state.drains = Arc::new(Drains::read(b)?);
+            self.state.drains = Arc::new(Drains::read(self.state.level, b)?);
+        }
+        if self.state.level.dates_unlisted_losses() {
+            Arc::make_mut(&mut self.state.restore).unlisted_from_ms = b.u64()?;
         }
         if self.state.level.takes_cards() {
             self.state.traces = Traces::read(self.state.level, b)?;

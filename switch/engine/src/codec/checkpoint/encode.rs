@@ -45,7 +45,10 @@ impl Replicated {
             self.ids.encode(b);
         }
         if self.level.drains_channels() {
-            self.drains.encode(b);
+            self.drains.encode(self.level, b);
+        }
+        if self.level.dates_unlisted_losses() {
+            put_u64(b, self.restore.unlisted_from_ms);
         }
         if self.level.takes_cards() {
             self.traces.encode(self.level, b);

@@ -150,6 +150,14 @@ impl Stamped<'_> {
                 r.channel,
                 r.drained
             ),
+            Record::ChannelMaintenance(r) => write!(
+                out,
+                ",\"operator\":\"{}\",\"channel\":{},\"scheduled\":{},\"periods\":{:?}",
+                Escaped(r.operator.as_str()),
+                r.channel,
+                r.scheduled,
+                Vec::from_iter(r.periods.iter().map(|it| [it.0, it.1]))
+            ),
             Record::TraceRange { channel, range } => write!(
                 out,
                 ",\"channel\":{channel},\"first\":{},\"last\":{}",
@@ -177,6 +185,9 @@ fn write_restore_json(r: &RestoreRecord, out: &mut String) -> std::fmt::Result {
     let entry = match &r.step {
         RestoreStep::Lost(entry) => entry,
         RestoreStep::Named(_, name) => return write!(out, ",\"name\":\"{name}\""),
+        RestoreStep::Unlisted(ms) | RestoreStep::Open { lost_from_ms: ms, .. } => {
+            return write!(out, ",\"lost_from_ms\":{ms}");
+        }
         RestoreStep::Dismissed(id) => return write!(out, ",\"id\":\"{}\"", Escaped(id.as_str())),
         _ => return Ok(()),
     };

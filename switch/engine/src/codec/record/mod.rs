@@ -38,7 +38,7 @@ use crate::input::Discount;
 use crate::merchant::{Limits, LimitsChange, Merchant};
 use crate::order::{AttemptState, CancelCause, Class, FollowUpKind, PayFlags};
 use crate::text::Note;
-use crate::{ChannelName, Namespace, RestoreRecord};
+use crate::{ChannelName, Namespace, Period, RestoreRecord};
 use protocol::code::{Method, OrderState, Reason, RefundState, Scene};
 use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText};
 use protocol::message::Offer;
@@ -438,6 +438,19 @@ pub struct ChannelDrain {
     pub drained: bool,
 }
 
+/// d: schedules or cancels maintenance windows. Only in the log of shard 0. From level 11 on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChannelMaintenance {
+    /// Operator.
+    pub operator: ShortText,
+    /// Channel, from 1.
+    pub channel: u16,
+    /// `false` cancels them.
+    pub scheduled: bool,
+    /// The windows.
+    pub periods: Vec<Period>,
+}
+
 /// An operator asked to add a site to the cluster, or to remove it. Only in the log of shard 0; the
 /// changes themselves are [`Members`] records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -555,6 +568,8 @@ pub enum Record<'a> {
     ChannelNamed(ChannelNamed),
     /// D.
     ChannelDrain(ChannelDrain),
+    /// d.
+    ChannelMaintenance(ChannelMaintenance),
     /// T: later records take their trace numbers from another range. From level 8 on.
     TraceRange {
         /// The card channel.
@@ -614,6 +629,7 @@ mod kind {
     pub(super) const FIRST_ID: u8 = b'I';
     pub(super) const CHANNEL_NAMED: u8 = b'K';
     pub(super) const CHANNEL_DRAIN: u8 = b'D';
+    pub(super) const CHANNEL_MAINTENANCE: u8 = b'd';
 }
 
 /// Most sites of a cluster, plus one: a bit each in a word.
@@ -683,6 +699,7 @@ impl Record<'_> {
             Self::Members(_) => "members",
             Self::ChannelNamed(_) => "channel",
             Self::ChannelDrain(_) => "channel_drain",
+            Self::ChannelMaintenance(_) => "channel_maintenance",
             Self::TraceRange { .. } => "trace_range",
             Self::Level(..) => "level",
             Self::Shut(_) => "shut",
@@ -717,6 +734,7 @@ impl Record<'_> {
             | Self::Members(_)
             | Self::ChannelNamed(_)
             | Self::ChannelDrain(_)
+            | Self::ChannelMaintenance(_)
             | Self::TraceRange { .. }
             | Self::Level(..)
             | Self::FirstId(_)

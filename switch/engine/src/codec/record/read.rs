@@ -2,11 +2,11 @@
 //! truncation at every byte and by random bytes.
 
 use super::{
-    AccountPut, Begin, CancelStart, ChannelDrain, ChannelNamed, Confirmation, Decision,
-    DecodeError, ForService, HEADER_LEN, KEY_MATERIAL_MAX, KEYS_MAX, LimitsEdit, LimitsPut,
-    Members, MerchantPut, Money, NextAttempt, Outcome, RANGES_MAX, Record, RefundOutcome,
-    RefundStart, RefundedBy, SITES_END, STAMP_LEN, SettingsPut, Shut, SiteDrain, SiteMember,
-    Stamped, Suspend, kind, members,
+    AccountPut, Begin, CancelStart, ChannelDrain, ChannelMaintenance, ChannelNamed, Confirmation,
+    Decision, DecodeError, ForService, HEADER_LEN, KEY_MATERIAL_MAX, KEYS_MAX, LimitsEdit,
+    LimitsPut, Members, MerchantPut, Money, NextAttempt, Outcome, RANGES_MAX, Record,
+    RefundOutcome, RefundStart, RefundedBy, SITES_END, STAMP_LEN, SettingsPut, Shut, SiteDrain,
+    SiteMember, Stamped, Suspend, kind, members,
 };
 use crate::config::TraceRange;
 use crate::input::Discount;
@@ -439,6 +439,12 @@ fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
             operator: b.short()?,
             channel: b.u16().filter(|channel| *channel > 0)?,
             drained: read_flag(&mut b)?,
+        }),
+        kind::CHANNEL_MAINTENANCE => Record::ChannelMaintenance(ChannelMaintenance {
+            operator: b.short()?,
+            channel: b.u16().filter(|channel| *channel > 0)?,
+            scheduled: read_flag(&mut b)?,
+            periods: (0..b.u8()?).map(|_| b.u64().zip(b.u64())).collect::<Option<_>>()?,
         }),
         kind::LEVEL => Record::Level(b.u16()?, read_namespace(flags, &mut b)?),
         kind::SHUT => Record::Shut(Shut {

@@ -221,6 +221,13 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
             b.push(r.drained.into());
             (kind::CHANNEL_DRAIN, 0)
         }
+        Record::ChannelMaintenance(r) => {
+            put_text(b, r.operator.as_bytes());
+            put_u16(b, r.channel);
+            b.extend([r.scheduled.into(), r.periods.len() as u8]);
+            r.periods.iter().flat_map(|it| [it.0, it.1]).for_each(|ms| put_u64(b, ms));
+            (kind::CHANNEL_MAINTENANCE, 0)
+        }
         Record::TraceRange { channel, range } => {
             put_u16(b, *channel);
             range.encode(b);

@@ -11,8 +11,8 @@ use super::resolve::{Recovery, Subject};
 use crate::input::{AccountOf, AdminCommand, AdminInput, Now, Word};
 use crate::merchant::{CURRENCIES_MAX, Limits, Merchant};
 use crate::record::{
-    AccountPut, ChannelDrain, ChannelNamed, Decision, LimitsEdit, LimitsPut, MerchantPut, Record,
-    SITES_END, SiteDrain, SiteMember, Suspend,
+    AccountPut, ChannelDrain, ChannelMaintenance, ChannelNamed, Decision, LimitsEdit, LimitsPut,
+    MerchantPut, Record, SITES_END, SiteDrain, SiteMember, Suspend,
 };
 use crate::{Engine, Ground, NotDone, Outputs, Rejection, RestoreRecord, RestoreStep};
 use action::PendingAction;
@@ -111,6 +111,11 @@ impl Engine {
                 self.judge_channel_drain(&wish)?;
                 self.end_restore_drain(&wish, now, out)?;
                 Record::ChannelDrain(wish)
+            }
+            AdminCommand::PlanMaintenance { channel, scheduled, periods } => {
+                let change = ChannelMaintenance { operator, channel, scheduled, periods };
+                self.check_maintenance(&change, now.wall_us / 1000)?;
+                Record::ChannelMaintenance(change)
             }
             AdminCommand::ReleaseChannels { keep_held } => {
                 match self.release_channels(operator, keep_held, now, out) {

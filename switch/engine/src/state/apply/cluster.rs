@@ -2,8 +2,8 @@
 
 use super::At;
 use crate::leader::resolve::Recovery;
-use crate::record::{ChannelDrain, ChannelNamed, Members, SiteDrain, members};
-use crate::{Drain, Engine, LostEntry, Now, Outputs, RECOVERY, RestoreRecord, RestoreStep};
+use crate::record::{ChannelDrain, ChannelMaintenance, ChannelNamed, Members, SiteDrain, members};
+use crate::{Engine, LostEntry, Now, Outputs, RECOVERY, RestoreRecord, RestoreStep};
 use std::sync::Arc;
 
 /// The highest `expire_max_h`. Applying a record must not depend on a site's configuration.
@@ -60,29 +60,34 @@ impl Engine {
     }
 
     pub(super) fn apply_channel_drain(&mut self, drain: &ChannelDrain, at: At, out: &mut Outputs) {
-        let ChannelDrain { operator, channel, drained } = *drain;
-        let awaited_release = self.awaits_release();
-        let all = &mut Arc::make_mut(&mut self.state.inner.drains).0;
-        let was_drained = all.contains_key(&channel);
-        if drained {
-            all.entry(channel).or_insert(Drain { operator, since_ms: at.us / 1000 });
-        } else {
-            all.remove(&channel);
-        }
+        let ChannelDrain { channel, drained, .. } = *drain;
+        let (awaited_release, level) = (self.awaits_release(), self.state.level);
+        let all = Arc::make_mut(&mut self.state.inner.drains);
+        let was_drained = all.of(channel).is_some();
+        all.apply(drain, level, at.us / 1000);
+        let is_drained = all.of(channel).is_some();
+        let in_maintenance = all.maintenance.is_active(channel, at.us / 1000);
         let awaits_release = self.awaits_release();
         let is_held = self.state.drains.by(RECOVERY).any(|held| held == channel);
         let has_window = self.state.restore.is_open(channel);
         self.answer_ticket(at.leads, out, || {
             let state = match (was_drained, drained) {
                 (false, true) => "is drained: it gets no new charges until it is undrained",
+                (true, true) if is_held && level.separates_drains() => {
+                    "is held, and stays drained when the hold ends"
+                }
                 (true, true) if is_held => {
                     "is only held: drain it again once it is finished or released"
                 }
                 (true, true) => "is drained already",
+                (true, false) if is_drained => "is no longer held, but an operator's drain remains",
                 (true, false) if awaits_release => {
                     "takes new charges once the hold after the restore ends"
                 }
                 (true, false) if awaited_release => return "the channels are released".into(),
+                (_, false) if in_maintenance => {
+                    "is still in a maintenance window; to end it, undrain with --window now"
+                }
                 (true, false) if has_window => "is undrained, but its restore window stays open",
                 (true, false) => "takes new charges again",
                 (false, false) => "is not drained",
@@ -91,21 +96,45 @@ impl Engine {
         });
     }
 
+    pub(super) fn apply_maintenance(
+        &mut self,
+        change: &ChannelMaintenance,
+        at: At,
+        out: &mut Outputs,
+    ) {
+        let (all, channel) = (Arc::make_mut(&mut self.state.inner.drains), change.channel);
+        all.maintenance.apply(change, at.us / 1000);
+        let count = all.maintenance.of(channel, at.us / 1000).count();
+        let drain = all.of(channel).map(|it| format!("; it also stays drained by {}", it.operator));
+        self.answer_ticket(at.leads, out, || {
+            let (plural, drain) = (if count == 1 { "" } else { "s" }, drain.unwrap_or_default());
+            format!("channel {channel} has {count} maintenance window{plural}{drain}")
+        });
+    }
+
     pub(super) fn apply_restore(&mut self, record: &RestoreRecord, at: At, out: &mut Outputs) {
         let (at_ms, follows_unlisted) = (at.us / 1000, self.has_unlisted_losses());
         let tracks_lists = self.state.level.tracks_lists();
+        let dates_losses = self.state.level.dates_unlisted_losses();
         let (window, channel) = (Arc::make_mut(&mut self.state.inner.restore), record.channel);
         let done = match &record.step {
             &RestoreStep::Open { lost_from_ms, has_sequential_refunds } => {
                 if window.channels.is_empty() && at_ms > window.listed_ms + EXPIRE_MAX_MS {
                     window.expire_amounts(tracks_lists);
                 }
-                window.follows_unlisted = follows_unlisted;
+                let lists_them = dates_losses && lost_from_ms <= window.unlisted_from_ms;
+                window.follows_unlisted = follows_unlisted && !lists_them;
                 window.has_sequential_refunds |= has_sequential_refunds;
                 (1..=channel).for_each(|channel| window.open(channel, lost_from_ms));
                 (window.since_ms, window.is_held) = (at_ms, true);
                 // The lost log may have accepted a newer payment under such an ID.
                 return self.state.inner.tombstones.since_restore.clear();
+            }
+            &RestoreStep::Unlisted(from_ms) => {
+                if !follows_unlisted || from_ms < window.unlisted_from_ms {
+                    window.unlisted_from_ms = from_ms;
+                }
+                return;
             }
             RestoreStep::Lost(entry) => return window.put(channel, LostEntry::clone(entry)),
             RestoreStep::Covered { account, covered_ms } => {

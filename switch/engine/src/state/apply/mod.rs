@@ -216,6 +216,7 @@ impl Engine {
             Record::Members(change) => self.apply_members(change),
             Record::ChannelNamed(named) => self.apply_channel_named(named, at.leads, now, out),
             Record::ChannelDrain(drain) => self.apply_channel_drain(drain, at, out),
+            Record::ChannelMaintenance(change) => self.apply_maintenance(change, at, out),
             &Record::TraceRange { channel, range } => {
                 self.state.inner.traces.set_range(channel, range)
             }

@@ -4,6 +4,7 @@ mod cancels;
 mod capacity;
 mod duplicates;
 mod invariants;
+mod maintenance;
 mod namespace;
 mod proposals;
 mod refusals;

@@ -151,3 +151,29 @@ fn a_drain_keeps_its_operator_and_time_after_a_restart() {
     let drain = world.engine.drains().of(1).unwrap();
     assert_eq!((drain.operator, drain.since_ms), (short("alice"), START_WALL / 1000));
 }
+
+#[test]
+fn an_operators_drain_outlasts_the_hold_from_level_11_on() {
+    use crate::{Engine, Level, input::AdminCommand};
+    for level in [Level::FORCED_REMOVALS, Level::NEWEST] {
+        for drained_before in 0..2 {
+            let mut world = World::at_level(level, world().config, None);
+            for recovery in 0..2 {
+                if recovery == drained_before {
+                    drain(&mut world, true);
+                }
+                hold(&mut world);
+            }
+            let mut chunks = Vec::new();
+            world.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
+            world.engine = Engine::restore(world.config.clone(), chunks).unwrap();
+            world.lead();
+            assert!(world.engine.is_held(1));
+            world.command(AdminCommand::ReleaseChannels { keep_held: false }).unwrap();
+            let left = world.engine.drains().of(1).map(|it| it.operator);
+            assert_eq!(left, (level == Level::NEWEST).then(|| short("alice")));
+            drain(&mut world, false);
+            assert!(!world.engine.is_drained(1));
+        }
+    }
+}
