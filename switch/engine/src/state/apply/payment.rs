@@ -309,7 +309,9 @@ impl Engine {
         if self.state.inner.restore.since_ms().is_some() {
             self.state.inner.tombstones.since_restore.insert(digest, shut.out_trade_no);
         }
-        self.state.inner.count_refund_rate(merchant, at);
+        if !self.state.level.shuts_without_refund_rate() {
+            self.state.inner.count_refund_rate(merchant, at);
+        }
         if at.leads {
             self.answer_shut(&digest, out);
         }

@@ -335,3 +335,20 @@ fn c10_refunds_are_told_what_those_of_a_cancelled_payment_are_told() {
     world.pass(3_600 * SECOND);
     assert_eq!(codes(&mut world), (Code::OrderNotFound, Code::OrderNotFound));
 }
+
+#[test]
+fn c10_a_new_leader_counts_no_unknown_id_as_a_refund_from_level_11_on() {
+    for (level, code) in [(Level::FORCED_REMOVALS, Some(Code::RateLimited)), (Level::NEWEST, None)]
+    {
+        let mut world = World::at_level(level, config(vec![channel(1)]), None);
+        world.paid("paid", 100);
+        let limits = Limits { refund_per_minute: 1, burst: 1, ..limits() };
+        world.put_merchant(Merchant { limits, ..merchant() });
+        world.settle();
+        world.reverse("unknown");
+        world.settle();
+        world.crash_at(world.log.len());
+        let refund = world.refund("paid", "r", 1);
+        assert_eq!(world.refund_reply(refund).map(|it| it.code), code);
+    }
+}
