@@ -67,6 +67,8 @@ pub enum RestoreStep {
     Named([u8; 16], OutTradeNo),
     /// Stops reporting the charge with this ID as unclaimed.
     Dismissed(ShortText),
+    /// A recovery opens no window for its losses since this time, Unix milliseconds. From level 11.
+    Unlisted(u64),
 }
 
 impl RestoreStep {
@@ -83,6 +85,7 @@ impl RestoreStep {
             Self::Covered { .. } => (8, "covered"),
             Self::Named(..) => (16, "named"),
             Self::Dismissed(_) => (17, "dismissed"),
+            Self::Unlisted(_) => (18, "unlisted"),
         }
     }
 }
@@ -108,6 +111,7 @@ impl RestoreRecord {
                 put_text(b, name.as_bytes());
             }
             RestoreStep::Dismissed(id) => put_text(b, id.as_bytes()),
+            RestoreStep::Unlisted(from_ms) => put_u64(b, *from_ms),
             _ => {}
         }
     }
@@ -125,6 +129,7 @@ impl RestoreRecord {
             8 => RestoreStep::Covered { account: b.account()?.into(), covered_ms: b.u64()? },
             16 => RestoreStep::Named(b.array()?, OutTradeNo::parse(b.text()?).ok()?),
             17 => RestoreStep::Dismissed(b.short()?),
+            18 => RestoreStep::Unlisted(b.u64()?),
             _ => return None,
         };
         Some(Self { operator, channel, step })

@@ -82,6 +82,9 @@ pub struct RestoreWindow {
     pub(crate) listed_ms: u64,
     /// Whether an earlier restore had no window, so that no list has its losses.
     pub(crate) follows_unlisted: bool,
+    /// When the earliest of those losses began, Unix milliseconds; 0: unknown. A checkpoint has it
+    /// in its head, because it precedes any window.
+    pub(crate) unlisted_from_ms: u64,
     /// Whether any lost log may have sent sequential refund IDs for a payment that is adopted.
     pub(crate) has_sequential_refunds: bool,
     pub(crate) channels: BTreeMap<u16, ChannelWindow>,

@@ -307,3 +307,39 @@ fn a_lost_refund_leaves_room_for_one_that_is_only_proposed() {
     record(&mut world, lost(30)).unwrap();
     assert_eq!(recorded(&mut world), [30]);
 }
+
+#[test]
+fn totals_are_recorded_again_once_a_window_covers_all_recoveries_without_a_hold() {
+    use crate::record::Record;
+    use crate::{Engine, RestoreRecord, RestoreStep, first_id};
+    // The start of each recovery's lost period; `None`: it ran below level 11.
+    for (earlier, is_covered) in [
+        (&[Some(50)][..], true),
+        (&[Some(50), Some(50)], true),
+        (&[Some(49)], false),
+        (&[Some(49), Some(50)], false),
+        (&[None, Some(50)], false),
+    ] {
+        let mut world = World::new();
+        let open = RestoreStep::Open { lost_from_ms: 50, has_sequential_refunds: false };
+        let unlisted = earlier.iter().map(|it| Vec::from_iter(it.map(RestoreStep::Unlisted)));
+        for steps in unlisted.chain([vec![open, RestoreStep::Resume, RestoreStep::Finish]]) {
+            world.jump(world.now.mono_us + crate::testing::driver::RESTORABLE);
+            let step = |step| {
+                Record::Restore(RestoreRecord { operator: ShortText::EMPTY, channel: 1, step })
+            };
+            let ids = Record::FirstId(first_id(world.now.wall_us / 1000).unwrap());
+            for record in steps.into_iter().map(step).chain([ids]) {
+                record.append(world.now.wall_us, &mut world.out.block);
+            }
+            world.settle();
+            let mut chunks = Vec::new();
+            world.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
+            world.engine = Engine::restore(world.config.clone(), chunks).unwrap();
+            world.lead();
+        }
+        let charge = world.paid("a", 100);
+        report(&mut world, &charge, 30);
+        assert_eq!(recorded(&mut world) == [30], is_covered, "{earlier:?}");
+    }
+}
