@@ -295,6 +295,15 @@ fn operators_see_when_each_certificate_ends() {
         let name = if shown_to == "callers over HTTP" { "HTTP clients" } else { shown_to };
         assert!(row.starts_with(name) && row.contains(&format!(" {days}  ")), "{table}");
     }
+
+    // A terminal shows only those that expire soon, unless it asks for all.
+    let on_terminal = |line| text(&deployment.run_on_terminal(line, ""));
+    wait_until("the alarm names it", || on_terminal("admin status").contains("front.pem"));
+    let short = on_terminal("admin status");
+    assert!(short.contains("Add --all") && !short.contains("desk.pem"), "{short}");
+    for line in ["admin status --all", "admin status --json"] {
+        assert!(on_terminal(line).contains("desk.pem"), "{line}");
+    }
 }
 
 #[test]

@@ -31,6 +31,12 @@ fn the_page_shows_who_died_who_took_over_and_where_to_look_when_its_own_site_is_
     let dir = tempfile::tempdir().unwrap();
     let mut page = Browser::open(program, dir.path(), &format!("http://{own}/"));
     wait_until("all is well", || page.text("h1").starts_with("Payments are operational. "));
+    page.shows("main details", "Certificates valid until ");
+    assert!(!page.text("main").contains("other sites\t"), "healthy certificates are folded");
+    // The certificates of `init` last two years.
+    page.value("window.real_now = Date.now; Date.now = () => real_now() + 720 * 86400000; 0");
+    page.shows("[aria-label=Certificates]", "other sites");
+    page.value("Date.now = real_now; 0");
 
     let gateway = cluster.deployment.file("gateway.toml");
     let run = ["run", "--config", gateway.to_str().unwrap(), "--rate", "100", "--duration", "600"];

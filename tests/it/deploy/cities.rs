@@ -113,7 +113,7 @@ fn is_shown(shown: &str, printed: &str) -> bool {
 fn run_as_alice(world: &World, block: &str) {
     let (command, shown) = block.strip_prefix("$ ").unwrap().split_once('\n').unwrap();
     let commands = format!("{ALICE}\n{command}");
-    if command.ends_with("status") {
+    if command.ends_with("status --all") {
         return wait_until(shown, || is_shown(shown, &text(&world.attempt(&commands))));
     }
     assert!(is_shown(shown, &world.run(&commands)), "{shown}");

@@ -80,13 +80,13 @@ function channel_table() {
 }
 
 function certificates() {
-  /** Sites by what they show and until when. @type {Map<string, { ends: number, shown_to: string, sites: number[] }>} */
+  /** Sites by what they show and until when. @type {Map<string, { ends: number, shown_to: string, refused?: string, sites: number[] }>} */
   const all = new Map();
   for (const [site, { status }] of [...samples].sort(([a], [b]) => a - b)) {
-    for (const { shown_to, ends_at_ms, authority_ends_at_ms } of status.certificates) {
+    for (const { shown_to, refused, ends_at_ms, authority_ends_at_ms } of status.certificates) {
       const ends = Math.min(ends_at_ms ?? Infinity, authority_ends_at_ms ?? Infinity);
-      const key = `${shown_to} ${new Date(ends).toDateString()}`;
-      const known = all.get(key) ?? { ends, shown_to, sites: [] };
+      const key = `${shown_to} ${refused} ${new Date(ends).toDateString()}`;
+      const known = all.get(key) ?? { ends, shown_to, refused, sites: [] };
       known.sites.push(site);
       all.set(key, known);
     }
@@ -95,12 +95,17 @@ function certificates() {
     const days = Math.floor((ends - Date.now()) / 86_400_000);
     return ends === Infinity ? "–" : days < SOON_DAYS ? badge(days < 0 ? t("Expired") : number(days), "bad") : number(days);
   };
-  return table([
-    { name: t("Used for"), cell: ({ shown_to }) => shown_to, kind: "number" },
+  const rows = [...all.values()].sort((a, b) => a.ends - b.ends);
+  const good = rows.filter(({ ends, refused }) => !refused && ends < Infinity && ends - Date.now() >= SOON_DAYS * 86_400_000);
+  const bad = rows.filter(row => !good.includes(row));
+  const list = (/** @type {typeof rows} */ some) => table([
+    { name: t("Used for"), cell: ({ shown_to, refused }) => html`${shown_to}${aside(refused)}`, kind: "number" },
     { name: t("At sites"), cell: ({ sites }) => sites.join(", "), kind: "more whole" },
     { name: t("Expires"), cell: ({ ends }) => (ends === Infinity ? t("Unknown") : date(ends)), kind: "n" },
     { name: t("Days left"), cell: left, kind: "n" },
-  ], [...all.values()].sort((a, b) => a.ends - b.ends));
+  ], some);
+  return html`${bad.length ? card(t("Certificates"), list(bad)) : nothing}
+    ${good[0] ? html`<details><summary>${t("Certificates valid until {date} or later: {total}", { date: date(good[0].ends), total: good.length })}</summary>${list(good)}</details>` : nothing}`;
 }
 
 function figures() {
@@ -110,7 +115,7 @@ function figures() {
     <div class="pair">${card(t("Responses per second"), html`<div id="rates"></div>`, html`<small>${t("last 15 minutes")}</small>`)}
       ${card(t("Payment latency"), html`<div id="latency"></div>`, median ? html`<small>${t("median {median}, p99 {slowest}", { median: ms(median), slowest: ms(slowest) })}</small>` : nothing)}</div>
     ${card(t("Channels"), channel_table())}
-    <div class="pair">${card(t("Recent events"), html`<ol class="events" lang="en">${happened}</ol>`)}${card(t("Certificates"), certificates())}</div>`;
+    ${card(t("Recent events"), html`<ol class="events" lang="en">${happened}</ol>`)}${certificates()}`;
 }
 
 /** @param {Visit} visit @returns {Page} */
