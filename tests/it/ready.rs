@@ -98,12 +98,14 @@ fn a_site_with_a_full_disk_lets_others_lead_and_is_ready() {
     assert_eq!(answers(&cluster.deployment, &m, "early"), (Code::Ok, OrderState::Paid));
     let drain = |site| cluster.deployment.configured(1, "admin", &["drain", site]);
     assert!(drain("2").status.success());
-    // A site checks a drain against its own status, which is refreshed periodically.
-    wait_until("all sites report the drain", || {
-        cluster.sites().all(|site| cluster.status(site)["drained"][0] == 2)
-    });
     let last = drain("3");
     assert!(last.status.code() == Some(1) && text(&last).contains("free disk"), "{}", text(&last));
+    cluster.admin(1, &["undrain", "2"]);
+    wait_until("site 2 leads again", || cluster.leads(1)[2] > 0);
+    let both = std::thread::scope(|scope| {
+        ["2", "3"].map(|site| scope.spawn(move || drain(site))).map(|it| text(&it.join().unwrap()))
+    });
+    assert_eq!(both.iter().filter(|it| it.contains("free disk")).count(), 1, "{both:?}");
     assert_eq!(answers(&cluster.deployment, &m, "later"), (Code::Ok, OrderState::Paid));
     faults.disk_capacity(None).unwrap();
 }

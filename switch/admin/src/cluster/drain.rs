@@ -49,6 +49,7 @@ pub(crate) async fn drain(
 ) -> Routed {
     let (number, waits) = (site_number(request.site)?, query.flag("wait")?.unwrap_or(false));
     let until = Instant::now() + DRAIN_MAX;
+    let turn = site.draining.lock().await;
     let before = Before::ask(&site).await;
     // The log judges the rest. It does not know the disks and the channels.
     if let Some(rejection) = before.needs_force(&request) {
@@ -56,6 +57,7 @@ pub(crate) async fn drain(
     }
     let warning = before.quorum_warning(&request);
     let done = wait(site.control.drain(operator, number, request.drained)).await?;
+    drop(turn);
     if !waits {
         return Ok(json(&DrainDone { done, outcome: None, warning }));
     }
