@@ -197,15 +197,13 @@ fn a_wrong_appid_is_named() {
 }
 
 #[test]
-fn root_is_told_of_a_key_that_the_service_cannot_read() {
+#[ignore = "needs root: .ci/run tests"]
+fn a_key_that_the_service_cannot_read_is_named_as_root() {
     let (world, wallet) = World::with_wallet(Provider::WeChat, "");
     let chown = |user: &str, name: &str| {
         Command::new("chown").args(["-R", user]).arg(world.0.file(name)).output().unwrap()
     };
-    // Only root can give files away.
-    if !chown("54321", "").status.success() {
-        return;
-    }
+    done(&chown("54321", ""));
     let account = wallet.account(0);
     world.run("code", &account, &[]).passes(&["key files"]);
     done(&chown("0", "channels/apiclient_key.pem"));

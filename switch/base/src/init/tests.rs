@@ -98,15 +98,20 @@ fn private_files_are_private() {
 }
 
 #[test]
-fn a_renewed_key_keeps_its_readers_and_a_new_one_has_those_of_its_folder() {
+fn a_renewed_key_keeps_its_permissions() {
+    renew_keys_of(rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+}
+
+#[test]
+#[ignore = "needs root: .ci/run tests"]
+fn a_renewed_key_keeps_its_owner_and_a_new_one_has_that_of_its_folder_as_root() {
+    renew_keys_of(54_321, 54_322);
+}
+
+fn renew_keys_of(user: u32, group: u32) {
     let dir = tempfile::tempdir().unwrap();
     init(&options(dir.path(), 1)).unwrap();
     let certs = dir.path().join("certs");
-    // Only root can give a file away.
-    let (user, group) = match rustix::process::geteuid() {
-        id if id.is_root() => (54_321, 54_322),
-        id => (id.as_raw(), rustix::process::getegid().as_raw()),
-    };
     let issue = |name: &str, force| {
         let path = certs.join(name);
         let owner = Role::Site.of("site-1");

@@ -159,10 +159,8 @@ mod tests {
 
     /// Needs root, which alone can act both as the service and as the user who renews its keys.
     #[test]
-    fn root_judges_keys_as_the_service_reads_them() {
-        if !rustix::process::geteuid().is_root() {
-            return;
-        }
+    #[ignore = "needs root: .ci/run tests"]
+    fn keys_are_checked_with_the_rights_of_the_service_as_root() {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let (site, data_dir) = (dir.path().join("site"), dir.path().join("data"));
