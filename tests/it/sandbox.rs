@@ -118,6 +118,69 @@ fn a_sandbox_that_cannot_start_leaves_no_ready_file() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run tests"]
+fn a_killed_sandbox_resumes_and_refunds_its_earlier_payments() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), Ports::reserve());
+    let command = |options: &[&str]| {
+        let mut command = Command::new(tests::binaries().join("loadgen"));
+        command.current_dir(&dir).args(["sandbox", "--dir=kept"]).args(options);
+        command
+    };
+    let start = |name: &str, options: &[&str]| {
+        let (file, command) =
+            (dir.path().join(name), command(&[options, &["--ready-file", name]].concat()));
+        let mut process = Process::start("sandbox", command, &file.with_extension("out"));
+        // The sandbox limits each step of its start.
+        while !file.exists() {
+            assert!(process.runs(), "{}", process.printed());
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        let mut ready: Value = std::fs::read_to_string(file).unwrap().parse().unwrap();
+        (ready["pid"], ready["http"]["pid"]) = (Value::Null, Value::Null);
+        (process, ready)
+    };
+    let shop = crate::shop::Shop::open();
+    let (first, ready) =
+        start("first", &[&ports.option(), "--no-yesterday", "--webhook", &shop.url()]);
+    let [url, token] = ["url", "token"].map(|key| ready["http"][key].as_str().unwrap());
+    let put = |path: &str, body: Value, state: &str| {
+        let (path, token) = (format!("/v1/payments/M000005/{path}"), format!("Bearer {token}"));
+        let (server, headers) = (&url["http://".len()..], [("Authorization", &*token)]);
+        wait_until(&path, || {
+            let response = http::send(server, "PUT", &path, &headers, &body.to_string());
+            response.unwrap().json()["state"] == state
+        });
+    };
+    let payers = ["tok_1", "134567890123456789", "284567890123456789", "6245678901234567890"];
+    for (at, payer) in payers.iter().enumerate() {
+        let order = json!({
+            "amount": 1_250, "currency": "CNY", "method": if at == 0 { "CARD" } else { "MICROPAY" },
+            "scene": "POS", "payer_token": payer, "time_expire": tests::gateway::now_ms() + 600_000,
+        });
+        put(&format!("o-{at}"), order, "PAID");
+    }
+    tests::assert_fails(&command(&[]).output().unwrap(), 3, "are in use");
+    let greeting = first.printed();
+    first.kill();
+
+    let (mut second, resumed) = start("second", &[]);
+    assert!(ready["webhook_secret"].is_string());
+    assert_eq!(resumed, ready);
+    assert_eq!(labelled(&second.printed(), "store"), labelled(&greeting, "store"));
+    for at in 0..payers.len() {
+        put(&format!("o-{at}/refunds/r"), json!({"amount": 250, "currency": "CNY"}), "SUCCESS");
+    }
+    wait_until("an event", || shop.messages().iter().any(|it| it.body.contains("refund.success")));
+    second.signal("INT");
+    let (ended, printed) = (second.wait(Duration::from_secs(180)), second.printed());
+    assert!(ended.success() && printed.contains("\nclean: "), "{printed}");
+
+    tests::assert_fails(&command(&["--port-base=65535"]).output().unwrap(), 2, "its --port-base");
+    std::fs::remove_file(dir.path().join("kept/resume.json")).unwrap();
+    tests::assert_fails(&command(&[]).output().unwrap(), 2, "use an empty --dir");
+}
+
+#[test]
 #[ignore = "needs curl: .ci/run tests"]
 fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     let dir = tempfile::tempdir().unwrap();

@@ -75,6 +75,19 @@ impl Deployment {
         Ok(processes)
     }
 
+    /// Starts the services that an earlier run has configured.
+    pub async fn resume_services(
+        &self,
+        all: &[Served],
+        seed: u64,
+    ) -> Result<Vec<Process>, Failure> {
+        let mut processes = Vec::new();
+        for Served { kind, faults } in all {
+            processes.push(self.simulator(kind.name, faults, seed).await?);
+        }
+        Ok(processes)
+    }
+
     /// Starts the simulator that `NAME.toml` configures.
     pub(super) async fn simulator(
         &self,

@@ -1,9 +1,10 @@
 //! The sandbox's payment links, its collection code, and the phone that pays them.
 
 use super::WALLETS;
+use super::saved::Saved;
 use super::setup::{admin, retry};
 use super::shops::{FIRST, Shops};
-use crate::stage::Stage;
+use loadgen_cluster::Deployment;
 use loadgen_common::Failure;
 use loadgen_simulators::phone;
 
@@ -15,8 +16,8 @@ pub(super) struct Checkout {
 }
 
 impl Checkout {
-    pub(super) async fn open(stage: &Stage) -> Result<Self, Failure> {
-        let deployment = &stage.deployment;
+    /// Creates the code and the shopkeeper's page, and returns their URLs.
+    pub(super) async fn create(deployment: &Deployment) -> Result<[String; 2], Failure> {
         admin(deployment, &["merchant", "rename", FIRST, "Harbour Coffee"]).await?;
         let printed =
             admin(deployment, &["merchant", "code", "create", FIRST, "--store", "harbour"]).await?;
@@ -30,11 +31,13 @@ impl Checkout {
             }
         })
         .await?;
-        let [code_url, store_url] =
-            [printed, store].map(|it| it.lines().last().unwrap_or_default().to_owned());
+        Ok([printed, store].map(|it| it.lines().last().unwrap_or_default().to_owned()))
+    }
+
+    pub(super) async fn open(deployment: &Deployment, saved: &Saved) -> Result<Self, Failure> {
         let wallets = Vec::from_iter(WALLETS.iter().map(|wallet| wallet.kind));
         let apps = phone::start(&deployment.phone(&wallets)).await?;
-        Ok(Self { code_url, store_url, apps })
+        Ok(Self { code_url: saved.code_url.clone(), store_url: saved.store_url.clone(), apps })
     }
 
     pub(super) async fn print(&self, shops: &Shops) {

@@ -9,6 +9,7 @@ mod keyboard;
 mod orders;
 mod payer;
 mod ready;
+mod saved;
 pub(crate) mod setup;
 mod shops;
 pub(crate) mod webhook;
@@ -25,6 +26,7 @@ use loadgen_load::plan::Mix;
 use loadgen_simulators::services::{self, WALLETS};
 use loadgen_simulators::web::Kind;
 use ready::ReadyFile;
+use saved::Saved;
 use shops::Shops;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -57,6 +59,10 @@ const STRETCH: Duration = Duration::from_secs(600);
 const SETTLE: Duration = Duration::from_secs(8);
 /// How long the sites have to share the shards evenly.
 const BALANCE: Duration = Duration::from_secs(30);
+/// How long the first payments of a resumed sandbox are retried.
+const PROBE: Duration = Duration::from_secs(30);
+const RESET: &str =
+    "Outages have ended, and the simulated\nWeChat Pay has forgotten the receivers that you added.";
 
 /// Arguments of `loadgen sandbox`.
 #[derive(Args, Clone, Debug)]
@@ -83,10 +89,8 @@ struct Sandbox {
     front: Process,
     shops: Rc<Shops>,
     webhook: Webhook,
-    /// The secret of `--webhook`.
-    webhook_secret: Option<String>,
     checkout: Checkout,
-    has_yesterday: bool,
+    saved: Saved,
     /// Last, because it removes the folder.
     stage: Stage,
 }
@@ -95,7 +99,7 @@ struct Sandbox {
 pub async fn run(args: &SandboxArgs, stop: &Stop) -> Result<(), Failure> {
     let ready_file = args.ready_file.as_deref().map(ReadyFile::claim).transpose()?;
     let sandbox = Sandbox::start(args).await?;
-    sandbox.greet(args.webhook.as_deref()).await;
+    sandbox.greet().await;
     if let Some(file) = &ready_file {
         file.publish(&sandbox.describe()?)?;
     }
@@ -105,22 +109,28 @@ pub async fn run(args: &SandboxArgs, stop: &Stop) -> Result<(), Failure> {
 
 impl Sandbox {
     async fn start(args: &SandboxArgs) -> Result<Self, Failure> {
+        let saved = Saved::next(args.story.dir.as_deref(), args.port_base).await?;
+        let resumes = saved.run > 0;
+        if resumes {
+            println!("Resuming with the same ports, credentials and payments. {RESET}");
+        }
         println!("Starting three sites, an HTTP API server, and simulated wallets and cards ...");
-        let has_yesterday = !args.no_yesterday && can_turn_back_the_clock();
+        let has_yesterday = !resumes && !args.no_yesterday && can_turn_back_the_clock();
         let services = services::all().map(|kind| {
             let faults = if kind.is_wallet() { &WALLET[..] } else { &HOST };
             Served { kind, faults: faults.iter().map(ToString::to_string).collect() }
         });
         let mute = format!("--mute-amount={IN_DOUBT}");
         let gear = Gear {
-            configure: Some(setup::configure),
+            resumes,
+            configure: if resumes { None } else { Some(setup::configure) },
             services: &Vec::from_iter(services),
-            port_base: port_base(args.port_base)?,
+            port_base: if resumes { Some(saved.port_base) } else { port_base(args.port_base)? },
             ahead_s: if has_yesterday { -DAY_S } else { 0 },
             is_deaf: true,
             no_accounts: true,
             idle_merchants: IDLE_MERCHANTS,
-            checkout: true,
+            checkout: !resumes,
             ..Gear::default()
         };
         let cast = Cast {
@@ -132,27 +142,39 @@ impl Sandbox {
             faults: &["--latency=exp:30ms", &mute],
             gear,
         };
-        let stage = Stage::build(&args.story, &cast).await?;
-        let opened = Self::open(stage, has_yesterday, args);
+        // The seed decides the gateway's order IDs and the payers' barcodes.
+        let seed = args.story.seed ^ (u64::from(saved.run) << 32);
+        let stage = Stage::build(&StoryArgs { seed, ..args.story.clone() }, &cast).await?;
+        let opened = Self::open(stage, saved, has_yesterday, args);
         Watch::new().unless_told("start-up", opened).await
     }
 
     /// Adds the front and its callers, and lets yesterday pass.
-    async fn open(stage: Stage, has_yesterday: bool, args: &SandboxArgs) -> Result<Self, Failure> {
+    async fn open(
+        stage: Stage,
+        mut saved: Saved,
+        has_yesterday: bool,
+        args: &SandboxArgs,
+    ) -> Result<Self, Failure> {
         let deployment = &stage.deployment;
         let webhook = Webhook::listen().await?;
-        setup::assign_accounts(&stage).await?;
-        shops::onboard(deployment, &webhook).await?;
-        let webhook_secret = match &args.webhook {
-            Some(url) => Some(setup::set_webhook(deployment, shops::APPLICATION, url).await?),
-            None => None,
-        };
-        let shops = Rc::new(Shops::new(deployment, args.story.seed)?);
+        let is_new = saved.run == 0;
+        if is_new {
+            setup::assign_accounts(&stage).await?;
+            shops::set_limits(deployment).await?;
+        }
+        shops::subscribe(deployment, &webhook, &mut saved).await?;
+        if let Some(url) = &args.webhook {
+            saved.set_webhook(deployment, shops::APPLICATION, url).await?;
+            saved.webhook = Some(url.clone());
+        }
+        let shops = Rc::new(Shops::new(deployment, args.story.seed, saved.run.into())?);
         let mut front = deployment.front().await?;
         if has_yesterday {
             println!("Creating sample sales for yesterday ...");
             // A site on the true clock would book them today.
             deployment.faults(1)?;
+            saved.samples_s = Some(shops::now_s() - DAY_S);
             shops.sell_yesterday().await;
             deployment.settled(SETTLE).await;
             deployment.delivered(SETTLE).await;
@@ -160,10 +182,22 @@ impl Sandbox {
             stage.restart_in_the_present().await?;
             front = deployment.front().await?;
         }
-        let checkout = Checkout::open(&stage).await?;
+        if is_new {
+            [saved.code_url, saved.store_url] = Checkout::create(deployment).await?;
+            saved.port_base = deployment.port_base();
+        }
+        saved.write(deployment)?;
+        let checkout = Checkout::open(deployment, &saved).await?;
         deployment.balanced(BALANCE).await?;
-        setup::retry(async || shops.probe().await.and(check_channels(deployment).await)).await?;
-        Ok(Self { front, shops, webhook, webhook_secret, checkout, has_yesterday, stage })
+        let probe =
+            setup::retry(async || shops.probe().await.and(check_channels(deployment).await));
+        if is_new {
+            probe.await?;
+        } else if tokio::time::timeout(PROBE, probe).await != Ok(Ok(())) {
+            // Only a running sandbox can undo these.
+            println!("Some payments fail. Did an earlier run leave a drain, limit or suspension?");
+        }
+        Ok(Self { front, shops, webhook, checkout, saved, stage })
     }
 
     /// Gives a wallet its usual plan, and perhaps one fault more.
@@ -172,7 +206,9 @@ impl Sandbox {
         self.stage.spoil_service(kind, &more).await
     }
 
-    async fn greet(&self, webhook_url: Option<&str>) {
+    async fn greet(&self) {
+        let (webhook_url, secret) =
+            (&self.saved.webhook, self.saved.secrets.get(shops::APPLICATION));
         println!("\nThe sandbox is running. Four shops are selling, and no real money moves.\n");
         if let Err(failure) = self.login().await {
             println!("{}", failure.message);
@@ -182,7 +218,7 @@ impl Sandbox {
         println!("A simulated payer scans the code and pays within seconds. Wait for that:");
         println!("{}\n", self.shops.curl_to_wait(merchant));
         self.checkout.print(&self.shops).await;
-        if let (Some(url), Some(secret)) = (webhook_url, &self.webhook_secret) {
+        if let (Some(url), Some(secret)) = (webhook_url, secret) {
             println!("Events of {} go to {url}. Your application needs:", shops::APPLICATION);
             let front = self.stage.deployment.front_address();
             println!("  export PAYSWITCH_URL=http://{front}");

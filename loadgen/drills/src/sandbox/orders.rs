@@ -1,7 +1,7 @@
 //! What the person at the terminal can have the sandbox do.
 
 use super::shops::{self, FIRST};
-use super::{DAY_S, IN_DOUBT, SITES, Sandbox, WALLETS, payer};
+use super::{IN_DOUBT, SITES, Sandbox, WALLETS, payer};
 use crate::drill::operators::{MANUAL, doubts};
 use loadgen_common::Failure;
 use loadgen_simulators::services::WalletKind;
@@ -249,10 +249,10 @@ impl Sandbox {
         println!("The console's search finds a payment by either number.");
     }
 
-    /// Reconciles the account at each wallet: yesterday, if there was one.
+    /// Reconciles the account at each wallet: the day of the sample sales, or else today.
     async fn reconcile(&self, is_wrong: bool) -> Result<(), Failure> {
         let (deployment, site) = (&self.stage.deployment, self.a_site()?);
-        let at_s = shops::now_s() - if self.has_yesterday { DAY_S } else { 0 };
+        let at_s = self.saved.samples_s.unwrap_or_else(shops::now_s);
         for &&WalletKind { kind, .. } in WALLETS {
             let day = &time::plain(at_s.unsigned_abs() * 1_000 + kind.cut_off_ms)[..10];
             let accounts = deployment.accounts(kind)?;

@@ -93,7 +93,7 @@ impl Sandbox {
                 "pid": self.front.id(),
             },
             "merchant": merchant(deployment)?,
-            "webhook_secret": self.webhook_secret,
+            "webhook_secret": self.saved.secrets.get(APPLICATION),
             "quic": {
                 "ca": absolute(&gateway.ca), "cert": absolute(&gateway.cert),
                 "key": absolute(&gateway.key), "shards": gateway.shards,

@@ -111,13 +111,21 @@ pub(crate) async fn set_webhook(
 ) -> Result<String, Failure> {
     // If the first response is lost, only a rotation shows a secret again.
     for action in [&["set", merchant, url][..], &["rotate", merchant]] {
-        let words = [&["--json", "merchant", "webhook"][..], action].concat();
-        let response: Value = admin(deployment, &words).await?.parse().unwrap_or_default();
-        if let Some(secret) = response["webhook_secret"].as_str() {
-            return Ok(secret.to_owned());
+        if let Some(secret) = webhook(deployment, action).await? {
+            return Ok(secret);
         }
     }
     Err(Failure::environment(format_args!("the webhook of {merchant} has no secret")))
+}
+
+/// Runs `admin merchant webhook`, and returns the secret if there is a new one.
+pub(super) async fn webhook(
+    deployment: &Deployment,
+    action: &[&str],
+) -> Result<Option<String>, Failure> {
+    let words = [&["--json", "merchant", "webhook"][..], action].concat();
+    let response: Value = admin(deployment, &words).await?.parse().unwrap_or_default();
+    Ok(response["webhook_secret"].as_str().map(str::to_owned))
 }
 
 /// Runs `payswitch admin` until it succeeds, and returns its output.

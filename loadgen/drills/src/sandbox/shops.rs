@@ -1,5 +1,6 @@
 //! Four shops that sell over the HTTP front, as the manual tells merchants to.
 
+use super::saved::Saved;
 use super::webhook::Webhook;
 use super::{DAY_S, IN_DOUBT, setup};
 use hyper::Method;
@@ -22,6 +23,8 @@ pub(super) const FIRST: &str = SHOPS[0].mch_id;
 /// The merchant of the application under test. Nothing else pays there.
 pub(super) const APPLICATION: &str = "M000005";
 const SALES_OF_YESTERDAY: u64 = 80;
+/// The order IDs of one run, which last for three years.
+const SALES_OF_RUN: u64 = 100_000_000;
 /// The mean time between two sales, milliseconds.
 const GAP_MS: u64 = 1_000;
 /// How often a request is sent before a shop gives it up, and the pause between.
@@ -80,14 +83,24 @@ const LIMITS: [&str; 6] = [
     "--daily-cap=500000000",
 ];
 
-/// Gives each shop its limits and a stored webhook. A webhook in a file would compete with QUIC
-/// subscribers for the application's events.
-pub(super) async fn onboard(deployment: &Deployment, webhook: &Webhook) -> Result<(), Failure> {
+pub(super) async fn set_limits(deployment: &Deployment) -> Result<(), Failure> {
     setup::admin(deployment, &["limit", "set", APPLICATION, BEIJING]).await?;
     for shop in &SHOPS {
         let words = [&["limit", "set", shop.mch_id, BEIJING], LIMITS.as_slice()].concat();
         setup::admin(deployment, &words).await?;
-        webhook.accept(&setup::set_webhook(deployment, shop.mch_id, &webhook.url).await?)?;
+    }
+    Ok(())
+}
+
+/// Gives each shop a stored webhook. A webhook in a file would compete with QUIC subscribers for
+/// the application's events.
+pub(super) async fn subscribe(
+    deployment: &Deployment,
+    webhook: &Webhook,
+    saved: &mut Saved,
+) -> Result<(), Failure> {
+    for shop in &SHOPS {
+        webhook.accept(&saved.set_webhook(deployment, shop.mch_id, &webhook.url).await?)?;
     }
     Ok(())
 }
@@ -111,12 +124,13 @@ pub(super) struct Shops {
     pub(super) token: String,
     post: Post,
     seed: u64,
+    run: u64,
     sales: Cell<u64>,
     pub(super) tally: Cell<Tally>,
 }
 
 impl Shops {
-    pub(super) fn new(deployment: &Deployment, seed: u64) -> Result<Self, Failure> {
+    pub(super) fn new(deployment: &Deployment, seed: u64, run: u64) -> Result<Self, Failure> {
         let token_file = deployment.file("http.token");
         let token = std::fs::read_to_string(&token_file).map_err(|error| {
             Failure::environment(format_args!("cannot read {}: {error}", token_file.display()))
@@ -127,7 +141,8 @@ impl Shops {
             token: token.trim().to_owned(),
             post: Post::new(Vec::new(), None)?,
             seed,
-            sales: Cell::new(0),
+            run,
+            sales: Cell::new(run * SALES_OF_RUN),
             tally: Cell::default(),
         })
     }
@@ -154,7 +169,7 @@ impl Shops {
 
     fn curl(&self, merchant: &str) -> String {
         let token = self.token_in_shell();
-        let url = format!("{}/payments/{merchant}/order-1", self.api);
+        let url = format!("{}/payments/{merchant}/order-{}", self.api, self.run * SALES_OF_RUN + 1);
         format!("  curl {url} \\\n    -H \"Authorization: Bearer {token}\"")
     }
 

@@ -1,0 +1,80 @@
+//! What a sandbox needs to resume. Sites and simulators keep their own data, but show secrets once.
+
+use super::{SITES, setup};
+use loadgen_cluster::{Deployment, are_free};
+use loadgen_common::Failure;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+/// It exists once the first start has succeeded.
+const FILE: &str = "resume.json";
+const DRAFT: &str = "resume.json.new";
+/// The processes of a killed sandbox need a moment to release their ports.
+const PORT_TRIES: u32 = 30;
+const PORT_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Saved {
+    /// How often it has resumed. Each run has its own order IDs.
+    pub(super) run: u32,
+    pub(super) port_base: u16,
+    /// The time of the sample sales, Unix seconds.
+    pub(super) samples_s: Option<i64>,
+    pub(super) code_url: String,
+    pub(super) store_url: String,
+    /// The latest `--webhook`.
+    pub(super) webhook: Option<String>,
+    /// The webhooks' secrets, by merchant.
+    pub(super) secrets: BTreeMap<String, String>,
+}
+
+impl Saved {
+    /// The state for the next run in a folder, once its ports are free.
+    pub(super) async fn next(dir: Option<&Path>, port_base: Option<u16>) -> Result<Self, Failure> {
+        let Some(dir) = dir.filter(|it| it.join("site-1.toml").exists()) else {
+            return Ok(Self::default());
+        };
+        let cannot = |why: String| format!("cannot resume in {}: {why}", dir.display());
+        let read = std::fs::read(dir.join(FILE)).and_then(|it| Ok(serde_json::from_slice(&it)?));
+        let saved: Self = read.map_err(|error| {
+            let advice = "Only a sandbox that was once ready can resume: use an empty --dir";
+            Failure::usage(cannot(format!("{FILE}: {error}. {advice}")))
+        })?;
+        let base = saved.port_base;
+        if port_base.is_some_and(|it| it != 0 && it != base) {
+            return Err(Failure::usage(cannot(format!("its --port-base is {base}"))));
+        }
+        for _ in 0..PORT_TRIES {
+            if are_free(base, SITES) {
+                return Ok(Self { run: saved.run.saturating_add(1), ..saved });
+            }
+            tokio::time::sleep(PORT_PAUSE).await;
+        }
+        Err(Failure::environment(cannot(format!(
+            "ports from {base} on are in use. Is it running?"
+        ))))
+    }
+
+    pub(super) fn write(&self, deployment: &Deployment) -> Result<(), Failure> {
+        deployment.write(DRAFT, &serde_json::json!(self).to_string())?;
+        std::fs::rename(deployment.file(DRAFT), deployment.file(FILE))
+            .map_err(|error| Failure::environment(format_args!("cannot write {FILE}: {error}")))
+    }
+
+    /// Sets a merchant's webhook, and returns its secret, which is the earlier one if there is any.
+    pub(super) async fn set_webhook(
+        &mut self,
+        deployment: &Deployment,
+        merchant: &str,
+        url: &str,
+    ) -> Result<String, Failure> {
+        let secret = match self.secrets.remove(merchant) {
+            Some(old) => setup::webhook(deployment, &["set", merchant, url]).await?.unwrap_or(old),
+            None => setup::set_webhook(deployment, merchant, url).await?,
+        };
+        self.secrets.insert(merchant.to_owned(), secret.clone());
+        Ok(secret)
+    }
+}
