@@ -146,7 +146,8 @@ async fn check_rows(
     }
     let parsed: Vec<_> = request.entries.iter().map(entry).collect();
     let rows: Vec<_> = parsed.iter().flatten().cloned().collect();
-    let former = match rows.iter().any(|(entry, _)| !entry.account.is_empty()) {
+    let is_card = |it: &LostEntry| crate::engine::parse_digest(it.id.as_bytes()).is_none();
+    let former = match rows.iter().any(|(it, _)| is_card(it) && !it.account.is_empty()) {
         true => former_card_accounts(site).await,
         false => BTreeSet::new(),
     };
@@ -158,11 +159,8 @@ async fn check_rows(
 
 /// Only the books' audit trail remembers them. Without it, such a row needs an empty account.
 async fn former_card_accounts(site: &Context) -> BTreeSet<String> {
-    let changes = books::changes_containing(site, ::books::Day(0), r#""account":""#.into()).await;
-    let changes = changes.unwrap_or_default();
-    let nested = changes.iter().filter_map(|it| it["accounts"].as_array()).flatten();
-    let accounts = changes.iter().chain(nested).filter_map(|it| it["account"].as_str());
-    accounts.filter(|it| it.split('/').count() == 3).map(str::to_owned).collect()
+    let accounts = books::recorded_accounts(site).await.unwrap_or_default();
+    accounts.into_iter().filter(|it| it.split('/').count() == 3).collect()
 }
 
 /// A charge's ID, and that of the order which its row names.

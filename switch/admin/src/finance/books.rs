@@ -22,6 +22,7 @@ use axum::response::{AppendHeaders, IntoResponse};
 use books::{Filter, LIMIT_DEFAULT, LIMIT_MAX, Page, Totals, Wanted};
 use parameters::Named;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 use switch_base::merchants::store::{QUERIES_MAX, TallyRequest};
@@ -94,6 +95,14 @@ pub(crate) async fn changes_containing(
     let read = site.books.questions()?.ask(Asker::Operator, move |view| {
         changes::containing(view.dir(), since, &text).map_err(QuestionError::Changes)
     });
+    answer(read).await
+}
+
+/// See [`changes::accounts`].
+pub(crate) async fn recorded_accounts(site: &Context) -> Result<BTreeSet<String>, Refusal> {
+    let questions = site.books.questions()?;
+    let read = questions
+        .ask(Asker::Operator, |view| changes::accounts(view.dir()).map_err(QuestionError::Changes));
     answer(read).await
 }
 

@@ -45,6 +45,9 @@ pub trait MerchantControl {
     /// An owner's own account at a provider, as this site knows it; empty: none.
     fn own_account(&self, owner: Owner, service: ShortText) -> Answer<String>;
 
+    /// The current accounts of all merchants, and the defaults.
+    fn assigned_accounts(&self) -> Answer<Vec<std::sync::Arc<str>>>;
+
     /// The merchants that have this account as their own, up to `limit` from each shard.
     fn account_holders(
         &self,

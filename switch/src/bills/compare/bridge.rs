@@ -56,6 +56,7 @@ impl Cause {
         match Class::of(verdict.why) {
             _ if verdict.why == Why::Unclaimed => Self::Reversed,
             Class::Open => Self::Open,
+            Class::Foreign => Self::Foreign,
             Class::Undecided => Self::Undecided,
             _ => Self::Differences,
         }

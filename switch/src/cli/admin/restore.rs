@@ -6,10 +6,11 @@ mod list;
 use super::show::{Screen, amount, table};
 use super::{Exit, Failure};
 use crate::admin::api::{
-    RestoreDismissRequest, RestoreFinishRequest, RestoreResumeRequest, RestoreStatus, Unclaimed,
-    UnclaimedCharge,
+    ForeignCharges, RestoreDismissRequest, RestoreFinishRequest, RestoreResumeRequest,
+    RestoreStatus, Unclaimed, UnclaimedCharge,
 };
 use crate::admin::client::Client;
+use crate::channel::bill::{CURRENCY, yuan};
 use crate::cli::{ask, is_interactive, tell};
 use clap::Subcommand;
 use std::fs::File;
@@ -72,7 +73,8 @@ pub(super) fn run<W: Write>(
             client.post("/v1/restore/finish", &RestoreFinishRequest { channel })?
         }
         RestoreCommand::Unclaimed => {
-            return screen.show(&client.get("/v1/restore/unclaimed")?, describe_unclaimed);
+            let describe = |it: &Unclaimed| describe_unclaimed(it) + &describe_foreign(&it.foreign);
+            return screen.show(&client.get("/v1/restore/unclaimed")?, describe);
         }
         RestoreCommand::Dismiss { channel, ids } => {
             return ids.into_iter().try_for_each(|id| {
@@ -94,7 +96,7 @@ pub(super) fn confirm_release() -> Result<(), Failure> {
     Ok(())
 }
 
-fn describe_unclaimed(Unclaimed { count, charges }: &Unclaimed) -> String {
+fn describe_unclaimed(Unclaimed { count, charges, .. }: &Unclaimed) -> String {
     if charges.is_empty() {
         return "no charge is unclaimed\n".into();
     }
@@ -113,6 +115,20 @@ fn describe_unclaimed(Unclaimed { count, charges }: &Unclaimed) -> String {
         "{}{} of {count} shown. Name or dismiss each (docs/reference/restore-window.md)\n",
         table(&head, &rows),
         rows.len()
+    )
+}
+
+fn describe_foreign(all: &[ForeignCharges]) -> String {
+    if all.is_empty() {
+        return String::new();
+    }
+    let row = |it: &ForeignCharges| {
+        vec![it.account.clone(), it.count.to_string(), yuan(it.amount), it.example.clone()]
+    };
+    format!(
+        "\nThis cell has no record of these sub-merchants. Do not refund their charges.\n{}\
+         If no other cell has one, the restore has lost its onboarding: repeat that.\n",
+        table(&["account", "charges", CURRENCY, "example"], &Vec::from_iter(all.iter().map(row)))
     )
 }
 

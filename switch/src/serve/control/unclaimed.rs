@@ -4,7 +4,7 @@
 //! No engine can do that: shard 0 has the list, an entry does not tell its merchant, and a payment
 //! may be in the history. Tested by `tests/it/restore/lost.rs`.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
@@ -14,8 +14,11 @@ use protocol::channel::order_digest;
 use protocol::id::{MchId, OutTradeNo, ShortText};
 
 use super::{NodeControl, later};
-use crate::admin::api::{Unclaimed, UnclaimedCharge};
+use crate::admin::api::{ForeignCharges, Unclaimed, UnclaimedCharge};
 use crate::admin::control::{Answer, ControlError};
+use crate::bills::compare::sub_merchant;
+use crate::bookkeeper::changes;
+use crate::channel::wechatpay;
 use crate::engine::input::AdminCommand;
 use crate::engine::{Engine, LostEntry, RestoreWindow, Wanted};
 use crate::inspect::engines::Engines;
@@ -73,6 +76,13 @@ pub(in crate::serve) fn start(control: &Arc<NodeControl>) -> io::Result<()> {
                 thread::sleep(POLL);
                 continue;
             }
+            if let Some(books) = &control.books
+                && !Arc::ptr_eq(&list, &searched)
+                && names_sub_merchants(&list)
+            {
+                // Only handwritten lists need this: lists from bills name no former account.
+                search.add_accounts(changes::accounts(books.dir()).unwrap_or_default());
+            }
             let result = runtime.block_on(search.run(&control.engines(), &list));
             due = Instant::now() + (10 * began.elapsed()).clamp(PAUSE.0, PAUSE.1);
             if let Ok(found) = &result {
@@ -97,6 +107,8 @@ struct Search {
     merchants: Vec<MchId>,
     /// How many of them each shard has.
     counts: HashMap<u16, usize>,
+    /// The sub-merchants that this cell has or had.
+    sub_merchants: HashSet<String>,
     /// The merchant whose order has this digest and ID, or else how many were tried.
     owners: HashMap<(Digest, ShortText), Result<MchId, usize>>,
     /// The unclaimed orders whose IDs are known.
@@ -119,6 +131,11 @@ impl Search {
         self.read_merchants(engines).await?;
         let look = move |it: &Engine| Vec::from_iter((0..=last).map(|at| it.provider_of(at)));
         let providers = engines.look(0, look).await?;
+        let look = move |it: &Engine| Vec::from_iter((0..=last).map(|at| it.wallet_kind(at)));
+        let (wallets, mut foreign) = (engines.look(0, look).await?, BTreeMap::new());
+        if names_sub_merchants(list) {
+            self.add_accounts(engines.clone().gather(Engine::assigned_accounts).await?);
+        }
         // Operators import one file for all channels of a provider.
         let key = |(channel, id): (u16, ShortText)| (providers.get(usize::from(channel)), id);
         let mut seen: HashSet<_> = list.dismissed().map(key).collect();
@@ -127,6 +144,14 @@ impl Search {
                 continue;
             }
             let order = entry.order.and_then(|digest| self.order(list, digest));
+            if order.is_none()
+                && let Some(account) = self.foreign_account(wallets[usize::from(channel)], entry)
+            {
+                if seen.insert(key((channel, entry.id))) {
+                    add_foreign(foreign.entry(account).or_default(), account, entry);
+                }
+                continue;
+            }
             let reported = self.is_reported(engines, (channel, entry), order).await?;
             if reported != Some(true) && seen.insert(key((channel, entry.id))) {
                 self.named.extend(order.filter(|_| reported.is_none()));
@@ -136,7 +161,18 @@ impl Search {
                 }
             }
         }
-        Ok(found)
+        Ok(Unclaimed { foreign: foreign.into_values().collect(), ..found })
+    }
+
+    fn add_accounts(&mut self, accounts: impl IntoIterator<Item = impl AsRef<str>>) {
+        let own = accounts.into_iter().filter_map(|it| Some(sub_merchant(it.as_ref())?.to_owned()));
+        self.sub_merchants.extend(own);
+    }
+
+    /// The entry's sub-merchant, if this cell never had it.
+    fn foreign_account<'a>(&self, wallet: Option<ShortText>, of: &'a LostEntry) -> Option<&'a str> {
+        wallet.filter(|kind| kind.as_str() == wechatpay::SERVICE.kind)?;
+        sub_merchant(&of.account).filter(|it| !self.sub_merchants.contains(*it))
     }
 
     async fn read_merchants(&mut self, engines: &Engines) -> Result<(), ControlError> {
@@ -220,6 +256,17 @@ impl Search {
         }
         was_due
     }
+}
+
+fn names_sub_merchants(list: &RestoreWindow) -> bool {
+    list.all_charges().any(|(_, it)| it.order.is_some() && sub_merchant(&it.account).is_some())
+}
+
+fn add_foreign(sum: &mut ForeignCharges, account: &str, entry: &LostEntry) {
+    if sum.count == 0 {
+        (sum.account, sum.example) = (account.to_owned(), entry.id.to_string());
+    }
+    (sum.count, sum.amount) = (sum.count + 1, sum.amount.saturating_add(entry.amount));
 }
 
 fn describe(

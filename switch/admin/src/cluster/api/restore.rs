@@ -54,7 +54,8 @@ pub struct LostRow {
     pub amount: i64,
     /// ISO 4217 code.
     pub currency: String,
-    /// Cards: the account, or its beginning; empty: any.
+    /// Cards: the account, or its beginning; empty: any. WeChat Pay: `MCHID/SUB_MCHID`, if the row
+    /// may be another cell's.
     #[serde(default)]
     pub account: String,
     /// The provider's ID.
@@ -156,6 +157,23 @@ pub struct Unclaimed {
     pub count: u64,
     /// The first 1,000.
     pub charges: Vec<UnclaimedCharge>,
+    /// Further charges, which `count` omits. Do not refund them.
+    #[serde(default)]
+    pub foreign: Vec<ForeignCharges>,
+}
+
+/// The listed charges of a sub-merchant that is another cell's, unless its onboarding was lost.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ForeignCharges {
+    /// `MCHID/SUB_MCHID`.
+    pub account: String,
+    /// Their number.
+    pub count: u64,
+    /// Their sum, fen.
+    pub amount: i64,
+    /// The ID of one, to look up in the other cells.
+    pub example: String,
 }
 
 /// Money that a provider has taken, and that no merchant was told about.
