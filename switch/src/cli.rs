@@ -11,6 +11,7 @@ mod books;
 mod check;
 mod duration;
 mod format;
+mod help;
 mod history;
 mod init;
 mod log;
@@ -160,8 +161,9 @@ impl From<HttpError> for Failure {
 /// Parses the process's arguments and runs the command; `serve` runs the site of a
 /// configuration until it is told to stop.
 pub fn run(version: &'static str, serve: impl FnOnce(&Path) -> Result<(), Failure>) -> ExitCode {
-    let matches = Cli::command().version(version).get_matches();
-    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let cli = help::parse(Cli::command().version(version), &Vec::from_iter(std::env::args_os()))
+        .and_then(|matches| Cli::from_arg_matches(&matches))
+        .unwrap_or_else(|error| error.exit());
     let mut out = std::io::BufWriter::new(std::io::stdout());
     let result = cli.run(&mut out, serve).and(finish(&mut out));
     match result {

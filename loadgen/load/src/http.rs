@@ -53,16 +53,16 @@ const CHECK_MAX: Duration = Duration::from_secs(30);
 pub struct HttpArgs {
     /// Pay over HTTP instead of QUIC: `HOST:PORT` or `http[s]://HOST[:PORT]`. Each request
     /// in flight has a connection. With --connections, their number is that times --streams.
-    #[arg(long, value_name = "URL", value_parser = Url::parse)]
+    #[arg(long, value_name = "URL", value_parser = Url::parse, help_heading = "HTTP")]
     http: Option<Url>,
     /// Trust only the CAs in this PEM file for HTTPS. Default: the system's and Mozilla's.
-    #[arg(long, value_name = "FILE", requires = "http")]
+    #[arg(long, value_name = "FILE", requires = "http", help_heading = "HTTP")]
     ca: Option<PathBuf>,
     /// The caller's token. Default: http.token beside the configuration.
-    #[arg(long, value_name = "FILE", requires = "http")]
+    #[arg(long, value_name = "FILE", requires = "http", help_heading = "HTTP")]
     token: Option<PathBuf>,
     /// Request a webhook event for every payment.
-    #[arg(long, requires = "http")]
+    #[arg(long, requires = "http", help_heading = "HTTP")]
     pub(crate) notify: bool,
 }
 

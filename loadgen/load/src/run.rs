@@ -41,75 +41,78 @@ pub struct LoadArgs {
     #[arg(long, default_value = "pay=100", value_parser = Mix::parse, value_name = "OP=W,...")]
     pub(crate) mix: Mix,
     /// Use only this many merchants, from the start of the file.
-    #[arg(long)]
+    #[arg(long, help_heading = "Requests")]
     pub(crate) merchants: Option<usize>,
     /// Skew of the merchants' shares: 0 is even, 0.99 is like web traffic.
-    #[arg(long, default_value_t = 0.5)]
+    #[arg(long, default_value_t = 0.5, help_heading = "Requests")]
     pub(crate) zipf: f64,
     /// Share of payments that retry an earlier one, in percent.
-    #[arg(long, default_value = "0%", value_parser = parse_percent)]
+    #[arg(long, default_value = "0%", value_parser = parse_percent, help_heading = "Requests")]
     pub(crate) duplicates: f64,
     /// Share of payments that reuse an order ID with another amount, in percent.
-    #[arg(long, default_value = "0%", value_parser = parse_percent)]
+    #[arg(long, default_value = "0%", value_parser = parse_percent, help_heading = "Requests")]
     pub(crate) conflicts: f64,
     /// Share of payments with an invalid signature, in percent.
-    #[arg(long, default_value = "0%", value_parser = parse_percent)]
+    #[arg(long, default_value = "0%", value_parser = parse_percent, help_heading = "Requests")]
     pub(crate) bad_signatures: f64,
     /// How far back retries, queries and refunds pick their payment, in requests.
     #[arg(long, default_value_t = REACH, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(help_heading = "Requests")]
     pub(crate) reach: u64,
     /// Continue after this many requests of an earlier run today, which sent only payments and had
     /// the same --run-id, --seed and --duplicates. With --reach, this run also queries its
     /// payments.
     #[arg(long, default_value_t = 0, requires = "run_id", conflicts_with_all = ["acks", "expire"],
         value_parser = clap::value_parser!(u64).range(..=2_000_000_000))]
+    #[arg(help_heading = "Requests")]
     pub(crate) known: u64,
     /// Share of payments that go to a single merchant, in percent, before --zipf spreads the rest.
-    #[arg(long, default_value = "0%", value_parser = parse_percent)]
+    #[arg(long, default_value = "0%", value_parser = parse_percent, help_heading = "Requests")]
     pub(crate) hot: f64,
     /// Seconds until a payment expires, from when it was first sent. Payers must confirm within
     /// this time. Default: days.
-    #[arg(long, value_parser = parse_expire)]
+    #[arg(long, value_parser = parse_expire, help_heading = "Requests")]
     pub(crate) expire: Option<f64>,
     /// Connections, spread over the sites. Default: as many as the requests in flight need.
-    #[arg(long)]
+    #[arg(long, help_heading = "Connections")]
     pub(crate) connections: Option<usize>,
     /// Streams of each connection.
-    #[arg(long, default_value_t = 16)]
+    #[arg(long, default_value_t = 16, help_heading = "Connections")]
     pub(crate) streams: usize,
     /// Seed for all random choices.
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = 1, help_heading = "Requests")]
     pub(crate) seed: u64,
     /// Part of every order ID: the same id and seed on the same day (UTC) repeat the same payments,
     /// which needs an empty cluster. Default: the time.
-    #[arg(long)]
+    #[arg(long, help_heading = "Requests")]
     pub(crate) run_id: Option<u64>,
     /// Maximum requests in flight or waiting; more are dropped and counted.
-    #[arg(long, default_value_t = 100_000)]
+    #[arg(long, default_value_t = 100_000, help_heading = "Connections")]
     pub(crate) in_flight: usize,
     /// Simulate a gateway that ignores an overloaded site's THROTTLE, as --closed does. Without it,
     /// requests beyond the throttle count as not sent.
-    #[arg(long)]
+    #[arg(long, help_heading = "Connections")]
     pub(crate) ignore_throttle: bool,
     /// Seconds after which a request without a response counts as unknown.
-    #[arg(long, default_value_t = 10.0, value_parser = units::seconds)]
+    #[arg(long, default_value_t = 10.0, value_parser = units::seconds, help_heading = "Timing")]
     pub(crate) deadline: f64,
     /// Seconds, from its first send, for which a PROCESSING payment is followed to its outcome.
     /// After that it counts as failed.
-    #[arg(long, default_value_t = FOLLOW_S, value_parser = parse_follow)]
+    #[arg(long, default_value_t = FOLLOW_S, value_parser = parse_follow, help_heading = "Timing")]
     pub(crate) follow: f64,
     /// How the sender waits for the next planned send time.
-    #[arg(long, value_enum, default_value_t = Pace::Tick)]
+    #[arg(long, value_enum, default_value_t = Pace::Tick, help_heading = "Timing")]
     pub(crate) pace: Pace,
     /// Microseconds between batches of requests. The wait counts as latency.
     #[arg(long, default_value_t = TICK_US, value_parser = whole::<u64>(MICROS, 10..=10_000))]
+    #[arg(help_heading = "Timing")]
     pub(crate) tick_us: u64,
     /// Write every acknowledgement to a log in this directory, for the audit.
-    #[arg(long)]
+    #[arg(long, help_heading = "Results")]
     pub(crate) acks: Option<PathBuf>,
     /// Subscribe to outcome events at every site, and log them with the acknowledgements. The run
     /// waits up to 15 s for the last ones. Needs a single worker, and one generator per gateway.
-    #[arg(long, requires = "acks")]
+    #[arg(long, requires = "acks", help_heading = "Results")]
     pub(crate) events: bool,
 }
 
@@ -122,43 +125,44 @@ pub struct RunArgs {
     #[command(flatten)]
     pub(crate) http: HttpArgs,
     /// Requests per second.
-    #[arg(long, required_unless_present = "closed")]
+    #[arg(long, required_unless_present = "closed", display_order = 0)]
     pub(crate) rate: Option<f64>,
     /// Seconds of load, or a duration such as 90s or 5m. All other times accept units too.
-    #[arg(long, default_value_t = 10.0, value_parser = units::seconds)]
+    #[arg(long, default_value_t = 10.0, value_parser = units::seconds, display_order = 1)]
     pub(crate) duration: f64,
     /// constant, poisson, step:SECOND=FACTOR,.., ramp:SECOND=FACTOR,..,
     /// spike:SECOND+LENGTH=FACTOR,.. or daily:SECONDS (a day compressed into SECONDS, peaking at
     /// --rate). Prefix a shape with poisson+ for random intervals.
-    #[arg(long, default_value = "constant", value_parser = Arrival::parse)]
+    #[arg(long, default_value = "constant", value_parser = Arrival::parse, help_heading = "Timing")]
     pub(crate) arrival: Arrival,
     /// Closed loop: keep this many requests in flight instead of sending at a rate. Latency is not
     /// corrected for coordinated omission.
-    #[arg(long, conflicts_with_all = ["rate", "arrival"])]
+    #[arg(long, conflicts_with_all = ["rate", "arrival"], help_heading = "Timing")]
     pub(crate) closed: Option<usize>,
     /// Seconds at the start that are not measured.
-    #[arg(long, default_value_t = 1.0, value_parser = units::seconds)]
+    #[arg(long, default_value_t = 1.0, value_parser = units::seconds, help_heading = "Timing")]
     pub(crate) warmup: f64,
     /// A goal, such as p99=10ms, p50@pay=2ms, errors=0.1%, rate=99%.
     #[arg(long = "goal", value_parser = Goal::parse)]
     pub(crate) goals: Vec<Goal>,
     /// Threads that share the load. The same requests are sent with any number of threads.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=64))]
+    #[arg(help_heading = "Connections")]
     pub(crate) workers: u8,
     /// Write the result to this JSON file.
-    #[arg(long)]
+    #[arg(long, help_heading = "Results")]
     pub(crate) json: Option<PathBuf>,
     /// Write a report here: one HTML file that needs no network.
     #[arg(long)]
     pub(crate) report: Option<PathBuf>,
     /// Write the latency histograms here, in HdrHistogram log format.
-    #[arg(long)]
+    #[arg(long, help_heading = "Results")]
     pub(crate) hlog: Option<PathBuf>,
     /// The result's series in a plot of `loadgen report`. Default: the sites and the protocol.
-    #[arg(long)]
+    #[arg(long, help_heading = "Results")]
     pub(crate) label: Option<String>,
     /// The sites' `log.keep_mib`, to check that archiving keeps up.
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..), help_heading = "Results")]
     pub(crate) keep_mib: Option<u32>,
 }
 
@@ -422,6 +426,16 @@ mod tests {
         assert!((0..64).all(|n| plan.op(n) == Op::Pay));
         assert_eq!(args(&["--rate", "2000"]).lag(), 1_000);
         assert_eq!(args(&["--rate", "0.01"]).lag(), 1);
+    }
+
+    #[test]
+    fn help_begins_with_the_common_options_and_groups_the_others() {
+        let help = <Command as clap::CommandFactory>::command().render_help().to_string();
+        let (common, others) = help.split_once("\nRequests:\n").expect(&help);
+        let flags = common.lines().filter_map(|it| it.strip_prefix("      --")?.split(' ').next());
+        assert_eq!(Vec::from_iter(flags), ["config", "rate", "duration", "mix", "goal", "report"]);
+        let headings = others.lines().filter(|line| line.starts_with(char::is_uppercase));
+        assert_eq!(Vec::from_iter(headings), ["Connections:", "Timing:", "Results:", "HTTP:"]);
     }
 
     #[test]

@@ -1,0 +1,107 @@
+//! Helps to find an admin command: groups in its help, and a tip when `admin` was left out.
+
+use clap::error::{ContextKind, ContextValue};
+use clap::{ArgMatches, Command, Error};
+use std::ffi::OsString;
+
+/// The headings of `payswitch admin --help`, with their commands.
+const GROUPS: [(&str, &[&str]); 6] = [
+    ("Common commands", &["status", "console", "explain", "refund"]),
+    ("Payments", &["in-doubt", "decide", "payment", "returned", "events"]),
+    ("Merchants", &["merchant", "limit", "account", "account-proposals", "receiver", "risk"]),
+    ("Channels", &["routes", "route", "channel", "ask"]),
+    ("Sites", &["drain", "undrain", "transfer", "switch", "member", "level", "restore"]),
+    ("Security", &["staff", "policy", "kek"]),
+];
+
+/// Parses a command line, whose first word is the program.
+pub(super) fn parse(program: Command, words: &[OsString]) -> Result<ArgMatches, Error> {
+    let mut program = program.mut_subcommand("admin", grouped);
+    program.try_get_matches_from_mut(words).map_err(|mut error| {
+        if let Some(name) = meant_for_admin(&mut program, words, &error) {
+            let tip = format!("did you mean 'payswitch admin {name}'?");
+            error.remove(ContextKind::SuggestedSubcommand);
+            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+        }
+        error
+    })
+}
+
+/// clap has a single heading for subcommands, so each group is rendered as a command of its own.
+fn grouped(admin: Command) -> Command {
+    let style = admin.get_styles().get_header();
+    let mut template = "{about}\n\n{usage-heading} {usage}\n\n".to_owned();
+    for (heading, names) in GROUPS {
+        let commands = names.iter().filter_map(|name| {
+            Some(Command::new(name).about(admin.find_subcommand(name)?.get_about()?.clone()))
+        });
+        let group = Command::new(heading).subcommands(commands).disable_help_subcommand(true);
+        let list = group.help_template("{subcommands}").render_help();
+        template += &format!("{style}{heading}:{style:#}\n{}\n", list.ansi());
+    }
+    template += &format!("{style}Options:{style:#}\n{{options}}");
+    admin.help_template(template)
+}
+
+/// The admin command that the rejected words would name, if they followed `admin`.
+fn meant_for_admin(program: &mut Command, words: &[OsString], error: &Error) -> Option<String> {
+    let unknown = |error: &Error| Some(error.get(ContextKind::InvalidSubcommand)?.to_string());
+    let prefix = ["payswitch", "admin"].map(OsString::from);
+    match program.try_get_matches_from_mut(prefix.iter().chain(words.iter().skip(1))) {
+        Ok(matches) => Some(matches.subcommand()?.1.subcommand_name()?.to_owned()),
+        // The mistake is further in, as in `payswitch log status`.
+        Err(again) if unknown(&again).is_some_and(|it| program.find_subcommand(it).is_some()) => {
+            None
+        }
+        Err(_) => unknown(error).filter(|name| GROUPS.iter().any(|it| it.1.contains(&&**name))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::Cli;
+    use clap::CommandFactory;
+
+    fn printed(line: &str) -> (String, i32) {
+        let words = Vec::from_iter(format!("payswitch {line}").split(' ').map(OsString::from));
+        let error = parse(Cli::command(), &words).unwrap_err();
+        (error.to_string(), error.exit_code())
+    }
+
+    #[test]
+    fn every_admin_command_is_in_one_group() {
+        let program = Cli::command();
+        let commands = Vec::from_iter(program.find_subcommand("admin").unwrap().get_subcommands());
+        for line in ["admin --help", "admin -h", "help admin", "admin"] {
+            let (help, _) = printed(line);
+            assert!(help.contains("<COMMAND>\n\nCommon commands:\n  status "), "{help}");
+            assert!(help.contains("--json") && help.contains("--config"), "{help}");
+            for name in commands.iter().map(|it| it.get_name()) {
+                assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "{name} in GROUPS");
+            }
+        }
+        assert_eq!(GROUPS.iter().flat_map(|it| it.1).count(), commands.len());
+    }
+
+    #[test]
+    fn a_command_without_admin_is_suggested_with_it() {
+        for (line, name) in [
+            ("status", "status"),
+            ("--config site.toml status --json", "status"),
+            ("status --help", "status"),
+            ("help status", "status"),
+            ("refund", "refund"),
+            ("merchant list", "merchant"),
+            ("restore resume", "restore"),
+        ] {
+            let (text, code) = printed(line);
+            assert!(text.contains(&format!("'payswitch admin {name}'")), "{line}: {text}");
+            assert_eq!((text.matches("tip:").count(), code), (1, 2), "{line}: {text}");
+        }
+        for line in ["statment", "log status", "admin merchant status", "restore backups"] {
+            assert!(!printed(line).0.contains("did you mean"), "{line}");
+        }
+        assert!(printed("statment").0.contains("'statement'"));
+    }
+}
