@@ -28,8 +28,8 @@ fn every_duration_accepts_a_unit_and_a_bare_number_keeps_its_meaning() {
         "demo --seconds 5|5s",
         "drill steady --duration 60|1m --minutes 120|2h --round-trip 100|0.1s",
         "examine http://127.0.0.1:1 --token t --patience 60|1m",
-        "live-drill --merchants M --profile p --simulator s --duration 60|1m --rto 0.5|500ms \
-         --audit-timeout 120|2m",
+        "live-drill --config c --merchants M --profile p --simulator s --duration 60|1m \
+         --rto 0.5|500ms --audit-timeout 120|2m",
         "channel --config c --late 1%:2000|1%:2s --outage 5:60|5s:1m --bill-skew -60|-1m \
          --reversal-lag 60|1m --rotate-at 120|2m",
     ] {
