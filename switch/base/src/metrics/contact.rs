@@ -39,7 +39,8 @@ impl Contact {
 
     /// Records a response.
     pub fn responded(&self, now_us: u64) {
-        self.responded_us.set(now_us);
+        // The clock's first reading can be 0.
+        self.responded_us.set(now_us.max(1));
         self.asked_us.set(0);
     }
 
@@ -78,6 +79,13 @@ mod tests {
     use crate::metrics::Metrics;
 
     const SECOND: u64 = 1_000_000;
+
+    #[test]
+    fn a_response_at_the_clock_s_start_counts() {
+        let contact = Contact::default();
+        contact.responded(0);
+        assert!(contact.watch(6 * SECOND));
+    }
 
     #[test]
     fn a_long_interval_applies_only_without_traffic_and_doubt() {
