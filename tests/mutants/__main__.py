@@ -5,7 +5,6 @@ finds the tests that reach each mutant. Only those run against it, the fastest f
 """
 
 import argparse
-import hashlib
 import os
 import re
 import subprocess
@@ -19,21 +18,9 @@ from itertools import islice
 from pathlib import Path
 
 from build import build
-from source import Mutant, find
+from samples import SAMPLES, Part, shuffled
+from source import Mutant
 
-# Each part of a sample: its size, and its modules in `switch/`.
-PARTS = {
-    "rules": (70, """engine/src/leader/{cancel,checkout,invariants,pay,postponed,queries,refund}
-        engine/src/leader/{resolve,response,restore,staff/action,staff/decision,staff/refund}
-        engine/src/state/{apply,merchants/daily,proposals,restore,tombstones}"""),
-    "admission": (45, """engine/src/site/{capacity} base/src/queues/{overload}
-        worker/src/worker/{channel_rates} src/link/https/{meter,priority_queues,queue}"""),
-    "membership": (35, """replica/src/{force,members,membership,offline}
-        worker/src/worker/{standing} src/{cluster/peer/forced_out}"""),
-}  # fmt: skip
-PACKAGES = ["switch-engine", "switch-replica", "switch-base", "switch-worker", "switch"]
-# The other tests of the last three packages reach no mutant, or only by chance.
-TESTS = {"base": ["queues::"], "worker": ["worker::"], "switch": ["link::https::", "cluster::"]}
 EQUIVALENT = Path(__file__).parent / "equivalent.txt"
 
 
@@ -61,56 +48,49 @@ class Test:
         return run.returncode == 0
 
 
-def files(modules: str) -> list[str]:
-    found: list[Path] = []
-    for folder, names in re.findall(r"(\S+)\{(\S+)\}", modules):
-        for module in (Path("switch", folder, name) for name in names.split(",")):
-            own = [*module.parent.glob(f"{module.name}.rs"), *module.rglob("*.rs")]
-            assert own, f"{module} has moved"
-            found += own
-    return sorted(str(it) for it in found if "tests" not in str(it))
-
-
-def shuffled(modules: str, seed: int) -> list[tuple[str, Mutant]]:
-    """Names the mutants without line numbers, so that an edit leaves most of a sample unchanged."""
-    seen: Counter[str] = Counter()
-    named = []
-    for mutant in (it for file in files(modules) for it in find(file)):
-        name = re.sub(r":\d+", "", str(mutant), count=1)
-        seen[name] += 1
-        named.append((f"{name} #{seen[name]}", mutant))
-    return sorted(named, key=lambda it: hashlib.sha256(f"{seed} {it[0]}".encode()).digest())
-
-
-def build_sample(seed: int) -> tuple[dict[str, str], list[tuple[str, Mutant]]]:
-    """Replaces mutants that do not compile with the next ones."""
-    rejected: set[str] = set()
-    parts = [(size, shuffled(modules, seed)) for size, modules in PARTS.values()]
+def build_sample(
+    parts: list[Part], size: int, seed: int, since: str
+) -> tuple[dict[str, str], dict[int, tuple[str, Mutant]]]:
+    """Spares replace the mutants that do not compile. Adding one later would rebuild its crate."""
+    drawn: dict[str, Mutant] = {}
+    groups = []
+    for part in parts:
+        wanted = round(size * part.weight / sum(it.weight for it in parts))
+        fresh = (it for it in shuffled(part, seed, since) if it[0] not in drawn)
+        first = len(drawn)
+        drawn.update(list(islice(fresh, wanted * 3 // 2 + 3)))
+        groups.append((wanted, range(first, len(drawn))))
+    built = dict(enumerate(drawn.items()))
     while True:
-        sample: list[tuple[str, Mutant]] = []
-        for size, candidates in parts:
-            sample += islice((it for it in candidates if it[0] not in rejected), size)
-        programs, failed = build(PACKAGES, {number: it[1] for number, it in enumerate(sample)})
+        programs, failed = build({number: it[1] for number, it in built.items()})
         if not failed:
-            return programs, sample
-        rejected |= {sample[number][0] for number in failed}
-        print(f"{len(rejected)} mutants do not compile", flush=True)
+            break
+        built = {number: it for number, it in built.items() if number not in failed}
+        print(f"{len(drawn) - len(built)} mutants do not compile", flush=True)
+    sample: dict[int, tuple[str, Mutant]] = {}
+    for wanted, numbers in groups:
+        compiled = [(it, built[it]) for it in numbers if it in built]
+        if len(compiled) < wanted:
+            sys.exit(f"a part of the sample has only {len(compiled)} of {wanted} mutants")
+        sample.update(compiled[:wanted])
+    return programs, sample
 
 
 def list_tests(program: str, folder: str) -> list[Test]:
     def names(*options: str) -> set[str]:
-        command = [program, "--list", *options, *TESTS.get(Path(folder).name, [])]
+        command = [program, "--list", *options]
         return set(re.findall(r"(.+): test", subprocess.check_output(command, text=True)))
 
     return [Test(program, folder, name) for name in sorted(names() - names("--ignored"))]
 
 
-def trace(test: Test) -> tuple[float, set[int]]:
-    """A test's duration without mutants, and those that it reaches."""
+def trace(test: Test) -> tuple[float, set[int]] | None:
+    """A test's duration without mutants, and those that it reaches. `None` if it fails."""
     with tempfile.TemporaryDirectory() as reached:
         began = time.monotonic()
         if not test.passes(600, MUTANTS_REACHED=reached):
-            sys.exit(f"{test.name} fails without a mutant")
+            print(f"{test.name} fails without a mutant", flush=True)
+            return None
         return time.monotonic() - began, {int(it) for it in os.listdir(reached)}
 
 
@@ -126,12 +106,15 @@ def catcher(number: int, traces: dict[Test, tuple[float, set[int]]]) -> Test | N
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/mutants", description=__doc__)
+    parser.add_argument("--sample", choices=SAMPLES, default="core")
+    parser.add_argument("--size", type=int, default=150)
     parser.add_argument("--seed", type=int, default=2)
+    parser.add_argument("--since", default="bdb1612", metavar="COMMIT", help="the last release")
     parser.add_argument("--only", default="", metavar="REGEX", help="try only these mutants")
     parser.add_argument("--tests", default="", metavar="REGEX", help="run only these tests")
     args = parser.parse_args()
-    programs, sample = build_sample(args.seed)
-    chosen = [number for number, it in enumerate(sample) if re.search(args.only, it[0])]
+    programs, sample = build_sample(SAMPLES[args.sample], args.size, args.seed, args.since)
+    chosen = [number for number, it in sample.items() if re.search(args.only, it[0])]
     tests = [
         it
         for pair in programs.items()
@@ -140,7 +123,7 @@ def main() -> None:
     ]
     equivalent, results = EQUIVALENT.read_text().splitlines(), Counter[str]()
     with ThreadPoolExecutor(os.cpu_count()) as pool:
-        traces = dict(zip(tests, pool.map(trace, tests), strict=True))
+        traces = {test: it for test, it in zip(tests, pool.map(trace, tests), strict=True) if it}
         for number, test in zip(
             chosen, pool.map(lambda it: catcher(it, traces), chosen), strict=True
         ):
@@ -155,7 +138,7 @@ def main() -> None:
                 flush=True,
             )
     print(", ".join(f"{count} {result}" for result, count in sorted(results.items())))
-    sys.exit(1 if results["SURVIVED"] or not results else 0)
+    sys.exit(1 if results["SURVIVED"] or not results or len(traces) < len(tests) else 0)
 
 
 if __name__ == "__main__":

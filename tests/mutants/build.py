@@ -10,6 +10,8 @@ from typing import Any
 from source import Mutant, combine
 
 TREE = Path("target/mutants").resolve()
+LIBRARIES = ["admin", "base", "channel", "engine", "http", "replica", "worker"]
+PACKAGES = ["switch", *(f"switch-{it}" for it in LIBRARIES)]
 
 
 def copy_sources(mutants: dict[int, Mutant]) -> dict[str, dict[int, range]]:
@@ -41,11 +43,11 @@ def culprits(error: dict[str, Any], places: dict[str, dict[int, range]]) -> set[
     return found
 
 
-def build(packages: list[str], mutants: dict[int, Mutant]) -> tuple[dict[str, str], set[int]]:
+def build(mutants: dict[int, Mutant]) -> tuple[dict[str, str], set[int]]:
     """Returns each crate's test program, and the mutants that the compiler has rejected."""
     places = copy_sources(mutants)
     command = ["cargo", "test", "--locked", "--lib", "--no-run", "--message-format=json", "--quiet"]
-    command += [f"--package={it}" for it in packages]
+    command += [f"--package={it}" for it in PACKAGES]
     cargo = subprocess.run(command, cwd=TREE, stdout=subprocess.PIPE, check=False)
     programs, rejected = {}, set()
     for message in map(json.loads, cargo.stdout.splitlines()):
