@@ -33,6 +33,8 @@ impl World {
         other.set("reply_timeout_ms", 30_000).set("name", "other-order").set("wallet", "other");
         deployment.route(["QR_CODE", "WALLET"], [2, 3]).set("any_wallet", true);
         deployment.receive_callbacks();
+        // Each order has its own connection, which stays open until it times out.
+        deployment.set("gateway.connections_per_identity_max", 512);
         cluster.start();
         cluster.deployment.wait_providers();
         wait_spread(&cluster, 1);
