@@ -52,7 +52,8 @@ impl NewCluster {
 }
 
 impl NewIds {
-    /// Fails if the clock, which the ids follow, is behind the log.
+    /// Fails if the clock, which the ids follow, is behind the log, or if an account set could not
+    /// be searched.
     pub(super) fn at<'e>(
         at_us: u64,
         lost_from_ms: u64,
@@ -66,6 +67,18 @@ impl NewIds {
                 "this host's clock is wrong, and new IDs depend on it: correct it, and try again";
             return Err(Failure::new(Exit::Environment, text));
         };
+        let mut logged = engines.clone().flat_map(|engine| engine.channel_names().iter());
+        if let Some(missing) = logged.find(|it| {
+            hold && usize::from(it.channel) > config.channels.len()
+                && it.name.as_str().contains(':')
+        }) {
+            let text = format!(
+                "channel {} ({}) is not in this configuration, so its lost payments would be \
+                 charged again in another account set: add its [[channels]] entry",
+                missing.channel, missing.name
+            );
+            return Err(Failure::new(Exit::Usage, text));
+        }
         let mut held = config.engine(0).channels;
         held.retain(|channel| channel.rules.held_after_restore);
         let simulated = config.channels.iter().filter(|channel| hold && channel.simulated);

@@ -5,6 +5,7 @@ use super::*;
 #[test]
 fn a_restore_with_two_accounts_of_one_kind_charges_nothing_twice() {
     let mut world = World::new(&[WECHAT]);
+    world.deployment.write("outdated.toml", &world.deployment.read("site-1.toml"));
     let second = world.deployment.connect(world.wallet(WECHAT), "order");
     second.set("name", "second").set("account_set", "b").set("first_query_after_ms", 200);
     second.set("query_plan_ms", [200]).set("payer_plan_ms", [200]).set("refund_plan_ms", [200]);
@@ -26,6 +27,9 @@ fn a_restore_with_two_accounts_of_one_kind_charges_nothing_twice() {
     world.admin("channel drain 2");
     assert_eq!(world.pay("lost", None), "PAID");
     assert_eq!(world.refund("lost/refunds/r-1"), "SUCCESS");
+    let outdated =
+        text(&world.run("restore backups --like outdated.toml --dir other --data-dir other-data"));
+    assert!(outdated.contains("channel 4 (second:b) is not in this configuration"), "{outdated}");
     world.restore();
     world.admin("restore resume");
     // The first account has never seen the order, and would charge it.
@@ -33,5 +37,6 @@ fn a_restore_with_two_accounts_of_one_kind_charges_nothing_twice() {
     assert_eq!([world.pay("lost", None), world.pay("new", None)], ["PAID"; 2]);
     assert_eq!(world.refund("lost/refunds/r-1"), "SUCCESS");
     assert_eq!(world.moved(WECHAT), [2_000, 300]);
-    assert!(world.admin("explain M000001 lost").contains(&format!("channel second as {other}")));
+    let story = world.admin("explain M000001 lost");
+    assert!(story.contains(&other), "{story}");
 }

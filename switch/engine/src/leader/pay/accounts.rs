@@ -19,6 +19,7 @@ use crate::record::{AccountPut, Begin, ForService};
 use crate::settings::Kind;
 use crate::{ACCOUNT_MAX, Engine, Ground, Rejection, is_account};
 use protocol::code::Method;
+use protocol::id::ShortText;
 use protocol::money::Amount;
 use std::sync::Arc;
 
@@ -182,6 +183,21 @@ impl Engine {
         if put.mch_id.as_ref().is_some_and(|mch_id| self.state.merchants.find(mch_id).is_none()) {
             return Err(Ground::NoMerchant.into());
         }
+        if put.account.is_empty() && self.is_searched_beside_others(&put.kind) {
+            return Err(Ground::RestoreStep.because(
+                "until its restore window is finished, a lost payment at this account could be \
+                 charged again in another set: drain the channel or suspend the merchant instead",
+            ));
+        }
         Ok(())
+    }
+
+    /// Whether a set has an open restore window, and its kind has further sets.
+    fn is_searched_beside_others(&self, set: &ShortText) -> bool {
+        let services =
+            self.config.channels.iter().filter_map(|it| Some((it.number, it.service.as_ref()?)));
+        let mut open =
+            services.clone().filter(|(at, it)| it.set == *set && self.window().is_open(*at));
+        open.any(|(_, own)| services.clone().any(|(_, it)| it.kind == own.kind && it.set != *set))
     }
 }

@@ -418,7 +418,7 @@ impl Engine {
         now: Now,
     ) -> Option<ServiceRequest> {
         let (account, (method, scene, _)) =
-            (self.account(probe.merchant, channel)?, self.typical_payment(channel));
+            (self.lost_accounts(probe.merchant, channel).next()?, self.typical_payment(channel));
         Some(ServiceRequest {
             account: Arc::clone(account),
             grant: self.grant(probe.merchant, account),

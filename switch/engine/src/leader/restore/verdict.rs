@@ -166,6 +166,9 @@ impl Engine {
             return Ok(Verdict::Adopt(found));
         }
         self.rule_out_unqueryable(probe, &channels, pay, now)?;
+        if pay.is_some_and(|pay| self.suspects_lost_account(probe.merchant, pay, now)) {
+            return Err(UNKNOWN);
+        }
         if let Some(open) = best.filter(|it| it.state > State::Closed) {
             let not_final = Verdict::Reject(Code::OrderNotFinal.into());
             return Ok(if pay.is_some() { Verdict::Adopt(open) } else { not_final });
@@ -214,7 +217,8 @@ impl Engine {
     ) -> impl Iterator<Item = (u16, &LostEntry)> {
         let fit = move |channel, entry: &LostEntry| {
             // It is empty at a disabled channel, which could have any account.
-            self.account(merchant, channel)
+            self.lost_accounts(merchant, channel)
+                .next()
                 .map(|it| it.is_empty() || it.starts_with(&*entry.account))
         };
         self.window().charges(order).filter(move |&(channel, entry)| {
@@ -372,6 +376,23 @@ impl Engine {
             }
         }
         Ok(())
+    }
+
+    /// Whether an unqueryable channel may have charged it at an account whose assignment is lost.
+    fn suspects_lost_account(&self, merchant: u32, pay: &PayInput<'_>, now: Now) -> bool {
+        self.unassigned_channels(merchant, pay).filter(|it| self.is_unqueryable(*it)).any(
+            |channel| {
+                let amount = pay.amount.minor();
+                let mut charges =
+                    self.window().entries(None).filter(|(at, it)| *at == channel && !it.is_refund);
+                let is_listed = charges.any(|(_, it)| it.amount == amount)
+                    || self
+                        .unclaimed_guards((merchant, channel, false), Some(amount))
+                        .next()
+                        .is_some();
+                self.awaits_list(channel) || is_listed && self.expects_lost_orders(now)
+            },
+        )
     }
 
     /// A closed charge for a try that no provider knows, if its link has a later one.

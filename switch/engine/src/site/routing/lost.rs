@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 impl Engine {
     /// The merchant's accounts that a lost log can have charged at a channel, the current one first.
-    /// That log may have moved a card channel into another set.
+    /// That log may have moved a card channel into another set, or have charged a default account
+    /// before the merchant got its own in another set.
     pub(crate) fn lost_accounts(
         &self,
         merchant: u32,
@@ -25,7 +26,32 @@ impl Engine {
             let is_same_kind = crate::kind_of_set(set.as_str()) == service.kind.as_str();
             (is_same_kind && service.cards.as_ref()?.charges(account)).then_some(account)
         });
-        self.account(merchant, channel).into_iter().chain(others)
+        let former_default = || {
+            let service = self.service(channel).filter(|it| own.of(&it.set).is_none())?;
+            self.state.accounts_of_all.of(&service.set).filter(|account| {
+                !self.contract(channel).rules.needs_own_account
+                    && service.cards.as_ref().is_none_or(|it| it.charges(account))
+            })
+        };
+        self.account(merchant, channel).or_else(former_default).into_iter().chain(others)
+    }
+
+    /// The channels of a payment's route at which a lost log can have given the merchant a further
+    /// account of a kind that it has.
+    pub(crate) fn unassigned_channels(
+        &self,
+        merchant: u32,
+        pay: &PayInput<'_>,
+    ) -> impl Iterator<Item = u16> {
+        let (_, rule) = self.site.routes.rule(&Wish::of(pay), &pay.origin.mch_id);
+        let services = rule.channels.iter().filter_map(|it| Some((*it, self.service(*it)?)));
+        let unassigned = services.clone().filter(move |(channel, own)| {
+            let mut others =
+                services.clone().filter(|(_, it)| it.kind == own.kind && it.set != own.set);
+            self.lost_accounts(merchant, *channel).next().is_none()
+                && others.any(|(other, _)| self.account(merchant, other).is_some())
+        });
+        unassigned.map(|(channel, _)| channel)
     }
 
     /// The channels that could have taken an unknown order, whatever their health.
@@ -53,10 +79,16 @@ impl Engine {
         let wallets = payer.map(|payer| Wallets::of(&payer, (&*self.site.routes, rule), None));
         let seeker = Seeker { wish, merchant, payer, wallets: wallets.unwrap_or_default() };
         // Routes are not in the log. They are trusted only where the alternative is an outage.
+        let is_routed = !self.is_unqueryable(channel) || rule.channels.contains(&channel);
         match self.suits(channel, &seeker) {
-            Ok(_) => !self.is_unqueryable(channel) || rule.channels.contains(&channel),
+            Ok(_) => is_routed,
             Err(Passed::NoAccount) => {
-                pay.method == Method::Card && rule.channels.contains(&channel)
+                is_routed
+                    && self
+                        .site
+                        .routes
+                        .takes(channel)
+                        .is_none_or(|it| it.accepts(pay.method, pay.currency))
             }
             Err(passed) => matches!(passed, Passed::Down),
         }

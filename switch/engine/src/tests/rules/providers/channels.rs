@@ -323,6 +323,9 @@ fn a_wallets_channel_keeps_its_set_of_accounts() {
     for channel in [1, 2] {
         assert!(rename(&mut world, channel, "new:c").unwrap_err().contains("add a new channel"));
     }
+    for typed in ["new/v2", "new:b/v2", "new:", ":b", "new:b:c"] {
+        assert!(rename(&mut world, 1, typed).unwrap_err().contains("a-z"), "{typed}");
+    }
     assert_eq!(rename(&mut world, 1, "new").unwrap(), "channel 1 is renamed to new:b");
     assert_eq!(world.engine.channel_name(1), "new");
 }

@@ -74,3 +74,91 @@ fn a_card_retry_waits_for_both_acquirers_even_if_a_move_into_the_set_is_lost() {
         assert_eq!((charged_at(&it, "a"), it.moved), ((2, "SHOP/T2/5411".into()), vec![]));
     }
 }
+
+#[test]
+fn a_card_retry_is_not_charged_if_the_second_channel_and_its_account_are_lost() {
+    let host = |number, set| in_set(cards::host(number, CardRefunds::Advice), set);
+    let mut world = World::with(config(vec![host(1, "iso8583")]));
+    assign(&mut world, true, "iso8583", "SHOP/T1/5411").unwrap();
+    world.config = config(vec![host(1, "iso8583"), host(2, "iso8583:b")]);
+    let mut it = Restored::resumed(world);
+    it.finish(1, Vec::new());
+    it.world.pass(7_200 * SECOND);
+    assert_eq!(it.told(purchase), UNAVAILABLE);
+    it.finish(2, vec![LostEntry { account: "SHOP/T2".into(), ..lost(short("rrn"), false, 100) }]);
+    assert_eq!(it.told(purchase), UNAVAILABLE);
+    assign(&mut it.world, true, "iso8583:b", "SHOP/T2/5411").unwrap();
+    assert_eq!((it.told(purchase), it.moved), (MANUAL, vec![]));
+}
+
+#[test]
+fn a_listed_charge_at_a_lost_wallet_account_waits_for_that_account() {
+    let mut it = two_accounts(&wechatpay::ORDER.contract, ["1", ""]);
+    it.has(2, charge_no("a", 1), Success, 100);
+    it.world.evidence(lost_callback(2), answered(charge_no("a", 1), Success, 100));
+    assert_eq!(it.told(|world| world.pay("a", 100)), UNAVAILABLE);
+    assign(&mut it.world, true, "wechatpay:b", "2").unwrap();
+    assert_eq!((it.told(|world| world.pay("a", 100)), it.moved), (PAID, vec![]));
+}
+
+#[test]
+fn adding_or_removing_an_account_in_a_window_hides_no_charge() {
+    let mut it = two_accounts(&wechatpay::ORDER.contract, ["", ""]);
+    assign(&mut it.world, false, "wechatpay", "9").unwrap();
+    it.has(1, charge_no("a", 1), Success, 100);
+    assign(&mut it.world, true, "wechatpay:b", "2").unwrap();
+    assert!(assign(&mut it.world, true, "wechatpay:b", "").unwrap_err().contains("restore window"));
+    assert_eq!(it.told(|world| world.pay("a", 100)), PAID);
+    it.finish(2, Vec::new());
+    assign(&mut it.world, true, "wechatpay:b", "").unwrap();
+    assert_eq!((charged_at(&it, "a"), it.moved), ((1, "9".into()), vec![]));
+}
+
+#[test]
+fn a_lost_failover_is_found_at_a_former_default_account() {
+    let contract = &wechatpay::ORDER.contract;
+    let mut world =
+        world_with(vec![wallet(1, contract), in_set(wallet(2, contract), "wechatpay:b")]);
+    assign(&mut world, false, "wechatpay:b", "9").unwrap();
+    world.jump(RESTORABLE);
+    let charge = world.charged("a", 100);
+    let offered = Evidence::Offered { charge_no: charge_no("a", 1), offer: offers::qr_code("a") };
+    world.evidence(charge.operation, offered);
+    let mut it = Restored::held(world);
+    it.world.command(RESUME).unwrap();
+    it.has(1, charge_no("a", 1), Reversed, 0);
+    it.has(2, charge_no("a", 2), Success, 100);
+    it.wait(60);
+    assert_eq!(it.told(|world| world.ask_order("a")), PAID);
+    assert_eq!((charged_at(&it, "a"), it.moved), ((2, "9".into()), vec![]));
+}
+
+#[test]
+fn a_second_charge_with_the_same_id_in_another_set_is_unclaimed() {
+    let mut it = two_accounts(&wechatpay::ORDER.contract, ["1", "2"]);
+    let mut routes = crate::routing::Routes::new(Vec::new(), vec![1, 2]);
+    routes.takes.resize_with(2, Default::default);
+    routes.takes.iter_mut().for_each(|takes| takes.wallet = Some(short("wechatpay")));
+    it.world.give(Input::Routes(routes.into()));
+    it.has(1, charge_no("a", 1), Success, 100);
+    assert_eq!(it.told(|world| world.pay("a", 100)), PAID);
+    let order = Some(order_digest(&mch(), &no("a")));
+    for (reference, is_own) in [("ref", true), ("", true), ("other", false)] {
+        for is_imported in [false, true] {
+            let (reference, charge) = (short(reference), lost(charge_no("a", 1), false, 100));
+            let entry = LostEntry { order, reference, is_imported, ..charge };
+            assert_eq!(it.world.engine.is_reported(2, &entry).is_some(), is_own, "{reference}");
+        }
+    }
+}
+
+#[test]
+fn a_channel_cannot_move_into_a_set_that_no_configuration_can_name() {
+    let mut world = World::with(config(vec![cards::host(1, CardRefunds::Advice)]));
+    assign(&mut world, true, "iso8583", "SHOP/T1/5411").unwrap();
+    for (length, is_valid) in [(17, false), (16, true)] {
+        let name = short(&format!("cards:{}", "b".repeat(length)));
+        let result = world.command(AdminCommand::RenameChannel { channel: 1, name });
+        assert_eq!(result.is_ok(), is_valid, "{result:?}");
+    }
+}
