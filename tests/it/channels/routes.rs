@@ -49,7 +49,9 @@ impl World {
         let body = run(async {
             let mut gateway = Gateway::open(&self.cluster.deployment).await;
             gateway.write(&signed_pay(&self.shop, order, 1)).await;
-            gateway.read().await.unwrap().1
+            let (_, body) = gateway.read().await.unwrap();
+            gateway.close().await;
+            body
         });
         let (reply, parts) = OrderReply::decode_with_parts(&body).unwrap();
         let wallet = OfferWallet::of(parts).map(|OfferWallet(name)| name);
