@@ -24,6 +24,9 @@ pub struct Results {
     /// From this day on every bill is expected. The timer's first run sets it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected_from: Option<Day>,
+    /// No CSV bill is expected after this day.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected_to: Option<Day>,
     /// A seller's bills are expected only for these days.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub expected: BTreeSet<Day>,
@@ -169,6 +172,7 @@ impl Results {
     pub(super) fn follow(&mut self, section: &BillSection, now_ms: u64) {
         let pruned = self.expected_from.filter(|it| *it <= last_due(now_ms).plus(-DAYS_BACK));
         self.expected_from = pruned.max(Some(section.from));
+        self.expected_to = section.to;
         self.expected.retain(|day| *day >= section.from);
         self.clearing_days = Some(section.clearing_days);
     }
@@ -178,6 +182,7 @@ impl Results {
     }
 
     fn missing(&self, last: Day) -> impl Iterator<Item = Day> {
+        let last = self.expected_to.map_or(last, |to| to.min(last));
         let expected = self.expected_from.into_iter().flat_map(move |first| days(first, last));
         let expected = BTreeSet::from_iter(expected.chain(self.expected.range(..=last).copied()));
         expected.into_iter().filter(|day| !self.days.contains_key(day))

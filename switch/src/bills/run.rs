@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Sites of earlier versions would add the sums of CSV bills to their statements as CNY.
@@ -277,11 +278,7 @@ impl Desk {
     ) -> Result<Report, Trouble> {
         self.check_csv(day, ledger)?;
         if named.is_some() && self.scope().csv.is_some() {
-            // Files come in any order, and only the later of two bills reports a duplicate.
-            let later = day.plus(1)..=day.plus(1 + self.scope().delay());
-            for (_, outcome) in self.results.days.range_mut(later) {
-                outcome.unfinished |= !outcome.fingerprint.is_empty();
-            }
+            return self.compare_csv(day, named, ledger);
         }
         let result = self.read_and_compare(day, named, ledger);
         if result.is_err() && named.is_none() {
@@ -290,14 +287,48 @@ impl Desk {
         result
     }
 
+    /// Also repeats the days whose results a late or corrected file can change: a later bill may
+    /// duplicate it, and an earlier one may rely on a reversal that it no longer has.
+    fn compare_csv(
+        &mut self,
+        day: Day,
+        named: Option<&Path>,
+        ledger: &mut dyn Ledger,
+    ) -> Result<Report, Trouble> {
+        // The same content keeps its file.
+        let stored = |desk: &Self, day| Some(desk.shelf().kept(day)?.metadata().ok()?.ino());
+        let before = stored(self, day);
+        let result = self.read_and_compare(day, named, ledger);
+        if stored(self, day) == before {
+            return result;
+        }
+        let reach = 1 + self.scope().delay();
+        let first = if before.is_some() { day.plus(-reach) } else { day };
+        let near = self.results.days.range(first..=day.plus(reach)).map(|it| *it.0);
+        let mut stale = Vec::from_iter(near);
+        stale.retain(|it| *it != day && self.scope().has_bill(*it) && stored(self, *it).is_some());
+        // If this run fails, the timer repeats them.
+        for other in &stale {
+            self.results.days.entry(*other).or_default().unfinished = true;
+        }
+        self.save()?;
+        let mut report = result?;
+        for other in stale {
+            self.resume(other, ledger)?;
+            let remark = format!("{other} was reconciled again, and has differences.");
+            report.totals.remarks.extend(self.results.days[&other].differs().then_some(remark));
+        }
+        Ok(report)
+    }
+
     fn check_csv(&self, day: Day, ledger: &mut dyn Ledger) -> Result<(), Trouble> {
-        let (Scope { layout, name, .. }, first) = (self.scope(), self.scope().first_day());
+        let Scope { layout, name, .. } = self.scope();
         let why = if layout.kind != csv::KIND {
             return Ok(());
         } else if self.scope().csv.is_none() {
             format!("{name} is not the name of a [[bills]] entry followed by one of its currencies")
-        } else if day < first {
-            format!("the bills of {name} begin on {first}")
+        } else if !self.scope().has_bill(day) {
+            format!("{day} is outside `from` and `to` of {name}")
         } else if ledger.level().map_err(Trouble::NotReady)?.is_some_and(|it| it < CSV_LEVEL) {
             format!("CSV bills need format level {CSV_LEVEL}: finish the upgrade first")
         } else {

@@ -6,7 +6,8 @@
 use super::compare::OtherBills;
 use super::run::Trouble;
 use super::{Account, due_ms, files};
-use crate::channel::bill::{Entry, Expected, NoTicket, Totals};
+use crate::channel::bill::{Entry, Expected, NoTicket, Refusal, Totals};
+use crate::queues::card::contains_card_number;
 use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
 use books::Day;
 use flate2::read::MultiGzDecoder;
@@ -113,8 +114,11 @@ impl Shelf<'_> {
         each: Each<'_>,
     ) -> Result<Totals, Trouble> {
         let scope = &self.account.scope;
-        let read =
-            scope.layout.read(file, &Expected { account: &scope.name, day, is_delivered }, each);
+        let expected = Expected { account: &scope.name, day, is_delivered };
+        let read = match scope.csv.as_ref().is_some_and(|it| it.is_cards) {
+            true => without_card_numbers(each, |each| scope.layout.read(file, &expected, each)),
+            false => scope.layout.read(file, &expected, each),
+        };
         read.map_err(|refusal| Trouble::Refused(format!("{name}: {refusal}")))
     }
 
@@ -157,6 +161,22 @@ impl OtherBills for Shelf<'_> {
             None => false,
         }
     }
+}
+
+/// A converter may pick the wrong column of an acquirer's file. Findings and errors would quote it.
+fn without_card_numbers(
+    each: Each<'_>,
+    read: impl FnOnce(Each<'_>) -> Result<Totals, Refusal>,
+) -> Result<Totals, Refusal> {
+    let (mut line, has_card) = (None, |text: &[u8]| contains_card_number(text, b""));
+    let result = read(&mut |entry| match has_card(entry.reference) || has_card(entry.charge_no) {
+        true => line = line.or(Some(entry.line)),
+        false => each(entry),
+    });
+    let quoted = result.as_ref().err().filter(|it| has_card(it.cause.as_bytes()));
+    let line = line.or(quoted.and_then(|it| it.line));
+    let cause = "it seems to have a card number: remove it, or put 0 before a real reference";
+    if line.is_some() { Err(Refusal { part: None, line, cause: cause.into() }) } else { result }
 }
 
 pub(super) fn kept(folder: &Path, day: Day) -> Option<PathBuf> {

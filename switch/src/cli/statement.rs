@@ -127,9 +127,9 @@ fn lines(statement: &MerchantStatement) -> Vec<String> {
     let MerchantStatement { mch, from, to, total, rows, from_books, gaps, .. } = statement;
     let title = |currency: &str| format!("Merchant {mch}, bills of {from} to {to}, in {currency}");
     let label = if statement.complete { "total" } else { "total so far" };
-    let others = statement.other_currencies.iter().map(|it| (&it.total, &it.rows, &it.from_books));
+    let others = statement.other_currencies.iter().map(|it| (&it.total, &it.rows, &[][..]));
     let mut lines = Vec::new();
-    for (total, rows, days) in [(total, rows, from_books)].into_iter().chain(others) {
+    for (total, rows, days) in [(total, rows, &from_books[..])].into_iter().chain(others) {
         let billed = rows.first().map(|it| currency_of(&it.service, &it.account));
         let booked = days.first().map(|it| currency_of(&it.service, &it.account));
         let Some(currency) = billed.or(booked) else { continue };

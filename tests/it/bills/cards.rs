@@ -68,8 +68,7 @@ fn a_missing_reversal_holds_up_the_month_until_it_is_accepted() {
     expect(&format!("{month} --mch M000002"), 0, &[]);
     expect(&reconcile, 3, &["--bill FILE"]);
     expect(&accept, 0, &[]);
-    let booked = expect(&format!("{month} --accepted-from-books"), 0, &["bill missing"]);
-    assert_eq!(booked.matches(",1,0,1250,0,1250,").count(), 2, "{booked}");
+    expect(&format!("{month} --accepted-from-books"), 3, &["only the header"]);
 
     let file = deployment.path("bill.csv");
     let rows = format!("charge,{paid},1250,JPY,8,{day}\ncharge,{failed},625,JPY,4,{day}\n");

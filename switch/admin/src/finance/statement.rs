@@ -12,12 +12,12 @@ pub use platform::SumsQuery;
 
 use super::bills::{SITE_TIMEOUT, with_store};
 use crate::api::{
-    BookedRow, ExactSums, GapCause, HolderDay, HolderPart, InCurrency, MerchantStatement,
+    AccountView, ExactSums, GapCause, HolderDay, HolderPart, InCurrency, MerchantStatement,
     SiteState, StatementGap, StatementRow, StatementSums, percent_encode,
 };
 use crate::channel::bill::{self, CURRENCY, Layout, currency_of, rounded_fen};
 use crate::config::bills::BillSection;
-use crate::engine::signer;
+use crate::engine::{kind_of_set, signer};
 use crate::shared::request::{Query, Refusal, Routed, json, mch_id, wait};
 use crate::shared::{Context, Site};
 use axum::extract::State;
@@ -98,9 +98,8 @@ pub(crate) async fn statement(State(site): Site, query: Query) -> Routed {
         _ => error,
     };
     let merchant = wait(site.control.merchant_in_use(mch_id(&query.mch)?)).await;
-    let mut accounts = merchant.map_err(name_merchant)?.accounts;
-    accounts.retain(|it| Layout::of(&it.service).is_some());
-    query.accounts = accounts.into_iter().map(|it| (it.service, it.account)).collect();
+    query.accounts =
+        merchant.map_err(name_merchant)?.accounts.into_iter().filter_map(billed).collect();
     let used = used::accounts(&site, &others, &query).await;
     let mut books_error = used.map(|used| query.accounts.extend(used.into_keys())).err();
     let (mut found, silent) =
@@ -118,7 +117,12 @@ pub(crate) async fn statement(State(site): Site, query: Query) -> Routed {
             Err(why) => books_error = Some(why),
         }
     }
-    Ok(json(&assemble(&query, &bills, &from_books, silent, books_error)))
+    Ok(json(&MerchantStatement { from_books, ..assemble(&query, &bills, silent, books_error) }))
+}
+
+/// An account after its provider, if that has bills.
+fn billed(view: AccountView) -> Option<(String, String)> {
+    Some((Layout::of(kind_of_set(&view.service))?.kind.into(), view.account))
 }
 
 /// This site, and the other members.
@@ -211,7 +215,8 @@ fn latest(query: &StatementQuery, parts: &[HolderPart], first_day: Day) -> Bills
     bills
 }
 
-/// A CSV bill is missing only while it is configured, and from its first day on.
+/// A CSV bill is missing only on its configured days. The books never stand in for it, because
+/// their payments of that day may have cleared in other bills.
 fn limit_csv_bills(bills: &mut Bills, sections: &[BillSection]) {
     let named = sections.iter().flat_map(|it| it.holders().map(move |name| (name, it)));
     let sections = BTreeMap::from_iter(named);
@@ -219,8 +224,8 @@ fn limit_csv_bills(bills: &mut Bills, sections: &[BillSection]) {
         if service != bill::csv::KIND || state.compared_ms > 0 {
             return true;
         }
-        let section = sections.get(holder).filter(|it| it.from.to_string() <= *day);
-        section.inspect(|it| state.channels.clone_from(&it.channels)).is_some()
+        state.accepted = false;
+        sections.get(holder).is_some_and(|it| day.parse().is_ok_and(|day| it.includes(day)))
     });
 }
 
@@ -231,18 +236,15 @@ fn is_in(currency: &str, service: &str, holder: &str) -> bool {
 /// The part of a statement in CNY, and the others. `sum` returns a currency's rows and their total.
 fn by_currency<Row>(
     bills: &Bills,
-    from_books: &[BookedRow],
     sum: impl Fn(&str) -> (Vec<Row>, StatementSums),
 ) -> (InCurrency<Row>, Vec<InCurrency<Row>>) {
     let part = |currency: &str| {
         let (rows, total) = sum(currency);
-        let days = from_books.iter().filter(|it| is_in(currency, &it.service, &it.account));
-        InCurrency { currency: currency.into(), total, rows, from_books: days.cloned().collect() }
+        InCurrency { currency: currency.into(), total, rows }
     };
-    let mut all = BTreeSet::from_iter(bills.keys().map(|it| currency_of(&it.1, &it.2)));
-    all.extend(from_books.iter().map(|it| currency_of(&it.service, &it.account)));
+    let all = BTreeSet::from_iter(bills.keys().map(|it| currency_of(&it.1, &it.2)));
     let others = all.iter().map(|it| it.as_str()).filter(|it| *it != CURRENCY).map(&part);
-    (part(CURRENCY), others.filter(|it| it.rows.len() + it.from_books.len() > 0).collect())
+    (part(CURRENCY), others.filter(|it| !it.rows.is_empty()).collect())
 }
 
 fn key(day: &str, part: &HolderPart) -> BillKey {
@@ -285,6 +287,9 @@ pub fn problems(gaps: &[StatementGap], silent: &[u16], books_error: Option<&str>
     let bills = gaps.iter().map(|StatementGap { day, service, account, why, accepted, .. }| {
         let why = match why {
             GapCause::Missing if *accepted => "is missing and accepted: use --accepted-from-books",
+            GapCause::Missing if service == bill::csv::KIND => {
+                "is missing: reconcile its file, or one with only the header"
+            }
             GapCause::Missing => "is missing",
             GapCause::Differs => "has differences",
             GapCause::Unfinished => "must be reconciled again",
@@ -299,12 +304,11 @@ pub fn problems(gaps: &[StatementGap], silent: &[u16], books_error: Option<&str>
 fn assemble(
     query: &StatementQuery,
     bills: &Bills,
-    from_books: &[BookedRow],
     silent_sites: Vec<u16>,
     books_error: Option<String>,
 ) -> MerchantStatement {
-    let (InCurrency { currency, total, rows, from_books }, other_currencies) =
-        by_currency(bills, from_books, |currency| merchant_rows(bills, currency));
+    let (InCurrency { currency, total, rows }, other_currencies) =
+        by_currency(bills, |currency| merchant_rows(bills, currency));
     let gaps = gaps(bills);
     MerchantStatement {
         mch: query.mch.clone(),
@@ -314,7 +318,7 @@ fn assemble(
         complete: gaps.is_empty() && silent_sites.is_empty() && books_error.is_none(),
         total,
         rows,
-        from_books,
+        from_books: Vec::new(),
         other_currencies,
         gaps,
         silent_sites,

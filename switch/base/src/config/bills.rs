@@ -23,6 +23,8 @@ pub struct BillSection {
     pub currencies: Vec<String>,
     /// The first day that needs a bill.
     pub from: Day,
+    /// The last, once the provider is retired.
+    pub to: Option<Day>,
     /// How many days later a transaction may be billed.
     pub clearing_days: u8,
 }
@@ -36,6 +38,11 @@ impl BillSection {
     /// Those of all its currencies.
     pub fn holders(&self) -> impl Iterator<Item = String> {
         self.currencies.iter().map(|currency| self.holder(currency))
+    }
+
+    /// Whether this day needs a bill.
+    pub fn includes(&self, day: Day) -> bool {
+        self.from <= day && self.to.is_none_or(|last| day <= last)
     }
 
     /// Whether the bills cover this account of their channels.
@@ -79,6 +86,7 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
         require(are_known && !currencies.is_empty(), "currencies", "expected codes such as EUR");
         let message = format!("allowed: 0 to {CLEARING_DAYS_MAX}");
         require(*clearing_days <= CLEARING_DAYS_MAX, "clearing_days", &message);
+        require(bill.includes(bill.from), "to", "must not be before from");
         let is_new = !config.bills[..at].iter().any(|it| it.overlaps(bill));
         require(is_new, "name", "an earlier entry has this name, or covers the same payments");
     }

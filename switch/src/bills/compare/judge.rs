@@ -86,7 +86,7 @@ impl Judge<'_> {
                 Kind::RefundFailed => None,
                 _ if entry.refund != Tail::NONE => self.refund(payment, entry, earlier),
                 _ if is_recorded(payment, entry, &all[..=at]) => None,
-                _ => undoing(payment, entry, earlier),
+                _ => undoing(payment, entry, earlier).or_else(|| self.uncharged(payment, entry)),
             };
             list(Some(at), objection);
         }
@@ -107,7 +107,9 @@ impl Judge<'_> {
 
     /// Whether money moved by a line, and this is the last bill that may have it.
     fn is_due(&self, line: &Booked) -> bool {
-        line.day() >= Some(self.scope.first_day()) && has_moved(line) && line.last == self.day
+        line.day().is_some_and(|day| self.scope.has_bill(day))
+            && has_moved(line)
+            && line.last == self.day
     }
 
     /// The days whose bills may have a line that explains this payment, or that doubles one.
@@ -131,7 +133,8 @@ impl Judge<'_> {
     }
 
     fn lacking(&self, first: Day, last: Day) -> Option<Why> {
-        days(first.max(self.scope.first_day()), last)
+        days(first, last)
+            .filter(|day| self.scope.has_bill(*day))
             .find(|day| !self.read.contains(day))
             .map(Why::Lacks)
     }
@@ -178,6 +181,15 @@ impl Judge<'_> {
             _ => Why::FailedHere,
         };
         Some((why, found))
+    }
+
+    /// Unlike a wallet's, a CSV bill's reversal always returns money, so it needs a charge.
+    fn uncharged(&self, payment: Payment<'_>, entry: &Billed) -> Objection {
+        let at = payment.own_line().filter(|_| self.scope.csv.is_some() && entry.fen > 0)?;
+        let Booked { first, last, .. } = payment.booked[at];
+        let is_charge = |it: &Billed| it.kind == Kind::Charge && it.charge == entry.charge;
+        (self.scope.has_bill(first) && !payment.billed.iter().any(is_charge))
+            .then(|| (self.lacking(first, last).unwrap_or(Why::RefundUnknown), Some(at)))
     }
 
     /// What differs between an entry and the line by which the same number moved money.

@@ -136,8 +136,8 @@ impl Scope {
         currency_of(self.layout.kind, &self.name)
     }
 
-    pub(super) fn first_day(&self) -> Day {
-        self.csv.as_ref().map_or(Day(0), |it| it.section.from)
+    pub(super) fn has_bill(&self, day: Day) -> bool {
+        self.csv.as_ref().is_none_or(|it| it.section.includes(day))
     }
 
     /// How many days late a record may be billed.
@@ -153,7 +153,9 @@ impl Scope {
     /// The first and the last day whose bill may have a record.
     fn bill_days(&self, line: &Line) -> (Day, Day) {
         let first = self.layout.day_of(line.created_at.saturating_sub(self.lead_ms()));
-        (first, self.layout.day_of(line.at + SLACK_MS).plus(self.delay()))
+        let last = self.layout.day_of(line.at + SLACK_MS).plus(self.delay());
+        let end = self.csv.as_ref().and_then(|it| it.section.to);
+        (first, end.map_or(last, |end| end.clamp(self.layout.day_of(line.at), last)))
     }
 
     /// The first bill that can have a usual record of this day's bill.

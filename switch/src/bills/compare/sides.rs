@@ -127,7 +127,7 @@ impl Sides {
         let is_native = account.is_empty() && !is_covered;
         let payment = if is_native { payment.masked(self.namespace) } else { payment };
         if is_covered && scope.csv.is_none() {
-            self.fees.attribute(payment, line);
+            self.fees.attribute(payment, line, false);
         }
         let owner = match is_covered {
             true if scope.csv.is_some() => self.own(scope, b""),
@@ -175,9 +175,10 @@ impl Sides {
         if csv.is_cards && keys.clone().next().is_none() {
             self.index.add_unanswered(line);
         }
-        // Statements take the days before the first bill from the books.
-        if line.net != 0 && booked.day() >= Some(scope.first_day()) {
-            keys.chain([booked.payment]).for_each(|key| self.fees.attribute(key, line));
+        // Statements take the days without a bill from the books. A refund's charge may be of one.
+        if line.net != 0 && booked.day().is_some_and(|day| scope.has_bill(day)) {
+            let is_refund = booked.refund != Tail::NONE;
+            keys.chain([booked.payment]).for_each(|key| self.fees.attribute(key, line, is_refund));
         }
     }
 

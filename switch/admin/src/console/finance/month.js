@@ -55,9 +55,9 @@ const shown = (month, reconciler) => html`${month.silent_sites.map(site => missi
   ${month.complete ? notice("good", t("Every bill up to {day} is reconciled or accepted.", { day: day_text(month.to) }))
     : notice("wait", html`<span>${t("These sums are incomplete, so they cannot be exported yet.")}${aside(month.books_error)}</span>`)}
   ${gap_card(month.gaps, reconciler)}
-  ${by_currency(month).map(part => [card(t("Bills of {from} to {to}", { from: day_text(month.from), to: day_text(month.to) }),
-    part.rows.length ? billed(part) : empty(t("No reconciled bill of these days has a transaction"), nothing)), booked_card(part)])}
-  ${month.unbilled.length ? unbilled(month) : nothing}
+  ${by_currency(month).map(part => card(t("Bills of {from} to {to}", { from: day_text(month.from), to: day_text(month.to) }),
+    part.rows.length ? billed(part) : empty(t("No reconciled bill of these days has a transaction"), nothing)))}
+  ${booked_card(month)}${month.unbilled.length ? unbilled(month) : nothing}
   <small>${t("Days are those of the providers' bills. Net of fees is gross less refunds, the merchant's discounts and fees. Shares are not deducted.")}</small>`;
 
 /** @param {Visit} visit @returns {Page} */

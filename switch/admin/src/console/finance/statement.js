@@ -54,9 +54,9 @@ export function sum_table({ currency, total }, rows, name, first) {
     ], rows)}`;
 }
 
-/** @template {{ rows: unknown[], from_books?: Booked[], other_currencies?: {}[] }} T @param {T} all @returns {T[]} */
+/** @template {{ rows: unknown[], other_currencies?: {}[] }} T @param {T} all @returns {T[]} */
 export const by_currency = all => [all, ...(all.other_currencies ?? []).map(it => ({ ...all, ...it }))]
-  .filter(it => it.rows.length || it.from_books || !it.other_currencies);
+  .filter(it => it.rows.length || !it.other_currencies);
 
 /** Opens this page again, with the option. */
 function books_button() {
@@ -87,9 +87,9 @@ const shown = (statement, reconciler) => html`${statement.silent_sites.map(site 
   ${statement.complete ? nothing : notice("wait",
     html`<span>${t("This statement is not final. Its totals leave out days without a bill.")}${aside(statement.books_error)}</span>`)}
   ${statement.total.discounts == null ? notice("wait", html`<span>${t("Discounts shown as – are not deducted. Reconcile those days again.")}</span>`) : nothing}
-  ${by_currency(statement).map(part => [card(t("{mch}, {from} to {to}", { mch: merchant_label(statement.mch), from: day_text(statement.from), to: day_text(statement.to) }),
-    part.rows.length ? sum_table(part, part.rows, t("Day"), day_link) : empty(t("No reconciled bill of these days includes this merchant"), nothing)), booked_card(part)])}
-  ${gap_card(statement.gaps, reconciler)}
+  ${by_currency(statement).map(part => card(t("{mch}, {from} to {to}", { mch: merchant_label(statement.mch), from: day_text(statement.from), to: day_text(statement.to) }),
+    part.rows.length ? sum_table(part, part.rows, t("Day"), day_link) : empty(t("No reconciled bill of these days includes this merchant"), nothing)))}
+  ${booked_card(statement)}${gap_card(statement.gaps, reconciler)}
   <small>${t("Days are those of the providers' bills. Net of fees is gross less refunds, the merchant's discounts and fees. Shares are not deducted.")}
     ${t("Channels without bills are not included.")}</small>`;
 

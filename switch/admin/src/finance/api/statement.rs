@@ -79,8 +79,6 @@ pub struct InCurrency<Row> {
     pub total: StatementSums,
     /// The shares of bills.
     pub rows: Vec<Row>,
-    /// The accepted days without a bill.
-    pub from_books: Vec<BookedRow>,
 }
 
 /// A merchant's share of one account's bills.

@@ -53,11 +53,9 @@ pub fn write(statement: &PlatformStatement, language: Language) -> Result<String
     let PlatformStatement { from, to, rows, from_books, unbilled, names, .. } = statement;
     let at = language as usize;
     let period = [from, to];
-    let others = || statement.other_currencies.iter();
-    let rows = rows.iter().chain(others().flat_map(|it| &it.rows));
-    let from_books = from_books.iter().chain(others().flat_map(|it| &it.from_books));
+    let rows = rows.iter().chain(statement.other_currencies.iter().flat_map(|it| &it.rows));
     let mut rows = Vec::from_iter(rows.map(|row| (&*row.mch, period, billed_cells(row, at))));
-    rows.extend(from_books.map(|row| (&*row.mch, [&row.day; 2], booked_cells(row, at))));
+    rows.extend(from_books.iter().map(|row| (&*row.mch, [&row.day; 2], booked_cells(row, at))));
     for row in unbilled {
         rows.push((&*row.mch, period, unbilled_cells(row, at)?));
     }

@@ -2,7 +2,7 @@
 
 use super::{Bills, StatementQuery, used};
 use crate::api::{BookedRow, HolderPart};
-use crate::channel::bill::{Layout, csv, currency_of};
+use crate::channel::bill::Layout;
 use crate::shared::Context;
 use crate::shared::request::{Query, Refusal};
 use books::{Day, Group};
@@ -24,16 +24,9 @@ pub(super) async fn take(
     for (bill, state) in bills.iter().filter(|(_, state)| state.accepted) {
         let (day, service, account) = bill;
         let (Some(layout), Ok(date)) = (Layout::of(service), day.parse::<Day>()) else { continue };
-        let filters = if service == csv::KIND {
-            let only = csv_account(&holders, service, account);
-            let currency = currency_of(service, account);
-            used::csv_filters(&state.channels, only.as_deref(), currency.as_str())
-        } else {
-            let Some(signers) = signers(&holders, service, account) else { continue };
-            used::wallet_filters(site, &signers, &state.channels)
-        };
+        let Some(signers) = signers(&holders, service, account) else { continue };
         let span = layout.start_ms(date)..layout.end_ms(date);
-        let groups = used::of_bill(site, others, query, span, &filters).await?;
+        let groups = used::of_bill(site, others, query, span, (&signers, &state.channels)).await?;
         let (day, service, account) = bill.clone();
         rows.extend(by_merchant(
             &BookedRow { day, service, account, ..Default::default() },
@@ -62,12 +55,6 @@ pub(super) fn signers(
         .flat_map(|it| &it.signers)
         .any(|it| it.split_once('/').is_some_and(|(provider, _)| own.contains(provider)));
     (!has_sellers && !own.is_empty()).then_some(own)
-}
-
-/// The account to which a CSV bill is limited. Its holder stores it as a signer, beside its name.
-pub(super) fn csv_account(holders: &[&HolderPart], service: &str, name: &str) -> Option<String> {
-    let own = holders.iter().filter(|it| service == csv::KIND && it.account == name);
-    own.flat_map(|it| &it.signers).find(|it| *it != name).cloned()
 }
 
 fn by_merchant(empty: &BookedRow, groups: Vec<Group>) -> Result<Vec<BookedRow>, String> {

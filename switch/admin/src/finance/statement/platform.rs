@@ -10,7 +10,7 @@ use crate::api::{
     ExactSums, HolderDay, HolderPart, HolderSums, InCurrency, MerchantRow, PlatformStatement,
     StatementSums,
 };
-use crate::channel::bill::currency_of;
+use crate::channel::bill::{self, currency_of};
 use crate::engine::signer;
 use crate::finance::bills::{BillError, with_store};
 use crate::finance::books::ANSWER_MAX;
@@ -86,10 +86,8 @@ async fn statement(site: &Arc<Context>, query: &Query) -> Result<PlatformStateme
     let mut ids = BTreeSet::from_iter(statement.rows.iter().filter_map(|it| mch_id(&it.mch).ok()));
     ids.extend(statement.unbilled.iter().filter_map(|it| mch_id(&it.mch).ok()));
     ids.extend(statement.from_books.iter().filter_map(|it| mch_id(&it.mch).ok()));
-    for InCurrency { rows, from_books, .. } in &statement.other_currencies {
-        let all = rows.iter().map(|it| &it.mch).chain(from_books.iter().map(|it| &it.mch));
-        ids.extend(all.filter_map(|it| mch_id(it).ok()));
-    }
+    let others = statement.other_currencies.iter().flat_map(|it| &it.rows);
+    ids.extend(others.filter_map(|it| mch_id(&it.mch).ok()));
     let names = crate::merchants::names::of(site, Vec::from_iter(ids)).await?;
     statement.names = names.into_iter().map(|(id, name)| (id.to_string(), name)).collect();
     Ok(statement)
@@ -128,8 +126,8 @@ async fn collect(
         counted.extend(without_superseded(site, (at, at == here), sums, &bills).await?);
     }
     let (rows, gaps) = (rows(counted), gaps(&bills));
-    let (InCurrency { currency, total, rows, from_books }, other_currencies) =
-        by_currency(&bills, &from_books, |currency| {
+    let (InCurrency { currency, total, rows }, other_currencies) =
+        by_currency(&bills, |currency| {
             let rows = rows.iter().filter(|it| is_in(currency, &it.service, &it.account));
             let rows = Vec::from_iter(rows.cloned());
             let total = total(&rows, have_books(bills.values()));
@@ -193,10 +191,16 @@ fn covered(bills: &Bills, holders: &[&HolderPart]) -> used::Covered {
     for ((day, service, name), state) in bills {
         for id in &state.channels {
             let key = (day.clone(), *id, currency_of(service, name).to_string());
-            covered.entry(key).or_default().insert(from_books::csv_account(holders, service, name));
+            covered.entry(key).or_default().insert(csv_account(holders, service, name));
         }
     }
     covered
+}
+
+/// The account to which a CSV bill is limited. Its holder stores it as a signer, beside its name.
+fn csv_account(holders: &[&HolderPart], service: &str, name: &str) -> Option<String> {
+    let own = holders.iter().filter(|it| service == bill::csv::KIND && it.account == name);
+    own.flat_map(|it| &it.signers).find(|it| *it != name).cloned()
 }
 
 /// Reads a holder's sums again if some of its days were reconciled later at another site, or under

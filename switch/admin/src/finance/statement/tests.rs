@@ -22,7 +22,7 @@ fn holder(name: &str, days: [Option<(u64, i64)>; 2]) -> HolderPart {
 fn of(parts: &[HolderPart], silent_sites: &[u16]) -> MerchantStatement {
     let accounts = vec![("alipay".into(), "2021".into())];
     let query = StatementQuery { mch: "M1".into(), from: FIRST, to: FIRST.plus(1), accounts };
-    assemble(&query, &latest(&query, parts, FIRST), &[], silent_sites.to_vec(), None)
+    assemble(&query, &latest(&query, parts, FIRST), silent_sites.to_vec(), None)
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn a_removed_channel_needs_its_bills_and_unreadable_books_leave_a_doubt() {
         let accounts = vec![(UNKNOWN_PROVIDER.into(), account.into())];
         let query = StatementQuery { mch: "M1".into(), from: FIRST, to: FIRST.plus(1), accounts };
         let bills = latest(&query, &[holder("2021", [Some((1, 1)); 2])], FIRST);
-        assemble(&query, &bills, &[], Vec::new(), books_error).complete
+        assemble(&query, &bills, Vec::new(), books_error).complete
     };
     assert!(is_complete("2021", None));
     assert!(!is_complete("2022", None) && !is_complete("2021", Some("damaged".into())));
@@ -148,4 +148,11 @@ fn a_service_providers_day_is_not_taken_from_the_books_beside_its_sellers_bills(
     let seller = HolderPart { signers: ["2021/2088".into()].into(), ..holder("2088", [None; 2]) };
     let signers = |account| from_books::signers(&[&provider, &seller], "alipay", account);
     assert_eq!([signers("2021"), signers("2088")], [None, Some(seller.signers.clone())]);
+}
+
+#[test]
+fn an_account_in_a_named_set_needs_its_providers_bills() {
+    let of =
+        |set: &str| billed(AccountView { service: set.into(), account: "1".into(), own: true });
+    assert_eq!([of("alipay:b"), of("iso8583:b")], [Some(("alipay".into(), "1".into())), None]);
 }

@@ -61,32 +61,8 @@ pub(super) async fn unbilled(
     found
 }
 
-/// The filters of the books that together select the records of a wallet's bill.
-pub(super) fn wallet_filters(
-    site: &Context,
-    signers: &BTreeSet<String>,
-    channels: &[u16],
-) -> Vec<String> {
-    let accounts = signers.iter().map(|it| format!("account={}", percent_encode(it)));
-    // The other channels' records name their account.
-    let channels = channels.iter().filter(|id| billing_provider(site, &id.to_string()).is_none());
-    let all = accounts.chain(channels.map(|id| format!("channel={id}")));
-    all.map(|filter| format!("currency={CURRENCY}&{filter}")).collect()
-}
-
-/// The same for a CSV bill.
-pub(super) fn csv_filters(channels: &[u16], account: Option<&str>, currency: &str) -> Vec<String> {
-    let account = account.map(|it| format!("&account={}", percent_encode(it))).unwrap_or_default();
-    channels.iter().map(|id| format!("currency={currency}&channel={id}{account}")).collect()
-}
-
-/// `None`: the channel's provider has no bills of its own.
-fn billing_provider(site: &Context, channel: &str) -> Option<&'static str> {
-    match site.channel_kinds.get(&channel.parse::<u16>().ok()?) {
-        Some(kind) => Layout::of(kind).map(|layout| layout.kind),
-        None => Some(UNKNOWN_PROVIDER),
-    }
-}
+/// A bill's accounts, and the channels that were named for it.
+type BillScope<'a> = (&'a BTreeSet<String>, &'a [u16]);
 
 /// The merchants' sums that one bill should have, from the same sources as [`accounts`].
 pub(super) async fn of_bill(
@@ -94,13 +70,13 @@ pub(super) async fn of_bill(
     others: &[u16],
     query: &StatementQuery,
     span: Range<u64>,
-    filters: &[String],
+    scope: BillScope<'_>,
 ) -> Result<Vec<Group>, String> {
-    let mut found = Source { site, other: None, query }.of_bill(&span, filters).await;
+    let mut found = Source { site, other: None, query }.of_bill(&span, scope).await;
     for other in others {
         if found.is_err() {
             found =
-                Source { site, other: Some(*other), query }.of_bill(&span, filters).await.or(found);
+                Source { site, other: Some(*other), query }.of_bill(&span, scope).await.or(found);
         }
     }
     found
@@ -120,11 +96,19 @@ impl Source<'_> {
     async fn of_bill(
         &self,
         Range { start, end }: &Range<u64>,
-        filters: &[String],
+        (signers, channels): BillScope<'_>,
     ) -> Result<Vec<Group>, String> {
+        let mut filters =
+            Vec::from_iter(signers.iter().map(|it| format!("account={}", percent_encode(it))));
+        // The other channels' records name their account.
+        for id in channels {
+            if self.billing_provider(&id.to_string()).is_none() {
+                filters.push(format!("channel={id}"));
+            }
+        }
         let mut groups = Vec::new();
         for filter in filters {
-            let parameters = format!("from={start}&to={end}&{filter}&by=mch");
+            let parameters = format!("from={start}&to={end}&currency={CURRENCY}&{filter}&by=mch");
             groups.extend(self.moved(&parameters).await?);
         }
         Ok(groups)
@@ -159,7 +143,7 @@ impl Source<'_> {
                 channel.parse::<u16>().map_err(|_| format!("a payment of {day} has no channel"))?;
             let part = format!("{span}&channel={id}");
             let accounts = covered.get(&(day.to_string(), id, currency.clone()));
-            let is_billed = match billing_provider(self.site, &channel) {
+            let is_billed = match self.billing_provider(&channel) {
                 _ if accounts.is_some_and(|it| it.contains(&None)) => true,
                 _ if currency != CURRENCY => false,
                 Some(UNKNOWN_PROVIDER) => {
@@ -201,11 +185,12 @@ impl Source<'_> {
     async fn csv_holders(&self, period: &str) -> Result<Accounts, String> {
         let mut holders = Accounts::new();
         for bill in &self.site.csv_bills {
+            let account = bill.account.as_deref().map(percent_encode);
+            let account = account.map(|it| format!("&account={it}")).unwrap_or_default();
             for currency in &bill.currencies {
-                for filter in csv_filters(&bill.channels, bill.account.as_deref(), currency) {
-                    if self.query.mch.is_empty()
-                        || !self.moved(&format!("{period}&{filter}")).await?.is_empty()
-                    {
+                for id in &bill.channels {
+                    let filter = format!("{period}&currency={currency}&channel={id}{account}");
+                    if self.query.mch.is_empty() || !self.moved(&filter).await?.is_empty() {
                         holders.insert((csv::KIND.into(), bill.holder(currency)), bill.from);
                     }
                 }
@@ -222,7 +207,7 @@ impl Source<'_> {
             let part = format!("from={from}&to={}", span.end.min(from + step_ms));
             accounts.extend(self.csv_holders(&part).await?);
             for channel in self.groups(&format!("{part}&by=channel")).await? {
-                let Some(service) = billing_provider(self.site, &channel) else { continue };
+                let Some(service) = self.billing_provider(&channel) else { continue };
                 for account in self.groups(&format!("{part}&channel={channel}&by=account")).await? {
                     let first = Day::local(from, UTC_OFFSET_MIN);
                     accounts.entry((service.to_owned(), account)).or_insert(first);
@@ -236,6 +221,14 @@ impl Source<'_> {
     fn span(&self) -> Range<u64> {
         let from = self.query.from.local_start_ms(UTC_OFFSET_MIN).saturating_sub(2 * HOUR_MS);
         from..self.query.to.plus(2).local_start_ms(UTC_OFFSET_MIN)
+    }
+
+    /// `None`: the channel has no bills.
+    fn billing_provider(&self, channel: &str) -> Option<&'static str> {
+        match self.site.channel_kinds.get(&channel.parse::<u16>().ok()?) {
+            Some(kind) => Layout::of(kind).map(|layout| layout.kind),
+            None => Some(UNKNOWN_PROVIDER),
+        }
     }
 
     /// The groups of these totals in which money moved.

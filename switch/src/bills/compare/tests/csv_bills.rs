@@ -49,6 +49,7 @@ impl Site {
             account: Some("SHOP".into()),
             currencies: vec!["JPY".into()],
             from: DAY,
+            to: Some(DAY.plus(4)),
             clearing_days: 2,
         };
         let mut account = Accounts::default().named(&csv::LAYOUT, "aJPY").unwrap();
@@ -134,6 +135,8 @@ fn a_failed_purchase_must_be_reversed_in_full() {
     ] {
         assert_eq!(found(&[&failed], &bills.replace('X', RRN)), expected, "{bills}");
     }
+    let after_error = Line { channel_ref: protocol::id::ShortText::new(b"96"), ..failed };
+    assert_eq!(found(&[&after_error], &format!("charge,,{RRN},1250")), "0 state");
     let decided_as_paid = Line { at: at(2 * MIDNIGHT + NOON), ..card(1, "") };
     assert_eq!(found(&[&decided_as_paid], &format!("charge,,{RRN},1250")), "");
 }
@@ -177,7 +180,7 @@ fn nothing_before_the_first_day_is_expected_or_counted_again() {
     let mut site = Site::new(&[&early, &card(2, "8")]);
     let comparison = site.give(0, "charge,,7,1250 charge,,8,1250").unwrap().comparison;
     assert_eq!((comparison.differences(), comparison.sums()["M000001"].paid), (0, 1_250));
-    assert!(matches!(site.give(-1, ""), Err(Trouble::Refused(why)) if why.contains("begin on")));
+    assert!(matches!(site.give(-1, ""), Err(Trouble::Refused(why)) if why.contains("is outside")));
     let results = Results::read(&Results::path_of(site.dir.path(), site.desk().scope())).unwrap();
     assert_eq!(Vec::from_iter(results.overdue(at(5 * MIDNIGHT))), [DAY.plus(1)]);
     assert_eq!(retention::delete_old(site.dir.path(), 1, at(3 * MIDNIGHT)).unwrap(), 0);
@@ -192,4 +195,76 @@ fn a_file_that_comes_late_reopens_the_days_that_may_duplicate_it() {
         assert_eq!(site.give(day, "charge,,7,1250").unwrap().comparison.differences(), 0);
     }
     assert_eq!(site.desk().pending().unwrap()[0], DAY.plus(1));
+}
+
+#[test]
+fn a_corrected_file_that_drops_a_reversal_reopens_the_day_of_its_charge() {
+    let mut site = Site::new(&[&unpaid(State::Failed, &card(1, ""))]);
+    site.give(2, "").unwrap();
+    site.give(1, &format!("reversal,,{RRN},600")).unwrap();
+    let report = site.give(0, &format!("charge,,{RRN},600")).unwrap();
+    assert_eq!(report.comparison.findings().count(), 0);
+    let remarks = site.give(1, "").unwrap().totals.remarks;
+    assert!(remarks.contains(&format!("{DAY} was reconciled again, and has differences.")));
+    assert_eq!(site.desk().pending().unwrap()[0], DAY);
+}
+
+#[test]
+fn a_reversed_purchase_that_operators_decide_as_paid_is_found() {
+    let rows = format!("charge,,{RRN},1250 reversal,,{RRN},1250");
+    let mut in_doubt = Site::new(&[&unpaid(State::Manual, &card(1, ""))]);
+    assert!(in_doubt.give(0, &rows).unwrap().comparison.is_unfinished());
+    let decided = Line { at: at(2 * MIDNIGHT + NOON), ..card(1, "") };
+    assert_eq!(found(&[&decided], &rows), "0 state");
+}
+
+#[test]
+fn a_reversal_without_a_charge_is_a_difference() {
+    let (noon, id) = (at(MIDNIGHT + NOON), charge(1, 1));
+    let failed = Line { at: noon, created_at: noon, ..unpaid(State::Failed, &card(1, "")) };
+    assert_eq!(found(&[&failed], &format!("|reversal,{id},,600")), "1 only_there");
+    assert_eq!(found(&[&failed], &format!("|reversal,{id},,600|charge,{id},,600")), "");
+}
+
+#[test]
+fn a_refund_does_not_count_a_charge_from_before_the_first_day_again() {
+    let early = Line { at: at(0) - NOON, created_at: at(0) - NOON, ..card(1, "7") };
+    let back = refund(Of::Refund, &card(1, "8"), at(NOON), at(NOON));
+    let rows = format!("charge,{},,1250 refund,{},,250", charge(1, 1), back.refund_no.unwrap());
+    let comparison = Site::new(&[&early, &back]).give(0, &rows).unwrap().comparison;
+    let sums = comparison.sums()["M000001"];
+    assert_eq!((sums.paid, sums.refunded), (0, 250));
+}
+
+#[test]
+fn our_refund_under_the_reference_of_its_charge_is_not_offered_as_external() {
+    let (sale, back) = (card(1, "7"), refund(Of::Refund, &card(1, "8"), at(NOON), at(NOON)));
+    for (own_row, command) in [("", "admin explain"), ("refund,,8,250", "admin returned")] {
+        let rows = format!("charge,,7,1250 refund,,7,250 {own_row}");
+        let comparison = Site::new(&[&sale, &back]).give(0, &rows).unwrap().comparison;
+        let next = comparison.findings().next().unwrap().next.unwrap();
+        assert!(next.contains(command), "{next}");
+    }
+}
+
+#[test]
+fn the_last_bill_leaves_nothing_undecided_or_overdue() {
+    let noon = at(3 * MIDNIGHT + NOON);
+    let line = Line { at: noon, created_at: noon, ..card(1, "7") };
+    assert_eq!(found(&[&line], "||||charge,,8,1"), "4 only_there, 4 only_here");
+    let mut site = Site::new(&[]);
+    (0..5).for_each(|day| drop(site.give(day, "").unwrap()));
+    let results = Results::read(&Results::path_of(site.dir.path(), site.desk().scope())).unwrap();
+    assert_eq!(results.overdue(at(30 * MIDNIGHT)).count(), 0);
+}
+
+#[test]
+fn a_card_number_is_neither_stored_nor_quoted() {
+    let mut site = Site::new(&[]);
+    for row in ["charge,,X,1", "charge,X,7,1", "charge,,7,X"] {
+        let error = site.give(0, &row.replace('X', "4111111111111111")).err().unwrap().to_string();
+        assert!(error.contains("line 2: it seems") && !error.contains("41111111"), "{error}");
+    }
+    assert_eq!(crate::bills::stored_bill(site.dir.path(), site.desk().scope(), DAY), None);
+    assert!(site.give(0, "charge,,04111111111111111,1").is_ok());
 }
