@@ -49,8 +49,9 @@ pub(crate) fn case() -> Case {
 }
 
 pub(crate) fn configure(deployment: &Deployment) -> Result<(), Failure> {
-    // A stall of the machine must not degrade the other acquirer.
-    deployment.configure("reply_timeout_ms = 2000", "reply_timeout_ms = 5000")?;
+    // A stall of the machine must not degrade the other acquirer, nor flood the vault's one thread
+    // with TLS handshakes.
+    deployment.configure("reply_timeout_ms = 2000", "reply_timeout_ms = 5000\nconnections = 4")?;
     bills::configure(deployment)
 }
 
@@ -58,9 +59,14 @@ impl Script<'_> {
     /// Returns the fault, and the requests of each of [`PHASES`].
     pub(crate) async fn degrade_acquirer(&self) -> Result<(Fault, [Range<u64>; 3]), Failure> {
         let (stage, length) = (self.stage, self.timing().hold);
-        let account = format!("{OTHER_TERMINAL}/5411");
-        let set = format!("{}:{SECOND_ACQUIRER}", KIND.name);
-        stage.insist(1, &["account", &stage.plan.params().merchants[0], &set, &account]).await?;
+        let merchant = &stage.plan.params().merchants[0];
+        // With an account of its own at one acquirer, it cannot use the other's default account.
+        for (set, account) in [
+            (KIND.name.to_owned(), stage.deployment.accounts(&KIND)?.remove(0).1),
+            (format!("{}:{SECOND_ACQUIRER}", KIND.name), format!("{OTHER_TERMINAL}/5411")),
+        ] {
+            stage.insist(1, &["account", merchant, &set, &account]).await?;
+        }
         // A new leader would have to detect the fault again.
         stage.deployment.balanced(providers::BALANCED_MAX).await?;
         let healthy = self.requests(PHASE_REQUESTS, length).await;
