@@ -62,6 +62,10 @@ impl Engine {
             (ChannelName::split(name.as_str()), ChannelName::split(known.name.as_str()));
         if !set.is_empty() && set != suffixes {
             self.check_move(number, suffixes)?;
+            // No configuration could match it, and a channel moves only once.
+            if set.trim_start_matches(':').len() > 16 {
+                return Err(Ground::Invalid.because("an account_set has at most 16 characters"));
+            }
             suffixes = set;
         }
         let Some(name) = ShortText::new(format!("{name}{suffixes}").as_bytes()) else {

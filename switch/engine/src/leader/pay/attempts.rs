@@ -127,7 +127,11 @@ impl Engine {
         let purchase = trace.map(|trace| {
             (trace, self.site.payers.get(&sequence).map_or("", |payer| token_of(&payer.content)))
         });
-        let account = self.account(self.state.orders[sequence].merchant, channel);
+        let merchant = self.state.orders[sequence].merchant;
+        let account = match is_sent {
+            true => self.account(merchant, channel),
+            false => self.lost_accounts(merchant, channel).next(),
+        };
         let account = account.map_or("", |account| &**account);
         let hashed_refunds = self.hashes_refunds(channel);
         let next = NextAttempt { sequence, ordinal, channel, account, hashed_refunds, purchase };

@@ -1,6 +1,7 @@
 //! Listed charges that no merchant asks about. A *claim* probes one whose order ID is known.
 
 use super::probe::Probe;
+use crate::order::AttemptState;
 use crate::state::restore::Digest;
 use crate::{Engine, Ground, LostEntry, Now, Outputs, Rejection, RestoreStep};
 use protocol::channel::order_digest;
@@ -30,7 +31,15 @@ impl Engine {
             && self.explains_charge(view.sequence, entry.amount)
             && !self.has_several_charges(channel, entry.order?)
             || view.attempts.iter().any(|it| {
+                // Two accounts can each have a charge of one ID. A bill is imported into all sets,
+                // so only a reference that the provider has reported tells its rows apart.
+                let set = |channel| self.service(channel).map(|service| service.set);
+                let is_paid = it.state == AttemptState::Succeeded && !it.channel_ref.is_empty();
+                let is_another = set(it.channel).zip(set(channel)).is_some_and(|(a, b)| a != b)
+                    && ![ShortText::EMPTY, it.channel_ref].contains(&entry.reference)
+                    && (!entry.is_imported || is_paid && !self.is_unqueryable(channel));
                 entry.id == it.charge_no.into()
+                    && !is_another
                     && self.provider_of(it.channel) == self.provider_of(channel)
             });
         // Without a request and without an event. Operators hear of a MANUAL one anyway.
