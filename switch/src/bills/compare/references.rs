@@ -58,7 +58,7 @@ pub(super) struct Index {
     sorted: Vec<(Digest, Ids)>,
     /// Takes effect with [`Self::sort`].
     added: Vec<(Digest, Ids)>,
-    /// Card records that got no reference, because they timed out or operators decided them.
+    /// Card records that got no reference, because they failed or operators decided them.
     unanswered: Vec<Line>,
 }
 
@@ -69,7 +69,10 @@ impl Index {
     }
 
     pub(super) fn add_unanswered(&mut self, line: &Line) {
-        if line.moved > 0 || line.channel_ref.is_none() && self.unanswered.len() < UNANSWERED_MAX {
+        // A purchase that was reversed after an inconclusive code looks like a decline. Declines are
+        // many, so they must leave room for the timeouts.
+        let most = if line.channel_ref.is_some() { UNANSWERED_MAX / 2 } else { UNANSWERED_MAX };
+        if line.moved > 0 || self.unanswered.len() < most {
             self.unanswered.push(line.clone());
         }
     }
@@ -115,11 +118,11 @@ impl Comparison {
         }
         self.resolve();
         self.book_reversed_later(ledger, &csv)?;
-        let mut unknown = self.unknown_references();
-        if !unknown.is_empty() {
+        // Also for rows that cancel out: operators may have decided that the purchase was paid.
+        if self.sides.billed.iter().any(|it| it.day == self.day && it.charge == Tail::UNKNOWN) {
             self.book_ended_later(ledger)?;
-            unknown = self.unknown_references();
         }
+        let mut unknown = self.unknown_references();
         self.ask_for_sent_references(ledger, &csv, &mut unknown)?;
         for reference in unknown.values().take(LOOKUPS_MAX) {
             self.search_older(ledger, &csv, reference)?;
@@ -223,10 +226,14 @@ impl Comparison {
         let rows = self.sides.billed.iter().filter(|it| unknown.contains_key(&it.payment));
         let amounts: HashSet<_> = rows.map(|it| it.fen).collect();
         let mut lines = std::mem::take(&mut self.sides.index.unanswered);
-        lines.retain(|it| it.moved > 0 || is_suspect(it.created_at) || is_suspect(it.at));
-        lines.sort_by_key(|it| (it.moved == 0, !amounts.contains(&it.amount)));
+        let end = self.scope.layout.end_ms(self.day) + self.scope.lead_ms();
+        let may_count = |it: &Line| it.moved > 0 || !it.state.is_final() && it.created_at < end;
+        lines.retain(|it| may_count(it) || is_suspect(it.created_at) || is_suspect(it.at));
+        lines.sort_by_key(|it| {
+            (it.moved == 0, !may_count(it), !amounts.contains(&it.amount), it.channel_ref.is_some())
+        });
         for mut line in lines.into_iter().take(OLDER_LOOKUPS_MAX) {
-            if line.moved == 0 && unknown.is_empty() {
+            if !may_count(&line) && unknown.is_empty() {
                 break;
             }
             let Some(rrn) = ledger.sent_rrn(&line)? else { continue };

@@ -135,7 +135,7 @@ fn a_failed_purchase_must_be_reversed_in_full() {
     ] {
         assert_eq!(found(&[&failed], &bills.replace('X', RRN)), expected, "{bills}");
     }
-    let after_error = Line { channel_ref: protocol::id::ShortText::new(b"96"), ..failed };
+    let after_error = Line { channel_ref: ShortText::new(b"96"), ..failed };
     assert_eq!(found(&[&after_error], &format!("charge,,{RRN},1250")), "0 state");
     let decided_as_paid = Line { at: at(2 * MIDNIGHT + NOON), ..card(1, "") };
     assert_eq!(found(&[&decided_as_paid], &format!("charge,,{RRN},1250")), "");
