@@ -1,7 +1,7 @@
 //! Refunds that were made at the provider. Bills and books share no ID for them, and operators may
 //! record several at once, days later. So their running totals are compared.
 
-use super::judge::undone;
+use super::judge::{is_of, undone};
 use super::number::{Digest, Tail};
 use super::sides::{Billed, Booked, Payment, Sides};
 use crate::channel::bill::Kind;
@@ -60,6 +60,17 @@ impl Orders {
             *known = None;
         }
     }
+}
+
+/// Whether a CSV row may be an unbilled refund of ours, under the ID or reference of its charge.
+pub(super) fn may_be_ours(sides: &Sides, entry: &Billed) -> bool {
+    let billed = &sides.billed[sides.billed.partition_point(|it| it.payment < entry.payment)..];
+    let booked = &sides.booked[sides.booked.partition_point(|it| it.payment < entry.payment)..];
+    let rows = || billed.iter().take_while(|it| it.payment == entry.payment);
+    booked.iter().take_while(|it| it.payment == entry.payment).any(|line| {
+        let is_ours = line.refund != Tail::NONE && !line.refund.is_external();
+        is_ours && line.state != State::Failed && !rows().any(|it| is_of(it, line))
+    })
 }
 
 /// The command that records a paid payment's external refunds up to the entry's day.

@@ -82,12 +82,13 @@ impl FeeLines {
 
     /// Must come between the last [`Self::add`] and the first [`Self::attribute`].
     pub(super) fn sort(&mut self) {
-        self.lines.sort_unstable_by_key(|it| it.payment);
+        self.lines.sort_unstable_by_key(|it| (it.payment, it.kind != Kind::Charge));
     }
 
     /// Assigns a payment's lines to the merchant of a record of this account.
-    pub(super) fn attribute(&mut self, payment: Digest, record: &Line) {
-        let first = self.lines.partition_point(|it| it.payment < payment);
+    pub(super) fn attribute(&mut self, payment: Digest, record: &Line, skips_charges: bool) {
+        let start = (payment, skips_charges);
+        let first = self.lines.partition_point(|it| (it.payment, it.kind != Kind::Charge) < start);
         let lines = self.lines[first..].iter_mut();
         for line in lines.take_while(|it| it.payment == payment && it.party == NO_PARTY) {
             let party = Party {

@@ -146,8 +146,10 @@ impl Finding {
         let number = number.unwrap_or_default();
         let is_same = of_entry.is_none() || of_entry == of_line;
         let transaction_id = line.map(|line| line.transaction_id.to_string());
-        let record =
-            entry.zip(line).and_then(|(entry, line)| external::command(sides, entry, line));
+        let record = entry
+            .zip(line)
+            .filter(|(entry, _)| scope.csv.is_none() || !external::may_be_ours(sides, entry))
+            .and_then(|(entry, line)| external::command(sides, entry, line));
         let next = match (verdict.why, record) {
             (Why::Lacks(lacking), _) => scope.command(lacking),
             (Why::RefundUnknown | Why::UndoneThere, Some(record)) => record,
