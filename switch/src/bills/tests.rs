@@ -1,6 +1,7 @@
 //! A desk with files, and the site's view of its results. Downloads are tested with real processes.
 
 mod keeping;
+mod reporting;
 
 use super::compare::tests::{DAY, Lines, at, paid};
 use super::watch::Watch;

@@ -73,3 +73,24 @@ impl Seek for Metered<'_> {
         self.file.seek(to)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_end_record_is_oversized_by_either_count_if_its_length_is_plausible() {
+        for (length, here, total, expected) in [
+            (44, PARTS_MAX, PARTS_MAX, false),
+            (44, PARTS_MAX + 1, 0, true),
+            ((1 << 36) - 1, 0, PARTS_MAX + 1, true),
+            (1 << 36, 0, PARTS_MAX + 1, false),
+        ] {
+            let [length, here, total] = [length, here, total].map(u64::to_le_bytes);
+            // The record spans two chunks.
+            let mut file = vec![0; CHUNK as usize - 20];
+            file.extend([&b"PK\x06\x06"[..], &length, &[0; 12], &here, &total].concat());
+            assert_eq!(declares_too_many(&mut io::Cursor::new(file)).unwrap(), expected);
+        }
+    }
+}

@@ -290,3 +290,28 @@ fn entries_in_transit_on_slow_links_do_not_prevent_a_handover() {
     assert!(hands_over(300_000));
     assert!(!hands_over(2_000), "on fast links these followers are behind");
 }
+
+#[test]
+fn a_wrong_clock_counts_only_while_another_site_can_lead() {
+    let mut cluster = Cluster::led(3);
+    let replica = &mut cluster.site(2).replica;
+    for (wrong, expected) in [(0b0100, true), (0b0110, true), (0b1110, false), (0b1010, false)] {
+        replica.set_clocks(wrong, true);
+        assert_eq!(replica.has_wrong_clock(), expected, "{wrong:b}");
+    }
+    replica.set_incomplete(true);
+    assert!(!replica.has_wrong_clock(), "it is a witness for another reason");
+}
+
+#[test]
+fn only_a_transfer_from_a_better_site_delays_the_next_move() {
+    for (better, delays) in [(1 << 1, true), (1 << 2, false)] {
+        let mut cluster = Cluster::led(3);
+        cluster.site(3).replica.set_reach(better, 0, true);
+        cluster.ticks(20);
+        assert_eq!(cluster.site(3).replica.keeps_until, 0);
+        assert!(cluster.site(1).replica.transfer(3));
+        cluster.ticks(10);
+        assert_eq!(cluster.site(3).replica.keeps_until > 0, delays);
+    }
+}

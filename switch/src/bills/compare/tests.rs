@@ -1,5 +1,6 @@
 //! Comparisons in a small world: books, and a service that bills the same events by its own clock.
 
+mod bounds;
 mod cells;
 mod csv_bills;
 mod external_refunds;

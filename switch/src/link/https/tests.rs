@@ -183,13 +183,15 @@ pub(crate) fn local(port: u16) -> Access {
 }
 
 struct Played {
-    /// Every request is answered with this status, unless it is 0.
+    /// Every request is answered with this status, unless it is 0. Below 100, so many hang.
     status: Arc<AtomicU16>,
     access: Access,
     ca: rustls::RootCertStore,
     connections: Arc<AtomicUsize>,
     /// Lets [`WAITS`] go on.
     release: Arc<Notify>,
+    /// How long a link waits for it. Responses are overdue after 30 seconds.
+    reply_timeout: Duration,
 }
 
 /// Starts a service on a port that the system chooses.
@@ -222,7 +224,8 @@ async fn play() -> Played {
             });
         }
     });
-    Played { status, access: local(port), ca, connections, release }
+    let reply_timeout = Duration::from_secs(30);
+    Played { status, access: local(port), ca, connections, release, reply_timeout }
 }
 
 async fn serve(
@@ -247,6 +250,10 @@ async fn serve(
             go.notified().await;
         }
         let status = forced.load(Ordering::Relaxed);
+        if (1..100).contains(&status) {
+            forced.store(status - 1, Ordering::Relaxed);
+            return std::future::pending().await;
+        }
         let refusal = format!("HTTP/1.1 {status} No\r\nx-said: no\r\ncontent-length: 0\r\n\r\n");
         let answer = match does {
             _ if status != 0 => &refusal,
@@ -351,7 +358,7 @@ impl World {
             name: "played".into(),
             access,
             connections,
-            reply_timeout: Duration::from_secs(30),
+            reply_timeout: played.reply_timeout,
             overdue: Duration::from_secs(30),
             write_timeout: Duration::from_secs(3),
             tls: Arc::new(tls),

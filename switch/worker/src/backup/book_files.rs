@@ -123,3 +123,15 @@ pub(super) fn load(repository: &Repository, files: &Files, dir: &Path) -> Result
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn temporary_files_and_seals_without_their_file_are_not_copied() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in [".draft", "_late.jws", "_sealed.jws", "growing", "sealed"] {
+            std::fs::write(dir.path().join(name), b"").unwrap();
+        }
+        assert_eq!(super::entries(dir.path()).unwrap(), ["_sealed.jws", "growing", "sealed"]);
+    }
+}

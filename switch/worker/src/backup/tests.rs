@@ -244,6 +244,18 @@ fn a_checkpoint_that_appears_after_a_later_backup_is_used() {
 }
 
 #[test]
+fn a_checkpoint_replaces_the_blocks_up_to_and_including_its_own() {
+    let fixture = Fixture::new(0);
+    fixture.advance(4);
+    fixture.back_up().unwrap();
+    fixture.checkpoint();
+    fixture.back_up().unwrap();
+    let manifests = [1, 2].map(|number| fixture.repository().manifest(number).unwrap());
+    assert_eq!(manifests.map(|it| it.shards[0].blocks.is_empty()), [false, true]);
+    fixture.assert_restores(None, fixture.applied());
+}
+
+#[test]
 fn an_incremental_backup_stores_no_row_twice() {
     let fixture = Fixture::backed_up();
     assert_eq!(fixture.back_up().unwrap().added_bytes, 0);

@@ -98,3 +98,21 @@ fn every_example_profile_takes_the_tables_of_its_edition() {
         assert!(mti == 1100 || fields[&56].starts_with("1100000101"));
     }
 }
+
+#[test]
+fn only_a_message_that_can_follow_an_approval_quotes_it() {
+    use crate::iso8583::template::Value::{Approval, Reference};
+    let acquirer = acquirer(&[ASCII, TABLES].concat());
+    for (send, quotes) in [
+        (send(Charge, 101, false), false),
+        (send(Reverse, 101, false), false),
+        (send(Refund, 101, false), true),
+        (of_authorisation(Charge, kind::AUTHORISE, false), false),
+        (of_authorisation(Reverse, kind::REVERSE, false), true),
+        (of_authorisation(Refund, kind::CAPTURE, false), true),
+    ] {
+        let call = Call::of(&send).unwrap();
+        let quoted = [Approval, Reference].map(|it| acquirer.of_call(&call, it).is_some());
+        assert_eq!(quoted, [quotes; 2]);
+    }
+}

@@ -204,3 +204,12 @@ fn a_forwarded_tag_replaces_the_return_url_but_adds_no_field() {
     assert!(reply.offer.unwrap().text.contains(r#""frontUrl":"https://b.example""#));
     assert_eq!(page("https://b.example/%26txnAmt%3D1").err(), Some(Unsent::Unfit("tags")));
 }
+
+#[test]
+fn a_refund_without_an_id_never_takes_that_of_its_charge() {
+    for mut call in [kind::REFUND, kind::QUERY_REFUND].map(call) {
+        call.request.refund_no = None;
+        let unsent = adapter(&ORDER, KEYS).request(&call, NOW, NONCE).err();
+        assert_eq!(unsent, Some(Unsent::Unfit("the refund has no ID")));
+    }
+}

@@ -239,3 +239,22 @@ fn a_forwarded_tag_excludes_credit_cards_from_orders() {
     let kept = tagged("to.wechatpay.limit_pay", "credit");
     assert_eq!((ORDER.fits)(&payer(Method::QrCode, Scene::Web, &kept)), Err("tags"));
 }
+
+#[test]
+fn the_method_scene_and_token_choose_the_way_to_pay() {
+    use crate::wechatpay::request::{Way, way};
+    for (product, method, scene, token, expected) in [
+        (&CODE, Method::Micropay, Scene::Pos, "134567890123456789", Ok(Way::Codepay)),
+        (&CODE, Method::Micropay, Scene::Pos, "", Err("payer_token")),
+        (&CODE, Method::QrCode, Scene::Pos, "", Err("method")),
+        (&ORDER, Method::QrCode, Scene::Pos, "", Ok(Way::Native)),
+        (&ORDER, Method::Wallet, Scene::App, "", Ok(Way::App)),
+        (&ORDER, Method::Wallet, Scene::Web, "openid", Ok(Way::Jsapi)),
+        (&ORDER, Method::Wallet, Scene::Web, "", Err("client_ip")),
+        (&ORDER, Method::Wallet, Scene::Pos, "", Err("scene")),
+    ] {
+        let kept = content(token, "", &[]);
+        let payer = PayerDetails::read(method, scene, [0; 16], &kept).unwrap();
+        assert_eq!(way(product, &payer), expected);
+    }
+}

@@ -336,3 +336,28 @@ fn a_receiver_that_is_down_gets_at_most_three_requests_and_one_without_new_event
         assert_eq!(in_flight[1_500..].iter().max(), Some(&1));
     }
 }
+
+#[test]
+fn after_a_hang_a_batch_is_tried_from_both_ends_until_the_queue_is_empty() {
+    use DeliveryResult::{Rejected, Timeout};
+    let add = |bench: &mut Bench, numbers: Range<u64>| {
+        for number in numbers {
+            let mut full = event(1, number);
+            full.event.at_ms = number;
+            assert!(bench.queues.add(stored(), full, (), bench.now));
+        }
+    };
+    let mut bench = Bench::new();
+    bench.set_target(stored(), "first");
+    add(&mut bench, 1..7);
+    assert_eq!([Rejected, Timeout].map(|it| bench.round(it)), [1, 1]);
+    let jobs = bench.start();
+    assert_eq!(Vec::from_iter(jobs.iter().map(|it| it.full.event.at_ms)), [3, 6]);
+    for (job, result) in jobs.into_iter().zip([Timeout, Rejected]) {
+        bench.queues.finish(job, &outcome(result), bench.now);
+    }
+    add(&mut bench, 7..8);
+    assert_eq!([Rejected, Timeout].map(|it| bench.round(it)), [2, 1]);
+    add(&mut bench, 8..10);
+    assert_eq!(bench.start().len(), 1);
+}

@@ -53,6 +53,20 @@ fn an_address_that_answers_502_is_left_until_a_probe_there_succeeds() {
     });
 }
 
+#[test]
+fn a_probe_that_hangs_for_a_long_timeout_does_not_stop_further_probes() {
+    run(async {
+        let played = Played { reply_timeout: Duration::from_secs(3_600), ..play().await };
+        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
+        played.status.store(502, Ordering::Relaxed);
+        for _ in 0..5 {
+            assert!(!is_paid(&mut world).await);
+        }
+        played.status.store(2, Ordering::Relaxed);
+        eventually_async("two probes arrive", || played.status.load(Ordering::Relaxed) == 0).await;
+    });
+}
+
 pub(super) fn client_certificate() -> ClientCertificate {
     let vectors = concat!(env!("CARGO_MANIFEST_DIR"), "/channel/src/wechatpay/vectors");
     let read = |name| std::fs::read(format!("{vectors}/wx_merchant_{name}.pem")).unwrap();

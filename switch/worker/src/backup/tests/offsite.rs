@@ -454,10 +454,13 @@ fn an_older_folder_needs_an_explicit_choice() {
     fs::remove_file(repository.manifest_path(2)).unwrap();
 
     let other_cell = crate::engine::Cell::new(1).unwrap().cluster_id(cluster);
+    let old_ms = Repository::reader(&bucket.to.path().join("old")).root(3).unwrap().time_ms;
     for (other, keys, (newest_restore, time_ms), is_successor) in [
         (cluster ^ 1, "next,kek", (1, DAY_MS), true),
         (cluster ^ 1, "kek", (1, 0), true),
         (cluster ^ 1, "kek", (0, 0), false),
+        (cluster ^ 1, "kek", (0, old_ms), false),
+        (cluster ^ 1, "kek", (0, old_ms + 1), true),
         (cluster ^ 1, "staging", (1, DAY_MS), false),
         (other_cell, "kek", (1, DAY_MS), false),
     ] {
@@ -470,7 +473,8 @@ fn an_older_folder_needs_an_explicit_choice() {
         }
         assert_eq!(take(None, Some("old")), "old");
         let wanted = Wanted { cluster: other, ..Wanted::default() };
-        assert_eq!(fetch(&bucket, copy.path(), wanted, &mut |_| {}).is_ok(), newest_restore > 0);
+        let is_current = newest_restore > 0 || time_ms >= old_ms;
+        assert_eq!(fetch(&bucket, copy.path(), wanted, &mut |_| {}).is_ok(), is_current);
     }
 }
 

@@ -1,5 +1,5 @@
 //! Compares this site's clocks with the other voters' (docs/operate/production.md#clocks).
-//! Tested in `sim/tests/clocks.rs`.
+//! Also tested in `sim/tests/clocks.rs`.
 
 use std::cmp::Ordering;
 
@@ -81,11 +81,16 @@ impl Probes {
         clocks.filter(move |(_, clock)| now.mono_us < clock.at_us + REMEMBERED_US)
     }
 
-    /// Tells the replicas whose clocks are wrong. Without a majority, the last result stands.
-    pub(super) fn compare_clocks(&mut self, shards: &mut [Shard], witnesses: &[u64], now: Now) {
+    /// The live sites, except those whose clock is still awaited.
+    fn compared_sites(&self) -> u64 {
         let unknown = (1..).zip(&self.peers).filter(|(_, peer)| peer.clock.is_none());
         let unknown = unknown.fold(0_u64, |sites, (site, _)| sites | 1 << site);
-        let live = self.live() & !(unknown & self.readers) | 1 << self.site;
+        self.live() & !(unknown & self.readers) | 1 << self.site
+    }
+
+    /// Tells the replicas whose clocks are wrong. Without a majority, the last result stands.
+    pub(super) fn compare_clocks(&mut self, shards: &mut [Shard], witnesses: &[u64], now: Now) {
+        let live = self.compared_sites();
         let is_majority = |voters: u64| (voters & live).count_ones() * 2 > voters.count_ones();
         if shards.iter().any(|shard| is_majority(shard.replica.members().voters)) {
             let voters = voters(shards);
@@ -156,4 +161,60 @@ impl Probes {
 /// A change of members reaches the shards one by one.
 fn voters(shards: &[Shard]) -> u64 {
     shards.iter().fold(0, |all, shard| all | shard.replica.members().voters)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::init::testing::Cluster;
+    use crate::worker::WorkerSettings;
+    use Ordering::{Greater, Less};
+
+    /// An unconfirmed clock has a seniority of 100 seconds.
+    const NOW: Now = Now { mono_us: BOOT_SPREAD_US + 100_000_000, wall_us: 0 };
+
+    fn first_of_three() -> Probes {
+        Probes::new(&WorkerSettings::of(Cluster::new(3).config(1)))
+    }
+
+    #[test]
+    fn the_majority_of_clocks_prevails_then_the_oldest_then_the_earliest() {
+        let mut probes = first_of_three();
+        // The other voters' hours ahead, and their seniority in seconds.
+        for (others, side, is_confirmed) in [
+            (vec![(0, 0), (1, 999)], None, Some(true)),
+            (vec![(0, 0), (-1, 999)], None, Some(true)),
+            (vec![(1, 0), (1, 0)], Some(Greater), Some(false)),
+            (vec![(-1, 0), (-1, 0)], Some(Less), Some(false)),
+            (vec![(-1, 999), (1, 999)], None, None),
+            (vec![(1, 102)], None, None),
+            (vec![(1, 103)], Some(Greater), None),
+            (vec![(-1, 98)], None, None),
+            (vec![(-1, 99)], Some(Less), None),
+        ] {
+            probes.is_clock_confirmed = None;
+            for (peer, &(hours, seconds)) in probes.peers[1..].iter_mut().zip(&others) {
+                peer.clock = Some(Offset::announced(hours * 3_600_000, seconds * 1_000_000, NOW));
+            }
+            let voters = if others.len() == 2 { 0b1110 } else { 0b110 };
+            assert_eq!(probes.prevailing_side(voters, NOW), side, "{others:?}");
+            assert_eq!(probes.is_clock_confirmed, is_confirmed, "{others:?}");
+        }
+    }
+
+    #[test]
+    fn a_site_counts_if_it_is_live_with_a_known_clock_or_cannot_be_probed() {
+        let mut probes = first_of_three();
+        for (reads_probes, is_live, has_clock, expected) in [
+            (true, true, true, 0b110),
+            (true, true, false, 0b010),
+            (true, false, true, 0b010),
+            (false, false, false, 0b110),
+        ] {
+            probes.readers = if reads_probes { u64::MAX } else { !0b100 };
+            probes.peers[1].silent_us = is_live.then_some(0);
+            probes.peers[1].clock = has_clock.then(|| Offset::announced(0, 0, NOW));
+            assert_eq!(probes.compared_sites(), expected);
+        }
+    }
 }

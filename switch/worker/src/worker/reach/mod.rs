@@ -339,11 +339,7 @@ impl Reach {
                     rows.is_some_and(|(own, theirs)| !theirs.covers(own)),
                     now_us,
                 );
-                let healths =
-                    rows.and_then(|(own, it)| own.health.as_ref().zip(it.health.as_ref()));
-                let may_be_common = now_us < self.common_fault_until_us
-                    && healths
-                        .is_some_and(|(own, theirs)| ranking::differ_in_rates_only(own, theirs));
+                let may_be_common = rows.is_some_and(|it| self.may_be_common(it, now_us));
                 better |= u64::from(ranking.is_worth_a_move(may_be_common, now_us)) << other;
                 worse |= u64::from(ranking.is_worse(now_us)) << other;
             }
@@ -359,6 +355,13 @@ impl Reach {
             }
         }
         self.peers = peers;
+    }
+
+    /// Whether a recent fault of the provider can explain why another site seems better.
+    fn may_be_common(&self, (own, theirs): (&Row, &Row), now_us: u64) -> bool {
+        let healths = own.health.as_ref().zip(theirs.health.as_ref());
+        now_us < self.common_fault_until_us
+            && healths.is_some_and(|(own, theirs)| ranking::differ_in_rates_only(own, theirs))
     }
 
     fn compare(&self, engine: &Engine, (own, theirs): (&Row, &Row), eligible: u64) -> Ordering {
@@ -393,5 +396,42 @@ fn send(row: &Row, progress: &Progress, shared: &Shared) {
     for route in view.others().filter_map(|site| view.route(site)).filter(|route| route.is_up()) {
         // The next row replaces a lost one.
         route.offer(Urgency::Urgent, packet::encode(row, Some(progress)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failing(channel: u16, rate: u8) -> Row {
+        let failing = [((channel, ShortText::EMPTY), rate)].into();
+        Row { health: Some(Health { failing, ..Health::default() }), ..Row::default() }
+    }
+
+    #[test]
+    fn a_fault_is_shared_if_another_site_fails_in_part_on_the_same_channel() {
+        for (own, theirs, expected) in [
+            (50, failing(1, 10), true),
+            (50, failing(2, 50), false),
+            (50, failing(1, ALL_FAIL), false),
+            (50, Row::default(), false),
+            (ALL_FAIL, failing(1, 50), false),
+        ] {
+            let table = Table(vec![Some(failing(1, own)), None, Some(theirs)]);
+            assert_eq!(ranking::shares_a_fault(&table, 1), expected);
+        }
+    }
+
+    #[test]
+    fn a_shared_fault_explains_failure_rates_for_a_while_but_no_lost_channel() {
+        let (mut reach, theirs) = (Reach::new(2, false), failing(1, 10));
+        reach.table = Table(vec![Some(failing(1, 50)), Some(theirs.clone())]);
+        reach.rank(&mut [], 1, Excluded { away: 0, in_backoff: 0 }, 1);
+        let last_us = ranking::COMMON_FAULT_US;
+        for (rate, now_us, expected) in
+            [(50, last_us, true), (50, last_us + 1, false), (ALL_FAIL, 1, false)]
+        {
+            assert_eq!(reach.may_be_common((&failing(1, rate), &theirs), now_us), expected);
+        }
     }
 }

@@ -578,3 +578,17 @@ fn a_decline_or_an_error_behind_its_reversal_is_no_partial_approval() {
         assert!(!has_alarm(&world, AlarmKind::Unverified));
     }
 }
+
+#[test]
+fn only_a_replica_that_may_send_the_charge_keeps_the_payers_details() {
+    let wallet = services::world_with(vec![services::service(1)]);
+    for (mut world, expected) in [(wallet, [1, 1, 0]), (world(), [1, 0, 0])] {
+        pay_by_token(&mut world, "a");
+        let (follower, mut bookkeeper) = (world.replay(world.log.len()), world.replay(0));
+        bookkeeper.site.ended = Some(Vec::new());
+        for (index, block) in (1..).zip(&world.log) {
+            bookkeeper.apply(index, world.term, block, world.now, &mut world.out).unwrap();
+        }
+        assert_eq!([world.engine, follower, bookkeeper].map(|it| it.site.payers.len()), expected);
+    }
+}

@@ -153,3 +153,29 @@ fn a_lost_offer_is_closed_and_gets_one_more_attempt_under_another_id() {
     world.evidence(second.operation, Evidence::Lost);
     assert_eq!(world.view("a").state, OrderState::Failed);
 }
+
+#[test]
+fn any_sign_of_an_ending_forbids_sending_an_unsent_charge() {
+    for sign in ["none", "ending", "reversing", "reversal", "expiry", "down", "no payer"] {
+        let (mut world, charge) = obstructed(vec![service(1)], Busy);
+        let (engine, sequence) = (&mut world.engine, charge.operation.sequence);
+        match sign {
+            "ending" => engine.state.live_mut(sequence).ending = true,
+            "reversing" => engine.state.live_mut(sequence).reversing = true,
+            "reversal" => {
+                for _ in 0..120 {
+                    world.pass(SECOND);
+                    for send in std::mem::take(&mut world.out.sends) {
+                        world.evidence(send.operation, Evidence::Lost);
+                    }
+                }
+                assert!(world.engine.state.orders[sequence].attempt.reversal_started);
+            }
+            "expiry" => world.now.wall_us += 86_400 * SECOND,
+            "down" => engine.site.channels[0].up = false,
+            "no payer" => engine.site.payers.clear(),
+            _ => {}
+        }
+        assert_eq!(world.engine.may_send_unsent(sequence, world.now), sign == "none", "{sign}");
+    }
+}

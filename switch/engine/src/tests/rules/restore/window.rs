@@ -461,6 +461,19 @@ fn a_listed_reversal_is_not_sent_again() {
 }
 
 #[test]
+fn a_queryable_channel_blocks_only_while_it_is_down_and_unfinished() {
+    let mut it = Restored::wallets();
+    it.finish(2, Vec::new());
+    for (up, cause) in [(false, Some("is down")), (true, None)] {
+        for (channel, expected) in [(1, cause), (2, None)] {
+            it.world.give(Input::ChannelUp { channel, up });
+            assert_eq!(it.world.engine.blocking_cause(channel), expected);
+        }
+    }
+    assert_eq!(it.world.replay(it.world.log.len()).blocking_cause(1), None, "a follower");
+}
+
+#[test]
 fn an_unqueryable_channel_blocks_only_its_routes_and_only_until_a_release() {
     for (route, expected) in [(vec![1, 2], UNAVAILABLE), (vec![2], PAID)] {
         let mut config = config(vec![wallet(1, &unionpay::CODE.contract), service(2)]);

@@ -49,6 +49,15 @@ fn payers_can_use_the_whole_cap_and_no_more() {
 }
 
 #[test]
+fn a_chosen_amount_takes_nine_tenths_of_the_room_rounded_up() {
+    for (room, most) in [(1, 1), (9, 9), (10, 9), (11, 10), (4_999, 4_500), (5_001, 4_501)] {
+        let mut world = capped(room);
+        assert_eq!(show(&mut world, "over", most + 1, CODE), Err(Code::DailyCapExceeded));
+        show(&mut world, "most", most, CODE).unwrap();
+    }
+}
+
+#[test]
 fn no_single_scan_stops_a_shop() {
     for amount in (250..=5_000).step_by(250) {
         let mut world = capped(5_000);
