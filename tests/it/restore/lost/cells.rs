@@ -48,7 +48,12 @@ fn an_unknown_sub_merchant_is_listed_apart_until_it_is_onboarded_again() {
     wait_until("it is a difference", || counts("") == json!({"only_there": 1}));
 
     world.admin(&onboard);
-    wait_until("it is adopted", || unclaimed()["charges"][0]["adopted"] == true);
+    wait_until("it is adopted", || {
+        let list = unclaimed();
+        let is_listed = list["count"] == 1 || list["foreign"] != json!([]);
+        assert!(is_listed, "{}", world.admin("explain tea a"));
+        list["charges"][0]["adopted"] == true
+    });
     assert_eq!(unclaimed()["foreign"], json!([]));
     pay(&world);
     assert_eq!(world.moved(WECHAT), [1_000, 0]);

@@ -163,6 +163,9 @@ impl Engine {
         let questions = self.charge_questions(probe, &channels);
         let best = self.best_charge(probe, &questions, input)?;
         if let Some(found) = best.filter(|it| it.state >= State::Authorised) {
+            if probe.is_claim && self.asked_other_account(probe, &found) {
+                return Err(UNKNOWN);
+            }
             return Ok(Verdict::Adopt(found));
         }
         self.rule_out_unqueryable(probe, &channels, pay, now)?;
@@ -184,6 +187,17 @@ impl Engine {
             questions.iter().try_for_each(|it| self.require_quiet(probe, it.channel, expiry_ms))?;
         }
         Ok(closed.map_or(Verdict::Proceed, Verdict::Adopt))
+    }
+
+    /// Whether the query missed a listed charge because the merchant lacks its account. An adopted
+    /// payment would keep the wrong one, and could never be refunded.
+    fn asked_other_account(&self, probe: &Probe, found: &Found) -> bool {
+        let channel = found.at.channel;
+        let asked = self.lost_accounts(probe.merchant, channel).next().map_or("", |it| &**it);
+        let mut listed = self.window().charges(probe.digest);
+        found.state == State::Listed
+            && !self.is_unqueryable(channel)
+            && listed.any(|(at, it)| at == channel && !asked.starts_with(&*it.account))
     }
 
     /// Every ID under which the lost log can have charged the order.

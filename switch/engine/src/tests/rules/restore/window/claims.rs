@@ -1,5 +1,6 @@
 //! Listed charges that no merchant asks about.
 
+use super::super::services::assign;
 use super::checkout::restored_at;
 use super::*;
 use crate::order::PayFlags;
@@ -141,4 +142,33 @@ fn a_charge_with_its_listed_reversal_is_undone() {
     assert_eq!(undone(&it), 0);
     it.import(1, vec![lost(own_id(FollowUpKind::Reversal), true, 100)]).unwrap();
     assert_eq!(undone(&it), 1);
+}
+
+/// The merchant has only the default account, and the bill has its charge at a sub-merchant.
+fn without_its_sub_merchant() -> Restored {
+    let mut world = world_with(vec![wallet(1, &wechatpay::ORDER.contract)]);
+    assign(&mut world, true, "wechatpay", "").unwrap();
+    assign(&mut world, false, "wechatpay", "1").unwrap();
+    let mut it = Restored::resumed(world);
+    it.finish(1, vec![LostEntry { account: "1/2".into(), ..lost(charge_no("a", 1), false, 100) }]);
+    it
+}
+
+#[test]
+fn a_claim_waits_for_the_sub_merchant_that_the_bill_names() {
+    let mut it = without_its_sub_merchant();
+    claim(&mut it, "a").unwrap();
+    it.wait(5);
+    assert_eq!(is_reported(&it, 1, "a"), None);
+    assign(&mut it.world, true, "wechatpay", "1/2/wx01").unwrap();
+    it.has(1, charge_no("a", 1), Success, 100);
+    claim(&mut it, "a").unwrap();
+    it.wait(5);
+    assert_eq!(it.world.view("a").state, OrderState::Paid);
+}
+
+#[test]
+fn a_retry_is_not_charged_while_its_sub_merchant_is_unassigned() {
+    let mut it = without_its_sub_merchant();
+    assert_eq!((it.told(|world| world.pay("a", 100)), it.moved), (MANUAL, vec![]));
 }
