@@ -115,6 +115,15 @@ impl Engine {
         Ok(())
     }
 
+    /// An uncommitted command may be ending the same hold. A second end would then lift the
+    /// operator's drain that takes its place.
+    pub(super) fn check_end_of_hold(&self) -> Result<(), Rejection> {
+        if self.state.drains.has_drain_under_hold() && !self.leader.tickets.is_empty() {
+            return Err(Ground::Busy.because("another command is being committed; retry"));
+        }
+        Ok(())
+    }
+
     /// Proposes the records of a release except the last, which it returns. That one opens all
     /// channels, so a release is atomic even if its block is split.
     pub(super) fn release_channels(

@@ -67,6 +67,11 @@ impl Drains {
         named.map(|(channel, _)| *channel)
     }
 
+    /// Whether any operator's drain waits for the end of a hold.
+    pub(crate) fn has_drain_under_hold(&self) -> bool {
+        !self.after_hold.is_empty()
+    }
+
     pub(super) fn apply(&mut self, record: &ChannelDrain, level: Level, since_ms: u64) {
         let ChannelDrain { operator, channel, drained } = *record;
         let outlasts_hold = |it: &Drain| {

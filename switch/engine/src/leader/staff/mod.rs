@@ -118,6 +118,7 @@ impl Engine {
                 Record::ChannelMaintenance(change)
             }
             AdminCommand::ReleaseChannels { keep_held } => {
+                self.check_end_of_hold()?;
                 match self.release_channels(operator, keep_held, now, out) {
                     Some(last) => last,
                     None => {
@@ -161,6 +162,7 @@ impl Engine {
                 Record::Restore(RestoreRecord { operator, channel, step })
             }
             AdminCommand::FinishRestore { channel } => {
+                self.check_end_of_hold()?;
                 self.finish_window((operator, channel), now, out)?;
                 Record::Restore(RestoreRecord { operator, channel, step: RestoreStep::Finish })
             }

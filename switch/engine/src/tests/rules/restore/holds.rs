@@ -177,3 +177,17 @@ fn an_operators_drain_outlasts_the_hold_from_level_11_on() {
         }
     }
 }
+
+#[test]
+fn a_release_that_is_repeated_before_its_commit_leaves_the_operators_drain() {
+    use crate::input::{AdminCommand, AdminInput, Input};
+    let mut world = world();
+    drain(&mut world, true);
+    hold(&mut world);
+    for ticket in 1..=2 {
+        let command = AdminCommand::ReleaseChannels { keep_held: false };
+        world.give(Input::Admin(AdminInput { ticket, operator: short("ben"), command }));
+    }
+    world.settle();
+    assert_eq!(world.engine.drains().of(1).map(|it| it.operator), Some(short("alice")));
+}
