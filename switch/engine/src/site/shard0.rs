@@ -24,10 +24,11 @@ impl Engine {
     }
 
     pub(crate) fn is_drained(&self, channel: u16) -> bool {
-        self.drain_of(channel).is_some()
-            || self.is_held(channel)
-            || self.awaits_release()
-            || self.is_in_maintenance(channel)
+        self.is_drained_indefinitely(channel) || self.is_in_maintenance(channel)
+    }
+
+    pub(crate) fn is_drained_indefinitely(&self, channel: u16) -> bool {
+        self.drain_of(channel).is_some() || self.is_held(channel) || self.awaits_release()
     }
 
     /// Lets maintenance windows start and end while the shard gets no input.
@@ -35,7 +36,7 @@ impl Engine {
         self.site.shard0.wall_us = now.wall_us;
     }
 
-    fn is_in_maintenance(&self, channel: u16) -> bool {
+    pub(crate) fn is_in_maintenance(&self, channel: u16) -> bool {
         let now_ms = self.now.wall_us.max(self.site.shard0.wall_us) / 1000;
         let all = [&self.state.drains, &self.site.shard0.drains];
         all.iter().any(|drains| drains.maintenance.is_active(channel, now_ms))

@@ -88,7 +88,7 @@ pub struct SkippedChannel {
     pub channel_name: String,
     /// The reason, as in `why` of `payswitch_route_passed_total`.
     pub why: String,
-    /// The payment's field with `unfit`, or the limit with `capacity`.
+    /// The payment's field with `unfit`, the limit with `capacity`, or `maintenance`.
     pub detail: Option<String>,
 }
 

@@ -25,6 +25,8 @@ pub enum Passed {
     Unfit(&'static str),
     /// Operators have drained it.
     Drained,
+    /// Only a maintenance window drains it. It is counted as [`Self::Drained`].
+    Maintenance,
     /// Its link, provider or vault is down, or the service has not confirmed the account's keys.
     Down,
     /// Too many of its requests are without an answer.
@@ -73,7 +75,7 @@ impl Passed {
     fn unavailable(self) -> Option<Unavailable> {
         Some(match self {
             Self::Down => Unavailable::Down,
-            Self::Drained => Unavailable::Drained,
+            Self::Drained | Self::Maintenance => Unavailable::Drained,
             Self::Capacity(Bottleneck::Connections) => Unavailable::Connections,
             Self::Capacity(Bottleneck::Signing) => Unavailable::Signing,
             Self::Capacity(Bottleneck::Quota) => Unavailable::Quota,
@@ -95,7 +97,7 @@ impl Passed {
             Self::NoAccount => 4,
             Self::PayerUnknown => 5,
             Self::Unfit(_) => 6,
-            Self::Drained => 7,
+            Self::Drained | Self::Maintenance => 7,
             Self::Down => 8,
             Self::Full => 9,
             Self::Unhealthy(_) => 10,

@@ -269,8 +269,10 @@ impl Engine {
     /// Checks that a channel that [suits](Self::suits) takes a charge of this account now.
     fn serves(&self, number: u16, merchant: u32, account: &str) -> Result<(), Passed> {
         let channel = &self.site.channels[usize::from(number) - 1];
-        if self.is_drained(number) {
+        if self.is_drained_indefinitely(number) {
             Err(Passed::Drained)
+        } else if self.is_in_maintenance(number) {
+            Err(Passed::Maintenance)
         } else if !channel.up || channel.health.is_down || channel.signers.is_unconfirmed(account) {
             Err(Passed::Down)
         } else if !self.has_room(number) {

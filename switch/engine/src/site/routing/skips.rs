@@ -17,7 +17,7 @@ pub struct Skip {
     pub channel: u16,
     /// An index into [`Passed::NAMES`].
     pub why: u8,
-    /// The field or limit at fault.
+    /// The field or limit at fault, or `maintenance`.
     pub detail: Option<&'static str>,
 }
 
@@ -53,6 +53,7 @@ impl RecentSkips {
             let (passed, detail) = match it.passed {
                 None | Some(Passed::Tried) => continue,
                 Some(passed @ Passed::Capacity(limit)) => (passed, Some(limit.name())),
+                Some(passed @ Passed::Maintenance) => (passed, Some("maintenance")),
                 Some(passed) => (passed, passed.field()),
             };
             self.push(Skip { attempt, channel: it.channel, why: passed.index() as u8, detail });

@@ -97,3 +97,17 @@ fn windows_are_bounded_and_need_their_level() {
     change(&mut world, true, &[(70, 71)]).unwrap();
     assert_eq!(world.engine.drains().maintenance.of(1, 0).count(), 64, "the ended one is deleted");
 }
+
+#[test]
+fn a_skip_names_the_window_unless_the_channel_is_drained_anyway() {
+    let mut world = world();
+    change(&mut world, true, &[(0, 1)]).unwrap();
+    for (order, drained, detail) in [("a", false, Some("maintenance")), ("b", true, None)] {
+        world.command(AdminCommand::DrainChannel { channel: 1, drained }).unwrap();
+        world.paid(order, 100);
+        let digest = protocol::channel::order_digest(&mch(), &no(order));
+        let skip = world.engine.skips(&digest, &world.view(order).attempts[0]).unwrap()[0];
+        let why = crate::routing::Passed::NAMES[usize::from(skip.why)];
+        assert_eq!((skip.channel, why, skip.detail), (1, "drained", detail));
+    }
+}
