@@ -146,6 +146,7 @@ impl NodeControl {
             events_age_s: age_s(shard.engine.outbox_since_ms),
             events_given_up: shard.engine.events_given_up,
         });
+        let routed = self.routes().channels;
         let channels = (1..).map_while(|number| metrics.channel(number).map(|c| (number, c)));
         let channels = channels.map(|(number, channel)| ChannelStatus {
             number,
@@ -156,6 +157,7 @@ impl NodeControl {
                 .filter(|it| it.contains(':'))
                 .cloned(),
             up: channel.up.value() == 1,
+            unrouted: !routed.contains(&number),
             failing_percent: channel.failing_percent() as u8,
             tls_binding: Some(channel.tls_binding.value())
                 .filter(|binding| *binding != 0)

@@ -262,6 +262,9 @@ pub struct ChannelStatus {
     pub account_set: Option<String>,
     /// Whether it can take requests.
     pub up: bool,
+    /// Whether no route has it, so that it gets no new payments.
+    #[serde(default)]
+    pub unrouted: bool,
     /// The highest failure rate of its accounts and merchants; 0: it is healthy.
     #[serde(default)]
     pub failing_percent: u8,

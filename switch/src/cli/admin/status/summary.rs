@@ -33,13 +33,17 @@ fn verdict(status: &Status) -> String {
         "Payments are failing.".to_owned()
     } else if is_witness(status) {
         format!("Site {site} is a working witness. Ask another site about payments.")
-    } else if !status.channels.iter().any(|it| it.up && it.drained.is_none()) {
+    } else if !status.channels.iter().any(is_available) {
         format!("Site {site} has no available channel.")
     } else if status.alarms.as_ref().is_some_and(Vec::is_empty) {
         "Payments are operational.".to_owned()
     } else {
         "Payments are operational, but check the alarms.".to_owned()
     }
+}
+
+fn is_available(channel: &ChannelStatus) -> bool {
+    channel.up && channel.drained.is_none() && !channel.unrouted && channel.misfit.is_empty()
 }
 
 /// A witness connects to no channel.
@@ -99,6 +103,9 @@ fn channels(status: &Status) -> String {
     for channel in all {
         if !channel.up {
             text += &format!("channel {} ({}) is down\n", channel.number, channel.name);
+        }
+        if let percent @ 1.. = channel.failing_percent {
+            text += &format!("channel {} fails up to {percent}% of charges\n", channel.number);
         }
         let load = channel.load.as_ref();
         if load.is_some_and(|it| it.full || it.percent >= BUSY_PERCENT || !it.quotas.is_empty()) {

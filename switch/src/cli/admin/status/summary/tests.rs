@@ -90,6 +90,7 @@ fn no_trouble_is_hidden_even_without_an_alarm() {
         (|it| it.messages_lost = 7, "7 dropped"),
         (|it| it.level.text += "; level 11 waits", "level 11 waits"),
         (|it| it.channels[3].up = false, "(bank) is down"),
+        (|it| it.channels[3].failing_percent = 70, "fails up to 70%"),
         (|it| it.channels[3].unanswered = 7, " 7 requests got no response"),
         (|it| drain(&mut it.channels[3]), "is drained"),
         (|it| it.channels[3].load.as_mut().unwrap().full = true, "is full"),
@@ -103,6 +104,15 @@ fn no_trouble_is_hidden_even_without_an_alarm() {
         assert!(shown.contains(trouble), "{trouble}: {shown}");
         assert!(!text(&healthy()).contains(trouble), "{trouble}");
     }
+}
+
+#[test]
+fn a_channel_that_gets_no_payments_is_not_available() {
+    let shown = changed(|it| {
+        (it.channels[0].unrouted, it.channels[1].misfit) = (true, "disabled".into());
+        it.channels[2..].iter_mut().for_each(drain);
+    });
+    assert!(shown.starts_with("Site 1 has no available channel."), "{shown}");
 }
 
 #[test]
