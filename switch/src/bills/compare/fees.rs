@@ -1,7 +1,9 @@
 //! Checks a bill's fees against the configured rates, and sums the bill by merchant.
 
+use super::finding::own_tail;
 use super::number::{Digest, Tail, spell};
 use super::references::Index;
+use super::sides::Booked;
 use super::{Class, Finding, Scope};
 use crate::admin::api::ExactSums;
 use crate::channel::bill::{Entry, Fee, Kind, PARTS, Rate, rounded_fen};
@@ -30,11 +32,13 @@ pub(super) struct FeeLines {
     unmatched: Row,
     /// Each merchant's payments less refunds of the day, by the books.
     booked: HashMap<MchId, i64>,
+    /// The records of days without a bill: the ID, whether it is a charge, and the amount.
+    excluded: BTreeSet<(Digest, Tail, bool, i64)>,
 }
 
 struct FeeLine {
     payment: Digest,
-    charge: Tail,
+    tail: Tail,
     fen: i64,
     fee: Fee,
     line: u32,
@@ -53,7 +57,7 @@ struct Party {
 /// The result for one bill.
 #[derive(Default)]
 pub(super) struct Fees {
-    /// By merchant; an empty ID: unmatched lines. Together they equal the bill.
+    /// By merchant; an empty ID: unmatched lines. They equal the bill, less excluded amounts.
     pub(super) sums: BTreeMap<String, ExactSums>,
     /// One for each rate that some charges deviate from.
     pub(super) findings: Vec<Finding>,
@@ -66,8 +70,8 @@ impl FeeLines {
         let &Entry { line, kind, fen, fee, .. } = entry;
         // The bill's totals include a failed refund, but no merchant has lost that money.
         match payment.filter(|_| kind != Kind::RefundFailed) {
-            Some((payment, charge)) => {
-                self.lines.push(FeeLine { payment, charge, fen, fee, line, party: NO_PARTY, kind })
+            Some((payment, tail)) => {
+                self.lines.push(FeeLine { payment, tail, fen, fee, line, party: NO_PARTY, kind })
             }
             None => self.unmatched.add(kind, fen, fee, None),
         }
@@ -78,6 +82,11 @@ impl FeeLines {
         if record.net != 0 {
             *self.booked.entry(record.mch_id).or_default() += record.net;
         }
+    }
+
+    /// Counts only the fee of a record's row, because statements take its amount from the books.
+    pub(super) fn exclude(&mut self, &Booked { payment, charge, refund, moved, .. }: &Booked) {
+        self.excluded.insert((payment, own_tail(charge, refund), refund == Tail::NONE, moved));
     }
 
     /// Must come between the last [`Self::add`] and the first [`Self::attribute`].
@@ -103,9 +112,10 @@ impl FeeLines {
 
     /// Replaces references by our IDs. A row without exactly one record belongs to no merchant.
     pub(super) fn resolve(&mut self, index: &Index) {
-        for line in self.lines.iter_mut().filter(|it| it.charge == Tail::UNKNOWN) {
-            (line.payment, line.charge, _) = index.find(line.payment, line.kind);
-            if line.charge.is_unmatched() {
+        for line in self.lines.iter_mut().filter(|it| it.tail == Tail::UNKNOWN) {
+            let (payment, charge, refund) = index.find(line.payment, line.kind);
+            (line.payment, line.tail) = (payment, own_tail(charge, refund));
+            if line.tail.is_unmatched() {
                 line.party = NO_PARTY;
             }
         }
@@ -133,6 +143,11 @@ impl FeeLines {
         let (mut rows, mut wrong) = (HashMap::<MchId, Row>::new(), BTreeMap::<usize, Wrong>::new());
         self.lines.sort_unstable_by_key(|it| it.line);
         for line in &self.lines {
+            let key = (line.payment, line.tail, line.kind == Kind::Charge, line.fen);
+            if self.excluded.remove(&key) {
+                self.unmatched.add(Kind::Other, 0, line.fee, None);
+                continue;
+            }
             let Some(&(mch_id, rate)) = parties.get(&line.party) else {
                 self.unmatched.add(line.kind, line.fen, line.fee, None);
                 continue;
@@ -246,7 +261,7 @@ struct Wrong {
 impl Wrong {
     fn add(
         &mut self,
-        &FeeLine { payment, charge, fen, fee, line, kind, .. }: &FeeLine,
+        &FeeLine { payment, tail, fen, fee, line, kind, .. }: &FeeLine,
         mch_id: MchId,
         expected: i128,
         currency: Currency,
@@ -257,7 +272,7 @@ impl Wrong {
             let [billed, base] = [fee.parts, fee.base]
                 .map(|parts| currency.decimal(rounded_fen(parts.into()) as i64));
             let stated = fee.rate.map(|rate| format!(" at {rate}")).unwrap_or_default();
-            self.ids.push(spell(payment, charge));
+            self.ids.push(spell(payment, tail));
             self.examples.push(format!("line {line} has {billed} on {base}{stated}"));
         }
     }

@@ -65,7 +65,7 @@ impl Class {
             Why::ChargeUnknown | Why::RefundUnknown => Self::OnlyThere,
             Why::Unbilled => Self::OnlyHere,
             Why::Amount | Why::Excess => Self::Amount,
-            Why::FailedHere | Why::UndoneThere => Self::State,
+            Why::FailedHere | Why::UndoneThere | Why::ReversedLate => Self::State,
             Why::Twice => Self::Twice,
             Why::Account => Self::Account,
             Why::Ambiguous => Self::Ambiguous,
@@ -169,13 +169,13 @@ impl Finding {
             mch: of_line.or(of_entry).and_then(|it| sides.merchants.get(it.0)).map(str::to_owned),
             order: entry.and_then(|it| sides.labels.get(it.payment)).map(str::to_owned),
             examples: Vec::new(),
-            text: text(verdict.why, (entry, line), sides, day, scope.currency()),
+            text: text(verdict.why, (entry, line), sides, day, scope),
             next: (verdict.why != Why::Foreign).then_some(next),
         }
     }
 }
 
-fn own_tail(charge: Tail, refund: Tail) -> Tail {
+pub(super) fn own_tail(charge: Tail, refund: Tail) -> Tail {
     if refund == Tail::NONE || refund.is_external() { charge } else { refund }
 }
 
@@ -184,8 +184,9 @@ fn text(
     (entry, line): (Option<&Billed>, Option<&Booked>),
     sides: &Sides,
     day: Day,
-    currency: Currency,
+    scope: &Scope,
 ) -> String {
+    let currency = scope.currency();
     let here = line.map_or_else(|| "no such payment".to_owned(), |it| line_words(it, currency));
     let Some(entry) = entry else {
         return match why {
@@ -196,6 +197,10 @@ fn text(
                 format!("The books have {here}. It may be in the missing bill of {lacking}.")
             }
             Why::UndoneThere => format!("The books have {here}. A bill reports it as failed."),
+            _ if line.is_some_and(|it| !scope.has_bill(it.first)) => format!(
+                "The books have {here}. No bill has it. A provider west of Beijing may have billed \
+                 it before the first day."
+            ),
             _ => format!("The books have {here}. No bill has it."),
         };
     };
@@ -224,6 +229,10 @@ fn text(
         (Why::Foreign, _) => format!(
             "The bill has {there}. This cell has no record of its sub-merchant, {}.",
             sides.name(entry.owner)
+        ),
+        (Why::ReversedLate, _) => format!(
+            "The bill has {there}. It is the late reversal of a charge in an earlier bill. Do not \
+             repay that amount again."
         ),
         (Why::Excess, _) => format!("The bill has {there}. Refunds exceed the charge."),
         (Why::Twice, _) => format!("The bill has {there}. It duplicates an earlier entry."),

@@ -32,6 +32,8 @@ pub(super) enum Why {
     FailedHere,
     /// The money stands here, and was undone or failed there.
     UndoneThere,
+    /// It undoes a charge that an earlier day has reported as not reversed.
+    ReversedLate,
     /// The number stands on an earlier line too.
     Twice,
     /// Another account got the money.
@@ -86,7 +88,9 @@ impl Judge<'_> {
                 Kind::RefundFailed => None,
                 _ if entry.refund != Tail::NONE => self.refund(payment, entry, earlier),
                 _ if is_recorded(payment, entry, &all[..=at]) => None,
-                _ => undoing(payment, entry, earlier).or_else(|| self.uncharged(payment, entry)),
+                _ => undoing(payment, entry, earlier)
+                    .or_else(|| self.uncharged(payment, entry))
+                    .or_else(|| self.reversed_late(payment, entry)),
             };
             list(Some(at), objection);
         }
@@ -190,6 +194,16 @@ impl Judge<'_> {
         let is_charge = |it: &Billed| it.kind == Kind::Charge && it.charge == entry.charge;
         (self.scope.has_bill(first) && !payment.billed.iter().any(is_charge))
             .then(|| (self.lacking(first, last).unwrap_or(Why::RefundUnknown), Some(at)))
+    }
+
+    /// Staff may be about to repay the charge, so they must learn of its reversal.
+    fn reversed_late(&self, payment: Payment<'_>, entry: &Billed) -> Objection {
+        let is_charge = |it: &&Billed| it.kind == Kind::Charge && it.charge == entry.charge;
+        let (charge, own) = (payment.billed.iter().find(is_charge)?, payment.own_line());
+        let line = own.map(|at| &payment.booked[at]);
+        let last = line.map_or_else(|| self.soon_after(charge), |line| line.last);
+        let is_late = entry.day > last.max(charge.day) && !line.is_some_and(is_open);
+        (self.scope.csv.is_some() && is_late).then_some((Why::ReversedLate, own))
     }
 
     /// What differs between an entry and the line by which the same number moved money.

@@ -31,6 +31,7 @@ use crate::engine::Namespace;
 use books::{Day, Filter, Line, States};
 use bridge::Bridge;
 use fees::Fees;
+use finding::own_tail;
 use foreign::ForeignOwners;
 use judge::{Judge, Verdict, Why};
 use number::{Digest, Tail};
@@ -275,7 +276,7 @@ impl Comparison {
     pub fn add(&mut self, entry: &Entry<'_>) {
         self.last_second = self.last_second.max(entry.second);
         let billed = self.sides.of_entry(&self.scope, self.day, entry);
-        self.sides.fees.add(entry, billed.map(|it| (it.payment, it.charge)));
+        self.sides.fees.add(entry, billed.map(|it| (it.payment, own_tail(it.charge, it.refund))));
         if let Some(billed) = billed {
             self.sides.labels.add(billed.payment, entry.order);
             if entry.kind == Kind::Charge || billed.charge == Tail::UNKNOWN {

@@ -7,7 +7,7 @@ use super::judge::Why;
 use super::number::{self, Digest, Tail};
 use super::sides::{Billed, Booked};
 use super::{Comparison, LOOKUPS_MAX, Ledger, OLDER_LOOKUPS_MAX, OtherBills, SLACK_MS, span};
-use crate::bills::{DAYS_BACK, days};
+use crate::bills::{DAYS_BACK, HOUR_MS, days};
 use crate::channel::bill::{Kind, shown};
 use crate::channel::iso8583::Stamp;
 use crate::config::bills::BillSection;
@@ -201,8 +201,11 @@ impl Comparison {
     /// The references under which money moved on this day, and that no record has.
     fn unknown_references(&mut self) -> BTreeMap<Digest, String> {
         let mut keys = HashSet::new();
-        self.each_payment(|_, payment, verdicts| {
-            if verdicts.iter().any(|it| it.why != Why::Unclaimed)
+        self.each_payment(|judge, payment, verdicts| {
+            // Only the record tells whether the reversal of an earlier bill's charge is late.
+            let spans_bills =
+                matches!(payment.billed, [a, .., z] if a.day < z.day && z.day == judge.day);
+            if (spans_bills || verdicts.iter().any(|it| it.why != Why::Unclaimed))
                 && payment.billed.iter().any(|it| it.charge == Tail::UNKNOWN)
             {
                 keys.insert(payment.digest);
@@ -223,6 +226,12 @@ impl Comparison {
         let hour = |rrn: &str| Some(rrn.parse::<u64>().ok()? / 1_000_000);
         let hours: HashSet<_> = unknown.values().map(|it| hour(it)).collect();
         let is_suspect = |unix_ms| hours.contains(&hour(&Stamp { trace: 0, unix_ms }.rrn()));
+        // A row that cleared late is of an hour whose records have not been read.
+        let start = self.scope.layout.start_ms(self.day.plus(-self.scope.delay()));
+        let older = (1..=24 * DAYS_BACK as u64).map(|back| start.saturating_sub(back * HOUR_MS));
+        for from in older.filter(|it| csv.is_cards && is_suspect(*it)).take(LOOKUPS_MAX) {
+            self.book_if(ledger, &span(from, from + 2 * HOUR_MS), |line| line.moved == 0)?;
+        }
         let rows = self.sides.billed.iter().filter(|it| unknown.contains_key(&it.payment));
         let amounts: HashSet<_> = rows.map(|it| it.fen).collect();
         let mut lines = std::mem::take(&mut self.sides.index.unanswered);

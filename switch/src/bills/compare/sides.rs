@@ -179,6 +179,8 @@ impl Sides {
         if line.net != 0 && booked.day().is_some_and(|day| scope.has_bill(day)) {
             let is_refund = booked.refund != Tail::NONE;
             keys.chain([booked.payment]).for_each(|key| self.fees.attribute(key, line, is_refund));
+        } else if line.net != 0 && booked.day().is_some() {
+            self.fees.exclude(booked);
         }
     }
 

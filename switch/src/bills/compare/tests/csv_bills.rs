@@ -43,10 +43,11 @@ impl Site {
     }
 
     fn desk(&self) -> Desk {
+        let is_cards = self.books.lines.iter().all(|it| it.method == Method::Card);
         let section = BillSection {
             name: "a".into(),
             channels: vec![2],
-            account: Some("SHOP".into()),
+            account: is_cards.then(|| "SHOP".into()),
             currencies: vec!["JPY".into()],
             from: DAY,
             to: Some(DAY.plus(4)),
@@ -54,7 +55,7 @@ impl Site {
         };
         let mut account = Accounts::default().named(&csv::LAYOUT, "aJPY").unwrap();
         account.scope.channels = vec![2];
-        account.scope.csv = Some(CsvScope { section, is_cards: true });
+        account.scope.csv = Some(CsvScope { section, is_cards });
         Desk::open(self.dir.path(), account, at(9 * MIDNIGHT)).unwrap()
     }
 
@@ -267,4 +268,73 @@ fn a_card_number_is_neither_stored_nor_quoted() {
     }
     assert_eq!(crate::bills::stored_bill(site.dir.path(), site.desk().scope(), DAY), None);
     assert!(site.give(0, "charge,,04111111111111111,1").is_ok());
+}
+
+#[test]
+fn a_late_reversal_names_its_purchase() {
+    let failed = unpaid(State::Failed, &card(1, ""));
+    for id in [format!(",{RRN}"), format!("{},", charge(1, 1))] {
+        for (charged, reversed) in [(0, 3), (0, 4), (2, 3)] {
+            let mut site = Site::new(&[&failed]);
+            let row = format!("charge,{id},1250");
+            for day in 0..reversed {
+                site.give(day, if day == charged { &row } else { "" }).unwrap();
+            }
+            let report = site.give(reversed, &format!("reversal,{id},1250")).unwrap();
+            let finding = report.comparison.findings().next().unwrap();
+            assert_eq!(finding.transaction_id, Some(failed.transaction_id.to_string()));
+            assert!(finding.text.contains("late reversal"), "{finding:?}");
+        }
+    }
+    let bills = "charge,,theirs,1250|||reversal,,theirs,1250";
+    assert_eq!(found(&[&failed], bills), "0 only_there, 3 state");
+}
+
+#[test]
+fn only_the_fees_count_of_records_before_the_first_day() {
+    let early = Line { at: at(0) - NOON, created_at: at(0) - NOON, ..card(1, "7") };
+    let back = refund(Of::Refund, &card(1, "8"), early.at, early.at);
+    let by_id = format!("charge,{},,1250 refund,{},,250", charge(1, 1), back.refund_no.unwrap());
+    for (rows, expected) in [
+        (by_id.as_str(), (0, 0)),
+        ("charge,,7,1250 refund,,8,250", (0, 0)),
+        ("charge,,7,1250 charge,,7,1250", (1_250, 0)),
+        ("reversal,,7,1250 charge,,7,1250", (0, 1_250)),
+    ] {
+        let sums = Site::new(&[&early, &back]).give(0, rows).unwrap().comparison.sums()[""];
+        assert_eq!((sums.paid, sums.refunded), expected, "{rows}");
+        assert_eq!(crate::channel::bill::rounded_fen(sums.fee_parts.into()), 2);
+    }
+}
+
+#[test]
+fn own_providers_and_bridges_match_by_id_and_by_whole_reference() {
+    for account in [Some("shop".into()), None] {
+        let [channel_ref, refund_ref] = [b"p/7", b"r/7"].map(|it| ShortText::new(it));
+        let sale = Line { method: Method::Micropay, account, channel_ref, ..card(1, "") };
+        let back = Line { channel_ref: refund_ref, ..refund(Of::Refund, &sale, sale.at, sale.at) };
+        let ids = [sale.charge_no, back.refund_no].map(|it| format!("{},", it.unwrap()));
+        for [p, r] in [ids, [",p/7", ",r/7"].map(String::from)] {
+            for (bills, expected) in [
+                (format!("charge,{p},1250||refund,{r},250"), ""),
+                (format!("charge,{p},1250 refund,{r},251"), "0 amount"),
+                (format!("charge,{p},1250"), "2 only_here"),
+                (format!("charge,{p},1250 refund,{r},250||||charge,{p},1250"), "4 twice"),
+                (format!("charge,,x/7,1250 refund,{r},250"), "0 only_there, 2 only_here"),
+            ] {
+                assert_eq!(found(&[&sale, &back], &bills), expected, "{bills}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_unbilled_record_of_the_first_hours_points_to_the_previous_file() {
+    for (hour, may_be_earlier) in [(3, true), (21, false)] {
+        let line = Line { at: at(hour * HOUR), created_at: at(hour * HOUR), ..card(1, "7") };
+        let mut site = Site::new(&[&line]);
+        let [.., last] = [0, 1, 2].map(|day| site.give(day, "").unwrap());
+        let finding = last.comparison.findings().next().unwrap();
+        assert_eq!(finding.text.contains("before the first day"), may_be_earlier);
+    }
 }
