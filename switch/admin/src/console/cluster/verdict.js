@@ -36,7 +36,7 @@ function runbook({ name }) {
 /** @param {number} site */
 function takes_payments(site) {
   const status = samples.get(site)?.status;
-  return is_fresh(site) && status?.ready && status.channels.some(({ up, drained }) => up && !drained);
+  return is_fresh(site) && status?.ready && status.channels.some((it) => it.up && !it.drained && !it.unrouted);
 }
 
 /** The sentence with its tone, and a mark for the tab's title. */
