@@ -237,6 +237,34 @@ impl Browser {
     }
 }
 
+/// Steps in the console.
+impl Browser {
+    /// Opens a login link in a new tab.
+    pub(crate) fn log_in(&mut self, link: &str) -> Tab {
+        let tab = self.open_tab(link);
+        self.shows(".who", "Log out");
+        tab
+    }
+
+    /// Submits the open dialog, checks its outcome, and closes it.
+    #[track_caller]
+    pub(crate) fn confirm(&mut self, button: &str, outcome: &str) {
+        self.click(button);
+        self.shows("dialog > .told", outcome);
+        self.click("Close");
+        self.until("!document.querySelector('dialog')");
+    }
+
+    /// Opens a view anew, and waits until it has loaded.
+    pub(crate) fn visit(&mut self, view: &str) {
+        let once =
+            "addEventListener('hashchange', () => window.has_arrived = true, { once: true })";
+        let go = format!("import('/assets/address.js').then(({{ go }}) => go('#/{view}'))");
+        self.value(&format!("window.has_arrived = false; {once}; void {go}"));
+        self.until("window.has_arrived && !document.querySelector('.loading')");
+    }
+}
+
 impl Drop for Browser {
     fn drop(&mut self) {
         // It may have ended by itself.

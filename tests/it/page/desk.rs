@@ -90,27 +90,16 @@ impl Desk {
     /// Opens a tab with a session of its own.
     pub(super) fn log_in(&mut self, who: &str) -> Tab {
         let link = self.login_link(who);
-        let tab = self.page.open_tab(&link);
-        self.page.shows(".who", "Log out");
-        tab
+        self.page.log_in(&link)
     }
 
-    /// Submits the open dialog, checks its outcome, and closes it.
     #[track_caller]
     pub(super) fn confirm(&mut self, button: &str, outcome: &str) {
-        self.page.click(button);
-        self.page.shows("dialog > .told", outcome);
-        self.page.click("Close");
-        self.page.until("!document.querySelector('dialog')");
+        self.page.confirm(button, outcome);
     }
 
-    /// Opens a view anew, and waits until it has loaded.
     pub(super) fn visit(&mut self, view: &str) {
-        let once =
-            "addEventListener('hashchange', () => window.has_arrived = true, { once: true })";
-        let go = format!("import('/assets/address.js').then(({{ go }}) => go('#/{view}'))");
-        self.page.value(&format!("window.has_arrived = false; {once}; void {go}"));
-        self.page.until("window.has_arrived && !document.querySelector('.loading')");
+        self.page.visit(view);
     }
 
     /// Makes a choice about the payment in doubt.
