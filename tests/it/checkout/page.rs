@@ -2,6 +2,7 @@
 //!
 //! `PAYSWITCH_TEST_SHOTS=DIR` keeps a picture of every state.
 
+mod account_sets;
 mod links;
 mod payers;
 
