@@ -1,6 +1,7 @@
 //! A card channel's CSV bills in a currency without decimals, up to the month's file.
 
 use super::*;
+use crate::browser::Browser;
 
 /// Returns the RRN that was sent.
 fn purchase(deployment: &Deployment, mch: &str, order: &str, state: &str) -> String {
@@ -33,8 +34,8 @@ fn start_acquirer(deployment: &Deployment, from: Day) -> Process {
     deployment.loadgen_ready("cards.out", &["channel", "--config", &config, "--plan", &plan])
 }
 
-#[test]
-fn a_missing_reversal_holds_up_the_month_until_it_is_accepted() {
+/// A past day, whose `bill.csv` lacks a reversal. Returns the site and the acquirer too.
+fn day_with_a_missing_reversal() -> (Deployment, Day, [Process; 2]) {
     let (deployment, day) = (Deployment::init(2), Day::local(now_ms(), BEIJING_MIN).plus(2));
     deployment.share_clock();
     let host = start_acquirer(&deployment, day);
@@ -49,9 +50,16 @@ fn a_missing_reversal_holds_up_the_month_until_it_is_accepted() {
     let failed = purchase(&deployment, "M000001", "c", "FAILED");
     assert!(site.stop().success());
     deployment.set_time(noon + 48 * HOUR_MS);
-    let _site = deployment.serve();
+    let site = deployment.serve();
     deployment.wait_booked(1, noon + 48 * HOUR_MS);
+    let rows = format!("charge,{paid},1250,JPY,8,{day}\ncharge,{failed},625,JPY,4,{day}\n");
+    deployment.write("bill.csv", &format!("kind,reference,amount,currency,fee,time\n{rows}"));
+    (deployment, day, [site, host])
+}
 
+#[test]
+fn a_missing_reversal_holds_up_the_month_until_it_is_accepted() {
+    let (deployment, day, _processes) = day_with_a_missing_reversal();
     let expect = |line: &str, code: i32, parts: &[&str]| {
         let words = Vec::from_iter(line.split(' '));
         let output = deployment.configured(1, words[0], &words[1..]);
@@ -71,8 +79,6 @@ fn a_missing_reversal_holds_up_the_month_until_it_is_accepted() {
     expect(&format!("{month} --accepted-from-books"), 3, &["only the header"]);
 
     let file = deployment.path("bill.csv");
-    let rows = format!("charge,{paid},1250,JPY,8,{day}\ncharge,{failed},625,JPY,4,{day}\n");
-    std::fs::write(&file, format!("kind,reference,amount,currency,fee,time\n{rows}")).unwrap();
     let finding = "a charge of 625 JPY. The books have a payment that is FAILED";
     expect(&format!("{reconcile} --bill {file}"), 1, &[finding, "1 difference."]);
     wait_until("the alarm names the bill", || {
@@ -83,4 +89,51 @@ fn a_missing_reversal_holds_up_the_month_until_it_is_accepted() {
     let sums = [",1,0,1250,0,1250,0,8,,1242,1250,0", ",1,0,1250,0,1250,,,,,1250,", ",1,0,625,"];
     assert_eq!(expect(&month, 0, &sums).matches("\r\n").count(), 4);
     expect(&format!("{month} --mch M000001"), 0, &["in JPY", " 1242 "]);
+}
+
+#[test]
+#[ignore = "needs Chromium: .ci/run tests"]
+fn the_console_shows_a_csv_bill_in_its_own_currency() {
+    let (deployment, day, _processes) = day_with_a_missing_reversal();
+    let reconcile = |day: Day, file: &str| {
+        deployment
+            .run(&format!("reconcile --service csv --account cardsJPY --day {day} --bill {file}"))
+    };
+    tests::assert_fails(&reconcile(day, "bill.csv"), 1, "1 difference.");
+    // The month's page runs up to yesterday.
+    deployment.write("empty.csv", "kind,reference,amount,currency,fee,time\n");
+    done(&reconcile(day.plus(1), "empty.csv"));
+
+    let mut page = Browser::open(tests::browser(), &deployment.file(""), "about:blank");
+    page.log_in(&deployment.login_link("admin"));
+    page.visit(&format!("bills?day={day}"));
+    page.shows("tbody", "CSV cardsJPY Differs 1 difference");
+    page.value("document.querySelector('tbody a').click()");
+    for part in ["JPY Gross", "bill 1,875 2 payments", "books 1,250 1 payment", "Fees 12 JPY"] {
+        page.shows("[aria-label=Totals]", part);
+    }
+    page.shows("[aria-label=Findings]", "Billed: 625 JPY");
+    page.click("Download the bill");
+    let saved = deployment.file(&format!("csv_cardsJPY_{day}.txt"));
+    wait_until("the download", || {
+        std::fs::read_to_string(&saved).is_ok_and(|it| it == deployment.read("bill.csv"))
+    });
+    page.click("Reconcile again");
+    page.shows("main", "Reconciliation has finished.");
+    page.click("Accept");
+    page.fill("note", "t");
+    page.confirm("Accept", "Accepted");
+
+    let statement = format!("statement?mch=M000001&from={day}&to={day}");
+    let month = format!("month?month={}", &day.to_string()[..7]);
+    for (view, gross, net) in [(statement, "1,250", "1,242"), (month, "1,875", "1,863")] {
+        page.visit(&view);
+        page.shows(".sums", &format!("Gross (JPY) {gross} "));
+        page.shows(".sums", &format!("Net of fees (JPY) {net} "));
+        let shown = page.text("main");
+        assert!(!shown.contains("CNY") && !shown.contains("No reconciled bill"), "{shown}");
+    }
+    page.shows("main", "is reconciled or accepted.");
+    page.shows("[aria-label='Channels without bills']", "1,250 JPY");
+    assert_eq!(page.errors, Vec::<String>::new());
 }
