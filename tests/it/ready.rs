@@ -4,7 +4,7 @@ use protocol::code::{Code, OrderState};
 use protocol::message::kind;
 use tests::cluster::Cluster;
 use tests::gateway::{Gateway, Merchant, by_no, merchant, pay, signed_order, signed_pay};
-use tests::{Deployment, http, text, wait_until};
+use tests::{Deployment, Process, done, http, text, wait_until};
 
 use crate::cluster::wait_spread;
 use crate::full_disk::{is_full, used_bytes};
@@ -67,10 +67,42 @@ fn a_site_is_ready_exactly_while_it_takes_payments() {
     channel.kill();
     wait_for(&deployment, "shard 0 has no reachable channel", "");
     assert_eq!(answers(&deployment, &m, "away").0, Code::ChannelUnavailable);
-    let _channel = deployment.channel(&[]);
+    let channel = deployment.channel(&[]);
     wait_for(&deployment, "", "");
     assert_eq!(answers(&deployment, &m, "away"), PAID);
+
+    channel.kill();
+    let switch = maintenance_keeps_the_site_ready_and_survives_a_crash(&deployment, switch);
+    let channel = deployment.channel(&[]);
+    wait_until("the channel is back", || deployment.channel_is_up());
+    assert_eq!(answers(&deployment, &m, "planned").0, Code::ChannelUnavailable);
+    done(&deployment.admin_line("channel undrain 1 --window now"));
+    wait_for(&deployment, "", "");
+    assert_eq!(answers(&deployment, &m, "planned"), PAID);
+    // Tomorrow's window does not excuse today's outage.
+    channel.kill();
+    wait_for(&deployment, "shard 0 has no reachable channel", "");
     assert!(switch.stop().success());
+}
+
+/// The one exception, because no other site would do better. Returns the restarted site.
+fn maintenance_keeps_the_site_ready_and_survives_a_crash(
+    deployment: &Deployment,
+    switch: Process,
+) -> Process {
+    wait_for(deployment, "shard 0 has no reachable channel", "");
+    let until = books::rfc3339(deployment.now_ms() + 3_600_000, 0);
+    done(&deployment.admin_line(&format!("channel drain 1 --from now --until {until} --nights 2")));
+    wait_for(deployment, "", "");
+    let windows = || deployment.status().unwrap()["channels"][0]["maintenance"].take();
+    let both = tests::wait_for("both windows", || Some(windows()).filter(|it| it[1].is_object()));
+
+    switch.kill();
+    deployment.without_channel();
+    let switch = deployment.serve();
+    wait_for(deployment, "", "");
+    assert_eq!(windows(), both);
+    switch
 }
 
 #[test]
