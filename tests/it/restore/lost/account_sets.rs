@@ -27,9 +27,10 @@ fn a_restore_with_two_accounts_of_one_kind_charges_nothing_twice() {
     world.admin("channel drain 2");
     assert_eq!(world.pay("lost", None), "PAID");
     assert_eq!(world.refund("lost/refunds/r-1"), "SUCCESS");
+    world.site = None;
     let outdated =
         text(&world.run("restore backups --like outdated.toml --dir other --data-dir other-data"));
-    assert!(outdated.contains("channel 4 (second:b) is not in this configuration"), "{outdated}");
+    assert!(outdated.contains("has second as channel 4, but outdated.toml does not"), "{outdated}");
     world.restore();
     world.admin("restore resume");
     // The first account has never seen the order, and would charge it.
