@@ -395,7 +395,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "site {{ $labels.site }} failed to reload its configuration or keys, and still uses the previous ones"
+          summary: "site {{ $labels.site }} failed to reload its configuration or keys in the last ten minutes"
           command: "journalctl -u payswitch -r -g reload"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#reload-refused
       - alert: PayswitchSettingsDiffer

@@ -67,7 +67,8 @@ fn a_damaged_file_takes_one_account_out_until_it_is_replaced() {
     );
     deployment.set("routes[0].weights", [1, 2]);
     assert!(
-        text(&deployment.admin(&["status"])).contains("failed to reload"),
+        text(&deployment.admin(&["status"]))
+            .contains("failed to reload its configuration or keys in the last ten minutes"),
         "despite that route"
     );
 }

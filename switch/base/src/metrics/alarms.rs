@@ -246,7 +246,7 @@ alarms! {
         "journalctl -u payswitch -r -g CertificateEnds"
     ReloadRefused Ticket 0
         "increase(payswitch_tls_reloads_total{result=\"refused\"}[10m]) > 0"
-        "site {site} failed to reload its configuration or keys, and still uses the previous ones"
+        "site {site} failed to reload its configuration or keys in the last ten minutes"
         "journalctl -u payswitch -r -g reload"
     SettingsDiffer Ticket 300
         "payswitch_peer_settings_differ > 0"
