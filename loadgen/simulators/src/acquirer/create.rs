@@ -57,6 +57,14 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
     let port = listen.port().checked_add(1).filter(|port| *port > 1);
     let port = port.ok_or_else(|| Failure::usage("--listen: the vault needs the next port"))?;
     let vault = SocketAddr::new(listen.ip(), port);
+    let ca = config.with_file_name(CA);
+    if ca.exists() {
+        return Err(Failure::environment(format_args!(
+            "{} exists, and each simulated acquirer needs its own directory: use \
+             --config NEW_DIR/cards.toml (docs/providers/routing.md#account-sets)",
+            ca.display()
+        )));
+    }
     let set = Set::begin(config, &host_file(listen, vault), "Simulated acquirer CA")?;
     set.write(CA, &set.issuer.pem())?;
     set.https(listen).map_err(failed)?.write(&set, "acquirer/host.pem", "acquirer/host.key")?;
@@ -96,4 +104,21 @@ ledger_dir = "data/channel"
 terminals = ["MERCHANT0000001/TERM0001", "SHOP2/T2"]
 "#
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_acquirer_is_separate_from_the_first() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        let init =
+            |name: &str, port: u16| create(&path(name), SocketAddr::from(([127, 0, 0, 1], port)));
+        init("a.toml", 7491).unwrap();
+        assert!(init("b.toml", 7493).unwrap_err().message.contains("its own directory"));
+        assert!(!path("b.toml").exists());
+        init("b/b.toml", 7493).unwrap();
+    }
 }
