@@ -68,7 +68,10 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
     let set = Set::begin(config, &host_file(listen, vault), "Simulated acquirer CA")?;
     set.write(CA, &set.issuer.pem())?;
     set.https(listen).map_err(failed)?.write(&set, "acquirer/host.pem", "acquirer/host.key")?;
+    // Sites tell acquirers apart by their institution IDs.
+    let institution = format!("acquirer = \"123{:05}\"", listen.port());
     for (dialect, profile) in PROFILES {
+        let profile = profile.replace("acquirer = \"12345678\"", &institution);
         let profile = profile.replace("unmatched_reversals = true", "unmatched_reversals = false");
         set.write(&format!("channels/acquirer-{dialect}.toml"), &format!("{profile}{CODES}"))?;
         let name = format!("channels/acquirer-authorise-{dialect}.toml");
@@ -120,5 +123,9 @@ mod tests {
         assert!(init("b.toml", 7493).unwrap_err().message.contains("its own directory"));
         assert!(!path("b.toml").exists());
         init("b/b.toml", 7493).unwrap();
+        for (folder, id) in [(".", "12307491"), ("b", "12307493")] {
+            let profile = path(folder).join("channels/acquirer-ascii.toml");
+            assert!(std::fs::read_to_string(profile).unwrap().contains(id));
+        }
     }
 }

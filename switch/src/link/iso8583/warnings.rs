@@ -19,7 +19,8 @@ pub fn warnings(config: &Config) -> Vec<String> {
         for (other, _) in channels[..at].iter().filter(|it| may_collide(**it, (channel, cards))) {
             all.push(format!(
                 "the trace numbers of channels {} and {name} overlap. At the same acquirer, \
-                 {RISK}: give each its own trace_range",
+                 {RISK}: give each its own trace_range. If the acquirers differ, set `acquirer` \
+                 in each profile to its own institution ID",
                 other.name
             ));
         }
