@@ -98,8 +98,13 @@ fn figures(status: &Status) -> String {
 fn channels(status: &Status) -> String {
     let all = &status.channels;
     let up = all.iter().filter(|it| it.up).count();
+    let drained = match all.iter().filter(|it| it.drained.is_some()).count() {
+        0 => String::new(),
+        count => format!(", {count} drained"),
+    };
     let lost: u64 = all.iter().map(|it| it.unanswered).sum();
-    let mut text = format!("channels: {up} of {} up, {lost} requests got no response\n", all.len());
+    let mut text =
+        format!("channels: {up} of {} up{drained}, {lost} requests got no response\n", all.len());
     for channel in all {
         if !channel.up {
             text += &format!("channel {} ({}) is down\n", channel.number, channel.name);

@@ -93,6 +93,7 @@ fn no_trouble_is_hidden_even_without_an_alarm() {
         (|it| it.channels[3].failing_percent = 70, "fails up to 70%"),
         (|it| it.channels[3].unanswered = 7, " 7 requests got no response"),
         (|it| drain(&mut it.channels[3]), "is drained"),
+        (|it| it.channels[..2].iter_mut().for_each(drain), "32 of 32 up, 2 drained,"),
         (|it| it.channels[3].load.as_mut().unwrap().full = true, "is full"),
         (|it| it.channels[3].load.as_mut().unwrap().percent = 80, "uses 80%"),
         (|it| it.channels[3].load.as_mut().unwrap().quotas.push(Default::default()), "quota"),
