@@ -64,7 +64,9 @@ fn text(route: &Route) -> String {
         (Some(code), None) => format!("rejected: {code}\n"),
         (Some(code), Some(field)) => format!("rejected: {code}, field {field}\n"),
     };
-    format!("{rule} of site {}\n{channels}{refused}", route.site)
+    let needs_payer = route.channels.iter().any(|it| it.field.as_deref() == Some("payer_token"));
+    let hint = if needs_payer { "Specify a valid payer_token with --payer.\n" } else { "" };
+    format!("{rule} of site {}\n{channels}{refused}{hint}", route.site)
 }
 
 fn row(channel: &RouteChannel) -> Vec<String> {
@@ -77,4 +79,16 @@ fn row(channel: &RouteChannel) -> Vec<String> {
     let wallet = channel.wallet.clone().unwrap_or_else(|| "-".to_owned());
     let percent = format!("{:.1}", 100.0 * channel.share);
     vec![channel.number.to_string(), channel.name.clone(), wallet, percent, why]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_payer_token_names_its_flag() {
+        let channel = RouteChannel { field: Some("payer_token".into()), ..Default::default() };
+        assert!(text(&Route { channels: vec![channel], ..Default::default() }).contains("--payer"));
+        assert!(!text(&Route::default()).contains("--payer"));
+    }
 }

@@ -14,6 +14,10 @@ pub(super) fn text(all: &RoutesOverview) -> String {
         all.seconds / 60,
         table(&["channel", "name", "state", "finished", "approved", "percent of all"], &channels)
     );
+    if all.rules.iter().flat_map(|it| &it.channels).any(|it| it.why.as_deref() == Some("unusable"))
+    {
+        text += "unusable: the channel lacks the rule's methods, currencies or merchant accounts\n";
+    }
     text.extend(
         all.other_routes.iter().map(|site| format!("site {site} has different routing rules\n")),
     );

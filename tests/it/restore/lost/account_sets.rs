@@ -13,6 +13,7 @@ fn a_restore_with_two_accounts_of_one_kind_charges_nothing_twice() {
     world.start_at(5);
     let shows = |shares| wait_until(shares, || world.admin("routes").contains(shares));
     shows("2 (100%), 4 (0%, unusable)");
+    shows("unusable: the channel lacks");
 
     let (first, other) =
         (world.wallet(WECHAT).account(0), world.wallet(WECHAT).partner().join("/"));
