@@ -215,6 +215,7 @@ fn a_rate_is_added_raised_lowered_and_removed_site_by_site(world: &mut World) {
             world.cluster.process(site).signal("HUP");
             let rates = rate.map(|rate| format!("3={rate}")).unwrap_or_default();
             wait_until("the rate is in use", || world.routes(site)["rates"] == rates);
+            world.cluster.process(site).says(&format!("charges_per_second by channel ID: {rates}"));
             world.wallet(&orders.next().unwrap()).unwrap();
         }
         assert_eq!(world.routes(1)["wait_for_restart"], json!([]));

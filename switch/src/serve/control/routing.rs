@@ -39,8 +39,16 @@ impl RoutesInUse {
 impl NodeControl {
     /// A reload has brought the routes of this configuration.
     pub fn use_routes(&self, config: &Config, wait_for_restart: Vec<String>) {
+        let fresh = RoutesInUse::of(config, wait_for_restart);
+        if fresh.status.rates != self.routes().status.rates {
+            let rates = fresh.status.rates.as_deref().filter(|it| !it.is_empty());
+            tracing::info!(
+                "reload: charges_per_second by channel ID: {}",
+                rates.unwrap_or("no limits")
+            );
+        }
         if let Ok(mut routes) = self.routes.lock() {
-            *routes = RoutesInUse::of(config, wait_for_restart);
+            *routes = fresh;
         }
     }
 
