@@ -197,6 +197,7 @@ impl Job<'_> {
     }
 
     fn one_day(&self, out: &mut impl Write, account: Account, day: Day) -> Result<(), Failure> {
+        self.check_csv_name(&account.scope)?;
         let is_unknown = !account.can_download() && self.args.bill.is_none();
         if let Some(fault) = self.faults().next().filter(|_| is_unknown) {
             return Err(Failure::new(Exit::Usage, fault));
@@ -220,6 +221,17 @@ impl Job<'_> {
             lost::List::open(path)?.add(desk.scope(), &report)?;
         }
         self.show(out, &desk, report)?.map_or(Ok(()), |exit| Err(Failure::new(exit, "")))
+    }
+
+    /// Lists the valid names, which the desk does not know.
+    fn check_csv_name(&self, scope: &Scope) -> Result<(), Failure> {
+        let known = self.accounts.all().filter(|it| it.scope.csv.is_some());
+        let names = Vec::from_iter(known.map(|it| it.scope.name.as_str())).join(", ");
+        if scope.layout.kind != csv::KIND || scope.csv.is_some() || names.is_empty() {
+            return Ok(());
+        }
+        let why = format!("--account: unknown CSV bill {}; valid names: {names}", scope.name);
+        Err(Failure::new(Exit::Usage, why))
     }
 
     fn day_of_sellers(

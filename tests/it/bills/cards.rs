@@ -74,6 +74,7 @@ fn a_missing_reversal_holds_up_the_month_until_it_is_accepted() {
     expect(&month, 3, &["csv cardsJPY is missing"]);
     expect(&format!("{month} --mch M000001"), 3, &["csv cardsJPY is missing"]);
     expect(&format!("{month} --mch M000002"), 0, &[]);
+    expect(&reconcile.replace("JPY", ""), 2, &["valid names: ", "cardsJPY"]);
     expect(&reconcile, 3, &["--bill FILE"]);
     expect(&accept, 0, &[]);
     expect(&format!("{month} --accepted-from-books"), 3, &["only the header"]);

@@ -151,6 +151,9 @@ impl Finding {
             .filter(|(entry, _)| scope.csv.is_none() || !external::may_be_ours(sides, entry))
             .and_then(|(entry, line)| external::command(sides, entry, line));
         let next = match (verdict.why, record) {
+            (Why::Lacks(lacking), _) if scope.csv.is_some() => {
+                scope.command(lacking) + " --bill FILE"
+            }
             (Why::Lacks(lacking), _) => scope.command(lacking),
             (Why::RefundUnknown | Why::UndoneThere, Some(record)) => record,
             // A reference is the provider's text, and the command gets pasted into a shell.

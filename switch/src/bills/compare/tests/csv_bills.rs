@@ -136,6 +136,9 @@ fn a_failed_purchase_must_be_reversed_in_full() {
     ] {
         assert_eq!(found(&[&failed], &bills.replace('X', RRN)), expected, "{bills}");
     }
+    let report = Site::new(&[&failed]).give(0, &format!("charge,,{RRN},600")).unwrap();
+    let undecided = report.comparison.findings().next().unwrap();
+    assert!(undecided.next.unwrap().ends_with(" --bill FILE"));
     let after_error = Line { channel_ref: ShortText::new(b"96"), ..failed };
     assert_eq!(found(&[&after_error], &format!("charge,,{RRN},1250")), "0 state");
     let decided_as_paid = Line { at: at(2 * MIDNIGHT + NOON), ..card(1, "") };
