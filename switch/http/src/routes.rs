@@ -18,7 +18,7 @@ use super::server::Peer;
 use super::{books, hold, openapi, proxies, reply};
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use axum::extract::{Extension, FromRequestParts, Path, State};
+use axum::extract::{Extension, FromRequestParts, Path, Request, State};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
@@ -117,8 +117,8 @@ pub(super) fn router(front: Arc<Front>) -> Router {
         .route("/docs", get(openapi::reference::page))
         .route("/ready", get(ready))
         .route("/metrics", get(metrics))
-        .method_not_allowed_fallback(async |uri: Uri| hints::reject(METHOD_NOT_ALLOWED, uri.path()))
-        .fallback(async |uri: Uri| hints::reject(NO_SUCH_PATH, uri.path()))
+        .method_not_allowed_fallback(async |it: Request| hints::reject(METHOD_NOT_ALLOWED, &it))
+        .fallback(async |it: Request| hints::reject(NO_SUCH_PATH, &it))
         .with_state(front)
 }
 

@@ -3,6 +3,8 @@
 use super::{CAPTURE, CLOSE, PAYMENT, REFUND, REVERSE, share::SHARE};
 use crate::checkout::api::LINK;
 use crate::problem::{Kind, Problem};
+use axum::extract::Request;
+use axum::http::Method;
 
 /// How a segment of the guessed path begins, and what it is for. The first matching row applies.
 const GUESSES: [(&[&str], &str, &str, &str); 7] = [
@@ -16,15 +18,20 @@ const GUESSES: [(&[&str], &str, &str, &str); 7] = [
 ];
 
 /// Rejects a request that has no route.
-pub(super) fn reject(kind: Kind, path: &str) -> Problem {
-    Problem::from(kind).because(format!("{}/docs lists all paths", hint(path).unwrap_or_default()))
+pub(super) fn reject(kind: Kind, request: &Request) -> Problem {
+    let hint = hint(request.method(), request.uri().path()).unwrap_or_default();
+    Problem::from(kind).because(format!("{hint}/docs lists all paths"))
 }
 
-fn hint(path: &str) -> Option<String> {
+fn hint(used: &Method, path: &str) -> Option<String> {
     // IDs such as `refund-1` say nothing about the caller's intent.
     let words = path.split('/').filter(|it| !it.contains(|c: char| c.is_ascii_digit()));
     let occurs = |start: &&str| words.clone().any(|word| word.starts_with(start));
     let (_, task, method, route) = GUESSES.iter().find(|row| row.0.iter().any(occurs))?;
+    // Whatever PUT creates, GET reads at the same path.
+    if *used == Method::GET && *method == "PUT" {
+        return Some(format!("to query, use GET {route}; "));
+    }
     Some(format!("to {task}, use {method} {route}; "))
 }
 
@@ -41,8 +48,10 @@ mod tests {
             ("/v1/orders/a/cancel", CLOSE),
             ("/v1/payment_links", LINK),
         ] {
-            assert!(hint(path).unwrap().ends_with(&format!("{route}; ")), "{path}");
+            assert!(hint(&Method::POST, path).unwrap().ends_with(&format!("{route}; ")), "{path}");
         }
-        assert_eq!(hint("/favicon.ico"), None);
+        assert_eq!(hint(&Method::GET, "/favicon.ico"), None);
+        let query = hint(&Method::GET, "/v1/payment/M1/a");
+        assert_eq!(query, Some(format!("to query, use GET {PAYMENT}; ")));
     }
 }
