@@ -12,11 +12,15 @@ fuzz::target!(check, seeds);
 
 const ZIP: u8 = 0x80;
 /// The provider, account and day of the samples.
-const BILLS: [[&str; 3]; 3] = [
+const BILLS: [[&str; 3]; 4] = [
     ["wechatpay", "1921000401", "2019-02-19"],
     ["alipay", "20880000000000010156", "2026-12-17"],
     ["unionpay", "777000000000001", "2026-12-17"],
+    ["csv", "aEUR", "2026-12-17"],
 ];
+const CSV: &str = "\u{feff}kind,id,reference,amount,currency,fee,time,bill\n\
+                   charge,,000123,1250,EUR,8,2026-12-17 09:00:04,aEUR\n\
+                   refund,R1,,250,EUR,-1,2026-12-17T23:59:59-08:00,aEUR\n";
 /// Keeps the sums of 50 million lines from overflowing.
 const FEN_MAX: i64 = i64::MAX / 50_000_000;
 
@@ -74,7 +78,8 @@ fn unzipped(file: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let mut seeds = Vec::new();
+    let utf16 = Vec::from_iter(CSV.encode_utf16().flat_map(u16::to_le_bytes));
+    let mut seeds = vec![prefixed(3, CSV.as_bytes()), prefixed(3, &utf16)];
     for (provider, name) in [
         (0, "wechatpay-all.csv"),
         (1, "made-alipay.zip"),

@@ -134,9 +134,9 @@ class Deployment(Processes):
         self.reload("channel")
         wait_until("the channel has its plan", lambda: self.output("channel") != said)
 
-    def up_with_wechat(self, *faults: str) -> None:
+    def up_with_wechat(self, *faults: str, **settings: str) -> None:
         """A site whose `pay` goes to the simulated WeChat Pay."""
-        self.init()
+        self.init(sites=1, **settings)
         listen = address(self.port(WECHAT))
         service = [str(self.loadgen), "channel", "--config=wechatpay.toml"]
         self.run(*service, "--init=wechatpay", f"--listen={listen}")

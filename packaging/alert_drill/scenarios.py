@@ -293,7 +293,8 @@ def channel_dies(it: Deployment) -> Steps:
 
 @causes("NotSent")
 def wechat_throttles_every_charge(it: Deployment) -> Steps:
-    it.up_with_wechat("--quota=charges:0")
+    # Waiting for the retries of each charge would slow the payments down.
+    it.up_with_wechat("--quota=charges:0", engine="sync_wait_ms = 10")
     partner = tomllib.loads((it.folder / "channels/wechat.toml").read_text())["accounts"][1]
     yield
     # One account soon gets too few charges for rules that run in fast motion.

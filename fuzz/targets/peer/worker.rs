@@ -36,7 +36,7 @@ use crate::queues::reach::{Health, Link, Row};
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
 use fuzz::round_trip;
-use probe::Probe;
+use probe::{Probe, Reading};
 use promise::{LogEnd, Promise};
 use protocol::code::Reason;
 use protocol::id::ShortText;
@@ -87,11 +87,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let ends = vec![LogEnd { term: 1, index: Some(2) }];
     let positions = vec![lag::Position { applied: 1, stamp_us: 2 }];
     let progress = lag::Progress { disk_hung: true, positions, lags_s: vec![Some(3), None] };
+    let clocks = Some(Reading { seniority_us: 1, wall_us: 2, host_us: 3 });
     let mut seeds = vec![
         reach::encode(&row, None),
         reach::encode(&row, Some(&progress)),
         reach::encode_demand(1, [(target, 0.5)].into_iter()),
-        Probe { is_response: true, sent_us: 1, sender: Default::default() }.encode(),
+        Probe { is_response: true, sent_us: 1, sender: Default::default(), clocks }.encode(),
         Promise { time_ms: 2, watermark_ms: 1, ends }.encode(),
     ];
     let send = send(Operation::Charge, 1, false);

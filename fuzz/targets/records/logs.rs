@@ -2,12 +2,22 @@
 
 use switch_channel::wechatpay::ORDER;
 use switch_engine::Action;
+use switch_engine::input::AdminCommand;
 use switch_engine::testing::driver::*;
 use switch_engine::testing::model::history;
 
 /// Each log is a list of blocks.
 pub fn current() -> impl Iterator<Item = Vec<Vec<u8>>> {
-    (0..8).map(|seed| history(seed, &ORDER.contract).0).chain([restored()])
+    (0..8).map(|seed| history(seed, &ORDER.contract).0).chain([restored(), maintained()])
+}
+
+fn maintained() -> Vec<Vec<u8>> {
+    let mut world = World::with(config(vec![channel(1), channel(2)]));
+    world.paid("before", 100);
+    let start_ms = START_WALL / 1000 + 3_600_000;
+    let periods = vec![(start_ms, start_ms + 3_600_000)];
+    world.command(AdminCommand::PlanMaintenance { channel: 1, scheduled: true, periods }).unwrap();
+    world.log
 }
 
 fn restored() -> Vec<Vec<u8>> {
