@@ -4,6 +4,7 @@
 mod cards;
 mod forced;
 mod restore;
+mod sets;
 mod shops;
 
 use std::collections::{BTreeMap, BTreeSet};

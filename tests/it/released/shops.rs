@@ -42,17 +42,19 @@ impl World {
         let made_s: i64 = world.read("saved/time").parse().unwrap();
         world.ahead_s = made_s + 600 - (now_ms() / 1_000).cast_signed();
         faults.step_clock(world.ahead_s).unwrap();
-        for name in ["site-1.toml", "channel.toml", "wechatpay.toml"] {
-            world.move_ports(name);
-        }
-        for (name, options) in [("channel", ""), ("wechatpay", "--time-lapse 600 --payers 100ms")] {
-            let line = format!("channel --config {name}.toml {options}");
-            let output = world.deployment.file(&format!("{name}.out"));
-            let provider = Process::start(name, world.command("loadgen", &line), &output);
-            provider.says("ready");
-            world.providers.push(provider);
-        }
+        world.move_ports("site-1.toml");
+        world.start_provider("channel", "");
+        world.start_provider("wechatpay", "--time-lapse 600 --payers 100ms");
         world
+    }
+
+    pub(super) fn start_provider(&mut self, name: &str, options: &str) {
+        self.move_ports(&format!("{name}.toml"));
+        let line = format!("channel --config {name}.toml {options}");
+        let output = self.deployment.file(&format!("{name}.out"));
+        let provider = Process::start(name, self.command("loadgen", &line), &output);
+        provider.says("ready");
+        self.providers.push(provider);
     }
 
     /// A file of the archive, with its addresses moved to the deployment's ports.

@@ -1,0 +1,144 @@
+//! The deployment of 0.6.0, with account sets, maintenance windows and CSV bills.
+//! `tests/released/make-sets.sh` describes it.
+
+use std::fs;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use switch::engine::Level;
+use tests::{Process, done, wait_until};
+
+use super::records;
+use super::restore::{admin, moved, refund, saved};
+use super::shops::{World, assert_includes};
+
+fn world() -> World {
+    let mut world = World::unpack("level-11.tar.gz", 211);
+    world.start_provider("iso8583", "");
+    world
+}
+
+/// Starts the site, and checks what all three states have in common.
+fn serve_preserved(world: &World) -> Process {
+    let site = world.serve();
+    let channels = || world.deployment.status().unwrap()["channels"].take();
+    wait_until("every channel is up, and the window is in force", || {
+        let channels = channels();
+        (0..5).all(|at| channels[at]["up"] == true) && channels[1]["in_maintenance"] == true
+    });
+    for shop in world.shops() {
+        shop.assert_responses("responses");
+    }
+    let day = world.read("saved/day");
+    let statement = format!("statement --mch late --from {day} --to {day} --json");
+    let mut printed = Vec::new();
+    wait_until("the statement is complete", || {
+        let output = world.payswitch(&statement);
+        printed = output.stdout;
+        output.status.success()
+    });
+    assert_includes(&serde_json::from_slice(&printed).unwrap(), &saved(world, "statement"));
+    assert_includes(&channels(), &saved(world, "channels"));
+    site
+}
+
+/// The stored report is readable, and the stored file still has the difference that was accepted.
+fn assert_bills(world: &World) {
+    let (day, site) = (world.read("saved/day"), world.deployment.address("admin", "tls_listen"));
+    // By curl's clock, the site's certificate may have expired.
+    let report = Command::new("curl")
+        .args(["-fsSk", "--cert", "certs/alice.pem", "--key", "certs/alice.key"])
+        .arg(format!(
+            "https://{site}/v1/bills/report?site=1&service=csv&account=cardsEUR&day={day}"
+        ))
+        .current_dir(world.deployment.file(""))
+        .output();
+    assert_includes(&done(&report.unwrap()).parse().unwrap(), &saved(world, "report"));
+    for (currency, verdict) in [("CNY", "No differences"), ("EUR", "1 difference. Accepted")] {
+        let line = format!("reconcile --service csv --account cards{currency} --day {day}");
+        let printed = done(&world.payswitch(&line));
+        assert!(printed.contains(verdict), "{printed}");
+    }
+}
+
+/// The sum of the provider's ledger entries that have these fields.
+fn total(world: &World, provider: &str, fields: &Value) -> i64 {
+    let (ledger, fields) =
+        (world.read(&format!("data/channel/{provider}.jsonl")), fields.as_object().unwrap());
+    let entries = ledger.lines().filter_map(|line| line.parse::<Value>().ok());
+    let matching = entries.filter(|it| fields.iter().all(|(key, value)| it[key] == *value));
+    matching.map(|it| it["amount"].as_i64().unwrap()).sum()
+}
+
+/// Each merchant replays, pays and refunds by wallet and by card, all in the named sets.
+fn trade(world: &World) {
+    let undrained = admin(world, "channel undrain 4");
+    assert!(undrained.contains("an operator's drain remains"), "{undrained}");
+    admin(world, "channel undrain 5");
+    for shop in world.shops() {
+        for (old, channel) in [("order", 3), ("card", 5)] {
+            let (new, body) = (format!("new-{old}"), saved(world, old).to_string());
+            assert_eq!([old, new.as_str()].map(|id| shop.outcome("PUT", id, &body)), ["PAID"; 2]);
+            assert_eq!(shop.query(&format!("payments/{}/{new}", shop.id))["channel"], channel);
+            assert_eq!(refund(&shop, &format!("{old}/refunds/own"), 100), "SUCCESS");
+            assert_eq!(refund(&shop, &format!("{old}/refunds/new"), 50), "SUCCESS");
+        }
+    }
+
+    // Approving the proposal moves new payments, but no refunds, away from the partner.
+    let ([early, _], account) = (world.shops(), world.read("saved/account"));
+    done(&world.admin_as("bob", &format!("account early wechatpay:second {account} --propose")));
+    assert_eq!(early.outcome("PUT", "moved", &saved(world, "order").to_string()), "PAID");
+    assert_eq!(refund(&early, "order/refunds/moved", 7), "SUCCESS");
+
+    let partner = world.read("saved/partner");
+    let at_partner = ["charge", "refund"].map(|did| {
+        total(world, "wechatpay", &json!({ "did": did, "state": "SUCCESS", "mchid": partner }))
+    });
+    assert_eq!((moved(world), at_partner), ([5_000, 307], [2_000, 157]));
+    let approved = json!({ "did": "approved", "terminal": "SHOP2/T2" });
+    assert_eq!(total(world, "iso8583", &approved), 5_000 + 300);
+}
+
+fn raise_and_trade(world: &World) -> Process {
+    let site = serve_preserved(world);
+    assert!(world.is_at(11));
+    wait_until("the level can rise", || world.admin_as("alice", "level raise").status.success());
+    wait_until("every shard has followed", || world.is_at(Level::NEWEST.number()));
+    site.kill();
+
+    let site = serve_preserved(world);
+    trade(world);
+    assert_bills(world);
+    site
+}
+
+#[test]
+fn released_sets_windows_and_bills_continue_from_their_checkpoints() {
+    let world = world();
+    let _site = raise_and_trade(&world);
+    // The release's upload state has an unconfirmed manifest.
+    done(&world.payswitch("backup backups --ship ./ship"));
+    let verified = done(&world.payswitch("backup verify offsite --scratch ."));
+    assert!(verified.starts_with("backup 3 ") && verified.contains(": 10 payments"), "{verified}");
+}
+
+#[test]
+fn released_sets_windows_and_bills_continue_from_their_log() {
+    let world = world();
+    let data = world.deployment.file("data/site-1");
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(world.deployment.file("data/log-only"), data).unwrap();
+    // The recovery's lost period begins with the last request before it.
+    let [shut, loss] = ["shut", "restore"].map(|kind| records(&world.deployment, kind).remove(0));
+    let from_ms = shut["at_us"].as_u64().unwrap() / 1_000;
+    assert_includes(&loss, &json!({ "step": "unlisted", "lost_from_ms": from_ms }));
+    let _site = raise_and_trade(&world);
+}
+
+#[test]
+fn a_released_backup_with_sets_windows_and_bills_is_restored() {
+    let mut world = world();
+    world.restore("offsite");
+    let _site = serve_preserved(&world);
+}
