@@ -38,7 +38,8 @@
 //! From level 9 on, the namespace (16 bytes) follows the drained sites, at a fixed offset. A
 //! restored log has its window between the head and the merchants (`codec/restore.rs`).
 //! Level 10 adds the forcibly removed sites (u64) before the count of given-up events.
-//! Level 11 follows the drained channels with the drains under holds and the maintenance windows.
+//! Level 11 follows the drained channels with the drains under holds, the maintenance windows and
+//! `unlisted_from_ms` (u64).
 
 pub(crate) mod decode;
 pub(crate) mod encode;
