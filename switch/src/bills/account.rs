@@ -246,3 +246,75 @@ impl Accounts {
         Ok(known.unwrap_or_else(|| self.without_keys(layout, text, vec![text.to_owned()])))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bills::compare::tests::{ACCOUNT, DAY};
+    use crate::bills::shelf::Shelf;
+    use crate::bills::{Trouble, due_ms};
+    use crate::channel::keys::SigningKey;
+    use crate::channel::wechatpay::{self, PlatformKey, Shop, WechatPay};
+    use crate::link::https::host_time;
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
+    const KEY: &[u8] = include_bytes!("../../channel/src/wechatpay/vectors/wx_platform_key.pem");
+    const PUBLIC: &[u8] = include_bytes!("../../channel/src/wechatpay/vectors/wx_platform_pub.pem");
+
+    /// Plays WeChat Pay for one download, which requests the certificates and then the bill.
+    fn reject(listener: &TcpListener, code: &str) {
+        let (body, now) = (format!(r#"{{"code":"{code}"}}"#), host_time().seconds());
+        let key = SigningKey::from_pem(KEY).unwrap();
+        let signature = key.sign(format!("{now}\nn\n{body}\n").as_bytes());
+        let response = format!(
+            "HTTP/1.1 400 -\r\nWechatpay-Serial: PUB_KEY_ID_1\r\nWechatpay-Timestamp: {now}\r\n\
+             Wechatpay-Nonce: n\r\nWechatpay-Signature: {signature}\r\nConnection: close\r\n\
+             Content-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        for mut stream in listener.incoming().take(2).map(Result::unwrap) {
+            assert!(BufReader::new(&stream).lines().any(|line| line.unwrap().is_empty()));
+            stream.write_all(response.as_bytes()).unwrap();
+        }
+    }
+
+    fn rejected_with(code: &'static str) -> Account {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let entry = format!(
+            "number = 1\nname = 'wechat'\nkind = 'wechatpay'\nproduct = 'code'\nkeys = '-'\n\
+             access = ['http://{}']",
+            listener.local_addr().unwrap()
+        );
+        std::thread::spawn(move || reject(&listener, code));
+        let platform = vec![PlatformKey::public("PUB_KEY_ID_1".into(), PUBLIC).unwrap()];
+        let key = SigningKey::from_pem(KEY).unwrap();
+        let keys = wechatpay::Account::new(ACCOUNT.into(), "1".into(), key, &[b'k'; 32], platform);
+        let (appid, store, subject, notices) = Default::default();
+        let shop = Shop { appid, store, subject, notices };
+        let adapter = Box::new(WechatPay::new(&wechatpay::CODE, shop, vec![keys.unwrap()]));
+        let channel = Rc::new(Channel { section: toml::from_str(&entry).unwrap(), adapter });
+        let mut accounts = Accounts::default();
+        accounts.add(&wechatpay::bill::LAYOUT, &channel);
+        accounts.named(&wechatpay::bill::LAYOUT, ACCOUNT).unwrap()
+    }
+
+    #[test]
+    fn a_bill_counts_as_absent_or_unfinished_only_once_it_is_due() {
+        let dir = tempfile::tempdir().unwrap();
+        let download = |code, now_ms| {
+            let shelf = Shelf { account: &rejected_with(code), folder: dir.path(), now_ms };
+            shelf.download(DAY, &mut |_| {}).map(|bill| bill.is_some())
+        };
+        let not_ready =
+            |why: &str| Err(Trouble::NotReady(format!("{} {why}", wechatpay::bill::LAYOUT.title)));
+        let early = not_ready("provides the bill from 10:00 Beijing time on 2026-12-18");
+        for (code, due) in [
+            ("NO_STATEMENT_EXIST", Ok(false)),
+            ("STATEMENT_CREATING", not_ready("is still generating the bill")),
+        ] {
+            assert_eq!(download(code, due_ms(DAY) - 1), early);
+            assert_eq!(download(code, due_ms(DAY)), due);
+        }
+    }
+}

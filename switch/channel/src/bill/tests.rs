@@ -410,3 +410,13 @@ fn a_line_without_its_order_number_is_refused() {
     let wechatpay = WECHATPAY.with("autotest_20190216081946_82335", "");
     WECHATPAY.refuses(wechatpay, "line 2: 商户订单号 is empty");
 }
+
+#[test]
+fn a_downloaded_alipay_bill_needs_no_remark_about_its_seller() {
+    for (is_delivered, remarks) in [(false, 1), (true, 0)] {
+        let expected = Expected { account: "2021", day: ALIPAY.day.parse().unwrap(), is_delivered };
+        let layout = Layout::of(ALIPAY.kind).unwrap();
+        let totals = layout.read(&mut Cursor::new(ALIPAY.file), &expected, &mut |_| {}).unwrap();
+        assert_eq!(totals.remarks.len(), remarks);
+    }
+}

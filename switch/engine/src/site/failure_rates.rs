@@ -335,4 +335,14 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn a_single_failure_is_forgotten_after_a_quiet_period() {
+        let mut rates = FailureRates::default();
+        rates.record(source(0, 0), true, 0);
+        for (now_us, is_calm) in [(EXPIRY_MAX_US - 1, false), (EXPIRY_MAX_US, true)] {
+            rates.age(false, now_us);
+            assert_eq!(rates.is_calm(), is_calm);
+        }
+    }
 }

@@ -613,3 +613,23 @@ fn the_bridge_names_why_the_totals_of_a_correct_day_differ() {
     );
     assert_eq!(bridge(DAY.plus(1)), [(Cause::BilledOnAnotherDay, 1_250, 0)]);
 }
+
+#[test]
+fn the_list_of_a_restore_gives_a_reference_only_to_its_own_charge() {
+    let first = paid(1, at(NOON), at(NOON));
+    let second = Line { charge_no: Some(charge(1, 2)), ..first.clone() };
+    let mut world = World::of(&[], &[&first, &second].map(|it| event(Kind::Charge, it, it.at)));
+    let mut day = Comparison::new(world.compare(DAY, true).scope.clone(), DAY);
+    world.service.read(DAY, true, &mut |entry| {
+        let reference = format!("line{}", entry.line);
+        day.add(&Entry { reference: reference.as_bytes(), ..*entry });
+    });
+    day.run(&mut world.books, (at(9 * MIDNIGHT), true), &mut world.service).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    day.append_lost(&day.scope, &mut LostFile::open(file.path()).unwrap()).unwrap();
+    let list = std::fs::read_to_string(file.path()).unwrap();
+    for (attempt, reference) in [(1, "line2"), (2, "")] {
+        let row = format!("charge,{},1250,CNY,{reference},", charge(1, attempt));
+        assert!(list.contains(&row), "{list}");
+    }
+}

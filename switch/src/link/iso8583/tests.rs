@@ -7,8 +7,10 @@ use crate::channel::iso8583::testing::{
 };
 use crate::channel::iso8583::{Acquirer, Call};
 use crate::engine::input::{Evidence, Phase};
+use crate::link::links::{AnyLink, Links};
 use crate::link::send_by::SendBy;
 use crate::link::send_by::testing::Machine;
+use crate::serve::testing::{Cluster, Node};
 use Operation::{Charge, Refund, Reverse};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -461,5 +463,41 @@ async fn a_blocked_terminal_is_out_until_its_next_approval() {
         host.write(210, &purchase, code).await;
         rig.event().await;
         assert_eq!(rig.state.accounts_out().len(), out);
+    }
+}
+
+/// A link for the terminal SHOP/T1 that has no thread, and so connects to nothing.
+fn idle_link() -> AnyLink {
+    let entry = "number = 1\nname = 'cards'\nkind = 'iso8583'\nproduct = 'purchase'\nkeys = '-'\n\
+                 access = ['tcp://127.0.0.1:1']\nvault.access = 'http://127.0.0.1:2'\n\
+                 terminals = ['SHOP/T1']\ncurrencies.EUR = 978\nrefunds = 'advice'";
+    let channel: ChannelSection = toml::from_str(entry).unwrap();
+    let cards: &CardSection = channel.cards.as_ref().unwrap();
+    AnyLink::Cards(Rc::new(CardLink {
+        cards: cards.clone(),
+        contract: cards.engine(1),
+        terminal_max: 8,
+        hold: Hold::of(&channel),
+        channel,
+        state: Arc::default(),
+        commands: mpsc::unbounded_channel().0,
+        up: Cell::new(false),
+        tried: Notify::new(),
+        open: RefCell::default(),
+    }))
+}
+
+#[test]
+fn a_terminal_may_be_assigned_to_a_new_set_before_its_channel_leaves_the_unnamed_one() {
+    let site = Node::shared(Cluster::new(1).config(1));
+    let links =
+        Links::new(vec![idle_link()], Inbox::new(site.exchange), site.cluster_view, site.metrics);
+    for (own, account, expected) in [
+        ("iso8583", "SHOP/T1/5411", None),
+        ("iso8583", "SHOP/T2/5411", Some("no channel has the account set iso8583:new")),
+        ("iso8583:old", "SHOP/T1/5411", Some("this terminal's channel uses the set iso8583:old")),
+    ] {
+        let why = links.cannot_charge(&[own.to_owned()], "iso8583:new", account);
+        assert_eq!(why.as_deref(), expected, "{own} {account}");
     }
 }

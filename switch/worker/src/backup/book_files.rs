@@ -134,4 +134,23 @@ mod tests {
         }
         assert_eq!(super::entries(dir.path()).unwrap(), ["_sealed.jws", "growing", "sealed"]);
     }
+
+    #[test]
+    fn a_file_is_read_again_only_if_its_length_or_time_has_changed() {
+        use super::{File, Files, Repository, Store, copy};
+        use std::time::{Duration, UNIX_EPOCH};
+
+        let dir = tempfile::tempdir().unwrap();
+        let repository = Repository::writer(dir.path()).unwrap();
+        let (path, mut files) = (dir.path().join("kept-from"), Files::new());
+        for (content, second, stored) in
+            [("a", 1, "a"), ("b", 1, "a"), ("c", 2, "c"), ("dd", 2, "dd")]
+        {
+            std::fs::write(&path, content).unwrap();
+            let modified = UNIX_EPOCH + Duration::from_secs(second);
+            File::open(&path).unwrap().set_modified(modified).unwrap();
+            files = copy(&repository, dir.path(), &files).unwrap();
+            assert_eq!(repository.get(&files["kept-from"].parts[0]).unwrap(), stored.as_bytes());
+        }
+    }
 }

@@ -463,3 +463,16 @@ fn a_restore_killed_at_any_step_cannot_start_and_can_be_repeated() {
     }
     assert!(tree(fixture.dir.path()) == before);
 }
+
+#[test]
+fn blocks_share_an_object_until_it_is_full() {
+    let fixture = Fixture::new(0);
+    fixture.advance(8);
+    fixture.back_up().unwrap();
+    let store = fixture.repository();
+    let shard = store.manifest(1).unwrap().shards.remove(0);
+    let (_last, full) = shard.blocks.split_last().unwrap();
+    for part in full {
+        assert!(store.get(&part.object).unwrap().len() >= super::repository::OBJECT_BYTES);
+    }
+}

@@ -265,3 +265,10 @@ fn a_notice_is_about_the_money_of_one_merchant() {
     assert!(!is_of("19", "19/20") && !is_of("19/20", "19") && !is_of("19/2", "19/20/wx1"));
     assert!(!is_of("19", ""), "a native channel has no account");
 }
+
+#[test]
+fn a_signed_response_without_an_error_code_proves_no_keys() {
+    let response = Recorded::signed(200, "{}");
+    let result = response.heard(|heard| adapter(&CODE).proves("1900000109", heard, NOW));
+    assert!(matches!(result, Err(Unproven::Refused(why)) if why.contains("unexpected response")));
+}

@@ -341,3 +341,14 @@ fn an_unbilled_record_of_the_first_hours_points_to_the_previous_file() {
         assert_eq!(finding.text.contains("before the first day"), may_be_earlier);
     }
 }
+
+#[test]
+fn a_bill_covers_only_its_account_at_its_channels() {
+    let report = Site::new(&[&card(1, "7")]).give(0, "charge,,7,1250").unwrap();
+    for (channel, account, is_covered) in
+        [(2, "SHOP/T1/5411", true), (3, "SHOP/T1/5411", false), (2, "SHOP2/T1/5411", false)]
+    {
+        let line = Line { channel: Some(channel), account: Some(account.into()), ..card(1, "7") };
+        assert_eq!(report.comparison.scope.covers(&line), is_covered, "{channel} {account}");
+    }
+}

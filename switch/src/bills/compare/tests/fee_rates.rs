@@ -81,6 +81,8 @@ fn every_line_of_the_days_own_bill_is_in_exactly_one_row() {
         [("", 2_500, 250, 16_000), ("M000001", 1_250, 250, 6_000), ("M2", 1_250, 0, 8_000)];
     assert_eq!(Vec::from_iter(rows), expected);
     assert_eq!(comparison.sums()["M000001"].expected_parts, 5_500);
+    let counts = comparison.sums().values().map(|it| (it.payments, it.refunds));
+    assert_eq!(Vec::from_iter(counts), [(2, 1), (1, 1), (1, 0)]);
 }
 
 #[test]

@@ -198,8 +198,12 @@ fn pruning_keeps_the_period_three_backups_and_their_tails() {
     let orphan = Repository::reader(&bucket.folder()).object_path(&orphan);
     let other_site = bucket.to.path().join("b/manifests/0000000001.json");
     [&orphan, &other_site].into_iter().for_each(|path| put(path, b"stays"));
-    for (days, kept) in [(9, vec![1, 2, 3, 4, 5, 6]), (4, vec![2, 3, 4, 5, 6]), (0, vec![4, 5, 6])]
-    {
+    for (days, kept) in [
+        (9, vec![1, 2, 3, 4, 5, 6]),
+        (4, vec![2, 3, 4, 5, 6]),
+        (1, vec![4, 5, 6]),
+        (0, vec![4, 5, 6]),
+    ] {
         let pruned = prune_days(&bucket, days).unwrap().unwrap();
         assert!(pruned.kept.iter().rev().eq(&kept) && pruned.incomplete.is_empty(), "{pruned:?}");
         assert_eq!(fixture.restore_all(&bucket, fixture.applied()), kept);

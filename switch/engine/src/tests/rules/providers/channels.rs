@@ -329,3 +329,11 @@ fn a_wallets_channel_keeps_its_set_of_accounts() {
     assert_eq!(rename(&mut world, 1, "new").unwrap(), "channel 1 is renamed to new:b");
     assert_eq!(world.engine.channel_name(1), "new");
 }
+
+#[test]
+fn a_link_counts_as_failed_if_it_is_down_or_has_another_name_in_the_log() {
+    let mut world = World::with(config(vec![channel(1), channel(2), channel(3)]));
+    restart_with(&mut world, vec![channel(1), named(2, "another"), channel(3)]);
+    world.give(Input::ChannelUp { channel: 3, up: false });
+    assert_eq!(Vec::from_iter(world.engine.failed_links().map(|it| it.0)), [2, 3]);
+}
