@@ -279,7 +279,12 @@ pub(super) fn trade(
         // A finished trade is paid, and takes no refund any more.
         "TRADE_SUCCESS" | "TRADE_FINISHED" => (ChannelStatus::Success, yuan::parse(total_amount)?),
         "WAIT_BUYER_PAY" if product.contract.rules.offers => (ChannelStatus::Pending, 0),
-        "WAIT_BUYER_PAY" => (ChannelStatus::Unavailable, 0),
+        "WAIT_BUYER_PAY" => {
+            return Some(ServiceReply {
+                detail: Evidence::FOUND,
+                ..ServiceReply::nothing(currency)
+            });
+        }
         // Never paid, or refunded in full: nothing stands, and the number cannot be paid again.
         "TRADE_CLOSED" => (ChannelStatus::Reversed, 0),
         _ => return None,

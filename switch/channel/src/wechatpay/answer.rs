@@ -18,7 +18,7 @@ use protocol::money::Currency;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::borrow::Cow;
-use switch_contract::Discount;
+use switch_contract::{Discount, Evidence};
 
 /// HTTP status of a service that asks for a pause.
 pub(super) const TOO_MANY: u16 = 429;
@@ -299,7 +299,9 @@ impl Transaction<'_> {
             "NOTPAY" | "USERPAYING" | "ACCEPT" if product.contract.rules.offers => {
                 ServiceReply { status: ChannelStatus::Pending, ..nothing }
             }
-            "NOTPAY" | "USERPAYING" | "ACCEPT" => nothing,
+            "NOTPAY" | "USERPAYING" | "ACCEPT" => {
+                ServiceReply { detail: Evidence::FOUND, ..nothing }
+            }
             "CLOSED" | "REVOKED" => ServiceReply { status: ChannelStatus::Reversed, ..nothing },
             // Its description says: "The payment has failed, please reverse the order."
             "PAYERROR" => ServiceReply {

@@ -188,6 +188,14 @@ fn a_query_is_read_by_the_state_of_the_trade() {
 }
 
 #[test]
+fn only_a_waiting_trade_is_found_without_an_outcome() {
+    for (state, detail) in [("WAIT_BUYER_PAY", switch_contract::Evidence::FOUND), ("NEW", 0)] {
+        let content = done(&json!({ "trade_status": state, "total_amount": "0.88" }));
+        assert_eq!(signed(&CODE, &call(kind::QUERY), &content).detail, detail);
+    }
+}
+
+#[test]
 fn the_amount_is_the_total_whatever_the_payer_paid() {
     for kind in [kind::CHARGE, kind::QUERY] {
         let paid = |total: &str, by_payer: &str| {

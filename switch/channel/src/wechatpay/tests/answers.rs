@@ -149,6 +149,18 @@ fn states_of_a_charge_mean_what_the_design_says() {
 }
 
 #[test]
+fn only_a_waiting_barcode_is_found_without_an_outcome() {
+    for (state, detail) in [("USERPAYING", switch_contract::Evidence::FOUND), ("NEW", 0)] {
+        let body =
+            format!(r#"{{"out_trade_no":"SW20260101000000000001","trade_state":"{state}"}}"#);
+        assert_eq!(
+            answer(&CODE, &asked(kind::QUERY), &Recorded::signed(200, &body)).detail,
+            detail
+        );
+    }
+}
+
+#[test]
 fn the_payers_amount_is_reported_only_in_the_orders_currency() {
     for (fields, expected) in [
         (r#""payer_total":8000"#, Some(8000)),

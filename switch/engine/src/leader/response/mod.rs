@@ -39,6 +39,8 @@ pub(crate) struct Statement {
     pub(crate) is_refunded: bool,
     /// See [`Evidence::REVOKED`].
     pub(crate) is_revoked: bool,
+    /// A barcode waits for its payer. It stays in doubt, so that it is reversed in time.
+    pub(crate) is_unconfirmed: bool,
 }
 
 impl Statement {
@@ -55,6 +57,7 @@ impl Statement {
             has_code: false,
             is_refunded: false,
             is_revoked: false,
+            is_unconfirmed: false,
         }
     }
 }
@@ -279,9 +282,15 @@ impl Engine {
             ChannelStatus::Unavailable => (Class::Silent, Reason::None),
         };
         let plain = Statement { discount: evidence.discount(), ..Statement::plain(class, reason) };
-        let is_revoked = class == Class::Reversed && detail == Evidence::REVOKED;
-        let statement =
-            Statement { amount, channel_ref, offer, is_revoked, phase: operation.phase, ..plain };
+        let statement = Statement {
+            amount,
+            channel_ref,
+            offer,
+            is_revoked: class == Class::Reversed && detail == Evidence::REVOKED,
+            is_unconfirmed: class == Class::Silent && number_fits && detail == Evidence::FOUND,
+            phase: operation.phase,
+            ..plain
+        };
         if order.is_authorisation() {
             return Some(self.about_authorisation(order, evidence, statement));
         }
@@ -320,7 +329,7 @@ impl Engine {
             };
         }
         if self.state.restore.since_ms().is_some() {
-            self.note_finding(sequence, asked, statement.class);
+            self.note_finding(sequence, asked, statement);
         }
         match statement.class {
             Class::Pending => self.case_known(case),

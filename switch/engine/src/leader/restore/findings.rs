@@ -3,7 +3,7 @@
 //! The lost log may have reported such a payment as PAID. Until a provider rules that out, it is
 //! neither shown as waiting for its payer nor closed, because closing it would refund it.
 
-use crate::leader::Asked;
+use crate::leader::{Asked, Statement};
 use crate::order::Class;
 use crate::{Engine, Now};
 use protocol::code::OrderState;
@@ -22,10 +22,11 @@ pub(super) enum Finding {
 impl Engine {
     /// Notes a response about a payment's open attempt.
     #[cold]
-    pub(crate) fn note_finding(&mut self, sequence: u64, asked: Asked, class: Class) {
+    pub(crate) fn note_finding(&mut self, sequence: u64, asked: Asked, statement: &Statement) {
         if !self.has_lost_records(sequence) || asked == Asked::Reverse {
             return;
         }
+        let class = if statement.is_unconfirmed { Class::Pending } else { statement.class };
         let attempt = &self.state.orders[sequence].attempt;
         // An attempt without a recorded offer may have been abandoned while its order stayed open.
         let is_last = self.state.offers.contains_key(&sequence)

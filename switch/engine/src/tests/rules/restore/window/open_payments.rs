@@ -1,4 +1,4 @@
-//! Offers that were open in the backup.
+//! Payments that were open in the backup.
 
 use super::checkout::named;
 use super::*;
@@ -33,6 +33,33 @@ fn a_close_waits_until_the_provider_has_ruled_out_a_payment() {
         it.wait(60);
         assert_eq!(state(&mut it) == OrderState::WaitPayer, status == Pending);
         assert_eq!((it.told(|world| world.close("a")), it.moved), (expected, vec![]));
+    }
+}
+
+#[test]
+fn a_barcode_can_be_closed_once_its_wallet_shows_it_as_unconfirmed() {
+    let rejected = (NOT_FINAL, OrderState::Processing);
+    for (detail, id, expected) in [
+        (Evidence::FOUND, "a", CLOSED),
+        (Evidence::FOUND, "another", rejected),
+        (Evidence::PROVIDER_ERROR, "a", rejected),
+        (0, "a", rejected),
+    ] {
+        let mut world = world_with(vec![wallet(1, &alipay::CODE.contract)]);
+        world.jump(RESTORABLE);
+        world.charged("a", 100);
+        let mut it = Restored::held(world);
+        it.world.command(RESUME).unwrap();
+        while it.world.out.sends.is_empty() {
+            it.world.pass(SECOND);
+            it.world.settle();
+        }
+        let mut query = it.world.out.sends.remove(0);
+        assert_eq!(query.operation.operation, Operation::Query);
+        query.request.charge_no = charge_no(id, 1);
+        it.world.answer_as(query.operation, &query, Unavailable, detail);
+        it.has(1, charge_no("a", 1), Pending, 0);
+        assert_eq!((it.told(|world| world.close("a")), it.moved), (expected, vec![]), "{detail}");
     }
 }
 
