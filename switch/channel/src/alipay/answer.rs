@@ -146,8 +146,8 @@ impl Question<'_> {
             codes::PAYER_CONFIRMS => self.says(ChannelStatus::Unavailable),
             _ => return Some(self.refused(content, meaning)),
         };
-        let is_statement =
-            !matches!(reply.status, ChannelStatus::Unavailable | ChannelStatus::NotFound);
+        let is_statement = reply.detail == Evidence::FOUND
+            || !matches!(reply.status, ChannelStatus::Unavailable | ChannelStatus::NotFound);
         if is_statement && content.out_trade_no.is_empty() {
             return None;
         }

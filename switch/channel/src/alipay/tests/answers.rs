@@ -193,6 +193,8 @@ fn only_a_waiting_trade_is_found_without_an_outcome() {
         let content = done(&json!({ "trade_status": state, "total_amount": "0.88" }));
         assert_eq!(signed(&CODE, &call(kind::QUERY), &content).detail, detail);
     }
+    let nameless = done(&json!({ "trade_status": "WAIT_BUYER_PAY", "out_trade_no": "" }));
+    assert_proves_nothing(&signed(&CODE, &call(kind::QUERY), &nameless), Unverified::Unreadable);
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub(crate) struct Statement {
     pub(crate) is_refunded: bool,
     /// See [`Evidence::REVOKED`].
     pub(crate) is_revoked: bool,
-    /// A barcode waits for its payer. It stays in doubt, so that it is reversed in time.
+    /// A barcode waits for its payer. Unlike an offer, it stays in doubt meanwhile.
     pub(crate) is_unconfirmed: bool,
 }
 
