@@ -6,7 +6,7 @@ use crate::clock;
 use crate::metrics::contact::SILENT_US;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -15,8 +15,9 @@ impl Link {
     pub(super) async fn probe_when_idle(self: Rc<Self>) {
         let (mut line, mut has_failed) = (Line::new(&self.settings), false);
         let (contact, mut round) = (&self.settings.state.contact, 0);
+        let mut took = Duration::ZERO;
         loop {
-            sleep(if has_failed { RETRY_AFTER } else { CHECK_EVERY }).await;
+            sleep(pause(has_failed, std::mem::take(&mut took))).await;
             // `watch_addresses` probes a provider that is down. If that waits for slow responses,
             // it would notice the end of a hang too late.
             let is_away = self.addresses.borrow().is_away();
@@ -27,8 +28,9 @@ impl Link {
             if !is_due {
                 continue;
             }
-            let current = self.addresses.borrow().current();
+            let (current, started) = (self.addresses.borrow().current(), Instant::now());
             let responder = self.first_to_respond(current, round, &mut line).await;
+            took = started.elapsed();
             // A probe only makes up for failed probes: an address may respond to probes and still
             // fail payments.
             if let Some(at) = responder.filter(|_| has_failed || is_away) {
@@ -49,5 +51,23 @@ impl Link {
             }
         }
         None
+    }
+}
+
+/// A probe that timed out is retried at once, because the site's shards leave a second later.
+fn pause(has_failed: bool, took: Duration) -> Duration {
+    if has_failed { RETRY_AFTER.saturating_sub(took) } else { CHECK_EVERY }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_probe_that_timed_out_is_retried_at_once() {
+        let timed_out = Duration::from_micros(SILENT_US);
+        assert_eq!(pause(true, timed_out), Duration::ZERO);
+        assert_eq!(pause(true, Duration::ZERO), RETRY_AFTER);
+        assert_eq!(pause(false, timed_out), CHECK_EVERY);
     }
 }
