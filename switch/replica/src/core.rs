@@ -193,6 +193,9 @@ pub struct Replica {
     pub(super) has_demand: bool,
     /// Until this tick, the shard does not move to a site that would serve more.
     pub(super) keeps_until: u64,
+    /// Until this tick, a drained leader transfers only to a willing site. The response that shows
+    /// one may be on its way, and an unwilling site may reject payments.
+    pub(super) awaits_willing_until: u64,
     /// See [`Self::set_hung_disks`].
     pub(super) hung_disks: u64,
     /// The replica accepts no further blocks.
@@ -249,6 +252,7 @@ impl Replica {
             reach_worse: 0,
             has_demand: false,
             keeps_until: 0,
+            awaits_willing_until: 0,
             hung_disks: 0,
             is_full: false,
             plans_transfers: false,

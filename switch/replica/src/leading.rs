@@ -9,6 +9,8 @@ use super::placement::{self, Fitness, Priorities};
 /// For so many ticks after a leader's death, elections are repeated soon.
 const EAGER_TICKS: u64 = 20;
 const EAGER_EVERY: u64 = 3;
+/// The longest wait for a willing successor. A stopping site has three seconds for its transfers.
+const WILLING_WAIT_MAX_US: u64 = 1_000_000;
 
 impl Replica {
     /// Sites that must not lead, a bit each.
@@ -188,6 +190,11 @@ impl Replica {
 
     /// Transfers leadership to the preferred site, or away from a disk that hangs.
     pub(super) fn place(&mut self) {
+        if !self.leads() || !self.placement.leaves(self.config.site) {
+            let timing = &self.config.timing;
+            let wait_us = timing.election_us().min(WILLING_WAIT_MAX_US);
+            self.awaits_willing_until = self.tick + wait_us / timing.tick_us;
+        }
         let stall = u64::from(self.config.timing.stall_ticks);
         let waits = self.disk_waits();
         // This holds for an elected leader that does not lead yet, since its disk may hang on its
@@ -249,8 +256,14 @@ impl Replica {
             return best.or_else(|| placement.stalled(site, tick, has_caught_up));
         }
         let best = placement.target(site, tick, willing);
+        let has_choice = (candidates & !members::bit(site)).count_ones() > 1;
         match placement.leaves(site) {
-            true => best.or_else(|| placement.target(site, tick, has_caught_up)),
+            true if has_choice && self.leading.is_some() && tick < self.awaits_willing_until => {
+                best
+            }
+            true => best
+                .or_else(|| placement.target(site, tick, partial))
+                .or_else(|| placement.target(site, tick, has_caught_up)),
             false if self.fitness == Fitness::Unfit => {
                 best.or_else(|| placement.target(site, tick, partial))
             }

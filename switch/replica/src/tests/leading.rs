@@ -151,6 +151,53 @@ fn a_site_that_can_do_nothing_hands_over_to_one_that_can_do_a_part() {
     assert_eq!([1, 2, 3].map(|site| cluster.site(site).replica.counters().elections), [1, 0, 1]);
 }
 
+/// How often each site has led after site 1 was drained. Site 2 is next in order, but unfit.
+fn terms_led_after_a_drain(third: Fitness, before_drain: impl Fn(&mut Cluster)) -> [u64; 3] {
+    let mut cluster = Cluster::led(3);
+    cluster.site(2).replica.set_fitness(Fitness::Unfit);
+    cluster.site(3).replica.set_fitness(third);
+    cluster.ticks(20);
+    before_drain(&mut cluster);
+    (1..=3).for_each(|site| cluster.site(site).replica.set_away(1 << 1));
+    cluster.ticks(Timing::default().election_ticks + 1);
+    [1, 2, 3].map(|site| cluster.site(site).replica.counters().elections)
+}
+
+#[test]
+fn a_drained_leader_picks_an_unfit_site_last() {
+    assert_eq!(terms_led_after_a_drain(Fitness::Partial, |_| ()), [1, 0, 1]);
+    assert_eq!(terms_led_after_a_drain(Fitness::Unfit, |_| ()), [1, 1, 0]);
+}
+
+#[test]
+fn a_drained_leader_waits_to_hear_that_a_site_has_recovered() {
+    let recover = |cluster: &mut Cluster| cluster.site(3).replica.set_fitness(Fitness::Full);
+    assert_eq!(terms_led_after_a_drain(Fitness::Unfit, recover), [1, 0, 1]);
+}
+
+#[test]
+fn a_leader_that_is_drained_as_it_takes_over_waits_to_hear_who_is_fit() {
+    let take_over = |cluster: &mut Cluster| {
+        for (from, to) in [(1, 3), (3, 1)] {
+            assert!(cluster.site(from).replica.transfer(to));
+            cluster.settle();
+        }
+    };
+    assert_eq!(terms_led_after_a_drain(Fitness::Full, take_over), [2, 0, 2]);
+}
+
+#[test]
+fn a_long_election_timeout_does_not_hold_up_a_stop() {
+    let timing = Timing::of_election(8_000_000);
+    let mut cluster = Cluster::of((1..=3).map(|site| ReplicaConfig { timing, ..config(site, 3) }));
+    (2..=3).for_each(|site| cluster.site(site).replica.set_fitness(Fitness::Unfit));
+    cluster.ticks(30);
+    assert_eq!(cluster.leader(), Some(1));
+    cluster.site(1).replica.set_away(1 << 1);
+    cluster.ticks(2);
+    assert_eq!(cluster.leader(), Some(2));
+}
+
 #[test]
 fn a_leader_whose_disk_does_not_answer_hands_over() {
     let mut cluster = Cluster::led(3);
