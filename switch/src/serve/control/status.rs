@@ -190,6 +190,7 @@ impl NodeControl {
             kek_check: Some(self.keys.check_value()),
             version: env!("CARGO_PKG_VERSION").into(),
             uptime_s: self.started.elapsed().as_secs(),
+            sample_age_ms: Some(clock::mono_us().saturating_sub(report.at_us).div_ceil(1000)),
             ready: reason.is_empty(),
             reason,
             alarms: None,

@@ -22,6 +22,9 @@ pub struct Status {
     pub version: String,
     /// Seconds since start.
     pub uptime_s: u64,
+    /// The age of the figures of shards, channels and the log. Absent in older versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sample_age_ms: Option<u64>,
     /// Whether the site is ready for payments.
     pub ready: bool,
     /// Why the site is not ready; empty if it is.
