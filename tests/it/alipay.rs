@@ -61,18 +61,18 @@ struct Payment<'a> {
 
 impl Payment<'_> {
     fn close(&self) {
-        self.world.caller.post(&format!("{}/close", self.path));
+        self.world.caller.impatient().post(&format!("{}/close", self.path));
     }
 
     fn charge(&self, code: &str) -> Value {
-        self.world.caller.pay(&self.path, barcode(code))
+        self.world.caller.impatient().pay(&self.path, barcode(code))
     }
 
     /// Makes an order, and returns the text of its offer.
     fn order(&self, method: &str, scene: &str, tags: Value) -> String {
         let caller = &self.world.caller;
-        caller.pay(&self.path, json!({ "method": method, "scene": scene, "tags": tags }));
-        let told = caller.processed(&self.path);
+        let told =
+            caller.pay(&self.path, json!({ "method": method, "scene": scene, "tags": tags }));
         assert_eq!(told["state"], "WAIT_PAYER", "{told}");
         told["offer"]["data"].as_str().unwrap().to_owned()
     }
@@ -140,7 +140,7 @@ fn a_refund_outlasts_a_key_change_and_shows_an_inconclusive_code() {
     payment.charge(ALIPAY_CODE);
     payment.ends("PAID");
     world.alipay.replan(&format!("--revoked={}\n", world.alipay.account(0)));
-    let refund = world.caller.refund("paid/refunds/r-1", 100);
+    let refund = world.caller.impatient().refund("paid/refunds/r-1", 100);
     assert_eq!(refund["state"], "PROCESSING", "{refund}");
     world.alipay.replan("--follow-up-code=ACQ.TRADE_SETTLE_ERROR\n");
     world.caller.until("paid/refunds/r-1", |it| it["channel_ref"] == "TRADE_SETTLE_ERROR");

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use protocol::code::{Code, OrderState};
 use protocol::id::TransactionId;
-use protocol::message::{OrderReply, Pay, kind};
+use protocol::message::{OrderReply, kind};
 use tests::cluster::Cluster;
 use tests::gateway::{by_no, merchant, pay, signed_order, signed_pay};
 use tests::{Deployment, Process, assert_fails, done, text, wait_for, wait_until};
@@ -50,12 +50,7 @@ fn retry(deployment: &Deployment, request: &[u8], expected: Option<Code>) -> Ord
 
 fn try_pay(deployment: &Deployment, number: &str) -> OrderReply {
     let m = merchant(deployment, 0);
-    let request = signed_pay(&m, &Pay { wait_ms: 30_000, ..pay(&m, number, 100) }, 1);
-    // The site waits no longer than `engine.sync_wait_ms`.
-    wait_for("it is processed", || {
-        Some(retry(deployment, &request, Some(Code::ChannelUnavailable)))
-            .filter(|it| it.state != OrderState::Processing)
-    })
+    retry(deployment, &signed_pay(&m, &pay(&m, number, 100), 1), Some(Code::ChannelUnavailable))
 }
 
 fn paid(deployment: &Deployment, number: &str) -> Option<TransactionId> {

@@ -27,8 +27,6 @@ fn deployment() -> Deployment {
     let deployment = Deployment::init(20);
     deployment.set("log.checkpoint_mib", 1);
     deployment.set("history.recent_mib", 0);
-    // Thousands of responses must all be final, also on a stalled machine.
-    deployment.set("engine.sync_wait_ms", 30_000);
     deployment
 }
 

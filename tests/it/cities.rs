@@ -97,9 +97,6 @@ fn a_site_without_a_vote_takes_over_and_the_single_voter_stops_when_the_cities_m
     let (mut cluster, _others) = two_cities();
     cluster.admin(3, &["switch", "to", "3", "--single-voter"]);
     pay_at(&cluster, 3, "before");
-    // Statuses are sampled, so both may still show the same position from before the outcomes.
-    let total = |key| cluster.deployment.total(3, key);
-    wait_until("site 3 reports the outcomes", || total("orders") >= 12 && total("open") == 0);
     let applied = |site| cluster.deployment.of_shards(site, "applied");
     wait_until("site 1 has copied the payments", || applied(1) == applied(3));
     set_links(&cluster, "cut=on");

@@ -37,14 +37,8 @@ fn order(merchant: &Merchant, order: OrderRef) -> OrderRequest<'static> {
     OrderRequest { mch_id: merchant.id, order, refresh: false, wait_ms: 0, auth: Auth::NONE }
 }
 
-/// Pays until the outcome is final: a busy machine may get an early answer.
 async fn paid(client: &Client, signer: &Signer, pay: &Pay<'_>) -> OrderReply {
-    loop {
-        let reply = client.pay(pay, signer, WITHIN).await.unwrap();
-        if reply.state != OrderState::Processing {
-            return reply;
-        }
-    }
+    client.pay(pay, signer, WITHIN).await.unwrap()
 }
 
 #[test]
@@ -157,14 +151,12 @@ fn an_authorisation_is_captured_after_kill_9_and_its_signature_is_no_pay() {
     let length = m.key.sign(&form, &mut signature);
     let signed =
         Signer::signed(&Auth { signature: &signature[..length], ..auth }, &Auth::NONE).unwrap();
-    let is_pending =
-        |reply: &OrderReply| reply.code.retryable() || reply.state == OrderState::Processing;
     run(async {
         let client = connect(&deployment).await;
         assert_eq!(client.pay(&request, &signed, WITHIN).await.unwrap().code, Code::BadSignature);
         let told = loop {
             let told = client.authorise(&request, &signed, WITHIN).await.unwrap();
-            if !is_pending(&told.reply) {
+            if !told.reply.code.retryable() {
                 break told;
             }
         };
@@ -178,7 +170,7 @@ fn an_authorisation_is_captured_after_kill_9_and_its_signature_is_no_pay() {
         let capture = Capture { mch_id, order: by_no("a-1"), amount, currency, wait_ms, auth };
         let reply = loop {
             let reply = client.capture(&capture, &signs, WITHIN).await.unwrap().reply;
-            if !is_pending(&reply) {
+            if !reply.code.retryable() {
                 break reply;
             }
         };

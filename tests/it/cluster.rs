@@ -45,15 +45,10 @@ pub(crate) fn same_pay(merchant: &Merchant, no: &str) -> Pay<'static> {
     Pay { time_expire_ms, ..pay(merchant, no, 100) }
 }
 
-/// Pays until the outcome is final: a busy machine may get an early answer.
 pub(crate) async fn paid(client: &Client, merchant: &Merchant, no: &str) -> OrderReply {
-    loop {
-        let reply = client.pay(&same_pay(merchant, no), &merchant.signer(), WITHIN).await.unwrap();
-        if reply.state != OrderState::Processing {
-            assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid), "{no}");
-            return reply;
-        }
-    }
+    let reply = client.pay(&same_pay(merchant, no), &merchant.signer(), WITHIN).await.unwrap();
+    assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid), "{no}");
+    reply
 }
 
 pub(crate) async fn queried(client: &Client, merchant: &Merchant, no: &str) -> OrderReply {
@@ -116,8 +111,7 @@ fn a_site_dies_under_way_and_nothing_acknowledged_is_lost_or_paid_twice() {
             assert!(again.replayed && again.transaction_id == first.transaction_id);
             paid(&client, merchant, "after").await;
         }
-        // Reported figures are a fraction of a second old.
-        wait_until("the dead site leads nothing", || cluster.leads(1)[2] == 0);
+        assert_eq!(cluster.leads(1)[2], 0);
         cluster.bring_up(2);
         wait_spread(&cluster, 2);
         for merchant in &merchants {
@@ -214,9 +208,7 @@ fn two_sites_and_a_witness_survive_either_of_the_two() {
                 assert_eq!(queried(&client, merchant, "both").await.state, OrderState::Paid);
                 paid(&client, merchant, &format!("without-{lost}")).await;
             }
-            // Reported figures are a fraction of a second old.
-            let leads = |cluster: &Cluster| cluster.leads(left)[usize::from(left)];
-            wait_until("the other leads all", || leads(&cluster) == usize::from(SHARDS));
+            assert_eq!(cluster.leads(left)[usize::from(left)], usize::from(SHARDS));
             cluster.bring_up(lost);
             wait_until("both lead their share again", || is_spread(&cluster, left));
         }
@@ -264,7 +256,7 @@ fn any_site_answers_through_the_leader_and_says_who_it_is() {
     assert_eq!((hello.site, hello.sites), (1, 3));
     for merchant in &merchants {
         let order = signed_pay(merchant, &pay(merchant, "f-1", 5), 7);
-        // The status may lag behind a change of leader.
+        // The leader may change between the two requests.
         wait_until("the response names the leader", || {
             let reply = crate::ask(&cluster.deployment, &order);
             assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid));

@@ -10,11 +10,9 @@ use std::time::Duration;
 use loadgen_cluster::Setup;
 use protocol::client::Signer;
 use protocol::code::{Code, Method, OrderState, RefundState, Scene};
-use protocol::message::{Pay, kind};
+use protocol::message::Pay;
 use tests::cluster::Cluster;
-use tests::gateway::{
-    Gateway, Merchant, by_no, merchant, pay, signed_order, signed_pay, signed_refund,
-};
+use tests::gateway::{Gateway, Merchant, by_no, merchant, pay, signed_pay, signed_refund};
 use tests::{Deployment, Process, Provider, Settings, Wallet, done, text, wait_until};
 
 use crate::cluster::{connect, wait_spread};
@@ -174,17 +172,11 @@ fn a_code_is_charged_asked_about_and_given_back() {
         assert_eq!(refused.code, Code::NoRoute, "nobody has said whose account it is");
 
         world.deployment.assign(m.id.as_str(), &world.wallet);
-        let mut paid = gateway.order(&signed_pay(&m, &order, 2)).await;
-        while paid.state == OrderState::Processing {
-            paid = gateway.order(&signed_order(&m, kind::QUERY, by_no("till-1"), 3)).await;
-        }
+        let paid = gateway.order(&signed_pay(&m, &order, 2)).await;
         assert_eq!((paid.code, paid.state, paid.amount), (Code::Ok, OrderState::Paid, 1_234));
         assert!(!paid.channel_ref.is_empty(), "the service's own number");
 
-        let mut refunded = gateway.refund(&signed_refund(&m, by_no("till-1"), "r", 234, 4)).await;
-        while refunded.state == RefundState::Processing {
-            refunded = gateway.refund(&signed_refund(&m, by_no("till-1"), "r", 234, 5)).await;
-        }
+        let refunded = gateway.refund(&signed_refund(&m, by_no("till-1"), "r", 234, 4)).await;
         assert_eq!((refunded.state, refunded.refunded), (RefundState::Success, 234));
     });
 
@@ -201,15 +193,8 @@ fn a_code_is_charged_asked_about_and_given_back() {
 fn charge(deployment: &Deployment, no: &str, code: &'static [u8]) -> (Code, OrderState) {
     let m = merchant(deployment, 0);
     let order = code_pay(&m, no, code);
-    run(async {
-        let mut gateway = Gateway::open(deployment).await;
-        loop {
-            let told = gateway.order(&signed_pay(&m, &order, 1)).await;
-            if told.state != OrderState::Processing {
-                return (told.code, told.state);
-            }
-        }
-    })
+    let told = crate::ask(deployment, &signed_pay(&m, &order, 1));
+    (told.code, told.state)
 }
 
 #[test]
@@ -242,12 +227,8 @@ fn charge_anywhere(cluster: &Cluster, no: &str) -> (Code, OrderState) {
     let order = code_pay(&m, no, b"134567890123456789");
     run(async {
         let (client, signer) = (connect(cluster).await, m.signer());
-        loop {
-            let told = client.pay(&order, &signer, Duration::from_secs(60)).await.unwrap();
-            if told.state != OrderState::Processing {
-                return (told.code, told.state);
-            }
-        }
+        let told = client.pay(&order, &signer, Duration::from_secs(60)).await.unwrap();
+        (told.code, told.state)
     })
 }
 

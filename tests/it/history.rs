@@ -27,8 +27,6 @@ fn sum(deployment: &Deployment, metric: &str) -> u64 {
 /// A site that served a payment `old`, which only its store has; and the request.
 fn with_old_payment() -> (Deployment, Merchant, Vec<u8>) {
     let deployment = Deployment::init(20);
-    // Each of thousands of payments must get its outcome, also when a checkpoint delays the log.
-    deployment.set("engine.sync_wait_ms", 20_000);
     deployment.set("log.checkpoint_mib", 1);
     deployment.set("history.recent_mib", 0).set("history.generation_keys", 8_000);
     let _channel = deployment.channel(&[]);

@@ -97,7 +97,7 @@ fn payments_are_made_asked_for_refunded_and_undone() {
 #[test]
 fn clients_are_understood_as_they_come() {
     let (deployment, _channel, _switch) = Deployment::serving(1);
-    let Caller { address, authorization } = Caller::new(&deployment);
+    let Caller { address, authorization, .. } = Caller::new(&deployment);
     let body = order(5);
     let (half, rest) = body.split_at(20);
     let chunked =
@@ -167,7 +167,7 @@ fn what_real_libraries_send_is_understood() {
     }
     assert_eq!(caller.ask("POST", "php/reverse", "[]").json()["refunded"], 5);
 
-    let (Caller { address, authorization }, body) = (&caller, order(5));
+    let (Caller { address, authorization, .. }, body) = (&caller, order(5));
     let path = "/v1/payments/M000001/raw";
     let headers = [("Authorization", &**authorization), ("Content-Encoding", "GZip")];
     let refused = send(address, "PUT", path, &headers, &body).unwrap();

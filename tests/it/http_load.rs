@@ -154,9 +154,7 @@ fn a_held_get_ends_with_its_caller() {
     let deployment = with_threads(2);
     let _running = (deployment.channel(&["--payers", "600s"]), deployment.serve());
     let caller = Caller::new(&deployment);
-    wait_until("the payer must act", || {
-        caller.ask("PUT", "a", &order(5)).body.contains("WAIT_PAYER")
-    });
+    assert!(caller.ask("PUT", "a", &order(5)).body.contains("WAIT_PAYER"));
     // The first is the first whose time would end.
     let [stays, leaves, half_closes] = [1, 2, 3].map(|held| {
         let tcp = begin(&caller, "GET", "M000001/a", "");
@@ -202,7 +200,6 @@ fn a_pay_is_retried_after_a_half_close_but_not_after_a_close() {
 #[test]
 fn a_closed_loop_sends_every_operation_over_http() {
     let deployment = with_threads(2);
-    deployment.set("engine.sync_wait_ms", 20_000);
     let _running = (deployment.channel(&[]), deployment.serve());
     let (gateway, json) = (deployment.file("gateway.toml"), deployment.file("run.json"));
     let load = format!(
@@ -232,7 +229,7 @@ fn a_reload_and_a_stop_answer_the_callers_of_every_thread() {
     let deployment = with_threads(3);
     let (_channel, switch) = (deployment.channel(&["--payers", "600s"]), deployment.serve());
     let caller = Caller::new(&deployment);
-    wait_until("the payer must act", || caller.ask("PUT", "a", &order(5)).status == 202);
+    assert_eq!(caller.ask("PUT", "a", &order(5)).status, 202);
     let callers = [(); 3].map(|()| begin(&caller, "GET", "M000001/a", ""));
     wait_until("they are held", || metric(&caller, "held") == Some(3));
     switch.signal("HUP");

@@ -35,9 +35,7 @@ fn queries(deployment: &Deployment, sites: impl IntoIterator<Item = u8>) -> u64 
 }
 
 fn open_order(caller: &Caller, id: &str) {
-    wait_until("the payer must act", || {
-        caller.ask("PUT", id, &order(5)).body.contains("WAIT_PAYER")
-    });
+    assert!(caller.ask("PUT", id, &order(5)).body.contains("WAIT_PAYER"));
 }
 
 fn told(answer: &Response) -> (u16, String) {
@@ -53,7 +51,7 @@ fn tills_are_told_the_end_without_polling_and_keep_their_rate() {
     let front = cluster.deployment.http_front();
     let (caller, m) = (&Caller::new(&cluster.deployment), merchant(&cluster.deployment, 0));
     for number in (0..=TILLS).map(|at| at.to_string()) {
-        wait_until("the payer must act", || caller.ask("PUT", &number, &order(5)).status == 202);
+        assert_eq!(caller.ask("PUT", &number, &order(5)).status, 202);
     }
     assert_eq!(told(&wait(caller, "0", 1)), (202, "WAIT_PAYER".into()), "the time is over");
     assert_eq!(wait(caller, "unknown", 30).status, 404);

@@ -94,10 +94,7 @@ fn while_paying(deployment: &Deployment, commands: &str) {
 #[ignore = "needs openssl: .ci/run tests"]
 fn the_key_encryption_key_is_rotated_under_payments_and_each_backup_restores() {
     // A shard has more than one batch of merchants.
-    let cluster = Cluster::init(3, 1_600);
-    // On a slow host, a payment behind such a batch would still be PROCESSING after the default.
-    cluster.deployment.set("engine.sync_wait_ms", 20_000);
-    let (mut cluster, _channel) = cluster.serve();
+    let (mut cluster, _channel) = Cluster::serving(3, 1_600);
     let [add, show, activate, rewrap, remove]: [String; 5] =
         steps(PAGE, "Rotate").try_into().unwrap();
     let run = |cluster: &Cluster, commands: &str| done(&shell(&cluster.deployment, commands));

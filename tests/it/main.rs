@@ -1,4 +1,6 @@
 //! System tests: real processes, real sockets, real files on loopback.
+//!
+//! `cargo test --test it` runs them all, and a plain `cargo test` those that `../smoke.rs` lists.
 
 mod addresses;
 mod alipay;

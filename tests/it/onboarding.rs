@@ -164,7 +164,7 @@ fn no_stage_of_an_upgrade_accepts_an_unknown_token() {
     let (mut cluster, _channel) = released_cluster().serve();
     // The new server passes tokens on to sites that do not know them yet.
     let _server = cluster.deployment.http_front();
-    let Caller { address: server, authorization } = Caller::new(&cluster.deployment);
+    let Caller { address: server, authorization, .. } = Caller::new(&cluster.deployment);
     let (configured, unknown) = (&authorization["Bearer ".len()..], format!("psk_{:064}", 7));
     let check = || {
         for merchant in (1..=12).map(|number| format!("M{number:06}")) {

@@ -202,7 +202,7 @@ fn a_burst_larger_than_a_block_is_written_in_parts() {
     // Nothing is shed for its age: this is about bytes.
     deployment.set("worker.queue_delay_max_ms", 60_000);
     // A slow host needs several seconds for the burst.
-    deployment.set("engine.sync_wait_ms", 30_000).set("channels[0].reply_timeout_ms", 20_000);
+    deployment.set("channels[0].reply_timeout_ms", 20_000);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let m = merchant(&deployment, 0);

@@ -118,7 +118,7 @@ impl World {
 
     /// Closes a payment, and lets its payer pay all the same.
     fn is_paid_after_its_close(&self, no: &str) {
-        assert_ne!(self.caller.post(&format!("{no}/close"))["state"], "CLOSED");
+        assert_ne!(self.caller.impatient().post(&format!("{no}/close"))["state"], "CLOSED");
         assert_eq!(self.example.pay(&self.at_service(no)["offer"]), "SUCCESS");
         self.caller.reaches(no, "CLOSED");
         let back = self.answers(no, "PUT", "refunds");

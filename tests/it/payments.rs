@@ -112,3 +112,22 @@ fn a_number_that_was_cancelled_before_its_pay_came_is_explained() {
     );
     assert!(!explain("never").status.success());
 }
+
+#[test]
+fn tests_get_the_outcome_from_a_slow_provider() {
+    let deployment = Deployment::init(1);
+    let _running = (deployment.channel(&["--latency=2300ms"]), deployment.serve());
+    let m = merchant(&deployment, 0);
+    let reply = crate::ask(&deployment, &signed_pay(&m, &pay(&m, "slow", 100), 1));
+    assert_eq!(reply.state, OrderState::Paid);
+}
+
+#[test]
+fn tests_find_each_payment_in_the_next_status() {
+    let (deployment, _channel, _site) = Deployment::serving(1);
+    let m = merchant(&deployment, 0);
+    for count in 1..=10 {
+        crate::ask(&deployment, &signed_pay(&m, &pay(&m, &format!("o-{count}"), 100), 1));
+        assert_eq!(deployment.total(1, "orders"), count);
+    }
+}

@@ -47,7 +47,6 @@ fn a_shop_in_python_pays_over_http_and_gets_every_webhook() {
     const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
     let python = python();
     let deployment = Deployment::init(20);
-    deployment.set("engine.sync_wait_ms", 30_000);
     let port = (deployment.port_base() + 7).to_string();
     let webhook = format!(
         "[[webhooks]]\nname = \"shop\"\nurl = \"http://127.0.0.1:{port}/in?a=b\"\n\

@@ -34,7 +34,8 @@ fn answers_survive_kill_9_and_a_channel_outage_ends_in_an_answer() {
     channel.kill();
     // Until the loss of the channel is noticed a pay may start and stay open;
     // afterwards it is refused. Neither may hang.
-    let reply = ask(&deployment, &signed_pay(&m, &pay(&m, "k-2", 900), 2));
+    let second = protocol::message::Pay { wait_ms: 2_000, ..pay(&m, "k-2", 900) };
+    let reply = ask(&deployment, &signed_pay(&m, &second, 2));
     assert!(
         reply.code == Code::ChannelUnavailable || reply.state == OrderState::Processing,
         "{reply:?}"

@@ -47,7 +47,7 @@ pub(crate) fn finish(deployment: &Deployment, channels: u16, admin: impl Fn(&str
 
 fn paid(deployment: &Deployment, number: &str) -> TransactionId {
     let m = merchant(deployment, 0);
-    let order = Pay { notify: b"shop", wait_ms: 30_000, ..pay(&m, number, 1_000) };
+    let order = Pay { notify: b"shop", ..pay(&m, number, 1_000) };
     let reply = ask(deployment, &signed_pay(&m, &order, 1));
     assert_eq!(reply.state, OrderState::Paid, "{reply:?}");
     reply.transaction_id.unwrap()

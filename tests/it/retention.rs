@@ -17,7 +17,6 @@ pub(crate) fn confirm_clock(deployment: &Deployment) {
 fn old_archives_are_deleted_unless_a_history_copy_needs_them() {
     let deployment = Deployment::init(20);
     deployment.set("log.checkpoint_mib", 1).set("log.keep_mib", 1).set("log.archive_days", 30);
-    deployment.set("engine.sync_wait_ms", 30_000);
     let _channel = deployment.channel(&[]);
     let archive = |segment: u64| deployment.log_dir().join(format!("{segment:016x}.wal.zst"));
     let site = deployment.serve();

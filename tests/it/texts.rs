@@ -139,13 +139,9 @@ fn long_texts_are_refused_by_name_during_an_upgrade_and_taken_after_it() {
         let client = connect(&cluster).await;
         let signer = m.signer();
         let within = std::time::Duration::from_secs(60);
-        let mut state = OrderState::Processing;
-        while state == OrderState::Processing {
-            state = client.pay(&long, &signer, within).await.unwrap().state;
-        }
-        assert_eq!(state, OrderState::Paid);
+        assert_eq!(client.pay(&long, &signer, within).await.unwrap().state, OrderState::Paid);
         let refunded = client.refund(&refund, &signer, within).await.unwrap();
-        assert!(matches!(refunded.state, RefundState::Processing | RefundState::Success));
+        assert_eq!(refunded.state, RefundState::Success);
     });
     let explained = cluster.admin(1, &["explain", "M000001", "quic"]);
     assert!(explained.contains(&format!("reason of r: {reason}\n")), "{explained}");

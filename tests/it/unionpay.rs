@@ -94,20 +94,20 @@ impl World {
     }
 
     /// Asks for 12.50 yuan, to be paid within ninety minutes.
-    fn put(&self, no: &str, mut body: Value) -> Value {
+    fn put(&self, caller: &Caller, no: &str, mut body: Value) -> Value {
         body["time_expire"] = (self.deployment.now_ms() + HOUR_MS * 3 / 2).into();
-        self.caller.pay(no, body)
+        caller.pay(no, body)
     }
 
     fn charge(&self, no: &str) -> Value {
-        self.put(no, barcode(PAYERS_CODE))
+        self.put(&self.caller.impatient(), no, barcode(PAYERS_CODE))
     }
 
     /// Makes an order, and returns the text of its offer.
     fn order(&self, no: &str, method: &str, scene: &str) -> String {
         let tags = json!({ "subject": "茶 & [点心] 100%+" });
-        self.put(no, json!({ "method": method, "scene": scene, "tags": tags }));
-        let told = self.caller.processed(no);
+        let told =
+            self.put(&self.caller, no, json!({ "method": method, "scene": scene, "tags": tags }));
         assert_eq!(
             [&told["state"], &told["offer"]["wallet"]],
             ["WAIT_PAYER", "unionpay"],
@@ -191,7 +191,7 @@ fn an_order_stays_open_while_it_can_be_paid(world: &mut World) {
         world.order(no, "QR_CODE", "WEB");
         world.payer(no, "fail");
     }
-    world.caller.post("closed/close");
+    world.caller.impatient().post("closed/close");
     world.caller.until("closed", |told| told["state"] == "PROCESSING" && told["offer"].is_null());
     // A new leader queries each of them, under the time at which it began.
     world.start_at(13);

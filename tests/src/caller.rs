@@ -12,6 +12,7 @@ use crate::{Deployment, wait_for};
 pub struct Caller {
     pub address: String,
     pub authorization: String,
+    pub prefer: Option<&'static str>,
 }
 
 impl Caller {
@@ -21,7 +22,13 @@ impl Caller {
     }
 
     pub fn at(address: &str, token: &str) -> Self {
-        Self { address: address.to_owned(), authorization: format!("Bearer {}", token.trim()) }
+        let authorization = format!("Bearer {}", token.trim());
+        Self { address: address.to_owned(), authorization, prefer: None }
+    }
+
+    /// For requests that stay PROCESSING.
+    pub fn impatient(&self) -> Self {
+        Self { prefer: Some("wait=1"), ..self.clone() }
     }
 
     pub fn ask(&self, method: &str, path: &str, body: &str) -> Response {
@@ -51,7 +58,8 @@ impl Caller {
             _ => format!("/v1/payments/M000001/{path}"),
         };
         let own = [("Authorization", &*self.authorization)];
-        send(&self.address, method, &path, &[&own, headers].concat(), body)
+        let prefer = self.prefer.map(|it| ("Prefer", it));
+        send(&self.address, method, &path, &[&own, prefer.as_slice(), headers].concat(), body)
     }
 
     /// Null is no body.

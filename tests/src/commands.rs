@@ -51,6 +51,9 @@ impl Deployment {
 
     /// Runs such a line of `payswitch`.
     pub fn run(&self, line: &str) -> Output {
+        if line.starts_with("admin status") {
+            drop(self.status());
+        }
         run(&mut self.command("payswitch", line), "")
     }
 
@@ -90,6 +93,10 @@ impl Deployment {
     }
 
     pub fn configured(&self, site: u8, command: &str, args: &[&str]) -> Output {
+        if args.contains(&"status") {
+            // Awaits the next sample.
+            drop(self.site_status(site));
+        }
         run(
             self.program("payswitch")
                 .args([command, "--config"])

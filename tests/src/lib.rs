@@ -8,10 +8,9 @@
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::time::{Duration, Instant};
 
 use loadgen_cluster::{self as product, Setup, SiteFaults};
 
@@ -26,6 +25,7 @@ mod ports;
 mod process;
 mod settings;
 mod tools;
+mod wait;
 mod wallet;
 
 pub use caller::Caller;
@@ -34,6 +34,7 @@ pub use ports::Ports;
 pub use process::{Process, signal};
 pub use settings::Settings;
 pub use tools::{browser, nginx, node, python};
+pub use wait::{wait_for, wait_until};
 pub use wallet::{Provider, Wallet};
 
 /// The folder of the binaries, which are built first unless they are up to date, or
@@ -44,21 +45,27 @@ pub fn binaries() -> &'static Path {
         if let Some(dir) = std::env::var_os("PAYSWITCH_TEST_PROGRAMS") {
             return dir.into();
         }
-        // target/PROFILE/deps/it-HASH: the binaries lie two levels up.
-        let exe = std::env::current_exe().expect("the test knows its own path");
-        let dir = exe.parent().and_then(Path::parent).expect("a target folder").to_owned();
-        let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
-        let mut build = Command::new(cargo);
-        build.args(["build", "--quiet", "-p", "switch", "-p", "loadgen", "--bins"]);
-        if dir.file_name().is_some_and(|name| name == "release") {
-            build.arg("--release");
-        }
-        // tests/runner may set this, and it would make cargo rebuild most libraries.
-        build.env_remove("RUSTC_BOOTSTRAP").current_dir(env!("CARGO_MANIFEST_DIR"));
-        let built = build.status().expect("cargo runs");
-        assert!(built.success(), "the binaries do not build");
-        dir
+        cargo(&["build", "-p", "switch", "-p", "loadgen", "--bins"]);
+        profile_dir()
     })
+}
+
+/// A test program is target/PROFILE/deps/NAME-HASH.
+fn profile_dir() -> PathBuf {
+    let exe = std::env::current_exe().expect("the test knows its own path");
+    exe.ancestors().nth(2).expect("a target folder").to_owned()
+}
+
+/// Builds something with the profile of this test, and returns cargo's messages.
+pub fn cargo(args: &[&str]) -> Vec<serde_json::Value> {
+    let mut build = Command::new(std::env::var("CARGO").unwrap_or_else(|_| "cargo".into()));
+    build.args(args).args(["--quiet", "--message-format=json-render-diagnostics"]);
+    build.args(profile_dir().ends_with("release").then_some("--release"));
+    // tests/runner may set this, and it would make cargo rebuild most libraries.
+    build.env_remove("RUSTC_BOOTSTRAP").current_dir(env!("CARGO_MANIFEST_DIR"));
+    let built = build.stderr(Stdio::inherit()).output().expect("cargo runs");
+    assert!(built.status.success(), "cargo {args:?} failed");
+    serde_json::Deserializer::from_slice(&built.stdout).into_iter().flatten().collect()
 }
 
 /// The port that `payswitch init` gives to the HTTP front.
@@ -72,8 +79,10 @@ const SMALL_LOG: [(&str, u32); 4] = [
     ("worker.block_max_bytes", 32_768),
 ];
 
-/// A slow or stalled host is no overload, no dead gateway and no dead channel.
-const PATIENT: [(&str, u32); 3] = [
+/// A slow or stalled host is no overload, no dead gateway and no dead channel, and gets no
+/// PROCESSING. A test about that state sets its own wait, as [`Caller::impatient`] does.
+const PATIENT: [(&str, u32); 4] = [
+    ("engine.sync_wait_ms", 25_000),
     ("worker.queue_delay_max_ms", 10_000),
     ("gateway.idle_timeout_ms", 60_000),
     ("channels[0].reply_timeout_ms", 3_000),
@@ -304,8 +313,9 @@ impl Deployment {
         self.site_status(1)
     }
 
+    /// It includes all that the site did before this call.
     pub fn site_status(&self, site: u8) -> std::io::Result<serde_json::Value> {
-        Ok(serde_json::from_str(&http::get(&self.admin_address(site), "/status")?.body)?)
+        wait::fresh_status(&self.admin_address(site))
     }
 
     /// A number of each shard in a site's status; none while the site does not respond.
@@ -341,6 +351,8 @@ impl Deployment {
     }
 
     pub fn metrics(&self, site: u8) -> String {
+        // Gauges come from the same sample.
+        drop(self.site_status(site));
         http::get(&self.admin_address(site), "/metrics").expect("the admin port answers").body
     }
 
@@ -428,27 +440,6 @@ impl Deployment {
 
     pub fn http_address(&self) -> String {
         self.local(HTTP_PORT)
-    }
-}
-
-/// Waits for at most a minute, because the machine may be busy with other tests.
-#[track_caller]
-pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    wait_for(what, || holds().then_some(()));
-}
-
-/// As [`wait_until`], for a value.
-#[track_caller]
-pub fn wait_for<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    let (started, mut pause) = (Instant::now(), Duration::from_millis(5));
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(started.elapsed() < Duration::from_secs(60), "not within a minute: {what}");
-        std::thread::sleep(pause);
-        // Polling takes CPU time from the other tests.
-        pause = (pause * 5 / 4).min(Duration::from_millis(100));
     }
 }
 

@@ -63,7 +63,7 @@ impl World {
         if scene == "RECURRING" {
             order["payer_token"] = AGREEMENT.into();
         }
-        self.caller.put(path, &order)
+        self.caller.impatient().put(path, &order)
     }
 
     fn offer(&self, path: &str) -> String {

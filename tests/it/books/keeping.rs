@@ -12,7 +12,7 @@ use protocol::message::{Pay, Tags};
 use serde_json::Value;
 use tests::cluster::Cluster;
 use tests::gateway::{Gateway, by_no, merchant, pay, signed_pay, signed_refund};
-use tests::{Deployment, Process, done, wait_for, wait_until};
+use tests::{Deployment, Process, done, wait_until};
 
 use crate::released::released;
 use crate::{ask, run};
@@ -30,12 +30,8 @@ fn nets(lines: &[Line]) -> Vec<(&str, i64)> {
 pub(super) fn paid(deployment: &Deployment, number: &str, amount: i64) {
     let m = merchant(deployment, 0);
     let tags = Tags { count: 1, encoded: b"\x05store\x0a%E9%97%A87" };
-    let order = Pay { tags, wait_ms: 30_000, ..pay(&m, number, amount) };
-    let request = signed_pay(&m, &order, 1);
-    // The site waits no longer than `engine.sync_wait_ms`.
-    let reply = wait_for("it is processed", || {
-        Some(ask(deployment, &request)).filter(|it| it.state != OrderState::Processing)
-    });
+    let order = Pay { tags, ..pay(&m, number, amount) };
+    let reply = ask(deployment, &signed_pay(&m, &order, 1));
     assert_eq!(reply.state, OrderState::Paid, "{reply:?}");
 }
 

@@ -14,7 +14,6 @@ fn wallet(deployment: &Deployment) -> (Wallet, u16) {
     let wallet = deployment.wallet(Provider::WeChat, "--latency=300ms\n");
     deployment.connect(&wallet, "code").set("access", [wallet.url.replace("127.0.0.1", NAME)]);
     deployment.route(["MICROPAY"], [2]);
-    deployment.set("engine.sync_wait_ms", 20_000);
     let port = wallet.url.rsplit(':').next().unwrap().parse().unwrap();
     (wallet, port)
 }

@@ -38,8 +38,7 @@ impl World {
 
     /// A QR order, once it has its offer or has ended.
     fn shown(&self, no: &str) -> Value {
-        let told = self.order(no, "QR_CODE", 600_000);
-        if told["state"] == "PROCESSING" { self.caller.processed(no) } else { told }
+        self.order(no, "QR_CODE", 600_000)
     }
 
     fn refund(&self, path: &str, amount: u32) {
