@@ -2,6 +2,7 @@
 # The parts of `.ci/run long`. Each builds what it needs, so it can have a machine of its own.
 
 drill_parts=(drills-{1..6})
+# shellcheck disable=SC2034 # .ci/run reads it.
 long_parts=(alerts "${drill_parts[@]}" bad-days simulation-{3-sites,5-sites,others} unit-tests
   {process,drill}-tests fuzz packages)
 

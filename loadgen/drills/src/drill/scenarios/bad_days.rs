@@ -45,7 +45,8 @@ pub(crate) const NATIVE_RATE: f64 = 2.0;
 const REFUNDS_PER_SECOND: f64 = 50.0;
 
 pub(crate) const GOALS: &str = "95 % of each scenario's possible sales (80 % under random \
-    shedding, all where only sites stall), and normal service ten seconds after its trouble";
+    shedding, all where only sites stall) or else its floor, and normal service \
+    ten seconds after its trouble";
 
 /// The command line's choices.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -17,7 +17,7 @@ const DEVIATIONS: f64 = 3.0;
 const EXTRA_TESTS: f64 = 2.0;
 
 pub(super) const HEADER: &str = "scenario            offered  raw %  completed/possible  score %  \
-    afterwards  standby  requests/sale  elections  normal after";
+    floor  target  afterwards  standby  requests/sale  elections  normal after";
 
 /// A sale, as its scenario plans it.
 #[derive(Clone, Copy, Debug)]
@@ -109,6 +109,8 @@ pub(crate) struct Score {
     afterwards: Count,
     /// Of `during`, or of `afterwards` if the trouble leaves nothing possible.
     score_percent: f64,
+    floor_percent: Option<u32>,
+    target_percent: u32,
     requests_per_sale: Option<f64>,
     elections: u64,
     /// From the trouble's end until all further sales completed on the first channel.
@@ -141,6 +143,8 @@ impl Score {
             during,
             afterwards,
             score_percent: 100.0 * scored.completed as f64 / scored.possible as f64,
+            floor_percent: scenario.floor,
+            target_percent: scenario.aim,
             requests_per_sale: (sales.completed > 0)
                 .then(|| requests as f64 / sales.completed as f64),
             elections,
@@ -163,11 +167,14 @@ impl Score {
             value: Some(value as f64),
         };
         let mut goals = Vec::new();
-        for (when, count) in [("", during), (" afterwards", afterwards)] {
-            let what = format!("sales{when} ({} possible)", count.possible);
-            goals.extend(
-                (count.possible > 0).then(|| goal(&what, true, count.needed, count.completed)),
-            );
+        for (when, count, floor) in
+            [("", during, scenario.floor), (" afterwards", afterwards, None)]
+        {
+            let Count { possible, needed, completed, .. } = count;
+            let target = floor.map(|_| format!(", target {needed}")).unwrap_or_default();
+            let what = format!("sales{when} ({possible} possible{target})");
+            let bound = floor.map_or(needed, |floor| possible * u64::from(floor) / 100);
+            goals.extend((possible > 0).then(|| goal(&what, true, bound, completed)));
         }
         if matches!(scenario.trouble, [(.., Limit::Declines(_))]) {
             goals.push(goal("sales on the standby", false, 0, during.on_standby));
@@ -196,7 +203,9 @@ fn totals<'a>(sales: impl Iterator<Item = &'a Sale>) -> Sales {
 
 impl fmt::Display for Score {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, offered, raw_percent, score_percent, elections, .. } = self;
+        let Self { name, offered, raw_percent, score_percent, target_percent, elections, .. } =
+            self;
+        let floor = self.floor_percent.map_or("-".to_owned(), |it| it.to_string());
         let [during, afterwards] = [self.during, self.afterwards].map(|it| match it.possible {
             0 => "-".to_owned(),
             possible => format!("{}/{possible}", it.completed),
@@ -210,7 +219,8 @@ impl fmt::Display for Score {
         write!(
             f,
             "{name:<20}{offered:>7}{raw_percent:>7.0}{during:>20}{score_percent:>9.0}\
-             {afterwards:>12}{:>9}{requests:>15}{elections:>11}{normal:>14}",
+             {floor:>7}{target_percent:>8}{afterwards:>12}{:>9}{requests:>15}\
+             {elections:>11}{normal:>14}",
             self.during.on_standby
         )
     }

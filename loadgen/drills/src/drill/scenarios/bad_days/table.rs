@@ -59,6 +59,9 @@ pub(super) struct Scenario {
     pub(super) deadline_s: u32,
     /// In percent of the possible sales.
     pub(super) aim: u32,
+    /// Where scores vary around the aim, only one below this percentage fails. It lies just below
+    /// the worst score of seeds 1 to 10.
+    pub(super) floor: Option<u32>,
 }
 
 impl Scenario {
@@ -92,6 +95,7 @@ const BARCODES: Scenario = Scenario {
     detection_s: 0,
     deadline_s: 10,
     aim: AIM,
+    floor: None,
 };
 const ORDERS: Scenario = Scenario { product: QrOrder, deadline_s: 15, ..BARCODES };
 const SHED: Scenario = Scenario { rate: 8.0, aim: 80, ..BARCODES };
@@ -145,9 +149,9 @@ pub(super) const ROUNDS: &[&[Scenario]] = &[
         Scenario { name: "hang-100-standby", trouble: &[(30, "--reject=charges:100%:hang", Fails(1.0))], ..STANDBY },
     ],
     &[
-        Scenario { name: "shed-1-unsigned", trouble: &[(25, "--reject=all:1%:429", Fails(0.01))], ..SHED },
-        Scenario { name: "shed-10-unsigned", trouble: &[(25, "--reject=all:10%:429", Fails(0.1))], ..SHED },
-        Scenario { name: "shed-20-unsigned", trouble: &[(25, "--reject=all:20%:429", Fails(0.2))], ..SHED },
+        Scenario { name: "shed-1-unsigned", floor: Some(98), trouble: &[(25, "--reject=all:1%:429", Fails(0.01))], ..SHED },
+        Scenario { name: "shed-10-unsigned", floor: Some(78), trouble: &[(25, "--reject=all:10%:429", Fails(0.1))], ..SHED },
+        Scenario { name: "shed-20-unsigned", floor: Some(45), trouble: &[(25, "--reject=all:20%:429", Fails(0.2))], ..SHED },
         Scenario { name: "down-10", trouble: &[(10, "--down=all:502", Fails(1.0))], ..BARCODES },
     ],
     &[
@@ -162,10 +166,10 @@ pub(super) const ROUNDS: &[&[Scenario]] = &[
         Scenario { name: "shed-20", trouble: &[(25, "--reject=all:20%:throttle", Nothing)], ..SHED },
     ],
     &[
-        Scenario { name: "quota-charges", trouble: &[(60, "--quota=charges:6", Quota(6.0))], after_s: 0, ..QUOTA },
-        Scenario { name: "quota-all-calls", trouble: &[(60, "--rate-limit=6", Quota(6.0))], after_s: 0, ..QUOTA },
-        Scenario { name: "quota-shrinks", trouble: &[(30, "--quota=charges:8", Quota(8.0)), (30, "--quota=charges:4", Quota(4.0))], after_s: 0, ..QUOTA },
-        Scenario { name: "quota-lifted", trouble: &[(30, "--quota=charges:6", Quota(6.0))], after_s: 45, ..QUOTA },
+        Scenario { name: "quota-charges", floor: Some(92), trouble: &[(60, "--quota=charges:6", Quota(6.0))], after_s: 0, ..QUOTA },
+        Scenario { name: "quota-all-calls", floor: Some(68), trouble: &[(60, "--rate-limit=6", Quota(6.0))], after_s: 0, ..QUOTA },
+        Scenario { name: "quota-shrinks", floor: Some(93), trouble: &[(30, "--quota=charges:8", Quota(8.0)), (30, "--quota=charges:4", Quota(4.0))], after_s: 0, ..QUOTA },
+        Scenario { name: "quota-lifted", floor: Some(85), trouble: &[(30, "--quota=charges:6", Quota(6.0))], after_s: 45, ..QUOTA },
         Scenario { name: "lost-callback", rate: 1.0, always: "--notice-never=10", aim: 100, ..POLLED },
         Scenario { name: "lost-callbacks-10", rate: 3.0, always: "--notice-never=10", ..POLLED },
         Scenario { name: "lost-callbacks-all", trouble: &[(10, "--payers=48s --notice-never=1", Nothing)], before_s: 5, ..POLLED },

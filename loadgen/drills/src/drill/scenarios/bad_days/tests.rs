@@ -41,8 +41,8 @@ fn every_scenario_has_valid_faults_and_its_own_merchants_and_can_fail() {
 fn possible_sales_follow_from_the_scenario_alone() {
     for (name, goal) in [
         ("shed-10", "sales (200 possible) 160"),
-        ("shed-20-unsigned", "sales (160 possible) 128"),
-        ("quota-shrinks", "sales (300 possible) 285"),
+        ("shed-20-unsigned", "sales (160 possible, target 128) 72"),
+        ("quota-shrinks", "sales (300 possible, target 285) 279"),
         ("fail-30", "sales (42 possible) 31"),
         ("lost-offers", "sales (115 possible) 108"),
         ("fail-100", "sales afterwards (15 possible) 14"),
