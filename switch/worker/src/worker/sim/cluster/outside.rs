@@ -305,6 +305,21 @@ impl Cluster {
         self.plan(after, Event::Evidence { site, life, operation, evidence });
     }
 
+    /// A sale is reversed while the responses to its charge and its queries are still in transit.
+    pub(in crate::worker::sim) fn overtake_a_query(&mut self) {
+        self.run_until(3 * SECOND);
+        (self.faults, self.channels.approves, self.latency_us) = (false, true, 2 * SECOND);
+        let key = self.pay(0);
+        self.run_until(self.now() + 200 * MS);
+        // A second success counts only once a message's life has passed since the first.
+        self.latency_us = LATE_US;
+        self.run_until(self.now() + 500 * MS);
+        self.latency_us = 0;
+        let call = self.clients.call(key, Ask::Reverse, false);
+        self.plan(0, Event::Ask(call, 0));
+        self.run_until(self.now() + LATE_US + SECOND);
+    }
+
     /// An operator decides manual cases by the channel's ledger, once no message about them can
     /// still be in flight.
     pub(super) fn operate(&mut self) {

@@ -213,15 +213,19 @@ fn an_order_that_is_closed_while_its_offer_still_works_is_found() {
     found_in(Shape { product, ..Shape::of(3).varied() }, flaw, &["3: CLOSED while"]);
 }
 
+#[test]
+fn money_that_goes_back_twice_after_an_overtaken_answer_is_found() {
+    let flaw = Flaw::Rule(Mutation::StaleQueryShowsCharge);
+    let sound = Shape::of(3).steady(Level::NEWEST);
+    search(flaw, &["8:"], |seed| {
+        Cluster::new(seed, sound, false).overtake_a_query();
+        violation(|| Cluster::new(seed, sound.with(flaw), false).overtake_a_query()).err()
+    });
+}
+
 /// Searches that need hundreds of seeds.
 mod long {
     use super::*;
-
-    #[test]
-    #[ignore = "slow: .ci/run long"]
-    fn money_that_goes_back_twice_after_an_overtaken_answer_is_found() {
-        found_in(Shape::of(3).varied(), Flaw::Rule(Mutation::StaleQueryShowsCharge), &["8:"]);
-    }
 
     #[test]
     #[ignore = "slow: .ci/run long"]
