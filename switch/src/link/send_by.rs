@@ -38,6 +38,11 @@ impl SendBy {
         Duration::from_micros(self.0.saturating_sub(mono_us()))
     }
 
+    /// The time since the deadline, or zero.
+    pub fn elapsed(self) -> Duration {
+        Duration::from_micros(mono_us().saturating_sub(self.0))
+    }
+
     /// Whether it is too late to write.
     pub fn has_passed(self) -> bool {
         mono_us() >= self.0

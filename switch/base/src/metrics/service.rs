@@ -4,9 +4,10 @@
 use super::contact::Contact;
 use super::{Counter, Gauge};
 use crate::channel::{AccountCertificate, FileError, Unverified};
+use crate::engine::capacity::LinkSigning;
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// The text of the remark about a verified callback.
 pub const CALLBACK_REMARK: &str = "callback: paid";
@@ -28,6 +29,14 @@ pub struct ServiceState {
     pub trace_overlap: Gauge,
     /// When the provider last responded.
     pub contact: Contact,
+    /// See [`LinkSigning::charges`].
+    pub charges: Gauge,
+    /// See [`LinkSigning::waiting`].
+    pub signing: Gauge,
+    /// See [`LinkSigning::per_second`]. Only HTTPS links set it.
+    pub signing_speed: OnceLock<Arc<Gauge>>,
+    /// See [`LinkSigning::overdue_us`].
+    pub overdue_us: Gauge,
     /// Verified responses with a code that the adapter or the card profile does not list.
     pub unknown_codes: Counter,
     /// Notices that proved nothing, in the order of [`Unverified::NAMES`].
@@ -67,6 +76,16 @@ pub struct KeptRemark {
 }
 
 impl ServiceState {
+    /// `None`: the link does not use the signing threads.
+    pub fn link_signing(&self) -> Option<LinkSigning> {
+        Some(LinkSigning {
+            per_second: self.signing_speed.get()?.value() as u32,
+            charges: self.charges.value() as u32,
+            waiting: self.signing.value() as u32,
+            overdue_us: self.overdue_us.value(),
+        })
+    }
+
     /// Begins anew with the faults and certificates of a keys file.
     pub fn use_files(&self, broken: &[(String, FileError)], certificates: &[AccountCertificate]) {
         let faults = broken.iter().map(|(account, error)| (account.clone(), error.to_string()));

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 
 /// Idle timeout. Services close idle connections a little later, and a request that is sent on a
 /// closed connection has to be sent again.
-const IDLE: Duration = Duration::from_secs(6);
+pub(super) const IDLE: Duration = Duration::from_secs(6);
 /// How long before the service's keep-alive timeout the link closes a connection.
 const IDLE_MARGIN: Duration = Duration::from_secs(2);
 /// Longest answer.
@@ -66,7 +66,7 @@ pub(in crate::link) struct Connection {
     deadline: Rc<Cell<Deadline>>,
     host: String,
     /// When the idle timeout closes it.
-    pub(super) idle_until: Instant,
+    idle_until: Instant,
 }
 
 impl Drop for Connection {
@@ -85,7 +85,9 @@ impl Connection {
         tcp: TcpStream,
     ) -> Result<Self, String> {
         let stream = stream::open(tcp, access, settings.tls.clone(), settings.write_timeout);
-        Self::over(stream.await?, access).await
+        let mut open = Self::over(stream.await?, access).await?;
+        open.sender.ready().await.map_err(|error| error.to_string())?;
+        Ok(open)
     }
 
     pub(in crate::link) async fn over(

@@ -1,7 +1,7 @@
 //! The link to a payment service. Its own thread serves the connections, and leaves all signing and
 //! verifying to the [`Pool`].
 //!
-//! Each task has one connection and runs one request at a time, which the [`Queue`] chooses. A
+//! A task for each allowed connection runs one request at a time, which the [`Queue`] chooses. A
 //! request that waits too long is dropped and counts as not sent. The guarantee that a replaced
 //! leader stops sending depends on this.
 //!
@@ -10,11 +10,12 @@
 
 use super::addresses::Addresses;
 use super::connection::Answer;
+use super::connections::Connections;
 use super::grants;
 use super::meter::Meter;
 use super::pool::Pool;
 use super::queue::{Job, Queue};
-use super::transport::{Line, Sent};
+use super::transport::Sent;
 use crate::channel::{
     AccountCall, Adapter, Call, HostTime, Loaded, Notice, Remark, ServiceCall, ServiceReply,
     Unsent, Unverified,
@@ -100,8 +101,10 @@ enum Order {
 
 /// Consecutive stale answers that indicate clock skew. A single one may be a replay.
 const STALE_MAX: u32 = 3;
-/// Anybody can send callbacks, so only this many may wait for the pool ahead of a new charge.
+/// Anybody can send callbacks, so only this many may wait for the pool.
 const CALLBACKS_MAX: usize = 256;
+/// If a request that has queued for longer runs out of time, its channel is not at fault.
+const QUEUED_MAX: Duration = Duration::from_millis(100);
 
 /// Starts the link's thread, which ends with the process.
 ///
@@ -179,7 +182,8 @@ pub(super) struct Link {
     pub(super) settings: Settings,
     pub(super) service: RefCell<Arc<dyn Adapter>>,
     news: mpsc::UnboundedSender<LinkEvent>,
-    queue: Queue,
+    pub(super) queue: Queue,
+    pub(super) connections: Vec<RefCell<Connections>>,
     pub(super) pool: Arc<Pool>,
     /// Accounts whose keys the service has confirmed.
     pub(super) proven: RefCell<BTreeSet<ShortText>>,
@@ -206,15 +210,13 @@ impl Link {
         news: mpsc::UnboundedSender<LinkEvent>,
     ) -> Rc<Self> {
         settings.state.use_files(&keys.broken, &keys.certificates);
+        settings.state.signing_speed.get_or_init(|| Arc::clone(&pool.per_second));
         Rc::new(Self {
-            meter: RefCell::new(Meter::new(
-                settings.connections,
-                pool.threads,
-                settings.reply_timeout,
-            )),
+            meter: RefCell::new(Meter::new(settings.connections, settings.reply_timeout)),
             throttling: RefCell::default(),
             addresses: RefCell::new(Addresses::new(settings.access.len())),
             queue: Queue::new(settings.connections),
+            connections: settings.access.iter().map(|_| RefCell::default()).collect(),
             settings,
             service: RefCell::new(keys.adapter.into()),
             news,
@@ -243,6 +245,7 @@ impl Link {
         while let Some(order) = orders.recv().await {
             match order {
                 Order::Request(job) => {
+                    self.settings.state.charges.add(job.is_charge().into());
                     self.queue.push(*job);
                     if tasks < self.queue.connections_wanted() {
                         tasks += 1;
@@ -290,6 +293,7 @@ impl Link {
                 self.tell(LinkEvent::Capacity(LinkReport::Capacity(capacity)));
             }
             self.throttling.borrow_mut().forget_old(clock::mono_us());
+            self.connections.iter().for_each(|it| it.borrow_mut().close_expired());
             tokio::time::sleep(REPORT_EVERY).await;
             self.report_health(self.addresses.borrow().is_down());
         }
@@ -299,7 +303,7 @@ impl Link {
         let _permit = self.callbacks.acquire().await;
         let adapter = self.adapter();
         let verify = move || notice.heard(|heard| adapter.notice(heard, host_time()));
-        let read = self.pool.run(Priority::Normal, None, verify).await;
+        let read = self.pool.run_callback(verify).await;
         if let Err(why) = read {
             self.settings.state.refused_notice(why);
         }
@@ -316,26 +320,26 @@ impl Link {
 
     /// Reports a request whose time in the queue is over.
     fn give_up(&self, job: &Job) {
+        self.settings.state.charges.sub(job.is_charge().into());
         self.tell(LinkEvent::Evidence(job.send.operation, job.too_late()));
     }
 
-    /// One task with its connection.
     async fn work(self: Rc<Self>) {
-        let mut line = Line::new(&self.settings);
         loop {
             let arrived = self.queue.arrived();
             let Some(job) = self.queue.pop() else {
-                match line.idle_until() {
-                    None => arrived.await,
-                    Some(until) => {
-                        timeout_at(until, arrived).await.unwrap_or_else(|_| line.close())
-                    }
-                }
+                arrived.await;
                 continue;
             };
-            let evidence = self.carry_out(&job, &mut line).await;
-            if let Some(sent_us) = job.charged_us.get() {
-                self.meter.borrow_mut().end_request(sent_us, clock::mono_us());
+            let begun_us = clock::mono_us();
+            if job.is_charge() {
+                self.meter.borrow_mut().begin(job.age(), begun_us);
+            }
+            let evidence = self.carry_out(&job).await;
+            if job.is_charge() {
+                let was_signed = job.charged_us.get().is_some();
+                self.meter.borrow_mut().end(begun_us, was_signed, clock::mono_us());
+                self.settings.state.charges.sub(1);
             }
             if let Some(evidence) = evidence {
                 self.tell(LinkEvent::Evidence(job.send.operation, evidence));
@@ -344,24 +348,24 @@ impl Link {
     }
 
     /// Runs a request and returns the evidence; `None` if there is none and none will come.
-    async fn carry_out(&self, job: &Job, line: &mut Line) -> Option<Evidence> {
+    async fn carry_out(self: &Rc<Self>, job: &Job) -> Option<Evidence> {
         let Some(asked) = asked(&job.send) else { return Some(Evidence::NotSent) };
         let signer = signer(asked.account);
         if job.is_charge() && !self.proven.borrow().contains(&signer) {
             return Some(Evidence::NotSent);
         }
         let (adapter, nonce) = (self.adapter(), nonce()?);
-        let Some(signed) = self.sign_metered(&adapter, job, nonce).await else {
+        let Some(signed) = self.sign(&adapter, job, nonce).await else {
             return Some(job.too_late());
         };
         let request = match signed {
             Ok(Call::Send(request)) => request,
             Ok(Call::SendAs(request, certificate)) => {
-                let sent = self.send_as((signer, &certificate), &request, job.until, line).await;
+                let sent = self.send_as((signer, &certificate), &request, job.until).await;
                 return self.certified_evidence(sent, adapter, job, nonce).await;
             }
             Ok(Call::QueryFirst(fallback)) => {
-                match self.refund_after_query(job, fallback, nonce, line).await {
+                match self.refund_after_query(job, fallback, nonce).await {
                     Some(request) => request,
                     None => return Some(Evidence::TurnedAway { advice: None }),
                 }
@@ -377,11 +381,12 @@ impl Link {
             }
         };
         self.meter_charge(job);
-        match self.send(&request, job.until, line).await {
+        let queued = job.age();
+        match self.send(&request, job).await {
             Sent::Answered(answer, at) => {
-                let status = answer.status;
+                let (status, took) = (answer.status, job.age().saturating_sub(queued));
                 let (reply, remark) = self.verify(adapter, job, answer, nonce).await?;
-                let detail = self.weigh(job, &reply, (status, at), signer);
+                let detail = self.weigh(job, &reply, (status, at, took), signer);
                 self.keep_remark(remark, &reply, &asked, status);
                 self.heed(&reply, &asked);
                 if let Some(total) = reply.refunded_total {
@@ -394,6 +399,9 @@ impl Link {
                     true => Evidence::Throttled { by_provider: true },
                     false => ServiceReply { detail, ..reply }.evidence(&asked),
                 })
+            }
+            Sent::Never if queued > QUEUED_MAX && job.until.has_passed() => {
+                Some(Obstacle::Busy.evidence(job.send.operation))
             }
             Sent::Never => Some(Obstacle::Connection.evidence(job.send.operation)),
             Sent::Lost => Some(Evidence::Lost),
@@ -425,28 +433,11 @@ impl Link {
         Some(reply.evidence(&asked))
     }
 
-    /// As [`Self::sign`], which for a charge counts towards the link's capacity.
-    async fn sign_metered(
-        &self,
-        adapter: &Arc<dyn Adapter>,
-        job: &Job,
-        nonce: [u8; 16],
-    ) -> Option<Result<Call, Unsent>> {
-        if !job.is_charge() {
-            return self.sign(adapter, job, nonce).await;
-        }
-        self.meter.borrow_mut().begin_signing(clock::mono_us());
-        let signed = self.sign(adapter, job, nonce).await;
-        self.meter.borrow_mut().end_signing(signed.is_some(), clock::mono_us());
-        signed
-    }
-
     /// Counts a charge that is about to leave.
     fn meter_charge(&self, job: &Job) {
         let Some(request) = job.send.service.as_ref().filter(|_| job.is_charge()) else { return };
         let now_us = clock::mono_us();
         job.charged_us.set(Some(now_us));
-        self.meter.borrow_mut().begin_request(job.since.elapsed(), now_us);
         self.throttling.borrow_mut().sent(&request.account, now_us);
     }
 
@@ -467,21 +458,23 @@ impl Link {
         job: &Job,
         nonce: [u8; 16],
     ) -> Option<Result<Call, Unsent>> {
-        let (adapter, send, sign_by) = (Arc::clone(adapter), job.send.clone(), job.sign_by);
-        // Signing a request that will be dropped would delay those behind it too.
-        let is_in_time = move || !sign_by.has_passed();
-        if !is_in_time() {
+        if job.sign_by.has_passed() {
             return None;
         }
-        let kek = Arc::clone(&self.settings.kek);
-        let signed = self.pool.run(job.send.priority, Some(sign_by), move || {
-            let asked = asked(&send).filter(|_| is_in_time())?;
+        let (adapter, send) = (Arc::clone(adapter), job.send.clone());
+        let (kek, waiting) = (Arc::clone(&self.settings.kek), &self.settings.state.signing);
+        let counted = u64::from(send.priority != Priority::Bulk);
+        waiting.add(counted);
+        let signed = self.pool.sign(send.priority, job.sign_by, move || {
+            let asked = asked(&send)?;
             Some(match &send.service.as_ref()?.grant {
                 Some(wrapped) => grants::sign(&kek, &*adapter, asked, wrapped, &nonce),
                 None => adapter.request(&asked, host_time(), &nonce),
             })
         });
-        timeout_at(job.until.timer(), signed).await.ok()?
+        let signed = timeout_at(job.until.timer(), signed).await;
+        waiting.sub(counted);
+        signed.ok()??
     }
 
     /// Has an answer verified and read.
@@ -513,7 +506,7 @@ impl Link {
         &self,
         job: &Job,
         reply: &ServiceReply,
-        (status, at): (u16, usize),
+        (status, at, took): (u16, usize, Duration),
         signer: ShortText,
     ) -> u16 {
         let doubts_keys = reply.keys_refused
@@ -527,7 +520,7 @@ impl Link {
         let has_erred = status >= 500 && reply.status != ChannelStatus::Declined;
         match has_erred || reply.failed && !is_our_fault {
             true => self.judge(at, Err(&format!("the request failed with HTTP status {status}"))),
-            false if job.since.elapsed() > self.settings.overdue => self.responded_late(at),
+            false if took > self.settings.overdue => self.responded_late(at),
             false => self.judge(at, Ok(())),
         }
         if reply.slow {

@@ -1,7 +1,7 @@
 //! Estimates how many charges a link can have in flight, so that a new one leaves within about a
-//! second. Connections bound that by Little's law, and signatures by their measured rate. Pure.
+//! second. Its connections bound that, by Little's law. Pure.
 
-use crate::engine::capacity::{Bottleneck, LinkCapacity};
+use crate::engine::capacity::LinkCapacity;
 use std::time::Duration;
 
 /// The longest wait that admission plans for, seconds. A charge is dropped after 3.5 times that.
@@ -13,23 +13,11 @@ const STANDING_US: u64 = 2_000_000;
 const FIRST_LATENCY_S: f32 = 1.0;
 /// About so many response times make their average.
 const LATENCIES: u8 = 16;
-/// Signatures per second and thread while none wait: half of what an idle core makes.
-const IDLE_SIGNING_RATE: f32 = 500.0;
-/// With fewer charges at the signing threads, their rate shows scheduling and not throughput.
-const SIGNING_QUEUE_MIN: u32 = 8;
-/// The time over which that rate is averaged, seconds.
-const SIGNING_MEMORY_S: f32 = 0.5;
 
 pub(super) struct Meter {
     connections: u16,
     reply_timeout_s: f32,
-    idle_signing_rate: f32,
-    /// Charges that wait for their signature.
-    signing: u32,
-    /// The signatures of the last [`SIGNING_MEMORY_S`].
-    signed: f32,
-    at_us: u64,
-    /// Charges at the provider, and the sum of the times at which they left.
+    /// Charges that have reserved a connection, and the sum of the times at which they did.
     sent: (u64, u64),
     latency_s: f32,
     latencies: u8,
@@ -39,15 +27,10 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    pub(super) fn new(connections: u16, threads: usize, reply_timeout: Duration) -> Self {
-        let idle_signing_rate = IDLE_SIGNING_RATE * threads as f32;
+    pub(super) fn new(connections: u16, reply_timeout: Duration) -> Self {
         Self {
             connections,
             reply_timeout_s: reply_timeout.as_secs_f32(),
-            idle_signing_rate,
-            signing: 0,
-            signed: idle_signing_rate * SIGNING_MEMORY_S,
-            at_us: 0,
             sent: (0, 0),
             latency_s: FIRST_LATENCY_S,
             latencies: 0,
@@ -56,51 +39,34 @@ impl Meter {
         }
     }
 
-    pub(super) fn begin_signing(&mut self, now_us: u64) {
-        self.advance(now_us);
-        self.signing += 1;
-    }
-
-    pub(super) fn end_signing(&mut self, is_signed: bool, now_us: u64) {
-        self.advance(now_us);
-        self.signed += f32::from(is_signed && self.signing >= SIGNING_QUEUE_MIN);
-        self.signing -= 1;
-    }
-
-    /// A charge leaves for the provider.
-    pub(super) fn begin_request(&mut self, waited: Duration, now_us: u64) {
+    /// A charge reserves a connection, which it also holds while it is signed.
+    pub(super) fn begin(&mut self, waited: Duration, now_us: u64) {
         self.sent = (self.sent.0 + 1, self.sent.1 + now_us);
         self.waited = self.waited.max(Some(waited));
     }
 
     /// Its connection is free again, with or without a response.
-    pub(super) fn end_request(&mut self, sent_us: u64, now_us: u64) {
+    pub(super) fn end(&mut self, sent_us: u64, was_signed: bool, now_us: u64) {
         self.sent = (self.sent.0 - 1, self.sent.1 - sent_us);
+        if !was_signed {
+            return;
+        }
         self.latencies = (self.latencies + 1).min(LATENCIES);
         self.latency_s += (seconds(now_us - sent_us) - self.latency_s) / f32::from(self.latencies);
     }
 
     /// Call it a few times a second, with the connections that all requests use.
     pub(super) fn capacity(&mut self, busy: usize, now_us: u64) -> LinkCapacity {
-        self.advance(now_us);
         let all = f32::from(self.connections);
-        let others = busy as f32 - self.signing as f32 - self.sent.0 as f32;
+        let others = busy as f32 - self.sent.0 as f32;
         let usable = (all - others.max(f32::from(self.connections / 4))).max(all / 4.0);
         // When a provider slows down, the age of its open requests shows that first.
         let mean_sent_us = self.sent.1.checked_div(self.sent.0).unwrap_or(now_us);
         let latency_s = self.latency_s.max(seconds(now_us - mean_sent_us)).max(0.001);
         let wait_s = self.wait_s(latency_s, now_us);
-        let limit = |bottleneck, at_provider: f32, per_second: f32| LinkCapacity {
-            charges_max: (at_provider + per_second * wait_s).ceil().max(1.0) as u32,
-            per_second: per_second.round() as u32,
-            bottleneck,
-        };
-        let connections = limit(Bottleneck::Connections, usable, usable / latency_s);
-        let signing =
-            limit(Bottleneck::Signing, self.sent.0 as f32, self.signed / SIGNING_MEMORY_S);
-        let per_second = connections.per_second.min(signing.per_second);
-        let tighter = std::cmp::min_by_key(connections, signing, |it| it.charges_max);
-        LinkCapacity { per_second, ..tighter }
+        let per_second = usable / latency_s;
+        let charges_max = (usable + per_second * wait_s).ceil().max(1.0) as u32;
+        LinkCapacity { charges_max, per_second: per_second.round() as u32 }
     }
 
     /// How long a new charge may wait. Its response must still come before the engine's timeout.
@@ -117,14 +83,6 @@ impl Meter {
         let is_standing = self.queue_since_us.is_some_and(|since| now_us >= since + STANDING_US);
         // Even a provider that always times out must be tried.
         (if is_standing { wait_s / 3.0 } else { wait_s }).max(self.reply_timeout_s.min(5.0) / 50.0)
-    }
-
-    fn advance(&mut self, now_us: u64) {
-        let elapsed_s = seconds(now_us.saturating_sub(self.at_us)).min(10.0);
-        self.at_us = now_us;
-        let assumed = if self.signing < SIGNING_QUEUE_MIN { self.idle_signing_rate } else { 0.0 };
-        let kept = SIGNING_MEMORY_S / (SIGNING_MEMORY_S + elapsed_s);
-        self.signed = (self.signed + assumed * elapsed_s) * kept;
     }
 }
 
@@ -143,14 +101,15 @@ mod tests {
         now_us: u64,
         capacity: LinkCapacity,
         /// Since when charges wait for a connection, and for a signature.
-        waiting: [VecDeque<u64>; 2],
-        sent: VecDeque<u64>,
+        waiting: (VecDeque<u64>, VecDeque<(u64, u64)>),
+        /// When charges reserved their connection, and when they left.
+        sent: VecDeque<(u64, u64)>,
         signing_ms: u64,
     }
 
     impl Model {
         fn new(connections: u16, signing_ms: u64) -> Self {
-            let mut meter = Meter::new(connections / 3 * 4, 1, Duration::from_secs(5));
+            let mut meter = Meter::new(connections / 3 * 4, Duration::from_secs(5));
             let (capacity, waiting, sent) =
                 (meter.capacity(0, 0), Default::default(), VecDeque::new());
             Self { meter, now_us: 0, capacity, waiting, sent, signing_ms }
@@ -161,10 +120,11 @@ mod tests {
             let (mut left, mut longest_ms) = (0, 0);
             for ms in 0..seconds * 1_000 {
                 self.now_us += 1_000;
-                let (now_us, [queued, signing]) = (self.now_us, &mut self.waiting);
-                while let Some(at) = self.sent.pop_front_if(|at| now_us >= *at + latency_ms * 1_000)
+                let (now_us, (queued, signing)) = (self.now_us, &mut self.waiting);
+                while let Some(at) =
+                    self.sent.pop_front_if(|at| now_us >= at.1 + latency_ms * 1_000)
                 {
-                    self.meter.end_request(at, now_us);
+                    self.meter.end(at.0, true, now_us);
                 }
                 let connected = signing.len() + self.sent.len();
                 if ms % every_ms == 0
@@ -175,13 +135,11 @@ mod tests {
                 if let Some(since) =
                     queued.pop_front_if(|_| connected < usize::from(self.meter.connections / 4 * 3))
                 {
-                    self.meter.begin_signing(now_us);
-                    signing.push_back(since);
+                    self.meter.begin(Duration::from_micros(now_us - since), now_us);
+                    signing.push_back((since, now_us));
                 }
-                if let Some(since) = signing.pop_front_if(|_| ms % self.signing_ms == 0) {
-                    self.meter.end_signing(true, now_us);
-                    self.meter.begin_request(Duration::from_micros(now_us - since), now_us);
-                    self.sent.push_back(now_us);
+                if let Some((since, begun)) = signing.pop_front_if(|_| ms % self.signing_ms == 0) {
+                    self.sent.push_back((begun, now_us));
                     (left, longest_ms) = (left + 1, longest_ms.max((now_us - since) / 1_000));
                 }
                 if ms % 200 == 0 {
@@ -194,25 +152,20 @@ mod tests {
 
     #[test]
     fn a_flood_keeps_the_bottleneck_busy_and_no_charge_waits_until_its_deadline() {
-        for (connections, signing_ms, latency_ms, per_second, bottleneck) in [
-            (48, 1, 300, 160, Bottleneck::Connections),
-            (48, 1, 2_000, 24, Bottleneck::Connections),
-            (1_536, 5, 300, 200, Bottleneck::Signing),
-            (1_536, 5, 2_000, 200, Bottleneck::Signing),
-        ] {
+        for (connections, signing_ms, latency_ms, per_second) in
+            [(48, 1, 300, 160), (48, 1, 2_000, 24), (48, 5, 10, 200)]
+        {
             let mut model = Model::new(connections, signing_ms);
             model.run(20, 100, latency_ms);
             let (left, longest_ms) = model.run(20, 1, latency_ms);
             assert!(left >= 19 * per_second && longest_ms < 3_000, "{left} {longest_ms}");
-            assert_eq!(model.capacity.bottleneck, bottleneck);
             assert!(u64::from(model.capacity.per_second).abs_diff(per_second) <= per_second / 5);
         }
     }
 
     #[test]
     fn connections_that_other_requests_hold_carry_no_charges() {
-        let per_second =
-            |busy| Meter::new(40, 1, Duration::from_secs(5)).capacity(busy, 0).per_second;
+        let per_second = |busy| Meter::new(40, Duration::from_secs(5)).capacity(busy, 0).per_second;
         assert_eq!([0, 10, 20, 40].map(per_second), [30, 30, 20, 10]);
     }
 
@@ -239,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_charge_may_wait_for_a_third_of_the_time_that_its_response_leaves() {
-        let wait_s = |latency_s| Meter::new(40, 1, Duration::from_secs(5)).wait_s(latency_s, 0);
+        let wait_s = |latency_s| Meter::new(40, Duration::from_secs(5)).wait_s(latency_s, 0);
         assert_eq!([0.3, 3.5, 5.0].map(wait_s), [1.0, 0.5, 0.1]);
     }
 }

@@ -9,6 +9,7 @@ pub mod bill;
 mod charge_id;
 mod client;
 pub(super) mod connection;
+mod connections;
 mod deadline;
 pub(crate) mod grants;
 mod http;
@@ -20,6 +21,7 @@ mod pool;
 mod priority_queues;
 mod queue;
 mod reload;
+mod speed;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transport;

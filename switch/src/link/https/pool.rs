@@ -1,35 +1,63 @@
 //! The threads that sign and verify for all links, one for each core.
 //!
-//! An RSA signature takes several times as long as the rest of a payment. The pool knows nothing of
-//! what it runs. Its queues are as long as the number of tasks that wait for it.
+//! An RSA signature takes several times as long as the rest of a payment. Responses and callbacks
+//! go first, because they are cheap and complete admitted payments. The queues are as long as the
+//! number of tasks that wait for the pool, which admission bounds by the pool's speed.
 
 use super::priority_queues::PriorityQueues;
+use super::speed::Speed;
 use crate::engine::output::Priority;
 use crate::link::send_by::SendBy;
+use crate::metrics::Gauge;
 use std::collections::VecDeque;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
+use std::time::Instant;
 use tokio::sync::oneshot;
 
 /// The worker goes first, because leases depend on it. Background work, at 10 and more, goes after.
 const NICENESS: i32 = 5;
+/// Anybody can send callbacks, so a signature gets its turn after this many.
+const CALLBACKS_IN_A_ROW: usize = 8;
 
 type Work = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
 struct Queues {
     first: VecDeque<Work>,
-    /// Each with the time from which it returns at once.
-    others: PriorityQueues<(Option<SendBy>, Work)>,
+    callbacks: VecDeque<Work>,
+    callbacks_in_a_row: usize,
+    signatures: PriorityQueues<(SendBy, Work)>,
+}
+
+impl Queues {
+    /// The next work, and whether it is a signature.
+    fn pop(&mut self) -> Option<(Work, bool)> {
+        if let Some(work) = self.first.pop_front() {
+            return Some((work, false));
+        }
+        while (self.callbacks.is_empty() || self.callbacks_in_a_row >= CALLBACKS_IN_A_ROW)
+            && let Some((deadline, work)) = self.signatures.pop(|_| true, |it| it.0.has_passed())
+        {
+            if !deadline.has_passed() {
+                self.callbacks_in_a_row = 0;
+                return Some((work, true));
+            }
+        }
+        let work = self.callbacks.pop_front()?;
+        self.callbacks_in_a_row += 1;
+        Some((work, false))
+    }
 }
 
 #[derive(Default)]
 pub(super) struct Pool {
     queues: Mutex<Queues>,
     filled: Condvar,
-    pub(super) threads: usize,
+    /// The signatures that all threads together can make.
+    pub(super) per_second: Arc<Gauge>,
 }
 
 impl Pool {
@@ -46,45 +74,53 @@ impl Pool {
 
     /// Its threads end with the process.
     pub(super) fn start(threads: usize) -> io::Result<Arc<Self>> {
-        let pool = Arc::new(Self { threads, ..Self::default() });
+        let pool = Arc::new(Self::default());
         for number in 0..threads {
             let pool = Arc::clone(&pool);
             thread::Builder::new().name(format!("sign-{number}")).spawn(move || {
                 // Where the system refuses, the thread keeps its priority.
                 let _ = rustix::process::nice(NICENESS);
-                loop {
-                    pool.next()();
-                }
+                pool.serve();
             })?;
         }
         Ok(pool)
     }
 
-    /// Queues `work` at once. It is skipped if the future is dropped before its turn. Its panic is
-    /// the caller's, and costs the pool no thread. After its `deadline`, it must do nothing slow.
-    pub(super) fn run<T: Send + 'static>(
+    /// Queues a signature. `None`: its turn came after the `deadline`.
+    pub(super) fn sign<T: Send + 'static>(
         &self,
         priority: Priority,
-        deadline: Option<SendBy>,
+        deadline: SendBy,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = T> {
-        self.add(move |queues, work| queues.others.push(priority, (deadline, work)), work)
+    ) -> impl Future<Output = Option<T>> {
+        self.add(move |queues, work| queues.signatures.push(priority, (deadline, work)), work)
     }
 
-    /// As [`Self::run`], ahead of all that. A response that is read too late leaves a payment in
+    /// Queues work ahead of everything else. A response that is read too late leaves a payment in
     /// doubt, and the requests in flight bound this work.
     pub(super) fn run_first<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = T> {
-        self.add(|queues, work| queues.first.push_back(work), work)
+        let done = self.add(|queues, work| queues.first.push_back(work), work);
+        async { done.await.expect("only signatures expire") }
     }
 
+    pub(super) fn run_callback<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> {
+        let done = self.add(|queues, work| queues.callbacks.push_back(work), work);
+        async { done.await.expect("only signatures expire") }
+    }
+
+    /// Queues `work` at once. It is skipped if the future is dropped before its turn. Its panic is
+    /// the caller's, and costs the pool no thread.
     fn add<T: Send + 'static>(
         &self,
         push: impl FnOnce(&mut Queues, Work),
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> impl Future<Output = T> {
+    ) -> impl Future<Output = Option<T>> {
         let (tell, told) = oneshot::channel();
         let work = Box::new(move || {
             if !tell.is_closed() {
@@ -93,21 +129,29 @@ impl Pool {
         });
         push(&mut self.queues(), work);
         self.filled.notify_one();
-        async {
-            let done = told.await.expect("the pool runs all work that is waited for");
-            done.unwrap_or_else(|panic| resume_unwind(panic))
-        }
+        async { Some(told.await.ok()?.unwrap_or_else(|panic| resume_unwind(panic))) }
     }
 
-    fn next(&self) -> Work {
-        let mut queues = self.queues();
+    fn serve(&self) {
+        let (mut speed, mut reported) = (Speed::new(), 0);
         loop {
-            let Queues { first, others } = &mut *queues;
-            let mut other = || others.pop(|_| true, |it| it.0.is_some_and(SendBy::has_passed));
-            if let Some(work) = first.pop_front().or_else(|| other().map(|it| it.1)) {
-                return work;
+            let per_second = speed.per_second();
+            self.per_second.add(per_second);
+            self.per_second.sub(std::mem::replace(&mut reported, per_second));
+            let (mut started, mut queues) = (Instant::now(), self.queues());
+            let (work, is_signature) = loop {
+                if let Some(next) = queues.pop() {
+                    break next;
+                }
+                queues = self.filled.wait(queues).unwrap_or_else(PoisonError::into_inner);
+                started = Instant::now();
+            };
+            let delays_signature = queues.signatures.queues.iter().any(|it| !it.is_empty());
+            drop(queues);
+            work();
+            if is_signature || delays_signature {
+                speed.record(started.elapsed(), is_signature);
             }
-            queues = self.filled.wait(queues).unwrap_or_else(PoisonError::into_inner);
         }
     }
 
@@ -120,6 +164,7 @@ impl Pool {
 mod tests {
     use super::*;
     use std::sync::mpsc;
+    use std::time::Duration;
 
     #[tokio::test]
     async fn high_priority_overtakes_and_abandoned_work_is_skipped() {
@@ -128,7 +173,7 @@ mod tests {
         let _busy = pool.run_first(move || held.recv());
         let queue = |priority, name: &'static str| {
             let note = note.clone();
-            pool.run(priority, None, move || note.send(name).unwrap())
+            pool.sign(priority, SendBy::after(Duration::MAX), move || note.send(name).unwrap())
         };
         let (poll, _charge) = (queue(Priority::Bulk, "poll"), queue(Priority::Normal, "charge"));
         let _reversal = queue(Priority::Urgent, "reversal");
@@ -138,6 +183,23 @@ mod tests {
         release.send(()).unwrap();
         poll.await;
         assert_eq!(noted.try_iter().collect::<Vec<_>>(), ["answer", "reversal", "charge", "poll"]);
+    }
+
+    #[tokio::test]
+    async fn callbacks_overtake_charges_but_cannot_starve_them() {
+        let pool = Pool::start(1).unwrap();
+        let ((release, held), (note, noted)) = (mpsc::channel(), mpsc::channel());
+        let _busy = pool.run_first(move || held.recv());
+        let job = |name| {
+            let note = note.clone();
+            move || note.send(name).unwrap()
+        };
+        let [late, _first, last] = [Duration::ZERO, Duration::MAX, Duration::MAX]
+            .map(|time| pool.sign(Priority::Normal, SendBy::after(time), job('S')));
+        let _callbacks = ['c'; 10].map(|name| pool.run_callback(job(name)));
+        release.send(()).unwrap();
+        assert_eq!((late.await, last.await), (None, Some(())));
+        assert_eq!(String::from_iter(noted.try_iter()), "ccccccccSccS");
     }
 
     #[tokio::test]

@@ -13,7 +13,7 @@ use std::ops::Deref;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// How often the deadlines of waiting requests are checked.
 const SWEEP: Duration = Duration::from_millis(50);
@@ -23,7 +23,6 @@ const BULK_WAIT: Duration = Duration::from_secs(1);
 /// A request of the engine.
 pub(super) struct Job {
     pub(super) send: Send,
-    pub(super) since: Instant,
     /// The deadline for writing the request.
     pub(super) until: SendBy,
     /// The deadline for beginning its signature. In lasting overload the oldest request is always
@@ -41,12 +40,17 @@ impl Job {
         if send.priority == Priority::Bulk {
             sign_by = sign_by.min(SendBy::after(BULK_WAIT));
         }
-        Self { send, since: Instant::now(), until, sign_by, charged_us: Cell::new(None), round: 0 }
+        Self { send, until, sign_by, charged_us: Cell::new(None), round: 0 }
     }
 
     /// A further request that this one needs. It has a connection, so it never goes back.
     pub(super) fn step(&self, send: Send) -> Self {
         Self { sign_by: self.until.reserving(20), ..Self::new(send, self.until) }
+    }
+
+    /// The time since the engine released it.
+    pub(super) fn age(&self) -> Duration {
+        SendBy::of(&self.send, Duration::ZERO).elapsed()
     }
 
     /// The evidence that it has waited for too long.
@@ -80,7 +84,7 @@ pub(super) struct Queue {
     filled: Notify,
 }
 
-/// A request that holds a connection until it is dropped.
+/// A request that reserves a connection until it is dropped.
 pub(super) struct Running<'a> {
     job: Job,
     busy: &'a Cell<usize>,
@@ -107,7 +111,6 @@ impl Queue {
     }
 
     pub(super) fn push(&self, job: Job) {
-        // The most recently idle task is the most likely to have an open connection.
         self.arrived.notify_last();
         self.filled.notify_one();
         match job.send.service.as_ref().filter(|_| job.send.priority == Priority::Normal) {

@@ -1,6 +1,7 @@
 //! Tests the link against a mock service, over TLS on loopback.
 
 mod addresses;
+mod connections;
 mod keys;
 mod signing;
 
@@ -188,6 +189,8 @@ struct Played {
     access: Access,
     ca: rustls::RootCertStore,
     connections: Arc<AtomicUsize>,
+    /// Handshakes hang while it is locked.
+    gate: Arc<tokio::sync::Mutex<()>>,
     /// Lets [`WAITS`] go on.
     release: Arc<Notify>,
     /// How long a link waits for it. Responses are overdue after 30 seconds.
@@ -212,12 +215,16 @@ async fn play() -> Played {
     let (count, go) = (Arc::clone(&connections), Arc::clone(&release));
     let status = Arc::new(AtomicU16::new(0));
     let forced = Arc::clone(&status);
+    let gate = Arc::new(tokio::sync::Mutex::new(()));
+    let entrance = Arc::clone(&gate);
     let acceptor = TlsAcceptor::from(Arc::new(tls));
     tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {
             count.fetch_add(1, Ordering::Relaxed);
             let (acceptor, go, forced) = (acceptor.clone(), Arc::clone(&go), Arc::clone(&forced));
+            let entrance = Arc::clone(&entrance);
             tokio::spawn(async move {
+                drop(entrance.lock().await);
                 if let Ok(stream) = acceptor.accept(tcp).await {
                     serve(stream, &go, &forced).await;
                 }
@@ -225,7 +232,7 @@ async fn play() -> Played {
         }
     });
     let reply_timeout = Duration::from_secs(30);
-    Played { status, access: local(port), ca, connections, release, reply_timeout }
+    Played { status, access: local(port), ca, connections, gate, release, reply_timeout }
 }
 
 async fn serve(
@@ -311,7 +318,8 @@ fn request(priority: Priority, operation: Operation, sequence: u64, merchant: &s
         phase: crate::engine::input::Phase::Open,
     };
     let service = Some(Arc::new(service));
-    Send { channel: 1, operation, term: 1, since_us: 0, priority, request, service }
+    let since_us = crate::clock::mono_us();
+    Send { channel: 1, operation, term: 1, since_us, priority, request, service }
 }
 
 struct World {

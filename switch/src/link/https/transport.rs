@@ -6,6 +6,7 @@
 use super::addresses::Addresses;
 use super::connection::{Answer, Connection, Exchange};
 use super::http::{Link, LinkEvent, Settings};
+use super::queue::Job;
 use crate::channel::keys::ClientCertificate;
 use crate::channel::{HttpRequest, Unproven};
 use crate::clock;
@@ -24,8 +25,6 @@ use tracing::{info, warn};
 
 /// Shortest and longest pause between probes of an address.
 const PROBE_PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
-/// An address is not blamed for a connection that had less time than this.
-const FAIR: Duration = Duration::from_millis(250);
 
 /// The outcome of sending a request.
 pub(super) enum Sent {
@@ -38,22 +37,35 @@ pub(super) enum Sent {
     Silence,
 }
 
-/// A task's connection, and the ways to its next one.
+/// A connection, and the ways to its replacement.
 pub(super) struct Line {
     ways: Vec<Egress>,
     /// With the place of its address.
     connection: Option<(Connection, usize)>,
+    /// It has not carried a request yet.
+    is_new: bool,
 }
 
 impl Line {
     pub(super) fn new(settings: &Settings) -> Self {
         let way = |to: &Access| Egress::new(&to.host, to.port, settings.proxy.as_ref());
-        Self { ways: settings.access.iter().map(way).collect(), connection: None }
+        Self { ways: settings.access.iter().map(way).collect(), connection: None, is_new: true }
     }
 
-    /// When the open connection is to be closed.
-    pub(super) fn idle_until(&self) -> Option<Instant> {
-        self.connection.as_ref().map(|(open, _)| open.idle_until)
+    pub(super) fn is_open(&self) -> bool {
+        self.connection.as_ref().is_some_and(|(open, _)| open.is_open())
+    }
+
+    pub(super) async fn connect(
+        &mut self,
+        settings: &Settings,
+        at: usize,
+        until: Instant,
+    ) -> Result<(), String> {
+        let greet = |tcp| Connection::open(settings, &settings.access[at], tcp);
+        self.connection = Some((self.ways[at].connect(until, greet).await?, at));
+        self.is_new = true;
+        Ok(())
     }
 
     pub(super) fn close(&mut self) {
@@ -68,20 +80,31 @@ impl Line {
 }
 
 impl Link {
-    /// Writes a request once, at the first address that takes it before `until`.
-    pub(super) async fn send(&self, request: &HttpRequest, until: SendBy, line: &mut Line) -> Sent {
-        let (first, count) = (self.addresses.borrow().current(), line.ways.len());
+    /// Writes a request once, at the first address that takes it before the job's deadline.
+    pub(super) async fn send(self: &Rc<Self>, request: &HttpRequest, job: &Job) -> Sent {
+        let (first, count) = (self.addresses.borrow().current(), self.connections.len());
+        let queued = job.age();
+        self.settings.state.contact.asked(clock::mono_us());
         for step in 0..count {
-            let until = if step + 1 == count { until } else { until.reserving(2) };
-            match self.send_to((first + step) % count, request, until, line).await {
-                Sent::Never => {}
-                sent => return sent,
+            let at = (first + step) % count;
+            let until = if step + 1 == count { job.until } else { job.until.reserving(2) };
+            let time = until.left() + queued;
+            while !until.has_passed()
+                && let Some(mut line) = self.take_line(at, until, time).await
+            {
+                let sent = self.exchange(request, until, &mut line).await;
+                self.connections[at].borrow_mut().put(line);
+                match sent {
+                    None => {}
+                    Some(Sent::Never) => break,
+                    Some(sent) => return sent,
+                }
             }
         }
         Sent::Never
     }
 
-    /// As [`Self::send`], at the address in this place alone.
+    /// Writes a request once, at one address and on the caller's own connection.
     pub(super) async fn send_to(
         &self,
         at: usize,
@@ -91,45 +114,52 @@ impl Link {
     ) -> Sent {
         self.settings.state.contact.asked(clock::mono_us());
         while !until.has_passed() {
-            let kept = line.connection.take().filter(|(open, to)| *to == at && open.is_open());
-            let is_new = kept.is_none();
-            let open = match kept {
-                Some((open, _)) => Some(open),
-                None => self.connect(at, until, line).await,
-            };
-            let Some(open) = open.filter(|_| !until.has_passed()) else { break };
-            let (open, _) = line.connection.insert((open, at));
-            let exchange =
-                self.await_response(open.exchange(request, until), at, &mut line.ways[at]);
-            let (sent, why) = match exchange.await {
-                Ok(Exchange::Answered(answer)) => {
-                    // A gateway that has lost its servers would keep the connection.
-                    if matches!(answer.status, 502..=504) {
-                        line.leave(at);
-                    }
-                    return Sent::Answered(answer, at);
-                }
-                // That is no fault of the address.
-                Ok(Exchange::Late) => {
-                    line.close();
-                    break;
-                }
-                // The service had closed the old connection.
-                Ok(Exchange::NotWritten) if !is_new => {
-                    line.close();
-                    continue;
-                }
-                Ok(Exchange::NotWritten) => {
-                    (Sent::Never, "cannot send the request on a new connection")
-                }
-                Ok(Exchange::Lost) => (Sent::Lost, "the connection ended without a response"),
-                Err(_) => (Sent::Silence, "no response in time"),
-            };
-            line.leave(at);
-            self.judge(at, Err(why));
-            return sent;
+            line.connection.take_if(|(open, to)| *to != at || !open.is_open());
+            if line.connection.is_none()
+                && let Err(why) = line.connect(&self.settings, at, until.timer()).await
+            {
+                self.judge(at, Err(&why));
+                break;
+            }
+            if let Some(sent) = self.exchange(request, until, line).await {
+                return sent;
+            }
         }
         Sent::Never
+    }
+
+    /// `None`: nothing was written, through no fault of the address.
+    async fn exchange(
+        &self,
+        request: &HttpRequest,
+        until: SendBy,
+        line: &mut Line,
+    ) -> Option<Sent> {
+        let (open, at) = line.connection.as_mut().filter(|_| !until.has_passed())?;
+        let (at, is_new) = (*at, std::mem::take(&mut line.is_new));
+        let exchange = self.await_response(open.exchange(request, until), at, &mut line.ways[at]);
+        let (sent, why) = match exchange.await {
+            Ok(Exchange::Answered(answer)) => {
+                // A gateway that has lost its servers would keep the connection.
+                if matches!(answer.status, 502..=504) {
+                    line.leave(at);
+                }
+                return Some(Sent::Answered(answer, at));
+            }
+            Ok(Exchange::NotWritten) if is_new => {
+                (Sent::Never, "cannot send the request on a new connection")
+            }
+            // The deadline has passed, or the provider had closed an old connection.
+            Ok(Exchange::Late | Exchange::NotWritten) => {
+                line.close();
+                return None;
+            }
+            Ok(Exchange::Lost) => (Sent::Lost, "the connection ended without a response"),
+            Err(_) => (Sent::Silence, "no response in time"),
+        };
+        line.leave(at);
+        self.judge(at, Err(why));
+        Some(sent)
     }
 
     /// Waits until the timeout, but steers new requests elsewhere once the response is overdue.
@@ -142,10 +172,13 @@ impl Link {
         let (mut exchange, Settings { overdue, reply_timeout, .. }) =
             (pin!(exchange), &self.settings);
         let timely = timeout(*overdue, &mut exchange).await;
+        let is_overdue = timely.is_err();
+        if is_overdue {
+            self.settings.state.overdue_us.set(clock::mono_us());
+        }
         if overdue == reply_timeout {
             return timely;
         }
-        let is_overdue = timely.is_err();
         self.addresses.borrow_mut().timed(at, is_overdue);
         if !is_overdue {
             return timely;
@@ -162,8 +195,8 @@ impl Link {
         (account, certificate): (ShortText, &ClientCertificate),
         request: &HttpRequest,
         until: SendBy,
-        line: &mut Line,
     ) -> Sent {
+        let line = &mut Line::new(&self.settings);
         let (first, count) = (self.addresses.borrow().current(), line.ways.len());
         let (name, wait) = (&self.settings.name, self.settings.reply_timeout);
         for step in 0..count {
@@ -201,18 +234,6 @@ impl Link {
         let handshake = stream::open(tcp, &access[at], certificate.added_to(tls), *write_timeout);
         let stream = timeout_at(until.timer(), handshake).await.map_err(|_| "TLS timed out")??;
         Connection::over(stream, &access[at]).await
-    }
-
-    async fn connect(&self, at: usize, until: SendBy, line: &mut Line) -> Option<Connection> {
-        let (settings, is_fair) = (&self.settings, FAIR <= until.left());
-        let greet = |tcp| Connection::open(settings, &settings.access[at], tcp);
-        let opened = line.ways[at].connect(until.timer(), greet).await;
-        if let Err(why) = &opened
-            && (is_fair || !until.has_passed())
-        {
-            self.judge(at, Err(why));
-        }
-        opened.ok()
     }
 
     /// Records whether the address at this place has done its part.

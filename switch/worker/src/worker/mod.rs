@@ -527,6 +527,8 @@ impl<D: Disk> Worker<D> {
             let lag_us = self.probes.clock_lag_us(&self.shards, now);
             self.shards.iter_mut().for_each(|shard| shard.engine.set_clock_lag(lag_us));
             self.channel_rates.run(&mut self.capacity, &self.shared.cluster_view, now);
+            let channels = self.shared.metrics.channels().iter();
+            self.capacity.set_signing(channels.map(|it| it.service.link_signing()));
             self.capacity.count(self.shards.iter_mut().map(|shard| &mut shard.engine), now);
             if let Some(looks) = &mut self.looks {
                 looks.run(&mut self.shards, &mut self.capacity, &self.shared, now);

@@ -36,7 +36,9 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        self.rate_charge(sequence, true);
+        if !self.is_overdue_from_queueing(at, now) {
+            self.rate_charge(sequence, true);
+        }
         let channel = &self.config.channels[at];
         if channel.reply_grace_us == 0 {
             return self.time_out(at, charge, now, out);

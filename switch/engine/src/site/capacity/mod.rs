@@ -7,11 +7,13 @@
 mod fair_shares;
 mod quota;
 mod rate;
+mod signing;
 #[cfg(test)]
 mod tests;
 mod throttling;
 
 pub use fair_shares::{FairShares, fair_level};
+pub use signing::LinkSigning;
 pub use throttling::{Throttled, Throttling};
 
 use super::failure_rates::FailureRates;
@@ -21,6 +23,7 @@ use crate::input::{Now, PayInput};
 use protocol::id::MchId;
 use quota::Quota;
 use rate::Rate;
+use signing::Signing;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -59,15 +62,13 @@ impl Bottleneck {
     }
 }
 
-/// What a link can carry now.
+/// What a link's connections can carry now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkCapacity {
     /// With more charges in flight, a new one would wait too long.
     pub charges_max: u32,
     /// Its throughput when it is full.
     pub per_second: u32,
-    /// Why it is no more.
-    pub bottleneck: Bottleneck,
 }
 
 /// What a link has learnt about its channel.
@@ -101,6 +102,8 @@ pub struct ChannelLoad {
 pub struct Capacity {
     /// By channel number - 1.
     channels: Vec<Limits>,
+    /// Boxed, because the account moves for each input. `None`: no channel signs.
+    signing: Option<Box<Signing>>,
     pub(super) failures: Vec<FailureRates>,
     /// No channel had a limit at the last count, so the engines' later attempts can be days old.
     was_unlimited: bool,
@@ -109,6 +112,7 @@ pub struct Capacity {
 #[derive(Default)]
 struct Limits {
     link: Option<LinkCapacity>,
+    signing: Option<LinkSigning>,
     /// Charges without a response in all shards, including proposed ones.
     in_flight: u32,
     /// This site's part of the configured rate.
@@ -125,7 +129,7 @@ impl Capacity {
         Self {
             channels: (0..channels).map(|_| Limits::default()).collect(),
             failures: (0..channels).map(|_| FailureRates::default()).collect(),
-            was_unlimited: false,
+            ..Self::default()
         }
     }
 
@@ -174,6 +178,11 @@ impl Capacity {
         self.channel(channel).map_or(0.0, |limits| limits.shares.demand(now.mono_us))
     }
 
+    /// Takes each channel's use of the signing threads, for the next [`Self::count`].
+    pub fn set_signing(&mut self, links: impl Iterator<Item = Option<LinkSigning>>) {
+        self.channels.iter_mut().zip(links).for_each(|(limits, link)| limits.signing = link);
+    }
+
     /// Counts the charges of all the site's engines anew.
     pub fn count<'a>(&mut self, engines: impl Iterator<Item = &'a mut Engine>, now: Now) {
         let is_unlimited = !self.channels.iter().any(Limits::applies);
@@ -182,7 +191,9 @@ impl Capacity {
             return;
         }
         self.channels.iter_mut().for_each(|limits| limits.in_flight = 0);
+        let mut inherited = 0;
         for engine in engines {
+            inherited += engine.leader.inherited.len() as u32;
             for (limits, channel) in self.channels.iter_mut().zip(&mut engine.site.channels) {
                 limits.in_flight += channel.charges;
                 let later_attempts = std::mem::take(&mut channel.later_attempts);
@@ -192,14 +203,27 @@ impl Capacity {
                 }
             }
         }
+        self.count_backlog(inherited, now.mono_us);
+    }
+
+    /// A charge in flight that its link does not have is committing or awaits a retry, unless it is
+    /// `inherited` from another site.
+    fn count_backlog(&mut self, inherited: u32, now_us: u64) {
+        let links = self.channels.iter().filter_map(|it| Some((it.in_flight, it.signing?)));
+        let Some((_, LinkSigning { per_second, .. })) = links.clone().next() else { return };
+        let waiting: u32 = links.clone().map(|(_, link)| link.waiting).sum();
+        let coming: u32 = links.map(|(all, link)| all.saturating_sub(link.charges)).sum();
+        let backlog = waiting + coming.saturating_sub(inherited);
+        self.signing.get_or_insert_default().update(backlog, per_second, now_us);
     }
 
     /// The load of each channel; `None` for one without limits. Call it a few times a second,
     /// because it also drops the quotas that no longer hold.
     pub fn loads(&mut self, now: Now) -> impl Iterator<Item = Option<ChannelLoad>> {
+        let signing = self.signing.as_ref().map(|it| it.usage());
         self.channels.iter_mut().map(move |limits| {
             limits.quotas.retain(|_, quota| !quota.has_expired(now.mono_us));
-            limits.load(now.mono_us)
+            limits.load(limits.signing.and(signing), now.mono_us)
         })
     }
 }
@@ -211,21 +235,21 @@ impl Limits {
 
     /// Counts a request, and returns the limit that its charge would exceed.
     fn rejects(&mut self, merchant: &MchId, account: &str, now_us: u64) -> Option<Bottleneck> {
-        let bottleneck = self.reached(merchant, account, now_us)?;
+        self.reached(merchant, account, now_us).map(|limit| self.reject(limit, now_us))
+    }
+
+    fn reject(&mut self, bottleneck: Bottleneck, now_us: u64) -> Bottleneck {
         self.rejected[bottleneck as usize] += 1;
         if self.shares.is_short() {
             self.last_full = Some((bottleneck, now_us));
         }
-        Some(bottleneck)
+        bottleneck
     }
 
     /// A merchant below its fair share may exceed each limit a little. The others then wait until
     /// that is repaid.
     fn reached(&mut self, merchant: &MchId, account: &str, now_us: u64) -> Option<Bottleneck> {
         let usage = self.shares.ask(merchant, now_us);
-        let is_owed = |shares: &mut FairShares, admitted: f32, per_second| {
-            admitted + 1.0 <= GUARANTEED * shares.fair_share(per_second)
-        };
         let reserve = |shares: &mut FairShares, per_second| {
             if shares.is_occasional(usage) || is_owed(shares, usage.asked - 1.0, per_second) {
                 1.0
@@ -250,7 +274,8 @@ impl Limits {
         // The link carries less than it estimates, so the shares must shrink.
         let is_overfull = self.in_flight - full.charges_max > full.per_second / 2;
         let admitted = usage.admitted * if is_overfull { 3.0 } else { 1.0 };
-        (!is_owed(&mut self.shares, admitted, full.per_second as f32)).then_some(full.bottleneck)
+        (!is_owed(&mut self.shares, admitted, full.per_second as f32))
+            .then_some(Bottleneck::Connections)
     }
 
     fn take(&mut self, merchant: &MchId, account: &str, now_us: u64) {
@@ -260,15 +285,17 @@ impl Limits {
         quota.into_iter().chain(&mut self.rate).for_each(|rate| rate.take(1, now_us));
     }
 
-    fn load(&mut self, now_us: u64) -> Option<ChannelLoad> {
-        if let Some(full) = self.link.filter(|link| self.in_flight > link.charges_max) {
-            self.last_full = Some((full.bottleneck, now_us));
+    fn load(&mut self, signing: Option<f32>, now_us: u64) -> Option<ChannelLoad> {
+        if self.link.is_some_and(|link| self.in_flight > link.charges_max) {
+            self.last_full = Some((Bottleneck::Connections, now_us));
         }
-        let link = (self.link)
-            .map(|link| (link.bottleneck, self.in_flight as f32 / link.charges_max.max(1) as f32));
+        let link = (self.link).map(|link| {
+            (Bottleneck::Connections, self.in_flight as f32 / link.charges_max.max(1) as f32)
+        });
         let rate = self.rate.as_mut().map(|rate| (Bottleneck::Rate, rate.usage(now_us)));
         let quotas = self.quotas.values_mut().map(|it| (Bottleneck::Quota, it.usage(now_us)));
-        let closest = quotas.chain(link).chain(rate).max_by(|a, b| a.1.total_cmp(&b.1))?;
+        let all = quotas.chain(signing.map(|it| (Bottleneck::Signing, it))).chain(link).chain(rate);
+        let closest = all.max_by(|a, b| a.1.total_cmp(&b.1))?;
         let full = self.last_full.filter(|(_, at_us)| now_us < at_us + FULL_US);
         let mut quotas = Vec::from_iter(self.quotas.iter_mut().filter(|it| !it.1.is_futile()).map(
             |(account, quota)| {
@@ -285,6 +312,11 @@ impl Limits {
             merchants: self.shares.busiest(NAMED_MAX, now_us),
         })
     }
+}
+
+/// Whether one more payment is within a merchant's guaranteed share.
+fn is_owed(shares: &mut FairShares, admitted: f32, per_second: f32) -> bool {
+    admitted + 1.0 <= GUARANTEED * shares.fair_share(per_second)
 }
 
 impl Engine {
@@ -308,8 +340,17 @@ impl Engine {
         {
             return;
         }
+        // A payment is one request for the signing threads, however many channels it tries.
+        let mut can_sign = None;
         while let Some(channel) = choice.pick(&pay.digest)
-            && let Some(Some(limit)) = self.with_limits(channel, merchant, Limits::rejects)
+            && let Some(Some(limit)) =
+                self.with_limits(channel, merchant, |limits, signing, id, account, now_us| {
+                    limits.rejects(id, account, now_us).or_else(|| {
+                        let signing = signing?;
+                        let fits = *can_sign.get_or_insert_with(|| signing.admits(id, now_us));
+                        (!fits).then(|| limits.reject(Bottleneck::Signing, now_us))
+                    })
+                })
         {
             choice.skip_full(channel, limit);
         }
@@ -318,7 +359,20 @@ impl Engine {
     /// Counts a new payment towards its channel's limits.
     #[inline]
     pub(crate) fn take_capacity(&mut self, channel: u16, merchant: u32) {
-        self.with_limits(channel, merchant, Limits::take);
+        self.with_limits(channel, merchant, |limits, signing, id, account, now_us| {
+            limits.take(id, account, now_us);
+            signing.into_iter().for_each(|it| it.take(id));
+        });
+    }
+
+    /// Whether the signing queue was long during an overdue charge's time, while the link in this
+    /// place got all responses in time.
+    pub(crate) fn is_overdue_from_queueing(&self, at: usize, now: Now) -> bool {
+        let Capacity { channels, signing: Some(signing), .. } = &self.site.capacity else {
+            return false;
+        };
+        let sent_us = now.mono_us.saturating_sub(self.config.channels[at].overdue_us());
+        signing.long_us > sent_us && channels[at].signing.is_some_and(|it| it.overdue_us <= sent_us)
     }
 
     /// `None`: the channel has no limits.
@@ -327,16 +381,17 @@ impl Engine {
         &mut self,
         channel: u16,
         merchant: u32,
-        work: impl FnOnce(&mut Limits, &MchId, &str, u64) -> T,
+        work: impl FnOnce(&mut Limits, Option<&mut Signing>, &MchId, &str, u64) -> T,
     ) -> Option<T> {
         self.site.capacity.channel(channel).filter(|limits| limits.applies())?;
         let mut capacity = std::mem::take(&mut self.site.capacity);
         let account = self.account(merchant, channel).map_or("", |account| &**account);
         let mch_id = &self.state.merchants.at(merchant).merchant.mch_id;
-        let result =
-            capacity.channel(channel).map(|it| work(it, mch_id, account, self.now.mono_us));
+        let limits = &mut capacity.channels[usize::from(channel) - 1];
+        let signing = limits.signing.and(capacity.signing.as_deref_mut());
+        let result = work(limits, signing, mch_id, account, self.now.mono_us);
         self.site.capacity = capacity;
-        result
+        Some(result)
     }
 
     /// Sets whether the charge of a payment's newest attempt awaits its response.

@@ -288,8 +288,7 @@ fn a_burst_passes_while_the_cluster_is_far_below_its_rate() {
 #[test]
 fn a_full_link_takes_only_merchants_below_their_share() {
     let mut site = Site::new(0, usize::MAX);
-    let link =
-        LinkCapacity { charges_max: 72, per_second: 24, bottleneck: Bottleneck::Connections };
+    let link = LinkCapacity { charges_max: 72, per_second: 24 };
     site.capacity.report(1, &LinkReport::Capacity(link), site.now);
     // No response arrives, so the link stays full.
     assert_eq!(site.run(1, &[("a", 200)])[0].sold, 72);
@@ -301,7 +300,7 @@ fn a_full_link_takes_only_merchants_below_their_share() {
 #[test]
 fn two_floods_do_not_overfill_a_link_that_is_slower_than_its_estimate() {
     let mut site = Site::new(0, usize::MAX);
-    let link = LinkCapacity { charges_max: 100, per_second: 80, bottleneck: Bottleneck::Signing };
+    let link = LinkCapacity { charges_max: 100, per_second: 80 };
     site.capacity.report(1, &LinkReport::Capacity(link), site.now);
     for _ in 0..60 {
         site.run(1, &[("a", 200), ("a", 200)]);
@@ -314,11 +313,7 @@ fn two_floods_do_not_overfill_a_link_that_is_slower_than_its_estimate() {
 #[test]
 fn many_small_merchants_cannot_overfill_a_link() {
     let mut limits = Limits {
-        link: Some(LinkCapacity {
-            charges_max: 72,
-            per_second: 24,
-            bottleneck: Bottleneck::Signing,
-        }),
+        link: Some(LinkCapacity { charges_max: 72, per_second: 24 }),
         ..Limits::default()
     };
     for number in 0..40_000 {
@@ -327,7 +322,7 @@ fn many_small_merchants_cannot_overfill_a_link() {
         }
     }
     assert_eq!(limits.in_flight, 72);
-    assert!(limits.load(3_000 * MS).unwrap().merchants.is_empty(), "they are forgotten");
+    assert!(limits.load(None, 3_000 * MS).unwrap().merchants.is_empty(), "they are forgotten");
 }
 
 #[test]
@@ -355,7 +350,7 @@ fn a_rate_allows_a_burst_of_a_quarter_second_unless_it_was_just_learnt() {
 
 #[test]
 fn an_overfull_link_guarantees_a_third_of_the_fair_share() {
-    let link = LinkCapacity { charges_max: 100, per_second: 80, bottleneck: Bottleneck::Signing };
+    let link = LinkCapacity { charges_max: 100, per_second: 80 };
     let admitted = |in_flight| {
         let mut limits = Limits { link: Some(link), in_flight, ..Limits::default() };
         while limits.rejects(&merchant(0), "a", MS).is_none() {

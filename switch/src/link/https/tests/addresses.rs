@@ -5,14 +5,15 @@ use crate::channel::keys::{ClientCertificate, SigningKey};
 use crate::serve::testing::eventually_async;
 
 /// Two addresses, and a link that trusts both.
-async fn two() -> (Played, Played, World) {
+pub(super) async fn two(connections: u16) -> (Played, Played, World) {
     let (mut first, second) = (play().await, play().await);
     first.ca.roots.extend(second.ca.roots.clone());
-    let world = World::new(&first, vec![first.access.clone(), second.access.clone()], 1).await;
+    let world =
+        World::new(&first, vec![first.access.clone(), second.access.clone()], connections).await;
     (first, second, world)
 }
 
-async fn is_paid(world: &mut World) -> bool {
+pub(super) async fn is_paid(world: &mut World) -> bool {
     world.ask(Operation::Charge, ANSWERS);
     matches!(world.heard().await.1, Evidence::Answered { status: ChannelStatus::Success, .. })
 }
@@ -33,7 +34,7 @@ fn no_charge_fails_for_a_first_address_that_takes_no_connection() {
 #[test]
 fn an_address_that_answers_502_is_left_until_a_probe_there_succeeds() {
     run(async {
-        let (first, _second, mut world) = two().await;
+        let (first, _second, mut world) = two(1).await;
         assert!(is_paid(&mut world).await);
         first.status.store(502, Ordering::Relaxed);
         for _ in 0..5 {
@@ -76,7 +77,7 @@ pub(super) fn client_certificate() -> ClientCertificate {
 #[test]
 fn failures_with_a_client_certificate_say_nothing_against_the_address() {
     run(async {
-        let (first, _second, mut world) = two().await;
+        let (first, _second, mut world) = two(1).await;
         let before = first.connections.load(Ordering::Relaxed);
         for behaviour in [[ENDS; 12], [ERRS; 12], [ANSWERS; 12]].concat() {
             world.ask(Operation::Reverse, CERTIFIED + behaviour);
@@ -90,7 +91,7 @@ fn failures_with_a_client_certificate_say_nothing_against_the_address() {
 #[test]
 fn declines_under_http_status_500_say_nothing_against_the_address() {
     run(async {
-        let (_first, second, mut world) = two().await;
+        let (_first, second, mut world) = two(1).await;
         for _ in 0..6 {
             world.ask(Operation::Charge, ERRS);
             world.heard().await;
@@ -113,7 +114,7 @@ fn a_start_does_not_wait_for_a_first_address_that_answers_502() {
 #[test]
 fn a_watched_link_without_traffic_notices_an_outage_and_its_end() {
     run(async {
-        let (first, second, world) = two().await;
+        let (first, second, world) = two(1).await;
         let is_silent = || world.state.contact.watch(crate::clock::mono_us());
         first.status.store(502, Ordering::Relaxed);
         eventually_async("probes find the stand-by", || {

@@ -213,3 +213,25 @@ async fn a_partly_written_request_is_not_completed_after_a_suspend() {
     };
     tokio::task::LocalSet::new().run_until(test).await;
 }
+
+#[tokio::test]
+async fn the_backlog_excludes_bulk_work_and_charges_that_wait_for_a_connection() {
+    let (played, watched) = (play().await, Watched::default());
+    let mut world = watched.link(&played, 8).await;
+    let state = Arc::clone(&world.state);
+    let counts = || state.link_signing().map(|it| (it.charges, it.waiting));
+    watched.is_stuck.store(true, Ordering::Relaxed);
+    world.ask_as(Priority::Bulk, Operation::Query, ANSWERS, Duration::from_secs(20));
+    world.ask(Operation::Query, ANSWERS);
+    (0..10).for_each(|_| world.ask(Operation::Charge, ANSWERS));
+    world.ask(Operation::Charge, LATE);
+    crate::serve::testing::eventually_async("six charges and a query wait", || {
+        counts() == Some((10, 7))
+    })
+    .await;
+    watched.is_stuck.store(false, Ordering::Relaxed);
+    for _ in 0..13 {
+        world.heard().await;
+    }
+    assert_eq!(counts(), Some((0, 0)));
+}

@@ -1,8 +1,8 @@
 //! New payments at a channel that is full (docs/providers/capacity.md).
 
 use super::*;
-use crate::capacity::{Bottleneck, Capacity, LinkCapacity, LinkReport};
-use crate::input::{Evidence, Input};
+use crate::capacity::{Capacity, LinkCapacity, LinkReport, LinkSigning};
+use crate::input::{Evidence, Input, Obstacle};
 use crate::merchant::{Limits, Merchant};
 use protocol::message::Unavailable;
 
@@ -11,7 +11,7 @@ fn world_with(charges_max: [u32; 2]) -> World {
     let mut world = World::with(config(vec![channel(1), channel(2)]));
     let mut capacity = Capacity::new(2);
     for (channel, charges_max) in (1..).zip(charges_max) {
-        let link = LinkCapacity { charges_max, per_second: 0, bottleneck: Bottleneck::Signing };
+        let link = LinkCapacity { charges_max, per_second: 0 };
         capacity.report(channel, &LinkReport::Capacity(link), world.now);
     }
     world.engine.swap_capacity(&mut capacity);
@@ -115,7 +115,7 @@ fn the_excess_is_not_sent_to_a_channel_that_fails() {
 #[test]
 fn a_rejection_names_a_limit_before_an_outage() {
     let mut world = world_with([0, 0]);
-    for (channel, cause) in [(1, Unavailable::Signing), (2, Unavailable::Down)] {
+    for (channel, cause) in [(1, Unavailable::Connections), (2, Unavailable::Down)] {
         world.give(Input::ChannelUp { channel, up: false });
         let asked = world.pay("a", 100);
         assert_eq!(world.take_reply(asked).unwrap().unavailable, Some(cause));
@@ -133,4 +133,83 @@ fn attempts_from_before_a_rate_was_added_do_not_use_it() {
     world.pay("a", 100);
     world.settle();
     assert_eq!(channels(&world), [1]);
+}
+
+/// Links whose threads sign ten times a second, with their charges and their waiting requests.
+fn sign(world: &mut World, links: [Option<(u32, u32)>; 2]) {
+    let link = |(charges, waiting)| LinkSigning { charges, waiting, per_second: 10, overdue_us: 0 };
+    let mut capacity = Capacity::default();
+    world.engine.swap_capacity(&mut capacity);
+    capacity.set_signing(links.into_iter().map(|it| it.map(link)));
+    world.engine.swap_capacity(&mut capacity);
+    count(world);
+}
+
+/// Pays until a payment is rejected. Returns how many were admitted.
+fn fill(world: &mut World, prefix: &str) -> Option<usize> {
+    (0..30).position(|number| {
+        let asked = world.pay(&format!("{prefix}{number}"), 100);
+        world.take_reply(asked).is_some_and(|it| it.code == Code::ChannelUnavailable)
+    })
+}
+
+#[test]
+fn channels_share_the_signing_limit_and_only_unsigned_work_counts() {
+    let world = &mut world_with([6, 100]);
+    sign(world, [Some((0, 0)); 2]);
+    assert_eq!(fill(world, "a"), Some(10));
+    sign(world, [Some((0, 0)); 2]);
+    assert_eq!(fill(world, "b"), Some(0), "the charges are committing");
+    world.settle();
+    // The first provider hangs, and three of the second one's charges are not signed yet.
+    sign(world, [Some((6, 0)), Some((4, 3))]);
+    assert_eq!(fill(world, "b"), Some(7));
+    sign(world, [Some((6, 50)), None]);
+    assert_eq!(fill(world, "c"), None, "a channel that signs nothing is exempt");
+}
+
+#[test]
+fn an_unsent_charge_keeps_its_retry_and_counts_against_the_signing_limit() {
+    let world = &mut world_with([100, 0]);
+    world.give(Input::ChannelUp { channel: 2, up: false });
+    let charge = world.charged("a", 100);
+    world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Busy));
+    sign(world, [Some((0, 0)); 2]);
+    assert_eq!(fill(world, "b"), Some(9));
+    let asked = world.pay("c", 100);
+    assert_eq!(world.take_reply(asked).unwrap().unavailable, Some(Unavailable::Signing));
+    world.pass(SECOND);
+    assert!(world.out.sends.iter().any(|it| it.operation == charge.operation));
+}
+
+#[test]
+fn inherited_charges_need_no_signature() {
+    let world = &mut world_with([100, 100]);
+    let charge = world.charged("a", 100);
+    world.give(Input::StepDown);
+    world.engine.expect_responses([charge.operation].into_iter());
+    world.term += 1;
+    world.lead();
+    world.settle();
+    sign(world, [Some((0, 0)); 2]);
+    assert_eq!(fill(world, "b"), Some(10));
+}
+
+#[test]
+fn charges_that_are_overdue_only_from_our_queue_do_not_count_against_their_channel() {
+    for (waiting, overdue_us, next) in [(50, 0, 1), (50, u64::MAX, 2), (0, 0, 2)] {
+        let (mut world, mut capacity) = (world_with([100, 100]), Capacity::default());
+        (0..20).for_each(|number| drop(world.charged(&format!("a{number}"), 100)));
+        world.pass(SECOND / 10);
+        world.engine.swap_capacity(&mut capacity);
+        for waiting in [waiting, 0] {
+            let link = LinkSigning { charges: 20, waiting, per_second: 100, overdue_us };
+            capacity.set_signing([Some(link)].into_iter());
+            capacity.count([&mut world.engine].into_iter(), world.now);
+        }
+        world.engine.swap_capacity(&mut capacity);
+        world.pass(5 * SECOND);
+        world.out.sends.clear();
+        assert_eq!(world.charged("b", 100).channel, next);
+    }
 }

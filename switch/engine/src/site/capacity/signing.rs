@@ -1,0 +1,180 @@
+//! The site's limit on work for the signing threads, which all HTTPS channels share.
+//!
+//! The *backlog* is the requests at those threads, plus the admitted charges that have yet to reach
+//! their link. A payment is admitted if the threads, at their measured speed, clear the backlog
+//! within [`BURST_S`], or within [`TARGET_S`] while the queue is standing (as in CoDel).
+//!
+//! Beyond that, a merchant is admitted within its fair share. At low speeds a share is less than
+//! one payment, so merchants with few requests also have a common reserve of half the speed.
+
+use super::rate::Rate;
+use super::{FairShares, is_owed};
+use protocol::id::MchId;
+
+/// A backlog of more seconds than this is long.
+const TARGET_S: f32 = 0.25;
+const BURST_S: f32 = 1.0;
+/// A backlog that stays long for this time is standing, until it stays short for twice that.
+const INTERVAL_US: u64 = 400_000;
+/// With a lower limit, the threads would idle while the admitted charges commit.
+const LIMIT_MIN: f32 = 4.0;
+/// A merchant with fewer recent requests may use the reserve.
+const FEW: f32 = 2.5;
+
+/// A link's use of the signing threads.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LinkSigning {
+    /// The charges that it has received and not finished.
+    pub charges: u32,
+    /// Its requests at the threads, except bulk work.
+    pub waiting: u32,
+    /// The threads' speed, for all links together.
+    pub per_second: u32,
+    /// When a response was last overdue, timed from the write of its request.
+    pub overdue_us: u64,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Queue {
+    #[default]
+    Short,
+    Burst {
+        since_us: u64,
+    },
+    Standing,
+}
+
+#[derive(Default)]
+pub(super) struct Signing {
+    per_second: f32,
+    backlog: u32,
+    queue: Queue,
+    /// When the backlog was last long.
+    pub(super) long_us: u64,
+    shares: FairShares,
+    reserve: Rate,
+}
+
+impl Signing {
+    pub(super) fn update(&mut self, backlog: u32, per_second: u32, now_us: u64) {
+        (self.backlog, self.per_second) = (backlog, per_second as f32);
+        let is_long = self.usage_of(TARGET_S) >= 1.0;
+        self.queue = match self.queue {
+            Queue::Standing if now_us < self.long_us + 2 * INTERVAL_US => Queue::Standing,
+            _ if !is_long => Queue::Short,
+            Queue::Burst { since_us } if now_us >= since_us + INTERVAL_US => Queue::Standing,
+            burst @ Queue::Burst { .. } => burst,
+            Queue::Short | Queue::Standing => Queue::Burst { since_us: now_us },
+        };
+        if is_long {
+            self.long_us = now_us;
+        }
+    }
+
+    /// Counts a request, and returns whether its charge fits.
+    pub(super) fn admits(&mut self, merchant: &MchId, now_us: u64) -> bool {
+        let (own, usage) = (self.shares.ask(merchant, now_us), self.usage());
+        // Other requests take up to two thirds of the signatures, so an excess shrinks the shares.
+        usage < 1.0
+            || is_owed(&mut self.shares, own.admitted, self.per_second / usage.min(3.0))
+            || own.asked < FEW && self.take_reserve(now_us)
+    }
+
+    fn take_reserve(&mut self, now_us: u64) -> bool {
+        self.reserve.allows_bursts = true;
+        self.reserve.set((self.per_second / 2.0).max(LIMIT_MIN), now_us);
+        let has_room = self.reserve.has_room(now_us, |_| 0.0);
+        self.reserve.take(has_room.into(), now_us);
+        has_room
+    }
+
+    pub(super) fn take(&mut self, merchant: &MchId) {
+        self.backlog += 1;
+        self.shares.admit(merchant);
+    }
+
+    /// The backlog as a part of its limit.
+    pub(super) fn usage(&self) -> f32 {
+        self.usage_of(if self.queue == Queue::Standing { TARGET_S } else { BURST_S })
+    }
+
+    fn usage_of(&self, seconds: f32) -> f32 {
+        self.backlog as f32 / (self.per_second * seconds).max(LIMIT_MIN)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Threads that make 200 signatures a second, in steps of a millisecond.
+    #[derive(Default)]
+    struct Site {
+        signing: Signing,
+        now_ms: u64,
+        random: u64,
+        /// What a payment costs beyond its charge's signature.
+        extra_ms: u64,
+        longest: u32,
+    }
+
+    impl Site {
+        /// Merchants pay at random, at these rates. Returns what each had admitted and rejected.
+        fn run(&mut self, ms: u64, rates: &[u64]) -> Vec<[u32; 2]> {
+            let mut counts = vec![[0; 2]; rates.len()];
+            self.longest = 0;
+            for _ in 0..ms {
+                self.now_ms += 1;
+                let signed = self.now_ms.is_multiple_of(5 + self.extra_ms).into();
+                let (backlog, now_us) =
+                    (self.signing.backlog.saturating_sub(signed), self.now_ms * 1_000);
+                self.signing.update(backlog, 200, now_us);
+                self.longest = self.longest.max(backlog);
+                for (at, rate) in rates.iter().enumerate() {
+                    self.random =
+                        self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                    for _ in 0..(rate + (self.random >> 33) % 1_000) / 1_000 {
+                        let merchant = MchId::parse(format!("m{at}").as_bytes()).unwrap();
+                        let fits = self.signing.admits(&merchant, now_us);
+                        if fits {
+                            self.signing.take(&merchant);
+                        }
+                        counts[at][usize::from(!fits)] += 1;
+                    }
+                }
+            }
+            counts
+        }
+    }
+
+    #[test]
+    fn overload_keeps_the_threads_busy_and_their_queue_short() {
+        for extra_ms in [0, 3] {
+            for rates in [&[250][..], &[2_000], &[1_000; 2], &[12; 20], &[100; 20], &[1; 300]] {
+                let mut site = Site { extra_ms, ..Site::default() };
+                site.run(5_000, rates);
+                let sold: u32 = site.run(10_000, rates).iter().map(|it| it[0]).sum();
+                assert!(u64::from(sold) >= 9_700 / (5 + extra_ms), "{sold} of {rates:?}");
+                assert!(site.longest <= 100, "{} of {rates:?}", site.longest);
+            }
+        }
+    }
+
+    #[test]
+    fn small_merchants_lose_nothing_even_when_a_flood_begins() {
+        for small in [&[10, 5, 1][..], &[1; 40]] {
+            let counts = Site::default().run(20_000, &[&[2_000], small].concat());
+            assert!(counts[1..].iter().all(|it| it[1] == 0), "{counts:?}");
+        }
+    }
+
+    #[test]
+    fn half_a_second_of_work_is_admitted_at_any_pace_two_seconds_after_an_overload() {
+        for ms in [1, 10, 100, 250, 400] {
+            let mut site = Site::default();
+            site.run(5_000, &[2_000]);
+            site.run(2_000, &[100]);
+            assert_eq!(site.run(ms, &[100_000 / ms])[0][1], 0, "{ms}");
+        }
+    }
+}
