@@ -1,23 +1,31 @@
 //! Probes a provider that gets no traffic, so that the cluster knows whether this site could lead.
+//!
+//! Until the provider responds, a probe starts every second, beside those that still wait. The
+//! site's shards leave six seconds after the first, so they stay unless several in a row are lost.
 
 use super::http::Link;
 use super::transport::Line;
 use crate::clock;
 use crate::metrics::contact::SILENT_US;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// What the probes of a link share.
+#[derive(Default)]
+struct Probing {
+    unused: RefCell<Vec<Line>>,
+    has_failed: Cell<bool>,
+}
+
 impl Link {
     pub(super) async fn probe_when_idle(self: Rc<Self>) {
-        let (mut line, mut has_failed) = (Line::new(&self.settings), false);
-        let (contact, mut round) = (&self.settings.state.contact, 0);
-        let mut took = Duration::ZERO;
+        let (contact, probing, mut round) = (&self.settings.state.contact, Rc::default(), 0);
         loop {
-            sleep(pause(has_failed, std::mem::take(&mut took))).await;
             // `watch_addresses` probes a provider that is down. If that waits for slow responses,
             // it would notice the end of a hang too late.
             let is_away = self.addresses.borrow().is_away();
@@ -25,18 +33,25 @@ impl Link {
                 true => self.settings.overdue < self.settings.reply_timeout,
                 false => contact.needs_probe(clock::mono_us()),
             };
-            if !is_due {
-                continue;
+            if is_due {
+                tokio::task::spawn_local(Rc::clone(&self).probe_once(Rc::clone(&probing), round));
+                round += 1;
             }
-            let (current, started) = (self.addresses.borrow().current(), Instant::now());
-            let responder = self.first_to_respond(current, round, &mut line).await;
-            took = started.elapsed();
-            // A probe only makes up for failed probes: an address may respond to probes and still
-            // fail payments.
-            if let Some(at) = responder.filter(|_| has_failed || is_away) {
-                self.judge(at, Ok(()));
-            }
-            (has_failed, round) = (responder != Some(current), round + 1);
+            sleep(if is_due { RETRY_AFTER } else { CHECK_EVERY }).await;
+        }
+    }
+
+    async fn probe_once(self: Rc<Self>, probing: Rc<Probing>, round: usize) {
+        let mut line =
+            probing.unused.borrow_mut().pop().unwrap_or_else(|| Line::new(&self.settings));
+        let current = self.addresses.borrow().current();
+        let responder = self.first_to_respond(current, round, &mut line).await;
+        probing.unused.borrow_mut().push(line);
+        let had_failed = probing.has_failed.replace(responder != Some(current));
+        // A probe only makes up for failed probes: an address may respond to probes and still
+        // fail payments.
+        if let Some(at) = responder.filter(|_| had_failed || self.addresses.borrow().is_away()) {
+            self.judge(at, Ok(()));
         }
     }
 
@@ -51,23 +66,5 @@ impl Link {
             }
         }
         None
-    }
-}
-
-/// A probe that timed out is retried at once, because the site's shards leave a second later.
-fn pause(has_failed: bool, took: Duration) -> Duration {
-    if has_failed { RETRY_AFTER.saturating_sub(took) } else { CHECK_EVERY }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_probe_that_timed_out_is_retried_at_once() {
-        let timed_out = Duration::from_micros(SILENT_US);
-        assert_eq!(pause(true, timed_out), Duration::ZERO);
-        assert_eq!(pause(true, Duration::ZERO), RETRY_AFTER);
-        assert_eq!(pause(false, timed_out), CHECK_EVERY);
     }
 }

@@ -1,0 +1,40 @@
+//! Probes of a provider that gets no traffic.
+
+use super::*;
+use crate::serve::testing::eventually_async;
+use tokio::io::copy;
+use tokio::net::TcpStream;
+
+/// Relays connections to a port. Each holds a clone of `open` until either side closes it.
+async fn relay(listener: TcpListener, port: u16, open: Arc<()>) {
+    while let Ok((mut client, _)) = listener.accept().await {
+        let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        let open = Arc::clone(&open);
+        tokio::spawn(async move {
+            let (mut client, mut server) = (client.split(), server.split());
+            tokio::select! {
+                _ = copy(&mut client.0, &mut server.1) => {}
+                _ = copy(&mut server.0, &mut client.1) => {}
+            }
+            drop(open);
+        });
+    }
+}
+
+#[test]
+fn lost_probes_do_not_delay_the_next_one() {
+    run(async {
+        let (played, open) = (play().await, Arc::new(()));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let access = local(listener.local_addr().unwrap().port());
+        tokio::spawn(relay(listener, played.access.port, Arc::clone(&open)));
+        let unused = Arc::strong_count(&open);
+        let world = World::new(&played, vec![access], 1).await;
+        played.status.store(99, Ordering::Relaxed);
+        eventually_async("three probes wait at once", || {
+            world.state.contact.watch(crate::clock::mono_us());
+            Arc::strong_count(&open) >= unused + 3
+        })
+        .await;
+    });
+}
