@@ -17,6 +17,7 @@ use super::reach::{Path, Table};
 use crate::clock;
 use crate::config::PerSite;
 use crate::engine::Level;
+use crate::queues::pings::Pings;
 
 /// Packets of one kind to one site; more are dropped.
 const PACKETS_MAX: usize = 1024;
@@ -294,6 +295,7 @@ pub struct ClusterView {
     changes: AtomicU64,
     /// Sites whose process has ended since the last `take_gone`, a bit each.
     gone: AtomicU64,
+    pub pings: Pings,
     forced_out: AtomicU32,
     removed: AtomicU64,
     cut_off: AtomicBool,
@@ -317,6 +319,7 @@ impl ClusterView {
             leaders_changed: Notify::new(),
             changes: AtomicU64::new(0),
             gone: AtomicU64::new(0),
+            pings: Pings::default(),
             forced_out: AtomicU32::new(0),
             removed: AtomicU64::new(0),
             cut_off: AtomicBool::new(false),

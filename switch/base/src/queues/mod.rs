@@ -10,5 +10,6 @@ pub mod inbox;
 pub mod lease_gate;
 pub mod overload;
 pub mod peer_inbox;
+pub mod pings;
 pub mod reach;
 pub mod requests;

@@ -379,6 +379,7 @@ impl Core {
         tokio::task::spawn_local(Rc::clone(&self).accept(true));
         tokio::task::spawn_local(Rc::clone(&self).accept(false));
         tokio::task::spawn_local(Rc::clone(&self).heed_ends());
+        tokio::task::spawn_local(Rc::clone(&self).forward_pings());
         tokio::task::spawn_local(Rc::clone(&self).dial_sites());
         if !self.stopped().await {
             return;

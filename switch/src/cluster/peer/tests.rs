@@ -594,6 +594,18 @@ fn different_timeouts_are_accepted_once_one_site_knows_the_format_level() {
 }
 
 #[test]
+fn the_worker_gets_a_ping_whenever_it_asks() {
+    let cluster = Cluster::new(2);
+    let (one, _two) = (Node::start(cluster.config(1)), Node::start(cluster.config(2)));
+    let (pings, mut count) = (&one.shared.cluster_view.pings, 0);
+    eventually("far more pings return than the periodic ones", || {
+        pings.request(2);
+        count += u32::from(pings.returned.swap(0, Ordering::Relaxed) == 1 << 2);
+        count == 200
+    });
+}
+
+#[test]
 fn a_site_too_far_away_for_the_time_outs_is_said() {
     let mut cluster = Cluster::new(2);
     let relay = Relay::slow(cluster.peer(2), Duration::from_millis(10));

@@ -64,7 +64,8 @@ impl LoadLimit {
         }
     }
 
-    /// Allows for slow links: a payment that is being replicated is not queueing.
+    /// Allows for slow links: a payment that is being replicated is not queueing. The round trip
+    /// must not include waits for busy workers, or overload would raise the limit.
     pub(super) fn set_round_trip(&mut self, round_trip_us: u64) {
         let distance_us = QUEUE_ROUND_TRIPS * round_trip_us.min(Timing::ROUND_TRIP_CAP_US);
         self.wait_us = self.configured_us.max(distance_us);

@@ -6,7 +6,7 @@
 //! That is harmless: a replica may start a pre-vote sooner, which the others deny as long as they
 //! hear their leader. The hint is no vote, shortens no lease and closes no link. An end counts only
 //! for a connection that this site dialled to a configured address and that was greeted with the
-//! right cluster and site.
+//! right cluster and site. A faked ping delays an election by a few timeouts at most.
 //!
 //! **The thread has a descriptor table of its own.** Each thread of a killed process first releases
 //! the memory and then its descriptors. The last one frees the process's memory, 80 ms per
@@ -35,6 +35,8 @@ use watch::Watch;
 /// Graceful stop: the thread says goodbye and ends. Any other byte is the number of a site that was
 /// just seen alive.
 const STOP: u8 = 0;
+/// The worker wants pings. No site has this number.
+const PING: u8 = u8::MAX;
 
 /// Nothing in it may hold a descriptor.
 pub(super) struct Liveness {
@@ -92,6 +94,14 @@ impl Core {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(_) => return,
             }
+        }
+    }
+
+    /// Wakes the thread when the worker wants pings.
+    pub(super) async fn forward_pings(self: Rc<Self>) {
+        loop {
+            self.shared.cluster_view.pings.wake.notified().await;
+            drop(self.liveness.try_write(&[PING]));
         }
     }
 

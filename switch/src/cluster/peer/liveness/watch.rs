@@ -3,6 +3,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use mio::net::{TcpListener, TcpStream, UnixStream};
@@ -12,7 +13,6 @@ use tracing::error;
 use super::{Liveness, STOP};
 use crate::clock;
 use crate::config::SITES_MAX;
-use crate::metrics::PeerMetrics;
 
 const MAGIC: [u8; 4] = *b"PSLV";
 /// Magic, site, three reserved bytes, cluster.
@@ -203,8 +203,9 @@ impl Watch {
                 silent.say_goodbye();
             }
         }
+        let wanted = self.of.cluster_view.pings.wanted.swap(0, Ordering::Relaxed);
         for at in 0..self.dialled.len() {
-            self.catch_up_with(at, now);
+            self.catch_up_with(at, wanted >> (at + 1) & 1 == 1, now);
         }
         let held = self.accepted.iter().flatten().map(|held| held.until);
         let dialled = self.dialled.iter().flatten().map(|dialled| match &dialled.link {
@@ -215,12 +216,12 @@ impl Watch {
         held.chain(dialled).chain(self.accept_again).min().unwrap_or(now + BEAT_EVERY)
     }
 
-    fn catch_up_with(&mut self, at: usize, now: Instant) {
+    fn catch_up_with(&mut self, at: usize, pings: bool, now: Instant) {
         let Some(dialled) = &mut self.dialled[at] else { return };
         match &mut dialled.link {
             Link::Idle { at: when } if *when <= now => self.dial(at, now),
             Link::Greeting { until, .. } if *until <= now => dialled.retry(now),
-            Link::Watched { stream, beat, probed } if *beat <= now => {
+            Link::Watched { stream, beat, probed } if *beat <= now || pings && probed.is_none() => {
                 *beat = now + BEAT_EVERY;
                 let byte = if probed.is_some() {
                     self.of.metrics.peer(at as u8 + 1).inspect(|it| it.probe_us.set(0));
@@ -347,7 +348,11 @@ impl Watch {
             }
             Ok(Some(_)) | Err(_) => return dialled.retry(now),
         }
-        let Some(end) = dialled.end(now, metrics) else { return };
+        let returned = |round_trip_us: u64| {
+            metrics.inspect(|it| it.probe_us.set(round_trip_us.max(1)));
+            self.of.cluster_view.pings.returned.fetch_or(1 << site, Ordering::Relaxed);
+        };
+        let Some(end) = dialled.end(now, returned) else { return };
         dialled.retry(now);
         metrics.inspect(|metrics| metrics.watched.set(0));
         metrics.inspect(|metrics| metrics.probe_us.set(0));
@@ -436,14 +441,13 @@ impl Dialled {
         theirs.read(stream)
     }
 
-    /// How an established connection ended, if it has. Records a returned probe.
-    fn end(&mut self, now: Instant, metrics: Option<&PeerMetrics>) -> Option<End> {
+    /// How an established connection ended, if it has. Reports a returned probe's round trip.
+    fn end(&mut self, now: Instant, returned: impl FnOnce(u64)) -> Option<End> {
         let Link::Watched { stream, probed, .. } = &mut self.link else { return None };
         let mut byte = [0];
         let mut read = stream.read(&mut byte);
         if let Some(sent) = probed.take_if(|_| byte == [PROBE]) {
-            let round_trip_us = now.saturating_duration_since(sent).as_micros() as u64;
-            metrics.inspect(|it| it.probe_us.set(round_trip_us.max(1)));
+            returned(now.saturating_duration_since(sent).as_micros() as u64);
             // An end right behind the probe causes no further event.
             read = stream.read(&mut byte);
         }
@@ -524,9 +528,9 @@ mod tests {
             let (stream, sent) = (TcpStream::from_std(stream), Instant::now());
             let link = Link::Watched { stream, beat: sent, probed: Some(sent) };
             let mut dialled = Dialled { link, pause: REDIAL_MIN };
-            let metrics = PeerMetrics::default();
-            assert_eq!(dialled.end(sent + Duration::from_millis(3), Some(&metrics)), Some(end));
-            assert_eq!(metrics.probe_us.value(), 3_000);
+            let (now, mut probe_us) = (sent + Duration::from_millis(3), 0);
+            assert_eq!(dialled.end(now, |it| probe_us = it), Some(end));
+            assert_eq!(probe_us, 3_000);
         }
     }
 

@@ -4,11 +4,12 @@
 //! A probe takes the same path as a heartbeat, but needs no leader. It also carries the sender's
 //! priority, so that sites agree on the order of preference while their configurations differ.
 //! Probes affect only timeouts and who should lead; no lease depends on their being right.
-//! Tested in `sim/tests/degraded.rs`.
+//! Tested in `sim/tests/degraded.rs` and `sim/tests/busy.rs`.
 
 mod backoff;
 mod clocks;
 mod packet;
+mod slowness;
 mod stalls;
 
 use std::sync::atomic::Ordering;
@@ -20,10 +21,12 @@ use super::{Shared, Worker, WorkerSettings};
 use crate::engine::mutation::Mutation;
 use crate::engine::{Level, Now};
 use crate::queues::cluster_view::Urgency;
+use crate::queues::reach::Path;
 use crate::replica::{Distances, Members, Priorities, Timing};
 use backoff::Backoff;
 use packet::Condition;
 pub(super) use packet::Probe;
+use slowness::{Cause, Slowness};
 
 /// Time between two rounds of probes. Silence is counted in rounds, and missed rounds are not made
 /// up, so a paused process does not blame its peers.
@@ -34,10 +37,6 @@ const WAIT_US: u64 = 16_000;
 const SAMPLES: usize = 4;
 /// The shortest time without a response that counts as a failure. `stalls` finds shorter ones.
 const SILENT_MIN_US: u64 = 250_000;
-/// Rounds until a site calls itself slow. Its peers' reports may be half a round trip behind.
-const SLOW_ROUNDS: u32 = 8;
-/// Rounds until it has recovered.
-const RECOVERY_ROUNDS: u32 = 100;
 
 #[derive(Default)]
 struct Peer {
@@ -47,6 +46,8 @@ struct Peer {
     silent_us: Option<u64>,
     /// Time since its last packet of any kind. `None`: long enough for a stall.
     quiet_us: Option<u64>,
+    /// For this much longer, load explains its silence.
+    excused_us: u64,
     backoff: Backoff,
     clock: Option<clocks::Offset>,
     /// As last logged.
@@ -56,6 +57,18 @@ struct Peer {
 impl Peer {
     fn round_trip_us(&self) -> Option<u32> {
         self.silent_us.and(self.samples_us.into_iter().min())
+    }
+
+    /// The round trip that timeouts and leases allow for. Between busy sites it varies widely, so
+    /// only the longest sample counts as a hiccup.
+    fn expected_us(&self, is_busy: bool) -> Option<u32> {
+        if self.excused_us > 0 {
+            return Some(Timing::ROUND_TRIP_CAP_US as u32);
+        }
+        let mut sorted_us = self.samples_us;
+        sorted_us.sort_unstable();
+        self.silent_us
+            .map(|_| sorted_us[if is_busy && self.condition.busy { SAMPLES - 2 } else { 0 }])
     }
 
     /// The silence after which it is down.
@@ -68,16 +81,15 @@ pub(super) struct Probes {
     site: u64,
     timing: Timing,
     own: Condition,
-    /// Consecutive rounds that contradict `own.slow`.
-    contrary_rounds: u32,
+    slowness: Slowness,
     /// By site - 1.
     peers: Vec<Peer>,
-    distances: Distances,
     /// The priorities in force.
     pub(super) priorities: Priorities,
     /// Slow and flapping sites, a bit each.
     demoted: u64,
     ticked_us: Option<u64>,
+    busy_until_us: u64,
     /// Until then, stalls of other sites are ignored.
     tolerant_until_us: u64,
     due_us: u64,
@@ -96,12 +108,12 @@ impl Probes {
             site: settings.site,
             timing: settings.timing,
             own: Condition { priority: settings.leader_priority, ..Condition::default() },
-            contrary_rounds: 0,
+            slowness: Slowness::default(),
             peers: (0..settings.sites).map(|_| Peer::default()).collect(),
-            distances: Distances::default(),
             priorities: Priorities::default(),
             demoted: 0,
             ticked_us: None,
+            busy_until_us: 0,
             tolerant_until_us: 0,
             due_us: 0,
             readers: u64::MAX,
@@ -138,20 +150,22 @@ impl Probes {
         };
         peer.samples_us.rotate_right(1);
         peer.samples_us[0] = sample_us.try_into().unwrap_or(u32::MAX);
+        if self.timing.at(peer.samples_us[0]) != self.timing {
+            shared.cluster_view.pings.request(from.into());
+        }
         if peer.silent_us.replace(0).is_none() {
             peer.backoff.returned(now.mono_us);
         }
-        self.distances.set(from.into(), peer.round_trip_us());
     }
 
     /// Counts a round of silence, and the failures of sites that have timed out.
     fn count_silence(&mut self, members: &Members, drained: u64, now: Now) {
         let is_connected = self.hears_majority(members);
         for (site, peer) in (1..).zip(&mut self.peers) {
-            peer.silent_us = peer.silent_us.map(|silent_us| silent_us + ROUND_US);
+            let passed_us = if peer.excused_us == 0 { ROUND_US } else { 0 };
+            peer.silent_us = peer.silent_us.map(|silent_us| silent_us + passed_us);
             if peer.silent_us > Some(peer.timeout_us(&self.timing)) {
                 peer.silent_us = None;
-                self.distances.set(site, None);
                 if is_connected && members.is_voter(site) {
                     peer.backoff.failed(now.mono_us);
                 }
@@ -174,35 +188,63 @@ impl Probes {
     }
 
     fn has_majority(&self, members: &Members, is_recent: impl Fn(&Peer) -> bool) -> bool {
-        let mut recent = self.distances.clone();
-        for (site, peer) in (1..).zip(&self.peers) {
-            if !is_recent(peer) {
-                recent.set(site, None);
-            }
-        }
+        let recent = self.distances_by(|_, peer| peer.round_trip_us().filter(|_| is_recent(peer)));
         recent.to_majority(self.site, members).is_some()
     }
 
-    /// The round trip to a majority, if it is so long that the timeouts are extended.
-    fn excess_us(&self) -> Option<u32> {
-        self.own.majority_us.filter(|it| self.timing.at(*it) != self.timing)
+    fn distances_by(&self, round_trip_us: impl Fn(u64, &Peer) -> Option<u32>) -> Distances {
+        let mut distances = Distances::default();
+        (1..).zip(&self.peers).for_each(|(at, peer)| distances.set(at, round_trip_us(at, peer)));
+        distances
     }
 
-    /// Decides whether this site is slow. When all links are slow, no site is.
-    fn compare_with_peers(&mut self, members: &Members) {
-        self.own.majority_us = self.distances.to_majority(self.site, members);
-        let live = self.peers.iter().filter(|peer| peer.silent_us.is_some());
-        let best_us = live.filter_map(|peer| peer.condition.majority_us).min();
-        let slow = self.excess_us().zip(best_us).is_some_and(|(own, best)| own / 2 > best);
-        self.contrary_rounds = if slow == self.own.slow { 0 } else { self.contrary_rounds + 1 };
-        if self.contrary_rounds >= if slow { SLOW_ROUNDS } else { RECOVERY_ROUNDS } {
-            (self.own.slow, self.contrary_rounds) = (slow, 0);
-            match slow {
-                true => warn!(
-                    "this site is busy, or its network links are slow: moving leadership to other \
-                     sites where possible"
-                ),
-                false => info!("this site is no longer slow"),
+    /// The round trip to a majority without the waits for the workers. Pings count only under load,
+    /// because TCP may be fast where UDP is not.
+    fn network_us(&self, members: &Members, shared: &Shared, is_loaded: bool) -> Option<u32> {
+        let network = self.distances_by(|site, peer| {
+            let counts = (is_loaded || self.own.busy || peer.condition.busy)
+                && shared
+                    .cluster_view
+                    .route(site as u8)
+                    .is_some_and(|it| it.path() == Path::Direct);
+            let ping_us =
+                shared.metrics.peer(site as u8).map_or(0, |it| it.probe_us.value() as u32);
+            peer.round_trip_us().map(|it| if counts && ping_us > 0 { it.min(ping_us) } else { it })
+        });
+        network.to_majority(self.site, members)
+    }
+
+    /// A round trip, if it is so long that the timeouts are extended.
+    fn excess_us(&self, round_trip_us: Option<u32>) -> Option<u32> {
+        round_trip_us.filter(|it| self.timing.at(*it) != self.timing)
+    }
+
+    /// Decides whether this site is slow. When all links are slow or all sites busy, none is.
+    fn compare_with_peers(&mut self, members: &Members, network_us: Option<u32>, now: Now) {
+        let distances = self.distances_by(|_, peer| peer.round_trip_us());
+        self.own.majority_us = distances.to_majority(self.site, members);
+        let live = || self.peers.iter().filter(|it| it.silent_us.is_some());
+        let is_faster = |peer: &Peer, own_us| {
+            self.excess_us(own_us)
+                .zip(peer.condition.majority_us)
+                .is_some_and(|(own, other)| own / 2 > other)
+        };
+        let has_room = |peer: &Peer| {
+            peer.condition.has_room
+                && !peer.backoff.waits(now.mono_us)
+                && is_faster(peer, self.own.majority_us)
+        };
+        let cause = match live().any(|peer| is_faster(peer, network_us)) {
+            true => Some(Cause::Links),
+            false => live().any(has_room).then_some(Cause::Cpu),
+        };
+        let slow = self.slowness.update(cause);
+        if std::mem::replace(&mut self.own.slow, slow) != slow {
+            let action = "moving leadership to other sites where possible";
+            match cause.filter(|_| slow) {
+                Some(Cause::Links) => warn!("this site's network links are slow: {action}"),
+                Some(Cause::Cpu) => warn!("this site is busy, and others are not: {action}"),
+                None => info!("this site is no longer slow"),
             }
         }
     }
@@ -275,12 +317,16 @@ impl<D: Disk> Worker<D> {
         probes.own.unable =
             self.reach.disk.is_hung() || self.shards.iter().any(|shard| shard.gap.is_some());
         probes.count_silence(&members, first.engine.drained(), now);
-        probes.compare_with_peers(&members);
+        let network_us = probes.network_us(&members, &self.shared, self.rounds.is_busy());
+        probes.compare_with_peers(&members, network_us, now);
+        let eligible = first.replica.candidates() & !self.away & !probes.demoted;
+        probes.own.has_room =
+            eligible >> probes.site & 1 == 1 && !probes.own.busy && !probes.own.unable;
         let all_agree =
             members.voters & !readers == 0 && !first.engine.mutated(Mutation::LeadsWithoutLease);
         probes.rank(level, all_agree, now);
         probes.report_flapping(&self.shared, now);
-        self.load.set_round_trip(probes.excess_us().unwrap_or(0).into());
+        self.load.set_round_trip(probes.excess_us(network_us).unwrap_or(0).into());
 
         let probe =
             Probe { is_response: false, sent_us: now.mono_us, sender: probes.own, clocks: None };
@@ -291,16 +337,32 @@ impl<D: Disk> Worker<D> {
 
     /// Passes the probes' results to the replicas. Call it once a tick.
     pub(super) fn adapt_replicas(&mut self, now: Now) {
+        self.probes.measure_lateness(now);
+        self.probes.excuse_busy_peers(&self.shards, &self.shared);
         self.probes.count_stalls(&self.shards, &self.settings.witnesses, now);
         self.probes.compare_clocks(&mut self.shards, &self.settings.witnesses, now);
+        let distances = self.probes.distances_by(|_, peer| peer.expected_us(self.probes.own.busy));
         for shard in &mut self.shards {
             let extends = shard.engine.level().extends_leases();
             if extends {
                 self.shared.cluster_view.allow_mixed_timing();
             }
             let extends = extends || shard.engine.mutated(Mutation::LeaseOutlivesPromise);
-            shard.replica.set_distances(&self.probes.distances, extends);
+            shard.replica.set_distances(&distances, extends);
             shard.replica.set_ranks(&self.probes.priorities, self.probes.demoted);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeouts_allow_for_varying_round_trips_only_between_busy_sites() {
+        let mut peer = Peer { samples_us: [40, 900, 2, 30], silent_us: Some(0), ..Peer::default() };
+        assert_eq!(peer.expected_us(true), Some(2));
+        peer.condition.busy = true;
+        assert_eq!([false, true].map(|it| peer.expected_us(it)), [Some(2), Some(40)]);
     }
 }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | 0 | bytes after this field | u32 |
 //! | 4 | kind: 144 | u8 |
-//! | 5 | flags: 1 response, 2 slow, 4 leaving, 8 wrong clock, 16 unable | u8 |
+//! | 5 | flags: 1 response, 2 slow, 4 leaving, 8 wrong clock, 16 unable, 32 busy, 64 has room | u8 |
 //! | 6 | leadership priority | u8 |
 //! | 7 | zero | u8 |
 //! | 8 | the requester's monotonic clock, microseconds | u64 |
@@ -27,6 +27,10 @@ pub(super) struct Condition {
     pub(super) wrong_clock: bool,
     /// It cannot lead: its disk hangs, or its history has a gap.
     pub(super) unable: bool,
+    /// Its worker is short of CPU.
+    pub(super) busy: bool,
+    /// It is not busy, and may lead. Up to 0.6.0, sites report neither.
+    pub(super) has_room: bool,
 }
 
 /// A site's clocks at one moment.
@@ -47,8 +51,9 @@ pub(in crate::worker) struct Probe {
 
 impl Probe {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let Condition { priority, majority_us, slow, leaving, wrong_clock, unable } = self.sender;
-        let flags = [self.is_response, slow, leaving, wrong_clock, unable];
+        let Condition { priority, majority_us, slow, leaving, wrong_clock, unable, busy, has_room } =
+            self.sender;
+        let flags = [self.is_response, slow, leaving, wrong_clock, unable, busy, has_room];
         let flags = flags.into_iter().rfold(0, |bits, flag| bits << 1 | u8::from(flag));
         let len = LEN + self.clocks.map_or(0, |_| size_of::<[u64; 3]>());
         let mut packet = Vec::with_capacity(len);
@@ -82,6 +87,8 @@ impl Probe {
             leaving: flags & 4 != 0,
             wrong_clock: flags & 8 != 0,
             unable: flags & 16 != 0,
+            busy: flags & 32 != 0,
+            has_room: flags & 64 != 0,
         };
         let (is_response, sent_us) = (flags & 1 != 0, u64::from_le_bytes(*sent_us));
         let is_whole = u32::from_le_bytes(*length) as usize == body.len();
@@ -95,11 +102,29 @@ mod tests {
 
     #[test]
     fn a_probe_may_be_extended_but_not_truncated() {
-        for bits in 0..128 {
-            let [is_response, slow, leaving, known, wrong_clock, unable, has_clocks] =
-                std::array::from_fn(|bit| bits >> bit & 1 != 0);
+        for bits in 0..512 {
+            let [
+                is_response,
+                slow,
+                leaving,
+                known,
+                wrong_clock,
+                unable,
+                busy,
+                has_room,
+                has_clocks,
+            ] = std::array::from_fn(|bit| bits >> bit & 1 != 0);
             let majority_us = known.then_some(9);
-            let sender = Condition { priority: 7, majority_us, slow, leaving, wrong_clock, unable };
+            let sender = Condition {
+                priority: 7,
+                majority_us,
+                slow,
+                leaving,
+                wrong_clock,
+                unable,
+                busy,
+                has_room,
+            };
             let clocks = has_clocks.then_some(Reading { seniority_us: 1, wall_us: 2, host_us: 3 });
             let probe = Probe { is_response, sent_us: 1 << 40, sender, clocks };
             let mut packet = probe.encode();

@@ -2,15 +2,26 @@
 //!
 //! Heartbeats and their responses are frequent enough to show them, so this sends nothing. Only
 //! leaders decide who gets a shard back, and they exchange heartbeats with every voter.
+//!
+//! A site whose own ticks are late is *busy*, and would be no better a leader. It pings a silent
+//! peer, and *excuses* it while the pings return: the replicas then use their longest timeouts. A
+//! frozen or isolated site returns none, so its failover is not delayed.
+
+use std::sync::atomic::Ordering;
 
 use super::Probes;
 use crate::engine::Now;
 use crate::replica::Members;
+use crate::worker::Shared;
 use crate::worker::shard::Shard;
 
 /// After a stall of its own, a site ignores those of others for this long. They may share a busy
 /// machine, and it would be no better a leader.
 const TOLERANT_US: u64 = 10_000_000;
+/// A late tick makes a site busy for this multiple of the delay, up to `TOLERANT_US` in all.
+const BUSY_FACTOR: u64 = 50;
+/// A worker that is silent for this many election timeouts hangs, whatever the load.
+const EXCUSED_ELECTIONS: u64 = 6;
 
 impl Probes {
     /// Notes a packet of any kind from a site's worker.
@@ -20,12 +31,40 @@ impl Probes {
         }
     }
 
-    /// Call it once a tick.
-    pub(super) fn count_stalls(&mut self, shards: &[Shard], witnesses: &[u64], now: Now) {
-        let (timing, ticked_us) = (self.timing, self.ticked_us.replace(now.mono_us));
-        if ticked_us.is_some_and(|it| now.mono_us > it + timing.election_us()) {
-            self.tolerant_until_us = now.mono_us + TOLERANT_US;
+    /// Call this and the next two once a tick.
+    pub(super) fn measure_lateness(&mut self, Now { mono_us, .. }: Now) {
+        let gap_us = self.ticked_us.replace(mono_us).map_or(0, |it| mono_us.saturating_sub(it));
+        if gap_us > self.timing.election_us() {
+            self.tolerant_until_us = mono_us + TOLERANT_US;
         }
+        if gap_us > 2 * self.timing.tick_us {
+            let added_us = BUSY_FACTOR * (gap_us - self.timing.tick_us);
+            self.busy_until_us =
+                (self.busy_until_us.max(mono_us) + added_us).min(mono_us + TOLERANT_US);
+        }
+        self.own.busy = mono_us < self.busy_until_us;
+    }
+
+    pub(super) fn excuse_busy_peers(&mut self, shards: &[Shard], shared: &Shared) {
+        let (timing, returned) =
+            (self.timing, shared.cluster_view.pings.returned.swap(0, Ordering::Relaxed));
+        let overdue_us = 2 * timing.heartbeat_us()..EXCUSED_ELECTIONS * timing.election_us();
+        for (site, peer) in (1..).zip(&mut self.peers) {
+            peer.excused_us = peer.excused_us.saturating_sub(timing.tick_us);
+            if self.own.busy
+                && peer.quiet_us.is_some_and(|it| overdue_us.contains(&it))
+                && shards.iter().any(|it| it.replica.leader() == site || it.replica.is_elected())
+            {
+                shared.cluster_view.pings.request(site);
+                if returned >> site & 1 == 1 {
+                    peer.excused_us = timing.election_us();
+                }
+            }
+        }
+    }
+
+    pub(super) fn count_stalls(&mut self, shards: &[Shard], witnesses: &[u64], now: Now) {
+        let timing = self.timing;
         for (site, at) in (1..).zip(0..self.peers.len()) {
             let peer = &mut self.peers[at];
             // On a congested link, a gap says little about the site.
@@ -33,13 +72,13 @@ impl Probes {
             // The last packet may have left a whole heartbeat before the stall.
             let limit_us = timing.at(slowest_us).election_us() + timing.heartbeat_us();
             peer.quiet_us = peer.quiet_us.map(|quiet_us| quiet_us + timing.tick_us);
-            let has_stalled = peer.quiet_us.take_if(|it| *it > limit_us).is_some()
+            let has_stalled = peer.excused_us == 0
+                && peer.quiet_us.take_if(|it| *it > limit_us).is_some()
                 && now.mono_us >= self.tolerant_until_us
                 && !witnesses.contains(&site)
                 && shards.iter().any(|shard| self.is_missed(site, shard));
             let peer = &mut self.peers[at];
             if has_stalled && peer.silent_us.take().is_some() {
-                self.distances.set(site, None);
                 peer.backoff.failed(now.mono_us);
             }
         }

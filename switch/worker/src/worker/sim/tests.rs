@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::cluster::{Cluster, Summary};
 use super::setup::{MS, Shape};
 
+mod busy;
 mod cities;
 mod clocks;
 mod congestion;

@@ -1,6 +1,7 @@
 //! The whole cluster in one thread: an agenda in virtual time.
 
 mod availability;
+mod busy;
 mod captures;
 mod cities;
 mod congestion;
@@ -167,6 +168,7 @@ pub(super) struct Cluster {
     cuts: BTreeMap<(u8, u8), u32>,
     storms: Vec<u64>,
     degraded: Degraded,
+    busy: busy::Busy,
     narrow: Option<narrow::Narrow>,
     channels: Channels,
     detours: BTreeMap<(u8, u8), links::Detour>,
@@ -241,6 +243,7 @@ impl Cluster {
             cuts: BTreeMap::new(),
             storms: Vec::new(),
             degraded: Degraded::default(),
+            busy: busy::Busy::default(),
             narrow: None,
             channels: Channels::new(setup.channels.len()),
             detours: BTreeMap::new(),

@@ -100,6 +100,7 @@ impl Cluster {
 
     pub(super) fn turn(&mut self, number: u8, turn: u64) {
         self.tend_links(number);
+        self.tend_pings(number);
         self.note_snapshot_progress(number);
         let now_us = self.now();
         let site = &mut self.sites[usize::from(number) - 1];
@@ -109,6 +110,9 @@ impl Cluster {
         process.next_turn = (u64::MAX, 0);
         if process.paused_until_us > now_us {
             let after = process.paused_until_us - now_us;
+            return self.plan_turn(number, after);
+        }
+        if let Some(after) = self.busy.start_turn(number, &mut self.random, now_us) {
             return self.plan_turn(number, after);
         }
         let doomed = self.dooms[usize::from(number) - 1]
@@ -161,6 +165,7 @@ impl Cluster {
         if doomed == Some(Moment::Posted) {
             return self.doom(number);
         }
+        self.tend_pings(number);
         self.let_go(number, &[]);
         while let Some(mut out) = shared.exchange.pop_out() {
             self.take_outputs(number, &mut out);
