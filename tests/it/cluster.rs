@@ -1,6 +1,8 @@
 //! Three sites as real processes. One dies, hangs or leaves: no payer is charged twice, no payment
 //! is lost, and limits hold.
 
+mod stalls;
+
 use std::sync::OnceLock;
 use std::time::Duration;
 

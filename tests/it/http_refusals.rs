@@ -209,7 +209,6 @@ fn a_site_that_stands_still_leaves_the_outcome_unknown() {
     assert!(matches!((told.0, &*told.1), (504, "\"possibly\"") | (503, "\"no\"")), "{unknown:?}");
     (1..=3).for_each(|site| cluster.process(site).signal("CONT"));
     wait_until("the same request has an outcome", || pay("second").json()["final"] == true);
-    // The link to the channel may have ended meanwhile.
     let end = pay("second").json();
-    assert!(end["state"] == "PAID" || end["reason"] == "NOT_SENT", "{end}");
+    assert_eq!(end["state"], "PAID", "{end}");
 }

@@ -29,7 +29,7 @@ pub(crate) use restore::screen::named;
 pub(crate) use waiter::Owner;
 
 use crate::collections::Snapshot;
-use crate::input::{Now, Origin, Waiter};
+use crate::input::{Evidence, Now, Origin, Waiter};
 use crate::output::{NotDone, Outputs, Reply};
 use crate::record::Record;
 use crate::state::{Gcra, Traces};
@@ -61,6 +61,10 @@ pub(super) struct Leader {
     pub(super) untouched: Snapshot,
     /// The packed IDs of requests whose response a former leader will forward.
     pub(super) inherited: BTreeSet<u64>,
+    /// A former leader may yet list its card purchases, so all started ones count as inherited.
+    awaits_list: bool,
+    /// The responses to card purchases whose outcome is only proposed, by payment.
+    uncommitted: BTreeMap<u64, Evidence>,
     /// Payments whose offer is lost, or was due at a former leader and has not arrived.
     pub(super) interrupted: BTreeSet<u64>,
     pub(super) retries: Retries,

@@ -55,6 +55,11 @@ impl Engine {
                 let service = self.contract(order.attempt.channel).service.as_ref();
                 detail == Evidence::PROVIDER_ERROR || service.is_none_or(|it| it.cards.is_some())
             }
+            Evidence::NotSentYet(_) | Evidence::NotSent | Evidence::Lost
+                if self.is_excused(order.attempt.channel) =>
+            {
+                return;
+            }
             _ => !crate::leader::is_answer(evidence),
         };
         self.rate_charge(id.sequence, failed);

@@ -12,6 +12,7 @@ mod late_successes;
 pub mod routing;
 mod shard0;
 pub(crate) mod signers;
+mod stalls;
 
 use crate::collections::{Budget, Fifo, Heap};
 use crate::config::{ChannelConfig, EngineConfig};
@@ -27,6 +28,7 @@ use health::LinkHealth;
 use routing::{Passed, RecentSkips, Routes};
 use signers::Signers;
 use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The data of one shard at this site.
@@ -53,6 +55,8 @@ pub(crate) struct Site {
     pub(crate) unmatched: u64,
     /// How far the site clock is known to be behind.
     clock_lag_us: u64,
+    /// The end of its last stall, monotonic microseconds.
+    resumed_us: Option<u64>,
     /// Until when a member was unreachable; all ones while one is.
     pub(crate) lacked_member_us: u64,
 }
@@ -92,6 +96,7 @@ impl Site {
             unsent: Vec::new(),
             unmatched: 0,
             clock_lag_us: 0,
+            resumed_us: None,
             lacked_member_us: 0,
         }
     }
@@ -100,7 +105,7 @@ impl Site {
     pub(crate) fn inherit(&mut self, from: &mut Self) {
         for (channel, old) in self.channels.iter_mut().zip(&mut from.channels) {
             (channel.up, channel.reached) = (old.up, old.reached);
-            channel.missed_us = old.missed_us;
+            (channel.outage, channel.excused) = (old.outage.clone(), old.excused.clone());
             channel.health = old.health;
             channel.signers.inherit(&mut old.signers);
         }
@@ -114,8 +119,10 @@ impl Site {
 #[derive(Default)]
 pub(crate) struct Channel {
     pub(crate) up: bool,
-    /// While it is down: from when another site should lead for it, monotonic microseconds.
-    pub(crate) missed_us: u64,
+    /// From when it went down until another site should lead for it, monotonic microseconds.
+    pub(crate) outage: Range<u64>,
+    /// This site's last stalls and their aftermath, monotonic microseconds.
+    excused: Range<u64>,
     /// Its service answers, as far as its link can tell.
     pub(crate) reached: bool,
     pub(crate) health: LinkHealth,
@@ -194,6 +201,13 @@ impl Engine {
         let Some(config) = self.channel(number) else { return false };
         let channel = &self.site.channels[usize::from(number) - 1];
         channel.up && channel.in_flight < config.in_flight_max
+    }
+
+    /// Whether the channel takes one more operation, now or once it has reconnected.
+    pub(crate) fn has_room_soon(&self, number: u16) -> bool {
+        let in_flight = || self.site.channels[usize::from(number) - 1].in_flight;
+        self.has_room(number)
+            || self.is_reconnecting(number) && in_flight() < self.contract(number).in_flight_max
     }
 
     /// What has become final since the last call, in the order of the log.

@@ -22,6 +22,8 @@ const BATCHES_PER_TURN: usize = 64;
 const STORAGE_RETRY_MS: u32 = 1_000;
 /// Items prefetched at once: few enough that their data is still in the cache when it is needed.
 const WARM_ITEMS: usize = 16;
+/// Twice the worker's longest sleep.
+const STALL_US: u64 = 100_000;
 
 impl<D: Disk> Worker<D> {
     /// Feeds waiting batches to the engines; returns how many it took.
@@ -41,7 +43,19 @@ impl<D: Disk> Worker<D> {
         taken
     }
 
+    /// Tells the engines if this site has stalled until `seen_us`.
+    pub(super) fn detect_stall(&mut self, seen_us: u64, now: Now) {
+        let awake_us = self.awake_us.unwrap_or(seen_us);
+        self.awake_us = Some(awake_us.max(seen_us));
+        if seen_us > awake_us + STALL_US {
+            let stall = awake_us.min(now.mono_us)..seen_us;
+            self.shards.iter_mut().for_each(|shard| shard.engine.note_stall(stall.clone()));
+        }
+    }
+
     fn feed(&mut self, batch: &Batch, now: Now) {
+        // A stall within this turn does not show in `now`.
+        self.detect_stall(batch.opened_us, now);
         let delay_us = now.mono_us.saturating_sub(batch.opened_us);
         self.shared.metrics.queue_delay.record_n(delay_us, batch.items.len() as u64);
         let (block_max, retry_ms) = (self.settings.blocks_bytes_max / 2, self.retry_after_ms());

@@ -345,6 +345,8 @@ pub struct Worker<D: Disk = FileDisk> {
     alone: bool,
     out: Box<OutBatch>,
     ticks: ticks::Ticks,
+    /// The latest time that this worker has seen, monotonic microseconds.
+    awake_us: Option<u64>,
     /// For how long this site has reached no leader.
     leaderless_us: u64,
     report_due_us: u64,
@@ -455,6 +457,7 @@ impl<D: Disk> Worker<D> {
             alone: settings.alone(),
             ticks: ticks::Ticks::new(settings.timing),
             settings,
+            awake_us: None,
             leaderless_us: 0,
             report_due_us: 0,
             reported_drains: Default::default(),
@@ -494,6 +497,7 @@ impl<D: Disk> Worker<D> {
 
     /// Runs one turn. Returns whether there was any work.
     fn turn(&mut self, now: Now) -> Result<bool, WorkerError> {
+        self.detect_stall(now.mono_us, now);
         self.take_durable(now)?;
         let mut taken = 0;
         if !self.alone {

@@ -300,7 +300,7 @@ impl Shard {
                     (self.grown, self.newest) = (0, Newest::at(index));
                 }
                 Step::Lead { term } => {
-                    self.inherit_requests(term);
+                    self.inherit_requests(term, now);
                     self.handle(Input::Lead { term }, now)?;
                 }
                 Step::Follow => self.step_down(now)?,

@@ -9,13 +9,16 @@ use crate::{Engine, Mutation, Now, Outputs};
 use protocol::code::{OrderState, Reason};
 
 impl Engine {
-    /// The newest attempt is durable: send it, unless a cancel or a channel
-    /// that is down makes that pointless. Nothing was handed to any transport yet.
+    /// The newest attempt is durable: send it, hold it back, or void it. Nothing was handed to any
+    /// transport yet.
     pub(crate) fn start_attempt(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let order = &self.state.orders[sequence];
         let (number, ordinal) = (order.attempt.channel, order.attempt.ordinal);
         let unwanted = order.cancel_wish().is_cancel() || order.expired(now.wall_us);
         let up = self.is_up(number);
+        if !up && self.plan_retry(sequence, Obstacle::Connection, now) {
+            return;
+        }
         let is_lost = self.may_have_been_paid(sequence);
         if unwanted || !up || is_lost {
             self.set_charge_in_flight(sequence, false);
@@ -54,6 +57,9 @@ impl Engine {
 
     /// The leader's steps after an outcome of the newest attempt.
     pub(crate) fn follow_outcome(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+        if !self.leader.uncommitted.is_empty() {
+            self.leader.uncommitted.remove(&sequence);
+        }
         let order = &self.state.orders[sequence];
         let (case, state) = (order.live.case, order.attempt.state);
         match state {

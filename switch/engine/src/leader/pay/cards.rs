@@ -32,7 +32,7 @@ impl Engine {
     /// than a moment. Another site should then lead: it can reverse what is in doubt here.
     pub fn lacks_host(&self, now: Now) -> bool {
         self.site.channels.iter().zip(&self.config.channels).any(|(live, config)| {
-            let is_missed = !live.up && now.mono_us >= live.missed_us;
+            let is_missed = !live.up && now.mono_us >= live.outage.end;
             is_missed && config.cards().is_some() && self.site.routes.names(config.number)
         })
     }

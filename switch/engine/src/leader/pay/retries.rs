@@ -7,15 +7,16 @@
 use crate::collections::{Heap, NIL};
 use crate::input::{Evidence, Now, Obstacle, Operation, OperationId};
 use crate::leader::Asked;
+use crate::order::Attempt;
 use crate::{Engine, Outputs};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The pause before each retry. Together they usually outlast the second that quotas count.
 const PAUSES_US: [Range<u64>; 2] = [100_000..500_000, 500_000..1_500_000];
-/// How long a charge waits for its site's lease, and how often it checks.
-const LEASE_WAIT_US: u64 = 5_000_000;
-const LEASE_CHECK_US: u64 = 20_000;
+/// How long a charge waits for its site's lease or its channel's connection, and how often it checks.
+const WAIT_US: u64 = 5_000_000;
+const CHECK_US: u64 = 20_000;
 
 /// Allows a burst of ten retries, and then one for every two new payments.
 #[derive(Default)]
@@ -48,9 +49,9 @@ enum Stage {
 #[derive(Clone, Copy)]
 struct Retry {
     stage: Stage,
-    /// Not counting those after a missed lease.
+    /// Not counting the waits for a lease or connection.
     count: usize,
-    lease_by_us: Option<u64>,
+    wait_by_us: Option<u64>,
 }
 
 /// The charges in flight that have been held back, by payment.
@@ -72,6 +73,12 @@ impl Retries {
 
     pub(crate) fn waiting(&self) -> impl Iterator<Item = u64> {
         self.open.keys().copied().filter(|sequence| self.is_waiting(*sequence))
+    }
+
+    /// No lease or connection could return while this site was stalled.
+    pub(crate) fn extend_waits(&mut self, stall_us: u64) {
+        let ends = self.open.values_mut().filter_map(|it| it.wait_by_us.as_mut());
+        ends.for_each(|by_us| *by_us += stall_us);
     }
 
     /// Whether a timeout belongs to an earlier send of the payment's charge.
@@ -119,21 +126,25 @@ impl Engine {
     /// Holds back a charge of which no copy was sent. Returns whether it did.
     #[cold]
     pub(super) fn plan_retry(&mut self, sequence: u64, obstacle: Obstacle, now: Now) -> bool {
-        if !self.may_retry(sequence, now) {
+        let channel = self.state.orders[sequence].attempt.channel;
+        let is_down = !self.is_up(channel);
+        let fails_over =
+            is_down && !self.is_reconnecting(channel) && self.has_next_channel(sequence);
+        if fails_over || !self.may_retry(sequence, now) {
             return false;
         }
         let known = self.leader.retries.open.get(&sequence);
-        let (mut count, mut lease_by_us) = known.map_or((0, None), |it| (it.count, it.lease_by_us));
-        let pause_us = if obstacle == Obstacle::Lease {
-            let by_us = *lease_by_us.get_or_insert(now.mono_us + LEASE_WAIT_US);
-            (now.mono_us < by_us).then_some(LEASE_CHECK_US)
+        let (mut count, mut wait_by_us) = known.map_or((0, None), |it| (it.count, it.wait_by_us));
+        let pause_us = if obstacle == Obstacle::Lease || is_down {
+            let by_us = *wait_by_us.get_or_insert(self.latest_us(now) + WAIT_US);
+            (now.mono_us < by_us).then_some(CHECK_US)
         } else {
             count += 1;
             let pause = PAUSES_US.get(count - 1).filter(|_| self.admit_retry(sequence));
             pause.map(|range| self.state.orders[sequence].jitter(range.clone(), now))
         };
         let Some(until_us) = pause_us.map(|pause_us| now.mono_us + pause_us) else { return false };
-        let retry = Retry { stage: Stage::Waiting { until_us }, count, lease_by_us };
+        let retry = Retry { stage: Stage::Waiting { until_us }, count, wait_by_us };
         self.leader.retries.open.insert(sequence, retry);
         self.leader.retries.due.push(until_us, sequence);
         true
@@ -144,7 +155,8 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let (channel, merchant) = (order.attempt.channel, order.merchant);
         let is_admitted = !self.has_next_channel(sequence)
-            && self.live_channel(channel).is_some_and(|it| it.retry_budget.take());
+            && (self.is_excused(channel)
+                || self.live_channel(channel).is_some_and(|it| it.retry_budget.take()));
         if is_admitted {
             self.take_capacity(channel, merchant);
         }
@@ -162,7 +174,7 @@ impl Engine {
         let (number, channel) = (order.attempt.channel, self.contract(order.attempt.channel));
         let is_ending = order.live.ending || order.live.reversing || order.attempt.reversal_started;
         !(is_ending || order.cancel_wish().is_cancel() || order.expired(now.wall_us))
-            && self.is_up(number)
+            && self.channel(number).is_some()
             && !self.is_drained(number)
             && channel.cards().is_none()
             && !self.may_have_been_paid(sequence)
@@ -175,8 +187,8 @@ impl Engine {
             if !matches!(retry.stage, Stage::Waiting { until_us } if until_us <= now.mono_us) {
                 continue;
             }
-            if self.leader.lacks_lease || !self.may_retry(sequence, now) {
-                let ordinal = self.state.orders[sequence].attempt.ordinal;
+            let Attempt { channel, ordinal, .. } = self.state.orders[sequence].attempt;
+            if self.leader.lacks_lease || !self.is_up(channel) || !self.may_retry(sequence, now) {
                 let id = self.first_send_id(sequence, Operation::Charge, ordinal);
                 self.retry_or_end(id, Obstacle::Lease, now, out);
             } else {

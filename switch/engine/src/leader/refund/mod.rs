@@ -591,7 +591,7 @@ impl Engine {
             Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
         } else if self.is_held(number) {
             Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
-        } else if self.has_room(number) {
+        } else if self.has_room_soon(number) {
             Ok(())
         } else if self.channel(number).is_some() {
             Err(Refused(Code::ChannelUnavailable, BUSY_RETRY_MS))

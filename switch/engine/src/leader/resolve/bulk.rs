@@ -4,7 +4,6 @@
 //! Tested in `tests/rules/resolve/bulk.rs`.
 
 use super::backlog::{Backlog, LaneId, Work};
-use super::silence::AWAY_US;
 use super::{Case, Subject};
 use crate::Engine;
 use crate::config::ChannelConfig;
@@ -175,9 +174,7 @@ impl Engine {
         let Some(paused_us) = open.bulk.paused_us else { return start_us };
         let until_us = match self.is_up(open.channel) {
             true => now.mono_us,
-            false => {
-                self.site.channels[usize::from(open.channel) - 1].missed_us.saturating_sub(AWAY_US)
-            }
+            false => self.site.channels[usize::from(open.channel) - 1].outage.start,
         };
         start_us.saturating_add(until_us.saturating_sub(paused_us)).min(until_us).max(start_us)
     }

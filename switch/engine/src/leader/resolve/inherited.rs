@@ -6,14 +6,14 @@
 use super::Subject;
 use crate::collections::NIL;
 use crate::input::{Evidence, Now, Obstacle, Operation, OperationId, Phase};
-use crate::order::{AttemptState, FollowUp};
+use crate::order::{Attempt, AttemptState, FollowUp};
 use crate::{Engine, Outputs};
 use protocol::code::RefundState;
 
 /// How long the proof that a charge was not sent is offered to a successor.
 const PROOF_US: u64 = 5_000_000;
 
-/// The only copy of a charge or follow-up, which has no response yet.
+/// The only copy of a charge or follow-up, which has no result in the log yet.
 #[derive(Clone, Copy, Debug)]
 pub struct FirstSend {
     /// The request.
@@ -61,6 +61,24 @@ impl Engine {
             .chain(unsent)
             .chain(cases.filter_map(|case| self.first_follow_up(case, now)))
             .collect()
+    }
+
+    /// An acquirer cannot be queried, so a successor could only reverse the purchase.
+    #[inline]
+    pub(crate) fn keep_until_committed(&mut self, sequence: u64, response: &Evidence) {
+        let orders = &self.state.orders;
+        if orders.purchases.contains_key(&sequence) && orders[sequence].live.ending {
+            self.leader.uncommitted.insert(sequence, response.clone());
+        }
+    }
+
+    /// The responses to card purchases that a step-down would discard.
+    pub fn uncommitted_responses(&self, now: Now) -> impl Iterator<Item = (FirstSend, &Evidence)> {
+        self.leader.uncommitted.iter().map(move |(sequence, response)| {
+            let send = self.unsent_charge(*sequence, now);
+            let due_us = send.due_us + self.contract(send.channel).reply_timeout_us;
+            (FirstSend { is_sent: true, due_us, ..send }, response)
+        })
     }
 
     fn unsent_charge(&self, sequence: u64, now: Now) -> FirstSend {
@@ -146,10 +164,36 @@ impl Engine {
         self.leader.inherited = requests.map(OperationId::pack).collect();
     }
 
+    /// Expects responses to unlisted card purchases too. Call it just before
+    /// [`crate::Input::Lead`], and [`Self::stop_awaiting_list`] later.
+    pub fn await_list(&mut self) {
+        self.leader.awaits_list = true;
+    }
+
+    /// Returns the requests that still need their [`crate::Input::Forwarded`].
+    pub fn stop_awaiting_list(&mut self) -> impl Iterator<Item = OperationId> {
+        self.leader.awaits_list = false;
+        self.leader.inherited.iter().copied().map(OperationId::unpack)
+    }
+
+    /// Whether a former leader may still forward an approval that would stand.
+    fn may_be_approved(&self, sequence: u64) -> bool {
+        let order = &self.state.orders[sequence];
+        // Each leader waits anew, so only the purchase's age ends a series of waits.
+        let age_us = self.now.wall_us.saturating_sub(order.attempt.began_ms * 1000);
+        self.cards(order.attempt.channel).is_some()
+            && age_us < self.contract(order.attempt.channel).reply_timeout_us + PROOF_US
+            && !order.cancel.is_cancel()
+            && !self.may_have_been_paid(sequence)
+    }
+
     /// Marks a started attempt as in flight, if its response is expected. Returns whether it did.
     pub(super) fn inherit_charge(&mut self, sequence: u64) -> bool {
         let attempt = self.state.orders[sequence].attempt;
         let id = self.first_send_id(sequence, Operation::Charge, attempt.ordinal);
+        if self.leader.awaits_list && self.may_be_approved(sequence) {
+            self.leader.inherited.insert(id.pack());
+        }
         let is_expected = self.count_inherited(id, attempt.channel);
         self.set_charge_in_flight(sequence, is_expected);
         is_expected
@@ -243,8 +287,9 @@ impl Engine {
 
     /// Charges an attempt in doubt, given proof that no copy was sent.
     pub(crate) fn send_from_doubt(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
-        let state = self.state.orders[sequence].attempt.state;
+        let Attempt { state, channel, .. } = self.state.orders[sequence].attempt;
         if matches!(state, AttemptState::Started | AttemptState::Unknown)
+            && self.is_up(channel)
             && self.may_send_unsent(sequence, now)
         {
             // The payer's time begins now.

@@ -8,7 +8,7 @@ use crate::{Engine, LinkHealth, Mutation, Now, Outputs};
 use protocol::code::Reason;
 
 /// A channel that gave no answer for this long was away.
-pub(super) const AWAY_US: u64 = 10_000_000;
+const AWAY_US: u64 = 10_000_000;
 
 impl Engine {
     /// First sends whose answer is overdue.
@@ -36,7 +36,8 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        if !self.is_overdue_from_queueing(at, now) {
+        if !self.is_overdue_from_queueing(at, now)
+            && !self.is_timeout_excused(self.config.channels[at].number) {
             self.rate_charge(sequence, true);
         }
         let channel = &self.config.channels[at];
@@ -139,9 +140,10 @@ impl Engine {
     }
 
     pub(crate) fn channel_up(&mut self, number: u16, up: bool, now: Now, out: &mut Outputs) {
+        let now_us = self.latest_us(now);
         if let Some(channel) = self.live_channel(number) {
             if channel.up && !up {
-                channel.missed_us = now.mono_us + AWAY_US;
+                channel.outage = now_us..now_us + AWAY_US;
             }
             channel.up = up;
         }

@@ -42,6 +42,8 @@ impl Engine {
             _ => false,
         };
         if is_news {
+            // A successor would not learn of the contradiction, so it must reverse the purchase.
+            self.leader.uncommitted.remove(&operation.sequence);
             self.keep(Deferred { operation, evidence: evidence.clone(), is_last_chance }, out);
         }
     }

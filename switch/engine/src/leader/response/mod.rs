@@ -151,6 +151,9 @@ impl Engine {
             return self.defer(operation, evidence, class, out);
         }
         self.decide(sequence, asked, &statement, now, out);
+        if asked == Asked::Charge {
+            self.keep_until_committed(sequence, evidence);
+        }
         // Only now is the case sure to exist.
         let case = self.state.orders[sequence].live.case;
         self.note_code(case, operation.operation, evidence);

@@ -269,17 +269,18 @@ impl Engine {
     /// Checks that a channel that [suits](Self::suits) takes a charge of this account now.
     fn serves(&self, number: u16, merchant: u32, account: &str) -> Result<(), Passed> {
         let channel = &self.site.channels[usize::from(number) - 1];
+        let is_down = !channel.up && !self.is_reconnecting(number);
         if self.is_drained_indefinitely(number) {
             Err(Passed::Drained)
         } else if self.is_in_maintenance(number) {
             Err(Passed::Maintenance)
-        } else if !channel.up || channel.health.is_down || channel.signers.is_unconfirmed(account) {
+        } else if is_down || channel.health.is_down || channel.signers.is_unconfirmed(account) {
             Err(Passed::Down)
-        } else if !self.has_room(number) {
+        } else if !self.has_room_soon(number) {
             Err(Passed::Full)
         } else if let Some(passed) = self.refuses_purchase(number) {
             Err(passed)
-        } else if !channel.reached {
+        } else if !channel.reached || !channel.up {
             Err(Passed::Unhealthy(crate::ALL_FAIL))
         } else {
             self.failure_rate(number, merchant, account)

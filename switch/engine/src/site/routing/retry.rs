@@ -22,7 +22,8 @@ impl Engine {
         let channel = self.state.orders[sequence].attempt.channel;
         if self.is_retriable(sequence)
             && !self.has_next_channel(sequence)
-            && self.live_channel(channel).is_some_and(|it| it.retry_budget.take())
+            && (self.is_excused(channel)
+                || self.live_channel(channel).is_some_and(|it| it.retry_budget.take()))
         {
             self.leader.interrupted.insert(sequence);
         }

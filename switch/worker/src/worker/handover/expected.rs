@@ -1,15 +1,20 @@
 //! A possible successor's side of a handover: the requests that former leaders have listed.
+//!
+//! A leader that has stalled lists its requests late. Card purchases, which would be reversed,
+//! wait for that list unless its process is known to be gone.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::packet::Entry;
 use crate::engine::input::{Evidence, OperationId};
-use crate::engine::{Input, Now};
+use crate::engine::{Engine, Input, Now};
 
 /// Further requests of a shard are in doubt, as after a crash.
 const LISTED_MAX: usize = 1 << 18;
 /// How often timeouts are checked. A response at the last moment has as long to arrive.
 const SWEEP_US: u64 = 100_000;
+/// How long a new leader waits for its predecessor's list.
+const LIST_WAIT_US: u64 = 2_000_000;
 
 struct Listed {
     entry: Entry,
@@ -27,6 +32,10 @@ pub(in crate::worker) struct Expected {
     /// The last two terms in the applied log. A leader acts only after it has committed an entry,
     /// so nobody has acted in the terms between them.
     terms: [Option<u64>; 2],
+    /// The last site that led, while its process may be running, and its term.
+    predecessor: Option<u8>,
+    followed_term: u64,
+    list_due_us: Option<u64>,
 }
 
 impl Expected {
@@ -66,8 +75,43 @@ impl Expected {
         entries.map(|it| it.operation)
     }
 
+    pub(super) fn follow(&mut self, leader: u8, term: u64) {
+        // A dead leader's last packets can arrive after the news of its death.
+        if term > self.followed_term {
+            (self.predecessor, self.followed_term) = (Some(leader), term);
+        }
+    }
+
+    pub(super) fn await_list(&mut self, engine: &mut Engine, now: Now) {
+        if self.predecessor.is_some() {
+            self.list_due_us = Some(now.mono_us + LIST_WAIT_US);
+            engine.await_list();
+        }
+    }
+
+    pub(super) fn awaits_list(&self) -> bool {
+        self.list_due_us.is_some()
+    }
+
+    /// Ends the wait for a list. What has been listed meanwhile keeps its own timeout.
+    pub(super) fn expire_unlisted(&mut self, engine: &mut Engine, now: Now) {
+        if self.list_due_us.take_if(|it| *it <= now.mono_us || self.predecessor.is_none()).is_some()
+        {
+            let lost = |operation| Entry {
+                operation,
+                term: 0,
+                left_us: 0,
+                is_only_copy: false,
+                response: None,
+            };
+            let open = engine.stop_awaiting_list();
+            self.ended.extend(open.filter(|it| !self.listed.contains_key(&it.pack())).map(lost));
+        }
+    }
+
     /// A site's process has ended, and with it its connections to providers.
     pub(in crate::worker) fn sender_gone(&mut self, site: u8) {
+        self.predecessor.take_if(|it| *it == site);
         self.give_up(|it| it.sender == site && it.entry.response.is_none());
     }
 

@@ -81,10 +81,11 @@ impl Shard {
     }
 
     /// Call it just before the engine leads.
-    pub(super) fn inherit_requests(&mut self, term: u64) {
+    pub(super) fn inherit_requests(&mut self, term: u64, now: Now) {
         self.handover.term = term;
         self.handover.outstanding.lead_again();
         self.engine.expect_responses(self.handover.expected.lead());
+        self.handover.expected.await_list(&mut self.engine, now);
     }
 
     /// Notes the requests whose responses the next leader will need. `is_final`: the engine is
@@ -94,6 +95,19 @@ impl Shard {
         // The gate discards follow-ups when their term ends, and no response would come for those.
         sends.retain(|it| it.operation.operation == Operation::Charge || self.has_sent_all());
         self.handover.outstanding.add(sends, self.handover.term, is_final);
+        for (send, response) in self.engine.uncommitted_responses(now) {
+            self.handover.outstanding.add([send], self.handover.term, is_final);
+            self.handover.outstanding.respond(send.operation.pack(), response);
+        }
+    }
+
+    /// This site can succeed itself, but first it must be done with its own predecessor.
+    fn note_leader(&mut self, site: u8) {
+        let (leader, term) = (self.replica.leader() as u8, self.replica.term());
+        let has_taken_over = self.handover.term == term && !self.handover.expected.awaits_list();
+        if leader != 0 && (leader != site || has_taken_over) {
+            self.handover.expected.follow(leader, term);
+        }
     }
 
     /// Call it after each applied block.
@@ -167,6 +181,7 @@ impl Shard {
 
     fn take_forwarded(&mut self, now: Now) {
         self.handover.expected.expire(now);
+        self.handover.expected.expire_unlisted(&mut self.engine, now);
         if self.is_paused() || self.is_rising() {
             return;
         }
@@ -187,6 +202,10 @@ impl<D: Disk> Worker<D> {
         };
         let mut is_forwarding = false;
         for shard in &mut self.shards {
+            // A witness only passes the shard on, and has nothing to list.
+            if !self.settings.witnesses.contains(&shard.replica.leader()) {
+                shard.note_leader(view.site());
+            }
             if shard.replica.leads() && !shard.is_paused() && !shard.is_rising() {
                 shard.begin_pause(upgraded, now);
             }

@@ -32,7 +32,12 @@ impl Outstanding {
     }
 
     /// `is_final`: the term is over, so that it cannot send further copies.
-    pub(super) fn add(&mut self, sends: Vec<FirstSend>, term: u64, is_final: bool) {
+    pub(super) fn add(
+        &mut self,
+        sends: impl IntoIterator<Item = FirstSend>,
+        term: u64,
+        is_final: bool,
+    ) {
         for send in sends {
             let response = (is_final && !send.is_sent).then_some(Evidence::NotSent);
             let request = Request { send, term, is_only_copy: is_final, response };
@@ -63,7 +68,7 @@ impl Outstanding {
         }
     }
 
-    fn respond(&mut self, key: u64, evidence: &Evidence) {
+    pub(super) fn respond(&mut self, key: u64, evidence: &Evidence) {
         if let Some(request) = self.requests.get_mut(&key).filter(|it| it.response.is_none()) {
             request.response = Some(evidence.clone());
             self.changed.push(key);

@@ -5,7 +5,7 @@ use protocol::code::{Code, OrderState};
 
 use super::channel::Said;
 use super::client::{Ask, item};
-use super::hand::{Sites, next};
+use super::hand::{ALL, Sites, next, round};
 use super::setup::{MS, SECOND};
 use crate::channel::iso8583::PURCHASE;
 use crate::config::LevelSettings;
@@ -36,6 +36,8 @@ fn purchasing(level: Level) -> (Sites, Send) {
             String::new(),
         );
         setup.channels[0].reply_timeout_us = TIMEOUT_US;
+        // Nothing here reads the log back for a site that has fallen behind.
+        setup.tail_bytes_max = 1 << 20;
         setup.levels = LevelSettings { first: level, ..super::level::NEW };
         setup.keys = (0..2).map(|at| setup.key(&setup.merchants[0], at, 60_000)).collect();
     });
@@ -147,4 +149,55 @@ fn a_site_that_stays_without_its_host_lets_another_reverse() {
     let sent = next(&mut sites, &[1, 0, 2], |out| Some(out.sends.first()?.operation.operation));
     assert_eq!(sent, Operation::Reverse);
     assert_eq!((sites.clock.get() - since_us) / SECOND, 3, "a short break moves no shard");
+}
+
+/// Runs only these sites for a time. Returns what they have sent to providers.
+fn run_only(sites: &mut Sites, among: &[usize], time_us: u64) -> Vec<Operation> {
+    let (until_us, mut sent) = (sites.clock.get() + time_us, Vec::new());
+    while sites.clock.get() < until_us {
+        assert_eq!(round(sites, among, &ALL), []);
+        for &site in among {
+            while let Some(out) = sites.process(site).shared.exchange.pop_out() {
+                sent.extend(out.sends.iter().map(|it| it.operation.operation));
+            }
+        }
+    }
+    sent
+}
+
+#[test]
+fn a_reversal_waits_two_seconds_for_a_silent_leader_and_not_for_a_dead_one() {
+    for (silent_us, dies) in [(2 * SECOND, false), (SECOND, true), (0, true)] {
+        let (mut sites, _) = purchasing(Level::NEWEST);
+        assert_eq!(run_only(&mut sites, &[1, 2], silent_us), []);
+        if dies {
+            (1..3).for_each(|site| sites.process(site).shared.cluster_view.report_gone(1));
+        }
+        let time_us = if dies { 50 * MS } else { 300 * MS };
+        assert_eq!(run_only(&mut sites, &[1, 2], time_us), [Operation::Reverse]);
+    }
+}
+
+#[test]
+fn an_approval_stands_if_its_deposed_leader_reports_it_or_its_purchase_in_time() {
+    for is_approved_first in [true, false] {
+        let (mut sites, purchase) = purchasing(Level::NEWEST);
+        let approve = |sites: &mut Sites| {
+            let evidence = Said::Status(ChannelStatus::Success).evidence(&purchase.request, 0);
+            let input = Input::Evidence { operation: purchase.operation, evidence };
+            sites.push(0, vec![(0, Item::Input(input))]);
+        };
+        if is_approved_first {
+            approve(&mut sites);
+            run_only(&mut sites, &[0], 10 * MS);
+        }
+        assert_eq!(run_only(&mut sites, &[1, 2], 1_500 * MS), []);
+        assert_eq!(run_only(&mut sites, &[0, 1, 2], 1_200 * MS), []);
+        if !is_approved_first {
+            approve(&mut sites);
+        }
+        assert_eq!(run_only(&mut sites, &[0, 1, 2], SECOND), []);
+        assert_eq!(sites.process(1).worker.shards[0].engine.stats().open, 0);
+        assert!(!sites.process(0).shared.cluster_view.is_forwarding());
+    }
 }

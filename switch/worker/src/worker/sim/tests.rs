@@ -17,6 +17,7 @@ mod flaws;
 mod handovers;
 mod lost_city;
 mod reach;
+mod stalls;
 
 /// Seeds of a full run, by number of sites.
 const SEEDS_OF_THREE: u64 = 1_000;

@@ -350,3 +350,59 @@ fn a_charge_after_a_late_proof_is_not_reversed_within_its_timeout() {
     serve(&mut world, 3);
     assert_eq!(world.view("a").attempts[0].state, crate::order::AttemptState::Unknown);
 }
+
+#[test]
+fn a_late_proof_sends_nothing_without_a_connection() {
+    let mut world = world_with(vec![service(1)]);
+    let charge = world.charged("a", 100);
+    change_leader(&mut world, false);
+    world.give(Input::ChannelUp { channel: 1, up: false });
+    forward(&mut world, &charge, Evidence::NotSent, true);
+    assert_eq!(charges_within(&mut world, 1), 0);
+}
+
+#[test]
+fn only_a_recent_card_purchase_without_a_reversal_waits_for_a_list() {
+    for (case, sent, state) in [
+        ("open", None, OrderState::Paid),
+        ("old", Some(Operation::Reverse), OrderState::Processing),
+        ("reversing", Some(Operation::Reverse), OrderState::Processing),
+        ("barcode", Some(Operation::Query), OrderState::Processing),
+    ] {
+        let mut world = if case == "barcode" { world_with(vec![service(1)]) } else { acquirer() };
+        let charge = world.charged("a", 100);
+        if case == "reversing" {
+            world.evidence(charge.operation, Evidence::Lost);
+            next(&mut world, Operation::Reverse);
+        }
+        world.give(Input::StepDown);
+        world.pass(if case == "old" { 10 * SECOND } else { SECOND });
+        world.engine.await_list();
+        world.term += 1;
+        world.lead();
+        world.settle();
+        assert_eq!(operations(&mut world), Vec::from_iter(sent), "{case}");
+        forward(&mut world, &charge, response(&charge, Success), true);
+        assert_eq!(world.view("a").state, state, "{case}");
+    }
+}
+
+#[test]
+fn an_approval_is_kept_for_a_successor_until_it_commits() {
+    let mut world = acquirer();
+    let purchase = world.charged("a", 100);
+    world.says(&purchase, Success);
+    assert_eq!(world.engine.uncommitted_responses(world.now).count(), 1);
+    world.settle();
+    assert_eq!(world.engine.uncommitted_responses(world.now).count(), 0);
+}
+
+#[test]
+fn a_decline_is_not_forwarded_once_an_approval_contradicts_it() {
+    let mut world = acquirer();
+    let purchase = world.charged("a", 100);
+    for (status, kept) in [(Declined, 1), (Success, 0)] {
+        world.says(&purchase, status);
+        assert_eq!(world.engine.uncommitted_responses(world.now).count(), kept);
+    }
+}

@@ -94,3 +94,23 @@ fn declines_password_prompts_throttling_and_our_own_stalls_move_nothing() {
         assert_eq!(sell(world, |_| Some(Evidence::NotSentYet(obstacle))), 100);
     }
 }
+
+#[test]
+fn a_stall_excuses_missing_responses_but_no_errors() {
+    for (fault, expected) in [("timeout", 1), ("short", 1), ("lost", 1), ("error", 2)] {
+        let world = &mut site(vec![channel(1), channel(2)]);
+        let charges = Vec::from_iter((0..20).map(|at| world.charged(&format!("p{at}"), 1)));
+        world.pass(if fault == "short" { 4 * SECOND } else { 0 });
+        super::stalls::stall(world, if fault == "short" { SECOND } else { 4 * SECOND });
+        for charge in &charges {
+            match fault {
+                "lost" => world.evidence(charge.operation, Evidence::Lost),
+                "error" => world.answer(charge, Unavailable),
+                _ => {}
+            }
+        }
+        world.pass(2 * SECOND);
+        world.out.sends.clear();
+        assert_eq!(world.charged("next", 1).channel, expected, "{fault}");
+    }
+}

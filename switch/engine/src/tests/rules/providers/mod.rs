@@ -11,6 +11,7 @@ mod own_service;
 mod retries;
 pub(super) mod services;
 mod spacing;
+mod stalls;
 mod unfenced;
 mod unproven;
 

@@ -156,7 +156,7 @@ fn a_lost_offer_is_closed_and_gets_one_more_attempt_under_another_id() {
 
 #[test]
 fn any_sign_of_an_ending_forbids_sending_an_unsent_charge() {
-    for sign in ["none", "ending", "reversing", "reversal", "expiry", "down", "no payer"] {
+    for sign in ["none", "ending", "reversing", "reversal", "expiry", "misfit", "no payer"] {
         let (mut world, charge) = obstructed(vec![service(1)], Busy);
         let (engine, sequence) = (&mut world.engine, charge.operation.sequence);
         match sign {
@@ -172,7 +172,7 @@ fn any_sign_of_an_ending_forbids_sending_an_unsent_charge() {
                 assert!(world.engine.state.orders[sequence].attempt.reversal_started);
             }
             "expiry" => world.now.wall_us += 86_400 * SECOND,
-            "down" => engine.site.channels[0].up = false,
+            "misfit" => engine.site.channels[0].fits = false,
             "no payer" => engine.site.payers.clear(),
             _ => {}
         }

@@ -5,7 +5,8 @@ use protocol::code::{OrderState, RefundState};
 use super::super::client::{Ask, REFUNDS};
 use super::super::setup::{MS, SECOND};
 use super::{Cluster, Event};
-use crate::engine::order::AttemptState;
+use crate::engine::config::ChannelConfig;
+use crate::engine::order::{AttemptState, Class};
 
 /// Below the channels' response timeout.
 const LATENCY_US: u64 = 200 * MS;
@@ -17,6 +18,10 @@ const STEPS: u64 = 140;
 pub(in crate::worker::sim) struct Served {
     /// Payments and follow-ups that ended unsuccessfully, or need operators.
     pub(in crate::worker::sim) lost: usize,
+    /// Charges that were reversed, or still may be.
+    pub(in crate::worker::sim) reversed: usize,
+    /// Requests that were rejected for want of a channel.
+    pub(in crate::worker::sim) unavailable: usize,
     /// Payments that needed another attempt.
     pub(in crate::worker::sim) retried: usize,
     pub(in crate::worker::sim) follow_ups: usize,
@@ -24,6 +29,11 @@ pub(in crate::worker::sim) struct Served {
 }
 
 impl Cluster {
+    /// Call it before the sites start.
+    pub(in crate::worker::sim) fn change_contracts(&mut self, change: fn(&mut ChannelConfig)) {
+        self.setup.channels.iter_mut().for_each(change);
+    }
+
     /// Pays at shard 0, and follows each payment up. `disturb` is called before each step.
     pub(in crate::worker::sim) fn serve(&mut self, disturb: impl Fn(&mut Self, u64)) -> Served {
         (self.channels.approves, self.latency_us) = (true, LATENCY_US);
@@ -48,7 +58,11 @@ impl Cluster {
         }
         (self.faults, self.latency_us) = (false, 0);
         self.run_until(self.now() + SECOND);
-        let mut served = Served { terms: self.checker.terms() - terms, ..Served::default() };
+        let mut served = Served {
+            terms: self.checker.terms() - terms,
+            unavailable: self.unavailable,
+            ..Served::default()
+        };
         (first..self.setup.keys.len()).for_each(|key| self.count(key, &mut served));
         served
     }
@@ -63,6 +77,11 @@ impl Cluster {
             .iter()
             .filter(|it| matches!(it.state, RefundState::Failed | RefundState::Manual));
         served.lost += usize::from(is_lost) + failed.count();
+        served.reversed += view
+            .attempts
+            .iter()
+            .filter(|it| it.class == Class::Reversed || !it.state.is_definitive())
+            .count();
         served.retried += usize::from(view.attempts.len() > 1);
         served.follow_ups += view.refunds.len();
     }

@@ -173,6 +173,8 @@ pub(super) struct Cluster {
     channels: Channels,
     detours: BTreeMap<(u8, u8), links::Detour>,
     down: BTreeMap<(u8, u16), u32>,
+    /// Until when a site is in a pause that ends its native connections.
+    severed_until_us: BTreeMap<u8, u64>,
     flaky: Vec<providers::Flaky>,
     congestion: Option<congestion::Congestion>,
     /// The charges whose offer no payer has seen yet, by the offer's text.
@@ -195,6 +197,8 @@ pub(super) struct Cluster {
     /// Moments in which requests waited for a lease.
     held_back: u64,
     throttled: u64,
+    /// Requests that were rejected for want of a channel.
+    unavailable: usize,
     killed_in: u8,
 }
 
@@ -248,6 +252,7 @@ impl Cluster {
             channels: Channels::new(setup.channels.len()),
             detours: BTreeMap::new(),
             down: BTreeMap::new(),
+            severed_until_us: BTreeMap::new(),
             flaky: Vec::new(),
             congestion: None,
             unseen: BTreeMap::new(),
@@ -264,6 +269,7 @@ impl Cluster {
             crashes: 0,
             held_back: 0,
             throttled: 0,
+            unavailable: 0,
             killed_in: 0,
             random,
             setup,
@@ -500,7 +506,7 @@ impl Cluster {
             }
             Event::Arrive { site, life, send } => self.arrive(site, life, &send),
             Event::Evidence { site, life, operation, evidence } => {
-                if self.sites[usize::from(site) - 1].life == life {
+                if self.sites[usize::from(site) - 1].life == life && !self.is_severed(site) {
                     self.trace.add(operation.pack());
                     if self.verbose {
                         println!("{:>10} site {site} hears {operation:?} {evidence:?}", self.now());

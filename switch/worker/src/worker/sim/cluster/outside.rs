@@ -1,6 +1,6 @@
 //! The world around the sites: clients, operators, channels.
 
-use protocol::code::RefundState;
+use protocol::code::{Code, RefundState};
 use protocol::id::{OutRefundNo, ShortText};
 
 use super::super::client::{Ask, CONNECTION, FINISH, Next, REFUNDS};
@@ -75,6 +75,7 @@ impl Cluster {
     pub(super) fn answer(&mut self, site: u8, correlation: u64, body: &ReplyBody) {
         self.trace.add(correlation ^ 0xa);
         let Some((key, ask)) = self.clients.asked(correlation) else { return };
+        self.unavailable += usize::from(body.code() == Code::ChannelUnavailable);
         if !body.code().may_have_acted() {
             self.checker.heard_rejection(correlation);
         }

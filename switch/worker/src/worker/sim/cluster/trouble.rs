@@ -12,7 +12,17 @@ use crate::engine::Input;
 use crate::engine::input::AdminCommand;
 use crate::queues::exchange::{Item, Listen};
 
+/// A native connection's idle timeout, less the time between its keep-alives.
+const SEVERING_US: u64 = 750 * MS;
+const RECONNECT_US: u64 = 80 * MS;
+
 impl Cluster {
+    /// Whether a response is lost with its connection. Those over TCP wait in the kernel.
+    pub(super) fn is_severed(&self, site: u8) -> bool {
+        self.severed_until_us.get(&site).is_some_and(|until_us| self.now() < *until_us)
+            && self.setup.kinds().is_empty()
+    }
+
     pub(super) fn victim(&self, victim: Victim) -> u8 {
         match victim {
             Victim::Site(site) => site,
@@ -94,6 +104,11 @@ impl Cluster {
                 let until_us = self.now() + for_us;
                 if let Some(process) = &mut self.sites[usize::from(site) - 1].process {
                     process.paused_until_us = until_us;
+                }
+                if for_us >= SEVERING_US {
+                    self.severed_until_us.insert(site, until_us);
+                    // The worker resumes before its links notice.
+                    self.plan(for_us + MS / 4, Event::Over(fault, site));
                 }
             }
             Fault::Stop { site, down_us } => {
@@ -198,6 +213,15 @@ impl Cluster {
                     self.storms.remove(at);
                 }
             }
+            Fault::Pause { .. } => {
+                let victim = Victim::Site(site);
+                for channel in 1..=self.setup.channels.len() as u16 {
+                    if self.setup.product(channel).is_none() {
+                        self.inject(Fault::ChannelLost { victim, channel });
+                        self.inject(Fault::ChannelDown { victim, channel, for_us: RECONNECT_US });
+                    }
+                }
+            }
             Fault::Drain { .. } => self.drain(site, false),
             Fault::ChannelDown { channel, .. } => {
                 let times = self.down.entry((site, channel)).or_insert(1);
@@ -215,6 +239,7 @@ impl Cluster {
     pub(super) fn heal(&mut self) {
         self.faults = false;
         self.cuts.clear();
+        self.severed_until_us.clear();
         self.storms.clear();
         self.degraded = Degraded::default();
         self.narrow = None;

@@ -1,0 +1,102 @@
+//! Sites that freeze while payments are at their providers.
+
+use std::time::Duration;
+
+use loadgen_cluster::Setup;
+use serde_json::json;
+use tests::cluster::Cluster;
+use tests::gateway::merchant;
+use tests::{Caller, Deployment, Process, done, wait_for, wait_until};
+
+use super::SHARDS;
+use crate::code_payments::insist;
+
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn a_freeze_that_ends_the_connection_fails_and_rejects_no_payment() {
+    let deployment = Deployment::init(1);
+    deployment.set("channels[0].reply_timeout_ms", 1_000);
+    let (_channel, site) = (deployment.channel(&[]), deployment.serve());
+    let caller = Caller::new(&deployment);
+    let pay = |till: u32| {
+        for at in 0..20 {
+            let id = format!("order-{till}-{at}");
+            let response = wait_for("the HTTP server reaches the site", || {
+                let response = caller.ask("PUT", &id, &crate::http::order(100)).json();
+                (response["code"] != "NO_SITE").then_some(response)
+            });
+            assert!(response["state"].is_string(), "{response}");
+            caller.ends(&id, "PAID");
+        }
+    };
+    pay(0);
+    site.signal("STOP");
+    // Longer than the connection's idle timeout.
+    std::thread::sleep(Duration::from_millis(1_500));
+    std::thread::scope(|scope| {
+        (1..5).for_each(|till| drop(scope.spawn(move || pay(till))));
+        site.signal("CONT");
+    });
+    site.says("connection ended");
+}
+
+fn start_acquirer(deployment: &Deployment, latency: &str) -> Process {
+    let (config, listen) = (deployment.path("cards.toml"), deployment.local(40));
+    let init = ["channel", "--config", &config, "--init=iso8583", "--listen", &listen];
+    let printed = done(&deployment.loadgen(&init));
+    deployment.add(&printed[printed.find("[[channels]]").unwrap()..]);
+    deployment.set("channels[1].fence_on_cancel", true).set("engine.sync_wait_ms", 50);
+    deployment.set("channels[1].reply_timeout_ms", 10_000);
+    deployment.loadgen_ready("cards.out", &["channel", "--config", &config, "--latency", latency])
+}
+
+/// The sites begin with `PAYSWITCH_TEST_RELEASED`, if it is set.
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn an_approval_outlasts_a_handover_and_a_freeze_during_an_upgrade() {
+    let earlier = std::env::var_os("PAYSWITCH_TEST_RELEASED").map(Into::into);
+    let is_mixed = earlier.is_some();
+    let cluster = Cluster::of(Setup { earlier, founders: 3, merchants: 1, ..Setup::default() });
+    // 0.6.0 forwards only approvals that arrive after it has stepped down.
+    let _acquirer = start_acquirer(&cluster.deployment, if is_mixed { "4s" } else { "1s" });
+    let (mut cluster, _channel) = cluster.serve();
+    insist(&cluster, &["account", "*", "iso8583", "SHOP2/T2/5411"]);
+    let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+    let shard = merchant(&cluster.deployment, 0).id.shard(SHARDS);
+    let booked = |cluster: &Cluster, kind: &str| {
+        cluster.deployment.read("data/channel/iso8583.jsonl").matches(kind).count()
+    };
+    let purchase = |cluster: &Cluster, id: &str| {
+        let before = booked(cluster, "approved");
+        caller.pay(id, json!({ "method": "CARD", "scene": "WEB", "payer_token": "tok_1" }));
+        wait_until("the acquirer has it", || booked(cluster, "approved") > before);
+    };
+    let transfer = |cluster: &Cluster, to: u8| {
+        wait_until("the shard has moved", || {
+            cluster.deployment.admin_line(&format!("transfer {shard} {to}"));
+            cluster.sites().all(|site| cluster.leader(site, shard) == to)
+        });
+    };
+    let mut reversals = 0;
+    // The frozen leader is first the only upgraded site, and then the only other one.
+    for (upgraded, other, leader) in [(1, 2, 1), (2, 2, 3)] {
+        cluster.upgrade(upgraded);
+        cluster.deployment.wait_providers();
+        let [planned, frozen] = ["planned", "frozen"].map(|it| format!("{it}-{leader}"));
+        transfer(&cluster, other);
+        purchase(&cluster, &planned);
+        transfer(&cluster, leader);
+        caller.ends(&planned, "PAID");
+
+        purchase(&cluster, &frozen);
+        cluster.process(leader).signal("STOP");
+        let successor = wait_for("another site leads", || {
+            Some(cluster.leader(other, shard)).filter(|it| ![0, leader].contains(it))
+        });
+        cluster.process(leader).signal("CONT");
+        let end = caller.until(&frozen, |it| it["final"] == true);
+        assert!(end["state"] == "PAID" || is_mixed && successor > upgraded, "{end}");
+        reversals += usize::from(end["state"] != "PAID");
+    }
+    assert_eq!([booked(&cluster, "approved"), booked(&cluster, "reversed")], [4, reversals]);
+}
