@@ -171,6 +171,7 @@ impl Deployment {
         let end_ms =
             end_ms.ok_or_else(|| Failure::environment("the restore printed no end time"))?;
         let new = Self {
+            cores: self.cores,
             folder: Folder::new(Some(dir))?,
             payswitch: self.payswitch.clone(),
             earlier: None,

@@ -58,7 +58,8 @@ impl Deployment {
     ) -> Result<Process, Failure> {
         let mut command = Command::new(&self.payswitch);
         command.args(["http", "--config"]).arg(self.file(file));
-        let mut process = self.beside("payswitch http", command, &file.replace(".toml", ".out"))?;
+        let mut process =
+            self.pinned(|| self.beside("payswitch http", command, &file.replace(".toml", ".out")))?;
         let ready = async |_: &Process| admin::ready(address).await;
         until(&mut process, "is not ready", ready).await?;
         Ok(process)

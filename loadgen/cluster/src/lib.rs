@@ -11,6 +11,7 @@ extern crate loadgen_common;
 
 mod backup;
 mod checkout;
+mod cores;
 mod dedicated;
 mod folder;
 mod front;
@@ -25,6 +26,7 @@ pub mod under;
 pub mod wan;
 
 pub use checkout::MANUAL_PAYERS;
+pub use cores::Cores;
 pub use dedicated::{DedicatedRoute, SECOND_ACQUIRER};
 use folder::Folder;
 use loadgen_common::admin;
@@ -103,6 +105,8 @@ pub struct Deployment {
     shares_clock: AtomicBool,
     /// Added to the sites' nice values.
     nice: AtomicU8,
+    /// Where the sites and the HTTP API server start; `None`: on any core.
+    pub cores: Option<Cores>,
 }
 
 impl Deployment {
@@ -151,8 +155,19 @@ impl Deployment {
 
     fn load(folder: Folder, payswitch: PathBuf, base: u16, founders: u8) -> Result<Self, Failure> {
         let gateway = GatewayFile::load(&folder.path().join("gateway.toml"))?;
-        let (earlier, shim, shares_clock, nice) = Default::default();
-        Ok(Self { folder, payswitch, earlier, base, founders, gateway, shim, shares_clock, nice })
+        let (earlier, shim, shares_clock, nice, cores) = Default::default();
+        Ok(Self {
+            folder,
+            payswitch,
+            earlier,
+            base,
+            founders,
+            gateway,
+            shim,
+            shares_clock,
+            nice,
+            cores,
+        })
     }
 
     /// The first of its hundred ports.
@@ -388,7 +403,8 @@ impl Deployment {
     pub fn start(&self, site: u8) -> Result<Process, Failure> {
         let output = self.file(&format!("site-{site}.out"));
         let mut command = under::niced(&self.site_command(site)?, self.nice.load(Relaxed))?;
-        Process::start(&format!("payswitch serve (site {site})"), &mut command, &output)
+        let name = format!("payswitch serve (site {site})");
+        self.pinned(|| Process::start(&name, &mut command, &output))
     }
 
     /// Waits until a site is ready.

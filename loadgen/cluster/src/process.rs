@@ -142,6 +142,13 @@ impl Process {
         Failure::environment(format_args!("{} {what}:\n{}", self.name, tail.join("\n")))
     }
 
+    /// How long its main thread has run or waited for a core.
+    pub fn busy(&self) -> Result<Duration, Failure> {
+        let text = std::fs::read_to_string(format!("/proc/{}/schedstat", self.id()));
+        let text = text.map_err(|error| self.failure(format_args!("has no schedstat: {error}")))?;
+        Ok(text.split(' ').take(2).flat_map(str::parse).map(Duration::from_nanos).sum())
+    }
+
     /// Its process id.
     pub fn id(&self) -> u32 {
         self.child.id()

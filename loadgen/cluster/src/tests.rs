@@ -57,6 +57,7 @@ fn deployment(dir: &Path, admins: &[SocketAddr]) -> Deployment {
         gateway,
         shim,
         shares_clock,
+        cores: None,
         nice: 0.into(),
     }
 }

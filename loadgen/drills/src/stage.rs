@@ -128,6 +128,8 @@ pub(crate) struct Gear<'a> {
     pub(crate) merchants: Option<u32>,
     /// So many further merchants come first, and get no load.
     pub(crate) idle_merchants: u32,
+    /// So many cores are reserved for the sites and the HTTP API server.
+    pub(crate) cores: Option<u8>,
     /// The folder has the deployment and the services of an earlier run.
     pub(crate) resumes: bool,
 }
@@ -167,7 +169,7 @@ impl Stage {
         cast.check()?;
         let payswitch = args.payswitch.clone().map_or_else(loadgen_audit::payswitch_beside, Ok)?;
         let open = if cast.gear.resumes { Deployment::reopen } else { Deployment::init };
-        let deployment = open(Setup {
+        let mut deployment = open(Setup {
             cell: None,
             payswitch,
             earlier: cast.gear.earlier.map(Path::to_owned),
@@ -178,6 +180,7 @@ impl Stage {
             port_base: cast.gear.port_base,
             ..Setup::default()
         })?;
+        deployment.cores = cast.gear.cores.map(loadgen_cluster::Cores::reserve).transpose()?;
         for (from, to) in cast.gear.settings {
             deployment.configure(from, to)?;
         }
@@ -490,6 +493,10 @@ impl Stage {
 
     pub(crate) fn process_id(&self, site: u8) -> Result<u32, Failure> {
         self.switches.running(site, |process| Ok(process.id()))
+    }
+
+    pub(crate) fn simulators_busy(&self) -> Result<Vec<Duration>, Failure> {
+        self.services.iter().map(|it| &it.1).chain([&self.channel]).map(Process::busy).collect()
     }
 
     pub(crate) fn freeze(&self, site: u8, frozen: bool) -> Result<(), Failure> {

@@ -4,6 +4,7 @@
 //! the pace.
 
 use super::maximum::{self, Distance, Maximum};
+use super::sweep::{self, Sweep};
 use super::{pass_on, stopped, under};
 use crate::stage::Stage;
 use loadgen_common::{Exit, Failure, Stop};
@@ -40,10 +41,12 @@ pub(super) enum Before {
     Maximum,
     /// Measure the maximum throughput without and with this relay setting.
     Distance(String),
+    /// Offer multiples of the peak. No repetition follows.
+    Sweep(sweep::Options),
 }
 
 /// The results of the preparation.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Prepared {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) history: Option<History>,
@@ -51,6 +54,8 @@ pub(super) struct Prepared {
     pub(super) maximum: Option<Maximum>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) distance: Option<Distance>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) sweep: Option<Sweep>,
 }
 
 impl Before {
@@ -64,6 +69,7 @@ impl Before {
         let mut prepared = Prepared::default();
         match self {
             Self::Nothing => {}
+            Self::Sweep(options) => prepared.sweep = Some(sweep::run(stage, options, stop).await?),
             Self::History(payments) => {
                 prepared.history = Some(history(stage, *payments, stop).await?);
             }
@@ -93,6 +99,7 @@ impl Before {
                 (requests / HISTORY_RATE, requests)
             }
             Self::Maximum => (searched, searched * rate),
+            Self::Sweep(_) => (6.0 * searched, 18.0 * searched * rate),
             Self::Distance(_) => (2.0 * searched, 2.0 * searched * rate),
         }
     }

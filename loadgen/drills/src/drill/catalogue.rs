@@ -236,7 +236,8 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Case> {
     let waiting = rate * CHARGING * OVERLOAD_LATENCY_MS as f64 / 1e3;
     let each = (waiting / f64::from(sites.max(1))).ceil().max(1.0) as u64;
     let mut overload = case(
-        ["overload", "three times the cluster's maximum load, which is measured first",
+        ["overload", "three times the cluster's maximum load, which is measured first; with \
+          --wallets or --sweep, 0.5 to 10 times the load that fills the CPU",
          "successful requests compared with that maximum; latency of admitted requests; whether \
           every rejection has a retry delay"],
         One(Action::Load(OVERLOAD)),
@@ -425,6 +426,9 @@ pub(super) fn asked(args: &DrillArgs) -> Vec<Case> {
 }
 
 fn adapted(mut case: Case, args: &DrillArgs) -> Case {
+    if case.name == "overload" && args.is_sweep() {
+        case = super::sweep::case(args);
+    }
     if let Before::History(payments) = &mut case.before {
         let usual = if args.quick { QUICK_HISTORY } else { *payments };
         *payments = args.history.unwrap_or(usual);

@@ -151,7 +151,7 @@ pub(super) struct Report {
     reversed_approvals: Option<u64>,
     /// The results of the preparation.
     #[serde(flatten)]
-    prepared: Prepared,
+    pub(super) prepared: Prepared,
     errors_by_code: Counts,
     errors_elsewhere: u64,
     latency_us: Option<Latencies>,
@@ -329,14 +329,15 @@ impl Report {
             self.repetitions.iter().filter_map(|one| one.found.losses).reduce(Losses::plus);
         self.reversed_approvals =
             self.losses.and(self.audit.as_ref()).map(|audit| audit.checked.reversed_approvals);
-        self.targets = self.verdicts(&latencies);
+        let sweep = self.prepared.sweep.as_ref();
+        self.targets = sweep.map_or_else(|| self.verdicts(&latencies), verdicts::of_sweep);
         for target in &mut self.targets {
             target.waived = self.waives_timing && target.is_timing && !target.met;
         }
         self.distribution = PHASES.into_iter().zip(latencies.iter().map(curve)).collect();
         let [before, during, after] = latencies.map(|latency| Percentiles::of(&latency));
-        self.latency_us = Some(Latencies { before, during, after });
-        self.passed = !self.repetitions.is_empty()
+        self.latency_us = sweep.is_none().then_some(Latencies { before, during, after });
+        self.passed = (sweep.is_some() || !self.repetitions.is_empty())
             && self.ended.is_none()
             && !self.targets.iter().any(Verdict::fails)
             && self.audit.as_ref().is_some_and(|audit| audit.verdict().is_ok());
@@ -381,11 +382,9 @@ impl Report {
         if let Some(count) = self.reversed_approvals {
             println!("reversed    {count} approvals");
         }
-        println!(
-            "failed      {:?}, on unaffected shards {}",
-            self.errors_by_code, self.errors_elsewhere
-        );
         if let Some(Latencies { before, during, after }) = &self.latency_us {
+            let (all, elsewhere) = (&self.errors_by_code, self.errors_elsewhere);
+            println!("failed      {all:?}, on unaffected shards {elsewhere}");
             for (name, latency) in [("before", before), ("during", during), ("after", after)] {
                 println!("latency     {name:<8}{latency}");
             }
@@ -395,7 +394,9 @@ impl Report {
             let word = verdict.word();
             println!("target      {word:<6} {} (measured {})", verdict.target, verdict.measured);
         }
-        println!("audited     {} of {} repetitions", self.audited, self.repetitions.len());
+        if self.prepared.sweep.is_none() {
+            println!("audited     {} of {} repetitions", self.audited, self.repetitions.len());
+        }
         if let Some(audit) = &self.audit {
             audit.print();
         }

@@ -18,7 +18,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 /// A rate counts as sustained when this share of its requests succeeds.
-const KEPT: f64 = 0.97;
+pub(super) const KEPT: f64 = 0.97;
 /// Highest rate that is tried.
 const RATE_MAX: f64 = 2_000_000.0;
 /// Share of a step that is not measured.

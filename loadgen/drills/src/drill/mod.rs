@@ -16,6 +16,7 @@ mod plan;
 mod sales;
 mod scenarios;
 mod script;
+mod sweep;
 mod targets;
 mod turns;
 
@@ -64,6 +65,7 @@ const MINUTES_MAX: f64 = 1_440.0;
 
 /// Arguments of `loadgen drill`.
 #[derive(Args, Clone, Debug)]
+#[command(group = clap::ArgGroup::new("sweeps").conflicts_with_all(["plan", "mix", "repeat", "duration", "report", "hlog"]))]
 pub struct DrillArgs {
     /// The drill to run. `list` describes the drills, and `all` runs each in turn.
     #[arg(required_unless_present = "plan", conflicts_with = "plan")]
@@ -96,6 +98,24 @@ pub struct DrillArgs {
     /// Ordinary sales per second (peak-day). Default: a hundredth of this host's RSA signatures.
     #[arg(long, conflicts_with = "plan", value_parser = clap::value_parser!(u32).range(1..=2_000))]
     sales: Option<u32>,
+    /// Find the peak of wallet sales, and offer 0.5 to 10 times that (overload).
+    #[arg(long, group = "sweeps", conflicts_with = "rate")]
+    wallets: bool,
+    /// As --wallets, with native payments over QUIC (overload).
+    #[arg(long, group = "sweeps")]
+    sweep: bool,
+    /// Cores that a sweep reserves for the sites and the HTTP API server.
+    #[arg(long, requires = "sweeps", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
+    cores: u8,
+    /// A sweep's peak, in sales per second. Default: it is measured.
+    #[arg(long, requires = "sweeps", value_parser = clap::value_parser!(u32).range(1..=200_000))]
+    peak: Option<u32>,
+    /// Plot a sweep's completed sales and latency in this SVG file.
+    #[arg(long, requires = "sweeps")]
+    plot: Option<PathBuf>,
+    /// A sweep's name in plots. Default: the version of `payswitch`.
+    #[arg(long, requires = "sweeps")]
+    label: Option<String>,
     /// Run only these scenarios (bad-days).
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with = "plan", value_parser = scenarios::bad_days::names())]
     only: Vec<String>,
@@ -137,6 +157,9 @@ pub struct DrillArgs {
 
 impl DrillArgs {
     fn check(&self) -> Result<(), Failure> {
+        if self.is_sweep() && self.name.as_deref() != Some("overload") {
+            return Err(Failure::usage("--wallets and --sweep apply only to overload"));
+        }
         if !(3.0..=120.0).contains(&self.duration) {
             return Err(Failure::usage("--duration: expected 3 to 120 seconds"));
         }
@@ -152,6 +175,10 @@ impl DrillArgs {
     /// Whether the whole catalogue is played.
     fn is_all(&self) -> bool {
         self.name.as_deref() == Some("all")
+    }
+
+    fn is_sweep(&self) -> bool {
+        self.wallets || self.sweep
     }
 
     /// The full load.
@@ -217,7 +244,8 @@ async fn single(setting: &Setting<'_>, stop: &Stop) -> Result<(), Failure> {
     let json = args.json.as_ref().map_or(Ok(()), |path| report::write_json(&report, path));
     let page = args.report.as_ref().map_or(Ok(()), |path| report::write_page(&report, path));
     let hlog = args.hlog.as_ref().map_or(Ok(()), |path| report.write_hlog(path));
-    weighed(report.verdict(), ended.and(json).and(page).and(hlog))
+    let plot = args.plot.as_ref().map_or(Ok(()), |path| report::write_plot(&report, path));
+    weighed(report.verdict(), ended.and(json).and(page).and(hlog).and(plot))
 }
 
 /// Picks the failure to report: a violation first, then an early end, then the rest of the verdict.
@@ -297,6 +325,12 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
     if case.course == Course::Lifecycle {
         gear.configure = Some(lifecycle::configure);
         gear.is_deaf = true;
+    }
+    if args.is_sweep() {
+        (gear.cores, gear.is_deaf, gear.one_account) = (Some(args.cores), true, true);
+        gear.configure = args.wallets.then_some(crate::peak::configure);
+        // A failed barcode payment can stay open for minutes.
+        gear.leaves_open = args.wallets;
     }
     let routes;
     if let Course::BadDays(options) = &case.course {
@@ -385,6 +419,11 @@ async fn loaded(
     let Setting { case, rate, args, .. } = *setting;
     let first = rate * case.share * HALF;
     report.with(case.before.prepare(stage, (first, step(args)), stop).await?);
+    if let Some(sweep) = &report.prepared.sweep {
+        sweep.check(args.waive_timing)?;
+        stage.settle(stop).await?;
+        return stage.ask_again(stop).await;
+    }
     let mut case = case.clone();
     if let Some(goal) = &mut case.targets.losses {
         providers::warm_up(stage, stop).await?;

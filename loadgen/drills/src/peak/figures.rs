@@ -59,7 +59,39 @@ pub(super) enum Outcome<'a> {
     Failed(&'a str),
 }
 
+/// What a sweep needs to know of a sale. It keeps millions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sample {
+    pub(crate) sent_ms: u64,
+    pub(crate) wait_ms: u32,
+    pub(crate) fate: Fate,
+    pub(crate) is_bystander: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Completed,
+    Rejected,
+    Failed,
+}
+
 impl Sale {
+    fn wait_ms(&self) -> u64 {
+        self.responded_ms.map_or(PATIENCE_MS, |ms| ms.saturating_sub(self.sent_ms))
+    }
+
+    /// Without the wallets' evidence, an order that awaits its payer counts as completed.
+    pub(super) fn sample(&self, seen: Option<Seen>) -> Sample {
+        let fate = match self.outcome(seen.unwrap_or_default()) {
+            Outcome::Completed => Fate::Completed,
+            Outcome::Rejected(_) => Fate::Rejected,
+            _ if seen.is_none() && self.state == OrderState::WaitPayer => Fate::Completed,
+            _ => Fate::Failed,
+        };
+        let Self { sent_ms, is_bystander, .. } = *self;
+        Sample { sent_ms, wait_ms: self.wait_ms() as u32, fate, is_bystander }
+    }
+
     /// When the payer confirmed its barcode, if that was needed. Until then it has no result.
     fn confirmed_ms(&self, seen: Seen) -> Option<u64> {
         seen.confirmed_ms.filter(|_| self.product != Product::QrOrder)
@@ -202,12 +234,9 @@ impl PhaseFigures {
         let orders = own().filter(|(sale, _)| sale.product == Product::QrOrder);
         let costs = orders.map(|(_, seen)| seen.requests).filter(|requests| *requests > 0);
         it.requests_per_qr_order = per(costs.clone().sum::<u64>() as f64, costs.count() as u64);
-        let wait = |sale: &Sale| {
-            sale.responded_ms.map_or(PATIENCE_MS, |ms| ms.saturating_sub(sale.sent_ms))
-        };
         let timed =
             own().filter(|(sale, seen)| sale.is_bystander && sale.confirmed_ms(*seen).is_none());
-        let mut waits: Vec<_> = timed.map(|it| wait(it.0)).collect();
+        let mut waits: Vec<_> = timed.map(|it| it.0.wait_ms()).collect();
         waits.sort_unstable();
         [it.bystanders_p50_ms, it.bystanders_p99_ms, it.bystanders_p999_ms] =
             [500, 990, 999].map(|rank| waits.get(waits.len() * rank / 1_000).copied());
@@ -250,6 +279,8 @@ pub(crate) struct Day {
     pub(crate) missing_events: u64,
     /// The share of sales that the generator sent late.
     pub(crate) sent_late: f64,
+    #[serde(skip)]
+    pub(crate) samples: Vec<Sample>,
 }
 
 impl Day {
@@ -266,6 +297,7 @@ impl Day {
         Self {
             phases: phases.iter().enumerate().map(figures).collect(),
             missing_events: missing.count() as u64,
+            samples: all.iter().map(|(sale, seen)| sale.sample(Some(*seen))).collect(),
             sent_late: late as f64 / sales.len().max(1) as f64,
         }
     }

@@ -8,7 +8,7 @@ mod evidence;
 mod figures;
 mod traffic;
 
-pub(crate) use figures::{Capacity, Counts, Day, Kill, PhaseFigures, Product, Scope};
+pub(crate) use figures::{Capacity, Counts, Day, Fate, Kill, PhaseFigures, Product, Sample, Scope};
 pub(crate) use traffic::shop::{Receipt, Then};
 pub(crate) use traffic::{Stream, Traffic};
 
@@ -31,13 +31,16 @@ pub(crate) const ORDER_LIFE: Duration = Duration::from_secs(30 * 60);
 pub(crate) const LEARNING: Duration = Duration::from_secs(2);
 
 pub(crate) fn wallets() -> Vec<Served> {
-    let faults = [
+    wallets_with(&[
         "--payers=uniform:3s..20s",
         "--barcode-payers=10%:uniform:3s..20s",
         "--slow-refunds=50%:uniform:1s..5s",
-        "--log-requests",
-    ];
-    WALLETS.map(|kind| Served { kind, faults: faults.map(str::to_owned).into() }).into()
+    ])
+}
+
+pub(crate) fn wallets_with(faults: &[&str]) -> Vec<Served> {
+    let faults = || faults.iter().chain(&["--log-requests"]).map(ToString::to_string).collect();
+    WALLETS.map(|kind| Served { kind, faults: faults() }).into()
 }
 
 /// Restores the default polling plans, which other drills shorten, and gives both wallets QR orders.

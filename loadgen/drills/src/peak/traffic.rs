@@ -6,7 +6,7 @@
 pub(super) mod shop;
 
 use super::evidence;
-use super::figures::{Capacity, Day, Kill, PATIENCE_MS, Phase, Product, Refund, Sale};
+use super::figures::{Capacity, Day, Kill, PATIENCE_MS, Phase, Product, Refund, Sale, Sample};
 use super::{WALLETS, now_ms};
 use crate::sandbox::webhook::Webhook;
 use crate::stage::Stage;
@@ -113,9 +113,18 @@ impl<'a> Traffic<'a> {
         Ok(Self { stage, shared, streams, phases, cpu, webhook, _server: server })
     }
 
-    /// All merchants but the first: six QR orders for two barcodes at each wallet.
+    /// All merchants but the first.
     pub(crate) fn bystanders(&self) -> Result<Rc<Stream>, Failure> {
-        self.stream(true, Mix { qr: 6, ..Mix::of(0, 0, 0) }.with_barcodes(WALLETS, [2, 2]))
+        self.stream(true, ordinary_mix())
+    }
+
+    /// One merchant of each shard, and all others as bystanders.
+    pub(crate) fn large_and_small(&self) -> Result<[Rc<Stream>; 2], Failure> {
+        let all = self.stage.deployment.gateway.load_merchants()?.into_iter();
+        let mut shards = std::collections::HashSet::new();
+        let (large, small) = all.partition(|it| shards.insert(it.id.shard(self.shared.shards)));
+        let mix = ordinary_mix();
+        Ok([self.stream_of(large, false, mix, 1)?, self.stream_of(small, true, mix, 2)?])
     }
 
     /// The first merchant, selling one product.
@@ -195,6 +204,15 @@ impl<'a> Traffic<'a> {
         }
     }
 
+    /// Waits until every sale has its response or has timed out, but not for payers.
+    pub(crate) async fn responses(&self) -> Vec<Sample> {
+        while self.shared.in_flight.get() > 0 {
+            sleep(POLL).await;
+        }
+        let streams = self.streams.borrow();
+        streams.iter().flat_map(|it| it.sales.borrow().clone()).map(|it| it.sample(None)).collect()
+    }
+
     /// Waits for the last payers and refunds, and counts. Abandoned orders and payments in doubt
     /// get `open_max` to end too.
     pub(crate) async fn finish(
@@ -205,9 +223,7 @@ impl<'a> Traffic<'a> {
         let (deployment, started) = (&self.stage.deployment, Instant::now());
         self.end_phase();
         self.shared.is_over.set(true);
-        while self.shared.in_flight.get() > 0 {
-            sleep(POLL).await;
-        }
+        self.responses().await;
         let streams = self.streams.borrow().clone();
         let payers = evidence::read(&deployment.gateway.channel_ledger_dir)?;
         let waits =
@@ -231,6 +247,11 @@ impl<'a> Traffic<'a> {
         }
         self.streams.take().iter().try_for_each(|stream| stream.acks.borrow_mut().flush())
     }
+}
+
+/// Six QR orders for two barcodes at each wallet.
+fn ordinary_mix() -> Mix {
+    Mix { qr: 6, ..Mix::of(0, 0, 0) }.with_barcodes(WALLETS, [2, 2])
 }
 
 fn mix_of(product: Product) -> Mix {

@@ -27,7 +27,7 @@ pub use conclusion::Conclusion;
 use health::Health;
 pub use health::was_bottleneck;
 use loadgen_common::{Exit, Failure};
-pub use page::{ReportArgs, run, write_page, write_summary};
+pub use page::{ReportArgs, run, write_page, write_plot, write_summary};
 use protocol::code::Code;
 use serde::Serialize;
 use std::collections::BTreeMap;

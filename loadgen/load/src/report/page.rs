@@ -39,7 +39,7 @@ pub struct ReportArgs {
     #[arg(required = true)]
     files: Vec<PathBuf>,
     /// The output file: .html for a report, or .svg for a plot of p99 against load. A plot takes
-    /// any number of runs, and has a line for each --label.
+    /// any number of runs or overload sweeps, and has a line for each --label.
     #[arg(long, visible_alias = "html")]
     out: PathBuf,
     /// Summarise two drills instead of comparing them.
@@ -101,6 +101,12 @@ fn check_format(out: &Path) -> Result<(), Failure> {
 /// Writes the page of a result that was just made, and tells where.
 pub fn write_page(result: &impl Serialize, path: &Path) -> Result<(), Failure> {
     save(&PageData { results: &[result], files: None, summary: false }, path)
+}
+
+/// Plots a result that was just made.
+pub fn write_plot(result: &impl Serialize, path: &Path) -> Result<(), Failure> {
+    let result = serde_json::to_value(result).map_err(Failure::environment)?;
+    write(Ok(plot::render([(path, &result)].into_iter())?), path)
 }
 
 /// Writes the page that sums up drills that were just played, and tells where.

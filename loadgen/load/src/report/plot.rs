@@ -1,4 +1,4 @@
-//! Plots p99 against load as an SVG without scripts, which a README can show. Pure.
+//! Plots runs or overload sweeps as an SVG without scripts, which a README can show. Pure.
 
 use loadgen_common::Failure;
 use serde_json::Value;
@@ -10,17 +10,40 @@ const LEFT: f64 = 64.0;
 const RIGHT: f64 = 684.0;
 const TOP: f64 = 56.0;
 const BOTTOM: f64 = 316.0;
-const LEGEND_TOP: f64 = BOTTOM + 62.0;
+const PANEL_HEIGHT: f64 = BOTTOM + 44.0;
 const LEGEND_ROW: f64 = 20.0;
 /// From Okabe and Ito's palette for colour-blind readers.
 const COLOURS: [&str; 6] = ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9"];
 
-/// One run.
+/// One figure against the rate.
+struct Panel {
+    title: &'static str,
+    /// The figure's key in a sweep's steps. `None`: the results are runs.
+    key: Option<&'static str>,
+    /// The axis is logarithmic, and begins here or lower. `None`: it is linear.
+    log_from: Option<f64>,
+}
+
+const RUNS: &[Panel] = &[Panel {
+    title: "p99 latency from the planned send time, ms",
+    key: None,
+    log_from: Some(1.0),
+}];
+const SWEEPS: &[Panel] = &[
+    Panel { title: "Completed sales per second", key: Some("completed_rate"), log_from: None },
+    Panel {
+        title: "p99 latency of admitted sales, ms",
+        key: Some("p99_ms"),
+        log_from: Some(200.0),
+    },
+];
+
+/// One run, or one step of a sweep.
 struct Point {
     rate: f64,
     /// Infinite if over 1% of the requests failed.
-    p99_ms: f64,
-    /// The generator or the sites' background work fell behind.
+    value: f64,
+    /// The generator or the sites' background work fell behind, or a step's sales failed.
     is_doubtful: bool,
 }
 
@@ -30,6 +53,17 @@ struct Series<'a> {
 }
 
 impl Point {
+    fn of_sweep(drill: &Value, key: &str) -> Result<Vec<Self>, &'static str> {
+        let point = |step: &Value| {
+            let number = |it: &Value| it.as_f64().filter(|it| (0.0..1e9).contains(it));
+            let (rate, sales) = (number(&step["offered_rate"])?, &step["sales"]);
+            let is_doubtful = number(&sales["failed"])? * 999.0 > number(&sales["completed"])?;
+            Some(Self { rate, value: number(&step[key]).unwrap_or(f64::INFINITY), is_doubtful })
+        };
+        let steps = drill["sweep"]["steps"].as_array().filter(|_| drill["ended"].is_null());
+        steps.and_then(|it| it.iter().map(point).collect()).ok_or("it is not a valid sweep")
+    }
+
     fn of(run: &Value) -> Result<Self, &'static str> {
         let rate = run["offered_rate"].as_f64().filter(|rate| (1e-3..1e9).contains(rate));
         // Results of 0.5.0 and earlier have only first responses.
@@ -45,31 +79,32 @@ impl Point {
         }
         Ok(Self {
             rate,
-            p99_ms: p99.as_u64().map_or(f64::INFINITY, |us| us.max(1) as f64 / 1e3),
+            value: p99.as_u64().map_or(f64::INFINITY, |us| us.max(1) as f64 / 1e3),
             is_doubtful: run["generator"]["valid"] != true || run["sustained"]["verdict"] == false,
         })
     }
 }
 
 impl Series<'_> {
-    /// The median p99 at each rate. Of two in the middle, the slower counts.
+    /// The median at each rate. Of two in the middle, the higher counts.
     fn medians(&self) -> Vec<(f64, f64)> {
         let mut points: Vec<&Point> = self.points.iter().collect();
         points.sort_by(|a, b| a.rate.total_cmp(&b.rate));
         let median = |runs: &mut [&Point]| {
-            runs.sort_by(|a, b| a.p99_ms.total_cmp(&b.p99_ms));
+            runs.sort_by(|a, b| a.value.total_cmp(&b.value));
             let middle = runs[runs.len() / 2];
-            (middle.rate, middle.p99_ms)
+            (middle.rate, middle.value)
         };
         // The offered rate is measured, so it varies a little between repetitions.
         points.chunk_by_mut(|a, b| b.rate < a.rate * 1.005).map(median).collect()
     }
 }
 
-/// The grid lines of a linear axis of rates and a logarithmic one of latencies, two or more each.
+/// The grid lines of both axes, two or more each.
 struct Axes {
     rates: Vec<f64>,
-    latencies: Vec<f64>,
+    values: Vec<f64>,
+    panel: &'static Panel,
 }
 
 /// 0.001, 0.002, 0.005, 0.01 and so on, beyond every value of a [`Point`].
@@ -77,19 +112,23 @@ fn round_numbers() -> impl Iterator<Item = f64> {
     (0..21).flat_map(|power| [1.0, 2.0, 5.0].map(|digit| digit * 10_u128.pow(power) as f64 / 1e3))
 }
 
+fn linear_grid(values: impl Iterator<Item = f64>) -> Vec<f64> {
+    let max = values.fold(8.0, f64::max);
+    let step = round_numbers().find(|step| max / step < 9.0).unwrap_or(max);
+    (0..=(max / step - 0.01).ceil() as u32).map(|at| f64::from(at) * step).collect()
+}
+
 impl Axes {
-    fn around(points: &[&Point]) -> Self {
-        let rate_max = points.iter().map(|point| point.rate).fold(8.0, f64::max);
-        let step = round_numbers().find(|step| rate_max / step < 9.0).unwrap_or(rate_max);
-        let steps = (rate_max / step - 0.01).ceil() as u32;
-        let finite = || points.iter().map(|point| point.p99_ms).filter(|ms| ms.is_finite());
-        let (low, high) = (finite().fold(1.0, f64::min), finite().fold(10.0, f64::max));
+    fn around(points: &[&Point], panel: &'static Panel) -> Self {
+        let rates = linear_grid(points.iter().map(|point| point.rate));
+        let finite = || points.iter().map(|point| point.value).filter(|ms| ms.is_finite());
+        let Some(from) = panel.log_from else {
+            return Self { rates, values: linear_grid(finite()), panel };
+        };
+        let (low, high) = (finite().fold(from, f64::min), finite().fold(10.0 * from, f64::max));
         let first = round_numbers().take_while(|ms| *ms <= low).count().saturating_sub(1);
         let last = round_numbers().take_while(|ms| *ms < high).count();
-        Self {
-            rates: (0..=steps).map(|at| f64::from(at) * step).collect(),
-            latencies: round_numbers().take(last + 1).skip(first).collect(),
-        }
+        Self { rates, panel, values: round_numbers().take(last + 1).skip(first).collect() }
     }
 
     fn x(&self, rate: f64) -> f64 {
@@ -97,9 +136,10 @@ impl Axes {
     }
 
     /// Infinity lies just above the grid.
-    fn y(&self, ms: f64) -> f64 {
-        let (low, high) = (self.latencies[0], self.latencies[self.latencies.len() - 1]);
-        (BOTTOM - (BOTTOM - TOP) * (ms / low).log(high / low)).max(TOP - 12.0)
+    fn y(&self, value: f64) -> f64 {
+        let (low, high) = (self.values[0], self.values[self.values.len() - 1]);
+        let share = if low > 0.0 { (value / low).max(1.0).log(high / low) } else { value / high };
+        (BOTTOM - (BOTTOM - TOP) * share).max(TOP - 12.0)
     }
 
     fn draw(&self, svg: &mut Vec<String>) {
@@ -108,13 +148,14 @@ impl Axes {
             svg.push(format!("<path d='M{x:.1} {TOP}V{BOTTOM}' stroke='#e4e7eb'/>"));
             svg.push(text(x, BOTTOM + 18.0, "middle", &number(*rate)));
         }
-        for ms in &self.latencies {
+        for ms in &self.values {
             let y = self.y(*ms);
             svg.push(format!("<path d='M{LEFT} {y:.1}H{RIGHT}' stroke='#e4e7eb'/>"));
             svg.push(text(LEFT - 8.0, y + 4.0, "end", &number(*ms)));
         }
-        svg.push(text(LEFT, 26.0, "start", "p99 latency from the planned send time, ms"));
-        svg.push(text((LEFT + RIGHT) / 2.0, BOTTOM + 40.0, "middle", "Requests per second"));
+        svg.push(text(LEFT, 26.0, "start", self.panel.title));
+        let unit = self.panel.key.map_or("Requests per second", |_| "Offered sales per second");
+        svg.push(text((LEFT + RIGHT) / 2.0, BOTTOM + 40.0, "middle", unit));
     }
 
     fn draw_series(&self, series: &Series<'_>, colour: &str, svg: &mut Vec<String>) {
@@ -123,9 +164,9 @@ impl Axes {
         svg.push(format!("<g stroke='{colour}' fill='{colour}' stroke-width='2'>"));
         svg.push(format!("<polyline points='{line}' fill='none'/>"));
         for point in &series.points {
-            let (x, y) = (self.x(point.rate), self.y(point.p99_ms));
+            let (x, y) = (self.x(point.rate), self.y(point.value));
             let fill = if point.is_doubtful { " fill='#fff'" } else { "" };
-            svg.push(match point.p99_ms.is_finite() {
+            svg.push(match point.value.is_finite() {
                 true => format!("<circle cx='{x:.1}' cy='{y:.1}' r='3'{fill}/>"),
                 false => format!("<path d='M{x:.1} {y:.1}m-5 -5l10 10m0 -10l-10 10'/>"),
             });
@@ -151,15 +192,20 @@ fn text(x: f64, y: f64, anchor: &str, content: &str) -> String {
 /// Groups the runs by label, in the order of the files.
 fn group<'a>(
     runs: impl Iterator<Item = (&'a Path, &'a Value)>,
+    panel: &Panel,
 ) -> Result<Vec<Series<'a>>, Failure> {
     let mut all: Vec<Series<'a>> = Vec::new();
     for (path, run) in runs {
-        let point = Point::of(run)
+        let (points, label) = match panel.key {
+            Some(key) => (Point::of_sweep(run, key), &run["sweep"]["label"]),
+            None => (Point::of(run).map(|point| vec![point]), &run["label"]),
+        };
+        let points = points
             .map_err(|why| Failure::usage(format_args!("cannot plot {}: {why}", path.display())))?;
-        let label = run["label"].as_str().unwrap_or("no label");
+        let label = label.as_str().unwrap_or("no label");
         match all.iter_mut().find(|series| series.label == label) {
-            Some(series) => series.points.push(point),
-            None => all.push(Series { label, points: vec![point] }),
+            Some(series) => series.points.extend(points),
+            None => all.push(Series { label, points }),
         }
     }
     if all.len() > COLOURS.len() {
@@ -170,29 +216,39 @@ fn group<'a>(
 
 /// The plot of these results. It has its own background, so that dark pages can show it too.
 pub(super) fn render<'a>(
-    runs: impl Iterator<Item = (&'a Path, &'a Value)>,
+    runs: impl Iterator<Item = (&'a Path, &'a Value)> + Clone,
 ) -> Result<String, Failure> {
-    let all = group(runs)?;
+    let (panels, title, hollow) = match runs.clone().any(|(_, run)| run.get("sweep").is_some()) {
+        true => (SWEEPS, "Sales and latency", "○ over 0.1% of the admitted sales failed"),
+        false => (RUNS, "p99 latency", "○ not sustained, or invalid"),
+    };
+    let all = group(runs.clone(), &panels[0])?;
     let points: Vec<&Point> = all.iter().flat_map(|series| &series.points).collect();
-    let row = |at: usize| LEGEND_TOP + at as f64 * LEGEND_ROW;
-    let (axes, height) = (Axes::around(&points), row(all.len().max(2)));
+    let row = |at: usize| panels.len() as f64 * PANEL_HEIGHT + 18.0 + at as f64 * LEGEND_ROW;
+    let height = row(all.len().max(2));
     let mut svg = vec![format!(
         "<svg xmlns='http://www.w3.org/2000/svg' width='{WIDTH}' height='{height}' \
          viewBox='0 0 {WIDTH} {height}' role='img' font-family='Helvetica, Arial, sans-serif' \
-         font-size='13' fill='#1f2328'>\n<title>p99 latency against load</title>\n\
+         font-size='13' fill='#1f2328'>\n<title>{title} against load</title>\n\
          <rect width='100%' height='100%' rx='6' fill='#fff'/>"
     )];
-    axes.draw(&mut svg);
+    for (at, panel) in panels.iter().enumerate() {
+        let all = group(runs.clone(), panel)?;
+        let axes = Axes::around(&Vec::from_iter(all.iter().flat_map(|it| &it.points)), panel);
+        svg.push(format!("<g transform='translate(0 {})'>", at as f64 * PANEL_HEIGHT));
+        axes.draw(&mut svg);
+        all.iter().zip(COLOURS).for_each(|(it, colour)| axes.draw_series(it, colour, &mut svg));
+        svg.push("</g>".to_owned());
+    }
     for (at, (series, colour)) in all.iter().zip(COLOURS).enumerate() {
-        axes.draw_series(series, colour, &mut svg);
         let y = row(at) - 4.0;
         svg.push(format!("<path d='M{LEFT} {y}h22' stroke='{colour}' stroke-width='3'/>"));
         svg.push(text(LEFT + 30.0, row(at), "start", series.label));
     }
-    if points.iter().any(|point| point.is_doubtful && point.p99_ms.is_finite()) {
-        svg.push(text(RIGHT, row(0), "end", "○ not sustained, or invalid"));
+    if points.iter().any(|point| point.is_doubtful && point.value.is_finite()) {
+        svg.push(text(RIGHT, row(0), "end", hollow));
     }
-    if points.iter().any(|point| point.p99_ms.is_infinite()) {
+    if points.iter().any(|point| point.value.is_infinite()) {
         svg.push(text(RIGHT, row(1), "end", "× over 1% failed"));
     }
     Ok(svg.join("\n") + "\n</svg>\n")
@@ -239,6 +295,26 @@ mod tests {
             let svg = plot(&[run]).unwrap();
             assert!(svg.contains(mark) && !svg.contains("NaN") && !svg.contains("inf"), "{svg}");
         }
+    }
+
+    #[test]
+    fn a_valid_sweep_gets_a_panel_of_sales_and_one_of_latency() {
+        let steps =
+            [(40, 80, 200, 1), (80, 40, 2_000, 2)].map(|(offered, completed, ms, failed)| {
+                json!({
+                    "offered_rate": offered, "completed_rate": completed, "p99_ms": ms,
+                    "sales": { "completed": 999, "failed": failed },
+                })
+            });
+        let mut drill = json!({ "sweep": { "label": "new", "steps": steps } });
+        let svg = plot(&[drill.clone()]).unwrap();
+        for part in ["'374.0,56.0 684.0,186.0'", "'374.0,316.0 684.0,56.0'", ">new<"] {
+            assert!(svg.contains(part), "{part}: {svg}");
+        }
+        assert_eq!(svg.matches("r='3' fill='#fff'").count(), 2);
+        assert!(plot(&[run("one", 1.0, Some(1)), drill.clone()]).is_err());
+        drill["ended"] = "a simulator was the bottleneck".into();
+        assert!(plot(&[drill]).is_err());
     }
 
     #[test]

@@ -35,7 +35,7 @@ impl Report {
             let (allowed, lost) = (all.lost - all.unexpected, all.lost);
             lines.push(format!("this drill allows {allowed} of its {lost} unsuccessful sales"));
         }
-        if ended.is_err() {
+        if ended.is_err() && self.prepared.sweep.is_none() {
             lines.push("aborted: the sales of an unfinished repetition are not counted".to_owned());
         }
         let result = weighed(self.verdict(), ended);
@@ -46,7 +46,12 @@ impl Report {
     /// The sales of all repetitions of these drills.
     pub(in crate::drill) fn sales<'a>(drills: impl IntoIterator<Item = &'a Self>) -> Sales {
         let mut all = Sales::default();
-        drills.into_iter().flat_map(|it| &it.repetitions).for_each(|it| all.add(&it.found.sales));
+        for drill in drills {
+            drill.repetitions.iter().for_each(|it| all.add(&it.found.sales));
+            let steps =
+                drill.prepared.sweep.iter().flat_map(|it| it.search.iter().chain(&it.steps));
+            steps.for_each(|it| all.add(&it.sales));
+        }
         all
     }
 }

@@ -7,6 +7,7 @@ use super::super::losses::Tally;
 use super::super::maximum::{Distance, Maximum};
 use super::super::scenarios::wallet_down::Wallets;
 use super::super::script::{Fault, Found, Home, ScriptRecord};
+use super::super::sweep::{Step, Sweep};
 use super::*;
 use loadgen_common::Exit;
 use loadgen_load::drive::Outcome;
@@ -592,6 +593,61 @@ fn no_waiver_excuses_a_broken_cluster() {
     assert_eq!(exit_of("channel-outage", |it| it.answered_at_end *= 0.8), None);
     assert_eq!(exit_of("channel-outage", |it| it.answered_at_end *= 0.2), missed);
     assert_eq!(exit(&waiving("kill-site", repetition(trace(150), 0), 1)), Some(Exit::Audit));
+}
+
+/// The exit codes of a good sweep after `change`, without and with `--waive-timing`.
+fn swept(change: fn(&mut Sweep)) -> [Option<Exit>; 2] {
+    let mut step =
+        Step { completed_rate: 85.0, p99_ms: Some(1e3), small_offered: 9, ..Step::default() };
+    (step.sales.offered, step.sales.completed) = (1_000, 1_000);
+    let recovery = step.clone();
+    (step.times_peak, step.sales.offered, step.sales.rejected) = (3.0, 3_000, 2_000);
+    let steps = vec![step.clone(), Step { times_peak: 10.0, completed_rate: 65.0, ..step }];
+    let day =
+        crate::peak::Day { phases: vec![], missing_events: 0, sent_late: 0.0, samples: vec![] };
+    let mut sweep = Sweep {
+        peak: 100.0,
+        response_max_ms: 1e3,
+        steps,
+        recovery,
+        wallets: Some(day),
+        ..Sweep::default()
+    };
+    change(&mut sweep);
+    [false, true].map(|waives_timing| {
+        let mut report = Report { waives_timing, ..report("overload", Vec::new(), 0) };
+        report.with(Prepared { sweep: Some(sweep.clone()), ..Prepared::default() });
+        report.last(Ok(audit(0)));
+        report.judge();
+        sweep.check(waives_timing).err().map(|it| it.exit).or(exit(&report))
+    })
+}
+
+#[test]
+fn a_sweep_is_judged_by_its_counts_even_if_its_times_are_waived() {
+    let (missed, slow) = ([Some(Exit::Missed); 2], [Some(Exit::Missed), None]);
+    assert_eq!(swept(|it| it.steps[0].sales.failed = 2), [None; 2]);
+    assert_eq!(swept(|it| it.steps[0].sales.failed = 3), missed);
+    assert_eq!(swept(|it| it.steps[1].small_lost = 1), missed);
+    assert_eq!(swept(|it| it.search.push(Step { small_lost: 1, ..Step::default() })), missed);
+    assert_eq!(swept(|it| it.leader_changes = 1), missed);
+    assert_eq!(swept(|it| it.wallets.as_mut().unwrap().missing_events = 1), missed);
+    assert_eq!(swept(|it| it.steps[0].completed_rate = 84.0), slow);
+    assert_eq!(swept(|it| it.steps[1].completed_rate = 64.0), slow);
+    assert_eq!(swept(|it| it.steps[1].completed_rate = 10.0), missed);
+    assert_eq!(swept(|it| it.steps[1].p99_ms = Some(1_001.0)), slow);
+    assert_eq!(swept(|it| it.recovery.p99_ms = Some(1_001.0)), slow);
+    assert_eq!(swept(|it| it.recovery.sales.rejected = 1), slow);
+    assert_eq!(swept(|it| it.recovery.sales.failed = 1), missed);
+}
+
+#[test]
+fn a_sweep_is_invalid_unless_the_sites_were_the_bottleneck() {
+    let invalid = [Some(Exit::Invalid); 2];
+    assert_eq!(swept(|it| it.steps[0].simulator_busy = 0.95), [Some(Exit::Invalid), None]);
+    assert_eq!(swept(|it| it.steps[0].generator_late = true), invalid);
+    assert_eq!(swept(|it| it.wallets.as_mut().unwrap().sent_late = 0.02), invalid);
+    assert_eq!(swept(|it| it.steps = vec![it.recovery.clone()]), invalid);
 }
 
 #[test]

@@ -8,10 +8,13 @@ use super::super::scenarios::wallet_down::{MOVED_IN_MS, NEVER_MOVED_MS, Wallets}
 use super::repetition::Affected;
 use super::{MORE_LOAD, NO_DATA, Repetition, Report, Spread, Verdict};
 use crate::drill::scenarios::restore;
+use crate::drill::sweep::{Step, Sweep};
 use loadgen_load::measure::Latency;
 
 /// With a lower share of its throughput at the end, a cluster is not slow but has not recovered.
 const RECOVERED_MIN: f64 = 0.5;
+/// With a lower share of its peak, an overloaded cluster is not slow but has collapsed.
+const OVERLOADED_MIN: f64 = 0.2;
 const SEE_LOGS: &str = "run it with --dir, and read the sites' logs";
 
 /// A figure that may have a bound.
@@ -31,6 +34,44 @@ fn none_of(what: &str, failed: u64, of: u64) -> Verdict {
     let measured = if of == 0 { NO_DATA.to_owned() } else { format!("{failed} of {of}") };
     let verdict = Verdict::new(format!("no {what}"), (of > 0).then_some(failed == 0), measured);
     Verdict { remedy: "raise --duration, or try another --seed", ..verdict }
+}
+
+pub(super) fn of_sweep(sweep: &Sweep) -> Vec<Verdict> {
+    let Sweep { steps, recovery, .. } = sweep;
+    let sum = |of: fn(&Step) -> u64| steps.iter().chain(&sweep.search).map(of).sum::<u64>();
+    let lost = |what: &str, per_mille: u64, lost: u64, of: u64| {
+        let met = (of > 0).then_some(lost * 1_000 <= of * per_mille);
+        let target = format!("{what} <= {} %", per_mille as f64 / 10.0);
+        Verdict { remedy: "raise --peak", ..Verdict::new(target, met, format!("{lost} of {of}")) }
+    };
+    let admitted = sum(|it| it.sales.offered - it.sales.rejected);
+    let mut all = vec![lost("admitted sales that fail", 1, sum(|it| it.sales.failed), admitted)];
+    if let Some(day) = &sweep.wallets {
+        let what = "sales that small merchants lose";
+        all.push(lost(what, 0, sum(|it| it.small_lost), sum(|it| it.small_offered)));
+        all.extend(at_most(
+            "missing webhook events",
+            "",
+            Some(0.0),
+            Some(day.missing_events as f64),
+        ));
+    }
+    all.extend(at_most("leader changes", "", Some(0.0), Some(sweep.leader_changes as f64)));
+    for step in steps.iter().filter(|it| it.times_peak >= 1.0) {
+        let what = format!("share of the peak completed at {}x", step.times_peak);
+        let bound = if step.times_peak <= 3.0 { 0.85 } else { 0.65 };
+        let share = step.completed_rate / sweep.peak;
+        all.push(share_at_least(&what, bound, Some(share)).timing_if(share >= OVERLOADED_MIN));
+    }
+    let slowest = Spread::of(steps.iter().map(|it| it.p99_ms)).map(|it| it.max);
+    for (what, ms) in [("p99 of the slowest step", slowest), ("p99 afterwards", recovery.p99_ms)] {
+        all.extend(at_most(what, " ms", Some(sweep.response_max_ms), ms).map(Verdict::timing));
+    }
+    let it = &recovery.sales;
+    let is_slow = it.failed == 0 && it.completed as f64 >= it.offered as f64 * RECOVERED_MIN;
+    let after = lost("sales lost afterwards", 0, it.rejected + it.failed, it.offered);
+    all.push(after.timing_if(is_slow));
+    all
 }
 
 impl Report {

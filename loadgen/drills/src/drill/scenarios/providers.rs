@@ -30,7 +30,7 @@ const CARDS_MAX: u32 = 400;
 pub(super) const SHARDS: u32 = 12;
 /// Each simulator has one thread. On a busy machine, the sites' many threads would starve it.
 pub(super) const SITE_NICE: u8 = 10;
-pub(super) const BALANCED_MAX: Duration = Duration::from_secs(30);
+pub(crate) const BALANCED_MAX: Duration = Duration::from_secs(30);
 const WARM_UP: Duration = Duration::from_millis(1_500);
 const WARM_UP_SHAPE: &str = "poisson+step:0=0.1,0.5=0.3,1=0.6";
 
