@@ -92,11 +92,8 @@ fn a_refund_that_needs_a_person_is_shown_with_its_amount_and_what_to_do() {
     let is_stuck = || admin(&["status"]).contains("refunds are blocked");
     assert!(!is_stuck());
 
-    std::thread::scope(|scope| {
-        // The request waits for an outcome that does not come.
-        scope.spawn(|| world.caller.refund("paid/refunds/r", 340));
-        wait_until("the alarm is raised", is_stuck);
-    });
+    world.caller.impatient().refund("paid/refunds/r", 340);
+    wait_until("the alarm is raised", is_stuck);
     switch.kill();
     switch = world.deployment.serve();
     wait_until("the new leader raises it too", is_stuck);

@@ -203,7 +203,7 @@ fn a_share_that_always_gets_an_unknown_code_rests_in_manual() {
     let (world, _switch) = frozen_payment("--follow-up-code NEW_RULE");
     let caller = Caller::new(&world.deployment);
     let share = json!({"amount": 100, "currency": "CNY", "receiver": STORE});
-    caller.ask("PUT", "a/shares/s", &share.to_string());
+    caller.impatient().ask("PUT", "a/shares/s", &share.to_string());
     let is_manual = || {
         let share = caller.ask("GET", "a/shares/s", "").json();
         share["state"] == "MANUAL" && share["channel_ref"] == "NEW_RULE"

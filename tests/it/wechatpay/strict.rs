@@ -43,7 +43,7 @@ impl World {
 
     fn refund(&self, path: &str, amount: u32) {
         let refund = json!({"amount": amount, "currency": "CNY", "reason": "cold"});
-        let told = self.caller.put(path, &refund);
+        let told = self.caller.impatient().put(path, &refund);
         assert!(told["state"].is_string(), "{told}");
     }
 

@@ -52,7 +52,9 @@ impl Shop {
         let tags = json!({ "tags": { "store": "望京店", "subject": "茶 <&> ]]> 🍵" } });
         let fields = with(barcode(&Provider::WeChat.barcode(number)), tags);
         let id = format!("till-{number}");
-        wait_until("it is accepted", || self.caller.pay(&id, fields.clone())["state"].is_string());
+        wait_until("it is accepted", || {
+            self.caller.impatient().pay(&id, fields.clone())["state"].is_string()
+        });
         id
     }
 
