@@ -89,11 +89,14 @@ impl Link {
         own.put(line);
         let Err(why) = outcome else { return };
         // An address that is slow to accept still works while its connections carry the traffic.
-        if started.elapsed() >= time && own.served > Some(started) {
-            return self.connect_if_needed(own, at, time);
+        let has_timed_out = started.elapsed() >= time;
+        if !has_timed_out || own.served <= Some(started) {
+            self.judge(at, Err(&why));
         }
-        self.judge(at, Err(&why));
-        if own.attempts < own.waiters.len() {
+        if has_timed_out {
+            // A later request may be waiting, which has its own deadline.
+            self.connect_if_needed(own, at, time);
+        } else if own.attempts < own.waiters.len() {
             own.waiters.pop_front();
         }
     }

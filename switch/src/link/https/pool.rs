@@ -14,13 +14,15 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 /// The worker goes first, because leases depend on it. Background work, at 10 and more, goes after.
 const NICENESS: i32 = 5;
 /// Anybody can send callbacks, so a signature gets its turn after this many.
 const CALLBACKS_IN_A_ROW: usize = 8;
+/// A thread that signs nothing for this long forgets its speed, which an overload may have lowered.
+const SPEED_LIFE: Duration = Duration::from_secs(1);
 
 type Work = Box<dyn FnOnce() + Send>;
 
@@ -134,23 +136,25 @@ impl Pool {
 
     fn serve(&self) {
         let (mut speed, mut reported) = (Speed::new(), 0);
+        let mut measured = Instant::now();
         loop {
+            if measured.elapsed() >= SPEED_LIFE {
+                speed = Speed::new();
+            }
             let per_second = speed.per_second();
             self.per_second.add(per_second);
             self.per_second.sub(std::mem::replace(&mut reported, per_second));
-            let (mut started, mut queues) = (Instant::now(), self.queues());
-            let (work, is_signature) = loop {
-                if let Some(next) = queues.pop() {
-                    break next;
-                }
-                queues = self.filled.wait(queues).unwrap_or_else(PoisonError::into_inner);
-                started = Instant::now();
+            let (started, mut queues) = (Instant::now(), self.queues());
+            let Some((work, is_signature)) = queues.pop() else {
+                drop(self.filled.wait_timeout(queues, SPEED_LIFE));
+                continue;
             };
             let delays_signature = queues.signatures.queues.iter().any(|it| !it.is_empty());
             drop(queues);
             work();
             if is_signature || delays_signature {
-                speed.record(started.elapsed(), is_signature);
+                measured = Instant::now();
+                speed.record(measured - started, is_signature);
             }
         }
     }
@@ -164,7 +168,6 @@ impl Pool {
 mod tests {
     use super::*;
     use std::sync::mpsc;
-    use std::time::Duration;
 
     #[tokio::test]
     async fn high_priority_overtakes_and_abandoned_work_is_skipped() {
@@ -200,6 +203,17 @@ mod tests {
         release.send(()).unwrap();
         assert_eq!((late.await, last.await), (None, Some(())));
         assert_eq!(String::from_iter(noted.try_iter()), "ccccccccSccS");
+    }
+
+    #[tokio::test]
+    async fn an_idle_pool_forgets_an_overload() {
+        let pool = Pool::start(1).unwrap();
+        for _ in 0..10 {
+            let slow = || thread::sleep(Duration::from_millis(20));
+            pool.sign(Priority::Normal, SendBy::after(Duration::MAX), slow).await;
+        }
+        let has_recovered = || pool.per_second.value() == Speed::new().per_second();
+        crate::serve::testing::eventually_async("it recovers", has_recovered).await;
     }
 
     #[tokio::test]

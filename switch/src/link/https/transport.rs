@@ -149,6 +149,10 @@ impl Link {
             Ok(Exchange::NotWritten) if is_new => {
                 (Sent::Never, "cannot send the request on a new connection")
             }
+            // The request is invalid, so every other connection would reject it too.
+            Ok(Exchange::NotWritten) if line.is_open() => {
+                return Some(Sent::Never);
+            }
             // The deadline has passed, or the provider had closed an old connection.
             Ok(Exchange::Late | Exchange::NotWritten) => {
                 line.close();

@@ -37,7 +37,8 @@ impl Engine {
         out: &mut Outputs,
     ) {
         if !self.is_overdue_from_queueing(at, now)
-            && !self.is_timeout_excused(self.config.channels[at].number) {
+            && !self.is_timeout_excused(self.config.channels[at].number)
+        {
             self.rate_charge(sequence, true);
         }
         let channel = &self.config.channels[at];

@@ -183,6 +183,13 @@ impl Capacity {
         self.channels.iter_mut().zip(links).for_each(|(limits, link)| limits.signing = link);
     }
 
+    /// Sets the network's part of a commit, during which a charge is not queueing.
+    pub fn set_round_trip(&mut self, round_trip_us: u32) {
+        if let Some(signing) = &mut self.signing {
+            signing.round_trip_s = round_trip_us as f32 / 1e6;
+        }
+    }
+
     /// Counts the charges of all the site's engines anew.
     pub fn count<'a>(&mut self, engines: impl Iterator<Item = &'a mut Engine>, now: Now) {
         let is_unlimited = !self.channels.iter().any(Limits::applies);
@@ -213,8 +220,10 @@ impl Capacity {
         let Some((_, LinkSigning { per_second, .. })) = links.clone().next() else { return };
         let waiting: u32 = links.clone().map(|(_, link)| link.waiting).sum();
         let coming: u32 = links.map(|(all, link)| all.saturating_sub(link.charges)).sum();
-        let backlog = waiting + coming.saturating_sub(inherited);
-        self.signing.get_or_insert_default().update(backlog, per_second, now_us);
+        let signing = self.signing.get_or_insert_default();
+        let in_transit = (per_second as f32 * signing.round_trip_s) as u32;
+        let backlog = waiting + coming.saturating_sub(inherited).saturating_sub(in_transit);
+        signing.update(backlog, per_second, now_us);
     }
 
     /// The load of each channel; `None` for one without limits. Call it a few times a second,

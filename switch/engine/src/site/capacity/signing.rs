@@ -47,6 +47,7 @@ enum Queue {
 #[derive(Default)]
 pub(super) struct Signing {
     per_second: f32,
+    pub(super) round_trip_s: f32,
     backlog: u32,
     queue: Queue,
     /// When the backlog was last long.

@@ -75,3 +75,32 @@ async fn an_address_switch_keeps_usable_connections() {
     assert!(is_paid(&mut world).await);
     assert!(opened() == before || started.elapsed() >= super::super::connection::IDLE);
 }
+
+#[tokio::test]
+async fn an_orphaned_attempt_fails_no_later_request() {
+    let played = play().await;
+    let mut world = World::new(&played, vec![played.access.clone()], 8).await;
+    let closed = played.gate.lock().await;
+    let send = request(Priority::Normal, Operation::Charge, ANSWERS, "m");
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    assert!(world.link.send(&send, SendBy::after(Duration::from_millis(300))));
+    world.heard().await;
+    world.ask(Operation::Charge, ANSWERS);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    drop(closed);
+    assert!(matches!(world.heard().await.1, Evidence::Answered { .. }));
+}
+
+#[tokio::test]
+async fn an_unwritable_request_closes_no_connection() {
+    let played = play().await;
+    let mut world = World::new(&played, vec![played.access.clone()], 8).await;
+    let started = std::time::Instant::now();
+    assert!(is_paid(&mut world).await);
+    let before = played.connections.load(Ordering::Relaxed);
+    world.ask(Operation::Charge, UNWRITABLE);
+    world.heard().await;
+    assert!(is_paid(&mut world).await);
+    let may_have_expired = started.elapsed() >= super::super::connection::IDLE;
+    assert!(played.connections.load(Ordering::Relaxed) == before || may_have_expired);
+}

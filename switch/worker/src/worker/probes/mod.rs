@@ -326,6 +326,7 @@ impl<D: Disk> Worker<D> {
             members.voters & !readers == 0 && !first.engine.mutated(Mutation::LeadsWithoutLease);
         probes.rank(level, all_agree, now);
         probes.report_flapping(&self.shared, now);
+        self.capacity.set_round_trip(network_us.unwrap_or(0));
         self.load.set_round_trip(probes.excess_us(network_us).unwrap_or(0).into());
 
         let probe =

@@ -149,7 +149,7 @@ fn sign(world: &mut World, links: [Option<(u32, u32)>; 2]) {
 fn fill(world: &mut World, prefix: &str) -> Option<usize> {
     (0..30).position(|number| {
         let asked = world.pay(&format!("{prefix}{number}"), 100);
-        world.take_reply(asked).is_some_and(|it| it.code == Code::ChannelUnavailable)
+        world.take_reply(asked).is_some_and(|it| it.code() == Code::ChannelUnavailable)
     })
 }
 
@@ -211,5 +211,19 @@ fn charges_that_are_overdue_only_from_our_queue_do_not_count_against_their_chann
         world.pass(5 * SECOND);
         world.out.sends.clear();
         assert_eq!(world.charged("b", 100).channel, next);
+    }
+}
+
+#[test]
+fn charges_on_their_way_to_distant_sites_are_no_backlog() {
+    for (round_trip_us, room) in [(0, 4), (400_000, 8)] {
+        let (world, mut capacity) = (&mut world_with([100, 100]), Capacity::default());
+        (0..6).for_each(|number| drop(world.charged(&format!("a{number}"), 100)));
+        sign(world, [Some((0, 0)); 2]);
+        world.engine.swap_capacity(&mut capacity);
+        capacity.set_round_trip(round_trip_us);
+        world.engine.swap_capacity(&mut capacity);
+        count(world);
+        assert_eq!(fill(world, "b"), Some(room));
     }
 }
