@@ -263,9 +263,10 @@ fn stalled(deployment: &Deployment, window: u32, args: &[&str]) -> (Process, i32
 #[test]
 fn one_second_of_stall_shows_in_planned_latency_and_hides_in_raw() {
     let deployment = Deployment::init(5);
-    // Few requests in flight: all others wait behind the stall, in the generator.
-    let args = ["--rate", "1000", "--duration", "6", "--warmup", "0", "--connections", "1"];
-    let (run, code) = stalled(&deployment, 2, &args);
+    // Few requests in flight: all others wait behind the stall, in the generator. They are under
+    // a thousandth of the run, and carry its rate even with a busy host's round trip of 10 ms.
+    let args = ["--rate", "400", "--duration", "15", "--warmup", "0", "--connections", "1"];
+    let (run, code) = stalled(&deployment, 5, &args);
     assert_eq!(code, 0, "{}", run.printed());
     let result = result(&deployment);
     assert_eq!((&result["ok"], &result["not_sent"]), (&6_000.into(), &0.into()));
