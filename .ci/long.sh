@@ -39,7 +39,7 @@ long_unit_tests() {
 }
 
 long_drill() { # NAME
-  local json=target/ci/drill-$1.json code
+  local json=target/ci/drill-$1.json
   local run=(drill target/release/loadgen "$1" --json "$json")
   rm -f "$json"
   case $1 in
@@ -51,13 +51,9 @@ long_drill() { # NAME
     kill-site | drain-site | rolling-restart | transfer-storm | cards-restart | steady)
       "${run[@]}" --quick --round-trip 40 ;;
     upgrade) "${run[@]}" --quick --round-trip 40 --from "${PAYSWITCH_TEST_UPGRADE_FROM:-target/release/payswitch}" ;;
-    # A stall makes their search for the maximum invalid.
-    overload | wan-delay)
-      for _ in {1..10}; do
-        "${run[@]}" --quick && code=0 || code=$?
-        [ "$code" = 5 ] || break
-      done
-      return "$code" ;;
+    overload)
+      until_valid "${run[@]}" --quick && until_valid "${run[@]}" --wallets ;;
+    wan-delay) until_valid "${run[@]}" --quick ;;
     slow-disk) "${run[@]}" --quick || jq -er '.ended // "" | select(startswith("slow-disk needs root")) | "Left out: " + .' "$json" ;;
     bad-days) "${run[@]}" ;;
     *) "${run[@]}" --quick ;;

@@ -160,6 +160,11 @@ impl DrillArgs {
         if self.is_sweep() && self.name.as_deref() != Some("overload") {
             return Err(Failure::usage("--wallets and --sweep apply only to overload"));
         }
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        if self.is_sweep() && cores <= self.cores.into() {
+            let text = format_args!("--cores must leave the simulators one of this host's {cores}");
+            return Err(Failure::usage(text));
+        }
         if !(3.0..=120.0).contains(&self.duration) {
             return Err(Failure::usage("--duration: expected 3 to 120 seconds"));
         }
