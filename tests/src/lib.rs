@@ -353,6 +353,10 @@ impl Deployment {
     pub fn metrics(&self, site: u8) -> String {
         // Gauges come from the same sample.
         drop(self.site_status(site));
+        self.scrape(site)
+    }
+
+    fn scrape(&self, site: u8) -> String {
         http::get(&self.admin_address(site), "/metrics").expect("the admin port answers").body
     }
 
@@ -370,7 +374,9 @@ impl Deployment {
     }
 
     fn sample(&self, site: u8, name: &str, labels: &str) -> String {
-        let page = self.metrics(site);
+        // The site's plain counters are not sampled, and tests read them in long loops.
+        let is_live = name.ends_with("_total") && !labels.contains(',');
+        let page = if is_live { self.scrape(site) } else { self.metrics(site) };
         let prefix = format!("payswitch_{name}{{{labels}}} ");
         let value = page.lines().find_map(|line| line.strip_prefix(&prefix));
         value.unwrap_or_else(|| panic!("no metric {name} in:\n{page}")).to_owned()

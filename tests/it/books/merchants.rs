@@ -512,7 +512,11 @@ fn a_damaged_file_gives_no_smaller_answer(shop: &Shop) {
 fn an_open_refund_is_listed_and_has_no_receipt(shop: &Shop) {
     shop.channel.signal("STOP");
     let refunds = format!("/v1/payments/{OWN}/o|1/refunds");
-    let asked = shop.send("PUT", &format!("{refunds}/r-3"), r#"{"amount": 30, "currency": "CNY"}"#);
+    let asked = shop.all.impatient().ask(
+        "PUT",
+        &format!("{refunds}/r-3"),
+        r#"{"amount": 30, "currency": "CNY"}"#,
+    );
     assert_eq!(asked.status, 202, "{asked:?}");
     let listed = || shop.own(&refunds).json()["lines"].as_array().unwrap().clone();
     wait_until("the books have it", || listed().len() == 3);

@@ -16,7 +16,7 @@ impl World {
     /// The first answer to a code payment.
     fn send(&self, no: &str) -> OrderReply {
         let m = merchant(&self.deployment, 0);
-        let order = signed_pay(&m, &code_pay(&m, no, CODE), 1);
+        let order = signed_pay(&m, &Pay { wait_ms: 2_000, ..code_pay(&m, no, CODE) }, 1);
         crate::ask(&self.deployment, &order)
     }
 
