@@ -13,9 +13,10 @@ use tests::{Deployment, Ports};
 /// Leaves out the slow providers. After a kill, their payments can take two minutes to end.
 const NATIVE_ONLY: &str = "--mix=pay=80,query=15,refund=5";
 
+/// One drill's load fills a small machine.
+static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
+
 fn drill(args: &[&str]) -> Output {
-    // One drill's load fills a small machine.
-    static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
     let _turn = TURN.lock();
     without_load(args)
 }
@@ -119,9 +120,10 @@ fn a_site_with_a_damaged_log_is_replaced_under_load_and_all_books_add_up() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn what_was_done_before_a_drill_is_stopped_is_audited() {
+    let _turn = TURN.lock();
     let deployment = Deployment::init(5);
     let json = deployment.file("drill.json");
-    let args = ["drill", "kill-site", "--quick", "--duration", "3", "--repeat", "20"];
+    let args = ["drill", "kill-site", "--rate=600", "--duration", "3", "--repeat", "20"];
     let mut args = [&args[..], &[NATIVE_ONLY, "--json", json.to_str().unwrap()]].concat();
     let ports = format!("--port-base={}", deployment.port_base());
     args.extend([&ports, "--waive-timing"]);

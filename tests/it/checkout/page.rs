@@ -207,7 +207,7 @@ fn a_printed_code_is_paid_inside_alipay_and_dead_ends_are_explained() {
     let (unopened, mut payer) = (it.world.link("b", Value::Null), it.world.payer(1));
     payer.pay(&unopened, r#"{"wallet":"alipay"}"#);
     tests::wait_until("the offer", || payer.status(&unopened)["offer"].is_object());
-    it.world.close("b");
+    tests::Caller::new(&it.world.deployment).impatient().post(&format!("/v1/links/{SHOP}/b/close"));
     it.browser.open_tab(&unopened);
     it.browser.shows("[data-state=closing] h2", "was cancelled");
     let unpayable = it.world.admin(&format!("merchant code create {SHOP} --currency USD"));

@@ -50,9 +50,9 @@ fn a_frozen_link_offers_only_wechat_and_is_shared(it: &mut Scene) {
     let link = it.world.link("frozen", json!({ "tags": tags }));
     assert_eq!(it.world.payer(1).status(&link)["scan"], json!(["wechatpay"]));
     pay_in_wechat(it, &link, "68.50");
-    let path = format!("payments/{SHOP}/frozen*1/shares/s");
+    let path = format!("/v1/payments/{SHOP}/frozen*1/shares/s");
     let share = json!({ "amount": 300, "currency": "CNY", "receiver": "MERCHANT_ID:1900000110" });
-    let told = it.world.api("PUT", &path, &share);
+    let told = tests::Caller::new(&it.world.deployment).impatient().put(&path, &share);
     assert!(told["state"] == "PROCESSING" || told["state"] == "SUCCESS", "{told}");
 }
 
