@@ -83,7 +83,7 @@ fn a_site_with_a_damaged_log_is_replaced_under_load_and_all_books_add_up() {
     let dir = tempfile::tempdir().unwrap();
     let kept = dir.path().to_str().unwrap();
     let (printed, result) =
-        played(&["damaged-middle", "--quick", NATIVE_ONLY, "--duration", "3", "--dir", kept]);
+        played(&["damaged-middle", "--rate=600", NATIVE_ONLY, "--duration", "3", "--dir", kept]);
     let repetition = &result["repetitions"][0];
     let mark = repetition["marks"][0]["text"].as_str().unwrap();
     assert!(mark.ends_with("damaged log; site 4 takes its place"), "{mark}: {printed}");
