@@ -183,6 +183,8 @@ class HttpClientTest {
       expect(EXPIRED);
       var call = client.payAsync(order);
       try (Socket socket = plain.accept()) {
+        // A server reads first. A response before the ClientHello can make the JDK read the body.
+        assertEquals(22, socket.getInputStream().read(), "a TLS handshake record");
         socket.getOutputStream().write("HTTP/1.1 400 Bad Request\r\n\r\n".getBytes(UTF_8));
         assertInstanceOf(
             RejectedException.class, assertThrows(ExecutionException.class, call::get).getCause());
