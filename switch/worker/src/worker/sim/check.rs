@@ -105,6 +105,10 @@ impl Checker {
         self.leaders.len()
     }
 
+    pub(super) fn last_election_us(&self) -> u64 {
+        self.leaders.values().map(|(_, at_us)| *at_us).max().unwrap_or(0)
+    }
+
     /// How often this site was elected within these moments.
     pub(super) fn elected(&self, site: u8, from_us: u64, until_us: u64) -> usize {
         let of =

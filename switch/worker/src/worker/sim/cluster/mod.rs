@@ -48,6 +48,8 @@ pub(super) use handovers::Served;
 const PATIENCE_FOR_ALL_US: u64 = 40 * SECOND;
 /// The engine waits this much longer before it believes that a payment service refused a refund.
 const REFUSAL_HOLDS_US: u64 = 60 * SECOND;
+/// Time for a new leader to repeat such a refund, and for the final restart.
+const REPEAT_US: u64 = 10 * SECOND;
 const CALLS: u64 = 90;
 
 /// An event on the agenda.
@@ -316,9 +318,7 @@ impl Cluster {
     pub(super) fn run(mut self) -> Summary {
         self.run_until(HEAL_US);
         self.heal();
-        let healed = self.now();
-        let holds = if self.setup.kinds().is_empty() { 0 } else { REFUSAL_HOLDS_US };
-        let patience = healed + PATIENCE_FOR_ALL_US + holds;
+        let patience = self.await_holds();
         self.settle(patience);
         // Once more from what is on the disks.
         for site in 1..=self.setup.sites {
@@ -406,6 +406,21 @@ impl Cluster {
             }
         }
         self.clock.set(end.max(self.now()));
+    }
+
+    /// Runs while rejected refunds may be held, and returns by when everything must have ended.
+    /// A hold is not logged, so a shard that returns to its site meanwhile starts it again.
+    fn await_holds(&mut self) -> u64 {
+        let patience = self.now() + PATIENCE_FOR_ALL_US;
+        if self.setup.kinds().is_empty() {
+            return patience;
+        }
+        let held_until = self.now() + REFUSAL_HOLDS_US;
+        while self.now() < held_until && self.settled().is_err() {
+            self.operate();
+            self.run_until(self.now() + 50 * MS);
+        }
+        patience.max(self.checker.last_election_us() + REPEAT_US) + REFUSAL_HOLDS_US
     }
 
     /// Runs until everything has ended.
