@@ -32,7 +32,7 @@ impl Engine {
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         if let Some(operation) = open.end_request() {
             // Its answer is overdue; the next question comes by the plan.
-            open.silent_us = open.asked_us;
+            open.time_out();
             if operation == Operation::Refund {
                 open.left_us = now.mono_us;
             }
@@ -143,11 +143,13 @@ impl Engine {
             self.resume_follow_up(case, now, out);
             return self.schedule_deadline(case, now);
         };
+        // Closing an offer undoes no payment.
+        let is_direct_query = operation == Operation::Query && !channel.rules.offers;
+        let is_last = is_direct_query && self.silence_would_reverse(case, now);
         // A customer waits for a barcode's next query, and a late response still counts.
-        let is_hurried = operation == Operation::Query
-            && !channel.rules.offers
-            && !self.silence_would_reverse(case, now);
-        let timeout = if is_hurried { channel.overdue_us() } else { channel.reply_timeout_us };
+        let is_hurried = is_direct_query && !is_last;
+        let full_timeout = channel.reply_timeout_us;
+        let timeout = if is_hurried { channel.overdue_us() } else { full_timeout };
         if operation == Operation::Refund && self.awaits_resume() {
             return self.refund_is_turned_away(case, Some(NOT_RESUMED), now);
         }
@@ -178,7 +180,10 @@ impl Engine {
                     open.step = 0;
                 }
             }
-            Operation::Query => open.ask_charge = false,
+            Operation::Query => {
+                open.ask_charge = false;
+                open.count_query(is_last, full_timeout, now);
+            }
             Operation::Reverse => {
                 (open.lands_by_us, open.recovery) = (None, None);
                 if delays_decision {

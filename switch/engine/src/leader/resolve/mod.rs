@@ -14,6 +14,7 @@ mod deadline;
 mod held_up;
 mod inherited;
 mod isolation;
+mod last_query;
 mod manual;
 mod missing;
 mod polls;
@@ -76,6 +77,7 @@ pub(crate) struct Case {
     /// When a wallet last reported that the charge has no outcome yet; 0: never.
     unconfirmed_us: u64,
     quiet: Quiet,
+    queries: last_query::Queries,
     /// The latest time at which the charge or refund can have left, unless it is in flight.
     left_us: u64,
     /// The provider's code that the caller is shown; may be empty.
@@ -262,6 +264,7 @@ impl Engine {
             ignored: 0,
             unconfirmed_us: 0,
             quiet: Quiet::since(now),
+            queries: last_query::Queries::default(),
             left_us: now.mono_us,
             code: ShortText::EMPTY,
             timer: 0,
@@ -344,12 +347,15 @@ impl Engine {
         }
         if operation == Operation::Reverse {
             open.reversals = open.reversals.saturating_sub(u8::from(answered));
-        } else if answered {
+        } else if open.awaits_last_query(operation) {
+            open.unheard_us = open.asked_us;
+            return;
+        } else if answered && !open.queries.is_excused {
             // It may be the answer to the oldest question that is still without one.
             open.heard_us = open.heard_us.max(std::mem::take(&mut open.unheard_us));
         }
         if open.asked == Some(operation) {
-            if !answered && !open.backoff.excuses_silence() {
+            if !answered && !open.backoff.excuses_silence() && !open.queries.is_excused {
                 open.silent_us = open.asked_us;
             }
             open.end_request();

@@ -4,6 +4,7 @@ use super::offers::{orders, qr_code};
 use super::services::{next, service, world_with};
 use super::*;
 use crate::input::Obstacle;
+use crate::order::AttemptState;
 use protocol::channel::ChannelStatus;
 use protocol::code::OrderState;
 
@@ -121,4 +122,78 @@ fn an_absent_slow_charge_is_queried_by_its_plan() {
     let query = next(&mut world, Operation::Query);
     world.answer(&query, ChannelStatus::NotFound);
     world.nothing_sent();
+}
+
+/// Runs a barcode at a wallet whose responses to queries take `delay_s`, until it is paid or a
+/// reversal starts. `status` gets the second in which a query left; `None` loses it.
+fn slow_wallet(
+    delay_s: u64,
+    status: impl Fn(u64) -> Option<(ChannelStatus, u16)>,
+) -> (AttemptState, u64) {
+    let (mut world, charge) = charged_at(service(1));
+    world.answer(&charge, ChannelStatus::Unavailable);
+    for second in 1..200 {
+        world.pass(SECOND);
+        while world
+            .out
+            .sends
+            .first()
+            .is_some_and(|it| it.since_us + delay_s * SECOND <= world.now.mono_us)
+        {
+            let query = world.out.sends.remove(0);
+            if let Some((status, detail)) = status((query.since_us - charge.since_us) / SECOND) {
+                world.answer_as(query.operation, &query, status, detail);
+            }
+        }
+        match world.view("a").attempts[0].state {
+            AttemptState::Unknown => {}
+            state => return (state, second),
+        }
+    }
+    panic!("it stays in doubt");
+}
+
+#[test]
+fn an_earlier_querys_response_does_not_start_the_reversal() {
+    for unpaid in [(ChannelStatus::Unavailable, Evidence::FOUND), (ChannelStatus::NotFound, 0)] {
+        for delay_s in 0..15 {
+            let pays_late =
+                |at_s| Some(if at_s < 45 { unpaid } else { (ChannelStatus::Success, 0) });
+            assert_eq!(slow_wallet(delay_s, pays_late).0, AttemptState::Succeeded, "{delay_s} s");
+            let (state, second) = slow_wallet(delay_s, |_| Some(unpaid));
+            assert!(state == AttemptState::Reversing && second < 90, "{delay_s} s: {second}");
+        }
+    }
+}
+
+#[test]
+fn after_a_lost_query_the_last_one_ends_by_its_timeout_unless_it_may_be_throttled() {
+    let confirming = (ChannelStatus::Unavailable, Evidence::FOUND);
+    assert_eq!(slow_wallet(0, |_| Some(confirming)), (AttemptState::Reversing, 45));
+    let loses_first = |at_s| (at_s > 3).then_some(confirming);
+    assert_eq!(slow_wallet(0, loses_first), (AttemptState::Reversing, 45 + 15));
+    let throttles = |at_s| match at_s {
+        ..45 => loses_first(at_s),
+        45 => Some((ChannelStatus::Unavailable, Evidence::THROTTLED)),
+        _ => Some((ChannelStatus::Success, 0)),
+    };
+    assert_eq!(slow_wallet(0, throttles).0, AttemptState::Succeeded);
+}
+
+#[test]
+fn a_throttled_last_query_is_repeated_although_it_has_overtaken_another() {
+    for status in [ChannelStatus::Unavailable, ChannelStatus::NotFound] {
+        let (mut world, charge) = charged_at(service(1));
+        world.answer(&charge, ChannelStatus::Unavailable);
+        let mut slow = next(&mut world, Operation::Query);
+        while slow.since_us - charge.since_us < 36 * SECOND {
+            world.answer(&slow, status);
+            slow = next(&mut world, Operation::Query);
+        }
+        let last = next(&mut world, Operation::Query);
+        world.answer_as(last.operation, &last, ChannelStatus::Unavailable, Evidence::THROTTLED);
+        world.answer(&slow, status);
+        assert_eq!(world.view("a").attempts[0].state, AttemptState::Unknown);
+        next(&mut world, Operation::Query);
+    }
 }

@@ -1,0 +1,47 @@
+//! Which response ends the last query before a reversal (docs/internals/state-machine.md, C11).
+//!
+//! Responses do not name their query. So the last one ends only when all earlier ones have their
+//! responses too, or when it times out. Tested in `tests/rules/providers/grace.rs`.
+
+use super::Case;
+use crate::input::{Now, Operation};
+
+#[derive(Default)]
+pub(super) struct Queries {
+    /// How many may still get a response.
+    unanswered: u8,
+    /// The newest one decides about a reversal.
+    is_last: bool,
+    /// It is the last one, and may have been throttled. Then another one must follow.
+    pub(super) is_excused: bool,
+}
+
+impl Case {
+    /// Counts a query. Call it before `asked_us` changes.
+    pub(super) fn count_query(&mut self, is_last: bool, timeout_us: u64, now: Now) {
+        // A link's timeout begins only when the request leaves its queue.
+        let are_lost = now.mono_us >= self.asked_us + 2 * timeout_us;
+        let unanswered = if are_lost { 1 } else { self.queries.unanswered.saturating_add(1) };
+        self.queries = Queries { unanswered, is_last, is_excused: false };
+    }
+
+    /// Counts a response. Returns whether the last query may still lack its own.
+    pub(super) fn awaits_last_query(&mut self, operation: Operation) -> bool {
+        let queries = &mut self.queries;
+        if operation == Operation::Query {
+            queries.unanswered = queries.unanswered.saturating_sub(1);
+            queries.is_excused |= queries.is_last && self.backoff.excuses_silence();
+        }
+        self.asked == Some(Operation::Query) && queries.is_last && queries.unanswered > 0
+    }
+
+    /// The newest request has timed out.
+    pub(super) fn time_out(&mut self) {
+        if !self.queries.is_excused {
+            self.silent_us = self.asked_us;
+        }
+        if self.queries.is_last {
+            self.queries = Queries::default();
+        }
+    }
+}
