@@ -269,6 +269,9 @@ impl Teller {
                     "{it} needs a manual decision: {channel} did not confirm the result in time."
                 )
             }
+            (S::Processing, Class::NotSent, _) => {
+                format!("{it} is waiting for maintenance at {channel} to end.")
+            }
             (S::Processing | S::None, ..) => format!("{it} is in progress at {channel}."),
         }
     }

@@ -322,6 +322,11 @@ impl Level {
         self >= Self::DRAINS
     }
 
+    /// A G record can park a card refund. Earlier versions would send it without unparking it.
+    pub(crate) fn parks_refunds(self) -> bool {
+        self.0 >= 12
+    }
+
     /// Daily caps apply per currency, and payments that end unpaid free their amount. Limits have a
     /// UTC offset and per-currency amounts. Records hold changes to limits, not the resulting
     /// limits.

@@ -37,9 +37,15 @@ impl Engine {
     }
 
     pub(crate) fn is_in_maintenance(&self, channel: u16) -> bool {
+        self.maintenance_left_ms(channel) > 0
+    }
+
+    /// The time until the channel is outside all its windows.
+    pub(crate) fn maintenance_left_ms(&self, channel: u16) -> u64 {
         let now_ms = self.now.wall_us.max(self.site.shard0.wall_us) / 1000;
-        let all = [&self.state.drains, &self.site.shard0.drains];
-        all.iter().any(|drains| drains.maintenance.is_active(channel, now_ms))
+        let [own, first] = [&self.state.drains, &self.site.shard0.drains]
+            .map(|drains| drains.maintenance.end_ms(channel, now_ms));
+        own.max(first) - now_ms
     }
 
     pub(crate) fn awaits_release(&self) -> bool {

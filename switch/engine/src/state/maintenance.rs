@@ -28,6 +28,16 @@ impl Maintenance {
             && self.of(channel, now_ms).next().is_some_and(|((start, _), _)| start <= now_ms)
     }
 
+    /// The first time from now on that is in none of them.
+    #[inline]
+    pub(crate) fn end_ms(&self, channel: u16, now_ms: u64) -> u64 {
+        if !self.is_active(channel, now_ms) {
+            return now_ms;
+        }
+        let extend = |at: u64, ((start, end), _)| if at >= start { at.max(end) } else { at };
+        self.of(channel, now_ms).fold(now_ms, extend)
+    }
+
     pub(super) fn apply(&mut self, change: &ChannelMaintenance, at_ms: u64) {
         self.0.retain(|(_, (_, end)), _| at_ms < *end);
         for &period in &change.periods {

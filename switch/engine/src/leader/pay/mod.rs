@@ -24,7 +24,7 @@ use crate::order::PayFlags;
 use crate::output::{Outputs, RareParts, Reply};
 use crate::payer::PayerDetails;
 use crate::record::{Begin, ForService};
-use crate::routing::{Choice, Wish};
+use crate::routing::{Choice, Passed, Wish};
 use crate::state::until_tomorrow_ms;
 use crate::{Engine, Mutation};
 use protocol::code::{Code, OrderState};
@@ -129,7 +129,7 @@ impl Engine {
         let (code, field) = choice.refusal();
         let refused = match code {
             _ if choice.lacks_capacity() => Refused(code, FULL_RETRY_MS),
-            Code::ChannelUnavailable => Refused(code, BUSY_RETRY_MS),
+            Code::ChannelUnavailable => Refused(code, self.route_retry_ms(choice)),
             _ => code.into(),
         };
         let mut reply = refused.reply(pay.origin.waiter);
@@ -140,6 +140,13 @@ impl Engine {
             reply.body.rare = Some(Box::new(RareParts { wallets, ..RareParts::default() }));
         }
         reply
+    }
+
+    /// When the route's earliest channel may be available. A drain has no known end.
+    fn route_retry_ms(&self, choice: &Choice) -> u32 {
+        let ends = |why: Passed| why != Passed::Drained && why.unavailable().is_some();
+        let channels = choice.candidates().iter().filter(|it| it.passed.is_some_and(ends));
+        channels.map(|it| self.retry_ms(it.channel)).min().unwrap_or(BUSY_RETRY_MS)
     }
 
     /// Handles a pay whose number already has a payment.

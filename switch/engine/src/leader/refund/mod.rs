@@ -6,13 +6,11 @@ mod capture;
 pub(crate) mod external;
 mod share;
 
-use super::{
-    BUSY_RETRY_MS, Owner, Postponed, Refused, Statement, TOO_MANY_ASK, decline_reason, is_answer,
-};
+use super::{Owner, Postponed, Refused, Statement, TOO_MANY_ASK, decline_reason, is_answer};
 use crate::input::{
     Evidence, Now, Operation, OperationId, Origin, Phase, QueryRefundInput, RefundInput,
 };
-use crate::order::{Class, FollowUp, FollowUpKind, REVERSAL_ORDINAL};
+use crate::order::{AttemptState, Class, FollowUp, FollowUpKind, REVERSAL_ORDINAL};
 use crate::output::{AlarmKind, Outputs, Priority, Reply, Send, raise};
 use crate::record::{Record, RefundOutcome, RefundStart, RefundedBy};
 use crate::text::WireReason;
@@ -389,6 +387,9 @@ impl Engine {
         if matches!(evidence, Evidence::NotSent) {
             self.copy_was_not_sent(case);
         }
+        if operation.operation == Operation::Refund {
+            self.copy_has_ended(case, evidence);
+        }
         let mut statement = self.compare_refund(place, evidence);
         // A host's answers to the copies of a refund look alike, and another copy may be booked.
         let is_at_host = self.state.orders.purchase(operation.sequence, attempt).is_some();
@@ -489,7 +490,10 @@ impl Engine {
             _ if matches!(evidence, Evidence::TurnedAway { .. }) => {
                 self.refund_is_turned_away(case, evidence.advice(), now);
             }
-            _ => self.next_step(case, now),
+            _ => {
+                self.follow_maintenance(case, now, out);
+                self.next_step(case, now);
+            }
         }
     }
 
@@ -585,16 +589,19 @@ impl Engine {
         self.require_lease()?;
         self.judge_card_refund(attempt, now)?;
         let (number, account) = (attempt.channel, self.state.accounts.text(attempt.account));
+        // A capture outlasts the window, and its authorisation may not.
+        let would_fail =
+            attempt.state != AttemptState::Awaiting && self.fails_in_window(number, now);
         let live = self.site.channels.get_mut(usize::from(number).wrapping_sub(1));
         if let Some(live) = live.filter(|live| live.fits && live.signers.lacks(account)) {
             live.signers.refused(account, now);
             Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
         } else if self.is_held(number) {
             Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
-        } else if self.has_room_soon(number) {
+        } else if self.has_room_soon(number) && !would_fail {
             Ok(())
         } else if self.channel(number).is_some() {
-            Err(Refused(Code::ChannelUnavailable, BUSY_RETRY_MS))
+            Err(Refused(Code::ChannelUnavailable, self.retry_ms(number)))
         } else if self.is_configured(number) {
             Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
         } else {
@@ -605,8 +612,9 @@ impl Engine {
 
     pub(crate) fn follow_refund(&mut self, sequence: u64, place: u32, now: Now, out: &mut Outputs) {
         let Some(refund) = self.state.orders.refunds.get(place) else { return };
-        let (case, kind) = (refund.live.case, refund.kind);
-        match refund.state {
+        let (case, kind, state) = (refund.live.case, refund.kind, refund.state);
+        match state {
+            RefundState::Processing if self.follow_parking(case, now, out) => return,
             RefundState::Processing => return self.restart_refund(place, now, out),
             RefundState::Manual => self.ask_on_slowly(case, now),
             _ => self.close_case(case),

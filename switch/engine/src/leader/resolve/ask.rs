@@ -161,7 +161,9 @@ impl Engine {
             channel.queryable && matches!(subject, Subject::Attempt(it) if is_manual(it));
         let recalls = channel.rules.recalls_reversals;
         let (takes_turns, life_us) = (channel.takes_turns(), channel.max_msg_life_us);
-        if operation == Operation::Refund && self.postpone_refund(case, now) {
+        if operation == Operation::Refund
+            && (self.postpone_refund(case, now) || self.unpark(case, now, out))
+        {
             return;
         }
         self.count_ignored_query(case, now);
@@ -176,6 +178,7 @@ impl Engine {
                 // The refusal of an earlier request says nothing about this one.
                 (open.resend, open.sent, open.refusal) = (false, true, None);
                 (open.repeated, open.recovery) = (again, None);
+                open.window.copy_is_sent();
                 if open.turned_away > 0 {
                     open.step = 0;
                 }

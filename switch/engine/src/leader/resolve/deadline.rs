@@ -33,6 +33,10 @@ impl Engine {
             // Its clock will run again if the channel goes down.
             return now.mono_us + channel.in_doubt_alarm_us.max(1_000_000);
         }
+        let window_us = self.window_due_us(open, now);
+        if let Some(due_us) = window_us.filter(|_| open.window.stops_clock) {
+            return due_us;
+        }
         let clock_us = self.clock_us(open, now);
         let after = |delay_us: u64| clock_us.saturating_add(delay_us);
         let mut moments =
@@ -44,7 +48,8 @@ impl Engine {
             moments[3] = self.expiry_mono(sequence, now);
             moments[4] = self.payable_until_mono(sequence, now);
         }
-        let later = moments.into_iter().filter(|&moment| moment > now.mono_us).min();
+        let later =
+            moments.into_iter().chain(window_us).filter(|&moment| moment > now.mono_us).min();
         later.unwrap_or(now.mono_us + channel.manual_after_us.max(60_000_000))
     }
 
@@ -68,7 +73,7 @@ impl Engine {
             Subject::Attempt(sequence) => self.list_wait_end_us(sequence, now),
             Subject::Refund(_) => 0,
         };
-        self.after_waits(open, start_us.max(listed_us), now)
+        self.after_waits(open, start_us.max(listed_us), now).max(open.window.clock_us)
     }
 
     /// The order's expiry on the monotonic clock.
@@ -106,6 +111,7 @@ impl Engine {
 
     /// Acts on the deadlines that a case has passed. `true`: it may go on querying.
     pub(crate) fn judge(&mut self, case: u32, now: Now, out: &mut Outputs) -> bool {
+        self.follow_maintenance(case, now, out);
         let Some(open) = self.leader.resolver.cases.get(case) else { return false };
         let channel = self.contract(open.channel);
         let age = now.mono_us.saturating_sub(self.clock_us(open, now));

@@ -3,7 +3,7 @@
 //! The new leader treats them as in flight instead of in doubt. That only delays its queries and
 //! reversals, so an outdated list is harmless. Tested in `tests/rules/failover/handovers.rs`.
 
-use super::Subject;
+use super::{Copies, Subject};
 use crate::collections::NIL;
 use crate::input::{Evidence, Now, Obstacle, Operation, OperationId, Phase};
 use crate::order::{Attempt, AttemptState, FollowUp};
@@ -261,6 +261,9 @@ impl Engine {
             let open = self.leader.resolver.cases.get_mut(case);
             let Some(open) = open.filter(|open| open.is_inherited) else { return };
             open.repeated = !is_only_copy;
+            if is_only_copy && open.window.copies == Copies::MaybeBooked {
+                open.window.copies = Copies::InFlight;
+            }
         }
         let evidence = match is_unsent {
             // The cause does not travel. If it lasts, this site will meet it too.

@@ -58,13 +58,20 @@ impl Engine {
         Some((open, self.state.orders.refunds.get(place)?))
     }
 
+    /// Whether it is a capture whose repeats the provider still recognises.
+    pub(super) fn is_timely_capture(&self, follow_up: &FollowUp) -> bool {
+        let order = &self.state.orders[follow_up.sequence];
+        let life_us = self.contract(order.attempt.channel).authorise_max_us;
+        follow_up.kind == FollowUpKind::Capture
+            && self.now.wall_us < order.created_ms * 1000 + life_us
+    }
+
     /// Whether only another copy can resolve a follow-up, and is safe even after a long time.
     fn resumes_by_resending(&self, case: u32) -> bool {
         let Some((open, follow_up)) = self.follow_up_in(case) else { return false };
         let Some(channel) = self.channel(open.channel) else { return false };
-        let authorised_us = self.state.orders[follow_up.sequence].created_ms * 1000;
         let is_safe = match follow_up.kind {
-            FollowUpKind::Capture => self.now.wall_us < authorised_us + channel.authorise_max_us,
+            FollowUpKind::Capture => self.is_timely_capture(follow_up),
             // Nothing limits a card refund that the acquirer no longer recognises as a repeat.
             _ => channel.cards().is_none(),
         };
@@ -100,6 +107,7 @@ impl Engine {
             let channel = open.channel;
             self.channel_is_silent(channel, now);
         }
+        self.count_window_failure(case, now);
     }
 
     /// Proposes to reopen a MANUAL follow-up that cannot be queried. It is resent only after that
@@ -127,7 +135,9 @@ impl Engine {
     /// Whether a follow-up was reopened in vain.
     pub(super) fn trial_has_failed(&self, case: u32) -> bool {
         self.leader.resolver.cases.get(case).is_some_and(|open| {
-            let is_trial = open.reopened > 0 && !self.contract(open.channel).queryable;
+            let is_trial = open.reopened > 0
+                && !self.contract(open.channel).queryable
+                && !open.window.stops_clock;
             is_trial && !open.known && open.step >= TRIAL_COPIES || self.trial_copy_is_lost(case)
         })
     }

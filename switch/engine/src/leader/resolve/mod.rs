@@ -15,6 +15,7 @@ mod held_up;
 mod inherited;
 mod isolation;
 mod last_query;
+mod maintenance;
 mod manual;
 mod missing;
 mod polls;
@@ -38,6 +39,7 @@ use crate::order::AttemptState;
 use crate::record::Record;
 use crate::{Engine, Outputs};
 use inherited::FirstCopy;
+use maintenance::Copies;
 use protocol::channel::ChannelStatus;
 use protocol::code::{OrderState, Reason, RefundState};
 use protocol::id::ShortText;
@@ -147,6 +149,7 @@ pub(crate) struct Case {
     /// It waits in its channel's `ready` queue, or in a lane of its backlog.
     queued: bool,
     bulk: bulk::Bulk,
+    window: maintenance::Window,
     backoff: throttled::Backoff,
     first_copy: FirstCopy,
     /// Until when polls are skipped while callbacks work.
@@ -169,6 +172,8 @@ pub(crate) struct Resolver {
     resting: BTreeSet<u32>,
     /// When a follow-up last succeeded.
     succeeded_us: BTreeMap<missing::Endpoint, u64>,
+    /// By channel.
+    outages: BTreeMap<u16, maintenance::Outage>,
     callbacks: BTreeMap<crate::Target, polls::Callbacks>,
     /// When the provider last throttled a query about a charge in doubt.
     throttled_us: BTreeMap<crate::Target, u64>,
@@ -300,6 +305,7 @@ impl Engine {
             alarmed: false,
             queued: false,
             bulk: bulk::Bulk::default(),
+            window: maintenance::Window::default(),
             backoff: throttled::Backoff::default(),
             first_copy: FirstCopy::MaybeSent,
             rests_until_us: 0,
@@ -453,7 +459,8 @@ impl Engine {
             return;
         }
         let owed = self.owes_question(case, now);
-        let delay = if owed { 0 } else { self.pause(open, now) };
+        let delay =
+            if owed { 0 } else { self.pause(open, now).max(self.parked_pause_us(open, now)) };
         self.end_wait(case, now);
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         if !std::mem::take(&mut open.extra) || owed || open.plan_us <= now.mono_us {
@@ -621,7 +628,7 @@ impl Engine {
     /// The refund or reversal that this case is about was not sent yet.
     pub(crate) fn was_never_sent(&mut self, case: u32) {
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
-            open.sent = false;
+            (open.sent, open.window.copies) = (false, Copies::Unprocessed);
         }
     }
 
@@ -704,7 +711,8 @@ impl Engine {
             .map(|(place, _)| place)
             .collect();
         for place in open {
-            self.open_refund_case(place, false, now.mono_us, now);
+            let case = self.open_refund_case(place, false, now.mono_us, now);
+            self.inherit_parked(case);
             self.inherit_follow_up(place, now);
         }
     }

@@ -72,7 +72,7 @@ impl Passed {
     }
 
     /// What the caller is told, if the channel could take the payment later.
-    fn unavailable(self) -> Option<Unavailable> {
+    pub(crate) fn unavailable(self) -> Option<Unavailable> {
         Some(match self {
             Self::Down => Unavailable::Down,
             Self::Drained | Self::Maintenance => Unavailable::Drained,

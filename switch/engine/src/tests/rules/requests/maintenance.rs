@@ -111,3 +111,20 @@ fn a_skip_names_the_window_unless_the_channel_is_drained_anyway() {
         assert_eq!((skip.channel, why, skip.detail), (1, "drained", detail));
     }
 }
+
+#[test]
+fn the_retry_delay_follows_the_earliest_channel() {
+    let world = &mut world();
+    let retry_ms = |world: &mut World| {
+        let asked = world.pay("a", 100);
+        world.order_reply(asked).unwrap().retry_after_ms
+    };
+    change(world, true, &[(0, 1), (1, 2), (3, 4)]).unwrap();
+    world.give(crate::Input::ChannelUp { channel: 2, up: false });
+    assert_eq!(retry_ms(world), 200);
+    world.command(AdminCommand::DrainChannel { channel: 2, drained: true }).unwrap();
+    for (seconds, expected) in [(0, 60_000), (3_593, 60_000), (3_600, 7_000)] {
+        world.pass(seconds * SECOND);
+        assert_eq!(retry_ms(world), expected);
+    }
+}

@@ -1,0 +1,216 @@
+//! Follow-ups during a maintenance window (docs/internals/state-machine.md, C11).
+//!
+//! The window stops the clock of a capture, and of a follow-up that the provider has not processed.
+//! An acquirer may no longer recognise a late repeat of any other refund, and pay it twice.
+//!
+//! A new leader must know which card refunds are unprocessed. A G record of class `NotSent` *parks*
+//! one, and no copy leaves until another G record has unparked it. Tested in
+//! `tests/rules/follow_ups/captures/maintenance.rs`.
+
+use super::{Case, Subject};
+use crate::input::{Evidence, Now};
+use crate::leader::{BUSY_RETRY_MS, Statement};
+use crate::order::{Class, FollowUp, FollowUpKind};
+use crate::{Engine, LinkHealth, Outputs};
+use protocol::code::{Reason, RefundState};
+
+/// "Issuer or switch inoperative" in the two editions of ISO 8583.
+const INOPERATIVE: [&str; 2] = ["91", "907"];
+/// Windows can be added and cancelled at any time, so cases and callers look again this often.
+const RECHECK_MS: u32 = 60_000;
+/// The longest pause of a parked refund. Each retry costs two records.
+const PARKED_MAX_US: u64 = 600_000_000;
+/// Fewer failed follow-ups in a row may be due to their issuers, so others are soon accepted again.
+const OUTAGE_MIN: u32 = 3;
+
+/// The follow-ups that have failed in a window since their channel last responded.
+#[derive(Default)]
+pub(super) struct Outage {
+    /// The start of the channel's silence, which identifies the outage.
+    since_us: Option<u64>,
+    count: u32,
+    newest_us: u64,
+}
+
+/// What became of a follow-up's copies.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Copies {
+    /// Each was unsent, or found the acquirer inoperative.
+    Unprocessed,
+    /// The same, except for the newest, which has no response yet.
+    InFlight,
+    #[default]
+    MaybeBooked,
+}
+
+#[derive(Default)]
+pub(super) struct Window {
+    pub(super) copies: Copies,
+    /// The start of the case's clock, moved on by windows.
+    pub(super) clock_us: u64,
+    checked_us: u64,
+    /// The clock stood still at that check.
+    pub(super) stops_clock: bool,
+    /// The proposed G record parks or unparks the refund.
+    is_parking: bool,
+    /// It has counted for an [`Outage`].
+    has_failed: bool,
+}
+
+impl Window {
+    pub(super) fn copy_is_sent(&mut self) {
+        let is_only = self.copies == Copies::Unprocessed;
+        self.copies = if is_only { Copies::InFlight } else { Copies::MaybeBooked };
+    }
+}
+
+impl FollowUp {
+    fn is_parked(&self) -> bool {
+        (self.state, self.class) == (RefundState::Processing, Class::NotSent)
+    }
+}
+
+impl Engine {
+    /// When a caller should retry at an unavailable channel, milliseconds.
+    pub(crate) fn retry_ms(&self, channel: u16) -> u32 {
+        self.maintenance_left_ms(channel).clamp(BUSY_RETRY_MS.into(), RECHECK_MS.into()) as u32
+    }
+
+    /// Whether a channel is in a window, and its probes or its latest follow-ups have failed.
+    pub(crate) fn fails_in_window(&self, channel: u16, now: Now) -> bool {
+        self.is_in_maintenance(channel) && self.is_up(channel) && {
+            let live = &self.site.channels[usize::from(channel) - 1];
+            let outage = self.leader.resolver.outages.get(&channel);
+            live.health != LinkHealth::default()
+                || outage.is_some_and(|it| {
+                    let is_recent = now.mono_us < it.newest_us + u64::from(RECHECK_MS) * 1000;
+                    it.since_us == live.silent_us && (it.count >= OUTAGE_MIN || is_recent)
+                })
+        }
+    }
+
+    pub(super) fn count_window_failure(&mut self, case: u32, now: Now) {
+        let channel = self.follow_up_in(case).map(|(open, _)| open.channel);
+        let Some(channel) = channel.filter(|it| self.is_in_maintenance(*it)) else { return };
+        self.channel_is_silent(channel, now);
+        let since_us = self.live_channel(channel).and_then(|it| it.silent_us);
+        let open = self.leader.resolver.cases.get_mut(case);
+        if open.is_some_and(|it| !std::mem::replace(&mut it.window.has_failed, true)) {
+            let outage = self.leader.resolver.outages.entry(channel).or_default();
+            let count = if outage.since_us == since_us { outage.count + 1 } else { 1 };
+            *outage = Outage { since_us, count, newest_us: now.mono_us };
+        }
+    }
+
+    /// Notes the result of a follow-up's copy.
+    pub(crate) fn copy_has_ended(&mut self, case: u32, evidence: &Evidence) {
+        let open = self.leader.resolver.cases.get_mut(case);
+        let Some(open) = open.filter(|it| it.window.copies == Copies::InFlight) else { return };
+        open.window.copies = match evidence {
+            Evidence::Inconclusive { code } if INOPERATIVE.contains(&code.as_str()) => {
+                Copies::Unprocessed
+            }
+            _ if evidence.is_unsent() => Copies::Unprocessed,
+            _ => Copies::MaybeBooked,
+        };
+    }
+
+    /// The case's follow-up, if a window would stop its clock.
+    fn outlasts_windows(&self, open: &Case) -> Option<&FollowUp> {
+        let Subject::Refund(place) = open.subject else { return None };
+        let it = self.state.orders.refunds.get(place)?;
+        let is_safe = open.window.copies == Copies::Unprocessed || self.is_timely_capture(it);
+        (is_safe && it.state == RefundState::Processing).then_some(it)
+    }
+
+    /// When [`Self::follow_maintenance`] is due.
+    pub(super) fn window_due_us(&self, open: &Case, now: Now) -> Option<u64> {
+        self.outlasts_windows(open)?;
+        let ms = if open.window.stops_clock { self.retry_ms(open.channel) } else { RECHECK_MS };
+        Some(now.mono_us + u64::from(ms) * 1000)
+    }
+
+    /// Stops a follow-up's clock during a window, parks it, and retries it at the end.
+    pub(crate) fn follow_maintenance(&mut self, case: u32, now: Now, out: &mut Outputs) {
+        let Some((open, it)) = self.follow_up_in(case) else { return };
+        let outlasts = self.outlasts_windows(open).is_some();
+        let stops_clock = outlasts && self.is_in_maintenance(open.channel);
+        let parks = stops_clock
+            && self.state.level.parks_refunds()
+            && self.cards(open.channel).is_some()
+            && it.kind != FollowUpKind::Capture
+            && !(it.is_parked() || it.live.ending || self.refund_is_spent(case));
+        let clock_us = self.clock_us(open, now);
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
+        let has_ended = outlasts && open.window.stops_clock && !stops_clock;
+        if stops_clock || has_ended {
+            let stood_us = now.mono_us.saturating_sub(open.window.checked_us);
+            open.window.clock_us = clock_us.saturating_add(stood_us).min(now.mono_us);
+        }
+        if has_ended {
+            (open.step, open.plan_us) = (0, now.mono_us);
+        }
+        (open.window.checked_us, open.window.stops_clock) = (now.mono_us, stops_clock);
+        if parks {
+            self.propose_parking(case, Class::NotSent, now, out);
+        }
+    }
+
+    /// The pause of a parked refund, which grows with its age.
+    pub(super) fn parked_pause_us(&self, open: &Case, now: Now) -> u64 {
+        let parked =
+            self.outlasts_windows(open).filter(|it| open.window.stops_clock && it.is_parked());
+        parked.map_or(0, |it| now.wall_us.saturating_sub(it.created_ms * 1000).min(PARKED_MAX_US))
+    }
+
+    /// Starts the retry of a parked refund. Returns whether the case has one.
+    pub(super) fn unpark(&mut self, case: u32, now: Now, out: &mut Outputs) -> bool {
+        let Some((open, _)) = self.follow_up_in(case).filter(|(_, it)| it.is_parked()) else {
+            return false;
+        };
+        // A copy without a response would start the clock.
+        if open.window.stops_clock
+            && self.site.channels[usize::from(open.channel) - 1].health.is_silent
+        {
+            self.next_step(case, now);
+        } else {
+            self.propose_parking(case, Class::Silent, now, out);
+        }
+        true
+    }
+
+    fn propose_parking(&mut self, case: u32, class: Class, now: Now, out: &mut Outputs) {
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
+        let Subject::Refund(place) = open.subject else { return };
+        open.window.is_parking = true;
+        let statement = Statement::plain(class, Reason::None);
+        self.conclude_refund(place, RefundState::Processing, &statement, now, out);
+    }
+
+    /// Continues after a G record, if it has parked or unparked the refund. Returns whether it has.
+    pub(crate) fn follow_parking(&mut self, case: u32, now: Now, out: &mut Outputs) -> bool {
+        let open = self.leader.resolver.cases.get_mut(case);
+        let was_parking = open.is_some_and(|it| std::mem::take(&mut it.window.is_parking));
+        match self.follow_up_in(case).filter(|_| was_parking) {
+            Some((_, it)) if it.is_parked() => self.next_step(case, now),
+            Some(_) => self.start_now(case, now, out),
+            None => {}
+        }
+        was_parking
+    }
+
+    /// Tells a new leader's case what a parked refund's record proves.
+    pub(super) fn inherit_parked(&mut self, case: u32) {
+        let Some((_, it)) = self.follow_up_in(case).filter(|(_, it)| it.is_parked()) else {
+            return;
+        };
+        let code = it.channel_ref;
+        // A lost log may have unparked it.
+        if self.state.ids.restored_us().is_none_or(|at_us| at_us < it.created_ms * 1000)
+            && let Some(open) = self.leader.resolver.cases.get_mut(case)
+        {
+            (open.window.copies, open.code, open.sent) =
+                (Copies::Unprocessed, code, !code.is_empty());
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Card refunds and captures in a maintenance window of six hours (C11).
+
+use super::*;
+use crate::input::AdminCommand;
+use protocol::code::RefundState;
+
+const HOUR_S: u64 = 3_600;
+
+fn acquirer(refunds: CardRefunds) -> ChannelConfig {
+    let hour_us = HOUR_S * SECOND;
+    ChannelConfig {
+        manual_after_us: 2 * hour_us,
+        authorise_max_us: 24 * hour_us,
+        ..host(1, refunds)
+    }
+}
+
+fn schedule(world: &mut World, scheduled: bool) {
+    let periods = vec![(START_WALL / 1000, START_WALL / 1000 + 6 * HOUR_S * 1000)];
+    world.command(AdminCommand::PlanMaintenance { channel: 1, scheduled, periods }).unwrap();
+}
+
+fn refunding_at(level: Level, refunds: CardRefunds) -> World {
+    let mut world = World::at_level(level, config(vec![acquirer(refunds)]), None);
+    world.put_account(None, "SHOP/T1/5411").unwrap();
+    world.paid("a", 100);
+    schedule(&mut world, true);
+    assert_eq!(refund_code(&mut world, "a", "r", 40), Code::Ok);
+    world.settle();
+    world
+}
+
+fn refunding() -> World {
+    refunding_at(Level::NEWEST, CardRefunds::Advice)
+}
+
+fn coded(code: &str) -> Evidence {
+    Evidence::Inconclusive { code: short(code) }
+}
+
+/// Gives all requests this result until the window has this age. Returns their number.
+fn fail_until(world: &mut World, age_s: u64, result: &Evidence) -> usize {
+    let mut copies = 0;
+    while world.now.wall_us < START_WALL + age_s * SECOND {
+        while let Some(send) = world.out.sends.pop() {
+            world.evidence(send.operation, result.clone());
+            copies += 1;
+        }
+        world.pass(SECOND);
+    }
+    copies
+}
+
+fn refund_state(world: &mut World) -> RefundState {
+    world.query_refund("a", "r").state
+}
+
+/// Fails through the window, and approves the copy that must leave at its end.
+fn outlast(world: &mut World, result: &Evidence, change_leader: fn(&mut World)) -> Send {
+    fail_until(world, HOUR_S + 7, result);
+    change_leader(world);
+    fail_until(world, 6 * HOUR_S, result);
+    let copy = world.sent(Operation::Refund);
+    world.answer(&copy, Success);
+    assert_eq!(world.out.alarms, []);
+    world.assert_follower_agrees();
+    copy
+}
+
+const CHANGES: [fn(&mut World); 4] =
+    [|_| {}, |it| it.hand_over(false), |it| it.crash_at(it.log.len()), restart_from_checkpoint];
+
+#[test]
+fn an_unprocessed_refund_outlasts_the_window_under_any_leader() {
+    for change in CHANGES {
+        for (refunds, result) in [
+            (CardRefunds::Advice, coded("91")),
+            (CardRefunds::Advice, Evidence::NotSent),
+            (CardRefunds::Request, Evidence::NotSent),
+        ] {
+            let world = &mut refunding_at(Level::NEWEST, refunds);
+            let copy = outlast(world, &result, change);
+            assert_eq!(copy.service.unwrap().again, !result.is_unsent());
+            assert_eq!(refund_state(world), RefundState::Success);
+            assert!(world.log.len() < 100);
+        }
+    }
+}
+
+#[test]
+fn below_its_level_a_refund_outlasts_the_window_without_being_parked() {
+    let world = &mut refunding_at(Level::known(11).unwrap(), CardRefunds::Advice);
+    let blocks = world.log.len();
+    outlast(world, &coded("91"), |_| {});
+    let later = world.log[blocks..].iter().flat_map(|it| crate::record::Records::new(it).unwrap());
+    assert!(later.map(|it| it.unwrap().record.name()).all(|it| it != "refund_reopened"));
+}
+
+#[test]
+fn a_capture_outlasts_the_window_whatever_its_copies_got() {
+    for change in CHANGES {
+        let world = &mut authorised(world_with(vec![acquirer(CardRefunds::Off)]));
+        schedule(world, true);
+        capture(world, 60);
+        world.settle();
+        outlast(world, &Evidence::Lost, change);
+        assert_eq!(state(world).0, Paid);
+    }
+}
+
+#[test]
+fn a_refund_that_may_be_booked_keeps_its_limit() {
+    let doubts: [fn(&mut World, Send); 4] = [
+        |_, _| {},
+        |world, copy| world.evidence(copy.operation, coded("96")),
+        |world, _| world.crash_at(world.log.len()),
+        |world, _| world.restore_at(world.log.len() - 1),
+    ];
+    for doubt in doubts {
+        let world = &mut refunding();
+        fail_until(world, 1, &coded("91"));
+        let copy = next(world, REFUND);
+        doubt(world, copy);
+        // This shard stands in for shard 0.
+        world.engine.site.shard0.newest_restore = world.engine.newest_restore();
+        fail_until(world, 2 * HOUR_S + 120, &coded("91"));
+        assert_eq!(refund_state(world), RefundState::Manual);
+        assert_eq!(fail_until(world, 7 * HOUR_S, &coded("91")), 0);
+    }
+    let world = &mut refunding_at(Level::NEWEST, CardRefunds::Request);
+    assert_eq!(fail_until(world, 7 * HOUR_S, &coded("91")), 1);
+    assert_eq!(refund_state(world), RefundState::Manual);
+}
+
+#[test]
+fn the_clock_runs_after_a_window_has_ended_or_is_cancelled() {
+    for (end_h, up) in [(3, true), (6, true), (3, false), (6, false)] {
+        let world = &mut refunding();
+        world.give(Input::ChannelUp { channel: 1, up });
+        fail_until(world, end_h * HOUR_S, &coded("91"));
+        if end_h < 6 {
+            schedule(world, false);
+        }
+        fail_until(world, (end_h + 2) * HOUR_S - 1, &coded("91"));
+        assert_eq!(refund_state(world), RefundState::Processing);
+        fail_until(world, (end_h + 2) * HOUR_S + 61, &coded("91"));
+        assert_eq!(refund_state(world), RefundState::Manual);
+    }
+}
+
+#[test]
+fn new_refunds_are_rejected_only_while_the_acquirer_fails() {
+    let world = &mut refunding();
+    for age_s in [1, 100, 200, HOUR_S, 3 * HOUR_S] {
+        fail_until(world, age_s, &coded("91"));
+        if matches!(age_s, 100 | 200) {
+            // So far, only single issuers may be down.
+            assert_eq!(refund_code(world, "a", &format!("r{age_s}"), 1), Code::Ok);
+            world.settle();
+            fail_until(world, age_s + 1, &coded("91"));
+        }
+        let asked = world.refund("a", "s", 1);
+        let reply = world.refund_reply(asked).expect("rejected");
+        assert_eq!((reply.code, reply.retry_after_ms), (Code::ChannelUnavailable, 60_000));
+    }
+    world.pass(600 * SECOND);
+    let copy = world.sent(Operation::Refund);
+    world.answer(&copy, Success);
+    assert_eq!(refund_code(world, "a", "s", 1), Code::Ok);
+}
