@@ -197,6 +197,9 @@ impl Teller {
             (S::Void, Class::NotFound, _) => {
                 format!("{channel} has no record of the charge, and the request has expired.")
             }
+            (S::Void, Class::Pending, _) => {
+                format!("No offer from {channel} was shown; payswitch is closing its order.")
+            }
             (S::Void, ..) => format!("The charge was closed or reversed at {channel}."),
             (S::Unknown, ..) => {
                 format!("{channel} has not confirmed the result; payswitch keeps querying.")
@@ -307,6 +310,10 @@ impl Teller {
                     self.channel(*attempt)
                 )
             }
+            Record::TradeEnd { attempt, .. } => format!(
+                "payswitch stopped tracking the abandoned order at {}.",
+                self.channel(*attempt)
+            ),
             Record::Delivered { event_id, taken: true } => {
                 format!("{} was delivered.", event(*event_id))
             }

@@ -327,6 +327,11 @@ impl Level {
         self.0 >= 12
     }
 
+    /// A payment stays open until its abandoned trades have ended.
+    pub(crate) fn keeps_abandoned_trades(self) -> bool {
+        self.0 >= 12
+    }
+
     /// Daily caps apply per currency, and payments that end unpaid free their amount. Limits have a
     /// UTC offset and per-currency amounts. Records hold changes to limits, not the resulting
     /// limits.

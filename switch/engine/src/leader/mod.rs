@@ -42,7 +42,7 @@ use pay::retries::Retries;
 use protocol::code::Code;
 use protocol::id::MchId;
 use protocol::message::OrderRef;
-use resolve::{Backlog, Resolver};
+use resolve::{Abandoned, Backlog, Resolver};
 use response::deferred::Deferred;
 use response::late::Contradictions;
 use restore::probe::Probes;
@@ -96,6 +96,7 @@ pub(super) struct Leader {
     /// The providers' refund totals that wait for an open refund, by payment.
     pub(super) refunded_totals: BTreeMap<u64, i64>,
     pub(super) contradictions: Contradictions,
+    pub(super) abandoned: Abandoned,
     /// The trace numbers that are taken, proposals included.
     pub(super) traces: Traces,
     /// Payments that have taken one lately, oldest first.
@@ -254,6 +255,7 @@ impl Engine {
             .flatten()
             .chain(self.probes_due())
             .chain(self.leader.retries.next_due())
+            .chain(self.leader.abandoned.next_due())
             .chain(replies.map(|(due, _)| due))
             .chain(ready)
             .min()
@@ -267,6 +269,8 @@ impl Engine {
         self.waits_over(now, out);
         self.reply_timeouts(now, out);
         self.send_due_retries(now, out);
+        // A backlog of polls would leave it no budget.
+        self.close_abandoned(now, out);
         self.work_due(now, out);
         self.ask_again_due(now, out);
         self.deliver_due(now, out);

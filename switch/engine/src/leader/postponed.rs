@@ -41,6 +41,7 @@ impl Engine {
         let settles = || {
             let mut refunds = self.refunds_of(sequence);
             self.state.orders[sequence].live.settling
+                || self.leader.abandoned.is_ending(sequence)
                 || refunds.any(|(_, refund)| refund.live.ending)
         };
         self.state.level.forgets() && settles() && !self.mutated(Mutation::RefundsDoNotWait)

@@ -386,7 +386,9 @@ impl Engine {
                     up: live.up && live.fits,
                     in_flight: live.in_flight,
                     charges: live.charges,
-                    has_work: live.in_flight > 0 || self.leader.resolver.has_case_at(config.number),
+                    has_work: live.in_flight > 0
+                        || self.leader.resolver.has_case_at(config.number)
+                        || self.has_abandoned_at(config.number),
                     is_blocking: !self.awaits_resume()
                         && self.blocking_cause(config.number).is_some(),
                     misfit: if live.fits { None } else { self.misfit(config) },

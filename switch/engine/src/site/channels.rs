@@ -107,6 +107,9 @@ impl Engine {
             if !order.state.is_final() {
                 *open.entry(order.attempt.channel).or_default() += 1;
             }
+            for attempt in self.state.orders.abandoned(sequence) {
+                *open.entry(attempt.channel).or_default() += 1;
+            }
             let refunds = self.refunds_of(sequence).filter(|(_, refund)| refund.is_open());
             for (_, refund) in refunds {
                 if let Some(attempt) = self.state.orders.attempt(sequence, refund.attempt) {

@@ -170,7 +170,9 @@ impl Engine {
             let refunds = self.refunds_of(sequence).filter(|(_, refund)| refund.is_open());
             let earlier =
                 refunds.filter_map(move |(_, it)| self.state.orders.attempt(sequence, it.attempt));
-            earlier.chain([&self.state.orders[sequence].attempt])
+            earlier
+                .chain(self.state.orders.abandoned(sequence))
+                .chain([&self.state.orders[sequence].attempt])
         });
         let open = attempts.filter(|attempt| attempt.channel == number);
         let open = open.map(|attempt| self.state.accounts.text(attempt.account));

@@ -305,6 +305,7 @@ impl Engine {
                 r.proposed || r.live.ending || r.live.waiters != NIL || r.live.case != NIL
             })
             || self.leader.contradictions.is_about(sequence)
+            || self.leader.abandoned.is_about(sequence)
             || self.leader.probes.is_about(digest)
     }
 
@@ -413,6 +414,7 @@ impl Replicated {
             | Record::CancelStart(_)
             | Record::RefundOutcome(_)
             | Record::Doubt { .. }
+            | Record::TradeEnd { .. }
             | Record::Decision(_) => record.sequence(),
             _ => None,
         };

@@ -317,6 +317,8 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
         refund_outcome,
         (any::<u64>(), any::<u8>())
             .prop_map(|(sequence, attempt)| Record::Doubt { sequence, attempt }),
+        (any::<u64>(), any::<u8>())
+            .prop_map(|(sequence, attempt)| Record::TradeEnd { sequence, attempt }),
         (any::<u64>(), any::<bool>())
             .prop_map(|(event_id, taken)| Record::Delivered { event_id, taken }),
         (any::<u64>(), short())

@@ -238,6 +238,7 @@ fn a_record_about_a_settled_payment_does_the_same_with_and_without_it() {
         Record::CancelStart(cancel),
         Record::RefundOutcome(refund_end),
         Record::Doubt { sequence, attempt: 1 },
+        Record::TradeEnd { sequence, attempt: 1 },
         Record::Delivered { event_id: sequence | 1 << 44, taken: true },
         Record::SentAgain { event_id: sequence | 1 << 44, operator: channel_ref },
         Record::Decision(Box::new(decision)),

@@ -108,6 +108,7 @@ fn is_change(record: &Record<'_>, shard: u16) -> bool {
         | Record::CancelStart(_)
         | Record::RefundOutcome(_)
         | Record::Doubt { .. }
+        | Record::TradeEnd { .. }
         | Record::Delivered { .. }
         | Record::Shut(_) => false,
     }

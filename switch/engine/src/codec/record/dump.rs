@@ -58,7 +58,9 @@ impl Stamped<'_> {
                 r.reason.name(),
                 Escaped(r.channel_ref.as_str())
             ),
-            Record::Doubt { attempt, .. } => write!(out, ",\"attempt\":{attempt}"),
+            Record::Doubt { attempt, .. } | Record::TradeEnd { attempt, .. } => {
+                write!(out, ",\"attempt\":{attempt}")
+            }
             Record::Delivered { event_id, taken } => {
                 write!(out, ",\"event_id\":{event_id},\"taken\":{taken}")
             }

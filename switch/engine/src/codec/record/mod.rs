@@ -528,6 +528,13 @@ pub enum Record<'a> {
         /// Attempt.
         attempt: u8,
     },
+    /// e: an abandoned attempt's trade needs no further close. From level 12 on.
+    TradeEnd {
+        /// Payment sequence.
+        sequence: u64,
+        /// Attempt.
+        attempt: u8,
+    },
     /// N: an event was acknowledged, or given up.
     Delivered {
         /// Event.
@@ -610,6 +617,7 @@ mod kind {
     pub(super) const REFUND_START: u8 = b'F';
     pub(super) const REFUND_OUTCOME: u8 = b'G';
     pub(super) const DOUBT: u8 = b'U';
+    pub(super) const TRADE_END: u8 = b'e';
     pub(super) const DELIVERED: u8 = b'N';
     pub(super) const SENT_AGAIN: u8 = b'R';
     pub(super) const STAFF: u8 = b'a';
@@ -681,6 +689,7 @@ impl Record<'_> {
             Self::RefundOutcome(r) if r.state == RefundState::Processing => "refund_reopened",
             Self::RefundOutcome(_) => "refund_end",
             Self::Doubt { .. } => "doubt",
+            Self::TradeEnd { .. } => "trade_end",
             Self::Delivered { .. } => "delivered",
             Self::SentAgain { .. } => "sent_again",
             Self::Staff(r) if r.event.is_some() => "staff_resend",
@@ -719,7 +728,7 @@ impl Record<'_> {
             Self::RefundOutcome(r) => Some(r.sequence),
             Self::Staff(r) => Some(r.sequence),
             Self::Decision(r) => Some(r.sequence),
-            Self::Doubt { sequence, .. } => Some(*sequence),
+            Self::Doubt { sequence, .. } | Self::TradeEnd { sequence, .. } => Some(*sequence),
             Self::Delivered { event_id, .. } | Self::SentAgain { event_id, .. } => {
                 Some(crate::state::outbox::event_payment(*event_id))
             }

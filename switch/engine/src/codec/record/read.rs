@@ -164,6 +164,7 @@ fn is_kind(kind: u8) -> bool {
             | b'F'
             | b'G'
             | b'U'
+            | b'e'
             | b'N'
             | b'R'
             | b'M'
@@ -366,6 +367,7 @@ fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
         }),
         kind::RESTORE => Record::Restore(RestoreRecord::read(&mut b)?),
         kind::FIRST_ID => Record::FirstId(b.u64().filter(|first| *first < IDS_END)?),
+        kind::TRADE_END => Record::TradeEnd { sequence: b.u64()?, attempt: b.u8()? },
         kind::DOUBT => Record::Doubt { sequence: b.u64()?, attempt: b.u8()? },
         kind::DELIVERED => Record::Delivered { event_id: b.u64()?, taken: flags & 1 != 0 },
         kind::SENT_AGAIN => Record::SentAgain { event_id: b.u64()?, operator: b.short()? },

@@ -132,6 +132,11 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
             b.push(*attempt);
             (kind::DOUBT, 0)
         }
+        Record::TradeEnd { sequence, attempt } => {
+            put_u64(b, *sequence);
+            b.push(*attempt);
+            (kind::TRADE_END, 0)
+        }
         Record::Delivered { event_id, taken } => {
             put_u64(b, *event_id);
             (kind::DELIVERED, u8::from(*taken))

@@ -113,11 +113,14 @@ impl Engine {
         is_open && self.lacks_offer(sequence) && !(wanted && statement.offer.is_some())
     }
 
-    /// Sends one close for an attempt with no offer shown: the service may have created the order.
-    pub(crate) fn close_unseen(&self, sequence: u64, out: &mut Outputs) {
+    /// Closes an attempt with no offer shown: the service may have created the order.
+    pub(crate) fn close_unseen(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let attempt = &self.state.orders[sequence].attempt;
         let unseen = attempt.state == AttemptState::Void && attempt.class == Class::Silent;
-        if unseen && self.brings_offers(attempt.channel) {
+        if attempt.is_abandoned() || unseen && self.is_payable_unseen(sequence) {
+            self.leader.abandoned.add((sequence, attempt.ordinal), now);
+        }
+        if (unseen || attempt.is_abandoned()) && self.brings_offers(attempt.channel) {
             self.send(attempt.channel, sequence, Operation::Reverse, attempt.ordinal, out);
             if self.state.ids.have_moved() {
                 // A lost part of the log may have shown the order, and the payer may have paid it.

@@ -6,6 +6,7 @@
 //! channel's backlog instead. Deadlines are in `deadline.rs`. This folder owns the cases, which
 //! end with their leader.
 
+mod abandoned;
 mod ask;
 mod backlog;
 mod bulk;
@@ -26,6 +27,7 @@ mod spacing;
 mod throttled;
 mod unfenced;
 
+pub(crate) use abandoned::Abandoned;
 pub(crate) use backlog::Backlog;
 pub use inherited::FirstSend;
 pub(crate) use manual::Recovery;
@@ -687,6 +689,9 @@ impl Engine {
         }
         if order.is_authorisation() && !order.state.is_final() {
             self.leader.authorisations.insert(sequence);
+        }
+        for attempt in self.state.orders.abandoned(sequence) {
+            self.leader.abandoned.add((sequence, attempt.ordinal), now);
         }
         let state = order.attempt.state;
         match state {

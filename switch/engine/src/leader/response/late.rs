@@ -139,8 +139,8 @@ impl Engine {
                 raise(out, AlarmKind::Unverified, sequence, ordinal);
             }
             Step::Residue => self.residue(key, asked, statement, now, out),
-            // The payer cannot pay an offer that was never shown.
-            Step::Watch if attempt.class == Class::Silent => {}
+            // The payer cannot pay an offer that was never shown, or its trade is being closed.
+            Step::Watch if attempt.class == Class::Silent || attempt.is_abandoned() => {}
             // A confirmed void has overtaken this approval, and no payer can complete it.
             Step::Watch
                 if attempt.class == Class::Reversed

@@ -140,7 +140,8 @@ impl Engine {
             return;
         };
         if attempt.state.is_definitive() {
-            return self.late((sequence, ordinal), asked, &statement, now, out);
+            self.late((sequence, ordinal), asked, &statement, now, out);
+            return self.follow_trade((sequence, ordinal), &statement, now, out);
         }
         if self.is_capturing(sequence) {
             return;
@@ -524,11 +525,14 @@ impl Engine {
     ) {
         let order = &self.state.orders[sequence];
         let (order_state, reason) = self.order_after(sequence, to, statement, now);
+        let is_abandoned = (to, statement.class) == (AttemptState::Void, Class::Silent)
+            && self.state.level.keeps_abandoned_trades()
+            && self.is_payable_unseen(sequence);
         let outcome = Outcome {
             sequence,
             attempt: order.attempt.ordinal,
             cancel_result: self.state_with_proposals(order) == AttemptState::Reversing,
-            class: statement.class,
+            class: if is_abandoned { Class::Pending } else { statement.class },
             attempt_state: to,
             order_state,
             reason,

@@ -152,6 +152,7 @@ impl Engine {
         let live = &self.state.orders[sequence].live;
         self.state.orders.committed(sequence).is_none()
             || live.ending
+            || self.leader.abandoned.is_ending(sequence)
             || live.cancelling != CancelCause::None
             || self.refunds_of(sequence).any(|(_, it)| it.proposed || it.live.ending)
     }

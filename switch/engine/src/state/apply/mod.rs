@@ -193,6 +193,10 @@ impl Engine {
             &Record::Doubt { sequence, attempt } => {
                 self.state.inner.apply_doubt(sequence, attempt)?
             }
+            &Record::TradeEnd { sequence, attempt } => {
+                self.state.inner.apply_trade_end(sequence, attempt)?;
+                self.leader.abandoned.remove((sequence, attempt));
+            }
             &Record::Delivered { event_id, taken } => {
                 self.state.inner.apply_delivered(event_id, taken, at)
             }

@@ -199,7 +199,7 @@ impl Engine {
         self.set_order_state(sequence, outcome.order_state, outcome.reason, at);
         if at.leads && changes_attempt {
             self.count_end(sequence);
-            self.close_unseen(sequence, out);
+            self.close_unseen(sequence, now, out);
         }
         if at.leads {
             time_stage(Stage::End, sequence, at, now, out);
@@ -384,6 +384,16 @@ impl Replicated {
         } else {
             self.counters.ignored_records += 1;
         }
+        Ok(())
+    }
+
+    pub(super) fn apply_trade_end(&mut self, sequence: u64, ordinal: u8) -> Applied {
+        self.committed_mut(sequence, ordinal)?;
+        match self.orders.attempt_mut(sequence, ordinal).filter(|it| it.is_abandoned()) {
+            Some(attempt) => attempt.class = Class::Silent,
+            None => self.counters.ignored_records += 1,
+        }
+        self.orders.settle_busy(sequence);
         Ok(())
     }
 

@@ -32,7 +32,7 @@ pub(crate) struct Orders {
     /// The next sequence whose B record is to be applied; slots from here on
     /// are proposals.
     pub(crate) committed: u64,
-    /// Orders that are not final or have an open refund.
+    /// Orders that are not final, or have an open refund or an abandoned trade.
     pub(crate) busy: Bitmap,
     /// The encoded tags of every marker in memory, including proposed ones. A hash map would
     /// stall the shard whenever it grows.
@@ -325,10 +325,21 @@ impl Orders {
         place
     }
 
+    /// The order's [abandoned](Attempt::is_abandoned) attempts.
+    #[inline]
+    pub(crate) fn abandoned(&self, sequence: u64) -> impl Iterator<Item = &Attempt> {
+        let order = &self[sequence];
+        let earlier =
+            std::iter::successors(self.earlier.get(order.earlier), |it| self.earlier.get(it.next));
+        let all = earlier.map(|it| &it.attempt).chain([&order.attempt]);
+        all.filter(|it| it.is_abandoned())
+    }
+
     /// Brings the busy bit in line with the order and its refunds.
     pub(crate) fn settle_busy(&mut self, sequence: u64) {
         let order = &self[sequence];
         let busy = !order.state.is_final()
+            || self.abandoned(sequence).next().is_some()
             || (order.refunds != NIL
                 && self
                     .refunds_of(sequence)

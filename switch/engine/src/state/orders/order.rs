@@ -218,6 +218,13 @@ pub(crate) struct Attempt {
     pub(crate) hashed_refunds: bool,
 }
 
+impl Attempt {
+    /// Whether it has ended, but its trade may still be payable. From level 12 on.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        (self.state, self.class) == (AttemptState::Void, Class::Pending)
+    }
+}
+
 /// An attempt that a later one replaced.
 pub(crate) struct EarlierAttempt {
     pub(crate) attempt: Attempt,

@@ -1,5 +1,6 @@
 //! Orders with an offer that the payer acts on (docs/internals/state-machine.md, C16).
 
+mod abandoned;
 mod checkout;
 mod standing;
 
