@@ -35,7 +35,7 @@ impl Level {
     /// A switch of cities needs it too, so that no earlier version can be put back.
     pub const FORCED_REMOVALS: Self = Self(10);
     /// The highest level that this program reads and writes.
-    pub const NEWEST: Self = Self(11);
+    pub const NEWEST: Self = Self(12);
 
     /// The level of this number, if this program knows it.
     pub fn known(number: u16) -> Option<Self> {
