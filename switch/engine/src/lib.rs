@@ -91,7 +91,7 @@ pub use state::namespace::{Namespace, parse_digest};
 pub use state::orders::context::CHECKOUT_TAGS;
 pub use state::orders::order;
 pub use state::outbox::GIVEN_UP_MAX;
-pub use state::restore::{LostEntry, RestoreWindow, for_accounts};
+pub use state::restore::{LostEntry, RestoreWindow, are_twins, for_accounts};
 pub use state::settings;
 pub use state::traces::{TRACE_MAX, TraceUsage};
 pub use switch_contract::payer;

@@ -291,8 +291,9 @@ fn next_steps(config: &Config, args: &RestoreArgs) -> String {
          2. {others}, and start it.\n\
          3. Save this configuration beside the old one: each restores only its own backups.\n\
          Then, with an operator's profile (--config NAME/admin.toml):\n\
-         4. Run `payswitch admin member add N` for each other site.\n\
-         5. Repeat lost suspensions, revocations, and staff and account changes.\n\
+         4. Run `payswitch admin level raise` if `admin status` offers a higher level, and then\n   \
+         `payswitch admin member add N` for each other site.\n\
+         5. Repeat lost suspensions, revocations, staff changes and every account assignment.\n\
          6. Run `payswitch admin restore resume`, then `payswitch admin restore bills`.\n\
          7. Import and finish each card or native channel.\n",
         config.path.display()

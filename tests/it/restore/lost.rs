@@ -5,6 +5,7 @@
 mod account_sets;
 mod cells;
 mod checkout;
+mod former_accounts;
 mod lists;
 mod open_offers;
 

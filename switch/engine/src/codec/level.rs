@@ -317,6 +317,12 @@ impl Level {
         self.0 >= 11
     }
 
+    /// A restored shard remembers former accounts, and its list can have one charge ID at several
+    /// accounts.
+    pub(crate) fn keeps_former_accounts(self) -> bool {
+        self.0 >= 12
+    }
+
     /// Operators drain channels.
     pub(crate) fn drains_channels(self) -> bool {
         self >= Self::DRAINS

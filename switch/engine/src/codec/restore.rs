@@ -16,6 +16,8 @@ const ENTRY: u8 = 2;
 const CANCELLED: u8 = 3;
 const ACCOUNT: u8 = 4;
 const CLAIMED: u8 = 5;
+const EARLIEST: u8 = 6;
+const FORMER: u8 = 7;
 const NAME: u8 = 16;
 const DISMISSED: u8 = 17;
 const LOST_LINK: u8 = 18;
@@ -272,6 +274,23 @@ impl Replicated {
                 put_text(b, id.as_bytes());
             });
         }
+        if self.restore.earliest_ms != 0 {
+            item(&|b| {
+                b.push(EARLIEST);
+                put_u64(b, self.restore.earliest_ms);
+            });
+        }
+        for (owner, (set, account), restored_ms) in self.former_accounts.iter() {
+            item(&|b| {
+                b.extend([FORMER, u8::from(owner.is_some())]);
+                if let Some(mch_id) = owner {
+                    put_text(b, mch_id.as_bytes());
+                }
+                put_text(b, set.as_bytes());
+                put_text(b, account.as_bytes());
+                put_u64(b, restored_ms);
+            });
+        }
         for digest in &self.tombstones.lost_links {
             item(&|b| b.extend([LOST_LINK].iter().chain(digest)));
         }
@@ -297,6 +316,11 @@ impl Replicated {
             ENTRY => window.add(b.u16()?, LostEntry::read(b)?),
             ACCOUNT => window.cover(b.u16()?, b.account()?, b.u64()?),
             CLAIMED => window.claimed.insert(b.array()?, b.i64()?),
+            EARLIEST => window.earliest_ms = b.u64()?,
+            FORMER => {
+                let owner = if b.flag()? { Some(b.mch_id()?) } else { None };
+                self.former_accounts.add(owner, (b.short()?, b.account()?.into()), b.u64()?);
+            }
             CANCELLED => {
                 let (digest, id) = (b.array()?, OutTradeNo::parse(b.text()?).ok()?);
                 self.tombstones.since_restore.insert(digest, id);

@@ -42,7 +42,9 @@ use channel_names::ChannelNames;
 use checkpoint::Freeze;
 use drains::Drains;
 use merchants::directory::Directory;
+use merchants::former::FormerAccounts;
 use orders::Orders;
+use protocol::id::{MchId, ShortText};
 use protocol::message::Offer;
 use restore::RestoreWindow;
 use settings::Settings;
@@ -83,6 +85,7 @@ pub(crate) struct Replicated {
     pub(crate) accounts: AccountTexts,
     /// Accounts of merchants that have none of their own.
     pub(crate) accounts_of_all: Accounts,
+    pub(crate) former_accounts: FormerAccounts,
     /// The cluster's settings; kept in shard 0.
     pub(crate) settings: Settings,
     /// Offers, such as QR codes, of payments that wait for their payer.
@@ -124,6 +127,14 @@ pub(crate) struct Counters {
 }
 
 impl Replicated {
+    /// A merchant's own account in a set, or without a merchant the default one.
+    pub(crate) fn assigned(&self, owner: Option<MchId>, set: &ShortText) -> Option<&Arc<str>> {
+        match owner {
+            Some(mch_id) => self.merchants.at(self.merchants.find(&mch_id)?).accounts.of(set),
+            None => self.accounts_of_all.of(set),
+        }
+    }
+
     pub(crate) fn new(config: &EngineConfig) -> Self {
         Self {
             merchants: Directory::default(),
@@ -140,6 +151,7 @@ impl Replicated {
             restore: Arc::default(),
             accounts: AccountTexts::new(),
             accounts_of_all: Accounts::default(),
+            former_accounts: FormerAccounts::default(),
             settings: Settings::default(),
             offers: HashMap::new(),
             traces: Traces::default(),

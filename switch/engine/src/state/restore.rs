@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) type Digest = [u8; 16];
-/// An entry's order, channel, kind and ID.
-pub(crate) type LostKey = (Option<Digest>, u16, bool, ShortText);
+/// An entry's order, channel, kind and ID, and its place among the entries that share those.
+pub(crate) type LostKey = (Option<Digest>, u16, bool, ShortText, u32);
 
 /// A guarding entry's merchant, channel, kind, amount, order and ID.
 type GuardKey = (ShortText, u16, bool, i64, Digest, ShortText);
@@ -59,9 +59,35 @@ impl LostEntry {
         Some((mch_id, channel, self.is_refund, self.amount, self.order?, self.id))
     }
 
-    pub(crate) fn key(&self, channel: u16) -> LostKey {
-        (self.order, channel, self.is_refund, self.id)
+    pub(crate) fn key(&self, channel: u16, place: u32) -> LostKey {
+        (self.order, channel, self.is_refund, self.id, place)
     }
+
+    /// Whether the two are different charges with one ID.
+    pub fn is_twin_of(&self, other: &Self) -> bool {
+        let is_charge =
+            |it: &Self| !it.is_refund && it.order.is_some() && !it.account.starts_with(GUARD);
+        self.id == other.id
+            && is_charge(self)
+            && is_charge(other)
+            && are_twins(self.id.as_str(), self.source(), other.source())
+    }
+
+    /// Its account and reference.
+    pub(crate) fn source(&self) -> (&str, &str) {
+        (&self.account, self.reference.as_str())
+    }
+}
+
+/// Whether two reports of a charge ID are about different charges: each account can have one. A
+/// report has the start of an account and a reference, and either may be empty.
+pub fn are_twins(id: &str, one: (&str, &str), other: (&str, &str)) -> bool {
+    let ((account, reference), (other_account, other_reference)) = (one, other);
+    let differ = match reference.is_empty() || other_reference.is_empty() {
+        true => !account.starts_with(other_account) && !other_account.starts_with(account),
+        false => reference != other_reference && (account.is_empty() || account != other_account),
+    };
+    differ && ordinal_of(id.as_bytes()).is_some()
 }
 
 /// The open window of one channel.
@@ -77,6 +103,9 @@ pub(crate) struct ChannelWindow {
 #[derive(Clone, Debug, Default)]
 pub struct RestoreWindow {
     pub(crate) since_ms: u64,
+    /// `since_ms` of the earliest restore whose unfinished windows this one continues, or its own.
+    /// 0: that restore was below level 12.
+    pub(crate) earliest_ms: u64,
     pub(crate) is_held: bool,
     /// When operators last imported or finished, Unix milliseconds.
     pub(crate) listed_ms: u64,
@@ -144,6 +173,12 @@ impl RestoreWindow {
         let own = [FollowUpKind::Reversal, FollowUpKind::Orphan]
             .map(|kind| ShortText::from(kind.number(&digest, kind.ordinal(0, 0, attempt))));
         self.entries(charge.order).any(|(_, it)| it.is_refund && own.contains(&it.id))
+            && self.twins(charge).next().is_none()
+    }
+
+    /// The other listed charges with this one's ID.
+    pub(crate) fn twins(&self, charge: &LostEntry) -> impl Iterator<Item = &LostEntry> {
+        self.entries(charge.order).map(|(_, it)| it).filter(move |it| it.is_twin_of(charge))
     }
 
     /// The candidates for an order's ID.
@@ -164,7 +199,7 @@ impl RestoreWindow {
 
     /// The entries of an order, or those without one, with their channels.
     pub(crate) fn entries(&self, order: Option<Digest>) -> impl Iterator<Item = (u16, &LostEntry)> {
-        let rest = self.lost.iter_from((order, 0, false, ShortText::EMPTY));
+        let rest = self.lost.iter_from((order, 0, false, ShortText::EMPTY, 0));
         rest.take_while(move |(key, _)| key.0 == order).map(|(key, entry)| (key.1, entry))
     }
 
@@ -193,7 +228,7 @@ impl RestoreWindow {
             (key.0, key.1, key.2) == (mch_id, channel, is_refund)
                 && amount.is_none_or(|amount| key.3 == amount)
         });
-        keys.filter_map(move |key| self.lost.get(&(Some(key.4), channel, is_refund, key.5)))
+        keys.filter_map(move |key| self.lost.get(&(Some(key.4), channel, is_refund, key.5, 0)))
     }
 
     /// The orders of the guarding entries with this one's kind and ID.
@@ -209,21 +244,33 @@ impl RestoreWindow {
             .map(|key| key.3)
     }
 
-    pub(super) fn put(&mut self, channel: u16, entry: LostEntry) {
+    /// An import replaces the entries with its ID, and a callback does not.
+    pub(super) fn put(&mut self, channel: u16, entry: LostEntry, keeps_twins: bool) {
         if entry.is_imported {
-            self.remove((None, channel, entry.is_refund, entry.id));
-            self.remove(entry.key(channel));
+            self.remove((None, channel, entry.is_refund, entry.id, 0));
+            let earlier = (0..).map_while(|place| self.remove(entry.key(channel, place)));
+            let (twins, replaced): (Vec<_>, Vec<_>) =
+                earlier.partition(|it| keeps_twins && it.is_twin_of(&entry));
+            if replaced.is_empty() && !twins.is_empty() && entry.amount > 0 {
+                // Operators have not seen this charge yet.
+                self.dismissed.remove(&(channel, entry.id));
+            }
+            for twin in twins {
+                self.add(channel, twin);
+            }
+        } else if self.lost.contains_key(&entry.key(channel, 0)) {
+            return;
         }
         if entry.amount > 0 {
             self.add(channel, entry);
         }
     }
 
-    /// Keeps an earlier entry with the same key.
+    /// Places have no gaps, so a checkpoint need not store them.
     pub(crate) fn add(&mut self, channel: u16, entry: LostEntry) {
-        let key = entry.key(channel);
-        if self.lost.contains_key(&key) {
-            return;
+        let mut key = entry.key(channel, 0);
+        while self.lost.contains_key(&key) {
+            key.4 += 1;
         }
         if let Some(guard) = entry.guard_key(channel) {
             self.guards.insert(guard, ());
@@ -233,14 +280,14 @@ impl RestoreWindow {
         self.lost.insert(key, entry);
     }
 
-    fn remove(&mut self, key: LostKey) {
-        if let Some(entry) = self.lost.remove(&key) {
-            if let Some(guard) = entry.guard_key(key.1) {
-                self.guards.remove(&guard);
-                self.guard_orders.remove(&(key.1, entry.is_refund, entry.id, guard.4));
-            }
-            self.counts.entry(key.1).and_modify(|count| *count -= 1);
+    fn remove(&mut self, key: LostKey) -> Option<LostEntry> {
+        let entry = self.lost.remove(&key)?;
+        if let Some(guard) = entry.guard_key(key.1) {
+            self.guards.remove(&guard);
+            self.guard_orders.remove(&(key.1, entry.is_refund, entry.id, guard.4));
         }
+        self.counts.entry(key.1).and_modify(|count| *count -= 1);
+        Some(entry)
     }
 
     /// Keeps an earlier restore's card charges from matching new payments again.

@@ -6,7 +6,8 @@ use super::sides::Billed;
 use super::{Comparison, Kind, Scope};
 use crate::channel::bill::{CURRENCY, UTC_OFFSET_MIN};
 use crate::channel::order_id_in;
-use std::collections::HashSet;
+use crate::engine::are_twins;
+use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::ops::Range;
@@ -15,11 +16,26 @@ use std::path::Path;
 /// The header before periods named their account.
 const OLD_HEADER: &str = "kind,id,amount,currency,reference,from,to";
 
+/// The accounts and references of a list's rows, by their ID.
+#[derive(Default)]
+pub struct ListedRows(HashMap<String, Vec<(String, String)>>);
+
+impl ListedRows {
+    /// Returns `false` if the row repeats an earlier one.
+    pub fn insert(&mut self, id: &str, account: &str, reference: &str) -> bool {
+        let earlier = self.0.entry(id.to_owned()).or_default();
+        let is_new = earlier.iter().all(|it| are_twins(id, (&it.0, &it.1), (account, reference)));
+        earlier.extend(is_new.then(|| (account.to_owned(), reference.to_owned())));
+        is_new
+    }
+}
+
 /// A list in the import's format. It only grows, so that it can cover several days and accounts.
 pub struct LostFile {
     out: BufWriter<File>,
-    /// Its IDs and periods. The import rejects a repeated ID, and a day may be reconciled twice.
-    listed: HashSet<String>,
+    /// The import rejects a repeated row, and a day may be reconciled twice.
+    rows: ListedRows,
+    periods: HashSet<String>,
 }
 
 impl LostFile {
@@ -38,11 +54,15 @@ impl LostFile {
             lines.try_for_each(|line| writeln!(out, "{line},,"))?;
             out.flush()?;
         }
-        let listed = earlier.lines().filter_map(|line| match line.starts_with("period,") {
-            true => Some(line),
-            false => line.split(',').nth(1),
-        });
-        Ok(Self { out, listed: listed.map(str::to_owned).collect() })
+        let mut file = Self { out, rows: ListedRows::default(), periods: HashSet::new() };
+        for line in earlier.lines() {
+            let cell = |at| line.split(',').nth(at).unwrap_or("");
+            match cell(0) {
+                "period" => file.periods.insert(line.to_owned()),
+                _ => file.rows.insert(cell(1), cell(7), cell(4)),
+            };
+        }
+        Ok(file)
     }
 
     /// States that the list is complete for a holder's accounts. `remark` is for the operator.
@@ -61,7 +81,7 @@ impl LostFile {
         for provider in channels.chain(wallet).filter(|_| !period.is_empty()) {
             for account in &scope.signers {
                 let row = format!("period,{provider},,,{remark},{from},{to},{account},");
-                if self.listed.insert(row.clone()) {
+                if self.periods.insert(row.clone()) {
                     writeln!(self.out, "{row}")?;
                 }
             }
@@ -70,34 +90,37 @@ impl LostFile {
     }
 }
 
+/// Whether the books may have a retry of the charge instead, which went to another account.
+fn is_repeated(why: Why) -> bool {
+    matches!(why, Why::FailedHere | Why::Account | Why::Twice)
+}
+
 impl Comparison {
     /// Appends them to a list.
     ///
     /// # Errors
     /// The file cannot be written.
     pub fn append_lost(&self, scope: &Scope, file: &mut LostFile) -> io::Result<()> {
-        // At the other wallets, a query tells which of a merchant's accounts has the charge.
-        let is_unionpay = scope.layout.kind == crate::channel::unionpay::SERVICE.kind;
-        let account = if is_unionpay { scope.name.as_str() } else { "" };
         // Undecided entries count too: a needless row is harmless, and a missing one is not.
         let unbooked = self.verdicts.iter().filter(|it| {
             matches!(it.why, Why::ChargeUnknown | Why::RefundUnknown | Why::Open | Why::Lacks(_))
                 // The restore may have lost the sub-merchant's onboarding.
                 || it.why == Why::Foreign
+                || is_repeated(it.why)
         });
         for (why, at) in unbooked.filter_map(|it| Some((it.why, it.billed?))) {
             let entry = &self.sides.billed[at as usize];
-            let account = if why == Why::Foreign { self.sides.name(entry.owner) } else { account };
+            let account = self.account(scope, entry);
             let (kind, tail, reference) = match entry.kind {
                 Kind::Charge => ("charge", entry.charge, self.reference(entry)),
-                _ if entry.refund == Tail::NONE => continue,
+                _ if entry.refund == Tail::NONE || is_repeated(why) => continue,
                 _ => ("refund", entry.refund, ""),
             };
             let (id, amount) = (spell(entry.payment, tail), entry.fen);
             let label = self.sides.labels.get(entry.payment).filter(|_| entry.kind == Kind::Charge);
             let order = label.and_then(|it| order_id_in(it.as_bytes()));
             let order = order.as_ref().map_or("", |it| it.as_str());
-            if file.listed.insert(id.to_string()) {
+            if file.rows.insert(&id.to_string(), account, reference) {
                 writeln!(
                     file.out,
                     "{kind},{id},{amount},{CURRENCY},{reference},,,{account},{order}"
@@ -105,6 +128,19 @@ impl Comparison {
             }
         }
         Ok(())
+    }
+
+    /// The start of the entry's account as payswitch has it; empty if the bill does not tell.
+    fn account<'a>(&'a self, scope: &'a Scope, entry: &Billed) -> &'a str {
+        match &scope.signers[..] {
+            _ if scope.csv.is_some() => "",
+            _ if scope.layout.kind != crate::channel::alipay::SERVICE.kind => {
+                self.sides.name(entry.owner)
+            }
+            // A seller's bill has the trades of all its applications.
+            [only] => only,
+            _ => "",
+        }
     }
 
     /// Only a payment's first charge of the day has its reference kept.

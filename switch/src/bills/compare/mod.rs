@@ -20,7 +20,7 @@ pub(super) mod tests;
 pub use bridge::{Adjustment, Cause};
 pub use finding::{Class, Finding};
 pub use foreign::sub_merchant;
-pub use lost::LostFile;
+pub use lost::{ListedRows, LostFile};
 pub use number::namespace_of;
 pub use references::CsvScope;
 

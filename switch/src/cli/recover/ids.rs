@@ -179,6 +179,8 @@ impl NewIds {
             }
         }
         if self.windows.is_some() {
+            text += "Repeat every lost assignment of an account, even a temporary one: retries are \
+                only\nchecked against the accounts that the log knows.\n";
             text += "No request moves money until `payswitch admin restore resume`. Then import what \
                 the\nproviders have moved (docs/operate/backup.md#finish).\n";
         }

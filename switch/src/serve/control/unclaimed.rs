@@ -33,6 +33,8 @@ const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 const CLAIMING_MAX: Duration = Duration::from_secs(10);
 
 type Digest = [u8; 16];
+/// An entry's order, channel, ID, reference and account.
+type Charge = (Option<Digest>, u16, ShortText, ShortText, Box<str>);
 type Order = (MchId, OutTradeNo);
 /// A list, and what the search in it has found.
 pub(super) type Outcome = Option<(Arc<RestoreWindow>, Result<Unclaimed, ControlError>)>;
@@ -80,7 +82,6 @@ pub(in crate::serve) fn start(control: &Arc<NodeControl>) -> io::Result<()> {
                 && !Arc::ptr_eq(&list, &searched)
                 && names_sub_merchants(&list)
             {
-                // Only handwritten lists need this: lists from bills name no former account.
                 search.add_accounts(changes::accounts(books.dir()).unwrap_or_default());
             }
             let result = runtime.block_on(search.run(&control.engines(), &list));
@@ -101,8 +102,8 @@ pub(in crate::serve) fn start(control: &Arc<NodeControl>) -> io::Result<()> {
 
 #[derive(Default)]
 struct Search {
-    /// The entries that their merchants can know of, by order, channel and ID.
-    claimed: HashSet<(Digest, u16, ShortText)>,
+    /// The entries that their merchants can know of, and whose payments are final.
+    claimed: HashSet<Charge>,
     /// All merchants, in the order in which they were read.
     merchants: Vec<MchId>,
     /// How many of them each shard has.
@@ -138,22 +139,29 @@ impl Search {
         }
         // Operators import one file for all channels of a provider.
         let key = |(channel, id): (u16, ShortText)| (providers.get(usize::from(channel)), id);
-        let mut seen: HashSet<_> = list.dismissed().map(key).collect();
+        let dismissed: HashSet<_> = list.dismissed().map(key).collect();
+        let mut seen = HashMap::<_, Vec<&LostEntry>>::new();
+        let mut is_new = |id, entry| {
+            let earlier = seen.entry(id).or_default();
+            let is_new = earlier.iter().all(|it| it.is_twin_of(entry));
+            earlier.push(entry);
+            is_new && !dismissed.contains(&id)
+        };
         for (channel, entry) in list.all_charges().filter(|(_, it)| !list.is_undone(it)) {
-            if entry.order.is_some_and(|it| self.claimed.contains(&(it, channel, entry.id))) {
+            if self.claimed.contains(&charge(channel, entry)) {
                 continue;
             }
             let order = entry.order.and_then(|digest| self.order(list, digest));
             if order.is_none()
                 && let Some(account) = self.foreign_account(wallets[usize::from(channel)], entry)
             {
-                if seen.insert(key((channel, entry.id))) {
+                if is_new(key((channel, entry.id)), entry) {
                     add_foreign(foreign.entry(account).or_default(), account, entry);
                 }
                 continue;
             }
             let reported = self.is_reported(engines, (channel, entry), order).await?;
-            if reported != Some(true) && seen.insert(key((channel, entry.id))) {
+            if reported != Some(true) && is_new(key((channel, entry.id)), entry) {
                 self.named.extend(order.filter(|_| reported.is_none()));
                 found.count += 1;
                 if found.charges.len() < SHOWN_MAX {
@@ -212,11 +220,14 @@ impl Search {
         let own = order.map(|(mch_id, _)| mch_id.shard(engines.shards));
         for shard in (0..engines.shards).filter(|it| own.is_none_or(|own| own == *it)) {
             let copy = entry.clone();
-            let look = move |engine: &Engine| engine.is_reported(channel, &copy);
-            if let Some(is_reported) =
+            let look = move |engine: &Engine| {
+                let is_final = engine.view_by_digest(&digest)?.state.is_final();
+                Some((engine.is_reported(channel, &copy)?, is_final))
+            };
+            if let Some((is_reported, is_final)) =
                 engines.look_with(shard, Wanted::Number(digest), look).await?
             {
-                self.claimed.extend(is_reported.then_some((digest, channel, entry.id)));
+                self.claimed.extend((is_reported && is_final).then(|| charge(channel, entry)));
                 return Ok(Some(is_reported));
             }
         }
@@ -256,6 +267,10 @@ impl Search {
         }
         was_due
     }
+}
+
+fn charge(channel: u16, entry: &LostEntry) -> Charge {
+    (entry.order, channel, entry.id, entry.reference, entry.account.clone())
 }
 
 fn names_sub_merchants(list: &RestoreWindow) -> bool {

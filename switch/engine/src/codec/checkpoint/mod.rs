@@ -39,7 +39,7 @@
 //! restored log has its window between the head and the merchants (`codec/restore.rs`).
 //! Level 10 adds the forcibly removed sites (u64) before the count of given-up events.
 //! Level 11 follows the drained channels with the drains under holds, the maintenance windows and
-//! `unlisted_from_ms` (u64).
+//! `unlisted_from_ms` (u64). Level 12 adds the former accounts to the window.
 
 pub(crate) mod decode;
 pub(crate) mod encode;

@@ -19,7 +19,7 @@ use crate::record::{AccountPut, Begin, ForService};
 use crate::settings::Kind;
 use crate::{ACCOUNT_MAX, Engine, Ground, Rejection, is_account};
 use protocol::code::Method;
-use protocol::id::ShortText;
+use protocol::id::{MchId, ShortText};
 use protocol::money::Amount;
 use std::sync::Arc;
 
@@ -183,21 +183,25 @@ impl Engine {
         if put.mch_id.as_ref().is_some_and(|mch_id| self.state.merchants.find(mch_id).is_none()) {
             return Err(Ground::NoMerchant.into());
         }
-        if put.account.is_empty() && self.is_searched_beside_others(&put.kind) {
-            return Err(Ground::RestoreStep.because(
-                "until its restore window is finished, a lost payment at this account could be \
-                 charged again in another set: drain the channel or suspend the merchant instead",
-            ));
-        }
         Ok(())
     }
 
-    /// Whether a set has an open restore window, and its kind has further sets.
-    fn is_searched_beside_others(&self, set: &ShortText) -> bool {
-        let services =
-            self.config.channels.iter().filter_map(|it| Some((it.number, it.service.as_ref()?)));
-        let mut open =
-            services.clone().filter(|(at, it)| it.set == *set && self.window().is_open(*at));
-        open.any(|(_, own)| services.clone().any(|(_, it)| it.kind == own.kind && it.set != *set))
+    /// Below level 12, replacing an account during a restore window would hide its lost charges.
+    pub(crate) fn check_replacement(
+        &self,
+        owner: Option<MchId>,
+        set: &ShortText,
+        account: &str,
+    ) -> Result<(), Rejection> {
+        let default = self.state.assigned(None, set).filter(|_| !account.is_empty());
+        let current = self.state.assigned(owner, set).or(default);
+        let mut open = self.window().channels.keys().filter_map(|it| self.service(*it));
+        let is_searched = open.any(|it| it.kind.as_str() == crate::kind_of_set(set.as_str()));
+        if !is_searched || current.is_none_or(|it| **it == *account) {
+            return Ok(());
+        }
+        self.state.level.require(12).map_err(|remedy| {
+            Ground::Level.because(format!("the account has an open restore window: {remedy}"))
+        })
     }
 }

@@ -29,7 +29,7 @@ impl Begin<'_> {
 impl Engine {
     /// Proposes the payment. Expiry and limits do not apply to money that has already moved.
     pub(super) fn adopt(&mut self, mut probe: Probe, found: Found, now: Now, out: &mut Outputs) {
-        let account = self.lost_accounts(probe.merchant, found.at.channel).next().map(Arc::clone);
+        let account = self.asked_account(probe.merchant, found.at).map(Arc::clone);
         let is_possible = !self.is_full() && self.channel(found.at.channel).is_some();
         let Some(account) = account.filter(|_| is_possible) else {
             return probe.reject(UNAVAILABLE, out);

@@ -1,11 +1,12 @@
 //! Listed charges that no merchant asks about. A *claim* probes one whose order ID is known.
 
 use super::probe::Probe;
-use crate::order::AttemptState;
-use crate::state::restore::Digest;
+use crate::order::{AttemptState, Class, FollowUpKind};
+use crate::query::view::AttemptView;
+use crate::state::restore::{Digest, are_twins};
 use crate::{Engine, Ground, LostEntry, Now, Outputs, Rejection, RestoreStep};
 use protocol::channel::order_digest;
-use protocol::code::OrderState;
+use protocol::code::{OrderState, Reason};
 use protocol::id::{ChannelNo, MchId, OutTradeNo, ShortText};
 
 /// The most claims in progress in a shard. Merchants' requests need the other probes.
@@ -30,18 +31,10 @@ impl Engine {
         let has_charge = self.cards(channel).is_some()
             && self.explains_charge(view.sequence, entry.amount)
             && !self.has_several_charges(channel, entry.order?)
-            || view.attempts.iter().any(|it| {
-                // Two accounts can each have a charge of one ID. A bill is imported into all sets,
-                // so only a reference that the provider has reported tells its rows apart.
-                let set = |channel| self.service(channel).map(|service| service.set);
-                let is_paid = it.state == AttemptState::Succeeded && !it.channel_ref.is_empty();
-                let is_another = set(it.channel).zip(set(channel)).is_some_and(|(a, b)| a != b)
-                    && ![ShortText::EMPTY, it.channel_ref].contains(&entry.reference)
-                    && (!entry.is_imported || is_paid && !self.is_unqueryable(channel));
-                entry.id == it.charge_no.into()
-                    && !is_another
-                    && self.provider_of(it.channel) == self.provider_of(channel)
-            });
+            || view
+                .attempts
+                .iter()
+                .any(|it| self.accounts_for(view.sequence, it, (channel, entry)));
         // Without a request and without an event. Operators hear of a MANUAL one anyway.
         let order = &self.state.orders[view.sequence];
         let is_silent = self.is_adopted(view.sequence)
@@ -49,6 +42,34 @@ impl Engine {
             && !order.cancel.is_cancel()
             && matches!(order.state, OrderState::Processing | OrderState::Paid);
         has_charge.then_some(!is_silent)
+    }
+
+    /// Whether a listed charge is this attempt's, and the payment has not ignored its money.
+    fn accounts_for(
+        &self,
+        sequence: u64,
+        attempt: &AttemptView,
+        (channel, entry): (u16, &LostEntry),
+    ) -> bool {
+        let set = |channel| self.service(channel).map(|service| service.set);
+        let is_confirmed = attempt.class == Class::Success && attempt.reason != Reason::Operator;
+        // Otherwise the attempt's reference may be an error code, or come from a list.
+        let has_reference = is_confirmed && !self.is_unqueryable(channel)
+            || !entry.is_imported && set(attempt.channel) != set(channel)
+            || self.window().twins(entry).next().is_some();
+        let reference = if has_reference { attempt.channel_ref.as_str() } else { "" };
+        let is_same = !entry.reference.is_empty() && entry.reference == attempt.channel_ref;
+        let is_returned = attempt.class == Class::Reversed
+            && (is_same || self.is_adopted(sequence))
+            || self
+                .follow_ups(sequence, FollowUpKind::Orphan)
+                .any(|it| it.attempt == attempt.ordinal);
+        entry.id == attempt.charge_no.into()
+            && self.provider_of(attempt.channel) == self.provider_of(channel)
+            && (is_same
+                || !are_twins(entry.id.as_str(), entry.source(), (&attempt.account, reference)))
+            && (is_returned
+                || !matches!(attempt.state, AttemptState::Declined | AttemptState::Void))
     }
 
     /// Whether the list has a callback's charge, and would record this as its order ID.

@@ -48,7 +48,7 @@ impl Engine {
     /// Whether the list has this charge.
     pub fn lists_charge(&self, channel: u16, id: ChannelNo) -> bool {
         let order = self.order_of_id(channel, id.as_bytes());
-        self.window().lost.contains_key(&(order, channel, false, id.into()))
+        self.window().lost.contains_key(&(order, channel, false, id.into(), 0))
     }
 
     /// Handles evidence under [`lost_callback`], [`named_callback`] or [`stray_callback`].

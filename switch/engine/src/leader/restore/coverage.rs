@@ -40,17 +40,31 @@ impl Engine {
             return all;
         }
         let mut signers = self.known_signers(channel);
-        let has_sellers = self.wallet_kind(channel).is_some_and(|it| it.as_str() == "alipay");
+        let has_sellers = self.has_sellers(channel);
         for (place, entry) in (0..).zip(self.state.merchants.entries()) {
-            let account = self.account(place, channel).map(|it| &**it);
-            signers.extend(account.map(signer));
+            let accounts = || self.lost_accounts(place, channel).map(|it| &**it);
+            signers.extend(accounts().map(signer));
             let tokens = entry.merchant.settings.of(Kind::AlipayToken).filter(|_| has_sellers);
-            let seller = account.filter(|it| has_sellers && it.contains('/'));
-            let sellers = tokens.map(|it| it.name).chain(seller);
+            let assigned = accounts().filter(|it| has_sellers && it.contains('/'));
+            let sellers = tokens.map(|it| it.name).chain(assigned);
             all.extend(sellers.map(|it| (it.to_owned(), Some(entry.merchant.mch_id))));
         }
         all.extend(signers.iter().filter(|it| !it.is_empty()).map(|it| (it.to_string(), None)));
         all
+    }
+
+    /// Whether an account with a `/` has a bill of its own.
+    fn has_sellers(&self, channel: u16) -> bool {
+        self.wallet_kind(channel).is_some_and(|it| it.as_str() == "alipay")
+    }
+
+    /// Whether the channel is finished, or its imports cover the account up to this time.
+    pub(super) fn has_list(&self, channel: u16, account: &str, until_ms: u64) -> bool {
+        let (window, signer) = (self.window(), signer(account));
+        let holder = if self.has_sellers(channel) { account } else { signer.as_str() };
+        window.channels.get(&channel).is_none_or(|open| {
+            open.is_imported && window.covered_ms(channel, holder) >= Some(until_ms)
+        })
     }
 
     /// When every lost offer has expired, Unix milliseconds.

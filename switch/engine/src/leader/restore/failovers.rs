@@ -1,7 +1,7 @@
 //! Payments that the restore found open, and whose last known attempt has ended unpaid. Probes
 //! spare operators those that the lost log has not charged elsewhere.
 
-use super::probe::{Probe, Question, Topic};
+use super::probe::Probe;
 use super::verdict::{State, UNKNOWN, Verdict};
 use crate::routing::ATTEMPTS_MAX;
 use crate::{Engine, Now, Outputs};
@@ -57,11 +57,9 @@ impl Engine {
         let ordinals = (order.attempt.ordinal + 1..=ATTEMPTS_MAX).take(untried.len());
         let questions =
             untried.iter().filter(|it| !self.is_unqueryable(**it)).flat_map(|&channel| {
-                ordinals.clone().map(move |ordinal| Question {
-                    channel,
-                    ordinal,
-                    topic: Topic::Charge,
-                })
+                ordinals
+                    .clone()
+                    .flat_map(move |it| self.ask_accounts(order.merchant, (channel, it)))
             });
         let results = probe.results(&questions.collect::<Vec<_>>())?;
         if results.iter().any(|it| it.state > State::Closed) {

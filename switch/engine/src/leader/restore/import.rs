@@ -2,7 +2,7 @@
 
 use super::commands::ordinal_of;
 use crate::order::AttemptState;
-use crate::state::restore::{Digest, LostEntry};
+use crate::state::restore::{Digest, LostEntry, are_twins};
 use crate::{Engine, Ground, Rejection, RestoreStep, is_account};
 use protocol::code::{Method, OrderState};
 use protocol::id::MchId;
@@ -32,7 +32,11 @@ impl Engine {
             let removal = |order| LostEntry { order, amount: 0, ..LostEntry::clone(entry) };
             replaced.extend(earlier.filter(|order| *order != entry.order).map(removal));
         }
-        let is_new = |it: &&LostEntry| it.amount > 0 && !window.lost.contains_key(&it.key(channel));
+        if entries.windows(2).any(|pair| pair[0].is_twin_of(&pair[1])) {
+            self.state.level.require(12)?;
+        }
+        let is_new =
+            |it: &&LostEntry| it.amount > 0 && !window.lost.contains_key(&it.key(channel, 0));
         if entries.iter().filter(is_new).count() > LOST_MAX.saturating_sub(window.count_at(channel))
         {
             return Err(Ground::Invalid.because(format!(
@@ -103,7 +107,10 @@ impl Engine {
     /// The order of a wallet's charge that the list has with another amount.
     pub fn order_with_other_amount(&self, channel: u16, entry: &LostEntry) -> Option<Digest> {
         let order = self.order_of_id(channel, entry.id.as_bytes())?;
-        let differs = |it: &LostEntry| it.id == entry.id && it.amount != entry.amount;
+        let differs = |it: &LostEntry| {
+            let is_twin = are_twins(it.id.as_str(), it.source(), entry.source());
+            it.id == entry.id && it.amount != entry.amount && !is_twin
+        };
         self.window().charges(order).any(|(_, it)| differs(it)).then_some(order)
     }
 

@@ -128,8 +128,8 @@ impl Engine {
     pub(super) fn lost_offers_end_ms(&self, merchant: u32) -> Option<u64> {
         self.state.restore.since_ms()?;
         let mut channels = self.config.channels.iter();
-        let has_offers =
-            channels.any(|it| it.rules.offers && self.account(merchant, it.number).is_some());
+        let has_offers = channels
+            .any(|it| it.rules.offers && self.lost_accounts(merchant, it.number).next().is_some());
         has_offers.then(|| self.lost_orders_end_us() / 1000)
     }
 }

@@ -98,13 +98,15 @@ impl Engine {
         let order = &self.state.orders[sequence];
         !order.cancel_wish().is_cancel()
             && order.attempt.state != AttemptState::Manual
-            && matches!(self.untried_channels(sequence)[..], [only] if self.finds_lost_orders(only))
+            && matches!(self.untried_channels(sequence)[..], [only]
+                if self.finds_lost_order(sequence, only))
     }
 
-    /// Whether the provider finds an order by its ID alone. UnionPay also needs its time.
-    fn finds_lost_orders(&self, channel: u16) -> bool {
+    /// Whether one query finds the order by its ID alone. UnionPay also needs its time.
+    fn finds_lost_order(&self, sequence: u64, channel: u16) -> bool {
         self.channel(channel)
             .is_some_and(|it| it.queryable && it.rules.offers && !it.rules.held_after_restore)
+            && !self.had_several_accounts(self.state.orders[sequence].merchant, channel)
     }
 
     /// Whether the lost log may have made the second attempt at the first one's channel instead,
@@ -123,7 +125,7 @@ impl Engine {
     /// Takes up a new attempt without sending it. It stands for one that the lost log may have made.
     pub(crate) fn resume_lost_attempt(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let channel = self.state.orders[sequence].attempt.channel;
-        if self.finds_lost_orders(channel)
+        if self.finds_lost_order(sequence, channel)
             && self.untried_channels(sequence).is_empty()
             && !self.may_hide_retry(sequence)
         {

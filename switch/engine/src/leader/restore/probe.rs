@@ -8,7 +8,7 @@ use super::screen::Request;
 use super::verdict::{Found, State, Verdict};
 use crate::Engine;
 use crate::collections::Budget;
-use crate::input::{Evidence, Now, Operation, OperationId, Phase};
+use crate::input::{Evidence, Input, Now, Operation, OperationId, Phase};
 use crate::leader::Refused;
 use crate::order::CancelCause;
 use crate::output::{Outputs, Send, ServiceRequest};
@@ -33,6 +33,8 @@ const SWEEP_US: u64 = 5_000_000;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Question {
     pub(super) channel: u16,
+    /// Its place among [`Engine::lost_accounts`]. A known payment uses its attempt's account.
+    pub(super) account: u16,
     pub(super) ordinal: u8,
     pub(super) topic: Topic,
 }
@@ -68,6 +70,8 @@ pub(super) struct Probe {
     /// Unix microseconds. A result is only as recent as its question.
     pub(super) began_us: u64,
     results: BTreeMap<Question, Found>,
+    /// The account of each question, when it was asked.
+    accounts: Vec<(Question, Option<Arc<str>>)>,
     /// The IDs of the questions without a result.
     pending: Vec<u64>,
     due_us: Option<u64>,
@@ -92,6 +96,7 @@ impl Probe {
             adopted: None,
             began_us: now.wall_us,
             results: BTreeMap::new(),
+            accounts: Vec::new(),
             pending: Vec::new(),
             due_us: None,
         }
@@ -136,7 +141,7 @@ pub(crate) struct Probes {
     asked: u32,
     sweep_us: u64,
     /// Cancelled or claimed orders that were found unpaid, with their list version at that time.
-    pub(super) swept: BTreeSet<(Digest, usize)>,
+    pub(crate) swept: BTreeSet<(Digest, usize)>,
 }
 
 impl Probes {
@@ -214,8 +219,14 @@ impl Engine {
         let probes = &mut self.leader.probes;
         probes.backlogs.values_mut().for_each(|backlog| backlog.remove(id, now.mono_us));
         let Some((digest, question, charge_no)) = probes.pending.remove(&id) else { return };
+        let Some(probe) = self.leader.probes.open.get(&digest) else { return };
+        let mut found = Found::of(question, charge_no, evidence);
+        if found.state == State::Unknown && self.list_replaces_query(probe, question) {
+            found = Found { relies_on_list: true, ..Found::new(question, State::Absent) };
+        }
+        let probes = &mut self.leader.probes;
         let Some(probe) = probes.open.get_mut(&digest) else { return };
-        probe.results.insert(question, Found::of(question, charge_no, evidence));
+        probe.results.insert(question, found);
         probe.pending.retain(|other| *other != id);
         if probe.pending.is_empty()
             && let Some(probe) = probes.remove(&digest)
@@ -224,7 +235,50 @@ impl Engine {
         }
     }
 
-    pub(super) fn advance_probe(&mut self, probe: Probe, now: Now, out: &mut Outputs) {
+    /// A former account may reject queries for ever. Its list decides instead, if that has the order
+    /// or reaches the last moment at which it could be paid.
+    fn list_replaces_query(&self, probe: &Probe, question: Question) -> bool {
+        let (channel, since_ms) = (question.channel, self.window().since_ms);
+        let quiet_ms = since_ms + self.contract(channel).max_msg_life_us / 1000;
+        let until_ms = match probe.request.as_ref().map(Request::input) {
+            _ if self.list_version(probe.digest) > 0 => since_ms,
+            _ if !self.brings_offers(channel) => quiet_ms,
+            Some(Input::Pay(pay)) => {
+                pay.time_expire_ms.min(self.lost_orders_end_ms()).max(quiet_ms)
+            }
+            _ => self.lost_orders_end_ms(),
+        };
+        matches!(question.topic, Topic::Charge | Topic::NextTry(_))
+            && self.asked_account(probe.merchant, question).is_some_and(|account| {
+                self.account(probe.merchant, channel) != Some(account)
+                    && self.has_list(channel, account, until_ms)
+            })
+    }
+
+    pub(super) fn asked_account(&self, merchant: u32, question: Question) -> Option<&Arc<str>> {
+        self.lost_accounts(merchant, question.channel).nth(question.account.into())
+    }
+
+    /// The questions about an attempt, one for each account. Without any, its result is unknown.
+    pub(super) fn ask_accounts(
+        &self,
+        merchant: u32,
+        (channel, ordinal): (u16, u8),
+    ) -> impl Iterator<Item = Question> {
+        let places = (0..=u16::MAX).take(self.lost_accounts(merchant, channel).count().max(1));
+        places.map(move |account| Question { channel, account, ordinal, topic: Topic::Charge })
+    }
+
+    pub(super) fn advance_probe(&mut self, mut probe: Probe, now: Now, out: &mut Outputs) {
+        // An assignment changes the accounts' places.
+        if probe
+            .accounts
+            .iter()
+            .any(|(at, it)| self.asked_account(probe.merchant, *at) != it.as_ref())
+        {
+            probe.results.clear();
+            probe.accounts.clear();
+        }
         let input = probe.request.as_ref().map(Request::input);
         // These responses skip the read barrier, so only the lease rules out a newer leader.
         let verdict = match self.require_lease() {
@@ -313,6 +367,7 @@ impl Engine {
         }
         let due_us = *probe.due_us.get_or_insert(now.mono_us + self.config.sync_wait_us);
         for &question in questions {
+            probe.accounts.push((question, self.asked_account(probe.merchant, question).cloned()));
             let Some(send) = self.probe_request(&probe, question, now) else {
                 probe.results.insert(question, Found::new(question, State::Unknown));
                 continue;
@@ -374,7 +429,7 @@ impl Engine {
 
     /// `None`: the channel cannot be asked now.
     fn probe_request(&self, probe: &Probe, question: Question, now: Now) -> Option<Send> {
-        let Question { channel, ordinal, topic } = question;
+        let Question { channel, ordinal, topic, .. } = question;
         self.is_up(channel).then_some(())?;
         let (operation, kind, refund_no) = match topic {
             Topic::Close => (Operation::Reverse, kind::REVERSE, None),
@@ -405,7 +460,7 @@ impl Engine {
             service: match probe.known {
                 Some(sequence) => self.ask_service(channel, sequence, operation, ordinal),
                 None if !self.contract(channel).hears_payer() => None,
-                None => Some(Arc::new(self.probe_details(probe, channel, amount, now)?)),
+                None => Some(Arc::new(self.probe_details(probe, question, amount, now)?)),
             },
         })
     }
@@ -413,12 +468,12 @@ impl Engine {
     fn probe_details(
         &self,
         probe: &Probe,
-        channel: u16,
+        question: Question,
         total: Amount,
         now: Now,
     ) -> Option<ServiceRequest> {
-        let (account, (method, scene, _)) =
-            (self.lost_accounts(probe.merchant, channel).next()?, self.typical_payment(channel));
+        let account = self.asked_account(probe.merchant, question)?;
+        let (method, scene, _) = self.typical_payment(question.channel);
         Some(ServiceRequest {
             account: Arc::clone(account),
             grant: self.grant(probe.merchant, account),

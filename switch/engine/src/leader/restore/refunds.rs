@@ -46,7 +46,8 @@ impl Engine {
             return Ok(Verdict::Proceed);
         }
         let ordinal = order.attempt.ordinal;
-        let found = probe.result(Question { channel, ordinal, topic: Topic::Refund(id) })?;
+        let found =
+            probe.result(Question { channel, account: 0, ordinal, topic: Topic::Refund(id) })?;
         match (found.state, found.money) {
             (State::Paid, Some((amount, _))) => Ok(record(amount)),
             (State::Unknown, _) => Ok(UNKNOWN),

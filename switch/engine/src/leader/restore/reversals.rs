@@ -65,7 +65,8 @@ impl Engine {
             true if is_listed => State::Paid,
             true if self.awaits_list(channel) => State::Unknown,
             false if is_listed || self.window().is_open(channel) => {
-                probe.result(Question { channel, ordinal, topic: Topic::Refund(id) })?.state
+                let topic = Topic::Refund(id);
+                probe.result(Question { channel, account: 0, ordinal, topic })?.state
             }
             _ => State::Absent,
         };

@@ -18,6 +18,7 @@ use protocol::channel::{ChannelStatus, hashed_refund_number};
 use protocol::code::{Code, Reason};
 use protocol::id::{ChannelNo, ShortText};
 use protocol::money::{Amount, Currency};
+use std::collections::BTreeSet;
 
 /// The next step for a request.
 pub(super) enum Verdict {
@@ -65,6 +66,8 @@ pub(super) struct Found {
     pub(super) decline: Option<Reason>,
     /// Its state takes more than a query of this charge.
     pub(super) is_ambiguous: bool,
+    /// The query has failed, so the charge is absent only if the list lacks it.
+    pub(super) relies_on_list: bool,
 }
 
 impl Found {
@@ -77,6 +80,7 @@ impl Found {
             reference: ShortText::EMPTY,
             decline: None,
             is_ambiguous: false,
+            relies_on_list: false,
         }
     }
 
@@ -109,16 +113,8 @@ impl Found {
         }
         let is_ambiguous = state == State::Closed
             && matches!(evidence, Evidence::Answered { detail: Evidence::WAS_PAID, .. });
-        Self { at, state, money, discount: evidence.discount(), reference, decline, is_ambiguous }
-    }
-
-    fn listed(channel: u16, entry: &LostEntry) -> Self {
-        let ordinal = ordinal_of(entry.id.as_bytes()).unwrap_or(1);
-        Self {
-            money: Amount::new(entry.amount).map(|amount| (amount, entry.currency)),
-            reference: entry.reference,
-            ..Self::new(Question { channel, ordinal, topic: Topic::Charge }, State::Listed)
-        }
+        let discount = evidence.discount();
+        Self { money, discount, reference, decline, is_ambiguous, ..Self::new(at, state) }
     }
 
     fn ask(&self, topic: Topic) -> Question {
@@ -163,7 +159,7 @@ impl Engine {
         let questions = self.charge_questions(probe, &channels);
         let best = self.best_charge(probe, &questions, input)?;
         if let Some(found) = best.filter(|it| it.state >= State::Authorised) {
-            if probe.is_claim && self.asked_other_account(probe, &found) {
+            if found.state == State::Listed && self.awaits_account(probe, found.at.channel) {
                 return Err(UNKNOWN);
             }
             return Ok(Verdict::Adopt(found));
@@ -189,37 +185,61 @@ impl Engine {
         Ok(closed.map_or(Verdict::Proceed, Verdict::Adopt))
     }
 
-    /// Whether the query missed a listed charge because the merchant lacks its account. An adopted
-    /// payment would keep the wrong one, and could never be refunded.
-    fn asked_other_account(&self, probe: &Probe, found: &Found) -> bool {
-        let channel = found.at.channel;
-        let asked = self.lost_accounts(probe.merchant, channel).next().map_or("", |it| &**it);
-        let mut listed = self.window().charges(probe.digest);
-        found.state == State::Listed
-            && !self.is_unqueryable(channel)
-            && listed.any(|(at, it)| at == channel && !asked.starts_with(&*it.account))
+    /// Whether a listed charge's account is still unknown. An adopted payment would keep the wrong
+    /// one, and could never be refunded.
+    fn awaits_account(&self, probe: &Probe, channel: u16) -> bool {
+        let mut listed = self.window().charges(probe.digest).filter(|(at, _)| *at == channel);
+        if self.is_unqueryable(channel) {
+            return !self.is_card_channel(channel)
+                && self.had_several_accounts(probe.merchant, channel)
+                && listed.all(|(_, it)| it.account.is_empty());
+        }
+        probe.is_claim
+            && listed.any(|(_, it)| self.has_account_of(probe.merchant, channel, it) != Some(true))
+    }
+
+    /// `None`: the merchant has had no account at the channel.
+    fn has_account_of(&self, merchant: u32, channel: u16, entry: &LostEntry) -> Option<bool> {
+        // It is empty at a disabled channel, which could have any account.
+        let accounts = self.lost_accounts(merchant, channel);
+        accounts.map(|it| it.is_empty() || it.starts_with(&*entry.account)).max()
+    }
+
+    /// A listed charge, at the account that it names. Of several, one whose query has failed comes
+    /// first, and one that has denied the charge last.
+    fn listed(
+        &self,
+        merchant: u32,
+        (channel, entry): (u16, &LostEntry),
+        misses: &[Found],
+    ) -> Found {
+        let ordinal = ordinal_of(entry.id.as_bytes()).unwrap_or(1);
+        let at = self.ask_accounts(merchant, (channel, ordinal)).min_by_key(|at| {
+            let account = self.asked_account(merchant, *at);
+            let is_named = account.is_some_and(|it| it.starts_with(&*entry.account));
+            let miss = misses.iter().find(|it| it.at == *at);
+            (!is_named, !miss.is_some_and(|it| it.relies_on_list), miss.is_some())
+        });
+        Found {
+            money: Amount::new(entry.amount).map(|amount| (amount, entry.currency)),
+            reference: entry.reference,
+            ..Found::new(at.expect("at least one question"), State::Listed)
+        }
     }
 
     /// Every ID under which the lost log can have charged the order.
     pub(super) fn charge_questions(&self, probe: &Probe, channels: &[u16]) -> Vec<Question> {
         let retries = usize::from(channels.iter().any(|it| self.brings_offers(*it)));
-        let mut questions = Vec::new();
+        let mut attempts = BTreeSet::new();
         for &channel in channels.iter().filter(|it| self.window().is_open(**it)) {
             let precedes = |it: &&u16| **it != channel && self.contract(**it).rules.may_fail_over;
             let count = 1 + retries + channels.iter().filter(precedes).count();
-            let ordinals = (1..=ATTEMPTS_MAX).take(count);
-            questions.extend(ordinals.map(|ordinal| Question {
-                channel,
-                ordinal,
-                topic: Topic::Charge,
-            }));
+            attempts.extend((1..=ATTEMPTS_MAX).take(count).map(|ordinal| (channel, ordinal)));
         }
         let listed = self.listed_charges(probe.merchant, probe.digest);
-        questions.extend(listed.map(|(channel, entry)| Found::listed(channel, entry).at));
-        questions.retain(|it| !self.is_unqueryable(it.channel));
-        questions.sort_unstable();
-        questions.dedup();
-        questions
+        attempts.extend(listed.map(|(at, it)| (at, ordinal_of(it.id.as_bytes()).unwrap_or(1))));
+        attempts.retain(|(channel, _)| !self.is_unqueryable(*channel));
+        attempts.into_iter().flat_map(|it| self.ask_accounts(probe.merchant, it)).collect()
     }
 
     /// An order's listed charges. A wallet's list is imported into the channels of all its sets, so
@@ -229,12 +249,7 @@ impl Engine {
         merchant: u32,
         order: Digest,
     ) -> impl Iterator<Item = (u16, &LostEntry)> {
-        let fit = move |channel, entry: &LostEntry| {
-            // It is empty at a disabled channel, which could have any account.
-            self.lost_accounts(merchant, channel)
-                .next()
-                .map(|it| it.is_empty() || it.starts_with(&*entry.account))
-        };
+        let fit = move |channel, entry: &LostEntry| self.has_account_of(merchant, channel, entry);
         self.window().charges(order).filter(move |&(channel, entry)| {
             let mut copies = self.window().charges(order).filter(|(at, it)| {
                 (it.id, it.is_imported) == (entry.id, true)
@@ -253,19 +268,29 @@ impl Engine {
     ) -> Result<Option<Found>, Verdict> {
         let (mut charges, others): (Vec<_>, Vec<_>) =
             probe.results(questions)?.into_iter().partition(|it| it.state >= State::Closed);
-        // An attempt has one channel, so finding it excuses the others.
-        let is_missing =
-            |it: &Found| !charges.iter().any(|found| found.at.ordinal == it.at.ordinal);
+        // An attempt has one channel, so finding it excuses the others. But a failure at one
+        // account may be the retry of a charge at another.
+        let account = |it: &Found| self.asked_account(probe.merchant, it.at);
+        let is_missing = |it: &Found| {
+            let has_others = self.had_several_accounts(probe.merchant, it.at.channel);
+            let mut same = charges.iter().filter(|found| found.at.ordinal == it.at.ordinal);
+            !same.any(|found| {
+                !has_others || found.state > State::Open || account(found) == account(it)
+            })
+        };
         if others.iter().any(|it| it.state == State::Unknown && is_missing(it)) {
             return Err(UNKNOWN);
         }
-        // A callback may be about somebody else's account, so a query outranks it.
-        let listed = self.listed_charges(probe.merchant, probe.digest);
-        let listed = listed.filter(|(channel, it)| it.is_imported || self.is_unqueryable(*channel));
-        let listed: Vec<_> = listed
-            .map(|(channel, entry)| Found::listed(channel, entry))
-            .filter(|it| self.is_unqueryable(it.at.channel) || is_missing(it))
-            .collect();
+        let listed = self.listed_charges(probe.merchant, probe.digest).filter_map(|(at, entry)| {
+            let found = self.listed(probe.merchant, (at, entry), &others);
+            let counts = match entry.is_imported {
+                true => is_missing(&found) || self.window().twins(entry).any(|it| it.is_imported),
+                // A callback may be about somebody else's account, so a query outranks it.
+                false => is_missing(&found) && others.iter().any(|it| it.relies_on_list),
+            };
+            (counts || self.is_unqueryable(at)).then_some(found)
+        });
+        let listed = Vec::from_iter(listed);
         // Two products of one provider report the same charge.
         let identity = |it: &Found| (it.at.ordinal, it.state, it.reference);
         charges.sort_by_key(|it| (identity(it), !self.brings_offers(it.at.channel)));
@@ -386,7 +411,8 @@ impl Engine {
             if let Some(entry) = charges.find(fits).or_else(guard) {
                 let Some(pay) = pay else { return Err(UNKNOWN) };
                 let money = Some((pay.amount, pay.currency));
-                return Err(Verdict::Adopt(Found { money, ..Found::listed(channel, entry) }));
+                let listed = self.listed(probe.merchant, (channel, entry), &[]);
+                return Err(Verdict::Adopt(Found { money, ..listed }));
             }
         }
         Ok(())
@@ -417,7 +443,7 @@ impl Engine {
         let questions: Vec<_> =
             questions.iter().map(|it| Question { topic: Topic::NextTry(next), ..*it }).collect();
         let listed = later.iter().flat_map(|digest| self.listed_charges(probe.merchant, *digest));
-        let listed = listed.map(|(channel, entry)| Found::listed(channel, entry));
+        let listed = listed.map(|it| self.listed(probe.merchant, it, &[]));
         match probe.results(&questions)?.into_iter().chain(listed).max_by_key(|it| it.state) {
             None | Some(Found { state: State::Absent, .. }) => Ok(None),
             Some(Found { state: State::Unknown, .. }) => Err(UNKNOWN),

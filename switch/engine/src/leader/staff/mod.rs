@@ -61,6 +61,7 @@ impl Engine {
                 };
                 let put = AccountPut { operator, mch_id, kind, account };
                 self.judge_account(&put)?;
+                self.check_replacement(mch_id, &kind, &put.account)?;
                 Record::AccountPut(put)
             }
             AdminCommand::ChangeLimits { mch_id, change, until_ms } => {

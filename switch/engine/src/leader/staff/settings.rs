@@ -36,6 +36,9 @@ impl Engine {
         }
         edit.check_sizes()?;
         for (kind, account) in edit.accounts.iter().cloned() {
+            if edit.entry.is_none() {
+                self.check_replacement(edit.owner.mch_id(), &kind, &account)?;
+            }
             self.judge_account(&AccountPut { operator, mch_id: None, kind, account })?;
         }
         match &edit.entry {

@@ -7,33 +7,49 @@ use crate::input::PayInput;
 use crate::order::PayFlags;
 use crate::payer::PayerDetails;
 use protocol::code::{Method, Scene};
+use protocol::id::ShortText;
 use protocol::money::Currency;
 use std::sync::Arc;
 
 impl Engine {
     /// The merchant's accounts that a lost log can have charged at a channel, the current one first.
-    /// That log may have moved a card channel into another set, or have charged a default account
-    /// before the merchant got its own in another set.
+    /// They include all that it had in the backup or since. That log may also have moved a card
+    /// channel into another set, or have charged a default account before the merchant got its own
+    /// in another set.
     pub(crate) fn lost_accounts(
         &self,
         merchant: u32,
         channel: u16,
     ) -> impl Iterator<Item = &Arc<str>> {
-        let own = &self.state.merchants.at(merchant).accounts;
-        let defaults = self.state.accounts_of_all.iter().filter(|(set, _)| !own.has_kind_of(set));
-        let others = own.iter().chain(defaults).filter_map(move |(set, account)| {
-            let service = self.service(channel).filter(|it| it.set != *set)?;
-            let is_same_kind = crate::kind_of_set(set.as_str()) == service.kind.as_str();
-            (is_same_kind && service.cards.as_ref()?.charges(account)).then_some(account)
-        });
-        let former_default = || {
-            let service = self.service(channel).filter(|it| own.of(&it.set).is_none())?;
-            self.state.accounts_of_all.of(&service.set).filter(|account| {
-                !self.contract(channel).rules.needs_own_account
-                    && service.cards.as_ref().is_none_or(|it| it.charges(account))
-            })
+        let mut all = Vec::from_iter(self.account(merchant, channel));
+        let Some(service) = self.service(channel) else { return all.into_iter() };
+        let (entry, since_ms) = (self.state.merchants.at(merchant), self.window().earliest_ms);
+        let former = |owner| self.state.former_accounts.since(owner, since_ms);
+        let own = || entry.accounts.iter().chain(former(Some(entry.merchant.mch_id)));
+        let fits = |set: &ShortText| match service.cards {
+            Some(_) => crate::kind_of_set(set.as_str()) == service.kind.as_str(),
+            None => *set == service.set,
         };
-        self.account(merchant, channel).or_else(former_default).into_iter().chain(others)
+        let had_none = own().any(|(set, account)| account.is_empty() && fits(set));
+        let defaults = self.state.accounts_of_all.iter().chain(former(None)).filter(|(set, _)| {
+            let has_none = match *set == service.set {
+                true => entry.accounts.of(set).is_none(),
+                false => !entry.accounts.has_kind_of(set),
+            };
+            (has_none || had_none) && !self.contract(channel).rules.needs_own_account
+        });
+        for (set, account) in own().chain(defaults) {
+            let charges = service.cards.as_ref().is_none_or(|it| it.charges(account));
+            if fits(set) && charges && !account.is_empty() && !all.contains(&account) {
+                all.push(account);
+            }
+        }
+        all.into_iter()
+    }
+
+    /// Whether it has more than one [such account](Self::lost_accounts).
+    pub(crate) fn had_several_accounts(&self, merchant: u32, channel: u16) -> bool {
+        self.lost_accounts(merchant, channel).nth(1).is_some()
     }
 
     /// The channels of a payment's route at which a lost log can have given the merchant a further
@@ -49,7 +65,7 @@ impl Engine {
             let mut others =
                 services.clone().filter(|(_, it)| it.kind == own.kind && it.set != own.set);
             self.lost_accounts(merchant, *channel).next().is_none()
-                && others.any(|(other, _)| self.account(merchant, other).is_some())
+                && others.any(|(other, _)| self.lost_accounts(merchant, other).next().is_some())
         });
         unassigned.map(|(channel, _)| channel)
     }
@@ -89,6 +105,11 @@ impl Engine {
                         .routes
                         .takes(channel)
                         .is_none_or(|it| it.accepts(pay.method, pay.currency))
+            }
+            // A former account may have taken a payer whom the current one cannot.
+            Err(Passed::Unfit(_)) if self.had_several_accounts(merchant, channel) => {
+                let takes = self.site.routes.takes(channel);
+                is_routed && takes.is_none_or(|it| it.fit(wish, seeker.payer.as_ref()).is_ok())
             }
             Err(passed) => matches!(passed, Passed::Down),
         }

@@ -115,12 +115,16 @@ impl Engine {
     pub(super) fn apply_restore(&mut self, record: &RestoreRecord, at: At, out: &mut Outputs) {
         let (at_ms, follows_unlisted) = (at.us / 1000, self.has_unlisted_losses());
         let tracks_lists = self.state.level.tracks_lists();
+        let keeps_accounts = self.state.level.keeps_former_accounts();
         let dates_losses = self.state.level.dates_unlisted_losses();
         let (window, channel) = (Arc::make_mut(&mut self.state.inner.restore), record.channel);
         let done = match &record.step {
             &RestoreStep::Open { lost_from_ms, has_sequential_refunds } => {
                 if window.channels.is_empty() && at_ms > window.listed_ms + EXPIRE_MAX_MS {
                     window.expire_amounts(tracks_lists);
+                }
+                if keeps_accounts && (window.channels.is_empty() || at_ms < window.earliest_ms) {
+                    window.earliest_ms = at_ms;
                 }
                 let lists_them = dates_losses && lost_from_ms <= window.unlisted_from_ms;
                 window.follows_unlisted = follows_unlisted && !lists_them;
@@ -136,7 +140,9 @@ impl Engine {
                 }
                 return;
             }
-            RestoreStep::Lost(entry) => return window.put(channel, LostEntry::clone(entry)),
+            RestoreStep::Lost(entry) => {
+                return window.put(channel, LostEntry::clone(entry), keeps_accounts);
+            }
             RestoreStep::Covered { account, covered_ms } => {
                 return window.cover(channel, account, *covered_ms);
             }

@@ -6,9 +6,11 @@ use crate::merchant::{MerchantStatus, Suspension, replaces};
 use crate::record::{AccountPut, LimitsEdit, LimitsPut, MerchantPut, SettingsPut, Suspend};
 use crate::settings::Kind;
 use crate::{Engine, Outputs};
+use protocol::id::{MchId, ShortText};
 
 impl Engine {
     pub(super) fn apply_account(&mut self, put: &AccountPut, at: At, out: &mut Outputs) -> Applied {
+        self.remember_account(put.mch_id, put.kind);
         let accounts = match &put.mch_id {
             Some(mch_id) => {
                 let place = self.state.merchant_place(mch_id)?;
@@ -92,6 +94,9 @@ impl Engine {
         {
             self.webhook_changed(mch_id);
         }
+        for (set, _) in put.accounts.iter().filter(|_| put.entry.is_none()) {
+            self.remember_account(put.mch_id, *set);
+        }
         let accounts = match &put.mch_id {
             Some(mch_id) => {
                 let place = self.state.merchant_place(mch_id)?;
@@ -116,6 +121,16 @@ impl Engine {
             self.state.inner.merchants.reindex(place);
         }
         Ok(())
+    }
+
+    /// Precedes a change of this account.
+    fn remember_account(&mut self, owner: Option<MchId>, set: ShortText) {
+        let Some(restored_ms) = self.state.restore.since_ms() else { return };
+        self.leader.probes.swept.clear();
+        if self.state.level.keeps_former_accounts() {
+            let account = self.state.assigned(owner, &set).cloned().unwrap_or_default();
+            self.state.inner.former_accounts.add(owner, (set, account), restored_ms);
+        }
     }
 
     pub(super) fn apply_merchant_put(&mut self, put: &MerchantPut, leads: bool, out: &mut Outputs) {

@@ -3,6 +3,7 @@
 pub(crate) mod accounts;
 pub(crate) mod daily;
 pub(crate) mod directory;
+pub(crate) mod former;
 pub(crate) mod frozen;
 pub(crate) mod limit;
 pub mod merchant;

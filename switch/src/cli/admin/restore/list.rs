@@ -4,6 +4,7 @@ use super::super::decide::sheet;
 use super::super::show::amount;
 use crate::admin::api::{Done, LostPeriod, LostRow, RestoreImportRequest, RowProblem};
 use crate::admin::client::{Client, ClientError};
+use crate::bills::compare::ListedRows;
 use crate::cli::{Exit, Failure};
 use crate::engine::{IMPORT_BATCH_MAX, LOST_MAX};
 use std::collections::{BTreeMap, HashSet};
@@ -109,7 +110,8 @@ pub(super) fn read(file: impl Read) -> Result<List, Box<dyn Error>> {
     let mut reader = sheet::open(&bytes)?;
     let header: Vec<_> = reader.headers()?.iter().map(str::to_ascii_lowercase).collect();
     check_header(&header)?;
-    let (mut list, mut seen, mut problems) = (List::default(), HashSet::new(), Vec::new());
+    let (mut list, mut problems) = (List::default(), Vec::new());
+    let (mut charges, mut refunds) = (ListedRows::default(), HashSet::new());
     for record in reader.records() {
         let record = record?;
         let line = record.position().map_or(0, csv::Position::line);
@@ -121,9 +123,11 @@ pub(super) fn read(file: impl Read) -> Result<List, Box<dyn Error>> {
         }
         let added = match cell("kind") {
             "period" => period(cell).map(|period| list.periods.push(period)),
-            "charge" | "refund"
-                if !seen.insert((cell("kind") == "charge", cell("id").to_owned())) =>
-            {
+            "charge" if !charges.insert(cell("id"), cell("account"), cell("reference")) => {
+                Err("duplicate ID: give each row its own, or each charge of an order its account"
+                    .into())
+            }
+            "refund" if !refunds.insert(cell("id").to_owned()) => {
                 Err("duplicate ID: give each row its own".into())
             }
             "charge" | "refund" => row(cell).map(|row| list.rows.push((line, row))),

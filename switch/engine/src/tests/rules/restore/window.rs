@@ -3,6 +3,7 @@
 mod account_sets;
 mod checkout;
 mod claims;
+mod former_accounts;
 mod lists;
 mod open_payments;
 mod outcomes;

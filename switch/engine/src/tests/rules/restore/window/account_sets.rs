@@ -41,7 +41,7 @@ fn a_list_that_all_sets_have_imported_is_adopted_at_its_own_account() {
     }
 }
 
-fn purchase(world: &mut World) -> u64 {
+pub(super) fn purchase(world: &mut World) -> u64 {
     let content = &content("tok_1", "", &[]);
     let pay = PayInput { method: Method::Card, content, ..world.pay_input("a", 100) };
     world.give(Input::Pay(pay));
@@ -107,10 +107,10 @@ fn adding_or_removing_an_account_in_a_window_hides_no_charge() {
     assign(&mut it.world, false, "wechatpay", "9").unwrap();
     it.has(1, charge_no("a", 1), Success, 100);
     assign(&mut it.world, true, "wechatpay:b", "2").unwrap();
-    assert!(assign(&mut it.world, true, "wechatpay:b", "").unwrap_err().contains("restore window"));
     assert_eq!(it.told(|world| world.pay("a", 100)), PAID);
-    it.finish(2, Vec::new());
+    it.has(2, charge_no("b", 1), Success, 100);
     assign(&mut it.world, true, "wechatpay:b", "").unwrap();
+    assert_eq!(it.told(|world| world.pay("b", 100)), PAID);
     assert_eq!((charged_at(&it, "a"), it.moved), ((1, "9".into()), vec![]));
 }
 

@@ -1,0 +1,49 @@
+//! A merchant's account changes around a restore.
+
+use super::*;
+
+#[test]
+fn retries_find_a_replaced_account_and_bills_find_a_forgotten_one() {
+    let mut world = World::new(&[WECHAT]);
+    let [partner, sub] = world.wallet(WECHAT).partner();
+    let assign = format!("account M000001 wechatpay {partner}/{sub}");
+    let pay = |world: &World, name: &str| {
+        [world.pay(&format!("{name}-qr"), None), world.pay(&format!("{name}-code"), Some(WECHAT))]
+    };
+    done(&world.run("backup backups"));
+    assert_eq!(pay(&world, "before"), ["PAID"; 2]);
+    world.admin(&assign);
+    assert_eq!(pay(&world, "after"), ["PAID"; 2]);
+    world.restore();
+    assert!(text(&world.run("admin status")).contains("account assignments"));
+    world.admin("restore resume");
+    // The operator repeats the assignment too late for these.
+    assert_eq!(world.pay("after-qr", None), "PAID");
+    // A real wallet declines the used barcode.
+    world.wallet(WECHAT).replan("--time-lapse=600\n--bill-early\n--decline=100%");
+    assert_eq!(world.pay("after-code", Some(WECHAT)), "FAILED");
+    world.wallet(WECHAT).replan("--time-lapse=600\n--bill-early");
+    world.admin(&assign);
+    world.start_at(21);
+    assert_eq!(pay(&world, "before"), ["PAID"; 2]);
+    assert_eq!(world.refund("before-qr/refunds/r-1"), "SUCCESS");
+    assert_eq!(world.moved(WECHAT), [5_000, 300]);
+
+    world.deployment.wait_booked(1, world.noon_ms + 21 * MINUTE_MS);
+    let day = Day::local(world.noon_ms, BEIJING_MIN);
+    world.run(&format!(
+        "reconcile --service wechatpay --account {partner} --day {day} --lost l.csv"
+    ));
+    // A portal's list also has the charge that the log knows.
+    let list = world.deployment.read("l.csv");
+    let row = list.lines().find(|it| it.ends_with("after-qr")).expect(&list);
+    let (id, account) = (row.split(',').nth(1).unwrap(), world.wallet(WECHAT).account(0));
+    world.deployment.write("l.csv", &format!("{list}charge,{id},1000,CNY,,,,{account},\n"));
+    for channel in [2, 3] {
+        world.admin(&format!("restore import {channel} l.csv"));
+    }
+    let shown = wait_for("both are unclaimed", || {
+        Some(world.admin("restore unclaimed")).filter(|it| it.contains("2 of 2"))
+    });
+    assert!(shown.contains("after-qr") && shown.contains("after-code"), "{shown}");
+}
