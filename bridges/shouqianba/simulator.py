@@ -27,6 +27,7 @@ READINGS = {
     "latest-operation": "a query for an unknown refund reports the order's latest operation",
     "refund-retry": "a refund that failed can be retried under its ID",
     "shared-orders": "a terminal finds other terminals' orders",
+    "unscanned-absent": "queries never find a WeChat Pay QR order that nobody has scanned",
     "wallet-query": "a query for an unpaid order fails with the wallet's TRADE_NOT_EXIST",
 }
 ORDER = {"client_sn": 32, "total_amount": 10, "subject": 64, "operator": 32}
@@ -72,6 +73,9 @@ class Order:
     def expire(self) -> None:
         if self.state == "CREATED" and time.time() >= self.created + self.life_s:
             self.become("PAY_CANCELED", "FAIL_CANCELED")
+
+    def is_unscanned_at_wechat(self) -> bool:
+        return self.request.get("payway") == "3" and self.state in ("CREATED", "PAY_CANCELED")
 
     def data(self, operation: str = "") -> Json:
         operation = operation or list(self.operations)[-1]
@@ -202,6 +206,8 @@ class Provider:
         order, refund = self.find(body), str(body.get("refund_request_no", ""))
         versions, seen = self.versions.get(body["client_sn"], []), time.time() - self.lag_s
         order = order and next((it for until, it in versions if seen < until), order)
+        if order and order.is_unscanned_at_wechat() and "unscanned-absent" in self.readings:
+            order = None
         if order and order.state == "CREATED" and "wallet-query" in self.readings:
             return fail("TRADE_NOT_EXIST")
         if order and refund in order.operations:

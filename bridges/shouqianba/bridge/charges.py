@@ -8,13 +8,12 @@ import re
 import time
 from dataclasses import dataclass
 
-from .server_errors import ServerErrors, now
+from .expiry import OFFER_LIFE_S, ORDER_LIFE_S, Expiry
+from .server_errors import Moment, ServerErrors, now
 from .terminal import NotAtWallet, Terminal
 from .upay import Json, NotSent, Response, ServerError, Throttled, Unknown
 
 FRESH_S = 60
-# Shouqianba closes an unpaid order after about four minutes; 267 s have been observed.
-OFFER_LIFE_S, ORDER_LIFE_S = 240, 280
 AMOUNT_MAX = 9_999_999_999
 PAID = {"PAID", "PARTIAL_REFUNDED", "REFUNDED", "REFUND_INPROGRESS", "REFUND_ERROR"}
 OPEN = {"CREATED", "IN_QUEUE"}
@@ -41,7 +40,7 @@ class Record:
     cancels: int = 0
     # The charge is paid, and the bridge will never cancel it.
     kept: bool = False
-    # The wallet, if the bridge created a QR order. Any listener can be asked about any charge.
+    # The wallet, if the charge is a QR order. Any listener can be asked about any charge.
     payway: str = ""
     # A new terminal was asked about it before any PUT, so it may be an earlier terminal's.
     maybe_hidden: bool = False
@@ -55,11 +54,12 @@ class Charge:
         self.key = f"{terminal.account.id}/{no}"
         self.record = terminal.store.load(Record, self.key) or Record()
         self.errors = ServerErrors(terminal, self.key)
+        self.expiry = Expiry(terminal, self.key)
 
     def start(self, request: Json) -> Json:
         record = self.record
         if record.status == "NOT_FOUND":
-            record.status, record.if_absent = "PENDING", "DECLINED"
+            record.status, record.if_absent = "PENDING", self.if_not_executed(request)
             record.payway, record.reason = self.payway, self.objection(request)
             if record.reason:
                 self.save()
@@ -96,6 +96,7 @@ class Charge:
                 raise
         if record.status == "NOT_FOUND":
             record.status = record.if_absent = "REVERSED"
+            record.payway = self.payway
             self.observe_absence()
         # An order can only expire: a cancellation would return a payment that it raced with.
         elif record.payway or self.payway:
@@ -104,6 +105,11 @@ class Charge:
             self.cancel(was_paid=order is not None and order["order_status"] == "PAID")
         self.save()
         return self.response() if self.is_final() else {"status": "PENDING"}
+
+    def if_not_executed(self, request: Json) -> str:
+        """A request from before the start may repeat a QR order that a restore has lost."""
+        started_at = self.terminal.quiet_at - self.terminal.config.transit_s
+        return "REVERSED" if self.payway and request["sent_at"] / 1000 < started_at else "DECLINED"
 
     def objection(self, request: Json) -> str:
         product, method = ("order", "QR_CODE") if self.payway else ("charge", "MICROPAY")
@@ -129,7 +135,7 @@ class Charge:
         try:
             response = self.terminal.call(name, self.fields(request), deadline)
         except NotSent:
-            record.if_absent, record.reason = "DECLINED", "NOT_SENT"
+            record.if_absent, record.reason = self.if_not_executed(request), "NOT_SENT"
             self.save()
             return False
         except ServerError as error:
@@ -139,9 +145,11 @@ class Charge:
             raise
         if response.result in ("FAIL", "PAY_FAIL", "PRECREATE_FAIL"):
             is_known = response.error in KNOWN_ORDER
-            record.if_absent = "PENDING" if is_known else "DECLINED"
+            record.if_absent = "PENDING" if is_known else self.if_not_executed(request)
             record.reason = "" if is_known else response.error
         elif response["order_status"]:
+            if self.payway:
+                self.expiry.start()
             self.observe(response)
             if self.payway and response["qr_code"] and outlasts_order(request):
                 until = int((began + OFFER_LIFE_S) * 1000)
@@ -190,6 +198,8 @@ class Charge:
                 self.observe(order)
             elif not (self.record.sn or self.may_be_hidden()) and self.errors.resolve(queried_at):
                 self.record.status = "DECLINED"
+            elif self.has_expired(queried_at):
+                self.record.status = "REVERSED"
             else:
                 self.observe_absence()
             self.save()
@@ -209,6 +219,13 @@ class Charge:
             record.status, record.reason = "DECLINED", order.error or record.reason
         elif state not in OPEN or record.status != "SUCCESS":  # A query can lag.
             record.status = "REVERSED" if state in ("PAY_CANCELED", "CANCELED") else "PENDING"
+        if record.payway and state not in OPEN and not self.is_final():
+            self.expiry.rule_out()  # Somebody has tried to pay it.
+
+    def has_expired(self, queried_at: Moment) -> bool:
+        record = self.record
+        is_open_order = bool(record.payway) and record.status == record.if_absent == "PENDING"
+        return is_open_order and not self.may_be_hidden() and self.expiry.resolve(queried_at)
 
     def observe_absence(self) -> None:
         record = self.record
@@ -216,7 +233,9 @@ class Charge:
             # This is stored, or a hidden payment would become NOT_FOUND after the first day.
             record.maybe_hidden |= self.terminal.is_recent_replacement()
         elif record.status != "SUCCESS":
-            is_early = record.if_absent == "REVERSED" and time.time() < self.terminal.quiet_at
+            # A QR order that a restore has lost can be payable although no query finds it.
+            quiet_at = self.terminal.quiet_at + (ORDER_LIFE_S if record.payway else 0)
+            is_early = record.if_absent == "REVERSED" and time.time() < quiet_at
             record.status = "PENDING" if is_early or self.may_be_hidden() else record.if_absent
 
     def may_be_hidden(self) -> bool:

@@ -498,6 +498,82 @@ class ServerErrors(Simulated):
                 self.check(status, "PUT", path, money(30))
 
 
+class UnscannedOrders(Simulated):
+    WAIT = 240 + 1 + 60
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.booted_at = 0
+        self.enterContext(patch("time.monotonic", lambda: self.now - self.booted_at))
+        self.reset("unscanned-absent")
+        self.payway = "3"
+
+    def test_only_a_query_that_is_sent_after_the_wait_ends_it(self) -> None:
+        for verb, text in [("GET", CONFIG), ("POST", Keys.REPLACED)]:
+            self.restart(text)
+            self.check("PENDING", "PUT", verb, charge(**ORDER))
+            self.restart(text)
+            self.now += self.WAIT - 1
+            self.check("PENDING", verb, verb, query="slow")
+            self.check("REVERSED", verb, verb)
+
+    def test_it_ends_without_an_offer_too(self) -> None:
+        for fault in ("slow", "twice"):
+            self.check("UNAVAILABLE", "PUT", fault, charge(**ORDER), precreate=fault)
+            self.now += self.WAIT
+            self.check("REVERSED", "GET", fault)
+
+    def test_a_payment_at_the_last_moment_counts_despite_a_clock_step(self) -> None:
+        self.provider.lag_s = 1
+        self.check("PENDING", "PUT", "A", charge(**ORDER))
+        with patch.multiple(self, now=self.now + self.WAIT, booted_at=self.WAIT):
+            self.check("PENDING", "GET", "A", query=simulator.fail("UPAY_ORDER_NOT_EXISTS"))
+        self.now += 266
+        self.provider.confirm("A")
+        self.check("PENDING", "GET", "A")
+        self.now += self.WAIT
+        self.check("SUCCESS", "GET", "A")
+
+    def test_another_terminal_proves_nothing(self) -> None:
+        self.check("PENDING", "PUT", "A", charge(**ORDER))
+        self.provider.confirm("A")
+        for rows in (self.backup, lambda: [it for it in self.backup() if "qr:" not in it[0]]):
+            with patch.object(self, "restart"):
+                self.restore(rows())
+            self.restart(Keys.REPLACED + "\nintact_generation = 2")
+            for _ in range(2):
+                self.now += self.WAIT
+                self.check("PENDING", "GET", "A")
+
+    def test_an_unknown_outcome_stays_in_doubt(self) -> None:
+        self.check("PENDING", "PUT", "A", charge(**ORDER))
+        for response in (simulator.result("SUCCESS", {"order_status": "PAY_ERROR"}), None, None):
+            self.check("PENDING", "GET", "A", query=response)
+            self.now += self.WAIT
+
+    def test_a_forgotten_order_is_not_reversed_while_it_is_payable(self) -> None:
+        backup = self.backup()
+        for no in "AB":
+            self.check("PENDING", "PUT", no, charge(**ORDER))
+        self.restore(backup)
+        self.now += 266
+        for no in "AB":
+            self.check("PENDING", "POST", no)
+        self.provider.confirm("A")
+        self.now += 15
+        self.check("SUCCESS", "GET", "A")
+        self.check("REVERSED", "GET", "B")
+
+    def test_a_forgotten_orders_retry_is_not_declined(self) -> None:
+        backup, body = self.backup(), charge(**ORDER)
+        self.check("PENDING", "PUT", "A", body)
+        self.now += 5
+        self.restore(backup)
+        self.check("UNAVAILABLE", "PUT", "A", body, precreate="unsent")
+        self.provider.confirm("A")
+        self.check("SUCCESS", "GET", "A")
+
+
 class Histories(Simulated):
     FAULTS = (None,) * 8 + (
         "unsent",
@@ -520,7 +596,7 @@ class Histories(Simulated):
         self.assertGreaterEqual(len(seen), 9)
 
     def play(self, rng):
-        payway, self.provider.lag_s = rng.choice(("", "", "1")), rng.choice((0, 1))
+        payway, self.provider.lag_s = rng.choice(("", "", "3")), rng.choice((0, 1))
         body = charge(**ORDER if payway else barcode(rng.choice(("0000", "0000", "9001", "9002"))))
         calls = [("PUT", "A", body), ("GET", "A"), ("POST", "A")]
         calls += [(verb, no, money(it)) for no, it in self.AMOUNTS for verb in ("PUT", "GET")]
