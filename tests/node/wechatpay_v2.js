@@ -99,6 +99,8 @@ async function offersBothReadings(shop) {
   assert.equal(await shop.charge('d', expiring(200)), 'PARAM_ERROR');
   await replan('unsigned-throttle', '--reject=charges:100%:throttle');
   assert.equal(await shop.charge('e'), '频率限制');
+  await replan('reworded-throttle', '--reject=charges:100%:throttle');
+  assert.equal(await shop.charge('e'), '请求频率超过限制');
   await replan('recalls', 'rule-limit');
   assert.equal(await shop.reverse('b'), 'SYSTEMERROR');
   assert.equal(await shop.query('b'), 'SUCCESS');

@@ -44,6 +44,8 @@ pub(super) enum Variant {
     CertificateHangup,
     /// Throttling is an unsigned FAIL, instead of FREQUENCY_LIMITED.
     UnsignedThrottle,
+    /// Throttling is an unsigned FAIL with the text 请求频率超过限制.
+    RewordedThrottle,
     /// Reversals have no effect, and get recall=Y.
     Recalls,
     /// New charges get RULELIMIT.
@@ -91,6 +93,9 @@ impl WechatPay {
         self.frame.meter(&mut exchange, call.class(), merchant, call.number());
         if exchange.limited && self.has(Variant::UnsignedThrottle) {
             return self.reject("频率限制", &exchange);
+        }
+        if exchange.limited && self.has(Variant::RewordedThrottle) {
+            return self.reject("请求频率超过限制", &exchange);
         }
         let outcome = match &asked.0 {
             _ if exchange.limited => Err(("FREQUENCY_LIMITED", "频率限制")),

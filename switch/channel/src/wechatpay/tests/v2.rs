@@ -231,6 +231,26 @@ fn an_unsigned_failure_slows_down_or_blames_the_account_and_proves_nothing() {
 }
 
 #[test]
+fn throttling_is_recognised_in_other_words() {
+    for text in ["请求频率超过限制", "频率超限", "请求过于频繁", "接口限流", "FREQUENCY_LIMITED"]
+    {
+        let signed = |code| body(&format!("result_code=FAIL err_code={code} err_code_des={text}"));
+        for response in [failure(text), signed("SYSTEMERROR")] {
+            for call in [kind::CHARGE, kind::QUERY, kind::REVERSE] {
+                let it = reply(asked(call), &response);
+                assert_eq!((it.status, it.slow, it.failed), (Unavailable, true, false), "{text}");
+                assert!(!it.turned_away && !v2().blames_account(it.channel_ref.as_str()));
+            }
+            assert_eq!(v2().proves_second(PARTNER, &message(&response)), Err(Unproven::Unasked));
+        }
+        for again in [false, true] {
+            let call = ServiceCall { again, ..asked(kind::CHARGE) };
+            assert!(!reply(call, &signed("RULELIMIT")).slow, "one payer's limit");
+        }
+    }
+}
+
+#[test]
 fn xml_is_flat_bounded_and_without_entities() {
     let valid = b"<?xml version='1.0'?>\n<xml>\n<a>&lt;&#49;<![CDATA[&]]></a><b/></xml>";
     assert_eq!(xml::decode(valid), Some(fields("a=<1& b=")));

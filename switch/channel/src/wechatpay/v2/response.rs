@@ -16,6 +16,10 @@ use protocol::code::Reason::ChannelDeclined;
 use protocol::money::Currency;
 use switch_contract::{Discount, Evidence};
 
+/// Throttling has many wordings, such as 频率限制 and 请求频率超过限制. A false match only slows an
+/// account down.
+const THROTTLING: [&str; 5] = ["频率", "频繁", "限频", "限流", "frequen"];
+
 /// It has no fields if the body is not valid XML.
 struct Response(Fields);
 
@@ -81,7 +85,7 @@ impl Caller<'_> {
             return None;
         }
         let reply = match (response.get("result_code")?, call.request.kind) {
-            ("FAIL", _) => Some(error(call, response.get("err_code")?)),
+            ("FAIL", _) => Some(error(call, response.get("err_code")?, response.is_throttled())),
             ("SUCCESS", kind::REVERSE) => Some(ServiceReply::nothing(call.request.currency)),
             ("SUCCESS", kind::CHARGE) if response.get("trade_state").is_none() => response.paid(),
             ("SUCCESS", _) => response.state(call),
@@ -94,7 +98,7 @@ impl Caller<'_> {
 }
 
 /// A decline counts only for a charge, and `Absent` only for a query.
-fn error(call: &ServiceCall<'_>, code: &str) -> ServiceReply {
+fn error(call: &ServiceCall<'_>, code: &str, is_throttled: bool) -> ServiceReply {
     let currency = call.request.currency;
     let nothing = ServiceReply::nothing(currency);
     let table = codes::v2_table(code);
@@ -104,8 +108,10 @@ fn error(call: &ServiceCall<'_>, code: &str) -> ServiceReply {
             ServiceReply { detail: Evidence::FOUND, ..nothing }
         }
         (kind::QUERY, Absent) => ServiceReply { status: ChannelStatus::NotFound, ..nothing },
+        // Its text is about one payer's limit, if about any.
+        (_, Declined(_)) => nothing,
         // API v2 does not promise that a throttled charge was not executed.
-        (_, Slow) => ServiceReply { slow: true, ..nothing },
+        (_, meaning) if meaning == Slow || is_throttled => ServiceReply { slow: true, ..nothing },
         _ => ServiceReply { failed: code == "SYSTEMERROR", ..nothing },
     };
     let unknown_code = codes::is_unknown(table, true, code);
@@ -185,12 +191,17 @@ impl Response {
     /// An unsigned failure has no code. Its text decides only whether and how fast an account is
     /// used.
     fn mentions(&self, words: [&str; 2]) -> bool {
-        let text = self.get("return_msg").unwrap_or_default().to_ascii_lowercase();
-        self.is_unsigned_failure() && words.iter().any(|word| text.contains(word))
+        self.is_unsigned_failure() && self.contains("return_msg", &words)
+    }
+
+    fn contains(&self, name: &str, words: &[&str]) -> bool {
+        let text = self.get(name).unwrap_or_default().to_ascii_lowercase();
+        words.iter().any(|word| text.contains(word))
     }
 
     fn is_throttled(&self) -> bool {
-        self.mentions(["频率限制", "频率超限"])
+        let name = if self.is_unsigned_failure() { "return_msg" } else { "err_code_des" };
+        self.contains(name, &THROTTLING)
             || self.get("err_code").is_some_and(|code| codes::meaning(codes::ANY, code) == Slow)
     }
 
