@@ -1,7 +1,7 @@
 //! Receiving accounts that another merchant has, or that wait for a second operator.
 
 use serde_json::{Value, json};
-use tests::{Deployment, done, text};
+use tests::{Deployment, assert_fails, done, text};
 
 const ACCOUNT: &str = "1900000109/1900001234";
 
@@ -29,6 +29,44 @@ fn the_response_names_the_merchant_that_has_the_account() {
         let response = admin(deployment, "admin", &line);
         assert_eq!(response["shared_with"], json!(other.map(|it| [it])), "{line}");
         assert!(response["done"].as_str().unwrap().ends_with(other.unwrap_or_default()));
+    }
+}
+
+#[test]
+fn commands_and_proposals_state_their_effect() {
+    let deployment = &Deployment::init(1);
+    let config = deployment.path("cards.toml");
+    let listen = format!("--listen=127.0.0.1:{}", deployment.port_base() + 40);
+    let printed =
+        done(&deployment.loadgen(&["channel", "--config", &config, "--init=iso8583", &listen]));
+    deployment.add(&printed[printed.find("[[channels]]").unwrap()..]);
+    let _switch = deployment.serve();
+    let says = |line: &str, expected: &str| {
+        let output = done(&deployment.admin_line(line));
+        assert!(output.contains(expected), "{line}: {output}");
+    };
+    says("account M000001 iso8583 SHOP2/T2/5411", "of M000001 go to SHOP2/T2/5411\n");
+    says("merchant create M000002", "created");
+    says("account M000002 iso8583 SHOP2/T2/5812", "also receives the payments of M000001");
+    says("account M000002 iso8583 ", "No iso8583 account takes new payments of M000002");
+    says("account * iso8583 SHOP2/T2/5999", "also receives the payments of M000001");
+    says("merchant create tea --account iso8583=SHOP2/T2/5411", "is the default account");
+    says("merchant create inn --account iso8583:b=SHOP2/T2/5411", "No iso8583 account takes");
+
+    let fallback = "of M000001 go to SHOP2/T2/5999. Warning: SHOP2/T2/5999 is the default account";
+    says("account M000001 iso8583  --propose", fallback);
+    says("account M000001 iso8583  --propose", "Once approved: New iso8583 payments");
+    says("account-proposals", fallback);
+    says("account M000001 iso8583 ", fallback);
+    says("account M000001 iso8583 ", fallback);
+
+    for owner in ["M000001", "*"] {
+        let removal = format!("account {owner} iso8583:secnod ");
+        for line in [&removal, &format!("{removal} --propose")] {
+            assert_fails(&deployment.admin_line(line), 1, "no channel uses the account set");
+        }
+        says(&format!("{removal}SHOP2/T2/5411"), "Warning: no channel uses the account set");
+        says(&removal, "go to SHOP2/T2/5999");
     }
 }
 

@@ -102,6 +102,7 @@ def merchants(api: Api) -> None:
     api.post("/v1/account", account)
     api.post("/v1/account/propose", account | {"account": ""}, status=202)
     api.get("/v1/cluster/proposed-accounts")
+    api.get("/v1/account/effects", account)
     api.get("/v1/account/holders", {key: account[key] for key in ("service", "account")})
     receiver = SHOP | {"receiver": "MERCHANT_ID:1900000110"}
     api.post("/v1/merchant/receiver/remove", receiver)

@@ -63,6 +63,7 @@ fn merchants(table: Table) -> Table {
         .post("/v1/merchant/webhook/remove", Merchants, webhooks::remove)
         .post("/v1/account", Merchants, accounts::put)
         .get("/v1/account/known", Read, accounts::known)
+        .get("/v1/account/effects", Read, accounts::effect::preview)
         .get("/v1/account/holders", Read, accounts::holders)
         .get("/v1/policy", Read, accounts::show_policy)
         .post("/v1/policy", Decide, accounts::set_policy)

@@ -10,7 +10,7 @@ use crate::control::{Answer, Control, ControlError};
 use crate::engine::input::{AdminCommand, Word};
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
-use crate::engine::{LostEntry, Rejection};
+use crate::engine::{LostEntry, Rejection, SetAccount};
 use crate::finance::FinanceControl;
 use crate::init::{InitOptions, init};
 use crate::merchants::{MerchantControl, MerchantSearch};
@@ -149,6 +149,11 @@ impl MerchantControl for StubNode {
 
     fn own_account(&self, _: Owner, _: ShortText) -> Answer<String> {
         now(Ok(String::new()))
+    }
+
+    fn accounts_after(&self, _: Owner, set: ShortText, new: &str) -> Answer<Vec<SetAccount>> {
+        let account = (!new.is_empty()).then(|| new.into());
+        now(Ok(vec![SetAccount { set, account, is_default: false, is_used: false }]))
     }
 
     fn assigned_accounts(&self) -> Answer<Vec<Arc<str>>> {

@@ -66,6 +66,7 @@ pub use leader::staff::action::{Action, StaffAction};
 pub use leader::staff::merchants::{Effect, Existing};
 pub use leader::staff::refund::StaffRefund;
 pub use output::{Done, NotDone, Outputs};
+pub use query::accounts::SetAccount;
 pub use query::books::Ended;
 pub use query::events::{EventView, HeldEvent};
 pub use query::search::{AccountUse, DailyUse, MerchantUse};

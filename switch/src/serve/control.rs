@@ -53,7 +53,7 @@ use crate::engine::Input;
 use crate::engine::input::{AccountOf, AdminCommand, AdminInput};
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
-use crate::engine::{Done, Engine, GivenUpEvents, Ground, LostEntry, Rejection};
+use crate::engine::{Done, Engine, GivenUpEvents, Ground, LostEntry, Rejection, SetAccount};
 use crate::inspect::bill_files::BillFiles;
 use crate::inspect::engines::Engines;
 use crate::inspect::{doubt, explain, find, known, links, lost, merchants};
@@ -587,6 +587,11 @@ impl MerchantControl for NodeControl {
         self.look_at_owner(owner, move |engine| {
             Some(engine.own_account(owner, &service).unwrap_or_default().to_owned())
         })
+    }
+
+    fn accounts_after(&self, owner: Owner, set: ShortText, new: &str) -> Answer<Vec<SetAccount>> {
+        let new = new.to_owned();
+        self.look_at_owner(owner, move |engine| Some(engine.accounts_after(owner, set, &new)))
     }
 
     fn assigned_accounts(&self) -> Answer<Vec<Arc<str>>> {

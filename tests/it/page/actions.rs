@@ -21,6 +21,7 @@ fn operators_act_on_payments_and_proposals() {
     desk.page.resize(390);
     authorisations_are_voided_and_captured(&mut desk);
     a_default_account_is_rejected(&mut desk);
+    assigning_the_default_account_warns(&mut desk);
     evidence_and_rejections_are_translated(&mut desk);
     assert_eq!(desk.page.errors, Vec::<String>::new());
 }
@@ -71,6 +72,18 @@ fn a_default_account_is_rejected(desk: &mut Desk) {
     desk.page.click("Reject");
     desk.confirm("Reject", "discarded");
     desk.page.shows("main", "Nothing needs a decision");
+}
+
+fn assigning_the_default_account_warns(desk: &mut Desk) {
+    desk.cluster.admin(1, &["account", "*", "wechatpay", "1900000110"]);
+    desk.visit("merchant?mch=M000002");
+    desk.page.click("Change: Account");
+    desk.page.fill("account", "1900000110");
+    desk.page.click("Review");
+    desk.page.shows("dialog", "1900000110 is the platform's default account");
+    desk.page.shows("dialog", "no channel uses the accounts of WeChat Pay");
+    desk.page.click("Cancel");
+    desk.page.until("!document.querySelector('dialog')");
 }
 
 fn evidence_and_rejections_are_translated(desk: &mut Desk) {

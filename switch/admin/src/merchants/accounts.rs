@@ -2,12 +2,13 @@
 
 pub(crate) mod alipay;
 pub(crate) mod auth_codes;
+pub(crate) mod effect;
 pub(crate) mod proposals;
 pub(crate) mod receivers;
 #[cfg(test)]
 mod tests;
 
-use crate::api::{AccountChanged, AccountRequest, HOLDERS_MAX, Policy};
+use crate::api::{AccountChanged, AccountEffect, AccountRequest, HOLDERS_MAX, Policy};
 use crate::channel::{is_account, kinds};
 use crate::engine::input::{AccountOf, AdminCommand};
 use crate::engine::kind_of_set;
@@ -40,7 +41,7 @@ struct AccountChange {
     old: Box<str>,
     new: Account,
     token: Option<Change>,
-    shared_with: Vec<String>,
+    effects: Vec<AccountEffect>,
 }
 
 pub(super) fn parse(set: &str, account: &str) -> Result<Account, Refusal> {
@@ -89,13 +90,30 @@ impl AccountChange {
         let owner = owner_of(request.mch.as_deref(), request.shard)?;
         let new = parse(&request.service, &request.account)?;
         site.control.check_leads(owner)?;
-        let old = wait(site.control.own_account(owner, new.0)).await?;
-        if request.old.as_ref().is_some_and(|seen| *seen != old) {
+        let change = Self::read(site, owner, new).await?;
+        let old = &*change.old;
+        if request.old.as_deref().is_some_and(|seen| seen != old) {
             let message = format!("somebody else has changed the account to {old:?}");
             return Err(Refusal::new(StatusCode::CONFLICT, "account_changed", message));
         }
-        let shared_with = other_holders(site, owner.mch_id(), &new).await?;
-        Ok(Self { owner, old: old.into(), new, token: None, shared_with })
+        Ok(change)
+    }
+
+    async fn read(site: &Context, owner: Owner, new: Account) -> Result<Self, Refusal> {
+        let old = wait(site.control.own_account(owner, new.0)).await?.into();
+        let effects = effect::of(site, owner, &new).await?;
+        Ok(Self { owner, old, new, token: None, effects })
+    }
+
+    /// A removal from a misspelt set would leave the intended account in use.
+    fn check_set(&self) -> Result<(), Refusal> {
+        let (set, new) = &self.new;
+        if self.effects[0].has_channel || !self.old.is_empty() || !new.is_empty() {
+            return Ok(());
+        }
+        let message =
+            format!("no channel uses the account set {set}, and it has no account to remove");
+        Err(Refusal::new(StatusCode::CONFLICT, "unknown_set", message))
     }
 
     fn keeps_account(&self) -> bool {
@@ -128,7 +146,17 @@ impl AccountChange {
     /// The response once its edit is committed.
     fn report(self, site: &Context) -> Response {
         site.live.note(&format!("changed an account at {}", self.new.0));
-        respond(self.describe(), false, self.shared_with)
+        self.respond(&self.describe(), false)
+    }
+
+    fn respond(&self, done: &str, pending: bool) -> Response {
+        let status = if pending { StatusCode::ACCEPTED } else { StatusCode::OK };
+        let (mch, effects) = (self.owner.mch_id().map(|it| it.to_string()), self.effects.clone());
+        let when = if pending { "Once approved: " } else { "" };
+        let done =
+            format!("{done}. {when}{}", AccountEffect::describe_all(&effects, mch.as_deref()));
+        let shared_with = effects[0].shared_with.clone();
+        (status, json(&AccountChanged { done, pending, shared_with, effects })).into_response()
     }
 }
 
@@ -141,28 +169,17 @@ fn owner_of(mch: Option<&str>, shard: Option<u16>) -> Result<Owner, Refusal> {
 }
 
 /// Sharing is allowed, because a chain's branches may have one account. More often it is a typo.
-pub(super) async fn other_holders(
+async fn other_holders(
     site: &Context,
     own: Option<MchId>,
     (service, account): &Account,
 ) -> Result<Vec<String>, Refusal> {
+    if account.is_empty() {
+        return Ok(Vec::new());
+    }
     let all = wait(site.control.account_holders(*service, account, HOLDERS_MAX + 1)).await?;
     let others = all.into_iter().filter(|it| Some(*it) != own);
     Ok(others.take(HOLDERS_MAX).map(|it| it.to_string()).collect())
-}
-
-/// The end of a response's text; empty if no other merchant has the account.
-pub(super) fn sharing_warning(account: &str, others: &[String]) -> String {
-    match others {
-        [] => String::new(),
-        _ => format!(". Warning: {account} also receives the payments of {}", others.join(", ")),
-    }
-}
-
-fn respond(done: String, pending: bool, shared_with: Vec<String>) -> Response {
-    let status = if pending { StatusCode::ACCEPTED } else { StatusCode::OK };
-    let done = done + &sharing_warning("this account", &shared_with);
-    (status, json(&AccountChanged { done, pending, shared_with })).into_response()
 }
 
 /// The audit trail alone would not do: books that were rebuilt from the history lack a part of it.
@@ -196,6 +213,7 @@ pub(crate) async fn put(
     Json(request): Json<AccountRequest>,
 ) -> Routed {
     let mut change = AccountChange::of(&site, &request).await?;
+    change.check_set()?;
     let needs_approval = policy(&settings::read(&site, Owner::CLUSTER).await?).account_approval;
     if needs_approval && !change.keeps_account() {
         // Not 202, which released scripts take for success.
@@ -214,9 +232,10 @@ pub(crate) async fn put(
         Owner::Merchant(mch_id) => AccountOf::Merchant(mch_id),
         Owner::Shard(shard) => AccountOf::Others(shard),
     };
-    let (kind, account) = change.new;
+    let (kind, account) = change.new.clone();
     let done = execute(&site, operator, AdminCommand::PutAccount { whose, kind, account }).await?;
-    Ok(respond(done, false, change.shared_with))
+    // The engine's "has no account" would be wrong where the default account takes over.
+    Ok(change.respond(&if change.new.1.is_empty() { change.describe() } else { done }, false))
 }
 
 pub(super) fn policy(settings: &Settings) -> Policy {

@@ -21,6 +21,7 @@ use crate::api::{FoundStore, MerchantInUse, MerchantPage};
 use crate::channel::AccountCall;
 use crate::config::merchants::StatusSpec;
 use crate::control::Answer;
+use crate::engine::SetAccount;
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
 use protocol::id::{MchId, ShortText};
@@ -44,6 +45,9 @@ pub trait MerchantControl {
 
     /// An owner's own account at a provider, as this site knows it; empty: none.
     fn own_account(&self, owner: Owner, service: ShortText) -> Answer<String>;
+
+    /// An owner's accounts at a provider, if `new` became its own in this set, which comes first.
+    fn accounts_after(&self, owner: Owner, set: ShortText, new: &str) -> Answer<Vec<SetAccount>>;
 
     /// The current accounts of all merchants, and the defaults.
     fn assigned_accounts(&self) -> Answer<Vec<std::sync::Arc<str>>>;

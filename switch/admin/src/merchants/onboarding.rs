@@ -15,6 +15,7 @@ use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use protocol::id::{MchId, ShortText};
 use protocol::message::WithoutH5;
+use std::collections::BTreeSet;
 
 pub(crate) async fn create(
     State(site): Site,
@@ -38,15 +39,20 @@ pub(crate) async fn create(
     edit.changes.extend(endpoint.is_some().then(|| crate::payments::returned::events_change(true)));
     edit.changes.extend(endpoint);
     let (mut done, mut shared_with) = (format!("merchant {id} created"), Vec::new());
+    // An account also turns off the defaults in its provider's other sets.
+    let mut stated: BTreeSet<_> = accounts.keys().cloned().collect();
     for (service, NewAccount { account, app_auth_token, app_auth_code }) in accounts {
         // An unset variable in a script must not send the money to the default account.
         if account.is_empty() {
             return Err(Refusal::bad_request("accounts: an account is empty"));
         }
         let account = accounts::parse(&service, &account)?;
-        let others = accounts::other_holders(&site, Some(id), &account).await?;
-        done += &accounts::sharing_warning(&format!("its {service} account"), &others);
-        shared_with.extend(others);
+        for effect in accounts::effect::of(&site, owner, &account).await? {
+            if effect.service == service || stated.insert(effect.service.clone()) {
+                done = done + ". " + &effect.describe(Some(id.as_str()));
+                shared_with.extend(effect.shared_with);
+            }
+        }
         // A merchant ID that is taken must not use up the code.
         if app_auth_code.is_some() && settings::read(&site, owner).await.is_ok() {
             return Err(explain(Ground::MerchantExists.into(), id));

@@ -67,6 +67,8 @@ pub(crate) fn merchants() -> Vec<Operation> {
         get::<Vec<AccountProposal>>("/v1/proposed-accounts", "List proposed accounts at this site")
             .query(PART),
         post::<RejectAccountRequest, Done>("/v1/account/reject", "Reject a proposed account"),
+        get::<Vec<AccountEffect>>("/v1/account/effects", "Preview a change of account")
+            .query("mch? shard:integer? service account?"),
         get::<Vec<String>>("/v1/account/known", "List all current and former accounts"),
         get::<Vec<String>>("/v1/account/holders", "List up to 10 merchants that have an account")
             .query("service account"),

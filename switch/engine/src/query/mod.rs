@@ -1,6 +1,7 @@
 //! Read-only access: response bodies, views, searches and the books' records. Every method takes
 //! `&self`.
 
+pub(crate) mod accounts;
 pub(crate) mod books;
 pub(crate) mod events;
 pub(crate) mod search;

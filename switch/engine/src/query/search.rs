@@ -172,17 +172,6 @@ impl Engine {
         found.map(|entry| entry.merchant.mch_id).collect()
     }
 
-    /// Up to `limit` merchants that have this account as their own, in any set of the same kind.
-    pub fn account_holders(&self, set: &ShortText, account: &str, limit: usize) -> Vec<MchId> {
-        let entries = self.state.merchants.may_hold(account);
-        let kind = crate::kind_of_set(set.as_str());
-        let is_it = |(set, own): &(ShortText, Arc<str>)| {
-            crate::kind_of_set(set.as_str()) == kind && &**own == account
-        };
-        let found = entries.filter(|it| it.accounts.iter().any(is_it));
-        found.take(limit).map(|entry| entry.merchant.mch_id).collect()
-    }
-
     /// The defaults, and the accounts of all merchants. It copies only a pointer for each.
     pub fn assigned_accounts(&self) -> Vec<Arc<str>> {
         let own = self.state.merchants.entries().iter().flat_map(|it| it.accounts.iter());

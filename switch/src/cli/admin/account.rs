@@ -3,10 +3,10 @@
 use super::lists;
 use super::show::{Screen, table, time};
 use crate::admin::api::{
-    AccountChanged, AccountProposal, AccountRequest, ClusterList, Done, LINES_MAX,
+    AccountChanged, AccountEffect, AccountProposal, AccountRequest, ClusterList, Done, LINES_MAX,
     RejectAccountRequest, Status,
 };
-use crate::admin::client::Client;
+use crate::admin::client::{Client, ClientError};
 use crate::cli::{Exit, Failure, tell};
 use clap::Args;
 use std::io::Write;
@@ -76,8 +76,19 @@ pub(super) fn run<W: Write>(
         return reject_all(screen, client, shards.into_iter().map(request));
     }
     let path = if propose { "/v1/account/propose" } else { "/v1/account" };
-    let put = |shard| Ok(client.post::<AccountChanged>(path, &request(shard))?);
-    let approvals = in_turn(&shards, put, |approval| !approval.pending)?;
+    let mut unknown = 0;
+    let put = |shard| match client.post::<AccountChanged>(path, &request(shard)) {
+        // After an interrupted command, only some shards have an account to remove.
+        Err(ClientError::Refused { code, .. })
+            if code == "unknown_set" && unknown + 1 < shards.len() =>
+        {
+            unknown += 1;
+            Ok(None)
+        }
+        response => Ok(Some(response?)),
+    };
+    let approvals = in_turn(&shards, put, |it| it.as_ref().is_some_and(|it| !it.pending))?;
+    let approvals = approvals.into_iter().flatten().collect();
     summary(approvals).map_or(Ok(()), |it| screen.show(&it, |it| format!("{}\n", it.done)))
 }
 
@@ -120,9 +131,15 @@ pub(super) fn list<W: Write>(screen: &mut Screen<'_, W>, client: &Client) -> Res
         ]
     };
     let head = ["merchant", "provider", "old account", "new account", "proposed by", "approve by"];
+    let mut effects = Vec::from_iter(items.iter().filter(|it| !it.effects.is_empty()).map(|it| {
+        let text = AccountEffect::describe_all(&it.effects, it.mch.as_deref());
+        let whose = it.mch.as_deref().unwrap_or("*");
+        format!("{whose} {}, once approved: {text}\n", it.service)
+    }));
+    effects.dedup();
     screen.show(&items, |items| match items.is_empty() {
         true => "no account is proposed\n".to_owned(),
-        false => table(&head, &Vec::from_iter(items.iter().map(row))),
+        false => table(&head, &Vec::from_iter(items.iter().map(row))) + &effects.concat(),
     })
 }
 

@@ -91,7 +91,7 @@ fn the_console_assigns_the_set(it: &mut Scene, first: &str, second: &str) {
 
     page.log_in(&deployment.login_link("admin-2"));
     page.visit(&shop);
-    let change = format!("WeChat Pay · b will go to {second} instead of no account of its own");
+    let change = format!("WeChat Pay · b will go to {second}.");
     page.shows(ACCOUNTS, &change);
     page.click("Approve");
     page.shows("dialog", &change);

@@ -6,14 +6,16 @@ import { approval, ask } from "./dialog.js";
 import { minute } from "./format.js";
 import { t } from "./language.js";
 import { channels } from "./live.js";
-import { merchant_label, merchant_names } from "./names.js";
+import { merchant_label, merchant_names, remember } from "./names.js";
 import { aside, badge, card, change_button, facts, field, loaded, merchant_link, notice, select, silent_sites } from "./parts.js";
 import { PROVIDERS } from "./providers.js";
 import { SERVICES, set_name } from "./words.js";
 
 /**
- * @typedef {{ mch?: string, service: string, old: string, account: string }} AccountChange An empty account is the platform's default.
- * @typedef {AccountChange & { operator: string, shard?: number, until_ms?: number, expired?: boolean, durable?: boolean }} Proposal
+ * @typedef {{ mch?: string, shard?: number, service: string, account: string }} Target An empty account is a removal.
+ * @typedef {Target & { old: string }} AccountChange
+ * @typedef {{ service: string, account: string, has_channel: boolean, is_default: boolean, shared_with: string[] }} Effect
+ * @typedef {AccountChange & { operator: string, effects?: Effect[], until_ms?: number, expired?: boolean, durable?: boolean }} Proposal
  * @typedef {{ items: Proposal[][], more: boolean, silent: { site: number }[] }} Proposals Each item has one proposal, or a default account's for each shard.
  */
 
@@ -30,31 +32,42 @@ export const account_hint = set => PROVIDERS.find(it => set.startsWith(it.kind))
 export const authorisation_field = (service, account, name = "app_auth_token") => (service.startsWith("alipay") && account?.includes("/")
   ? field(t("The seller's app_auth_token"), name, { required: true }) : nothing);
 
-/** @param {AccountChange} change */
-function describe({ mch, service, old, account }) {
-  const has_sets = with_sets(service.split(":", 1)).length > 1;
-  const [from, to] = [old, account].map(text => text || (mch && !has_sets ? t("the platform's default") : mch ? t("no account of its own") : t("no account")));
-  return t("New payments at {service} will go to {to} instead of {from}.", { service: set_name(service), from, to });
+/** @param {Effect} effect */
+export function describe_effect({ service: set, account, has_channel, is_default, shared_with }) {
+  const values = { service: set_name(set), account, merchants: shared_with.map(merchant_label).join(", ") };
+  const result = account ? t("New payments at {service} will go to {account}.", values) : t("No account will take new payments at {service}.", values);
+  const warnings = [
+    !has_channel && t("Warning: no channel uses the accounts of {service}.", values),
+    is_default && t("Warning: {account} is the platform's default account, shared by all merchants without their own.", values),
+    values.merchants && t("Warning: {account} already receives the payments of {merchants}.", values),
+  ];
+  return html`${has_channel ? html`<br>${result}` : nothing}${warnings.filter(Boolean).map(text => html`<br><b class="bad">${text}</b>`)}`;
 }
 
-/** Names the other merchants that have an account. @param {{ mch?: string, service: string, account: string }} change */
-export async function sharing_warning({ mch, service, account }) {
-  /** @type {string[]} */
-  const holders = account ? await get("/v1/account/holders", { service, account }) : [];
-  const others = holders.filter(id => id !== mch), names = await merchant_names(others);
-  const merchants = others.map(id => (names.get(id) ? `${names.get(id)} (${id})` : id)).join(", ");
-  return merchants ? html`<br><b class="bad">${t("Warning: {account} already receives the payments of {merchants}.", { account, merchants })}</b>` : nothing;
+/** @param {AccountChange} change @param {Effect[]} effects */
+function describe({ mch, service, old, account }, effects = []) {
+  const [from, to] = [old, account].map(text => text || (mch ? t("no account of its own") : t("no account")));
+  return html`${t("{service} changes from {from} to {to}.", { service: set_name(service), from, to })}${effects.map(describe_effect)}`;
+}
+
+/** The changed set comes first. @param {Target} change */
+export async function load_effects(change) {
+  /** @type {Effect[]} */
+  const effects = await get("/v1/account/effects", target(change));
+  for (const [id, name] of await merchant_names(effects.flatMap(it => it.shared_with))) remember({ id, name });
+  return effects;
 }
 
 /** @param {Merchant} merchant @param {boolean} needs_approval @param {() => void} after */
 function change_account({ id: mch, accounts }, needs_approval, after) {
   const old = (/** @type {string} */ service) => accounts.find(it => it.own && it.service === service)?.account ?? "";
+  const sets = () => [...new Set([...with_sets(Object.keys(SERVICES)), ...accounts.map(it => it.service)])];
   const request = (/** @type {Query} */ { service, account, app_auth_token }) => ({ mch, service, account, app_auth_token, old: old(service) });
   ask({
     title: t("Change an account of {mch}", { mch: merchant_label(mch) }),
-    body: ({ service = PROVIDERS[0].kind, account }) => html`${select(t("Provider"), "service", with_sets(Object.keys(SERVICES)).map(it => [it, set_name(it)]))}
-      ${field(t("New account; empty for the platform's default"), "account", { hint: account_hint(service) })}${authorisation_field(service, account)}`,
-    preview: async values => html`${describe(request(values))}${await sharing_warning(request(values))}`,
+    body: ({ service = PROVIDERS[0].kind, account }) => html`${select(t("Provider"), "service", sets().map(it => [it, set_name(it)]))}
+      ${field(t("New account; empty to remove it"), "account", { hint: account_hint(service) })}${authorisation_field(service, account)}`,
+    preview: async values => describe(request(values), await load_effects(request(values))),
     action: needs_approval ? t("Propose") : t("Change the account"),
     is_grave: true,
     run: async values => approval(await post(needs_approval ? "/v1/account/propose" : "/v1/account", request(values))),
@@ -62,7 +75,7 @@ function change_account({ id: mch, accounts }, needs_approval, after) {
   });
 }
 
-/** @param {Proposal} proposal */
+/** @param {Target} change */
 const target = ({ mch, shard, service, account }) => ({ ...(mch ? { mch } : { shard }), service, account });
 /** @param {Proposal} proposal */
 const owner = ({ mch }) => (mch ? merchant_label(mch) : t("all merchants without their own"));
@@ -70,7 +83,7 @@ const owner = ({ mch }) => (mch ? merchant_label(mch) : t("all merchants without
 /** @param {Proposal[]} parts @param {() => void} after */
 const approve = (parts, after) => ask({
   title: t("Approve this account for {mch}?", { mch: owner(parts[0]) }),
-  preview: async () => html`${describe(parts[0])} ${t("Confirm the account with its holder yourself before you approve.")}${await sharing_warning(parts[0])}`,
+  preview: async () => html`${describe(parts[0], await load_effects(parts[0]))}<br>${t("Confirm the account with its holder yourself before you approve.")}`,
   action: t("Approve"),
   is_grave: true,
   run: async () => {
@@ -99,7 +112,7 @@ function proposal_notice(parts, after) {
   const verb = expired ? t("Dismiss") : is_own ? t("Withdraw") : t("Reject");
   const deadline = expired ? t("This proposal has expired. To make the change, propose it again.")
     : until_ms && t("A second operator must approve it by {until}.", { until: minute(until_ms) });
-  return notice(expired ? "soft" : "wait", html`<span><b>${t("Proposed by {operator}:", { operator })}</b> ${describe(parts[0])}${aside(deadline)}
+  return notice(expired ? "soft" : "wait", html`<span><b>${t("Proposed by {operator}:", { operator })}</b> ${describe(parts[0], parts[0].effects)}${aside(deadline)}
     ${aside(!durable && t("Until the upgrade is finalised, a failover discards this proposal."))}</span>
     <div class="actions">${is_own || expired ? nothing : change_button(t("Approve"), () => approve(parts, after))}
       ${change_button(verb, () => reject(parts, verb, after))}</div>`);
@@ -111,7 +124,7 @@ export const watch_proposals = (signal, pause_ms) => watch(signal, async () => {
   /** @type {Map<string, Proposal[]>} */
   const groups = new Map();
   for (const part of list.items) {
-    const key = JSON.stringify({ ...part, shard: 0, until_ms: 0 });
+    const key = JSON.stringify({ ...part, shard: 0, until_ms: 0, effects: [] });
     groups.set(key, [...groups.get(key) ?? [], part]);
   }
   const items = [...groups.values()];

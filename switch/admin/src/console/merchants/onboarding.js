@@ -1,7 +1,7 @@
 // The form that creates a merchant.
 
 import { html, nothing } from "./lit-html.js";
-import { account_hint, authorisation_field, sharing_warning, with_sets } from "./accounts.js";
+import { account_hint, authorisation_field, describe_effect, load_effects, with_sets } from "./accounts.js";
 import { Failure, post } from "./api.js";
 import { ask } from "./dialog.js";
 import { rich, t } from "./language.js";
@@ -25,10 +25,11 @@ const form = values => html`${field(t("Name that payers see"), "name", { require
 async function summary(values) {
   const { merchant: id, name } = values;
   if (!/^[\w-]+$/.test(id)) throw new Failure("input", t("A merchant ID has only Latin letters, digits, hyphens and underscores"));
-  const warnings = await Promise.all(with_sets(WALLETS).map(service => sharing_warning({ mch: id, service, account: values[service] })));
+  const effects = await Promise.all(with_sets(WALLETS).filter(set => values[set]).map(service => load_effects({ mch: id, service, account: values[service] })));
+  const by_set = new Map(effects.flatMap(all => all.filter((it, at) => !at || !values[it.service])).map(it => [it.service, describe_effect(it)]));
   return html`${rich("“{name}” will be created as {id}. The ID cannot be changed later.", { id, name: written(name) })}
-    ${WALLETS.every(kind => values[kind]) ? nothing
-      : t("At providers where it has no account, its funds go to the platform's default account, if there is one.")}${warnings}`;
+    ${WALLETS.every(kind => by_set.has(kind)) ? nothing
+      : t("At providers where it has no account, its funds go to the platform's default account, if there is one.")}${[...by_set.values()]}`;
 }
 
 /** @param {Query} values */

@@ -3,11 +3,14 @@
 /** By the English text. @type {Record<string, string>} */
 export const TEXTS = {
   "The seller's app_auth_token": "商家授权令牌 app_auth_token",
-  "the platform's default": "平台默认账户",
-  "New payments at {service} will go to {to} instead of {from}.": "{service}的收款账户将由 {from} 变更为 {to}，适用于此后的支付。",
+  "{service} changes from {from} to {to}.": "{service}的收款账户将由 {from} 变更为 {to}。",
+  "New payments at {service} will go to {account}.": "此后{service}的款项将进入 {account}。",
+  "No account will take new payments at {service}.": "此后将无法通过{service}收款。",
+  "Warning: no channel uses the accounts of {service}.": "注意：没有渠道使用{service}的账户。",
+  "Warning: {account} is the platform's default account, shared by all merchants without their own.": "注意：{account} 是平台默认账户，由所有未单独配置账户的商户共用。",
   "Change an account of {mch}": "变更 {mch} 的收款账户",
   "Provider": "支付机构",
-  "New account; empty for the platform's default": "新的收款账户，留空则使用平台默认账户",
+  "New account; empty to remove it": "新的收款账户，留空则移除",
   "Propose": "提交复核",
   "Change the account": "确认变更",
   "Approve this account for {mch}?": "复核 {mch} 的收款账户变更",
@@ -1271,6 +1274,7 @@ export const CODES = {
   "record.order.MANUAL": "转人工处理。",
 
   "error.account_changed": "收款账户已被他人修改，请重新核对。",
+  "error.unknown_set": "没有渠道使用该账户组，其中也没有可移除的账户。",
   "error.approval_required": "变更收款账户需两位管理员确认。",
   "error.bad_request": "填写的内容有误。",
   "error.bad_session": "登录状态无效，请重新登录。",

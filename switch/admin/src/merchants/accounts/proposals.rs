@@ -3,7 +3,7 @@
 //! A proposal is a setting of its owner, so it survives a failover and appears in the change
 //! history. It stays until it is approved, replaced or rejected, also after it has expired.
 
-use super::{AccountChange, owner_of, requested_token, respond, token_change};
+use super::{AccountChange, effect, owner_of, requested_token, token_change};
 use crate::api::{AccountProposal, AccountRequest, Done, LINES_MAX, RejectAccountRequest};
 use crate::auth::session::now_ms;
 use crate::engine::Ground;
@@ -21,6 +21,8 @@ use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 pub(crate) const PART: &str = "/v1/proposed-accounts";
+/// How many proposals are listed with their effects. Each takes a look at every shard.
+const EFFECTS_MAX: usize = 50;
 
 /// Below format level 9, only the leader's process has the settings that hold proposals.
 pub(super) type Unlogged = HashMap<Owner, Settings>;
@@ -210,10 +212,11 @@ pub(crate) async fn propose(
     if only_approves && (first.is_none() || seen.is_some_and(|old| old != *change.old)) {
         // The retry of an approval finds its account in effect.
         return match change.keeps_account() {
-            true => Ok(respond(change.describe(), false, change.shared_with)),
+            true => Ok(change.respond(&change.describe(), false)),
             false => Err(Ground::ProposalGone.into()),
         };
     }
+    change.check_set()?;
     change.token = match (same, token.as_deref()) {
         (Some(earlier), None) => earlier.fresh_token(&site, change.owner)?,
         (_, token) => token_change(&site, change.owner, &change.new, token).await?,
@@ -227,7 +230,7 @@ pub(crate) async fn propose(
         if let Some(it) = open.filter(|_| same.is_none()) {
             done += &format!(". This replaces {}'s proposal of {:?}", it.operator, it.account);
         }
-        return Ok(respond(done, true, change.shared_with));
+        return Ok(change.respond(&done, true));
     }
     Ok(change.report(&site))
 }
@@ -301,6 +304,10 @@ async fn list(
     for (owner, service, proposal) in found {
         let is_open = proposal.valid_author(owner, &now).is_some()
             && wait(site.control.own_account(owner, service)).await? == *proposal.old;
+        let effects = match is_open && all.len() < EFFECTS_MAX {
+            true => effect::of(site, owner, &(service, proposal.account.clone())).await?,
+            false => Vec::new(),
+        };
         all.push(AccountProposal {
             mch: owner.mch_id().map(|it| it.to_string()),
             shard: now.shard(owner),
@@ -311,6 +318,7 @@ async fn list(
             until_ms: proposal.until_ms,
             expired: !is_open,
             durable: proposal.term.is_none(),
+            effects,
         });
     }
     Ok(all)

@@ -18,6 +18,25 @@ pub struct AccountChanged {
     /// Up to 10 other merchants that have this account.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared_with: Vec<String>,
+    /// The effect on the changed set, then on the provider's other sets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<AccountEffect>,
+}
+
+/// Where new payments go after a change, in one set of accounts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AccountEffect {
+    /// Kind of the provider, or `KIND:SET` for a named set of accounts.
+    pub service: String,
+    /// The account that is charged; empty: none.
+    pub account: String,
+    /// Whether a channel uses this set.
+    pub has_channel: bool,
+    /// The merchant shares this account with all merchants that have none of their own.
+    pub is_default: bool,
+    /// Up to 10 other merchants that have the same account, card terminal or seller.
+    pub shared_with: Vec<String>,
 }
 
 /// A change of account that one operator has requested.
@@ -44,6 +63,9 @@ pub struct AccountProposal {
     pub expired: bool,
     /// Whether it survives a failover, as it does from format level 9.
     pub durable: bool,
+    /// The effect of approving it now. Only each site's newest 50 have it, unless they have expired.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<AccountEffect>,
 }
 
 impl Listed for AccountProposal {

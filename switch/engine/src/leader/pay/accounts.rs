@@ -17,6 +17,7 @@ use crate::output::{CardRequest, Payer, ServiceRequest};
 use crate::payer::is_in_person;
 use crate::record::{AccountPut, Begin, ForService};
 use crate::settings::Kind;
+use crate::state::Accounts;
 use crate::{ACCOUNT_MAX, Engine, Ground, Rejection, is_account};
 use protocol::code::Method;
 use protocol::id::{MchId, ShortText};
@@ -28,14 +29,28 @@ impl Engine {
     /// merchant cannot use the channel.
     #[inline]
     pub(crate) fn account(&self, merchant: u32, number: u16) -> Option<&Arc<str>> {
+        self.account_among(
+            &self.state.merchants.at(merchant).accounts,
+            &self.state.accounts_of_all,
+            number,
+        )
+    }
+
+    /// As [`Self::account`], given the merchant's accounts and the defaults.
+    #[inline]
+    pub(crate) fn account_among<'a>(
+        &'a self,
+        own: &'a Accounts,
+        defaults: &'a Accounts,
+        number: u16,
+    ) -> Option<&'a Arc<str>> {
         let contract = self.contract(number);
         let Some(service) = &contract.service else {
             let is_offered = !contract.details || self.state.level.names_accounts();
             return is_offered.then(|| self.state.accounts.text(0));
         };
-        let own = &self.state.merchants.at(merchant).accounts;
         let account = own.of(&service.set).or_else(|| {
-            let default = self.state.accounts_of_all.of(&service.set)?;
+            let default = defaults.of(&service.set)?;
             (!contract.rules.needs_own_account && !own.has_kind_of(&service.set)).then_some(default)
         });
         account.filter(|account| match &service.cards {

@@ -17,6 +17,19 @@ pub fn kind_of_set(set: &str) -> &str {
     set.split_once(':').map_or(set, |(kind, _)| kind)
 }
 
+/// A provider's kind, and who gets the money there.
+pub(crate) type Payee<'a> = (&'a str, &'a str);
+
+/// A card terminal under any category, or a wallet's seller under any partner or application.
+pub(crate) fn payee<'a>(set: &'a ShortText, account: &'a str) -> Payee<'a> {
+    let kind = kind_of_set(set.as_str());
+    let id = match kind {
+        "iso8583" => account.rsplit_once('/').map(|(terminal, _)| terminal),
+        _ => account.split('/').nth(1),
+    };
+    (kind, id.unwrap_or(account))
+}
+
 /// Accounts, sorted by their set.
 #[derive(Clone, Default)]
 pub(crate) struct Accounts(Vec<(ShortText, Arc<str>)>);
@@ -33,6 +46,10 @@ impl Accounts {
     /// Whether it has an account in any set of this set's kind.
     pub(crate) fn has_kind_of(&self, set: &ShortText) -> bool {
         self.0.iter().any(|(own, _)| kind_of_set(own.as_str()) == kind_of_set(set.as_str()))
+    }
+
+    pub(crate) fn pays(&self, wanted: Payee<'_>) -> bool {
+        self.0.iter().any(|(set, account)| payee(set, account) == wanted)
     }
 
     /// Appends an account; `false` if it is empty or its kind is out of order.

@@ -3,7 +3,7 @@
 //! Records and replicated usage change only by applied records; the volatile
 //! usage is the leader's. Tested through the engine's limit tests.
 
-use super::accounts::Accounts;
+use super::accounts::{Accounts, Payee, payee};
 use super::frozen::FrozenMerchants;
 use super::limit::{Gcra, Usage};
 use super::merchant::Merchant;
@@ -90,7 +90,7 @@ impl Directory {
     /// Must follow each change of an entry's settings or accounts.
     pub(crate) fn reindex(&mut self, place: u32) {
         let accounts = self.entries[place as usize].accounts.iter();
-        self.by_account.extend(accounts.map(|(_, account)| (hash_of(account), place)));
+        self.by_account.extend(accounts.map(|(set, it)| (hash_of(payee(set, it)), place)));
         if self.at(place).merchant.settings.of(Kind::AccountProposal).next().is_some() {
             self.with_proposals.insert(place);
         } else {
@@ -98,9 +98,9 @@ impl Directory {
         }
     }
 
-    /// A superset of the entries that have this account.
-    pub(crate) fn may_hold(&self, account: &str) -> impl Iterator<Item = &Entry> {
-        let hash = hash_of(account);
+    /// A superset of the entries that have an account of this payee.
+    pub(crate) fn may_hold(&self, payee: Payee<'_>) -> impl Iterator<Item = &Entry> {
+        let hash = hash_of(payee);
         self.by_account.range((hash, 0)..=(hash, u32::MAX)).map(|(_, place)| self.at(*place))
     }
 
@@ -135,6 +135,6 @@ impl Directory {
     }
 }
 
-fn hash_of(account: &str) -> u32 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(account) as u32
+fn hash_of(payee: Payee<'_>) -> u32 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(payee) as u32
 }

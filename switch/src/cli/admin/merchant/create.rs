@@ -90,7 +90,7 @@ fn accounts(
 fn text(MerchantCreated { done, token, token_id, webhook_secret, .. }: &MerchantCreated) -> String {
     let secret = webhook_secret.as_ref().map(|secret| format!("webhook secret  {secret}\n"));
     format!(
-        "{done}. Its secrets are shown only once.\ntoken           {token}\n\
+        "{done}. The secrets are shown only once.\ntoken           {token}\n\
          token ID        {token_id}\n{}",
         secret.unwrap_or_default()
     )

@@ -564,6 +564,48 @@ fn a_merchant_with_its_own_account_gets_no_default_of_that_kind() {
     assert_eq!(world.engine.account_holders(&short("wechatpay"), "2", 9), [mch()]);
 }
 
+#[test]
+fn the_stated_effect_of_a_change_is_what_routing_does() {
+    let mut agreements = in_set(orders(2), SECOND_SET);
+    agreements.rules.needs_own_account = true;
+    let mut world = World::with(config(vec![orders(1), agreements]));
+    assign(&mut world, false, "wechatpay", "8").unwrap();
+    assign(&mut world, false, SECOND_SET, "9").unwrap();
+    for (set, account, is_default) in [
+        (SECOND_SET, "2", false),
+        ("wechatpay", "1", false),
+        ("wechatpay", "", false),
+        (SECOND_SET, "7/8", true),
+        (SECOND_SET, "", true),
+        ("wechatpay:typo", "3", false),
+        ("wechatpay:typo", "", true),
+    ] {
+        let owner = crate::settings::Owner::Merchant(mch());
+        let stated = world.engine.accounts_after(owner, short(set), account);
+        assert_eq!(stated[0].is_used, set != "wechatpay:typo");
+        assert_eq!(stated.iter().any(|it| it.is_default), is_default, "{set} {account}");
+        assign(&mut world, true, set, account).unwrap();
+        for (channel, set) in [(1, "wechatpay"), (2, SECOND_SET)] {
+            let stated = stated.iter().find(|it| it.set == short(set)).unwrap();
+            assert_eq!(stated.account.as_ref(), world.engine.account(0, channel));
+        }
+    }
+}
+
+#[test]
+fn accounts_with_one_payee_are_shared() {
+    let mut world = World::with(config(vec![orders(1)]));
+    for (set, own, same, other) in [
+        ("iso8583", "SHOP/T1/5411", "SHOP/T1/5812", "CAFE/T1/5411"),
+        ("wechatpay", "1/2/wx1", "3/2", "1/4/wx1"),
+        ("alipay", "5/6", "7/6", "5/2"),
+    ] {
+        assign(&mut world, true, set, own).unwrap();
+        let holders = [same, other].map(|it| world.engine.account_holders(&short(set), it, 9));
+        assert_eq!(holders, [vec![mch()], vec![]], "{set}");
+    }
+}
+
 /// The route prefers the second set. Both accounts have the application `19`.
 fn two_sets(channel: impl Fn(u16) -> ChannelConfig) -> World {
     let mut world = world_with(vec![channel(1), in_set(channel(2), SECOND_SET)]);

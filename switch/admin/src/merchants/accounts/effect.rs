@@ -1,0 +1,66 @@
+//! States the effect of a change: which accounts are then charged, and who shares them.
+
+use super::{Account, AccountChange, other_holders, owner_of, parse};
+use crate::api::AccountEffect;
+use crate::engine::settings::Owner;
+use crate::shared::request::{Query, Refusal, Routed, json, wait};
+use crate::shared::{Context, Site};
+use axum::extract::State;
+
+const WITHOUT_OWN: &str = "all merchants without their own account";
+
+/// The changed set comes first.
+pub(crate) async fn of(
+    site: &Context,
+    owner: Owner,
+    (set, account): &Account,
+) -> Result<Vec<AccountEffect>, Refusal> {
+    let mut effects = Vec::new();
+    for it in wait(site.control.accounts_after(owner, *set, account)).await? {
+        let account = it.account.as_deref().unwrap_or_default();
+        effects.push(AccountEffect {
+            service: it.set.to_string(),
+            account: account.to_owned(),
+            has_channel: it.is_used,
+            is_default: it.is_default,
+            shared_with: other_holders(site, owner.mch_id(), &(it.set, account.into())).await?,
+        });
+    }
+    Ok(effects)
+}
+
+pub(crate) async fn preview(State(site): Site, query: Query) -> Routed {
+    let shard = query.optional("shard")?.map(|_| query.number("shard")).transpose()?;
+    let owner = owner_of(query.optional("mch")?.as_deref(), shard)?;
+    let new = parse(&query.required("service")?, &query.optional("account")?.unwrap_or_default())?;
+    let change = AccountChange::read(&site, owner, new).await?;
+    change.check_set()?;
+    Ok(json(&change.effects))
+}
+
+impl AccountEffect {
+    /// Sentences without the last full stop. Without a merchant, a default account has changed.
+    pub fn describe_all(all: &[Self], mch: Option<&str>) -> String {
+        Vec::from_iter(all.iter().map(|it| it.describe(mch))).join(". ")
+    }
+
+    pub(crate) fn describe(&self, mch: Option<&str>) -> String {
+        let (Self { service, account, .. }, whose) = (self, mch.unwrap_or(WITHOUT_OWN));
+        let text = match (self.has_channel, account.is_empty()) {
+            (false, _) => format!("Warning: no channel uses the account set {service}"),
+            (true, true) => format!("No {service} account takes new payments of {whose}"),
+            (true, false) => format!("New {service} payments of {whose} go to {account}"),
+        };
+        let mut warnings = Vec::new();
+        if self.is_default {
+            warnings.push(format!("is the default account (*), shared by {WITHOUT_OWN}"));
+        }
+        if !self.shared_with.is_empty() {
+            warnings.push(format!("also receives the payments of {}", self.shared_with.join(", ")));
+        }
+        match warnings.is_empty() {
+            true => text,
+            false => format!("{text}. Warning: {account} {}", warnings.join(", and ")),
+        }
+    }
+}

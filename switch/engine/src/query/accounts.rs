@@ -1,0 +1,58 @@
+//! Which accounts would be charged after a change, and who shares them.
+
+use crate::settings::Owner;
+use crate::state::Accounts;
+use crate::state::merchants::accounts::payee;
+use crate::{Engine, kind_of_set};
+use protocol::id::{MchId, ShortText};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// An owner's account in one set.
+#[derive(Clone, Debug)]
+pub struct SetAccount {
+    /// `KIND` or `KIND:SET`.
+    pub set: ShortText,
+    /// Its own, or else the default that serves it.
+    pub account: Option<Arc<str>>,
+    /// The owner is a merchant, and shares the account with all that have none of their own.
+    pub is_default: bool,
+    /// A channel uses the set.
+    pub is_used: bool,
+}
+
+impl Engine {
+    /// The effect of assigning an account, or removing it if empty: first in its set, then in the
+    /// other used sets of its kind. An unknown merchant counts as new.
+    pub fn accounts_after(&self, owner: Owner, set: ShortText, account: &str) -> Vec<SetAccount> {
+        let mut own = self.owned_by(owner).map(|(_, own)| own.clone()).unwrap_or_default();
+        own.put(set, account);
+        let none = Accounts::default();
+        let defaults = if owner.mch_id().is_some() { &self.state.accounts_of_all } else { &none };
+        let channels = self
+            .config
+            .channels
+            .iter()
+            .filter_map(|it| Some((it.service.as_ref()?.set, it.number)));
+        let mut used: BTreeSet<_> = channels.clone().map(|(set, _)| set).collect();
+        used.retain(|it| kind_of_set(it.as_str()) == kind_of_set(set.as_str()));
+        let in_set = |set: &ShortText| {
+            let is_used = used.contains(set);
+            let mut channels = channels.clone().filter(|(it, _)| it == set);
+            let account = match is_used {
+                true => channels.find_map(|(_, at)| self.account_among(&own, defaults, at)),
+                false => own.of(set),
+            };
+            let is_default = account.is_some_and(|it| defaults.pays(payee(set, it)));
+            SetAccount { set: *set, account: account.cloned(), is_default, is_used }
+        };
+        [&set].into_iter().chain(used.iter().filter(|it| **it != set)).map(in_set).collect()
+    }
+
+    /// Up to `limit` merchants that have an account of their own with the same payee.
+    pub fn account_holders(&self, set: &ShortText, account: &str, limit: usize) -> Vec<MchId> {
+        let payee = payee(set, account);
+        let found = self.state.merchants.may_hold(payee).filter(|it| it.accounts.pays(payee));
+        found.take(limit).map(|entry| entry.merchant.mch_id).collect()
+    }
+}
