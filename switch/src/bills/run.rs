@@ -277,6 +277,9 @@ impl Desk {
         ledger: &mut dyn Ledger,
     ) -> Result<Report, Trouble> {
         self.check_csv(day, ledger)?;
+        if self.scope().csv.is_some() {
+            self.shelf().strip_stored(day).map_err(|it| Trouble::of_file(&self.folder, &it))?;
+        }
         if named.is_some() && self.scope().csv.is_some() {
             return self.compare_csv(day, named, ledger);
         }

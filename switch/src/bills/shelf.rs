@@ -1,18 +1,19 @@
 //! The bills of one account, kept as they came: `bills/SERVICE-ACCOUNT/DAY.gz`, `.zip` or `.txt`.
 //!
 //! Only a bill that was read to its end is kept. One that another replaces gets the time of that
-//! behind its name. Only [retention](super::retention) deletes any.
+//! behind its name. Only [retention](super::retention) deletes any. Of a CSV bill, only the columns
+//! that are read are kept.
 
 use super::compare::OtherBills;
 use super::run::Trouble;
 use super::{Account, due_ms, files};
-use crate::channel::bill::{Entry, Expected, NoTicket, Refusal, Totals};
+use crate::channel::bill::{Entry, Expected, NoTicket, Refusal, Totals, csv};
 use crate::queues::card::contains_card_number;
 use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
 use books::Day;
 use flate2::read::MultiGzDecoder;
 use std::fs::{self, File};
-use std::io::{self, Read, Seek};
+use std::io::{self, BufWriter, Read, Seek, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
@@ -67,14 +68,57 @@ impl Shelf<'_> {
         if file.metadata().map_err(unreadable)?.is_dir() {
             return Err(unreadable(io::Error::other("is a directory: specify the bill's file")));
         }
-        let (mut draft, most) = (self.draft()?, crate::link::https::bill::BYTES_MAX);
-        let copied = io::copy(&mut (&mut file).take(most + 1), draft.as_file_mut());
-        if copied.map_err(|error| self.failed(&error))? > most {
-            return Err(unreadable(io::Error::other(format!("larger than {most} bytes"))));
+        let most = crate::link::https::bill::BYTES_MAX;
+        let mut copy_to = |out: &mut File| match io::copy(&mut (&mut file).take(most + 1), out) {
+            Ok(size) if size <= most => Ok(()),
+            Ok(_) => Err(unreadable(io::Error::other(format!("larger than {most} bytes")))),
+            Err(error) => Err(self.failed(&error)),
+        };
+        let mut draft = self.draft()?;
+        if self.account.scope.csv.is_some() {
+            // Without a name, it cannot outlive the process.
+            let mut original = draft.into_file();
+            copy_to(&mut original)?;
+            draft = self.known_columns(original, path)?;
+        } else {
+            copy_to(draft.as_file_mut())?;
         }
         let totals = self.parse(draft.as_file_mut(), &path.display(), (day, false), each)?;
         self.keep(draft, day)?;
         Ok(Bill { totals, path: Some(path.to_owned()) })
+    }
+
+    fn known_columns(&self, mut file: File, name: &Path) -> Result<NamedTempFile, Trouble> {
+        let (draft, currency) = (self.draft()?, self.account.scope.currency());
+        let mut out = BufWriter::new(draft.as_file());
+        let copied = without_card_numbers(&mut |_| {}, |_| {
+            csv::copy_known_columns(&mut file, currency, &mut out)
+        });
+        out.flush().map_err(|error| self.failed(&error))?;
+        drop(out);
+        copied.map_err(|refusal| Trouble::Refused(format!("{}: {refusal}", name.display())))?;
+        Ok(draft)
+    }
+
+    /// Version 0.6.0 stored unread columns too. Removes them from a day's files, also superseded ones.
+    pub(super) fn strip_stored(&self, day: Day) -> io::Result<()> {
+        for name in files::names(self.folder)? {
+            let Some(ending) = name.strip_prefix(&format!("{day}.")) else { continue };
+            let until = ending.trim_start_matches(char::is_alphabetic);
+            let (old, new) = (self.path(day, ending), self.path(day, &format!("txt{until}")));
+            let draft = match self.known_columns(File::open(&old)?, &old) {
+                // A damaged file must not block its replacement.
+                Err(Trouble::Refused(_)) => continue,
+                draft => draft.map_err(io::Error::other)?,
+            };
+            if unpacked_sha1(&File::open(&old)?)? != unpacked_sha1(draft.as_file())? {
+                files::publish(draft, &new)?;
+                if old != new {
+                    fs::remove_file(old)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Downloads a bill, reads it and keeps it. `None`: the service has none, although it is due.
@@ -164,10 +208,10 @@ impl OtherBills for Shelf<'_> {
 }
 
 /// A converter may pick the wrong column of an acquirer's file. Findings and errors would quote it.
-fn without_card_numbers(
+fn without_card_numbers<T>(
     each: Each<'_>,
-    read: impl FnOnce(Each<'_>) -> Result<Totals, Refusal>,
-) -> Result<Totals, Refusal> {
+    read: impl FnOnce(Each<'_>) -> Result<T, Refusal>,
+) -> Result<T, Refusal> {
     let (mut line, has_card) = (None, |text: &[u8]| contains_card_number(text, b""));
     let result = read(&mut |entry| match has_card(entry.reference) || has_card(entry.charge_no) {
         true => line = line.or(Some(entry.line)),

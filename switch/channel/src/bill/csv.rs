@@ -9,7 +9,8 @@ use super::unpack::{Lines, each_text, only_file};
 use super::value::{self, Calendar};
 use super::{Entry, Expected, Fee, ID_MAX, Kind, Layout, PARTS, Refusal, Source, Tally};
 use protocol::money::Currency;
-use std::io::{self, Cursor, Read};
+use std::borrow::Cow;
+use std::io::{self, Cursor, Read, Write};
 
 /// Stands where other bills name their provider.
 pub const KIND: &str = "csv";
@@ -28,11 +29,66 @@ const KINDS: [(&str, Kind); 8] = [
     ("void", Kind::Other),
     ("other", Kind::Other),
 ];
+/// Words that label a total row.
+const TOTALS: [&str; 7] = ["total", "totals", "sum", "合计", "总计", "小计", "汇总"];
 /// UTF-16 is converted in memory.
 const UTF16_BYTES_MAX: u64 = 256 << 20;
 
 fn read(file: &mut dyn Source, bill: &Expected<'_>, tally: &mut Tally<'_>) -> Result<(), Refusal> {
-    let mut read = |lines: &mut Lines<'_>| read_text(lines, bill, tally);
+    let (day, currency) = (Calendar::new(bill.day), super::currency_of(KIND, bill.account));
+    with_lines(file, |lines| {
+        let columns = Columns::find(lines, currency)?;
+        columns.each_row(lines, |row| {
+            let entry = columns.entry(row, &day)?;
+            columns.check_belongs(row, bill.account, currency)?;
+            tally.add(&entry)
+        })
+    })
+}
+
+/// Copies only the columns that are read, because others may have card numbers. Rows keep their
+/// line numbers, which findings quote.
+///
+/// # Errors
+/// The file is not a table of such rows, or `out` fails.
+pub fn copy_known_columns(
+    file: &mut dyn Source,
+    currency: Currency,
+    out: &mut dyn Write,
+) -> Result<(), Refusal> {
+    let mut line = 1;
+    let mut write = |number: u32, cells: Vec<Cow<'_, [u8]>>| {
+        let mut text = vec![b'\n'; number.saturating_sub(line) as usize];
+        text.extend(cells.join(&b','));
+        text.push(b'\n');
+        line = number.saturating_add(1);
+        out.write_all(&text).map_err(|error| format!("cannot store it: {error}"))
+    };
+    with_lines(file, |lines| {
+        let columns = Columns::find(lines, currency)?;
+        let names = columns.all().map(|it| it.name.as_bytes().into());
+        write(lines.number(), names.collect()).map_err(Refusal::of_file)?;
+        columns.each_row(lines, |row| {
+            columns.kind(row)?;
+            write(row.number, columns.all().map(|it| stored_cell(row, it)).collect())
+        })
+    })
+}
+
+/// Times are expanded, so that an earlier release can read the file after a rollback.
+fn stored_cell<'a>(row: &Row<'a>, column: Column) -> Cow<'a, [u8]> {
+    let cell = row.cell(column);
+    let cell = if column.name == "time" { expanded(cell) } else { cell.into() };
+    match cell.iter().any(|it| b",\n".contains(it)) {
+        true => [b"\"", &cell[..], b"\""].concat().into(),
+        false => cell,
+    }
+}
+
+fn with_lines(
+    file: &mut dyn Source,
+    mut read: impl FnMut(&mut Lines<'_>) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
     match from_utf16(file).map_err(Refusal::of_file)? {
         Some(text) => each_text(&LAYOUT, &mut Cursor::new(text), &mut only_file, &mut read),
         None => each_text(&LAYOUT, file, &mut only_file, &mut read),
@@ -51,40 +107,19 @@ fn from_utf16(file: &mut dyn Source) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(crate::text_file::decode(bytes)))
 }
 
-fn read_text(
-    lines: &mut Lines<'_>,
-    bill: &Expected<'_>,
-    tally: &mut Tally<'_>,
-) -> Result<(), Refusal> {
-    let header = find_header(lines)?;
-    let columns = Columns::of(&header).map_err(|cause| lines.refuse(cause))?;
-    let currency = super::currency_of(KIND, bill.account);
-    let (day, mut cells) = (Calendar::new(bill.day), Vec::new());
-    while lines.advance()? {
-        let row = header.split(lines, &mut cells)?;
-        let added = row.check_width().and_then(|()| {
-            columns.check_belongs(&row, bill.account, currency)?;
-            tally.add(&columns.entry(&row, &day)?)
-        });
-        added.map_err(|cause| Refusal::at(row.number, cause))?;
-    }
-    Ok(())
+fn has_kind(cells: &Header) -> bool {
+    KINDS.iter().any(|it| cells.has(it.0))
 }
 
-/// Skips titles, but no line with enough cells to be a row: sorting can move rows above the header.
-fn find_header(lines: &mut Lines<'_>) -> Result<Header, Refusal> {
-    while lines.advance()? && lines.number() <= PREFACE_MAX {
-        let header = Header::new(&lines.line().to_ascii_lowercase());
-        if header.has("kind") {
-            return Ok(header);
-        } else if header.width() >= 5 {
-            break;
-        }
-    }
-    Err(lines.refuse("expected the header kind,id,reference,amount,currency,fee,time"))
+fn is_total(line: &[u8]) -> bool {
+    let text = super::decode(line).to_lowercase();
+    let label = text.split([',', ';', '\t']).find(|it| it.contains(char::is_alphanumeric));
+    let label = label.unwrap_or_default().trim_end_matches(|it: char| !it.is_alphabetic());
+    TOTALS.iter().any(|it| label.ends_with(it)) && !has_kind(&Header::new(text.as_bytes()))
 }
 
 struct Columns {
+    header: Header,
     kind: Column,
     id: Option<Column>,
     reference: Option<Column>,
@@ -96,7 +131,26 @@ struct Columns {
 }
 
 impl Columns {
-    fn of(header: &Header) -> Result<Self, String> {
+    /// Skips titles, but no line that may be a row: sorting can move rows above the header.
+    fn find(lines: &mut Lines<'_>, currency: Currency) -> Result<Self, Refusal> {
+        let mut first_wide = None;
+        while lines.advance()? && lines.number() <= PREFACE_MAX {
+            let cells = Header::new(&lines.line().to_ascii_lowercase());
+            if cells.has("kind") {
+                return Self::of(cells).map_err(|cause| lines.refuse(cause));
+            } else if cells.width() >= 5 {
+                first_wide.get_or_insert(lines.number());
+                if has_kind(&cells) || cells.has(&currency.as_str().to_ascii_lowercase()) {
+                    break;
+                }
+            }
+        }
+        let cause = "expected the header kind,id,reference,amount,currency,fee,time: remove any \
+                     title above it, and move rows below it";
+        Err(Refusal::at(first_wide.unwrap_or(lines.number()), cause))
+    }
+
+    fn of(header: Header) -> Result<Self, String> {
         Ok(Self {
             kind: header.column("kind")?,
             id: header.optional("id")?,
@@ -106,7 +160,40 @@ impl Columns {
             fee: header.column("fee")?,
             time: header.column("time")?,
             bill: header.optional("bill")?,
+            header,
         })
+    }
+
+    fn all(&self) -> impl Iterator<Item = Column> {
+        let values = [self.amount, self.currency, self.fee, self.time];
+        [self.kind].into_iter().chain(self.id).chain(self.reference).chain(values).chain(self.bill)
+    }
+
+    fn each_row(
+        &self,
+        lines: &mut Lines<'_>,
+        mut each: impl FnMut(&Row<'_>) -> Result<(), String>,
+    ) -> Result<(), Refusal> {
+        let mut cells = Vec::new();
+        while lines.advance()? {
+            let read = self.header.split(lines, &mut cells).and_then(|row| {
+                let read = row.check_width().and_then(|()| each(&row));
+                read.map_err(|cause| Refusal::at(row.number, cause))
+            });
+            if read.is_err() && is_total(lines.line()) {
+                return Err(lines.refuse("it is a total: remove it"));
+            }
+            read?;
+        }
+        Ok(())
+    }
+
+    fn kind(&self, row: &Row<'_>) -> Result<Kind, String> {
+        let name = row.cell(self.kind);
+        let known = KINDS.iter().find(|it| name.eq_ignore_ascii_case(it.0.as_bytes()));
+        let hint = if name.is_empty() { "; if the row is a total, remove it" } else { "" };
+        let unknown = || format!("not one of {}{hint}", KINDS.map(|it| it.0).join(", "));
+        known.map(|it| it.1).ok_or_else(|| row.wrong(self.kind, unknown()))
     }
 
     fn check_belongs(&self, row: &Row<'_>, name: &str, currency: Currency) -> Result<(), String> {
@@ -119,10 +206,7 @@ impl Columns {
     }
 
     fn entry<'a>(&self, row: &Row<'a>, day: &Calendar) -> Result<Entry<'a>, String> {
-        let name = row.cell(self.kind);
-        let known = KINDS.iter().find(|it| name.eq_ignore_ascii_case(it.0.as_bytes()));
-        let unknown = || format!("not one of {}", KINDS.map(|it| it.0).join(", "));
-        let &(_, kind) = known.ok_or_else(|| row.wrong(self.kind, unknown()))?;
+        let kind = self.kind(row)?;
         let (id, reference) = (identifier(row, self.id)?, identifier(row, self.reference)?);
         if id.is_empty() && reference.is_empty() && kind != Kind::Other {
             return Err("it has neither an id nor a reference".to_owned());
@@ -163,11 +247,32 @@ fn identifier<'a>(row: &Row<'a>, column: Option<Column>) -> Result<&'a [u8], Str
 fn minor_units(row: &Row<'_>, column: Column) -> Result<i64, String> {
     let number = str::from_utf8(row.cell(column)).ok().and_then(|it| it.parse().ok());
     let number = number.filter(|it| (-value::FEN_MAX..=value::FEN_MAX).contains(it));
-    number.ok_or_else(|| row.wrong(column, "not an amount in minor units, like 1250 for 12.50"))
+    let why = "not a whole number of minor units: write 12.50 yuan as 1250, and round a fraction \
+               of a minor unit as the provider does";
+    number.ok_or_else(|| row.wrong(column, why))
+}
+
+/// Adds the separators to a compact date or time, as in `20261217090004`.
+fn expanded(time: &[u8]) -> Cow<'_, [u8]> {
+    let digits = |text: &[u8]| text.iter().take_while(|it| it.is_ascii_digit()).count();
+    let (date, rest): (Cow<'_, [u8]>, _) = match digits(time) {
+        8.. => ([&time[..4], &time[4..6], &time[6..8]].join(&b'-').into(), &time[8..]),
+        _ if matches!(time.get(10), Some(b' ' | b'T')) => (time[..10].into(), &time[10..]),
+        _ => return time.into(),
+    };
+    let clock = rest.strip_prefix(b"T").unwrap_or(rest).trim_ascii_start();
+    let (second, end) = match digits(clock) {
+        4 => (&b"00"[..], &clock[4..]),
+        count @ (6 | 9) => (&clock[4..6], &clock[count..]),
+        _ if time.starts_with(&date) => return time.into(),
+        _ => return [&date[..], rest].concat().into(),
+    };
+    [&date[..], b" ", &clock[..2], b":", &clock[2..4], b":", second, end].concat().into()
 }
 
 /// The provider's own date counts, so a zone is ignored.
 fn second(time: &[u8], day: &Calendar) -> Result<u32, String> {
+    let time = &*expanded(time);
     match time.get(19) {
         Some(b'.' | b'+' | b'-') => day.second(&time[..19]),
         _ if time.contains(&b':') => day.second(time),

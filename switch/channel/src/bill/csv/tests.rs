@@ -23,6 +23,13 @@ fn a_damaged_or_misdirected_row_is_named_with_its_cause() {
         ("000123", "123.0", "a formatted number"),
         ("000123", "", "neither an id nor a reference"),
         ("1250", "12.50", "minor units"),
+        (",8,", ",7.5,", "round a fraction"),
+        ("2026-12-17 09:00:04", "20261216", "not on 2026-12-17"),
+        ("2026-12-17 09:00:04", "20261217250000", "not a time"),
+        ("charge,,000123,1250,EUR", "合计,,,1250,", "it is a total"),
+        ("charge,,000123,1250,EUR", "Subtotal:,1250", "it is a total"),
+        ("charge,,000123,1250,EUR", ",,,1250,", "is a total"),
+        ("charge,", "consume,Dim Sum", "not one of charge"),
         ("1250", "1,250", "9 cells"),
         ("1250", "-1250", "wrong sign"),
         (",8,", ",9223372036854775807,", "minor units"),
@@ -37,6 +44,7 @@ fn a_damaged_or_misdirected_row_is_named_with_its_cause() {
     }
     let (header, row) = FILE.split_once('\n').unwrap();
     assert!(rows(format!("{row}{header}").as_bytes()).is_err());
+    assert!(rows(format!("{row}{header}").replace("charge", "sale").as_bytes()).is_err());
     assert!(rows(b"").is_err());
     assert_eq!(rows(header.as_bytes()), Ok(Vec::new()));
 }
@@ -47,8 +55,8 @@ proptest! {
     #[test]
     fn rows_are_the_same_however_they_were_saved(
         all in prop::collection::vec((0..KINDS.len(), "[0-9A-Z]{1,32}", 0..=value::FEN_MAX, -999..999_i64), 0..8),
-        (title, separator, quote, end) in ("(Report\n)?", "[,;\t]", "\"?", "\n|\r\n|\r"),
-        time in "2026-12-17|17/12/2026 9:05|2026-12-17T23:59:59(Z|\\.120Z|-08:00)",
+        (title, separator, quote, end) in ("(Report\n|Shop,1,Name,Cafe,Day,20261217\n)?", "[,;\t]", "\"?", "\n|\r\n|\r"),
+        time in "2026-12-17|17/12/2026 9:05|2026-12-17T23:59:59(Z|\\.120Z|-08:00)|20261217([ T]?0905(04|04120)?(Z|-0800)?| 9:05)?|2026-12-17 090504",
         (turn, encoding) in (0..6_usize, 0..3),
     ) {
         let line = |mut cells: [&str; 6]| {
@@ -67,6 +75,9 @@ proptest! {
         };
         let expected = all.into_iter().map(|it| (KINDS[it.0].1, it.1, it.2, it.3));
         prop_assert_eq!(rows(&file), Ok(Vec::from_iter(expected)));
+        let mut copy = Vec::new();
+        copy_known_columns(&mut Cursor::new(&file), Currency::new(*b"EUR").unwrap(), &mut copy).unwrap();
+        prop_assert_eq!(rows(&copy), rows(&file));
     }
 
     #[test]

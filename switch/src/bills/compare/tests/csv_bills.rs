@@ -265,7 +265,7 @@ fn the_last_bill_leaves_nothing_undecided_or_overdue() {
 #[test]
 fn a_card_number_is_neither_stored_nor_quoted() {
     let mut site = Site::new(&[]);
-    for row in ["charge,,X,1", "charge,X,7,1", "charge,,7,X"] {
+    for row in ["charge,,X,1", "charge,X,7,1", "charge,,7,X", "X,,7,1"] {
         let error = site.give(0, &row.replace('X', "4111111111111111")).err().unwrap().to_string();
         assert!(error.contains("line 2: it seems") && !error.contains("41111111"), "{error}");
     }
@@ -351,4 +351,28 @@ fn a_bill_covers_only_its_account_at_its_channels() {
         let line = Line { channel: Some(channel), account: Some(account.into()), ..card(1, "7") };
         assert_eq!(report.comparison.scope.covers(&line), is_covered, "{channel} {account}");
     }
+}
+
+#[test]
+fn unread_columns_are_not_stored_and_do_not_survive_a_correction() {
+    let mut site = Site::new(&[]);
+    let (path, folder) = (site.dir.path().join("file"), site.dir.path().join("csv-aJPY"));
+    let file = |amount: u8| {
+        let header = "Title\nkind;card;reference;amount;currency;fee;time";
+        format!("{header}\n\ncharge;4111111111111111;a,b;{amount};JPY;;20261217\n")
+    };
+    let mut desk = site.desk();
+    std::fs::write(folder.join(format!("{DAY}.gz.until-1")), file(1)).unwrap();
+    std::fs::write(folder.join(format!("{DAY}.txt")), file(2)).unwrap();
+    std::fs::write(&path, file(3)).unwrap();
+    for named in [None, Some(&*path), Some(&*path), None] {
+        let report = desk.compare(DAY, named, &mut site).unwrap();
+        let finding = report.comparison.findings().next().unwrap();
+        assert_eq!((&*finding.number, finding.line), ("a,b", Some(4)));
+    }
+    let stored = std::fs::read_dir(folder).unwrap().map(|it| it.unwrap().path());
+    let mut stored = Vec::from_iter(stored.map(|it| std::fs::read_to_string(it).unwrap()));
+    stored.sort();
+    let header = "\nkind,reference,amount,currency,fee,time";
+    assert_eq!(stored, [1, 2, 3].map(|it| format!("{header}\n\ncharge,\"a,b\",{it},JPY,,{DAY}\n")));
 }
