@@ -34,11 +34,13 @@ impl Zone {
         }
     }
 
-    pub(crate) fn day_of(&self, ms: u64) -> Day {
+    /// The local day of a time.
+    pub fn day_of(&self, ms: u64) -> Day {
         Day::local(ms, self.offset_min(ms))
     }
 
-    pub(crate) fn start_ms(&self, day: Day) -> u64 {
+    /// When a local day begins.
+    pub fn start_ms(&self, day: Day) -> u64 {
         self.instant_ms(i64::from(day.0) * DAY_MS)
     }
 

@@ -174,7 +174,7 @@ impl Results {
         self.expected_from = pruned.max(Some(section.from));
         self.expected_to = section.to;
         self.expected.retain(|day| *day >= section.from);
-        self.clearing_days = Some(section.clearing_days);
+        self.clearing_days = Some(section.due_days());
     }
 
     pub(super) fn delay(&self) -> i32 {

@@ -153,7 +153,7 @@ impl Desk {
     /// Keeps the first [`Self::pending`] from expecting a bill that is older than the cluster.
     pub fn skip_days_before(&mut self, start_ms: u64) {
         if !self.account.is_seller() {
-            let first = self.scope().layout.day_of(start_ms.min(self.now_ms));
+            let first = self.scope().day_of(start_ms.min(self.now_ms));
             self.results.expected_from.get_or_insert(first.max(last_due(self.now_ms)));
         }
     }
@@ -349,7 +349,7 @@ impl Desk {
         if is_known
             && day <= last_overdue(self.now_ms)
             && !self.with_sums(|sums| sums.is_closed(day))?
-            && self.scope().layout.end_ms(day) > ledger.start_ms().unwrap_or(0)
+            && self.scope().end_ms(day) > ledger.start_ms().unwrap_or(0)
         {
             self.results.expected.insert(day);
             self.update_holder(|_| {})?;
@@ -426,7 +426,7 @@ impl Desk {
             return Err(Trouble::NotReady(why.to_owned()));
         }
         let (layout, as_of) = (self.scope().layout, ledger.as_of().map_err(Trouble::NotReady)?);
-        let end_ms = layout.end_ms(day) + SLACK_MS;
+        let end_ms = self.scope().end_ms(day) + SLACK_MS;
         let is_over = self.now_ms >= end_ms;
         if as_of < if is_over { end_ms } else { comparison.last_entry_ms() } {
             let reach = books::rfc3339(as_of, UTC_OFFSET_MIN);
@@ -476,7 +476,7 @@ impl Desk {
         let period = if may_come {
             Range::default()
         } else {
-            layout.start_ms(day)..layout.end_ms(day).min(self.now_ms)
+            self.scope().start_ms(day)..self.scope().end_ms(day).min(self.now_ms)
         };
         let report =
             Report { day, is_over, is_overdue, period, file, totals, comparison, accepted };
@@ -496,7 +496,7 @@ impl Desk {
     /// When a day that needs the `missing` bill becomes overdue. Unless this run has already tried
     /// to get that bill, the timer has as long as for any other.
     fn overdue_from(&self, missing: Day) -> u64 {
-        let missing = missing.plus(self.scope().delay());
+        let missing = missing.plus(self.results.delay());
         match due_ms(missing) {
             due_ms if due_ms <= self.now_ms => due_ms,
             _ => missing.plus(2).local_start_ms(UTC_OFFSET_MIN),

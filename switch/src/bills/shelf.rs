@@ -176,7 +176,7 @@ impl Shelf<'_> {
 
     /// Returns where the bill lies now. That of a day that is not over is not the whole bill.
     fn keep(&self, draft: NamedTempFile, day: Day) -> Result<Option<PathBuf>, Trouble> {
-        if self.now_ms < self.account.scope.layout.end_ms(day) {
+        if self.now_ms < self.account.scope.end_ms(day) {
             return Ok(None);
         }
         let keep = || {

@@ -93,6 +93,24 @@ fn a_missing_reversal_holds_up_the_month_until_it_is_accepted() {
 }
 
 #[test]
+fn the_month_takes_the_hours_before_the_first_bill_from_the_books() {
+    let (deployment, day, [site, _host]) = day_with_a_missing_reversal();
+    assert!(site.stop().success());
+    // The sales of noon in Beijing precede this provider's first day.
+    deployment.all_sites().set("bills[0].time_zone", "America/Los_Angeles");
+    let _site = deployment.serve();
+    deployment.wait_booked(1, day.plus(2).local_start_ms(BEIJING_MIN));
+    deployment.write("bill.csv", "kind,reference,amount,currency,fee,time\n");
+    done(
+        &deployment.run(&format!(
+            "reconcile --service csv --account cardsJPY --day {day} --bill bill.csv"
+        )),
+    );
+    let month = done(&deployment.run(&format!("statement --from {day} --to {day}")));
+    assert_eq!(month.matches(",1,0,1250,0,1250,,,,,1250,").count(), 2, "{month}");
+}
+
+#[test]
 #[ignore = "needs Chromium: .ci/run tests"]
 fn the_console_shows_a_csv_bill_in_its_own_currency() {
     let (deployment, day, _processes) = day_with_a_missing_reversal();

@@ -1,10 +1,11 @@
 //! `[[bills]]`: the channels that are reconciled from CSV files.
 
 use super::{Config, Problem};
-use crate::channel::bill::Layout;
-use books::Day;
+use crate::channel::bill::{Layout, UTC_OFFSET_MIN};
+use books::{Day, Zone};
 use protocol::money::Currency;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
+use std::ops::Range;
 
 /// A run holds the books of so many days in memory.
 const CLEARING_DAYS_MAX: u8 = 14;
@@ -27,6 +28,14 @@ pub struct BillSection {
     pub to: Option<Day>,
     /// How many days later a transaction may be billed.
     pub clearing_days: u8,
+    /// Where the provider's days begin; `None`: unknown, so Beijing's days apply with a margin.
+    #[serde(default, deserialize_with = "zone")]
+    pub time_zone: Option<Zone>,
+}
+
+fn zone<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Zone>, D::Error> {
+    let zone = String::deserialize(from)?.parse().map(Some);
+    zone.map_err(|why| serde::de::Error::custom(format_args!("time_zone: {why}")))
 }
 
 impl BillSection {
@@ -43,6 +52,22 @@ impl BillSection {
     /// Whether this day needs a bill.
     pub fn includes(&self, day: Day) -> bool {
         self.from <= day && self.to.is_none_or(|last| day <= last)
+    }
+
+    /// How many days later than a wallet's a file is due. Days west of Beijing end later.
+    pub fn due_days(&self) -> u8 {
+        let start_ms = self.time_zone.as_ref().map(|it| it.start_ms(self.from));
+        self.clearing_days + u8::from(start_ms > Some(self.from.local_start_ms(UTC_OFFSET_MIN)))
+    }
+
+    /// The part of a day in Beijing that is before the first bill or after the last, although the
+    /// day has a bill. Unix milliseconds.
+    pub fn unbilled_hours(&self, day: Day) -> Option<Range<u64>> {
+        let (zone, next) = (self.time_zone.as_ref()?, day.plus(1));
+        let before = day.local_start_ms(UTC_OFFSET_MIN)..zone.start_ms(day);
+        let after = zone.start_ms(next)..next.local_start_ms(UTC_OFFSET_MIN);
+        let both = [(day == self.from).then_some(before), (Some(day) == self.to).then_some(after)];
+        both.into_iter().flatten().find(|it| !it.is_empty())
     }
 
     /// Whether the bills cover this account of their channels.

@@ -200,10 +200,12 @@ fn text(
                 format!("The books have {here}. It may be in the missing bill of {lacking}.")
             }
             Why::UndoneThere => format!("The books have {here}. A bill reports it as failed."),
-            _ if line.is_some_and(|it| !scope.has_bill(it.first)) => format!(
-                "The books have {here}. No bill has it. A provider west of Beijing may have billed \
-                 it before the first day."
-            ),
+            _ if scope.zone().is_none() && line.is_some_and(|it| !scope.has_bill(it.first)) => {
+                format!(
+                    "The books have {here}. No bill has it. A provider west of Beijing may have billed \
+                 it before the first day: set time_zone in [[bills]]."
+                )
+            }
             _ => format!("The books have {here}. No bill has it."),
         };
     };

@@ -132,8 +132,8 @@ impl Judge<'_> {
     }
 
     fn soon_after(&self, entry: &Billed) -> Day {
-        let at_ms = self.scope.layout.start_ms(entry.day) + u64::from(entry.second) * 1_000;
-        self.scope.layout.day_of(at_ms + SLACK_MS).plus(self.scope.delay())
+        let at_ms = self.scope.start_ms(entry.day) + u64::from(entry.second) * 1_000;
+        self.scope.day_of(at_ms + SLACK_MS).plus(self.scope.delay())
     }
 
     fn lacking(&self, first: Day, last: Day) -> Option<Why> {

@@ -28,7 +28,7 @@ use crate::admin::api::ExactSums;
 use crate::channel::bill::{Entry, Kind, Layout, currency_of, shown};
 use crate::config::fees::FeeSection;
 use crate::engine::Namespace;
-use books::{Day, Filter, Line, States};
+use books::{Day, Filter, Line, States, Zone};
 use bridge::Bridge;
 use fees::Fees;
 use finding::own_tail;
@@ -141,22 +141,44 @@ impl Scope {
         self.csv.as_ref().is_none_or(|it| it.section.includes(day))
     }
 
+    fn zone(&self) -> Option<&Zone> {
+        self.csv.as_ref()?.section.time_zone.as_ref()
+    }
+
+    pub(super) fn start_ms(&self, day: Day) -> u64 {
+        self.zone().map_or_else(|| self.layout.start_ms(day), |zone| zone.start_ms(day))
+    }
+
+    pub(super) fn end_ms(&self, day: Day) -> u64 {
+        self.start_ms(day.plus(1))
+    }
+
+    pub(super) fn day_of(&self, unix_ms: u64) -> Day {
+        self.zone().map_or_else(|| self.layout.day_of(unix_ms), |zone| zone.day_of(unix_ms))
+    }
+
+    /// Whether statements take a record from the bills. They take it from the books if its day has
+    /// no bill, in Beijing or at the provider.
+    fn is_stated_from_bills(&self, line: &Line) -> bool {
+        self.has_bill(self.day_of(line.at)) && self.has_bill(self.layout.day_of(line.at))
+    }
+
     /// How many days late a record may be billed.
     pub(super) fn delay(&self) -> i32 {
         self.csv.as_ref().map_or(0, |it| it.section.clearing_days.into())
     }
 
-    /// How early it may be billed: a CSV bill follows its provider's time zone.
+    /// How early it may be billed: a CSV bill follows its provider's time zone, which may be unknown.
     fn lead_ms(&self) -> u64 {
-        if self.csv.is_some() { 20 * super::HOUR_MS } else { SLACK_MS }
+        if self.csv.is_some() && self.zone().is_none() { 20 * super::HOUR_MS } else { SLACK_MS }
     }
 
     /// The first and the last day whose bill may have a record.
     fn bill_days(&self, line: &Line) -> (Day, Day) {
-        let first = self.layout.day_of(line.created_at.saturating_sub(self.lead_ms()));
-        let last = self.layout.day_of(line.at + SLACK_MS).plus(self.delay());
+        let first = self.day_of(line.created_at.saturating_sub(self.lead_ms()));
+        let last = self.day_of(line.at + SLACK_MS).plus(self.delay());
         let end = self.csv.as_ref().and_then(|it| it.section.to);
-        (first, end.map_or(last, |end| end.clamp(self.layout.day_of(line.at), last)))
+        (first, end.map_or(last, |end| end.clamp(self.day_of(line.at), last)))
     }
 
     /// The first bill that can have a usual record of this day's bill.
@@ -298,7 +320,7 @@ impl Comparison {
 
     /// The time of the bill's latest entry, Unix milliseconds.
     pub fn last_entry_ms(&self) -> u64 {
-        self.scope.layout.start_ms(self.day) + u64::from(self.last_second) * 1_000
+        self.scope.start_ms(self.day) + u64::from(self.last_second) * 1_000
     }
 
     /// Reads the books, which reach up to `as_of`, and judges. The bill of a day that is not over
@@ -316,9 +338,8 @@ impl Comparison {
         self.sides.fees.sort();
         // What is not open now is among the final lines afterwards.
         self.book(ledger, &Filter { state: Some(States::Open), ..Filter::default() }, None)?;
-        let layout = self.scope.layout;
-        let from = layout.start_ms(self.day.plus(-self.scope.delay())).saturating_sub(SLACK_MS);
-        let mut to = layout.end_ms(self.day) + self.scope.lead_ms();
+        let from = self.scope.start_ms(self.day.plus(-self.scope.delay())).saturating_sub(SLACK_MS);
+        let mut to = self.scope.end_ms(self.day) + self.scope.lead_ms();
         self.book(ledger, &span(from, to), None)?;
         self.match_references(ledger, bills)?;
         self.foreign_owners = ForeignOwners::find(&self.sides, ledger)?;
@@ -333,7 +354,7 @@ impl Comparison {
             (to, puzzles) = (next.to.unwrap_or(u64::MAX), self.puzzles());
         }
         if puzzles.iter().filter(|it| it.is_unknown()).count() > LOOKUPS_MAX {
-            let near = span(from, layout.end_ms(self.day.plus(1)));
+            let near = span(from, self.scope.end_ms(self.day.plus(1)));
             self.book_of_all_accounts(ledger, near, &kept)?;
             puzzles = self.puzzles();
         }
@@ -373,7 +394,9 @@ impl Comparison {
                     self.sides.book(booked, line);
                 }
                 // The first pass has each final record of the day exactly once.
-                let counts = booked.day() == Some(self.day) && booked.is_in_currency;
+                let counts = booked.day() == Some(self.day)
+                    && booked.is_in_currency
+                    && self.scope.is_stated_from_bills(line);
                 if only.is_none() && counts && line.state.is_final() {
                     self.sides.fees.add_booked(line);
                 }
@@ -490,7 +513,7 @@ impl Comparison {
             is_known |= self.find(ledger, payment, (payment, *tail), None)?;
         }
         // A payment's line has only its last attempt, which another account may have made.
-        let since = self.scope.layout.start_ms(self.day).saturating_sub(SLACK_MS);
+        let since = self.scope.start_ms(self.day).saturating_sub(SLACK_MS);
         let native = Some(payment.masked(self.sides.namespace)).filter(|it| *it != payment);
         for tail in puzzle.tails[0].later_charges().filter(|_| !puzzle.is_foreign) {
             for digest in std::iter::once(payment).chain(native) {

@@ -161,7 +161,7 @@ impl Comparison {
             return Ok(());
         }
         let [from, to] = [self.scope.earliest_related(self.day), self.day]
-            .map(|day| self.scope.layout.start_ms(day.plus(-self.scope.delay())));
+            .map(|day| self.scope.start_ms(day.plus(-self.scope.delay())));
         self.book_if(ledger, &span(from.saturating_sub(SLACK_MS), to), |line| {
             let id = line.charge_no.and_then(|it| Some(number::parse(it.as_bytes())?.0));
             let keys = csv.keys(line);
@@ -174,8 +174,8 @@ impl Comparison {
 
     /// Takes the records that were still open when the day ended, such as slow refunds.
     fn book_ended_later(&mut self, ledger: &mut dyn Ledger) -> Result<(), String> {
-        let from = self.scope.layout.end_ms(self.day) + self.scope.lead_ms();
-        let to = self.scope.layout.end_ms(self.day.plus(OPEN_DAYS_MAX));
+        let from = self.scope.end_ms(self.day) + self.scope.lead_ms();
+        let to = self.scope.end_ms(self.day.plus(OPEN_DAYS_MAX));
         self.book_if(ledger, &span(from, to), |line| line.created_at < from)?;
         self.resolve();
         Ok(())
@@ -227,7 +227,7 @@ impl Comparison {
         let hours: HashSet<_> = unknown.values().map(|it| hour(it)).collect();
         let is_suspect = |unix_ms| hours.contains(&hour(&Stamp { trace: 0, unix_ms }.rrn()));
         // A row that cleared late is of an hour whose records have not been read.
-        let start = self.scope.layout.start_ms(self.day.plus(-self.scope.delay()));
+        let start = self.scope.start_ms(self.day.plus(-self.scope.delay()));
         let older = (1..=24 * DAYS_BACK as u64).map(|back| start.saturating_sub(back * HOUR_MS));
         for from in older.filter(|it| csv.is_cards && is_suspect(*it)).take(LOOKUPS_MAX) {
             self.book_if(ledger, &span(from, from + 2 * HOUR_MS), |line| line.moved == 0)?;
@@ -235,7 +235,7 @@ impl Comparison {
         let rows = self.sides.billed.iter().filter(|it| unknown.contains_key(&it.payment));
         let amounts: HashSet<_> = rows.map(|it| it.fen).collect();
         let mut lines = std::mem::take(&mut self.sides.index.unanswered);
-        let end = self.scope.layout.end_ms(self.day) + self.scope.lead_ms();
+        let end = self.scope.end_ms(self.day) + self.scope.lead_ms();
         let may_count = |it: &Line| it.moved > 0 || !it.state.is_final() && it.created_at < end;
         lines.retain(|it| may_count(it) || is_suspect(it.created_at) || is_suspect(it.at));
         lines.sort_by_key(|it| {
@@ -261,7 +261,7 @@ impl Comparison {
         csv: &CsvScope,
         reference: &str,
     ) -> Result<(), String> {
-        let from = Some(self.scope.layout.start_ms(self.day.plus(-DAYS_BACK)));
+        let from = Some(self.scope.start_ms(self.day.plus(-DAYS_BACK)));
         let padded = (reference.len() < 12).then(|| format!("{reference:0>12}"));
         for text in padded.as_deref().into_iter().chain([reference]) {
             let Some(text) = ShortText::truncated(text.as_bytes()) else { continue };

@@ -144,7 +144,7 @@ impl Sides {
         let (first, last) = scope.bill_days(line);
         let is_in_currency = line.currency == scope.currency();
         let days_before = match is_covered && (is_in_currency || scope.csv.is_none()) {
-            true => (last.0 - scope.layout.day_of(line.at).0) as u8,
+            true => (last.0 - scope.day_of(line.at).0) as u8,
             false => NOT_COVERED,
         };
         let booked = Booked {
@@ -176,7 +176,7 @@ impl Sides {
             self.index.add_unanswered(line);
         }
         // Statements take the days without a bill from the books. A refund's charge may be of one.
-        if line.net != 0 && booked.day().is_some_and(|day| scope.has_bill(day)) {
+        if line.net != 0 && booked.day().is_some() && scope.is_stated_from_bills(line) {
             let is_refund = booked.refund != Tail::NONE;
             keys.chain([booked.payment]).for_each(|key| self.fees.attribute(key, line, is_refund));
         } else if line.net != 0 && booked.day().is_some() {

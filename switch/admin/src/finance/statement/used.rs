@@ -4,6 +4,7 @@
 use super::{StatementQuery, UNKNOWN_PROVIDER};
 use crate::api::{BooksStart, UnbilledRow, percent_encode};
 use crate::channel::bill::{CURRENCY, Layout, UTC_OFFSET_MIN, csv};
+use crate::config::bills::BillSection;
 use crate::finance::{self, bills::SITE_TIMEOUT};
 use crate::shared::Context;
 use books::{Day, Group, TOTALS_DAYS_MAX, Totals};
@@ -86,6 +87,11 @@ pub(super) fn add(sum: i64, more: i128) -> Result<i64, &'static str> {
     i64::try_from(i128::from(sum) + more).map_err(|_| "a sum is too large")
 }
 
+fn csv_filter(bill: &BillSection, channel: u16, currency: &str) -> String {
+    let account = bill.account.as_deref().map(|it| format!("&account={}", percent_encode(it)));
+    format!("currency={currency}&channel={channel}{}", account.unwrap_or_default())
+}
+
 struct Source<'a> {
     site: &'a Context,
     other: Option<u16>,
@@ -157,8 +163,30 @@ impl Source<'_> {
                     self.except(&format!("{part}&currency={currency}&by=mch"), &billed).await?;
                 found.extend(groups.into_iter().map(|group| (id, group)));
             }
+            if accounts.is_some() {
+                let groups = self.outside_csv_bills(day, id, &currency).await?;
+                found.extend(groups.into_iter().map(|group| (id, group)));
+            }
         }
         Ok(found)
+    }
+
+    /// The totals of the hours that a provider's time zone leaves out of its first or last day.
+    async fn outside_csv_bills(
+        &self,
+        day: Day,
+        id: u16,
+        currency: &String,
+    ) -> Result<Vec<Group>, String> {
+        let mut groups = Vec::new();
+        for bill in &self.site.csv_bills {
+            let applies = bill.channels.contains(&id) && bill.currencies.contains(currency);
+            if let Some(Range { start, end }) = bill.unbilled_hours(day).filter(|_| applies) {
+                let filter = csv_filter(bill, id, currency);
+                groups.extend(self.moved(&format!("from={start}&to={end}&{filter}&by=mch")).await?);
+            }
+        }
+        Ok(groups)
     }
 
     /// One day's totals without those of some accounts.
@@ -185,11 +213,9 @@ impl Source<'_> {
     async fn csv_holders(&self, period: &str) -> Result<Accounts, String> {
         let mut holders = Accounts::new();
         for bill in &self.site.csv_bills {
-            let account = bill.account.as_deref().map(percent_encode);
-            let account = account.map(|it| format!("&account={it}")).unwrap_or_default();
             for currency in &bill.currencies {
                 for id in &bill.channels {
-                    let filter = format!("{period}&currency={currency}&channel={id}{account}");
+                    let filter = format!("{period}&{}", csv_filter(bill, *id, currency));
                     if self.query.mch.is_empty() || !self.moved(&filter).await?.is_empty() {
                         holders.insert((csv::KIND.into(), bill.holder(currency)), bill.from);
                     }

@@ -32,6 +32,7 @@ fn csv_bills_cover_each_payment_at_most_once() {
         parse(&format!("{}{bill}{}", good(), second.replace(old, new))).map(drop)
     };
     assert_eq!(with("", ""), Ok(()));
+    assert_eq!(with("= 2", "= 2\ntime_zone = 'Europe/Berlin'"), Ok(()));
     for (old, new, key) in [
         ("M/10", "M", "bills[1].name"),
         ("'b'", "'a'", "bills[1].name"),
@@ -40,6 +41,7 @@ fn csv_bills_cover_each_payment_at_most_once() {
         ("[1]", "[1, 1]", "bills[1].channels"),
         ("'EUR'", "'eur'", "bills[1].currencies"),
         ("= 2", "= 15", "bills[1].clearing_days"),
+        ("= 2", "= 2\ntime_zone = 'Europe/Nowhere'", "time_zone"),
         ("aEUR", "aUSD", "fees[0].account"),
     ] {
         let error = with(old, new).unwrap_err();

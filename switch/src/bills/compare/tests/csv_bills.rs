@@ -12,6 +12,7 @@ const RRN: &str = "635104000001";
 struct Site {
     books: Lines,
     level: u16,
+    zone: Option<books::Zone>,
     dir: tempfile::TempDir,
 }
 
@@ -39,7 +40,12 @@ impl Ledger for Site {
 
 impl Site {
     fn new(lines: &[&Line]) -> Self {
-        Self { books: World::of(lines, &[]).books, level: 11, dir: tempfile::tempdir().unwrap() }
+        Self {
+            books: World::of(lines, &[]).books,
+            level: 11,
+            zone: None,
+            dir: tempfile::tempdir().unwrap(),
+        }
     }
 
     fn desk(&self) -> Desk {
@@ -52,6 +58,7 @@ impl Site {
             from: DAY,
             to: Some(DAY.plus(4)),
             clearing_days: 2,
+            time_zone: self.zone.clone(),
         };
         let mut account = Accounts::default().named(&csv::LAYOUT, "aJPY").unwrap();
         account.scope.channels = vec![2];
@@ -72,7 +79,11 @@ impl Site {
 
 /// The days and kinds of the findings once five bills are in. `|` separates the days.
 fn found(lines: &[&Line], bills: &str) -> String {
-    let (mut site, mut bills, mut all) = (Site::new(lines), bills.split('|'), Vec::new());
+    found_at(Site::new(lines), bills)
+}
+
+fn found_at(mut site: Site, bills: &str) -> String {
+    let (mut bills, mut all) = (bills.split('|'), Vec::new());
     for day in 0..5 {
         site.give(day, bills.next().unwrap_or("")).unwrap();
     }
@@ -375,4 +386,44 @@ fn unread_columns_are_not_stored_and_do_not_survive_a_correction() {
     stored.sort();
     let header = "\nkind,reference,amount,currency,fee,time";
     assert_eq!(stored, [1, 2, 3].map(|it| format!("{header}\n\ncharge,\"a,b\",{it},JPY,,{DAY}\n")));
+}
+
+fn in_zone(zone: &str, sold_at: u64) -> Site {
+    let line = Line { at: sold_at, created_at: sold_at, ..card(1, "7") };
+    Site { zone: Some(zone.parse().unwrap()), ..Site::new(&[&line]) }
+}
+
+#[test]
+fn days_follow_the_time_zone_of_the_provider() {
+    for (zone, hour, bills, expected) in [
+        ("+11:00", 23, "|||charge,,7,1250", ""),
+        ("+11:00", 23, "", "3 only_here"),
+        ("America/New_York", 12, "", ""),
+        ("America/New_York", 14, "", "2 only_here"),
+        ("America/New_York", 36, "", "2 only_here"),
+    ] {
+        assert_eq!(found_at(in_zone(zone, at(hour * HOUR)), bills), expected, "{zone} {hour}");
+    }
+    let mut site = in_zone("-05:00", at(36 * HOUR));
+    assert_eq!(site.give(0, "charge,,7,1250").unwrap().comparison.bridge().count(), 0);
+    let results = Results::read(&Results::path_of(site.dir.path(), site.desk().scope())).unwrap();
+    assert_eq!([5, 6].map(|day| results.overdue(at(day * MIDNIGHT)).count()), [0, 1]);
+}
+
+#[test]
+fn statements_count_a_sale_near_the_first_or_last_day_once_in_any_zone() {
+    for zone in ["-05:00", "+11:00"] {
+        for (day, edge) in [(0, at(0)), (4, at(5 * MIDNIGHT))] {
+            for sold_at in [edge - 4 * HOUR, edge - HOUR, edge + HOUR, edge + 14 * HOUR] {
+                let (mut site, in_beijing) = (in_zone(zone, sold_at), LAYOUT.day_of(sold_at));
+                let Comparison { scope, fees, .. } =
+                    site.give(day, "charge,,7,1250").unwrap().comparison;
+                let hours = scope.csv.as_ref().unwrap().section.unbilled_hours(in_beijing);
+                let is_from_books =
+                    !scope.has_bill(in_beijing) || hours.is_some_and(|it| it.contains(&sold_at));
+                let sums = fees.sums.get("M000001").map(|it| (it.paid, it.books_net));
+                assert_eq!(sums, (!is_from_books).then_some((1_250, 1_250)), "{zone} {sold_at}");
+            }
+        }
+    }
 }
