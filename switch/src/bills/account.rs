@@ -171,7 +171,8 @@ impl Accounts {
                 let signers = bill.account.iter().chain([&name]).cloned().collect();
                 let mut account = self.without_keys(&csv::LAYOUT, &name, signers);
                 account.scope.channels.clone_from(&bill.channels);
-                account.scope.csv = Some(CsvScope { section: bill.clone(), is_cards });
+                account.scope.csv =
+                    Some(CsvScope { section: bill.clone(), is_cards, checks_all_rows: true });
                 self.known.insert((csv::KIND, name), account);
             }
         }

@@ -364,7 +364,7 @@ impl Desk {
         named: Option<&Path>,
         ledger: &mut dyn Ledger,
     ) -> Result<Report, Trouble> {
-        let (shelf, mut comparison) = (self.shelf(), self.comparison(day));
+        let (shelf, mut comparison) = (self.shelf(), Comparison::new(self.scope().clone(), day));
         let bill = match named {
             Some(path) => Some(shelf.read_named(path, day, &mut |it| comparison.add(it))?),
             None if !self.account.can_download() => return self.resume(day, ledger),
@@ -389,7 +389,12 @@ impl Desk {
     /// [`Trouble`]: nothing is recorded.
     pub fn resume(&mut self, day: Day, ledger: &mut dyn Ledger) -> Result<Report, Trouble> {
         self.check_csv(day, ledger)?;
-        let (shelf, mut comparison) = (self.shelf(), self.comparison(day));
+        let mut scope = self.scope().clone();
+        // Other rules would change the findings, and so end their acceptance.
+        if let (Some(csv), Some(last)) = (&mut scope.csv, self.results.days.get(&day)) {
+            csv.checks_all_rows = last.checks_all_rows || last.accepted.is_none();
+        }
+        let (shelf, mut comparison) = (self.shelf(), Comparison::new(scope, day));
         let bill = match shelf.kept(day) {
             Some(path) => Some(shelf.read_kept(path, day, &mut |it| comparison.add(it))?),
             None if self.account.can_download() => {
@@ -402,15 +407,16 @@ impl Desk {
                 )));
             }
         };
-        self.conclude(comparison, day, bill, ledger)
+        let report = self.conclude(comparison, day, bill, ledger)?;
+        let is_outdated = self.scope().csv.is_some() && !report.comparison.checks_all_rows();
+        if is_outdated && report.is_over && report.accepted.is_none() {
+            return self.resume(day, ledger);
+        }
+        Ok(report)
     }
 
     fn shelf(&self) -> Shelf<'_> {
         Shelf { account: &self.account, folder: &self.folder, now_ms: self.now_ms }
-    }
-
-    fn comparison(&self, day: Day) -> Comparison {
-        Comparison::new(self.scope().clone(), day)
     }
 
     /// Without a `bill`, the service has said that it has none.
@@ -449,8 +455,14 @@ impl Desk {
             let (differences, fingerprint) =
                 (comparison.differences(), comparison.fingerprint(is_overdue));
             let unfinished = may_come || comparison.is_unfinished();
-            let outcome =
-                Outcome { differences, fingerprint, unfinished, overdue_from, accepted: None };
+            let outcome = Outcome {
+                differences,
+                fingerprint,
+                unfinished,
+                overdue_from,
+                accepted: None,
+                checks_all_rows: comparison.checks_all_rows(),
+            };
             // The sums go first: the timer does not repeat a day whose results are clean.
             let mut results = self.results.clone();
             if results.record(day, outcome).accepted.is_none() && (differences > 0 || is_overdue) {
@@ -467,7 +479,7 @@ impl Desk {
         }
         let (file, mut totals) =
             bill.map_or_else(|| (None, unbilled(layout.title)), |it| (it.path, it.totals));
-        totals.remarks.extend(comparison.remark());
+        comparison.complete(&mut totals);
         if unchecked > 0 && !self.account.rates.is_empty() {
             totals
                 .remarks

@@ -7,7 +7,7 @@ mod tests;
 use super::table::{Column, Header, PREFACE_MAX, Row};
 use super::unpack::{Lines, each_text, only_file};
 use super::value::{self, Calendar};
-use super::{Entry, Expected, Fee, ID_MAX, Kind, Layout, PARTS, Refusal, Source, Tally};
+use super::{Entry, Expected, Fee, ID_MAX, Kind, Layout, PARTS, Refusal, Source, Step, Tally};
 use protocol::money::Currency;
 use std::borrow::Cow;
 use std::io::{self, Cursor, Read, Write};
@@ -18,16 +18,16 @@ pub const KIND: &str = "csv";
 pub static LAYOUT: Layout =
     Layout { kind: KIND, title: "CSV bill", early_ms: 0, is_marked_by: |_| false, read };
 
-const KINDS: [(&str, Kind); 8] = [
-    ("charge", Kind::Charge),
-    ("capture", Kind::Charge),
-    ("refund", Kind::Refund),
+const KINDS: [(&str, Kind, Option<Step>); 8] = [
+    ("charge", Kind::Charge, None),
+    ("capture", Kind::Charge, Some(Step::Capture)),
+    ("refund", Kind::Refund, None),
     // `Kind::Reversal` ignores the amount, which would hide a partial reversal.
-    ("reversal", Kind::Refund),
-    ("authorisation", Kind::Other),
-    ("authorization", Kind::Other),
-    ("void", Kind::Other),
-    ("other", Kind::Other),
+    ("reversal", Kind::Refund, None),
+    ("authorisation", Kind::Other, Some(Step::Authorisation)),
+    ("authorization", Kind::Other, Some(Step::Authorisation)),
+    ("void", Kind::Other, Some(Step::Void)),
+    ("other", Kind::Other, None),
 ];
 /// Words that label a total row.
 const TOTALS: [&str; 7] = ["total", "totals", "sum", "合计", "总计", "小计", "汇总"];
@@ -188,12 +188,12 @@ impl Columns {
         Ok(())
     }
 
-    fn kind(&self, row: &Row<'_>) -> Result<Kind, String> {
+    fn kind(&self, row: &Row<'_>) -> Result<(Kind, Option<Step>), String> {
         let name = row.cell(self.kind);
         let known = KINDS.iter().find(|it| name.eq_ignore_ascii_case(it.0.as_bytes()));
         let hint = if name.is_empty() { "; if the row is a total, remove it" } else { "" };
         let unknown = || format!("not one of {}{hint}", KINDS.map(|it| it.0).join(", "));
-        known.map(|it| it.1).ok_or_else(|| row.wrong(self.kind, unknown()))
+        known.map(|it| (it.1, it.2)).ok_or_else(|| row.wrong(self.kind, unknown()))
     }
 
     fn check_belongs(&self, row: &Row<'_>, name: &str, currency: Currency) -> Result<(), String> {
@@ -206,7 +206,7 @@ impl Columns {
     }
 
     fn entry<'a>(&self, row: &Row<'a>, day: &Calendar) -> Result<Entry<'a>, String> {
-        let kind = self.kind(row)?;
+        let (kind, step) = self.kind(row)?;
         let (id, reference) = (identifier(row, self.id)?, identifier(row, self.reference)?);
         if id.is_empty() && reference.is_empty() && kind != Kind::Other {
             return Err("it has neither an id nor a reference".to_owned());
@@ -218,6 +218,7 @@ impl Columns {
             line: row.number,
             second: second(row.cell(self.time), day).map_err(|why| row.wrong(self.time, why))?,
             kind,
+            step,
             sub_merchant: &[],
             // Our IDs show which of the two they are.
             charge_no: id,

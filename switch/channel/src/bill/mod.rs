@@ -127,6 +127,8 @@ pub struct Entry<'a> {
     pub second: u32,
     /// What happened.
     pub kind: Kind,
+    /// What a CSV row says beyond its kind.
+    pub step: Option<Step>,
     /// The partner's merchant; empty if the money is the account's own.
     pub sub_merchant: &'a [u8],
     /// The number that the merchant gave the charge; empty if the line does not say.
@@ -171,6 +173,17 @@ pub enum Kind {
     Reversal,
     /// Business that the switch never does.
     Other,
+}
+
+/// A step of a payment that is authorised first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// It reserves an amount.
+    Authorisation,
+    /// It charges that.
+    Capture,
+    /// It releases that, or cancels a purchase. The row alone does not tell which.
+    Void,
 }
 
 /// The sums of a bill, in fen.

@@ -210,6 +210,7 @@ fn entry<'a>(
         line: number,
         second,
         kind,
+        step: None,
         sub_merchant: &[],
         charge_no,
         refund_no,

@@ -189,6 +189,7 @@ impl Columns {
             line: row.number,
             second: row.second(self.time, day)?,
             kind,
+            step: None,
             sub_merchant,
             charge_no: row.required(self.charge_no)?,
             refund_no: optional(self.refund_no),

@@ -1,12 +1,13 @@
 //! Checks a bill's fees against the configured rates, and sums the bill by merchant.
 
+use super::fee_rows::{FeeRows, is_fee_row};
 use super::finding::own_tail;
 use super::number::{Digest, Tail, spell};
 use super::references::Index;
-use super::sides::Booked;
+use super::sides::{Billed, Booked};
 use super::{Class, Finding, Scope};
 use crate::admin::api::ExactSums;
-use crate::channel::bill::{Entry, Fee, Kind, PARTS, Rate, rounded_fen};
+use crate::channel::bill::{Entry, Fee, Kind, PARTS, Rate, Step, rounded_fen};
 use crate::config::fees::FeeSection;
 use books::{Day, Line};
 use protocol::id::MchId;
@@ -27,6 +28,7 @@ const NO_PARTY: u32 = u32::MAX;
 #[derive(Default)]
 pub(super) struct FeeLines {
     lines: Vec<FeeLine>,
+    pub(super) fee_rows: FeeRows,
     parties: HashMap<Party, u32>,
     /// The lines that belong to no merchant.
     unmatched: Row,
@@ -44,6 +46,7 @@ struct FeeLine {
     line: u32,
     party: u32,
     kind: Kind,
+    step: Option<Step>,
 }
 
 /// What selects a payment's row and rate.
@@ -59,19 +62,32 @@ struct Party {
 pub(super) struct Fees {
     /// By merchant; an empty ID: unmatched lines. They equal the bill, less excluded amounts.
     pub(super) sums: BTreeMap<String, ExactSums>,
-    /// One for each rate that some charges deviate from.
+    /// One for each rate that some charges deviate from, and one for negative fees.
     pub(super) findings: Vec<Finding>,
     /// The merchants' charges to which no rate applies.
     pub(super) unchecked: u64,
+    /// The lines of the fee rows whose reference leads to no single merchant.
+    unattributed: Vec<u32>,
+}
+
+impl Fees {
+    pub(super) fn remark(&self) -> Option<String> {
+        let (count, line) = (self.unattributed.len(), self.unattributed.first()?);
+        Some(format!("No merchant was found for {count} of the fee rows, first on line {line}."))
+    }
 }
 
 impl FeeLines {
-    pub(super) fn add(&mut self, entry: &Entry<'_>, payment: Option<(Digest, Tail)>) {
-        let &Entry { line, kind, fen, fee, .. } = entry;
+    pub(super) fn add(&mut self, entry: &Entry<'_>, billed: Option<Billed>) {
+        let &Entry { line, kind, step, fen, fee, .. } = entry;
         // The bill's totals include a failed refund, but no merchant has lost that money.
-        match payment.filter(|_| kind != Kind::RefundFailed) {
-            Some((payment, tail)) => {
-                self.lines.push(FeeLine { payment, tail, fen, fee, line, party: NO_PARTY, kind })
+        match billed.filter(|_| kind != Kind::RefundFailed) {
+            Some(Billed { payment, charge, refund, kind, .. }) => {
+                if is_fee_row(entry) {
+                    self.fee_rows.add(entry, payment);
+                }
+                let (tail, party) = (own_tail(charge, refund), NO_PARTY);
+                self.lines.push(FeeLine { payment, tail, fen, fee, line, party, kind, step });
             }
             None => self.unmatched.add(kind, fen, fee, None),
         }
@@ -113,7 +129,8 @@ impl FeeLines {
     /// Replaces references by our IDs. A row without exactly one record belongs to no merchant.
     pub(super) fn resolve(&mut self, index: &Index) {
         for line in self.lines.iter_mut().filter(|it| it.tail == Tail::UNKNOWN) {
-            let (payment, charge, refund) = index.find(line.payment, line.kind);
+            let kind = if line.kind == Kind::Other { Kind::Charge } else { line.kind };
+            let (payment, charge, refund) = index.find(line.payment, kind);
             (line.payment, line.tail) = (payment, own_tail(charge, refund));
             if line.tail.is_unmatched() {
                 line.party = NO_PARTY;
@@ -135,14 +152,54 @@ impl FeeLines {
         }
     }
 
+    /// Counts only the fees of releases. Returns the number and the sum of the other voids.
+    pub(super) fn settle_voids(&mut self, is_release: impl Fn(u32) -> bool) -> (u64, i64) {
+        let (mut count, mut sum) = (0, 0);
+        for void in self.lines.iter_mut().filter(|it| it.step == Some(Step::Void)) {
+            if is_release(void.line) {
+                void.kind = Kind::Other;
+            } else if void.kind == Kind::Refund {
+                (count, sum) = (count + 1, sum + void.fen);
+            }
+        }
+        (count, sum)
+    }
+
+    /// A charge's fee includes its `other` rows, except what they return beside a refund.
+    fn merge_fee_rows(&mut self) {
+        for lines in self.lines.chunk_by_mut(|a, b| a.payment == b.payment) {
+            let [charge @ FeeLine { kind: Kind::Charge, .. }, rest @ ..] = lines else { continue };
+            let has_refund = rest.iter().any(|it| it.kind == Kind::Refund);
+            for FeeLine { kind, step, tail, fee, .. } in rest {
+                let is_returned = has_refund && fee.parts < 0;
+                if (*kind, *step, *tail) == (Kind::Other, None, charge.tail) && !is_returned {
+                    charge.fee.parts =
+                        charge.fee.parts.saturating_add(std::mem::take(&mut fee.parts));
+                }
+            }
+        }
+    }
+
     pub(super) fn check(mut self, rates: &[FeeSection], scope: &Scope, day: Day) -> Fees {
         self.complete_reversals();
+        self.merge_fee_rows();
         let parties =
             self.parties.iter().map(|(it, at)| (*at, (it.mch_id, it.rate(rates, scope, day))));
         let parties: HashMap<_, _> = parties.collect();
         let (mut rows, mut wrong) = (HashMap::<MchId, Row>::new(), BTreeMap::<usize, Wrong>::new());
         self.lines.sort_unstable_by_key(|it| it.line);
+        let (mut negative, mut unattributed) = (Wrong::default(), Vec::new());
         for line in &self.lines {
+            if line.kind == Kind::Other {
+                let mch_id = self.fee_rows.merchant(line.line).filter(|_| line.fee.parts != 0);
+                unattributed.extend((mch_id.is_none() && line.fee.parts != 0).then_some(line.line));
+                let row = mch_id.map_or(&mut self.unmatched, |it| rows.entry(it).or_default());
+                row.add(Kind::Other, 0, line.fee, None);
+                continue;
+            }
+            if line.kind == Kind::Charge && line.fee.parts < 0 && scope.checks_all_rows() {
+                negative.add(line, parties.get(&line.party).map(|it| it.0), 0, scope.currency());
+            }
             let key = (line.payment, line.tail, line.kind == Kind::Charge, line.fen);
             if self.excluded.remove(&key) {
                 self.unmatched.add(Kind::Other, 0, line.fee, None);
@@ -158,7 +215,7 @@ impl FeeLines {
             if let Some((at, expected)) = rate.zip(expected)
                 && deviates(line.fee, expected, rates[at].percent)
             {
-                wrong.entry(at).or_default().add(line, mch_id, expected, scope.currency());
+                wrong.entry(at).or_default().add(line, Some(mch_id), expected, scope.currency());
             }
         }
         for (mch_id, net) in &self.booked {
@@ -171,8 +228,10 @@ impl FeeLines {
             findings: wrong
                 .iter()
                 .map(|(at, wrong)| wrong.finding(&rates[*at], scope.currency()))
+                .chain(negative.finding_of_sign())
                 .collect(),
             unchecked,
+            unattributed,
         }
     }
 }
@@ -248,7 +307,7 @@ impl Row {
     }
 }
 
-/// The charges that deviate from one rate.
+/// The charges that deviate from one rate, or whose fees are negative.
 #[derive(Default)]
 struct Wrong {
     total: Row,
@@ -262,17 +321,17 @@ impl Wrong {
     fn add(
         &mut self,
         &FeeLine { payment, tail, fen, fee, line, kind, .. }: &FeeLine,
-        mch_id: MchId,
+        mch_id: Option<MchId>,
         expected: i128,
         currency: Currency,
     ) {
-        self.merchants.insert(mch_id.to_string());
+        self.merchants.extend(mch_id.map(|it| it.to_string()));
         self.total.add(kind, fen, fee, Some(expected));
         if self.examples.len() < EXAMPLES_MAX {
             let [billed, base] = [fee.parts, fee.base]
                 .map(|parts| currency.decimal(rounded_fen(parts.into()) as i64));
             let stated = fee.rate.map(|rate| format!(" at {rate}")).unwrap_or_default();
-            self.ids.push(spell(payment, tail));
+            self.ids.extend((!tail.is_unmatched()).then(|| spell(payment, tail)));
             self.examples.push(format!("line {line} has {billed} on {base}{stated}"));
         }
     }
@@ -282,24 +341,36 @@ impl Wrong {
         let [billed, expected] =
             [sums.fee_parts.into(), expected / PART].map(|it| rounded_fen(it) as i64);
         let (count, noun) = (sums.payments, if sums.payments == 1 { "charge" } else { "charges" });
+        let text = format!(
+            "The bill deviates from {} in {count} {noun}, with fees of {} instead of {}",
+            rate.percent,
+            currency.decimal(billed),
+            currency.display(expected),
+        );
+        self.with_examples(format!("{} from {}", rate.account, rate.from), Some(expected), &text)
+    }
+
+    fn finding_of_sign(&self) -> Option<Finding> {
+        let count = self.total.sums.payments;
+        let text = format!(
+            "The column fee must be positive if the provider keeps it, but is negative for {count} \
+             of the charges"
+        );
+        (count > 0).then(|| self.with_examples("negative fees".to_owned(), None, &text))
+    }
+
+    fn with_examples(&self, number: String, booked: Option<i64>, text: &str) -> Finding {
         Finding {
             class: Class::Fee,
-            number: format!("{} from {}", rate.account, rate.from),
+            number,
             line: None,
-            billed: Some(billed),
-            booked: Some(expected),
+            billed: Some(rounded_fen(self.total.sums.fee_parts.into()) as i64),
+            booked,
             transaction_id: None,
             mch: self.merchants.first().filter(|_| self.merchants.len() == 1).cloned(),
             order: None,
             examples: self.ids.clone(),
-            text: format!(
-                "The bill deviates from {} in {count} {noun}, with fees of {} instead of {}: {}.{}",
-                rate.percent,
-                currency.decimal(billed),
-                currency.display(expected),
-                self.examples.join("; "),
-                self.several_merchants()
-            ),
+            text: format!("{text}: {}.{}", self.examples.join("; "), self.several_merchants()),
             next: None,
         }
     }

@@ -13,7 +13,7 @@ use books::Day;
 use std::collections::BTreeSet;
 
 /// No payment has so many numbers. The limit keeps a bill that says otherwise quick to judge.
-const ENTRIES_MAX: usize = 1_024;
+pub(super) const ENTRIES_MAX: usize = 1_024;
 
 /// Why a line is listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,6 +5,7 @@
 
 mod bridge;
 mod external;
+mod fee_rows;
 mod fees;
 mod finding;
 mod foreign;
@@ -16,6 +17,7 @@ mod references;
 mod sides;
 #[cfg(test)]
 pub(super) mod tests;
+mod voids;
 
 pub use bridge::{Adjustment, Cause};
 pub use finding::{Class, Finding};
@@ -25,13 +27,12 @@ pub use number::namespace_of;
 pub use references::CsvScope;
 
 use crate::admin::api::ExactSums;
-use crate::channel::bill::{Entry, Kind, Layout, currency_of, shown};
+use crate::channel::bill::{Entry, Kind, Layout, Totals, currency_of, shown};
 use crate::config::fees::FeeSection;
 use crate::engine::Namespace;
 use books::{Day, Filter, Line, States, Zone};
 use bridge::Bridge;
 use fees::Fees;
-use finding::own_tail;
 use foreign::ForeignOwners;
 use judge::{Judge, Verdict, Why};
 use number::{Digest, Tail};
@@ -39,7 +40,7 @@ use protocol::id::ShortText;
 use protocol::money::Currency;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
-use sides::{Payment, Sides};
+use sides::{Billed, Payment, Sides};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// The service's clock and ours may differ so much.
@@ -139,6 +140,10 @@ impl Scope {
 
     pub(super) fn has_bill(&self, day: Day) -> bool {
         self.csv.as_ref().is_none_or(|it| it.section.includes(day))
+    }
+
+    fn checks_all_rows(&self) -> bool {
+        self.csv.as_ref().is_some_and(|it| it.checks_all_rows)
     }
 
     fn zone(&self) -> Option<&Zone> {
@@ -251,6 +256,12 @@ pub struct Comparison {
     /// The unknown payments that were too many to be looked up.
     unsought: usize,
     fees: Fees,
+    /// The number and the sum of the bill's voids that returned money.
+    voided: (u64, i64),
+    /// The lines of the dropped voids that match nothing, or have the captured amount.
+    doubtful_voids: BTreeSet<u32>,
+    /// Whether [`CsvScope::checks_all_rows`] might change the result.
+    has_unchecked_rows: bool,
 }
 
 /// A payment with entries that the books of another day may explain.
@@ -291,15 +302,22 @@ impl Comparison {
             verdicts: Vec::new(),
             unsought: 0,
             fees: Fees::default(),
+            voided: (0, 0),
+            doubtful_voids: BTreeSet::new(),
+            has_unchecked_rows: false,
         }
     }
 
     /// Takes an entry of the bill.
     pub fn add(&mut self, entry: &Entry<'_>) {
         self.last_second = self.last_second.max(entry.second);
+        if self.scope.csv.as_ref().is_some_and(|it| !it.checks_all_rows) {
+            self.has_unchecked_rows |=
+                entry.kind == Kind::Other || entry.kind == Kind::Charge && entry.fee.parts < 0;
+        }
         let billed = self.sides.of_entry(&self.scope, self.day, entry);
-        self.sides.fees.add(entry, billed.map(|it| (it.payment, own_tail(it.charge, it.refund))));
-        if let Some(billed) = billed {
+        self.sides.fees.add(entry, billed);
+        if let Some(billed) = billed.filter(|it| it.kind != Kind::Other) {
             self.sides.labels.add(billed.payment, entry.order);
             if entry.kind == Kind::Charge || billed.charge == Tail::UNKNOWN {
                 self.sides.references.add(billed.payment, entry.reference);
@@ -307,7 +325,7 @@ impl Comparison {
             return self.sides.billed.push(billed);
         }
         if self.scope.csv.is_some() {
-            // An authorisation or a void, of which only the fee counts.
+            // Only its fee counts.
             return;
         }
         self.bridge.add_foreign(entry.kind, entry.fen);
@@ -361,8 +379,13 @@ impl Comparison {
         self.look_up_some(ledger, &puzzles)?;
         self.sides.merchants.keep(&kept);
         self.read_other_bills(bills, &kept);
+        if self.drop_releases() {
+            // A charge that seemed reversed may now need later bills.
+            self.read_other_bills(bills, &kept);
+            self.drop_releases();
+        }
         self.conclude();
-        Ok(())
+        self.attribute_fee_rows(ledger)
     }
 
     /// After [`Self::run`], checks the fees and sums the bill by merchant. Returns how many of the
@@ -449,7 +472,8 @@ impl Comparison {
         let mut bridge = std::mem::take(&mut self.bridge);
         self.each_payment(|_, payment, verdicts| {
             let began_earlier = payment.booked.iter().any(|line| line.first < earliest);
-            if !verdicts.is_empty() || began_earlier && !payment.billed.is_empty() {
+            let has_void = payment.billed.iter().any(Billed::is_void);
+            if !verdicts.is_empty() || has_void || began_earlier && !payment.billed.is_empty() {
                 kept.insert(payment.digest);
             } else {
                 bridge.add(day, payment, verdicts);
@@ -468,6 +492,7 @@ impl Comparison {
 
     fn puzzles(&mut self) -> Vec<Puzzle> {
         let (mut puzzles, foreign) = (Vec::new(), self.foreign_owners.clone());
+        let captures = std::mem::take(&mut self.sides.index.captures);
         self.each_payment(|_, payment, verdicts| {
             let unexplained = verdicts.iter().filter(|it| {
                 use Why::{ChargeUnknown, FailedHere, Lacks, RefundUnknown, Unclaimed};
@@ -476,6 +501,10 @@ impl Comparison {
             });
             let entries = unexplained.filter_map(|it| it.billed);
             let entries = entries.map(|at| &payment.billed[at as usize - payment.starts[0]]);
+            // Releases are many, and no lookup would tell more than their record.
+            let is_released =
+                |it: &Billed| payment.own_line().is_some() && captures.is_release(payment, it);
+            let entries = entries.filter(|it| !is_released(it));
             let mut tails: Vec<_> = entries.flat_map(|it| [it.charge, it.refund]).collect();
             // The totals of external refunds begin with the charge, which may be of any day.
             let lines = verdicts.iter().filter_map(|it| it.booked);
@@ -492,6 +521,7 @@ impl Comparison {
                 puzzles.push(Puzzle { payment, tails, is_known, is_undone, is_older, is_foreign });
             }
         });
+        self.sides.index.captures = captures;
         puzzles.sort_by_key(|puzzle| (puzzle.is_foreign, puzzle.is_undone, puzzle.is_known));
         puzzles
     }
@@ -564,6 +594,7 @@ impl Comparison {
                 *wanted.entry(day).or_default() |= is_needed;
             }
         });
+        wanted.retain(|day, _| !self.read.contains(day));
         for bill in wanted {
             self.read_other_bill(bills, bill, |payment| kept.contains(payment));
         }
@@ -579,7 +610,8 @@ impl Comparison {
         let is_read = bills.read(day, is_needed, &mut |entry| {
             let Some(mut billed) = self.sides.of_entry(&self.scope, day, entry) else { return };
             self.sides.index.resolve(&mut billed);
-            self.sides.billed.extend(is_wanted(&billed.payment).then_some(billed));
+            let counts = billed.kind != Kind::Other && is_wanted(&billed.payment);
+            self.sides.billed.extend(counts.then_some(billed));
         });
         match is_read {
             true => drop(self.read.insert(day)),
@@ -634,6 +666,31 @@ impl Comparison {
     /// Whether a later run may find more, because something is open or undecided.
     pub fn is_unfinished(&self) -> bool {
         [Class::Open, Class::Undecided].iter().any(|class| self.counts.contains_key(class))
+    }
+
+    /// See [`CsvScope::checks_all_rows`].
+    pub fn checks_all_rows(&self) -> bool {
+        self.scope.checks_all_rows()
+    }
+
+    /// Adds what the bill's reader could not know.
+    pub fn complete(&self, totals: &mut Totals) {
+        totals.refunds += self.voided.0;
+        totals.refunded += self.voided.1;
+        totals.remarks.extend(self.remark());
+        if let Some(line) = self.doubtful_voids.first() {
+            totals.remarks.push(format!(
+                "No purchase was found for {} of the voids, first on line {line}. If one returned \
+                 money, write it as a reversal with the reference of its charge.",
+                self.doubtful_voids.len()
+            ));
+        }
+        totals.remarks.extend(self.fees.remark());
+        if self.has_unchecked_rows {
+            let remark = "An earlier release reconciled this accepted day. To check its voids and \
+                          fees, specify its file with --bill.";
+            totals.remarks.push(remark.to_owned());
+        }
     }
 
     /// What people should know about the findings.

@@ -6,6 +6,7 @@
 use super::judge::Why;
 use super::number::{self, Digest, Tail};
 use super::sides::{Billed, Booked};
+use super::voids::Captures;
 use super::{Comparison, LOOKUPS_MAX, Ledger, OLDER_LOOKUPS_MAX, OtherBills, SLACK_MS, span};
 use crate::bills::{DAYS_BACK, HOUR_MS, days};
 use crate::channel::bill::{Kind, shown};
@@ -27,6 +28,8 @@ pub struct CsvScope {
     pub section: BillSection,
     /// Whether its channels speak ISO 8583, whose records have `APPROVAL/REFERENCE`.
     pub is_cards: bool,
+    /// `false`: as in version 0.6.0, voids, fee rows and negative fees are not checked.
+    pub checks_all_rows: bool,
 }
 
 impl CsvScope {
@@ -47,6 +50,19 @@ impl CsvScope {
         let both = [line.channel_ref, line.capture_ref];
         both.map(|it| it.filter(is_reference).map(|it| self.key(it.as_bytes())))
     }
+
+    /// The filters that find the records with a row's reference or ID.
+    pub(super) fn searches(&self, text: &str, from: u64) -> Vec<Filter> {
+        let is_part =
+            self.is_cards && !text.contains('/') && number::parse(text.as_bytes()).is_none();
+        let filter = |text| match is_part {
+            true => Filter { card_ref: Some(text), from: Some(from), ..Filter::default() },
+            false => Filter { reference: Some(text), from: Some(from), ..Filter::default() },
+        };
+        let padded = (text.len() < 12).then(|| format!("{text:0>12}"));
+        let texts = padded.as_deref().into_iter().chain([text]);
+        texts.filter_map(|it| ShortText::truncated(it.as_bytes())).map(filter).collect()
+    }
 }
 
 /// A payment, a charge and a refund.
@@ -60,6 +76,7 @@ pub(super) struct Index {
     added: Vec<(Digest, Ids)>,
     /// Card records that got no reference, because they failed or operators decided them.
     unanswered: Vec<Line>,
+    pub(super) captures: Captures,
 }
 
 impl Index {
@@ -100,6 +117,7 @@ impl Index {
 
     pub(super) fn resolve(&self, entry: &mut Billed) {
         if entry.charge == Tail::UNKNOWN {
+            self.captures.confirm(entry);
             (entry.payment, entry.charge, entry.refund) = self.find(entry.payment, entry.kind);
         }
     }
@@ -124,8 +142,10 @@ impl Comparison {
         }
         let mut unknown = self.unknown_references();
         self.ask_for_sent_references(ledger, &csv, &mut unknown)?;
-        for reference in unknown.values().take(LOOKUPS_MAX) {
-            self.search_older(ledger, &csv, reference)?;
+        // For rows that cleared late, and the payments of external refunds.
+        let from = self.scope.start_ms(self.day.plus(-DAYS_BACK));
+        for filter in unknown.values().take(LOOKUPS_MAX).flat_map(|it| csv.searches(it, from)) {
+            self.book_if(ledger, &filter, |_| true)?;
         }
         self.unsought = unknown.len().saturating_sub(LOOKUPS_MAX);
         self.resolve();
@@ -205,7 +225,9 @@ impl Comparison {
             // Only the record tells whether the reversal of an earlier bill's charge is late.
             let spans_bills =
                 matches!(payment.billed, [a, .., z] if a.day < z.day && z.day == judge.day);
-            if (spans_bills || verdicts.iter().any(|it| it.why != Why::Unclaimed))
+            // And whether a void returns money.
+            let has_void = payment.billed.iter().any(Billed::is_void);
+            if (spans_bills || has_void || verdicts.iter().any(|it| it.why != Why::Unclaimed))
                 && payment.billed.iter().any(|it| it.charge == Tail::UNKNOWN)
             {
                 keys.insert(payment.digest);
@@ -250,26 +272,6 @@ impl Comparison {
             line.channel_ref = ShortText::new(format!("/{rrn}").as_bytes());
             // This indexes it. It is booked already.
             self.sides.of_line(&self.scope, &line);
-        }
-        Ok(())
-    }
-
-    /// Finds the record of a row that cleared late, or the payment of an external refund.
-    fn search_older(
-        &mut self,
-        ledger: &mut dyn Ledger,
-        csv: &CsvScope,
-        reference: &str,
-    ) -> Result<(), String> {
-        let from = Some(self.scope.start_ms(self.day.plus(-DAYS_BACK)));
-        let padded = (reference.len() < 12).then(|| format!("{reference:0>12}"));
-        for text in padded.as_deref().into_iter().chain([reference]) {
-            let Some(text) = ShortText::truncated(text.as_bytes()) else { continue };
-            let filter = match csv.is_cards && !reference.contains('/') {
-                true => Filter { card_ref: Some(text), from, ..Filter::default() },
-                false => Filter { reference: Some(text), from, ..Filter::default() },
-            };
-            self.book_if(ledger, &filter, |_| true)?;
         }
         Ok(())
     }

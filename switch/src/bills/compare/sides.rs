@@ -2,11 +2,12 @@
 
 use super::Scope;
 use super::external::Orders;
+use super::fee_rows::is_fee_row;
 use super::fees::FeeLines;
 use super::labels::Labels;
 use super::number::{self, Digest, Tail};
 use super::references::Index;
-use crate::channel::bill::{Entry, Kind};
+use crate::channel::bill::{Entry, Kind, Step};
 use crate::engine::Namespace;
 use books::{Day, Line, State};
 use protocol::id::TransactionId;
@@ -26,6 +27,7 @@ pub(super) struct Billed {
     pub(super) second: u32,
     pub(super) owner: Owner,
     pub(super) kind: Kind,
+    pub(super) step: Option<Step>,
 }
 
 /// A line of the books that has reached a channel.
@@ -92,8 +94,11 @@ impl Sides {
         entry: &Entry<'_>,
     ) -> Option<Billed> {
         let charge = number::parse(entry.charge_no).filter(|(_, tail)| tail.is_charge());
-        let refund = match entry.kind {
-            Kind::Other => return None,
+        let is_void = scope.checks_all_rows() && entry.step == Some(Step::Void);
+        let kind = if is_void { Kind::Refund } else { entry.kind };
+        let has_fee = scope.checks_all_rows() && is_fee_row(entry);
+        let refund = match kind {
+            Kind::Other if !has_fee => return None,
             Kind::Charge | Kind::Reversal => None,
             _ => number::parse(entry.refund_no).filter(|(_, tail)| !tail.is_charge()),
         };
@@ -103,10 +108,10 @@ impl Sides {
         let tail = |it: Option<(Digest, Tail)>| {
             it.filter(|(of, _)| *of == payment).map_or(Tail::NONE, |(_, tail)| tail)
         };
-        let &Entry { line, second, kind, fen, .. } = entry;
+        let &Entry { line, second, step, fen, .. } = entry;
         let (charge, refund) = (tail(charge), tail(refund));
         let owner = self.own(scope, entry.sub_merchant);
-        Some(Billed { payment, charge, refund, fen, day, line, second, owner, kind })
+        Some(Billed { payment, charge, refund, fen, day, line, second, owner, kind, step })
     }
 
     /// `None` if the line has no number at a channel, or belongs in the separate bill of shares.
@@ -170,7 +175,10 @@ impl Sides {
     /// Lets the rows of a CSV bill find a record, and its merchant.
     fn index_record(&mut self, scope: &Scope, booked: &Booked, line: &Line) {
         let Some(csv) = &scope.csv else { return };
-        let keys = csv.keys(line).into_iter().flatten();
+        let keys = csv.keys(line);
+        self.index.captures.note(booked.payment, line, keys);
+        self.fees.fee_rows.note(csv, line);
+        let keys = keys.into_iter().flatten();
         keys.clone().for_each(|key| self.index.add(key, booked));
         if csv.is_cards && keys.clone().next().is_none() {
             self.index.add_unanswered(line);

@@ -156,6 +156,7 @@ impl OtherBills for Service {
                 line,
                 second: ((event.at - LAYOUT.start_ms(day)) / SECOND) as u32,
                 kind: event.kind,
+                step: None,
                 sub_merchant: event.sub_merchant.as_bytes(),
                 charge_no: event.charge_no.as_bytes(),
                 refund_no: event.refund_no.as_bytes(),

@@ -122,6 +122,7 @@ impl Columns {
             line: row.number,
             second,
             kind,
+            step: None,
             sub_merchant: &[],
             charge_no: match kind {
                 Kind::Other => row.cell(self.charge_no),

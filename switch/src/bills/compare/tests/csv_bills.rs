@@ -12,6 +12,8 @@ const RRN: &str = "635104000001";
 struct Site {
     books: Lines,
     level: u16,
+    checks_all_rows: bool,
+    rates: Vec<FeeSection>,
     zone: Option<books::Zone>,
     dir: tempfile::TempDir,
 }
@@ -43,6 +45,8 @@ impl Site {
         Self {
             books: World::of(lines, &[]).books,
             level: 11,
+            checks_all_rows: true,
+            rates: Vec::new(),
             zone: None,
             dir: tempfile::tempdir().unwrap(),
         }
@@ -62,15 +66,18 @@ impl Site {
         };
         let mut account = Accounts::default().named(&csv::LAYOUT, "aJPY").unwrap();
         account.scope.channels = vec![2];
-        account.scope.csv = Some(CsvScope { section, is_cards });
+        account.scope.csv =
+            Some(CsvScope { section, is_cards, checks_all_rows: self.checks_all_rows });
+        account.rates = self.rates.as_slice().into();
         Desk::open(self.dir.path(), account, at(9 * MIDNIGHT)).unwrap()
     }
 
-    /// `rows` are separated by spaces, and have a kind, an ID, a reference and an amount.
+    /// `rows` are separated by spaces, and have a kind, an ID, a reference and an amount. A fee
+    /// other than 1 follows `@`.
     fn give(&mut self, day: i32, rows: &str) -> Result<Report, Trouble> {
         let (day, path) = (DAY.plus(day), self.dir.path().join("file"));
-        let rows =
-            String::from_iter(rows.split_whitespace().map(|it| format!("{it},JPY,1,{day}\n")));
+        let rows = rows.split_whitespace().map(|it| it.split_once('@').unwrap_or((it, "1")));
+        let rows = String::from_iter(rows.map(|(row, fee)| format!("{row},JPY,{fee},{day}\n")));
         std::fs::write(&path, format!("kind,id,reference,amount,currency,fee,time\n{rows}"))
             .unwrap();
         self.desk().compare(day, Some(&path), self)
@@ -93,6 +100,8 @@ fn found_at(mut site: Site, bills: &str) -> String {
         let bridged: i128 = comparison.bridge().map(|it| it.paid - it.refunded).sum();
         let Moved { paid, refunded, .. } = comparison.moved();
         assert_eq!(i128::from(totals.paid - totals.refunded) + bridged, paid - refunded);
+        let stated: i64 = comparison.sums().values().map(|it| it.refunded).sum();
+        assert_eq!(stated, totals.refunded);
         all.extend(comparison.findings().map(|it| format!("{day} {}", it.class.name())));
     }
     all.join(", ")
@@ -426,4 +435,115 @@ fn statements_count_a_sale_near_the_first_or_last_day_once_in_any_zone() {
             }
         }
     }
+}
+
+#[test]
+fn a_void_reverses_a_purchase_but_not_an_authorisation() {
+    let (sale, failed) = (card(1, RRN), unpaid(State::Failed, &card(1, "")));
+    let decided = Line { moved: 600, net: 600, ..sale.clone() };
+    let captured = Line { capture_ref: approved("8"), ..decided.clone() };
+    let closed = unpaid(State::Closed, &sale);
+    for (line, bills, expected) in [
+        (&sale, "charge,X,1250 void,X,1250", "0 state"),
+        (&sale, "capture,X,1250|void,X,1250", "1 state"),
+        (&sale, "charge,X,1250||||void,X,1250", "4 state"),
+        (&sale, "void,X,1250", "0 state, 2 only_here"),
+        (&sale, "charge,X,1250 void,X,50", "0 only_there"),
+        (&failed, "void,X,1250 charge,X,1250", ""),
+        (&failed, "charge,X,1250||void,X,1250", ""),
+        (&failed, "charge,X,1250||||void,X,1250", "0 state, 4 state"),
+        (&failed, "|void,X,1250", ""),
+        (&closed, "authorisation,X,1250||||void,X,1250", ""),
+        (&closed, "capture,X,1250 void,X,1250", "0 state"),
+        (&closed, "capture,X,1250 void,X,1250|reversal,X,1250", ""),
+        (&captured, "charge,X,600 void,X,650", ""),
+        (&captured, "capture,,8,600||||void,X,650", ""),
+        (&captured, "capture,,8,600|void,,8,600", "1 state"),
+        (&decided, "charge,X,600 void,X,600", "0 state"),
+        (&decided, "capture,X,600 void,X,650", ""),
+    ] {
+        for id in [format!(",{RRN}"), format!("{},", charge(1, 1))] {
+            assert_eq!(found(&[line], &bills.replace('X', &id)), expected, "{bills} {id}");
+        }
+    }
+    let whole = Line { capture_ref: approved("7"), ..card(1, "7") };
+    let report = Site::new(&[&whole]).give(0, "capture,,7,1250 void,,7,1250").unwrap();
+    assert_eq!((report.comparison.differences(), report.totals.remarks.len()), (0, 1));
+    let totals = Site::new(&[]).give(0, "charge,,7,9 void,,7,9 void,,8,5 void,,,5").unwrap().totals;
+    assert_eq!((totals.refunds, totals.refunded), (1, 9));
+    assert!(totals.remarks[0].contains("2 of the voids, first on line 4"), "{totals:?}");
+}
+
+/// The fees of the merchant, and of no merchant.
+fn fees(report: &Report) -> [i64; 2] {
+    let parts = |mch| report.comparison.sums().get(mch).map_or(0, |it| it.fee_parts);
+    ["M000001", ""].map(|mch| parts(mch) / crate::channel::bill::PARTS)
+}
+
+#[test]
+fn a_fee_row_belongs_to_the_merchant_of_its_reference() {
+    let (sale, closed) = (card(1, "7"), unpaid(State::Closed, &card(2, "8")));
+    let other = Line { mch_id: MchId::parse(b"M2").unwrap(), ..card(4, "9") };
+    let by_id = format!("other,{},,0@8", charge(1, 1));
+    for (rows, expected) in [
+        ("charge,,7,1250@ other,,7,0@8", [8, 0]),
+        ("other,,7,1250@8 other,,,0@2 other,,6,0@1", [8, 3]),
+        (&by_id, [8, 0]),
+        ("authorisation,,8,1250@3 void,,8,1250@-1", [2, 0]),
+        ("other,,9,0@8", [0, 8]),
+    ] {
+        for day in [0, 4] {
+            let report =
+                Site::new(&[&sale, &closed, &card(3, "9"), &other]).give(day, rows).unwrap();
+            assert_eq!((fees(&report), report.comparison.differences()), (expected, 0), "{rows}");
+            assert_eq!(
+                report.totals.remarks.concat().contains("1 of the fee rows"),
+                expected[1] > 0
+            );
+        }
+    }
+    let many = Vec::from_iter((1..=300).map(|it| card(it, &it.to_string())));
+    let rows = String::from_iter((1..=300).map(|it| format!("other,,{it},0 ")));
+    assert_eq!(fees(&Site::new(&Vec::from_iter(&many)).give(4, &rows).unwrap()), [300, 0]);
+}
+
+#[test]
+fn the_fee_of_a_charge_is_checked_together_with_its_fee_rows() {
+    let (sale, back) = (card(1, "7"), refund(Of::Refund, &card(1, "8"), at(NOON), at(NOON)));
+    for rows in ["charge,,7,1250@-8", "capture,,7,1250@-8", "other,,7,0@-8 charge,,7,1250@"] {
+        assert_eq!(found(&[&sale], rows), "0 fee", "{rows}");
+    }
+    let rate = format!("service = 'csv'\naccount = 'aJPY'\nfrom = '{DAY}'\npercent = '0.6'");
+    for (rows, expected) in [
+        ("charge,,7,1250@ other,,7,0@8 refund,,8,250@ other,,7,0@-2", ""),
+        ("charge,,7,1250@8 authorisation,,7,1250@3 refund,,8,250@-2 other,,8,0@5", ""),
+        ("charge,,7,1250@8 other,,7,0@8 refund,,8,250", "0 fee"),
+    ] {
+        let site =
+            Site { rates: vec![toml::from_str(&rate).unwrap()], ..Site::new(&[&sale, &back]) };
+        assert_eq!(found_at(site, rows), expected, "{rows}");
+    }
+}
+
+#[test]
+fn a_day_accepted_under_the_earlier_rules_stays_accepted_until_it_gets_a_file() {
+    let rows = "charge,,7,1251@-8 void,,7,1250";
+    let mut site = Site { checks_all_rows: false, ..Site::new(&[&card(1, "7")]) };
+    site.give(0, rows).unwrap();
+    site.checks_all_rows = true;
+    for differences in [1, 3] {
+        assert_eq!(site.desk().accept(DAY, "a".into(), "b".into()), Ok(differences));
+        for _ in 0..2 {
+            let report = site.desk().resume(DAY, &mut site).unwrap();
+            assert!(report.accepted.is_some());
+            assert_eq!(report.totals.remarks.concat().contains("--bill"), differences == 1);
+        }
+        site.give(0, rows).unwrap();
+    }
+    // The earlier rules end with the acceptance.
+    let mut site = Site { checks_all_rows: false, ..Site::new(&[]) };
+    site.give(0, "charge,,7,1250 void,,7,1250").unwrap();
+    site.desk().accept(DAY, "a".into(), "b".into()).unwrap();
+    site.books.lines.push(card(1, "7"));
+    assert_eq!(site.desk().resume(DAY, &mut site).unwrap().comparison.differences(), 1);
 }
