@@ -55,6 +55,9 @@ pub struct Outcome {
     /// Whether the run checked a CSV bill's voids and fee rows. Version 0.6.0 did not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub checks_all_rows: bool,
+    /// Whether its report has records that no CSV bill had so far.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unbilled: bool,
 }
 
 /// Who accepted a day, when and why.

@@ -291,7 +291,7 @@ impl Desk {
     }
 
     /// Also repeats the days whose results a late or corrected file can change: a later bill may
-    /// duplicate it, and an earlier one may rely on a reversal that it no longer has.
+    /// duplicate it, and an earlier one may wait for its rows, or rely on a reversal that it lacks.
     fn compare_csv(
         &mut self,
         day: Day,
@@ -306,9 +306,9 @@ impl Desk {
             return result;
         }
         let reach = 1 + self.scope().delay();
-        let first = if before.is_some() { day.plus(-reach) } else { day };
-        let near = self.results.days.range(first..=day.plus(reach)).map(|it| *it.0);
-        let mut stale = Vec::from_iter(near);
+        let near = self.results.days.range(day.plus(-reach)..=day.plus(reach));
+        let near = near.filter(|it| before.is_some() || *it.0 > day || it.1.has_unbilled);
+        let mut stale = Vec::from_iter(near.map(|it| *it.0));
         stale.retain(|it| *it != day && self.scope().has_bill(*it) && stored(self, *it).is_some());
         // If this run fails, the timer repeats them.
         for other in &stale {
@@ -462,6 +462,7 @@ impl Desk {
                 overdue_from,
                 accepted: None,
                 checks_all_rows: comparison.checks_all_rows(),
+                has_unbilled: comparison.has_unbilled(),
             };
             // The sums go first: the timer does not repeat a day whose results are clean.
             let mut results = self.results.clone();

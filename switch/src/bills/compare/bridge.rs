@@ -3,14 +3,16 @@
 //! Every entry and record of the day either has an equal counterpart on that day, or is counted
 //! under a cause. No line of the bridge is computed as a remainder.
 
+use super::finding::own_tail;
 use super::judge::{Verdict, Why, has_moved, is_of};
-use super::number::Tail;
-use super::sides::{Billed, Payment};
-use super::{Class, Moved};
+use super::number::{Digest, Tail};
+use super::sides::{Billed, Booked, Payment};
+use super::{Class, Comparison, Moved, OtherBills};
+use crate::bills::days;
 use crate::channel::bill::Kind;
 use books::Day;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Why an amount is in only one of the two totals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -20,6 +22,8 @@ pub enum Cause {
     BookedOnAnotherDay,
     /// It became final on this day, and is in another day's bill or is expected in the next.
     BilledOnAnotherDay,
+    /// It became final on this day, and no CSV bill has it so far.
+    NotBilledYet,
     /// A charge that never counted as a payment, or its reversal.
     Reversed,
     /// The bill lists a refund that moved no money.
@@ -42,6 +46,7 @@ impl Cause {
         match self {
             Self::BookedOnAnotherDay => "in the books of another day",
             Self::BilledOnAnotherDay => "in the bill of another day",
+            Self::NotBilledYet => "missing so far",
             Self::Reversed => "charged and reversed",
             Self::FailedRefunds => "failed refunds",
             Self::ExternalRefunds => "external refunds recorded on another day",
@@ -79,11 +84,53 @@ pub struct Adjustment {
 pub(super) struct Bridge {
     pub(super) books: Moved,
     adjustments: BTreeMap<Cause, Adjustment>,
+    /// The day's records that have neither an entry nor a finding.
+    unbilled: BTreeMap<(Digest, Tail), Booked>,
+}
+
+impl Comparison {
+    /// Whether some of the day's records are in no CSV bill so far.
+    pub fn has_unbilled(&self) -> bool {
+        !self.bridge.unbilled.is_empty()
+    }
+
+    /// Separates the records that no stored CSV bill has from those that another day's has.
+    pub(super) fn find_unbilled(&mut self, bills: &mut dyn OtherBills) {
+        let mut unbilled = std::mem::take(&mut self.bridge.unbilled);
+        unbilled.retain(|_, _| self.scope.csv.is_some());
+        let searched = self.scope.earliest_related(self.day)..=self.day;
+        let periods = BTreeSet::from_iter(unbilled.values().map(|it| (it.first, it.last)));
+        let all = periods.into_iter().flat_map(|it| days(it.0, it.1));
+        for day in BTreeSet::from_iter(all.filter(|it| !searched.contains(it))) {
+            bills.read(day, false, &mut |entry| {
+                let Some(mut row) = self.sides.of_entry(&self.scope, day, entry) else { return };
+                self.sides.index.resolve(&mut row);
+                let key = (row.payment, own_tail(row.charge, row.refund));
+                if row.kind != Kind::Other && unbilled.get(&key).is_some_and(|it| is_of(&row, it)) {
+                    unbilled.remove(&key);
+                }
+            });
+        }
+        for line in unbilled.values() {
+            let is_payment = line.kind == books::Kind::Payment;
+            self.bridge.adjust(Some(Cause::BilledOnAnotherDay), is_payment, -line.moved);
+            self.bridge.adjust(Some(Cause::NotBilledYet), is_payment, line.moved);
+        }
+        self.bridge.unbilled = unbilled;
+    }
 }
 
 impl Bridge {
     pub(super) fn adjustments(&self) -> impl Iterator<Item = Adjustment> {
         self.adjustments.values().copied().filter(|it| (it.paid, it.refunded) != (0, 0))
+    }
+
+    pub(super) fn remark(&self) -> Option<String> {
+        let mut counts = BTreeMap::<Day, u64>::new();
+        self.unbilled.values().for_each(|it| *counts.entry(it.last).or_default() += 1);
+        let due = counts.iter().map(|(day, count)| format!("{count} due by the bill of {day}"));
+        let due = Vec::from_iter(due).join(", ");
+        (!due.is_empty()).then(|| format!("Payments and refunds missing so far: {due}."))
     }
 
     pub(super) fn add_foreign(&mut self, kind: Kind, fen: i64) {
@@ -115,6 +162,11 @@ impl Bridge {
                 false => Cause::BilledOnAnotherDay,
             };
             let unbilled = listed.map_or(elsewhere, Cause::of);
+            if unbilled == Cause::BilledOnAnotherDay
+                && !payment.billed.iter().any(|it| is_of(it, line))
+            {
+                self.unbilled.insert((line.payment, own_tail(line.charge, line.refund)), *line);
+            }
             let is_payment = line.kind == books::Kind::Payment;
             self.adjust(entry.map_or(Some(unbilled), cause_of), is_payment, line.moved);
             let Moved { payments, paid, refunds, refunded } = &mut self.books;

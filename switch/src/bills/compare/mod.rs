@@ -385,6 +385,7 @@ impl Comparison {
             self.drop_releases();
         }
         self.conclude();
+        self.find_unbilled(bills);
         self.attribute_fee_rows(ledger)
     }
 
@@ -677,7 +678,7 @@ impl Comparison {
     pub fn complete(&self, totals: &mut Totals) {
         totals.refunds += self.voided.0;
         totals.refunded += self.voided.1;
-        totals.remarks.extend(self.remark());
+        totals.remarks.extend(self.remark().into_iter().chain(self.bridge.remark()));
         if let Some(line) = self.doubtful_voids.first() {
             totals.remarks.push(format!(
                 "No purchase was found for {} of the voids, first on line {line}. If one returned \

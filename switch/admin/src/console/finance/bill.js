@@ -37,8 +37,9 @@ const FINDINGS = {
 const CAUSES = {
   booked_on_another_day: t("In the books of another day"),
   billed_on_another_day: t("In the bill of another day"),
+  not_billed_yet: t("Missing so far"),
   reversed: t("Charged and reversed"),
-  external_refunds: t("External refunds recorded on another day"),
+  external_refunds: t("External refunds of another day"),
   failed_refunds: t("Failed refunds"),
   differences: t("Differences"),
   open: FINDINGS.open[0],
@@ -46,7 +47,7 @@ const CAUSES = {
   foreign: FINDINGS.foreign[0],
 };
 
-/** From the bill's totals to the books'. @param {Report} report @param {string} currency */
+/** @param {Report} report @param {string} currency */
 function totals({ at_ms, bill, books, bridge }, currency) {
   const side = (/** @type {string} */ name, /** @type {Sums} */ sums) => [name,
     html`${decimal(sums.paid, currency)}${aside(count(sums.payments, "payment"))}`, html`${decimal(sums.refunded, currency)}${aside(count(sums.refunds, "refund"))}`];
@@ -83,7 +84,7 @@ function finding_list({ findings, counts }, command, currency) {
     { shown: findings.length, total: number(total), command })}</span>`) : nothing}${items(findings.map(it => finding_item(it, currency)))}`;
 }
 
-/** The fingerprint limits the acceptance to what is shown. @param {BillDay} result @param {() => void} after */
+/** Accepts only what is shown. @param {BillDay} result @param {() => void} after */
 const accept = ({ id, fingerprint, differences }, after) => ask({
   title: differences ? t("Accept {differences}?", { differences: count(differences, "difference") }) : t("Accept this day without the missing bill?"),
   body: () => html`<p>${t("This clears the alarm and is recorded in Changes. It changes no payment. New differences raise the alarm again.")}</p>

@@ -547,3 +547,18 @@ fn a_day_accepted_under_the_earlier_rules_stays_accepted_until_it_gets_a_file() 
     site.books.lines.push(card(1, "7"));
     assert_eq!(site.desk().resume(DAY, &mut site).unwrap().comparison.differences(), 1);
 }
+
+#[test]
+fn a_sale_is_missing_so_far_until_another_bill_has_it() {
+    let mut site = Site::new(&[&card(1, "7"), &card(2, "8")]);
+    let bridge = |it: &Report| Vec::from_iter(it.comparison.bridge().map(|it| (it.cause, it.paid)));
+    let report = site.give(0, "").unwrap();
+    assert_eq!(bridge(&report), [(Cause::NotBilledYet, 2_500)]);
+    assert!(report.totals.remarks[0].ends_with("missing so far: 2 due by the bill of 2026-12-19."));
+    site.give(1, "charge,,7,1250 other,,8,0").unwrap();
+    let expected = [(Cause::BilledOnAnotherDay, 1_250), (Cause::NotBilledYet, 1_250)];
+    assert_eq!(bridge(&site.give(0, "").unwrap()), expected);
+    site.give(2, "charge,,8,1250").unwrap();
+    let saved = crate::bills::saved::path(site.dir.path(), site.desk().scope(), DAY);
+    assert!(!std::fs::read_to_string(saved).unwrap().contains("missing so far"));
+}
