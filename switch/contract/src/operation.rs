@@ -204,7 +204,7 @@ impl Evidence {
     /// The `detail` of an inconclusive response to a charge, if the provider has failed. Without
     /// it, the payer may merely be entering a password.
     pub const PROVIDER_ERROR: u16 = u16::MAX - 1;
-    /// The `detail` of an inconclusive response to a query, if the provider has throttled it.
+    /// The `detail` of an inconclusive response to a charge or query that the provider throttled.
     pub const THROTTLED: u16 = u16::MAX - 2;
     /// The `detail` of an inconclusive response that shows that the provider has the charge.
     pub const FOUND: u16 = u16::MAX - 3;
@@ -213,6 +213,9 @@ impl Evidence {
     pub const REVOKED: u16 = u16::MAX - 4;
     /// The `detail` of a response to a reversal, if the provider asks for no retry.
     pub const NO_RECALL: u16 = u16::MAX - 5;
+    /// The `detail` of a response to a charge, if the provider rejects the merchant's account. The
+    /// number above it stands for a native channel's unknown reasons. Both mean a plain decline.
+    pub const ACCOUNT_BLAMED: u16 = u16::MAX - 7;
 
     /// Whether it proves that this copy of a request was never executed.
     pub fn is_unsent(&self) -> bool {

@@ -1,11 +1,12 @@
 //! What this site can serve, which decides where payments go and where shards are led.
 //!
-//! Tested in `tests/rules/providers/health.rs`.
+//! Tested in `tests/rules/providers/health.rs`, and scored in `health/grid.rs` beside it.
 
+use super::breaker::{Breakers, Outcome, Payment, Scope, Verdict};
 use super::capacity::Capacity;
-use super::failure_rates::{FailureRates, Source};
 use super::routing::Choice;
 use crate::input::{Evidence, Obstacle, OperationId};
+use crate::order::{AttemptState, Rated};
 use crate::{Engine, Now, Target};
 use protocol::channel::ChannelStatus;
 use protocol::id::ShortText;
@@ -26,17 +27,19 @@ impl Capacity {
     /// Ages the failure rates, and returns each channel's highest in percent. Call it a few times a
     /// second, with any of the site's engines.
     pub fn age_failures(&mut self, engine: &Engine, now: Now) -> impl Iterator<Item = u8> {
-        self.failures.iter_mut().zip(&engine.site.channels).map(move |(rates, channel)| {
+        self.breakers.iter_mut().zip(&engine.site.channels).map(move |(breakers, channel)| {
             let is_out = channel.health != LinkHealth::default();
-            rates.age(is_out || !channel.up || !channel.reached, now.mono_us);
-            if is_out { ALL_FAIL } else { rates.worst() }
+            breakers.age(is_out || !channel.up || !channel.reached, now.mono_us);
+            if is_out { ALL_FAIL } else { breakers.reports().map(|it| it.1).max().unwrap_or(0) }
         })
     }
 
     /// The failure rates that another leader might improve on, in percent.
     pub fn unavoided_failures(&self) -> impl Iterator<Item = (Target, u8)> {
-        (1..).zip(&self.failures).flat_map(|(channel, rates)| {
-            rates.unavoided().map(move |(signer, percent)| ((channel, signer), percent))
+        (1..).zip(&self.breakers).flat_map(|(channel, breakers)| {
+            breakers.reports().filter_map(move |(signer, percent, costs_sales)| {
+                costs_sales.then_some(((channel, signer), percent))
+            })
         })
     }
 }
@@ -46,76 +49,141 @@ impl Engine {
     #[inline]
     pub(crate) fn rate_response(&mut self, id: OperationId, evidence: &Evidence) {
         let order = &self.state.orders[id.sequence];
-        if !order.live.in_flight || order.live.is_slow || order.attempt.ordinal != id.ordinal {
+        let was_excused = order.live.is_slow && order.live.rated != Rated::Overdue;
+        if !order.live.in_flight || was_excused || order.attempt.ordinal != id.ordinal {
             return;
         }
-        let failed = match *evidence {
-            Evidence::NotSentYet(Obstacle::Lease | Obstacle::Busy) => return,
-            Evidence::Answered { status: ChannelStatus::Unavailable, detail, .. } => {
-                let service = self.contract(order.attempt.channel).service.as_ref();
-                detail == Evidence::PROVIDER_ERROR || service.is_none_or(|it| it.cards.is_some())
-            }
-            Evidence::NotSentYet(_) | Evidence::NotSent | Evidence::Lost
-                if self.is_excused(order.attempt.channel) =>
-            {
-                return;
-            }
-            _ => !crate::leader::is_answer(evidence),
+        let verdict = self.charge_verdict(order.attempt.channel, evidence);
+        let outcome = match verdict {
+            Verdict::Good => Some(Outcome::Served),
+            Verdict::Failed | Verdict::Blamed => Some(Outcome::Lost),
+            Verdict::Neutral => None,
         };
-        self.rate_charge(id.sequence, failed);
+        self.rate(id.sequence, (!order.live.is_slow).then_some(verdict), outcome);
     }
 
-    /// Counts the charge of a payment's newest attempt.
     #[inline]
-    pub(crate) fn rate_charge(&mut self, sequence: u64, failed: bool) {
+    fn charge_verdict(&self, channel: u16, evidence: &Evidence) -> Verdict {
+        // Only there can an inconclusive response mean that the payer is entering a password.
+        let is_wallet =
+            || self.contract(channel).service.as_ref().is_some_and(|it| it.cards.is_none());
+        match *evidence {
+            Evidence::Answered { status, detail, .. } => match (status, detail) {
+                (_, Evidence::ACCOUNT_BLAMED) => Verdict::Blamed,
+                (_, Evidence::PROVIDER_ERROR) => Verdict::Failed,
+                (_, Evidence::THROTTLED) | (ChannelStatus::Declined, _) => Verdict::Neutral,
+                (ChannelStatus::Unavailable, _) if !is_wallet() => Verdict::Failed,
+                _ => Verdict::Good,
+            },
+            Evidence::Offered { .. } | Evidence::Authorised { .. } => Verdict::Good,
+            Evidence::Inconclusive { .. } => Verdict::Failed,
+            Evidence::NotSentYet(Obstacle::Connection) | Evidence::NotSent | Evidence::Lost
+                if !self.is_excused(channel) =>
+            {
+                Verdict::Failed
+            }
+            _ => Verdict::Neutral,
+        }
+    }
+
+    /// An overdue charge is bad, but not lost yet.
+    pub(crate) fn rate_overdue(&mut self, sequence: u64) {
+        self.rate(sequence, Some(Verdict::Failed), None);
+    }
+
+    /// Counts what became of a bad charge: its attempt's next state, or `Unknown` at its timeout.
+    #[inline]
+    pub(crate) fn rate_result(&mut self, sequence: u64, state: AttemptState) {
+        let outcome = match (self.state.orders[sequence].live.rated, state) {
+            (Rated::Lost, AttemptState::Succeeded | AttemptState::Awaiting) => Outcome::Found,
+            (Rated::Overdue, AttemptState::Succeeded | AttemptState::Awaiting) => Outcome::Served,
+            (Rated::Overdue, AttemptState::Unknown) => Outcome::Lost,
+            _ => return,
+        };
+        self.rate(sequence, None, Some(outcome));
+    }
+
+    #[inline]
+    fn rate(&mut self, sequence: u64, verdict: Option<Verdict>, outcome: Option<Outcome>) {
+        self.state.live_mut(sequence).rated = match (verdict, outcome) {
+            (_, Some(Outcome::Lost)) => Rated::Lost,
+            (Some(Verdict::Failed), _) => Rated::Overdue,
+            _ => Rated::Fine,
+        };
         let order = &self.state.orders[sequence];
-        let (channel, merchant, account) =
-            (order.attempt.channel, order.merchant, order.attempt.account);
-        if self.failures_mut(channel).is_none_or(|rates| !failed && rates.count_if_calm()) {
+        let channel = order.attempt.channel;
+        if self.breakers(channel).is_none_or(|it| order.live.rated == Rated::Fine && it.is_calm()) {
             return;
         }
-        let source = self.source(channel, merchant, self.state.accounts.text(account));
-        let now_us = self.now.mono_us;
-        if let Some(rates) = self.failures_mut(channel) {
-            rates.record(source, failed, now_us);
-        }
+        let source =
+            self.source(channel, order.merchant, self.state.accounts.text(order.attempt.account));
+        let breakers = &mut self.site.capacity.breakers[usize::from(channel) - 1];
+        verdict.into_iter().for_each(|it| breakers.record(source, it, self.now.mono_us));
+        outcome.into_iter().for_each(|it| breakers.record_outcome(source, it));
     }
 
-    /// The percentage of such charges that fails; `None` while the channel is healthy for them.
+    /// The percentage of such charges that is lost; `None` while the channel is healthy for them.
     #[inline]
     pub(super) fn failure_rate(&self, channel: u16, merchant: u32, account: &str) -> Option<u8> {
-        let rates = self.site.capacity.failures.get(usize::from(channel) - 1);
-        rates.filter(|it| !it.is_calm())?.percent(self.source(channel, merchant, account))
+        let breakers = self.breakers(channel).filter(|it| !it.is_calm())?;
+        breakers.lost_percent(self.source(channel, merchant, account))
     }
 
-    /// Now and then lets a new payment try an unhealthy channel that it would normally take.
+    /// Lets a new payment take an unhealthy channel whose trial is due, and returns that channel.
     #[inline]
-    pub(crate) fn admit_trial(&mut self, choice: &mut Choice, merchant: u32, digest: &[u8; 16]) {
-        let trial = choice.unhealthy().find(|&(channel, percent)| {
-            let account = self.account(merchant, channel).map_or("", |account| &**account);
-            let (source, now_us) = (self.source(channel, merchant, account), self.now.mono_us);
-            let timeout_us = self.contract(channel).overdue_us();
-            let Some(rates) = self.failures_mut(channel) else { return false };
-            if choice.pick(digest) == Some(channel) {
-                rates.note_unavoided(source);
-                return false;
-            }
+    pub(crate) fn offer_trial(
+        &self,
+        choice: &mut Choice,
+        merchant: u32,
+        digest: &[u8; 16],
+    ) -> Option<u16> {
+        let (channel, _) = choice.unhealthy().find(|&(channel, percent)| {
+            let source = self.new_source(channel, merchant);
             percent < ALL_FAIL
-                && choice.trusting(channel).pick(digest) == Some(channel)
-                && rates.admits_trial(source, timeout_us, now_us)
-        });
-        if let Some((channel, _)) = trial {
-            *choice = choice.trusting(channel);
+                && choice.avoids(channel, digest)
+                && self
+                    .breakers(channel)
+                    .is_some_and(|it| it.is_trial_due(source, self.now.mono_us))
+        })?;
+        *choice = choice.trusting(channel);
+        Some(channel)
+    }
+
+    /// Counts a payment only once it is admitted, so that a rejected one uses up no trial.
+    #[inline]
+    pub(crate) fn count_admitted(
+        &mut self,
+        choice: &Choice,
+        trial: Option<u16>,
+        merchant: u32,
+        digest: &[u8; 16],
+    ) {
+        for channel in choice.unhealthy().map(|it| it.0).chain(trial) {
+            let timeout_us = self.contract(channel).overdue_us();
+            let payment = match choice.pick(digest) == Some(channel) {
+                true if trial == Some(channel) => Payment::Trial { timeout_us },
+                true => Payment::LastResort,
+                false if choice.avoids(channel, digest) => Payment::Avoids,
+                false => Payment::Ignores,
+            };
+            let source = self.new_source(channel, merchant);
+            if let Some(it) = self.site.capacity.breakers.get_mut(usize::from(channel) - 1) {
+                it.count_payment(source, payment, self.now.mono_us);
+            }
         }
     }
 
-    fn failures_mut(&mut self, channel: u16) -> Option<&mut FailureRates> {
-        self.site.capacity.failures.get_mut(usize::from(channel).checked_sub(1)?)
+    fn breakers(&self, channel: u16) -> Option<&Breakers> {
+        self.site.capacity.breakers.get(usize::from(channel).checked_sub(1)?)
     }
 
-    fn source(&self, channel: u16, merchant: u32, account: &str) -> Source {
+    fn new_source(&self, channel: u16, merchant: u32) -> Scope {
+        self.source(channel, merchant, self.account(merchant, channel).map_or("", |it| &**it))
+    }
+
+    fn source(&self, channel: u16, merchant: u32, account: &str) -> Scope {
         let (_, signer) = self.target(channel, || Some(account)).unwrap_or_default();
-        Source { signer, merchant: (self.config.shard, merchant) }
+        Scope { signer, merchant: Some((self.config.shard, merchant)) }
     }
 
     /// The channels that new payments may be routed to, ascending.

@@ -3,10 +3,10 @@
 //! None of it is replicated, and it outlasts a leadership. This code reads the state and changes
 //! only [`Site`]; it calls the leader when a copy from shard 0 changes.
 
+mod breaker;
 pub mod capacity;
 pub(crate) mod channels;
 pub(crate) mod demand;
-mod failure_rates;
 pub(crate) mod health;
 mod late_successes;
 pub mod routing;

@@ -528,11 +528,18 @@ impl Link {
         }
         let has_failed = (has_erred || reply.failed) && !reply.slow;
         match job.send.operation.operation {
+            Operation::Charge if self.blames_account(reply) => Evidence::ACCOUNT_BLAMED,
             _ if reply.status != ChannelStatus::Unavailable => reply.detail,
             Operation::Charge | Operation::Query if has_failed => Evidence::PROVIDER_ERROR,
-            Operation::Query if reply.slow => Evidence::THROTTLED,
+            Operation::Charge | Operation::Query if reply.slow => Evidence::THROTTLED,
+            Operation::Charge if reply.keys_refused => Evidence::ACCOUNT_BLAMED,
             _ => reply.detail,
         }
+    }
+
+    fn blames_account(&self, reply: &ServiceReply) -> bool {
+        (reply.status == ChannelStatus::Declined || reply.unverified.is_some())
+            && self.adapter().blames_account(reply.channel_ref.as_str())
     }
 
     /// Keeps the service's own words for `admin explain`. Errors of requests that move money are
@@ -587,10 +594,7 @@ impl Link {
             self.settings.state.reject_grant(asked.account, asked.mch_id);
         }
         match (asked.id.operation, said.status) {
-            (Operation::Charge, status)
-                if (status == ChannelStatus::Declined || said.unverified.is_some())
-                    && self.adapter().blames_account(said.channel_ref.as_str()) =>
-            {
+            (Operation::Charge, _) if self.blames_account(said) => {
                 self.settings.state.blame_account(asked.account, asked.mch_id, said.channel_ref);
             }
             // An accepted barcode payment may have no result yet.

@@ -348,22 +348,28 @@ impl Link {
     pub(super) fn hear(&self, answer: &Message<'_>) -> Option<()> {
         let (key, mut outstanding) = (self.acquirer.key_of(answer)?, self.outstanding.borrow_mut());
         let send = outstanding.find(&key)?;
-        let evidence = self.acquirer.evidence(send, answer)?;
+        let mut evidence = self.acquirer.evidence(send, answer)?;
         self.settings.state.unknown_codes.add(self.acquirer.is_unlisted(&evidence).into());
         if !self.acquirer.is_routine(answer.code().as_str()) {
             self.remark(send, &format!("{:04} with code {}", answer.mti, answer.code()));
         }
-        self.watch_account(send, answer.code());
+        self.watch_account(send, answer.code(), &mut evidence);
         self.tell(Event::Evidence(outstanding.answered(&key, Instant::now())?, evidence));
         Some(())
     }
 
-    fn watch_account(&self, send: &Send, code: ShortText) {
+    fn watch_account(&self, send: &Send, code: ShortText, evidence: &mut Evidence) {
         let (Some(service), Operation::Charge) = (&send.service, send.operation.operation) else {
             return;
         };
         if self.acquirer.blames_account(code.as_str()) {
             self.settings.state.blame_account(&service.account, service.mch_id, code);
+            // A profile may give the code another reason, which the marker would replace.
+            if let Evidence::Answered { detail, .. } = evidence
+                && *detail == Reason::ChannelDeclined.wire()
+            {
+                *detail = Evidence::ACCOUNT_BLAMED;
+            }
         } else if self.acquirer.is_routine(code.as_str()) {
             self.settings.state.clear_account(&service.account);
         }

@@ -171,6 +171,15 @@ async fn answers_come_in_any_order_and_pieces_and_bad_frames_are_only_dropped() 
 }
 
 #[tokio::test]
+async fn an_invalid_merchant_is_marked_for_routing() {
+    let mut rig = Rig::start("").await;
+    let mut host = rig.sign_on(0, "00").await;
+    let purchase = rig.purchase(&mut host, 1).await;
+    host.write(210, &purchase, "03").await;
+    rig.hears(&[&format!("1 Declined {}", Evidence::ACCOUNT_BLAMED)]).await;
+}
+
+#[tokio::test]
 async fn a_bad_length_or_a_cut_frame_loses_the_purchase_and_it_is_not_written_again() {
     for (bytes, closes) in
         [(&b"\xff\xff"[..], false), (b"\0\x400210", true), (b"\0\x400210", false)]

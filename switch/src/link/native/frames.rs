@@ -70,7 +70,7 @@ pub(super) fn evidence(kind: u8, body: &[u8], details: bool) -> Evidence {
 /// Our adapters' markers can end a reversal early. On this wire they are merely unknown reasons.
 fn without_markers(detail: u16) -> u16 {
     match detail {
-        Evidence::NO_RECALL..=Evidence::PROVIDER_ERROR => Evidence::NO_RECALL - 1,
+        Evidence::ACCOUNT_BLAMED..=Evidence::PROVIDER_ERROR => Evidence::NO_RECALL - 1,
         _ => detail,
     }
 }

@@ -314,6 +314,7 @@ fn a_provider_cannot_send_our_adapters_markers() {
         Evidence::FOUND,
         Evidence::REVOKED,
         Evidence::NO_RECALL,
+        Evidence::ACCOUNT_BLAMED,
     ];
     assert!(markers.iter().all(|marker| !markers.contains(&decoded(*marker))));
     assert_eq!([0, 3, Evidence::WAS_PAID].map(decoded), [0, 3, Evidence::WAS_PAID]);

@@ -27,7 +27,7 @@ const ACQUIRERS: [(&str, u16); 2] = [(KIND.name, 2), (SECOND_ACQUIRER, 3)];
 /// The host books each purchase but reports an error, so its bill has reversals.
 const DEGRADED: &str = "--system-error=100%";
 /// Each phase, and the percentage of its sales that each acquirer must complete. An even split
-/// varies by chance, and every twentieth sale tries an unhealthy channel.
+/// varies by chance, and a few sales try an unhealthy channel.
 const PHASES: [(&str, [f64; 2]); 3] =
     [("healthy", [25.0, 25.0]), ("degraded", [80.0, 0.0]), ("recovered", [25.0, 25.0])];
 const PHASE_REQUESTS: u64 = 100;

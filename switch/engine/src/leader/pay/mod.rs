@@ -112,13 +112,14 @@ impl Engine {
         self.require_lease()?;
         self.require_counts(pay)?;
         let mut choice = self.first_choice(merchant, &Wish::of(pay));
-        self.admit_trial(&mut choice, merchant, &pay.digest);
+        let trial = self.offer_trial(&mut choice, merchant, &pay.digest);
         self.skip_full_channels(&mut choice, merchant, pay);
         let Some(channel) = self.take_choice(&choice, merchant, &pay.digest) else {
             out.replies.push(self.no_channel(&choice, pay));
             return Ok(());
         };
         self.take_pay_rate(merchant, pay, now)?;
+        self.count_admitted(&choice, trial, merchant, &pay.digest);
         self.site.skips.record((&pay.digest, 1), &choice, channel, now);
         self.begin((merchant, channel, before), pay, now, out);
         Ok(())

@@ -150,11 +150,11 @@ impl Engine {
         true
     }
 
-    /// Counts a retry against its channel's budget and capacity, unless the payment can fail over.
+    /// Counts a retry against its channel's budget and capacity, unless a failover is better.
     fn admit_retry(&mut self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
         let (channel, merchant) = (order.attempt.channel, order.merchant);
-        let is_admitted = !self.has_next_channel(sequence)
+        let is_admitted = !self.prefers_failover(sequence)
             && (self.is_excused(channel)
                 || self.live_channel(channel).is_some_and(|it| it.retry_budget.take()));
         if is_admitted {

@@ -41,6 +41,8 @@ impl Engine {
         let is_unconfirmed = match *evidence {
             Evidence::Answered { status: ChannelStatus::Unavailable, detail, .. } => {
                 matches!(detail, 0 | Evidence::FOUND)
+                    || operation == Operation::Charge
+                        && matches!(detail, Evidence::THROTTLED | Evidence::ACCOUNT_BLAMED)
             }
             _ => matches!(evidence, Evidence::Inconclusive { .. }),
         };

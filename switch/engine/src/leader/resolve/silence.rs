@@ -3,7 +3,7 @@
 use super::{Case, Recovery, Subject};
 use crate::collections::NIL;
 use crate::leader::{Asked, Statement};
-use crate::order::Class;
+use crate::order::{AttemptState, Class};
 use crate::{Engine, LinkHealth, Mutation, Now, Outputs};
 use protocol::code::Reason;
 
@@ -39,7 +39,7 @@ impl Engine {
         if !self.is_overdue_from_queueing(at, now)
             && !self.is_timeout_excused(self.config.channels[at].number)
         {
-            self.rate_charge(sequence, true);
+            self.rate_overdue(sequence);
         }
         let channel = &self.config.channels[at];
         if channel.reply_grace_us == 0 {
@@ -54,7 +54,11 @@ impl Engine {
     }
 
     fn time_out(&mut self, at: usize, (sequence, ordinal): (u64, u8), now: Now, out: &mut Outputs) {
-        self.site.channels[at].timeouts += u64::from(self.waits_for_reply(sequence, ordinal));
+        let is_open = self.waits_for_reply(sequence, ordinal);
+        self.site.channels[at].timeouts += u64::from(is_open);
+        if is_open && !self.is_timeout_excused(self.config.channels[at].number) {
+            self.rate_result(sequence, AttemptState::Unknown);
+        }
         let query_us = now.mono_us + self.config.channels[at].first_query_after_us;
         self.silence(sequence, ordinal, query_us, now, out);
     }

@@ -523,6 +523,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
+        self.rate_result(sequence, to);
         let order = &self.state.orders[sequence];
         let (order_state, reason) = self.order_after(sequence, to, statement, now);
         let is_abandoned = (to, statement.class) == (AttemptState::Void, Class::Silent)

@@ -16,10 +16,11 @@ pub use fair_shares::{FairShares, fair_level};
 pub use signing::LinkSigning;
 pub use throttling::{Throttled, Throttling};
 
-use super::failure_rates::FailureRates;
+use super::breaker::Breakers;
 use super::routing::Choice;
 use crate::Engine;
 use crate::input::{Now, PayInput};
+use crate::order::Rated;
 use protocol::id::MchId;
 use quota::Quota;
 use rate::Rate;
@@ -104,7 +105,7 @@ pub struct Capacity {
     channels: Vec<Limits>,
     /// Boxed, because the account moves for each input. `None`: no channel signs.
     signing: Option<Box<Signing>>,
-    pub(super) failures: Vec<FailureRates>,
+    pub(super) breakers: Vec<Breakers>,
     /// No channel had a limit at the last count, so the engines' later attempts can be days old.
     was_unlimited: bool,
 }
@@ -128,7 +129,7 @@ impl Capacity {
     pub fn new(channels: usize) -> Self {
         Self {
             channels: (0..channels).map(|_| Limits::default()).collect(),
-            failures: (0..channels).map(|_| FailureRates::default()).collect(),
+            breakers: (0..channels).map(|_| Breakers::default()).collect(),
             ..Self::default()
         }
     }
@@ -409,6 +410,7 @@ impl Engine {
         let (live, number) = self.state.find_live_mut(sequence).expect("the payment is in memory");
         let was = std::mem::replace(&mut live.in_flight, in_flight);
         live.is_slow = false;
+        live.rated = if in_flight { Rated::Fine } else { live.rated };
         self.leader.retries.forget(sequence);
         if let Some(channel) = self.live_channel(number) {
             channel.charges = (channel.charges + u32::from(in_flight)).saturating_sub(was.into());

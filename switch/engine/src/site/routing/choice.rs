@@ -31,7 +31,7 @@ pub enum Passed {
     Down,
     /// Too many of its requests are without an answer.
     Full,
-    /// This percentage of its charges fails. It is chosen only if no better channel is left.
+    /// This percentage of its charges is lost. It is chosen only if no better channel is left.
     Unhealthy(u8),
     /// The shard has used its trace numbers for purchases in this period.
     NoTrace,
@@ -179,6 +179,11 @@ impl Choice {
             .filter(|it| it.channel == channel)
             .for_each(|it| it.passed = None);
         self
+    }
+
+    /// Whether only its health keeps the payment from a channel.
+    pub(crate) fn avoids(&self, channel: u16, digest: &[u8; 16]) -> bool {
+        self.pick(digest) != Some(channel) && self.trusting(channel).pick(digest) == Some(channel)
     }
 
     /// Whether any channel takes the payment.

@@ -3,7 +3,7 @@
 //! Nobody has seen the first offer, so nobody can pay it. Only first attempts are retried, which
 //! limits the IDs that a lost log can have used. Tested in `tests/rules/failover/handovers.rs`.
 
-use super::Passed;
+use super::{Candidate, Passed};
 use crate::Engine;
 
 impl Engine {
@@ -17,11 +17,11 @@ impl Engine {
             && !self.state.offers.contains_key(&sequence)
     }
 
-    /// Allows the second attempt if no other channel takes the order.
+    /// Allows the second attempt unless a failover is better.
     pub(crate) fn note_lost_offer(&mut self, sequence: u64) {
         let channel = self.state.orders[sequence].attempt.channel;
         if self.is_retriable(sequence)
-            && !self.has_next_channel(sequence)
+            && !self.prefers_failover(sequence)
             && (self.is_excused(channel)
                 || self.live_channel(channel).is_some_and(|it| it.retry_budget.take()))
         {
@@ -33,11 +33,30 @@ impl Engine {
     pub(super) fn retry_channel(&self, sequence: u64) -> Option<u16> {
         (self.leader.interrupted.contains(&sequence) && self.is_retriable(sequence))
             .then_some(())?;
+        let same = self.same_channel(sequence)?;
+        (same.passed.is_none() || self.others_are_worse(sequence)).then_some(same.channel)
+    }
+
+    /// Whether a next attempt is possible, and at least as promising as a retry.
+    pub(crate) fn prefers_failover(&self, sequence: u64) -> bool {
+        self.has_next_channel(sequence) && !self.others_are_worse(sequence)
+    }
+
+    /// Whether the newest attempt's channel takes charges, and loses fewer than any that is left.
+    fn others_are_worse(&self, sequence: u64) -> bool {
+        let rank = |it: &Candidate| match it.passed {
+            None => Some(0),
+            Some(Passed::Unhealthy(percent)) => Some(1 + percent),
+            Some(_) => None,
+        };
+        let Some(own) = self.same_channel(sequence).as_ref().and_then(rank) else { return false };
+        self.next_choice(sequence)
+            .is_none_or(|others| others.candidates().iter().filter_map(rank).all(|it| it > own))
+    }
+
+    fn same_channel(&self, sequence: u64) -> Option<Candidate> {
         let order = &self.state.orders[sequence];
         let choice = self.choose(order.merchant, &self.wish_of(sequence), std::iter::empty());
-        let same = choice.candidates().iter().find(|it| it.channel == order.attempt.channel)?;
-        let is_last = || !self.next_choice(sequence).is_some_and(|others| others.is_taken());
-        let takes = |passed| matches!(passed, Passed::Unhealthy(_)) && is_last();
-        same.passed.is_none_or(takes).then_some(same.channel)
+        choice.candidates().iter().find(|it| it.channel == order.attempt.channel).copied()
     }
 }

@@ -257,6 +257,15 @@ pub(crate) struct Live {
     pub(crate) in_flight: bool,
     /// That charge is overdue, but its response would still be used.
     pub(crate) is_slow: bool,
+    pub(crate) rated: Rated,
+}
+
+/// How a charge has counted against its channel's health so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rated {
+    Fine,
+    Overdue,
+    Lost,
 }
 
 impl Live {
@@ -273,6 +282,7 @@ impl Live {
         starting: false,
         in_flight: false,
         is_slow: false,
+        rated: Rated::Fine,
     };
 }
 

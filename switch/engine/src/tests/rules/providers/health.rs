@@ -1,14 +1,77 @@
 //! Routing by the rate of charges that fail (docs/providers/routing.md).
 
-use super::services::{service, world_with};
+mod grid;
+
+use super::services::{next, service, world_with};
 use super::*;
-use crate::capacity::Capacity;
-use crate::input::Obstacle;
+use crate::Verdicts;
+use crate::capacity::{Capacity, LinkCapacity, LinkReport, LinkSigning};
+use crate::input::{Input, Obstacle};
+use crate::merchant::Merchant;
 use protocol::channel::ChannelStatus::{self, Declined, Success, Unavailable};
+use protocol::channel::order_digest;
+use protocol::code::OrderState;
+use protocol::id::MchId;
 
 fn site(channels: Vec<ChannelConfig>) -> World {
     let mut world = world_with(channels);
     world.engine.swap_capacity(&mut Capacity::new(2));
+    world
+}
+
+/// Two barcode channels with the wallets' default timeouts, and keys for so many signers.
+fn wallets(signers: u64) -> World {
+    let wallet = |number| ChannelConfig {
+        reply_timeout_us: 15 * SECOND,
+        reply_grace_us: 10 * SECOND,
+        in_flight_max: 10_000,
+        ..service(number)
+    };
+    let mut world = site(vec![wallet(1), wallet(2)]);
+    for channel in [1, 2] {
+        let confirmed = (0..signers).map(|it| short(&it.to_string())).collect();
+        let verdicts = Verdicts { confirmed, ..Verdicts::default() }.into();
+        world.give(Input::ChannelKeys { channel, verdicts });
+    }
+    world
+}
+
+/// A new payment's charge. The first one of a shop creates it.
+fn charge_of(world: &mut World, shop: u64, signer: u64) -> Send {
+    let mch_id = MchId::parse(format!("m{shop}").as_bytes()).unwrap();
+    if world.engine.state.merchants.find(&mch_id).is_none() {
+        world.put_merchant(Merchant { mch_id, ..merchant() });
+        world.settle();
+        world.put_account(Some(mch_id), &format!("{signer}/{shop}")).unwrap();
+    }
+    let mut pay = world.pay_input(&format!("p{}", world.log.len()), 1);
+    (pay.origin.mch_id, pay.notify) = (mch_id, false);
+    pay.digest = order_digest(&mch_id, &pay.out_trade_no);
+    world.give(Input::Pay(pay));
+    world.settle();
+    world.sent(Operation::Charge)
+}
+
+const PAID: (ChannelStatus, u16) = (Success, 0);
+const ERROR: (ChannelStatus, u16) = (Unavailable, Evidence::PROVIDER_ERROR);
+const BLOCKED: (ChannelStatus, u16) = (Declined, Evidence::ACCOUNT_BLAMED);
+
+/// The shops, ten to a signer, pay in turns. Returns how many charges went to channel 1, which
+/// gives this response.
+fn pay(world: &mut World, shops: &[u64], count: usize, first: (ChannelStatus, u16)) -> usize {
+    let is_at_first = |shop: &u64| {
+        world.out.sends.clear();
+        let charge = charge_of(world, *shop, shop / 10);
+        let (status, detail) = if charge.channel == 1 { first } else { PAID };
+        world.answer_as(charge.operation, &charge, status, detail);
+        charge.channel == 1
+    };
+    shops.iter().copied().cycle().take(count).filter(is_at_first).count()
+}
+
+fn lone_wallet() -> World {
+    let mut world = wallets(1);
+    world.give(Input::ChannelUp { channel: 2, up: false });
     world
 }
 
@@ -28,14 +91,20 @@ fn failing(tenths: [u64; 2]) -> impl Fn(&Send) -> Option<Evidence> {
     }
 }
 
-/// Ages the rates, and returns how many of them leader placement sees.
-fn age(world: &mut World) -> usize {
+fn with_capacity<T>(world: &mut World, work: impl FnOnce(&mut Capacity, &mut World) -> T) -> T {
     let mut capacity = Capacity::default();
     world.engine.swap_capacity(&mut capacity);
-    capacity.age_failures(&world.engine, world.now).for_each(drop);
-    let unavoided = capacity.unavoided_failures().count();
+    let result = work(&mut capacity, world);
     world.engine.swap_capacity(&mut capacity);
-    unavoided
+    result
+}
+
+/// Ages the rates. Returns the highest for the alarm, and how many leader placement sees.
+fn age(world: &mut World) -> (u8, usize) {
+    with_capacity(world, |capacity, world| {
+        let worst = capacity.age_failures(&world.engine, world.now).max().unwrap();
+        (worst, capacity.unavoided_failures().count())
+    })
 }
 
 /// Makes 100 payments in ten seconds while queries work. Returns how many began at channel 1.
@@ -45,7 +114,10 @@ fn sell(world: &mut World, provider: impl Fn(&Send) -> Option<Evidence>) -> usiz
         provider(&charge).into_iter().for_each(|it| world.evidence(charge.operation, it));
         world.pass(SECOND / 10);
         while let Some(send) = world.out.sends.pop() {
-            world.answer(&send, Success);
+            world.answer(
+                &send,
+                if send.operation.operation == Operation::Query { Declined } else { Success },
+            );
         }
         age(world);
         charge.channel == 1
@@ -59,8 +131,8 @@ fn traffic_leaves_a_failing_channel_tries_it_rarely_and_returns() {
         let world = &mut site(vec![kind(1), kind(2)]);
         assert_eq!(sell(world, failing([0, 0])), 100);
         assert!(sell(world, failing([10, 0])) <= 10);
-        assert_eq!(sell(world, failing([10, 0])), 5);
-        assert_eq!(age(world), 0, "with a standby, no leader needs to move");
+        assert_eq!(sell(world, failing([10, 0])), 3);
+        assert_eq!(age(world), (90, 0), "with a standby, no leader needs to move");
         assert!(sell(world, failing([0, 0])) >= 40);
         assert_eq!(sell(world, failing([0, 0])), 100);
     }
@@ -80,8 +152,8 @@ fn silence_counts_once_it_is_overdue_and_trials_go_one_at_a_time() {
 fn the_lower_rate_wins_and_nothing_is_rejected() {
     let world = &mut site(vec![service(1), service(2)]);
     sell(world, failing([10, 3]));
-    assert_eq!(sell(world, failing([10, 3])), 5);
-    assert_eq!(age(world), 1, "another site may do better at channel 2");
+    assert!((2..=3).contains(&sell(world, failing([10, 3]))));
+    assert_eq!(age(world).1, 1, "another site may do better at channel 2");
 }
 
 #[test]
@@ -90,6 +162,7 @@ fn declines_password_prompts_throttling_and_our_own_stalls_move_nothing() {
     for status in [Declined, Unavailable] {
         assert_eq!(sell(world, |send| response(send, status, 0)), 100);
     }
+    assert_eq!(sell(world, |send| response(send, Unavailable, Evidence::THROTTLED)), 100);
     for obstacle in [Obstacle::Lease, Obstacle::Busy] {
         assert_eq!(sell(world, |_| Some(Evidence::NotSentYet(obstacle))), 100);
     }
@@ -112,5 +185,164 @@ fn a_stall_excuses_missing_responses_but_no_errors() {
         world.pass(2 * SECOND);
         world.out.sends.clear();
         assert_eq!(world.charged("next", 1).channel, expected, "{fault}");
+    }
+}
+
+#[test]
+fn a_blocked_account_is_avoided_unless_it_is_the_only_one_and_raises_no_alarm() {
+    for blame in [BLOCKED, (Unavailable, Evidence::ACCOUNT_BLAMED)] {
+        for (mut world, charges) in [(wallets(1), 5), (lone_wallet(), 25)] {
+            assert_eq!(pay(&mut world, &[0], 25, blame), charges);
+            assert_eq!(age(&mut world), (0, 0));
+        }
+    }
+}
+
+#[test]
+fn failures_spread_only_to_those_who_share_their_cause() {
+    for (broken, stay) in
+        [(&[0, 1, 2, 3][..], [1, 1]), (&[0, 1, 2, 3, 4], [0, 1]), (&[0, 10, 20, 30, 40], [0, 0])]
+    {
+        let world = &mut wallets(10);
+        pay(world, broken, if stay == [1, 1] { 400 } else { 5 }, ERROR);
+        assert_eq!([9, 99].map(|shop| pay(world, &[shop], 1, PAID)), stay, "{broken:?}");
+    }
+}
+
+#[test]
+fn merchants_recover_together_except_for_blocked_ones() {
+    let world = &mut wallets(1);
+    pay(world, &[0], 5, BLOCKED);
+    pay(world, &[1], 5, ERROR);
+    pay(world, &[2, 3, 4], 3, ERROR);
+    assert_eq!(pay(world, &[5], 40, PAID), 20);
+    assert_eq!([0, 1, 2].map(|shop| pay(world, &[shop], 1, PAID)), [0, 1, 1]);
+}
+
+#[test]
+fn the_others_return_although_some_accounts_stay_broken_after_an_outage() {
+    for (broken, fault) in [(&[0, 1][..], ERROR), (&[0, 1, 2, 3, 4, 5, 6, 7], BLOCKED)] {
+        let world = &mut wallets(1);
+        pay(world, &[0, 1, 2, 3, 4], 5, ERROR);
+        let mut round = |at: usize| {
+            pay(world, &[broken[at % broken.len()]], 1, fault);
+            pay(world, &[9], 1, PAID)
+        };
+        let at_first = Vec::from_iter((0..2_000).map(&mut round));
+        assert!(!at_first[1_500..].contains(&0), "{broken:?}");
+    }
+}
+
+#[test]
+fn one_merchants_failures_move_a_leader_only_if_few_others_succeed() {
+    for (others, reported) in [(0, 1), (3, 0)] {
+        let world = &mut lone_wallet();
+        for burst in [1, 40, 1, 1, 1, 12] {
+            pay(world, &[0], burst, ERROR);
+            pay(world, &[1, 2, 3], others, PAID);
+        }
+        assert_eq!(age(world), (90, reported));
+    }
+}
+
+#[test]
+fn a_report_expires_ever_later_until_a_recovery() {
+    let world = &mut lone_wallet();
+    for (successes, lasts_s) in [(0, 30), (0, 120), (0, 600), (0, 600), (20, 2), (0, 30)] {
+        pay(world, &[0], 6, ERROR);
+        pay(world, &[0], successes, PAID);
+        for (later_us, expected) in [(lasts_s * SECOND - 1, (90, 1)), (1, (0, 0))] {
+            world.jump(world.now.mono_us + later_us);
+            assert_eq!(age(world), expected, "{lasts_s}");
+        }
+    }
+}
+
+#[test]
+fn failures_outlast_a_quiet_hour_but_no_outage_that_probes_have_seen() {
+    for (reached, seconds, at_first) in [(true, 3_600, 0), (false, 2, 0), (false, 3, 1)] {
+        let world = &mut wallets(1);
+        pay(world, &[0], 5, ERROR);
+        world.give(Input::ChannelReached { channel: 1, reached });
+        age(world);
+        world.jump(world.now.mono_us + seconds * SECOND);
+        age(world);
+        world.give(Input::ChannelReached { channel: 1, reached: true });
+        assert_eq!(pay(world, &[0], 1, PAID), at_first, "{seconds}");
+    }
+}
+
+#[test]
+fn a_failed_charge_that_turns_out_paid_is_not_lost() {
+    let world = &mut wallets(1);
+    for expected in [1, 1, 1, 1, 1, 2, 2, 2, 2, 2, 2] {
+        let charge = charge_of(world, 0, 0);
+        assert_eq!(charge.channel, expected);
+        world.evidence(charge.operation, Evidence::Lost);
+        let query = next(world, Operation::Query);
+        world.answer(&query, if expected == 1 { Declined } else { Success });
+    }
+}
+
+#[test]
+fn a_throttled_charge_or_a_lost_offer_is_retried_rather_than_sent_to_a_worse_channel() {
+    for evidence in [Evidence::NotSentYet(Obstacle::Busy), Evidence::Lost] {
+        let world = &mut site(vec![offers::orders(1), offers::orders(2)]);
+        world.give(Input::ChannelUp { channel: 1, up: false });
+        for at in 0..5 {
+            let charge = world.charged(&format!("p{at}"), 1);
+            world.evidence(charge.operation, Evidence::NotSent);
+        }
+        world.give(Input::ChannelUp { channel: 1, up: true });
+        let charge = world.charged("a", 1);
+        world.evidence(charge.operation, evidence);
+        world.out.sends.retain(|it| it.operation.operation == Operation::Charge);
+        assert_eq!(next(world, Operation::Charge).channel, 1);
+    }
+}
+
+#[test]
+fn a_payment_that_cannot_be_signed_uses_up_no_trial() {
+    let world = &mut site(vec![service(1), service(2)]);
+    let mut set_backlog_and_pay = |waiting: u32, id: &str| {
+        with_capacity(world, |capacity, world| {
+            let link = LinkReport::Capacity(LinkCapacity { charges_max: 100, per_second: 0 });
+            (1..=2).for_each(|channel| capacity.report(channel, &link, world.now));
+            let signing = LinkSigning { charges: 0, waiting, per_second: 10, overdue_us: 0 };
+            capacity.set_signing([Some(signing); 2].into_iter());
+            capacity.count([&mut world.engine].into_iter(), world.now);
+        });
+        world.pay(id, 1);
+        world.settle();
+        let charge = world.out.sends.pop()?;
+        world.evidence(charge.operation, failing([10, 0])(&charge)?);
+        Some(charge.channel)
+    };
+    for at in 0..25 {
+        set_backlog_and_pay(0, &format!("p{at}")).unwrap();
+    }
+    assert!((0..30).all(|_| set_backlog_and_pay(1_000, "a").is_none()));
+    assert_eq!(set_backlog_and_pay(0, "a"), Some(1));
+}
+
+#[test]
+fn a_standby_that_failed_long_ago_is_tried_as_soon_as_it_is_needed() {
+    let world = &mut site(vec![service(1), service(2)]);
+    for tenths in [[10, 10], [0, 10], [0, 0]] {
+        sell(world, failing(tenths));
+    }
+    assert!(sell(world, failing([10, 0])) <= 10);
+}
+
+#[test]
+fn a_stray_error_revives_no_report_but_diverted_payments_keep_it() {
+    for (mut world, gap_s, expected) in [(lone_wallet(), 30, 0), (wallets(1), 20, 90)] {
+        pay(&mut world, &[0], 6, ERROR);
+        for response in [PAID, PAID, ERROR] {
+            world.jump(world.now.mono_us + gap_s * SECOND);
+            age(&mut world);
+            pay(&mut world, &[0], 1, response);
+        }
+        assert_eq!(age(&mut world), (expected, 0));
     }
 }

@@ -1,0 +1,167 @@
+//! Scores routing in virtual time, for each trouble at all rates, numbers of merchants and seeds.
+//!
+//! A score is the completed sales in percent of what the better fixed channel would have completed.
+//! The sales are barcodes, which have one attempt. `--nocapture` prints the worst scores.
+
+use super::*;
+use crate::testing::Random;
+use Fate::{Blocked, Error, Hung, Paid, Slow};
+use std::collections::BTreeMap;
+
+/// The average time between sales, and their number.
+const RATES: [(u64, u64); 3] = [(60 * SECOND, 1_000), (SECOND / 5, 1_000), (SECOND / 300, 3_000)];
+const MERCHANTS: [u64; 4] = [1, 4, 20, 5_000];
+/// Each seed spreads the merchants over so many signers.
+const SIGNERS: [u64; 3] = [1, 2, 100];
+
+#[derive(Clone, Copy, PartialEq)]
+enum Fate {
+    Paid,
+    /// Paid after six seconds.
+    Slow,
+    Error,
+    Hung,
+    Blocked,
+}
+
+struct Sale {
+    merchant: u64,
+    signer: u64,
+    second: u64,
+}
+
+/// For the first channel and the standby: a fate, and the percentage of such sales that meet it.
+type Faults = fn(&Sale) -> [(Fate, u64); 2];
+
+const HEALTHY: (Fate, u64) = (Paid, 100);
+
+fn only_if(is_hit: bool, fate: Fate) -> [(Fate, u64); 2] {
+    [if is_hit { (fate, 100) } else { HEALTHY }, HEALTHY]
+}
+
+#[derive(Clone, Copy)]
+struct Trouble {
+    name: &'static str,
+    faults: Faults,
+    floor: u64,
+    /// No rule can notice it earlier, so these seconds are not scored.
+    hidden_s: u64,
+    /// The shortest run that shows it.
+    length_s: u64,
+    /// From this merchant on, a sale at the standby counts as lost.
+    unmoved_from: u64,
+}
+
+const fn trouble(name: &'static str, floor: u64, faults: Faults) -> Trouble {
+    Trouble { name, faults, floor, hidden_s: 0, length_s: 0, unmoved_from: u64::MAX }
+}
+
+#[rustfmt::skip]
+const TROUBLES: [Trouble; 11] = [
+    Trouble { unmoved_from: 0, ..trouble("2% fail", 93, |_| [(Error, 2), HEALTHY]) },
+    trouble("20% fail", 92, |_| [(Error, 20), HEALTHY]),
+    trouble("all fail", 93, |_| [(Error, 100), HEALTHY]),
+    Trouble { hidden_s: 5, length_s: 20, ..trouble("30% hang", 93, |_| [(Hung, 30), HEALTHY]) },
+    Trouble { length_s: 30, ..trouble("fails by turns", 93, |it| only_if(it.second % 20 < 10, Error)) },
+    Trouble { unmoved_from: 2, ..trouble("two accounts fail", 93, |it| only_if(it.merchant < 2, Error)) },
+    trouble("8 of 20 blocked", 93, |it| only_if(it.merchant % 5 < 2, Blocked)),
+    trouble("revoked signer", 93, |it| only_if(it.signer == 0, Blocked)),
+    trouble("15% fail, standby blocked", 93, |_| [(Error, 15), (Blocked, 100)]),
+    Trouble { length_s: 20, ..trouble("slow, standby fails 30%", 90, |_| [(Slow, 100), (Error, 30)]) },
+    trouble("60% fail, standby 30%", 90, |_| [(Error, 60), (Error, 30)]),
+];
+
+struct Run {
+    world: World,
+    /// The responses to charges, by their time and payment.
+    responses: BTreeMap<(u64, u64), (Send, Fate)>,
+    aged_us: u64,
+}
+
+impl Run {
+    fn pass(&mut self, time_us: u64) {
+        let (end_us, world) = (self.world.now.mono_us + time_us, &mut self.world);
+        while let Some(next) = self.responses.first_entry().filter(|it| it.key().0 <= end_us) {
+            world.pass(next.key().0 - world.now.mono_us);
+            let (charge, fate) = next.remove();
+            let (status, detail) = match fate {
+                Paid | Slow => (Success, 0),
+                Blocked => (Declined, Evidence::ACCOUNT_BLAMED),
+                Error | Hung => (Unavailable, Evidence::PROVIDER_ERROR),
+            };
+            world.answer_as(charge.operation, &charge, status, detail);
+            if status == Unavailable {
+                // Spares the minutes of queries and reversals, which do not affect routing.
+                world.answer(&charge, Declined);
+            }
+        }
+        world.pass(end_us - world.now.mono_us);
+        world.out.sends.clear();
+        world.out.replies.clear();
+        if end_us >= self.aged_us + SECOND / 5 {
+            self.aged_us = end_us;
+            age(world);
+        }
+    }
+}
+
+fn score(trouble: Trouble, (gap_us, sales): (u64, u64), merchants: u64, signers: u64) -> u64 {
+    let mut random = Random(gap_us + 1_000 * merchants + signers);
+    let mut run = Run { world: wallets(signers), responses: BTreeMap::new(), aged_us: 0 };
+    let (start_us, mut scored, mut fixed) = (run.world.now.mono_us, Vec::new(), [0, 0]);
+    for _ in 0..sales.max(trouble.length_s * SECOND / gap_us) {
+        run.pass(random.below(2 * gap_us));
+        let (merchant, now_us) = (random.below(merchants), run.world.now.mono_us);
+        let sale =
+            Sale { merchant, signer: merchant % signers, second: (now_us - start_us) / SECOND };
+        let fates = (trouble.faults)(&sale)
+            .map(|(fate, share)| if random.percent(share) { fate } else { Paid });
+        let charge = charge_of(&mut run.world, merchant, sale.signer);
+        let (fate, sequence) = (fates[usize::from(charge.channel) - 1], charge.operation.sequence);
+        let counts = charge.channel == 1 || merchant < trouble.unmoved_from;
+        let jitter_us = random.below(SECOND / 5);
+        let latency_us = match fate {
+            Slow => 6 * SECOND,
+            Hung => 16 * SECOND,
+            _ => SECOND / 5,
+        };
+        run.responses.insert((now_us + latency_us + jitter_us, sequence), (charge, fate));
+        if sale.second >= trouble.hidden_s {
+            scored.extend(counts.then_some(sequence));
+            fixed = [0, 1].map(|at| fixed[at] + u64::from(matches!(fates[at], Paid | Slow)));
+        }
+    }
+    run.pass(7 * SECOND);
+    scored.retain(|it| run.world.engine.state.orders[*it].state == OrderState::Paid);
+    100 * scored.len() as u64 / fixed[0].max(fixed[1])
+}
+
+/// Runs one in so many of each rate's combinations of merchants and seeds.
+fn check_floors(one_in: usize) {
+    println!("\n{:26} floor  worst at 1/min, 5/s and 300/s", "");
+    let all = SIGNERS.map(|signers| MERCHANTS.map(|merchants| (merchants, signers))).concat();
+    let (mut first, mut misses) = (0, Vec::new());
+    for trouble in TROUBLES {
+        let worst = RATES.map(|rate| {
+            first = (first + 5) % one_in;
+            let chosen = all.iter().skip(first).step_by(one_in);
+            chosen.map(|it| score(trouble, rate, it.0, it.1)).min().unwrap()
+        });
+        println!("{:26} {:5}  {worst:?}", trouble.name, trouble.floor);
+        misses.extend(worst.iter().any(|it| *it < trouble.floor).then_some(trouble.name));
+    }
+    assert!(misses.is_empty(), "{misses:?}");
+}
+
+#[test]
+fn every_trouble_keeps_its_floor_at_every_rate() {
+    check_floors(SIGNERS.len() * MERCHANTS.len());
+}
+
+mod long {
+    #[test]
+    #[ignore = "takes a minute: .ci/run long"]
+    fn every_combination_keeps_its_floor() {
+        super::check_floors(1);
+    }
+}
