@@ -190,7 +190,7 @@ fn lost_messages(&Status { messages_lost: lost, .. }: &Status) -> Option<String>
 
 /// How full a channel in use is, what limits it, and who uses it.
 fn load(ChannelStatus { number, load, .. }: &ChannelStatus) -> Option<String> {
-    let load = load.as_ref().filter(|it| it.full || it.percent > 0 || !it.quotas.is_empty())?;
+    let load = load.as_ref().filter(|it| it.full || it.percent > 0 || it.is_throttled())?;
     let mut text = match load.full {
         true => format!("channel {number} is full, limited by {}\n", load.limit),
         false => {
@@ -199,6 +199,9 @@ fn load(ChannelStatus { number, load, .. }: &ChannelStatus) -> Option<String> {
     };
     for quota in &load.quotas {
         let _ = writeln!(text, "  account {}: quota {}/s", quota.account, quota.per_second);
+    }
+    for account in &load.suspended_quotas {
+        let _ = writeln!(text, "  account {account}: quota suspended; throttling is random");
     }
     for MerchantLoad { mch, requested, admitted } in &load.merchants {
         let _ = writeln!(text, "  merchant {mch}: {requested}/s requested, {admitted}/s admitted");

@@ -285,6 +285,7 @@ fn load_status(load: &ChannelLoad) -> LoadStatus {
         percent: load.percent,
         full: load.is_full,
         quotas: quotas.collect(),
+        suspended_quotas: load.suspended_quotas.iter().map(ToString::to_string).collect(),
         merchants: merchants.collect(),
     }
 }

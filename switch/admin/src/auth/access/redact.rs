@@ -100,7 +100,7 @@ fn status(mut status: Status) -> Status {
     }
     status.limited_merchants.clear();
     for load in status.channels.iter_mut().filter_map(|channel| channel.load.as_mut()) {
-        (load.merchants, load.quotas) = (Vec::new(), Vec::new());
+        (load.merchants, load.quotas, load.suspended_quotas) = Default::default();
     }
     status.alarms = status.alarms.map(alarms);
     // It would confirm a guessed token.
@@ -159,6 +159,7 @@ mod tests {
         let (shown_to, file) = ("channel wallet".to_owned(), "M77.pem".to_owned());
         let load = Some(LoadStatus {
             quotas: vec![AccountQuota { account: "M77".into(), per_second: 1 }],
+            suspended_quotas: vec!["M77".into()],
             merchants: vec![MerchantLoad { mch: "M77".into(), ..Default::default() }],
             ..Default::default()
         });

@@ -316,8 +316,18 @@ pub struct LoadStatus {
     pub full: bool,
     /// The busiest accounts that the provider throttles.
     pub quotas: Vec<AccountQuota>,
+    /// Accounts whose quota is suspended, because the provider throttles at any rate.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub suspended_quotas: Vec<String>,
     /// The busiest merchants.
     pub merchants: Vec<MerchantLoad>,
+}
+
+impl LoadStatus {
+    /// Whether the provider has recently throttled an account.
+    pub fn is_throttled(&self) -> bool {
+        !(self.quotas.is_empty() && self.suspended_quotas.is_empty())
+    }
 }
 
 /// A quota that was learnt from the provider's throttling.

@@ -94,6 +94,8 @@ pub struct ChannelLoad {
     pub rejected: [u64; Bottleneck::NAMES.len()],
     /// The busiest accounts that have a learnt quota, with that quota per second.
     pub quotas: Vec<(Arc<str>, u32)>,
+    /// Some accounts whose quota is suspended.
+    pub suspended_quotas: Vec<Arc<str>>,
     /// The busiest merchants, with their payments per second: requested, and admitted.
     pub merchants: Vec<(MchId, u32, u32)>,
 }
@@ -307,18 +309,20 @@ impl Limits {
         let all = quotas.chain(signing.map(|it| (Bottleneck::Signing, it))).chain(link).chain(rate);
         let closest = all.max_by(|a, b| a.1.total_cmp(&b.1))?;
         let full = self.last_full.filter(|(_, at_us)| now_us < at_us + FULL_US);
-        let mut quotas = Vec::from_iter(self.quotas.iter_mut().filter(|it| !it.1.is_futile()).map(
-            |(account, quota)| {
+        let mut quotas = Vec::from_iter(
+            self.quotas.iter_mut().filter(|it| !it.1.is_suspended()).map(|(account, quota)| {
                 (quota.shares.demand(now_us), Arc::clone(account), quota.rate.per_second() as u32)
-            },
-        ));
+            }),
+        );
         quotas.sort_by(|a, b| b.0.total_cmp(&a.0));
+        let suspended = self.quotas.iter().filter(|it| it.1.is_suspended());
         Some(ChannelLoad {
             bottleneck: full.map_or(closest.0, |(bottleneck, _)| bottleneck),
             percent: (closest.1.min(1.0) * 100.0) as u32,
             is_full: full.is_some(),
             rejected: self.rejected,
             quotas: quotas.into_iter().take(NAMED_MAX).map(|it| (it.1, it.2)).collect(),
+            suspended_quotas: suspended.take(NAMED_MAX).map(|it| Arc::clone(it.0)).collect(),
             merchants: self.shares.busiest(NAMED_MAX, now_us),
         })
     }

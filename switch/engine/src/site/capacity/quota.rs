@@ -19,6 +19,10 @@ const USED: (f32, f32) = (0.93, 1.0);
 const PROBED: (f32, f32) = (0.05, 0.5);
 /// The duration of a probe: after a first guess, and once the quota is confirmed.
 const PROBE_US: (u64, u64) = (3_000_000, 6_500_000);
+/// It lasts so many response times longer, or the rate would run away before a response arrives.
+const PROBE_LATENCIES: u64 = 5;
+/// The rate rises with this power of a probe's progress.
+const STEEPNESS: i32 = 8;
 /// Up to this part of a probe, the rate has hardly risen.
 const PLATEAU: f32 = 0.8;
 /// The quota is dropped after so many probe durations, when the rate is over ten times as high.
@@ -27,8 +31,9 @@ const PROBES_MAX: f32 = 2.0;
 const QUOTA_MIN: f32 = 2.0;
 /// Throttled charges with less time between them have one cause, microseconds.
 const EPISODE_US: u64 = 1_000_000;
-/// A quota is confirmed if it is at least this part of the rate at which it was hit.
-const CONFIRMED: f32 = 0.5;
+/// A quota is confirmed if it is at least this part of the rate at which it was hit, and this
+/// many charges per second. A provider that accepts none leaves it near [`QUOTA_MIN`].
+const CONFIRMED: (f32, f32) = (0.5, 2.5);
 /// How far an unreliable measurement moves the estimate.
 const DAMPING: f32 = 0.25;
 /// The provider's window stays full for about this long after the rate has fallen, microseconds.
@@ -40,6 +45,14 @@ const SUSPENDED_US: u64 = 60_000_000;
 /// The excess that each charge pays off, and that an isolated throttled one adds; one in a run adds
 /// 1. They balance at 30 % of random shedding.
 const EXCESS: (f32, f32) = (0.18, 0.4);
+/// The excess that ends a suspension: a base, and a factor for the root of the rate, because chance
+/// produces larger clusters at a higher rate.
+const EXCESS_MAX: (f32, f32) = (3.0, 0.4);
+/// The doubt that begins one: a base, and a factor for the root of the rate that is held back. The
+/// more charges a wrong suspension would fail, the more evidence it needs.
+const DOUBT_MAX: (f32, f32) = (1.0, 0.8);
+/// That rate counts up to this multiple of the quota, because a low limit yields little evidence.
+const HELD_BACK_MAX: f32 = 3.0;
 const UNLIMITED: f32 = 1e9;
 
 pub(super) struct Quota {
@@ -80,8 +93,7 @@ impl Quota {
         if let Some(excess) = &mut self.excess {
             *excess = (*excess - charge.newly_sent as f32 * EXCESS.0).max(0.0);
             *excess += if charge.is_isolated { EXCESS.1 } else { 1.0 };
-            // Chance produces larger clusters at a higher rate.
-            if *excess > 3.0 + 0.4 * (charge.accepted as f32).sqrt() {
+            if *excess > EXCESS_MAX.0 + EXCESS_MAX.1 * (charge.accepted as f32).sqrt() {
                 let shares = std::mem::take(&mut self.shares);
                 *self = Self { shares, doubt: DOUBT_MIN, ..Self::new(charge, now_us) };
             }
@@ -97,12 +109,11 @@ impl Quota {
         self.estimate(charge, now_us);
     }
 
-    /// The more charges a wrong suspension would fail, the more evidence it needs. That is capped,
-    /// because a low limit yields little evidence.
+    /// A slow provider takes longer to reveal a wrong suspension.
     fn doubt_max(&mut self, now_us: u64) -> f32 {
-        let held_back =
-            (self.shares.demand(now_us) - self.per_second).clamp(0.0, 3.0 * self.per_second);
-        1.0 + 0.8 * held_back.sqrt() * (1.0 + self.latency_us as f32 / 1e6)
+        let held_back = (self.shares.demand(now_us) - self.per_second)
+            .clamp(0.0, HELD_BACK_MAX * self.per_second);
+        DOUBT_MAX.0 + DOUBT_MAX.1 * held_back.sqrt() * (1.0 + self.latency_us as f32 / 1e6)
     }
 
     fn estimate(&mut self, charge: &Throttled, now_us: u64) {
@@ -113,7 +124,7 @@ impl Quota {
         let change = (charge.accepted as f32).min(self.hit_at).max(QUOTA_MIN) - self.per_second;
         // Within an episode, throttled charges count as accepted until their responses arrive.
         let is_reliable =
-            if change > 0.0 { begins_episode } else { !charge.is_isolated || self.doubt < 0.0 };
+            if change > 0.0 { begins_episode } else { charge.is_heavy && self.doubt < 0.0 };
         self.per_second += if is_reliable { change } else { change * DAMPING };
         (self.throttled_us, self.latency_us) = (now_us, charge.latency_us);
     }
@@ -137,21 +148,25 @@ impl Quota {
         }
     }
 
-    pub(super) fn is_futile(&self) -> bool {
+    pub(super) fn is_suspended(&self) -> bool {
         self.excess.is_some()
     }
 
     fn allowed(&self, now_us: u64) -> f32 {
         let [used, probed] = [USED, PROBED].map(|(part, plus)| self.per_second * part + plus);
-        if self.is_futile() { UNLIMITED } else { used + probed * self.progress(now_us).powi(8) }
+        if self.is_suspended() {
+            UNLIMITED
+        } else {
+            used + probed * self.progress(now_us).powi(STEEPNESS)
+        }
     }
 
     /// The time since the last throttled charge, in probe durations. A first or a deep drop may be a
-    /// fault of the provider, which can end at any moment. But the rate must not run away before
-    /// the provider has responded.
+    /// fault of the provider, which can end at any moment.
     fn progress(&self, now_us: u64) -> f32 {
-        let is_confirmed = self.per_second >= (CONFIRMED * self.hit_at).max(QUOTA_MIN + 0.5);
-        let probe_us = if is_confirmed { PROBE_US.1 } else { PROBE_US.0 } + 5 * self.latency_us;
+        let is_confirmed = self.per_second >= (CONFIRMED.0 * self.hit_at).max(CONFIRMED.1);
+        let probe_us =
+            if is_confirmed { PROBE_US.1 } else { PROBE_US.0 } + PROBE_LATENCIES * self.latency_us;
         now_us.saturating_sub(self.throttled_us) as f32 / probe_us as f32
     }
 }

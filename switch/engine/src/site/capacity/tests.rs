@@ -222,6 +222,25 @@ fn sporadic_throttling_is_no_quota() {
 }
 
 #[test]
+fn two_adjacent_throttled_charges_do_not_replace_the_estimate() {
+    let mut site = Site::new(0, 100);
+    site.run(20, &[("a", 300)]);
+    site.run(2, &[("a", 70)]);
+    for is_isolated in [true, false] {
+        let throttled = Throttled {
+            account: "a".into(),
+            accepted: 70,
+            newly_sent: 1,
+            is_heavy: false,
+            is_isolated,
+            latency_us: 0,
+        };
+        site.capacity.report(1, &LinkReport::Throttled(throttled), site.now);
+    }
+    assert!(site.load().unwrap().quotas[0].1 >= 80);
+}
+
+#[test]
 fn random_shedding_is_no_quota() {
     for (per_second, sporadic) in [(5, 200), (15, 100), (15, 200), (40, 30), (200, 200)] {
         let mut rejected = 0;
@@ -238,6 +257,7 @@ fn a_quota_is_learnt_right_after_shedding() {
     let mut site = Site { sporadic: 200, ..Site::new(0, 100) };
     site.run(10, &[("a", 50)]);
     assert!(site.load().unwrap().quotas.is_empty());
+    assert_eq!(site.load().unwrap().suspended_quotas, [Arc::<str>::from("a")]);
     site.sporadic = 0;
     let counts = site.run(20, &[("a", 300)])[0];
     assert!(counts.sold > 1_700 && counts.failed < 60, "{counts:?}");

@@ -113,7 +113,7 @@ fn channels(status: &Status) -> String {
             text += &format!("channel {} fails up to {percent}% of charges\n", channel.number);
         }
         let load = channel.load.as_ref();
-        if load.is_some_and(|it| it.full || it.percent >= BUSY_PERCENT || !it.quotas.is_empty()) {
+        if load.is_some_and(|it| it.full || it.percent >= BUSY_PERCENT || it.is_throttled()) {
             text.extend(super::load(channel));
         }
     }

@@ -97,6 +97,10 @@ fn no_trouble_is_hidden_even_without_an_alarm() {
         (|it| it.channels[3].load.as_mut().unwrap().full = true, "is full"),
         (|it| it.channels[3].load.as_mut().unwrap().percent = 80, "uses 80%"),
         (|it| it.channels[3].load.as_mut().unwrap().quotas.push(Default::default()), "quota"),
+        (
+            |it| it.channels[3].load.as_mut().unwrap().suspended_quotas.push("a".into()),
+            "a: quota suspended",
+        ),
         (|it| it.routes.as_mut().unwrap().wait_for_restart.push("log".into()), "restart needed"),
         (|it| it.certificates[3].refused = "wrong CA".into(), "wrong CA"),
     ];
