@@ -25,7 +25,7 @@ use protocol::id::MchId;
 pub(crate) use score::Score;
 use std::rc::Rc;
 use std::time::Duration;
-use table::{Also, ROUNDS, Scenario, Standby, Step};
+use table::{Also, BLOCKED, ROUNDS, Scenario, Standby, Step};
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// Enough for one on each shard in each round.
@@ -45,7 +45,8 @@ pub(crate) const NATIVE_RATE: f64 = 2.0;
 const REFUNDS_PER_SECOND: f64 = 50.0;
 
 pub(crate) const GOALS: &str = "95 % of each scenario's possible sales (80 % under random \
-    shedding, all where only sites stall) or else its floor, and normal service \
+    shedding, 85 % beside a worse standby, \
+    all where only sites stall) or else its floor, and normal service \
     ten seconds after its trouble";
 
 /// The command line's choices.
@@ -189,10 +190,16 @@ impl Lane {
 
     async fn sell(&self, stage: &Stage, shop: &Rc<Stream>, steps: &[Step]) -> Result<(), Failure> {
         let scenario = self.scenario;
+        let (_, account) = stage.deployment.accounts(self.route.kind)?.remove(0);
         for &step @ (length_s, faults, _) in steps {
-            let of_standby = if scenario.standby == Standby::Bad { faults } else { "" };
+            let of_standby = match scenario.standby {
+                Standby::Bad => faults,
+                Standby::Blocked if !faults.is_empty() => BLOCKED,
+                _ => "",
+            };
             for (channel, faults) in self.route.channels.iter().zip([faults, of_standby]) {
-                stage.spoil_dedicated(channel, &plan(scenario, faults)).await?;
+                let faults = faults.replace("ACCOUNT", &account);
+                stage.spoil_dedicated(channel, &plan(scenario, &faults)).await?;
             }
             let start = Instant::now();
             for sale in scenario.sales(step) {

@@ -25,6 +25,8 @@ pub(super) enum Standby {
     Healthy,
     /// It has the first channel's faults.
     Bad,
+    /// It rejects the shop's account during the trouble.
+    Blocked,
 }
 
 /// What happens besides the provider's faults.
@@ -81,6 +83,9 @@ impl Scenario {
 pub(super) const AIM: u32 = 95;
 /// Service must be normal so many seconds after a trouble.
 pub(super) const RECOVERY_S: u32 = 10;
+
+/// The drill fills in the shop's account.
+pub(super) const BLOCKED: &str = "--blocked=ACCOUNT";
 
 const BARCODES: Scenario = Scenario {
     name: "",
@@ -162,6 +167,8 @@ pub(super) const ROUNDS: &[&[Scenario]] = &[
         Scenario { name: "lost-responses", deadline_s: 45, trouble: &[(30, "--drop-reply=20%", Nothing)], ..BARCODES },
         Scenario { name: "lost-offers", rate: 4.0, deadline_s: 45, trouble: &[(30, "--drop-reply=20%", Fails(0.2))], ..ORDERS },
         Scenario { name: "declines", detection_s: 0, trouble: &[(30, "--decline=50%", Declines(0.5))], ..STANDBY },
+        Scenario { name: "blocked-account", trouble: &[(25, BLOCKED, Fails(1.0))], ..STANDBY },
+        Scenario { name: "worse-standby", standby: Standby::Blocked, rate: 4.0, aim: 85, trouble: &[(45, "--reject=charges:15%:503", Fails(0.15))], ..BARCODES },
         Scenario { name: "shed-1", trouble: &[(25, "--reject=all:1%:throttle", Nothing)], ..SHED },
         Scenario { name: "shed-20", trouble: &[(25, "--reject=all:20%:throttle", Nothing)], ..SHED },
     ],
