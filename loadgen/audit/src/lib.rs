@@ -459,6 +459,7 @@ async fn requery(config: &Path, dir: &Path, stop: &Stop) -> Result<(), Failure> 
             streams: 16,
             in_flight_max: 10_000,
             ignores_throttle: false,
+            rejects_excess: false,
             deadline: Duration::from_secs(20),
             follow: Duration::ZERO,
             pace: Pace::Tick,

@@ -116,6 +116,8 @@ pub(crate) struct Gear<'a> {
     pub(crate) ahead_s: i64,
     /// The gateway leaves all events to a front's webhooks.
     pub(crate) is_deaf: bool,
+    /// The gateway has no queue of its own.
+    pub(crate) rejects_excess: bool,
     /// The HTTP API server has a hosted checkout.
     pub(crate) checkout: bool,
     /// All merchants share the first account of each service.
@@ -243,6 +245,7 @@ impl Stage {
             streams: 16,
             in_flight_max: 100_000,
             ignores_throttle: false,
+            rejects_excess: cast.gear.rejects_excess,
             deadline: Duration::from_secs(10),
             follow: Duration::ZERO,
             pace: Pace::Tick,

@@ -230,6 +230,7 @@ impl LoadArgs {
             streams: self.streams,
             in_flight_max: self.in_flight,
             ignores_throttle: self.ignore_throttle,
+            rejects_excess: false,
             deadline: seconds("deadline", self.deadline)?,
             follow: Duration::from_secs_f64(self.follow),
             pace: self.pace,

@@ -302,6 +302,7 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
     // Each site delivers only the events of the shards that it leads.
     (gear.local_gateway, gear.is_deaf) = (needs.local_gateway, needs.local_gateway);
     gear.port_base = args.port_base;
+    gear.rejects_excess = matches!(case.before, Before::Sweep(_));
     if case.targets.losses.is_some() {
         gear.configure = Some(providers::configure);
         gear.one_account = true;

@@ -24,6 +24,7 @@ const OPTIONS: Options = Options {
     streams: 4,
     in_flight_max: 50_000,
     ignores_throttle: false,
+    rejects_excess: false,
     deadline: Duration::from_secs(10),
     follow: Duration::ZERO,
     pace: Pace::Tick,

@@ -59,6 +59,8 @@ pub struct Options {
     pub in_flight_max: usize,
     /// Send and queue requests even beyond a site's throttle.
     pub ignores_throttle: bool,
+    /// A request that finds no room on its connection is not queued, as in the client libraries.
+    pub rejects_excess: bool,
     /// A request without answer for this long is given up as unknown.
     pub deadline: Duration,
     /// A `PROCESSING` payment is retried until it has an outcome, or was first sent this long ago.

@@ -318,7 +318,10 @@ impl State {
                 self.measure.throttled(planned_ns);
                 self.not_sent(n, planned_ns);
             } else if !self.send(n, planned_ns, now_ns) {
-                return;
+                if !self.options.rejects_excess {
+                    return;
+                }
+                self.not_sent(n, planned_ns);
             }
             self.backlog.pop_front();
         }

@@ -133,6 +133,7 @@ fn pays(deadline: Duration, events: bool) -> (Rc<Plan>, Encoder, Options) {
         streams: 4,
         in_flight_max: 50_000,
         ignores_throttle: false,
+        rejects_excess: false,
         deadline,
         follow: deadline,
         pace,
@@ -181,6 +182,28 @@ fn a_stall_shows_in_planned_latency_and_hides_in_raw() {
     // By Little's law, at any speed. Planned latencies would give about 250.
     let in_flight = raw.parts().0.mean() * raw.count() as f64 / elapsed_ns;
     assert!(in_flight.round() <= WINDOW.into(), "raw latencies imply {in_flight} in flight");
+}
+
+#[test]
+fn a_gateway_without_a_queue_rejects_what_exceeds_the_window() {
+    let dir = tempfile::tempdir().unwrap();
+    certificates(dir.path());
+    let address = server(dir.path(), |quic, _| async move {
+        null::greet(&quic, SHARDS, 10).await;
+        null::streams(quic).await;
+    });
+    for rejects_excess in [false, true] {
+        let (plan, encoder, options) = pays(Duration::from_secs(60), false);
+        let (gateway, options) =
+            (gateway_of(dir.path(), &[address]), Options { rejects_excess, ..options });
+        let burst = phase(1e7, Duration::from_micros(50));
+        let outcome = loadgen_common::on_runtime(async {
+            let session = Session::connect(&gateway, plan, encoder, None, options).await?;
+            session.run(&burst, &Stop::new()).await
+        });
+        let measure = outcome.unwrap().measure;
+        assert_eq!((measure.ok + measure.not_sent, measure.not_sent > 0), (500, rejects_excess));
+    }
 }
 
 #[test]
