@@ -31,8 +31,8 @@ pub(super) struct ReconcileArgs {
     /// name followed by the currency, such as cardsEUR.
     #[arg(long, requires = "service")]
     account: Option<String>,
-    /// The bill's day in Beijing: 2026-12-17, or yesterday. Without it, every day of every account
-    /// that is missing, unfinished or different.
+    /// The bill's day: 2026-12-17, or yesterday (in Beijing). Without it, every day of every
+    /// account that is missing, unfinished or different.
     #[arg(long, requires = "account", value_parser = day)]
     day: Option<Day>,
     /// Read the bill from this file instead of downloading it.

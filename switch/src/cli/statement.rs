@@ -40,7 +40,7 @@ pub(super) struct StatementArgs {
     /// A whole month, such as 2026-12.
     #[arg(long, value_parser = month, required_unless_present = "from", conflicts_with_all = ["from", "to"])]
     month: Option<(Day, Day)>,
-    /// The first bill's day in Beijing: 2026-12-01, or yesterday.
+    /// The first bill's day: 2026-12-01, or yesterday (in Beijing).
     #[arg(long, value_name = "DAY", value_parser = day, requires = "to")]
     from: Option<Day>,
     /// The last bill's day.

@@ -189,7 +189,7 @@ type BillKey = (String, String, String);
 type Bills = BTreeMap<BillKey, HolderDay>;
 
 /// Each bill's latest reconciliation at any site. Days before the cluster's first need none.
-fn latest(query: &StatementQuery, parts: &[HolderPart], first_day: Day) -> Bills {
+fn latest(query: &StatementQuery, parts: &[HolderPart], first_day: used::FirstDay<'_>) -> Bills {
     let holders = BySigner::new(parts);
     let mut bills = BTreeMap::new();
     for part in parts {
@@ -208,9 +208,9 @@ fn latest(query: &StatementQuery, parts: &[HolderPart], first_day: Day) -> Bills
         }
     }
     let duplicates = renamed(parts, &holders, &bills);
-    let first_day = first_day.to_string();
     bills.retain(|bill, day| {
-        !duplicates.contains(bill) && (day.compared_ms > 0 || bill.0 >= first_day)
+        !duplicates.contains(bill)
+            && (day.compared_ms > 0 || bill.0 >= first_day.of(&bill.1, &bill.2).to_string())
     });
     bills
 }

@@ -216,7 +216,8 @@ impl Columns {
         let fee = if row.cell(self.fee).is_empty() { 0 } else { minor_units(row, self.fee)? };
         Ok(Entry {
             line: row.number,
-            second: second(row.cell(self.time), day).map_err(|why| row.wrong(self.time, why))?,
+            second: second(row.cell(self.time), day)
+                .map_err(|why| row.wrong(self.time, why + "; use the provider's local time"))?,
             kind,
             step,
             sub_merchant: &[],
@@ -250,6 +251,7 @@ fn minor_units(row: &Row<'_>, column: Column) -> Result<i64, String> {
     let number = number.filter(|it| (-value::FEN_MAX..=value::FEN_MAX).contains(it));
     let why = "not a whole number of minor units: write 12.50 yuan as 1250, and round a fraction \
                of a minor unit as the provider does";
+    let why = if row.cell(column).is_empty() { "write 0 if no money moved" } else { why };
     number.ok_or_else(|| row.wrong(column, why))
 }
 

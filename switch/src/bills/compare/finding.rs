@@ -209,7 +209,10 @@ fn text(
             _ => format!("The books have {here}. No bill has it."),
         };
     };
-    let mut there = entry_words(entry.kind, entry.fen, currency);
+    let mut there = match entry.is_void() {
+        true => format!("a void of {}", currency.display(entry.fen)),
+        false => entry_words(entry.kind, entry.fen, currency),
+    };
     if let (None, Some(order)) = (line, sides.labels.get(entry.payment)) {
         there = format!("{there} for \"{order}\"");
     }

@@ -156,7 +156,7 @@ pub(super) fn needed_bills(
     query: &StatementQuery,
     accounts: &used::Accounts,
     found: &[(u16, HolderSums)],
-    first_day: Day,
+    first_day: used::FirstDay<'_>,
 ) -> Bills {
     let holders = BySigner::new(found.iter().map(|(_, it)| &it.holder));
     let (mut used_from, mut unknown) = (BTreeMap::<_, Day>::new(), Bills::new());
@@ -164,7 +164,9 @@ pub(super) fn needed_bills(
         let covering = holders.covering(account);
         if covering.is_empty() {
             // A partner lacks one bill a day, not one for each sub-merchant.
-            for day in first.max(first_day).max(query.from).0..=query.to.0 {
+            for day in
+                first.max(first_day.of(&account.0, &account.1)).max(query.from).0..=query.to.0
+            {
                 let bill =
                     (Day(day).to_string(), account.0.clone(), signer(&account.1).to_string());
                 unknown.insert(bill, HolderDay::MISSING);

@@ -22,7 +22,7 @@ fn holder(name: &str, days: [Option<(u64, i64)>; 2]) -> HolderPart {
 fn of(parts: &[HolderPart], silent_sites: &[u16]) -> MerchantStatement {
     let accounts = vec![("alipay".into(), "2021".into())];
     let query = StatementQuery { mch: "M1".into(), from: FIRST, to: FIRST.plus(1), accounts };
-    assemble(&query, &latest(&query, parts, FIRST), silent_sites.to_vec(), None)
+    assemble(&query, &latest(&query, parts, began(FIRST)), silent_sites.to_vec(), None)
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn a_removed_channel_needs_its_bills_and_unreadable_books_leave_a_doubt() {
     let is_complete = |account: &str, books_error: Option<String>| {
         let accounts = vec![(UNKNOWN_PROVIDER.into(), account.into())];
         let query = StatementQuery { mch: "M1".into(), from: FIRST, to: FIRST.plus(1), accounts };
-        let bills = latest(&query, &[holder("2021", [Some((1, 1)); 2])], FIRST);
+        let bills = latest(&query, &[holder("2021", [Some((1, 1)); 2])], began(FIRST));
         assemble(&query, &bills, Vec::new(), books_error).complete
     };
     assert!(is_complete("2021", None));
@@ -73,7 +73,7 @@ fn a_month_needs_the_bills_of_open_or_used_accounts_from_the_clusters_first_day(
         let expected_from = expected_from.map(|day| FIRST.plus(day).to_string());
         let (holder, merchants) = (holder("2021", [None; 2]), BTreeMap::new());
         let found = [(1, crate::api::HolderSums { holder, expected_from, merchants })];
-        platform::needed_bills(&query, &used.collect(), &found, FIRST.plus(first_day)).len()
+        platform::needed_bills(&query, &used.collect(), &found, began(FIRST.plus(first_day))).len()
     };
     for (day, count) in [(-1, 2), (0, 2), (1, 1), (2, 0)] {
         assert_eq!(missing(Some(0), &[], day), count);
@@ -155,4 +155,19 @@ fn an_account_in_a_named_set_needs_its_providers_bills() {
     let of =
         |set: &str| billed(AccountView { service: set.into(), account: "1".into(), own: true });
     assert_eq!([of("alipay:b"), of("iso8583:b")], [Some(("alipay".into(), "1".into())), None]);
+}
+
+fn began(day: Day) -> used::FirstDay<'static> {
+    used::FirstDay { start_ms: day.start_ms(), csv_bills: &[] }
+}
+
+#[test]
+fn a_provider_west_of_beijing_may_bill_the_first_payments_a_day_earlier() {
+    let entry = serde_json::json!([{
+        "name": "a", "channels": [1], "currencies": ["USD"], "from": "2020-01-01",
+        "clearing_days": 0, "time_zone": "-10:00",
+    }]);
+    let csv_bills: Vec<BillSection> = serde_json::from_value(entry).unwrap();
+    let first = used::FirstDay { start_ms: FIRST.start_ms(), csv_bills: &csv_bills };
+    assert_eq!([first.of("csv", "aUSD"), first.of("csv", "bUSD")], [FIRST.plus(-1), FIRST]);
 }

@@ -19,8 +19,25 @@ pub(super) type Accounts = BTreeMap<(String, String), Day>;
 /// By day, channel and currency: the accounts whose bills name that channel. `None`: all accounts.
 pub(super) type Covered = BTreeMap<(String, u16, String), BTreeSet<Option<String>>>;
 
-/// The first day whose bills can have the cluster's payments. If no site knows, every day can.
-pub(super) async fn first_day(site: &Context, others: &[u16]) -> Day {
+/// The first day whose bills can have the cluster's payments.
+pub(super) struct FirstDay<'a> {
+    pub(super) start_ms: u64,
+    pub(super) csv_bills: &'a [BillSection],
+}
+
+impl FirstDay<'_> {
+    /// West of Beijing, it may be a day earlier.
+    pub(super) fn of(&self, service: &str, holder: &str) -> Day {
+        let is_own =
+            |it: &&BillSection| service == csv::KIND && it.holders().any(|it| it == holder);
+        let zone = self.csv_bills.iter().find(is_own).and_then(|it| it.time_zone.as_ref());
+        let day = Day::local(self.start_ms, UTC_OFFSET_MIN);
+        zone.map_or(day, |zone| day.min(zone.day_of(self.start_ms)))
+    }
+}
+
+/// If no site knows when the cluster began, every day can have its payments.
+pub(super) async fn first_day<'a>(site: &'a Context, others: &[u16]) -> FirstDay<'a> {
     let mut start_ms = finance::books::start(site).await.ok().and_then(|it| it.start_ms);
     for other in others {
         if start_ms.is_none() {
@@ -28,7 +45,7 @@ pub(super) async fn first_day(site: &Context, others: &[u16]) -> Day {
             start_ms = start.await.ok().and_then(|it| it.start_ms);
         }
     }
-    Day::local(start_ms.unwrap_or(0), UTC_OFFSET_MIN)
+    FirstDay { start_ms: start_ms.unwrap_or(0), csv_bills: &site.csv_bills }
 }
 
 /// Asks this site's books, or else those of the `others`. The error is this site's.
