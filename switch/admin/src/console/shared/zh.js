@@ -1238,6 +1238,7 @@ export const CODES = {
   "record.doubt": "{channel} 未返回明确结果，系统开始查询。",
   "record.noted": "{channel} 的响应与此前的最终结果矛盾，状态保持不变。",
   "record.route_end": "不再尝试其他渠道。",
+  "record.trade_end": "不再跟踪已放弃的订单。",
   "record.reopened": "{channel} 恢复响应，系统继续处理。",
   "record.end.succeeded": "{channel} 扣款成功，金额 {amount}。",
   "record.end.declined": "{channel} 拒绝扣款{reason}。",

@@ -10,7 +10,7 @@ use super::{Owner, Postponed, Refused, Statement, TOO_MANY_ASK, decline_reason, 
 use crate::input::{
     Evidence, Now, Operation, OperationId, Origin, Phase, QueryRefundInput, RefundInput,
 };
-use crate::order::{AttemptState, Class, FollowUp, FollowUpKind, REVERSAL_ORDINAL};
+use crate::order::{Class, FollowUp, FollowUpKind, REVERSAL_ORDINAL};
 use crate::output::{AlarmKind, Outputs, Priority, Reply, Send, raise};
 use crate::record::{Record, RefundOutcome, RefundStart, RefundedBy};
 use crate::text::WireReason;
@@ -190,6 +190,7 @@ impl Engine {
             return Err(Code::IdempotencyConflict.into());
         }
         self.judge_channel(sequence, now)?;
+        self.admit_in_window(sequence, now)?;
         self.admit_follow_up(sequence)
     }
 
@@ -589,16 +590,13 @@ impl Engine {
         self.require_lease()?;
         self.judge_card_refund(attempt, now)?;
         let (number, account) = (attempt.channel, self.state.accounts.text(attempt.account));
-        // A capture outlasts the window, and its authorisation may not.
-        let would_fail =
-            attempt.state != AttemptState::Awaiting && self.fails_in_window(number, now);
         let live = self.site.channels.get_mut(usize::from(number).wrapping_sub(1));
         if let Some(live) = live.filter(|live| live.fits && live.signers.lacks(account)) {
             live.signers.refused(account, now);
             Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
         } else if self.is_held(number) {
             Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
-        } else if self.has_room_soon(number) && !would_fail {
+        } else if self.has_room_soon(number) {
             Ok(())
         } else if self.channel(number).is_some() {
             Err(Refused(Code::ChannelUnavailable, self.retry_ms(number)))

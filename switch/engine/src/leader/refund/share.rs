@@ -83,6 +83,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<u32, Refused> {
         self.judge_channel(sequence, now)?;
+        self.admit_in_window(sequence, now)?;
         self.admit_follow_up(sequence)?;
         self.take_refund_rate(self.state.orders[sequence].merchant, now)?;
         let order = &self.state.orders[sequence];

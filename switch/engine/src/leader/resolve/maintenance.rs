@@ -9,10 +9,10 @@
 
 use super::{Case, Subject};
 use crate::input::{Evidence, Now};
-use crate::leader::{BUSY_RETRY_MS, Statement};
+use crate::leader::{BUSY_RETRY_MS, Refused, Statement};
 use crate::order::{Class, FollowUp, FollowUpKind};
 use crate::{Engine, LinkHealth, Outputs};
-use protocol::code::{Reason, RefundState};
+use protocol::code::{Code, Reason, RefundState};
 
 /// "Issuer or switch inoperative" in the two editions of ISO 8583.
 const INOPERATIVE: [&str; 2] = ["91", "907"];
@@ -22,6 +22,8 @@ const RECHECK_MS: u32 = 60_000;
 const PARKED_MAX_US: u64 = 600_000_000;
 /// Fewer failed follow-ups in a row may be due to their issuers, so others are soon accepted again.
 const OUTAGE_MIN: u32 = 3;
+/// An outage ends this long after its last failure, because no retry may be left to see a recovery.
+const OUTAGE_US: u64 = 6 * PARKED_MAX_US;
 
 /// The follow-ups that have failed in a window since their channel last responded.
 #[derive(Default)]
@@ -76,15 +78,26 @@ impl Engine {
         self.maintenance_left_ms(channel).clamp(BUSY_RETRY_MS.into(), RECHECK_MS.into()) as u32
     }
 
+    /// Rejects a refund or share that would fail. Captures and reversals have deadlines, which the
+    /// window may outlast, so they are accepted.
+    pub(crate) fn admit_in_window(&self, sequence: u64, now: Now) -> Result<(), Refused> {
+        let channel = self.state.orders[sequence].attempt.channel;
+        match self.fails_in_window(channel, now) {
+            true => Err(Refused(Code::ChannelUnavailable, self.retry_ms(channel))),
+            false => Ok(()),
+        }
+    }
+
     /// Whether a channel is in a window, and its probes or its latest follow-ups have failed.
-    pub(crate) fn fails_in_window(&self, channel: u16, now: Now) -> bool {
+    fn fails_in_window(&self, channel: u16, now: Now) -> bool {
         self.is_in_maintenance(channel) && self.is_up(channel) && {
             let live = &self.site.channels[usize::from(channel) - 1];
             let outage = self.leader.resolver.outages.get(&channel);
             live.health != LinkHealth::default()
                 || outage.is_some_and(|it| {
-                    let is_recent = now.mono_us < it.newest_us + u64::from(RECHECK_MS) * 1000;
-                    it.since_us == live.silent_us && (it.count >= OUTAGE_MIN || is_recent)
+                    let recheck_us = u64::from(RECHECK_MS) * 1000;
+                    let lasts_us = if it.count >= OUTAGE_MIN { OUTAGE_US } else { recheck_us };
+                    it.since_us == live.silent_us && now.mono_us < it.newest_us + lasts_us
                 })
         }
     }
@@ -95,10 +108,12 @@ impl Engine {
         self.channel_is_silent(channel, now);
         let since_us = self.live_channel(channel).and_then(|it| it.silent_us);
         let open = self.leader.resolver.cases.get_mut(case);
-        if open.is_some_and(|it| !std::mem::replace(&mut it.window.has_failed, true)) {
-            let outage = self.leader.resolver.outages.entry(channel).or_default();
-            let count = if outage.since_us == since_us { outage.count + 1 } else { 1 };
-            *outage = Outage { since_us, count, newest_us: now.mono_us };
+        let is_first = open.is_some_and(|it| !std::mem::replace(&mut it.window.has_failed, true));
+        let outage = self.leader.resolver.outages.entry(channel).or_default();
+        let count = if outage.since_us == since_us { outage.count } else { 0 };
+        if is_first || count >= OUTAGE_MIN {
+            *outage =
+                Outage { since_us, count: count + u32::from(is_first), newest_us: now.mono_us };
         }
     }
 

@@ -168,3 +168,32 @@ fn new_refunds_are_rejected_only_while_the_acquirer_fails() {
     world.answer(&copy, Success);
     assert_eq!(refund_code(world, "a", "s", 1), Code::Ok);
 }
+
+#[test]
+fn refunds_are_tried_again_although_no_retry_can_notice_the_recovery() {
+    let world = &mut refunding_at(Level::NEWEST, CardRefunds::Request);
+    for age_s in [100, 200] {
+        fail_until(world, age_s, &coded("91"));
+        assert_eq!(refund_code(world, "a", &format!("r{age_s}"), 1), Code::Ok);
+        world.settle();
+    }
+    fail_until(world, HOUR_S, &coded("91"));
+    assert_eq!(refund_code(world, "a", "s", 1), Code::ChannelUnavailable);
+    fail_until(world, 2 * HOUR_S, &coded("91"));
+    assert_eq!(refund_code(world, "a", "s", 1), Code::Ok);
+}
+
+#[test]
+fn a_paid_sale_is_reversed_while_the_acquirer_fails() {
+    let world = &mut refunding();
+    schedule(world, false);
+    let refund = world.sent(Operation::Refund);
+    world.paid("b", 100);
+    schedule(world, true);
+    world.evidence(refund.operation, coded("91"));
+    world.settle();
+    assert_eq!(refund_code(world, "b", "s", 1), Code::ChannelUnavailable);
+    world.reverse("b");
+    world.settle();
+    assert_ne!(world.sent(Operation::Refund).operation.sequence, refund.operation.sequence);
+}
