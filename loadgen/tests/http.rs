@@ -139,13 +139,19 @@ fn assert_stops((output, report): (Output, Value), cause: &str) {
 
 #[test]
 fn the_plan_is_paid_over_http_and_each_payment_once() {
-    let (dir, (mock, port)) = (files(), Mock::default().start());
-    let address = format!("127.0.0.1:{port}");
-    let (output, report) = run(&dir, &address, &[]);
-    assert!(output.status.success(), "{output:?}");
-    assert_eq!(mock.paid.lock().unwrap().len(), 200, "{output:?}");
-    assert_eq!(report["by_state"]["PAID"], 200, "{report:#}");
-
+    let dir = files();
+    // A stall of the host makes a run invalid, which is neither a pass nor a failure.
+    let valid = (0..30).find_map(|_| {
+        let (mock, port) = Mock::default().start();
+        let address = format!("127.0.0.1:{port}");
+        let (output, report) = run(&dir, &address, &[]);
+        assert_eq!(mock.paid.lock().unwrap().len(), 200, "{output:?}");
+        assert_eq!(report["by_state"]["PAID"], 200, "{report:#}");
+        let is_late = String::from_utf8_lossy(&output.stderr).contains("was the bottleneck");
+        assert_eq!(output.status.code(), Some(if is_late { 5 } else { 0 }), "{output:?}");
+        (!is_late).then_some(address)
+    });
+    let address = valid.expect("a valid run");
     assert_stops(run(&dir, &address, &["--token", "other.token"]), "unknown API token");
 }
 
