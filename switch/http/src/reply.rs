@@ -287,7 +287,7 @@ fn refused_by_the_switch(field: &str) -> &'static str {
         }
         "capture" => "was not \"manual\" in this payment, so there is nothing to capture",
         "reason" => BAD_REASON,
-        _ => "is not allowed",
+        _ => switch_channel::alipay::terms::rule(field).unwrap_or("is not allowed"),
     }
 }
 

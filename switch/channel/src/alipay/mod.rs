@@ -16,6 +16,7 @@ mod parameters;
 mod request;
 pub mod sellers;
 mod serial;
+pub mod terms;
 #[cfg(test)]
 mod tests;
 mod yuan;

@@ -97,6 +97,12 @@ impl Fields {
     fn notice(&self, product: &Product, account: String) -> Option<Notice> {
         let number = |name| ChannelNo::parse(self.text(name).as_bytes()).ok();
         let currency = Currency::new(CURRENCY.as_bytes().try_into().ok()?)?;
+        // No agreement is stored, so its callback reports nothing and needs no valid charge ID.
+        if self.text("notify_type").starts_with("dut_user_") {
+            let (charge_no, said) = (ChannelNo::parse(b"0").ok()?, ServiceReply::nothing(currency));
+            let (refund_no, begun_s, order) = (None, None, None);
+            return Some(Notice { account, charge_no, refund_no, begun_s, order, said });
+        }
         // After a partial refund the trade is still a success, and `refund_fee` is a running total.
         // So such a notice reports neither a payment nor one refund.
         let (refund_no, said) =

@@ -1,6 +1,6 @@
 //! The optional parameters of a charge: forwarded tags, and the service provider's ID.
 
-use super::Shop;
+use super::{Shop, terms};
 use crate::forwarded::{Forwarded, is_return_url};
 use serde_json::Value;
 use switch_contract::payer::PayerDetails;
@@ -17,6 +17,11 @@ const FORWARDED: Forwarded = Forwarded {
         (DISABLED, |list| list.split(|byte| *byte == b',').all(is_pay_channel)),
         (INSTALMENTS, |count| matches!(count, b"3" | b"6" | b"12")),
         (SELLER_PERCENT, |percent| matches!(percent, b"0" | b"100")),
+        // `Terms` validates these, and names the one at fault.
+        (terms::SCENE, |_| true),
+        (terms::PERIOD, |_| true),
+        (terms::FIRST_DATE, |_| true),
+        (terms::MAX_AMOUNT, |_| true),
     ],
 };
 

@@ -5,6 +5,7 @@
 
 use super::account::Account;
 use super::sellers::{self, TOKEN};
+use super::terms::Terms;
 use super::{AGREEMENT, Shop, bill, form, parameters, yuan};
 use crate::{Call, HostTime, HttpRequest, Product, ServiceCall, ServiceReply, Unsent, spelled};
 use protocol::channel::{ChannelStatus, kind};
@@ -58,6 +59,14 @@ pub(super) fn way(product: &Product, payer: &PayerDetails<'_>) -> Result<Way, &'
         return Err("method");
     }
     parameters::check(payer)?;
+    match (way_of_scene(product, payer)?, Terms::of(payer)?) {
+        (way, None) | (way @ (Way::App | Way::MiniProgram), _) => Ok(way),
+        (Way::Code | Way::Qr, _) => Err("method"),
+        _ => Err("scene"),
+    }
+}
+
+fn way_of_scene(product: &Product, payer: &PayerDetails<'_>) -> Result<Way, &'static str> {
     if *product == AGREEMENT {
         return match (payer.scene, payer.payer_token.len()) {
             (Scene::Recurring, 1..=AGREEMENT_NO_MAX) => Ok(Way::Agreement),
@@ -164,6 +173,10 @@ impl Draft<'_> {
         // The merchant did not start this payment, so the wallet's records name its link.
         if self.call.is_checkout_try() {
             content["body"] = self.call.out_trade_no.as_str().into();
+        }
+        if let Some(terms) = Terms::of(payer).map_err(Unsent::Unfit)? {
+            let charge_no = &self.call.request.charge_no;
+            content["agreement_sign_params"] = terms.parameters(self.shop, charge_no);
         }
         content["product_code"] = match way {
             Way::Code => "FACE_TO_FACE_PAYMENT",

@@ -333,6 +333,11 @@ impl Level {
         self.0 >= 12
     }
 
+    /// A payment can sign an agreement. An earlier version would fail it over to another wallet.
+    pub(crate) fn signs_agreements(self) -> bool {
+        self.0 >= 12
+    }
+
     /// A payment stays open until its abandoned trades have ended.
     pub(crate) fn keeps_abandoned_trades(self) -> bool {
         self.0 >= 12

@@ -1,6 +1,6 @@
-//! Charges under an agreement.
+//! Agreements: signing, charges, queries and cancellation.
 
-use super::requests::Signed;
+use super::requests::{Signed, order};
 use super::*;
 use protocol::code::{Reason, Scene};
 use switch_contract::testing::content;
@@ -68,5 +68,70 @@ fn a_decline_says_whether_the_agreement_is_at_fault() {
     ] {
         let reply = reply(&refusal("40004", code));
         assert_eq!((reply.status, reply.detail), (ChannelStatus::Declined, reason.wire()));
+    }
+}
+
+const SCENE: &str = "INDUSTRY|MOBILE";
+
+/// An app payment with valid terms, but for these tags.
+fn signing(changes: &[(&str, &str)]) -> Result<Call, Unsent> {
+    let mut tags = std::collections::BTreeMap::from([
+        (terms::FIRST_DATE, "2026-01-28"),
+        (terms::MAX_AMOUNT, "3005"),
+        (terms::PERIOD, "1M"),
+        (terms::SCENE, SCENE),
+    ]);
+    tags.extend(changes.iter().copied());
+    let kept = content("2088101117955611", "", &Vec::from_iter(tags));
+    let payer = PayerDetails::read(Method::Wallet, Scene::App, [0; 16], &kept);
+    let call = ServiceCall { payer, ..call(kind::CHARGE) };
+    adapter(&ORDER, WITH_PUBLIC_KEY).request(&call, NOW, &[0; 16])
+}
+
+#[test]
+fn an_app_or_mini_program_payment_carries_its_terms() {
+    let expected = json!({
+        "product_code": "GENERAL_WITHHOLDING", "personal_product_code": "CYCLE_PAY_AUTH_P",
+        "sign_scene": SCENE, "external_agreement_no": CHARGE_NO,
+        "access_params": { "channel": "ALIPAYAPP" },
+        "period_rule_params": {
+            "period_type": "MONTH", "period": 1, "execute_time": "2026-01-28",
+            "single_amount": "30.05",
+        },
+    });
+    for (page, product) in [("", "QUICK_MSECURITY_PAY"), ("miniprogram", "JSAPI_PAY")] {
+        let content = order(signing(&[("page", page)]).unwrap()).content();
+        assert_eq!(content["agreement_sign_params"], expected);
+        assert_eq!(content["product_code"], product);
+    }
+}
+
+#[test]
+fn an_invalid_term_is_named() {
+    for (tag, values) in [
+        (terms::SCENE, ["", "MOBILE", "DEFAULT|DEFAULT", "A|", "A|B%26c"]),
+        (terms::PERIOD, ["", "M", "0D", "1Y", "1000D"]),
+        (terms::FIRST_DATE, ["", "2026-01-29", "2026-13-01", "2026-1-001", "+026-01-01"]),
+        (terms::MAX_AMOUNT, ["", "0", "-1", "30.05", "10000000001"]),
+    ] {
+        for value in values {
+            assert_eq!(signing(&[(tag, value)]).err(), Some(Unsent::Unfit(tag)), "{value}");
+        }
+    }
+    assert!(signing(&[(terms::PERIOD, "7D"), (terms::FIRST_DATE, "2026-01-31")]).is_ok());
+    assert_eq!(signing(&[("to.alipay.sign_total", "1")]).err(), Some(Unsent::Unfit("tags")));
+}
+
+#[test]
+fn a_signed_callback_about_an_agreement_is_accepted_and_reports_nothing() {
+    let adapter = adapter(&ORDER, WITH_PUBLIC_KEY);
+    let read = |body: &str| adapter.notice(&message(body.as_bytes()), NOW);
+    for kind in ["dut_user_sign", "dut_user_unsign"] {
+        let fields = [("agreement_no", AGREEMENT_NO), ("app_id", APP_ID), ("notify_type", kind)];
+        let sign = signed_by_alipay(&form::signed_text(fields));
+        let body = form::encode(fields.into_iter().chain([("sign", &*sign)]));
+        let notice = read(&body).unwrap();
+        assert!(!notice.reports_payment() && notice.said.refunded_total.is_none());
+        assert_eq!(read(&body.replace(AGREEMENT_NO, "1")), Err(Unverified::Forged));
     }
 }

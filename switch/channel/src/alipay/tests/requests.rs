@@ -69,7 +69,7 @@ fn offer(call: Call) -> Offer {
 }
 
 /// The signed order of any way to pay.
-fn order(call: Call) -> Signed {
+pub(super) fn order(call: Call) -> Signed {
     let Call::Reply(ServiceReply { offer: Some(offer), .. }) = call else {
         return Signed::of(call);
     };

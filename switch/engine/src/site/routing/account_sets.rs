@@ -6,6 +6,9 @@ use crate::Engine;
 use protocol::code::Method;
 use protocol::id::ShortText;
 
+/// A set, a channel that uses it, and the merchant's account there.
+type ChannelAccount<'a> = (&'a ShortText, u16, &'a str);
+
 impl Engine {
     /// Checks that the payer's openid or agreement is valid at this account.
     ///
@@ -27,14 +30,8 @@ impl Engine {
         };
         let Some(own) = self.service(channel) else { return Ok(()) };
         let is_agreement = self.contract(channel).rules.needs_own_account;
-        let accounts = self.config.channels.iter().filter_map(|it| {
-            let service = it.service.as_ref().filter(|service| service.kind == own.kind)?;
-            let is_alike = it.rules.needs_own_account == is_agreement
-                && self.site.routes.takes(it.number)?.accepts(payer.method, seeker.wish.currency);
-            let account = self.account(seeker.merchant, it.number).filter(|_| is_alike)?;
-            Some((&service.set, it.number, &**account))
-        });
-        let first = accounts.clone().min_by_key(|(set, ..)| **set != own.kind);
+        let accounts = self.wallet_accounts(own.kind, is_agreement, seeker);
+        let first = first_of(own.kind, accounts.clone());
         let first = first.filter(|(set, ..)| **set != own.set);
         let appid = |channel: u16, account| {
             self.site.channels[usize::from(channel) - 1].signers.appid(account, payer)
@@ -52,6 +49,28 @@ impl Engine {
             }
         };
         if is_valid { Ok(()) } else { Err(Passed::Unfit("payer_token")) }
+    }
+
+    /// The account that takes the merchant's recurring charges at a kind of provider.
+    pub(super) fn agreement_account(&self, kind: ShortText, seeker: &Seeker<'_>) -> Option<&str> {
+        first_of(kind, self.wallet_accounts(kind, true, seeker)).map(|(.., account)| account)
+    }
+
+    /// The merchant's accounts for recurring charges, or for other wallet payments.
+    fn wallet_accounts<'a>(
+        &'a self,
+        kind: ShortText,
+        is_agreement: bool,
+        seeker: &Seeker<'_>,
+    ) -> impl Iterator<Item = ChannelAccount<'a>> + Clone + use<'a> {
+        let (merchant, currency) = (seeker.merchant, seeker.wish.currency);
+        self.config.channels.iter().filter_map(move |it| {
+            let service = it.service.as_ref().filter(|service| service.kind == kind)?;
+            let is_alike = it.rules.needs_own_account == is_agreement
+                && self.site.routes.takes(it.number)?.accepts(Method::Wallet, currency);
+            let account = self.account(merchant, it.number).filter(|_| is_alike)?;
+            Some((&service.set, it.number, &**account))
+        })
     }
 
     /// The channels that can take some payment of their rule in this shard, each after the rule's
@@ -76,6 +95,13 @@ impl Engine {
             listed => listed.iter().filter_map(|it| merchants.find(it)).any(has_account),
         }
     }
+}
+
+fn first_of<'a>(
+    kind: ShortText,
+    accounts: impl Iterator<Item = ChannelAccount<'a>>,
+) -> Option<ChannelAccount<'a>> {
+    accounts.min_by_key(|(set, ..)| **set != kind)
 }
 
 /// An empty list allows everything.

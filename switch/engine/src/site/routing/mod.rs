@@ -9,6 +9,7 @@ mod checkout;
 mod choice;
 mod lost;
 mod retry;
+mod signing;
 mod skips;
 mod table;
 mod wallets;
@@ -216,13 +217,15 @@ impl Engine {
             (seeker.payer, seeker.wallets) =
                 (Some(payer), Wallets::of(&payer, (routes, rule), used));
         }
+        let may_sign = self.may_sign(&seeker, tried.clone().next());
+        let signs = |channel| if may_sign { self.signs(channel, &seeker) } else { Ok(()) };
         let candidates = rule.channels.iter().enumerate().map(|(place, &channel)| Candidate {
             channel,
             weight: rule.weights.get(place).copied().unwrap_or(0),
             passed: match tried.clone().any(|tried| tried == channel) {
                 true => Some(Passed::Tried),
-                false => self
-                    .suits(channel, &seeker)
+                false => signs(channel)
+                    .and_then(|()| self.suits(channel, &seeker))
                     .and_then(|it| self.knows_payer(channel, it, &seeker).map(|()| it))
                     .and_then(|it| self.serves(channel, merchant, it))
                     .err(),

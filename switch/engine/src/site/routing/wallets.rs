@@ -29,6 +29,8 @@ impl<'a> Wallets<'a> {
         // Tags are UTF-8. If one were not, it would name no wallet.
         let tag = tag.map(|tag| str::from_utf8(tag).unwrap_or("?"));
         let keeps = match payer.method {
+            // The terms choose the wallet.
+            _ if super::signing::has_terms(payer.tags) => false,
             Method::Micropay => true,
             // A token names the payer at one wallet, and the caller needs each wallet's SDK.
             Method::Wallet => tag.is_none() || !token.is_empty(),

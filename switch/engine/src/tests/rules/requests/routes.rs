@@ -26,6 +26,7 @@ struct Ask {
     token: &'static str,
     wallets: &'static str,
     has_address: bool,
+    terms: &'static [(&'static str, &'static str)],
 }
 
 const QR: Ask = Ask {
@@ -35,6 +36,7 @@ const QR: Ask = Ask {
     token: "",
     wallets: "",
     has_address: false,
+    terms: &[],
 };
 const PAGE: Ask = Ask { method: Method::Wallet, ..QR };
 const APP: Ask = Ask { scene: Scene::App, ..PAGE };
@@ -95,7 +97,7 @@ impl World {
 
     /// The payment's first charge, or its refusal.
     fn first(&mut self, number: &str, ask: Ask) -> Result<Send, (Code, Option<&'static str>)> {
-        let content = content(ask.token, "", &[("wallets", ask.wallets)]);
+        let content = content(ask.token, "", &[ask.terms, &[("wallets", ask.wallets)]].concat());
         let pay = PayInput {
             method: ask.method,
             scene: ask.scene,
@@ -661,4 +663,67 @@ fn a_refund_goes_to_the_account_that_a_failover_has_charged() {
     world.settle();
     let refund = world.sent(Operation::Refund);
     assert_eq!((refund.channel, &*refund.service.unwrap().account), (2, "2/19"));
+}
+
+/// Dated on the day on which the tests begin, in Beijing.
+const TERMS: [(&str, &str); 4] = [
+    ("to.alipay.sign_first_date", "2025-11-25"),
+    ("to.alipay.sign_max_amount", "3000"),
+    ("to.alipay.sign_period", "1M"),
+    ("to.alipay.sign_scene", "INDUSTRY|MOBILE"),
+];
+const SIGNING: Ask = Ask { terms: &TERMS, ..APP };
+
+/// The route has WeChat Pay, Alipay's second set, two channels of its first, and a native channel.
+fn with_agreements(level: Level) -> World {
+    use switch_channel::alipay::{AGREEMENT, ORDER};
+    let alipay = |at, contract| service(at).under_contract("alipay", contract, String::new());
+    let order = |at| alipay(at, &ORDER.contract);
+    let mut channels = vec![orders(1), in_set(order(2), "alipay:b"), order(3), order(4)];
+    channels.extend([channel(5), alipay(6, &AGREEMENT.contract)]);
+    let mut world = World::at_level(level, config(channels), None);
+    for (set, account) in [("wechatpay", "1"), ("alipay:b", "2"), ("alipay", "3")] {
+        assign(&mut world, true, set, account).unwrap();
+    }
+    let mut takes = vec![Takes { fits: Some(ORDER.fits), ..wallet("alipay") }; 6];
+    (takes[0], takes[4]) = (wallet("wechatpay"), Takes::default());
+    world.route(vec![rule(&[1, 2, 3, 4, 5])], takes);
+    world
+}
+
+#[test]
+fn a_signing_payment_goes_only_to_the_account_of_later_charges() {
+    let mut world = with_agreements(Level::NEWEST);
+    assert_eq!(world.tries(Ask { wallets: "alipay", ..APP }), [2, 3, 4, 5]);
+    assert_eq!(world.tries(SIGNING), [3, 4]);
+    assert_eq!(world.goes(Ask { wallets: "wechatpay", ..SIGNING }), NO_ROUTE);
+    [3, 4].into_iter().for_each(|channel| set_down(&mut world, channel, true));
+    assert_eq!(world.goes(SIGNING), UNAVAILABLE);
+    for (is_own, set, account) in
+        [(true, "alipay", ""), (true, "alipay:b", ""), (false, "alipay", "3")]
+    {
+        assign(&mut world, is_own, set, account).unwrap();
+        assert_eq!(world.goes(SIGNING), NO_ROUTE, "{set}");
+    }
+    assert_eq!(World::with(config(vec![channel(1)])).goes(SIGNING), NO_ROUTE);
+    assert_eq!(with_agreements(Level::known(11).unwrap()).goes(SIGNING), NO_ROUTE);
+}
+
+#[test]
+fn a_leader_without_the_tags_does_not_fail_a_signing_payment_over() {
+    let mut world = with_agreements(Level::NEWEST);
+    let charge = world.first("a", SIGNING).unwrap();
+    world.engine.site.payers.clear();
+    assign(&mut world, true, "alipay", "").unwrap();
+    assert_eq!(world.after(&charge).map(|it| it.channel), None);
+}
+
+#[test]
+fn invalid_signing_terms_are_rejected_by_name_instead_of_failing_over() {
+    const PAST: [(&str, &str); 4] = [(TERMS[0].0, "2025-11-24"), TERMS[1], TERMS[2], TERMS[3]];
+    let mut world = with_agreements(Level::NEWEST);
+    assert_eq!(world.goes(Ask { terms: &PAST, ..APP }), invalid(TERMS[0].0));
+    assert_eq!(world.goes(Ask { terms: &SIGNING.terms[..3], ..APP }), invalid(TERMS[3].0));
+    assert_eq!(world.goes(Ask { terms: &TERMS, ..PAGE }), invalid("scene"));
+    assert_eq!(world.goes(Ask { terms: &TERMS, ..QR }), invalid("method"));
 }
