@@ -151,6 +151,7 @@ impl AdminServer {
             account_approvals: Default::default(),
             receiver_approvals: Default::default(),
             shop_rates: Default::default(),
+            agreement_rates: Default::default(),
             exchanges: Default::default(),
         });
         let app = routes::app(Arc::clone(&context));

@@ -13,6 +13,7 @@ use crate::engine::settings::{Owner, Settings};
 use crate::engine::{LostEntry, Rejection, SetAccount};
 use crate::finance::FinanceControl;
 use crate::init::{InitOptions, init};
+use crate::merchants::agreements::{AgreementRequest, AgreementResult};
 use crate::merchants::{MerchantControl, MerchantSearch};
 use crate::metrics::Metrics;
 use crate::payments::PaymentControl;
@@ -174,6 +175,10 @@ impl MerchantControl for StubNode {
 
     fn call_account(&self, _: &str, _: crate::channel::AccountCall) -> Answer<String> {
         now(Err(ControlError::Refused("this node has no channel".into())))
+    }
+
+    fn agreement(&self, _: AgreementRequest) -> Answer<AgreementResult> {
+        now(Err(ControlError::NoLeader))
     }
 
     fn webhook_state(&self, _: MchId) -> Answer<crate::engine::WebhookState> {

@@ -1,5 +1,6 @@
-//! Operators' requests to a provider about an account. They move no money, and may be retried.
+//! Requests to a provider that have no log record. They move no money, and may be retried.
 
+use crate::alipay::agreement::Inquiry;
 use crate::alipay::sellers;
 use crate::wechatpay::receivers::{self, Encrypt, ReceiverChange};
 use crate::{Adapter, HostTime, HttpMessage, HttpRequest};
@@ -7,6 +8,8 @@ use crate::{Adapter, HostTime, HttpMessage, HttpRequest};
 /// A request about an account. It holds secrets or a person's name, so it cannot be printed.
 #[derive(Clone)]
 pub enum AccountCall {
+    /// The next request about a payer's agreement at Alipay. It returns the verified content.
+    Agreement(Inquiry),
     /// Has Alipay confirm that an `app_auth_token` belongs to the account's seller.
     VerifyToken(String),
     /// Exchanges an `app_auth_code` for a token, which must then be verified.
@@ -19,6 +22,7 @@ impl AccountCall {
     /// Whether this adapter has the keys for it.
     pub fn is_served_by(&self, adapter: &dyn Adapter, account: &str) -> bool {
         match self {
+            Self::Agreement(it) => it.is_served_by(adapter, account),
             Self::VerifyToken(_) | Self::ExchangeCode(_) => {
                 sellers::is_service_provider(adapter, account)
             }
@@ -39,6 +43,7 @@ impl AccountCall {
         encrypt: Encrypt,
     ) -> Result<HttpRequest, String> {
         match self {
+            Self::Agreement(it) => it.request(adapter, account, now).map_err(|why| why.to_string()),
             Self::VerifyToken(token) => sellers::verification(adapter, account, token, now),
             Self::ExchangeCode(code) => sellers::exchange(adapter, account, code, now),
             Self::Receiver(change) => change.request(adapter, account, now, nonce, encrypt),
@@ -57,6 +62,7 @@ impl AccountCall {
         now: HostTime,
     ) -> Result<String, String> {
         match self {
+            Self::Agreement(it) => return it.verify(adapter, account, response),
             Self::ExchangeCode(_) => return sellers::exchanged_token(response),
             Self::VerifyToken(_) => sellers::confirm(adapter, account, response)?,
             Self::Receiver(change) => change.confirm(adapter, account, response, now)?,

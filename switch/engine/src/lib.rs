@@ -67,6 +67,7 @@ pub use leader::staff::merchants::{Effect, Existing};
 pub use leader::staff::refund::StaffRefund;
 pub use output::{Done, NotDone, Outputs};
 pub use query::accounts::SetAccount;
+pub use query::agreements::SigningAttempt;
 pub use query::books::Ended;
 pub use query::events::{EventView, HeldEvent};
 pub use query::search::{AccountUse, DailyUse, MerchantUse};

@@ -6,6 +6,7 @@
 // A running site's logging must never block on a reader: see `messages`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod agreements;
 mod api;
 mod books;
 mod caller;

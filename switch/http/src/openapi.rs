@@ -12,7 +12,7 @@ use super::problem::{Kind, Problem};
 use super::reply::{Payment, Refund};
 use super::routes::share::{self, SHARE};
 use super::routes::{CAPTURE, CLOSE, PAYMENT, PayRequest, REFUND, REVERSE, RefundRequest};
-use super::{books, shops, signature};
+use super::{agreements, books, shops, signature};
 use protocol::id::ShortText;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -22,10 +22,11 @@ const ABOUT: &str = "Payments, refunds and their outcomes. Your order ID or refu
     can gain fields and enumerated values.";
 
 /// The groups of operations. Generators make a class of each.
-const TAGS: [(&str, &str); 7] = [
+const TAGS: [(&str, &str); 8] = [
     ("Payments", "Create, query and cancel payments."),
     ("Refunds", "Refund all or part of a payment."),
     ("Shares", "Split a payment among receivers."),
+    ("Agreements", "Query and cancel agreements to recurring charges."),
     ("Links", "Let the payer pay on a hosted page."),
     ("Shops", "Manage collection codes and stores."),
     ("Reports", "Get lists, totals, exports and receipts."),
@@ -76,7 +77,8 @@ fn paths() -> BTreeMap<&'static str, Map<String, Value>> {
     }
     let reports = books::openapi::operations().map(|(path, get)| ("Reports", (path, "get", get)));
     let shops = shops::openapi::operations().map(|operation| ("Shops", operation));
-    for (tag, (path, method, operation)) in reports.into_iter().chain(shops) {
+    let agreements = agreements::operations().map(|operation| ("Agreements", operation));
+    for (tag, (path, method, operation)) in reports.into_iter().chain(shops).chain(agreements) {
         let operation = complete(operation, tag);
         let item =
             [("parameters".to_owned(), parameters(path).collect()), (method.to_owned(), operation)];
@@ -311,6 +313,7 @@ fn schemas() -> Value {
         "Refund": Refund::schema(),
         "ShareRequest": request(share_request),
         "Share": share,
+        "Agreement": agreements::schema(),
         "Message": Message::schema(),
         "Problem": problem,
     });

@@ -111,6 +111,7 @@ pub(super) fn router(front: Arc<Front>) -> Router {
         .route(REFUND, put(refund).get(query_refund))
         .route(share::SHARE, put(share::create).get(share::query))
         .merge(super::shops::routes())
+        .merge(super::agreements::routes())
         .merge(books::routes())
         .merge(super::checkout::api::routes())
         .route("/openapi.json", get(describe))

@@ -3,6 +3,7 @@
 //! network thread, which puts them into the workers' batches.
 
 mod account_calls;
+mod agreements;
 mod kek;
 mod members;
 mod positions;
@@ -41,6 +42,7 @@ use crate::admin::cluster::{ClusterControl, RouteQuestion, Work};
 use crate::admin::control::{Answer, Control, ControlError};
 use crate::admin::finance::FinanceControl;
 use crate::admin::finance::bills::BillStore;
+use crate::admin::merchants::agreements::{AgreementRequest, AgreementResult};
 use crate::admin::merchants::{MerchantControl, MerchantSearch};
 use crate::admin::payments::{PaymentControl, Sought};
 use crate::backup::RowQuery;
@@ -620,6 +622,10 @@ impl MerchantControl for NodeControl {
 
     fn call_account(&self, account: &str, call: crate::channel::AccountCall) -> Answer<String> {
         self.call_provider(account.to_owned(), call)
+    }
+
+    fn agreement(&self, request: AgreementRequest) -> Answer<AgreementResult> {
+        self.inquire(request)
     }
 
     fn webhook_state(&self, mch_id: MchId) -> Answer<crate::engine::WebhookState> {

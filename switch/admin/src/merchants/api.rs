@@ -16,6 +16,6 @@ pub use links::*;
 pub use merchant::*;
 pub use onboarding::*;
 pub use risk::*;
-pub use shops::ShopCommand;
+pub use shops::{AgreementCommand, ShopCommand};
 pub use stores::*;
 pub use webhooks::*;

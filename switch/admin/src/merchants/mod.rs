@@ -3,6 +3,7 @@
 //! It changes merchants' entries and settings, and the policy for accounts. It moves no money.
 
 pub(crate) mod accounts;
+pub mod agreements;
 pub(crate) mod api;
 pub(crate) mod codes;
 pub(crate) mod links;
@@ -24,6 +25,7 @@ use crate::control::Answer;
 use crate::engine::SetAccount;
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
+use agreements::{AgreementRequest, AgreementResult};
 use protocol::id::{MchId, ShortText};
 
 /// What the merchants' routes need from the running node.
@@ -68,6 +70,9 @@ pub trait MerchantControl {
 
     /// Sends a request about an account to its provider.
     fn call_account(&self, account: &str, call: AccountCall) -> Answer<String>;
+
+    /// Queries or ends, at the provider, the agreement that a payment has signed.
+    fn agreement(&self, request: AgreementRequest) -> Answer<AgreementResult>;
 
     /// The delivery of a merchant's events. Only the leader knows attempts and retries.
     fn webhook_state(&self, mch_id: MchId) -> Answer<crate::engine::WebhookState>;

@@ -36,6 +36,9 @@ const SHORT_TERM: Rate =
 /// codes and stores.
 const LONG_TERM: Rate =
     Rate { interval: Duration::from_secs(300), burst: 600, text: "600 changes, then 12 an hour" };
+/// Each request takes signatures and connections from a channel that merchants share.
+const AGREEMENTS: Rate =
+    Rate { interval: Duration::from_millis(200), burst: 60, text: "60 requests, then 5 a second" };
 
 /// A response, and the changes that must commit before it is sent.
 type Plan<T> = Result<(T, Vec<Change>), Refusal>;
@@ -51,7 +54,7 @@ impl Rate {
     fn advance(&self, full: Instant, now: Instant) -> Result<Instant, Refusal> {
         let full = full.max(now) + self.interval;
         if full > now + self.interval * self.burst {
-            let message = format!("rate limit for codes and stores exceeded: {}", self.text);
+            let message = format!("rate limit exceeded: {}", self.text);
             return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "rate_limited", message));
         }
         Ok(full)
@@ -65,11 +68,25 @@ pub(crate) struct Rates(Mutex<HashMap<MchId, [Instant; 2]>>);
 impl Rates {
     /// Revocations must work after a leak, and creations already bound their number.
     fn take(&self, mch_id: MchId, revokes: bool, now: Instant) -> Result<(), Refusal> {
+        self.update(mch_id, now, [Some(&SHORT_TERM), (!revokes).then_some(&LONG_TERM)])
+    }
+
+    /// Polling must not use up the allowance for cancellations.
+    pub(super) fn take_agreement(
+        &self,
+        mch_id: MchId,
+        cancels: bool,
+        now: Instant,
+    ) -> Result<(), Refusal> {
+        self.update(mch_id, now, [!cancels, cancels].map(|it| it.then_some(&AGREEMENTS)))
+    }
+
+    fn update(&self, mch_id: MchId, now: Instant, by: [Option<&Rate>; 2]) -> Result<(), Refusal> {
         let mut rates = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         rates.retain(|_, full| full.iter().any(|full| *full > now));
-        let [short, long] = rates.get(&mch_id).copied().unwrap_or([now; 2]);
-        let long = if revokes { long } else { LONG_TERM.advance(long, now)? };
-        rates.insert(mch_id, [SHORT_TERM.advance(short, now)?, long]);
+        let full = rates.get(&mch_id).copied().unwrap_or([now; 2]);
+        let advance = |at: usize| by[at].map_or(Ok(full[at]), |it| it.advance(full[at], now));
+        rates.insert(mch_id, [advance(0)?, advance(1)?]);
         Ok(())
     }
 }
@@ -101,6 +118,9 @@ pub(crate) async fn execute(
     if site.control.status().restore.is_some_and(|restore| restore.held) {
         let message = "the service is paused after a restore; retry later";
         return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "busy", message));
+    }
+    if let ShopCommand::Agreement(command) = command {
+        return super::agreements::execute(&site, mch_id, command).await;
     }
     let mut is_counted = false;
     let change = |seen: &Settings| -> Plan<Value> {
@@ -155,6 +175,7 @@ fn plan(site: &Context, mch: &str, command: &ShopCommand, seen: &Settings) -> Pl
         ShopCommand::CreateStore { name } => stores.issue(name, None)?,
         ShopCommand::ResetStore { name, issued_ms } => stores.issue(name, Some(*issued_ms))?,
         ShopCommand::RevokeStore { name, issued_ms } => stores.revoke(name, *issued_ms)?,
+        ShopCommand::Agreement(_) => return Err(Refusal::bad_request("not a setting")),
     })
 }
 

@@ -47,7 +47,7 @@ impl JsonSchema for ShopResponse {
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         let schemas = &super::payment_api()["components"]["schemas"];
-        let names = ["Code", "Codes", "Poster", "Revoked", "Store", "Stores"];
+        let names = ["Code", "Codes", "Poster", "Revoked", "Store", "Stores", "Agreement"];
         let variants = json!(names.map(|name| &schemas[name]));
         json_schema!({
             "description": "The response of the payment API's operation with the command's name.",

@@ -4,6 +4,7 @@
 //! on an offer; and `agreement`, for recurring charges. Tested against the vectors in this folder.
 
 mod account;
+pub mod agreement;
 mod answer;
 pub mod bill;
 mod certificate;

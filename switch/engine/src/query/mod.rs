@@ -2,6 +2,7 @@
 //! `&self`.
 
 pub(crate) mod accounts;
+pub(crate) mod agreements;
 pub(crate) mod books;
 pub(crate) mod events;
 pub(crate) mod search;

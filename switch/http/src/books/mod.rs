@@ -61,6 +61,8 @@ const KEYS_KEPT: Duration = Duration::from_secs(1);
 pub(super) struct Books {
     pub(super) sites: Sites,
     asking: Held,
+    /// Queries of agreements, and their cancellations.
+    agreements: [Held; 2],
     /// The sites' last word about the keys, and when it came.
     keys: tokio::sync::Mutex<Option<(Instant, Result<Whole, Problem>)>>,
 }
@@ -68,7 +70,13 @@ pub(super) struct Books {
 impl Books {
     pub(super) fn new(config: &HttpConfig, tls: Arc<ClientConfig>, forced_out: ForcedOut) -> Self {
         let asking = Held::new(ASKING_MAX, OF_MERCHANT_MAX);
-        Self { sites: Sites::new(config, tls, forced_out), asking, keys: Default::default() }
+        let agreements = [(); 2].map(|()| Held::new(ASKING_MAX / 2, OF_MERCHANT_MAX));
+        Self {
+            sites: Sites::new(config, tls, forced_out),
+            asking,
+            agreements,
+            keys: Default::default(),
+        }
     }
 
     pub(super) fn set_sites(&self, config: &HttpConfig) {
@@ -108,7 +116,7 @@ pub(super) struct Asked {
     mch_id: MchId,
     caller: IpAddr,
     pub(super) names: Names,
-    query: String,
+    pub(super) query: String,
     _place: Place,
 }
 
@@ -163,7 +171,14 @@ impl Asked {
         Whole::read(self.get(what, query).await?, self.front.deadline).await
     }
 
-    /// Has the merchant's leader execute a command for its codes or stores.
+    /// Frees its place among the reports, which a slow provider must not block.
+    pub(super) fn for_agreement(self, cancels: bool) -> Result<Self, Problem> {
+        let full = || Problem::of(Code::Overloaded).because("too many requests await Alipay");
+        let place = self.front.books.agreements[usize::from(cancels)].take(self.mch_id);
+        Ok(Self { _place: place.ok_or_else(full)?, ..self })
+    }
+
+    /// Has the merchant's leader execute a command for its codes, stores or agreements.
     pub(super) async fn command(
         &self,
         name: &str,
@@ -196,7 +211,7 @@ impl Asked {
     }
 
     /// The payment's end, as its leader says; `None`: not yet.
-    async fn payment_finished(
+    pub(super) async fn payment_finished(
         &self,
         out_trade_no: OutTradeNo,
     ) -> Result<Option<Finished>, Problem> {
@@ -250,7 +265,7 @@ impl Asked {
 }
 
 /// What the leader knows of a final payment or refund. The books may not have it all yet.
-struct Finished {
+pub(super) struct Finished {
     at: u64,
     refunded: i64,
 }

@@ -75,7 +75,10 @@ pub(crate) fn schemas(request: impl Fn(Value) -> Value) -> [(&'static str, Value
     ]
 }
 
-fn field<T: Schema>(name: &'static str, about: &str) -> (&'static str, Value, String, bool) {
+pub(crate) fn field<T: Schema>(
+    name: &'static str,
+    about: &str,
+) -> (&'static str, Value, String, bool) {
     (name, T::schema(), about.to_owned(), T::OPTIONAL)
 }
 

@@ -1,9 +1,12 @@
-//! Sends operators' requests about an account.
+//! Sends requests about an account or an agreement.
 
 use super::http::{Link, host_time, nonce};
 use crate::channel::{AccountCall, Adapter};
+use crate::engine::output::Priority;
 use crate::engine::signer;
+use crate::link::send_by::SendBy;
 use aws_lc_rs::rsa::{OAEP_SHA1_MGF1SHA1, OaepPublicEncryptingKey, PublicEncryptingKey};
+use std::sync::Arc;
 
 impl Link {
     /// See [`super::HttpLink::call_account`].
@@ -22,7 +25,15 @@ impl Link {
         let sign = move |it: &dyn Adapter, account: &str| {
             copy.request(it, account, host_time(), &nonce, encrypt)
         };
-        let request = self.on_pool(&adapter, account, sign).await?;
+        let request = if matches!(call, AccountCall::Agreement(_)) {
+            // Merchants poll these, so they must not overtake payments.
+            let (adapter, account) = (Arc::clone(&adapter), account.to_owned());
+            let until = SendBy::after(self.settings.reply_timeout);
+            let signed = self.pool.sign(Priority::Normal, until, move || sign(&*adapter, &account));
+            signed.await.ok_or("the signing threads are busy")??
+        } else {
+            self.on_pool(&adapter, account, sign).await?
+        };
         let response = self.ask(&request).await;
         let (response, _) = response.map_err(|why| format!("the outcome is unknown: {why}"))?;
         let read = move |it: &dyn Adapter, account: &str| {

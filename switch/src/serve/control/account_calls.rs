@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Below the admin server's own timeout, whose message says that the change may still happen.
-const TIMEOUT: Duration = Duration::from_secs(8);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(8);
 
 impl NodeControl {
     /// Makes the links available to the admin server's thread.
@@ -27,6 +27,7 @@ impl NodeControl {
         let links = self.http_links.get().cloned().unwrap_or_default();
         let metrics = Arc::clone(self.metrics());
         let field = match call {
+            AccountCall::Agreement(_) => "agreement",
             AccountCall::VerifyToken(_) => "app_auth_token",
             AccountCall::ExchangeCode(_) => "app_auth_code",
             AccountCall::Receiver(_) => "receiver",

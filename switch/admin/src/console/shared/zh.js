@@ -1311,6 +1311,7 @@ export const CODES = {
   "error.refund_limit": "超出您的退款额度，请联系管理员。",
   "error.refunds_changed": "该订单的退款记录已有变化，请重新核对。",
   "error.refused": "操作被拒绝。",
+  "error.channel_unavailable": "渠道不可用。",
   "error.rate_limited": "操作过于频繁，请稍后重试。",
   "error.gateway_not_allowed": "该网关无权执行此操作。",
   "error.idempotency_conflict": "该请求与之前的请求冲突。",

@@ -3,7 +3,7 @@
 use crate::api::CreateCodeRequest;
 use serde::Deserialize;
 
-/// `POST /v1/shops/{mch_id}`: an operation of the merchants' API for codes and stores.
+/// `POST /v1/shops/{mch_id}`: an operation of the merchants' API for codes, stores or agreements.
 #[derive(Clone, Debug, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -55,4 +55,19 @@ pub enum ShopCommand {
         /// When its URL was issued.
         issued_ms: u64,
     },
+    /// Queries or cancels a payer's agreement.
+    Agreement(AgreementCommand),
+}
+
+/// Names a payer's agreement.
+#[derive(Clone, Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct AgreementCommand {
+    /// The payment that was to sign it.
+    pub out_trade_no: String,
+    /// The scene of its terms.
+    pub sign_scene: String,
+    /// Whether to end it.
+    pub cancel: bool,
 }

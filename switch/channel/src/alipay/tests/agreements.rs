@@ -135,3 +135,70 @@ fn a_signed_callback_about_an_agreement_is_accepted_and_reports_nothing() {
         assert_eq!(read(&body.replace(AGREEMENT_NO, "1")), Err(Unverified::Forged));
     }
 }
+
+/// The result of an inquiry that needs exactly these responses. An error says whether it is final.
+fn inquire(cancels: bool, is_paid: bool, responses: &[&Value]) -> Result<Value, bool> {
+    let mut inquiry = agreement::Inquiry::new(number(CHARGE_NO), SCENE, cancels);
+    inquiry.is_paid = is_paid;
+    let (last, earlier) = responses.split_last().unwrap();
+    earlier.iter().for_each(|it| assert!(inquiry.advance(&it.to_string()).unwrap().is_none()));
+    let result = inquiry.advance(&last.to_string());
+    result.map(|it| json!(it.unwrap())).map_err(|it| matches!(it, agreement::Failure::Rejected(_)))
+}
+
+fn found(status: &str) -> Value {
+    json!({
+        "code": "10000", "status": status, "agreement_no": AGREEMENT_NO,
+        "external_agreement_no": CHARGE_NO, "next_deduct_time": "2026-01-28",
+    })
+}
+
+#[test]
+fn only_a_paid_payment_reveals_its_agreements_number() {
+    for (status, state) in [("NORMAL", "ACTIVE"), ("TEMP", "INACTIVE"), ("STOP", "INACTIVE")] {
+        let mut expected = json!({ "state": state, "next_date": "2026-01-28" });
+        assert_eq!(inquire(false, false, &[&found(status)]).unwrap(), expected);
+        expected["agreement_no"] = AGREEMENT_NO.into();
+        assert_eq!(inquire(false, true, &[&found(status)]).unwrap(), expected);
+    }
+    let mut other = found("NORMAL");
+    other["external_agreement_no"] = "OTHER".into();
+    assert_eq!(inquire(false, true, &[&other]), Err(false));
+}
+
+#[test]
+fn no_error_passes_for_an_absent_or_ended_agreement() {
+    let (active, state) = (found("NORMAL"), |name: &str| Ok(json!({ "state": name })));
+    for (code, of_query, of_cancellation) in [
+        ("USER_AGREEMENT_NOT_EXIST", state("ABSENT"), Err(false)),
+        ("AGREEMENT_HAS_UNSIGNED", state("ENDED"), state("ENDED")),
+        ("AGREEMENT_NOT_EXSIT", Err(false), state("ENDED")),
+        ("SYSTEM_ERROR", Err(false), Err(false)),
+        ("USER_AGREEMENT_STATUS_NOT_NORMAL", Err(false), Err(false)),
+        ("MERCHANT_AGREEMENT_IS_NOT_EXIST", Err(true), Err(true)),
+    ] {
+        let response = refusal("40004", code);
+        assert_eq!(inquire(true, true, &[&response]), of_query, "{code}");
+        assert_eq!(inquire(true, true, &[&active, &response]), of_cancellation, "{code}");
+    }
+    let [invalid, no_trade] =
+        ["INVALID_PARAMETER", "ACQ.TRADE_NOT_EXIST"].map(|it| refusal("40004", it));
+    let trade = json!({ "code": "10000", "buyer_open_id": "open" });
+    assert_eq!(inquire(false, true, &[&invalid, &trade, &invalid]), Err(true));
+    assert_eq!(inquire(false, true, &[&invalid, &no_trade]), Err(true));
+    assert_eq!(inquire(false, false, &[&invalid, &no_trade]), state("ABSENT"));
+    assert_eq!(inquire(true, false, &[&invalid, &json!({ "code": "10000" })]), state("ABSENT"));
+}
+
+#[test]
+fn an_earlier_attempt_counts_only_while_it_has_an_agreement() {
+    let absent = refusal("40004", "USER_AGREEMENT_NOT_EXIST");
+    let [ended, active] = ["UNSIGN", "NORMAL"].map(found);
+    let mut inquiry = agreement::Inquiry::new(number(CHARGE_NO), SCENE, false);
+    for (responses, state) in
+        [([&ended, &absent], "ABSENT"), ([&absent, &ended], "ENDED"), ([&active, &ended], "ACTIVE")]
+    {
+        let all = responses.map(|it| inquiry.advance(&it.to_string()).unwrap().unwrap());
+        assert_eq!(json!(agreement::Agreement::of_attempts(all.into()))["state"], state);
+    }
+}

@@ -46,6 +46,7 @@ impl Site {
             "refused" => NOT_POSSIBLE.into(),
             "idempotency_conflict" => Problem::of(Code::IdempotencyConflict),
             "rate_limited" => Problem::of(Code::RateLimited),
+            "channel_unavailable" => Problem::of(Code::ChannelUnavailable),
             "busy" => Problem::of(Code::Overloaded),
             _ => return self.judge(cause).map(drop),
         };

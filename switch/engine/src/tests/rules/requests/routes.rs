@@ -727,3 +727,21 @@ fn invalid_signing_terms_are_rejected_by_name_instead_of_failing_over() {
     assert_eq!(world.goes(Ask { terms: &TERMS, ..PAGE }), invalid("scene"));
     assert_eq!(world.goes(Ask { terms: &TERMS, ..QR }), invalid("method"));
 }
+
+#[test]
+fn every_signing_attempt_is_found_at_its_former_account() {
+    let mut world = with_agreements(Level::NEWEST);
+    let first = world.first("a", SIGNING).unwrap();
+    let second = world.after(&first).unwrap();
+    assign(&mut world, true, "alipay", "4").unwrap();
+    for is_paid in [false, true] {
+        let id = OutTradeNo::parse(b"a").unwrap();
+        let found = world.engine.signing_attempts("alipay", &mch(), &id).unwrap();
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|it| (it.charge_no, &*it.account, it.is_paid))),
+            [(first.request.charge_no, "3", false), (second.request.charge_no, "3", is_paid)]
+        );
+        world.answer(&second, ChannelStatus::Success);
+        world.settle();
+    }
+}

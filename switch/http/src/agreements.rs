@@ -1,0 +1,82 @@
+//! The routes that query and cancel the agreement that a payment has signed at Alipay.
+//!
+//! Callers are authenticated as for the books. The merchant's leader asks the provider.
+
+use crate::books::{Asked, Whole};
+use crate::front::Front;
+use crate::json::object_schema;
+use crate::openapi::content;
+use crate::problem::Problem;
+use crate::routes::{Nothing, read};
+use crate::shops::openapi::field;
+use axum::Router;
+use axum::body::Body;
+use axum::http::HeaderMap;
+use axum::routing::{get, post};
+use protocol::code::Code;
+use protocol::text;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+const AGREEMENT: &str = "/v1/payments/{mch_id}/{out_trade_no}/agreement";
+const CANCEL: &str = "/v1/payments/{mch_id}/{out_trade_no}/agreement/cancel";
+
+pub(super) fn routes() -> Router<Arc<Front>> {
+    let query = async |asked: Asked| relay(asked, false).await;
+    Router::new().route(AGREEMENT, get(query)).route(CANCEL, post(cancel))
+}
+
+async fn cancel(asked: Asked, headers: HeaderMap, body: Body) -> Result<Whole, Problem> {
+    let Nothing {} = read(&headers, body).await?;
+    relay(asked, true).await
+}
+
+async fn relay(mut asked: Asked, cancel: bool) -> Result<Whole, Problem> {
+    let (id, query) = (asked.names.out_trade_no()?, std::mem::take(&mut asked.query));
+    let Some(scene) = query.strip_prefix("sign_scene=").filter(|it| !it.contains('&')) else {
+        let why = "is required, as the only query parameter";
+        return Err(Problem::of(Code::InvalidField).field("sign_scene", why));
+    };
+    // This query passes the read barrier, and finds a payment that a restore has lost.
+    asked.payment_finished(id).await?;
+    let scene = text::decode(scene.as_bytes());
+    let fields = json!({ "out_trade_no": id.as_str(), "sign_scene": scene, "cancel": cancel });
+    asked.for_agreement(cancel)?.command("agreement", fields).await
+}
+
+/// Each operation with its path and method, without the errors.
+pub(super) fn operations() -> [(&'static str, &'static str, Value); 2] {
+    let query = "Ask Alipay for the agreement that a payment has signed.";
+    let cancel = "End a payment's agreement. It is safe to retry, and refunds nothing.";
+    let all =
+        [(AGREEMENT, "get", "queryAgreement", query), (CANCEL, "post", "cancelAgreement", cancel)];
+    all.map(|(path, method, id, summary)| {
+        let mut response = content("application/json", "Agreement");
+        response["description"] = "The agreement.".into();
+        let operation = json!({
+            "operationId": id, "summary": summary, "responses": { "200": response },
+            "security": [{ "token": [] }, { "certificate": [] }],
+            "parameters": [{
+                "name": "sign_scene", "in": "query", "required": true,
+                "schema": { "type": "string", "maxLength": 64 },
+                "description": "The payment's tag `to.alipay.sign_scene`.",
+            }],
+        });
+        (path, method, operation)
+    })
+}
+
+pub(super) fn schema() -> Value {
+    let state = "`ABSENT` is never final: not signed yet, ended, or of another scene.";
+    let number = "The `payer_token` of later charges; only if the payment is `PAID`.";
+    let fields = vec![
+        field::<String>("mch_id", "The merchant ID."),
+        field::<String>("out_trade_no", "The order ID."),
+        field::<String>("state", state),
+        field::<Option<String>>("agreement_no", number),
+        field::<Option<String>>("next_date", "The next charge's date in Beijing, YYYY-MM-DD."),
+    ];
+    let mut schema = object_schema("A payer's consent to recurring charges.", fields);
+    schema["properties"]["state"]["enum"] = json!(["ACTIVE", "INACTIVE", "ENDED", "ABSENT"]);
+    schema
+}

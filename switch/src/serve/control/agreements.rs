@@ -1,0 +1,86 @@
+//! Asks Alipay about the agreements of a payment's attempts.
+
+use super::account_calls::TIMEOUT;
+use super::{NodeControl, later};
+use crate::admin::control::{Answer, ControlError};
+use crate::admin::merchants::agreements::{AgreementRequest, AgreementResult};
+use crate::channel::alipay::agreement::{Agreement, Failure, Inquiry};
+use crate::channel::{AccountCall, alipay};
+use crate::engine::{Engine, SigningAttempt, Wanted};
+use crate::link::https::{HttpLink, grants};
+use crate::secret::Kek;
+use protocol::channel::order_digest;
+use std::sync::Arc;
+use tokio::time::timeout;
+
+impl NodeControl {
+    pub(super) fn inquire(&self, request: AgreementRequest) -> Answer<AgreementResult> {
+        let AgreementRequest { mch_id, out_trade_no, cancels, .. } = request;
+        let (engines, shard) = (self.engines(), self.shard(&mch_id));
+        let links = self.http_links.get().cloned().unwrap_or_default();
+        let inquirer = Arc::new(Inquirer { links, kek: Arc::clone(&self.keys), request });
+        later(async move {
+            let wanted = Wanted::Number(order_digest(&mch_id, &out_trade_no));
+            let kind = alipay::SERVICE.kind;
+            let look = move |it: &Engine| it.signing_attempts(kind, &mch_id, &out_trade_no);
+            // The HTTP API server has just found the payment, so only a new leader can lack it.
+            let found = engines.look_with(shard, wanted, look).await?;
+            let mut attempts = found.ok_or(ControlError::NoLeader)?;
+            if !cancels && attempts.iter().any(|it| it.is_paid) {
+                attempts.retain(|it| it.is_paid);
+            }
+            Ok(inquirer.ask_all(attempts).await)
+        })
+    }
+}
+
+struct Inquirer {
+    links: Vec<HttpLink>,
+    kek: Arc<Kek>,
+    request: AgreementRequest,
+}
+
+impl Inquirer {
+    /// Fails unless every attempt has a result. Each has its own task, so that neither another's
+    /// failure nor the caller's timeout interrupts a cancellation.
+    async fn ask_all(self: Arc<Self>, attempts: Vec<SigningAttempt>) -> AgreementResult {
+        let start = |attempt| tokio::spawn(timeout(TIMEOUT, Arc::clone(&self).ask(attempt)));
+        let tasks = Vec::from_iter(attempts.into_iter().map(start));
+        let mut all = Vec::new();
+        for task in tasks {
+            let Ok(Ok(result)) = task.await else {
+                return Err(Failure::Unavailable("Alipay did not respond in time".to_owned()));
+            };
+            all.push(result?);
+        }
+        let none = || Failure::Rejected("the payment has no order at Alipay".to_owned());
+        Agreement::of_attempts(all).ok_or_else(none)
+    }
+
+    async fn send(&self, account: &str, inquiry: &Inquiry) -> Result<String, Failure> {
+        for link in &self.links {
+            let call = AccountCall::Agreement(inquiry.clone());
+            if let Some(result) = link.call_account(account, call).await {
+                return result.map_err(Failure::Unavailable);
+            }
+        }
+        Err(Failure::Rejected(format!("no Alipay channel has the keys or token of {account}")))
+    }
+
+    async fn ask(self: Arc<Self>, attempt: SigningAttempt) -> AgreementResult {
+        let AgreementRequest { mch_id, scene, cancels, .. } = &self.request;
+        let mut inquiry = Inquiry::new(attempt.charge_no, scene, *cancels);
+        inquiry.is_paid = attempt.is_paid;
+        if let Some(wrapped) = &attempt.grant {
+            let owner = (mch_id, &*attempt.account);
+            inquiry.token = grants::with_token(&self.kek, owner, wrapped, str::to_owned)
+                .ok_or_else(|| Failure::Unavailable(grants::WRONG_KEK.to_owned()))?;
+        }
+        loop {
+            let content = self.send(&attempt.account, &inquiry).await?;
+            if let Some(agreement) = inquiry.advance(&content)? {
+                return Ok(agreement);
+            }
+        }
+    }
+}
