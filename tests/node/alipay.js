@@ -79,6 +79,38 @@ async function orders(it, notifyUrl) {
   }
 }
 
+async function signsAndCancels(it, notifyUrl, told) {
+  const agreement = (method, bizContent) => (
+    it.exec(`alipay.user.agreement.${method}`, { bizContent }, { validateSign: true })
+  );
+  const key = { personalProductCode: 'CYCLE_PAY_AUTH_P', signScene: 'INDUSTRY|MOBILE', externalAgreementNo: 'a1' };
+  const open = async (executeTime) => {
+    const agreementSignParams = {
+      ...key,
+      productCode: 'GENERAL_WITHHOLDING',
+      accessParams: { channel: 'ALIPAYAPP' },
+      periodRuleParams: { periodType: 'MONTH', period: 1, executeTime, singleAmount: '30' },
+    };
+    const bizContent = { ...order('sign', 'QUICK_MSECURITY_PAY'), agreementSignParams };
+    const body = it.sdkExecute('alipay.trade.app.pay', { bizContent, notifyUrl });
+    return (await fetch(`${base}/payer/app`, { method: 'POST', body })).status;
+  };
+  assert.equal((await agreement('query', key)).subCode, 'USER_AGREEMENT_NOT_EXIST');
+  assert.deepEqual([await open('2099-01-29'), await open('2099-01-28')], [409, 204]);
+  await until('signed', async () => (await agreement('query', key)).status === 'NORMAL');
+  const { agreementNo, nextDeductTime } = await agreement('query', key);
+  assert.equal(nextDeductTime, '2099-01-28');
+  const callback = () => told.find((form) => form.agreement_no === agreementNo);
+  await until('the callback', callback);
+  delete callback().alipay_cert_sn;
+  assert.ok(it.checkNotifySignV2(callback()));
+  const early = { ...order('early', 'GENERAL_WITHHOLDING'), agreementParams: { agreementNo } };
+  assert.equal((await ask(it, 'pay', early)).subCode, 'ACQ.CYCLE_PAY_DATE_NOT_MATCH');
+  assert.equal((await agreement('unsign', key)).subCode, 'INVALID_PARAMETER');
+  assert.equal((await agreement('unsign', { agreementNo })).code, '10000');
+  assert.equal((await agreement('query', key)).subCode, 'AGREEMENT_HAS_UNSIGNED');
+}
+
 async function main() {
   const told = [];
   const merchant = createServer((request, answer) => {
@@ -99,6 +131,7 @@ async function main() {
     delete notice().alipay_cert_sn;
     assert.ok(it.checkNotifySignV2(notice()));
     assert.deepEqual([notice().out_trade_no, notice().total_amount], ['qr', '2.50']);
+    await signsAndCancels(it, `http://127.0.0.1:${merchant.address().port}/notice`, told);
   }
   merchant.close();
 }

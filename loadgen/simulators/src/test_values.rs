@@ -22,13 +22,15 @@ pub enum TestValue {
     ResponseLost = 400_004,
     /// It is paid, and its refunds fail.
     RefundFailed = 400_005,
+    /// It is paid, and its payer signs no agreement.
+    Unsigned = 400_006,
 }
 
 impl FaultArgs {
     /// The outcome that a payment's amount selects, if test values are enabled.
     pub(super) fn test_value(&self, amount: i64) -> Option<TestValue> {
-        use TestValue::{Declined, NeverPaid, PaidLate, RefundFailed, ResponseLost};
-        let all = [Declined, NeverPaid, PaidLate, ResponseLost, RefundFailed];
+        use TestValue::{Declined, NeverPaid, PaidLate, RefundFailed, ResponseLost, Unsigned};
+        let all = [Declined, NeverPaid, PaidLate, ResponseLost, RefundFailed, Unsigned];
         all.into_iter().find(|value| self.test_values && *value as i64 == amount)
     }
 }
@@ -52,7 +54,7 @@ mod tests {
 
     #[test]
     fn amounts_select_nothing_outside_the_sandbox() {
-        for (plan, expected) in [("", 0), ("--test-values", 5)] {
+        for (plan, expected) in [("", 0), ("--test-values", 6)] {
             let plan = FaultArgs::parse(plan).unwrap();
             assert_eq!((0..500_000).filter_map(|amount| plan.test_value(amount)).count(), expected);
         }

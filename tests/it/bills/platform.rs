@@ -135,6 +135,84 @@ fn an_authorisation_code_is_exchanged_once_despite_mistakes_and_approval() {
     world.withhold("M000001/january", "PAID");
 }
 
+const SCENE: &str = "INDUSTRY|MOBILE";
+
+impl World {
+    fn pay_and_sign(&self, id: &str, amount: i64, period: &str) -> Value {
+        let order = json!({
+            "amount": amount, "currency": "CNY", "method": "WALLET", "scene": "APP",
+            "payer_token": "2088101117955611", "time_expire": self.deployment.now_ms() + HOUR_MS,
+            "tags": {
+                "page": "miniprogram", "appid": "2021", "to.alipay.sign_scene": SCENE,
+                "to.alipay.sign_period": period, "to.alipay.sign_max_amount": "1000",
+                "to.alipay.sign_first_date": self.day.to_string(),
+            },
+        });
+        self.caller.impatient().put(id, &order)
+    }
+}
+
+#[test]
+fn a_payer_signs_with_a_payment_and_is_charged_until_the_agreement_ends() {
+    let world = World::with(make_service_provider);
+    let (caller, scene) = (&world.caller, SCENE.replace('|', "%7C"));
+    let path = |id: &str| format!("{id}/agreement?sign_scene={scene}");
+    let cancel = |id: &str| caller.post(&format!("{id}/agreement/cancel?sign_scene={scene}"));
+    let charge = |id: &str, number: &str, amount: i64, state| {
+        let order = json!({
+            "amount": amount, "method": "WALLET", "scene": "RECURRING", "payer_token": number,
+            "time_expire": world.deployment.now_ms() + HOUR_MS,
+        });
+        caller.pay(id, order);
+        caller.ends(id, state)["reason"].take()
+    };
+    assert_eq!(world.pay_and_sign("a", 1, "7D")["code"], "NO_ROUTE");
+    done(&world.authorise(0, 0, TOKENS[0]));
+    assert_eq!(world.pay_and_sign("a", 1, "1Y")["field"], "to.alipay.sign_period");
+    assert_eq!(caller.get(&path("a"))["code"], "ORDER_NOT_FOUND");
+    world.replan(ALIPAY, "--test-values");
+    let orders = [("unsigned", 400_006), ("a", 1), ("b", 1), ("c", 1)];
+    orders.iter().for_each(|(id, amount)| drop(world.pay_and_sign(id, *amount, "7D")));
+    orders.iter().for_each(|(id, _)| drop(caller.ends(id, "PAID")));
+    let signed = ["a", "b", "c"].map(|id| caller.until(&path(id), |it| it["state"] == "ACTIVE"));
+    let numbers = signed.each_ref().map(|it| it["agreement_no"].as_str().unwrap());
+    assert_eq!(signed[0]["next_date"], world.day.to_string());
+    assert_eq!(caller.get(&path("M000002/a"))["code"], "ORDER_NOT_FOUND");
+    assert_eq!(caller.get("a/agreement?sign_scene=x")["field"], "sign_scene");
+    assert_eq!(caller.post("a/agreement/cancel?sign_scene=INDUSTRY%7CX")["state"], "ABSENT");
+    assert_eq!(cancel("unsigned")["state"], "ABSENT");
+    charge("a-1", numbers[0], 1_000, "PAID");
+    assert_eq!(charge("a-twice", numbers[0], 1_000, "FAILED"), "CHANNEL_DECLINED");
+    assert_eq!(caller.get(&path("a"))["next_date"], world.day.plus(7).to_string());
+    assert_eq!(charge("b-1", numbers[1], 1_001, "FAILED"), "CHANNEL_DECLINED");
+    assert_eq!(cancel("a-1")["code"], "NOT_POSSIBLE");
+
+    // Agreements stay with the account that signed them.
+    done(&world.authorise(0, 1, TOKENS[1]));
+    for (id, plan, expected) in [
+        ("a", "--system-error=100%", ["CHANNEL_UNAVAILABLE", "ENDED"]),
+        ("b", "--older-forms=100%", ["ENDED", "ABSENT"]),
+        ("c", "--heard-twice=100%", ["ENDED", "ENDED"]),
+    ] {
+        world.replan(ALIPAY, plan);
+        for (response, expected) in [cancel(id), cancel(id)].iter().zip(expected) {
+            assert_eq!(response.get("state").unwrap_or(&response["code"]), expected, "{response}");
+        }
+    }
+    world.replan(ALIPAY, "");
+    done(&world.authorise(0, 0, TOKENS[0]));
+    for (id, number) in ["a-2", "b-2", "c-2"].into_iter().zip(numbers) {
+        assert_eq!(charge(id, number, 1_000, "FAILED"), "PAYER_INVALID");
+    }
+    let printed = world.site.as_ref().unwrap().printed();
+    assert!(!printed.contains("callback failed"), "{printed}");
+    let story = done(&world.deployment.admin(&["explain", "M000001", "a"]));
+    world.deployment.assert_hides(&numbers, &[story, printed]);
+    world.deployment.assert_audit_says("provider: charged 401009 refunded 0");
+    world.replan(ALIPAY, "--bad-signature=100%");
+    assert_eq!(caller.get(&path("a"))["code"], "CHANNEL_UNAVAILABLE");
+}
+
 #[test]
 fn a_new_sellers_first_bill_is_fetched_by_its_id() {
     let mut world = World::with(make_service_provider);

@@ -7,7 +7,7 @@ import sys
 from payswitch_client import shard
 
 from .pages import ROOT
-from .sandbox import Sandbox, order, send
+from .sandbox import Sandbox, order, send, wait_until
 
 
 def pay_over_quic(sandbox: Sandbox) -> None:
@@ -26,7 +26,12 @@ def pay_over_quic(sandbox: Sandbox) -> None:
 
 def open_an_alipay_order(sandbox: Sandbox) -> None:
     wallet, path = sandbox.ready["wallets"]["alipay"], "payments/M000005/in-app"
-    sandbox.call("PUT", path, order(method="WALLET", scene="APP", payer_token="", tags={"wallets": "alipay"}))
+    terms = {"scene": "INDUSTRY|MOBILE", "period": "1M", "first_date": "2099-01-01", "max_amount": "3000"}
+    tags = {f"to.alipay.sign_{name}": value for name, value in terms.items()}
+    sandbox.call("PUT", path, order(method="WALLET", scene="APP", payer_token="", tags=tags))
     offer = json.loads(sandbox.outcome(path, ("PROCESSING",))["offer"]["data"])["order_string"]
     sandbox.shell(shlex.join(["curl", "-f", "--cacert", wallet["ca"], f"{wallet['url']}/payer/app", "-d", offer]))
     assert sandbox.outcome(path)["state"] == "PAID"
+    scene = "?sign_scene=INDUSTRY%7CMOBILE"
+    wait_until("the agreement", lambda: sandbox.call("GET", f"{path}/agreement{scene}").get("agreement_no"))
+    wait_until("its end", lambda: sandbox.call("POST", f"{path}/agreement/cancel{scene}").get("state") == "ENDED")

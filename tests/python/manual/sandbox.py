@@ -38,7 +38,8 @@ class Response(NamedTuple):
 def send(method: str, url: str, body: str = "", headers: dict[str, str] | None = None) -> Response:
     target = urlsplit(url)
     with closing(HTTPConnection(target.netloc, timeout=WAIT_MAX_SECONDS)) as connection:
-        connection.request(method, target.path, body.encode() or None, headers or {})
+        path = f"{target.path}?{target.query}".removesuffix("?")
+        connection.request(method, path, body.encode() or None, headers or {})
         response = connection.getresponse()
         return Response(response.status, response.getheader("Location", ""), response.read().decode())
 

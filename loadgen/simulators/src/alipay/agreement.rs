@@ -22,12 +22,25 @@ impl Alipay {
     /// `alipay.trade.pay` with `agreement_params`.
     pub(super) fn withhold(&mut self, pay: &Pay, exchange: &Exchange) -> Result<Done, Refusal> {
         let mut signed = self.keys.agreements.iter().filter(|it| it.account == pay.app_id);
-        match signed.find(|it| it.number == pay.agreement_no) {
+        let configured = signed.find(|it| it.number == pay.agreement_no);
+        let terms = configured.map(|it| (it.suspended, it.single_max, 0)).or_else(|| {
+            let (at, it) = self.signed_as(&pay.app_id, &pay.agreement_no, exchange.now_ms)?;
+            let is_in_force = !self.frame.book.order(at).is_unsigned;
+            is_in_force.then_some((
+                false,
+                Some(it.single_max),
+                self.due_ms(at, it, &pay.out_trade_no),
+            ))
+        });
+        match terms {
             None => Err(business("ACQ.AGREEMENT_NOT_EXIST", "用户协议不存在")),
-            Some(it) if it.suspended => {
+            Some((.., due_ms)) if exchange.now_ms < due_ms => {
+                Err(business("ACQ.CYCLE_PAY_DATE_NOT_MATCH", "扣款日期不在签约时的允许范围之内"))
+            }
+            Some((is_suspended, ..)) if is_suspended => {
                 Err(business("ACQ.AGREEMENT_STATUS_NOT_NORMAL", "用户协议状态非NORMAL"))
             }
-            Some(it) if it.single_max.is_some_and(|max| pay.total > max) => {
+            Some((_, Some(max), _)) if pay.total > max => {
                 Err(business("ACQ.CYCLE_PAY_SINGLE_FEE_EXCEED", "单笔金额超过签约时限制"))
             }
             Some(_) => self.pay(pay, exchange),

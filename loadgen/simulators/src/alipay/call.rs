@@ -7,6 +7,7 @@ use super::code::{
     parameter,
 };
 use super::config::{Account, QrProduct};
+use super::signing;
 use super::value::{self, DAY_MS, HOUR_MS, MINUTE_MS};
 use crate::web::bill::Day;
 use crate::web::book::Terms;
@@ -30,6 +31,8 @@ pub(super) enum Call {
     Query(Wanted),
     Close(Wanted),
     Cancel(Wanted),
+    QueryAgreement(signing::Key),
+    Unsign(signing::Key),
     Refund(Refund),
     /// With the refund's number, and whether its time is requested.
     QueryRefund(Wanted, String, bool),
@@ -72,6 +75,8 @@ pub(super) struct Pay {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) body: Option<String>,
     pub(super) notify_url: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) signing: Option<Box<signing::Terms>>,
     /// `time_expire`, Unix milliseconds.
     expires_ms: Option<u64>,
     /// `timeout_express`, which counts from the moment at which the trade is created.
@@ -129,6 +134,7 @@ struct Content {
     buyer_open_id: Option<String>,
     op_buyer_open_id: Option<String>,
     agreement_params: Option<AgreementParams>,
+    agreement_sign_params: Option<serde_json::Value>,
     extend_params: Option<ExtendParams>,
     disable_pay_channels: Option<String>,
     store_id: Option<String>,
@@ -156,6 +162,10 @@ impl Call {
             let content = serde_json::from_str::<Content>(form.get("biz_content").unwrap_or(""));
             content.map_err(|_| parameter("biz_content: a JSON object, with amounts as texts"))
         };
+        let key = || {
+            let key = serde_json::from_str(form.get("biz_content").unwrap_or(""));
+            key.map_err(|_| parameter("biz_content: a JSON object of texts"))
+        };
         let pay = |product| content()?.pay(product, form, account, now_ms).map(Self::Pay);
         match form.get("method").unwrap_or_default() {
             "alipay.open.auth.token.app" => match content()?.grant_type.as_deref() {
@@ -177,6 +187,8 @@ impl Call {
             "alipay.open.app.alipaycert.download" => {
                 content()?.alipay_cert_sn.map(Self::Certificate).ok_or(parameter("alipay_cert_sn"))
             }
+            "alipay.user.agreement.query" => key().map(Self::QueryAgreement),
+            "alipay.user.agreement.unsign" => key().map(Self::Unsign),
             "alipay.trade.query" => content()?.wanted().map(Self::Query),
             "alipay.trade.close" => content()?.wanted().map(Self::Close),
             "alipay.trade.cancel" => content()?.wanted().map(Self::Cancel),
@@ -209,6 +221,7 @@ impl Call {
     /// The number of the refund or trade that it is about.
     pub(super) fn number(&self) -> &str {
         match self {
+            Self::QueryAgreement(key) | Self::Unsign(key) => key.number(),
             Self::Refund(Refund { out_request_no: Some(number), .. })
             | Self::QueryRefund(_, number, _) => number,
             Self::Refund(Refund { trade, .. })
@@ -289,6 +302,10 @@ impl Content {
         // A payer may bring an order long after it was signed.
         let signed_ms = form.get("timestamp").and_then(value::parse_time);
         let made_ms = signed_ms.filter(|_| product.is_brought()).unwrap_or(now_ms);
+        let signing = self.agreement_sign_params.as_ref().map(|params| {
+            signing::Terms::parse(params, product, made_ms)
+                .ok_or(parameter("agreement_sign_params"))
+        });
         let agreement = self.agreement_params.as_ref();
         let agreement_no = agreement.map(|it| it.agreement_no.clone()).unwrap_or_default();
         let same = format!("{product:?}/{total}/{subject}/{:?}{agreement_no}", self.auth_code);
@@ -300,6 +317,7 @@ impl Content {
             subject,
             body: self.body.clone(),
             notify_url: form.get("notify_url").map(str::to_owned),
+            signing: signing.transpose()?.map(Box::new),
             expires_ms: self.time_expire(made_ms)?,
             timeout_ms: duration(self.timeout_express.as_deref(), LIFE_MAX_MS)?
                 .unwrap_or(timeout_ms),

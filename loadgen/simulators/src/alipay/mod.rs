@@ -19,6 +19,7 @@ mod refund;
 mod seller;
 mod serial;
 mod service;
+mod signing;
 #[cfg(test)]
 mod tests;
 mod trade;

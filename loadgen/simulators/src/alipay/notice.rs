@@ -42,6 +42,24 @@ pub(super) fn about(book: &Book<Pay>, (place, state): News, now_ms: u64) -> Opti
     notice(book, place, &form)
 }
 
+/// The callback about a new agreement. It names neither the trade nor its seller.
+pub(super) fn signing(
+    book: &Book<Pay>,
+    at: u32,
+    fields: &[(&str, String)],
+    now_ms: u64,
+) -> Option<Notice> {
+    let (trade, mut form) = (trade(book, at, Status::Success, now_ms), Form::default());
+    for name in ["notify_id", "version", "app_id", "auth_app_id"] {
+        form.set(name, trade.get(name)?);
+    }
+    fields.iter().for_each(|(name, value)| form.set(name, value));
+    form.set("notify_type", "dut_user_sign");
+    form.set("alipay_user_id", BUYER_ID);
+    let number = fold(form.get("agreement_no")?.as_bytes());
+    Some(Notice { number, ..notice(book, Place::Order(at), &form)? })
+}
+
 /// A notice that a trade is paid, which nobody may believe.
 pub(super) fn forged(book: &Book<Pay>, at: u32, flaw: u64, now_ms: u64) -> Option<Notice> {
     let form = trade(book, at, Status::Success, now_ms);

@@ -123,6 +123,7 @@ impl Alipay {
             Call::Pay(pay) if products.contains(&pay.product) => pay,
             _ => return Err(INVALID_METHOD),
         };
+        self.check_period(&pay)?;
         self.frame.book.pass(now_ms);
         match self.repeated(&pay)? {
             Some(at) => self.is_payable(at).map(|()| at),

@@ -10,7 +10,8 @@ use super::code::{
 use super::config::{Account, Keys, ServiceFile};
 use super::view::{self, Member};
 use super::{bill, gateway, notice};
-use crate::web::book::{News, Order};
+use crate::web::book::{News, Order, Place};
+use crate::web::entry::State;
 use crate::web::form::{self, Form};
 use crate::web::frame::{Exchange, Frame};
 use crate::web::message::{Answer, Headers, Notice, Now, Reply, Request};
@@ -94,6 +95,12 @@ impl Service for Alipay {
 
     fn notice(&self, news: News, now_ms: u64) -> Option<Notice> {
         notice::about(&self.frame.book, news, now_ms)
+    }
+
+    fn signing_notice(&self, news: News, now_ms: u64) -> Option<Notice> {
+        let (Place::Order(at), State::Success) = news else { return None };
+        let fields = self.describe(at, self.signed(at, u64::MAX)?);
+        notice::signing(&self.frame.book, at, &fields, now_ms)
     }
 
     fn sign(&self, notice: &Notice, now: Now) -> (Headers, String) {
@@ -241,6 +248,8 @@ impl Alipay {
             Call::Pay(pay) if pay.product == Product::Jsapi => self.create(pay, exchange),
             Call::Pay(pay) if pay.product == Product::Agreement => self.withhold(pay, exchange),
             Call::Pay(pay) => self.precreate(pay, exchange),
+            Call::QueryAgreement(key) => self.query_agreement(&account.app_id, key, now_ms),
+            Call::Unsign(key) => self.unsign(&account.app_id, key, now_ms),
             Call::Query(wanted) => self.query(account, wanted, now_ms),
             Call::Close(wanted) => self.close(account, wanted, now_ms),
             Call::Cancel(wanted) => self.cancel(account, wanted, now_ms),

@@ -89,6 +89,7 @@ impl Alipay {
 
     /// `alipay.trade.create`
     pub(super) fn create(&mut self, pay: &Pay, exchange: &Exchange) -> Result<Done, Refusal> {
+        self.check_period(pay)?;
         let known = self.repeated(pay)?;
         let at = known.unwrap_or_else(|| self.take_trade(pay, exchange.told_ms(), exchange.now_ms));
         self.is_payable(at)?;

@@ -32,6 +32,8 @@ pub(crate) struct Order<T> {
     pub(crate) since_ms: u64,
     /// When it was paid; 0: never.
     pub(crate) paid_ms: u64,
+    /// The agreement that it signed has ended.
+    pub(crate) is_unsigned: bool,
     /// Given back, or about to be.
     pub(crate) refunded: i64,
     /// Refunds until now, and when the last one came.
@@ -213,6 +215,11 @@ impl<T: Terms> Book<T> {
         self.news.push((Place::Order(at), state));
     }
 
+    /// Ends the agreement that an order has signed.
+    pub(crate) fn unsign(&mut self, at: u32, now_ms: u64) {
+        self.record(entry(&self.order(at).terms, Did::Unsign, State::Closed, now_ms));
+    }
+
     /// Takes a new refund of an order, with its first state and its schedule.
     pub(crate) fn take_refund(
         &mut self,
@@ -312,6 +319,7 @@ impl<T: Terms> Book<T> {
                 taken_ms: entry.at_ms,
                 since_ms: entry.at_ms,
                 paid_ms: 0,
+                is_unsigned: false,
                 refunded: 0,
                 refunds: 0,
                 refund_ms: 0,
@@ -320,6 +328,10 @@ impl<T: Terms> Book<T> {
             });
         }
         let Some(at) = self.order_named(&entry.mchid, &entry.out_trade_no) else { return };
+        if entry.did == Did::Unsign {
+            self.orders[at as usize].is_unsigned = true;
+            return;
+        }
         if let Some(share) = Share::of(entry) {
             return self.orders[at as usize].shares.push(share);
         }

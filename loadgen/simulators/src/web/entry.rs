@@ -26,6 +26,8 @@ pub enum Did {
     External,
     /// A share or finish was accepted. `next` has its result.
     Share,
+    /// The agreement that an order has signed was ended.
+    Unsign,
     /// No change: a request named a number that the account does not have.
     Missed,
 }
@@ -142,7 +144,7 @@ impl<T> Entry<T> {
             Did::Cancel => kind::REVERSE,
             Did::Refund | Did::Repay | Did::External => kind::REFUND,
             Did::Share => kind::SHARE,
-            Did::Missed => kind::QUERY,
+            Did::Missed | Did::Unsign => kind::QUERY,
         };
         let status = match (self.state, self.did) {
             (State::Success, _) => ChannelStatus::Success,

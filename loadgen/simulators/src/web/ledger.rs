@@ -68,7 +68,7 @@ pub fn read(
     mut apply: impl FnMut(&crate::native::book::Entry),
 ) -> Result<bool, Failure> {
     lines(dir, kind, |entry: Entry<IgnoredAny>| {
-        if !matches!(entry.did, Did::Missed | Did::Share) {
+        if !matches!(entry.did, Did::Missed | Did::Share | Did::Unsign) {
             apply(&entry.for_audit());
         }
     })

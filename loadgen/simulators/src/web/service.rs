@@ -38,6 +38,11 @@ pub(crate) trait Service: Sized + 'static {
     /// The notice that a change of the book causes, if any.
     fn notice(&self, news: News, now_ms: u64) -> Option<Notice>;
 
+    /// The callback about an agreement that the same change has signed.
+    fn signing_notice(&self, _: News, _now_ms: u64) -> Option<Notice> {
+        None
+    }
+
     /// The headers, with `Content-Type`, and the body of a notice's next attempt.
     fn sign(&self, notice: &Notice, now: Now) -> (Headers, String);
 
@@ -55,7 +60,8 @@ pub(crate) fn leaving<S: Service>(service: &mut S, now: Now) -> Vec<(Instant, No
     }
     for news in std::mem::take(&mut service.frame().book.news) {
         let notice = service.notice(news, now.unix_ms);
-        service.frame().notices.extend(notice);
+        let signing = service.signing_notice(news, now.unix_ms);
+        service.frame().notices.extend(notice.into_iter().chain(signing));
     }
     service.frame().leaving(now.at)
 }
