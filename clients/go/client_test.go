@@ -437,6 +437,22 @@ func TestHeadersAndRequestIDs(t *testing.T) {
 	}
 }
 
+func TestAgreementsAreUnsignedAndNameTheirScene(t *testing.T) {
+	step := func(line string) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			expect(t, r.Method+" "+r.RequestURI+r.Header.Get("Payswitch-Signature"), line+"?sign_scene=A%7CB")
+			io.WriteString(w, `{"state":"ACTIVE","mch_id":"m","out_trade_no":"o","agreement_no":"7"}`)
+		}
+	}
+	client := connect(t, serve(t, step("GET /v1/payments/m/o/agreement"), reset, step("POST /v1/payments/m/o/agreement/cancel")))
+	if it, err := client.QueryAgreement(background, "m", "o", "A|B"); err != nil || it.Number != "7" {
+		t.Error(it, err)
+	}
+	if _, err := client.CancelAgreement(background, "m", "o", "A|B"); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestListAcceptsLargePagesButNoForeignBody(t *testing.T) {
 	client := connect(t, serve(t, respond(200, "application/json", "{}"), func(w http.ResponseWriter, r *http.Request) {
 		expect(t, r.RequestURI+r.Header.Get("Payswitch-Signature"), "/v1/payments/m?tag.a=%2B%26")

@@ -235,6 +235,10 @@ func route(r *call.Request) (method, path string) {
 		return http.MethodPost, path + "/close"
 	case call.Refund, call.QueryRefund:
 		path += "/refunds/" + url.PathEscape(r.OutRefundNo)
+	case call.QueryAgreement:
+		path += "/agreement?" + r.Filters
+	case call.CancelAgreement:
+		return http.MethodPost, path + "/agreement/cancel?" + r.Filters
 	case call.ListRefunds:
 		path += "/refunds"
 	case call.Share, call.QueryShare:

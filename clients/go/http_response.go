@@ -87,6 +87,8 @@ func answers(result any, r *call.Request) bool {
 		return v.State != "" && same(v.MchID, v.OutTradeNo) && v.OutRefundNo == r.OutRefundNo
 	case *Share:
 		return v.State != "" && same(v.MchID, v.OutTradeNo) && v.OutShareNo == r.OutShareNo
+	case *Agreement:
+		return v.State != "" && same(v.MchID, v.OutTradeNo)
 	case *Page:
 		return v.Lines != nil
 	case *DetailedPage:

@@ -43,7 +43,7 @@ func hmacSHA256(secret, message []byte) []byte {
 }
 
 func (c *Client) sign(r *call.Request) error {
-	if c.options.Keys == nil || r.Op.IsLink() || r.Op.IsList() {
+	if c.options.Keys == nil || r.Op.NeedsHTTP() {
 		return nil
 	}
 	// A payment keeps its first timestamp. With a later one, a retry would count as a new payment

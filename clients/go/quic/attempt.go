@@ -14,8 +14,8 @@ var errStranded = errors.New("the site is silent or no longer leads")
 
 // Attempt implements [payswitch.Transport].
 func (c *cluster) Attempt(ctx context.Context, r *call.Request, result any) *call.Failure {
-	if r.Op.IsLink() || r.Op.IsList() {
-		problem := payswitch.Problem{Code: payswitch.CodeNotPossible, Detail: "links and lists need the HTTP API"}
+	if r.Op.NeedsHTTP() {
+		problem := payswitch.Problem{Code: payswitch.CodeNotPossible, Detail: "links, lists and agreements need the HTTP API"}
 		return &call.Failure{Err: &payswitch.RejectedError{Problem: problem}}
 	}
 	var to route

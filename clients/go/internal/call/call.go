@@ -27,11 +27,14 @@ const (
 	CloseLink   Op = "close_link"
 	List        Op = "list"
 	ListRefunds Op = "list_refunds"
+
+	QueryAgreement  Op = "query_agreement"
+	CancelAgreement Op = "cancel_agreement"
 )
 
 // IsQuery reports whether the operation changes nothing.
 func (op Op) IsQuery() bool {
-	return op == Query || op == QueryRefund || op == QueryShare || op == QueryLink || op.IsList()
+	return op == Query || op == QueryRefund || op == QueryShare || op == QueryLink || op == QueryAgreement || op.IsList()
 }
 
 // IsPayment reports whether the operation creates a payment.
@@ -48,6 +51,11 @@ func (op Op) IsLink() bool { return op == CreateLink || op == QueryLink || op ==
 
 // IsList reports whether the operation reads the books.
 func (op Op) IsList() bool { return op == List || op == ListRefunds }
+
+// NeedsHTTP reports whether the operation has neither a frame nor a signature.
+func (op Op) NeedsHTTP() bool {
+	return op.IsLink() || op.IsList() || op == QueryAgreement || op == CancelAgreement
+}
 
 // Methods and Scenes are indexed by their wire numbers.
 var (
@@ -66,7 +74,7 @@ type Request struct {
 	OutShareNo    string `json:"-"`
 	Refresh       bool   `json:"-"`
 	BlockOrder    bool   `json:"-"` // a cancellation also blocks payments that are signed later
-	Filters       string `json:"-"` // a list's query string
+	Filters       string `json:"-"` // the query string
 
 	Amount      int64             `json:"amount,omitempty"`
 	Currency    string            `json:"currency,omitempty"`

@@ -42,6 +42,8 @@ final class HttpCodec {
           "/close",
           Op.CLOSE_LINK,
           "/close",
+          Op.CANCEL_AGREEMENT,
+          "/cancel",
           Op.REVERSE,
           "/reverse");
   private static final Map<String, Again> AGAIN =
@@ -112,11 +114,7 @@ final class HttpCodec {
   private static String path(Request request) {
     String path = request.op.isLink() ? "/v1/links/" : "/v1/payments/";
     if (request.op == Op.LIST) {
-      var query = new StringJoiner("&", path + request.text("mch_id") + "?", "");
-      request.filters.forEach(
-          (name, value) ->
-              query.add(URLEncoder.encode(name, UTF_8) + "=" + URLEncoder.encode(value, UTF_8)));
-      return query.toString();
+      return path + request.text("mch_id") + query(request);
     }
     path += request.text("mch_id") + "/" + request.text("out_trade_no");
     if (request.fields.containsKey("out_refund_no")) {
@@ -127,8 +125,18 @@ final class HttpCodec {
       path += "?refresh=true";
     } else if (request.op == Op.LIST_REFUNDS) {
       path += "/refunds";
+    } else if (request.op.isAgreement()) {
+      path += "/agreement";
     }
-    return path.replace("|", "%7C") + ACTIONS.getOrDefault(request.op, "");
+    return path.replace("|", "%7C") + ACTIONS.getOrDefault(request.op, "") + query(request);
+  }
+
+  private static String query(Request request) {
+    var query = new StringJoiner("&", "?", "").setEmptyValue("");
+    request.filters.forEach(
+        (name, value) ->
+            query.add(URLEncoder.encode(name, UTF_8) + "=" + URLEncoder.encode(value, UTF_8)));
+    return query.toString();
   }
 
   static String body(Request request) {

@@ -317,6 +317,30 @@ public final class PayswitchClient implements AutoCloseable {
     return page(new Request(Op.LIST_REFUNDS, mchId, outTradeNo), Map.of()).async();
   }
 
+  /** Asks Alipay for the agreement that a payment has signed. It needs HTTP, and is unsigned. */
+  public Agreement queryAgreement(String mchId, String outTradeNo, String scene)
+      throws RejectedException, OutcomeUnknownException {
+    return agreement(new Request(Op.QUERY_AGREEMENT, mchId, outTradeNo), scene).await();
+  }
+
+  /** See {@link #queryAgreement}. */
+  public CompletableFuture<Agreement> queryAgreementAsync(
+      String mchId, String outTradeNo, String scene) {
+    return agreement(new Request(Op.QUERY_AGREEMENT, mchId, outTradeNo), scene).async();
+  }
+
+  /** Ends a payment's agreement. It is safe to repeat after any exception. */
+  public Agreement cancelAgreement(String mchId, String outTradeNo, String scene)
+      throws RejectedException, OutcomeUnknownException {
+    return agreement(new Request(Op.CANCEL_AGREEMENT, mchId, outTradeNo), scene).await();
+  }
+
+  /** See {@link #cancelAgreement}. */
+  public CompletableFuture<Agreement> cancelAgreementAsync(
+      String mchId, String outTradeNo, String scene) {
+    return agreement(new Request(Op.CANCEL_AGREEMENT, mchId, outTradeNo), scene).async();
+  }
+
   /** Ends all calls at once. Those with an unanswered attempt have an unknown outcome. */
   @Override
   public void close() {
@@ -351,6 +375,12 @@ public final class PayswitchClient implements AutoCloseable {
     requireHttp("lists");
     request.filters = Map.copyOf(filters);
     return call(request, Page::new);
+  }
+
+  private Call<Agreement> agreement(Request request, String scene) {
+    requireHttp("agreements");
+    request.filters = Map.of("sign_scene", scene);
+    return call(request, Agreement::new);
   }
 
   private Request link(Request request) {

@@ -425,6 +425,16 @@ class HttpClientTest {
   }
 
   @Test
+  void agreementsNameTheirScene() throws Exception {
+    String names = "{'mch_id':'m','out_trade_no':'o',";
+    expect(ok(names + "'state':'ACTIVE','agreement_no':'7'}"), ok(names + "'state':'ENDED'}"));
+    assertEquals("7", client.queryAgreement("m", "o", "A|B").getNumber().orElseThrow());
+    assertEquals("/a/v1/payments/m/o/agreement?sign_scene=A%7CB ", requests.take());
+    assertEquals(Agreement.State.ENDED, client.cancelAgreement("m", "o", "A|B").getState());
+    assertEquals("/a/v1/payments/m/o/agreement/cancel?sign_scene=A%7CB {}", requests.take());
+  }
+
+  @Test
   void listAcceptsLargePagesButNoForeignBody() throws Exception {
     expect(ok("{}"), ok("{'lines':[null]}"), ok("{'lines':[{'at':7}]}" + " ".repeat(1 << 20)));
     assertTrue(client.list("m", Map.of("tag.a", "+&")).getLines().get(0).isFinal());

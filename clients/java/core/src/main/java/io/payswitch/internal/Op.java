@@ -16,18 +16,25 @@ public enum Op {
   QUERY_LINK,
   CLOSE_LINK,
   LIST,
-  LIST_REFUNDS;
+  LIST_REFUNDS,
+  QUERY_AGREEMENT,
+  CANCEL_AGREEMENT;
 
   public boolean isQuery() {
     return this == QUERY
         || this == QUERY_REFUND
         || this == QUERY_SHARE
         || this == QUERY_LINK
+        || this == QUERY_AGREEMENT
         || isList();
   }
 
   public boolean isList() {
     return this == LIST || this == LIST_REFUNDS;
+  }
+
+  public boolean isAgreement() {
+    return this == QUERY_AGREEMENT || this == CANCEL_AGREEMENT;
   }
 
   public boolean isLink() {

@@ -35,6 +35,10 @@ public final class Snapshot {
   public String retryAdvice;
   public OfferFields offer;
 
+  // Agreements.
+  public String agreementNo;
+  public String nextDate;
+
   // Links and events.
   public String id;
   public Map<String, String> tags;

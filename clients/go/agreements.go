@@ -1,0 +1,44 @@
+package payswitch
+
+import (
+	"context"
+	"net/url"
+
+	"payswitch/internal/call"
+)
+
+// AgreementState is the state of an [Agreement]. Later releases may add values.
+type AgreementState string
+
+// The states of an agreement.
+const (
+	AgreementActive   AgreementState = "ACTIVE"
+	AgreementInactive AgreementState = "INACTIVE" // incomplete or suspended
+	AgreementEnded    AgreementState = "ENDED"
+	AgreementAbsent   AgreementState = "ABSENT" // never final: not signed yet, ended, or of another scene
+)
+
+// Agreement is a payer's consent to recurring charges at Alipay.
+type Agreement struct {
+	_          struct{}       // rules out unkeyed literals
+	MchID      string         `json:"mch_id"`
+	OutTradeNo string         `json:"out_trade_no"`
+	State      AgreementState `json:"state"`
+	Number     string         `json:"agreement_no"` // the secret PayerToken of later charges; only if paid
+	NextDate   string         `json:"next_date"`    // YYYY-MM-DD in Beijing; may be empty
+}
+
+// QueryAgreement asks Alipay for the agreement that a payment has signed. The scene is the payment's
+// tag "to.alipay.sign_scene". Agreements need HTTP, with a token or client certificate.
+func (c *Client) QueryAgreement(ctx context.Context, mchID, outTradeNo, scene string) (*Agreement, error) {
+	return do[Agreement](ctx, c, agreement(call.QueryAgreement, mchID, outTradeNo, scene))
+}
+
+// CancelAgreement ends a payment's agreement. It is safe to repeat after any error.
+func (c *Client) CancelAgreement(ctx context.Context, mchID, outTradeNo, scene string) (*Agreement, error) {
+	return do[Agreement](ctx, c, agreement(call.CancelAgreement, mchID, outTradeNo, scene))
+}
+
+func agreement(op call.Op, mchID, outTradeNo, scene string) *call.Request {
+	return &call.Request{Op: op, MchID: mchID, OutTradeNo: outTradeNo, Filters: "sign_scene=" + url.QueryEscape(scene)}
+}

@@ -1,0 +1,42 @@
+package io.payswitch;
+
+import io.payswitch.internal.Snapshot;
+import java.time.LocalDate;
+import java.util.Optional;
+
+/** A payer's consent to recurring charges at Alipay. */
+public final class Agreement {
+  /** {@code ABSENT} is never final: not signed yet, ended, or of another scene. */
+  public enum State {
+    ACTIVE,
+    INACTIVE,
+    ENDED,
+    ABSENT,
+    UNKNOWN
+  }
+
+  private final Snapshot data;
+
+  Agreement(Snapshot data) {
+    this.data = data;
+  }
+
+  /** Builds a result for your tests from a response of the HTTP API. Fields may be omitted. */
+  public static Agreement fromJson(String json) {
+    return new Agreement(Values.JSON.fromJson(json, Snapshot.class));
+  }
+
+  public State getState() {
+    return Values.constant(data.state, State.UNKNOWN);
+  }
+
+  /** Returns the secret payer token of later charges, only if the payment is paid. */
+  public Optional<String> getNumber() {
+    return Optional.ofNullable(data.agreementNo);
+  }
+
+  /** Returns the next charge's date in Beijing. */
+  public Optional<LocalDate> getNextDate() {
+    return Optional.ofNullable(data.nextDate).map(LocalDate::parse);
+  }
+}
