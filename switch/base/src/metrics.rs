@@ -347,6 +347,8 @@ pub struct ChannelMetrics {
     pub not_sent: Counter,
     /// 1: an account that is needed has no keys.
     pub account_missing: Gauge,
+    /// Such accounts, at most one for each shard.
+    pub missing_accounts: std::sync::Mutex<Vec<String>>,
     /// 1: the service's answers are rejected only because of their timestamps.
     pub clock_off: Gauge,
     /// Answers that could not be parsed or matched.
@@ -465,6 +467,8 @@ pub struct Metrics {
     channels: Vec<ChannelMetrics>,
     /// By site; empty in a deployment of one.
     peers: PerSite<PeerMetrics>,
+    /// This site's copy of the encrypted provider keys, from the worker to the links.
+    pub stored_keys: tokio::sync::watch::Sender<crate::engine::keys::KeyStore>,
     /// 1 while the site takes new payments.
     pub ready: Gauge,
     /// Requests that wait for their shard to have a leader.
@@ -662,6 +666,7 @@ impl Metrics {
             shards: (0..shards).map(|_| ShardMetrics::default()).collect(),
             channels,
             peers: PerSite::default(),
+            stored_keys: tokio::sync::watch::Sender::new(Default::default()),
             ready: Gauge::default(),
             leaderless: Gauge::default(),
             requests: Table::default(),
@@ -818,6 +823,7 @@ impl ChannelMetrics {
             lost: Counter::default(),
             not_sent: Counter::default(),
             account_missing: Gauge::default(),
+            missing_accounts: Default::default(),
             clock_off: Gauge::default(),
             unmatched: Counter::default(),
             outcomes: Table::default(),

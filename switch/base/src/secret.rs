@@ -4,6 +4,7 @@
 //! Must never print, log or serialise what it holds. Tested with round trips
 //! and with every bit of a wrapped key flipped.
 
+mod provider_keys;
 mod rotation;
 mod user;
 
@@ -234,7 +235,7 @@ const NONCE_LEN: usize = 12;
 const TAG_LEN: usize = 16;
 /// Longest wrapped material a merchant's key may have, bytes.
 pub const WRAPPED_MAX: usize = 128;
-/// Longest secret that can be wrapped, bytes.
+/// Longest signing key of a merchant, bytes.
 pub const SECRET_MAX: usize = WRAPPED_MAX - 1 - NONCE_LEN - TAG_LEN;
 
 impl Key {

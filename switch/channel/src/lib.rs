@@ -22,6 +22,7 @@ mod message;
 mod notice;
 pub mod redact;
 pub mod setup;
+pub mod stored;
 pub mod text_file;
 pub mod unionpay;
 pub mod wechatpay;

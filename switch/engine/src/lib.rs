@@ -86,6 +86,7 @@ pub use state::checkpoint::Slice;
 pub use state::drains::{Drain, Drains, RECOVERY, RESTORE};
 pub use state::eviction::{Wanted, digest_of, put_row, rows};
 pub use state::ids::first_id;
+pub use state::keys;
 pub use state::maintenance::{Maintenance, Period};
 pub use state::merchants::accounts::{ACCOUNT_MAX, is_account, kind_of_set};
 pub use state::merchants::merchant::{self, EXTERNAL_REFUND_EVENTS, RISK_OPERATOR};

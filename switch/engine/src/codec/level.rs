@@ -34,6 +34,8 @@ impl Level {
     /// The first level that [remembers forced removals](Self::remembers_forced_removals).
     /// A switch of cities needs it too, so that no earlier version can be put back.
     pub const FORCED_REMOVALS: Self = Self(10);
+    /// The first level that stores provider accounts' keys.
+    pub const PROVIDER_KEYS: Self = Self(12);
     /// The highest level that this program reads and writes.
     pub const NEWEST: Self = Self(12);
 

@@ -1,9 +1,10 @@
 //! Which accounts would be charged after a change, and who shares them.
 
+use crate::keys::KeyStore;
 use crate::settings::Owner;
 use crate::state::Accounts;
 use crate::state::merchants::accounts::payee;
-use crate::{Engine, kind_of_set};
+use crate::{Engine, kind_of_set, signer};
 use protocol::id::{MchId, ShortText};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,6 +48,23 @@ impl Engine {
             SetAccount { set: *set, account: account.cloned(), is_default, is_used }
         };
         [&set].into_iter().chain(used.iter().filter(|it| **it != set)).map(in_set).collect()
+    }
+
+    /// The stored keys of provider accounts. Only shard 0 has any.
+    pub fn stored_keys(&self) -> &KeyStore {
+        &self.state.keys
+    }
+
+    /// Whether an assigned account, an open payment or a restore window needs a signer's keys.
+    pub fn uses_keys(&self, kind: &str, id: ShortText) -> bool {
+        let is_of_kind = |channel| self.service(channel).is_some_and(|it| it.kind.as_str() == kind);
+        let own = self.state.merchants.entries().iter().flat_map(|it| it.accounts.iter());
+        let mut assigned = own.chain(self.state.accounts_of_all.iter());
+        let mut open = self.open_attempts().filter(|it| is_of_kind(it.channel));
+        // The lost log may have charged any account.
+        self.window().channels.keys().any(|it| is_of_kind(*it))
+            || assigned.any(|(set, it)| kind_of_set(set.as_str()) == kind && signer(it) == id)
+            || open.any(|it| signer(self.state.accounts.text(it.account)) == id)
     }
 
     /// Up to `limit` merchants that have an account of their own with the same payee.

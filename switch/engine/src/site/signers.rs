@@ -162,18 +162,23 @@ impl Engine {
         }
     }
 
-    /// Finds a signer for which `is` holds, among the accounts of open and of future payments.
-    fn find_needed(&self, at: usize, is: fn(&Signers, &str) -> bool) -> Option<ShortText> {
-        let number = self.config.channels[at].number;
-        self.service(number)?;
-        let attempts = self.state.orders.busy.ones().flat_map(|sequence| {
+    /// The attempts about which a provider may still get a request.
+    pub(crate) fn open_attempts(&self) -> impl Iterator<Item = &crate::order::Attempt> {
+        self.state.orders.busy.ones().flat_map(move |sequence| {
             let refunds = self.refunds_of(sequence).filter(|(_, refund)| refund.is_open());
             let earlier =
                 refunds.filter_map(move |(_, it)| self.state.orders.attempt(sequence, it.attempt));
             earlier
                 .chain(self.state.orders.abandoned(sequence))
                 .chain([&self.state.orders[sequence].attempt])
-        });
+        })
+    }
+
+    /// Finds a signer for which `is` holds, among the accounts of open and of future payments.
+    fn find_needed(&self, at: usize, is: fn(&Signers, &str) -> bool) -> Option<ShortText> {
+        let number = self.config.channels[at].number;
+        self.service(number)?;
+        let attempts = self.open_attempts();
         let open = attempts.filter(|attempt| attempt.channel == number);
         let open = open.map(|attempt| self.state.accounts.text(attempt.account));
         let merchants = 0..self.state.merchants.entries().len() as u32;

@@ -14,6 +14,7 @@
 //! model, in `testing/replicas.rs`.
 
 use super::eviction::WARM_AHEAD;
+use super::keys::FrozenKeys;
 use super::{Replicated, Tombstone, UndeliveredEvent};
 use crate::codec::checkpoint::{Chunks, Kind, Sink, encode};
 use crate::codec::restore::FrozenWindow;
@@ -40,6 +41,7 @@ pub enum Slice {
 pub(crate) struct Freeze {
     chunks: Chunks,
     window: FrozenWindow,
+    keys: FrozenKeys,
     /// The shut numbers, until they are written.
     shut: Vec<([u8; 16], Tombstone)>,
     /// Payments that come before `next`, ascending: older ones that the store lacks.
@@ -99,6 +101,7 @@ impl Engine {
     pub fn checkpoint(&self, out: &mut dyn FnMut(&[u8])) -> [u8; 32] {
         let mut freeze = self.freeze_now(out);
         freeze.window.write(&mut freeze.chunks, u64::MAX, out);
+        freeze.keys.write(&mut freeze.chunks, u64::MAX, out);
         let mut merchants = FrozenMerchants::new(self.state.merchants.entries(), self.state.level);
         self.state.write_merchants(&mut freeze, &mut merchants, u64::MAX, out);
         self.state.write_payments(&mut freeze, u64::MAX, &mut Aside::default(), out);
@@ -128,7 +131,9 @@ impl Engine {
     /// [`Self::checkpoint_rows`] then returns the rows for the store.
     pub fn checkpoint_slice(&mut self, items: u64, out: &mut dyn FnMut(&[u8])) -> Slice {
         let Some(mut freeze) = self.state.freeze.take() else { return Slice::None };
-        if !freeze.window.write(&mut freeze.chunks, items, out) {
+        if !freeze.window.write(&mut freeze.chunks, items, out)
+            || !freeze.keys.write(&mut freeze.chunks, items, out)
+        {
             self.state.freeze = Some(freeze);
             return Slice::More;
         }
@@ -195,7 +200,8 @@ impl Engine {
             false => (Vec::new(), 1),
         };
         let (early, end) = (early.into_iter(), self.state.orders.committed);
-        Freeze { chunks, window, shut, early, next, end, kept: HashMap::new(), given_up }
+        let keys = self.state.keys.freeze();
+        Freeze { chunks, window, keys, shut, early, next, end, kept: HashMap::new(), given_up }
     }
 
     /// Keeps the bytes of the payment that a record is about to change, when the

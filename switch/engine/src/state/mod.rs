@@ -15,6 +15,7 @@ pub(crate) mod checkpoint;
 pub(crate) mod drains;
 pub(crate) mod eviction;
 pub(crate) mod ids;
+pub mod keys;
 pub(crate) mod maintenance;
 pub(crate) mod merchants;
 pub(crate) mod namespace;
@@ -88,6 +89,8 @@ pub(crate) struct Replicated {
     pub(crate) former_accounts: FormerAccounts,
     /// The cluster's settings; kept in shard 0.
     pub(crate) settings: Settings,
+    /// Provider accounts' keys; kept in shard 0.
+    pub(crate) keys: keys::KeyStore,
     /// Offers, such as QR codes, of payments that wait for their payer.
     pub(crate) offers: HashMap<u64, Arc<Offer>>,
     /// The trace numbers that committed records have taken.
@@ -153,6 +156,7 @@ impl Replicated {
             accounts_of_all: Accounts::default(),
             former_accounts: FormerAccounts::default(),
             settings: Settings::default(),
+            keys: keys::KeyStore::default(),
             offers: HashMap::new(),
             traces: Traces::default(),
             applied: 0,

@@ -2,6 +2,7 @@
 
 use super::driver::*;
 use crate::input::{AdminCommand, AdminInput, Input};
+use crate::keys::{Slot, Version};
 use crate::merchant::{KeyKind, Merchant, MerchantKey};
 use crate::record::Records;
 use crate::settings::{Change, Edit, Kind, Owner, RewrappedKeys, Settings};
@@ -190,4 +191,57 @@ fn a_rewrap_needs_level_9_and_never_brings_back_a_replaced_key() {
     world.settle();
     world.assert_follower_agrees();
     assert_eq!(restored(&world).merchant(&mch()), Some(&Merchant { keys: keys(9), ..merchant() }));
+}
+
+/// Stores 20 KiB of keys for an account, or without a version removes them.
+fn keys_edit(world: &World, account: usize, version: Option<u64>) -> Edit {
+    let version = version.map(|id| Version { id, details: "{}", wrapped: &[7; 20 << 10] });
+    let seen = world.engine.stored_keys().slots(&format!("alipay/{account}"));
+    Edit::new(
+        Owner::CLUSTER,
+        seen,
+        vec![Slot::Current.change("alipay", &account.to_string(), version)],
+    )
+}
+
+fn store_keys(world: &mut World, account: usize, version: Option<u64>) {
+    let edit = keys_edit(world, account, version);
+    send(world, edit).unwrap();
+    world.settle();
+}
+
+#[test]
+fn provider_keys_need_level_12_and_an_unchanged_account() {
+    let mut world = World::at_level(Level::known(11).unwrap(), config(vec![channel(1)]), None);
+    let [first, stale, other] = [1, 1, 2].map(|account| keys_edit(&world, account, Some(5)));
+    assert!(send(&mut world, first.clone()).unwrap_err().contains("level 12"));
+    world.raise(Level::NEWEST);
+    let changes = [first.changes.clone(), vec![token("a")]].concat();
+    assert!(send(&mut world, Edit { changes, ..first.clone() }).is_err());
+    assert!(send(&mut world, Edit { owner: Owner::Merchant(mch()), ..first.clone() }).is_err());
+    send(&mut world, first).unwrap();
+    assert_eq!(send(&mut world, stale.clone()).unwrap_err(), CONFLICT, "it is proposed");
+    world.settle();
+    assert_eq!(send(&mut world, stale).unwrap_err(), CONFLICT, "it is applied");
+    send(&mut world, other).unwrap();
+    world.settle();
+    store_keys(&mut world, 1, None);
+    world.assert_follower_agrees();
+    assert_eq!(Vec::from_iter(restored(&world).stored_keys().accounts("alipay")), ["2"]);
+}
+
+#[test]
+fn a_checkpoint_has_the_provider_keys_of_its_start_and_writes_them_in_slices() {
+    let (mut world, mut chunks) = (World::new(), Vec::new());
+    (0..40).for_each(|account| store_keys(&mut world, account, Some(1)));
+    let (hash, mut slices) = (world.engine.state_hash(), 0);
+    let sink = &mut |chunk: &[u8]| chunks.push(chunk.to_vec());
+    world.engine.begin_checkpoint(sink);
+    while world.engine.checkpoint_slice(256, sink) == crate::Slice::More {
+        slices += 1;
+        store_keys(&mut world, 40 - slices, (slices % 2 == 0).then_some(2));
+    }
+    assert!(slices >= 9, "{slices}");
+    let restored = Engine::restore(world.config.clone(), chunks).unwrap();
+    assert_eq!((restored.state_hash(), restored.stored_keys().all().count()), (hash, 40));
 }

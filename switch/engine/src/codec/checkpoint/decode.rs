@@ -192,6 +192,9 @@ impl Restore {
             Stage::Items if known(Kind::Window) && self.state.level >= Level::WINDOWS => {
                 each(self, |this, b| this.state.read_window(b))?
             }
+            Stage::Items if known(Kind::Keys) && self.state.level >= Level::PROVIDER_KEYS => {
+                each(self, |this, b| this.state.keys.read_account(b))?
+            }
             Stage::Items if known(Kind::Merchants) => each(self, Self::merchant)?,
             Stage::Items if known(Kind::Shut) => each(self, Self::shut)?,
             Stage::Items if known(Kind::Payments) => each(self, Self::payment)?,

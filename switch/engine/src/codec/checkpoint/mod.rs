@@ -12,7 +12,7 @@
 //! |---|---|---|
 //! | 0 | magic `PSWK` | 4 bytes |
 //! | 4 | version: the level of the state ([`crate::Level`]) | u16 |
-//! | 6 | kind: 1 head, 7 restore window, 2 merchants, 5 numbers that are shut, 3 payments, 6 events that were given up, 4 end | u8 |
+//! | 6 | kind: 1 head, 7 restore window, 8 provider keys, 2 merchants, 5 numbers that are shut, 3 payments, 6 events that were given up, 4 end | u8 |
 //! | 7 | zero | u8 |
 //! | 8 | shard | u16 |
 //! | 10 | zero | u16 |
@@ -39,7 +39,8 @@
 //! restored log has its window between the head and the merchants (`codec/restore.rs`).
 //! Level 10 adds the forcibly removed sites (u64) before the count of given-up events.
 //! Level 11 follows the drained channels with the drains under holds, the maintenance windows and
-//! `unlisted_from_ms` (u64). Level 12 adds the former accounts to the window.
+//! `unlisted_from_ms` (u64). Level 12 adds the former accounts to the window, and the provider
+//! keys after it.
 
 pub(crate) mod decode;
 pub(crate) mod encode;
@@ -67,6 +68,7 @@ pub(crate) enum Kind {
     Shut = 5,
     GivenUp = 6,
     Window = 7,
+    Keys = 8,
 }
 
 /// Puts items into chunks.

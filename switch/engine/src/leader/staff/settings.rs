@@ -4,10 +4,11 @@
 //! between records. A merchant without its accounts would be paid into the default account.
 
 use super::merchants::{Effect, Existing, ProposedEntry};
+use crate::keys::{ACCOUNTS_MAX, account_of};
 use crate::merchant::{Merchant, MerchantKey};
 use crate::record::{AccountPut, Record, SettingsPut};
 use crate::settings::{Edit, Kind, Owner, RewrappedKeys};
-use crate::{Engine, Ground, Now, Outputs, Rejection};
+use crate::{Engine, Ground, Level, Now, Outputs, Rejection};
 use protocol::id::ShortText;
 
 impl Engine {
@@ -41,11 +42,13 @@ impl Engine {
             }
             self.judge_account(&AccountPut { operator, mch_id: None, kind, account })?;
         }
+        let has_keys = edit.changes.iter().any(|it| it.setting().kind == Kind::ProviderKeys);
         match &edit.entry {
+            _ if has_keys => self.check_provider_keys(&edit)?,
             Some(entry) => self.check_creation(edit.owner, entry)?,
             None => self.check_conditions(&edit)?,
         }
-        if let Some(keys) = &edit.rewrapped {
+        if let Some(keys) = edit.rewrapped.as_ref().filter(|_| !has_keys) {
             self.check_rewrap(edit.owner, keys)?;
         }
         let Edit { owner, second, entry, accounts, changes, rewrapped, .. } = edit;
@@ -73,6 +76,24 @@ impl Engine {
             // A failover can still lose the other creation.
             _ => Err(Ground::Conflict.into()),
         }
+    }
+
+    fn check_provider_keys(&self, edit: &Edit) -> Result<(), Rejection> {
+        self.state.level.require(Level::PROVIDER_KEYS.number())?;
+        let mut accounts = edit.changes.iter().map(|it| account_of(it.setting()));
+        let account =
+            accounts.next().flatten().filter(|first| accounts.all(|it| it == Some(*first)));
+        let is_of_cluster = edit.owner == Owner::CLUSTER && edit.entry.is_none();
+        let slots =
+            self.state.keys.slots(account.filter(|_| is_of_cluster).ok_or(Ground::Invalid)?);
+        if slots != edit.seen || self.leader.edits.contains(&None) {
+            return Err(Ground::Conflict.into());
+        }
+        if slots.is_empty() && self.state.keys.is_full() {
+            return Err(Ground::SettingsFull
+                .because(format!("at most {ACCOUNTS_MAX} accounts can have stored keys")));
+        }
+        Ok(())
     }
 
     fn check_rewrap(&self, owner: Owner, keys: &RewrappedKeys) -> Result<(), Rejection> {

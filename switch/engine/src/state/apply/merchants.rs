@@ -109,7 +109,9 @@ impl Engine {
                 &mut entry.accounts
             }
             None => {
-                self.state.inner.settings = self.state.inner.settings.with(&put.changes);
+                if !self.state.inner.keys.apply(&put.changes) {
+                    self.state.inner.settings = self.state.inner.settings.with(&put.changes);
+                }
                 &mut self.state.inner.accounts_of_all
             }
         };

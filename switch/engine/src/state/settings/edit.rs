@@ -18,7 +18,7 @@ pub struct Edit {
     pub second: ShortText,
     /// Creates the owner with this entry.
     pub entry: Option<Merchant>,
-    /// The owner must still have exactly these settings.
+    /// The owner must still have exactly these settings. For provider keys: the account's slots.
     pub seen: Settings,
     /// The owner must still have this account at this provider; empty: none of its own.
     pub seen_account: Option<(ShortText, Box<str>)>,
@@ -26,7 +26,7 @@ pub struct Edit {
     pub accounts: Vec<(ShortText, Box<str>)>,
     /// Changes to the settings.
     pub changes: Vec<Change>,
-    /// Present if the edit only rewraps a merchant's secrets.
+    /// Present if the edit only rewraps secrets.
     pub rewrapped: Option<RewrappedKeys>,
 }
 

@@ -81,6 +81,8 @@ pub enum Kind {
     Acceptance = 13,
     /// A receiving account that waits for a second operator. From level 9.
     AccountProposal = 14,
+    /// A version of a provider account's [keys](crate::keys). From level 12.
+    ProviderKeys = 15,
 }
 
 impl Kind {
@@ -100,6 +102,7 @@ impl Kind {
             9 => Self::Store,
             13 => Self::Acceptance,
             14 => Self::AccountProposal,
+            15 => Self::ProviderKeys,
             _ => return None,
         })
     }
@@ -118,6 +121,7 @@ impl Kind {
             Self::Store => "store",
             Self::Acceptance => "acceptance",
             Self::AccountProposal => "account_proposal",
+            Self::ProviderKeys => "provider_keys",
         }
     }
 }

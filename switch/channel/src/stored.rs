@@ -1,0 +1,318 @@
+//! An account's keys as an operator enters them. Adapters read them as a keys file with one
+//! account, so stored keys pass the same checks as files.
+//!
+//! A bundle has at most one key that verifies the provider, so that one response can prove it.
+
+use crate::{FileError, Files, KeysFile};
+use std::collections::BTreeMap;
+use std::path::Path;
+use toml::{Table, Value};
+use zeroize::{Zeroize, Zeroizing};
+
+/// The name of the keys file among [`Bundle::files`].
+pub const PATH: &str = "stored keys";
+/// The most bytes of an encoded bundle. Alipay's certificate mode needs about 12 KiB.
+const BYTES_MAX: usize = 20 << 10;
+const SETTING_MAX: usize = 256;
+
+/// What a field contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Field {
+    /// An RSA key or certificates.
+    File,
+    /// A symmetric key that a person may have chosen.
+    Password,
+    /// A value that staff may see.
+    Setting,
+}
+
+/// The fields of a provider's accounts; empty if its keys cannot be stored.
+pub fn fields(kind: &str) -> &'static [(&'static str, Field)] {
+    use Field::{File, Password, Setting};
+    match kind {
+        "wechatpay" => &[
+            ("certificate", File),
+            ("key", File),
+            ("api_key", Password),
+            ("api_v2_key", Password),
+            ("public_key", File),
+            ("public_key_id", Setting),
+            ("appid", Setting),
+            ("appids.code", Setting),
+            ("appids.qr", Setting),
+            ("appids.app", Setting),
+            ("appids.page", Setting),
+            ("appids.h5", Setting),
+        ],
+        "alipay" => &[
+            ("key", File),
+            ("alipay_key", File),
+            ("certificate", File),
+            ("root", File),
+            ("alipay_certificate", File),
+            ("seller_id", Setting),
+            ("qr_product_code", Setting),
+            ("service_provider", Setting),
+        ],
+        _ => &[],
+    }
+}
+
+/// Looks up a field.
+///
+/// # Errors
+/// There is none. The message does not repeat the name, which may be a misplaced secret.
+pub fn field(kind: &str, name: &str) -> Result<Field, String> {
+    let found = fields(kind).iter().find(|(known, _)| *known == name);
+    found.map(|(_, field)| *field).ok_or_else(|| {
+        let names = Vec::from_iter(fields(kind).iter().map(|(name, _)| *name));
+        format!("unknown field; allowed: {}", names.join(", "))
+    })
+}
+
+/// A channel's keys file without its accounts.
+#[derive(Clone, Default, PartialEq)]
+pub struct SharedSettings(Table);
+
+impl SharedSettings {
+    /// Reads them.
+    ///
+    /// # Errors
+    /// [`FileError`].
+    pub fn read(file: &KeysFile<'_>) -> Result<Self, FileError> {
+        let mut table: Table = file.parse()?;
+        table.remove("accounts");
+        Ok(Self(table))
+    }
+}
+
+/// One account's files and settings, by field. It is erased when dropped, and has no `Debug`.
+#[derive(Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Bundle(BTreeMap<String, String>);
+
+impl Drop for Bundle {
+    fn drop(&mut self) {
+        self.0.values_mut().for_each(Zeroize::zeroize);
+    }
+}
+
+impl FromIterator<(String, String)> for Bundle {
+    fn from_iter<I: IntoIterator<Item = (String, String)>>(fields: I) -> Self {
+        Self(fields.into_iter().collect())
+    }
+}
+
+impl Bundle {
+    /// The bytes to encrypt.
+    pub fn encode(&self) -> Vec<u8> {
+        // Growing would leave copies behind.
+        let mut bytes = Vec::with_capacity(BYTES_MAX);
+        serde_json::to_writer(&mut bytes, self).expect("texts serialise");
+        bytes
+    }
+
+    /// Reverses [`Self::encode`].
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        serde_json::from_slice(bytes).ok()
+    }
+
+    /// A field's text.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    /// A copy with the fields of `changes`, where an empty one deletes.
+    #[must_use]
+    pub fn with(&self, changes: &Self) -> Self {
+        let kept = self.0.iter().filter(|(name, _)| !changes.0.contains_key(*name));
+        let all = kept.chain(&changes.0).filter(|(_, text)| !text.is_empty());
+        all.map(|(name, text)| (name.clone(), text.clone())).collect()
+    }
+
+    /// A keys file at [`PATH`] with only this account, and the files that it names.
+    pub fn files<'a>(
+        &'a self,
+        kind: &str,
+        id: &str,
+        shared: &SharedSettings,
+    ) -> impl Files + use<'a> {
+        let mut table = shared.0.clone();
+        table.insert("accounts".into(), vec![self.entry(kind, id)].into());
+        BundleFiles { keys_file: table.to_string(), bundle: self }
+    }
+
+    fn entry(&self, kind: &str, id: &str) -> Table {
+        let mut entry = table(&[(if kind == "alipay" { "app_id" } else { "mchid" }, id)]);
+        let mut appids = Table::new();
+        for &(name, field) in fields(kind) {
+            let Some(text) = self.get(name) else { continue };
+            let (key, value): (_, Value) = match (name, name.strip_prefix("appids.")) {
+                (_, Some(way)) => {
+                    appids.insert(way.into(), Vec::from_iter(items(text)).into());
+                    ("appids", appids.clone().into())
+                }
+                ("public_key", _) => continue,
+                ("public_key_id", _) => {
+                    ("platform", vec![table(&[("id", text), ("key", "public_key")])].into())
+                }
+                ("alipay_certificate", _) => ("alipay_certificates", vec![name].into()),
+                ("service_provider", _) => (name, (text == "true").into()),
+                _ => (name, if field == Field::Setting { text } else { name }.into()),
+            };
+            entry.insert(key.into(), value);
+        }
+        entry
+    }
+
+    /// Checks all that needs neither a channel nor the provider. Returns when the first certificate
+    /// expires, Unix seconds.
+    ///
+    /// # Errors
+    /// What to correct.
+    pub fn check(&self, kind: &str, id: &str, now_s: i64) -> Result<Option<i64>, String> {
+        self.check_fields(kind)?;
+        let service = crate::service(kind).ok_or("unknown provider")?;
+        let v2 = self.get("api_v2_key").and(crate::product(kind, "code-v2"));
+        // Stand-ins for what each channel's keys file supplies.
+        let shared = SharedSettings(match kind {
+            "wechatpay" => table(&[("appid", "wx"), ("store", "1"), ("server_ip", "127.0.0.1")]),
+            _ => Table::new(),
+        });
+        let files = &self.files(kind, id, &shared);
+        let file = KeysFile { path: Path::new(PATH), notices: "", access: "", now_s, files };
+        let loaded = (service.load)(v2.unwrap_or(service.products[0]), &file);
+        let loaded = loaded.map_err(|error| error.message)?;
+        match loaded.broken.first() {
+            Some((_, error)) => Err(error.to_string()),
+            None => Ok(loaded.certificates.iter().map(|it| it.ends_s).min()),
+        }
+    }
+
+    fn check_fields(&self, kind: &str) -> Result<(), String> {
+        if Zeroizing::new(self.encode()).len() > BYTES_MAX {
+            return Err(format!("an account's keys may have at most {} KiB", BYTES_MAX >> 10));
+        }
+        for (name, text) in &self.0 {
+            if field(kind, name)? == Field::Setting {
+                check_setting(name, text).map_err(|it| format!("{name}: expected {it}"))?;
+            }
+        }
+        let has = |name: &&str| self.0.contains_key(*name);
+        let (always, together): (&[&str], &[&str]) = match kind {
+            "alipay" => (&["key"], &["certificate", "root", "alipay_certificate"]),
+            _ => (&["certificate", "key", "api_key"], &["public_key", "public_key_id"]),
+        };
+        let is_begun = together.iter().any(has);
+        if kind == "alipay" && is_begun == has(&"alipay_key") {
+            return Err("alipay_key: expected either this key or the three certificates".into());
+        }
+        let mut needed = always.iter().chain(together.iter().filter(|_| is_begun));
+        needed.find(|name| !has(name)).map_or(Ok(()), |name| Err(format!("{name}: is missing")))
+    }
+}
+
+/// Staff see settings, so none may be able to hold a key that was pasted into the wrong field.
+fn check_setting(name: &str, text: &str) -> Result<(), &'static str> {
+    let is_word = |it: &str| it.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let is_appid = |it: &str| (1..32).contains(&it.len()) && is_word(it);
+    let (is_valid, expected) = match name {
+        "public_key_id" => (text.starts_with("PUB_KEY_ID_") && is_word(text), "PUB_KEY_ID_..."),
+        "seller_id" => (text.len() == 16 && text.starts_with("2088"), "16 digits, 2088..."),
+        "service_provider" => (matches!(text, "true" | "false"), "true or false"),
+        "qr_product_code" => (
+            matches!(text, "QR_CODE_OFFLINE" | "FACE_TO_FACE_PAYMENT"),
+            "QR_CODE_OFFLINE or FACE_TO_FACE_PAYMENT",
+        ),
+        "appid" | "appids.code" => (is_appid(text), "one appid"),
+        _ => (items(text).all(is_appid), "appids, separated by commas"),
+    };
+    (is_valid && text.len() <= SETTING_MAX).then_some(()).ok_or(expected)
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim)
+}
+
+fn table(texts: &[(&str, &str)]) -> Table {
+    texts.iter().map(|&(key, text)| (key.to_owned(), Value::from(text))).collect()
+}
+
+struct BundleFiles<'a> {
+    keys_file: String,
+    bundle: &'a Bundle,
+}
+
+impl Files for BundleFiles<'_> {
+    fn read(&self, path: &Path, _: bool) -> Result<Box<dyn AsRef<[u8]>>, FileError> {
+        let text = match path.to_str().unwrap_or_default() {
+            PATH => self.keys_file.as_str(),
+            name => self.bundle.get(name).ok_or_else(|| FileError::new(path, "is missing"))?,
+        };
+        Ok(Box::new(Zeroizing::new(crate::text_file::decode(text.into()))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW_S: i64 = 1_900_000_000;
+    const API_KEY: &str = "hunter22hunter22hunter22hunter22";
+    const APP_KEY: &str = include_str!("alipay/vectors/ali_app_key.pem");
+
+    fn bundle(fields: &[(&str, &str)]) -> Bundle {
+        fields.iter().map(|&(name, text)| (name.into(), text.into())).collect()
+    }
+
+    #[test]
+    fn an_error_names_the_field_and_repeats_no_secret() {
+        let good = bundle(&[
+            ("certificate", include_str!("wechatpay/vectors/wx_merchant_cert.pem")),
+            ("key", include_str!("wechatpay/vectors/wx_merchant_key.pem")),
+            ("api_key", &format!("\u{feff}{API_KEY}\r\n")),
+            ("api_v2_key", API_KEY),
+            ("public_key", include_str!("wechatpay/vectors/wx_platform_pub.pem")),
+            ("public_key_id", "PUB_KEY_ID_1"),
+            ("appids.page", "wx1, wx2"),
+        ]);
+        let check = |change| good.with(&bundle(&[change])).check("wechatpay", "19", NOW_S);
+        assert!(check(("appid", "wx3")).unwrap() > Some(NOW_S));
+        for change in [
+            ("key", APP_KEY),
+            ("certificate", API_KEY),
+            ("api_key", ""),
+            ("api_v2_key", "hunter22"),
+            ("public_key_id", ""),
+            ("public_key_id", API_KEY),
+            ("appid", API_KEY),
+            ("appids.app", API_KEY),
+        ] {
+            let error = check(change).unwrap_err();
+            assert!(error.starts_with(&format!("{}: ", change.0)), "{error}");
+            assert!(!error.contains("hunter"), "{error}");
+        }
+        assert!(!check((API_KEY, "x")).unwrap_err().contains("hunter"));
+        let large = good.with(&bundle(&[("key", &APP_KEY.repeat(12))]));
+        assert!(large.check("wechatpay", "19", NOW_S).unwrap_err().contains("20 KiB"));
+    }
+
+    #[test]
+    fn alipay_has_two_modes() {
+        let check = |it: &Bundle| it.check("alipay", "2021013962408547", NOW_S);
+        let bare: String = APP_KEY.lines().filter(|it| !it.starts_with('-')).collect();
+        let plain = bundle(&[
+            ("key", &bare),
+            ("alipay_key", include_str!("alipay/vectors/ali_platform_pub.pem")),
+            ("qr_product_code", "FACE_TO_FACE_PAYMENT"),
+            ("service_provider", "true"),
+        ]);
+        assert_eq!(check(&plain), Ok(None));
+        let both = plain.with(&bundle(&[
+            ("certificate", include_str!("alipay/vectors/ali_app_cert.pem")),
+            ("root", include_str!("alipay/vectors/ali_root_cert.pem")),
+            ("alipay_certificate", include_str!("alipay/vectors/ali_platform_cert.pem")),
+        ]));
+        assert!(check(&both).unwrap_err().starts_with("alipay_key: "));
+        assert!(check(&both.with(&bundle(&[("alipay_key", "")]))).unwrap().is_some());
+    }
+}
