@@ -122,6 +122,19 @@ def merchants(api: Api) -> None:
     api.post("/v1/merchant/webhook/remove", NEW)
 
 
+def stored_keys(api: Api) -> None:
+    account: Json = {"service": "alipay", "account": "2021000000000001"}
+    vectors = Path(__file__).resolve().parents[2] / "switch/channel/src/alipay/vectors"
+    files = {"key": "ali_app_key.pem", "alipay_key": "ali_platform_pub.pem"}
+    fields = {field: (vectors / name).read_text() for field, name in files.items()}
+    version = account | {"version": api.post("/v1/account/keys", account | {"fields": fields})["version"]}
+    api.get("/v1/account/keys", account)
+    api.get("/v1/account/keys/waiting")
+    api.post("/v1/account/keys/approve", version)
+    api.post("/v1/account/keys/discard", version)
+    api.post("/v1/account/keys/remove", account)
+
+
 def staff(api: Api) -> None:
     api.post("/v1/staff", {"name": "mei", "role": "support", "refund_limits": {"CNY": 5}})
     api.post("/v1/staff/disable", {"name": "mei"})
@@ -242,7 +255,7 @@ def cluster(api: Api) -> None:
 
 def call_all(api: Api) -> None:
     try:
-        for tour in (merchants, stores, shops, staff, payments, bills, cluster):
+        for tour in (merchants, stored_keys, stores, shops, staff, payments, bills, cluster):
             tour(api)
         for method, path in sorted(api.uncalled):
             if method == "get":

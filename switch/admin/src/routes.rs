@@ -40,7 +40,7 @@ fn auth(table: Table) -> Table {
 fn merchants(table: Table) -> Table {
     use crate::merchants::accounts::{self, alipay, proposals, receivers};
     use crate::merchants::{
-        codes, links, names, onboarding, registry, risk, shops, stores, tokens, webhooks,
+        codes, keys, links, names, onboarding, registry, risk, shops, stores, tokens, webhooks,
     };
     table
         .get("/v1/merchant", Read, registry::show)
@@ -65,6 +65,12 @@ fn merchants(table: Table) -> Table {
         .get("/v1/account/known", Read, accounts::known)
         .get("/v1/account/effects", Read, accounts::effect::preview)
         .get("/v1/account/holders", Read, accounts::holders)
+        .get("/v1/account/keys", Lists, keys::view::show)
+        .get("/v1/account/keys/waiting", Read, keys::view::waiting)
+        .post("/v1/account/keys", Merchants, keys::put)
+        .post("/v1/account/keys/remove", Merchants, keys::remove)
+        .post("/v1/account/keys/approve", Decide, keys::approve)
+        .post("/v1/account/keys/discard", Merchants, keys::discard)
         .get("/v1/policy", Read, accounts::show_policy)
         .post("/v1/policy", Decide, accounts::set_policy)
         .post("/v1/account/propose", Decide, proposals::propose)

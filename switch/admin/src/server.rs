@@ -147,6 +147,7 @@ impl AdminServer {
             checkout_url: config.checkout_url().cloned(),
             link_key: config.link_key().cloned(),
             kek,
+            key_rules: crate::merchants::keys::Rules::of(config),
             proposals,
             account_approvals: Default::default(),
             receiver_approvals: Default::default(),
@@ -172,6 +173,7 @@ impl AdminServer {
         let serve = move || {
             runtime.block_on(async {
                 tokio::spawn(watching);
+                tokio::spawn(crate::merchants::keys::upkeep::run(Arc::clone(&context)));
                 tokio::spawn(crate::auth::staff::record_first(Arc::clone(&context)));
                 tokio::spawn(crate::finance::statement::copies::keep(Arc::clone(&context)));
                 tokio::spawn(crate::finance::books::copies::keep(Arc::clone(&context)));

@@ -97,7 +97,9 @@ impl Control for StubNode {
         if let AdminCommand::PutMerchant { merchant, .. } = &command {
             *self.merchant.lock().unwrap() = Some(merchant.clone());
         }
-        if let AdminCommand::EditSettings(edit) = &command {
+        if let AdminCommand::EditSettings(edit) = &command
+            && !self.metrics().stored_keys.send_if_modified(|it| it.apply(&edit.changes))
+        {
             let settings = edit.seen.with(&edit.changes);
             let mut known = self.merchant.lock().unwrap();
             match edit.owner {
@@ -163,6 +165,10 @@ impl MerchantControl for StubNode {
 
     fn account_holders(&self, _: ShortText, _: &str, _: usize) -> Answer<Vec<MchId>> {
         now(Ok(Vec::new()))
+    }
+
+    fn uses_keys(&self, _: &str, _: ShortText) -> Answer<bool> {
+        now(Ok(false))
     }
 
     fn newest_restore(&self) -> Answer<u64> {

@@ -9,6 +9,7 @@ mod drain;
 mod events;
 mod explain;
 mod kek;
+mod keys;
 mod level;
 pub(super) mod limit;
 mod lists;
@@ -104,6 +105,9 @@ enum AdminCommand {
     Account(AccountArgs),
     /// List the accounts that wait for a second operator.
     AccountProposals,
+    /// Store the keys of WeChat Pay and Alipay accounts in the cluster.
+    #[command(subcommand)]
+    Keys(keys::KeysCommand),
     /// Manage a merchant's profit-sharing receivers at WeChat Pay.
     #[command(subcommand)]
     Receiver(receiver::ReceiverCommand),
@@ -286,6 +290,7 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
         AdminCommand::Limit(LimitCommand::Set(args)) => limit::run(&mut screen, &client, args),
         AdminCommand::Risk(args) => risk::run(&mut screen, &client, args),
         AdminCommand::Kek(command) => kek::run(&mut screen, &client, command),
+        AdminCommand::Keys(command) => keys::run(&mut screen, &client, command),
         AdminCommand::Policy(command) => policy::run(&mut screen, &client, command),
         AdminCommand::Receiver(command) => receiver::run(&mut screen, &client, command),
         AdminCommand::AccountProposals => account::list(&mut screen, &client),

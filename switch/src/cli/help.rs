@@ -8,7 +8,10 @@ use std::ffi::OsString;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Common commands", &["status", "console", "explain", "refund"]),
     ("Payments", &["in-doubt", "decide", "payment", "returned", "events"]),
-    ("Merchants", &["merchant", "limit", "account", "account-proposals", "receiver", "risk"]),
+    (
+        "Merchants",
+        &["merchant", "limit", "account", "account-proposals", "keys", "receiver", "risk"],
+    ),
     ("Channels", &["routes", "route", "channel", "ask"]),
     ("Sites", &["drain", "undrain", "transfer", "switch", "member", "level", "restore"]),
     ("Security", &["staff", "policy", "kek"]),

@@ -5,6 +5,7 @@ use crate::admin::api::KekUsage;
 use crate::admin::control::ControlError;
 use crate::clock;
 use crate::engine::Engine;
+use crate::engine::keys::Slot;
 use crate::link::https::offer_token::{is_concealed, original};
 use crate::secret::Kek;
 
@@ -19,6 +20,7 @@ pub async fn usage(engines: Engines, keys: Vec<Kek>) -> Result<Vec<KekUsage>, Co
     let mut all = Vec::new();
     for key in &keys {
         let mut usage = KekUsage { check: key.check_value(), ..KekUsage::default() };
+        usage.secrets = count_provider_keys(&engines, key).await?;
         for shard in 0..engines.shards {
             usage.secrets += count_secrets(&engines, shard, key).await?;
             add_offers(&engines, shard, key, &mut usage).await?;
@@ -34,6 +36,20 @@ async fn count_secrets(engines: &Engines, shard: u16, key: &Kek) -> Result<usize
         let copy = move |it: &Engine| Vec::from_iter(it.merchants_from(first).take(BATCH).cloned());
         let merchants = engines.look(shard, copy).await?;
         count += merchants.iter().map(|it| key.count_secrets(it)).sum::<usize>();
+    }
+    Ok(count)
+}
+
+async fn count_provider_keys(engines: &Engines, key: &Kek) -> Result<usize, ControlError> {
+    let (store, mut count) = (engines.look(0, |it| it.stored_keys().clone()).await?, 0);
+    for (kind, id) in store.all() {
+        for slot in Slot::ALL {
+            let version = store.get(kind, id, slot);
+            count += usize::from(
+                version.is_some_and(|it| key.unwrap_keys(kind, id, it.wrapped).is_ok()),
+            );
+        }
+        tokio::task::yield_now().await;
     }
     Ok(count)
 }

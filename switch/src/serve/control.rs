@@ -612,6 +612,12 @@ impl MerchantControl for NodeControl {
         )
     }
 
+    fn uses_keys(&self, kind: &str, id: ShortText) -> Answer<bool> {
+        let kind = kind.to_owned();
+        let shards = self.engines().gather(move |engine| vec![engine.uses_keys(&kind, id)]);
+        later(async move { Ok(shards.await?.contains(&true)) })
+    }
+
     fn newest_restore(&self) -> Answer<u64> {
         self.look_at_owner(Owner::CLUSTER, |engine| Some(engine.newest_restore()))
     }

@@ -144,8 +144,10 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     }
     for (at, channel) in status.channels.iter().enumerate() {
         let labels: [(&str, &dyn Display); 2] = [("site", &site), ("channel", &channel.name)];
-        if metrics.channel(at as u16 + 1).is_some_and(|it| it.account_missing.value() > 0) {
-            raise(Alarm::AccountMissing, &labels, &"");
+        if let Some(it) = metrics.channel(at as u16 + 1).filter(|it| it.account_missing.value() > 0)
+        {
+            let accounts = it.missing_accounts.lock().map(|all| all.join(", ")).unwrap_or_default();
+            raise(Alarm::AccountMissing, &labels, &accounts);
         }
         if let Some(service) = metrics.channel(at as u16 + 1).map(|it| &it.service) {
             let out = service.accounts_out();

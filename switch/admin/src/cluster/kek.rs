@@ -28,6 +28,9 @@ pub(crate) async fn rewrap(
 ) -> Routed {
     site.control.check_leads(Owner::Shard(shard))?;
     require_same_keys(&site).await?;
+    if (shard, from) == (0, 0) && crate::merchants::keys::upkeep::rewrap(&site, operator).await? {
+        return Ok(json(&RewrapProgress { next: Some(from) }));
+    }
     let merchants = wait(site.control.merchant_entries(shard, from, BATCH)).await?;
     let mut pending = Vec::new();
     for merchant in &merchants {

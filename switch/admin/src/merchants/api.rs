@@ -2,6 +2,7 @@
 
 mod accounts;
 mod codes;
+mod keys;
 mod links;
 mod merchant;
 mod onboarding;
@@ -12,6 +13,7 @@ mod webhooks;
 
 pub use accounts::*;
 pub use codes::*;
+pub use keys::*;
 pub use links::*;
 pub use merchant::*;
 pub use onboarding::*;

@@ -6,6 +6,7 @@ pub(crate) mod accounts;
 pub mod agreements;
 pub(crate) mod api;
 pub(crate) mod codes;
+pub(crate) mod keys;
 pub(crate) mod links;
 pub(crate) mod names;
 pub(crate) mod onboarding;
@@ -61,6 +62,9 @@ pub trait MerchantControl {
         account: &str,
         limit: usize,
     ) -> Answer<Vec<MchId>>;
+
+    /// Whether an assigned account, an open payment or a restore window needs these keys.
+    fn uses_keys(&self, kind: &str, id: ShortText) -> Answer<bool>;
 
     /// Identifies the newest restore or forced quorum; 0: there was none.
     fn newest_restore(&self) -> Answer<u64>;

@@ -67,6 +67,16 @@ pub(crate) fn merchants() -> Vec<Operation> {
         get::<Vec<AccountProposal>>("/v1/proposed-accounts", "List proposed accounts at this site")
             .query(PART),
         post::<RejectAccountRequest, Done>("/v1/account/reject", "Reject a proposed account"),
+        get::<AccountKeys>("/v1/account/keys", "Get the state of an account's keys")
+            .query("service account"),
+        get::<Vec<AccountKeys>>("/v1/account/keys/waiting", "List proposed and pending keys")
+            .query(LIMIT),
+        post::<PutKeysRequest, KeysChanged>("/v1/account/keys", "Store an account's keys")
+            .by_two_operators(),
+        post::<KeysRequest, KeysChanged>("/v1/account/keys/remove", "Remove an account's keys")
+            .by_two_operators(),
+        post::<KeysRequest, KeysChanged>("/v1/account/keys/approve", "Approve a change of keys"),
+        post::<KeysRequest, KeysChanged>("/v1/account/keys/discard", "Discard unused keys"),
         get::<Vec<AccountEffect>>("/v1/account/effects", "Preview a change of account")
             .query("mch? shard:integer? service account?"),
         get::<Vec<String>>("/v1/account/known", "List all current and former accounts"),

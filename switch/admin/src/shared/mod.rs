@@ -42,6 +42,7 @@ pub(crate) struct Context {
     pub(crate) channel_kinds: ChannelKinds,
     pub(crate) csv_bills: Vec<crate::config::bills::BillSection>,
     pub(crate) kek: Arc<Kek>,
+    pub(crate) key_rules: crate::merchants::keys::Rules,
     pub(crate) checkout_url: Option<crate::config::checkout::CheckoutUrl>,
     pub(crate) shop_rates: shops::Rates,
     pub(crate) agreement_rates: shops::Rates,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How long an edit is retried while others change the same owner.
-const CONFLICTS_MAX: Duration = Duration::from_secs(3);
+pub(crate) const CONFLICTS_MAX: Duration = Duration::from_secs(3);
 const CONFLICT_PAUSE: Duration = Duration::from_millis(5);
 
 /// This site's copy of the settings, which may lag behind the leader's.
@@ -96,7 +96,7 @@ pub(crate) async fn commit_if(
 }
 
 /// `false`: there was a conflict, and it is time to retry.
-async fn try_commit(
+pub(crate) async fn try_commit(
     site: &Context,
     operator: ShortText,
     edit: Edit,

@@ -352,6 +352,7 @@ pub struct Worker<D: Disk = FileDisk> {
     report_due_us: u64,
     /// The drained sites and channels that the report has.
     reported_drains: (u64, Arc<crate::engine::Drains>),
+    reported_keys: crate::engine::keys::KeyStore,
     /// How current this site's copy of shard 0 is.
     first_horizon: books::Horizon,
     /// Sites that shall not lead, as last told to the replicas.
@@ -421,6 +422,8 @@ impl<D: Disk> Worker<D> {
     ) -> Self {
         // Before any link is up.
         standing::publish_removals(&shards, &shared.cluster_view);
+        let keys = shards.first().map(|it| it.engine.stored_keys().clone()).unwrap_or_default();
+        shared.metrics.stored_keys.send_replace(keys.clone());
         shards.iter_mut().for_each(|shard| shard.replica.set_clocks(0, settings.alone()));
         Self {
             shards,
@@ -461,6 +464,7 @@ impl<D: Disk> Worker<D> {
             leaderless_us: 0,
             report_due_us: 0,
             reported_drains: Default::default(),
+            reported_keys: keys,
             first_horizon: books::Horizon::default(),
             away: 0,
             channel_names: Arc::default(),

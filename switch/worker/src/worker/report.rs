@@ -124,6 +124,10 @@ impl<D: Disk> Worker<D> {
     /// drains at once too: the next command is checked against it, often by a new leader.
     pub(super) fn report_drains(&mut self, now: Now) {
         let Some(first) = self.shards.first() else { return };
+        if !self.reported_keys.is_same(first.engine.stored_keys()) {
+            self.reported_keys = first.engine.stored_keys().clone();
+            self.shared.metrics.stored_keys.send_replace(self.reported_keys.clone());
+        }
         let (sites, channels) = (first.engine.drained(), first.engine.drains());
         let is_reported =
             self.reported_drains.0 == sites && Arc::ptr_eq(&self.reported_drains.1, channels);
@@ -252,6 +256,9 @@ impl<D: Disk> Worker<D> {
             let mut missing =
                 self.missing_keys.iter().filter(|it| it.0 == channel.number).peekable();
             if let Some(metrics) = self.shared.metrics.channel(channel.number) {
+                if let Ok(mut accounts) = metrics.missing_accounts.lock() {
+                    *accounts = missing.clone().map(|it| it.1.to_string()).collect();
+                }
                 metrics.account_missing.set(missing.peek().is_some().into());
             }
             for (_, account) in missing.filter(|it| !known.contains(it)) {

@@ -1,0 +1,319 @@
+//! Provider keys that the cluster stores. No route returns them.
+//!
+//! A version moves through an account's slots: proposed, if it needs a second operator; pending,
+//! while the links probe it; current, once the provider has accepted it. Each move is one record,
+//! on condition that the account is unchanged since it was read.
+
+mod removal;
+#[cfg(test)]
+mod tests;
+pub(crate) mod upkeep;
+pub(crate) mod view;
+
+use super::accounts;
+use crate::api::{KeysChanged, KeysRequest, KeysVersion, PutKeysRequest};
+use crate::auth::session::now_ms;
+use crate::channel::stored::{self, Bundle};
+use crate::config::Config;
+use crate::engine::keys::{KeyStore, Slot, Version};
+use crate::engine::settings::{Edit, Owner};
+use crate::engine::{Ground, kind_of_set, signer};
+use crate::shared::approvals::{Moment, PROPOSAL_LIFE, pending_text};
+use crate::shared::request::{Json, Refusal, Routed, json, wait};
+use crate::shared::{Context, Operator, Site, settings};
+use axum::extract::{Extension, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use protocol::id::ShortText;
+use std::time::{Duration, Instant};
+
+/// What these routes need from the configuration.
+pub(crate) struct Rules {
+    refund_window_ms: u64,
+    /// The names of the channels that use WeChat Pay's API v2.
+    v2_channels: Vec<String>,
+}
+
+impl Rules {
+    pub(crate) fn of(config: &Config) -> Self {
+        let v2 =
+            config.channels.iter().filter(|it| it.service().is_some_and(|it| it.name == "code-v2"));
+        Self {
+            refund_window_ms: config.engine.refund_window_h * 3_600_000,
+            v2_channels: v2.map(|it| it.name.clone()).collect(),
+        }
+    }
+}
+
+/// The new content of some slots.
+type Moves<'a> = [(Slot, Option<Version<'a>>)];
+
+const REMOVAL: &Moves<'static> =
+    &[(Slot::Proposed, None), (Slot::Pending, None), (Slot::Current, None)];
+
+/// One account in a snapshot of this site's store.
+struct Account<'a> {
+    site: &'a Context,
+    store: KeyStore,
+    kind: &'a str,
+    id: ShortText,
+}
+
+fn snapshot(site: &Context) -> KeyStore {
+    site.control.metrics().stored_keys.borrow().clone()
+}
+
+impl<'a> Account<'a> {
+    fn read(site: &'a Context, service: &'a str, account: &str) -> Self {
+        Self { site, store: snapshot(site), kind: kind_of_set(service), id: signer(account) }
+    }
+
+    fn at_leader(site: &'a Context, service: &'a str, account: &str) -> Result<Self, Refusal> {
+        if stored::fields(kind_of_set(service)).is_empty() {
+            return Err(Refusal::bad_request("service: expected wechatpay or alipay"));
+        }
+        accounts::parse(service, account)?;
+        site.control.check_leads(Owner::CLUSTER)?;
+        Ok(Self::read(site, service, account))
+    }
+
+    fn get(&self, slot: Slot) -> Option<Version<'_>> {
+        self.store.get(self.kind, self.id.as_str(), slot)
+    }
+
+    fn details(&self, slot: Slot) -> Option<KeysVersion> {
+        serde_json::from_str(self.get(slot)?.details).ok()
+    }
+
+    fn slot_of(&self, version: &str) -> Option<Slot> {
+        Slot::ALL
+            .into_iter()
+            .find(|slot| self.details(*slot).is_some_and(|it| it.version == version))
+    }
+
+    fn decrypt(&self, version: Version<'_>) -> Option<Bundle> {
+        self.site.kek.unwrap_keys(self.kind, self.id.as_str(), version.wrapped).ok()
+    }
+
+    fn encrypt(&self, keys: &Bundle) -> Result<Vec<u8>, Ground> {
+        self.site.kek.wrap_keys(self.kind, self.id.as_str(), keys).map_err(|_| Ground::Internal)
+    }
+
+    fn edit(&self, moves: &Moves<'_>) -> Edit {
+        let real = moves.iter().filter(|(slot, new)| self.get(*slot) != *new);
+        let changes = real.map(|(slot, new)| slot.change(self.kind, self.id.as_str(), *new));
+        let seen = self.store.slots(&format!("{}/{}", self.kind, self.id));
+        Edit::new(Owner::CLUSTER, seen, changes.collect())
+    }
+
+    /// Retries only while the conflict is with other accounts or settings.
+    async fn commit(&self, operator: ShortText, edit: Edit) -> Result<(), Refusal> {
+        let until = tokio::time::Instant::now() + settings::CONFLICTS_MAX;
+        while !edit.changes.is_empty()
+            && !settings::try_commit(self.site, operator, edit.clone(), until).await?
+        {
+            if snapshot(self.site).slots(&format!("{}/{}", self.kind, self.id)) != edit.seen {
+                return Err(Ground::Conflict.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores a new version in place of any proposal, and returns its ID.
+    async fn add(
+        &self,
+        operator: ShortText,
+        slot: Slot,
+        details: KeysVersion,
+        wrapped: &[u8],
+    ) -> Result<String, Refusal> {
+        let mut random = [0; 8];
+        aws_lc_rs::rand::fill(&mut random).map_err(|_| Ground::Internal)?;
+        let id = u64::from_le_bytes(random);
+        let details = KeysVersion {
+            version: format!("{id:016x}"),
+            operator: operator.to_string(),
+            at_ms: now_ms(),
+            restore: wait(self.site.control.newest_restore()).await?.to_string(),
+            ..details
+        };
+        let text = serde_json::to_string(&details).map_err(|_| Ground::Internal)?;
+        let version = Version { id, details: &text, wrapped };
+        self.commit(operator, self.edit(&[(Slot::Proposed, None), (slot, Some(version))])).await?;
+        Ok(details.version)
+    }
+
+    /// The proposal and its author, if it can still be approved.
+    async fn open_proposal(&self) -> Result<Option<(KeysVersion, ShortText)>, Refusal> {
+        let Some(proposal) = self.details(Slot::Proposed) else { return Ok(None) };
+        let restore = wait(self.site.control.newest_restore()).await?.to_string();
+        let author = ShortText::new(proposal.operator.as_bytes()).unwrap_or_default();
+        let counts = |left| Moment::at(self.site).counts(author, Instant::now() + left);
+        let is_open = proposal.restore == restore && time_left(&proposal).is_some_and(counts);
+        Ok(is_open.then_some((proposal, author)))
+    }
+
+    /// Puts another operator's open proposal into effect, if it is the one that `second` means.
+    async fn accept(
+        &self,
+        second: ShortText,
+        is_meant: impl Fn(&KeysVersion) -> bool,
+    ) -> Result<Option<Response>, Refusal> {
+        let open =
+            self.open_proposal().await?.filter(|(it, author)| is_meant(it) && *author != second);
+        let Some((proposal, author)) = open else { return Ok(None) };
+        let (edit, effect, version) = if proposal.removes {
+            self.check_removal().await?;
+            (self.edit(REMOVAL), REMOVED, String::new())
+        } else {
+            let moves = [(Slot::Proposed, None), (Slot::Pending, self.get(Slot::Proposed))];
+            (self.edit(&moves), STORED, proposal.version)
+        };
+        self.commit(author, Edit { second, ..edit }).await?;
+        Ok(Some(self.respond(effect, version, false)))
+    }
+
+    /// As with a new merchant, one operator can set up an unused account: its first keys, and its
+    /// settings.
+    async fn needs_approval(&self, new: &KeysVersion) -> Result<bool, Refusal> {
+        let policy = accounts::policy(&settings::read(self.site, Owner::CLUSTER).await?);
+        let replaces_keys = match self.details(Slot::Current) {
+            Some(current) => current.fingerprints != new.fingerprints,
+            None => self.statuses().any(|it| it.in_file),
+        };
+        Ok(policy.account_approval
+            && (replaces_keys || self.shares_seller(new) || self.is_in_use().await?))
+    }
+
+    /// No probe proves a `seller_id`, which decides whose bill an application downloads.
+    fn shares_seller(&self, new: &KeysVersion) -> bool {
+        let others = self.store.accounts(self.kind).filter(|id| *id != self.id.as_str());
+        let mut versions = others.filter_map(|id| self.store.get(self.kind, id, Slot::Current));
+        new.settings
+            .get("seller_id")
+            .is_some_and(|seller| versions.any(|it| it.details.contains(seller)))
+    }
+
+    async fn is_in_use(&self) -> Result<bool, Refusal> {
+        wait(self.site.control.uses_keys(self.kind, self.id)).await
+    }
+
+    /// Links use a version that they have proved before it is current, also at other sites.
+    async fn may_use_pending(&self) -> Result<bool, Refusal> {
+        let id = self.get(Slot::Pending).map(|it| it.id);
+        let is_used_here = self.statuses().any(|it| it.version == id);
+        let is_rejected = self.statuses().any(|it| it.rejected.map(|it| it.0) == id);
+        let has_fallback = self.get(Slot::Current).is_some();
+        Ok(is_used_here || !(is_rejected && has_fallback) && self.is_in_use().await?)
+    }
+
+    fn respond(&self, effect: &str, version: String, pending: bool) -> Response {
+        let done = format!("{} account {}: {effect}", self.kind, self.id);
+        let (status, done) = match pending {
+            true => (StatusCode::ACCEPTED, pending_text(&done, true)),
+            false => (StatusCode::OK, done),
+        };
+        (status, json(&KeysChanged { done, pending, version })).into_response()
+    }
+}
+
+fn time_left(proposal: &KeysVersion) -> Option<Duration> {
+    PROPOSAL_LIFE.checked_sub(Duration::from_millis(now_ms().saturating_sub(proposal.at_ms)))
+}
+
+const STORED: &str = "the new keys take over when the provider accepts them";
+const REMOVED: &str = "its stored keys are removed";
+
+pub(crate) async fn put(
+    State(site): Site,
+    Extension(operator): Operator,
+    Json(request): Json<PutKeysRequest>,
+) -> Routed {
+    let account = Account::at_leader(&site, &request.service, &request.account)?.settled().await?;
+    let newest = account.get(Slot::Pending).or(account.get(Slot::Current));
+    let old = newest.and_then(|it| account.decrypt(it)).unwrap_or_default();
+    let keys = old.with(&request.fields);
+    let known =
+        account.details(Slot::Pending).or(account.details(Slot::Current)).unwrap_or_default();
+    let is_lost = |name: &&String| old.get(name).or(request.fields.get(name)).is_none();
+    if let Some(name) = known.fingerprints.keys().chain(known.settings.keys()).find(is_lost) {
+        return Err(Refusal::bad_request(format!(
+            "{name}: send it again, because keys.kek cannot decrypt the stored keys"
+        )));
+    }
+    let mut details = account.describe(&keys)?;
+    // Another key-encryption key must not make a key look changed.
+    details.fingerprints.extend(
+        known
+            .fingerprints
+            .into_iter()
+            .filter(|(name, _)| old.get(name).is_some_and(|it| keys.get(name) == Some(it))),
+    );
+    if account.channels().next().is_none() {
+        return Err(Ground::NoChannel.because(format!("no channel uses {}", account.kind)).into());
+    }
+    if let Some(same) = newest.filter(|_| keys == old) {
+        return Ok(account.respond(
+            "these keys are already stored",
+            format!("{:016x}", same.id),
+            false,
+        ));
+    }
+    let is_proposed =
+        account.get(Slot::Proposed).and_then(|it| account.decrypt(it)).is_some_and(|it| it == keys);
+    if let Some(response) = account.accept(operator, |_| is_proposed).await? {
+        return Ok(response);
+    }
+    let slot = if account.needs_approval(&details).await? { Slot::Proposed } else { Slot::Pending };
+    let version = account.add(operator, slot, details, &account.encrypt(&keys)?).await?;
+    Ok(account.respond(STORED, version, slot == Slot::Proposed))
+}
+
+pub(crate) async fn remove(
+    State(site): Site,
+    Extension(operator): Operator,
+    Json(request): Json<KeysRequest>,
+) -> Routed {
+    let account = Account::at_leader(&site, &request.service, &request.account)?;
+    if let Some(response) = account.accept(operator, |it| it.removes).await? {
+        return Ok(response);
+    }
+    if account.get(Slot::Current).or(account.get(Slot::Pending)).is_some() {
+        account.check_removal().await?;
+        let details = KeysVersion { removes: true, ..KeysVersion::default() };
+        if account.needs_approval(&details).await? {
+            let version = account.add(operator, Slot::Proposed, details, &[]).await?;
+            return Ok(account.respond(REMOVED, version, true));
+        }
+    }
+    account.commit(operator, account.edit(REMOVAL)).await?;
+    Ok(account.respond(REMOVED, String::new(), false))
+}
+
+pub(crate) async fn approve(
+    State(site): Site,
+    Extension(second): Operator,
+    Json(KeysRequest { service, account, version }): Json<KeysRequest>,
+) -> Routed {
+    let account = Account::at_leader(&site, &service, &account)?.settled().await?;
+    if matches!(account.slot_of(&version), Some(Slot::Pending | Slot::Current)) {
+        return Ok(account.respond(STORED, version, false));
+    }
+    let accepted = account.accept(second, |it| it.version == version).await?;
+    Ok(accepted.ok_or(Ground::ProposalGone)?)
+}
+
+/// Any operator may discard a version that is not in use.
+pub(crate) async fn discard(
+    State(site): Site,
+    Extension(operator): Operator,
+    Json(KeysRequest { service, account, version }): Json<KeysRequest>,
+) -> Routed {
+    let account = Account::at_leader(&site, &service, &account)?.settled().await?;
+    let slot = account.slot_of(&version).ok_or(crate::control::ControlError::NotFound)?;
+    if slot == Slot::Current || slot == Slot::Pending && account.may_use_pending().await? {
+        return Err(removal::in_use("these keys may be in use: replace or remove them instead"));
+    }
+    account.commit(operator, account.edit(&[(slot, None)])).await?;
+    Ok(account.respond("the version is discarded", String::new(), false))
+}

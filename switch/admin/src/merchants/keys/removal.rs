@@ -1,0 +1,92 @@
+//! Whether anything still needs an account's stored keys. What cannot be ruled out counts as a need.
+
+use super::Account;
+use crate::api::{AccountKeys, SiteState};
+use crate::auth::session::now_ms;
+use crate::finance::books;
+use crate::shared::request::{Refusal, wait};
+use axum::http::StatusCode;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long another site, or the books, may take to be up to date.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+const POLL: Duration = Duration::from_millis(50);
+
+pub(super) fn in_use(why: impl Into<String>) -> Refusal {
+    Refusal::new(StatusCode::CONFLICT, "keys_in_use", why)
+}
+
+fn unknown(why: &str) -> Refusal {
+    in_use(format!("cannot rule out refundable payments: {why}"))
+}
+
+impl Account<'_> {
+    pub(super) async fn check_removal(&self) -> Result<(), Refusal> {
+        if self.is_in_all_files().await {
+            return Ok(());
+        }
+        // The first wait brings this site's shards up to date. The second lets a payment that has
+        // just ended reach the books.
+        for _ in 0..2 {
+            if self.is_in_use().await? {
+                return Err(in_use(
+                    "a merchant, an open payment or a restore window needs the account",
+                ));
+            }
+            self.await_books().await?;
+        }
+        self.check_refundable().await
+    }
+
+    /// Whether every site works with keys from a file instead.
+    async fn is_in_all_files(&self) -> bool {
+        let (site, status) = (self.site, self.site.control.status());
+        let path = format!("/v1/account/keys?service={}&account={}", self.kind, self.id);
+        let mut is_in_all = self.statuses().any(|it| it.in_file && it.works)
+            && self.statuses().all(|it| it.version.is_none());
+        for other in &status.sites {
+            let has_links =
+                other.state != SiteState::NoMember && !site.witnesses.contains(&other.site.into());
+            if is_in_all && has_links && other.site != status.site {
+                let theirs = site.neighbours.get::<AccountKeys>(other.site, &path, WAIT_MAX).await;
+                is_in_all = theirs.is_ok_and(|it| it.in_file && it.state == "active");
+            }
+        }
+        is_in_all
+    }
+
+    async fn await_books(&self) -> Result<(), Refusal> {
+        let books = self.site.control.books().ok_or_else(|| unknown("this site keeps no books"))?;
+        let (needed_ms, until) = (now_ms(), Instant::now() + WAIT_MAX);
+        while books.is_filling() || books.as_of() < Some(needed_ms) {
+            if Instant::now() > until {
+                return Err(unknown("the books are behind; retry later"));
+            }
+            sleep(POLL).await;
+        }
+        Ok(())
+    }
+
+    async fn check_refundable(&self) -> Result<(), Refusal> {
+        let from = now_ms().saturating_sub(self.site.key_rules.refund_window_ms);
+        let first = format!("account={}&kind=payment&state=PAID&from={from}", self.id);
+        let mut query = first.clone();
+        loop {
+            let page = books::page(self.site, &query).await?;
+            let ids = page.lines.iter().map(|it| it.transaction_id).collect();
+            let refunded = wait(self.site.control.refunded(ids)).await?;
+            let mut lines = page.lines.iter();
+            if let Some(it) = lines.find(|it| !refunded.contains(&(it.transaction_id, it.moved))) {
+                return Err(in_use(format!("payment {} can still be refunded", it.transaction_id)));
+            }
+            match (page.next, page.deleted_before) {
+                (Some(next), _) => query = format!("{first}&after={next}"),
+                (None, None) => return Ok(()),
+                (None, Some(_)) => {
+                    return Err(unknown("the books are shorter than the refund window"));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! What staff see of an account's keys.
+
+use super::{Account, snapshot, upkeep};
+use crate::api::{AccountKeys, KeysVersion};
+use crate::auth::session::now_ms;
+use crate::channel::stored::{self, Bundle, Field};
+use crate::engine::keys::Slot;
+use crate::metrics::ChannelMetrics;
+use crate::metrics::service::KeyStatus;
+use crate::shared::Site;
+use crate::shared::request::{Query, Refusal, Routed, json};
+use axum::extract::State;
+use sha2::{Digest, Sha256};
+use switch_base::hex;
+
+pub(crate) async fn show(State(site): Site, query: Query) -> Routed {
+    let (service, account) = (query.required("service")?, query.required("account")?);
+    Ok(json(&Account::read(&site, &service, &account).view().await?))
+}
+
+/// Proposals come first, because they expire.
+pub(crate) async fn waiting(State(site): Site, query: Query) -> Routed {
+    let (store, mut views) = (snapshot(&site), Vec::new());
+    let mut accounts = upkeep::unsettled(&store);
+    accounts.sort_by_key(|(kind, id)| store.get(kind, id, Slot::Proposed).is_none());
+    for (kind, id) in accounts.into_iter().take(query.limit()?) {
+        views.push(Account::read(&site, kind, id).view().await?);
+    }
+    views.retain(|it| it.proposed.is_some() || it.pending.is_some());
+    Ok(json(&views))
+}
+
+impl Account<'_> {
+    pub(super) fn channels(&self) -> impl Iterator<Item = &ChannelMetrics> {
+        let own = self.site.channel_kinds.iter().filter(|(_, kind)| *kind == self.kind);
+        own.filter_map(|(number, _)| self.site.control.metrics().channel(*number))
+    }
+
+    pub(super) fn statuses(&self) -> impl Iterator<Item = KeyStatus> {
+        self.channels().map(|it| it.service.keys_of(self.id.as_str()))
+    }
+
+    pub(super) fn is_v2(&self, channel: &ChannelMetrics) -> bool {
+        self.site.key_rules.v2_channels.contains(&channel.name)
+    }
+
+    /// Whether the newest version lacks the API v2 key, and so is not meant for this channel.
+    pub(super) fn leaves(&self, channel: &ChannelMetrics) -> bool {
+        let newest = || self.details(Slot::Pending).or_else(|| self.details(Slot::Current));
+        self.is_v2(channel)
+            && newest().is_some_and(|it| !it.fingerprints.contains_key("api_v2_key"))
+    }
+
+    /// Validates new keys, and returns what may be shown of them.
+    pub(super) fn describe(&self, keys: &Bundle) -> Result<KeysVersion, Refusal> {
+        let ends_s = keys.check(self.kind, self.id.as_str(), (now_ms() / 1000) as i64);
+        let expires_ms = ends_s.map_err(Refusal::bad_request)?.map(to_ms);
+        let mut details = KeysVersion { expires_ms, ..KeysVersion::default() };
+        for &(name, field) in stored::fields(self.kind) {
+            let Some(text) = keys.get(name) else { continue };
+            let hash = Sha256::digest(text);
+            let (shown, value) = match field {
+                Field::Setting => (&mut details.settings, text.to_owned()),
+                Field::File => (&mut details.fingerprints, hex::encode(&hash[..8])),
+                // A plain hash would let a viewer test guesses.
+                Field::Password => {
+                    let keyed = self.site.kek.derive(&[&b"fingerprint\0"[..], &hash[..]].concat());
+                    (&mut details.fingerprints, hex::encode(&keyed[0].expose()[..8]))
+                }
+            };
+            shown.insert(name.to_owned(), value);
+        }
+        // Without platform certificates, WeChat Pay encrypts only callbacks with the API v3 key.
+        let unprovable = [
+            keys.get("public_key").and(Some("api_key")),
+            self.site.key_rules.v2_channels.is_empty().then_some("api_v2_key"),
+            Some("seller_id"),
+        ];
+        let present = unprovable.into_iter().flatten().filter(|name| keys.get(name).is_some());
+        details.unprovable = present.map(Into::into).collect();
+        Ok(details)
+    }
+
+    fn problems(&self) -> Vec<String> {
+        let (id, mut all) = (self.id.as_str(), Vec::new());
+        let newest = self.get(Slot::Pending).or(self.get(Slot::Current)).map(|it| it.id);
+        for ChannelMetrics { name, service, .. } in self.channels().filter(|it| !self.leaves(it)) {
+            let KeyStatus { rejected, in_file, .. } = service.keys_of(id);
+            // A fault of earlier keys must not look like the verdict on those that replace them.
+            let rejected = rejected.filter(|it| Some(it.0) == newest).map(|it| it.1);
+            let fault =
+                service.fault_of(id).filter(|_| in_file || self.get(Slot::Pending).is_none());
+            all.extend(rejected.or(fault).map(|why| format!("channel {name}: {why}")));
+        }
+        all
+    }
+
+    async fn view(&self) -> Result<AccountKeys, Refusal> {
+        let proposed = self.open_proposal().await?.map(|(proposal, _)| proposal);
+        let (current, pending) = (self.details(Slot::Current), self.details(Slot::Pending));
+        let (in_file, problems) = (self.statuses().any(|it| it.in_file), self.problems());
+        let is_stored = current.is_some() || pending.is_some();
+        let state = match self.statuses().any(|it| it.works) {
+            true => "active",
+            false if !problems.is_empty() => "rejected",
+            false if is_stored || in_file => "pending",
+            false => "missing",
+        };
+        let certificates = self.channels().flat_map(|it| it.service.certificates());
+        let own = certificates.filter(|it| it.account == self.id.as_str());
+        let overridden = "a keys file also has this account, and overrides its stored keys";
+        Ok(AccountKeys {
+            service: self.kind.to_owned(),
+            account: self.id.to_string(),
+            state: state.to_owned(),
+            in_file,
+            expires_ms: own.map(|it| to_ms(it.ends_s)).min(),
+            problems,
+            warnings: Vec::from_iter((in_file && is_stored).then(|| overridden.to_owned())),
+            current,
+            pending,
+            proposed,
+        })
+    }
+}
+
+fn to_ms(seconds: i64) -> u64 {
+    u64::try_from(seconds).unwrap_or(0).saturating_mul(1000)
+}

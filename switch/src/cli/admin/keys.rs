@@ -1,0 +1,187 @@
+//! `payswitch admin keys`: provider keys that the cluster stores.
+
+use super::show::{Screen, percent_encode, time};
+use crate::admin::api::{AccountKeys, KeysChanged, KeysRequest, KeysVersion, PutKeysRequest};
+use crate::admin::client::{Client, ClientError};
+use crate::channel::stored::{self, Field};
+use crate::channel::text_file::OtherForm;
+use crate::cli::{Exit, Failure};
+use crate::engine::text::Harmless;
+use clap::{Args, Subcommand};
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+const PATH: &str = "/v1/account/keys";
+/// How long a command waits for the provider to accept new keys.
+const VERDICT_MAX: Duration = Duration::from_secs(20);
+const POLL: Duration = Duration::from_millis(100);
+
+#[derive(Args, Debug)]
+pub(super) struct Account {
+    /// The provider.
+    #[arg(value_parser = ["wechatpay", "alipay"])]
+    service: String,
+    /// The mchid or app_id.
+    account: String,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct Version {
+    #[command(flatten)]
+    account: Account,
+    /// The version that `keys show` prints.
+    #[arg(value_name = "VERSION")]
+    id: String,
+}
+
+#[derive(Subcommand, Debug)]
+pub(super) enum KeysCommand {
+    /// Store or replace an account's keys, and wait until the provider accepts them.
+    Put {
+        #[command(flatten)]
+        account: Account,
+        /// A key's file or a setting, such as key=apiclient_key.pem or appid=wx8888888888888888.
+        /// Other fields keep their stored values, and FIELD= deletes one.
+        #[arg(required = true, value_name = "FIELD=VALUE")]
+        fields: Vec<String>,
+    },
+    /// Show an account's state, fingerprints and expiry.
+    Show(Account),
+    /// List the keys that wait for a second operator or for the provider.
+    Waiting,
+    /// Approve another operator's change.
+    Approve(Version),
+    /// Discard a proposed or pending version.
+    Discard(Version),
+    /// Remove the keys of an account that nothing needs any more.
+    Remove(Account),
+}
+
+pub(super) fn run<W: Write>(
+    screen: &mut Screen<'_, W>,
+    client: &Client,
+    command: KeysCommand,
+) -> Result<(), Failure> {
+    let (changed, account) = match command {
+        KeysCommand::Show(account) => return screen.show(&account.get(client)?, text),
+        KeysCommand::Waiting => {
+            let all: Vec<AccountKeys> = client.get(&format!("{PATH}/waiting?limit=10000"))?;
+            return screen.show(&all, |all| all.iter().map(text).collect());
+        }
+        KeysCommand::Put { account, fields } => (account.put(client, &fields)?, account),
+        KeysCommand::Approve(Version { account, id }) => {
+            (account.post(client, "approve", id)?, account)
+        }
+        KeysCommand::Discard(Version { account, id }) => {
+            (account.post(client, "discard", id)?, account)
+        }
+        KeysCommand::Remove(account) => (account.post(client, "remove", String::new())?, account),
+    };
+    if changed.pending {
+        let Account { service, account } = account;
+        let command =
+            format!("payswitch admin keys approve {service} {account} {}", changed.version);
+        return screen.show(&changed, |it| format!("{}:\n  {command}\n", it.done));
+    }
+    await_verdict(screen, client, &account, &changed)
+}
+
+fn await_verdict<W: Write>(
+    screen: &mut Screen<'_, W>,
+    client: &Client,
+    account: &Account,
+    changed: &KeysChanged,
+) -> Result<(), Failure> {
+    if changed.version.is_empty() {
+        return screen.show(changed, |it| format!("{}\n", it.done));
+    }
+    let is_it =
+        |it: &Option<KeysVersion>| it.as_ref().is_some_and(|it| it.version == changed.version);
+    let until = Instant::now() + VERDICT_MAX;
+    loop {
+        let keys = account.get(client)?;
+        // This site may be behind the leader.
+        let has_arrived = is_it(&keys.current) || is_it(&keys.pending);
+        let is_rejected = has_arrived && !keys.problems.is_empty();
+        let is_done = is_it(&keys.current) && keys.state == "active" || has_arrived && keys.in_file;
+        if is_rejected || is_done || Instant::now() > until {
+            screen.show(&keys, text)?;
+            let why = "the keys are stored, but the provider has not accepted them yet";
+            return if is_done && !is_rejected {
+                Ok(())
+            } else {
+                Err(Failure::new(Exit::Missed, why))
+            };
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+impl Account {
+    fn get(&self, client: &Client) -> Result<AccountKeys, ClientError> {
+        client.get(&format!(
+            "{PATH}?service={}&account={}",
+            self.service,
+            percent_encode(&self.account)
+        ))
+    }
+
+    fn post(
+        &self,
+        client: &Client,
+        action: &str,
+        version: String,
+    ) -> Result<KeysChanged, ClientError> {
+        let (service, account) = (self.service.clone(), self.account.clone());
+        client.post(&format!("{PATH}/{action}"), &KeysRequest { service, account, version })
+    }
+
+    fn put(&self, client: &Client, fields: &[String]) -> Result<KeysChanged, Failure> {
+        let fields =
+            fields.iter().map(|it| read_field(&self.service, it)).collect::<Result<_, _>>();
+        let fields = fields.map_err(|why| Failure::new(Exit::Usage, why))?;
+        let (service, account) = (self.service.clone(), self.account.clone());
+        Ok(client.post(PATH, &PutKeysRequest { service, account, fields })?)
+    }
+}
+
+/// An error never repeats the value, which may be a key in place of its file's name.
+fn read_field(kind: &str, argument: &str) -> Result<(String, String), String> {
+    let (name, value) = argument.split_once('=').ok_or("expected FIELD=VALUE")?;
+    if stored::field(kind, name)? == Field::Setting || value.is_empty() {
+        return Ok((name.to_owned(), value.to_owned()));
+    }
+    let bytes = crate::text_file::read(std::path::Path::new(value));
+    match String::from_utf8(bytes.map_err(|why| format!("{name}: cannot read its file: {why}"))?) {
+        Ok(text) if text.is_empty() => Err(format!("{name}: its file is empty")),
+        Ok(text) => Ok((name.to_owned(), text)),
+        Err(error) => Err(match OtherForm::of(error.as_bytes()) {
+            Some(form) => format!("{name}: {form}"),
+            None => format!("{name}: is not a text file"),
+        }),
+    }
+}
+
+fn text(keys: &AccountKeys) -> String {
+    let expiry =
+        |ms: Option<u64>| ms.map(|it| format!(", expires {}", time(it))).unwrap_or_default();
+    let AccountKeys { service, account, state, current, pending, proposed, .. } = keys;
+    let mut lines =
+        vec![format!("{service} account {account}: {state}{}", expiry(keys.expires_ms))];
+    lines.extend(keys.problems.iter().chain(&keys.warnings).cloned());
+    for (slot, version) in [("current", current), ("pending", pending), ("proposed", proposed)] {
+        let Some(it) = version else { continue };
+        let what = if it.removes { "removal" } else { "version" };
+        lines.push(format!(
+            "{slot} {what} {}, by {}{}",
+            it.version,
+            it.operator,
+            expiry(it.expires_ms)
+        ));
+        lines.extend(it.fingerprints.iter().chain(&it.settings).map(|(name, value)| {
+            let note = if it.unprovable.contains(name) { "  (no probe can prove it)" } else { "" };
+            format!("  {name:<18} {value}{note}")
+        }));
+    }
+    lines.iter().map(|line| Harmless(line).to_string() + "\n").collect()
+}
