@@ -273,10 +273,9 @@ fn a_new_certificate_is_downloaded_and_a_mini_program_is_paid_by_a_callback_in_g
     code.charge(ALIPAY_CODE);
     code.ends("PAID");
 
-    switch.signal("HUP");
-    switch.says("channel alipay-order: its key files are unchanged");
     // A reload of changed files forgets the downloaded certificate.
-    world.alipay.keys().add("# changed");
+    let key = world.alipay.account_file(1, "key");
+    std::fs::write(&key, std::fs::read_to_string(&key).unwrap() + "\n").unwrap();
     switch.signal("HUP");
     switch.says("channel alipay-order: now using the reloaded keys");
     world.alipay.replan("--platform-certificate=2\n--older-forms=100%\n--payers=3s\n");
@@ -339,6 +338,8 @@ fn a_bad_file_takes_one_account_out_and_a_reload_needs_alipays_word() {
     switch.says("isv.invalid-signature");
     switch.says("keeping the current keys");
     is_paid(0, "with-the-old-key");
+    let note = format!("account {}: new keys are pending: Alipay", world.alipay.account(0));
+    wait_until("the status shows it", || text(&deployment.admin(&["status"])).contains(&note));
 
     // Neither bad account holds up a new subject or the revocation of a token.
     let reloads = || switch.printed().matches("alipay-code: now using the reloaded keys").count();

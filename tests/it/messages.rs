@@ -91,6 +91,12 @@ fn a_thread_that_panics_ends_the_process_with_one_line() {
     let mut command = deployment.site_command(1);
     command.env("RUST_MIN_STACK", STACK.to_string());
     let mut switch = deployment.ready(Process::start("site", command, &deployment.file("out")));
+    deployment.wait_providers();
+    wait_until("the link's idle thread has ended", || {
+        let tasks = std::fs::read_dir(format!("/proc/{}/task", switch.id())).unwrap().flatten();
+        let mut names = tasks.flat_map(|it| std::fs::read_to_string(it.path().join("comm")));
+        names.all(|name| name != "link-helper\n")
+    });
     // A reload reads the wallet's keys on a new thread. Without memory for its stack, that panics.
     let status = std::fs::read_to_string(format!("/proc/{}/status", switch.id())).unwrap();
     let kib = status.lines().find_map(|line| line.strip_prefix("VmSize:")).unwrap();

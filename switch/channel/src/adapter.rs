@@ -75,8 +75,13 @@ pub trait Adapter: Any + Send + Sync {
     /// The accounts that the adapter has keys for.
     fn accounts(&self) -> Vec<String>;
 
-    /// A copy in which these accounts have the keys of `old`, the adapter before a reload.
-    fn keeping(&self, old: &dyn Adapter, accounts: &[String]) -> Box<dyn Adapter>;
+    /// A copy of the shared settings with exactly these accounts, each from the adapter beside it.
+    fn with_accounts(&self, sources: &[(&str, &dyn Adapter)]) -> Box<dyn Adapter>;
+
+    /// Whether the account has a key of the provider's. Otherwise it must download one.
+    fn has_provider_key(&self, _account: &str) -> bool {
+        true
+    }
 
     /// As [`Product::fits`], for what only the keys file can tell. It must not allocate.
     ///
@@ -194,4 +199,13 @@ impl dyn Adapter {
     pub fn downcast<T: Adapter>(&self) -> Option<&T> {
         (self as &dyn Any).downcast_ref()
     }
+}
+
+/// Collects the accounts of [`Adapter::with_accounts`].
+pub(crate) fn gather<T: Adapter, A: Clone, M: FromIterator<(String, A)>>(
+    sources: &[(&str, &dyn Adapter)],
+    find: impl for<'a> Fn(&'a T, &str) -> Option<&'a A>,
+) -> M {
+    let found = sources.iter().filter_map(|(id, from)| Some((*id, find(from.downcast()?, id)?)));
+    found.map(|(id, account)| (id.to_owned(), account.clone())).collect()
 }

@@ -5,9 +5,11 @@
 
 use super::Adapter;
 use super::keys::{Certificate, KeyError, SigningKey};
+use aws_lc_rs::digest::{Context, SHA256};
 use serde::de::DeserializeOwned;
-use std::collections::BTreeSet;
-use std::fmt::Display;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{Debug, Display};
 use std::path::{Path, PathBuf};
 
 /// Reads files for an adapter, which may not.
@@ -59,6 +61,46 @@ pub struct Loaded {
     pub broken: Vec<(String, FileError)>,
     /// The certificates that operators must replace, ended ones included.
     pub certificates: Vec<AccountCertificate>,
+    /// Tells which accounts a reload has changed.
+    pub digests: Digests,
+}
+
+/// A hash of each account's settings and files.
+#[derive(Debug, Default)]
+pub struct Digests(pub BTreeMap<String, [u8; 32]>);
+
+impl Digests {
+    /// Runs `read`, and hashes `settings` with every file that it reads.
+    pub(crate) fn record<T>(
+        &mut self,
+        account: &str,
+        settings: impl Debug,
+        file: &KeysFile<'_>,
+        read: impl FnOnce(&KeysFile<'_>) -> T,
+    ) -> T {
+        let hasher = Hasher(file.files, RefCell::new(Context::new(&SHA256)));
+        hasher.add(format!("{settings:?}").as_bytes());
+        let result = read(&KeysFile { files: &hasher, ..*file });
+        let digest = hasher.1.into_inner().finish();
+        self.0.entry(account.to_owned()).or_default().copy_from_slice(digest.as_ref());
+        result
+    }
+}
+
+struct Hasher<'a>(&'a dyn Files, RefCell<Context>);
+
+impl Hasher<'_> {
+    fn add(&self, part: &[u8]) {
+        let mut context = self.1.borrow_mut();
+        context.update(&part.len().to_le_bytes());
+        context.update(part);
+    }
+}
+
+impl Files for Hasher<'_> {
+    fn read(&self, path: &Path, is_secret: bool) -> Result<Box<dyn AsRef<[u8]>>, FileError> {
+        self.0.read(path, is_secret).inspect(|content| self.add((**content).as_ref()))
+    }
 }
 
 /// A certificate that an account needs.
@@ -92,7 +134,7 @@ impl KeysFile<'_> {
         FileError::new(self.path, problem)
     }
 
-    /// Checks that there are accounts, and that `key` names each one once.
+    /// Checks that `key` names each account once.
     ///
     /// # Errors
     /// [`FileError`].
@@ -113,7 +155,7 @@ impl KeysFile<'_> {
                 return Err(self.invalid(format_args!("{key} {account:?} appears twice")));
             }
         }
-        if seen.is_empty() { Err(self.invalid("has no [[accounts]]")) } else { Ok(()) }
+        Ok(())
     }
 
     /// The path of a file that the keys file names.

@@ -30,7 +30,7 @@ mod xml;
 
 pub use account_call::AccountCall;
 pub use adapter::{Adapter, Call, Remark, Unproven};
-pub use keys_file::{AccountCertificate, FileError, Files, KeysFile, Loaded};
+pub use keys_file::{AccountCertificate, Digests, FileError, Files, KeysFile, Loaded};
 pub use message::*;
 pub use notice::{Notice, NoticeReply, operation, order_id_in, spelled};
 pub use switch_contract::Contract;

@@ -99,8 +99,9 @@ impl Links {
             match link {
                 AnyLink::Service(link) if own == set => {
                     let fault = link.can_sign(account).err()?;
-                    why =
-                        Some(format!("{fault}: add its keys at every site and send SIGHUP first"));
+                    why = Some(format!(
+                        "{fault}: first store its keys, or add them at every site and reload"
+                    ));
                 }
                 AnyLink::Cards(link) if own == set => why = Some(link.can_charge(account).err()?),
                 AnyLink::Cards(link) if kind_of_set(own) == kind => {

@@ -2,26 +2,27 @@
 //!
 //! Requests go to the link's thread, and their outcomes come back as evidence.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Notify, mpsc};
-use tracing::{error, info};
+use tokio::sync::{Mutex, Notify, mpsc, watch};
+use tracing::error;
 
-use crate::channel::{FileError, Product};
+use crate::channel::Product;
 use crate::config::Access;
 use crate::config::ChannelSection;
 use crate::config::HOLD_US;
 use crate::engine::Input;
 use crate::engine::input::Operation;
+use crate::engine::keys::KeyStore;
 use crate::engine::output::Send;
 use crate::engine::{Verdicts, signer};
 use crate::failure::ServeError;
-use crate::link::https::{HttpLink, LinkEvent, Settings, accounts, start};
+use crate::link::https::sources::{Cause, Sources};
+use crate::link::https::{HttpLink, LinkEvent, Settings, start};
 use crate::link::send_by::SendBy;
 use crate::metrics::Metrics;
 use crate::metrics::service::ServiceState;
@@ -55,11 +56,11 @@ impl Hold {
 pub struct ServiceLink {
     number: u16,
     product: &'static Product,
-    /// The keys file, and the accounts in it.
+    /// The keys file.
     keys: PathBuf,
-    accounts: RefCell<Vec<String>>,
-    /// Of the last key files, unless any of them was rejected.
-    fingerprint: Cell<Option<accounts::Fingerprint>>,
+    /// Locked until the link has the result, so that it gets changes in their order.
+    sources: Arc<Mutex<Sources>>,
+    store: watch::Receiver<KeyStore>,
     hold: Hold,
     state: Arc<ServiceState>,
     http: HttpLink,
@@ -80,9 +81,9 @@ impl ServiceLink {
         kek: &Arc<Kek>,
     ) -> Result<Rc<Self>, ServeError> {
         let config = |error: &dyn std::fmt::Display| ServeError::Config(error.to_string());
-        let (keys, files) =
-            accounts::load_fingerprinted(channel, product).map_err(|error| config(&error))?;
-        keys.broken.iter().for_each(|(account, error)| say_broken(&channel.name, account, error));
+        let mut sources = Sources::read(channel, product, kek).map_err(|error| config(&error))?;
+        let keys = sources.merge(&KeyStore::default(), Cause::Start);
+        let store = metrics.stored_keys.subscribe();
         let state = metrics.channel(channel.number).map(|it| Arc::clone(&it.service));
         let state = state.unwrap_or_default();
         let ca = Some(&*channel.ca).filter(|path: &&Path| !path.as_os_str().is_empty());
@@ -100,9 +101,8 @@ impl ServiceLink {
             tls: tls::service_client(ca).map_err(|error| config(&error))?,
         };
         let (news, heard) = mpsc::unbounded_channel();
-        let accounts = RefCell::new(keys.adapter.accounts());
         // The first verdicts may take several time-outs. Other sites should lead meanwhile.
-        let open = accounts.borrow().iter().map(|account| signer(account)).collect();
+        let open = sources.signers(&store.borrow());
         let unasked = Arc::new(Verdicts { open, ..Verdicts::default() });
         inbox.push_for_all(Item::Input(Input::ChannelKeys {
             channel: channel.number,
@@ -114,8 +114,8 @@ impl ServiceLink {
             number: channel.number,
             product,
             keys: channel.keys.clone(),
-            accounts,
-            fingerprint: Cell::new(files),
+            sources: Arc::new(Mutex::new(sources)),
+            store,
             hold: Hold::of(channel),
             state,
             http,
@@ -127,6 +127,7 @@ impl ServiceLink {
             Arc::clone(metrics),
             heard,
         ));
+        tokio::task::spawn_local(Rc::clone(&link).follow_store());
         Ok(link)
     }
 
@@ -145,33 +146,35 @@ impl ServiceLink {
         self.tried.notified().await;
     }
 
-    /// Reads the key files on another thread, because a thousand accounts take most of a second.
-    /// Changed keys are used once the provider has confirmed them.
+    /// Reads the key files again. Changed keys are used once the provider has confirmed them.
     ///
     /// # Errors
     /// The keys file itself is unusable.
-    pub async fn reload(&self, channel: &ChannelSection) -> Result<(), String> {
-        let (section, product, in_use) = (channel.clone(), self.product, self.fingerprint.get());
-        let read = tokio::task::spawn_blocking(move || {
-            let (keys, files) = accounts::load_fingerprinted(&section, product)?;
-            Ok::<_, FileError>((files.is_none() || files != in_use).then_some((keys, files)))
-        });
-        let read = read.await.map_err(|error| error.to_string())?;
-        let Some((keys, files)) = read.map_err(|error| error.to_string())? else {
-            info!("channel {}: its key files are unchanged", channel.name);
-            return Ok(());
-        };
-        // An account with a broken file keeps the keys that it has.
-        let old = BTreeSet::from_iter(self.accounts.replace(keys.adapter.accounts()));
-        for (account, error) in &keys.broken {
-            match old.contains(account) {
-                true => self.accounts.borrow_mut().push(account.clone()),
-                false => say_broken(&channel.name, account, error),
+    pub async fn reload(&self) -> Result<(), String> {
+        self.update_keys(Cause::Reload).await
+    }
+
+    async fn follow_store(self: Rc<Self>) {
+        let mut store = self.store.clone();
+        store.mark_changed();
+        while store.changed().await.is_ok() {
+            if let Err(error) = self.update_keys(Cause::Store).await {
+                error!("channel {}: cannot read the stored keys: {error}", self.number);
             }
         }
-        self.fingerprint.set(files);
-        self.http.replace(keys);
-        Ok(())
+    }
+
+    async fn update_keys(&self, cause: Cause) -> Result<(), String> {
+        let mut sources = Arc::clone(&self.sources).lock_owned().await;
+        let (store, http) = (self.store.borrow().clone(), self.http.clone());
+        let update = tokio::task::spawn_blocking(move || {
+            if cause == Cause::Reload {
+                sources.reload().map_err(|error| error.message)?;
+            }
+            http.replace(sources.merge(&store, cause));
+            Ok(())
+        });
+        update.await.map_err(|error| error.to_string())?
     }
 
     /// The product that this link serves.
@@ -179,19 +182,17 @@ impl ServiceLink {
         self.product
     }
 
-    /// Whether its keys file can sign for an account.
+    /// Whether it can sign for an account.
     ///
     /// # Errors
     /// A message that names the missing account.
     pub fn can_sign(&self, account: &str) -> Result<(), String> {
-        let signer = signer(account);
-        match self.accounts.borrow().iter().any(|known| known == signer.as_str()) {
-            true => Ok(()),
-            false => Err(self
-                .state
-                .fault_of(signer.as_str())
-                .unwrap_or_else(|| format!("{} has no account {signer}", self.keys.display()))),
+        let (signer, status) = (signer(account), self.state.keys_of(account));
+        if status.can_sign {
+            return Ok(());
         }
+        let fault = self.state.fault_of(signer.as_str()).or(status.rejected.map(|(_, why)| why));
+        Err(fault.unwrap_or_else(|| format!("{} has no account {signer}", self.keys.display())))
     }
 
     async fn listen(
@@ -225,10 +226,7 @@ impl ServiceLink {
                     self.tried.notify_one();
                 }
                 LinkEvent::Capacity(report) => inbox.push(0, Item::Link(self.number, report)),
-                LinkEvent::KeysRefused => {
-                    self.fingerprint.set(None);
-                    reloads_refused.add(1);
-                }
+                LinkEvent::KeysRefused => reloads_refused.add(1),
                 // The channel stays up: it may be the only one that can charge a payer.
                 LinkEvent::Reached(reached) => {
                     is_reached = reached;
@@ -250,11 +248,4 @@ impl ServiceLink {
             }
         }
     }
-}
-
-fn say_broken(channel: &str, account: &str, error: &FileError) {
-    error!(
-        "channel {channel}: {account} is disabled for new charges: {error}; replace it and send \
-         SIGHUP"
-    );
 }

@@ -132,7 +132,7 @@ impl Reload {
     async fn reload_provider_keys(&self) {
         for (channel, link) in self.config.channels.iter().zip(self.links.all()) {
             if let AnyLink::Service(link) = link
-                && let Err(error) = link.reload(channel).await
+                && let Err(error) = link.reload().await
             {
                 self.metrics.tls_reloads_refused.add(1);
                 error!(

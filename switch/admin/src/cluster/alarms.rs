@@ -546,7 +546,7 @@ mod tests {
         metrics.channel(1).unwrap().clock_off.set(1);
         assert_eq!(names().last(), Some(&Alarm::ClockOff));
         let (service, before) = (&metrics.channel(1).unwrap().service, names());
-        service.set_refused("19", Some("revoked"));
+        service.set_accounts([("19".into(), "revoked".into())].into(), Vec::new());
         service.on_standby.set(1);
         service.refused_notice(crate::channel::Unverified::Undecryptable);
         let new: Vec<_> = names().into_iter().filter(|it| !before.contains(it)).collect();

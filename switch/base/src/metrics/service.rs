@@ -3,7 +3,7 @@
 
 use super::contact::Contact;
 use super::{Counter, Gauge};
-use crate::channel::{AccountCertificate, FileError, Unverified};
+use crate::channel::{AccountCertificate, Adapter, Unverified};
 use crate::engine::capacity::LinkSigning;
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use std::collections::{BTreeMap, VecDeque};
@@ -50,8 +50,34 @@ pub struct ServiceState {
     /// Their number, so that an ordinary charge takes no lock.
     declined_len: Gauge,
     certificates: Mutex<Vec<AccountCertificate>>,
+    keys: Mutex<Option<Arc<LinkKeys>>>,
     /// Index 1 for errors, so that other answers do not push them out.
     remarks: Mutex<[VecDeque<KeptRemark>; 2]>,
+}
+
+/// The keys of an HTTPS link, from files and from the log.
+pub struct LinkKeys {
+    /// Has the keys in use.
+    pub adapter: Arc<dyn Adapter>,
+    /// By signer.
+    pub accounts: BTreeMap<ShortText, KeyStatus>,
+    /// What operators should know about keys that are not in use, one line for each account.
+    pub notes: Vec<String>,
+}
+
+/// The state of one account's keys at one channel.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyStatus {
+    /// The keys file has the account, so stored keys are ignored.
+    pub in_file: bool,
+    /// Keys are in use, whatever the provider says about them.
+    pub can_sign: bool,
+    /// The provider has accepted them.
+    pub works: bool,
+    /// Their version, if they work and are stored.
+    pub version: Option<u64>,
+    /// The newest stored version that is unusable or rejected, and why.
+    pub rejected: Option<(u64, String)>,
 }
 
 /// How many there were, and the details of the last one.
@@ -86,19 +112,32 @@ impl ServiceState {
         })
     }
 
-    /// Begins anew with the faults and certificates of a keys file.
-    pub fn use_files(&self, broken: &[(String, FileError)], certificates: &[AccountCertificate]) {
-        let faults = broken.iter().map(|(account, error)| (account.clone(), error.to_string()));
-        *lock(&self.out) = faults.collect();
-        *lock(&self.certificates) = certificates.to_vec();
+    /// Replaces the accounts' faults and certificates.
+    pub fn set_accounts(&self, faults: BTreeMap<String, String>, ends: Vec<AccountCertificate>) {
+        *lock(&self.out) = faults;
+        *lock(&self.certificates) = ends;
     }
 
-    /// Records why the service refuses an account, or that it does not. True if that is news.
-    pub fn set_refused(&self, account: &str, why: Option<&str>) -> bool {
-        match why {
-            Some(why) => lock(&self.out).insert(account.to_owned(), why.to_owned()).is_none(),
-            None => lock(&self.out).remove(account).is_some(),
-        }
+    /// Publishes the link's keys.
+    pub fn set_keys(&self, keys: LinkKeys) {
+        // Thousands of accounts are freed outside the lock.
+        let _old = lock(&self.keys).replace(Arc::new(keys));
+    }
+
+    /// `None`: the channel has no HTTPS link.
+    pub fn keys(&self) -> Option<Arc<LinkKeys>> {
+        lock(&self.keys).clone()
+    }
+
+    /// The adapter with the keys in use.
+    pub fn adapter(&self) -> Option<Arc<dyn Adapter>> {
+        self.keys().map(|it| Arc::clone(&it.adapter))
+    }
+
+    /// The state of the keys that an account uses.
+    pub fn keys_of(&self, account: &str) -> KeyStatus {
+        let signer = crate::engine::signer(account);
+        self.keys().and_then(|it| it.accounts.get(&signer).cloned()).unwrap_or_default()
     }
 
     /// The accounts that take no charges, each with the reason.

@@ -13,6 +13,8 @@ pub(super) struct Account {
     pub(super) seller_id: Option<String>,
     /// It acts only for sellers that have authorised it, and has no trades of its own.
     pub(super) is_service_provider: bool,
+    /// Overrides the shared one.
+    pub(super) qr_product_code: Option<&'static str>,
     pub(super) key: Arc<SigningKey>,
     /// The names of its certificate and of Alipay's roots; empty in public-key mode.
     pub(super) app_cert_sn: String,

@@ -4,7 +4,7 @@ use super::account::{Account, AlipayKey};
 use super::certificate::{self, Trust};
 use super::{Alipay, Shop, bill, is_app_id, serial};
 use crate::keys::{Certificate, KeyError, SigningKey, VerifyingKey};
-use crate::{AccountCertificate, FileError, KeysFile, Loaded, Product};
+use crate::{AccountCertificate, Digests, FileError, KeysFile, Loaded, Product};
 use serde::Deserialize;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -25,16 +25,26 @@ struct Content {
     #[serde(default)]
     agreement_product_code: AgreementProduct,
     sys_service_provider_id: Option<String>,
+    #[serde(default)]
     accounts: Vec<Entry>,
 }
 
 /// The product under which the merchant's contract has QR orders.
-#[derive(Clone, Copy, Default, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 enum QrProduct {
     #[default]
     QrCodeOffline,
     FaceToFacePayment,
+}
+
+impl QrProduct {
+    fn code(self) -> &'static str {
+        match self {
+            Self::QrCodeOffline => "QR_CODE_OFFLINE",
+            Self::FaceToFacePayment => "FACE_TO_FACE_PAYMENT",
+        }
+    }
 }
 
 /// The product under which payers have signed their agreements.
@@ -46,13 +56,14 @@ enum AgreementProduct {
     CyclePayAuth,
 }
 
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Entry {
     app_id: String,
     seller_id: Option<String>,
     #[serde(default)]
     service_provider: bool,
+    qr_product_code: Option<QrProduct>,
     key: PathBuf,
     alipay_key: Option<PathBuf>,
     certificate: Option<PathBuf>,
@@ -70,6 +81,7 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
     file.check_accounts("app_id", content.accounts.iter().map(|it| &*it.app_id), is_app_id)?;
     let shop = content.shop(file)?;
     let (mut accounts, mut broken, mut certificates) = (HashMap::new(), Vec::new(), Vec::new());
+    let mut digests = Digests::default();
     for entry in content.accounts {
         let (listed, app_id) = (entry.alipay_certificates.len(), entry.app_id.clone());
         if entry.seller_id.as_deref().is_some_and(|id| bill::seller_id(id) != Some(id)) {
@@ -78,9 +90,12 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
             )));
         }
         let account = match (&entry.alipay_key, &entry.certificate, &entry.root, listed) {
-            (Some(alipay_key), None, None, 0) => entry.with_public_key(file, alipay_key),
+            (Some(alipay_key), None, None, 0) => digests
+                .record(&app_id, &entry, file, |file| entry.with_public_key(file, alipay_key)),
             (None, Some(certificate), Some(root), 1..) => {
-                entry.with_certificates(file, certificate, root, &mut certificates)
+                digests.record(&app_id, &entry, file, |file| {
+                    entry.with_certificates(file, certificate, root, &mut certificates)
+                })
             }
             _ => {
                 return Err(file.invalid(format_args!(
@@ -90,11 +105,12 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
             }
         };
         match account {
-            Ok(account) => drop(accounts.insert(app_id, account)),
+            Ok(account) => drop(accounts.insert(app_id, Arc::new(account))),
             Err(error) => broken.push((app_id, error)),
         }
     }
-    Ok(Loaded { adapter: Box::new(Alipay { product, shop, accounts }), broken, certificates })
+    let adapter = Box::new(Alipay { product, shop, accounts });
+    Ok(Loaded { adapter, broken, certificates, digests })
 }
 
 impl Content {
@@ -122,10 +138,7 @@ impl Content {
             subject: self.subject.clone(),
             return_url: self.return_url.clone().unwrap_or_default(),
             checkout_return_url: self.checkout_return_url.clone(),
-            qr_product_code: match self.qr_product_code {
-                QrProduct::QrCodeOffline => "QR_CODE_OFFLINE",
-                QrProduct::FaceToFacePayment => "FACE_TO_FACE_PAYMENT",
-            },
+            qr_product_code: self.qr_product_code.code(),
             agreement_product_code: match self.agreement_product_code {
                 AgreementProduct::GeneralWithholding => "GENERAL_WITHHOLDING",
                 AgreementProduct::CyclePayAuth => "CYCLE_PAY_AUTH",
@@ -145,6 +158,7 @@ impl Entry {
             app_id: self.app_id.clone(),
             seller_id: self.seller_id.clone(),
             is_service_provider: self.service_provider,
+            qr_product_code: self.qr_product_code.map(QrProduct::code),
             key: Arc::new(key),
             trust: None,
             app_cert_sn: String::new(),
@@ -165,6 +179,7 @@ impl Entry {
             app_id: self.app_id.clone(),
             seller_id: self.seller_id.clone(),
             is_service_provider: self.service_provider,
+            qr_product_code: self.qr_product_code.map(QrProduct::code),
             app_cert_sn: file.public(certificate, serial::of_first)?,
             root_cert_sn: file.public(root, serial::of_roots)?,
             alipay_keys: self.alipay_keys(file, &key, ends)?,

@@ -27,11 +27,13 @@ use super::{
     Adapter, Brand, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark,
     Service, ServiceCall, ServiceReply, Unproven, Unsent, Unverified, Wallet, form,
 };
+use crate::adapter::gather;
 use crate::setup::Setup;
 use account::Account;
 use protocol::code::Method;
 use protocol::id::ShortText;
 use std::collections::HashMap;
+use std::sync::Arc;
 use switch_contract::Rules;
 use switch_contract::payer::PayerDetails;
 
@@ -145,7 +147,7 @@ pub static AGREEMENT: Product = Product {
 struct Alipay {
     product: &'static Product,
     shop: Shop,
-    accounts: HashMap<String, Account>,
+    accounts: HashMap<String, Arc<Account>>,
 }
 
 /// The settings that all accounts share.
@@ -173,7 +175,7 @@ fn is_app_id(text: &str) -> bool {
 
 impl Alipay {
     fn account(&self, account: &str) -> Result<&Account, Unsent> {
-        self.accounts.get(sellers::app_of(account)).ok_or(Unsent::NoKeys)
+        self.accounts.get(sellers::app_of(account)).map(Arc::as_ref).ok_or(Unsent::NoKeys)
     }
 }
 
@@ -182,12 +184,9 @@ impl Adapter for Alipay {
         self.product
     }
 
-    fn keeping(&self, old: &dyn Adapter, accounts: &[String]) -> Box<dyn Adapter> {
-        let (mut new, old) = (self.clone(), old.downcast::<Self>());
-        new.accounts.extend(
-            accounts.iter().filter_map(|id| Some((id.clone(), old?.accounts.get(id)?.clone()))),
-        );
-        Box::new(new)
+    fn with_accounts(&self, sources: &[(&str, &dyn Adapter)]) -> Box<dyn Adapter> {
+        let accounts = gather(sources, |from: &Self, id| from.accounts.get(id));
+        Box::new(Self { accounts, shop: self.shop.clone(), ..*self })
     }
 
     fn accounts(&self) -> Vec<String> {
@@ -259,7 +258,7 @@ impl Adapter for Alipay {
     ) -> Result<Box<dyn Adapter>, String> {
         let mut renewed = self.clone();
         let account = renewed.accounts.get_mut(account).ok_or(Unsent::NoKeys.to_string())?;
-        certificate::add(account, download, now)
+        certificate::add(Arc::make_mut(account), download, now)
             .map_err(|why| format!("Alipay's new certificate: {why}"))?;
         Ok(Box::new(renewed))
     }

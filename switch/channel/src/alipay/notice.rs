@@ -12,6 +12,7 @@ use crate::{Notice, NoticeReply, Product, ServiceReply, Unverified, order_id_in}
 use protocol::id::ChannelNo;
 use protocol::money::Currency;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 /// The fields that say whose trade it is, and what has become of it.
 const DECISIVE: [&str; 8] = [
@@ -37,7 +38,7 @@ pub(super) fn reply(outcome: Result<(), (u16, &str)>) -> NoticeReply {
 /// Verifies a notice with the keys of a service provider or of the application that it names.
 pub(super) fn read(
     product: &Product,
-    accounts: &HashMap<String, Account>,
+    accounts: &HashMap<String, Arc<Account>>,
     body: &[u8],
 ) -> Result<Notice, Unverified> {
     let fields = Fields::parse(body).ok_or(Unverified::Unreadable)?;

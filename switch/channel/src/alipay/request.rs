@@ -180,7 +180,7 @@ impl Draft<'_> {
         }
         content["product_code"] = match way {
             Way::Code => "FACE_TO_FACE_PAYMENT",
-            Way::Qr => self.shop.qr_product_code,
+            Way::Qr => self.account.qr_product_code.unwrap_or(self.shop.qr_product_code),
             Way::App => "QUICK_MSECURITY_PAY",
             Way::MobilePage => "QUICK_WAP_WAY",
             Way::DesktopPage => "FAST_INSTANT_TRADE_PAY",

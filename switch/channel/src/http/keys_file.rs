@@ -1,7 +1,7 @@
 //! The keys file: accounts, each with a file that holds its token.
 
 use super::OwnService;
-use crate::{FileError, KeysFile, Loaded, Product};
+use crate::{Digests, FileError, KeysFile, Loaded, Product};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use serde::Deserialize;
@@ -66,8 +66,9 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
     let Content { accounts } = file.parse()?;
     file.check_accounts("id", accounts.iter().map(|entry| &*entry.id), is_id)?;
     let (mut tokens, mut broken) = (BTreeMap::<String, Token>::new(), Vec::new());
+    let mut digests = Digests::default();
     for Entry { id, token } in accounts {
-        let token = match file.secret(&token, Token::parse) {
+        let token = match digests.record(&id, (), file, |file| file.secret(&token, Token::parse)) {
             Ok(token) => token,
             Err(error) => {
                 broken.push((id, error));
@@ -81,5 +82,5 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
         tokens.insert(id, token);
     }
     let adapter = Box::new(OwnService { product, notices: file.notices.to_owned(), tokens });
-    Ok(Loaded { adapter, broken, certificates: Vec::new() })
+    Ok(Loaded { adapter, broken, certificates: Vec::new(), digests })
 }

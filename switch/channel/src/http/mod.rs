@@ -15,6 +15,7 @@ use super::{
     Adapter, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, NoticeReply, Product,
     Remark, Service, ServiceCall, ServiceReply, Unproven, Unsent, Unverified,
 };
+use crate::adapter::gather;
 use crate::setup::Setup;
 use keys_file::Token;
 use protocol::channel::kind;
@@ -130,12 +131,9 @@ impl Adapter for OwnService {
         self.product
     }
 
-    fn keeping(&self, old: &dyn Adapter, accounts: &[String]) -> Box<dyn Adapter> {
-        let (mut new, old) = (self.clone(), old.downcast::<Self>());
-        new.tokens.extend(
-            accounts.iter().filter_map(|id| Some((id.clone(), old?.tokens.get(id)?.clone()))),
-        );
-        Box::new(new)
+    fn with_accounts(&self, sources: &[(&str, &dyn Adapter)]) -> Box<dyn Adapter> {
+        let tokens = gather(sources, |from: &Self, id| from.tokens.get(id));
+        Box::new(Self { tokens, notices: self.notices.clone(), ..*self })
     }
 
     fn accounts(&self) -> Vec<String> {

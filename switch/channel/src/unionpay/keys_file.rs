@@ -2,7 +2,7 @@
 
 use super::authority::{Authority, Link};
 use super::{Account, UnionPay, Urls, is_mer_id, is_name};
-use crate::{AccountCertificate, FileError, KeysFile, Loaded, Product};
+use crate::{AccountCertificate, Digests, FileError, KeysFile, Loaded, Product};
 use serde::Deserialize;
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ struct Content {
     accounts: Vec<Entry>,
 }
 
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Entry {
     mer_id: String,
@@ -40,11 +40,15 @@ fn signer() -> String {
 pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loaded, FileError> {
     let content: Content = file.parse()?;
     content.check(file)?;
-    let authority = content.authority(file).map(Arc::new);
+    let (mut shared, mut digests) = (Digests::default(), Digests::default());
+    let authority =
+        shared.record("", &content.signer, file, |file| content.authority(file)).map(Arc::new);
     let (mut accounts, mut broken, mut certificates) = (HashMap::new(), Vec::new(), Vec::new());
     for entry in &content.accounts {
-        let account = |authority| content.account(file, entry, authority, &mut certificates);
-        match authority.clone().and_then(account) {
+        let account = digests.record(&entry.mer_id, (entry, &shared), file, |file| {
+            content.account(file, entry, authority.clone()?, &mut certificates)
+        });
+        match account {
             Ok(account) => drop(accounts.insert(entry.mer_id.clone(), account)),
             Err(error) => broken.push((entry.mer_id.clone(), error)),
         }
@@ -58,7 +62,8 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
             .bills
             .unwrap_or_else(|| file.access.replace("//gateway.", "//filedownload.")),
     };
-    Ok(Loaded { adapter: Box::new(UnionPay { product, urls, accounts }), broken, certificates })
+    let adapter = Box::new(UnionPay { product, urls, accounts });
+    Ok(Loaded { adapter, broken, certificates, digests })
 }
 
 impl Content {

@@ -21,6 +21,7 @@ use super::{
     Adapter, Brand, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark,
     Service, ServiceCall, ServiceReply, Unproven, Unsent, Unverified, Wallet,
 };
+use crate::adapter::gather;
 use crate::setup::Setup;
 use authority::Authority;
 use protocol::code::Method;
@@ -173,12 +174,9 @@ impl Adapter for UnionPay {
         self.product
     }
 
-    fn keeping(&self, old: &dyn Adapter, accounts: &[String]) -> Box<dyn Adapter> {
-        let (mut new, old) = (self.clone(), old.downcast::<Self>());
-        new.accounts.extend(
-            accounts.iter().filter_map(|id| Some((id.clone(), old?.accounts.get(id)?.clone()))),
-        );
-        Box::new(new)
+    fn with_accounts(&self, sources: &[(&str, &dyn Adapter)]) -> Box<dyn Adapter> {
+        let accounts = gather(sources, |from: &Self, id| from.accounts.get(id));
+        Box::new(Self { accounts, urls: self.urls.clone(), ..*self })
     }
 
     fn accounts(&self) -> Vec<String> {

@@ -19,7 +19,7 @@ pub(super) struct Apps {
 
 /// `appids` of the keys file. The first of a list is the default, and the tag `appid` chooses
 /// another.
-#[derive(Clone, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ByWay {
     code: List,
@@ -30,7 +30,7 @@ pub(super) struct ByWay {
     h5: List,
 }
 
-#[derive(Clone, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(untagged, expecting = "expected an appid, or a list of them")]
 enum List {
     One(String),

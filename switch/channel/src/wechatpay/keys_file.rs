@@ -3,7 +3,7 @@
 use super::apps::{Apps, ByWay};
 use super::{Account, CODE_V2, PlatformKey, Shop, WechatPay, v2};
 use crate::keys::ClientCertificate;
-use crate::{AccountCertificate, FileError, KeysFile, Loaded, Product};
+use crate::{AccountCertificate, Digests, FileError, KeysFile, Loaded, Product};
 use serde::Deserialize;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -18,10 +18,11 @@ struct Content {
     #[serde(default = "subject")]
     subject: String,
     server_ip: Option<IpAddr>,
+    #[serde(default)]
     accounts: Vec<Entry>,
 }
 
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Entry {
     mchid: String,
@@ -40,14 +41,14 @@ struct Entry {
     merchants: Vec<SubMerchant>,
 }
 
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PublicKey {
     id: String,
     key: PathBuf,
 }
 
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SubMerchant {
     sub_mchid: String,
@@ -66,29 +67,32 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
     let Content { appid, store, subject, server_ip, accounts: entries } = file.parse()?;
     file.check_accounts("mchid", entries.iter().map(|entry| &*entry.mchid), is_number)?;
     let (mut accounts, mut broken, mut certificates) = (Vec::new(), Vec::new(), Vec::new());
+    let mut digests = Digests::default();
     for entry in entries {
         let apps = entry.apps(file, &appid)?;
-        let mut account = entry.account(file, &mut certificates);
-        if *product == CODE_V2 {
-            let missing = || file.invalid("missing key server_ip, which product code-v2 needs");
-            let server_ip = server_ip.ok_or_else(missing)?;
-            account = account.and_then(|account| entry.with_v2(account, file, server_ip));
-        }
+        let missing = || file.invalid("missing key server_ip, which product code-v2 needs");
+        let v2_ip = (*product == CODE_V2).then(|| server_ip.ok_or_else(missing)).transpose()?;
+        let account = digests.record(&entry.mchid, (&entry, v2_ip), file, |file| {
+            let account = entry.account(file, &mut certificates)?;
+            match v2_ip {
+                Some(server_ip) => entry.with_v2(account, file, server_ip),
+                None => Ok(account),
+            }
+        });
         match account {
             Ok(account) => accounts.push(Account { apps, ..account }),
             Err(error) => broken.push((entry.mchid, error)),
         }
     }
     let shop = Shop { appid, store, subject, notices: file.notices.to_owned() };
-    Ok(Loaded { adapter: Box::new(WechatPay::new(product, shop, accounts)), broken, certificates })
+    let adapter = Box::new(WechatPay::new(product, shop, accounts));
+    Ok(Loaded { adapter, broken, certificates, digests })
 }
 
 impl Entry {
     fn apps(&self, file: &KeysFile<'_>, shared: &str) -> Result<Apps, FileError> {
-        if !self.merchants.is_empty() {
-            let numbers = self.merchants.iter().map(|merchant| &*merchant.sub_mchid);
-            file.check_accounts("sub_mchid", numbers, is_number)?;
-        }
+        let numbers = self.merchants.iter().map(|merchant| &*merchant.sub_mchid);
+        file.check_accounts("sub_mchid", numbers, is_number)?;
         let merchants = self.merchants.iter().map(|it| (it.sub_mchid.clone(), it.appids.clone()));
         let (default, own) = (self.appid.clone(), self.appids.clone());
         let apps = Apps { default, own, merchants: merchants.collect() };

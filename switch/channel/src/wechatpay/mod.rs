@@ -29,6 +29,7 @@ use super::{
     Adapter, Brand, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark,
     Service, ServiceCall, ServiceReply, Unproven, Unsent, Unverified, Wallet,
 };
+use crate::adapter::gather;
 use crate::setup::Setup;
 use apps::Apps;
 use protocol::code::Method;
@@ -139,7 +140,7 @@ pub static ORDER: Product = Product {
 pub struct WechatPay {
     product: &'static Product,
     shop: Shop,
-    accounts: HashMap<String, Account>,
+    accounts: HashMap<String, Arc<Account>>,
     message_life_ms: u64,
 }
 
@@ -247,7 +248,7 @@ impl<'a> Merchant<'a> {
 impl WechatPay {
     /// A product and the accounts that this site has keys of.
     pub fn new(product: &'static Product, shop: Shop, accounts: Vec<Account>) -> Self {
-        let accounts = accounts.into_iter().map(|known| (known.mchid.clone(), known)).collect();
+        let accounts = accounts.into_iter().map(|it| (it.mchid.clone(), Arc::new(it))).collect();
         Self { product, shop, accounts, message_life_ms: product.contract.max_msg_life_ms }
     }
 
@@ -285,12 +286,13 @@ impl Adapter for WechatPay {
         self.message_life_ms = life_ms;
     }
 
-    fn keeping(&self, old: &dyn Adapter, accounts: &[String]) -> Box<dyn Adapter> {
-        let (mut new, old) = (self.clone(), old.downcast::<Self>());
-        new.accounts.extend(
-            accounts.iter().filter_map(|id| Some((id.clone(), old?.accounts.get(id)?.clone()))),
-        );
-        Box::new(new)
+    fn with_accounts(&self, sources: &[(&str, &dyn Adapter)]) -> Box<dyn Adapter> {
+        let accounts = gather(sources, |from: &Self, id| from.accounts.get(id));
+        Box::new(Self { accounts, shop: self.shop.clone(), ..*self })
+    }
+
+    fn has_provider_key(&self, account: &str) -> bool {
+        self.accounts.get(account).is_some_and(|it| !it.platform.is_empty())
     }
 
     fn accounts(&self) -> Vec<String> {
@@ -392,7 +394,7 @@ impl Adapter for WechatPay {
         let mut renewed = self.clone();
         let known = renewed.accounts.get_mut(account).ok_or_else(|| Unsent::NoKeys.to_string())?;
         match known.certificates(heard, now) {
-            Ok(fetched) => known.learn(fetched, now),
+            Ok(fetched) => Arc::make_mut(known).learn(fetched, now),
             // Newer merchants get no certificates.
             Err(_) if known.has_public_key() => {}
             Err(why) => {
@@ -444,7 +446,7 @@ impl Adapter for WechatPay {
     }
 
     fn notice(&self, heard: &HttpMessage<'_>, now: HostTime) -> Result<Notice, Unverified> {
-        notice::read(self.product, self.accounts.values(), heard, now)
+        notice::read(self.product, self.accounts.values().map(Arc::as_ref), heard, now)
     }
 
     fn bills(&self) -> Option<&dyn Downloads> {

@@ -19,6 +19,8 @@ pub struct Verdicts {
     pub confirmed: BTreeSet<ShortText>,
     /// Signers not checked, as the service was unreachable. They take no charges; the site is fine.
     pub open: BTreeSet<ShortText>,
+    /// Signers whose keys are there, but are unusable or rejected.
+    pub rejected: BTreeSet<ShortText>,
     /// What the keys file in use says about a payer at an account.
     pub fits: Option<Arc<AccountFits>>,
     /// The application in which an account looks up a payer's openid, by the same file.

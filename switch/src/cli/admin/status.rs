@@ -178,9 +178,14 @@ fn figures(status: &Status) -> String {
         .collect();
     text += &table(&head, &rows);
     text.extend(status.channels.iter().filter_map(load));
+    text.extend(status.channels.iter().flat_map(key_notes));
     text + &super::maintenance::windows(status)
         + &routes(status)
         + &certificates(&status.certificates)
+}
+
+fn key_notes(channel: &ChannelStatus) -> impl Iterator<Item = String> {
+    channel.key_notes.iter().map(|note| format!("channel {}, account {note}\n", channel.number))
 }
 
 fn lost_messages(&Status { messages_lost: lost, .. }: &Status) -> Option<String> {

@@ -6,7 +6,6 @@ use crate::clock;
 use crate::config::ChannelSection;
 use crate::secret::{Secret, SecretError, read_private};
 use crate::text_file;
-use sha2::{Digest, Sha256};
 use std::cell::RefCell;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -17,31 +16,6 @@ use std::path::{Path, PathBuf};
 /// The keys file itself is unreadable or invalid.
 pub fn load(channel: &ChannelSection, product: &'static Product) -> Result<Loaded, FileError> {
     load_from(channel, product, &Disk)
-}
-
-/// Identifies the content of all files that a load has read.
-pub(in crate::link) type Fingerprint = [u8; 32];
-
-/// As [`load`]. There is no fingerprint if an account is broken, which time alone can change.
-pub(in crate::link) fn load_fingerprinted(
-    channel: &ChannelSection,
-    product: &'static Product,
-) -> Result<(Loaded, Option<Fingerprint>), FileError> {
-    let hasher = Hasher::default();
-    let loaded = load_from(channel, product, &hasher)?;
-    let fingerprint = loaded.broken.is_empty().then(|| hasher.0.into_inner().finalize().into());
-    Ok((loaded, fingerprint))
-}
-
-#[derive(Default)]
-struct Hasher(RefCell<Sha256>);
-
-impl Files for Hasher {
-    fn read(&self, path: &Path, is_secret: bool) -> Result<Box<dyn AsRef<[u8]>>, FileError> {
-        let content = Disk.read(path, is_secret)?;
-        self.0.borrow_mut().update(Sha256::digest((*content).as_ref()));
-        Ok(content)
-    }
 }
 
 /// The files that the channels' adapters read. A fault hides the files that would be read after it.
@@ -63,18 +37,22 @@ impl Files for Recorder {
     }
 }
 
-fn load_from(
-    channel: &ChannelSection,
-    product: &'static Product,
-    files: &dyn Files,
-) -> Result<Loaded, FileError> {
-    let file = KeysFile {
+pub(super) fn keys_file<'a>(channel: &'a ChannelSection, files: &'a dyn Files) -> KeysFile<'a> {
+    KeysFile {
         path: &channel.keys,
         notices: &channel.notices,
         access: channel.access.first().map_or("", |url| url.trim_end_matches('/')),
         now_s: (clock::now().wall_us / 1_000_000) as i64,
         files,
-    };
+    }
+}
+
+fn load_from(
+    channel: &ChannelSection,
+    product: &'static Product,
+    files: &dyn Files,
+) -> Result<Loaded, FileError> {
+    let file = keys_file(channel, files);
     let service =
         product.service().ok_or_else(|| file.invalid("this product does not use a keys file"))?;
     let mut loaded = (service.load)(product, &file)?;

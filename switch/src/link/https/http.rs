@@ -12,13 +12,15 @@ use super::addresses::Addresses;
 use super::connection::Answer;
 use super::connections::Connections;
 use super::grants;
+use super::keyring::Keyring;
 use super::meter::Meter;
 use super::pool::Pool;
 use super::queue::{Job, Queue};
+use super::sources::Configured;
 use super::transport::Sent;
 use crate::channel::{
-    AccountCall, Adapter, Call, HostTime, Loaded, Notice, Remark, ServiceCall, ServiceReply,
-    Unsent, Unverified,
+    AccountCall, Adapter, Call, HostTime, Notice, Remark, ServiceCall, ServiceReply, Unsent,
+    Unverified,
 };
 use crate::clock;
 use crate::config::{Access, Proxy};
@@ -35,12 +37,12 @@ use hyper::body::Bytes;
 use protocol::channel::{ChannelStatus, kind};
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 use tracing::{error, info, warn};
 
 /// A link's settings.
@@ -94,7 +96,7 @@ pub struct HttpLink {
 
 enum Order {
     Request(Box<Job>),
-    Replace(Loaded),
+    Replace(Configured),
     Account(String, AccountCall, oneshot::Sender<Option<Result<String, String>>>),
     Notice(Answer, oneshot::Sender<Result<Notice, Unverified>>),
 }
@@ -112,24 +114,29 @@ const QUEUED_MAX: Duration = Duration::from_millis(100);
 /// The system cannot create the runtime or the thread.
 pub fn start(
     settings: Settings,
-    keys: Loaded,
+    keys: impl Into<Configured>,
     news: mpsc::UnboundedSender<LinkEvent>,
 ) -> std::io::Result<HttpLink> {
-    start_on(Pool::shared()?, settings, keys, news)
+    start_on(Pool::shared()?, settings, keys.into(), news)
 }
 
 pub(super) fn start_on(
     pool: Arc<Pool>,
     settings: Settings,
-    keys: Loaded,
+    keys: Configured,
     news: mpsc::UnboundedSender<LinkEvent>,
 ) -> std::io::Result<HttpLink> {
     let (orders, taken) = mpsc::unbounded_channel();
     let state = Arc::clone(&settings.state);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut keyring = Keyring::new(&settings.name, keys, Instant::now());
+    let adapter = keyring.publish(&state).adapter;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .thread_name("link-helper")
+        .enable_all()
+        .build()?;
     std::thread::Builder::new().name(format!("link-{}", settings.name)).spawn(move || {
         let local = tokio::task::LocalSet::new();
-        local.block_on(&runtime, Link::new(pool, settings, keys, news).run(taken));
+        local.block_on(&runtime, Link::new(pool, settings, adapter, news).run(keyring, taken));
     })?;
     Ok(HttpLink { orders, state })
 }
@@ -143,9 +150,14 @@ impl HttpLink {
     }
 
     /// Uses other keys, once the service has confirmed them.
-    pub fn replace(&self, keys: Loaded) {
+    pub fn replace(&self, keys: impl Into<Configured>) {
         // A stopped link needs no keys.
-        drop(self.orders.send(Order::Replace(keys)));
+        drop(self.orders.send(Order::Replace(keys.into())));
+    }
+
+    /// The adapter with the keys in use.
+    pub fn adapter(&self) -> Arc<dyn Adapter> {
+        self.state.adapter().expect("a link publishes its keys before it starts")
     }
 
     /// Sends an operator's request about an account. `None`: the link has no keys for it.
@@ -190,6 +202,9 @@ pub(super) struct Link {
     /// Those of them whose keys an answer has put in doubt, and the signal that there are some.
     pub(super) suspects: RefCell<BTreeSet<ShortText>>,
     pub(super) suspected: Notify,
+    /// Working accounts with pending keys, and when their requests were last held back for those.
+    pub(super) rotating: RefCell<BTreeMap<ShortText, Option<Instant>>>,
+    pub(super) keys_changed: Notify,
     /// Signals that an answer was signed by an unknown key.
     pub(super) unknown_key: Notify,
     pub(super) addresses: RefCell<Addresses>,
@@ -206,10 +221,9 @@ impl Link {
     fn new(
         pool: Arc<Pool>,
         settings: Settings,
-        keys: Loaded,
+        adapter: Arc<dyn Adapter>,
         news: mpsc::UnboundedSender<LinkEvent>,
     ) -> Rc<Self> {
-        settings.state.use_files(&keys.broken, &keys.certificates);
         settings.state.signing_speed.get_or_init(|| Arc::clone(&pool.per_second));
         Rc::new(Self {
             meter: RefCell::new(Meter::new(settings.connections, settings.reply_timeout)),
@@ -218,12 +232,14 @@ impl Link {
             queue: Queue::new(settings.connections),
             connections: settings.access.iter().map(|_| RefCell::default()).collect(),
             settings,
-            service: RefCell::new(keys.adapter.into()),
+            service: RefCell::new(adapter),
             news,
             pool,
             proven: RefCell::default(),
             suspects: RefCell::default(),
             suspected: Notify::new(),
+            rotating: RefCell::default(),
+            keys_changed: Notify::new(),
             unknown_key: Notify::new(),
             address_moved: Notify::new(),
             is_down: Cell::new(false),
@@ -232,9 +248,9 @@ impl Link {
         })
     }
 
-    async fn run(self: Rc<Self>, mut orders: mpsc::UnboundedReceiver<Order>) {
+    async fn run(self: Rc<Self>, keyring: Keyring, mut orders: mpsc::UnboundedReceiver<Order>) {
         let (fresh, replacements) = mpsc::unbounded_channel();
-        tokio::task::spawn_local(Rc::clone(&self).keep_keys(replacements));
+        tokio::task::spawn_local(Rc::clone(&self).keep_keys(keyring, replacements));
         tokio::task::spawn_local(Rc::clone(&self).watch_addresses());
         tokio::task::spawn_local(Rc::clone(&self).seek_faster_address());
         tokio::task::spawn_local(Rc::clone(&self).probe_when_idle());
@@ -351,6 +367,7 @@ impl Link {
     async fn carry_out(self: &Rc<Self>, job: &Job) -> Option<Evidence> {
         let Some(asked) = asked(&job.send) else { return Some(Evidence::NotSent) };
         let signer = signer(asked.account);
+        self.await_rotation(signer, job.sign_by).await;
         if job.is_charge() && !self.proven.borrow().contains(&signer) {
             return Some(Evidence::NotSent);
         }
@@ -514,6 +531,9 @@ impl Link {
         if doubts_keys {
             self.suspect(signer);
         }
+        if reply.keys_refused {
+            self.hold_for_rotation(signer);
+        }
         // Another address would not help against these.
         let is_our_fault = doubts_keys || reply.slow || reply.unverified == Some(Unverified::Clock);
         // WeChat Pay declines some payments under status 500.
@@ -530,9 +550,9 @@ impl Link {
         match job.send.operation.operation {
             Operation::Charge if self.blames_account(reply) => Evidence::ACCOUNT_BLAMED,
             _ if reply.status != ChannelStatus::Unavailable => reply.detail,
+            Operation::Charge if reply.keys_refused => Evidence::ACCOUNT_BLAMED,
             Operation::Charge | Operation::Query if has_failed => Evidence::PROVIDER_ERROR,
             Operation::Charge | Operation::Query if reply.slow => Evidence::THROTTLED,
-            Operation::Charge if reply.keys_refused => Evidence::ACCOUNT_BLAMED,
             _ => reply.detail,
         }
     }

@@ -78,7 +78,7 @@ pub(crate) fn genuine() -> Notice {
 }
 
 impl Adapter for Plain {
-    fn keeping(&self, _: &dyn Adapter, _: &[String]) -> Box<dyn Adapter> {
+    fn with_accounts(&self, _: &[(&str, &dyn Adapter)]) -> Box<dyn Adapter> {
         Box::new(Plain)
     }
 
@@ -177,7 +177,7 @@ impl Adapter for Plain {
 
 /// An adapter whose files are all in order.
 pub(crate) fn loaded(adapter: Box<dyn Adapter>) -> Loaded {
-    Loaded { adapter, broken: Vec::new(), certificates: Vec::new() }
+    Loaded { adapter, broken: Vec::new(), certificates: Vec::new(), digests: Default::default() }
 }
 
 pub(crate) fn local(port: u16) -> Access {
@@ -374,7 +374,7 @@ impl World {
         };
         let (sender, news) = mpsc::unbounded_channel();
         Self {
-            link: start_on(Pool::start(2).unwrap(), settings, loaded(keys), sender).unwrap(),
+            link: start_on(Pool::start(2).unwrap(), settings, loaded(keys).into(), sender).unwrap(),
             state,
             news,
         }

@@ -155,7 +155,7 @@ impl Link {
         tls: CardTls,
         events: UnboundedSender<Event>,
     ) -> Self {
-        settings.state.use_files(&[], &tls.certificates);
+        settings.state.set_accounts([].into(), tls.certificates.clone());
         Self {
             outstanding: Outstanding::new(settings.reply_timeout, settings.message_life).into(),
             vault: Vault::new(
@@ -190,7 +190,7 @@ impl Link {
                     drop(spawn_local(Rc::clone(&self).request(send, until)))
                 }
                 Command::Replace(tls) => {
-                    self.settings.state.use_files(&[], &tls.certificates);
+                    self.settings.state.set_accounts([].into(), tls.certificates.clone());
                     self.tls.replace(tls);
                 }
                 Command::Sites(count) => self.sites.set(count),

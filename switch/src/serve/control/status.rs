@@ -167,6 +167,7 @@ impl NodeControl {
             answered: channel.answered.value(),
             unanswered: channel.lost.value() + channel.timeouts.value(),
             recently_used: report.used_channels.contains(&number),
+            key_notes: channel.service.keys().map(|it| it.notes.clone()).unwrap_or_default(),
             drained: drain_status(&report, number),
             maintenance: maintenance(&report, number).collect(),
             in_maintenance: report.is_in_maintenance(number),

@@ -99,6 +99,7 @@ fn status(mut status: Status) -> Status {
         HIDDEN.clone_into(reason);
     }
     status.limited_merchants.clear();
+    status.channels.iter_mut().for_each(|channel| channel.key_notes.clear());
     for load in status.channels.iter_mut().filter_map(|channel| channel.load.as_mut()) {
         (load.merchants, load.quotas, load.suspended_quotas) = Default::default();
     }
@@ -164,7 +165,11 @@ mod tests {
             ..Default::default()
         });
         let status = Status {
-            channels: vec![ChannelStatus { load, ..Default::default() }],
+            channels: vec![ChannelStatus {
+                load,
+                key_notes: vec!["M77".into()],
+                ..Default::default()
+            }],
             reason: "M77".to_owned(),
             alarms: Some(alarms.collect()),
             limited_merchants: vec![LimitedMerchant { mch: "M77".into(), ..Default::default() }],

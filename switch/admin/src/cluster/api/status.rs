@@ -289,6 +289,9 @@ pub struct ChannelStatus {
     /// Why the channel is disabled, if the log records a different provider under its ID.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub misfit: String,
+    /// Up to 20 accounts whose newest keys are pending or ignored, each with the reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub key_notes: Vec<String>,
     /// Present while the channel is drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drained: Option<DrainStatus>,

@@ -66,7 +66,6 @@ fn a_bad_file_takes_only_its_account_out() {
 #[test]
 fn a_fault_in_the_keys_file_refuses_it() {
     for (keys, problem) in [
-        ("accounts = []".to_owned(), "has no [[accounts]]"),
         (WITH_PUBLIC_KEY.repeat(2), "twice"),
         (WITH_PUBLIC_KEY.replace(APP_ID, "2021/2088"), "is not a valid account ID"),
         (format!("{WITH_PUBLIC_KEY}app_auth_token = \"t\""), "app_auth_token"),

@@ -215,9 +215,11 @@ fn a_qr_order_has_the_product_of_the_contract() {
     });
     assert_eq!(sent.content(), expected);
 
-    let keys = format!("qr_product_code = \"FACE_TO_FACE_PAYMENT\"{WITH_PUBLIC_KEY}");
-    let sent = Signed::of(charge(&keys, QR, &[], HALF_AN_HOUR_MS).unwrap());
-    assert_eq!(sent.content()["product_code"], "FACE_TO_FACE_PAYMENT");
+    let code = "qr_product_code = 'FACE_TO_FACE_PAYMENT'";
+    for keys in [format!("{code}{WITH_PUBLIC_KEY}"), format!("{WITH_PUBLIC_KEY}{code}")] {
+        let sent = Signed::of(charge(&keys, QR, &[], HALF_AN_HOUR_MS).unwrap());
+        assert_eq!(sent.content()["product_code"], "FACE_TO_FACE_PAYMENT");
+    }
 }
 
 #[test]

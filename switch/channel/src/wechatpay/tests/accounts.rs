@@ -57,6 +57,18 @@ fn a_bad_file_takes_only_its_account_out() {
 }
 
 #[test]
+fn an_accounts_digest_covers_its_own_settings_and_files_only() {
+    let digest = |text: &str, changed: &[(&'static str, &[u8])]| {
+        load(text, changed).unwrap().digests.0["1900000109"]
+    };
+    let (usual, other) = (digest(&file(""), &[]), ENTRY.replace("109", "110"));
+    assert_eq!(digest(&format!("subject = 'Tea'\n{}", file(&other)), &[]), usual);
+    assert_ne!(digest(&file("appids.page = 'wxpage'"), &[]), usual);
+    assert_ne!(digest(&file(""), &[("apiv3.key", &[b'k'; 32])]), usual);
+    assert!(load("store = '1'", &[]).unwrap().adapter.accounts().is_empty());
+}
+
+#[test]
 fn a_fault_in_the_keys_file_is_named_by_line_and_key() {
     let fault = |text: &str| load(text, &[]).err().unwrap().message;
     let number = fault(&file("").replace("\"1900000109\"", "1900000109"));

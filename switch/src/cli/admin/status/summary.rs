@@ -112,6 +112,7 @@ fn channels(status: &Status) -> String {
         if let percent @ 1.. = channel.failing_percent {
             text += &format!("channel {} fails up to {percent}% of charges\n", channel.number);
         }
+        text.extend(super::key_notes(channel));
         let load = channel.load.as_ref();
         if load.is_some_and(|it| it.full || it.percent >= BUSY_PERCENT || it.is_throttled()) {
             text.extend(super::load(channel));

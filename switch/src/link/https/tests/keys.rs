@@ -18,6 +18,9 @@ struct Keys {
     fetched: Option<u64>,
     /// The accounts work without fetched keys.
     has_public_key: bool,
+    /// Only a fetched key verifies the responses.
+    needs_fetch: bool,
+    decrypts: Option<bool>,
 }
 
 fn keys(accounts: &[&'static str], probed: u64) -> Box<Keys> {
@@ -28,13 +31,26 @@ fn keys(accounts: &[&'static str], probed: u64) -> Box<Keys> {
         is_closed,
         fetched: None,
         has_public_key: false,
+        needs_fetch: false,
+        decrypts: None,
     })
 }
 
+/// A reload in which all accounts have other files than at the start.
+fn changed(keys: Box<dyn Adapter>) -> Configured {
+    let mut all = Configured::from(loaded(keys));
+    all.accounts.values_mut().flatten().for_each(|keys| keys.digest = Some([1; 32]));
+    all
+}
+
 impl Adapter for Keys {
-    fn keeping(&self, old: &dyn Adapter, _: &[String]) -> Box<dyn Adapter> {
-        let probed = Arc::clone(&old.downcast::<Self>().unwrap().probed);
-        Box::new(Self { probed, ..self.clone() })
+    fn with_accounts(&self, sources: &[(&str, &dyn Adapter)]) -> Box<dyn Adapter> {
+        let first = sources.first().and_then(|(_, from)| from.downcast::<Self>());
+        Box::new(first.cloned().unwrap_or(*keys(&[], ANSWERS)))
+    }
+
+    fn has_provider_key(&self, _: &str) -> bool {
+        self.has_public_key
     }
 
     fn fits(&self, _: &str, _: &PayerDetails<'_>) -> Result<(), &'static str> {
@@ -66,6 +82,9 @@ impl Adapter for Keys {
         heard: &HttpMessage<'_>,
         now: HostTime,
     ) -> Result<(), Unproven> {
+        if self.needs_fetch {
+            return Err(Unproven::Refused("unknown key".into()));
+        }
         // Something else answers with 403 in the service's place.
         if heard.status == 403 { Err(Unproven::Unasked) } else { Plain.proves(account, heard, now) }
     }
@@ -76,7 +95,7 @@ impl Adapter for Keys {
     }
 
     fn decrypts(&self, _: &str, _: &HttpMessage<'_>, _: HostTime) -> Option<bool> {
-        None
+        self.decrypts
     }
 
     fn signer_request(&self, _: &str, _: &HttpMessage<'_>, _: HostTime) -> Option<HttpRequest> {
@@ -90,7 +109,7 @@ impl Adapter for Keys {
         _: HostTime,
     ) -> Result<Box<dyn Adapter>, String> {
         match heard.status == 200 || self.has_public_key {
-            true => Ok(Box::new(self.clone())),
+            true => Ok(Box::new(Self { needs_fetch: false, ..self.clone() })),
             false => Err("no keys".into()),
         }
     }
@@ -99,18 +118,24 @@ impl Adapter for Keys {
         Plain.product()
     }
 
-    fn request(&self, _: &ServiceCall<'_>, _: HostTime, _: &[u8; 16]) -> Result<Call, Unsent> {
-        unreachable!("nobody pays")
+    fn request(
+        &self,
+        call: &ServiceCall<'_>,
+        now: HostTime,
+        nonce: &[u8; 16],
+    ) -> Result<Call, Unsent> {
+        self.probe(call.account, now, nonce).map(Call::Send)
     }
 
     fn answer(
         &self,
-        _: &ServiceCall<'_>,
-        _: &HttpMessage<'_>,
-        _: HostTime,
-        _: &[u8; 16],
+        call: &ServiceCall<'_>,
+        heard: &HttpMessage<'_>,
+        now: HostTime,
+        nonce: &[u8; 16],
     ) -> ServiceReply {
-        unreachable!("nobody pays")
+        let failed = heard.status != 200;
+        ServiceReply { keys_refused: failed, failed, ..Plain.answer(call, heard, now, nonce) }
     }
 
     fn notice(&self, _: &HttpMessage<'_>, _: HostTime) -> Result<Notice, Unverified> {
@@ -159,7 +184,7 @@ fn new_keys_wait_for_a_service_that_is_away() {
         world.confirms(&["a"]).await;
         let (new, before) = (keys(&["a", "b"], ENDS), played.connections.load(Ordering::Relaxed));
         let probed = Arc::clone(&new.probed);
-        world.link.replace(loaded(new));
+        world.link.replace(changed(new));
         let connections = || played.connections.load(Ordering::Relaxed);
         eventually_async("they are probed in vain", || connections() > before).await;
         probed.store(ANSWERS, Ordering::Relaxed);
@@ -173,7 +198,7 @@ fn an_account_that_was_refused_already_does_not_hold_up_new_keys() {
         let played = play().await;
         let mut world = World::of(keys(&["a", "bad"], ANSWERS), &played);
         world.confirms(&["a"]).await;
-        world.link.replace(loaded(keys(&["a", "bad", "c"], ANSWERS)));
+        world.link.replace(changed(keys(&["a", "bad", "c"], ANSWERS)));
         world.confirms(&["a", "c"]).await;
     });
 }
@@ -184,12 +209,11 @@ fn new_keys_that_the_service_refuses_are_reported_and_not_used() {
         let played = play().await;
         let mut world = World::of(keys(&["a"], ANSWERS), &played);
         world.confirms(&["a"]).await;
-        world.link.replace(loaded(keys(&["bad"], ANSWERS)));
-        assert!(matches!(world.news.recv().await, Some(LinkEvent::KeysRefused)));
+        world.link.replace(changed(keys(&["bad"], ANSWERS)));
+        while !matches!(world.news.recv().await, Some(LinkEvent::KeysRefused)) {}
         assert!(world.verdicts().await.confirmed.iter().map(|it| it.as_str()).eq(["a"]));
-        world.link.replace(loaded(keys(&["b"], ANSWERS)));
-        let confirmed = world.verdicts().await.confirmed.clone();
-        assert!(confirmed.iter().map(|it| it.as_str()).eq(["b"]), "{confirmed:?}");
+        world.link.replace(changed(keys(&["b"], ANSWERS)));
+        world.confirms(&["b"]).await;
     });
 }
 
@@ -199,9 +223,9 @@ fn a_new_account_that_is_rejected_does_not_hold_up_the_others() {
         let played = play().await;
         let mut world = World::of(keys(&["a"], ANSWERS), &played);
         world.confirms(&["a"]).await;
-        world.link.replace(loaded(keys(&["a", "bad", "c"], ANSWERS)));
+        world.link.replace(changed(keys(&["a", "bad", "c"], ANSWERS)));
         world.confirms(&["a", "c"]).await;
-        assert!(world.state.accounts_out().keys().eq(["bad"]));
+        eventually_async("it is out", || world.state.accounts_out().keys().eq(["bad"])).await;
     });
 }
 
@@ -214,7 +238,7 @@ fn keys_that_wait_for_the_service_are_not_replaced_by_unchecked_ones() {
         let mut world = World::of(old, &played);
         assert_eq!(world.verdicts().await.open.len(), 1);
         let before = played.connections.load(Ordering::Relaxed);
-        world.link.replace(loaded(new));
+        world.link.replace(changed(new));
         let connections = || played.connections.load(Ordering::Relaxed);
         eventually_async("the link has taken them up", || connections() > before + 2).await;
         probed.store(ANSWERS, Ordering::Relaxed);
@@ -231,9 +255,10 @@ fn an_account_that_the_service_has_closed_does_not_hold_up_new_keys() {
         let mut world = World::of(old, &played);
         world.confirms(&["a", "closed"]).await;
         is_closed.store(true, Ordering::Relaxed);
-        world
-            .link
-            .replace(loaded(Box::new(Keys { is_closed, ..*keys(&["a", "c", "closed"], ANSWERS) })));
+        world.link.replace(changed(Box::new(Keys {
+            is_closed,
+            ..*keys(&["a", "c", "closed"], ANSWERS)
+        })));
         world.confirms(&["a", "c"]).await;
     });
 }
@@ -263,6 +288,49 @@ fn only_an_account_that_needs_fetched_keys_waits_for_them() {
             assert_eq!((verdicts.confirmed.len(), verdicts.open.len()), expected);
         }
     });
+}
+
+#[tokio::test]
+async fn a_rotation_loses_only_the_request_in_flight_and_does_not_blame_the_provider() {
+    let played = play().await;
+    let [old, new] = [ANSWERS, REDIRECTS].map(|probed| keys(&["1900000109"], probed));
+    let registered = [(Arc::clone(&old.probed), REDIRECTS), (Arc::clone(&new.probed), ANSWERS)];
+    let mut world = World::of(old, &played);
+    world.confirms(&["1900000109"]).await;
+    world.link.replace(changed(new));
+    while !matches!(world.news.recv().await, Some(LinkEvent::KeysRefused)) {}
+    registered.iter().for_each(|(key, does)| key.store(*does, Ordering::Relaxed));
+    for is_first in [true, false, false] {
+        world.ask(Operation::Charge, ANSWERS);
+        match world.heard().await.1 {
+            Evidence::Answered { status: ChannelStatus::Success, .. } => {}
+            Evidence::Answered { detail: Evidence::ACCOUNT_BLAMED, .. } if is_first => {}
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_download_does_not_prove_a_key_that_an_operator_has_entered() {
+    let played = play().await;
+    for (has_public_key, needs_fetch, decrypts, fault) in [
+        (true, true, None, Some("does not sign with")),
+        (true, false, Some(false), Some("api_key")),
+        (true, false, None, None),
+        (false, true, Some(true), None),
+    ] {
+        let (world, fetched) = (World::of(keys(&[], ANSWERS), &played), Some(ANSWERS));
+        let new = Keys { fetched, has_public_key, needs_fetch, decrypts, ..*keys(&["a"], ANSWERS) };
+        let mut all = changed(Box::new(new));
+        for keys in all.accounts.values_mut().flatten() {
+            (keys.version, keys.is_trusted) = (Some(1), false);
+        }
+        world.link.replace(all);
+        let status = || world.state.keys_of("a");
+        eventually_async("a verdict", || status().works || status().rejected.is_some()).await;
+        assert_eq!(world.link.adapter().accounts().is_empty(), fault.is_some(), "{fault:?}");
+        assert!(status().rejected.unwrap_or_default().1.contains(fault.unwrap_or_default()));
+    }
 }
 
 /// Enough accounts for one round of probes to give up an address.

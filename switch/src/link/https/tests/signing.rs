@@ -34,7 +34,7 @@ impl Watched {
 }
 
 impl Adapter for Watched {
-    fn keeping(&self, _: &dyn Adapter, _: &[String]) -> Box<dyn Adapter> {
+    fn with_accounts(&self, _: &[(&str, &dyn Adapter)]) -> Box<dyn Adapter> {
         Box::new(self.clone())
     }
 

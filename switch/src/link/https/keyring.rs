@@ -1,0 +1,288 @@
+//! Decides for each account which keys are in use, and when they are probed.
+//!
+//! - New keys are *pending* beside those *in use*, and take over when a probe proves them. Until
+//!   then they are retried, and at once whenever the keys in use are in doubt.
+//! - Trusted keys need no proof to replace missing, unusable or expired ones. They then serve
+//!   callbacks and open payments, but only proven keys take new charges.
+//! - Proven keys are rejected after [`REJECTIONS_MAX`] failed probes in a row.
+//! - A mistyped ID looks like a removed account beside a new one. So the working accounts that a
+//!   reload removes stay until the accounts that it adds are proven, or gone.
+
+mod report;
+#[cfg(test)]
+mod tests;
+
+use super::http::host_time;
+use super::sources::{Cause, Configured, Keys};
+use crate::channel::{Adapter, Unproven};
+use protocol::id::ShortText;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+pub(super) use report::Published;
+
+/// Shortest and longest pause between probes of unproven keys.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
+/// Proven keys are probed again after this, which also downloads the provider's.
+const RENEWED_AFTER: Duration = Duration::from_secs(12 * 3_600);
+/// The pace of probes while keys are in doubt, or a rotation is expected.
+const WATCH_EVERY: Duration = Duration::from_secs(1);
+/// A single response may be garbled on purpose.
+const REJECTIONS_MAX: u8 = 3;
+
+#[derive(Debug, PartialEq, Eq)]
+enum State {
+    Untried,
+    /// No probe has reached the provider.
+    Unreached,
+    Proven,
+    Rejected(String),
+}
+
+struct Version {
+    keys: Keys,
+    state: State,
+    /// The next probe. While one runs, it is set only if another must follow.
+    due: Option<Instant>,
+    /// That probe goes before retries and renewals, of which thousands may be due.
+    is_urgent: bool,
+    is_probing: bool,
+    pause: Duration,
+    rejections: u8,
+    /// Its rejection has been logged.
+    is_reported: bool,
+}
+
+impl Version {
+    fn new(keys: Keys, now: Instant) -> Self {
+        Self {
+            state: keys.adapter.as_ref().err().cloned().map_or(State::Untried, State::Rejected),
+            keys,
+            due: Some(now),
+            is_urgent: true,
+            is_probing: false,
+            pause: PAUSE.0,
+            rejections: 0,
+            is_reported: false,
+        }
+    }
+
+    fn fault(&self) -> Option<&str> {
+        if let State::Rejected(why) = &self.state { Some(why) } else { None }
+    }
+
+    fn is_usable(&self) -> bool {
+        let has_expired = |ends_s| ends_s < host_time().seconds() as i64;
+        self.keys.adapter.is_ok() && !self.keys.certificates.iter().any(|it| has_expired(it.ends_s))
+    }
+
+    fn schedule(&mut self, at: Instant, is_urgent: bool) {
+        self.due = Some(self.due.map_or(at, |due| due.min(at)));
+        self.is_urgent |= is_urgent;
+    }
+
+    /// Returns the pause before the next probe.
+    fn judge(&mut self, verdict: Verdict) -> Duration {
+        self.is_probing = false;
+        match (verdict, &self.state) {
+            (Ok(adapter), _) => {
+                (self.keys.adapter, self.keys.is_trusted) = (Ok(adapter), true);
+                (self.state, self.rejections, self.pause) = (State::Proven, 0, PAUSE.0);
+                return RENEWED_AFTER;
+            }
+            (Err(Unproven::Unasked), State::Proven) => return PAUSE.1,
+            (Err(Unproven::Unasked), State::Untried) => self.state = State::Unreached,
+            (Err(Unproven::Unasked), _) => {}
+            (Err(_), State::Proven) if self.rejections + 1 < REJECTIONS_MAX => {
+                self.rejections += 1;
+                return Duration::ZERO;
+            }
+            (Err(why), _) => self.state = State::Rejected(why.to_string()),
+        }
+        let pause = self.pause;
+        self.pause = (pause * 2).min(PAUSE.1);
+        pause
+    }
+}
+
+/// The result of a probe: the account's adapter, with the provider's downloaded keys.
+pub(super) type Verdict = Result<Arc<dyn Adapter>, Unproven>;
+
+#[derive(Default)]
+struct Account {
+    in_use: Option<Version>,
+    /// The newest is last.
+    pending: Vec<Version>,
+    in_file: bool,
+    /// It stays only in case of a mistyped ID.
+    is_removed: bool,
+    /// Doubts cause no probe before this.
+    calm_until: Option<Instant>,
+}
+
+impl Account {
+    fn versions(&self) -> impl DoubleEndedIterator<Item = &Version> {
+        self.in_use.iter().chain(&self.pending)
+    }
+
+    fn versions_mut(&mut self) -> impl Iterator<Item = &mut Version> {
+        self.in_use.iter_mut().chain(&mut self.pending)
+    }
+
+    fn works(&self) -> bool {
+        self.in_use.as_ref().is_some_and(|it| it.state == State::Proven)
+    }
+
+    fn is_rotating(&self) -> bool {
+        self.works() && self.pending.iter().any(|it| it.keys.adapter.is_ok())
+    }
+
+    fn configure(&mut self, versions: Vec<Keys>, cause: Cause, now: Instant) {
+        let mut known = take(&mut self.pending);
+        // Each reload reports anew whether its keys work.
+        known.retain(|it| cause != Cause::Reload || it.keys.version.is_some());
+        for keys in versions {
+            (self.in_file, self.is_removed) = (keys.version.is_none(), false);
+            if self.in_use.as_ref().is_some_and(|it| it.keys.is_same(&keys)) {
+                self.pending.clear();
+                continue;
+            }
+            let version = match known.iter().position(|it| it.keys.is_same(&keys)) {
+                Some(at) => Version { keys, ..known.swap_remove(at) },
+                None => Version::new(keys, now),
+            };
+            match version.keys.is_trusted && !self.in_use.as_ref().is_some_and(Version::is_usable) {
+                true => self.in_use = Some(version),
+                false => self.pending.push(version),
+            }
+        }
+    }
+}
+
+/// The keys of all accounts of a channel.
+pub(super) struct Keyring {
+    /// The channel's, for log messages.
+    name: String,
+    shared: Arc<dyn Adapter>,
+    accounts: BTreeMap<ShortText, Account>,
+    in_both: BTreeSet<ShortText>,
+    /// The accounts for which the removed ones wait.
+    added: BTreeSet<ShortText>,
+    /// How many accounts were rotating at the last report.
+    rotations: u32,
+    awaits_store: bool,
+    is_reloading: bool,
+    /// Since the last report, an account's settings may have changed.
+    has_changed: bool,
+}
+
+impl Keyring {
+    pub(super) fn new(name: &str, keys: Configured, now: Instant) -> Self {
+        let mut keyring = Self {
+            name: name.to_owned(),
+            shared: Arc::clone(&keys.shared),
+            accounts: BTreeMap::new(),
+            in_both: BTreeSet::new(),
+            added: BTreeSet::new(),
+            rotations: 0,
+            awaits_store: false,
+            is_reloading: false,
+            has_changed: false,
+        };
+        keyring.configure(keys, now);
+        Self { is_reloading: false, ..keyring }
+    }
+
+    /// Takes all keys that the channel should have. Only changed ones are probed.
+    pub(super) fn configure(&mut self, keys: Configured, now: Instant) {
+        let Configured { cause, shared, accounts, in_both } = keys;
+        self.accounts.retain(|id, account| {
+            let is_sound = |it: &Version| it.fault().is_none() && it.is_usable();
+            account.is_removed = !accounts.contains_key(id);
+            account.pending.retain(|_| !account.is_removed);
+            !account.is_removed || account.in_file && account.in_use.as_ref().is_some_and(is_sound)
+        });
+        for (id, versions) in accounts {
+            if cause == Cause::Reload && !self.accounts.contains_key(&id) {
+                self.added.insert(id);
+            }
+            self.accounts.entry(id).or_default().configure(versions, cause, now);
+        }
+        self.finish_removals();
+        self.report_ignored(&in_both);
+        (self.shared, self.in_both, self.awaits_store) = (shared, in_both, cause == Cause::Start);
+        self.is_reloading |= cause == Cause::Reload;
+        self.has_changed |= cause == Cause::Reload;
+    }
+
+    fn finish_removals(&mut self) {
+        let is_needed = self.accounts.values().any(|it| it.is_removed);
+        let is_unproven = |it: &Account| !it.works() && !it.is_removed;
+        self.added.retain(|id| is_needed && self.accounts.get(id).is_some_and(is_unproven));
+        if self.added.is_empty() {
+            self.accounts.retain(|_, account| !account.is_removed);
+        }
+    }
+
+    /// Begins a probe that is due. The error says when the next one is.
+    pub(super) fn next_probe(&mut self, now: Instant) -> Result<(ShortText, Keys), Instant> {
+        let all = self.accounts.iter_mut();
+        let all = all.flat_map(|(id, account)| account.versions_mut().map(move |it| (*id, it)));
+        let idle = all.filter(|(_, it)| !it.is_probing && it.keys.adapter.is_ok());
+        let first = idle
+            .filter_map(|(id, it)| Some((it.due?, id, it)))
+            .min_by_key(|(due, _, it)| (!(it.is_urgent && *due <= now), *due));
+        let (due, id, version) = first.ok_or(now + RENEWED_AFTER)?;
+        if now < due {
+            return Err(due);
+        }
+        (version.due, version.is_urgent, version.is_probing) = (None, false, true);
+        Ok((id, version.keys.clone()))
+    }
+
+    /// Ends a probe. Its keys may have been withdrawn meanwhile.
+    pub(super) fn judge(&mut self, id: ShortText, keys: &Keys, verdict: Verdict, now: Instant) {
+        let Some(account) = self.accounts.get_mut(&id) else { return };
+        let works = account.works();
+        if let Some(in_use) = account.in_use.as_mut().filter(|it| it.keys.is_same(keys)) {
+            let pause = in_use.judge(verdict);
+            in_use.schedule(now + pause, pause.is_zero());
+            if pause.is_zero() {
+                account.pending.iter_mut().for_each(|it| it.schedule(now, true));
+            }
+        } else if let Some(at) = account.pending.iter().position(|it| it.keys.is_same(keys)) {
+            let version = &mut account.pending[at];
+            let (was_rejected, mut pause) = (version.fault().is_some(), version.judge(verdict));
+            let is_rejected = version.fault().is_some();
+            if works && is_rejected {
+                // Alipay's links are signed without a request, so only a probe shows the change.
+                pause = pause.min(WATCH_EVERY * self.rotations.max(1));
+            }
+            version.schedule(now + pause, false);
+            if version.state == State::Proven {
+                account.in_use = account.pending.drain(..=at).next_back();
+                self.has_changed = true;
+            } else if is_rejected && !was_rejected {
+                // The provider may have closed the account.
+                account.in_use.iter_mut().for_each(|it| it.schedule(now, true));
+            }
+        }
+    }
+
+    /// Notes that a response has put an account's keys in doubt.
+    pub(super) fn suspect(&mut self, id: ShortText, now: Instant) {
+        let Some(account) = self.accounts.get_mut(&id).filter(|it| it.works()) else { return };
+        let later = account.calm_until.filter(|until| now < *until);
+        account.calm_until = later.or(Some(now + WATCH_EVERY));
+        account.versions_mut().for_each(|it| it.schedule(later.unwrap_or(now), true));
+    }
+
+    /// Has the provider's keys downloaded again for all accounts.
+    pub(super) fn renew(&mut self, now: Instant) {
+        let in_use = self.accounts.values_mut().filter_map(|it| it.in_use.as_mut());
+        in_use.for_each(|it| it.schedule(now, false));
+    }
+}

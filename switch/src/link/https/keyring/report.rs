@@ -1,0 +1,155 @@
+//! Shows the keyring to the link, the engines and operators.
+
+use super::{Account, Keyring, State, Version};
+use crate::channel::{Adapter, Unproven};
+use crate::engine::Verdicts;
+use crate::link::https::sources::NO_V2_KEY;
+use crate::metrics::service::{KeyStatus, LinkKeys, ServiceState};
+use protocol::id::ShortText;
+use std::collections::BTreeSet;
+use std::mem::{replace, take};
+use std::sync::Arc;
+use tracing::{info, warn};
+
+const NOTES_MAX: usize = 20;
+const IN_BOTH: &str = "its stored keys are ignored, because the keys file has it too";
+
+/// What the link needs from the keyring.
+pub(in crate::link::https) struct Published {
+    pub adapter: Arc<dyn Adapter>,
+    /// `None`: stored keys are still being read.
+    pub verdicts: Option<Arc<Verdicts>>,
+    pub accounts: u32,
+    pub proven: BTreeSet<ShortText>,
+    pub rotating: Vec<ShortText>,
+    /// All keys have had their first probe.
+    pub is_tried: bool,
+    /// Other keys may fit other payers.
+    pub has_changed: bool,
+    pub has_reloaded: bool,
+    /// Keys of a reload have just been rejected.
+    pub has_failed: bool,
+}
+
+impl Keyring {
+    /// Updates `state`, and logs what has changed. It walks over all accounts.
+    pub(in crate::link::https) fn publish(&mut self, state: &ServiceState) -> Published {
+        self.finish_removals();
+        let has_failed = self.log_changes();
+        let in_use = self.accounts.iter().filter_map(|(id, it)| Some((id, it.in_use.as_ref()?)));
+        let sources = in_use
+            .clone()
+            .filter_map(|(id, it)| Some((id.as_str(), it.keys.adapter.as_deref().ok()?)));
+        let adapter: Arc<dyn Adapter> = self.shared.with_accounts(&Vec::from_iter(sources)).into();
+        let faults = in_use.clone().filter_map(|(id, it)| {
+            it.fault().filter(|why| *why != NO_V2_KEY).map(|why| (id.to_string(), why.to_owned()))
+        });
+        let certificates = in_use.flat_map(|(_, it)| it.keys.certificates.iter().cloned());
+        state.set_accounts(faults.collect(), certificates.collect());
+        let notes = self.accounts.iter().filter_map(|(id, it)| self.note(id, it));
+        state.set_keys(LinkKeys {
+            adapter: Arc::clone(&adapter),
+            accounts: self.accounts.iter().map(|(id, it)| (*id, it.status())).collect(),
+            notes: notes.take(NOTES_MAX).collect(),
+        });
+        let rotating = Vec::from_iter(self.select(Account::is_rotating));
+        self.rotations = rotating.len() as u32;
+        let is_tried =
+            self.accounts.values().flat_map(Account::versions).all(|it| it.state != State::Untried);
+        Published {
+            verdicts: (!self.awaits_store).then(|| Arc::new(self.verdicts(&adapter))),
+            adapter,
+            accounts: self.accounts.len() as u32,
+            proven: self.select(Account::works),
+            rotating,
+            is_tried,
+            has_changed: take(&mut self.has_changed),
+            has_reloaded: is_tried && take(&mut self.is_reloading),
+            has_failed,
+        }
+    }
+
+    fn select(&self, is: impl Fn(&Account) -> bool) -> BTreeSet<ShortText> {
+        self.accounts.iter().filter(|(_, it)| is(it)).map(|(id, _)| *id).collect()
+    }
+
+    fn verdicts(&self, adapter: &Arc<dyn Adapter>) -> Verdicts {
+        let (fits, apps) = (Arc::clone(adapter), Arc::clone(adapter));
+        let is_rejected = |it: &Account| it.versions().next().and_then(Version::fault).is_some();
+        Verdicts {
+            confirmed: self.select(Account::works),
+            open: self.select(|it| !it.works() && !is_rejected(it)),
+            rejected: self.select(|it| it.in_use.is_some() && is_rejected(it)),
+            fits: Some(Arc::new(move |account, payer| fits.fits(account, payer))),
+            appid: Some(Arc::new(move |account, payer| apps.appid(account, payer))),
+        }
+    }
+
+    fn note(&self, id: &ShortText, account: &Account) -> Option<String> {
+        if let Some(added) = self.added.first().filter(|_| account.is_removed) {
+            return Some(format!("{id}: it is removed once the new account {added} works"));
+        }
+        match account.pending.last().map(|it| &it.state) {
+            Some(State::Rejected(why)) => Some(format!("{id}: new keys are pending: {why}")),
+            Some(State::Unreached) => {
+                Some(format!("{id}: new keys are pending: {}", Unproven::Unasked))
+            }
+            _ => self.in_both.contains(id).then(|| format!("{id}: {IN_BOTH}")),
+        }
+    }
+
+    pub(super) fn report_ignored(&self, in_both: &BTreeSet<ShortText>) {
+        for id in in_both.difference(&self.in_both) {
+            warn!("channel {}: {id}: {IN_BOTH}", self.name);
+        }
+    }
+
+    /// Logs each rejection and recovery once. Returns whether a reload has failed.
+    fn log_changes(&mut self) -> bool {
+        let (name, mut has_failed) = (&self.name, false);
+        for (id, account) in &mut self.accounts {
+            let in_use = usize::from(account.in_use.is_some());
+            for (at, version) in account.versions_mut().enumerate() {
+                let is_rejected = version.fault().is_some_and(|why| why != NO_V2_KEY);
+                if replace(&mut version.is_reported, is_rejected) == is_rejected {
+                    continue;
+                }
+                match version.fault() {
+                    None => info!("channel {name}: the provider now accepts the keys of {id}"),
+                    Some(why) if at < in_use && !self.added.contains(id) => {
+                        warn!("channel {name}: {id} is disabled for new charges: {why}");
+                    }
+                    Some(why) if version.keys.version.is_some() => {
+                        warn!("channel {name}: the new keys of {id} are pending: {why}");
+                    }
+                    Some(why) => {
+                        has_failed = true;
+                        warn!(
+                            "reload failed for channel {name}: {id}: {why}; keeping the current \
+                             keys until the new ones work"
+                        );
+                    }
+                }
+            }
+        }
+        has_failed
+    }
+}
+
+impl Account {
+    fn status(&self) -> KeyStatus {
+        let (in_use, works) = (self.in_use.as_ref(), self.works());
+        let can_sign = in_use.is_some_and(|it| it.keys.adapter.is_ok());
+        let rejected = |it: &Version| {
+            let why = it.fault().filter(|why| can_sign || *why != NO_V2_KEY)?;
+            Some((it.keys.version?, why.to_owned()))
+        };
+        KeyStatus {
+            in_file: self.in_file,
+            can_sign: can_sign && !self.is_removed,
+            works,
+            version: in_use.filter(|_| works).and_then(|it| it.keys.version),
+            rejected: self.versions().rev().find_map(rejected),
+        }
+    }
+}

@@ -1,0 +1,174 @@
+use super::*;
+use crate::channel::AccountCertificate;
+use crate::engine::signer;
+use crate::link::https::tests::Plain;
+use crate::metrics::service::ServiceState;
+
+/// A keyring and its provider. Keys are known by a number.
+struct Rig {
+    keyring: Keyring,
+    state: ServiceState,
+    now: Instant,
+    accepted: Vec<u8>,
+}
+
+/// Its probes get no verdict.
+const THROTTLED: u8 = 99;
+
+fn file(number: u8) -> Keys {
+    Keys { digest: Some([number; 32]), ..Keys::new(Ok(Arc::new(Plain))) }
+}
+
+fn current(number: u8) -> Keys {
+    Keys { version: Some(number.into()), ..file(number) }
+}
+
+fn pending(number: u8) -> Keys {
+    Keys { is_trusted: false, ..current(number) }
+}
+
+fn configured(all: &[(&str, Keys)]) -> Configured {
+    let mut accounts = BTreeMap::<_, Vec<_>>::new();
+    all.iter().for_each(|(id, keys)| accounts.entry(signer(id)).or_default().push(keys.clone()));
+    let cause = if all[0].1.version.is_some() { Cause::Store } else { Cause::Reload };
+    Configured { cause, shared: Arc::new(Plain), accounts, in_both: BTreeSet::new() }
+}
+
+impl Rig {
+    fn new(all: &[(&str, Keys)], accepted: &[u8]) -> Self {
+        let (now, state) = (Instant::now(), ServiceState::default());
+        let keyring = Keyring::new("test", configured(all), now);
+        let mut rig = Self { keyring, state, now, accepted: accepted.into() };
+        rig.pass(0);
+        rig
+    }
+
+    /// Returns the keys that are probed.
+    fn pass(&mut self, seconds: u64) -> Vec<u8> {
+        self.now += Duration::from_secs(seconds);
+        let mut probed = Vec::new();
+        while let Ok((id, keys)) = self.keyring.next_probe(self.now) {
+            let number = keys.digest.unwrap()[0];
+            let verdict: Verdict = match number {
+                THROTTLED => Err(Unproven::Unasked),
+                _ if self.accepted.contains(&number) => Ok(Arc::new(Plain)),
+                _ => Err(Unproven::Refused("unknown key".into())),
+            };
+            self.keyring.judge(id, &keys, verdict, self.now);
+            probed.push(number);
+        }
+        self.keyring.publish(&self.state);
+        probed
+    }
+
+    fn set(&mut self, all: &[(&str, Keys)]) -> Vec<u8> {
+        self.keyring.configure(configured(all), self.now);
+        self.pass(0)
+    }
+
+    fn working(&self) -> Vec<u8> {
+        let working = self.keyring.accounts.values().filter(|it| it.works());
+        working.map(|it| it.in_use.as_ref().unwrap().keys.digest.unwrap()[0]).collect()
+    }
+}
+
+#[test]
+fn a_rejected_key_stays_pending_until_the_provider_accepts_it() {
+    for has_traffic in [true, false] {
+        let mut rig = Rig::new(&[("a", file(1))], &[1]);
+        rig.set(&[("a", file(2))]);
+        (0..20).for_each(|_| assert_eq!(rig.pass(60), [2]));
+        assert_eq!(rig.working(), [1]);
+        assert_eq!(rig.state.keys().unwrap().notes, ["a: new keys are pending: unknown key"]);
+        rig.accepted = vec![2];
+        if has_traffic {
+            rig.keyring.suspect(signer("a"), rig.now);
+        }
+        rig.pass((!has_traffic).into());
+        assert_eq!(rig.working(), [2]);
+        assert!(rig.state.keys().unwrap().notes.is_empty() && rig.state.accounts_out().is_empty());
+    }
+}
+
+#[test]
+fn either_key_ends_a_time_in_which_both_are_rejected() {
+    for accepted in [1, 2] {
+        let mut rig = Rig::new(&[("a", file(1))], &[1]);
+        rig.accepted.clear();
+        rig.set(&[("a", file(2))]);
+        assert!(rig.working().is_empty() && rig.state.fault_of("a").is_some());
+        rig.accepted.push(accepted);
+        rig.pass(10);
+        assert_eq!(rig.working(), [accepted]);
+    }
+}
+
+#[test]
+fn only_changed_accounts_are_probed_and_none_waits_for_another() {
+    let mut rig = Rig::new(&[("a", file(1)), ("b", file(2)), ("c", file(3))], &[1, 2, 3, 4]);
+    assert_eq!(rig.set(&[("a", file(THROTTLED)), ("b", file(4)), ("c", file(3))]), [THROTTLED, 4]);
+    assert_eq!((rig.working(), rig.pass(10)), (vec![1, 4, 3], vec![THROTTLED]));
+}
+
+#[test]
+fn a_new_account_costs_one_probe_and_overtakes_renewals() {
+    let ids = Vec::from_iter((0..300).map(|number| number.to_string()));
+    let mut all = Vec::from_iter(ids.iter().map(|id| (id.as_str(), current(1))));
+    let mut rig = Rig::new(&all, &[1, 2, 3]);
+    all.push(("new", pending(2)));
+    assert_eq!(rig.set(&all), [2]);
+    all[300].1 = current(2);
+    assert!(rig.set(&all).is_empty(), "the promotion needs none");
+    rig.keyring.renew(rig.now);
+    all.push(("newer", pending(3)));
+    assert_eq!(rig.set(&all)[..2], [3, 1]);
+}
+
+#[test]
+fn a_mistyped_id_delays_only_removals() {
+    let mut rig = Rig::new(&[("a", file(1)), ("b", file(2))], &[1, 2, 3, 4]);
+    for (typo, number) in [("x", THROTTLED), ("y", 9), ("y", 9)] {
+        rig.set(&[("b", file(3)), (typo, file(number))]);
+        assert_eq!(rig.working(), [1, 3]);
+    }
+    rig.set(&[("b", file(3)), ("c", file(4))]);
+    assert_eq!(rig.working(), [3, 4]);
+    rig.set(&[("b", file(3)), ("c", file(4)), ("z", file(9))]);
+    rig.set(&[("b", file(3)), ("z", file(9))]);
+    assert_eq!(rig.working(), [3], "an older fault delays nothing");
+}
+
+#[test]
+fn after_a_restart_only_keys_that_were_proved_before_are_used() {
+    let rig = Rig::new(&[("a", current(THROTTLED)), ("a", pending(2)), ("b", pending(3))], &[]);
+    let [a, b] = ["a", "b"].map(|id| rig.state.keys_of(id));
+    assert_eq!((a.can_sign, a.works, a.rejected), (true, false, Some((2, "unknown key".into()))));
+    assert!(!b.can_sign && rig.state.accounts_out().is_empty());
+}
+
+#[test]
+fn discarded_keys_do_not_take_over_or_stay() {
+    let (old, both) = ([("a", current(1))], [("a", current(1)), ("a", pending(2))]);
+    let mut rig = Rig::new(&old, &[1, 2]);
+    rig.keyring.configure(configured(&both), rig.now);
+    let (id, keys) = rig.keyring.next_probe(rig.now).unwrap();
+    rig.set(&old);
+    rig.keyring.judge(id, &keys, Ok(Arc::new(Plain)), rig.now);
+    assert_eq!(rig.working(), [1]);
+    for (all, version) in [(&both[..], 2), (&both, 2), (&old, 1)] {
+        rig.set(all);
+        assert_eq!(rig.state.keys_of("a").version, Some(version));
+    }
+    rig.set(&[("b", pending(9))]);
+    assert!(rig.working().is_empty());
+}
+
+#[test]
+fn a_damaged_file_replaces_only_expired_keys() {
+    for (ends_s, is_kept) in [(i64::MAX, true), (0, false)] {
+        let certificate = AccountCertificate { account: "a".into(), path: "a".into(), ends_s };
+        let mut rig = Rig::new(&[("a", Keys { certificates: vec![certificate], ..file(1) })], &[1]);
+        rig.set(&[("a", Keys::new(Err("damaged".into())))]);
+        assert_eq!(rig.state.keys_of("a").works, is_kept);
+    }
+}
