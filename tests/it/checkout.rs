@@ -385,3 +385,13 @@ fn an_empty_wechat_secret_is_rejected() {
     let printed = tests::text(&output);
     assert!(!output.status.success() && printed.contains("wechat.secret is empty"), "{printed}");
 }
+
+#[test]
+fn an_account_without_the_checkouts_appid_is_warned_of() {
+    let world = World::with(|it| it.set("checkout.wechat_appid", "wxplatform"));
+    let assign = format!("account {SHOP} wechatpay {}", world.wallets[0].account(1));
+    for output in [world.deployment.check(1), world.deployment.admin_line(&assign)] {
+        let printed = done(&output);
+        assert!(printed.contains("appids.page lists the checkout's wxplatform"), "{printed}");
+    }
+}

@@ -145,6 +145,7 @@ impl AdminServer {
             csv_bills: config.bills.clone(),
             channel_kinds: config.channels.iter().map(|it| (it.number, it.kind.clone())).collect(),
             checkout_url: config.checkout_url().cloned(),
+            checkout_appid: config.checkout.as_ref().and_then(|it| it.wechat_appid.clone()),
             link_key: config.link_key().cloned(),
             kek,
             key_rules: crate::merchants::keys::Rules::of(config),

@@ -1,5 +1,6 @@
 //! `payswitch check`: validates everything that `serve` would read, without starting the site.
 
+mod appids;
 mod channels;
 mod files;
 mod fronts;
@@ -46,6 +47,7 @@ pub(super) fn check(out: &mut impl std::io::Write, path: &Path) -> Result<(), Fa
     warnings.extend(routes::warnings(&config)?);
     warnings.extend(fronts::judged_for_their_callers(&config));
     warnings.extend(fronts::checkout_without_front(&config));
+    warnings.extend(appids::warnings(&config));
     warnings.extend(fronts::short_of_room(&config));
     warnings.extend(empty_volume::check(&config).err().map(|error| error.to_string()));
     warnings.extend(growth::without_copy(&config));

@@ -44,6 +44,7 @@ pub(crate) struct Context {
     pub(crate) kek: Arc<Kek>,
     pub(crate) key_rules: crate::merchants::keys::Rules,
     pub(crate) checkout_url: Option<crate::config::checkout::CheckoutUrl>,
+    pub(crate) checkout_appid: Option<String>,
     pub(crate) shop_rates: shops::Rates,
     pub(crate) agreement_rates: shops::Rates,
     pub(crate) link_key: Option<std::path::PathBuf>,

@@ -1,11 +1,24 @@
 //! Chooses the `appid` of a payment. WeChat Pay wants another one for an app, an official account
 //! and a mini program.
 
-use super::Merchant;
 use super::request::Way;
+use super::{Merchant, ORDER, WechatPay};
+use crate::Adapter;
 use serde::Deserialize;
 use std::collections::HashMap;
 use switch_contract::payer::PayerDetails;
+
+/// Whether an account of this adapter takes orders, but none with an openid of this application.
+pub fn lacks_page_appid(adapter: &dyn Adapter, account: &str, appid: &str) -> bool {
+    let Some(wechat) = adapter.downcast::<WechatPay>().filter(|it| *it.product == ORDER) else {
+        return false;
+    };
+    wechat.account(account).is_ok_and(|(account, merchant)| {
+        let chosen =
+            account.apps.select(&wechat.shop.appid, merchant, Way::Jsapi, Some(appid.as_bytes()));
+        !chosen.is_ok_and(|it| it.sub_appid.unwrap_or(it.appid) == appid)
+    })
+}
 
 /// The applications of one merchant number.
 #[derive(Clone, Default)]
@@ -115,6 +128,16 @@ impl Apps {
         way: Way,
         payer: Option<&PayerDetails<'_>>,
     ) -> Result<Merchant<'a>, &'static str> {
+        self.select(shared, merchant, way, payer.and_then(|it| it.encoded_tag("appid")))
+    }
+
+    fn select<'a>(
+        &'a self,
+        shared: &'a str,
+        merchant: Merchant<'a>,
+        way: Way,
+        wanted: Option<&[u8]>,
+    ) -> Result<Merchant<'a>, &'static str> {
         let sub_table = merchant.sub_mchid.and_then(|sub_mchid| self.merchants.get(sub_mchid));
         let (own, subs) = (self.own.of(way), sub_table.map_or(&[][..], |table| table.of(way)));
         let appid = own.first().or(self.default.as_ref()).map_or(shared, String::as_str);
@@ -126,7 +149,7 @@ impl Apps {
         // Without a list to choose from, a tag of this name is the merchant's own affair.
         let has_choice =
             way != Way::Codepay && (sub_table.is_some() || self.own.all().next().is_some());
-        let Some(wanted) = payer.filter(|_| has_choice).and_then(|it| it.tag("appid")) else {
+        let Some(wanted) = wanted.filter(|_| has_choice).map(protocol::text::decode) else {
             return Ok(usual);
         };
         let among = |listed: &'a [String], usual: Option<&'a str>| {

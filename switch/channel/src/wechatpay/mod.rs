@@ -19,6 +19,7 @@ mod sharing;
 mod tests;
 mod v2;
 
+pub use apps::lacks_page_appid;
 pub use platform::PlatformKey;
 pub use request::certificates_request;
 pub use v2::CODE_V2;

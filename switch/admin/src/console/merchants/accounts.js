@@ -14,7 +14,7 @@ import { SERVICES, set_name } from "./words.js";
 /**
  * @typedef {{ mch?: string, shard?: number, service: string, account: string }} Target An empty account is a removal.
  * @typedef {Target & { old: string }} AccountChange
- * @typedef {{ service: string, account: string, has_channel: boolean, is_default: boolean, shared_with: string[] }} Effect
+ * @typedef {{ service: string, account: string, has_channel: boolean, is_default: boolean, shared_with: string[], missing_appid?: string }} Effect
  * @typedef {AccountChange & { operator: string, effects?: Effect[], until_ms?: number, expired?: boolean, durable?: boolean }} Proposal
  * @typedef {{ items: Proposal[][], more: boolean, silent: { site: number }[] }} Proposals Each item has one proposal, or a default account's for each shard.
  */
@@ -33,13 +33,14 @@ export const authorisation_field = (service, account, name = "app_auth_token") =
   ? field(t("The seller's app_auth_token"), name, { required: true }) : nothing);
 
 /** @param {Effect} effect */
-export function describe_effect({ service: set, account, has_channel, is_default, shared_with }) {
+export function describe_effect({ service: set, account, has_channel, is_default, shared_with, missing_appid: appid }) {
   const values = { service: set_name(set), account, merchants: shared_with.map(merchant_label).join(", ") };
   const result = account ? t("New payments at {service} will go to {account}.", values) : t("No account will take new payments at {service}.", values);
   const warnings = [
     !has_channel && t("Warning: no channel uses the accounts of {service}.", values),
     is_default && t("Warning: {account} is the platform's default account, shared by all merchants without their own.", values),
     values.merchants && t("Warning: {account} already receives the payments of {merchants}.", values),
+    appid && t("Warning: {account} cannot be paid inside WeChat until appids.page lists {appid}.", { account, appid }),
   ];
   return html`${has_channel ? html`<br>${result}` : nothing}${warnings.filter(Boolean).map(text => html`<br><b class="bad">${text}</b>`)}`;
 }

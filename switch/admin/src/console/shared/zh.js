@@ -35,6 +35,7 @@ export const TEXTS = {
   "Two operators check each item independently. It takes effect when both agree.": "每项须由两位管理员分别核实，意见一致后生效。",
   "no account": "无账户",
   "no account of its own": "无自有账户",
+  "Warning: {account} cannot be paid inside WeChat until appids.page lists {appid}.": "注意：{account} 的 appids.page 未包含 {appid}，无法在微信内收款。",
   "Warning: {account} already receives the payments of {merchants}.": "注意：{account} 已是 {merchants} 的收款账户。",
   "all merchants without their own": "所有未单独配置账户的商户",
   "Confirm the account with its holder yourself before you approve.": "请先亲自向账户持有人核实，再予以通过。",

@@ -2,6 +2,7 @@
 
 use super::{Account, AccountChange, other_holders, owner_of, parse};
 use crate::api::AccountEffect;
+use crate::channel::wechatpay::lacks_page_appid;
 use crate::engine::settings::Owner;
 use crate::shared::request::{Query, Refusal, Routed, json, wait};
 use crate::shared::{Context, Site};
@@ -23,10 +24,18 @@ pub(crate) async fn of(
             account: account.to_owned(),
             has_channel: it.is_used,
             is_default: it.is_default,
+            missing_appid: missing_appid(site, account),
             shared_with: other_holders(site, owner.mch_id(), &(it.set, account.into())).await?,
         });
     }
     Ok(effects)
+}
+
+fn missing_appid(site: &Context, account: &str) -> Option<String> {
+    let appid = site.checkout_appid.as_ref()?;
+    let channels = (1..).map_while(|number| site.control.metrics().channel(number));
+    let mut adapters = channels.filter_map(|it| it.service.adapter());
+    adapters.any(|it| lacks_page_appid(&*it, account, appid)).then(|| appid.clone())
 }
 
 pub(crate) async fn preview(State(site): Site, query: Query) -> Routed {
@@ -58,6 +67,9 @@ impl AccountEffect {
         if !self.shared_with.is_empty() {
             warnings.push(format!("also receives the payments of {}", self.shared_with.join(", ")));
         }
+        warnings.extend(self.missing_appid.iter().map(|appid| {
+            format!("cannot be paid inside WeChat until appids.page lists the checkout's {appid}")
+        }));
         match warnings.is_empty() {
             true => text,
             false => format!("{text}. Warning: {account} {}", warnings.join(", and ")),

@@ -37,6 +37,9 @@ pub struct AccountEffect {
     pub is_default: bool,
     /// Up to 10 other merchants that have the same account, card terminal or seller.
     pub shared_with: Vec<String>,
+    /// This site's `checkout.wechat_appid`, if the account does not list it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_appid: Option<String>,
 }
 
 /// A change of account that one operator has requested.

@@ -82,6 +82,20 @@ fn a_fault_in_the_keys_file_is_named_by_line_and_key() {
 }
 
 #[test]
+fn an_account_with_its_own_appid_must_list_the_checkouts() {
+    for (entry, account, lacks) in [
+        ("", "1900000109", false),
+        ("", "1900000109/77/wxown", true),
+        ("appid = 'wxown'", "1900000109", true),
+        ("appids.page = 'wxown'", "1900000109", true),
+        ("appids.page = ['wxown', 'wxshared']", "1900000109", false),
+    ] {
+        let adapter = load(&file(entry), &[]).unwrap().adapter;
+        assert_eq!(lacks_page_appid(&*adapter, account, "wxshared"), lacks, "{entry} {account}");
+    }
+}
+
+#[test]
 fn a_share_names_an_appid_even_if_the_account_has_no_default() {
     let loaded = load(&format!("store = '1'{ENTRY}\nappids.page = 'wxpage'"), &[]).unwrap();
     let mut share = ServiceCall { receiver: Some("MERCHANT_ID:86"), ..asked(kind::REFUND) };

@@ -3,6 +3,7 @@
 use super::table::RouteRule;
 use super::{Passed, Seeker};
 use crate::Engine;
+use crate::order::PayFlags;
 use protocol::code::Method;
 use protocol::id::ShortText;
 
@@ -40,6 +41,10 @@ impl Engine {
             (_, _, Some((_, _, first))) if is_agreement => first == account,
             (None, ..) | (_, None, None) => true,
             (Some(id), None, Some((_, at, first))) => appid(at, first).ok_or(Passed::Down)? == id,
+            // The request is sound, so the page must not tell the payer that the link is void.
+            (Some(id), Some(tag), _) if seeker.wish.flags.has(PayFlags::CHECKOUT) => {
+                return if id.as_bytes() == tag { Ok(()) } else { Err(Passed::NoAccount) };
+            }
             (Some(id), Some(tag), _) => {
                 let is_tagged = |id: ShortText| id.as_bytes() == tag;
                 let others = accounts.filter(|(set, ..)| **set != own.set);

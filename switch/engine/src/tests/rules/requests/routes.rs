@@ -636,6 +636,9 @@ fn an_openid_goes_only_to_accounts_with_its_appid() {
         let choice = world.engine.route(&mch(), &Wish::of(&pay)).unwrap();
         let open = choice.candidates().iter().filter(|it| it.passed.is_none());
         assert_eq!(Vec::from_iter(open.map(|it| it.channel)), [expected], "{tag}");
+        let wish = Wish { flags: crate::order::PayFlags::CHECKOUT, ..Wish::of(&pay) };
+        let picked = world.engine.route(&mch(), &wish).unwrap().pick(&[0; 16]);
+        assert_eq!(picked, (tag != "unrelated").then_some(expected), "the checkout's {tag}");
     }
     world.set_up(1, false);
     assert_eq!(world.goes(openid), UNAVAILABLE);
