@@ -345,12 +345,12 @@ groups:
           command: "payswitch admin events"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#events-given-up
       - alert: PayswitchAccountOut
-        expr: "payswitch_channel_accounts_out > 0"
+        expr: "max(payswitch_channel_accounts_out) > 0"
         for: 0s
         labels:
           severity: ticket
         annotations:
-          summary: "a provider account of channel {{ $labels.channel }} cannot take payments at site {{ $labels.site }}"
+          summary: "a provider account cannot take payments"
           command: "journalctl -u payswitch -r -g 'AccountOut|channel'"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#account-out
       - alert: PayswitchTraceOverlap

@@ -147,3 +147,26 @@ fn a_blocked_account_is_named_with_its_code_until_a_payment_succeeds() {
     world.wallet.replan("");
     wait_until("the alarm ends", || alarm_after_payment().is_none());
 }
+
+#[test]
+fn a_revoked_certificate_is_one_ticket_until_it_stops_most_payments() {
+    let mut cluster = Cluster::init(3, 1);
+    let (wallet, _) = add_till(&cluster.deployment, "");
+    cluster.start();
+    cluster.deployment.wait_providers();
+    let m = merchant(&cluster.deployment, 0);
+    cluster.admin(1, &["account", m.id.as_str(), "wechatpay", &wallet.account(0)]);
+    wallet.replan(&format!("--revoked={}\n", wallet.account(0)));
+    wait_until("all sites have noticed", || {
+        let status = |site| cluster.deployment.site_status(site).unwrap_or_default().to_string();
+        (1..=3).all(|site| status(site).contains("AccountOut"))
+    });
+    let status = cluster.admin(1, &["status"]);
+    assert_eq!(status.matches("cannot take payments").count(), 1, "{status}");
+    assert!(!status.contains("has no working keys"), "{status}");
+    let order = signed_pay(&m, &code_pay(&m, "stopped", CODE), 1);
+    wait_until("it pages", || {
+        crate::ask(&cluster.deployment, &order);
+        cluster.admin(1, &["status"]).contains("has no working keys")
+    });
+}

@@ -142,6 +142,7 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     if !status.ready {
         raise(Alarm::NotReady, &[("site", &site)], &status.reason);
     }
+    let mut out = BTreeMap::new();
     for (at, channel) in status.channels.iter().enumerate() {
         let labels: [(&str, &dyn Display); 2] = [("site", &site), ("channel", &channel.name)];
         if let Some(it) = metrics.channel(at as u16 + 1).filter(|it| it.account_missing.value() > 0)
@@ -150,11 +151,8 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
             raise(Alarm::AccountMissing, &labels, &accounts);
         }
         if let Some(service) = metrics.channel(at as u16 + 1).map(|it| &it.service) {
-            let out = service.accounts_out();
-            if let Some((account, why)) = out.first_key_value() {
-                let more = format!("; and {} more", out.len() - 1);
-                let more = if out.len() > 1 { &more } else { "" };
-                raise(Alarm::AccountOut, &labels, &format_args!("{account}: {why}{more}"));
+            for (account, why) in service.accounts_out() {
+                out.entry(account).or_insert((why, &channel.name));
             }
             if service.trace_overlap.value() > 0 {
                 raise(Alarm::TraceOverlap, &labels, &"");
@@ -175,6 +173,11 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         if approvals_fell(at, past) {
             raise(Alarm::ApprovalsFell, &[("channel", &channel.name)], &"");
         }
+    }
+    if let Some((account, (why, channel))) = out.pop_first() {
+        let more = if out.is_empty() { String::new() } else { format!("; and {} more", out.len()) };
+        let detail = format!("{account}: {why}, at channel {channel} of site {site}{more}");
+        raise(Alarm::AccountOut, &[], &detail);
     }
     let shed = |reading: &Reading| reading.refused(Code::Overloaded) + reading.throttles;
     if shed(past.now) > shed(past.minute_ago) {
@@ -550,6 +553,6 @@ mod tests {
         service.on_standby.set(1);
         service.refused_notice(crate::channel::Unverified::Undecryptable);
         let new: Vec<_> = names().into_iter().filter(|it| !before.contains(it)).collect();
-        assert_eq!(new, [Alarm::AccountOut, Alarm::OnStandby, Alarm::NoticesRefused]);
+        assert_eq!(new, [Alarm::OnStandby, Alarm::NoticesRefused, Alarm::AccountOut]);
     }
 }

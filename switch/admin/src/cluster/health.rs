@@ -63,12 +63,18 @@ pub(crate) async fn alarms(State(site): Site) -> Response {
             }],
         };
         for alarm in theirs {
-            if !all.iter().any(|known| known.text == alarm.text) {
+            if !all.iter().any(|known| is_same(known, &alarm)) {
                 all.push(alarm);
             }
         }
     }
     json(&all)
+}
+
+/// Sites report an account's fault in different words, after its ID.
+fn is_same(one: &RaisedAlarm, other: &RaisedAlarm) -> bool {
+    let parts = if one.name == Alarm::AccountOut.row().name { 2 } else { usize::MAX };
+    one.text.split(": ").take(parts).eq(other.text.split(": ").take(parts))
 }
 
 /// The alarms in another site's answer to `GET /status`, or why there are none.

@@ -225,8 +225,8 @@ alarms! {
         "payment events could not be delivered and are no longer retried"
         "payswitch admin events"
     AccountOut Ticket 0
-        "payswitch_channel_accounts_out > 0"
-        "a provider account of channel {channel} cannot take payments at site {site}"
+        "max(payswitch_channel_accounts_out) > 0"
+        "a provider account cannot take payments"
         "journalctl -u payswitch -r -g 'AccountOut|channel'"
     TraceOverlap Ticket 0
         "payswitch_channel_trace_overlap == 1"

@@ -509,7 +509,7 @@ impl Metrics {
             (
                 "channel_account_missing",
                 "gauge",
-                "1 if a provider account in use has no working keys.",
+                "1 if a provider account in use has no keys, or rejected keys stop most traffic.",
                 |c| c.account_missing.value(),
             ),
             (

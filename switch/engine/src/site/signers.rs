@@ -1,11 +1,12 @@
 //! Which accounts this site can sign for.
 //!
-//! Each site has keys in its own files, so nothing here is replicated. A site that lacks keys which
+//! Each site probes its own keys, so nothing here is replicated. A site that lacks keys which
 //! its shard needs starts nothing under that account, and lets another site lead. The same holds
 //! while the service has not confirmed the site's keys, after a restart for example.
 //!
 //! Tested in `tests/rules/providers/services.rs`.
 
+use crate::merchant::MerchantStatus;
 use crate::payer::PayerDetails;
 use crate::{Engine, Now};
 use protocol::id::ShortText;
@@ -41,7 +42,7 @@ impl std::fmt::Debug for Verdicts {
 
 /// Interval between checks whether missing keys are still needed, microseconds.
 const LOOK_US: u64 = 1_000_000;
-/// The same for keys that await the service's verdict: it may be down for hours.
+/// The same for keys that are rejected or await the provider's verdict, which may last for days.
 const LOOK_AWAITED_US: u64 = 10_000_000;
 /// How long keys count as needed after a refund was refused for lack of them. The merchant retries:
 /// if no site has the keys, leadership goes round the sites once in this time.
@@ -58,11 +59,13 @@ pub fn signer(account: &str) -> ShortText {
 pub(crate) struct Signers {
     /// `None`: the channel needs no keys, or has not been tried.
     verdicts: Option<Arc<Verdicts>>,
-    /// A signer that the shard needs and the site [lacks](Self::lacks).
+    /// A signer that the shard needs and the site has no keys for.
     missing: Option<ShortText>,
-    /// The shard needs a signer that the service could not be asked about.
+    /// The shard needs a signer whose keys the provider has not accepted.
     awaited: bool,
-    /// When to recompute `missing` and `awaited`, monotonic microseconds.
+    /// The rejected signers of merchants that may take payments.
+    blocking: BTreeSet<ShortText>,
+    /// When to recompute these three, monotonic microseconds.
     look_us: Option<u64>,
 }
 
@@ -103,6 +106,14 @@ impl Signers {
         self.verdicts.as_ref().is_some_and(|it| it.open.contains(&signer(account)))
     }
 
+    fn is_rejected(&self, account: &str) -> bool {
+        self.verdicts.as_ref().is_some_and(|it| it.rejected.contains(&signer(account)))
+    }
+
+    fn is_absent(&self, account: &str) -> bool {
+        self.lacks(account) && !self.is_rejected(account)
+    }
+
     pub(crate) fn has_all(&self) -> bool {
         self.missing.is_none() && !self.awaited
     }
@@ -116,7 +127,9 @@ impl Signers {
 
     /// Notes that a refund was refused for lack of this account's keys.
     pub(crate) fn refused(&mut self, account: &str, now: Now) {
-        (self.missing, self.look_us) = (Some(signer(account)), Some(now.mono_us + REFUSED_US));
+        if self.is_absent(account) {
+            (self.missing, self.look_us) = (Some(signer(account)), Some(now.mono_us + REFUSED_US));
+        }
     }
 }
 
@@ -126,16 +139,49 @@ impl Engine {
     pub fn missing_keys(&mut self, now: Now) -> impl Iterator<Item = (u16, ShortText)> {
         for at in 0..self.site.channels.len() {
             if self.site.channels[at].signers.look_us.is_some_and(|due| due <= now.mono_us) {
-                let missing = self.find_needed(at, Signers::lacks);
-                let awaited = self.find_needed(at, Signers::is_awaited).is_some();
+                let missing = self.find_needed(at, Signers::is_absent);
+                let awaited = self
+                    .find_needed(at, |it, id| it.is_awaited(id) || it.is_rejected(id))
+                    .is_some();
+                let blocking = if awaited { self.find_blocking(at) } else { BTreeSet::new() };
                 let signers = &mut self.site.channels[at].signers;
-                (signers.missing, signers.awaited) = (missing, awaited);
+                (signers.missing, signers.awaited, signers.blocking) = (missing, awaited, blocking);
                 let pause_us = missing.map(|_| LOOK_US).or(awaited.then_some(LOOK_AWAITED_US));
                 signers.look_us = pause_us.map(|pause_us| now.mono_us + pause_us);
             }
         }
         let channels = (1..).zip(&self.site.channels);
         channels.filter_map(|(number, channel)| Some((number, channel.signers.missing?)))
+    }
+
+    /// The signers with rejected keys that stop merchants at a channel.
+    fn find_blocking(&self, at: usize) -> BTreeSet<ShortText> {
+        let active = (0..).zip(self.state.merchants.entries()).filter(|(_, entry)| {
+            matches!(entry.merchant.status_now(), MerchantStatus::Active | MerchantStatus::Limited)
+        });
+        let accounts = active.filter_map(|(place, _)| self.account(place, at as u16 + 1));
+        let signers = &self.site.channels[at].signers;
+        accounts.filter(|it| signers.is_rejected(it)).map(|it| signer(it)).collect()
+    }
+
+    /// If rejected keys stop most of a channel's recent demand, one of their signers. Suspended
+    /// merchants are not stopped by their keys. Call [`Self::missing_keys`] first.
+    pub fn dominant_rejection<'a>(
+        shards: impl Iterator<Item = &'a Self> + Clone,
+        channel: u16,
+    ) -> Option<ShortText> {
+        let blocking = |it: &'a Self| &it.site.channels[usize::from(channel) - 1].signers.blocking;
+        shards.clone().find(|it| !blocking(it).is_empty())?;
+        let (mut excess, mut named) = (0.0, None);
+        for engine in shards {
+            for ((_, signer), weight) in engine.demand().filter(|((at, _), _)| *at == channel) {
+                match blocking(engine).contains(&signer) {
+                    true => (excess, named) = (excess + weight, Some(signer)),
+                    false => excess -= weight,
+                }
+            }
+        }
+        named.filter(|_| excess > 0.0)
     }
 
     /// The signers whose keys this site has for a channel, unless the provider rejects them.

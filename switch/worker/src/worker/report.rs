@@ -253,6 +253,9 @@ impl<D: Disk> Worker<D> {
         for channel in self.settings.engines.first().into_iter().flat_map(|it| &it.channels) {
             let Some(service) = &channel.service else { continue };
             let (name, keys) = (&channel.name, &service.keys);
+            let engines = self.shards.iter().map(|shard| &shard.engine);
+            let rejected = crate::engine::Engine::dominant_rejection(engines, channel.number);
+            self.missing_keys.extend(rejected.map(|signer| (channel.number, signer)));
             let mut missing =
                 self.missing_keys.iter().filter(|it| it.0 == channel.number).peekable();
             if let Some(metrics) = self.shared.metrics.channel(channel.number) {

@@ -172,7 +172,7 @@ function seen_from_here(alarm, site) {
 }
 
 /** Equal for alarms that differ only in their site. Those of version 0.3 have no labels. @param {Alarm} alarm */
-const problem_of = ({ name, text, labels, detail }) => JSON.stringify(labels ? [name, { ...labels, site: "" }, detail] : [name, text]);
+const problem_of = ({ name, text, labels, detail }) => JSON.stringify(labels ? [name, { ...labels, site: "" }, name === "AccountOut" ? text.split(": ")[1] : detail] : [name, text]);
 
 /** Alarms of all sites, the most urgent first. `also`: sites that have the same trouble. */
 export function alarms() {

@@ -437,6 +437,35 @@ fn keys_that_the_service_could_not_be_asked_about_are_not_missing() {
 }
 
 #[test]
+fn rejected_keys_are_an_outage_only_with_most_of_the_demand_and_an_active_merchant() {
+    let mut world = world_with(vec![service(1)]);
+    let [own, other] = ["1900000109", "2"].map(short);
+    world.paid("a", 100);
+    world.engine.raise_demand((1, other), 10.0);
+    let (confirmed, rejected) = ([other].into(), [own].into());
+    let verdicts = Arc::new(Verdicts { confirmed, rejected, ..Verdicts::default() });
+    world.give(Input::ChannelKeys { channel: 1, verdicts });
+    let outage = |world: &mut World| {
+        world.pass(10 * SECOND);
+        assert_eq!(world.engine.missing_keys(world.now).next(), None);
+        assert!(!world.engine.has_all_keys(), "another site's keys may work");
+        crate::Engine::dominant_rejection([&world.engine].into_iter(), 1)
+    };
+    let asked = world.refund("a", "r", 40);
+    assert_eq!(world.refund_reply(asked).unwrap().code, Code::ChannelUnavailable);
+    assert_eq!(outage(&mut world), None);
+    world.engine.raise_demand((1, own), 12.0);
+    assert_eq!(outage(&mut world), Some(own));
+    for suspended in [true, false] {
+        let (mch_id, note) = (mch(), Default::default());
+        world
+            .command(crate::input::AdminCommand::SuspendMerchant { mch_id, note, suspended })
+            .unwrap();
+        assert_eq!(outage(&mut world).is_none(), suspended);
+    }
+}
+
+#[test]
 fn keys_that_nobody_needs_may_wait_for_the_service() {
     let mut world = world_with(vec![service(1)]);
     let (confirmed, open) = ([short("1900000109")].into(), [short("1900000110")].into());
