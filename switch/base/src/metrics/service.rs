@@ -59,6 +59,8 @@ pub struct ServiceState {
 pub struct LinkKeys {
     /// Has the keys in use.
     pub adapter: Arc<dyn Adapter>,
+    /// The stored keys are still being read after a start, so accounts may be missing.
+    pub awaits_store: bool,
     /// By signer.
     pub accounts: BTreeMap<ShortText, KeyStatus>,
     /// What operators should know about keys that are not in use, one line for each account.

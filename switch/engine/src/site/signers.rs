@@ -22,6 +22,8 @@ pub struct Verdicts {
     pub open: BTreeSet<ShortText>,
     /// Signers whose keys are there, but are unusable or rejected.
     pub rejected: BTreeSet<ShortText>,
+    /// Signers whose keys do not cover the channel's product, which is no fault.
+    pub unsupported: BTreeSet<ShortText>,
     /// What the keys file in use says about a payer at an account.
     pub fits: Option<Arc<AccountFits>>,
     /// The application in which an account looks up a payer's openid, by the same file.
@@ -111,7 +113,9 @@ impl Signers {
     }
 
     fn is_absent(&self, account: &str) -> bool {
-        self.lacks(account) && !self.is_rejected(account)
+        self.lacks(account)
+            && !self.is_rejected(account)
+            && self.verdicts.as_ref().is_some_and(|it| !it.unsupported.contains(&signer(account)))
     }
 
     pub(crate) fn has_all(&self) -> bool {

@@ -205,7 +205,7 @@ pub(super) struct Link {
     /// Working accounts with pending keys, and when their requests were last held back for those.
     pub(super) rotating: RefCell<BTreeMap<ShortText, Option<Instant>>>,
     pub(super) keys_changed: Notify,
-    /// Signals that an answer was signed by an unknown key.
+    /// Signals that a callback was signed by an unknown key.
     pub(super) unknown_key: Notify,
     pub(super) addresses: RefCell<Addresses>,
     pub(super) address_moved: Notify,
@@ -631,7 +631,7 @@ impl Link {
             error!(kind = "ServiceNeedsHelp", channel = name, account, out_trade_no, "{advice}");
         }
         if said.unverified == Some(Unverified::UnknownKey) {
-            self.unknown_key.notify_one();
+            self.suspect(signer(asked.account));
         }
         if let Some(why) = said.unverified {
             warn!("channel {name}: a response to {} failed verification: {why}", asked.account);

@@ -13,7 +13,7 @@ mod report;
 mod tests;
 
 use super::http::host_time;
-use super::sources::{Cause, Configured, Keys};
+use super::sources::{Cause, Configured, Keys, NO_V2_KEY};
 use crate::channel::{Adapter, Unproven};
 use protocol::id::ShortText;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +26,10 @@ pub(super) use report::Published;
 
 /// Shortest and longest pause between probes of unproven keys.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
+/// The longest pause grows to this while many keys are rejected.
+const CROWDED_PAUSE: Duration = Duration::from_secs(60);
+/// Anybody can cause renewals with a callback, so it causes only this many.
+const RENEWALS_MAX: usize = 32;
 /// Proven keys are probed again after this, which also downloads the provider's.
 const RENEWED_AFTER: Duration = Duration::from_secs(12 * 3_600);
 /// The pace of probes while keys are in doubt, or a rotation is expected.
@@ -85,7 +89,7 @@ impl Version {
     }
 
     /// Returns the pause before the next probe.
-    fn judge(&mut self, verdict: Verdict) -> Duration {
+    fn judge(&mut self, verdict: Verdict, pause_max: Duration) -> Duration {
         self.is_probing = false;
         match (verdict, &self.state) {
             (Ok(adapter), _) => {
@@ -102,8 +106,8 @@ impl Version {
             }
             (Err(why), _) => self.state = State::Rejected(why.to_string()),
         }
-        let pause = self.pause;
-        self.pause = (pause * 2).min(PAUSE.1);
+        let pause = self.pause.min(pause_max);
+        self.pause = pause * 2;
         pause
     }
 }
@@ -124,7 +128,7 @@ struct Account {
 }
 
 impl Account {
-    fn versions(&self) -> impl DoubleEndedIterator<Item = &Version> {
+    fn versions(&self) -> impl DoubleEndedIterator<Item = &Version> + Clone {
         self.in_use.iter().chain(&self.pending)
     }
 
@@ -159,6 +163,23 @@ impl Account {
                 false => self.pending.push(version),
             }
         }
+        self.drop_superseded();
+    }
+
+    fn uses_files(&self) -> bool {
+        self.in_use.as_ref().is_some_and(|it| it.keys.version.is_none())
+    }
+
+    /// Keys that the log has replaced only bridge the time until this link proves their successor.
+    fn drop_superseded(&mut self) {
+        let takes_over = |next: &Version| match &next.keys.adapter {
+            _ if !next.keys.is_trusted || self.in_file || self.uses_files() => false,
+            Ok(_) => !self.works(),
+            Err(why) => why == NO_V2_KEY,
+        };
+        if self.pending.first().is_some_and(takes_over) {
+            self.in_use = Some(self.pending.remove(0));
+        }
     }
 }
 
@@ -171,8 +192,9 @@ pub(super) struct Keyring {
     in_both: BTreeSet<ShortText>,
     /// The accounts for which the removed ones wait.
     added: BTreeSet<ShortText>,
-    /// How many accounts were rotating at the last report.
+    /// How many accounts were rotating at the last report, and how many keys were rejected.
     rotations: u32,
+    rejected: u32,
     awaits_store: bool,
     is_reloading: bool,
     /// Since the last report, an account's settings may have changed.
@@ -188,6 +210,7 @@ impl Keyring {
             in_both: BTreeSet::new(),
             added: BTreeSet::new(),
             rotations: 0,
+            rejected: 0,
             awaits_store: false,
             is_reloading: false,
             has_changed: false,
@@ -247,15 +270,18 @@ impl Keyring {
     pub(super) fn judge(&mut self, id: ShortText, keys: &Keys, verdict: Verdict, now: Instant) {
         let Some(account) = self.accounts.get_mut(&id) else { return };
         let works = account.works();
+        let pause_max = (WATCH_EVERY * self.rejected).clamp(PAUSE.1, CROWDED_PAUSE);
         if let Some(in_use) = account.in_use.as_mut().filter(|it| it.keys.is_same(keys)) {
-            let pause = in_use.judge(verdict);
+            let pause = in_use.judge(verdict, pause_max);
             in_use.schedule(now + pause, pause.is_zero());
             if pause.is_zero() {
                 account.pending.iter_mut().for_each(|it| it.schedule(now, true));
             }
+            account.drop_superseded();
         } else if let Some(at) = account.pending.iter().position(|it| it.keys.is_same(keys)) {
             let version = &mut account.pending[at];
-            let (was_rejected, mut pause) = (version.fault().is_some(), version.judge(verdict));
+            let (was_rejected, mut pause) =
+                (version.fault().is_some(), version.judge(verdict, pause_max));
             let is_rejected = version.fault().is_some();
             if works && is_rejected {
                 // Alipay's links are signed without a request, so only a probe shows the change.
@@ -280,9 +306,11 @@ impl Keyring {
         account.versions_mut().for_each(|it| it.schedule(later.unwrap_or(now), true));
     }
 
-    /// Has the provider's keys downloaded again for all accounts.
+    /// Has the provider's keys downloaded again for the accounts with the oldest downloads.
     pub(super) fn renew(&mut self, now: Instant) {
         let in_use = self.accounts.values_mut().filter_map(|it| it.in_use.as_mut());
-        in_use.for_each(|it| it.schedule(now, false));
+        let mut proven = Vec::from_iter(in_use.filter(|it| it.state == State::Proven));
+        proven.sort_unstable_by_key(|it| it.due);
+        proven.into_iter().take(RENEWALS_MAX).for_each(|it| it.schedule(now, false));
     }
 }

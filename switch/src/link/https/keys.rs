@@ -127,7 +127,8 @@ impl Link {
         }
         let is_news = |it: &Arc<Verdicts>| match &*told {
             Some(old) => {
-                let signers = [it, old].map(|it| [&it.confirmed, &it.open, &it.rejected]);
+                let signers =
+                    [it, old].map(|it| [&it.confirmed, &it.open, &it.rejected, &it.unsupported]);
                 new.has_changed || signers[0] != signers[1]
             }
             None => new.is_tried || is_overdue && !it.confirmed.is_empty(),

@@ -50,12 +50,15 @@ impl Keyring {
         state.set_keys(LinkKeys {
             adapter: Arc::clone(&adapter),
             accounts: self.accounts.iter().map(|(id, it)| (*id, it.status())).collect(),
+            awaits_store: self.awaits_store,
             notes: notes.take(NOTES_MAX).collect(),
         });
         let rotating = Vec::from_iter(self.select(Account::is_rotating));
         self.rotations = rotating.len() as u32;
-        let is_tried =
-            self.accounts.values().flat_map(Account::versions).all(|it| it.state != State::Untried);
+        let mut versions = self.accounts.values().flat_map(Account::versions);
+        let is_retried = |it: &&Version| it.fault().is_some() && it.keys.adapter.is_ok();
+        self.rejected = versions.clone().filter(is_retried).count() as u32;
+        let is_tried = versions.all(|it| it.state != State::Untried);
         Published {
             verdicts: (!self.awaits_store).then(|| Arc::new(self.verdicts(&adapter))),
             adapter,
@@ -75,11 +78,12 @@ impl Keyring {
 
     fn verdicts(&self, adapter: &Arc<dyn Adapter>) -> Verdicts {
         let (fits, apps) = (Arc::clone(adapter), Arc::clone(adapter));
-        let is_rejected = |it: &Account| it.versions().next().and_then(Version::fault).is_some();
+        let is_rejected = |it: &Account| it.fault().is_some_and(|why| why != NO_V2_KEY);
         Verdicts {
             confirmed: self.select(Account::works),
-            open: self.select(|it| !it.works() && !is_rejected(it)),
+            open: self.select(|it| !it.works() && it.fault().is_none()),
             rejected: self.select(|it| it.in_use.is_some() && is_rejected(it)),
+            unsupported: self.select(|it| it.fault() == Some(NO_V2_KEY)),
             fits: Some(Arc::new(move |account, payer| fits.fits(account, payer))),
             appid: Some(Arc::new(move |account, payer| apps.appid(account, payer))),
         }
@@ -89,13 +93,13 @@ impl Keyring {
         if let Some(added) = self.added.first().filter(|_| account.is_removed) {
             return Some(format!("{id}: it is removed once the new account {added} works"));
         }
-        match account.pending.last().map(|it| &it.state) {
-            Some(State::Rejected(why)) => Some(format!("{id}: new keys are pending: {why}")),
-            Some(State::Unreached) => {
-                Some(format!("{id}: new keys are pending: {}", Unproven::Unasked))
-            }
-            _ => self.in_both.contains(id).then(|| format!("{id}: {IN_BOTH}")),
-        }
+        let why = match account.pending.last().map(|it| &it.state) {
+            Some(State::Rejected(why)) => why.clone(),
+            Some(State::Unreached) => Unproven::Unasked.to_string(),
+            _ => return self.in_both.contains(id).then(|| format!("{id}: {IN_BOTH}")),
+        };
+        let risk = if account.uses_files() { "; a restart would lose the old ones" } else { "" };
+        Some(format!("{id}: new keys are pending: {why}{risk}"))
     }
 
     pub(super) fn report_ignored(&self, in_both: &BTreeSet<ShortText>) {
@@ -108,7 +112,8 @@ impl Keyring {
     fn log_changes(&mut self) -> bool {
         let (name, mut has_failed) = (&self.name, false);
         for (id, account) in &mut self.accounts {
-            let in_use = usize::from(account.in_use.is_some());
+            let (in_use, uses_files) =
+                (usize::from(account.in_use.is_some()), account.uses_files());
             for (at, version) in account.versions_mut().enumerate() {
                 let is_rejected = version.fault().is_some_and(|why| why != NO_V2_KEY);
                 if replace(&mut version.is_reported, is_rejected) == is_rejected {
@@ -119,7 +124,7 @@ impl Keyring {
                     Some(why) if at < in_use && !self.added.contains(id) => {
                         warn!("channel {name}: {id} is disabled for new charges: {why}");
                     }
-                    Some(why) if version.keys.version.is_some() => {
+                    Some(why) if version.keys.version.is_some() && !uses_files => {
                         warn!("channel {name}: the new keys of {id} are pending: {why}");
                     }
                     Some(why) => {
@@ -137,6 +142,11 @@ impl Keyring {
 }
 
 impl Account {
+    /// That of the keys in use, or else of those that would be.
+    fn fault(&self) -> Option<&str> {
+        self.versions().next()?.fault()
+    }
+
     fn status(&self) -> KeyStatus {
         let (in_use, works) = (self.in_use.as_ref(), self.works());
         let can_sign = in_use.is_some_and(|it| it.keys.adapter.is_ok());

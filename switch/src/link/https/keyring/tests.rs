@@ -79,7 +79,8 @@ fn a_rejected_key_stays_pending_until_the_provider_accepts_it() {
         rig.set(&[("a", file(2))]);
         (0..20).for_each(|_| assert_eq!(rig.pass(60), [2]));
         assert_eq!(rig.working(), [1]);
-        assert_eq!(rig.state.keys().unwrap().notes, ["a: new keys are pending: unknown key"]);
+        let note = "a: new keys are pending: unknown key; a restart would lose the old ones";
+        assert_eq!(rig.state.keys().unwrap().notes, [note]);
         rig.accepted = vec![2];
         if has_traffic {
             rig.keyring.suspect(signer("a"), rig.now);
@@ -121,7 +122,8 @@ fn a_new_account_costs_one_probe_and_overtakes_renewals() {
     assert!(rig.set(&all).is_empty(), "the promotion needs none");
     rig.keyring.renew(rig.now);
     all.push(("newer", pending(3)));
-    assert_eq!(rig.set(&all)[..2], [3, 1]);
+    let probed = rig.set(&all);
+    assert_eq!((probed[0], probed.len()), (3, 1 + RENEWALS_MAX));
 }
 
 #[test]
@@ -171,4 +173,26 @@ fn a_damaged_file_replaces_only_expired_keys() {
         rig.set(&[("a", Keys::new(Err("damaged".into())))]);
         assert_eq!(rig.state.keys_of("a").works, is_kept);
     }
+}
+
+#[test]
+fn keys_that_the_log_has_replaced_stay_only_while_they_work() {
+    let mut rig = Rig::new(&[("a", current(1)), ("b", current(1))], &[1]);
+    let without_v2 = Keys { adapter: Err(NO_V2_KEY.into()), ..current(2) };
+    rig.set(&[("a", current(THROTTLED)), ("b", without_v2)]);
+    assert_eq!(rig.working(), [1]);
+    rig.accepted.clear();
+    rig.keyring.suspect(signer("a"), rig.now);
+    rig.pass(0);
+    let verdicts = rig.keyring.publish(&rig.state).verdicts.unwrap();
+    assert!(verdicts.open.contains(&signer("a")) && verdicts.unsupported.contains(&signer("b")));
+    assert!(verdicts.rejected.is_empty() && rig.state.accounts_out().is_empty());
+}
+
+#[test]
+fn many_rejected_accounts_are_probed_once_a_minute() {
+    let ids = Vec::from_iter((0..60).map(|number| number.to_string()));
+    let mut rig = Rig::new(&Vec::from_iter(ids.iter().map(|id| (id.as_str(), file(1)))), &[]);
+    (0..10).for_each(|_| drop(rig.pass(60)));
+    assert_eq!([59, 1].map(|seconds| rig.pass(seconds).len()), [0, 60]);
 }

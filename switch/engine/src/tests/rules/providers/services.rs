@@ -466,6 +466,14 @@ fn rejected_keys_are_an_outage_only_with_most_of_the_demand_and_an_active_mercha
 }
 
 #[test]
+fn keys_for_other_products_are_not_missing() {
+    let mut world = world_with(vec![service(1), channel(2)]);
+    let verdicts = Verdicts { unsupported: [short("1900000109")].into(), ..Verdicts::default() };
+    world.give(Input::ChannelKeys { channel: 1, verdicts: Arc::new(verdicts) });
+    assert_eq!((world.charged("a", 100).channel, missing(&mut world)), (2, None));
+}
+
+#[test]
 fn keys_that_nobody_needs_may_wait_for_the_service() {
     let mut world = world_with(vec![service(1)]);
     let (confirmed, open) = ([short("1900000109")].into(), [short("1900000110")].into());
