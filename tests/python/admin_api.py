@@ -213,6 +213,8 @@ def bills(api: Api) -> None:
     api.get("/v1/statements/bundles")
     api.get("/v1/statements/bundle", {"name": day["id"]["day"]})
     api.get("/v1/statements/export", {"from": "2020-01-01", "to": "2020-01-31", "lang": "zh"})
+    upload = api.send(1, "admin", f"/v1/bills/upload?{urlencode(day['id'])}", "kind\n")
+    api.check("post", "/v1/bills/upload", 409, upload)
     api.post("/v1/bills/reconcile", {"bills": [day["id"]]})
     api.get("/v1/bills/progress", {"site": day["id"]["site"]})
 

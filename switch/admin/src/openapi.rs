@@ -31,7 +31,7 @@ pub(crate) struct Operation {
     /// Parameters, separated by spaces: see [`parameter`].
     query: String,
     /// `None`: it is a GET.
-    request: Option<SchemaOf>,
+    request: Option<(&'static str, SchemaOf)>,
     response: Content,
     needs_two: bool,
 }
@@ -62,6 +62,12 @@ impl Operation {
     /// Puts it into another group than its neighbours.
     pub(crate) fn tag(self, tag: &'static str) -> Self {
         Self { tag, ..self }
+    }
+
+    /// Makes it a POST whose body is a file.
+    pub(crate) fn taking_a_file(self) -> Self {
+        let schema: SchemaOf = |_| schemars::json_schema!({ "type": "string", "format": "binary" });
+        Self { request: Some(("application/octet-stream", schema)), ..self }
     }
 
     pub(crate) fn returning(self, response: Content) -> Self {
@@ -116,8 +122,8 @@ impl Operation {
             operation["responses"]["503"] =
                 json!({ "description": "Not ready.", "content": content });
         }
-        if let Some(schema) = self.request {
-            let content = json!({ JSON: { "schema": schema(schemas) } });
+        if let Some((kind, schema)) = self.request {
+            let content = json!({ kind: { "schema": schema(schemas) } });
             operation["requestBody"] = json!({ "required": true, "content": content });
         }
         match access {
@@ -158,7 +164,7 @@ pub(crate) fn post<Request: JsonSchema, Response: JsonSchema>(
     summary: &'static str,
 ) -> Operation {
     let request: SchemaOf = SchemaGenerator::subschema_for::<Request>;
-    Operation { request: Some(request), ..get::<Response>(path, summary) }
+    Operation { request: Some((JSON, request)), ..get::<Response>(path, summary) }
 }
 
 /// `NAME[:TYPE][?]`. The default type is string, and `?` makes it optional.

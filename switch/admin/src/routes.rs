@@ -126,7 +126,7 @@ fn payments(table: Table) -> Table {
 }
 
 fn finance(table: Table) -> Table {
-    use crate::finance::bills::{self, acceptances};
+    use crate::finance::bills::{self, acceptances, upload};
     use crate::finance::books;
     use crate::finance::books::asker::{Merchant, Operator};
     use crate::finance::statement::{self, copies, platform};
@@ -155,6 +155,7 @@ fn finance(table: Table) -> Table {
         .post("/v1/bills/accept", Reconcile, acceptances::accept)
         .post("/v1/bills/file", Reconcile, bills::file)
         .post("/v1/bills/reconcile", Reconcile, bills::reconcile)
+        .post(upload::PATH, Reconcile, upload::upload)
         .get("/v1/bills/progress", Lists, bills::progress)
         .get("/v1/statement", Read, statement::statement)
         .get("/v1/statement/part", Lists, statement::part)

@@ -106,7 +106,7 @@ fn a_browser_gets_a_page_and_a_program_the_paths() {
         let answer = site.plain_get(path);
         assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with(content), "{path}");
     }
-    assert!(bytes < 526_500, "{bytes}");
+    assert!(bytes < 560_000, "{bytes}");
     for named in
         page.split(['"', '\'']).filter(|part| part.ends_with(".js") || part.ends_with(".css"))
     {

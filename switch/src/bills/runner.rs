@@ -2,25 +2,38 @@
 //! own, because a bill is outside input and can take gigabytes of memory.
 
 use super::Accounts;
+use super::compare::SLACK_MS;
 use crate::admin::api::{BillId, ReconcileFailure, ReconcileRun};
 use crate::admin::client::WARNING;
 use crate::admin::finance::bills::BillError;
-use crate::channel::bill::Layout;
+use crate::channel::bill::{Layout, csv};
 use crate::config::Config;
+use crate::config::bills::BillSection;
 use crate::engine::Ground;
 use books::Day;
-use std::io::{self, Read};
+use std::fs::File;
+use std::io::{self, Read, Write};
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const MESSAGE_BYTES_MAX: u64 = 2_000;
+const STDIN: &str = "/dev/stdin";
+
+enum Task {
+    Reconcile,
+    /// The file has no name, because its unread columns may have card numbers.
+    Upload(File),
+    FindLost(PathBuf),
+}
 
 /// Reconciles one list of bills at a time.
 #[derive(Default)]
 pub struct Runner {
     config: PathBuf,
+    data_dir: PathBuf,
+    csv_bills: Vec<BillSection>,
     /// Certificates with their keys. The default one may be a person's, which only root can read.
     identities: Vec<[PathBuf; 2]>,
     run: Mutex<ReconcileRun>,
@@ -34,7 +47,8 @@ impl Runner {
         identities.extend(
             admin.admin_cert.clone().zip(admin.admin_key.clone()).map(<[PathBuf; 2]>::from),
         );
-        Self { config: config.path.clone(), identities, run: Mutex::default() }
+        let (data_dir, csv_bills) = (config.data_dir.clone(), config.bills.clone());
+        Self { config: config.path.clone(), data_dir, csv_bills, identities, run: Mutex::default() }
     }
 
     /// The state of the latest run.
@@ -56,7 +70,26 @@ impl Runner {
             .try_for_each(|bill| validate(bill, now_ms))
             .map_err(|why| Ground::BillInvalid.because(why))?;
         bills.dedup();
-        self.spawn(bills, None, now_ms)
+        self.spawn(bills, Task::Reconcile, now_ms)
+    }
+
+    /// Starts a run that reads a CSV bill from `content`.
+    ///
+    /// # Errors
+    /// As [`Self::start`], or the disk fails.
+    pub fn upload(
+        self: &Arc<Self>,
+        id: BillId,
+        content: &[u8],
+        now_ms: u64,
+    ) -> Result<ReconcileRun, BillError> {
+        validate_upload(&self.csv_bills, &id, now_ms)
+            .map_err(|why| Ground::BillInvalid.because(why))?;
+        // From a pipe, the command would accept half a bill if the site crashed.
+        let file = tempfile::tempfile_in(&self.data_dir)
+            .and_then(|mut file| file.write_all(content).map(|()| file))
+            .map_err(|error| BillError::Unavailable(format!("cannot store the file: {error}")))?;
+        self.spawn(vec![id], Task::Upload(file), now_ms)
     }
 
     /// Starts a run that replaces `list` by what a restore has lost at a wallet.
@@ -71,13 +104,13 @@ impl Runner {
         now_ms: u64,
     ) -> Result<ReconcileRun, BillError> {
         let (service, account, day) = (layout.kind.to_owned(), String::new(), String::new());
-        self.spawn(vec![BillId { site, service, account, day }], Some(list), now_ms)
+        self.spawn(vec![BillId { site, service, account, day }], Task::FindLost(list), now_ms)
     }
 
     fn spawn(
         self: &Arc<Self>,
         bills: Vec<BillId>,
-        list: Option<PathBuf>,
+        task: Task,
         now_ms: u64,
     ) -> Result<ReconcileRun, BillError> {
         let identity = self.identity()?;
@@ -86,7 +119,8 @@ impl Runner {
             return Err(BillError::Running);
         }
         // Its periods may be from before another restore.
-        if let Some(Err(error)) = list.as_ref().map(std::fs::remove_file)
+        if let Task::FindLost(list) = &task
+            && let Err(error) = std::fs::remove_file(list)
             && error.kind() != io::ErrorKind::NotFound
         {
             return Err(BillError::Unavailable(format!("cannot delete the last list: {error}")));
@@ -94,25 +128,25 @@ impl Runner {
         let (runner, total) = (Arc::clone(self), bills.len());
         let thread = std::thread::Builder::new().name("bills-run".to_owned());
         thread
-            .spawn(move || runner.work(&identity, bills, list.as_deref()))
+            .spawn(move || runner.work(&identity, bills, &task))
             .map_err(|it| BillError::Unavailable(it.to_string()))?;
         *run = ReconcileRun { started_ms: now_ms, total, ..ReconcileRun::default() };
         Ok(run.clone())
     }
 
     fn identity(&self) -> Result<[PathBuf; 2], BillError> {
-        let found = self.identities.iter().find(|[_, key]| std::fs::File::open(key).is_ok());
+        let found = self.identities.iter().find(|[_, key]| File::open(key).is_ok());
         let why = "the site can read neither certs/bills.key nor admin.admin_key: issue \
                    bills.viewer.payswitch with `payswitch certificate`";
         Ok(found.ok_or_else(|| Ground::BillsKey.because(why))?.clone())
     }
 
-    fn work(&self, identity: &[PathBuf; 2], bills: Vec<BillId>, list: Option<&Path>) {
+    fn work(&self, identity: &[PathBuf; 2], bills: Vec<BillId>, task: &Task) {
         // The processes inherit this thread's priority. At the lowest one, a busy host would starve
         // them past the admin API's timeouts.
         storage::disk::become_background();
         for id in bills {
-            let message = self.reconcile(identity, &id, list).err().map(|error| error.to_string());
+            let message = self.reconcile(identity, &id, task).err().map(|error| error.to_string());
             let mut run = self.locked();
             run.failures.extend(message.map(|message| ReconcileFailure { id, message }));
             run.finished += 1;
@@ -124,18 +158,22 @@ impl Runner {
         &self,
         [cert, key]: &[PathBuf; 2],
         BillId { service, account, day, .. }: &BillId,
-        list: Option<&Path>,
+        task: &Task,
     ) -> io::Result<()> {
         // This stays the site's version after a package upgrade has replaced the file.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("payswitch").args(["reconcile", "--config"]).arg(&self.config);
         command.arg("--cert").arg(cert).arg("--key").arg(key);
-        match list {
-            Some(list) => command.args(["--service", service, "--lost"]).arg(list),
-            None => command.args(["--service", service, "--account", account, "--day", day]),
+        command.args(["--service", service]).stdin(Stdio::null());
+        let bill = ["--account", account, "--day", day];
+        match task {
+            Task::Reconcile => command.args(bill),
+            Task::Upload(file) => {
+                command.args(bill).args(["--bill", STDIN]).stdin(file.try_clone()?)
+            }
+            Task::FindLost(list) => command.arg("--lost").arg(list),
         };
-        let mut child =
-            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+        let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
         // If memory runs out, the kernel must choose it and not the site. It may have ended already.
         let _ = std::fs::write(format!("/proc/{}/oom_score_adj", child.id()), "1000");
         let errors = child.stderr.take().map(read_start).transpose();
@@ -146,7 +184,7 @@ impl Runner {
             // Differences and overdue days are results, and print no error.
             (Some(0), _) | (Some(1 | 3), "") => Ok(()),
             (_, "") => Err(io::Error::other(format!("the command failed ({status})"))),
-            (_, message) => Err(io::Error::other(message.to_owned())),
+            (_, message) => Err(io::Error::other(message.replace(&format!("{STDIN}: "), ""))),
         }
     }
 
@@ -164,10 +202,45 @@ fn validate(bill: &mut BillId, now_ms: u64) -> Result<(), String> {
     if layout.end_ms(day) <= now_ms { Ok(()) } else { Err(format!("day: {day} is not over")) }
 }
 
+/// Before the day has ended at the provider, the command would record nothing.
+fn validate_upload(expected: &[BillSection], id: &BillId, now_ms: u64) -> Result<(), String> {
+    if id.service != csv::KIND {
+        return Err("service: only csv bills can be uploaded".to_owned());
+    }
+    let section = expected.iter().find(|it| it.holders().any(|name| name == id.account));
+    let section =
+        section.ok_or("account: expected the name of a [[bills]] entry and a currency")?;
+    let day: Day = id.day.parse().map_err(|why| format!("day: {why}"))?;
+    let zone = section.time_zone.as_ref();
+    let end_ms = zone.map_or_else(|| csv::LAYOUT.end_ms(day), |it| it.start_ms(day.plus(1)));
+    if end_ms + SLACK_MS <= now_ms { Ok(()) } else { Err(format!("day: {day} is not over")) }
+}
+
 /// Reads to the end, so that the process never blocks, and keeps the beginning.
 fn read_start(mut pipe: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
     (&mut pipe).take(MESSAGE_BYTES_MAX).read_to_end(&mut bytes)?;
     io::copy(&mut pipe, &mut io::sink())?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bills::compare::tests::DAY;
+    use crate::bills::tests::hours;
+
+    #[test]
+    fn an_upload_must_be_an_expected_bill_whose_day_has_ended_at_the_provider() {
+        let entry = "name = 'cards'\nchannels = [1]\ncurrencies = ['EUR']\nfrom = '2026-01-01'\n\
+                     clearing_days = 0\ntime_zone = 'Europe/Berlin'";
+        let is_valid = |service: &str, account: &str, hour| {
+            let (service, account, day) = (service.into(), account.into(), DAY.to_string());
+            let id = BillId { site: 1, service, account, day };
+            validate_upload(&[toml::from_str(entry).unwrap()], &id, hours(hour)).is_ok()
+        };
+        assert!(is_valid("csv", "cardsEUR", 32));
+        assert!(!is_valid("csv", "cardsEUR", 31));
+        assert!(!is_valid("csv", "cardsUSD", 32) && !is_valid("alipay", "cardsEUR", 32));
+    }
 }

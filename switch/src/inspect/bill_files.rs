@@ -11,7 +11,7 @@ use crate::admin::api::{
     AcceptBillRequest, BillAcceptance, BillDay, BillDetails, BillId, BillList, BillReport,
     BillState, Bundle, BundleVersions, HolderPart, HolderSums, ReconcileRun, SilentLeader,
 };
-use crate::admin::finance::bills::{BillError, BillSearch, BillStore, acceptances};
+use crate::admin::finance::bills::{BillError, BillSearch, BillStore, FILE_BYTES_MAX, acceptances};
 use crate::admin::finance::statement::{StatementQuery, SumsQuery};
 use crate::bills::copies::Copies;
 use crate::bills::results::{Acceptance, Results};
@@ -21,9 +21,6 @@ use crate::channel::bill::Layout;
 use crate::clock;
 use crate::engine::Ground;
 use crate::engine::settings::Settings;
-
-/// A download is held in memory, and must fit a response that another site relays.
-const FILE_BYTES_MAX: u64 = 48 << 20;
 
 /// A site's folder of bills.
 pub struct BillFiles {
@@ -127,7 +124,7 @@ impl BillStore for BillFiles {
         let (account, day, _) = self.find(id)?;
         let path = stored_bill(&self.folder, &account.scope, day).ok_or(BillError::NotFound)?;
         let failed = |error| file_error(&path, &error);
-        if path.metadata().map_err(failed)?.len() > FILE_BYTES_MAX {
+        if path.metadata().map_err(failed)?.len() > FILE_BYTES_MAX as u64 {
             let (path, site) = (path.display(), self.site);
             let why = format!("the bill is too large to download: copy {path} from site {site}");
             return Err(Ground::BillTooLarge.because(why).into());
@@ -137,6 +134,10 @@ impl BillStore for BillFiles {
 
     fn reconcile(&self, bills: Vec<BillId>) -> Result<ReconcileRun, BillError> {
         self.runner.start(bills, now_ms())
+    }
+
+    fn upload(&self, id: BillId, content: &[u8]) -> Result<ReconcileRun, BillError> {
+        self.runner.upload(id, content, now_ms())
     }
 
     fn find_lost(&self, service: &str) -> Result<ReconcileRun, BillError> {

@@ -11,6 +11,7 @@ use super::session::{Invalid, Session, now_ms};
 use super::staff::{self, Person, Rights, STALE_AFTER};
 use crate::api::StaffRole;
 use crate::engine::settings::Settings;
+use crate::finance::bills::upload;
 use crate::http::server::Peer;
 use crate::shared::request::{Refusal, Routed};
 use crate::shared::{Context, relay};
@@ -233,6 +234,7 @@ async fn guard(
         request.extensions_mut().insert(operator(&caller)?);
     }
     request.extensions_mut().insert(caller);
+    let _turn = upload::turn(request.uri().path()).await?;
     // The command line follows 421 by itself, and a request is passed on only once.
     if listener == Listener::Certificates {
         return Ok(relay::with_location(&site.neighbours, request, next).await);

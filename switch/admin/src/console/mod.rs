@@ -45,7 +45,7 @@ pub(super) const FILES: &[(&str, &str, &str)] = files! {
     merchants: accounts codes links merchant merchants onboarding risk stores tokens webhook;
     payments: actions clues decide evidence export payment payments places receipt refund
         refunded returned search timeline;
-    finance: bill bills books month reconcile statement sums totals;
+    finance: bill bills books month reconcile statement sums totals upload;
     cluster: charts live overview routes runbook sites verdict;
     =>
     ("/assets/page.css", STYLE, include_str!("page.css")),

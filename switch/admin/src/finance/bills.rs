@@ -1,6 +1,7 @@
 //! Reconciliation results. They are files at whichever site runs `payswitch reconcile`.
 
 pub mod acceptances;
+pub(crate) mod upload;
 
 use super::statement::{StatementQuery, SumsQuery};
 use crate::api::{
@@ -24,6 +25,8 @@ use tokio::task::{JoinSet, spawn_blocking};
 
 /// Another site may have to read thousands of files.
 pub(super) const SITE_TIMEOUT: Duration = Duration::from_secs(6);
+/// An uploaded or downloaded bill is held in memory, and must fit a message that a site relays.
+pub const FILE_BYTES_MAX: usize = 48 << 20;
 /// The most bills in one request to reconcile.
 const RUN_BILLS_MAX: usize = 500;
 
@@ -123,6 +126,12 @@ pub trait BillStore: Send + Sync {
     /// A bill is invalid, or another run is in progress.
     fn reconcile(&self, bills: Vec<BillId>) -> Result<ReconcileRun, BillError>;
 
+    /// Starts reconciling a CSV bill from this content, which replaces the stored one if it is valid.
+    ///
+    /// # Errors
+    /// The site expects no such bill, or another run is in progress.
+    fn upload(&self, id: BillId, content: &[u8]) -> Result<ReconcileRun, BillError>;
+
     /// Starts listing, in the background, what a restore has lost according to a wallet's bills.
     ///
     /// # Errors
@@ -199,6 +208,7 @@ pub(crate) async fn list(State(site): Site, query: Query) -> Routed {
     }
     all.silent.sort_by_key(|silent| silent.site);
     all.truncate(limit);
+    all.csv_accounts = site.csv_bills.iter().flat_map(|it| it.holders()).collect();
     Ok(json(&all))
 }
 
@@ -214,10 +224,13 @@ fn site_id(query: &Query) -> Result<u16, Refusal> {
     query.required("site")?.parse().map_err(|_| Refusal::bad_request("site: expected a site ID"))
 }
 
-pub(crate) async fn report(State(site): Site, query: Query) -> Routed {
+fn bill_id(query: &Query) -> Result<BillId, Refusal> {
     let (service, account) = (query.required("service")?, query.required("account")?);
-    let id = BillId { site: site_id(&query)?, service, account, day: query.required("day")? };
-    Ok(json(&details(&site, id).await?))
+    Ok(BillId { site: site_id(query)?, service, account, day: query.required("day")? })
+}
+
+pub(crate) async fn report(State(site): Site, query: Query) -> Routed {
+    Ok(json(&details(&site, bill_id(&query)?).await?))
 }
 
 async fn details(site: &Context, id: BillId) -> Result<BillDetails, Refusal> {

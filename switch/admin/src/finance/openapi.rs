@@ -59,6 +59,9 @@ pub(crate) fn bills() -> Vec<Operation> {
             .query("day"),
         post::<BillId, Done>("/v1/bills/file", "Download a provider's bill").returning(Bytes),
         post::<ReconcileRequest, ReconcileRun>("/v1/bills/reconcile", "Start reconciling bills"),
+        get::<ReconcileRun>("/v1/bills/upload", "Upload a CSV bill, and start reconciling it")
+            .taking_a_file()
+            .query("site:integer service account day"),
         get::<ReconcileRun>("/v1/bills/progress", "Get reconciliation progress")
             .query("site:integer"),
         get::<BooksStart>("/v1/books/start", "Get the time from which bills must be reconciled"),

@@ -6,6 +6,7 @@ use super::request::{JSON, LARGE_BODY_MAX, Refusal, Routed, read_body};
 use crate::api::{ErrorBody, ErrorDetail};
 use crate::client::{ClientError, ELECTION_MAX, ELECTION_POLL};
 use crate::control::ControlError;
+use crate::finance::bills::upload;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_TYPE, LOCATION};
@@ -23,7 +24,10 @@ const STATUS_MAX: Duration = Duration::from_secs(2);
 /// line does, it repeats the request while a leader is elected.
 pub(crate) async fn at_leader(neighbours: &Neighbours, request: Request, next: Next) -> Routed {
     let (head, body) = request.into_parts();
-    let body = read_body(body, LARGE_BODY_MAX).await?;
+    let body = match head.uri.path() {
+        upload::PATH => upload::read(body).await?,
+        _ => read_body(body, LARGE_BODY_MAX).await?,
+    };
     let until = Instant::now() + ELECTION_MAX;
     loop {
         let here = Request::from_parts(head.clone(), body.clone().into());

@@ -175,14 +175,21 @@ impl<T: DeserializeOwned, S: Sync, const BYTES_MAX: usize> FromRequest<S> for Js
 
 /// Reads a body, bounded in size and time.
 pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Refusal> {
-    let read =
-        tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, bytes_max)).await.map_err(|_| {
-            Refusal::new(
-                StatusCode::REQUEST_TIMEOUT,
-                "body_timeout",
-                "timed out reading the request body",
-            )
-        })?;
+    read_body_within(body, bytes_max, BODY_TIMEOUT).await
+}
+
+pub(crate) async fn read_body_within(
+    body: Body,
+    bytes_max: usize,
+    timeout: Duration,
+) -> Result<Bytes, Refusal> {
+    let read = tokio::time::timeout(timeout, to_bytes(body, bytes_max)).await.map_err(|_| {
+        Refusal::new(
+            StatusCode::REQUEST_TIMEOUT,
+            "body_timeout",
+            "timed out reading the request body",
+        )
+    })?;
     read.map_err(|error| match error.into_inner().is::<LengthLimitError>() {
         true => Refusal::new(
             StatusCode::PAYLOAD_TOO_LARGE,

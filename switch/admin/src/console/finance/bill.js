@@ -9,6 +9,7 @@ import { count, day_text, decimal, moment, money, number } from "./format.js";
 import { by_code, rich, t } from "./language.js";
 import { Download, aside, badge, card, copyable, empty, facts, field, heading, items, loaded, notice, posted, table, time, written } from "./parts.js";
 import { Reconciler } from "./reconcile.js";
+import { upload_button } from "./upload.js";
 import { BILLERS, word } from "./words.js";
 
 /** @import { BillDay } from "./bills.js" */
@@ -112,6 +113,7 @@ function shown(details, reconciler, download) {
   const command = copyable(`payswitch reconcile --service ${service} --account ${account} --day ${day}`);
   const can_accept = result.state === "overdue" || (result.state === "differs" && report);
   const actions = html`${download_button(download, details)}${reconciler.button(t("Reconcile again"), [result.id])}
+    ${upload_button(service === "csv" ? [account] : [], result.id, reconciler.after)}
     ${can_accept && may_reconcile() ? html`<button class="main" @click=${() => accept(result, reconciler.after)}>${t("Accept")}</button>` : nothing}`;
   return html`${heading(html`${day_text(day)} ${bill_state(result.state)}`, actions)}
     <p class="lead">${word(service, BILLERS)} · ${account} · ${t("Site {site}", { site })}</p>${download.notice()}${reconciler.notice()}

@@ -7,12 +7,13 @@ import { count, day_text } from "./format.js";
 import { t } from "./language.js";
 import { aside, badge, empty, field, filter_form, heading, loaded, notice, refresh_button, table, tabs, written } from "./parts.js";
 import { bill_day } from "./reconcile.js";
+import { upload_button } from "./upload.js";
 import { BILLERS, word } from "./words.js";
 
 /**
  * @typedef {{ id: { site: number, service: string, account: string, day: string }, state: string, differences: number,
  *   fingerprint: string, accepted?: { at_ms: number, by: string, note: string } }} BillDay
- * @typedef {{ days: BillDay[], more: boolean, silent: { site: number, why: string }[] }} List
+ * @typedef {{ days: BillDay[], more: boolean, silent: { site: number, why: string }[], csv_accounts?: string[] }} List
  */
 
 const LISTED_MAX = 200;
@@ -60,7 +61,7 @@ const listed = ({ days, more, silent }, day) => html`${silent.map(({ site, why }
 export function open({ query: { account, day }, signal }) {
   /** @type {Watched<List>} */
   const list = watch(signal, () => get("/v1/bills", { account, day, limit: LISTED_MAX }, signal));
-  const view = () => html`${reconciliation_heading("bills", refresh_button())}
+  const view = () => html`${reconciliation_heading("bills", html`${upload_button(list.value?.csv_accounts ?? [], { day }, list.reload)}${refresh_button()}`)}
     ${filter_form("bills", html`
       ${field(t("Account"), "account", { value: account, hint: t("Any") })}${field(t("Day"), "day", { value: day, type: "date" })}<button>${t("Apply")}</button>`)}
     ${loaded(list, value => listed(value, day))}`;

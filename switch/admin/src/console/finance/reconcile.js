@@ -20,9 +20,17 @@ const BEIJING_MS = 8 * 3_600_000, DAY_MS = 86_400_000;
 export const bill_day = days_ago => new Date(site_now() + BEIJING_MS - days_ago * DAY_MS).toISOString().slice(0, 10);
 
 /** New results go to the site that has the others, whose timer then follows them up. @returns {Promise<number>} */
-async function usual_site() {
-  const { days } = await get("/v1/bills", { limit: 1 });
-  return days[0]?.id.site ?? (await get("/status")).site;
+export async function usual_site(account = "") {
+  const { days } = await get("/v1/bills", { account, limit: 1 });
+  return days[0]?.id.site ?? (account ? usual_site() : (await get("/status")).site);
+}
+
+/** The state of a run a moment later. @param {number} site @param {Run} run @returns {Promise<Run>} */
+export async function poll(site, { started_ms }) {
+  await new Promise(resolve => setTimeout(resolve, POLL_MS));
+  const run = await get("/v1/bills/progress", { site });
+  if (run.started_ms !== started_ms) throw new Failure("input", t("The site has restarted or begun another run. Check the days below."));
+  return run;
 }
 
 export class Reconciler {
@@ -76,10 +84,8 @@ export class Reconciler {
     const { total = 0, finished = 0, failures = [] } = this.progress ?? {};
     /** @type {Run} */
     let run = await post("/v1/bills/reconcile", { bills });
-    for (const { started_ms } = run; run.finished < run.total && !this.signal.aborted; redraw()) {
-      await new Promise(resolve => setTimeout(resolve, POLL_MS));
-      run = await get("/v1/bills/progress", { site });
-      if (run.started_ms !== started_ms) throw new Failure("input", t("The site has restarted or begun another run. Check the days below."));
+    for (; run.finished < run.total && !this.signal.aborted; redraw()) {
+      run = await poll(site, run);
       this.progress = { total, finished: finished + run.finished, failures: [...failures, ...run.failures] };
     }
   }

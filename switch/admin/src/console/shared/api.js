@@ -118,8 +118,9 @@ export async function log_in_at(path, body) {
  */
 async function request(path, { body, token = login?.token, signal }) {
   const headers = new Headers(token ? { authorization: `Bearer ${token}` } : {});
-  if (body) headers.set("content-type", "application/json");
-  const answer = await fetch(path, { method: body ? "POST" : "GET", headers, body: body && JSON.stringify(body), signal }).catch(unreachable);
+  const is_file = body instanceof Blob;
+  if (body) headers.set("content-type", is_file ? "application/octet-stream" : "application/json");
+  const answer = await fetch(path, { method: body ? "POST" : "GET", headers, body: is_file ? body : body && JSON.stringify(body), signal }).catch(unreachable);
   if (answer.ok) return answer;
   const said = await answer.json().catch(() => ({}));
   const { code = "unknown", message = t("The site responded with status {status}", { status: answer.status }) } = said.error ?? {};

@@ -49,6 +49,14 @@ function renew_login() {
   }));
 }
 
+/** The content of the open dialog's form. Unlike its values, this includes files. */
+export const form_data = () => new FormData(/** @type {HTMLFormElement} */ (document.querySelector("dialog > form")));
+
+/** The browser cannot read a file that has changed since it was chosen. @returns {never} */
+export function unreadable_file() {
+  throw new Failure("input", t("A file has changed or cannot be read. Choose it again."));
+}
+
 /** The outcome of a request that may need a second operator. @param {{ done: string, pending: boolean }} response @returns {Outcome} */
 export const approval = ({ done, pending }) =>
   (pending ? ["info", t("Nothing has changed yet. A second operator must confirm the same change.")] : succeeded(done));

@@ -15,6 +15,9 @@ pub struct BillList {
     pub more: bool,
     /// The sites whose results are missing, in whole or in part.
     pub silent: Vec<SilentLeader>,
+    /// The accounts whose bills can be uploaded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub csv_accounts: Vec<String>,
 }
 
 impl BillList {
@@ -128,7 +131,7 @@ pub struct ReconcileRequest {
     pub bills: Vec<BillId>,
 }
 
-/// A site's latest run of `POST /v1/bills/reconcile` since it started.
+/// A site's latest run of `POST /v1/bills/reconcile` or `/v1/bills/upload` since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReconcileRun {

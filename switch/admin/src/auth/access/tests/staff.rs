@@ -98,7 +98,7 @@ fn each_role_passes_exactly_its_routes() {
             "admin-2",
             "finance",
             200,
-            &["/v1/bills/accept", "/v1/bills/file", "/v1/bills/reconcile"][..],
+            &["/v1/bills/accept", "/v1/bills/file", "/v1/bills/reconcile", "/v1/bills/upload"][..],
         ),
         ("admin-2", "onboarding", 403, &["/v1/merchant/create"][..]),
         ("admin-2", "viewer", 200, &[][..]),
