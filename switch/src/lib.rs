@@ -11,6 +11,7 @@ pub mod link;
 pub mod notices;
 mod retention;
 pub mod serve;
+mod trial;
 
 pub use switch_admin as admin;
 pub use switch_base::{

@@ -102,6 +102,9 @@ def merchants(api: Api) -> None:
     api.post("/v1/account", account)
     api.post("/v1/account/propose", account | {"account": ""}, status=202)
     api.get("/v1/cluster/proposed-accounts")
+    # The audit would report the test order of another product, which is in no log.
+    till = next(it["number"] for it in api.get("/status")["channels"] if it["name"] == "alipay-code")
+    api.post("/v1/account/try", {"service": "alipay", "account": account["account"], "channel": till})
     api.get("/v1/account/effects", account)
     api.get("/v1/account/holders", {key: account[key] for key in ("service", "account")})
     receiver = SHOP | {"receiver": "MERCHANT_ID:1900000110"}
@@ -207,6 +210,8 @@ def bills(api: Api) -> None:
     for path in ("statement", "statement/part"):
         api.get(f"/v1/{path}", SHOP | {"from": day["id"]["day"], "to": day["id"]["day"]})
     api.get("/v1/bills/acceptances", {"day": day["id"]["day"]})
+    files = {"bill_file": "none", "outcome_file": "none"}
+    api.post("/v1/bills/fetch", files | {"channel": 1, "account": "1", "day": day["id"]["day"]}, status=400)
     api.post("/v1/bills/file", day["id"])
     api.get("/v1/statements", {"from": day["id"]["day"], "to": day["id"]["day"]})
     api.get("/v1/statements/part", {"days": day["id"]["day"]})

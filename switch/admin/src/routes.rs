@@ -3,6 +3,7 @@
 
 use crate::auth::access::Access::*;
 use crate::auth::access::Table;
+use crate::merchants::providers;
 use crate::shared::Context;
 use crate::shared::command::submit;
 use crate::shared::request::Refusal;
@@ -63,6 +64,7 @@ fn merchants(table: Table) -> Table {
         .post("/v1/merchant/webhook/remove", Merchants, webhooks::remove)
         .post("/v1/account", Merchants, accounts::put)
         .get("/v1/account/known", Read, accounts::known)
+        .post("/v1/account/try", Read, providers::try_account)
         .get("/v1/account/effects", Read, accounts::effect::preview)
         .get("/v1/account/holders", Read, accounts::holders)
         .get("/v1/account/keys", Lists, keys::view::show)
@@ -157,6 +159,8 @@ fn finance(table: Table) -> Table {
         .post("/v1/bills/reconcile", Reconcile, bills::reconcile)
         .post(upload::PATH, Reconcile, upload::upload)
         .get("/v1/bills/progress", Lists, bills::progress)
+        .get("/v1/bills/signers", Read, providers::bill_signers)
+        .post("/v1/bills/fetch", Read, providers::fetch_bill)
         .get("/v1/statement", Read, statement::statement)
         .get("/v1/statement/part", Lists, statement::part)
         .get("/v1/statements", Read, platform::show)

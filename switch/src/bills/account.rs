@@ -1,10 +1,12 @@
 //! Whose bills there are, and through which channel each is downloaded.
 
 use super::compare::{CsvScope, Scope};
+use super::fetch;
 use super::sellers::{Grant, Providers};
-use crate::admin::api::ListAccount;
+use crate::admin::api::{BillSigner, ListAccount};
+use crate::admin::client::{self, ClientError};
 use crate::channel::alipay::sellers::{is_service_provider, seller_of};
-use crate::channel::bill::{Layout, NoTicket, csv};
+use crate::channel::bill::{Holder, Layout, NoTicket, csv};
 use crate::channel::{self, Adapter, alipay, iso8583};
 use crate::config::fees::FeeSection;
 use crate::config::{ChannelSection, Config};
@@ -13,6 +15,7 @@ use books::Day;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// The holder of a bill.
 #[derive(Clone)]
@@ -32,11 +35,14 @@ pub struct Account {
 struct Source {
     channel: Rc<Channel>,
     signer: String,
+    is_provider: bool,
 }
 
-pub(super) struct Channel {
-    section: ChannelSection,
-    adapter: Box<dyn Adapter>,
+pub(super) enum Channel {
+    /// This process has the keys.
+    Here(Box<ChannelSection>, Arc<dyn Adapter>),
+    /// Only the running site's channel with this ID has them.
+    AtSite(Rc<Config>, u16),
 }
 
 impl Channel {
@@ -46,9 +52,15 @@ impl Channel {
         signer: (&str, &str),
         day: Day,
         file: &mut File,
-    ) -> Result<Option<Vec<u8>>, NoTicket> {
-        let client = Client::of(&self.section, bill::PATIENCE).map_err(NoTicket::Refused)?;
-        bill::download(&client, &self.section, &*self.adapter, signer, day, file)
+    ) -> fetch::Outcome {
+        match self {
+            Self::Here(section, adapter) => {
+                let client = Client::of(section, bill::PATIENCE).map_err(NoTicket::Refused)?;
+                bill::download(&client, section, &**adapter, signer, day, file)
+            }
+            Self::AtSite(config, channel) => fetch::request(config, *channel, signer, day, file)
+                .map_err(|it| NoTicket::Refused(format!("the site cannot download it: {it}")))?,
+        }
     }
 }
 
@@ -60,7 +72,7 @@ impl Account {
 
     /// Whether it is a service provider, which has sellers instead of bills.
     pub fn is_provider(&self) -> bool {
-        self.source.as_ref().is_some_and(|it| is_service_provider(&*it.channel.adapter, &it.signer))
+        self.source.as_ref().is_some_and(|it| it.is_provider)
     }
 
     /// Whether it trades only through service providers. Its idle days need no bill.
@@ -100,7 +112,7 @@ impl Account {
 
     /// Writes a day's bill into a file, and returns the SHA-1 that it must have when unpacked.
     pub(super) fn download(&self, day: Day, file: &mut File) -> Result<Option<Vec<u8>>, NoTicket> {
-        if let Some(Source { channel, signer }) = &self.source {
+        if let Some(Source { channel, signer, .. }) = &self.source {
             return channel.download((signer, ""), day, file);
         }
         let mut result = Err(NoTicket::Refused("no channel has keys for this account".to_owned()));
@@ -125,11 +137,34 @@ pub struct Accounts {
     rates: Rc<[FeeSection]>,
     /// The keys files and accounts that cannot be used, with their service's kind.
     pub faults: Vec<(&'static str, String)>,
+    /// Why accounts with stored keys may be missing.
+    pub incomplete: Option<String>,
+}
+
+/// A site of an earlier version stores no keys.
+fn stored_signers(config: &Config) -> Result<Vec<BillSigner>, ClientError> {
+    if config.channels.iter().all(|it| channel::stored::fields(&it.kind).is_empty()) {
+        return Ok(Vec::new());
+    }
+    match client::Client::new(config)?.get("/v1/bills/signers") {
+        Err(ClientError::Refused { code, .. }) if code == "no_such_path" => Ok(Vec::new()),
+        response => response,
+    }
 }
 
 impl Accounts {
-    /// Reads the keys files of the channels whose services have bills.
+    /// Reads the keys files of the channels whose services have bills, and asks the site for the
+    /// accounts with stored keys.
     pub fn of(config: &Config) -> Self {
+        let stored = stored_signers(config);
+        let incomplete = stored
+            .as_ref()
+            .err()
+            .map(|it| format!("cannot list the accounts with stored keys: {it}"));
+        Self { incomplete, ..Self::with_stored(config, stored.unwrap_or_default()) }
+    }
+
+    pub(super) fn with_stored(config: &Config, stored: Vec<BillSigner>) -> Self {
         let mut all = Self { rates: config.fees.as_slice().into(), ..Self::default() };
         for section in &config.channels {
             let Some(product) = section.service() else { continue };
@@ -142,11 +177,9 @@ impl Accounts {
             };
             let Ok(loaded) = accounts::load(section, product).map_err(&mut fault) else { continue };
             loaded.broken.into_iter().for_each(|(_, error)| fault(error));
-            all.add(
-                layout,
-                &Rc::new(Channel { section: section.clone(), adapter: loaded.adapter }),
-            );
+            all.add_file(layout, section.clone(), &loaded.adapter.into());
         }
+        all.add_stored(&Rc::new(config.clone()), stored);
         all.add_csv(config);
         let providers = all.all().filter(|it| it.is_provider()).filter_map(|it| it.source.clone());
         let channels = providers.map(|source| (source.signer, source.channel)).collect();
@@ -154,13 +187,38 @@ impl Accounts {
         all
     }
 
-    fn add(&mut self, layout: &'static Layout, channel: &Rc<Channel>) {
-        for holder in channel.adapter.bills().map(|it| it.holders()).unwrap_or_default() {
+    fn add_file(
+        &mut self,
+        layout: &'static Layout,
+        section: ChannelSection,
+        adapter: &Arc<dyn Adapter>,
+    ) {
+        let channel = Rc::new(Channel::Here(Box::new(section), Arc::clone(adapter)));
+        for holder in adapter.bills().map(|it| it.holders()).unwrap_or_default() {
             let signer = holder.signers.iter().min().cloned().unwrap_or_default();
-            let source = Some(Source { channel: Rc::clone(channel), signer });
-            let new = Account { source, ..self.without_keys(layout, &holder.name, Vec::new()) };
-            self.known.entry((layout.kind, holder.name)).or_insert(new).add_signers(holder.signers);
+            let is_provider = is_service_provider(&**adapter, &signer);
+            self.add(layout, holder, Source { channel: Rc::clone(&channel), signer, is_provider });
         }
+    }
+
+    fn add_stored(&mut self, config: &Rc<Config>, stored: Vec<BillSigner>) {
+        for BillSigner { channel, account, holder, is_provider, fault } in stored {
+            let section = config.channels.iter().find(|it| it.number == channel);
+            let Some(layout) = section.and_then(|it| Layout::of(&it.kind)) else { continue };
+            if let Some(why) = fault {
+                self.faults.push((layout.kind, format!("stored keys of {account}: {why}")));
+                continue;
+            }
+            let channel = Rc::new(Channel::AtSite(Rc::clone(config), channel));
+            let holder = Holder { name: holder, signers: vec![account.clone()] };
+            self.add(layout, holder, Source { channel, signer: account, is_provider });
+        }
+    }
+
+    fn add(&mut self, layout: &'static Layout, holder: Holder, source: Source) {
+        let source = Some(source);
+        let new = Account { source, ..self.without_keys(layout, &holder.name, Vec::new()) };
+        self.known.entry((layout.kind, holder.name)).or_insert(new).add_signers(holder.signers);
     }
 
     fn add_csv(&mut self, config: &Config) {
@@ -293,10 +351,10 @@ mod tests {
         let keys = wechatpay::Account::new(ACCOUNT.into(), "1".into(), key, &[b'k'; 32], platform);
         let (appid, store, subject, notices) = Default::default();
         let shop = Shop { appid, store, subject, notices };
-        let adapter = Box::new(WechatPay::new(&wechatpay::CODE, shop, vec![keys.unwrap()]));
-        let channel = Rc::new(Channel { section: toml::from_str(&entry).unwrap(), adapter });
+        let adapter: Arc<dyn Adapter> =
+            Arc::new(WechatPay::new(&wechatpay::CODE, shop, vec![keys.unwrap()]));
         let mut accounts = Accounts::default();
-        accounts.add(&wechatpay::bill::LAYOUT, &channel);
+        accounts.add_file(&wechatpay::bill::LAYOUT, toml::from_str(&entry).unwrap(), &adapter);
         accounts.named(&wechatpay::bill::LAYOUT, ACCOUNT).unwrap()
     }
 

@@ -8,6 +8,7 @@
 mod account;
 pub mod compare;
 pub mod copies;
+pub(crate) mod fetch;
 mod files;
 pub mod results;
 pub mod retention;

@@ -191,7 +191,16 @@ impl Job<'_> {
     fn ledger(&self) -> Result<Box<dyn Ledger>, Failure> {
         match (&self.args.dir, self.config) {
             (Some(dir), _) => Ok(Box::new(ledger::Directory::open(dir, now_ms())?)),
-            (None, Some(config)) => Ok(Box::new(ledger::Site::new(config)?)),
+            (None, Some(config)) => {
+                let site = ledger::Site::new(config)?;
+                // Without all of a holder's accounts, its bill would seem to differ.
+                match &self.accounts.incomplete {
+                    Some(why) if Layout::all().any(|it| self.is_chosen(it.kind)) => {
+                        Err(Failure::new(Exit::Environment, why))
+                    }
+                    _ => Ok(Box::new(site)),
+                }
+            }
             (None, None) => unreachable!("only --dir does without a configuration"),
         }
     }
@@ -343,6 +352,9 @@ impl Job<'_> {
         }
         all.retain(|account| self.is_chosen(account.scope.layout.kind));
         if all.is_empty() && exits.is_empty() {
+            if self.accounts.incomplete.is_some() {
+                self.ledger()?;
+            }
             let why =
                 "no configured channel has bills: specify --service, --account, --day and --bill";
             return Err(Failure::new(Exit::Usage, why));

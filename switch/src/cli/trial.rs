@@ -1,44 +1,26 @@
 //! `payswitch try`: tests an account at its provider (docs/providers/go-live.md).
-//!
-//! The standard output is a transcript for bug reports, so a provider's text reaches it only
-//! through a [`Redactor`](crate::channel::redact::Redactor). Tested against the simulators.
 
-mod bill;
 mod cards;
 mod front;
-mod https;
 mod native;
-mod order;
 mod pay;
 mod sites;
-mod transcript;
 
-use super::{Exit, Failure};
-use crate::admin::api::Status;
+use super::{Exit, Failure, written};
+use crate::admin::api::{ChannelTrial, Status, TrialCheck, TrialRequest};
 use crate::admin::client::Client;
-use crate::channel;
+use crate::channel::{self, Product};
 use crate::config::{Access, ChannelSection, Config};
-use crate::hex;
-use crate::link::https::{host_time, nonce};
+use crate::engine::signer;
+use crate::link::https::accounts;
 use crate::secret::User;
+use crate::trial::transcript::{self, Transcript};
+use crate::trial::{BUDGET, Keys, ORDER_PREFIX, TIMEOUT, Trial, https, text};
 use clap::Args;
-use protocol::channel::{ChannelRequest, charge_number};
-use protocol::id::OutTradeNo;
-use protocol::money::{Amount, Currency};
+use protocol::money::Currency;
 use std::fmt::Display;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
-use transcript::Transcript;
-
-/// The time for all checks that move no money.
-const BUDGET: Duration = Duration::from_secs(55);
-/// The wait for one connection or response.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// Wallets require at least a minute, and the Shouqianba bridge five.
-const ORDER_LIFE_MS: u64 = 300_000;
-/// How this command's order IDs begin.
-const ORDER_PREFIX: &str = "try-";
 
 #[derive(Args, Debug)]
 pub(super) struct TryArgs {
@@ -62,27 +44,9 @@ pub(super) struct TryArgs {
     payment: pay::PayArgs,
 }
 
-/// What is being tested.
-struct Trial<'a> {
-    config: &'a Config,
-    /// With the sandbox's address and keys, if they were given.
-    channel: ChannelSection,
-    /// Empty at a native channel.
-    account: &'a str,
-    /// An Alipay seller's token; otherwise empty.
-    grant: String,
-    currency: Currency,
-    /// The user that runs the site; `None` for a sandbox, whose keys no site reads.
-    service: Option<User>,
-    /// The random part of this run's IDs.
-    seed: [u8; 16],
-    started_ms: u64,
-    deadline: Instant,
-}
-
 pub(super) fn run(out: &mut impl Write, path: &Path, args: &TryArgs) -> Result<(), Failure> {
     let config = Config::load(path)?;
-    let trial = Trial::new(&config, args)?;
+    let trial = prepare(&config, args)?;
     let payment = pay::Payment::prepare(&trial, path, &args.payment)?;
     let mut transcript = Transcript::new(out);
     transcript.line(&trial.heading());
@@ -97,82 +61,60 @@ pub(super) fn run(out: &mut impl Write, path: &Path, args: &TryArgs) -> Result<(
         // No failed check may keep a payer from the refund.
         _ if args.payment.resumes() => {}
         (Some(section), _) => cards::check(&trial, section, &mut transcript),
-        (None, Some(product)) => https::check(&trial, product, &mut transcript),
+        (None, Some(product)) => check_https(&trial, product, &mut transcript),
         (None, None) => native::check(&trial, &mut transcript),
     }
     match payment {
         Some(payment) => payment.check(&mut transcript),
         None => transcript.skip("payment", "it needs --pay"),
     }
-    transcript.finish()
+    let has_failures = transcript.has_failures();
+    written(transcript.finish())?;
+    if has_failures { Err(Failure::new(Exit::Missed, "")) } else { Ok(()) }
 }
 
-impl<'a> Trial<'a> {
-    fn new(config: &'a Config, args: &'a TryArgs) -> Result<Self, Failure> {
-        let channel = chosen_channel(config, args)?;
-        let service = User::owning(&config.data_dir).or_else(|| User::owning(&config.path));
-        Ok(Self {
-            config,
-            account: account(&channel, args.account.as_deref())?,
-            grant: args.token.read()?.unwrap_or_default(),
-            currency: currency(&channel, args.currency.as_deref())?,
-            channel,
-            service: service.filter(|_| args.keys.is_none()),
-            seed: random().map_err(|why| Failure::new(Exit::Environment, why))?,
-            started_ms: host_time().0,
-            deadline: Instant::now() + BUDGET,
-        })
-    }
+fn prepare<'a>(config: &'a Config, args: &'a TryArgs) -> Result<Trial<'a>, Failure> {
+    let channel = chosen_channel(config, args)?;
+    let account = account(&channel, args.account.as_deref())?;
+    let grant = args.token.read()?.unwrap_or_default();
+    let currency = currency(&channel, args.currency.as_deref())?;
+    let keys = match args.keys {
+        Some(_) => Keys::Sandbox,
+        None => Keys::Files(User::owning(&config.data_dir).or_else(|| User::owning(&config.path))),
+    };
+    Trial::new(config, channel, (account, grant), currency, keys)
+        .map_err(|why| Failure::new(Exit::Environment, why))
+}
 
-    fn heading(&self) -> String {
-        let ChannelSection { name, kind, product, .. } = &self.channel;
-        let subject = format!("{kind} {product} {}", self.account);
-        format!("payswitch {}, channel {name}: {}", env!("CARGO_PKG_VERSION"), subject.trim_end())
-    }
-
-    /// The check `key files`. Root can read keys that the site cannot, so it also loads them as the
-    /// site's user.
-    fn load_keys<T>(
-        &self,
-        transcript: &mut Transcript<'_>,
-        finding: &str,
-        load: impl Fn() -> Result<T, String> + Sync,
-    ) -> Option<T> {
-        let mut result = load();
-        if let Some(service) = self.service.as_ref().filter(|_| result.is_ok()) {
-            let name = &service.name;
-            match service.run(|| load().err()) {
-                Ok(None) => {}
-                Ok(Some(why)) => {
-                    result =
-                        Err(format!("{why}; the site runs as {name}: `chown {name}` the file"));
-                }
-                Err(error) => transcript.detail(format!("not tested as user {name}: {error}")),
-            }
-        }
-        transcript.report("key files", result, finding)
-    }
-
-    fn time_left(&self) -> Duration {
-        self.deadline.saturating_duration_since(Instant::now())
-    }
-
-    fn order_id(&self) -> OutTradeNo {
-        let id = format!("{ORDER_PREFIX}{}", hex::encode(&self.seed[..8]));
-        OutTradeNo::parse(id.as_bytes()).expect("20 letters, digits and hyphens")
-    }
-
-    /// A request about one minor unit, under an ID that no payment has.
-    fn request(&self, kind: u8) -> ChannelRequest {
-        ChannelRequest {
-            kind,
-            charge_no: charge_number(&self.seed, 1),
-            refund_no: None,
-            amount: Amount::new(1).expect("it is positive"),
-            currency: self.currency,
-            time_expire_ms: host_time().0 + ORDER_LIFE_MS,
+/// Stored keys never leave the site, so it runs the checks of an account that the file lacks.
+fn check_https(trial: &Trial<'_>, product: &'static Product, transcript: &mut Transcript<'_>) {
+    let id = signer(trial.account).to_string();
+    let may_be_stored = matches!(trial.keys, Keys::Files(_))
+        && !channel::stored::fields(product.kind).is_empty()
+        && accounts::load(&trial.channel, product).is_ok_and(|file| {
+            !file.adapter.accounts().contains(&id) && file.broken.iter().all(|it| it.0 != id)
+        });
+    if may_be_stored {
+        match check_at_site(trial) {
+            Ok(checks) => return checks.into_iter().for_each(|it| transcript.add(it)),
+            Err(error) => transcript.detail(format!("stored keys were not tested: {error}")),
         }
     }
+    https::check(trial, product, transcript);
+}
+
+fn check_at_site(trial: &Trial<'_>) -> Result<Vec<TrialCheck>, Box<dyn std::error::Error>> {
+    let (_file, name) = crate::bills::fetch::create(&trial.config.data_dir)?;
+    let request = TrialRequest {
+        service: trial.channel.accounts_key(),
+        account: trial.account.to_owned(),
+        channel: Some(trial.channel.number),
+        app_auth_token: trial.grant.clone(),
+        host_file: Some(name),
+    };
+    let site = Client::new(trial.config)?.with_timeout(BUDGET + TIMEOUT);
+    let channels: Vec<ChannelTrial> = site.post("/v1/account/try", &request)?;
+    Ok(channels.into_iter().flat_map(|it| it.checks).collect())
 }
 
 /// The log decides. Unless the site is ready, only the configuration is known.
@@ -230,14 +172,6 @@ fn currency(channel: &ChannelSection, given: Option<&str>) -> Result<Currency, F
         .ok_or_else(|| usage(format!("--currency: the channel does not take {code:?}")))
 }
 
-fn random() -> Result<[u8; 16], String> {
-    nonce().ok_or_else(|| "the random number generator failed".to_owned())
-}
-
 fn usage(message: impl Display) -> Failure {
     Failure::new(Exit::Usage, message)
-}
-
-fn text(error: impl Display) -> String {
-    error.to_string()
 }

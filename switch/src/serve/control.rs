@@ -7,6 +7,7 @@ mod agreements;
 mod kek;
 mod members;
 mod positions;
+pub(super) mod providers;
 mod ready;
 mod routing;
 mod sites;
@@ -116,6 +117,8 @@ pub struct NodeControl {
     http_links: std::sync::OnceLock<Vec<crate::link::https::HttpLink>>,
     /// Those of the HTTP API server, if the site runs one.
     pub http_metrics: std::sync::OnceLock<crate::http::HttpMetrics>,
+    /// Makes requests for `try` and `reconcile`.
+    pub(super) wallets: std::sync::OnceLock<Arc<providers::Wallets>>,
     listening: AtomicBool,
     bootstrapped: AtomicBool,
     draining: AtomicBool,
@@ -166,6 +169,7 @@ impl NodeControl {
             backup: None,
             http_links: Default::default(),
             http_metrics: std::sync::OnceLock::new(),
+            wallets: std::sync::OnceLock::new(),
             listening: AtomicBool::new(false),
             bootstrapped: AtomicBool::new(false),
             draining: AtomicBool::new(false),
@@ -632,6 +636,10 @@ impl MerchantControl for NodeControl {
 
     fn agreement(&self, request: AgreementRequest) -> Answer<AgreementResult> {
         self.inquire(request)
+    }
+
+    fn providers(&self) -> Option<Arc<dyn crate::admin::merchants::providers::Providers>> {
+        Some(self.wallets.get()?.clone())
     }
 
     fn webhook_state(&self, mch_id: MchId) -> Answer<crate::engine::WebhookState> {

@@ -473,6 +473,9 @@ async fn net_main(
         let clients = tls.channels.into_iter().map(Shown::fit).collect();
         start_links(&config, clients, inbox, control.metrics(), &kek)
     })?;
+    control
+        .wallets
+        .get_or_init(|| control::providers::Wallets::new(&config, &net.links, control.metrics()));
     control.use_links(&net.links);
     net.start(net_wake);
     let (clocks, hindered) = (Rc::clone(&net.front.clocks), Arc::clone(&control));

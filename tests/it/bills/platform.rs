@@ -276,6 +276,53 @@ fn offers_with_a_token_survive_a_restart(world: &mut World) {
     paths.into_iter().for_each(|path| drop(world.caller.ends(path, "PAID")));
 }
 
+#[test]
+fn the_site_makes_the_requests_of_accounts_with_stored_keys() {
+    let mut world = World::with(make_service_provider);
+    done(&world.authorise(0, 0, TOKENS[0]));
+    world.withhold("M000001/january", "PAID");
+    world.pay(WECHAT, 0);
+    for file in ["channels/wechat.toml", "channels/alipay.toml"] {
+        let text = world.deployment.read(file);
+        let without_first = Vec::from_iter(text.split("[[accounts]]").step_by(2));
+        world.deployment.write(file, &without_first.join("[[accounts]]"));
+    }
+    world.move_to(36 * HOUR_MS);
+    let try_wechat =
+        |world: &World| world.run("try", &["wechat-order", "--account", &world.accounts[WECHAT]]);
+    tests::assert_fails(&try_wechat(&world), 1, "this channel has no account");
+
+    for (service, fields) in [
+        (
+            WECHAT,
+            "certificate=@apiclient_cert.pem key=@apiclient_key.pem api_key=@apiclient_apiv3.key",
+        ),
+        (ALIPAY, "key=@app_key.pem alipay_key=@alipay_pub.pem service_provider=true"),
+    ] {
+        let (kind, fields) = (world.kind(service), fields.replace('@', "channels/"));
+        done(
+            &world
+                .deployment
+                .run(&format!("admin keys put {kind} {} {fields}", world.accounts[service])),
+        );
+        assert_eq!(world.report(service, world.day, 0)["bill"]["payments"], 1);
+    }
+    world.replan(WECHAT, "--payers=60s");
+    let printed = done(&try_wechat(&world));
+    assert!(printed.contains("is created and unpaid") && printed.contains("can be downloaded"));
+    a_seller_can_be_tried(&world);
+
+    // Keys that no longer load must not drop their account from the run.
+    world.wallets[WECHAT].keys().unset("appid");
+    world.move_to(37 * HOUR_MS);
+    let fault = format!("stored keys of {}", world.accounts[WECHAT]);
+    tests::assert_fails(&world.run("reconcile", &["--service", "wechatpay"]), 2, &fault);
+
+    assert!(world.site.take().unwrap().stop().success());
+    tests::assert_fails(&try_wechat(&world), 1, "stored keys were not tested");
+    tests::assert_fails(&world.run("reconcile", &[]), 3, "cannot list the accounts");
+}
+
 fn a_seller_can_be_tried(world: &World) {
     let (account, file) =
         (format!("{}/{}", world.accounts[ALIPAY], SELLERS[1]), world.deployment.path("token"));

@@ -64,6 +64,8 @@ pub(crate) fn bills() -> Vec<Operation> {
             .query("site:integer service account day"),
         get::<ReconcileRun>("/v1/bills/progress", "Get reconciliation progress")
             .query("site:integer"),
+        get::<Vec<BillSigner>>("/v1/bills/signers", "List the accounts with stored keys"),
+        post::<FetchRequest, Done>("/v1/bills/fetch", "Download a bill for a command on this host"),
         get::<BooksStart>("/v1/books/start", "Get the time from which bills must be reconciled"),
         get::<PlatformStatement>("/v1/statements", "Get the statement of all merchants")
             .query("from to accepted_from_books:boolean?"),

@@ -12,6 +12,7 @@ pub(crate) mod names;
 pub(crate) mod onboarding;
 #[cfg(test)]
 pub(crate) mod openapi;
+pub mod providers;
 pub(crate) mod registry;
 pub(crate) mod risk;
 pub(crate) mod shops;
@@ -77,6 +78,11 @@ pub trait MerchantControl {
 
     /// Queries or ends, at the provider, the agreement that a payment has signed.
     fn agreement(&self, request: AgreementRequest) -> Answer<AgreementResult>;
+
+    /// The links to wallets, once they have started.
+    fn providers(&self) -> Option<std::sync::Arc<dyn providers::Providers>> {
+        None
+    }
 
     /// The delivery of a merchant's events. Only the leader knows attempts and retries.
     fn webhook_state(&self, mch_id: MchId) -> Answer<crate::engine::WebhookState>;

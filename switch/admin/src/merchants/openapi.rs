@@ -14,6 +14,10 @@ pub(crate) fn merchants() -> Vec<Operation> {
             .query(LIMIT),
         post::<NamesRequest, MerchantNames>("/v1/merchants/names", "Get merchants' names"),
         post::<CreateRequest, MerchantCreated>("/v1/merchant/create", "Onboard a merchant"),
+        post::<TrialRequest, Vec<ChannelTrial>>(
+            "/v1/account/try",
+            "Test an account at its wallet, as an operator or from the site's host",
+        ),
         post::<MerchantSpec, Done>("/v1/merchant", "Create or replace a merchant").query(put),
         post::<MerchantsRequest, Vec<EntryAnswer>>(
             "/v1/merchants",

@@ -93,7 +93,7 @@ pub struct Ticket {
 }
 
 /// Why an answer leads to no bill.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum NoTicket {
     /// The service has no bill: nothing moved that day, or it has not begun to write it.
     Absent,

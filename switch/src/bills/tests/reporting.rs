@@ -113,7 +113,7 @@ fn each_unusable_keys_file_is_reported_once() {
         ..config.channels[0].clone()
     });
     config.channels = channels.into();
-    let faults = Accounts::of(&config).faults;
+    let faults = Accounts::with_stored(&config, Vec::new()).faults;
     assert!(matches!(faults[..], [("wechatpay", _), ("wechatpay", _)]), "{faults:?}");
 }
 

@@ -1,5 +1,4 @@
-//! Downloads a bill with a channel's keys, addresses, authorities and proxy. It runs outside a
-//! site, and blocks.
+//! Downloads a bill with a channel's keys, addresses, authorities and proxy. It blocks.
 
 use super::{Answer, Client, host_time, nonce};
 use crate::channel::bill::{Delivery, NoTicket, Ticket, shown};

@@ -198,7 +198,7 @@ fn a_site_that_is_behind_still_drains_but_moves_no_money() {
     let prefixes = ["/v1/merchant", "/v1/account", "/v1/limit", "/v1/decide", "/v1/refund"];
     let guarded = rows(|it, path, _| {
         it == Method::POST
-            && path != "/v1/merchants/names"
+            && !HARMLESS_POSTS.contains(&path)
             && prefixes.iter().any(|it| path.starts_with(it))
     });
     std::thread::scope(|scope| {

@@ -1,14 +1,15 @@
 //! Downloads and parses the latest bill that is due, and keeps nothing of it.
 
-use super::Trial;
 use super::https::Provider;
 use super::transcript::Transcript;
+use super::{Keys, Trial};
 use crate::bills::{last_due, unpacked_sha1};
 use crate::channel::alipay::sellers::seller_of;
 use crate::channel::bill::{Expected, Layout, NoTicket};
 use crate::config::{Access, ChannelSection};
 use crate::link::https::bill::download;
 use books::Day;
+use std::io::Write;
 use std::sync::mpsc;
 
 pub(super) fn check(
@@ -23,13 +24,16 @@ pub(super) fn check(
     let (day, mut channel) = (last_due(trial.started_ms), trial.channel.clone());
     // The address that is known to work goes first.
     channel.access.sort_by_key(|url| Access::parse(url).as_ref() != Some(access));
-    // A large bill must not exceed the time limit. The thread ends with the process.
+    // A large bill must not exceed the time limit.
     let ((sender, receiver), copy) = (mpsc::channel(), provider.clone());
     let grant = trial.grant.clone();
     let signer = if grant.is_empty() { provider.signer.as_str() } else { trial.account }.to_owned();
+    // A site never parses a bill: see `bills::runner`.
+    let layout = Some(layout).filter(|_| !matches!(trial.keys, Keys::Link(_)));
+    let finding = if layout.is_some() { "is readable" } else { "can be downloaded" };
     std::thread::spawn(move || sender.send(read(&copy, (&signer, &grant), &channel, layout, day)));
     match receiver.recv_timeout(trial.time_left()) {
-        Ok(Ok(())) => transcript.pass("bill", &format!("the bill of {day} is readable")),
+        Ok(Ok(())) => transcript.pass("bill", &format!("the bill of {day} {finding}")),
         Ok(Err(NoTicket::Absent)) => {
             transcript.skip("bill", &format!("the provider has no bill of {day}"))
         }
@@ -50,13 +54,16 @@ fn read(
     provider: &Provider,
     (signer, grant): (&str, &str),
     channel: &ChannelSection,
-    layout: &Layout,
+    layout: Option<&Layout>,
     day: Day,
 ) -> Result<(), NoTicket> {
+    let fetch = |sink: &mut dyn Write| {
+        download(&provider.client, channel, &*provider.adapter, (signer, grant), day, sink)
+    };
+    let Some(layout) = layout else { return fetch(&mut std::io::sink()).map(drop) };
     let io_error = |error: std::io::Error| NoTicket::Refused(format!("temporary file: {error}"));
     let mut file = tempfile::tempfile().map_err(io_error)?;
-    let sha1 =
-        download(&provider.client, channel, &*provider.adapter, (signer, grant), day, &mut file)?;
+    let sha1 = fetch(&mut file)?;
     let holders = provider.adapter.bills().map(|it| it.holders()).unwrap_or_default();
     let holder = holders.iter().find(|holder| holder.signers.iter().any(|it| it == signer));
     let account = holder.map_or(seller_of(signer).unwrap_or(signer), |it| it.name.as_str());

@@ -1,15 +1,15 @@
 //! The output: each check is passed, failed or not tried, with its exchanges below it.
 
-use crate::cli::{Exit, Failure, written};
+use crate::admin::api::TrialCheck;
 use std::io::{self, Write};
 
-pub(super) struct Transcript<'a> {
+pub(crate) struct Transcript<'a> {
     out: &'a mut dyn Write,
     /// The first write error. It must not stop a close or a refund, so it is reported at the end.
     status: io::Result<()>,
     /// The details of the current check.
     details: Vec<String>,
-    verdicts: Vec<(&'static str, &'static str)>,
+    pub(crate) checks: Vec<TrialCheck>,
 }
 
 const PASSED: &str = "passed";
@@ -17,11 +17,11 @@ const FAILED: &str = "failed";
 const NOT_TRIED: &str = "not tried";
 
 impl<'a> Transcript<'a> {
-    pub(super) fn new(out: &'a mut dyn Write) -> Self {
-        Self { out, status: Ok(()), details: Vec::new(), verdicts: Vec::new() }
+    pub(crate) fn new(out: &'a mut dyn Write) -> Self {
+        Self { out, status: Ok(()), details: Vec::new(), checks: Vec::new() }
     }
 
-    pub(super) fn line(&mut self, text: &str) {
+    pub(crate) fn line(&mut self, text: &str) {
         if self.status.is_ok() {
             let text = text.replace(char::is_control, " ");
             self.status = writeln!(self.out, "{text}").and_then(|()| self.out.flush());
@@ -29,24 +29,24 @@ impl<'a> Transcript<'a> {
     }
 
     /// Adds a line below the next verdict.
-    pub(super) fn detail(&mut self, text: String) {
+    pub(crate) fn detail(&mut self, text: String) {
         self.details.push(text);
     }
 
-    pub(super) fn pass(&mut self, check: &'static str, finding: &str) {
+    pub(crate) fn pass(&mut self, check: &'static str, finding: &str) {
         self.verdict(PASSED, check, finding);
     }
 
-    pub(super) fn fail(&mut self, check: &'static str, cause: &str) {
+    pub(crate) fn fail(&mut self, check: &'static str, cause: &str) {
         self.verdict(FAILED, check, cause);
     }
 
-    pub(super) fn skip(&mut self, check: &'static str, reason: &str) {
+    pub(crate) fn skip(&mut self, check: &'static str, reason: &str) {
         self.verdict(NOT_TRIED, check, reason);
     }
 
     /// Passes with `finding`, or fails with the error.
-    pub(super) fn report<T>(
+    pub(crate) fn report<T>(
         &mut self,
         check: &'static str,
         result: Result<T, String>,
@@ -56,35 +56,40 @@ impl<'a> Transcript<'a> {
     }
 
     /// Lists those of the checks that have no verdict yet.
-    pub(super) fn skip_rest(&mut self, checks: &[&'static str]) {
+    pub(crate) fn skip_rest(&mut self, checks: &[&'static str]) {
         for check in checks {
-            if self.verdicts.iter().all(|(_, done)| done != check) {
+            if self.checks.iter().all(|done| done.check != *check) {
                 self.skip(check, "an earlier check failed");
             }
         }
     }
 
-    pub(super) fn has_failures(&self) -> bool {
+    pub(crate) fn has_failures(&self) -> bool {
         self.count(FAILED) > 0
     }
 
-    pub(super) fn finish(mut self) -> Result<(), Failure> {
+    pub(crate) fn finish(mut self) -> io::Result<()> {
         let counts = [PASSED, FAILED, NOT_TRIED].map(|it| format!("{} {it}", self.count(it)));
         self.line(&counts.join(", "));
-        let has_failures = self.has_failures();
-        written(self.status)?;
-        if has_failures { Err(Failure::new(Exit::Missed, "")) } else { Ok(()) }
+        self.status
     }
 
     fn count(&self, verdict: &str) -> usize {
-        self.verdicts.iter().filter(|(it, _)| *it == verdict).count()
+        self.checks.iter().filter(|it| it.verdict == verdict).count()
     }
 
     fn verdict(&mut self, verdict: &'static str, check: &'static str, text: &str) {
-        self.verdicts.push((verdict, check));
+        let [verdict, check, text] = [verdict, check, text].map(str::to_owned);
+        let details = std::mem::take(&mut self.details);
+        self.add(TrialCheck { check, verdict, text, details });
+    }
+
+    pub(crate) fn add(&mut self, done: TrialCheck) {
+        let TrialCheck { check, verdict, text, details } = &done;
         self.line(&format!("{verdict:<10} {check}: {text}"));
-        for detail in std::mem::take(&mut self.details) {
+        for detail in details {
             self.line(&format!("{:13}{detail}", ""));
         }
+        self.checks.push(done);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::https::Provider;
 use super::transcript::Transcript;
-use super::{Trial, random, text};
+use super::{Keys, Trial, random, text};
 use crate::channel::{Call, ServiceCall, ServiceReply, unionpay, wechatpay};
 use crate::config::Access;
 use crate::engine::input::{Operation, OperationId, Phase};
@@ -93,11 +93,14 @@ impl Order<'_> {
         let reply = self.send(Operation::Charge, transcript)?;
         let hint = match &*reply.channel_ref.as_str().replace('_', "") {
             _ if reply.offer.is_some() => return Ok(()),
+            "APPIDMCHIDNOTMATCH" | "APPIDNOTEXIST" if matches!(self.trial.keys, Keys::Link(_)) => {
+                "enter an `appid` that is bound to this account".to_owned()
+            }
             "APPIDMCHIDNOTMATCH" | "APPIDNOTEXIST" => format!(
                 "the `appid` in {} is wrong, or is not bound to this account",
                 self.trial.channel.keys.display()
             ),
-            "PARAMERROR" => "it rejects a field, such as the keys file's `appid`".to_owned(),
+            "PARAMERROR" => "it rejects a field, such as the `appid`".to_owned(),
             _ => "check that the account may take QR code payments".to_owned(),
         };
         Err(format!("the provider returned no QR code or payment URL; {hint}"))

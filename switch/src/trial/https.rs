@@ -1,7 +1,7 @@
 //! The checks of a provider that is reached over HTTP: files, addresses, clock and credentials.
 
 use super::transcript::Transcript;
-use super::{TIMEOUT, Trial, bill, order, random, text};
+use super::{Keys, TIMEOUT, Trial, bill, order, random, text};
 use crate::channel::keys::ClientCertificate;
 use crate::channel::wechatpay::CODE_V2;
 use crate::channel::{Adapter, HttpRequest, Product, Unproven, Unverified};
@@ -31,10 +31,16 @@ pub(super) struct Response {
     took: Duration,
 }
 
-pub(super) fn check(trial: &Trial<'_>, product: &'static Product, transcript: &mut Transcript<'_>) {
+pub(crate) fn check(trial: &Trial<'_>, product: &'static Product, transcript: &mut Transcript<'_>) {
     let keys = trial.channel.keys.display().to_string();
-    if let Some(mut provider) =
-        trial.load_keys(transcript, &keys, || Provider::load(trial, product))
+    let provider = match &trial.keys {
+        Keys::Link(adapter) => {
+            let provider = adapter.clone().and_then(|it| Provider::new(trial, it));
+            transcript.report("keys", provider, &format!("in use at site {}", trial.config.site))
+        }
+        _ => trial.load_keys(transcript, &keys, || Provider::load(trial, product)),
+    };
+    if let Some(mut provider) = provider
         && let Some(access) = provider.check_addresses(trial, transcript)
     {
         if provider.check_v2_key(trial, &access, transcript) {
@@ -58,8 +64,12 @@ impl Provider {
         if !loaded.adapter.accounts().iter().any(|it| it == signer.as_str()) {
             return Err(format!("{} has no account {signer}", trial.channel.keys.display()));
         }
+        Self::new(trial, loaded.adapter.into())
+    }
+
+    fn new(trial: &Trial<'_>, adapter: Arc<dyn Adapter>) -> Result<Self, String> {
         let client = Client::of(&trial.channel, TIMEOUT)?.until(trial.deadline);
-        Ok(Self { adapter: loaded.adapter.into(), client: Arc::new(client), signer })
+        Ok(Self { adapter, client: Arc::new(client), signer: signer(trial.account) })
     }
 
     /// Returns the first address that accepts the credentials.
@@ -205,7 +215,7 @@ fn cause(unproven: Unproven) -> String {
     match unproven {
         Unproven::Unasked => "the provider is busy, or another server has responded".to_owned(),
         Unproven::Refused(why) if is_wrong_key(&why) => {
-            format!("{why}; check the provider's public key or certificate in the keys file")
+            format!("{why}; check the provider's public key or certificate")
         }
         Unproven::Refused(why) | Unproven::Foreign(why) => why,
     }
