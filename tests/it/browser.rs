@@ -131,7 +131,7 @@ impl Browser {
     /// Types into the field with this `name`, in place of what it holds.
     #[track_caller]
     pub(crate) fn fill(&mut self, name: &str, text: &str) {
-        let field = format!("{IN_FRONT}.querySelector('[name={name}]')");
+        let field = format!("{IN_FRONT}.querySelector('[name={name:?}]')");
         self.until(&format!("(it => (it?.focus(), it?.select(), !!it))({field})"));
         self.write(text);
     }
@@ -139,9 +139,19 @@ impl Browser {
     /// Selects an option of the list with this `name`.
     #[track_caller]
     pub(crate) fn choose(&mut self, name: &str, value: &str) {
-        let list = format!("{IN_FRONT}.querySelector('select[name={name}]')");
+        let list = format!("{IN_FRONT}.querySelector('select[name={name:?}]')");
         let edit = "it.dispatchEvent(new Event('input', { bubbles: true }))";
         self.until(&format!("(it => (it.value = {value:?}, {edit}))({list})"));
+    }
+
+    /// Chooses a file in the field with this `name`.
+    #[track_caller]
+    pub(crate) fn attach(&mut self, name: &str, file: &Path) {
+        let field = format!("{IN_FRONT}.querySelector('[type=file][name={name:?}]')");
+        self.until(&format!("!!{field}"));
+        let found = self.call("Runtime.evaluate", json!({ "expression": field }));
+        let files = json!({ "objectId": found["result"]["objectId"], "files": [file] });
+        self.call("DOM.setFileInputFiles", files);
     }
 
     /// Gives the tab a device for passkeys, whose user always consents.

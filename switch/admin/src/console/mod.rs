@@ -42,7 +42,8 @@ macro_rules! files {
 pub(super) const FILES: &[(&str, &str, &str)] = files! {
     shared: address api csv dialog format language names page parts providers redraw words zh;
     auth: changes login passkey staff tabs;
-    merchants: accounts codes links merchant merchants onboarding risk stores tokens webhook;
+    merchants: accounts codes key_form keys links merchant merchants onboarding risk stores tokens
+        trial webhook;
     payments: actions clues decide evidence export payment payments places receipt refund
         refunded returned search timeline;
     finance: bill bills books month reconcile statement sums totals upload;

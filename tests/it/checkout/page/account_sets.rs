@@ -76,7 +76,7 @@ fn the_console_assigns_the_set(it: &mut Scene, first: &str, second: &str) {
     page.click("New merchant");
     page.fill("name", "Bakery");
     page.fill("merchant", "bakery");
-    page.fill(r#""wechatpay:b""#, second);
+    page.fill("wechatpay:b", second);
     page.click("Review");
     page.confirm("Create the merchant", "Created merchant bakery.");
     assert_eq!(accounts(deployment, "bakery"), json!({ "wechatpay:b": second }));

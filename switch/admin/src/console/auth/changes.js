@@ -44,6 +44,17 @@ function decided(record) {
   return refund ? rich("Decided a refund, capture or share of {payment}: {what}", values) : rich("Decided {payment}: {what}", values);
 }
 
+/** A version moves from slot to slot, so a slot's removal counts only if none is set. @param {Change[]} slots */
+function provider_keys(slots) {
+  const { name, value, removed } = slots.find(it => !it.removed) ?? slots[slots.length - 1], [service, id, slot] = name.split("/");
+  const account = `${set_name(service)} ${id}`;
+  if (removed) return slot === "current" ? t("Removed the keys of {account}", { account }) : t("Discarded a change to the keys of {account}", { account });
+  const { fingerprints, settings, removes } = JSON.parse(value);
+  const title = slot === "proposed" ? t("Proposed a change to the keys of {account}", { account })
+    : slot === "pending" ? t("Stored new keys for {account}", { account }) : t("Recorded the working keys of {account}", { account });
+  return html`${title}${aside(removes ? t("remove the keys.") : Object.entries({ ...fingerprints, ...settings }).map(it => it.join(" ")).join(" · "))}`;
+}
+
 /** The accounts and settings in a record. @param {Change} record */
 function settings({ accounts = [], settings = [] }) {
   const account = (/** @type {Change} */ { service, account }) => aside(`${set_name(service)}: ${account || t("removed")}`);
@@ -105,7 +116,7 @@ const SENTENCES = {
     ${aside([ORIGINS[record.origin], record.currency && money(record.amount, record.currency), record.out_refund_no].filter(Boolean).join(" · "))}`,
   merchant: record => (record.settings ? html`${rich("Created merchant {merchant}", { merchant: merchant_link(record.mch_id) })}${settings(record)}`
     : html`${rich("Added or replaced merchant {merchant}", { merchant: merchant_link(record.mch_id) })} ${state(record.status.toLowerCase())}`),
-  settings: record => html`${settings_title(record)}${settings(record)}`,
+  settings: record => (record.settings?.[0]?.kind === "provider_keys" ? provider_keys(record.settings) : html`${settings_title(record)}${settings(record)}`),
   suspended: ({ mch_id }) => rich("Suspended merchant {merchant}", { merchant: merchant_link(mch_id) }),
   resumed: ({ mch_id }) => rich("Resumed merchant {merchant}", { merchant: merchant_link(mch_id) }),
   account: record => SENTENCES.settings({ ...record, accounts: [record] }),

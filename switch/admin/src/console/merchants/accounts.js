@@ -4,19 +4,23 @@ import { html, nothing } from "./lit-html.js";
 import { get, post, session, watch } from "./api.js";
 import { approval, ask } from "./dialog.js";
 import { minute } from "./format.js";
+import { assign, install_keys, key_fields, key_owner, takes_keys } from "./key_form.js";
+import { account_name, key_state, load_keys, waiting_keys } from "./keys.js";
 import { t } from "./language.js";
 import { channels } from "./live.js";
 import { merchant_label, merchant_names, remember } from "./names.js";
-import { aside, badge, card, change_button, facts, field, loaded, merchant_link, notice, select, silent_sites } from "./parts.js";
+import { aside, badge, card, change_button, facts, failed, field, items, loaded, merchant_link, notice, select, silent_sites } from "./parts.js";
 import { PROVIDERS } from "./providers.js";
+import { trial } from "./trial.js";
 import { SERVICES, set_name } from "./words.js";
 
+/** @import { Keys } from "./keys.js" */
 /**
  * @typedef {{ mch?: string, shard?: number, service: string, account: string }} Target An empty account is a removal.
  * @typedef {Target & { old: string }} AccountChange
  * @typedef {{ service: string, account: string, has_channel: boolean, is_default: boolean, shared_with: string[], missing_appid?: string }} Effect
  * @typedef {AccountChange & { operator: string, effects?: Effect[], until_ms?: number, expired?: boolean, durable?: boolean }} Proposal
- * @typedef {{ items: Proposal[][], more: boolean, silent: { site: number }[] }} Proposals Each item has one proposal, or a default account's for each shard.
+ * @typedef {{ items: Proposal[][], keys: Keys[], more: boolean, silent: { site: number }[] }} Proposals Each item has one proposal, or a default account's for each shard.
  */
 
 const LISTED_MAX = 1000, SHOWN_MAX = 50;
@@ -64,14 +68,21 @@ function change_account({ id: mch, accounts }, needs_approval, after) {
   const old = (/** @type {string} */ service) => accounts.find(it => it.own && it.service === service)?.account ?? "";
   const sets = () => [...new Set([...with_sets(Object.keys(SERVICES)), ...accounts.map(it => it.service)])];
   const request = (/** @type {Query} */ { service, account, app_auth_token }) => ({ mch, service, account, app_auth_token, old: old(service) });
+  const sent = new Set();
   ask({
     title: t("Change an account of {mch}", { mch: merchant_label(mch) }),
-    body: ({ service = PROVIDERS[0].kind, account }) => html`${select(t("Provider"), "service", sets().map(it => [it, set_name(it)]))}
-      ${field(t("New account; empty to remove it"), "account", { hint: account_hint(service) })}${authorisation_field(service, account)}`,
+    body: ({ service = PROVIDERS[0].kind, account, ...values }) => html`${select(t("Provider"), "service", sets().map(it => [it, set_name(it)]))}
+      ${field(t("New account; empty to remove it"), "account", { hint: account_hint(service) })}${authorisation_field(service, account)}
+      ${sets().map(set => (account && set === service && takes_keys(set) ? key_fields(set, values) : nothing))}`,
     preview: async values => describe(request(values), await load_effects(request(values))),
     action: needs_approval ? t("Propose") : t("Change the account"),
     is_grave: true,
-    run: async values => approval(await post(needs_approval ? "/v1/account/propose" : "/v1/account", request(values))),
+    run: async values => {
+      const change = request(values), has_keys = !!values[`${change.service}.mode`];
+      if (has_keys) await install_keys(change, sent);
+      const [tone, text] = approval(await assign(needs_approval ? "/v1/account/propose" : "/v1/account", change, has_keys));
+      return [tone, text, has_keys ? trial(change) : nothing];
+    },
     after,
   });
 }
@@ -128,9 +139,11 @@ export const watch_proposals = (signal, pause_ms) => watch(signal, async () => {
     const key = JSON.stringify({ ...part, shard: 0, until_ms: 0, effects: [] });
     groups.set(key, [...groups.get(key) ?? [], part]);
   }
-  const items = [...groups.values()];
-  open_proposals = items.filter(([{ expired }]) => !expired).length;
-  return { silent: list.silent, items: items.slice(0, SHOWN_MAX), more: list.more || items.length > SHOWN_MAX };
+  /** @type {Keys[]} */
+  const keys = await get("/v1/account/keys/waiting", {}, signal);
+  const all = [...groups.values()];
+  open_proposals = all.filter(([{ expired }]) => !expired).length + keys.filter(it => it.proposed).length;
+  return { silent: list.silent, items: all.slice(0, SHOWN_MAX), keys: keys.slice(0, SHOWN_MAX), more: list.more || Math.max(all.length, keys.length) > SHOWN_MAX };
 }, () => pause_ms);
 
 /** @param {Watched<Proposals>} proposals */
@@ -138,8 +151,9 @@ export function proposal_cards(proposals) {
   const proposal_card = (/** @type {Proposal[]} */ parts) => card(t("Proposed account"),
     html`${facts([[t("Merchant"), parts[0].mch ? merchant_link(parts[0].mch) : owner(parts[0])]])}${proposal_notice(parts, proposals.reload)}`,
     parts[0].expired ? badge(t("Expired"), "soft") : nothing);
-  return loaded(proposals, ({ items, more, silent }) => html`${silent_sites(silent, t("Proposed accounts may be missing here. Check the merchant's page."))}
-    ${items.map(proposal_card)}
+  return loaded(proposals, ({ items: accounts, keys, more, silent }) => html`${silent_sites(silent, t("Proposed accounts may be missing here. Check the merchant's page."))}
+    ${accounts.map(proposal_card)}
+    ${keys.map(it => card(t("Keys of {account}", { account: account_name(it) }), [waiting_keys(it, proposals.reload), it.problems.map(aside)]))}
     ${more ? html`<p class="soft">${t("Only the newest proposals are shown.")}</p>` : nothing}`);
 }
 
@@ -150,9 +164,17 @@ const watch_policy = signal => watch(signal, async () => (await get("/v1/policy"
 export function accounts_card(mch, signal, reload_merchant) {
   /** @type {Watched<Proposal[]>} */
   const proposals = watch(signal, () => get("/v1/account/proposals", { mch, expired: true }, signal), () => 5000);
-  const policy = watch_policy(signal), after = () => [reload_merchant, proposals.reload, policy.reload].forEach(reload => reload());
-  const list = (/** @type {Merchant} */ { accounts }) => (accounts.length ? html`<div class="long">${facts(accounts.map(({ service, account, own }) =>
-    [set_name(service), html`${account}${aside(own ? "" : t("shared with other merchants"))}`]))}</div>` : html`<p class="soft">${t("None yet.")}</p>`);
+  /** @type {Watched<Keys[]>} */
+  const keys = watch(signal, async () => {
+    /** @type {Merchant} */
+    const { accounts } = await get("/v1/merchant", { mch }, signal);
+    return Promise.all(accounts.filter(it => takes_keys(it.service)).map(it => load_keys(it, signal)));
+  }, () => 5000);
+  const policy = watch_policy(signal), after = () => [reload_merchant, keys.reload, proposals.reload, policy.reload].forEach(reload => reload());
+  const item = (/** @type {Merchant["accounts"][0]} */ it) => html`<li class="account">
+    ${facts([[set_name(it.service), html`${it.account}${aside(it.own ? "" : t("shared with other merchants"))}`]])}
+    ${keys.value?.filter(of => account_name(of) === account_name(key_owner(it))).slice(0, 1).map(of => key_state(it, of, after))}</li>`;
+  const list = (/** @type {Merchant} */ { accounts }) => (accounts.length ? [items(accounts.map(item)), keys.failure ? failed(keys.failure) : nothing] : html`<p class="soft">${t("None yet.")}</p>`);
   return (/** @type {Merchant} */ merchant) => card(t("Accounts at providers"),
     html`${list(merchant)}${loaded(proposals, all => all.map(proposal => proposal_notice([{ ...proposal, mch }], after)))}`,
     policy.value === undefined ? nothing : change_button(t("Change"), () => change_account(merchant, !!policy.value, after), t("Account")));

@@ -2,12 +2,14 @@
 
 import { html, nothing } from "./lit-html.js";
 import { account_hint, authorisation_field, describe_effect, load_effects, with_sets } from "./accounts.js";
-import { Failure, post } from "./api.js";
+import { Failure } from "./api.js";
 import { ask } from "./dialog.js";
+import { assign, install_keys, key_fields, takes_keys } from "./key_form.js";
 import { rich, t } from "./language.js";
 import { field, written } from "./parts.js";
 import { PROVIDERS } from "./providers.js";
 import { secrets } from "./tokens.js";
+import { trial } from "./trial.js";
 import { set_name } from "./words.js";
 
 const WALLETS = PROVIDERS.filter(it => it.is_wallet).map(it => it.kind);
@@ -19,7 +21,8 @@ const form = values => html`${field(t("Name that payers see"), "name", { require
     ${field(t("Time zone (UTC offset)"), "utc_offset", { value: "+08:00", required: true })}</div>
   ${field(t("Webhook URL (optional)"), "url", { type: "url", hint: "https://" })}
   <fieldset><legend>${t("Receiving accounts (optional)")}</legend>
-    ${with_sets(WALLETS).map(set => html`${field(set_name(set), set, { hint: account_hint(set) })}${authorisation_field(set, values[set], token_name(set))}`)}</fieldset>`;
+    ${with_sets(WALLETS).map(set => html`${field(set_name(set), set, { hint: account_hint(set), required: !!values[`${set}.mode`] })}${authorisation_field(set, values[set], token_name(set))}
+      ${takes_keys(set) && (values[set] || values[`${set}.mode`]) ? key_fields(set, values) : nothing}`)}</fieldset>`;
 
 /** @param {Query} values */
 async function summary(values) {
@@ -40,15 +43,18 @@ function request(values) {
   return { id, name, accounts, webhook: url ? { url } : undefined, limits: { utc_offset } };
 }
 
-/** @param {() => void} after */
-export const create_merchant = after => ask({
+/** @param {() => void} after @param {Set<string>} sent See `install_keys`. */
+export const create_merchant = (after, sent = new Set()) => ask({
   title: t("New merchant"),
   body: form,
   preview: summary,
   action: t("Create the merchant"),
   run: async values => {
-    const created = await post("/v1/merchant/create", request(values));
-    return ["good", t("Created merchant {id}.", { id: created.id }), secrets(created)];
+    const merchant = request(values);
+    const with_keys = Object.entries(merchant.accounts).filter(([set]) => values[`${set}.mode`]).map(([service, it]) => ({ service, ...it }));
+    for (const account of with_keys) await install_keys(account, sent);
+    const created = await assign("/v1/merchant/create", merchant, with_keys.length > 0);
+    return ["good", t("Created merchant {id}.", { id: created.id }), [secrets(created), with_keys.map(trial)]];
   },
   after,
 });

@@ -142,7 +142,7 @@ export function open({ query: { mch, out_trade_no }, signal }) {
     const others = wanted.filter(({ state, age_s }) => state !== "MANUAL" && age_s >= USUAL_S);
     return html`${silent_sites(silent, t("The list may be outdated, and may omit other operators' choices."))}
       ${waiting.length ? waiting.slice(0, SHOWN_MAX).map(item => item_card(item, may_change() && list.reload))
-        : proposals?.value?.items.length ? nothing : html`<div class="card">${empty(out_trade_no ? t("Payment {out_trade_no} is not in this list", { out_trade_no }) : t("Nothing needs a decision"),
+        : proposals?.value?.items.length || proposals?.value?.keys.length ? nothing : html`<div class="card">${empty(out_trade_no ? t("Payment {out_trade_no} is not in this list", { out_trade_no }) : t("Nothing needs a decision"),
           t("Payments appear here if their provider gives no result or a conflicting one. So do proposed accounts."))}</div>`}
       ${others.length ? still_asked(others) : nothing}
       ${more || Math.max(waiting.length, others.length) > SHOWN_MAX ? html`<p class="soft">${rich("These are the oldest. {list} lists more, and {batch} takes many at once.", { list: copyable("payswitch admin in-doubt"), batch: html`<code>decide --file</code>` })}</p>` : nothing}`;

@@ -1,0 +1,139 @@
+// The fields for an account's keys. They are sent once, and no page can show them again.
+
+import { html, nothing } from "./lit-html.js";
+import { Failure, get, post } from "./api.js";
+import { form_data, unreadable_file } from "./dialog.js";
+import { t } from "./language.js";
+import { field, select } from "./parts.js";
+import { set_name } from "./words.js";
+
+/** @import { Account, Keys } from "./keys.js" */
+
+const FILE_BYTES_MAX = 20 << 10, POLL_MS = 500, POLLS_MAX = 40, ASSIGN_RETRIES = 6;
+const pause = () => new Promise(resolve => setTimeout(resolve, POLL_MS));
+
+/** Each wallet's fields. @type {Record<string, Record<string, string>>} */
+const LABELS = {
+  wechatpay: {
+    certificate: t("API certificate (apiclient_cert.pem)"), key: t("Private key (apiclient_key.pem)"),
+    api_key: t("API v3 key"), api_v2_key: t("API v2 key (for code-v2 channels)"),
+    public_key: t("WeChat Pay's public key (pub_key.pem)"), public_key_id: t("Public key ID"), appid: t("Default appid"),
+    "appids.page": t("appids of JSAPI and mini programs"), "appids.app": t("appids of apps"), "appids.h5": t("appids of H5"),
+    "appids.qr": t("appids of QR codes"), "appids.code": t("appid of barcodes"),
+  },
+  alipay: {
+    key: t("Application's private key"), alipay_key: t("Alipay's public key"), certificate: t("Application's certificate (appCertPublicKey.crt)"),
+    alipay_certificate: t("Alipay's certificate (alipayCertPublicKey_RSA2.crt)"), root: t("Root certificate (alipayRootCert.crt)"),
+    seller_id: t("Seller ID (optional)"), qr_product_code: t("QR product"), service_provider: t("Service provider"),
+  },
+};
+/** The fields that only one mode has: with the wallet's public key, or with its certificates. @type {Record<string, Record<string, string[]>>} */
+const MODES = {
+  wechatpay: { key: ["public_key", "public_key_id"], certificates: [] },
+  alipay: { key: ["alipay_key"], certificates: ["certificate", "alipay_certificate", "root"] },
+};
+
+const kind_of = (/** @type {string} */ set) => set.split(":")[0];
+/** @param {string} set */
+export const takes_keys = set => kind_of(set) in LABELS;
+/** @param {string} set @param {string} name */
+export const key_label = (set, name) => LABELS[kind_of(set)][name] ?? name;
+/** Keys belong to the partner or application, in all sets of accounts. @param {Account} account */
+export const key_owner = ({ service, account }) => ({ service: kind_of(service), account: account.split("/")[0] });
+
+/** @param {string} set @param {Query} values @param {Keys} [keys] Those that are replaced. */
+export function key_fields(set, values, keys) {
+  const kind = kind_of(set), stored = keys?.pending ?? keys?.current, required = !stored;
+  const first_mode = !keys ? "" : !stored || MODES[kind].key[0] in stored.fingerprints ? "key" : "certificates";
+  const mode = values[`${set}.mode`] ?? first_mode;
+  const input = (/** @type {string} */ name, /** @type {Parameters<typeof field>[2]} */ options = {}) =>
+    field(key_label(set, name), `${set}.${name}`, { value: stored?.settings[name], ...options });
+  const file = (/** @type {string} */ name) => input(name, { type: "file", required });
+  const file_or_text = (/** @type {string} */ name) =>
+    html`<div class="pair">${input(name, { type: "file" })}<div class="masked">${field(t("or paste it"), `${set}.${name}`)}</div></div>`;
+  const choice = (/** @type {string} */ name, /** @type {[string, string][]} */ options) => select(key_label(set, name), `${set}.${name}`, options, stored?.settings[name]);
+  const wechatpay = () => html`<div class="pair">${file("certificate")}${file("key")}</div>
+    <div class="pair masked">${input("api_key", { required })}${input("api_v2_key")}</div>
+    ${mode === "key" ? html`<div class="pair">${file("public_key")}${input("public_key_id", { required: true, hint: "PUB_KEY_ID_…" })}</div>` : nothing}
+    ${input("appid", { hint: t("The channel's setting") })}
+    <details><summary>${t("Other appids, separated by commas")}</summary>
+      <div class="pair">${["page", "app", "h5", "qr", "code"].map(way => input(`appids.${way}`))}</div></details>`;
+  const alipay = () => html`${file_or_text("key")}${mode === "key" ? file_or_text("alipay_key") : MODES.alipay.certificates.map(file)}
+    <div class="pair">${input("seller_id", { hint: "2088…" })}
+      ${choice("qr_product_code", [["", t("The channel's setting")], ["FACE_TO_FACE_PAYMENT", t("Face-to-face payment")], ["QR_CODE_OFFLINE", t("Order QR code")]])}
+      ${choice("service_provider", [["", t("No")], ["true", t("Yes")]])}</div>`;
+  /** @type {[string, string][]} */
+  const modes = [["", t("Already installed")], ["key", t("Enter them: public key mode")], ["certificates", t("Enter them: certificate mode")]];
+  return html`<fieldset class="keys">${select(t("The account's keys"), `${set}.mode`, modes.slice(keys ? 1 : 0), first_mode)}
+    ${mode ? (kind === "alipay" ? alipay() : wechatpay()) : nothing}</fieldset>`;
+}
+
+/** Names a field as the form does. @param {string} set @param {string} message */
+const rejected = (set, message) => new Failure("input", `${set_name(set)}: ${message.replace(/^[\w.]+(?=: )/, name => key_label(set, name))}`);
+
+/** Notepad may have saved it as UTF-16. @param {File} file */
+async function text_of(file) {
+  const bytes = new Uint8Array(await file.arrayBuffer());
+  return new TextDecoder(bytes[0] === 0xff ? "utf-16le" : bytes[0] === 0xfe ? "utf-16be" : "utf-8").decode(bytes);
+}
+
+/** An empty key is left out, which keeps it. An empty text deletes a field. @param {string} set @param {Query} shown The settings that the form began with. */
+async function entered(set, shown) {
+  const data = form_data(), kind = kind_of(set);
+  const unused = MODES[kind][data.get(`${set}.mode`) === "key" ? "certificates" : "key"];
+  /** @type {Query} */
+  const fields = {};
+  for (const name of Object.keys(LABELS[kind])) {
+    const [value = "", other] = data.getAll(`${set}.${name}`).filter(it => (it instanceof File ? it.name : it.trim()));
+    if (other) throw rejected(set, `${name}: ${t("choose a file or paste the key, not both")}`);
+    if (value instanceof File && (!value.size || value.size > FILE_BYTES_MAX)) throw rejected(set, `${name}: ${t("this file is empty or too large")}`);
+    if (value || name in shown || unused.includes(name)) fields[name] = value instanceof File ? await text_of(value).catch(unreadable_file) : value.trim();
+  }
+  return fields;
+}
+
+/** Waits until the provider has accepted or rejected a version. @param {Account} account @param {string} version @returns {Promise<Keys>} */
+export async function probed(account, version) {
+  for (let polls = 1; ; polls++) {
+    await pause();
+    /** @type {Keys} */
+    const keys = await get("/v1/account/keys", key_owner(account));
+    const has_verdict = keys.in_file || keys.problems.length || (!keys.pending && keys.state === "active");
+    if (polls === POLLS_MAX || (has_verdict && (keys.pending ?? keys.current)?.version === version)) return keys;
+  }
+}
+
+/** Stores the open form's keys. @param {Account} account @param {Query} shown @returns {Promise<{ pending: boolean, version: string }>} */
+export const send_keys = async (account, shown) => post("/v1/account/keys", { ...key_owner(account), fields: await entered(account.service, shown) })
+  .catch(failure => Promise.reject(failure.code === "bad_request" ? rejected(account.service, failure.message) : failure));
+
+/**
+ * Stores the keys of an account that is about to be assigned, and fails unless they work.
+ * @param {Account} account @param {Set<string>} sent The versions that this form has stored.
+ */
+export async function install_keys(account, sent) {
+  /** @type {Keys} */
+  const before = await get("/v1/account/keys", key_owner(account));
+  // A correction can clear what an earlier attempt has set, but nothing that other merchants use.
+  const newest = before.pending ?? before.current, is_correction = newest && (!before.current || sent.has(newest.version));
+  const { pending, version } = await send_keys(account, is_correction ? { ...newest.settings, ...newest.fingerprints } : {});
+  if (!before.current || is_correction) sent.add(version);
+  if (pending) throw rejected(account.service, t("a second operator must approve these keys under “To decide”. Then submit this form again."));
+  const { current, problems, in_file } = await probed(account, version);
+  if ((current?.version === version && !problems.length) || in_file) return;
+  throw rejected(account.service, problems.length
+    ? t("the keys do not work. If the provider's response cannot be verified, check its public key or certificate; otherwise the account's ID and its own keys. Details: {why}", { why: problems[0] })
+    : t("the provider has not confirmed these keys yet. Submit this form again."));
+}
+
+/** Posts a request that assigns accounts. The merchant's leader may still be probing new keys. @param {string} path @param {object} body @param {boolean} has_new_keys */
+export async function assign(path, body, has_new_keys) {
+  for (let left = has_new_keys ? ASSIGN_RETRIES : 0; ; left--) {
+    try {
+      return await post(path, body);
+    } catch (error) {
+      if (!left || Failure.of(error).reason !== "account_keys") throw error;
+      await pause();
+    }
+  }
+}
