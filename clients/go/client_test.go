@@ -115,6 +115,16 @@ func expect(t *testing.T, got, want string) {
 	}
 }
 
+func TestQueryWallet(t *testing.T) {
+	body := strings.Replace(paidBody, `"added":[1]`, `"wallet":"alipay"`, 1)
+	got, err := connect(t, serve(t, respond(200, "application/json", body))).QueryWallet(background, "m", "o")
+	if err != nil {
+		t.Fatal(err)
+	}
+	expect(t, string(got.State)+" "+got.Wallet, "PAID alipay")
+	expect(t, WebhookWallet([]byte(`{"data":`+body+`}`)), "alipay")
+}
+
 func TestThreeResults(t *testing.T) {
 	ok := func(old, changed string) http.HandlerFunc {
 		return respond(200, "application/json", strings.Replace(paidBody, old, changed, 1))

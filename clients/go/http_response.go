@@ -83,6 +83,8 @@ func answers(result any, r *call.Request) bool {
 	switch v := result.(type) {
 	case *Payment:
 		return v.State != "" && same(v.MchID, v.OutTradeNo)
+	case *WalletPayment:
+		return answers(&v.Payment, r)
 	case *Refund:
 		return v.State != "" && same(v.MchID, v.OutTradeNo) && v.OutRefundNo == r.OutRefundNo
 	case *Share:

@@ -48,6 +48,12 @@ type Payment struct {
 	Offer         *Offer    `json:"offer"`
 }
 
+// WalletPayment is a payment with the wallet that took it.
+type WalletPayment struct {
+	Payment
+	Wallet string `json:"wallet"` // such as "wechatpay" or "alipay"; empty unless a wallet paid it
+}
+
 // OfferKind says how to use an offer's data.
 type OfferKind int
 

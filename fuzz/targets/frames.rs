@@ -79,7 +79,7 @@ fn check_parts(parts: Parts<'_>) {
         )*};
     }
     each!(Authorised Caller ChannelRef Checkout CodeTags Endpoint FieldAtFault LongPoll Marker);
-    each!(Moved Offer OfferWallet PayerAmount Profile RefundOrigin RetryAdvice Watch);
+    each!(Moved Offer OfferWallet PayerAmount PayerWallet Profile RefundOrigin RetryAdvice Watch);
     std::hint::black_box((EventContext::of(parts), Existing::of(parts), LinkTerms::of(parts)));
 }
 

@@ -26,7 +26,7 @@ use crate::money::{Amount, Currency};
 pub use crate::wire::DecodeError;
 pub use capture::{Authorised, Capture};
 pub use checkout::{Checkout, CheckoutRole, CodeTags, CodeTerms, Profile, WalletRoute, WithoutH5};
-pub use context::{EventContext, PayerAmount};
+pub use context::{EventContext, PayerAmount, PayerWallet};
 pub use cut_off::CutOff;
 pub use existing::Existing;
 pub use forced_quorum::ForcedQuorum;
@@ -164,6 +164,8 @@ pub mod part {
     pub const UNAVAILABLE: u8 = 38;
     /// See [`RouteWallets`](super::RouteWallets).
     pub const ROUTE_WALLETS: u8 = 39;
+    /// See [`PayerWallet`](super::PayerWallet).
+    pub const PAYER_WALLET: u8 = 40;
 }
 
 /// The authentication fields of every signed request.

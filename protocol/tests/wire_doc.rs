@@ -93,6 +93,7 @@ fn tables_list_exactly_what_the_code_has() {
         (part::BLOCK_ORDER, "BLOCK_ORDER"),
         (part::UNAVAILABLE, "UNAVAILABLE"),
         (part::ROUTE_WALLETS, "ROUTE_WALLETS"),
+        (part::PAYER_WALLET, "PAYER_WALLET"),
     ];
     let parts: Vec<_> = parts.map(|(number, name)| (u64::from(number), name.to_owned())).into();
     assert_eq!(table("part"), parts);

@@ -75,6 +75,8 @@ func (res *response) store(request *call.Request, result any) {
 	f, state := &res.fields, named(refundStates, res.state)
 	final := state == payswitch.RefundSuccess || state == payswitch.RefundFailed
 	switch result := result.(type) {
+	case *payswitch.WalletPayment:
+		result.Payment, result.Wallet = res.payment(), res.parts.part(partPayerWallet).text()
 	case *payswitch.Refund:
 		*result = payswitch.Refund{
 			MchID: f.MchID, OutTradeNo: f.OutTradeNo, OutRefundNo: request.OutRefundNo,

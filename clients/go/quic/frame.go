@@ -45,6 +45,7 @@ const (
 	partCodeID       = 33
 	partExisting     = 34
 	partBlockOrder   = 37
+	partPayerWallet  = 40
 )
 
 var (

@@ -153,6 +153,13 @@ func TestRetryAdviceIsThatOfTheHTTPAPI(t *testing.T) {
 	}
 }
 
+func TestWallet(t *testing.T) {
+	res := response{parts: reader{rest: []byte("\x28\x07\x00\x06alipay")}}
+	var paid payswitch.WalletPayment
+	res.store(&call.Request{}, &paid)
+	expect(t, paid.Wallet, "alipay")
+}
+
 func TestParts(t *testing.T) {
 	body := reply(0, 2).part(200, 1).u8(0).part(partOffer, 11).u8(9).u64(7).raw("qr")
 	body = body.part(partOfferWallet, 3).text("a").u8(0).part(partOfferWallet, 2).text("b")

@@ -10,6 +10,11 @@ use std::borrow::Cow;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PayerAmount(pub i64);
 
+/// The wallet that took a paid payment, such as `alipay` ([`part::PAYER_WALLET`]). The name comes
+/// from the switch's configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PayerWallet(pub ShortText);
+
 /// The details of an event's payment. They are the same in every redelivery.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
@@ -35,6 +40,18 @@ impl PayerAmount {
     /// Appends the part to a body.
     pub fn encode(self, out: &mut Vec<u8>) {
         put_part(out, part::PAYER_AMOUNT, |out| out.extend_from_slice(&self.0.to_le_bytes()));
+    }
+}
+
+impl PayerWallet {
+    /// Reads it off a body's parts.
+    pub fn of(parts: Parts<'_>) -> Option<Self> {
+        short_text(&mut Reader::new(parts.find(part::PAYER_WALLET)?), "wallet").ok().map(Self)
+    }
+
+    /// Appends the part to a body.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        put_part(out, part::PAYER_WALLET, |out| put_short(out, &self.0));
     }
 }
 

@@ -10,8 +10,8 @@ use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::id::ShortText;
 use protocol::message::{
     Authorised, ChannelRef, CodeTags, Event, EventContext, Existing, FieldAtFault, Marker, Moved,
-    Offer, OfferWallet, OrderReply, PayerAmount, Profile, RefundOrigin, RefundReply, RetryAdvice,
-    RouteWallets, Unavailable, WithoutH5, kind,
+    Offer, OfferWallet, OrderReply, PayerAmount, PayerWallet, Profile, RefundOrigin, RefundReply,
+    RetryAdvice, RouteWallets, Unavailable, WithoutH5, kind,
 };
 use std::sync::Arc;
 
@@ -64,6 +64,8 @@ pub struct EventParts {
     pub refunded: Option<i64>,
     /// What the payer paid after discounts.
     pub payer_amount: Option<PayerAmount>,
+    /// The wallet that took the payment.
+    pub wallet: Option<PayerWallet>,
 }
 
 impl EventParts {
@@ -86,6 +88,9 @@ impl EventParts {
         context.refunded = self.refunded;
         context.payer_amount = self.payer_amount;
         context.encode(out);
+        if let Some(wallet) = &self.wallet {
+            wallet.encode(out);
+        }
     }
 }
 
@@ -177,8 +182,8 @@ pub struct ReplyBody {
     pub fields: Fields,
     /// The offer that the payer must act on.
     pub offer: Option<Arc<Offer>>,
-    /// The wallet that the offer is for.
-    pub wallet: Option<OfferWallet>,
+    /// The wallet that the offer is for, or else the one that took the payment.
+    pub wallet: Option<ShortText>,
     /// The amount that moved, if it differs from the amount requested.
     pub moved: Option<Moved>,
     /// The part of the payment's amount that the payer did not pay, if known.
@@ -293,8 +298,10 @@ impl ReplyBody {
         if let Some(offer) = &self.offer {
             offer.encode(out);
         }
-        if let Some(wallet) = &self.wallet {
-            wallet.encode(out);
+        match self.wallet {
+            Some(name) if self.offer.is_some() => OfferWallet(name).encode(out),
+            Some(name) => PayerWallet(name).encode(out),
+            None => {}
         }
         if let Some(moved) = self.moved {
             moved.encode(out);

@@ -5,7 +5,9 @@ use super::json::{Schema, object};
 use jiff::Timestamp;
 use protocol::client::WithParts;
 use protocol::code::{OrderState, Reason, RefundState};
-use protocol::message::{ChannelRef, Event, EventContext, Parts, RefundOrigin, Tags, part};
+use protocol::message::{
+    ChannelRef, Event, EventContext, Parts, PayerWallet, RefundOrigin, Tags, part,
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -90,6 +92,9 @@ object! {
         /// Absent: unknown.
         #[serde(skip_serializing_if = "Option::is_none")]
         payer_amount: Option<i64>,
+        /// The wallet that took a paid payment, such as `wechatpay` or `alipay`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        wallet: Option<String>,
         /// The payment link.
         #[serde(skip_serializing_if = "Option::is_none")]
         link_id: Option<String>,
@@ -180,6 +185,7 @@ impl Message {
                 origin: RefundOrigin::of(parts).map(|origin| origin.name().to_owned()),
                 refunded: context.refunded,
                 payer_amount: context.payer_amount.map(|paid| paid.0),
+                wallet: PayerWallet::of(parts).map(|PayerWallet(name)| name.to_string()),
                 link_id: context.link_id.map(|id| id.to_string()),
                 code_id: context.code_id.map(|id| id.to_string()),
                 store: context.store().map(String::from),

@@ -13,7 +13,7 @@ use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo};
 use protocol::message::{
     Existing, FieldAtFault, LinkTerms, Offer, OfferKind, OfferWallet, OrderReply, Parts,
-    PayerAmount, RefundReply, RetryAdvice, RouteWallets, Unavailable,
+    PayerAmount, PayerWallet, RefundReply, RetryAdvice, RouteWallets, Unavailable,
 };
 use serde::Serialize;
 
@@ -44,6 +44,9 @@ object! {
         /// What the payer paid after discounts, minor units. Absent: unknown.
         #[serde(skip_serializing_if = "Option::is_none")]
         payer_amount: Option<i64>,
+        /// The wallet that took a paid payment, such as `wechatpay` or `alipay`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        wallet: Option<String>,
         /// The ISO 4217 currency code.
         #[serde(skip_serializing_if = "Option::is_none")]
         currency: Option<String>,
@@ -173,6 +176,7 @@ impl Payment {
             transaction_id: reply.transaction_id.map(|id| id.to_string()),
             amount: if exists { reply.amount } else { 0 },
             payer_amount: PayerAmount::of(parts).map(|paid| paid.0),
+            wallet: PayerWallet::of(parts).map(|PayerWallet(name)| name.to_string()),
             currency: reply.currency.filter(|_| exists).map(|currency| currency.to_string()),
             refunded: reply.refunded,
             refunding: reply.refunding,

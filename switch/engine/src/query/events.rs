@@ -4,8 +4,9 @@ use crate::Engine;
 use crate::leader::events::webhooks::Audience;
 use crate::output::EventParts;
 use crate::state::{Stage, UndeliveredEvent, event_id, oldest_held};
+use protocol::code::OrderState;
 use protocol::id::{MchId, OutRefundNo, ShortText};
-use protocol::message::{Event, Moved, PayerAmount};
+use protocol::message::{Event, Moved, PayerAmount, PayerWallet};
 
 /// An event that a payment has had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +64,7 @@ impl Engine {
     pub(crate) fn parts_of(&self, event: &UndeliveredEvent, audience: Audience) -> EventParts {
         let order = &self.state.orders[event.payment];
         let refund = event.refund.and_then(|place| self.state.orders.refunds.get(place));
+        let wallet = self.wallet(order.attempt.channel).filter(|_| event.state == OrderState::Paid);
         EventParts {
             moved: order.other_amount().filter(|_| event.refund.is_none()).map(Moved),
             channel_ref: refund.map_or_else(|| order.attempt.reference().0, |it| it.channel_ref),
@@ -72,6 +74,7 @@ impl Engine {
             link_id: order.link_id(),
             refunded: event.refunded,
             payer_amount: self.state.orders.payer_amount(event.payment).map(PayerAmount),
+            wallet: wallet.map(PayerWallet),
         }
     }
 

@@ -8,7 +8,7 @@ use crate::{Engine, Misfit};
 use protocol::channel::order_digest;
 use protocol::code::{Code, Method, OrderState, Reason, RefundState, Scene};
 use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText, TransactionId};
-use protocol::message::{Authorised, Moved, OfferWallet, OrderRef, OrderReply, RefundReply, kind};
+use protocol::message::{Authorised, Moved, OrderRef, OrderReply, RefundReply, kind};
 use protocol::money::Currency;
 use std::sync::Arc;
 
@@ -264,8 +264,8 @@ impl Engine {
             out_trade_no: order.out_trade_no.into(),
             channel_ref: self.or_code(channel_ref, order.live.case),
         });
-        let wallet =
-            offer.as_ref().and_then(|_| self.wallet(order.attempt.channel).map(OfferWallet));
+        let has_wallet = offer.is_some() || state == OrderState::Paid;
+        let wallet = if has_wallet { self.wallet(order.attempt.channel) } else { None };
         let retry_advice = advice.filter(|_| state.is_final());
         ReplyBody {
             offer,

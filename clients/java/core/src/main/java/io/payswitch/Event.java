@@ -105,6 +105,11 @@ public final class Event {
     return Values.amount(data.payerAmount);
   }
 
+  /** Returns the wallet that took a paid payment, such as {@code alipay}. */
+  public Optional<String> getWallet() {
+    return Optional.ofNullable(data.wallet);
+  }
+
   public Optional<String> getLinkId() {
     return Optional.ofNullable(data.linkId);
   }

@@ -29,6 +29,11 @@ public final class Payment extends Transaction {
     return Values.amount(data.payerAmount);
   }
 
+  /** Returns the wallet that took a paid payment, such as {@code alipay}. */
+  public Optional<String> getWallet() {
+    return Optional.ofNullable(data.wallet);
+  }
+
   /** Returns the total of completed refunds. */
   public long getRefunded() {
     return Values.amount(data.refunded).orElse(0);

@@ -24,6 +24,7 @@ public final class Snapshot {
   public long amount;
   public String currency;
   public Long payerAmount;
+  public String wallet;
   public Long refunded;
   public long refunding;
 

@@ -36,6 +36,7 @@ final class Decoder {
   private static final int LINK_ID = 32;
   private static final int CODE_ID = 33;
   private static final int EXISTING = 34;
+  private static final int PAYER_WALLET = 40;
 
   private static final Set<String> FINAL = Set.of("PAID", "FAILED", "CLOSED", "SUCCESS");
   private static final Set<String> RESIGN =
@@ -165,6 +166,7 @@ final class Decoder {
     }
     value.amount = part(MOVED, ByteBuf::readLongLE, value.amount);
     value.payerAmount = part(PAYER_AMOUNT, ByteBuf::readLongLE, null);
+    value.wallet = part(PAYER_WALLET, Decoder::text, null);
   }
 
   private <T> T part(int kind, Function<ByteBuf, T> read, T absent) {

@@ -213,6 +213,12 @@ class CodecTest {
   }
 
   @Test
+  void paidPaymentsNameTheirWallet() throws IOException {
+    byte[] part = Text.unhex("28070006616c69706179");
+    assertEquals("alipay", decode(Vectors.frame("pay: paid").writeBytes(part)).value.wallet);
+  }
+
+  @Test
   void eventsCarryTheirContext() throws IOException {
     byte[] parts = Text.unhex("0508000101610425323562" + "200200016c" + "2102000163" + "13010002");
     Event event =
