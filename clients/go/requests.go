@@ -94,7 +94,7 @@ type ShareRequest struct {
 	OutShareNo  string // the idempotency key, unique within the payment
 	Amount      int64
 	Currency    string
-	Receiver    string // such as "MERCHANT_ID:1900000110"
+	Receiver    string // such as "MERCHANT_ID:1900000110" or "ALIPAY_USER_ID:2088000000000110"
 	Description string // optional
 	Finish      bool   // unfreezes the rest; excludes Amount, Currency and Receiver
 }

@@ -463,6 +463,10 @@ fn order_reply(reply: Reply) -> Result<WithParts<OrderReply>, ClientError> {
 }
 
 fn refund_reply(reply: Reply) -> Result<RefundReply, ClientError> {
+    refund_with_parts(reply).map(|told| told.reply)
+}
+
+fn refund_with_parts(reply: Reply) -> Result<WithParts<RefundReply>, ClientError> {
     match reply {
         Reply::Refund(reply) => Ok(reply),
         other => Err(refused(other.code())),

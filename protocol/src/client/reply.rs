@@ -46,7 +46,7 @@ impl WithParts<OrderReply> {
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Reply {
     Order(WithParts<OrderReply>),
-    Refund(RefundReply),
+    Refund(WithParts<RefundReply>),
     Pong(Pong),
     Error { code: Code, retry_after_ms: u32 },
 }
@@ -71,9 +71,10 @@ impl Reply {
             | kind::QUERY
             | kind::CLOSE
             | kind::REVERSE => WithParts::decode(body).ok().map(Self::Order),
-            asked if kind::has_refund_reply(asked) => {
-                RefundReply::decode(body).ok().map(Self::Refund)
-            }
+            asked if kind::has_refund_reply(asked) => RefundReply::decode_with_parts(body)
+                .ok()
+                .map(WithParts::from_decoded)
+                .map(Self::Refund),
             kind::PING => Pong::decode(body).ok().map(Self::Pong),
             _ => None,
         }
@@ -82,7 +83,7 @@ impl Reply {
     pub(super) fn code(&self) -> Code {
         match self {
             Self::Order(told) => told.reply.code,
-            Self::Refund(reply) => reply.code,
+            Self::Refund(told) => told.reply.code,
             Self::Pong(_) => Code::Ok,
             Self::Error { code, .. } => *code,
         }
@@ -91,7 +92,7 @@ impl Reply {
     pub(super) fn retry_after_ms(&self) -> u32 {
         match self {
             Self::Order(told) => told.reply.retry_after_ms,
-            Self::Refund(reply) => reply.retry_after_ms,
+            Self::Refund(told) => told.reply.retry_after_ms,
             Self::Pong(_) => 0,
             Self::Error { retry_after_ms, .. } => *retry_after_ms,
         }
@@ -101,7 +102,7 @@ impl Reply {
     pub(super) fn leader_hint(&self) -> u8 {
         match self {
             Self::Order(told) => told.reply.leader_hint,
-            Self::Refund(reply) => reply.leader_hint,
+            Self::Refund(told) => told.reply.leader_hint,
             Self::Pong(_) | Self::Error { .. } => 0,
         }
     }

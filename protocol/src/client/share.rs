@@ -1,7 +1,9 @@
 //! Profit sharing.
 
 use super::ask::ask;
-use super::{Client, ClientError, Signer, order_key, question, refund_reply};
+use super::{
+    Client, ClientError, Signer, WithParts, order_key, question, refund_reply, refund_with_parts,
+};
 use crate::message::{QueryRefund, RefundReply, Share, Watch, kind};
 use std::time::Duration;
 
@@ -16,6 +18,19 @@ impl Client {
         signer: &Signer,
         within: Duration,
     ) -> Result<RefundReply, ClientError> {
+        self.share_with_parts(share, signer, within).await.map(|told| told.reply)
+    }
+
+    /// As [`share`](Self::share), with the response's parts, which name the field at fault.
+    ///
+    /// # Errors
+    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
+    pub async fn share_with_parts(
+        &self,
+        share: &Share<'_>,
+        signer: &Signer,
+        within: Duration,
+    ) -> Result<WithParts<RefundReply>, ClientError> {
         let signed = signer.sign(|auth, out| Share { auth, ..*share }.canonical(out));
         let share = Share { auth: signed.auth(), ..*share };
         let mut body = Vec::new();
@@ -26,7 +41,7 @@ impl Client {
         let asked = ask(self, question.waiting(share.wait_ms), |id, out| {
             signer.frame((kind::SHARE, id), out, |out| share.encode(out));
         });
-        refund_reply(asked.await?)
+        refund_with_parts(asked.await?)
     }
 
     /// State of the share or finish that `out_refund_no` names. With `watch`, the site keeps the

@@ -45,15 +45,25 @@ impl<'a> Receiver<'a> {
     /// The length of the longest one, in bytes.
     pub const MAX: usize = 84;
 
-    /// `TYPE` is `MERCHANT_ID`, `PERSONAL_OPENID` or `PERSONAL_SUB_OPENID`. `ACCOUNT` has 1 to 64
-    /// letters, digits, `_` or `-`.
+    /// At WeChat Pay, `TYPE` is `MERCHANT_ID`, `PERSONAL_OPENID` or `PERSONAL_SUB_OPENID`, and
+    /// `ACCOUNT` has 1 to 64 letters, digits, `_` or `-`. At Alipay, `TYPE` is `ALIPAY_USER_ID`, and
+    /// `ACCOUNT` has 16 digits that start with 2088.
     pub fn parse(text: &'a [u8]) -> Option<Self> {
         let text = str::from_utf8(text).ok()?;
         let (kind, account) = text.split_once(':')?;
+        if kind == "ALIPAY_USER_ID" {
+            let is_number = account.len() == 16 && account.bytes().all(|it| it.is_ascii_digit());
+            return (is_number && account.starts_with("2088")).then_some(Self(text));
+        }
         let is_valid = matches!(kind, "MERCHANT_ID" | "PERSONAL_OPENID" | "PERSONAL_SUB_OPENID")
             && (1..=64).contains(&account.len())
             && account.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
         is_valid.then_some(Self(text))
+    }
+
+    /// The provider at which it can be paid: `wechatpay` or `alipay`.
+    pub fn provider(self) -> &'static str {
+        if self.0.starts_with("ALIPAY_") { "alipay" } else { "wechatpay" }
     }
 
     /// The whole text.
@@ -182,6 +192,16 @@ mod tests {
             let names = "key_id=7&mch_id=M1&nonce=0&op=share&out_share_no=s1&out_trade_no=o1";
             assert_eq!(form, format!("{start}&{names}{receiver}&timestamp=0").into_bytes());
             assert!((0..body.len()).all(|cut| Share::decode_with_parts(&body[..cut]).is_err()));
+        }
+    }
+
+    #[test]
+    fn a_receiver_belongs_to_one_provider() {
+        let provider = |text: &str| Receiver::parse(text.as_bytes()).map(Receiver::provider);
+        assert_eq!(provider("MERCHANT_ID:2088000000000110"), Some("wechatpay"));
+        assert_eq!(provider("ALIPAY_USER_ID:2088000000000110"), Some("alipay"));
+        for id in ["", "208800000000011", "2089000000000110", "208800000000011a"] {
+            assert_eq!(provider(&format!("ALIPAY_USER_ID:{id}")), None, "{id}");
         }
     }
 

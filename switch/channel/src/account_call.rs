@@ -1,7 +1,7 @@
 //! Requests to a provider that have no log record. They move no money, and may be retried.
 
 use crate::alipay::agreement::Inquiry;
-use crate::alipay::sellers;
+use crate::alipay::{self, sellers};
 use crate::wechatpay::receivers::{self, Encrypt, ReceiverChange};
 use crate::{Adapter, HostTime, HttpMessage, HttpRequest};
 
@@ -16,6 +16,8 @@ pub enum AccountCall {
     ExchangeCode(String),
     /// Adds or removes a receiver of shares at WeChat Pay.
     Receiver(ReceiverChange),
+    /// The same at Alipay, with the seller's `app_auth_token` or an empty string.
+    AlipayReceiver(ReceiverChange, String),
 }
 
 impl AccountCall {
@@ -27,6 +29,7 @@ impl AccountCall {
                 sellers::is_service_provider(adapter, account)
             }
             Self::Receiver(_) => receivers::caller(adapter, account).is_ok(),
+            Self::AlipayReceiver(..) => alipay::receivers::has_keys(adapter, account),
         }
     }
 
@@ -47,6 +50,10 @@ impl AccountCall {
             Self::VerifyToken(token) => sellers::verification(adapter, account, token, now),
             Self::ExchangeCode(code) => sellers::exchange(adapter, account, code, now),
             Self::Receiver(change) => change.request(adapter, account, now, nonce, encrypt),
+            Self::AlipayReceiver(change, token) => {
+                alipay::receivers::request(adapter, (account, token), change, now, nonce)
+                    .map_err(|why| why.to_string())
+            }
         }
     }
 
@@ -66,6 +73,9 @@ impl AccountCall {
             Self::ExchangeCode(_) => return sellers::exchanged_token(response),
             Self::VerifyToken(_) => sellers::confirm(adapter, account, response)?,
             Self::Receiver(change) => change.confirm(adapter, account, response, now)?,
+            Self::AlipayReceiver(change, _) => {
+                alipay::receivers::confirm(adapter, account, change, response)?;
+            }
         }
         Ok(String::new())
     }

@@ -49,6 +49,8 @@ pub struct Rules {
     pub refused_repeat_counts: bool,
     /// A query may not find a refund that was paid out. So a refused repeat ends MANUAL, not FAILED.
     pub may_miss_refunds: bool,
+    /// The same for a share. Its repeat may also be rejected just because the first copy was paid.
+    pub may_miss_shares: bool,
     /// No response proves that a reversal is refused. So a charge that outlasts its reversals stays
     /// MANUAL.
     pub hides_refused_reversals: bool,
@@ -82,6 +84,7 @@ impl Rules {
         refused_repeat_counts: false,
         hides_refused_reversals: false,
         may_miss_refunds: false,
+        may_miss_shares: false,
         first_query_waits: false,
         may_fail_over: true,
         reverse_not_before_us: 0,

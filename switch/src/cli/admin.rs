@@ -108,7 +108,7 @@ enum AdminCommand {
     /// Store the keys of WeChat Pay and Alipay accounts in the cluster.
     #[command(subcommand)]
     Keys(keys::KeysCommand),
-    /// Manage a merchant's profit-sharing receivers at WeChat Pay.
+    /// Manage a merchant's profit-sharing receivers.
     #[command(subcommand)]
     Receiver(receiver::ReceiverCommand),
     /// Rotate the key-encryption key (docs/operate/keys.md).

@@ -504,8 +504,11 @@ impl Check<'_> {
 
     fn sharing(&mut self, at: &str, channel: &ChannelSection) {
         self.range(format_args!("{at}.share_after_ms"), channel.share_after_ms, 0, 3_600_000);
-        if channel.sharing && channel.service().is_none_or(|it| it.kind != "wechatpay") {
-            self.refuse(format_args!("{at}.sharing"), true, "false, except on a wechatpay channel");
+        let can_share =
+            channel.service().is_some_and(|it| matches!(it.kind, "wechatpay" | "alipay"));
+        if channel.sharing && !can_share {
+            let allowed = "false, except on a wechatpay or alipay channel";
+            self.refuse(format_args!("{at}.sharing"), true, allowed);
         }
     }
 

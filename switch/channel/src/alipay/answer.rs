@@ -7,12 +7,13 @@ use super::account::Account;
 use super::codes::{self, Meaning};
 use super::envelope::Envelope;
 use super::request::{self, QR_LIFE_MS};
-use super::{sellers, yuan};
+use super::{sellers, sharing, yuan};
 use crate::message::short;
 use crate::{
     HostTime, HttpMessage, Product, Remark, ServiceCall, ServiceReply, Unproven, Unverified,
 };
 use protocol::channel::{ChannelStatus, kind};
+use protocol::code::Reason;
 use protocol::message::{Offer, OfferKind};
 use protocol::money::Currency;
 use serde::Deserialize;
@@ -24,6 +25,8 @@ const TOO_MANY: u16 = 429;
 
 const TOP_UP: &str = "the merchant's balance at Alipay is too low for the refund: top it up; the \
     request is retried automatically";
+const UNFREEZE: &str = "the merchant's free balance at Alipay is too low for the refund: finish the \
+    payment's sharing, or top it up; the request is retried automatically";
 const UNAUTHORISED: &str = "Alipay rejects the seller's app_auth_token: store a new one; the \
     request is retried automatically";
 const FROZEN: &str = "Alipay has frozen the trade, so it cannot be cancelled: contact Alipay's \
@@ -58,6 +61,10 @@ struct Content {
     refund_amount: String,
     /// When the refund succeeded.
     gmt_refund_pay: String,
+    settle_no: String,
+    royalty_detail_list: Option<Vec<sharing::Detail>>,
+    /// Of a change to the receivers.
+    result_code: String,
     /// The seller of an authorisation, and its state.
     user_id: String,
     status: String,
@@ -110,15 +117,17 @@ impl Question<'_> {
         let (content, verified) = open(account, method, answer.body);
         let grant_refused = sellers::seller_of(self.call.account).is_some()
             && codes::refuses_token(&content.code, &content.sub_code);
-        let meaning = match grant_refused && request.kind == kind::REFUND {
+        let meaning = match grant_refused && self.executes_follow_up() {
             true => Meaning::Unauthorised,
             false => codes::meaning(request.kind, &content.code, &content.sub_code),
         };
         let read =
             verified.and_then(|()| self.read(&content, meaning).ok_or(Unverified::Unreadable));
-        // These two hints are honoured unverified, too: they only cost time.
+        // These two hints are honoured unverified, too: they only cost time. But the engine forgets a
+        // share that was throttled, which needs proof.
+        let may_pause = !matches!(request.kind, kind::SHARE | kind::FINISH);
         let reply = read.unwrap_or_else(|why| ServiceReply {
-            slow: meaning == Meaning::Slow || answer.status == TOO_MANY,
+            slow: may_pause && (meaning == Meaning::Slow || answer.status == TOO_MANY),
             ..ServiceReply::unverified(request.currency, why)
         });
         ServiceReply {
@@ -134,14 +143,17 @@ impl Question<'_> {
     fn read(&self, content: &Content, meaning: Meaning) -> Option<ServiceReply> {
         let request = &self.call.request;
         let refund_no = request.refund_no.as_ref().map_or("", |number| number.as_str());
+        let is_sharing = sharing::is_sharing(request.kind);
         let is_other = |named: &str, asked| !named.is_empty() && named != asked;
         if is_other(&content.out_trade_no, request.charge_no.as_str())
             || is_other(&content.out_request_no, refund_no)
+            || is_sharing && is_other(&content.trade_no, self.call.channel_ref.as_str())
         {
             return None;
         }
         let reply = match &*content.code {
             "" => return None,
+            codes::DONE if is_sharing => return self.shared(content),
             codes::DONE => self.done(content)?,
             codes::PAYER_CONFIRMS => self.says(ChannelStatus::Unavailable),
             _ => return Some(self.refused(content, meaning)),
@@ -152,6 +164,21 @@ impl Question<'_> {
             return None;
         }
         Some(ServiceReply { channel_ref: short(&content.trade_no), ..reply })
+    }
+
+    fn executes_follow_up(&self) -> bool {
+        matches!(self.call.request.kind, kind::REFUND | kind::SHARE | kind::FINISH)
+    }
+
+    /// The response to a share names only the trade, and that to its query only the share.
+    fn shared(&self, content: &Content) -> Option<ServiceReply> {
+        if self.executes_follow_up() {
+            let done = self.moved(self.call.request.amount.minor());
+            let channel_ref = short(&content.settle_no);
+            return (!content.trade_no.is_empty()).then_some(ServiceReply { channel_ref, ..done });
+        }
+        sharing::found(self.call, content.royalty_detail_list.as_deref().unwrap_or_default())
+            .filter(|it| it.status == ChannelStatus::NotFound || !content.out_request_no.is_empty())
     }
 
     /// Interprets the answer to a request that was carried out.
@@ -237,22 +264,31 @@ impl Question<'_> {
         let (request, again) = (&self.call.request, self.call.again);
         let nothing = ServiceReply::nothing(request.currency);
         // The engine repeats a refund that is turned away, and takes a charge for not sent.
-        let turned_away = request.kind == kind::REFUND || (request.kind == kind::CHARGE && !again);
+        let turned_away = self.executes_follow_up() || (request.kind == kind::CHARGE && !again);
         let reply = match (meaning, request.kind) {
             // Refusing a resent request says nothing about the earlier copy.
-            (Meaning::Declined(reason), kind::CHARGE | kind::REFUND) if again => {
-                ServiceReply { detail: reason.wire(), ..nothing }
-            }
+            (
+                Meaning::Declined(reason),
+                kind::CHARGE | kind::REFUND | kind::SHARE | kind::FINISH,
+            ) if again => ServiceReply { detail: reason.wire(), ..nothing },
             (Meaning::Declined(reason), _) => ServiceReply::declined(request.currency, reason),
+            (Meaning::Duplicate, kind::SHARE) => {
+                ServiceReply { detail: Reason::ChannelDeclined.wire(), ..nothing }
+            }
+            (Meaning::Finished, _) => return self.moved(request.amount.minor()),
+            (Meaning::Early, _) => ServiceReply { turned_away, ..nothing },
             (Meaning::Absent, _) => self.says(ChannelStatus::NotFound),
             (Meaning::Slow, _) => ServiceReply { slow: true, turned_away, ..nothing },
+            (Meaning::TopUp, kind::REFUND) if self.call.freezes => {
+                ServiceReply { advice: Some(UNFREEZE), turned_away, ..nothing }
+            }
             (Meaning::TopUp, _) => ServiceReply { advice: Some(TOP_UP), turned_away, ..nothing },
             (Meaning::Unauthorised, _) => {
                 ServiceReply { advice: Some(UNAUTHORISED), turned_away, ..nothing }
             }
             (Meaning::Frozen, _) => ServiceReply { advice: Some(FROZEN), ..nothing },
             (Meaning::Broken, _) => ServiceReply { failed: true, ..nothing },
-            (Meaning::Doubt, _) => nothing,
+            (Meaning::Doubt | Meaning::Duplicate, _) => nothing,
             (Meaning::Unknown, _) => ServiceReply { unknown_code: true, ..nothing },
         };
         let named = Some(codes::bare(&content.sub_code)).filter(|name| !name.is_empty());
@@ -346,6 +382,22 @@ pub(super) fn authorising_seller(
         (codes::DONE, "valid") => Ok(content.user_id),
         (codes::DONE, _) => Err("Alipay reports that it is no longer valid".to_owned()),
         _ => Err(format!("Alipay did not confirm it: {code}")),
+    }
+}
+
+/// Checks that Alipay has added or removed a receiver.
+pub(super) fn confirm_receiver(
+    account: &Account,
+    method: &str,
+    response: &HttpMessage<'_>,
+) -> Result<(), String> {
+    let (content, verified) = open(account, method, response.body);
+    // Not the message, which may quote the name or the token.
+    let code = short(codes::bare(&content.sub_code));
+    verified.map_err(|why| format!("the outcome is unknown: {why} {code}"))?;
+    match (&*content.code, &*content.result_code) {
+        (codes::DONE, "SUCCESS") => Ok(()),
+        (_, result) => Err(format!("Alipay did not confirm the change: {code}{}", short(result))),
     }
 }
 

@@ -3,7 +3,7 @@
 //! `code` gives the class of an error. Only a business failure (40004) needs its `sub_code`, which
 //! the tables have without its prefix: Alipay's documents spell that `ACQ.`, `AQC.` or not at all.
 //! An unlisted code settles nothing. Of the official SDK's codes, the tables omit those of
-//! features that no request uses: pre-authorisation, sub-merchants and profit sharing.
+//! features that no request uses: pre-authorisation, sub-merchants and subsidies.
 
 use protocol::channel::kind;
 use protocol::code::Reason;
@@ -28,6 +28,12 @@ pub(super) enum Meaning {
     Unauthorised,
     /// Alipay has frozen the trade.
     Frozen,
+    /// The payment cannot be shared yet. Other payments need not slow down.
+    Early,
+    /// A share's ID is in use, so an earlier copy may have been paid.
+    Duplicate,
+    /// What a finish asks for has already happened.
+    Finished,
     /// Alipay does not work. The outcome is in doubt.
     Broken,
     /// The outcome is in doubt and must be queried.
@@ -36,7 +42,9 @@ pub(super) enum Meaning {
     Unknown,
 }
 
-use Meaning::{Absent, Broken, Declined, Doubt, Frozen, Slow, TopUp, Unknown};
+use Meaning::{
+    Absent, Broken, Declined, Doubt, Duplicate, Early, Finished, Frozen, Slow, TopUp, Unknown,
+};
 use Reason::{ChannelDeclined, ChannelRisk, InsufficientFunds, PayerInvalid};
 
 type Table = &'static [(&'static str, Meaning)];
@@ -94,6 +102,7 @@ const CHARGE: Table = &[
     ("MOBILE_PAYMENT_SWITCH_OFF", Declined(PayerInvalid)),
     ("NOT_CERTIFIED_USER", Declined(PayerInvalid)),
     ("NOT_SUPPORT_PAYMENT_INST", Declined(PayerInvalid)),
+    ("NOT_SUPPORT_ROYALTY", Declined(ChannelDeclined)),
     ("NOW_TIME_AFTER_EXPIRE_TIME_ERROR", Declined(ChannelDeclined)),
     ("NO_PAYMENT_INSTRUMENTS_AVAILABLE", Declined(InsufficientFunds)),
     ("OPEN_ID_NOT_TINY_APP", Declined(PayerInvalid)),
@@ -134,6 +143,7 @@ const QUERY: Table = &[("TRADE_NOT_EXIST", Absent)];
 
 /// Codes in answer to a refund.
 const REFUND: Table = &[
+    ("ALLOC_AMOUNT_VALIDATE_ERROR", Declined(ChannelDeclined)),
     ("BUYER_ENABLE_STATUS_FORBID", Declined(ChannelDeclined)),
     ("BUYER_ERROR", Declined(ChannelDeclined)),
     ("BUYER_NOT_EXIST", Declined(ChannelDeclined)),
@@ -150,10 +160,12 @@ const REFUND: Table = &[
     ("REASON_TRADE_BEEN_FREEZEN", Declined(ChannelDeclined)),
     ("REASON_TRADE_REFUND_FEE_ERR", Declined(ChannelDeclined)),
     ("REASON_TRADE_STATUS_INVALID", Declined(ChannelDeclined)),
+    ("REFUNDALLOC_UNAUTH_LIMIT", Declined(ChannelDeclined)),
     ("REFUND_ACCOUNT_NOT_EXIST", Declined(ChannelDeclined)),
     ("REFUND_AMT_NOT_EQUAL_TOTAL", Declined(ChannelDeclined)),
     ("REFUND_CHARGE_ERROR", Doubt),
     ("REFUND_FEE_ERROR", Declined(ChannelDeclined)),
+    ("REFUND_ROYALTY_PAYEE_ACCOUNT_NOT_EXIST", Declined(ChannelDeclined)),
     ("SELLER_BALANCE_NOT_ENOUGH", TopUp),
     ("TRADE_HAS_CLOSE", Declined(ChannelDeclined)),
     ("TRADE_HAS_FINISHED", Declined(ChannelDeclined)),
@@ -174,17 +186,66 @@ const REVERSE: Table = &[
     ("TRADE_HAS_FINISHED", Declined(ChannelDeclined)),
 ];
 
+/// Codes in response to a share or a finish.
+const SHARE: Table = &[
+    ("ACCESS_FORBIDDEN", Declined(ChannelDeclined)),
+    ("ALLOC_AMOUNT_VALIDATE_ERROR", Declined(ChannelDeclined)),
+    ("ALLOC_REFUSE_AFTER_REFUND", Declined(ChannelDeclined)),
+    ("ALLOC_REFUSE_BEFORE_SETTLE", Early),
+    ("ALREADY_FINISH_ALLOC", Declined(ChannelDeclined)),
+    ("CUSTOMER_VALIDATE_ERROR", Declined(ChannelDeclined)),
+    ("DISCORDANT_REPEAT_REQUEST", Duplicate),
+    ("DUP_OUT_REQUEST_NO", Duplicate),
+    ("FREQUENCY_LIMITED", Early),
+    ("ILLEGAL_REQUEST", Declined(ChannelDeclined)),
+    ("ILLEGAL_SETTLE_STATE", Declined(ChannelDeclined)),
+    ("INVALID_PARAMETER", Declined(ChannelDeclined)),
+    ("MERCHANT_RISK_LIMIT", Declined(ChannelDeclined)),
+    ("NOT_SUPPORT_ROYALTY", Declined(ChannelDeclined)),
+    ("PARTNER_ERROR", Declined(ChannelDeclined)),
+    ("REASON_TRADE_STATUS_INVALID", Declined(ChannelDeclined)),
+    ("ROYALTY_ACCOUNTS_EQUAL", Declined(ChannelDeclined)),
+    ("ROYALTY_ACCOUNT_INVALID", Declined(ChannelDeclined)),
+    ("ROYALTY_ACCOUNT_NAME_NOT_MATCH", Declined(ChannelDeclined)),
+    ("ROYALTY_ACCOUNT_NOT_EXIST", Declined(ChannelDeclined)),
+    ("ROYALTY_PAYER_ACCOUNT_NOT_CERTIFY", Declined(ChannelDeclined)),
+    ("ROYALTY_PAYER_ACCOUNT_NOT_EXIST", Declined(ChannelDeclined)),
+    ("ROYALTY_PAYER_ACCOUNT_NO_BALANCE", Declined(ChannelDeclined)),
+    ("ROYALTY_RECEIVER_ACCOUNT_NOT_CERTIFY", Declined(ChannelDeclined)),
+    ("ROYALTY_RECEIVER_ACCOUNT_NOT_EXIST", Declined(ChannelDeclined)),
+    ("ROYALTY_RECEIVER_ACCOUNT_NO_BALANCE", Declined(ChannelDeclined)),
+    ("ROYALTY_RECEIVER_INVALID", Declined(ChannelDeclined)),
+    ("SETTLE_SCENE_NOT_SUPPORT", Declined(ChannelDeclined)),
+    ("TRADE_NOT_EXIST", Declined(ChannelDeclined)),
+    ("TRADE_SETTLE_ERROR", Doubt),
+    ("TRADE_STATUS_ERROR", Declined(ChannelDeclined)),
+    ("TXN_RESULT_ACCOUNT_BALANCE_NOT_ENOUGH", Declined(ChannelDeclined)),
+    ("UN_SUPPORT_BIZ_TYPE", Declined(ChannelDeclined)),
+    ("USER_ACCOUNT_HAD_FREEZEN", Declined(ChannelDeclined)),
+    ("USER_LOGONID_DUP", Declined(ChannelDeclined)),
+];
+
+/// Codes in response to their query. None is documented for an unknown ID, but the first may mean it.
+const SHARE_QUERY: Table = &[
+    ("INVALID_PARAMETER", Absent),
+    ("MERCHANT_TRADE_NOT_MATCH", Doubt),
+    ("OPENID_APPID_NOT_MATCH", Doubt),
+];
+
 /// The meaning of an error in answer to a request of this [`kind`].
 pub(super) fn meaning(asked: u8, code: &str, sub_code: &str) -> Meaning {
     let (table, moves_money) = match asked {
         kind::CHARGE => (CHARGE, true),
         kind::REFUND => (REFUND, true),
         kind::REVERSE => (REVERSE, false),
+        kind::SHARE | kind::FINISH => (SHARE, true),
+        kind::QUERY_SHARE | kind::QUERY_FINISH => (SHARE_QUERY, false),
         _ => (QUERY, false),
     };
     match (code, bare(sub_code)) {
         ("20000", _) | (_, "SYSTEM_ERROR" | "unknow-error") => Broken,
         ("40005", _) => Slow,
+        ("40004", "ALREADY_FINISH_ALLOC") if asked == kind::FINISH => Finished,
         ("40004", name) if moves_money => listed(table, name).unwrap_or(Unknown),
         ("40004", name) => {
             // A query or a cancel may fail for any other request's reasons.

@@ -14,9 +14,11 @@ mod envelope;
 mod keys_file;
 mod notice;
 mod parameters;
+pub(crate) mod receivers;
 mod request;
 pub mod sellers;
 mod serial;
+mod sharing;
 pub mod terms;
 #[cfg(test)]
 mod tests;
@@ -88,11 +90,12 @@ pub static CODE: Product = Product {
             refused_repeat_counts: true,
             hides_refused_reversals: false,
             may_miss_refunds: false,
+            may_miss_shares: true,
             first_query_waits: true,
             may_fail_over: false,
             reverse_not_before_us: 0,
             refund_spacing_us: 3_000_000,
-            share_spacing_us: 0,
+            share_spacing_us: 3_000_000,
             hashed_refund_numbers: true,
             held_after_restore: false,
             needs_own_account: false,

@@ -6,7 +6,7 @@
 use super::account::Account;
 use super::sellers::{self, TOKEN};
 use super::terms::Terms;
-use super::{AGREEMENT, Shop, bill, form, parameters, yuan};
+use super::{AGREEMENT, Shop, bill, form, parameters, sharing, yuan};
 use crate::{Call, HostTime, HttpRequest, Product, ServiceCall, ServiceReply, Unsent, spelled};
 use protocol::channel::{ChannelStatus, kind};
 use protocol::code::{Method, Scene};
@@ -116,6 +116,8 @@ pub(super) fn method(product: &Product, asked: u8) -> &'static str {
         // Never a cancel: a delayed one would refund a payment that the switch has called PAID.
         (kind::REVERSE, true) => "alipay.trade.close",
         (kind::REFUND, _) => "alipay.trade.refund",
+        (kind::SHARE | kind::FINISH, _) => "alipay.trade.order.settle",
+        (kind::QUERY_SHARE | kind::QUERY_FINISH, _) => "alipay.trade.order.settle.query",
         _ => "alipay.trade.fastpay.refund.query",
     }
 }
@@ -135,6 +137,9 @@ impl Draft<'_> {
         let request = &self.call.request;
         if request.currency.as_str() != CURRENCY {
             return Err(Unsent::Unfit("the currency is not CNY"));
+        }
+        if sharing::is_sharing(request.kind) {
+            return self.send(&sharing::content(self.call, self.now)?, "");
         }
         if !(kind::CHARGE..=kind::QUERY_REFUND).contains(&request.kind) {
             return Err(Unsent::Unfit("unsupported operation"));
@@ -168,6 +173,9 @@ impl Draft<'_> {
             .ok_or(Unsent::Unfit("the payer's details are not available at this site"))?;
         let way = way(self.product, payer).map_err(Unsent::Unfit)?;
         content["total_amount"] = yuan::format(self.call.request.amount).into();
+        if self.call.freezes {
+            content["extend_params"]["royalty_freeze"] = "true".into();
+        }
         content["subject"] = self.subject(payer).into();
         parameters::add(&mut content, self.shop, payer);
         // The merchant did not start this payment, so the wallet's records name its link.

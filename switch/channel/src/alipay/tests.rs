@@ -9,6 +9,7 @@ mod certificates;
 mod notices;
 mod requests;
 mod service_provider;
+mod shares;
 
 use super::*;
 use crate::keys::{SigningKey, VerifyingKey};

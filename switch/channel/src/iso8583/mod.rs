@@ -74,6 +74,7 @@ pub static PURCHASE: Product = Product {
             refused_repeat_counts: false,
             hides_refused_reversals: false,
             may_miss_refunds: false,
+            may_miss_shares: false,
             first_query_waits: false,
             may_fail_over: false,
             reverse_not_before_us: 0,

@@ -83,6 +83,7 @@ pub static CODE: Product = Product {
             refused_repeat_counts: true,
             hides_refused_reversals: true,
             may_miss_refunds: true,
+            may_miss_shares: false,
             first_query_waits: true,
             may_fail_over: false,
             reverse_not_before_us: 0,

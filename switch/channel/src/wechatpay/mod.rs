@@ -117,6 +117,7 @@ pub static ORDER: Product = Product {
             refused_repeat_counts: true,
             hides_refused_reversals: false,
             may_miss_refunds: false,
+            may_miss_shares: false,
             first_query_waits: true,
             may_fail_over: true,
             reverse_not_before_us: 0,

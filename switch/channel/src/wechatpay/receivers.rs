@@ -32,12 +32,12 @@ pub struct ReceiverChange {
     pub details: Option<ReceiverDetails>,
 }
 
-/// What WeChat Pay needs to add a receiver.
+/// What a wallet needs to add a receiver.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ReceiverDetails {
-    /// One of [`RELATIONS`].
+    /// One of [`RELATIONS`]. Alipay needs none.
     pub relation: String,
-    /// The legal name, which WeChat Pay compares with the receiver's. A person's may be empty.
+    /// The legal name, which the wallet compares with the receiver's. A person's may be empty.
     pub name: String,
 }
 
@@ -46,8 +46,7 @@ pub(crate) fn caller<'a>(
     adapter: &'a dyn Adapter,
     account: &'a str,
 ) -> Result<(&'a Account, Merchant<'a>), String> {
-    let wechat =
-        adapter.downcast::<WechatPay>().ok_or("only WeChat Pay has profit-sharing receivers")?;
+    let wechat = adapter.downcast::<WechatPay>().ok_or("not a WeChat Pay channel")?;
     let (keys, merchant) = wechat.account(account).map_err(|why| why.to_string())?;
     let usual = keys.apps.choose(&wechat.shop.appid, merchant, Way::Codepay, None);
     Ok((keys, usual.unwrap_or(Merchant { appid: keys.apps.first_listed(), ..merchant })))

@@ -330,6 +330,11 @@ impl Level {
         self >= Self::DRAINS
     }
 
+    /// Checks that every leader can send shares to Alipay.
+    pub(crate) fn check_alipay_sharing(self) -> Result<(), Rejection> {
+        self.require(12)
+    }
+
     /// A G record can park a card refund. Earlier versions would send it without unparking it.
     pub(crate) fn parks_refunds(self) -> bool {
         self.0 >= 12

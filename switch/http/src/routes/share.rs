@@ -15,7 +15,7 @@ use axum::response::Response;
 use protocol::client::Client;
 use protocol::code::{Code, Reason, RefundState};
 use protocol::id::OutRefundNo;
-use protocol::message::{self, Auth, Payout, QueryRefund, Receiver, RefundReply};
+use protocol::message::{self, Auth, FieldAtFault, Payout, QueryRefund, Receiver, RefundReply};
 use protocol::money::{Amount, Currency};
 use protocol::text::REASON_MAX;
 use serde::Serialize;
@@ -33,8 +33,8 @@ request! {
         amount: Option<Amount>,
         /// The payment's currency.
         currency: Option<Currency>,
-        /// `TYPE:ACCOUNT`, as registered with WeChat Pay. The type is `MERCHANT_ID`,
-        /// `PERSONAL_OPENID` or `PERSONAL_SUB_OPENID`.
+        /// `TYPE:ACCOUNT`, as registered with the payment's wallet. The type is `MERCHANT_ID`,
+        /// `PERSONAL_OPENID` or `PERSONAL_SUB_OPENID` at WeChat Pay, and `ALIPAY_USER_ID` at Alipay.
         receiver: Option<Signable<RECEIVER_MAX>>,
         /// `true` ends sharing, and unfreezes the rest for the merchant.
         finish: Option<bool>,
@@ -94,7 +94,7 @@ impl ShareRequest {
         let currency = self.currency.ok_or_else(|| missing("currency"))?;
         let receiver = self.receiver.as_ref().ok_or_else(|| missing("receiver"))?;
         let form = "expected MERCHANT_ID:, PERSONAL_OPENID: or PERSONAL_SUB_OPENID: followed by \
-            an account";
+            an account, or ALIPAY_USER_ID: followed by 16 digits that start with 2088";
         let receiver =
             Receiver::parse(receiver.0.as_bytes()).ok_or_else(|| refused("receiver", form))?;
         Ok(Some(Payout { amount, currency, receiver }))
@@ -131,9 +131,15 @@ pub(super) async fn create(
         auth: Auth::NONE,
     };
     let client = front.way.client().await?;
-    let told = asked.through(&client).share(&share, asked.signer(), front.deadline).await?;
-    asked.rule_out_link(&front, told.code).await?;
-    asked.told(respond(&asked, &out_share_no, &told))
+    let told =
+        asked.through(&client).share_with_parts(&share, asked.signer(), front.deadline).await?;
+    asked.rule_out_link(&front, told.reply.code).await?;
+    asked.told(match FieldAtFault::of(told.parts()) {
+        Some(FieldAtFault(name)) if name.as_str() == "receiver" => {
+            Err(refused("receiver", "must belong to the wallet that took the payment"))
+        }
+        _ => respond(&asked, &out_share_no, &told.reply),
+    })
 }
 
 pub(super) async fn query(

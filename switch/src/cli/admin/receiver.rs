@@ -14,11 +14,11 @@ pub(super) enum ReceiverCommand {
     Add {
         /// Merchant.
         mch: String,
-        /// TYPE:ACCOUNT, such as MERCHANT_ID:1900000110.
+        /// TYPE:ACCOUNT, such as MERCHANT_ID:1900000110 or ALIPAY_USER_ID:2088000000000110.
         receiver: String,
-        /// What the receiver is to the merchant.
+        /// What the receiver is to the merchant; required at WeChat Pay.
         #[arg(long, value_parser = RELATIONS)]
-        relation: String,
+        relation: Option<String>,
         /// The receiver's legal name; required for MERCHANT_ID.
         #[arg(long)]
         name: Option<String>,
@@ -29,6 +29,9 @@ pub(super) enum ReceiverCommand {
         mch: String,
         /// TYPE:ACCOUNT.
         receiver: String,
+        /// Alipay: also stop sending it the merchant's new payments with profit_sharing.
+        #[arg(long)]
+        last: bool,
     },
 }
 
@@ -39,12 +42,13 @@ pub(super) fn run<W: Write>(
 ) -> Result<(), Failure> {
     match command {
         ReceiverCommand::Add { mch, receiver, relation, name } => {
+            let relation = relation.unwrap_or_default();
             let request = AddReceiverRequest { mch, receiver, relation, name };
             let approval: Approval = client.post("/v1/merchant/receiver/add", &request)?;
             screen.show(&approval, |it| format!("{}\n", it.done))
         }
-        ReceiverCommand::Remove { mch, receiver } => {
-            let request = RemoveReceiverRequest { mch, receiver };
+        ReceiverCommand::Remove { mch, receiver, last } => {
+            let request = RemoveReceiverRequest { mch, receiver, last };
             screen.done(&client.post("/v1/merchant/receiver/remove", &request)?)
         }
     }

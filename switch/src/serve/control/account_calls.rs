@@ -30,7 +30,7 @@ impl NodeControl {
             AccountCall::Agreement(_) => "agreement",
             AccountCall::VerifyToken(_) => "app_auth_token",
             AccountCall::ExchangeCode(_) => "app_auth_code",
-            AccountCall::Receiver(_) => "receiver",
+            AccountCall::Receiver(_) | AccountCall::AlipayReceiver(..) => "receiver",
         };
         later(async move {
             let result = tokio::time::timeout(TIMEOUT, send(&links, &account, &call))
@@ -59,6 +59,7 @@ async fn send(links: &[HttpLink], account: &str, call: &AccountCall) -> Result<S
     let id = signer(account);
     Err(match call {
         AccountCall::Receiver(_) => format!("no keys file has mchid {id}"),
+        AccountCall::AlipayReceiver(..) => format!("no keys file has app_id {id}"),
         _ => format!("no keys file has app_id {id} with service_provider = true"),
     })
 }

@@ -1,11 +1,11 @@
-//! Adds and removes the receivers of a merchant's shares. WeChat Pay keeps the list, and the log
+//! Adds and removes the receivers of a merchant's shares. The wallet keeps the list, and the log
 //! records who requested each change.
 
 use crate::api::{AddReceiverRequest, Done, RemoveReceiverRequest};
 use crate::channel::wechatpay::receivers::{RELATIONS, ReceiverChange, ReceiverDetails};
-use crate::channel::{AccountCall, wechatpay};
+use crate::channel::{AccountCall, alipay};
 use crate::engine::kind_of_set;
-use crate::engine::settings::{Change, Kind, Owner};
+use crate::engine::settings::{Change, Kind, Owner, Settings};
 use crate::shared::approvals::{Approvals, Moment, in_effect, pending};
 use crate::shared::request::{Json, Refusal, Routed, json, label, mch_id, wait};
 use crate::shared::{Context, Operator, Site, settings};
@@ -20,6 +20,7 @@ pub(crate) type ReceiverApprovals = Approvals<(MchId, String), Request>;
 #[derive(Clone, PartialEq)]
 pub(crate) struct Request {
     mch_id: MchId,
+    provider: &'static str,
     /// One for each set, because a share is paid by the account that took the payment.
     accounts: BTreeSet<String>,
     change: ReceiverChange,
@@ -40,17 +41,31 @@ pub(crate) async fn add(
             None => return Ok(pending(&request.describe())),
         }
     }
-    Ok(in_effect(request.execute(&site, operators).await?))
+    let mut done = request.execute(&site, operators).await?;
+    // Only now, because Alipay's confirmation proves that the seller has the contract.
+    done += request.set_alipay_sharing(&site, operators, true).await?;
+    Ok(in_effect(done))
 }
 
 /// A removal sends money nowhere and may be urgent, so it never waits for approval.
 pub(crate) async fn remove(
     State(site): Site,
     Extension(operator): Operator,
-    Json(RemoveReceiverRequest { mch, receiver }): Json<RemoveReceiverRequest>,
+    Json(RemoveReceiverRequest { mch, receiver, last }): Json<RemoveReceiverRequest>,
 ) -> Routed {
     let request = Request::new(&site, &mch, ReceiverChange { receiver, details: None }).await?;
-    Ok(json(&Done { done: request.execute(&site, [operator, ShortText::EMPTY]).await? }))
+    let operators = [operator, ShortText::EMPTY];
+    // First, so that it also works for an account that Alipay rejects.
+    let stopped = match last {
+        true if !request.is_alipay() => return Err(Refusal::bad_request("last: only for Alipay")),
+        true => request.set_alipay_sharing(&site, operators, false).await?,
+        false => "",
+    };
+    let done = request.execute(&site, operators).await.map_err(|mut error| {
+        error.message += stopped;
+        error
+    })?;
+    Ok(json(&Done { done: done + stopped }))
 }
 
 fn details(body: &AddReceiverRequest) -> Result<ReceiverDetails, Refusal> {
@@ -58,7 +73,8 @@ fn details(body: &AddReceiverRequest) -> Result<ReceiverDetails, Refusal> {
     if name.is_empty() && body.receiver.starts_with("MERCHANT_ID:") {
         return Err(Refusal::bad_request("name: a MERCHANT_ID needs its full legal name"));
     }
-    if !RELATIONS.contains(&body.relation.as_str()) {
+    let is_omitted = body.relation.is_empty() && body.receiver.starts_with("ALIPAY_USER_ID:");
+    if !is_omitted && !RELATIONS.contains(&body.relation.as_str()) {
         return Err(Refusal::bad_request(format!("relation: one of {}", RELATIONS.join(", "))));
     }
     Ok(ReceiverDetails { relation: body.relation.clone(), name: name.to_owned() })
@@ -66,41 +82,84 @@ fn details(body: &AddReceiverRequest) -> Result<ReceiverDetails, Refusal> {
 
 impl Request {
     async fn new(site: &Context, mch: &str, change: ReceiverChange) -> Result<Self, Refusal> {
-        if Receiver::parse(change.receiver.as_bytes()).is_none() {
+        let Some(provider) = Receiver::parse(change.receiver.as_bytes()).map(Receiver::provider)
+        else {
             return Err(Refusal::bad_request(
-                "receiver: expected TYPE:ACCOUNT, such as MERCHANT_ID:1900000110",
+                "receiver: expected TYPE:ACCOUNT, such as MERCHANT_ID:1900000110 or \
+                 ALIPAY_USER_ID:2088000000000110",
             ));
-        }
+        };
         let mch_id = mch_id(mch)?;
         settings::read_at_leader(site, Owner::Merchant(mch_id)).await?;
         let accounts = wait(site.control.merchant_in_use(mch_id)).await?.accounts;
-        let accounts =
-            accounts.into_iter().filter(|it| kind_of_set(&it.service) == wechatpay::SERVICE.kind);
+        let accounts = accounts.into_iter().filter(|it| kind_of_set(&it.service) == provider);
         let accounts = BTreeSet::from_iter(accounts.map(|it| it.account));
         if accounts.is_empty() {
-            return Err(Refusal::bad_request("mch: the merchant has no wechatpay account"));
+            return Err(Refusal::bad_request(format!(
+                "mch: the merchant has no {provider} account"
+            )));
         }
-        Ok(Self { mch_id, accounts, change })
+        Ok(Self { mch_id, provider, accounts, change })
+    }
+
+    fn is_alipay(&self) -> bool {
+        self.provider == alipay::SERVICE.kind
+    }
+
+    /// Returns a remark for the operator if that changes anything.
+    async fn set_alipay_sharing(
+        &self,
+        site: &Context,
+        operators: [ShortText; 2],
+        is_on: bool,
+    ) -> Result<&'static str, Refusal> {
+        let owner = Owner::Merchant(self.mch_id);
+        if !self.is_alipay() || settings::read(site, owner).await?.shares_at_alipay() == is_on {
+            return Ok("");
+        }
+        settings::update(site, operators, owner, |_| Ok(vec![Change::alipay_sharing(is_on)]))
+            .await?;
+        Ok(match is_on {
+            true => "; the merchant's payments with profit_sharing can now go to Alipay",
+            false => "; the merchant's payments with profit_sharing no longer go to Alipay",
+        })
+    }
+
+    fn call(&self, site: &Context, stored: &Settings, account: &str) -> AccountCall {
+        if !self.is_alipay() {
+            return AccountCall::Receiver(self.change.clone());
+        }
+        // The adapter rejects a seller's account without a token.
+        let token = stored
+            .get(Kind::AlipayToken, account)
+            .and_then(|it| site.kek.unwrap_setting(&self.mch_id, &it).ok())
+            .map(|it| String::from_utf8_lossy(it.expose()).into_owned());
+        AccountCall::AlipayReceiver(self.change.clone(), token.unwrap_or_default())
     }
 
     fn describe(&self) -> String {
         let ReceiverChange { receiver, details } = &self.change;
         let account = Vec::from_iter(self.accounts.iter().map(String::as_str)).join(" and ");
         match details {
+            Some(it) if it.relation.is_empty() => format!("add {receiver} to account {account}"),
             Some(it) => format!("add {receiver} ({}) to account {account}", it.relation),
             None => format!("remove {receiver} from account {account}"),
         }
     }
 
     /// The record comes first, so that a crash cannot leave a receiver that nobody requested.
-    async fn execute(self, site: &Context, operators: [ShortText; 2]) -> Result<String, Refusal> {
+    async fn execute(&self, site: &Context, operators: [ShortText; 2]) -> Result<String, Refusal> {
         let (owner, text) = (Owner::Merchant(self.mch_id), self.describe());
-        let record = Change::set(Kind::ReceiverRequest, "", &text, b"");
+        let (name, wallet) =
+            if self.is_alipay() { (self.provider, "Alipay") } else { ("", "WeChat Pay") };
+        let record = Change::set(Kind::ReceiverRequest, name, &text, b"");
         settings::update(site, operators, owner, |_| Ok(vec![record.clone()])).await?;
+        let stored = settings::read(site, owner).await?;
         // All calls start at once, so that a frozen account cannot keep the change from the others.
-        let calls = Vec::from_iter(self.accounts.iter().map(|account| {
-            site.control.call_account(account, AccountCall::Receiver(self.change.clone()))
-        }));
+        let calls =
+            Vec::from_iter(self.accounts.iter().map(|account| {
+                site.control.call_account(account, self.call(site, &stored, account))
+            }));
         let (mut failure, mut confirmed) = (None, String::new());
         for (account, call) in self.accounts.iter().zip(calls) {
             match wait(call).await {
@@ -108,7 +167,7 @@ impl Request {
                 Err(error) => failure = Some(error),
             }
         }
-        let Some(mut error) = failure else { return Ok(format!("WeChat Pay confirmed: {text}")) };
+        let Some(mut error) = failure else { return Ok(format!("{wallet} confirmed: {text}")) };
         error.message += &confirmed;
         Err(error)
     }

@@ -150,11 +150,12 @@ pub struct WrappedGrant {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AddReceiverRequest {
-    /// The merchant whose WeChat Pay account pays the shares.
+    /// The merchant whose account pays the shares.
     pub mch: String,
     /// `TYPE:ACCOUNT`, as in a share.
     pub receiver: String,
-    /// WeChat Pay's `relation_type`, such as `STORE`.
+    /// WeChat Pay's `relation_type`, such as `STORE`. Alipay needs none.
+    #[serde(default)]
     pub relation: String,
     /// The receiver's legal name; required for `MERCHANT_ID`. It is not stored.
     pub name: Option<String>,
@@ -165,8 +166,11 @@ pub struct AddReceiverRequest {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RemoveReceiverRequest {
-    /// The merchant whose WeChat Pay account pays the shares.
+    /// The merchant whose account pays the shares.
     pub mch: String,
     /// `TYPE:ACCOUNT`, as in a share.
     pub receiver: String,
+    /// Alipay: also stop sending it the merchant's new payments with `profit_sharing`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub last: bool,
 }

@@ -332,6 +332,7 @@ impl Engine {
             let salt = self.next_salt();
             refund_no = refund.kind.number(&order.digest, salt);
         }
+        let again = again || self.may_repeat_lost_share(refund);
         let (execute, query) = refund.kind.requests();
         let kind = if operation == Operation::Refund { execute } else { query };
         out.sends.push(Send {
@@ -388,14 +389,21 @@ impl Engine {
         if matches!(evidence, Evidence::NotSent) {
             self.copy_was_not_sent(case);
         }
+        let may_miss_share = self.may_miss_share(operation.sequence, kind);
         if operation.operation == Operation::Refund {
             self.copy_has_ended(case, evidence);
+            // The next copy is then the first, whose rejection needs no operator.
+            let is_void = matches!(evidence, Evidence::NotSent | Evidence::TurnedAway { .. });
+            if may_miss_share && is_void && self.is_only_copy(case) {
+                self.was_never_sent(case);
+            }
         }
         let mut statement = self.compare_refund(place, evidence);
         // A host's answers to the copies of a refund look alike, and another copy may be booked.
         let is_at_host = self.state.orders.purchase(operation.sequence, attempt).is_some();
+        // So may the repeat of a share whose first copy is rejected late.
         // So may a copy that a leader after the sender has sent.
-        let is_ambiguous = is_at_host || self.is_inherited(case);
+        let is_ambiguous = is_at_host || may_miss_share || self.is_inherited(case);
         if is_ambiguous && statement.class == Class::Declined && !self.is_only_copy(case) {
             statement = Statement::plain(Class::Silent, Reason::None);
         }
@@ -427,7 +435,7 @@ impl Engine {
                 return self.next_step(case, now);
             }
             let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
-            if self.contract(channel).rules.may_miss_refunds {
+            if may_miss_share || self.contract(channel).rules.may_miss_refunds {
                 let unproven = Statement::plain(Class::NotFound, reason);
                 return self.conclude_refund(place, RefundState::Manual, &unproven, now, out);
             }

@@ -6,14 +6,16 @@
 
 use crate::config::{FINISHES_MIN, REFUNDS_MAX_WITH_SHARING, SHARES_MAX};
 use crate::input::{Now, ShareInput};
+use crate::leader::pay::NotTaken;
 use crate::leader::{Owner, Postponed, Refused};
 use crate::merchant::MerchantStatus;
 use crate::order::{FollowUp, FollowUpKind, PayFlags, REVERSAL_ORDINAL};
 use crate::record::RefundedBy;
+use crate::settings::sharing::ALIPAY;
 use crate::{Engine, Mutation, Outputs};
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::id::OutRefundNo;
-use protocol::message::Share;
+use protocol::message::{Receiver, Share};
 use protocol::money::{Amount, Currency};
 use protocol::text;
 
@@ -35,11 +37,43 @@ impl Engine {
         self.config.channels.iter().any(|channel| channel.sharing)
     }
 
+    /// Whether a merchant has chosen to share at this channel's provider.
+    #[cold]
+    pub(crate) fn shares_at(&self, merchant: u32, channel: u16) -> bool {
+        self.provider_kind(channel) != Some(ALIPAY)
+            || self.state.merchants.at(merchant).merchant.settings.shares_at_alipay()
+    }
+
+    /// Whether a trade that this channel has found may be frozen. No query says so, and another
+    /// product's channel may have charged it.
+    pub(crate) fn may_be_frozen_at(&self, channel: u16) -> bool {
+        let mut sharing = self.config.channels.iter().filter(|it| it.sharing);
+        sharing.any(|it| self.provider_kind(it.number) == self.provider_kind(channel))
+    }
+
+    fn provider_kind(&self, channel: u16) -> Option<&str> {
+        Some(self.channel(channel)?.service.as_ref()?.kind.as_str())
+    }
+
+    /// Whether only the rejection of a follow-up's sole copy proves that it has failed.
+    pub(super) fn may_miss_share(&self, sequence: u64, kind: FollowUpKind) -> bool {
+        kind.is_sharing()
+            && self.contract(self.state.orders[sequence].attempt.channel).rules.may_miss_shares
+    }
+
+    /// Whether a restore may have lost an earlier copy of such a share. The merchant can retry it
+    /// long after the window has closed.
+    pub(super) fn may_repeat_lost_share(&self, share: &FollowUp) -> bool {
+        self.may_miss_share(share.sequence, share.kind)
+            && (self.has_lost_records(share.sequence)
+                || self.window().is_open(self.state.orders[share.sequence].attempt.channel))
+    }
+
     pub(crate) fn share(&mut self, input: &ShareInput, now: Now, out: &mut Outputs) {
-        if let Err(refused) = self.try_share(input, now, out) {
+        if let Err(NotTaken(refused, field)) = self.try_share(input, now, out) {
             let mut reply = self.refusal(&input.origin, (&input.order, &input.digest), refused);
             if refused.0 == Code::InvalidField {
-                reply.body.field_at_fault = Some(Share::TAG.0);
+                reply.body.field_at_fault = field.or(Some(Share::TAG.0));
             }
             out.replies.push(reply);
         }
@@ -50,7 +84,7 @@ impl Engine {
         input: &ShareInput,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), NotTaken> {
         let origin = &input.origin;
         let merchant = self.merchant_of(origin)?;
         let found = self.find_order(merchant, &input.order, &input.digest);
@@ -58,7 +92,7 @@ impl Engine {
         let known = self.find_share(sequence, &input.out_share_no);
         if let Some((place, known)) = known.filter(|_| !self.mutated(Mutation::SharesTwice)) {
             let is_same = input.is_retry_of(known, self.state.orders[sequence].currency);
-            return self.retry_follow_up(place, is_same, origin, now, out);
+            return Ok(self.retry_follow_up(place, is_same, origin, now, out)?);
         }
         let checked = self.check_sharing(sequence, input).map_err(Refused::from);
         if self.is_settling(sequence)
@@ -68,6 +102,11 @@ impl Engine {
             return Ok(());
         }
         checked?;
+        let provider = self.provider_kind(self.state.orders[sequence].attempt.channel);
+        let receiver = input.payout.as_ref().and_then(|(.., to)| Receiver::parse(to.as_bytes()));
+        if receiver.zip(provider).is_some_and(|(to, provider)| to.provider() != provider) {
+            return Err(NotTaken::invalid("receiver"));
+        }
         let place = self.start_share(sequence, input, None, now, out)?;
         self.attach(Owner::Refund(place), origin.waiter, origin.wait_us, false, now);
         Ok(())
@@ -109,6 +148,10 @@ impl Engine {
             (!order.state.is_final(), Code::OrderNotFinal),
             (order.state != OrderState::Paid, Code::NotPaid),
             (!order.flags.has(PayFlags::SHARING), Code::InvalidField),
+            (
+                self.is_adopted(sequence) && !self.may_share_adopted(sequence, is_share),
+                Code::NoRoute,
+            ),
             (collides && !self.mutated(Mutation::SharesTwice), Code::IdempotencyConflict),
             (
                 all(FollowUpKind::Finish).any(|it| it.state == RefundState::Success),
@@ -124,6 +167,13 @@ impl Engine {
             None if all(FollowUpKind::Share).any(FollowUp::is_open) => Err(Code::OrderNotFinal),
             None => Ok(()),
         }
+    }
+
+    /// Routing has not checked an adopted payment, and Alipay would share it even if it is not frozen.
+    fn may_share_adopted(&self, sequence: u64, is_share: bool) -> bool {
+        let order = &self.state.orders[sequence];
+        self.shares_at(order.merchant, order.attempt.channel)
+            || !is_share && self.state.level.check_alipay_sharing().is_ok()
     }
 
     /// The ordinals that a payment has left, apart from those that its refunds may need.

@@ -71,8 +71,7 @@ impl Engine {
         let is_code = PayFlags::of_checkout(checkout) == PayFlags::CODE;
         let flags = [
             (is_authorised, PayFlags::AUTHORISE),
-            // The provider rejects a share if it has frozen nothing.
-            (contract.sharing, PayFlags::SHARING),
+            (self.may_be_frozen_at(channel), PayFlags::SHARING),
             (checkout.is_some(), if is_code { PayFlags::CODE } else { PayFlags::LINK }),
             // Its event must name the link, as if the checkout had asked.
             (probe.is_claim, flags_by_id(&probe.out_trade_no)),
@@ -189,6 +188,9 @@ fn with_request<'a>(mut begin: Begin<'a>, pay: &PayInput<'a>, state: State) -> B
     if state < State::Authorised {
         (begin.amount, begin.currency) = (pay.amount, pay.currency);
         begin.flags = pay.flags | PayFlags::ADOPTED;
+    } else if !pay.flags.has(PayFlags::SHARING) {
+        // Alipay would share it, although it is not frozen.
+        begin.flags = begin.flags.without(PayFlags::SHARING);
     }
     if !pay.forbidden_token && !pay.forbidden_tags {
         (begin.content, begin.payer_hash) = (pay.content, pay.payer_hash);

@@ -25,6 +25,9 @@ impl Engine {
             self.state.level.require(9)?;
         }
         self.gate_external_events(&mut edit)?;
+        if edit.changes.iter().any(crate::settings::Change::concerns_alipay_sharing) {
+            self.state.level.check_alipay_sharing()?;
+        }
         if edit.changes.iter().any(|it| it.is_h5() || crate::settings::codes::needs_level_9(it)) {
             self.state.level.require(9)?;
         }

@@ -240,7 +240,9 @@ impl Engine {
         if seeker.wish.flags.has(PayFlags::AUTHORISE) {
             self.can_authorise(contract, seeker.wish)?;
         }
-        if seeker.wish.flags.has(PayFlags::SHARING) && !contract.sharing {
+        if seeker.wish.flags.has(PayFlags::SHARING)
+            && !(contract.sharing && self.shares_at(seeker.merchant, channel))
+        {
             return Err(Passed::Unsupported);
         }
         if seeker.wish.flags.has(PayFlags::CHECKOUT) {

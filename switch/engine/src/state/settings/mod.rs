@@ -6,6 +6,7 @@
 pub mod codes;
 mod edit;
 mod h5;
+pub(crate) mod sharing;
 pub mod stores;
 
 pub use edit::{Edit, RewrappedKeys};

@@ -326,6 +326,35 @@ fn an_open_payment_does_not_expire_while_its_probe_has_no_result() {
 }
 
 #[test]
+fn an_adopted_payment_is_shared_at_alipay_only_if_it_may_be_frozen() {
+    use super::shares::alipay::{USER, allow, seller};
+    for (is_allowed, has_untagged_retry, code) in
+        [(true, false, Code::Ok), (true, true, Code::InvalidField), (false, false, Code::NoRoute)]
+    {
+        let mut world = seller();
+        allow(&mut world, is_allowed);
+        let mut it = Restored::resumed(world);
+        it.has(1, charge_no("a", 1), Success, 100);
+        if has_untagged_retry {
+            it.world.pay("a", 100);
+        }
+        assert_eq!(it.told(|world| world.ask_order("a")), PAID);
+        it.wait(60);
+        assert_eq!(it.refund(|world| shares::request(world, "s", 30, USER)).0, code);
+    }
+}
+
+#[test]
+fn a_frozen_payment_is_shared_although_another_product_adopts_it() {
+    let barcodes = ChannelConfig { sharing: true, ..service(1) };
+    let mut it =
+        Restored::resumed(world_with(vec![barcodes, wallet(2, &wechatpay::ORDER.contract)]));
+    (1..=2).for_each(|channel| it.has(channel, charge_no("a", 1), Success, 100));
+    let told = it.refund(|world| shares::request(world, "s", 30, "MERCHANT_ID:86"));
+    assert_eq!(told, (Code::Ok, RefundState::Success));
+}
+
+#[test]
 fn an_adoption_has_the_providers_discount_and_only_a_retrys_tags() {
     for is_retry in [false, true] {
         let mut it = Restored::resumed(World::new());

@@ -234,6 +234,23 @@ fn a_code_for_profit_sharing_offers_only_wallets_that_share() {
 }
 
 #[test]
+fn a_code_freezes_money_at_alipay_only_while_its_merchant_shares_there() {
+    use crate::tests::rules::{services::assign, shares::alipay::allow};
+    let contract = &switch_channel::alipay::ORDER.contract;
+    let channels = [orders(1).under_contract("alipay", contract, String::new()), orders(2)];
+    let mut world = world_with(channels.map(|it| ChannelConfig { sharing: true, ..it }).into());
+    assign(&mut world, true, "alipay", "2021").unwrap();
+    name_wallets(&mut world);
+    let terms = "currency=CNY min=1 max=50 created_ms=1 ends_ms=0 store=a";
+    store_code(&mut world, &format!("tags=profit_sharing=true {terms}"));
+    for is_on in [false, true, false] {
+        let wallets = profile(&mut world, CODE).unwrap().wallets;
+        assert_eq!(wallets.iter().any(|it| it.wallet.as_str() != "wechatpay"), is_on);
+        allow(&mut world, !is_on);
+    }
+}
+
+#[test]
 fn a_crowd_gets_through_a_merchants_default_rate_and_a_flood_does_not() {
     let mut world = shop_with(orders(2), Limits { pay_per_minute: 100, burst: 20, ..limits() });
     for at in 0..180 {

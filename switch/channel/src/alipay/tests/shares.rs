@@ -1,0 +1,138 @@
+//! Profit sharing.
+
+use super::requests::Signed;
+use super::*;
+use crate::AccountCall;
+use crate::wechatpay::receivers::ReceiverChange;
+use ChannelStatus::{Declined, NotFound, Pending, Success, Unavailable};
+
+const USER: &str = "2088000000000110";
+const RECEIVER: &str = "ALIPAY_USER_ID:2088000000000110";
+
+fn sharing_call(asked: u8, again: bool) -> ServiceCall<'static> {
+    let (receiver, channel_ref) = (Some(RECEIVER), ShortText::new(TRADE_NO.as_bytes()).unwrap());
+    let mut it = ServiceCall { receiver, channel_ref, again, ..call(kind::REFUND) };
+    it.request.kind = asked;
+    it
+}
+
+fn reply(asked: u8, again: bool, response: &Value) -> ServiceReply {
+    let body = envelope(request::method(&CODE, asked), response);
+    adapter(&CODE, WITH_PUBLIC_KEY).answer(
+        &sharing_call(asked, again),
+        &message(body.as_bytes()),
+        NOW,
+        &[0; 16],
+    )
+}
+
+#[test]
+fn a_share_is_resent_under_its_own_id_and_a_finish_under_a_new_one() {
+    let sent = |asked, again| {
+        let call = sharing_call(asked, again);
+        Signed::of(adapter(&CODE, WITH_PUBLIC_KEY).request(&call, NOW, &[0; 16]).unwrap()).content()
+    };
+    let share = json!({
+        "trade_no": TRADE_NO, "out_request_no": REFUND_NO, "royalty_mode": "sync",
+        "royalty_parameters": [{
+            "royalty_type": "transfer", "trans_in_type": "userId", "trans_in": USER,
+            "amount": "0.30", "desc": "till-7*42",
+        }],
+    });
+    for again in [false, true] {
+        assert_eq!(sent(kind::SHARE, again), share);
+        let finish = sent(kind::FINISH, again);
+        assert_eq!(finish["extend_params"]["royalty_finish"], "true");
+        assert_eq!(finish.get("royalty_parameters"), None);
+        assert_eq!(finish["out_request_no"] != REFUND_NO, again);
+    }
+}
+
+#[test]
+fn a_share_succeeds_only_for_its_trade() {
+    for (trade_no, status) in [(TRADE_NO, Success), ("7", Unavailable), ("", Unavailable)] {
+        let response = json!({ "code": "10000", "trade_no": trade_no, "settle_no": "9" });
+        assert_eq!(reply(kind::SHARE, false, &response).status, status, "{trade_no}");
+    }
+}
+
+#[test]
+fn a_query_must_show_this_share_to_this_receiver() {
+    let entry = |operation: &str, state: &str, amount: Value, to: &str| json!({ "operation_type": operation, "state": state, "amount": amount, "trans_in": to });
+    let transfer = |state, to| entry("transfer", state, json!("0.30"), to);
+    let paid = transfer("SUCCESS", USER);
+    let returned = entry("transfer_refund", "SUCCESS", json!("0.10"), "");
+    for (id, list, expected) in [
+        (REFUND_NO, json!([returned, paid]), (Success, 30)),
+        (REFUND_NO, json!([entry("transfer", "SUCCESS", json!(0.29), "")]), (Success, 29)),
+        (REFUND_NO, json!([transfer("SUCCESS", "2088000000000111")]), (Success, 0)),
+        (REFUND_NO, json!([paid, paid]), (Success, 0)),
+        (REFUND_NO, json!([transfer("PROCESSING", USER)]), (Pending, 0)),
+        (REFUND_NO, json!([transfer("FAIL", USER)]), (NotFound, 0)),
+        (REFUND_NO, json!([transfer("NEW", USER)]), (Unavailable, 0)),
+        ("other", json!([paid]), (Unavailable, 0)),
+        ("", json!([paid]), (Unavailable, 0)),
+        ("", Value::Null, (NotFound, 0)),
+    ] {
+        let response =
+            json!({ "code": "10000", "out_request_no": id, "royalty_detail_list": list });
+        let said = reply(kind::QUERY_SHARE, true, &response);
+        assert_eq!((said.status, said.amount), expected, "{response}");
+    }
+}
+
+#[test]
+fn only_the_final_rejection_of_a_first_copy_is_a_decline() {
+    for (asked, again, code, status, is_rejection) in [
+        (kind::SHARE, false, "ALLOC_AMOUNT_VALIDATE_ERROR", Declined, true),
+        (kind::SHARE, true, "ALLOC_AMOUNT_VALIDATE_ERROR", Unavailable, true),
+        (kind::SHARE, false, "DUP_OUT_REQUEST_NO", Unavailable, true),
+        (kind::SHARE, false, "DISCORDANT_REPEAT_REQUEST", Unavailable, true),
+        (kind::SHARE, false, "TRADE_SETTLE_ERROR", Unavailable, false),
+        (kind::SHARE, false, "UNLISTED", Unavailable, false),
+        (kind::SHARE, false, "ALREADY_FINISH_ALLOC", Declined, true),
+        (kind::FINISH, true, "ALREADY_FINISH_ALLOC", Success, false),
+        (kind::FINISH, false, "DUP_OUT_REQUEST_NO", Unavailable, false),
+        (kind::CHARGE, false, "NOT_SUPPORT_ROYALTY", Declined, true),
+        (kind::QUERY_SHARE, true, "INVALID_PARAMETER", NotFound, false),
+        (kind::QUERY_SHARE, true, "MERCHANT_TRADE_NOT_MATCH", Unavailable, false),
+    ] {
+        let said = reply(asked, again, &refusal("40004", &format!("ACQ.{code}")));
+        assert_eq!((said.status, said.detail != 0), (status, is_rejection), "{asked} {code}");
+    }
+    let early = reply(kind::SHARE, false, &refusal("40004", "ACQ.ALLOC_REFUSE_BEFORE_SETTLE"));
+    assert!(early.turned_away && !early.slow);
+}
+
+#[test]
+fn an_unsigned_throttle_leaves_a_share_in_doubt() {
+    let (call, response) =
+        (sharing_call(kind::SHARE, false), HttpMessage { status: 429, ..message(b"") });
+    let said = adapter(&CODE, WITH_PUBLIC_KEY).answer(&call, &response, NOW, &[0; 16]);
+    assert!(!said.slow && !said.turned_away);
+}
+
+#[test]
+fn a_refund_that_cannot_debit_a_receiver_fails() {
+    for code in [
+        "ACQ.ALLOC_AMOUNT_VALIDATE_ERROR",
+        "ACQ.REFUNDALLOC_UNAUTH_LIMIT",
+        "ACQ.REFUND_ROYALTY_PAYEE_ACCOUNT_NOT_EXIST",
+    ] {
+        assert_eq!(reply(kind::REFUND, false, &refusal("40004", code)).status, Declined, "{code}");
+    }
+}
+
+#[test]
+fn a_change_of_receivers_needs_a_signed_success() {
+    let change = ReceiverChange { receiver: RECEIVER.into(), details: None };
+    let call = AccountCall::AlipayReceiver(change, String::new());
+    let [done, failed] = ["SUCCESS", "FAIL"].map(|result| {
+        let content = json!({ "code": "10000", "result_code": result });
+        envelope("alipay.trade.royalty.relation.unbind", &content)
+    });
+    let adapter = adapter(&CODE, WITH_PUBLIC_KEY);
+    let results = [done, failed.replacen("FAIL", "SUCCESS", 1), failed]
+        .map(|body| call.response(&*adapter, APP_ID, &message(body.as_bytes()), NOW).is_ok());
+    assert_eq!(results, [true, false, false]);
+}

@@ -1,0 +1,32 @@
+//! Whether a merchant shares payments at Alipay. From level 12.
+//!
+//! Channels serve all merchants. One that has receivers only at WeChat Pay must not have its money
+//! frozen at Alipay, where it could not share it.
+
+use super::{Change, Kind, Settings};
+
+/// The setting exists while the merchant shares there.
+const NAME: &str = "alipay-sharing";
+/// The kind of Alipay's accounts, and the name of a request about its receivers.
+pub(crate) const ALIPAY: &str = "alipay";
+
+impl Change {
+    /// Allows or stops new frozen payments at Alipay.
+    pub fn alipay_sharing(is_on: bool) -> Self {
+        match is_on {
+            true => Self::set(Kind::Policy, NAME, "on", b""),
+            false => Self::remove(Kind::Policy, NAME),
+        }
+    }
+
+    pub(crate) fn concerns_alipay_sharing(&self) -> bool {
+        matches!((self.kind, &*self.name), (Kind::Policy, NAME) | (Kind::ReceiverRequest, ALIPAY))
+    }
+}
+
+impl Settings {
+    /// Whether Alipay may freeze the merchant's payments.
+    pub fn shares_at_alipay(&self) -> bool {
+        self.get(Kind::Policy, NAME).is_some()
+    }
+}

@@ -1,0 +1,191 @@
+//! Shares at a provider whose query cannot deny one.
+
+use super::*;
+use crate::input::AdminCommand;
+use crate::routing::{Routes, Takes};
+use crate::settings::{self, Change, Edit, Owner};
+use crate::tests::rules::services::assign;
+use protocol::code::Reason;
+use protocol::message::{OrderReply, Parts, PayerWallet};
+use std::sync::Arc;
+use switch_channel::alipay::CODE;
+
+pub(crate) const USER: &str = "ALIPAY_USER_ID:2088000000000110";
+
+fn edit(world: &mut World, change: Change) -> Result<String, String> {
+    let owner = Owner::Merchant(mch());
+    let edit = Edit::new(owner, world.engine.settings(owner).unwrap().clone(), vec![change]);
+    world.command(AdminCommand::EditSettings(Box::new(edit)))
+}
+
+pub(crate) fn allow(world: &mut World, is_on: bool) {
+    edit(world, Change::alipay_sharing(is_on)).unwrap();
+}
+
+pub(crate) fn seller() -> World {
+    let channel = sharing(1).under_contract("alipay", &CODE.contract, String::new());
+    let mut world = world_with(vec![channel]);
+    assign(&mut world, true, "alipay", "2021").unwrap();
+    world
+}
+
+fn paid() -> World {
+    let mut world = seller();
+    allow(&mut world, true);
+    pay_tagged(&mut world);
+    let charge = world.sent(Operation::Charge);
+    world.answer(&charge, Success);
+    world
+}
+
+fn state(world: &World) -> RefundState {
+    world.view("a").refunds[0].state
+}
+
+/// Loses a follow-up's first copy, and returns it with its repeat.
+fn two_copies(world: &mut World) -> [Send; 2] {
+    world.settle();
+    let first = next(world, Operation::Refund);
+    world.evidence(first.operation, Evidence::Lost);
+    let query = next(world, Operation::QueryRefund);
+    world.answer(&query, NotFound);
+    let repeat = next(world, Operation::Refund);
+    assert_eq!(repeat.request.refund_no, first.request.refund_no);
+    [first, repeat]
+}
+
+/// Responds to an hour of queries.
+fn queries_say(world: &mut World, status: ChannelStatus) -> RefundState {
+    for _ in 0..3_600 {
+        for query in std::mem::take(&mut world.out.sends) {
+            assert_eq!(query.operation.operation, Operation::QueryRefund);
+            world.answer(&query, status);
+        }
+        world.pass(SECOND);
+    }
+    state(world)
+}
+
+fn reject_repeat(world: &mut World) {
+    let [_, repeat] = two_copies(world);
+    let detail = Reason::ChannelDeclined.wire();
+    world.answer_as(repeat.operation, &repeat, ChannelStatus::Unavailable, detail);
+}
+
+#[test]
+fn a_rejected_repeat_fails_a_refund_but_never_a_share() {
+    let world = &mut paid();
+    request(world, "s", 30, USER);
+    reject_repeat(world);
+    assert_eq!(queries_say(world, NotFound), RefundState::Manual);
+    restart_from_checkpoint(world);
+    assert_eq!(queries_say(world, NotFound), RefundState::Manual);
+    assert_eq!(queries_say(world, Success), RefundState::Success);
+
+    let world = &mut paid();
+    world.refund("a", "r", 30);
+    reject_repeat(world);
+    assert_eq!(queries_say(world, NotFound), RefundState::Failed);
+}
+
+#[test]
+fn operators_can_fail_such_a_share_and_the_merchant_then_finishes() {
+    let world = &mut paid();
+    request(world, "s", 30, USER);
+    reject_repeat(world);
+    queries_say(world, NotFound);
+    world.decide(Some("s"), false, "ben");
+    world.settle();
+    assert_eq!((state(world), share(world, "f", 0)), (RefundState::Failed, Code::Ok));
+}
+
+#[test]
+fn a_first_copys_rejection_is_final_unless_a_repeat_has_left() {
+    let world = &mut paid();
+    request(world, "s", 30, USER);
+    assert!(!responds(world, SHARE, Declined).service.unwrap().again);
+    assert_eq!(state(world), RefundState::Failed);
+
+    let world = &mut paid();
+    request(world, "s", 30, USER);
+    let [first, repeat] = two_copies(world);
+    world.answer(&first, Declined);
+    world.answer(&repeat, Success);
+    assert_eq!(state(world), RefundState::Success);
+}
+
+#[test]
+fn a_throttled_copy_counts_only_after_a_lost_one() {
+    for was_lost in [false, true] {
+        let world = &mut paid();
+        request(world, "s", 30, USER);
+        world.settle();
+        let copy =
+            if was_lost { two_copies(world)[1].clone() } else { next(world, Operation::Refund) };
+        world.evidence(copy.operation, Evidence::TurnedAway { advice: None });
+        assert_eq!(next(world, Operation::Refund).service.unwrap().again, was_lost);
+    }
+}
+
+#[test]
+fn a_finish_whose_repeat_is_rejected_may_have_succeeded() {
+    let world = &mut paid();
+    share(world, "f", 0);
+    reject_repeat(world);
+    assert_eq!(queries_say(world, NotFound), RefundState::Manual);
+}
+
+#[test]
+fn after_a_restore_every_share_is_a_repeat() {
+    let world = &mut paid();
+    world.restore_at(world.log.len());
+    request(world, "s", 30, USER);
+    assert!(responds(world, SHARE, Success).service.unwrap().again);
+}
+
+#[test]
+fn another_wallets_receiver_is_rejected_before_the_log() {
+    for (mut world, receiver) in [(paid(), STORE), (frozen(), USER)] {
+        let blocks = world.log.len();
+        let asked = request(&mut world, "s", 30, receiver);
+        world.settle();
+        let body = world.take_reply(asked).unwrap();
+        assert_eq!((body.code(), body.field_at_fault), (Code::InvalidField, Some("receiver")));
+        assert_eq!(world.log.len(), blocks);
+    }
+}
+
+#[test]
+fn a_merchant_that_stops_sharing_still_shares_what_is_frozen() {
+    let world = &mut paid();
+    allow(world, false);
+    request(world, "s", 30, USER);
+    responds(world, SHARE, Success);
+}
+
+#[test]
+fn receivers_need_level_12() {
+    let world = &mut World::at_level(Level::known(11).unwrap(), config(vec![sharing(1)]), None);
+    let record = |name| Change::set(settings::Kind::ReceiverRequest, name, "add", b"");
+    edit(world, record("")).unwrap();
+    for change in [record("alipay"), Change::alipay_sharing(true)] {
+        assert!(edit(world, change).unwrap_err().contains("level 12"));
+    }
+}
+
+#[test]
+fn only_a_paid_payment_and_its_event_name_the_wallet() {
+    for (status, expected) in [(Success, Some(PayerWallet(short("alipay")))), (Declined, None)] {
+        let world = &mut seller();
+        let takes = vec![Takes { wallet: Some(short("alipay")), ..Takes::default() }];
+        world.give(Input::Routes(Arc::new(Routes { takes, ..Routes::new(Vec::new(), vec![1]) })));
+        world.give(Input::Subscribe { waiter: Default::default(), gateway: 1 });
+        let charge = world.charged("a", 100);
+        world.answer(&charge, status);
+        let (asked, mut body, mut parts) = (world.ask_order("a"), Vec::new(), Vec::new());
+        world.take_reply(asked).unwrap().encode(&mut body);
+        assert_eq!(PayerWallet::of(OrderReply::decode_with_parts(&body).unwrap().1), expected);
+        world.out.events[0].2.encode(&mut parts);
+        assert_eq!(PayerWallet::of(Parts::new(&parts)), expected);
+    }
+}
