@@ -218,7 +218,7 @@ fn group() -> Value {
         always("refunded", whole(), "The amount refunded from PAID payments."),
         always("net", whole(), "Net of refunds: `paid` minus `refunded`."),
         always("returned", whole(), "The amount that was charged and then refunded without ever counting as paid."),
-        maybe("shared", whole(), "Paid to receivers of shares, and not deducted from `net`. Absent: 0."),
+        maybe("shared", whole(), "Paid to receivers of shares, including what refunds at Alipay took back. It is not deducted from `net`. Absent: 0."),
     ])
 }
 

@@ -96,6 +96,9 @@ pub(super) fn totals(totals: &Totals) -> String {
         totals.from.map(|from| format!(" Counted since {}.", time_in(from, start_zone(totals))));
     let zone = totals.time_zone.as_ref().unwrap_or(&totals.utc_offset);
     text += &format!("Days begin at 00:00 {zone}.{}\n", since.unwrap_or_default());
+    if has_shares {
+        text += "Shared amounts include what refunds at Alipay took back from receivers.\n";
+    }
     text.extend(notes(totals.as_of, None, totals.tags_missing));
     text
 }

@@ -45,7 +45,7 @@ const FIGURES = [
   ["paid", t("Gross"), true, "n more"],
   ["refunded", t("Refunded"), true, "n more"],
   ["net", t("Net of refunds"), true, "n strong"],
-  ["shared", t("Shared"), true, "n more"],
+  ["shared", t("Shared before refunds"), true, "n more"],
 ];
 /** Users' spreadsheets refer to these. @type {Partial<Record<Figure, string>>} */
 const RELEASED_HEADINGS = { paid: t("Paid in"), net: t("Net") };

@@ -57,7 +57,7 @@ function details(story) {
     [t("Charged"), moved && money(moved, currency)],
     [t("Refunded"), refunded && money(refunded, currency)],
     [t("Being refunded"), reserved && money(reserved, currency)],
-    [t("Shared"), shared && money(shared, currency)],
+    [t("Shared before refunds"), shared && money(shared, currency)],
     [t("Reason"), word(story.reason, REASONS)],
     [t("Method"), word(story.method, METHODS)],
     [t("Scene"), word(story.scene, SCENES)],

@@ -13,12 +13,12 @@ const REASON_BYTES_MAX = 80;
 /** What is left to refund, in minor units. @param {Story} story */
 export const refundable = ({ state, moved, refunded, reserved }) => (state === "PAID" ? moved - refunded - reserved : 0);
 
-/** What receivers have got, in minor units. @param {Story} story */
+/** Paid to receivers, in minor units. @param {Story} story */
 export const shared_sum = ({ refunds }) => refunds.filter(it => it.kind === "SHARE" && it.state === "SUCCESS").reduce((sum, { amount }) => sum + amount, 0);
 
 /** @param {Story} story */
 const sharing_notice = story => (shared_sum(story) ? notice("wait",
-  t("{amount} was shared, and is not taken back from its receivers. Refunding that part costs the merchant, who must end the sharing first.",
+  t("{amount} was shared. Alipay may take it back from the receivers. Otherwise the merchant pays: end the sharing first.",
     { amount: money(shared_sum(story), story.currency) })) : nothing);
 
 /** @param {Story} story @param {Query} values */
