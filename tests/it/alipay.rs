@@ -1,6 +1,7 @@
 //! Payments at Alipay: the switch and the simulated service, which share no code.
 
 mod namespace;
+mod shares;
 
 use protocol::channel::{charge_number, order_digest};
 use protocol::id::{MchId, OutTradeNo};

@@ -63,6 +63,28 @@ async function scansAndRefunds(it) {
   assert.equal(await status(it, 'till'), 'TRADE_CLOSED');
 }
 
+async function shares(it) {
+  const account = '2088000000000222';
+  const relation = { outRequestNo: 'relation', receiverList: [{ type: 'userId', account }] };
+  assert.equal((await ask(it, 'royalty.relation.bind', relation)).resultCode, 'SUCCESS');
+  const { tradeNo } = await ask(it, 'pay', {
+    ...order('shared', 'FACE_TO_FACE_PAYMENT'),
+    scene: 'bar_code',
+    authCode: '28763443825664395',
+    extendParams: { royaltyFreeze: 'true' },
+  });
+  const settle = (outRequestNo, more) => until(outRequestNo, async () => (
+    (await ask(it, 'order.settle', { tradeNo, outRequestNo, ...more })).tradeNo === tradeNo
+  ));
+  const to = { royaltyType: 'transfer', transInType: 'userId', transIn: account, amount: '0.50' };
+  await settle('share', { royaltyParameters: [to] });
+  const found = await ask(it, 'order.settle.query', { tradeNo, outRequestNo: 'share' });
+  const details = found.royaltyDetailList.map((one) => [one.state, one.transIn, one.amount]);
+  assert.deepEqual(details, [['SUCCESS', account, '0.50']]);
+  await settle('finish', { extendParams: { royaltyFinish: 'true' } });
+  assert.equal((await ask(it, 'royalty.relation.unbind', relation)).resultCode, 'SUCCESS');
+}
+
 async function orders(it, notifyUrl) {
   const shown = await ask(it, 'precreate', order('qr', 'QR_CODE_OFFLINE'), { notifyUrl });
   assert.match(shown.qrCode, /^https:\/\//);
@@ -123,6 +145,7 @@ async function main() {
   await new Promise((done) => { merchant.listen(0, '127.0.0.1', done); });
   // Each account has its own numbers, so both use the same.
   for (const it of Object.values(clients)) {
+    await shares(it);
     await scansAndRefunds(it);
     await orders(it, `http://127.0.0.1:${merchant.address().port}/notice`);
     const notice = () => told.find((form) => form.app_id === it.config.appId);

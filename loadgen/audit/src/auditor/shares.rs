@@ -33,6 +33,14 @@ impl Share {
     pub(super) fn is_finish(&self) -> bool {
         self.receiver.is_empty()
     }
+
+    /// Each repeat of a finish at Alipay changes the last five of its ID's 32 characters.
+    fn has_id(&self, id: &str) -> bool {
+        self.number == id
+            || self.is_finish()
+                && self.succeeded != Some(false)
+                && id.get(..27).is_some_and(|stem| self.number.starts_with(stem))
+    }
 }
 
 impl Auditor {
@@ -119,7 +127,7 @@ impl Auditor {
         let charge = Number { digest: self.unmasked(charge.digest), ..charge };
         let all = self.table.find(&charge.digest).and_then(|at| self.shares.get_mut(&at));
         let logged = all.into_iter().flatten().find(|it| {
-            it.number == booked.number
+            it.has_id(&booked.number)
                 && it.receiver == booked.receiver.as_deref().unwrap_or_default()
                 && (it.is_finish() || it.amount == booked.amount)
                 && it.begun_ms <= booked.taken_ms + CLOCK_SLACK_MS

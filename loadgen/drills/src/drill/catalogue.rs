@@ -538,6 +538,7 @@ mod tests {
             "decline-code",         // Only chooses the code of --decline.
             "follow-up-code",       // No refund or share could succeed.
             "blocked",              // No payment of that account could.
+            "sharing",              // In lifecycle.
             "notice-never",         // In bad-days.
             "platform-certificate", // --rotate-at raises it.
             "v2",                   // Chooses a reading of the protocol.

@@ -14,7 +14,7 @@ const STEP_MAX: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Replacements in the sites' files, which are written for drills.
-const SETTINGS: [(&str, &str); 14] = [
+const SETTINGS: [(&str, &str); 15] = [
     // Small segments save a gigabyte of disk.
     ("[log]", "[log]\nsegment_mib = 8\nexpect_backups = false"),
     // A site that waits for a core is neither dead nor overloaded.
@@ -27,6 +27,7 @@ const SETTINGS: [(&str, &str); 14] = [
          in_doubt_alarm_ms = 3000\nmanual_after_ms = 4000",
     ),
     ("kind = \"wechatpay\"", "kind = \"wechatpay\"\nsharing = true\nshare_after_ms = 1000"),
+    ("kind = \"alipay\"", "kind = \"alipay\"\nsharing = true\nshare_after_ms = 1000"),
     ("kind = \"iso8583\"", "kind = \"iso8583\"\nauthorise_max_h = 168"),
     ("keys = \"channels/acquirer-", "keys = \"channels/acquirer-authorise-"),
     ("CNY = 156", "CNY = 156, EUR = 978, USD = 840"),
@@ -99,8 +100,19 @@ pub(super) async fn assign_accounts(stage: &Stage) -> Result<(), Failure> {
         for merchant in merchants {
             admin(&stage.deployment, &["account", merchant, kind.name, &account]).await?;
         }
+        for merchant in &merchants[1..] {
+            share_at_alipay(&stage.deployment, merchant).await?;
+        }
     }
     Ok(())
+}
+
+/// Gives a merchant its first receiver at Alipay.
+pub(crate) async fn share_at_alipay(
+    deployment: &Deployment,
+    merchant: &str,
+) -> Result<(), Failure> {
+    admin(deployment, &["receiver", "add", merchant, alipay::RECEIVER]).await.map(drop)
 }
 
 /// Stores a merchant's webhook, and returns its secret.

@@ -7,6 +7,7 @@ use super::code::{
     parameter,
 };
 use super::config::{Account, QrProduct};
+use super::sharing::{self, Step};
 use super::signing;
 use super::value::{self, DAY_MS, HOUR_MS, MINUTE_MS};
 use crate::web::bill::Day;
@@ -34,6 +35,7 @@ pub(super) enum Call {
     QueryAgreement(signing::Key),
     Unsign(signing::Key),
     Refund(Refund),
+    Sharing(Step, sharing::Request),
     /// With the refund's number, and whether its time is requested.
     QueryRefund(Wanted, String, bool),
     /// The address of a day's trade bill.
@@ -75,6 +77,8 @@ pub(super) struct Pay {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) body: Option<String>,
     pub(super) notify_url: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_frozen: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) signing: Option<Box<signing::Terms>>,
     /// `time_expire`, Unix milliseconds.
@@ -151,6 +155,7 @@ struct AgreementParams {
 #[derive(Deserialize)]
 struct ExtendParams {
     sys_service_provider_id: Option<String>,
+    royalty_freeze: Option<String>,
     hb_fq_num: Option<String>,
     hb_fq_seller_percent: Option<String>,
 }
@@ -167,6 +172,8 @@ impl Call {
             key.map_err(|_| parameter("biz_content: a JSON object of texts"))
         };
         let pay = |product| content()?.pay(product, form, account, now_ms).map(Self::Pay);
+        let sharing =
+            |step| Ok(Self::Sharing(step, sharing::Request::parse(form.get("biz_content"))?));
         match form.get("method").unwrap_or_default() {
             "alipay.open.auth.token.app" => match content()?.grant_type.as_deref() {
                 Some("authorization_code") => {
@@ -193,6 +200,10 @@ impl Call {
             "alipay.trade.close" => content()?.wanted().map(Self::Close),
             "alipay.trade.cancel" => content()?.wanted().map(Self::Cancel),
             "alipay.trade.refund" => content()?.refund().map(Self::Refund),
+            "alipay.trade.royalty.relation.bind" => sharing(Step::Bind),
+            "alipay.trade.royalty.relation.unbind" => sharing(Step::Unbind),
+            "alipay.trade.order.settle" => sharing(Step::Settle),
+            "alipay.trade.order.settle.query" => sharing(Step::Query),
             "alipay.trade.fastpay.refund.query" => {
                 let content = content()?;
                 let number = content.out_request_no()?.ok_or(parameter("out_request_no"))?;
@@ -224,6 +235,7 @@ impl Call {
             Self::QueryAgreement(key) | Self::Unsign(key) => key.number(),
             Self::Refund(Refund { out_request_no: Some(number), .. })
             | Self::QueryRefund(_, number, _) => number,
+            Self::Sharing(_, asked) => &asked.out_request_no,
             Self::Refund(Refund { trade, .. })
             | Self::Query(trade)
             | Self::Close(trade)
@@ -317,6 +329,10 @@ impl Content {
             subject,
             body: self.body.clone(),
             notify_url: form.get("notify_url").map(str::to_owned),
+            is_frozen: self
+                .extend_params
+                .iter()
+                .any(|it| it.royalty_freeze.as_deref() == Some("true")),
             signing: signing.transpose()?.map(Box::new),
             expires_ms: self.time_expire(made_ms)?,
             timeout_ms: duration(self.timeout_express.as_deref(), LIFE_MAX_MS)?
@@ -456,7 +472,7 @@ fn duration(text: Option<&str>, max_ms: u64) -> Result<Option<u64>, Refusal> {
     text.map(read).transpose()
 }
 
-fn is_user(id: &str) -> bool {
+pub(super) fn is_user(id: &str) -> bool {
     id.len() == 16 && id.starts_with("2088") && value::is_digits(id)
 }
 

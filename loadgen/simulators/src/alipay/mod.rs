@@ -19,6 +19,7 @@ mod refund;
 mod seller;
 mod serial;
 mod service;
+mod sharing;
 mod signing;
 #[cfg(test)]
 mod tests;
@@ -30,6 +31,8 @@ use super::web::service::Service;
 use super::web::{self, Kind};
 use crate::services::WalletKind;
 use service::Alipay;
+pub use sharing::RECEIVER;
+pub(crate) use sharing::Reading;
 
 /// Alipay in the list of services.
 pub const KIND: Kind = Kind {

@@ -83,7 +83,7 @@ impl Alipay {
             Status::Finished => Err(HAS_FINISHED),
             Status::Success if order.refunded + amount > order.terms.total => Err(REFUND_FEE_ERROR),
             Status::Success if is_hasty => Err(SYSTEM_ERROR),
-            Status::Success => Ok(()),
+            Status::Success => self.check_return(order, now_ms),
         }
     }
 

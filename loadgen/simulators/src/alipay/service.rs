@@ -8,6 +8,7 @@ use super::code::{
     business, parameter,
 };
 use super::config::{Account, Keys, ServiceFile};
+use super::sharing::{self, Reading, Step};
 use super::view::{self, Member};
 use super::{bill, gateway, notice};
 use crate::web::book::{News, Order, Place};
@@ -32,6 +33,7 @@ pub(super) const HTML: &str = "text/html;charset=utf-8";
 pub(super) struct Alipay {
     pub(super) frame: Frame<Pay>,
     pub(super) keys: Keys,
+    pub(super) sharing: sharing::Memory,
     /// Its address, as the sender of the current request knows it.
     pub(super) origin: String,
 }
@@ -61,7 +63,12 @@ impl Service for Alipay {
     type Terms = Pay;
 
     fn new(file: ServiceFile, path: &Path, frame: Frame<Pay>) -> Result<Self, Failure> {
-        Ok(Self { frame, keys: file.keys(path)?, origin: String::new() })
+        Ok(Self {
+            frame,
+            keys: file.keys(path)?,
+            sharing: sharing::Memory::default(),
+            origin: String::new(),
+        })
     }
 
     fn frame(&mut self) -> &mut Frame<Pay> {
@@ -224,7 +231,12 @@ impl Alipay {
             (Call::Pay(_), _) if self.frame.plan.blocked.contains(&account.app_id) => {
                 return Err(business("ACQ.SELLER_BEEN_BLOCKED", "商家账号被冻结"));
             }
-            (Call::Refund(_), Some(code)) => return Err(business(code, "业务处理失败")),
+            (Call::Pay(pay), _) if pay.is_frozen && self.reads(Reading::NoFreeze) => {
+                return Err(sharing::UNSUPPORTED);
+            }
+            (Call::Refund(_) | Call::Sharing(Step::Settle, _), Some(code)) => {
+                return Err(business(code, "业务处理失败"));
+            }
             _ => {}
         }
         let Done { member, new } = self.carry_out(account, call, exchange)?;
@@ -254,6 +266,7 @@ impl Alipay {
             Call::Close(wanted) => self.close(account, wanted, now_ms),
             Call::Cancel(wanted) => self.cancel(account, wanted, now_ms),
             Call::Refund(refund) => self.refund(account, refund, now_ms),
+            Call::Sharing(step, asked) => self.sharing(account, (*step, asked), now_ms),
             Call::QueryRefund(wanted, number, wants_time) => {
                 self.query_refund(account, wanted, number, *wants_time, now_ms)
             }

@@ -163,6 +163,7 @@ impl Alipay {
         if order.refunded > 0 {
             return Err(REFUND_FEE_ERROR);
         }
+        self.check_return(order, now_ms)?;
         self.frame.book.turn(at, Did::Cancel, end, Vec::new(), now_ms);
         Ok(Done::changed(member))
     }

@@ -83,14 +83,14 @@ pub fn asked(
     wallets().try_for_each(|kind| web::ledger::asked(dir, kind.name, with_misses, &mut apply))
 }
 
-/// Calls `apply` with each share or finish at WeChat Pay, and its charge.
+/// Calls `apply` with each share or finish at a wallet, and its charge.
 pub fn shares(dir: &Path, mut apply: impl FnMut(Number, &Share)) -> Result<(), Failure> {
-    let each = |entry: web::entry::Entry<serde::de::IgnoredAny>| {
+    let mut each = |entry: web::entry::Entry<serde::de::IgnoredAny>| {
         if let Some(share) = Share::of(&entry) {
             apply(entry.for_audit().charge, &share);
         }
     };
-    web::ledger::lines(dir, crate::wechatpay::KIND.name, each).map(drop)
+    wallets().try_for_each(|kind| web::ledger::lines(dir, kind.name, &mut each).map(drop))
 }
 
 /// As [`read`], without the wallets.

@@ -91,6 +91,9 @@ pub(crate) struct WebFaults {
     /// percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) older_forms: f64,
+    /// Alipay: another reading of its documents on profit sharing. May be repeated.
+    #[arg(long, value_name = "READING")]
+    pub(crate) sharing: Vec<crate::alipay::Reading>,
     /// Responses whose signature is missing, wrong, old or a probe, in percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) bad_signature: f64,

@@ -12,7 +12,7 @@ use crate::drill::targets::Targets;
 use loadgen_audit::Source;
 use loadgen_cluster::{Channels, Deployment, Served};
 use loadgen_common::{Exit, Failure};
-use loadgen_simulators::{acquirer, wechatpay};
+use loadgen_simulators::{acquirer, alipay, wechatpay};
 use serde::Deserialize;
 use shops::Shops;
 use std::collections::{BTreeSet, HashMap};
@@ -28,6 +28,14 @@ const FAULTS: [&str; 5] = [
 ];
 const NATIVE_FAULTS: [&str; 2] = ["--decline=8%", "--unchecked-refunds=100%"];
 const WALLET_FAULTS: [&str; 3] = ["--time-lapse=600", "--system-error=5%", "--refund-closed=10%"];
+/// Its queries miss a paid share, so the share is resent and rejected.
+const ALIPAY_FAULTS: [&str; 5] = [
+    "--time-lapse=600",
+    "--system-error=15%",
+    "--sharing=slow-query",
+    "--sharing=query-error",
+    "--sharing=rejects-repeats",
+];
 const HOST_FAULTS: [&str; 3] = ["--decline=3%", "--host-partial=3%", "--system-error=3%"];
 /// The time before each kill. A sale must reach its finish, after two shares three seconds apart.
 const LEAD: Duration = Duration::from_secs(10);
@@ -57,8 +65,12 @@ pub(crate) fn case() -> Case {
 }
 
 pub(crate) fn needs() -> Needs {
+    // A barcode that never reaches Alipay takes minutes to close.
+    let mut at_alipay = faults(&ALIPAY_FAULTS);
+    at_alipay.retain(|it| !it.starts_with("--drop-request"));
     let services = vec![
         Served { kind: &wechatpay::KIND, faults: faults(&WALLET_FAULTS) },
+        Served { kind: &alipay::KIND, faults: at_alipay },
         Served { kind: &acquirer::KIND, faults: faults(&HOST_FAULTS) },
     ];
     Needs { services, ..super::cards::host(&[]) }
@@ -70,6 +82,7 @@ pub(crate) fn configure(deployment: &Deployment) -> Result<(), Failure> {
         ("native", "authorise_max_h = 1"),
         ("iso8583", "authorise_max_h = 1"),
         ("wechatpay", "sharing = true\nshare_after_ms = 500"),
+        ("alipay", "sharing = true\nshare_after_ms = 500"),
     ] {
         let line = format!("\nkind = \"{kind}\"\n");
         deployment.configure(&line, &format!("{line}{keys}\n"))?;
@@ -78,10 +91,11 @@ pub(crate) fn configure(deployment: &Deployment) -> Result<(), Failure> {
 }
 
 fn all_states() -> BTreeSet<State> {
-    let [wallet, host] = [0, 1].map(|place| Channels::at(place).order);
+    let [wallet, host] = [0, 2].map(|place| Channels::at(place).order);
     let reserving = ["authorising", "authorised", "capturing", "voiding"];
     let reserving = reserving.into_iter().flat_map(|state| [(state, 1), (state, host)]);
-    reserving.chain([("sharing", wallet), ("finishing", wallet)]).collect()
+    let sharing = [wallet, Channels::at(1).code].map(|it| [("sharing", it), ("finishing", it)]);
+    reserving.chain(sharing.into_iter().flatten()).collect()
 }
 
 fn now_us() -> u64 {
@@ -117,7 +131,7 @@ impl Script<'_> {
     async fn kill_during_sales(&self, site: u8) -> Result<(Fault, BTreeSet<State>), Failure> {
         let deployment = &self.stage.deployment;
         let selling = self.shards_of(site).await?;
-        let shops = Shops::open(deployment, &selling)?;
+        let shops = Shops::open(deployment, &selling).await?;
         tokio::time::sleep(LEAD).await;
         // The shards may have moved meanwhile.
         let leaders = self.steady().await?;

@@ -5,6 +5,7 @@ mod bills;
 mod faults;
 mod published;
 mod refusals;
+mod shares;
 mod trades;
 
 use super::config::ServiceFile;

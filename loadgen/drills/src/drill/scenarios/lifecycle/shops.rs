@@ -3,9 +3,11 @@
 //! The audit does not see their responses, so they query every final one again at the end.
 
 use super::now_us;
+use crate::sandbox::setup::share_at_alipay;
 use hyper::Method;
 use loadgen_cluster::Deployment;
 use loadgen_common::{Exit, Failure};
+use loadgen_simulators::alipay;
 use loadgen_simulators::web::post::Post;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
@@ -13,10 +15,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-/// A third each for the native channel, cards and WeChat Pay.
-const SHOPS: usize = 36;
+/// The native channel, cards, WeChat Pay and Alipay.
+const PROVIDERS: usize = 4;
+const SHOPS: usize = 12 * PROVIDERS;
+/// A lost barcode payment takes minutes to close, which a till does not wait for.
+const TILL_PATIENCE: Duration = Duration::from_secs(5);
 const AMOUNT: i64 = 1_000;
 const PAUSE: Duration = Duration::from_millis(300);
 /// How long a request is retried, and how long an outcome may take.
@@ -43,7 +48,7 @@ struct Api {
 
 impl Shops {
     /// Starts to sell for merchants of these shards.
-    pub(super) fn open(deployment: &Deployment, shards: &[u16]) -> Done<Self> {
+    pub(super) async fn open(deployment: &Deployment, shards: &[u16]) -> Done<Self> {
         let token = std::fs::read_to_string(deployment.file("http.token")).map_err(|error| {
             Failure::environment(format_args!("cannot read http.token: {error}"))
         })?;
@@ -58,7 +63,10 @@ impl Shops {
         let led =
             merchants.iter().filter(|it| shards.contains(&it.id.shard(deployment.gateway.shards)));
         let mut tasks = JoinSet::new();
+        let Some(platform) = led.clone().next() else { return Ok(Self { api, tasks }) };
+        share_at_alipay(deployment, platform.id.as_str()).await?;
         for (shop, merchant) in led.cycle().take(SHOPS).enumerate() {
+            let merchant = if shop % PROVIDERS == 3 { platform } else { merchant };
             tasks.spawn_local(
                 Rc::clone(&api).sell(format!("{}/life-{run:x}-{shop}", merchant.id), shop),
             );
@@ -109,14 +117,15 @@ fn is_accepted(response: &Value) -> bool {
 impl Api {
     async fn sell(self: Rc<Self>, prefix: String, shop: usize) -> Done {
         // Shops that started together would be in the same state at each kill.
-        sleep(PAUSE * shop as u32 / 3).await;
-        for sale in (shop / 3..).take_while(|_| !self.is_closing.get()) {
+        sleep(PAUSE * shop as u32 / PROVIDERS as u32).await;
+        for sale in (shop / PROVIDERS..).take_while(|_| !self.is_closing.get()) {
             let path = format!("{prefix}-{sale}");
-            match shop % 3 {
+            match shop % PROVIDERS {
                 0 => self.authorise(&path, "WALLET", sale).await?,
                 // Card voids are slow. Each shop keeps its kind of sale, so that some always capture.
-                1 => self.authorise(&path, "CARD", shop / 3).await?,
-                _ => self.share(&path, sale).await?,
+                1 => self.authorise(&path, "CARD", shop / PROVIDERS).await?,
+                2 => self.sell_at_wechat(&path, sale).await?,
+                _ => self.sell_at_alipay(&path, sale).await?,
             }
             sleep(PAUSE).await;
         }
@@ -182,16 +191,30 @@ impl Api {
         demand(codes.iter().any(|code| response["code"] == *code), &path, &response)
     }
 
-    async fn share(&self, path: &str, sale: usize) -> Done {
+    async fn sell_at_wechat(&self, path: &str, sale: usize) -> Done {
         let mut body = payment("QR_CODE", LIFE_MS);
-        body["tags"] = json!({"profit_sharing": "true"});
+        body["tags"] = json!({"profit_sharing": "true", "wallets": "wechatpay"});
         if self.complete(path, &body).await?["state"] != "PAID" {
             return Ok(());
         }
-        let share =
-            |receiver: &str| json!({"amount": 150, "currency": "CNY", "receiver": receiver});
-        let (store, person) =
-            (share("MERCHANT_ID:1900000110"), share("PERSONAL_OPENID:oSimPartner"));
+        let shares = [(150, "MERCHANT_ID:1900000110"), (150, "PERSONAL_OPENID:oSimPartner")];
+        self.share(path, sale, shares).await
+    }
+
+    async fn sell_at_alipay(&self, path: &str, sale: usize) -> Done {
+        let mut body = payment("MICROPAY", LIFE_MS);
+        (body["scene"], body["payer_token"]) = ("POS".into(), format!("28{}", now_us()).into());
+        body["tags"] = json!({"profit_sharing": "true"});
+        let outcome = timeout(TILL_PATIENCE, self.complete(path, &body)).await.ok().transpose()?;
+        let Some(paid) = outcome.filter(|it| it["state"] == "PAID") else { return Ok(()) };
+        demand(paid["wallet"] == "alipay", path, &paid)?;
+        // So small that Alipay's limit would not stop a second payout.
+        self.share(path, sale, [(50, alipay::RECEIVER), (60, alipay::RECEIVER)]).await
+    }
+
+    async fn share(&self, path: &str, sale: usize, shares: [(i64, &str); 2]) -> Done {
+        let [store, person] =
+            shares.map(|(amount, to)| json!({"amount": amount, "currency": "CNY", "receiver": to}));
         let [first, second, rest] =
             ["first", "second", "rest"].map(|id| format!("{path}/shares/{id}"));
         tokio::try_join!(

@@ -1,0 +1,54 @@
+//! Profit sharing by a service provider's seller.
+
+use super::*;
+use tests::caller::{payment, with};
+
+const SELLER: &str = "2088000000000001";
+const PARTNER: &str = "ALIPAY_USER_ID:2088000000000222";
+
+#[test]
+fn a_seller_shares_once_it_has_a_receiver_although_responses_are_errors() {
+    let deployment = Deployment::init(2);
+    deployment.init_wallet(Provider::Alipay);
+    let keys = deployment.settings("channels/alipay.toml");
+    keys.set("accounts[0].service_provider", true);
+    let app = keys.text("accounts[0].app_id");
+    let seller = deployment.settings("alipay.toml").push("sellers");
+    seller.set("provider", &*app).set("seller_id", SELLER);
+    seller.set("tokens", ["202612BBtoken"]).set("codes", ["code"]);
+    let alipay = deployment.start_wallet(Provider::Alipay, "--time-lapse=600");
+    let channel = deployment.connect(&alipay, "code");
+    channel.set("sharing", true).set("share_after_ms", 200).set("refund_plan_ms", [200]);
+    deployment.route(["MICROPAY"], [2]);
+    let _switch = deployment.serve_providers();
+    let (caller, admin) = (Caller::new(&deployment), |line: &str| deployment.admin_line(line));
+    done(&admin(&format!("account M000001 alipay {app}/{SELLER} --app-auth-code code")));
+
+    let put = |path: &str, body: &Value| caller.ask("PUT", path, &body.to_string()).json();
+    let frozen = json!({ "amount": 1_000, "tags": { "profit_sharing": "true" } });
+    let sale = payment(with(barcode(ALIPAY_CODE), frozen));
+    let add = format!("receiver add M000001 {PARTNER}");
+    assert!(text(&admin(&format!("{add} --name 别家"))).contains("USERNAME_NOT_MATCH"));
+    assert_eq!(put("a", &sale)["code"], "NO_ROUTE");
+    done(&admin(&add));
+    for id in ["a", "b", "c"] {
+        put(id, &sale);
+        assert_eq!(caller.ends(id, "PAID")["wallet"], "alipay");
+    }
+    let share = |to: &str| json!({ "amount": 100, "currency": "CNY", "receiver": to });
+    assert_eq!(put("a/shares/s", &share("MERCHANT_ID:7"))["field"], "receiver");
+
+    alipay.replan("--time-lapse=600\n--system-error=100%\n--sharing=rejects-repeats\n");
+    for (path, body) in [("a/shares/s", share(PARTNER)), ("b/shares/f", json!({ "finish": true }))]
+    {
+        put(path, &body);
+        caller.ends(path, "SUCCESS");
+    }
+    assert_eq!(alipay.ledger().matches(PARTNER).count(), 1);
+
+    alipay.replan("--time-lapse=600");
+    done(&admin(&format!("receiver remove M000001 {PARTNER} --last")));
+    assert_eq!(put("d", &sale)["code"], "NO_ROUTE");
+    put("c/shares/s", &share(PARTNER));
+    assert_eq!(caller.ends("c/shares/s", "FAILED")["channel_ref"], "ROYALTY_RECEIVER_INVALID");
+}
