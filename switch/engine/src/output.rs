@@ -27,6 +27,8 @@ pub struct Outputs {
     pub block: Vec<u8>,
     /// Number of records in `block`.
     pub block_records: u32,
+    /// The shortest delay of those records. Meaningless while there are none.
+    pub block_delay: Delay,
     /// Answers to gateways.
     pub replies: Vec<Reply>,
     /// Requests to channels.
@@ -43,6 +45,18 @@ pub struct Outputs {
     pub stages: Vec<(Stage, u64)>,
     /// Payments of this leader whose first record became durable.
     pub begun: u64,
+}
+
+/// How long a record may wait for others, to share their write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Delay {
+    /// Cards, native channels and commands.
+    #[default]
+    None,
+    /// Its payment's provider takes far longer.
+    Short,
+    /// Nobody waits for it.
+    Long,
 }
 
 /// What follows an event's fields.

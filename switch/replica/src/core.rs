@@ -146,7 +146,8 @@ pub struct Replica {
     pub(super) tickets: VecDeque<Ticket>,
     /// Followers that were probed without entries, a bit each.
     asked: u64,
-    /// Followers that have acknowledged entries since their last heartbeat response, a bit each.
+    /// Followers that lacked nothing at their last heartbeat response, or have acknowledged entries
+    /// since, a bit each.
     progressing: u64,
     /// Bytes of the blocks in `tickets`.
     pub(super) undurable: usize,
@@ -528,7 +529,9 @@ impl Replica {
         let raft = &mut self.node.raft;
         let is_streaming = members::has(self.progressing, from)
             && raft.prs().get(from).is_some_and(|it| it.state == ProgressState::Replicate);
-        self.progressing &= !(1 << from);
+        let is_current =
+            raft.prs().get(from).is_some_and(|it| it.matched == raft.raft_log.last_index());
+        self.progressing = self.progressing & !(1 << from) | u64::from(is_current) << from;
         if is_streaming && raft.msgs.len() > before {
             raft.msgs.pop_if(|message| is_empty_append(message, from));
         }

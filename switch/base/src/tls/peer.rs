@@ -92,7 +92,8 @@ fn peer_transport() -> TransportConfig {
         .send_window(16 << 20)
         .max_idle_timeout(idle_timeout(IDLE_MS))
         .keep_alive_interval(Some(KEEP_ALIVE))
-        // Packets flow both ways all the time, and acknowledgements ride along with them.
+        // A connection's traffic is mostly one-way, so acknowledgements travel alone. A longer delay
+        // saves little CPU time, and every retransmission would wait for it.
         .ack_frequency_config(ack_frequency(20, Duration::from_millis(5)));
     transport
 }

@@ -30,7 +30,7 @@ pub(crate) use waiter::Owner;
 
 use crate::collections::Snapshot;
 use crate::input::{Evidence, Now, Origin, Waiter};
-use crate::output::{NotDone, Outputs, Reply};
+use crate::output::{Delay, NotDone, Outputs, Reply};
 use crate::record::Record;
 use crate::state::{Gcra, Traces};
 use crate::{Engine, Level, Mutation, Namespace};
@@ -39,7 +39,7 @@ use checkout::PayerUsage;
 use limit_hits::LimitHits;
 use pay::agreements::Unlogged;
 use pay::retries::Retries;
-use protocol::code::Code;
+use protocol::code::{Code, Method};
 use protocol::id::MchId;
 use protocol::message::OrderRef;
 use resolve::{Abandoned, Backlog, Resolver};
@@ -279,7 +279,30 @@ impl Engine {
 
     fn propose(&self, now: Now, record: &Record<'_>, out: &mut Outputs) {
         debug_assert!(self.term.is_some(), "only a leader proposes");
+        out.block_delay = match out.block_delay {
+            _ if out.block.is_empty() => self.delay(record),
+            Delay::None => Delay::None,
+            earlier => earlier.min(self.delay(record)),
+        };
         crate::record::append(&mut out.block, now.wall_us, record);
         out.block_records += 1;
+    }
+
+    fn delay(&self, record: &Record<'_>) -> Delay {
+        let of =
+            |sequence| self.state.orders.get(sequence).map(|it| (it.method, it.attempt.channel));
+        let payment = match record {
+            Record::Delivered { .. } => return Delay::Long,
+            Record::Begin(begin) => Some((begin.method, begin.channel)),
+            Record::Outcome(outcome) => of(outcome.sequence),
+            Record::RefundStart(start) => of(start.sequence),
+            Record::RefundOutcome(outcome) => of(outcome.sequence),
+            Record::Doubt { sequence, .. } | Record::TradeEnd { sequence, .. } => of(*sequence),
+            _ => None,
+        };
+        let is_wallet = |(method, channel)| {
+            method != Method::Card && self.service(channel).is_some_and(|it| it.cards.is_none())
+        };
+        if payment.is_some_and(is_wallet) { Delay::Short } else { Delay::None }
     }
 }

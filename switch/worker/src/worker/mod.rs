@@ -27,6 +27,7 @@
 //! | `standing` | removed sites, and whether this one is cut off |
 //! | `writer` | frames for the log, in order and paced |
 //! | `rounds` | when a busy cluster proposes and writes |
+//! | `common_tick` | when wallet payments' records are proposed |
 //! | `peer_outbox` | messages for other sites, gathered into packets |
 //! | `catchup` | old blocks, read back for lagging followers |
 //! | `checkpoint` | checkpoints, written in the background |
@@ -53,6 +54,7 @@ mod catchup;
 mod chains;
 mod channel_rates;
 mod checkpoint;
+mod common_tick;
 mod feed;
 mod fixed;
 mod handover;
@@ -110,12 +112,13 @@ pub(crate) use backup::{store_settled, write_checkpoint};
 use catchup::CatchUp;
 use channel_rates::ChannelRates;
 use checkpoint::Checkpointer;
+use common_tick::CommonTick;
 pub use fixed::Unfit;
 use level::Levels;
 use limits::Limits;
 use load::LoadLimit;
 use parking::Lookups;
-use peer_outbox::PeerOutbox;
+use peer_outbox::{Defer, PeerOutbox};
 use probes::{Probe, Probes};
 use reach::Reach;
 pub use recover::Recovering;
@@ -312,6 +315,7 @@ pub struct Worker<D: Disk = FileDisk> {
     /// With other sites: how often blocks are proposed.
     proposals: Pace,
     rounds: Rounds,
+    common_tick: CommonTick,
     load: LoadLimit,
     /// The last [`LoadLimit::pressure`].
     pressure: f32,
@@ -442,6 +446,7 @@ impl<D: Disk> Worker<D> {
             chains: hashing::prefers_batches().then(Default::default),
             proposals: Pace::new(settings.commit_interval_us, settings.alone()),
             rounds: Rounds::new(settings.commit_interval_us),
+            common_tick: CommonTick::default(),
             probes: Probes::new(&settings),
             load: LoadLimit::new(settings.queue_delay_max_us),
             pressure: 0.0,
@@ -499,25 +504,24 @@ impl<D: Disk> Worker<D> {
         Ok(())
     }
 
-    /// Runs one turn. Returns whether there was any work.
+    /// Runs one turn. Returns whether the next should follow at once.
     fn turn(&mut self, now: Now) -> Result<bool, WorkerError> {
         self.detect_stall(now.mono_us, now);
         self.take_durable(now)?;
-        let mut taken = 0;
+        let (mut packets, mut batches) = (0, 0);
         if !self.alone {
             self.adopt_new_sites();
             self.watch_gate();
             while let Some(then) = self.ticks.take_skipped(now) {
                 self.tick(then);
             }
-            taken += self.take_packets(now);
+            packets = self.take_packets(now);
             self.look_for_forgotten()?;
             self.run_probes(now);
             if self.ticks.take(now) {
                 self.tick(now);
                 // Not after a skipped tick: the next one would count as late, and delay an election.
-                let is_settled = self.shards.iter().all(|shard| shard.replica.is_settled());
-                self.ticks.set_quiet(is_settled && !self.peer_outbox.defers());
+                self.plan_interval(now);
             }
         }
         if let Some(catch_up) = &mut self.catch_up {
@@ -541,7 +545,7 @@ impl<D: Disk> Worker<D> {
             if let Some(looks) = &mut self.looks {
                 looks.run(&mut self.shards, &mut self.capacity, &self.shared, now);
             }
-            taken += self.drain_inbox(now);
+            batches = self.drain_inbox(now);
         }
         if !self.alone {
             self.run_handovers(now);
@@ -565,7 +569,25 @@ impl<D: Disk> Worker<D> {
         self.watermark.run(&mut self.shards, &self.shared.cluster_view, now);
         self.deliver_blocks(now);
         self.refresh_report(now);
-        Ok(taken > 0 || written || more_leave)
+        // While all shards are settled, a packet or a write rarely leaves work for a second turn.
+        let is_done = || self.ticks.is_quiet() && !self.shards.iter().any(Shard::has_outputs);
+        Ok(batches > 0 || more_leave || (packets > 0 || written) && !is_done())
+    }
+
+    /// Decides what may wait until the next heartbeat or tick.
+    fn plan_interval(&mut self, now: Now) {
+        let is_writing = now.mono_us < self.writer.submitted_us + self.settings.timing.tick_us;
+        let is_busy = self.rounds.is_busy() && is_writing;
+        let is_settled = self.shards.iter().all(|shard| shard.replica.is_settled());
+        let leads = self.shards.iter().any(|shard| shard.replica.leads());
+        self.ticks.set_quiet(is_settled && !is_busy);
+        self.peer_outbox.tick(match is_busy {
+            true => Defer::Heartbeats,
+            false if is_settled && leads && self.probes.leases_have_room(self.members()) => {
+                Defer::Responses
+            }
+            false => Defer::Nothing,
+        });
     }
 
     /// Tells the replicas what became durable.
@@ -682,8 +704,6 @@ impl<D: Disk> Worker<D> {
     }
 
     fn tick(&mut self, now: Now) {
-        let is_writing = now.mono_us < self.writer.submitted_us + self.settings.timing.tick_us;
-        self.peer_outbox.tick(self.rounds.is_busy() && is_writing);
         self.set_away();
         self.publish_standing();
         let excluded = reach::Excluded { away: self.away, in_backoff: self.probes.in_backoff(now) };
@@ -826,7 +846,7 @@ impl<D: Disk> Worker<D> {
         let in_flight = self.log.in_flight();
         // While the log waits for a segment, polling does not help: the log wakes the worker.
         let may_write = !in_flight && !self.log.unsubmitted();
-        let blocks = self.proposable_bytes() > 0;
+        let blocks = self.open_blocks().0 > 0;
         if self.alone {
             if may_write && blocks {
                 timeout = timeout.min(self.writer.pace.due_us.saturating_sub(now.mono_us));
@@ -836,7 +856,9 @@ impl<D: Disk> Worker<D> {
                 listen = Listen::Nothing;
             }
         } else {
-            if blocks && self.has_room_for_blocks() {
+            if let Some(tick_us) = self.common_tick.awaited_us() {
+                timeout = timeout.min(tick_us.saturating_sub(now.mono_us));
+            } else if blocks && self.has_room_for_blocks() {
                 timeout = timeout.min(self.proposals.due_us.saturating_sub(now.mono_us));
                 let in_round = self.rounds.is_busy().then(|| self.rounds.is_replicating());
                 if in_round.unwrap_or(self.proposals.busy) {

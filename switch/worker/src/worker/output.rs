@@ -7,9 +7,10 @@ use storage::Space;
 use storage::disk::Disk;
 
 use super::alarm;
-use super::{Worker, WorkerError};
+use super::common_tick::{GATHER_US, INTERVAL_MAX_US};
+use super::{Shared, Worker, WorkerError};
 use crate::clock;
-use crate::engine::output::Stage;
+use crate::engine::output::{Delay, Stage};
 use crate::engine::{Input, Now};
 
 /// A block is split only if this much room is left in the write. Any record fits into it.
@@ -24,7 +25,7 @@ impl<D: Disk> Worker<D> {
             shard.start_reads();
         }
         let ready = !self.log.in_flight() && !self.log.unsubmitted();
-        let blocks = self.proposable_bytes();
+        let blocks = self.due_bytes(now);
         self.schedule_proposal(now);
         self.schedule_write();
         let may_join = !self.rounds.is_busy() || self.rounds.awaits(self.settings.site);
@@ -43,6 +44,7 @@ impl<D: Disk> Worker<D> {
                 self.writer.pace.carried(records, now);
             }
             self.rounds.proposed(records, now.mono_us);
+            self.await_other_leaders(now);
         }
         // Barriers and proposals leave for the other sites before the disk works.
         self.advance(now)?;
@@ -88,6 +90,20 @@ impl<D: Disk> Worker<D> {
         Ok(written)
     }
 
+    /// After a proposal at the common tick, the write waits a moment for the other leaders' blocks.
+    /// Any other proposal ends that wait, and frames that are already queued prevent it.
+    fn await_other_leaders(&mut self, now: Now) {
+        let was_in_use = self.common_tick.is_in_use();
+        self.common_tick.proposed(self.open_blocks().0);
+        let follows = || self.shards.iter().any(|shard| !shard.replica.leads());
+        if self.common_tick.is_in_use() && self.writer.is_empty() && follows() {
+            self.rounds.end();
+            self.writer.pace.due_us = now.mono_us + GATHER_US;
+        } else if was_in_use {
+            self.writer.pace.due_us = self.writer.pace.due_us.min(now.mono_us);
+        }
+    }
+
     /// In a busy cluster, the round decides when the open blocks are proposed.
     fn schedule_proposal(&mut self, now: Now) {
         if !self.rounds.is_busy() {
@@ -114,10 +130,27 @@ impl<D: Disk> Worker<D> {
         self.writer.queued_bytes() < self.settings.blocks_bytes_max
     }
 
-    /// Bytes of open blocks that consensus would take now.
-    pub(super) fn proposable_bytes(&self) -> usize {
-        let open = self.shards.iter().filter(|shard| !shard.out.block.is_empty());
-        open.filter(|shard| shard.replica.may_propose()).map(|shard| shard.out.block.len()).sum()
+    /// The bytes of the open blocks that consensus would take now, and their shortest delay.
+    pub(super) fn open_blocks(&self) -> (usize, Delay) {
+        let open =
+            self.shards.iter().filter(|it| !it.out.block.is_empty() && it.replica.may_propose());
+        open.fold((0, Delay::Long), |(bytes, delay), shard| {
+            let own = if shard.is_paused() { Delay::None } else { shard.out.block_delay };
+            (bytes + shard.out.block.len(), delay.min(own))
+        })
+    }
+
+    /// Those bytes, unless they wait for the common tick.
+    fn due_bytes(&mut self, now: Now) -> usize {
+        let (bytes, delay) = self.open_blocks();
+        if self.alone || self.settings.commit_interval_us == 0 {
+            return bytes;
+        }
+        let Shared { leave, stop, .. } = &*self.shared;
+        let drains = self.rising || leave.load(Ordering::Relaxed) || stop.load(Ordering::Relaxed);
+        let open = (bytes, if drains { Delay::None } else { delay });
+        self.common_tick.update(open, now.mono_us, self.ticks.next_common_us(now));
+        if self.common_tick.awaited_us().is_some() { 0 } else { bytes }
     }
 
     fn submit(&mut self, now: Now) -> Result<bool, WorkerError> {
@@ -202,6 +235,9 @@ impl<D: Disk> Worker<D> {
         exchange.begun.store(begun, Ordering::Relaxed);
         let room = self.load.room(exchange.load(), now.mono_us);
         exchange.room.store(room, Ordering::Relaxed);
-        self.pressure = self.load.pressure(exchange.load(), now.mono_us);
+        // Pausing the background work would not shorten the wait for the common tick.
+        let planned_us = if self.common_tick.is_in_use() { INTERVAL_MAX_US } else { 0 };
+        let planned = planned_us as f32 / self.settings.queue_delay_max_us.max(1) as f32;
+        self.pressure = (self.load.pressure(exchange.load(), now.mono_us) - planned).max(0.0);
     }
 }

@@ -17,8 +17,28 @@ const RESERVED_MAX: usize = 64 << 10;
 pub(super) struct PeerOutbox {
     cluster_view: Arc<ClusterView>,
     open: Vec<Open>,
-    /// Heartbeats wait for another urgent message, or the next tick.
-    defers: bool,
+    defers: Defer,
+}
+
+/// What waits for another urgent message, or for the next tick that the worker wakes up for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Defer {
+    Nothing,
+    /// Heartbeat responses: this site's own heartbeats will carry them.
+    Responses,
+    /// Heartbeats too: acknowledgements will soon carry both.
+    Heartbeats,
+}
+
+impl Defer {
+    fn applies_to(self, message: &Message) -> bool {
+        is_periodic(message)
+            && match self {
+                Self::Nothing => false,
+                Self::Responses => message.get_msg_type() == MessageType::MsgHeartbeatResponse,
+                Self::Heartbeats => true,
+            }
+    }
 }
 
 /// The open packets for one site.
@@ -37,19 +57,15 @@ struct Open {
 impl PeerOutbox {
     pub(super) fn new(cluster_view: Arc<ClusterView>) -> Self {
         let open = (0..cluster_view.sites()).map(|_| Open::default()).collect();
-        Self { cluster_view, open, defers: false }
+        Self { cluster_view, open, defers: Defer::Nothing }
     }
 
-    /// Releases the deferred heartbeats. `is_busy`: acknowledgements will soon carry the next ones.
-    pub(super) fn tick(&mut self, is_busy: bool) {
-        self.defers = is_busy;
+    /// Releases the deferred messages, and sets which wait next.
+    pub(super) fn tick(&mut self, defers: Defer) {
+        self.defers = defers;
         for open in &mut self.open {
             open.is_due = !open.packets[Urgency::Urgent as usize].is_empty();
         }
-    }
-
-    pub(super) fn defers(&self) -> bool {
-        self.defers
     }
 
     pub(super) fn grow(&mut self, sites: u8) {
@@ -64,7 +80,7 @@ impl PeerOutbox {
                 continue;
             };
             let urgency = if message::is_bulk(&message) { Urgency::Bulk } else { Urgency::Urgent };
-            open.is_due |= urgency == Urgency::Urgent && !(self.defers && is_periodic(&message));
+            open.is_due |= urgency == Urgency::Urgent && !self.defers.applies_to(&message);
             let packet = &mut open.packets[urgency as usize];
             message::encode(shard, &message, packet);
             if packet.len() > PACKET_BYTES {
@@ -146,13 +162,17 @@ mod tests {
         };
         let one = add(&mut outbox, MessageType::MsgHeartbeat, b"");
         assert!(one > 0);
-        outbox.tick(true);
+        outbox.tick(Defer::Heartbeats);
         assert_eq!(add(&mut outbox, MessageType::MsgHeartbeat, b""), 0);
         assert_eq!(add(&mut outbox, MessageType::MsgAppendResponse, b""), 2 * one);
         assert_eq!(add(&mut outbox, MessageType::MsgHeartbeat, b"read"), one + 4);
         assert_eq!(add(&mut outbox, MessageType::MsgHeartbeatResponse, b""), 0);
-        outbox.tick(true);
+        outbox.tick(Defer::Heartbeats);
         assert_eq!(add(&mut outbox, MessageType::MsgHeartbeat, b""), 2 * one);
+        outbox.tick(Defer::Responses);
+        assert_eq!(add(&mut outbox, MessageType::MsgHeartbeatResponse, b""), 0);
+        assert_eq!(add(&mut outbox, MessageType::MsgHeartbeat, b""), 2 * one);
+        assert_eq!(add(&mut outbox, MessageType::MsgHeartbeatResponse, b"read"), one + 4);
     }
 
     #[test]

@@ -61,6 +61,11 @@ impl Rounds {
         self.write_bytes >= self.busy_bytes
     }
 
+    /// The common tick keeps the leaders in step instead, however large its writes are.
+    pub(super) fn end(&mut self) {
+        self.write_bytes = 0;
+    }
+
     pub(super) fn is_replicating(&self) -> bool {
         matches!(self.proposal, Proposal::Replicating { .. })
     }

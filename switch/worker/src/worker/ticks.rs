@@ -9,6 +9,7 @@
 //!
 //! Other missed ticks are not made up: a paused process must not wake up to many timeouts.
 
+use super::common_tick::INTERVAL_MAX_US;
 use crate::engine::Now;
 use crate::replica::Timing;
 
@@ -31,6 +32,21 @@ impl Ticks {
 
     pub(super) fn set_quiet(&mut self, is_quiet: bool) {
         self.is_quiet = is_quiet;
+    }
+
+    pub(super) fn is_quiet(&self) -> bool {
+        self.is_quiet
+    }
+
+    /// The first common tick after now: the next heartbeat, or an even part of a long interval.
+    pub(super) fn next_common_us(&self, now: Now) -> u64 {
+        let interval_us = self.timing.heartbeat_us();
+        let ticks = u64::from(self.timing.heartbeat_ticks - 1 - self.phase);
+        let heartbeat_us = self.due_us + ticks * self.timing.tick_us;
+        let parts = interval_us.div_ceil(INTERVAL_MAX_US);
+        let part_us = interval_us / parts;
+        let before = heartbeat_us.saturating_sub(now.mono_us + 1) / part_us;
+        heartbeat_us - before.min(parts - 1) * part_us
     }
 
     fn skippable(&self) -> u64 {
@@ -107,6 +123,22 @@ mod tests {
             (wake_ups, end.mono_us)
         });
         assert_eq!((busy, quiet), ((300, 1_495_000), (100, 1_495_000)));
+    }
+
+    #[test]
+    fn common_ticks_include_the_heartbeats_and_are_frequent_at_any_distance() {
+        for election_ms in [80, 320] {
+            let mut ticks = Ticks::new(Timing::of_election(election_ms * 1_000));
+            let mut now = Now::default();
+            ticks.set_quiet(true);
+            let times = [(); 4].map(|()| {
+                turn(&mut ticks, now);
+                let next_us = ticks.next_common_us(now);
+                now = Now { mono_us: next_us, wall_us: next_us };
+                next_us / 1_000
+            });
+            assert_eq!(times, [10, 25, 40, 55], "{election_ms}");
+        }
     }
 
     #[test]

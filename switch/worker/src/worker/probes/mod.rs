@@ -128,6 +128,17 @@ impl Probes {
         self.due_us + WAIT_US
     }
 
+    /// Whether the other leaders' leases outlast a deferred heartbeat response and two lost ones.
+    /// All members must be up and near, and none may have shorter timeouts than this site.
+    pub(super) fn leases_have_room(&self, members: u64) -> bool {
+        let near_us = (self.timing.round_trip_max_us() / 2) as u32;
+        let is_near =
+            |it: &Peer| it.silent_us.is_some() && it.samples_us.iter().all(|us| *us <= near_us);
+        let others = members & !(1 << self.site);
+        self.timing == Timing::default()
+            && (1..).zip(&self.peers).all(|(site, peer)| others >> site & 1 == 0 || is_near(peer))
+    }
+
     pub(super) fn grow(&mut self, sites: u8) {
         self.peers.resize_with(sites.into(), Peer::default);
     }
