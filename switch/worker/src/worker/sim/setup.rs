@@ -222,6 +222,8 @@ pub(super) struct Setup {
     pub(super) authorises: bool,
     /// Bulk work waits and is throttled, and a takeover has many slices.
     pub(super) is_tight: bool,
+    /// No worker pretends to be busy.
+    pub(super) is_ordinary: bool,
 }
 
 impl Setup {
@@ -244,6 +246,7 @@ impl Setup {
             authorises: shape.authorises,
             shares: shape.shares,
             is_tight: shape.varied && flaw.is_none() && random.fork().fork().percent(35),
+            is_ordinary: false,
             priorities: shape.priorities,
             timing,
             far_us,
@@ -296,6 +299,14 @@ impl Setup {
             (channel.bulk_in_flight_max, channel.slow_poll_us) = (1, 3 * SECOND);
         }
         setup
+    }
+
+    /// Takes back the seed's choices that no deployment would make.
+    pub(super) fn make_ordinary(&mut self) {
+        (self.skew_us, self.patience_us) = (1, SECOND);
+        (self.checkpoint_bytes, self.keep_bytes, self.tail_bytes_max) = (0, 0, 1 << 20);
+        (self.blocks_bytes_max, self.uncommitted_max) = (48 << 10, None);
+        self.is_ordinary = true;
     }
 
     /// The first channel is native, an own service or a host. The second takes no authorisations.

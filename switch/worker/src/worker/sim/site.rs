@@ -181,11 +181,11 @@ impl Site {
         // As on a CPU without SHA instructions. The other sites must get the same chains.
         worker.chains = (self.number == 1).then(Default::default);
         worker.looks = Some(Lookups::here(&history));
-        if (u32::from(self.number) + self.life) % 2 == 1 {
+        if !setup.is_ordinary && (u32::from(self.number) + self.life) % 2 == 1 {
             // As under load: new input waits for the next proposal, if one is prepared.
             worker.proposals.busy_bytes = 0;
         }
-        if (u32::from(self.number) + self.life) % 3 != 1 {
+        if !setup.is_ordinary && (u32::from(self.number) + self.life) % 3 != 1 {
             worker.rounds.busy_bytes = 0;
         }
         (worker.checkpoints, worker.snapshots) = (Some(checkpoints), Some(snapshots));

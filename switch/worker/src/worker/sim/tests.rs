@@ -10,6 +10,7 @@ mod busy;
 mod cities;
 mod clocks;
 mod congestion;
+mod cost;
 mod degraded;
 // A release build cannot break a rule.
 #[cfg(debug_assertions)]

@@ -5,6 +5,7 @@ mod busy;
 mod captures;
 mod cities;
 mod congestion;
+mod cost;
 mod degraded;
 mod forwarding;
 mod handovers;
@@ -41,6 +42,7 @@ use crate::queues::exchange::Item;
 use crate::queues::exchange::Listen;
 use crate::replica::Wanted;
 pub(super) use availability::{Endured, LASTING_US};
+pub(super) use cost::Cost;
 use degraded::Degraded;
 pub(super) use handovers::Served;
 
@@ -202,6 +204,7 @@ pub(super) struct Cluster {
     /// Requests that were rejected for want of a channel.
     unavailable: usize,
     killed_in: u8,
+    cost: Cost,
 }
 
 /// The statistics of a run.
@@ -273,6 +276,7 @@ impl Cluster {
             throttled: 0,
             unavailable: 0,
             killed_in: 0,
+            cost: Cost::default(),
             random,
             setup,
         };

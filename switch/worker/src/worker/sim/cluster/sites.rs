@@ -145,12 +145,19 @@ impl Cluster {
         let read_back = read_back(process);
         let (rest_us, listens) = process.worker.rest(clocks);
         process.listens = listens;
+        let mut led = process.worker.shards.iter().map(|it| &it.replica).filter(|it| it.leads());
+        let view = &process.shared.cluster_view;
+        self.cost.without_lease +=
+            u64::from(led.any(|it| !view.may_send(it.shard(), clocks.mono_us)));
+        self.cost.turns += 1;
+        self.cost.wake_ups += u64::from(!busy);
         let disk_us = site.disk_due_us.get().map(|due| due.saturating_sub(now_us));
         let shared = Arc::clone(&process.shared);
         if doomed == Some(Moment::Silent) {
             return self.doom(number);
         }
         for to in (1..=self.setup.sites).filter(|to| *to != number) {
+            let mut has_sent = false;
             for traffic in [Traffic::Urgent, Traffic::Bulk, Traffic::Snapshots] {
                 while let Some(packet) =
                     shared.cluster_view.route(to).and_then(|route| route.queue(traffic).take())
@@ -159,8 +166,10 @@ impl Cluster {
                         Traffic::Snapshots => self.post_snapshot(number, to, packet.into()),
                         _ => self.post(number, to, packet.into()),
                     }
+                    has_sent = true;
                 }
             }
+            self.cost.packets += u64::from(has_sent);
         }
         if doomed == Some(Moment::Posted) {
             return self.doom(number);
