@@ -71,3 +71,10 @@ fn every_integration_example_works_in_the_sandbox() {
     let output = command.output().unwrap();
     assert!(output.status.success(), "{}", text(&output));
 }
+
+#[test]
+#[ignore = "needs Python: .ci/run tests"]
+fn the_example_converts_an_adyen_report_to_a_bill() {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/test_adyen_bill.py");
+    tests::done(&Command::new(tests::python()).arg(script).output().unwrap());
+}
