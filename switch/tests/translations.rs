@@ -5,8 +5,11 @@ use std::fs;
 use std::path::Path;
 
 /// Each English page of the manual, with its translation.
-const PAGES: [(&str, &str); 2] =
-    [("start.md", "zh-CN/start.md"), ("operate/deploy.md", "zh-CN/deploy.md")];
+const PAGES: [(&str, &str); 3] = [
+    ("start.md", "zh-CN/start.md"),
+    ("operate/deploy.md", "zh-CN/deploy.md"),
+    ("back-office/onboarding.md", "zh-CN/onboarding.md"),
+];
 
 fn page(name: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(name)).unwrap()
