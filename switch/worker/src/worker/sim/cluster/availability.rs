@@ -102,6 +102,21 @@ impl Cluster {
         }
     }
 
+    /// Site 1 is frozen and cut off while its successor takes a payment. It wakes up to a query.
+    #[cfg(debug_assertions)]
+    pub(in crate::worker::sim) fn query_a_replaced_leader(&mut self) {
+        let victim = super::super::faults::Victim::Site(1);
+        self.channels.approves = true;
+        self.run_until(START_US);
+        self.inject(Fault::Pause { victim, for_us: 3 * SECOND });
+        self.inject(Fault::Cut { victim, to: true, from: true, for_us: 4 * SECOND, hint: false });
+        self.run_until(START_US + SECOND);
+        let key = self.pay(0);
+        let call = self.clients.call(key, Ask::Query { refresh: false }, false);
+        self.plan(2 * SECOND - 10 * MS, Event::Ask(call, 1));
+        self.run_until(START_US + 4 * SECOND);
+    }
+
     fn is_open(&self, payment: &Payment, endured: &mut Endured) -> bool {
         let Payment { key, since_us, must_succeed } = *payment;
         let state = self.checker.view(&self.setup, key).map_or(OrderState::None, |it| it.state);

@@ -89,9 +89,13 @@ fn a_forwarded_copy_that_executes_after_its_rejection_is_found() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
 fn a_read_without_barrier_is_found() {
-    found(Flaw::Rule(Mutation::ReadWithoutBarrier), &["4:", "6:"]);
+    let flaw = Flaw::Rule(Mutation::ReadWithoutBarrier);
+    let sound = Shape::of(3).steady(Level::NEWEST);
+    search(flaw, &["4:", "6:"], |seed| {
+        Cluster::new(seed, sound, false).query_a_replaced_leader();
+        violation(|| Cluster::new(seed, sound.with(flaw), false).query_a_replaced_leader()).err()
+    });
 }
 
 #[test]
