@@ -29,6 +29,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 const ORDER_LIFE_MS: u64 = 300_000;
 /// How this command's order IDs begin.
 pub(crate) const ORDER_PREFIX: &str = "try-";
+/// Ends the failure of a query that may only lack a sub-merchant.
+pub(crate) const PARTNER_HINT: &str = "a partner's account is MCHID/SUB_MCHID";
 
 /// Where the account's keys come from.
 pub(crate) enum Keys {

@@ -290,7 +290,7 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
         AdminCommand::Limit(LimitCommand::Set(args)) => limit::run(&mut screen, &client, args),
         AdminCommand::Risk(args) => risk::run(&mut screen, &client, args),
         AdminCommand::Kek(command) => kek::run(&mut screen, &client, command),
-        AdminCommand::Keys(command) => keys::run(&mut screen, &client, command),
+        AdminCommand::Keys(command) => keys::run(&mut screen, &client, &config, command),
         AdminCommand::Policy(command) => policy::run(&mut screen, &client, command),
         AdminCommand::Receiver(command) => receiver::run(&mut screen, &client, command),
         AdminCommand::AccountProposals => account::list(&mut screen, &client),

@@ -2,7 +2,7 @@
 
 use super::https::Provider;
 use super::transcript::Transcript;
-use super::{Keys, Trial, random, text};
+use super::{Keys, PARTNER_HINT, Trial, random, text};
 use crate::channel::{Call, ServiceCall, ServiceReply, unionpay, wechatpay};
 use crate::config::Access;
 use crate::engine::input::{Operation, OperationId, Phase};
@@ -68,9 +68,7 @@ impl Order<'_> {
         let signer = self.provider.signer;
         let hint = match self.trial.account.split('/').nth(1) {
             Some(sub) => format!("check that {signer} is authorised for the sub-merchant {sub}"),
-            None if self.trial.channel.kind == "wechatpay" => {
-                "a partner's account is MCHID/SUB_MCHID".to_owned()
-            }
+            None if self.trial.channel.kind == "wechatpay" => PARTNER_HINT.to_owned(),
             None => "check the account's permissions".to_owned(),
         };
         match reply.status {

@@ -292,6 +292,7 @@ fn the_site_makes_the_requests_of_accounts_with_stored_keys() {
         |world: &World| world.run("try", &["wechat-order", "--account", &world.accounts[WECHAT]]);
     tests::assert_fails(&try_wechat(&world), 1, "this channel has no account");
 
+    world.replan(WECHAT, "--payers=60s");
     for (service, fields) in [
         (
             WECHAT,
@@ -307,7 +308,9 @@ fn the_site_makes_the_requests_of_accounts_with_stored_keys() {
         );
         assert_eq!(world.report(service, world.day, 0)["bill"]["payments"], 1);
     }
-    world.replan(WECHAT, "--payers=60s");
+    let put = format!("admin keys put wechatpay {} appid=", world.accounts[WECHAT]);
+    tests::assert_fails(&world.deployment.run(&format!("{put}wxmistyped")), 1, "`appid`");
+    assert!(done(&world.deployment.run(&put)).contains("the test found no problem"));
     let printed = done(&try_wechat(&world));
     assert!(printed.contains("is created and unpaid") && printed.contains("can be downloaded"));
     a_seller_can_be_tried(&world);

@@ -265,8 +265,12 @@ pub(crate) async fn put(
         return Ok(response);
     }
     let slot = if account.needs_approval(&details).await? { Slot::Proposed } else { Slot::Pending };
+    let effect = match details.unprovable.join(", ").as_str() {
+        "" => STORED.to_owned(),
+        names => format!("{STORED} (no probe can prove {names})"),
+    };
     let version = account.add(operator, slot, details, &account.encrypt(&keys)?).await?;
-    Ok(account.respond(STORED, version, slot == Slot::Proposed))
+    Ok(account.respond(&effect, version, slot == Slot::Proposed))
 }
 
 pub(crate) async fn remove(

@@ -1,12 +1,16 @@
 //! `payswitch admin keys`: provider keys that the cluster stores.
 
 use super::show::{Screen, percent_encode, time};
-use crate::admin::api::{AccountKeys, KeysChanged, KeysRequest, KeysVersion, PutKeysRequest};
+use crate::admin::api::{
+    AccountKeys, ChannelTrial, KeysChanged, KeysRequest, KeysVersion, PutKeysRequest, TrialRequest,
+};
 use crate::admin::client::{Client, ClientError};
 use crate::channel::stored::{self, Field};
 use crate::channel::text_file::OtherForm;
-use crate::cli::{Exit, Failure};
+use crate::cli::{Exit, Failure, print};
+use crate::config::AdminView;
 use crate::engine::text::Harmless;
+use crate::trial::{BUDGET, PARTNER_HINT, TIMEOUT};
 use clap::{Args, Subcommand};
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -60,6 +64,7 @@ pub(super) enum KeysCommand {
 pub(super) fn run<W: Write>(
     screen: &mut Screen<'_, W>,
     client: &Client,
+    config: &AdminView,
     command: KeysCommand,
 ) -> Result<(), Failure> {
     let (changed, account) = match command {
@@ -83,7 +88,53 @@ pub(super) fn run<W: Write>(
             format!("payswitch admin keys approve {service} {account} {}", changed.version);
         return screen.show(&changed, |it| format!("{}:\n  {command}\n", it.done));
     }
-    await_verdict(screen, client, &account, &changed)
+    if changed.version.is_empty() {
+        return screen.show(&changed, |it| format!("{}\n", it.done));
+    }
+    let keys = await_verdict(screen, client, &account, &changed)?;
+    let client = Client::of_view(config)?.with_timeout(BUDGET + TIMEOUT);
+    note(screen, &try_account(&client, keys)?)
+}
+
+fn note<W: Write>(screen: &mut Screen<'_, W>, line: &str) -> Result<(), Failure> {
+    if screen.json { Ok(()) } else { print(screen.out, format_args!("{}\n", Harmless(line))) }
+}
+
+/// Probes prove only keys. The checks of `payswitch try` also use settings, such as the `appid`.
+fn try_account(client: &Client, keys: AccountKeys) -> Result<String, Failure> {
+    let untested = |why: &str| format!("not tested: {why}; use `payswitch try` on a site");
+    let failure = |why: String| {
+        Failure::new(Exit::Missed, format!("this version is in use, but {}", Harmless(&why)))
+    };
+    let AccountKeys { service, account, in_file, current, .. } = keys;
+    let Some(current) = current.filter(|_| !in_file) else {
+        return Ok(untested("a keys file has the account"));
+    };
+    if current.settings.get("service_provider").is_some_and(|it| it == "true") {
+        return Ok(untested("a service provider needs a seller's token"));
+    }
+    let request = TrialRequest {
+        service,
+        account,
+        channel: None,
+        app_auth_token: String::new(),
+        host_file: None,
+    };
+    let trials: Vec<ChannelTrial> = match client.post("/v1/account/try", &request) {
+        Ok(trials) => trials,
+        // All of the provider's channels use named sets of accounts.
+        Err(ClientError::Refused { status: 400, message, .. }) => return Ok(untested(&message)),
+        Err(error) => return Err(failure(format!("it could not be tested: {error}"))),
+    };
+    let mut result = "the test found no problem; only a payment proves every setting".to_owned();
+    for ChannelTrial { channel, checks } in trials {
+        let Some(first) = checks.iter().find(|it| it.verdict == "failed") else { continue };
+        if !first.text.ends_with(PARTNER_HINT) {
+            return Err(failure(format!("fails at {channel}: {}: {}", first.check, first.text)));
+        }
+        result = untested(&first.text);
+    }
+    Ok(result)
 }
 
 fn await_verdict<W: Write>(
@@ -91,10 +142,7 @@ fn await_verdict<W: Write>(
     client: &Client,
     account: &Account,
     changed: &KeysChanged,
-) -> Result<(), Failure> {
-    if changed.version.is_empty() {
-        return screen.show(changed, |it| format!("{}\n", it.done));
-    }
+) -> Result<AccountKeys, Failure> {
     let is_it =
         |it: &Option<KeysVersion>| it.as_ref().is_some_and(|it| it.version == changed.version);
     let until = Instant::now() + VERDICT_MAX;
@@ -108,7 +156,7 @@ fn await_verdict<W: Write>(
             screen.show(&keys, text)?;
             let why = "the keys are stored, but the provider has not accepted them yet";
             return if is_done && !is_rejected {
-                Ok(())
+                Ok(keys)
             } else {
                 Err(Failure::new(Exit::Missed, why))
             };

@@ -59,7 +59,7 @@ function differences({ service, current }, version) {
 /** @param {Keys} keys @param {Version} version @param {string} action @param {() => void} after @param {(request: object) => Promise<Outcome>} run */
 const decision = (keys, version, action, after, run) => change_button(action, () => ask({
   title: t("Keys of {account}", { account: account_name(keys) }),
-  body: () => differences(keys, version),
+  body: () => html`${differences(keys, version)}${key_warnings({ ...keys, pending: version })}`,
   action,
   is_grave: true,
   run: () => run({ ...key_owner(keys), version: version.version }),

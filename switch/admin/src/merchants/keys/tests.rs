@@ -111,6 +111,8 @@ fn one_operator_corrects_the_settings_of_an_unused_account() {
     let other = json!({ "service": "alipay", "account": "2021013962408548", "fields": fields });
     let response: Value = site.with_certificate("admin").post("/v1/account/keys", &other).unwrap();
     assert_eq!(response["pending"], true, "it claims another account's seller");
+    let product = put(&site, "admin", json!({ "qr_product_code": "QR_CODE_OFFLINE" }));
+    assert!(product["done"].as_str().unwrap().contains("can prove qr_product_code, seller_id"));
 }
 
 #[test]

@@ -74,10 +74,10 @@ impl Account<'_> {
         let unprovable = [
             keys.get("public_key").and(Some("api_key")),
             self.site.key_rules.v2_channels.is_empty().then_some("api_v2_key"),
-            Some("seller_id"),
         ];
         let present = unprovable.into_iter().flatten().filter(|name| keys.get(name).is_some());
-        details.unprovable = present.map(Into::into).collect();
+        let settings = details.settings.keys().filter(|name| *name != "public_key_id").cloned();
+        details.unprovable = present.map(String::from).chain(settings).collect();
         Ok(details)
     }
 
