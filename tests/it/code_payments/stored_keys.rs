@@ -95,8 +95,9 @@ fn stored_keys_reach_every_site_survive_rotations_and_never_appear_in_clear() {
     assert_fails(
         &keys.run(deployment, "put", "public_key=channels/partner_cert.pem"),
         1,
-        "channel wechat-code: ",
+        "fails at channel wechat-code: ",
     );
+    assert_fails(&keys.run(deployment, "put", "appid=wx1"), 1, "come from the pending version");
     let misplaced = deployment.read("channels/apiclient_apiv3.key");
     assert_fails(&keys.run(deployment, "put", &format!("api_key={misplaced}")), 2, "api_key: ");
     assert_fails(&keys.run(deployment, "put", &format!("appid={misplaced}")), 1, "appid: ");

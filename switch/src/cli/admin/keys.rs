@@ -73,7 +73,15 @@ pub(super) fn run<W: Write>(
             let all: Vec<AccountKeys> = client.get(&format!("{PATH}/waiting?limit=10000"))?;
             return screen.show(&all, |all| all.iter().map(text).collect());
         }
-        KeysCommand::Put { account, fields } => (account.put(client, &fields)?, account),
+        KeysCommand::Put { account, fields } => {
+            if let Some(KeysVersion { version, .. }) = account.get(client)?.pending {
+                let line = format!(
+                    "omitted fields come from the pending version {version}, which is not proven"
+                );
+                note(screen, &line)?;
+            }
+            (account.put(client, &fields)?, account)
+        }
         KeysCommand::Approve(Version { account, id }) => {
             (account.post(client, "approve", id)?, account)
         }
@@ -216,7 +224,11 @@ fn text(keys: &AccountKeys) -> String {
     let AccountKeys { service, account, state, current, pending, proposed, .. } = keys;
     let mut lines =
         vec![format!("{service} account {account}: {state}{}", expiry(keys.expires_ms))];
-    lines.extend(keys.problems.iter().chain(&keys.warnings).cloned());
+    let owner = pending.as_ref().filter(|_| !keys.in_file);
+    let owner =
+        owner.map(|it| format!("pending version {} fails at ", it.version)).unwrap_or_default();
+    lines.extend(keys.problems.iter().map(|problem| format!("{owner}{problem}")));
+    lines.extend_from_slice(&keys.warnings);
     for (slot, version) in [("current", current), ("pending", pending), ("proposed", proposed)] {
         let Some(it) = version else { continue };
         let what = if it.removes { "removal" } else { "version" };
