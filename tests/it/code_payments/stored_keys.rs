@@ -137,10 +137,15 @@ fn stored_keys_stay_while_they_are_needed_and_are_restored() {
         .set("server_ip", "127.0.0.1")
         .set("accounts[0].api_v2_key", "apiclient_apiv2.key");
     deployment.connect(&world.wallet, "code-v2");
+    deployment.set("default_route", [0; 0]);
     let file = deployment.read(KEYS_FILE);
     let keys = Stored::take_from(deployment, &world.wallet);
     let empty = deployment.read(KEYS_FILE);
     let site = deployment.serve();
+    wait_until("a channel without accounts pages nobody", || {
+        let status = deployment.status().unwrap();
+        status["ready"] == true && !status["alarms"].to_string().contains("wechat-code")
+    });
     let remove = || keys.run(deployment, "remove", "");
     let assign =
         |account: &str| done(&deployment.admin(&["account", "M000001", "wechatpay", account]));

@@ -108,8 +108,8 @@ impl NodeControl {
         }
         let routed = self.routes().channels;
         // No other site would do better, and nobody should be paged.
-        let is_planned =
-            !routed.is_empty() && routed.iter().all(|it| report.is_in_maintenance(*it));
+        let is_planned = !routed.is_empty()
+            && routed.iter().all(|it| report.is_in_maintenance(*it) || self.has_no_accounts(*it));
         led.find_map(|shard| {
             let number = shard.shard;
             if shard.engine.held >= self.orders_max {
@@ -119,6 +119,17 @@ impl NodeControl {
             let mut channels = channels.filter(|channel| routed.contains(&channel.number));
             let takes = channels.any(|channel| channel.up && channel.misfit.is_none());
             (!takes && !is_planned).then(|| format!("shard {number} has no reachable channel"))
+        })
+    }
+
+    /// Whether a channel has no keys, except pending ones. If a merchant needs some, the alarm
+    /// `AccountMissing` says so.
+    pub(super) fn has_no_accounts(&self, number: u16) -> bool {
+        let Some(channel) = self.shared.metrics.channel(number) else { return false };
+        channel.service.keys().is_some_and(|keys| {
+            !keys.awaits_store
+                && keys.accounts.values().all(|it| !(it.in_file || it.can_sign || it.works))
+                && channel.service.accounts_out().is_empty()
         })
     }
 

@@ -68,7 +68,8 @@ impl NodeControl {
             let engines = report.shards.iter().flat_map(|shard| &shard.engine.channels);
             let engines = engines.filter(|c| c.number == number);
             channel.in_flight.set(engines.clone().map(|c| u64::from(c.in_flight)).sum());
-            let is_used = routed.contains(&number) || engines.clone().any(|c| c.has_work);
+            let is_routed = routed.contains(&number) && !self.has_no_accounts(number);
+            let is_used = is_routed || engines.clone().any(|c| c.has_work);
             channel.unused.set((!is_used).into());
             channel.maintenance.set(report.is_in_maintenance(number).into());
             channel.misfit.set(engines.clone().any(|c| c.misfit.is_some()).into());
