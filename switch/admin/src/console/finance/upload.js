@@ -27,8 +27,10 @@ async function upload({ account, day }, site) {
   let run = await post(with_query("/v1/bills/upload", id), file);
   while (run.finished < run.total) run = await poll(id.site, run);
   if (run.failures.length) throw new Failure("input", t("The bill was not reconciled: {why}", { why: run.failures[0].message }));
-  const { differences } = (await get("/v1/bills/report", id)).result;
-  return [differences ? "wait" : "good", t("The bill is reconciled: {differences}.", { differences: count(differences, "difference") }),
+  const { differences, state } = (await get("/v1/bills/report", id)).result;
+  const is_open = !differences && state !== "matched" && state !== "accepted";
+  return [differences || is_open ? "wait" : "good",
+    is_open ? t("Not finished: reconcile this day again later.") : t("The bill is reconciled: {differences}.", { differences: count(differences, "difference") }),
     site ? nothing : html`<a href=${address("bill", id)}>${t("View the report")}</a>`];
 }
 

@@ -907,6 +907,7 @@ export const TEXTS = {
   "A file has changed or cannot be read. Choose it again.": "文件已被修改或无法读取，请重新选择。",
   "The file is larger than 48 MiB.": "文件超过 48 MiB。",
   "The bill was not reconciled: {why}": "对账未完成：{why}",
+  "Not finished: reconcile this day again later.": "未完成：请稍后重新对账。",
   "The bill is reconciled: {differences}.": "对账完成：{differences}。",
   "View the report": "查看对账结果",
   "Upload a CSV bill": "上传 CSV 对账单",
