@@ -399,6 +399,7 @@ impl Adapter for WechatPay {
             Ok(fetched) => Arc::make_mut(known).learn(fetched, now),
             // Newer merchants get no certificates.
             Err(_) if known.has_public_key() => {}
+            Err(_) if rejects_credentials(heard) => return Err(refusal(REJECTED, heard)),
             Err(why) => {
                 return Err(refusal(
                     &format!("cannot load WeChat Pay's platform certificates: {why}"),
@@ -427,8 +428,8 @@ impl Adapter for WechatPay {
             return refused("no keys are configured for this account");
         };
         let code = answer::remark(heard).code.replace('_', "");
-        if heard.status == UNAUTHORIZED || code == "SIGNERROR" || code == "MCHNOTEXISTS" {
-            return refused("WeChat Pay rejected the account's certificate, key or mchid");
+        if rejects_credentials(heard) {
+            return refused(REJECTED);
         }
         match platform::verify(&account.platform, heard, now) {
             Ok(()) if code.is_empty() => refused("unexpected response to a test query"),
@@ -454,6 +455,13 @@ impl Adapter for WechatPay {
     fn bills(&self) -> Option<&dyn Downloads> {
         Some(self)
     }
+}
+
+const REJECTED: &str = "WeChat Pay rejected the account's certificate, key or mchid";
+
+fn rejects_credentials(heard: &HttpMessage<'_>) -> bool {
+    let code = answer::remark(heard).code.replace('_', "");
+    heard.status == UNAUTHORIZED || code == "SIGNERROR" || code == "MCHNOTEXISTS"
 }
 
 /// Adds WeChat Pay's words to a reason. Even unsigned ones give the operator a hint.

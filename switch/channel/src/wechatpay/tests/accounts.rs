@@ -191,6 +191,9 @@ fn a_signed_refusal_of_the_path_proves_a_partner_s_keys() {
     }
     let revoked = proves(refusal(401, "SIGN_ERROR")).unwrap_err().to_string();
     assert!(revoked.ends_with("(HTTP 401, SIGN_ERROR, 不行)"), "{revoked}");
+    let new = WechatPay::new(&ORDER, adapter(&ORDER).shop, vec![account(Vec::new())]);
+    let download = refusal(401, "SIGN_ERROR").heard(|it| new.with_keys("1900000109", it, NOW));
+    assert!(download.is_err_and(|why| why.contains("certificate, key or mchid")));
     let mut stranger = Recorded::signed(404, "<html>");
     stranger.headers.clear();
     assert_eq!(proves(stranger), Err(Unproven::Unasked));
