@@ -10,7 +10,7 @@ use super::{Exit, Failure, written};
 use crate::admin::api::{ChannelTrial, Status, TrialCheck, TrialRequest};
 use crate::admin::client::Client;
 use crate::channel::{self, Product};
-use crate::config::{Access, ChannelSection, Config};
+use crate::config::{Access, AdminView, ChannelSection, Config};
 use crate::engine::signer;
 use crate::link::https::accounts;
 use crate::secret::User;
@@ -45,6 +45,12 @@ pub(super) struct TryArgs {
 }
 
 pub(super) fn run(out: &mut impl Write, path: &Path, args: &TryArgs) -> Result<(), Failure> {
+    if AdminView::load(path).is_ok_and(|it| it.this_site.is_none()) {
+        return Err(usage(
+            "this is a staff profile: run `payswitch try` on a site with its site.toml, or \
+             choose Test on the merchant's page in the console",
+        ));
+    }
     let config = Config::load(path)?;
     let trial = prepare(&config, args)?;
     let payment = pay::Payment::prepare(&trial, path, &args.payment)?;

@@ -31,6 +31,7 @@ pub(super) fn two_approvals_need_two_people(world: &mut World) {
     let admits_unlisted = world.attempt(&format!("{UNLISTED} ask --channel 1")).status.success();
     assert_eq!((world.run(POWERFUL_KEYS).as_str(), admits_unlisted), ("", false));
     assert!(world.run("payswitch admin console").contains("logs local in as viewer"));
+    expect(world, &ALICE.replace("payswitch admin", "payswitch try"), "1", "is a staff profile");
     let check = world.run("payswitch check");
     assert!(
         check.contains("only names on the staff list") && !check.contains("can act as"),
