@@ -103,7 +103,9 @@ fn the_same_request_approves_and_a_discarded_proposal_is_gone() {
 fn one_operator_corrects_the_settings_of_an_unused_account() {
     let (site, first) = site();
     prove(&site, &first);
-    let fields = json!({ "key": KEY, "alipay_key": ALIPAY_KEY, "seller_id": "2088000000000001" });
+    // The same key, as Notepad saves it.
+    let key = format!("\u{feff}{}", KEY.replace('\n', "\r\n"));
+    let fields = json!({ "key": key, "alipay_key": ALIPAY_KEY, "seller_id": "2088000000000001" });
     let corrected = put(&site, "admin", fields.clone());
     assert_eq!(corrected["pending"], false);
     prove(&site, &corrected["version"]);

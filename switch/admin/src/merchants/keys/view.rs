@@ -58,7 +58,7 @@ impl Account<'_> {
         let mut details = KeysVersion { expires_ms, ..KeysVersion::default() };
         for &(name, field) in stored::fields(self.kind) {
             let Some(text) = keys.get(name) else { continue };
-            let hash = Sha256::digest(text);
+            let hash = digest(text, field);
             let (shown, value) = match field {
                 Field::Setting => (&mut details.settings, text.to_owned()),
                 Field::File => (&mut details.fingerprints, hex::encode(&hash[..8])),
@@ -122,6 +122,13 @@ impl Account<'_> {
             proposed,
         })
     }
+}
+
+/// Ignores what editors add. A file with Unix line ends keeps the hash that `sha256sum` prints.
+fn digest(text: &str, field: Field) -> [u8; 32] {
+    let text = text.trim_start_matches('\u{feff}');
+    let text = if field == Field::Password { text.trim() } else { text };
+    text.split('\r').fold(Sha256::new(), Digest::chain_update).finalize().into()
 }
 
 fn to_ms(seconds: i64) -> u64 {
