@@ -91,6 +91,7 @@ fn operators_add_and_remove_receivers() {
         let body = json!({"amount": 1, "currency": "CNY", "receiver": STORE});
         outcome(&caller, &format!("{id}/shares/s"), &body)
     };
+    tests::assert_fails(&admin(&format!("receiver add M000001 {STORE}")), 2, "--relation");
     let add = format!("receiver add M000001 {STORE} --relation STORE");
     for (name, why) in [("", "legal name"), (" --name 别家", "PARAM_ERROR")] {
         let output = admin(&format!("{add}{name}"));

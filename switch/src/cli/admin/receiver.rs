@@ -4,7 +4,7 @@ use super::Screen;
 use crate::admin::api::{AddReceiverRequest, Approval, RemoveReceiverRequest};
 use crate::admin::client::Client;
 use crate::channel::wechatpay::receivers::RELATIONS;
-use crate::cli::Failure;
+use crate::cli::{Exit, Failure};
 use clap::Subcommand;
 use std::io::Write;
 
@@ -42,6 +42,10 @@ pub(super) fn run<W: Write>(
 ) -> Result<(), Failure> {
     match command {
         ReceiverCommand::Add { mch, receiver, relation, name } => {
+            if relation.is_none() && !receiver.starts_with("ALIPAY_USER_ID:") {
+                let why = format!("--relation is required: one of {}", RELATIONS.join(", "));
+                return Err(Failure::new(Exit::Usage, why));
+            }
             let relation = relation.unwrap_or_default();
             let request = AddReceiverRequest { mch, receiver, relation, name };
             let approval: Approval = client.post("/v1/merchant/receiver/add", &request)?;
