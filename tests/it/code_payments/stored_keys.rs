@@ -168,6 +168,7 @@ fn stored_keys_stay_while_they_are_needed_and_are_restored() {
     assert_fails(&remove(), 1, "needs the account");
     assign("");
     assert_fails(&remove(), 1, "can still be refunded");
+    assert_fails(&keys.run(deployment, "put", "api_v2_key="), 1, "can still be refunded");
     done(&deployment.run("backup backups"));
     let m = merchant(deployment, 0);
     let refund = signed_refund(&m, by_no("sale"), "all", 1_234, 2);

@@ -166,6 +166,7 @@ impl<'a> Account<'a> {
             self.check_removal().await?;
             (self.edit(REMOVAL), REMOVED, String::new())
         } else {
+            self.check_replacement(&proposal).await?;
             let moves = [(Slot::Proposed, None), (Slot::Pending, self.get(Slot::Proposed))];
             (self.edit(&moves), STORED, proposal.version)
         };
@@ -264,6 +265,7 @@ pub(crate) async fn put(
     if let Some(response) = account.accept(operator, |_| is_proposed).await? {
         return Ok(response);
     }
+    account.check_replacement(&details).await?;
     let slot = if account.needs_approval(&details).await? { Slot::Proposed } else { Slot::Pending };
     let effect = match details.unprovable.join(", ").as_str() {
         "" => STORED.to_owned(),

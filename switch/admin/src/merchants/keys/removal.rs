@@ -1,8 +1,9 @@
 //! Whether anything still needs an account's stored keys. What cannot be ruled out counts as a need.
 
 use super::Account;
-use crate::api::{AccountKeys, SiteState};
+use crate::api::{AccountKeys, KeysVersion, SiteState};
 use crate::auth::session::now_ms;
+use crate::engine::keys::Slot;
 use crate::finance::books;
 use crate::shared::request::{Refusal, wait};
 use axum::http::StatusCode;
@@ -37,6 +38,16 @@ impl Account<'_> {
             self.await_books().await?;
         }
         self.check_refundable().await
+    }
+
+    /// Deleting the API v2 key removes the account from the channels that need it.
+    pub(super) async fn check_replacement(&self, new: &KeysVersion) -> Result<(), Refusal> {
+        let has_key = |it: &KeysVersion| it.fingerprints.contains_key("api_v2_key");
+        let deletes = self.details(Slot::Current).is_some_and(|it| has_key(&it)) && !has_key(new);
+        if deletes && !self.site.key_rules.v2_channels.is_empty() {
+            self.check_removal().await?;
+        }
+        Ok(())
     }
 
     /// Whether every site works with keys from a file instead.
