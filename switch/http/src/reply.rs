@@ -280,7 +280,10 @@ fn refused_by_the_switch(field: &str) -> &'static str {
         "currency" => {
             "is not an ISO 4217 currency with minor units, or no provider on the route supports it"
         }
-        "method" | "scene" => "is not supported by any provider on the route",
+        "method" | "scene" => {
+            "is not supported by any provider on the route; only an app or mini program payment \
+             can sign an agreement (`to.alipay.sign_` tags)"
+        }
         "client_ip" => "is missing; the provider needs the payer's IP address for this payment",
         "tags" => {
             "`wallets` excludes every wallet on the route, or `appid` is not configured for this \

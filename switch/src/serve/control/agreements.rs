@@ -53,8 +53,8 @@ impl Inquirer {
             };
             all.push(result?);
         }
-        let none = || Failure::Rejected("the payment has no order at Alipay".to_owned());
-        Agreement::of_attempts(all).ok_or_else(none)
+        let why = "only an app or mini program payment at Alipay can sign an agreement";
+        Agreement::of_attempts(all).ok_or_else(|| Failure::Rejected(why.to_owned()))
     }
 
     async fn send(&self, account: &str, inquiry: &Inquiry) -> Result<String, Failure> {
