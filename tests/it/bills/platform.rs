@@ -315,6 +315,10 @@ fn the_site_makes_the_requests_of_accounts_with_stored_keys() {
     let printed = done(&try_wechat(&world));
     assert!(printed.contains("is created and unpaid") && printed.contains("can be downloaded"));
     a_seller_can_be_tried(&world);
+    let key = world.deployment.read("channels/app_key.pem");
+    let shown = world.deployment.run(&format!("admin keys show alipay {}", world.accounts[ALIPAY]));
+    // Past the modulus, which is public.
+    world.deployment.assert_hides(&[key.lines().nth(12).unwrap()], &[done(&shown)]);
 
     // Keys that no longer load must not drop their account from the run.
     world.wallets[WECHAT].keys().unset("appid");
