@@ -179,7 +179,7 @@ fn a_payer_signs_with_a_payment_and_is_charged_until_the_agreement_ends() {
     assert_eq!(signed[0]["next_date"], world.day.to_string());
     assert_eq!(caller.get(&path("M000002/a"))["code"], "ORDER_NOT_FOUND");
     assert_eq!(caller.get("a/agreement?sign_scene=x")["field"], "sign_scene");
-    assert_eq!(caller.post("a/agreement/cancel?sign_scene=INDUSTRY%7CX")["state"], "ABSENT");
+    assert_eq!(caller.post("a/agreement/cancel?sign_scene=INDUSTRY%7CX")["field"], "sign_scene");
     assert_eq!(cancel("unsigned")["state"], "ABSENT");
     charge("a-1", numbers[0], 1_000, "PAID");
     assert_eq!(charge("a-twice", numbers[0], 1_000, "FAILED"), "CHANNEL_DECLINED");

@@ -36,6 +36,9 @@ pub(super) async fn execute(site: &Context, mch_id: MchId, command: AgreementCom
     let request = AgreementRequest { mch_id, out_trade_no, scene, cancels };
     let agreement = wait(site.control.agreement(request)).await?.map_err(|it| match it {
         Failure::Rejected(why) => ControlError::Refused(why).into(),
+        Failure::OtherScene(scene) => {
+            Refusal::bad_request(format!("sign_scene: expected the payment's tag, {scene}"))
+        }
         Failure::Unavailable(why) => {
             Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "channel_unavailable", why)
         }

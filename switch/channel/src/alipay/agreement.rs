@@ -55,6 +55,8 @@ pub enum Failure {
     Unavailable(String),
     /// The account or the request must change first.
     Rejected(String),
+    /// The payment has this other scene, so Alipay would find nothing.
+    OtherScene(String),
 }
 
 #[derive(Clone)]

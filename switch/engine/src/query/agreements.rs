@@ -1,4 +1,4 @@
-//! Where a payment may have signed an agreement. Its tags are not kept, so only the provider knows.
+//! Where a payment may have signed an agreement. Only the provider knows whether it has.
 
 use super::view::AttemptView;
 use crate::Engine;
@@ -16,6 +16,8 @@ pub struct SigningAttempt {
     pub charge_no: ChannelNo,
     /// The payment is PAID, by this attempt.
     pub is_paid: bool,
+    /// The payment's scene. `None`: it has none, or a restore has lost its tags.
+    pub scene: Option<String>,
 }
 
 impl Engine {
@@ -29,6 +31,9 @@ impl Engine {
     ) -> Option<Vec<SigningAttempt>> {
         let (merchant, order) = (self.state.merchants.find(mch_id)?, self.order_view(mch_id, id)?);
         let newest = order.attempts.last()?.ordinal;
+        let labels = self.state.orders.labels(order.sequence).unwrap_or_default();
+        let scene = labels.split().1.texts().find(|(name, _)| *name == "to.alipay.sign_scene");
+        let scene = scene.map(|(_, value)| value.into_owned());
         let may_sign = |it: &&AttemptView| match self.service(it.channel) {
             Some(service) => service.kind.as_str() == kind && self.brings_offers(it.channel),
             None => !it.account.is_empty(),
@@ -38,6 +43,7 @@ impl Engine {
             grant: self.grant(merchant, &it.account),
             charge_no: it.charge_no,
             is_paid: order.state == OrderState::Paid && it.ordinal == newest,
+            scene: scene.clone(),
         });
         Some(attempts.collect())
     }

@@ -26,6 +26,10 @@ impl NodeControl {
             // The HTTP API server has just found the payment, so only a new leader can lack it.
             let found = engines.look_with(shard, wanted, look).await?;
             let mut attempts = found.ok_or(ControlError::NoLeader)?;
+            let scene = attempts.first().and_then(|it| it.scene.clone());
+            if let Some(scene) = scene.filter(|it| *it != inquirer.request.scene) {
+                return Ok(Err(Failure::OtherScene(scene)));
+            }
             if !cancels && attempts.iter().any(|it| it.is_paid) {
                 attempts.retain(|it| it.is_paid);
             }

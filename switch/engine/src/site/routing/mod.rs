@@ -9,7 +9,7 @@ mod checkout;
 mod choice;
 mod lost;
 mod retry;
-mod signing;
+pub(crate) mod signing;
 mod skips;
 mod table;
 mod wallets;

@@ -19,6 +19,12 @@ pub(super) fn has_terms(tags: Tags<'_>) -> bool {
     tags.pairs().any(|(name, _)| name.starts_with(PREFIX))
 }
 
+/// Also decides whose tags the state keeps, so a change needs a format level.
+#[inline]
+pub(crate) fn asks_to_sign(content: &[u8]) -> bool {
+    tags_of(content).is_some_and(has_terms)
+}
+
 /// Every payment passes here, so the three texts before the tags are skipped unread.
 #[inline]
 fn tags_of(content: &[u8]) -> Option<Tags<'_>> {
@@ -31,7 +37,7 @@ impl Engine {
     #[inline]
     pub(super) fn may_sign(&self, seeker: &Seeker<'_>, first: Option<u16>) -> bool {
         match seeker.wish.payer {
-            Some((_, content)) => tags_of(content).is_some_and(has_terms),
+            Some((_, content)) => asks_to_sign(content),
             None => {
                 seeker.wish.method == Method::Wallet
                     && first.is_some_and(|channel| self.has_agreements(channel))

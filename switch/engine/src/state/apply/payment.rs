@@ -11,6 +11,7 @@ use crate::order::{
 use crate::output::{Outputs, Stage};
 use crate::payer::token_of;
 use crate::record::{Begin, CancelStart, NextAttempt, Outcome, Shut};
+use crate::site::routing::signing::asks_to_sign;
 use crate::state::{Replicated, Tombstone};
 use crate::{Engine, Mutation, Now};
 use protocol::channel::order_digest;
@@ -74,7 +75,9 @@ impl Engine {
             let token = token_of(begin.content).into();
             self.state.inner.orders.purchases.insert(sequence, Purchase { trace, token });
         }
-        if begin.notify && self.state.level.keeps_context() {
+        // A cancellation under another scene than the tags' would end no agreement.
+        let signs = || self.state.level.signs_agreements() && asks_to_sign(begin.content);
+        if begin.notify && self.state.level.keeps_context() || signs() {
             self.state.inner.orders.keep_labels(begin);
         }
         self.state.inner.orders.committed += 1;

@@ -740,6 +740,7 @@ fn every_signing_attempt_is_found_at_its_former_account() {
     for is_paid in [false, true] {
         let id = OutTradeNo::parse(b"a").unwrap();
         let found = world.engine.signing_attempts("alipay", &mch(), &id).unwrap();
+        assert_eq!(found[0].scene.as_deref(), Some(TERMS[3].1));
         assert_eq!(
             Vec::from_iter(found.iter().map(|it| (it.charge_no, &*it.account, it.is_paid))),
             [(first.request.charge_no, "3", false), (second.request.charge_no, "3", is_paid)]
