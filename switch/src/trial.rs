@@ -31,6 +31,8 @@ const ORDER_LIFE_MS: u64 = 300_000;
 pub(crate) const ORDER_PREFIX: &str = "try-";
 /// Ends the failure of a query that may only lack a sub-merchant.
 pub(crate) const PARTNER_HINT: &str = "a partner's account is MCHID/SUB_MCHID";
+/// Ends the digest of a test order, which is in no log. The simulators and the audit recognise it.
+const DIGEST_SUFFIX: &[u8; 8] = b"try-only";
 
 /// Where the account's keys come from.
 pub(crate) enum Keys {
@@ -111,9 +113,11 @@ impl<'a> Trial<'a> {
 
     /// A request about one minor unit, under an ID that no payment has.
     pub(crate) fn request(&self, kind: u8) -> ChannelRequest {
+        let mut digest = self.seed;
+        digest[8..].copy_from_slice(DIGEST_SUFFIX);
         ChannelRequest {
             kind,
-            charge_no: charge_number(&self.seed, 1),
+            charge_no: charge_number(&digest, 1),
             refund_no: None,
             amount: Amount::new(1).expect("it is positive"),
             currency: self.currency,

@@ -102,9 +102,8 @@ def merchants(api: Api) -> None:
     api.post("/v1/account", account)
     api.post("/v1/account/propose", account | {"account": ""}, status=202)
     api.get("/v1/cluster/proposed-accounts")
-    # The audit would report the test order of another product, which is in no log.
-    till = next(it["number"] for it in api.get("/status")["channels"] if it["name"] == "alipay-code")
-    api.post("/v1/account/try", {"service": "alipay", "account": account["account"], "channel": till})
+    trials = api.post("/v1/account/try", {key: account[key] for key in ("service", "account")})
+    assert "is created and unpaid" in str(trials), trials
     api.get("/v1/account/effects", account)
     api.get("/v1/account/holders", {key: account[key] for key in ("service", "account")})
     receiver = SHOP | {"receiver": "MERCHANT_ID:1900000110"}

@@ -49,6 +49,11 @@ impl Number {
         Self { digest, kind: b'R', ordinal: 0, hash: hash | HASHED }
     }
 
+    /// Whether it is the test order of `payswitch try`, which no log has and no payer sees.
+    pub fn is_trial(&self) -> bool {
+        self.digest.ends_with(b"try-only") && (self.kind, self.ordinal) == (b'P', 1)
+    }
+
     /// The ordinal or the hash: what tells a payment's numbers of one kind apart.
     pub fn suffix(&self) -> u64 {
         u64::from(self.hash) | u64::from(self.ordinal)

@@ -164,6 +164,14 @@ impl Auditor {
     }
 }
 
+/// Whether it creates or closes the test order of `payswitch try`, and moves no money.
+pub(super) fn is_unpaid_trial(entry: &Entry) -> bool {
+    entry.charge.is_trial()
+        && matches!(entry.operation, kind::CHARGE | kind::REVERSE)
+        && entry.status != ChannelStatus::Success
+        && entry.amount <= 1
+}
+
 fn named(entry: &Entry) -> String {
     let operation = match entry.operation {
         kind::CHARGE => "a charge",

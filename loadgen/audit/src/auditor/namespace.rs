@@ -3,6 +3,7 @@
 //! Pure. Tested with the books.
 
 use super::Auditor;
+use super::bookings::is_unpaid_trial;
 use crate::rule::Rule;
 use loadgen_common::number::{EXTERNAL, Number};
 use loadgen_simulators::native::book::Entry;
@@ -36,6 +37,10 @@ impl Auditor {
 
     /// Takes an entry with the IDs that the provider got.
     pub(crate) fn provider_entry(&mut self, entry: &Entry) {
+        // Its ID has no namespace.
+        if is_unpaid_trial(entry) {
+            return;
+        }
         if self.numbers.namespace.is_none() {
             return self.entry(entry);
         }

@@ -117,3 +117,34 @@ fn external_refunds_must_add_up_to_the_ledgers_and_are_never_sent() {
         assert!(broken(origin, 1, booked.as_bytes()).contains(&9), "{origin}");
     }
 }
+
+#[test]
+fn only_an_unpaid_trial_order_may_be_missing_from_the_log() {
+    let broken = |digest, operation, status, amount| {
+        let mut history = History::paid();
+        history.auditor.provider_entry(&Entry {
+            operation,
+            charge: Number::new(digest, b'P', 1),
+            refund: None,
+            status,
+            detail: 0,
+            steps: 0,
+            amount,
+            currency: *b"CNY",
+            at_ms: AT_US / 1_000 + 1,
+        });
+        history.broken()
+    };
+    let trial = *b"12345678try-only";
+    for (operation, status) in [
+        (kind::CHARGE, ChannelStatus::Pending),
+        (kind::CHARGE, ChannelStatus::Declined),
+        (kind::REVERSE, ChannelStatus::Reversed),
+    ] {
+        assert_eq!(broken(trial, operation, status, 1), CLEAN);
+        assert_eq!(broken(trial, operation, status, 2), [2]);
+        assert_eq!(broken([7; 16], operation, status, 1), [2]);
+    }
+    assert_eq!(broken(trial, kind::CHARGE, ChannelStatus::Success, 1), [2]);
+    assert_eq!(broken(trial, kind::REFUND, ChannelStatus::Pending, 1), [2]);
+}

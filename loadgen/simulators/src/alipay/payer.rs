@@ -46,7 +46,7 @@ impl Alipay {
 
     /// The scan, which comes halfway to the payment, and the trade's end. `None`: there is no scan.
     fn course(&self, pay: &Pay, shown_ms: u64, lapses_ms: u64) -> Option<[Next; 2]> {
-        self.frame.has_automatic_payer(pay.body.as_deref()).then_some(())?;
+        self.frame.has_automatic_payer(pay, pay.body.as_deref()).then_some(())?;
         let (after_ms, pays) = match self.frame.act(pay, lapses_ms.checked_sub(shown_ms)?) {
             Act::PaysAtOnce => (self.frame.reaction_ms(), true),
             Act::FailsAtOnce => (STEP_MS, false),

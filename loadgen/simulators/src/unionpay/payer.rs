@@ -50,7 +50,7 @@ impl UnionPay {
 
     /// The schedule of an order; `None`: nobody tries to pay it.
     fn tries(&self, order: &Purchase, shown_ms: u64, lapses_ms: u64) -> Option<Vec<Next>> {
-        self.frame.has_automatic_payer(order.req_reserved.as_deref()).then_some(())?;
+        self.frame.has_automatic_payer(order, order.req_reserved.as_deref()).then_some(())?;
         let (after_ms, pays) = match self.frame.act(order, lapses_ms.checked_sub(shown_ms)?) {
             Act::PaysAtOnce => (self.frame.reaction_ms(), true),
             Act::FailsAtOnce => (STEP_MS, false),

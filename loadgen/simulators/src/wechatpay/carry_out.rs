@@ -143,7 +143,7 @@ impl WechatPay {
         // since the first offer counts towards the payer's wait.
         let shown_ms = exchange
             .told_ms()
-            .filter(|_| pays && self.frame.has_automatic_payer(pay.attach.as_deref()));
+            .filter(|_| pays && self.frame.has_automatic_payer(pay, pay.attach.as_deref()));
         let left_ms = wait_ms
             .unwrap_or_default()
             .saturating_sub(now_ms.saturating_sub(taken_ms))

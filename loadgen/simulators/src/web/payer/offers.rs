@@ -5,6 +5,7 @@ use crate::web::book::Terms;
 use crate::web::fold;
 use crate::web::frame::Frame;
 use crate::web::message::Reply;
+use loadgen_common::number::Number;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -55,8 +56,10 @@ impl<T: Terms> Frame<T> {
 
     /// Whether a simulated payer acts on an order with this remark from its merchant. That of a
     /// link's try is its order ID.
-    pub(crate) fn has_automatic_payer(&self, remark: Option<&str>) -> bool {
+    pub(crate) fn has_automatic_payer(&self, terms: &T, remark: Option<&str>) -> bool {
         let is_try = matches!(remark.unwrap_or_default().as_bytes(), [.., b'*', b'1'..=b'9']);
-        !(self.plan.manual_payers && is_try)
+        let is_trial =
+            Number::parse_text(terms.number().as_bytes()).is_some_and(|it| it.is_trial());
+        !(is_trial || self.plan.manual_payers && is_try)
     }
 }
