@@ -17,6 +17,7 @@ pub mod runner;
 pub mod saved;
 mod sellers;
 mod shelf;
+pub(crate) mod stored_keys;
 pub mod sums;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -6,11 +6,13 @@ mod remote;
 mod show;
 
 use super::{Exit, Failure, print, tell};
+use crate::admin::client::WARNING;
 use crate::admin::finance::bills::acceptances::parse_note;
 use crate::bills::compare::{Ledger, Scope};
 use crate::bills::results::Results;
 use crate::bills::{self, Account, Accounts, Desk, Report, Trouble};
 use crate::channel::bill::{Layout, UTC_OFFSET_MIN, csv};
+use crate::channel::stored;
 use crate::clock;
 use crate::config::Config;
 use books::Day;
@@ -188,21 +190,31 @@ impl Job<'_> {
         self.args.service.is_none_or(|layout| layout.kind == kind)
     }
 
-    fn ledger(&self) -> Result<Box<dyn Ledger>, Failure> {
-        match (&self.args.dir, self.config) {
-            (Some(dir), _) => Ok(Box::new(ledger::Directory::open(dir, now_ms())?)),
-            (None, Some(config)) => {
-                let site = ledger::Site::new(config)?;
-                // Without all of a holder's accounts, its bill would seem to differ.
-                match &self.accounts.incomplete {
-                    Some(why) if Layout::all().any(|it| self.is_chosen(it.kind)) => {
-                        Err(Failure::new(Exit::Environment, why))
-                    }
-                    _ => Ok(Box::new(site)),
-                }
-            }
-            (None, None) => unreachable!("only --dir does without a configuration"),
+    /// Without all accounts, a run would skip bills, and a holder's bill would seem to differ.
+    fn check_stored_accounts(&self) -> Result<(), Failure> {
+        let (Some(why), Some(config)) = (&self.accounts.incomplete, self.config) else {
+            return Ok(());
+        };
+        if self.args.service.is_some_and(|it| stored::fields(it.kind).is_empty()) {
+            return Ok(());
         }
+        let needs_no_site = self.args.dir.is_some() && self.args.account.is_some();
+        if !needs_no_site && bills::stored_keys::is_marked(&config.data_dir) {
+            return Err(Failure::new(Exit::Environment, why));
+        }
+        // The cluster may have stored its first keys while this site was down.
+        tell(format_args!("{WARNING} only key files are used: {why}"));
+        Ok(())
+    }
+
+    fn ledger(&self) -> Result<Box<dyn Ledger>, Failure> {
+        let ledger: Box<dyn Ledger> = match (&self.args.dir, self.config) {
+            (Some(dir), _) => Box::new(ledger::Directory::open(dir, now_ms())?),
+            (None, Some(config)) => Box::new(ledger::Site::new(config)?),
+            (None, None) => unreachable!("only --dir does without a configuration"),
+        };
+        self.check_stored_accounts()?;
+        Ok(ledger)
     }
 
     fn one_day(&self, out: &mut impl Write, account: Account, day: Day) -> Result<(), Failure> {
@@ -352,9 +364,7 @@ impl Job<'_> {
         }
         all.retain(|account| self.is_chosen(account.scope.layout.kind));
         if all.is_empty() && exits.is_empty() {
-            if self.accounts.incomplete.is_some() {
-                self.ledger()?;
-            }
+            self.check_stored_accounts()?;
             let why =
                 "no configured channel has bills: specify --service, --account, --day and --bill";
             return Err(Failure::new(Exit::Usage, why));

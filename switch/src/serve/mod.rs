@@ -476,6 +476,8 @@ async fn net_main(
     control
         .wallets
         .get_or_init(|| control::providers::Wallets::new(&config, &net.links, control.metrics()));
+    let store = control.metrics().stored_keys.subscribe();
+    tokio::task::spawn_local(crate::bills::stored_keys::mark(config.data_dir.clone(), store));
     control.use_links(&net.links);
     net.start(net_wake);
     let (clocks, hindered) = (Rc::clone(&net.front.clocks), Arc::clone(&control));

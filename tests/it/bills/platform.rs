@@ -329,6 +329,18 @@ fn the_site_makes_the_requests_of_accounts_with_stored_keys() {
     assert!(world.site.take().unwrap().stop().success());
     tests::assert_fails(&try_wechat(&world), 1, "stored keys were not tested");
     tests::assert_fails(&world.run("reconcile", &[]), 3, "cannot list the accounts");
+    let books = world.deployment.path("data/site-1/books");
+    tests::assert_fails(&world.run("reconcile", &["--dir", &books]), 3, "cannot list the accounts");
+}
+
+#[test]
+fn without_stored_keys_a_run_with_no_due_bill_needs_no_site() {
+    let mut world = World::with(make_service_provider);
+    done(&world.run("reconcile", &[]));
+    assert!(world.site.take().unwrap().stop().success());
+    let output = world.run("reconcile", &[]);
+    assert!(done(&output).contains("All due bills are reconciled."));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("only key files are used"));
 }
 
 fn a_seller_can_be_tried(world: &World) {
