@@ -457,7 +457,7 @@ impl Metrics {
             (
                 "channel_unused",
                 "gauge",
-                "1 if no route, open payment or refund uses the channel.",
+                "1 if no route, open payment or refund uses the channel, or it has no account.",
                 |c| c.unused.value(),
             ),
             ("channel_maintenance", "gauge", "1 during a maintenance window.", |c| {
