@@ -267,8 +267,12 @@ impl Engine {
         }
         takes.map_or(Ok(()), |takes| takes.fit(seeker.wish, payer)).map_err(Passed::Unfit)?;
         let signers = &self.site.channels[usize::from(channel) - 1].signers;
-        payer.map_or(Ok(()), |payer| signers.fits(account, payer)).map_err(Passed::Unfit)?;
-        Ok(account)
+        match payer.map_or(Ok(()), |payer| signers.fits(account, payer)) {
+            Ok(()) => Ok(account),
+            // The account lacks the checkout's appid, which is no fault of the payer's link.
+            Err("tags") if seeker.wish.flags.has(PayFlags::CHECKOUT) => Err(Passed::NoAccount),
+            Err(field) => Err(Passed::Unfit(field)),
+        }
     }
 
     /// Checks that a channel that [suits](Self::suits) takes a charge of this account now.

@@ -645,6 +645,24 @@ fn an_openid_goes_only_to_accounts_with_its_appid() {
 }
 
 #[test]
+fn an_account_that_lists_other_appids_does_not_void_the_checkouts_link() {
+    let mut world = two_sets(orders);
+    let fits = |_: &str, _: &PayerDetails<'_>| Err("tags");
+    let confirmed = ["1900000109", "2"].map(short).into();
+    let verdicts =
+        Arc::new(Verdicts { confirmed, fits: Some(Arc::new(fits)), ..Verdicts::default() });
+    for channel in [1, 2] {
+        world.give(Input::ChannelKeys { channel, verdicts: Arc::clone(&verdicts) });
+    }
+    let content = &content("openid", "", &[("appid", "unlisted")]);
+    let pay = PayInput { content, ..world.pay_input("a", 100) };
+    let passed = |wish| world.engine.route(&mch(), &wish).unwrap().candidates()[0].passed;
+    assert_eq!(passed(Wish::of(&pay)), Some(Passed::Unfit("tags")));
+    let wish = Wish { flags: crate::order::PayFlags::CHECKOUT, ..Wish::of(&pay) };
+    assert_eq!(passed(wish), Some(Passed::NoAccount));
+}
+
+#[test]
 fn an_agreement_stays_with_the_first_account() {
     let contract = &switch_channel::alipay::AGREEMENT.contract;
     let mut world = two_sets(|at| service(at).under_contract("wechatpay", contract, String::new()));
