@@ -171,3 +171,14 @@ fn a_merchants_limits_are_printed_and_every_site_names_one_that_keeps_hitting_th
         cluster.sites().all(|site| cluster.admin(site, &["status"]).contains("M000001: single_max"))
     });
 }
+
+#[test]
+fn a_new_merchant_can_be_shown_at_once_at_a_follower() {
+    let mut cluster = tests::cluster::Cluster::init(3, 1);
+    cluster.start();
+    for id in ["shop-a", "shop-b", "shop-c", "shop-d", "shop-e", "shop-f"] {
+        cluster.admin(1, &["merchant", "create", id, "--name", "Tea"]);
+        let shown = cluster.deployment.admin(&["merchant", "show", id]);
+        assert!(shown.status.success(), "{}", tests::text(&shown));
+    }
+}

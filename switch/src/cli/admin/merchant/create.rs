@@ -7,6 +7,7 @@ use crate::config::merchants::LimitsSpec;
 use clap::Args;
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::time::{Duration, Instant};
 
 #[derive(Args, Debug)]
 pub(in crate::cli::admin) struct CreateArgs {
@@ -51,7 +52,18 @@ pub(super) fn run<W: Write>(
         ..CreateRequest::default()
     };
     let created: MerchantCreated = client.post("/v1/merchant/create", &request)?;
-    screen.show(&created, |created| text(created) + &limits_text(&limits))
+    screen.show(&created, |created| text(created) + &limits_text(&limits))?;
+    await_merchant(client, &request.id);
+    Ok(())
+}
+
+/// A follower learns of the commit a heartbeat later, and the next command must find the merchant.
+fn await_merchant(client: &Client, id: &str) {
+    let path = format!("/v1/merchant?mch={}", super::percent_encode(id));
+    let until = Instant::now() + Duration::from_secs(5);
+    while client.get::<super::MerchantInUse>(&path).is_err() && Instant::now() < until {
+        std::thread::sleep(Duration::from_millis(20));
+    }
 }
 
 fn limits_text(limits: &LimitsSpec) -> String {
