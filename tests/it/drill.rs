@@ -41,9 +41,10 @@ fn told(args: &[&str]) -> (Option<i32>, String, Value) {
     (output.status.code(), tests::text(&output), result)
 }
 
-/// Plays a drill with these arguments; what it printed, and its JSON, which is clean.
+/// Runs a drill to a clean audit, and returns its output and JSON. Times are waived: a test's load
+/// can be too light to measure them, which would make the run invalid.
 fn played(args: &[&str]) -> (String, Value) {
-    clean(args, told(args))
+    clean(args, told(&[args, &["--waive-timing"]].concat()))
 }
 
 fn clean(args: &[&str], (code, printed, result): (Option<i32>, String, Value)) -> (String, Value) {

@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 use tests::http;
 
-use super::{clean, played, told};
+use super::played;
 use crate::simulated_host::CARD_PREFIX;
 
 /// How a drill's order numbers begin with the default seed. A search that misses them is blind.
@@ -53,14 +53,14 @@ pub(super) fn searched(drill: &str, rate: &str, kinds: &[&str]) -> (String, Valu
     let (dir, mut search) = (tempfile::tempdir().unwrap(), Search::default());
     let args = [drill, "--rate", rate, "--dir", dir.path().to_str().unwrap()];
     let mut pages = 0;
-    let played = std::thread::scope(|scope| {
-        let drill = scope.spawn(|| told(&args));
+    let outcome = std::thread::scope(|scope| {
+        let drill = scope.spawn(|| played(&args));
         while !drill.is_finished() {
             pages += search.pages(dir.path()).unwrap_or(0);
             search.live_log(&dir.path().join("data/site-1/worker-0"));
             std::thread::sleep(Duration::from_secs(1));
         }
-        clean(&args, drill.join().unwrap())
+        drill.join().unwrap()
     });
     for site in 1..=3 {
         let data = dir.path().join(format!("data/site-{site}"));
@@ -72,7 +72,7 @@ pub(super) fn searched(drill: &str, rate: &str, kinds: &[&str]) -> (String, Valu
     search.folder(dir.path());
     assert!(search.leaks.is_empty(), "card data in {:#?}", search.leaks);
     assert!(pages > 0 && kinds.iter().all(|kind| search.seen.contains(*kind)), "{:?}", search.seen);
-    played
+    outcome
 }
 
 #[derive(Default)]

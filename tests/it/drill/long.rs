@@ -139,7 +139,7 @@ fn every_purchase_in_doubt_is_reversed_and_no_site_keeps_card_data() {
 #[test]
 #[ignore = "a long drill: .ci/run long"]
 fn a_crash_loses_only_cards_and_barcodes_in_flight() {
-    let (printed, result) = played(&["kill-site", "--quick", "--round-trip=40", "--waive-timing"]);
+    let (printed, result) = played(&["kill-site", "--quick", "--round-trip=40"]);
     assert_eq!(result["passed"], true, "{printed}");
     let sales = |name| result["repetitions"][0]["sales"][name].as_u64().unwrap();
     assert!(
@@ -178,7 +178,8 @@ fn captures_voids_and_shares_survive_a_kill_in_each_state() {
 #[test]
 #[ignore = "a long drill: .ci/run long"]
 fn a_peak_day_meets_the_goals_of_every_phase() {
-    let (printed, result) = played(&["peak-day", "--quick"]);
+    let args = ["peak-day", "--quick"];
+    let (printed, result) = clean(&args, told(&args));
     let phases = result["repetitions"][0]["peak_day"]["phases"].as_array().unwrap();
     let phase = |name: &str| phases.iter().find(|it| it["name"] == name).unwrap();
     for name in ["flash sale", "configured rate", "slow provider", "quota"] {
