@@ -18,6 +18,10 @@ class Part:
     only_changes: bool = False
 
 
+# Only process tests reach `cli` and `serve`.
+CHANGES = Part(3, """./{admin,base,channel,engine,http,replica,worker}
+    src/{bills,cluster,gateway,inspect,link,notices}""", only_changes=True)  # fmt: skip
+
 SAMPLES = {
     "core": [
         Part(14, """engine/src/leader/{cancel,checkout,invariants,pay,postponed,queries,refund}
@@ -32,10 +36,9 @@ SAMPLES = {
         Part(3, "channel/src/{alipay,http,iso8583,unionpay,wechatpay}"),
         Part(2, "channel/src/{bill} src/{bills}"),
         Part(2, "worker/src/{backup}"),
-        # Only process tests reach `cli` and `serve`.
-        Part(3, """./{admin,base,channel,engine,http,replica,worker}
-            src/{bills,cluster,gateway,inspect,link,notices}""", only_changes=True),
+        CHANGES,
     ],
+    "changes": [CHANGES],
 }  # fmt: skip
 
 
