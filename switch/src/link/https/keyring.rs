@@ -4,6 +4,8 @@
 //!   then they are retried, and at once whenever the keys in use are in doubt.
 //! - Trusted keys need no proof to replace missing, unusable or expired ones. They then serve
 //!   callbacks and open payments, but only proven keys take new charges.
+//! - Probing thousands of accounts takes a minute. So once any account works, the proof that the
+//!   log records counts until this link has a verdict, unless the provider's key needs a download.
 //! - Proven keys are rejected after [`REJECTIONS_MAX`] failed probes in a row.
 //! - A mistyped ID looks like a removed account beside a new one. So the working accounts that a
 //!   reload removes stay until the accounts that it adds are proven, or gone.
@@ -138,6 +140,15 @@ impl Account {
 
     fn works(&self) -> bool {
         self.in_use.as_ref().is_some_and(|it| it.state == State::Proven)
+    }
+
+    fn has_logged_proof(&self, id: &ShortText) -> bool {
+        self.in_use.as_ref().is_some_and(|it| {
+            it.keys.version.is_some()
+                && it.fault().is_none()
+                && it.is_usable()
+                && it.keys.adapter.as_ref().is_ok_and(|keys| keys.has_provider_key(id.as_str()))
+        })
     }
 
     fn is_rotating(&self) -> bool {

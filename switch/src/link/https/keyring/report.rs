@@ -63,7 +63,7 @@ impl Keyring {
             verdicts: (!self.awaits_store).then(|| Arc::new(self.verdicts(&adapter))),
             adapter,
             accounts: self.accounts.len() as u32,
-            proven: self.select(Account::works),
+            proven: self.proven(),
             rotating,
             is_tried,
             has_changed: take(&mut self.has_changed),
@@ -76,12 +76,22 @@ impl Keyring {
         self.accounts.iter().filter(|(_, it)| is(it)).map(|(id, _)| *id).collect()
     }
 
+    /// The accounts that take new charges.
+    fn proven(&self) -> BTreeSet<ShortText> {
+        let is_reached = self.accounts.values().any(Account::works);
+        let all = self.accounts.iter();
+        let proven = all.filter(|(id, it)| it.works() || is_reached && it.has_logged_proof(id));
+        proven.map(|(id, _)| *id).collect()
+    }
+
     fn verdicts(&self, adapter: &Arc<dyn Adapter>) -> Verdicts {
         let (fits, apps) = (Arc::clone(adapter), Arc::clone(adapter));
         let is_rejected = |it: &Account| it.fault().is_some_and(|why| why != NO_V2_KEY);
+        let confirmed = self.proven();
+        let open = &self.select(|it| it.fault().is_none()) - &confirmed;
         Verdicts {
-            confirmed: self.select(Account::works),
-            open: self.select(|it| !it.works() && it.fault().is_none()),
+            confirmed,
+            open,
             rejected: self.select(|it| it.in_use.is_some() && is_rejected(it)),
             unsupported: self.select(|it| it.fault() == Some(NO_V2_KEY)),
             fits: Some(Arc::new(move |account, payer| fits.fits(account, payer))),

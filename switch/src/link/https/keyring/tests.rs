@@ -196,3 +196,25 @@ fn many_rejected_accounts_are_probed_once_a_minute() {
     (0..10).for_each(|_| drop(rig.pass(60)));
     assert_eq!([59, 1].map(|seconds| rig.pass(seconds).len()), [0, 60]);
 }
+
+#[test]
+fn after_a_restart_the_proof_in_the_log_counts_once_any_account_works() {
+    let all = [("a", current(1)), ("b", current(2)), ("c", pending(3)), ("d", file(4))];
+    let (now, state) = (Instant::now(), ServiceState::default());
+    let mut keyring = Keyring::new("test", configured(&all), now);
+    let [a, b] = [(); 2].map(|()| keyring.next_probe(now).unwrap());
+    let steps: [(_, Verdict, &[&str], &[&str]); 4] = [
+        (&a, Err(Unproven::Unasked), &[], &["a", "b", "c", "d"]),
+        (&a, Ok(Arc::new(Plain)), &["a", "b"], &["c", "d"]),
+        (&b, Err(Unproven::Unasked), &["a", "b"], &["c", "d"]),
+        (&b, Err(Unproven::Refused("revoked".into())), &["a"], &["c", "d"]),
+    ];
+    let ids = |all: &[&str]| BTreeSet::from_iter(all.iter().copied().map(signer));
+    for (probe, verdict, confirmed, open) in steps {
+        keyring.judge(probe.0, &probe.1, verdict, now);
+        let Published { verdicts, proven, .. } = keyring.publish(&state);
+        let verdicts = verdicts.unwrap();
+        assert_eq!((&verdicts.confirmed, &verdicts.open), (&ids(confirmed), &ids(open)));
+        assert_eq!(proven, verdicts.confirmed);
+    }
+}
