@@ -3,7 +3,7 @@
 mod accounts;
 mod outages;
 mod shares;
-mod stored_keys;
+pub(crate) mod stored_keys;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

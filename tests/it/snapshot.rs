@@ -7,10 +7,11 @@ use protocol::code::OrderState;
 use protocol::id::TransactionId;
 use tests::cluster::Cluster;
 use tests::gateway::Merchant;
-use tests::{done, text, wait_until};
+use tests::{Provider, done, text, wait_until};
 
 use crate::books::keeping::booked;
 use crate::cluster::{connect, one_of_each_shard, paid, queried, wait_spread};
+use crate::code_payments::stored_keys::Stored;
 use crate::history::{damage_page, tables};
 use crate::reload::reload;
 use crate::replacement::forget_newcomer;
@@ -149,6 +150,9 @@ fn a_site_killed_while_a_state_comes_begins_anew_or_goes_on() {
 #[ignore = "slow: .ci/run tests"]
 fn a_new_site_joins_when_the_logs_have_lost_their_beginning() {
     let mut cluster = sites(4, 3);
+    let wallet = cluster.deployment.wallet(Provider::WeChat, "");
+    cluster.deployment.connect(&wallet, "code");
+    let keys = Stored::take_from(&cluster.deployment, &wallet);
     let files = [1, 2, 3].map(|site| forget_newcomer(&cluster.deployment.site_file(site)));
     let _channel = cluster.deployment.channel(&[]);
     for site in 1..=3 {
@@ -158,6 +162,7 @@ fn a_new_site_joins_when_the_logs_have_lost_their_beginning() {
         cluster.wait_ready(site);
     }
     wait_until("the first three lead", || cluster.leads(1) == [0, 4, 4, 4, 0]);
+    keys.put(&cluster.deployment);
     load_until_released(&cluster, &[1, 2, 3]);
     for (site, text) in (1..).zip(files) {
         std::fs::write(cluster.deployment.site_file(site), text).expect("writable");
@@ -174,6 +179,9 @@ fn a_new_site_joins_when_the_logs_have_lost_their_beginning() {
         wait_caught_up(&cluster, 4, 1);
         let installed = cluster.deployment.site_metric(4, "snapshots_installed_total");
         assert!(installed >= SHARDS as u64, "{}", cluster.process(4).printed());
+        wait_until("the provider accepts the stored keys from the new site", || {
+            cluster.status(4)["channels"][1]["up"] == true
+        });
         // The snapshots hold the members, which survive a restart from them.
         cluster.kill(4);
         cluster.bring_up(4);

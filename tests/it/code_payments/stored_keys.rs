@@ -16,14 +16,14 @@ const PAID: (Code, OrderState) = (Code::Ok, OrderState::Paid);
 const KEYS_FILE: &str = "channels/wechat.toml";
 
 /// The account that the keys file has lost, and all that commands have printed.
-struct Stored {
-    id: String,
+pub(crate) struct Stored {
+    pub(crate) id: String,
     fields: String,
     printed: RefCell<String>,
 }
 
 impl Stored {
-    fn take_from(deployment: &Deployment, wallet: &Wallet) -> Self {
+    pub(crate) fn take_from(deployment: &Deployment, wallet: &Wallet) -> Self {
         let fields = format!(
             "certificate=channels/apiclient_cert.pem key=channels/apiclient_key.pem \
              api_key=channels/apiclient_apiv3.key api_v2_key=channels/apiclient_apiv2.key \
@@ -40,6 +40,10 @@ impl Stored {
         let output = deployment.run(&format!("admin keys {action} wechatpay {} {rest}", self.id));
         self.printed.borrow_mut().push_str(&text(&output));
         output
+    }
+
+    pub(crate) fn put(&self, deployment: &Deployment) {
+        done(&self.run(deployment, "put", &self.fields));
     }
 
     fn show(&self, deployment: &Deployment) -> Value {
@@ -85,7 +89,7 @@ fn stored_keys_reach_every_site_survive_rotations_and_never_appear_in_clear() {
     cluster.start();
     cluster.stop(3);
     let deployment = &cluster.deployment;
-    done(&keys.run(deployment, "put", &keys.fields));
+    keys.put(deployment);
     let first = keys.show(deployment)["current"].clone();
     assert_eq!(first["unprovable"], json!(["api_key", "api_v2_key"]));
     cluster.admin(1, &["account", "M000001", "wechatpay", &keys.id]);

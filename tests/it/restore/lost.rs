@@ -8,6 +8,7 @@ mod checkout;
 mod former_accounts;
 mod lists;
 mod open_offers;
+mod stored_keys;
 
 use std::cell::Cell;
 use std::process::Output;

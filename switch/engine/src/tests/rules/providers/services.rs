@@ -466,6 +466,18 @@ fn rejected_keys_are_an_outage_only_with_most_of_the_demand_and_an_active_mercha
 }
 
 #[test]
+fn an_open_payment_alone_prevents_the_removal_of_its_keys() {
+    let mut world = world_with(vec![service(1)]);
+    let (open, former) = (world.charged("a", 100), short("1900000109"));
+    world.put_account(Some(mch()), "1900000110").unwrap();
+    assert!(world.engine.uses_keys("wechatpay", former));
+    assert!(!world.engine.uses_keys("alipay", former));
+    world.answer(&open, ChannelStatus::Success);
+    world.pass(SECOND);
+    assert!(!world.engine.uses_keys("wechatpay", former));
+}
+
+#[test]
 fn keys_for_other_products_are_not_missing() {
     let mut world = world_with(vec![service(1), channel(2)]);
     let verdicts = Verdicts { unsupported: [short("1900000109")].into(), ..Verdicts::default() };
