@@ -3,6 +3,7 @@
 
 mod cards;
 mod forced;
+mod keys;
 mod restore;
 mod sets;
 mod shops;

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Shared by the scripts from level 9 on. They set `hundred`, the first three digits of their ports.
 set -euo pipefail
-bin=$(realpath "$1") out=$(realpath -m "$2")
+bin=$(realpath "$1") out=$(realpath -m "$2") here=$(realpath "$(dirname "$0")")
 dir=$(mktemp -d)
 trap 'kill $(jobs -p) 2>/dev/null || true; rm -rf "$dir"' EXIT
 cd "$dir"
@@ -49,6 +49,24 @@ EOF
   account=$(awk -F'"' '/^mchid/ { print $2; exit }' channels/wechat.toml)
 }
 
+# Sets `cards` to the keys that every card channel has.
+init_acquirer() {
+  cards=$("$bin/loadgen" channel --config iso8583.toml --init iso8583 --listen 127.0.0.1:${hundred}50 |
+    sed -n -e '/^terminals\|^trace_range\|_ms = [0-9]/d' -e '/^kind/,/^vault/p')
+  # A card message that times out on a slow machine would be reversed.
+  cards+=$'\nreply_timeout_ms = 20000\nmax_msg_life_ms = 40000'
+}
+
+set_clock() { LD_PRELOAD='' perl -e 'print pack "q x64", (shift() - time) * 10**9' "$1" 1<> .plan; }
+start_at_noon() {
+  day=$(date -d '3 days ago' +%F)
+  noon=$(date -d "$day 12:00 +0800" +%s)
+  terms=${terms/$expire/$((noon + 2 * 86400))000}
+  set_clock "$noon"
+  cc -shared -fPIC -o .faults.so "$here/../../loadgen/cluster/shim/faults.c" -ldl
+  export LD_PRELOAD=$dir/.faults.so PAYSWITCH_FAULT_PLAN=$dir/.plan PAYSWITCH_FAULT_DIR=$dir/none
+}
+
 # Stores what a download from the encrypted remote would give.
 printf '#!/bin/sh\nexec xargs cp --parents -t ../offsite\n' > ship
 chmod +x ship
@@ -64,9 +82,11 @@ eventually() {
 }
 status() { curl -s 127.0.0.1:${hundred}02/status | jq -e "$1"; }
 holds() { status "$1" > /dev/null; }
+# The channels whose providers are running.
+reachable='.channels[]'
 serve() {
   "$bin/payswitch" serve & switch=$!
-  eventually holds '[.channels[].up, .shards[].leader == 1] | all'
+  eventually holds "[$reachable.up, .shards[].leader == 1] | all"
 }
 # A clean stop writes the books' files.
 stop() {

@@ -11,28 +11,19 @@
 #   data/log-only  the same site, without checkpoints
 #   offsite/       its backups
 # Needs jq, perl, cc, and free ports from 21100 on.
-hundred=211 here=$(realpath "$(dirname "$0")")
+hundred=211
 # shellcheck source=tests/released/common.sh
-source "$here/common.sh"
+source "$(dirname "$0")/common.sh"
 
 # A bill's day must be over, so the clock goes from one noon in Beijing to the next.
-day=$(date -d '3 days ago' +%F)
-noon=$(date -d "$day 12:00 +0800" +%s)
-terms=${terms/$expire/$((noon + 2 * 86400))000}
-set_clock() { LD_PRELOAD='' perl -e 'print pack "q x64", (shift() - time) * 10**9' "$1" 1<> .plan; }
-set_clock "$noon"
-cc -shared -fPIC -o .faults.so "$here/../../loadgen/cluster/shim/faults.c" -ldl
-export LD_PRELOAD=$dir/.faults.so PAYSWITCH_FAULT_PLAN=$dir/.plan PAYSWITCH_FAULT_DIR=$dir/none
+start_at_noon
 
 init --sites 1
 (cd certs && for name in alice bob; do "$bin/payswitch" certificate --ca . $name.admin.payswitch; done)
 add_wallet_and_checkout
 partner=$(awk -F'"' '/mchid/ { print $2 }' wechatpay.toml | tail -2 | paste -sd/)
 wechat=$(sed -n '/^number = 2/{N;/"wechat"/{:a;n;/^$/q;p;ba}}' site-1.toml)
-cards=$("$bin/loadgen" channel --config iso8583.toml --init iso8583 --listen 127.0.0.1:${hundred}50 |
-  sed -n -e '/^terminals\|^trace_range\|_ms = [0-9]/d' -e '/^kind/,/^vault/p')
-# A card message that times out on a slow machine would be reversed.
-cards+=$'\nreply_timeout_ms = 20000\nmax_msg_life_ms = 40000'
+init_acquirer
 sed -i 's/^channels = \[2\]/channels = [2, 3]/' site-1.toml
 cat >> site-1.toml <<EOF
 

@@ -18,6 +18,12 @@ fn world() -> World {
     world
 }
 
+pub(super) fn drop_checkpoints(world: &World) {
+    let data = world.deployment.file("data/site-1");
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(world.deployment.file("data/log-only"), data).unwrap();
+}
+
 /// Starts the site, and checks what all three states have in common.
 fn serve_preserved(world: &World) -> Process {
     let site = world.serve();
@@ -62,7 +68,7 @@ fn assert_bills(world: &World) {
 }
 
 /// The sum of the provider's ledger entries that have these fields.
-fn total(world: &World, provider: &str, fields: &Value) -> i64 {
+pub(super) fn total(world: &World, provider: &str, fields: &Value) -> i64 {
     let (ledger, fields) =
         (world.read(&format!("data/channel/{provider}.jsonl")), fields.as_object().unwrap());
     let entries = ledger.lines().filter_map(|line| line.parse::<Value>().ok());
@@ -126,9 +132,7 @@ fn released_sets_windows_and_bills_continue_from_their_checkpoints() {
 #[test]
 fn released_sets_windows_and_bills_continue_from_their_log() {
     let world = world();
-    let data = world.deployment.file("data/site-1");
-    fs::remove_dir_all(&data).unwrap();
-    fs::rename(world.deployment.file("data/log-only"), data).unwrap();
+    drop_checkpoints(&world);
     // The recovery's lost period begins with the last request before it.
     let [shut, loss] = ["shut", "restore"].map(|kind| records(&world.deployment, kind).remove(0));
     let from_ms = shut["at_us"].as_u64().unwrap() / 1_000;
