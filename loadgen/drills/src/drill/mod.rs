@@ -436,6 +436,9 @@ async fn loaded(
         *goal = goal.at_level(stage.deployment.levels().await.into_iter().max());
         report.set_loss_goal(*goal);
     }
+    if matches!(case.course, Course::Steady(_)) {
+        providers::await_balance(stage).await?;
+    }
     repeat(stage, &case, args, report, stop).await?;
     stage.ask_again(stop).await
 }

@@ -67,10 +67,16 @@ pub(crate) fn configure(deployment: &Deployment) -> Result<(), Failure> {
     deployment.configure("reply_timeout_ms = 2000", "reply_timeout_ms = 5000")
 }
 
+/// Waits until a site that started late has received its shards.
+pub(crate) async fn await_balance(stage: &Stage) -> Result<(), Failure> {
+    Watch::new().unless_told("start-up", stage.deployment.balanced(BALANCED_MAX)).await?;
+    Ok(())
+}
+
 /// Keeps the cluster's start out of the count: its first handovers, and the burst of TLS handshakes
 /// that a sudden load causes while the connection pools are empty.
 pub(crate) async fn warm_up(stage: &Stage, stop: &Stop) -> Result<(), Failure> {
-    Watch::new().unless_told("start-up", stage.deployment.balanced(BALANCED_MAX)).await?;
+    await_balance(stage).await?;
     let arrival = Arrival::parse(WARM_UP_SHAPE).map_err(Failure::usage)?;
     let outcome = stage.session.run(&Phase { arrival, ..stage.phase(WARM_UP) }, stop).await?;
     if outcome.interrupted { Err(crate::drill::stopped()) } else { Ok(()) }
