@@ -439,6 +439,7 @@ impl Cluster {
             };
             let patient = self.now() < patience;
             assert!(patient, "16-18: after the faults, there is still {left}\n{}", replicas());
+            self.end_drains();
             self.operate();
             self.run_until(self.now() + 50 * MS);
         }

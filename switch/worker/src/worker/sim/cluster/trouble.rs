@@ -203,6 +203,14 @@ impl Cluster {
         }
     }
 
+    /// The command is lost while there is no leader, so the operator repeats it.
+    pub(super) fn end_drains(&mut self) {
+        let drained = self.checker.shadow(0).drained();
+        for site in (1..=self.setup.sites).filter(|site| drained >> site & 1 == 1) {
+            self.drain(site, false);
+        }
+    }
+
     pub(super) fn over(&mut self, fault: Fault, site: u8) {
         match fault {
             Fault::SlowDisk { .. } => self.sites[usize::from(site) - 1].slow_down(1),
