@@ -116,9 +116,8 @@ impl Engine {
         let state = attempt.state;
         let is_purchase = self.state.orders.purchase(sequence, ordinal).is_some();
         // Operators may have ended an attempt whose reversal the channel carried out in silence.
-        let may_be_reversed =
-            attempt.reversal_started && (is_purchase || self.verifiable(key).is_some());
-        let void_by_reversal = attempt.class == Class::Reversed || may_be_reversed;
+        let void_by_reversal = attempt.class == Class::Reversed || attempt.reversal_started;
+        let has_no_query = is_purchase || self.verifiable(key).is_none();
         let names_no_amount = statement.class == Class::Integrity && statement.amount == 0;
         let facts = Facts { void_by_reversal, ..Facts::default() };
         // Reversals go on while operators decide, so one may undo what they have called paid.
@@ -134,8 +133,8 @@ impl Engine {
                 self.flip_to_paid(sequence);
             }
             Step::Orphan => self.compensate(key, now, out),
-            // The host has not said that it undid this approval, and no query can tell.
-            Step::Residue if is_purchase && attempt.class != Class::Reversed => {
+            // The provider has not confirmed that it undid this charge, and no query can tell.
+            Step::Residue if has_no_query && attempt.class != Class::Reversed => {
                 raise(out, AlarmKind::Unverified, sequence, ordinal);
             }
             Step::Residue => self.residue(key, asked, statement, now, out),

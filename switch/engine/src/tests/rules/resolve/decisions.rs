@@ -303,6 +303,20 @@ fn c5_a_charge_that_no_reversal_undid_stands() {
 }
 
 #[test]
+fn c8_without_queries_a_late_success_is_refunded_only_if_no_reversal_can_have_undone_it() {
+    for is_reversible in [true, false] {
+        let (mut world, charge) = silent(world_of(|it| {
+            (it.queryable, it.idempotent_pay, it.reversible) = (false, false, is_reversible);
+        }));
+        say(&mut world, None, Word::NotMoved).expect("decided");
+        world.out.alarms.clear();
+        world.answer(&charge, ChannelStatus::Success);
+        assert_eq!(world.view("a").refunds.is_empty(), is_reversible);
+        assert_eq!(has_alarm(&world, AlarmKind::Unverified), is_reversible);
+    }
+}
+
+#[test]
 fn c8_after_a_decision_only_another_amount_is_a_contradiction() {
     for (late, contradicts) in [(60, false), (100, true)] {
         let (mut world, charge) = took(60);
