@@ -32,8 +32,8 @@ pub enum Item {
     Rates(Vec<(u16, u32)>),
     /// Leadership transfer: ticket of the answer, and site.
     Transfer(u64, u16),
-    /// A final refusal that waits in the worker for proof that its shard still leads.
-    Refusal(Reply),
+    /// A response that waits in the worker for proof that its shard still leads.
+    Held(Reply),
     /// Ticket of the answer, and operator.
     RaiseLevel(u64, ShortText),
     /// A command to the replica, which answers by itself; taken once.
@@ -56,7 +56,7 @@ impl Item {
 
     pub fn waiter(&self) -> Option<Waiter> {
         match self {
-            Item::Refusal(reply) => Some(reply.waiter),
+            Item::Held(reply) => Some(reply.waiter),
             _ => self.origin().map(|origin| origin.waiter),
         }
     }

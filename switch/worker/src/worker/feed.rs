@@ -195,7 +195,7 @@ pub(super) fn handle(shard: &mut Shard, item: &Item, arena: &[u8], now: Now) {
         Item::Transfer(ticket, site) => return transfer(shard, *ticket, *site),
         // The worker handles these itself.
         Item::RaiseLevel(..) | Item::Link(..) | Item::Rates(_) => return,
-        Item::Refusal(reply) => return shard.out.replies.push(reply.clone()),
+        Item::Held(reply) => return shard.out.replies.push(reply.clone()),
         Item::Reach(reach) => {
             if let Some(reach) = reach.take() {
                 reach(&mut shard.replica);
@@ -214,22 +214,20 @@ pub(super) fn handle(shard: &mut Shard, item: &Item, arena: &[u8], now: Now) {
     let handled = shard.engine.handle(input, now, &mut shard.out);
     debug_assert!(handled.is_ok());
     if shard.out.replies.len() > before {
-        hold_refusal(shard, item);
+        hold_response(shard, item);
         if let Some(origin) = item.origin() {
             shard.hold_for_next_leader(origin, now);
         }
     }
 }
 
-/// Lets a refusal that means "never" wait for a read barrier, as a query does. A replaced leader
-/// would deny a payment that its successor has made, or call its number expired.
-fn hold_refusal(shard: &mut Shard, item: &Item) {
+/// Lets a response that follows no commit wait for a read barrier, as a query does. A replaced
+/// leader would deny a payment that its successor has made, or replay an outdated state.
+fn hold_response(shard: &mut Shard, item: &Item) {
     let is_confirmed = matches!(item, Item::Input(Input::Query(_) | Input::QueryRefund(_)));
     let waiter = item.waiter().filter(|_| !is_confirmed);
-    let is_final = |reply: &mut Reply| {
-        Some(reply.waiter) == waiter && reply.code() != Code::Ok && !reply.code().retryable()
-    };
-    if let Some(refusal) = shard.out.replies.pop_if(is_final) {
-        shard.read_later(Item::Refusal(refusal));
+    let is_final = |reply: &mut Reply| Some(reply.waiter) == waiter && !reply.code().retryable();
+    if let Some(reply) = shard.out.replies.pop_if(is_final) {
+        shard.read_later(Item::Held(reply));
     }
 }

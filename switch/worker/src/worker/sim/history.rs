@@ -275,7 +275,9 @@ fn a_payment_that_cannot_be_read_is_never_taken_for_a_new_one() {
     assert_eq!(scene.answers(), []);
     assert_eq!(held(&mut scene), 1, "the contradiction was heard");
     let asked = [Ask::Pay { minor: 100 }, Ask::Query { refresh: false }].map(|ask| scene.ask(ask));
-    assert_eq!(scene.answers(), asked.map(|asked| (asked, Code::Ok, OrderState::Paid)));
+    let mut responses = scene.answers();
+    responses.sort_by_key(|it| it.0);
+    assert_eq!(responses, asked.map(|asked| (asked, Code::Ok, OrderState::Paid)));
 }
 
 #[test]

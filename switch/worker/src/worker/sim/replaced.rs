@@ -13,18 +13,23 @@ use crate::engine::input::{Evidence, PayInput};
 use crate::engine::output::AlarmKind;
 use crate::queues::exchange::Item;
 
+/// Runs the other two sites until one of them leads, and returns it.
+fn replace_leader(sites: &mut Sites) -> usize {
+    loop {
+        assert_eq!(round(sites, &[1, 2], &ALL), []);
+        let leads = |site: &usize| sites.process(*site).worker.shards[0].replica.leads();
+        if let Some(site) = [1, 2].into_iter().find(leads) {
+            return site;
+        }
+    }
+}
+
 /// The first site's answer to a request about a payment that was paid while it was cut off.
 fn answer_of_replaced(request: impl Fn(&Sites, usize) -> Item) -> Code {
     let mut sites = Sites::new(3, NEW);
     lead(&mut sites);
     with_merchants(&mut sites);
-    let leader = loop {
-        assert_eq!(round(&mut sites, &[1, 2], &ALL), []);
-        let leads = |site: &usize| sites.process(*site).worker.shards[0].replica.leads();
-        if let Some(site) = [1, 2].into_iter().find(leads) {
-            break site;
-        }
-    };
+    let leader = replace_leader(&mut sites);
     let key = paid(&mut sites, &[leader, 3 - leader]);
     while sites.process(0).shared.exchange.pop_out().is_some() {}
     let request = request(&sites, key);
@@ -45,6 +50,22 @@ fn a_replaced_leader_does_not_call_a_paid_payment_expired() {
         _ => panic!("a pay"),
     };
     assert_eq!(answer_of_replaced(pay), Code::NotLeader);
+}
+
+/// Its successor may have refunded or reversed the payment.
+#[test]
+fn a_replaced_leader_replays_no_payment() {
+    let mut sites = Sites::new(3, NEW);
+    lead(&mut sites);
+    with_merchants(&mut sites);
+    let key = paid(&mut sites, &[0, 1, 2]);
+    let retry = |sites: &mut Sites, among: &[usize]| {
+        sites.push(0, vec![(0, item(key, Ask::Pay { minor: 100 }, 2, &sites.setup))]);
+        next(sites, among, |out| Some(out.replies.first()?.code()))
+    };
+    assert_eq!(retry(&mut sites, &[0, 1, 2]), Code::Ok);
+    replace_leader(&mut sites);
+    assert_eq!(retry(&mut sites, &[0]), Code::NotLeader);
 }
 
 #[test]
