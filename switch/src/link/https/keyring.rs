@@ -66,9 +66,10 @@ impl Version {
     fn new(keys: Keys, now: Instant) -> Self {
         Self {
             state: keys.adapter.as_ref().err().cloned().map_or(State::Untried, State::Rejected),
+            // After a restart, thousands have their proof in the log.
+            is_urgent: !(keys.is_trusted && keys.version.is_some()),
             keys,
             due: Some(now),
-            is_urgent: true,
             is_probing: false,
             pause: PAUSE.0,
             rejections: 0,
@@ -311,7 +312,8 @@ impl Keyring {
 
     /// Notes that a response has put an account's keys in doubt.
     pub(super) fn suspect(&mut self, id: ShortText, now: Instant) {
-        let Some(account) = self.accounts.get_mut(&id).filter(|it| it.works()) else { return };
+        let is_charged = |it: &&mut Account| it.works() || it.has_logged_proof(&id);
+        let Some(account) = self.accounts.get_mut(&id).filter(is_charged) else { return };
         let later = account.calm_until.filter(|until| now < *until);
         account.calm_until = later.or(Some(now + WATCH_EVERY));
         account.versions_mut().for_each(|it| it.schedule(later.unwrap_or(now), true));

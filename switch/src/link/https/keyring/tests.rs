@@ -202,7 +202,9 @@ fn after_a_restart_the_proof_in_the_log_counts_once_any_account_works() {
     let all = [("a", current(1)), ("b", current(2)), ("c", pending(3)), ("d", file(4))];
     let (now, state) = (Instant::now(), ServiceState::default());
     let mut keyring = Keyring::new("test", configured(&all), now);
-    let [a, b] = [(); 2].map(|()| keyring.next_probe(now).unwrap());
+    keyring.suspect(signer("b"), now);
+    let [b, c, d, a] = [(); 4].map(|()| keyring.next_probe(now).unwrap());
+    assert_eq!([a.0, b.0, c.0, d.0], ["a", "b", "c", "d"].map(signer));
     let steps: [(_, Verdict, &[&str], &[&str]); 4] = [
         (&a, Err(Unproven::Unasked), &[], &["a", "b", "c", "d"]),
         (&a, Ok(Arc::new(Plain)), &["a", "b"], &["c", "d"]),
@@ -217,4 +219,32 @@ fn after_a_restart_the_proof_in_the_log_counts_once_any_account_works() {
         assert_eq!((&verdicts.confirmed, &verdicts.open), (&ids(confirmed), &ids(open)));
         assert_eq!(proven, verdicts.confirmed);
     }
+}
+
+#[test]
+fn keys_in_doubt_overtake_renewals_however_often_they_are_suspected() {
+    for doubts in 1..=3 {
+        let mut rig = Rig::new(&[("a", file(1)), ("b", file(2))], &[1, 2]);
+        rig.keyring.renew(rig.now);
+        (0..doubts).for_each(|_| rig.keyring.suspect(signer("b"), rig.now));
+        assert_eq!(rig.pass(0), [2, 1], "{doubts}");
+    }
+}
+
+#[test]
+fn rotating_accounts_share_one_probe_a_second() {
+    let mut rig = Rig::new(&["a", "b", "c"].map(|id| (id, file(1))), &[1]);
+    rig.set(&["a", "b", "c"].map(|id| (id, file(2))));
+    (0..10).for_each(|_| drop(rig.pass(60)));
+    assert_eq!([2, 1].map(|seconds| rig.pass(seconds).len()), [0, 3]);
+}
+
+#[test]
+fn rejected_keys_fail_a_reload_only_if_they_are_new() {
+    let (damaged, mut rig) =
+        ([("a", Keys::new(Err("damaged".into())))], Rig::new(&[("a", file(1))], &[1]));
+    rig.keyring.configure(configured(&damaged), rig.now);
+    assert!(rig.keyring.publish(&rig.state).has_failed);
+    let mut started = Keyring::new("test", configured(&damaged), rig.now);
+    assert!(!started.publish(&rig.state).has_failed);
 }
