@@ -323,3 +323,19 @@ impl Breaker {
 fn percent(mask: u64, bits: u32) -> u32 {
     100 * mask.unbounded_shl(WINDOW - bits).count_ones() / bits.max(1)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_table_forgets_healthy_breakers_and_keeps_avoided_ones() {
+        let scope = |index| Scope { merchant: Some((0, index)), ..Scope::default() };
+        let mut breakers = Breakers::default();
+        (0..BAD_IN_A_ROW).for_each(|_| breakers.record(scope(0), Verdict::Failed, 0));
+        breakers.all.extend((1..).take(BREAKERS_MAX).map(|it| (scope(it), Breaker::default())));
+        breakers.age(false, 0);
+        assert!(breakers.lost_percent(scope(0)).is_some());
+        assert_eq!(breakers.all.len(), 1);
+    }
+}

@@ -378,3 +378,11 @@ pub fn for_accounts(names: &[&str]) -> String {
 
 /// Bills use Beijing time.
 const BILL_OFFSET_MIN: i16 = 8 * 60;
+
+#[cfg(test)]
+impl super::State {
+    /// Spares a test a million entries.
+    pub(crate) fn set_lost_count(&mut self, channel: u16, count: usize) {
+        Arc::make_mut(&mut self.inner.restore).counts.insert(channel, count);
+    }
+}

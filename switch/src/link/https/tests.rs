@@ -194,8 +194,9 @@ struct Played {
     gate: Arc<tokio::sync::Mutex<()>>,
     /// Lets [`WAITS`] go on.
     release: Arc<Notify>,
-    /// How long a link waits for it. Responses are overdue after 30 seconds.
+    /// How long a link waits for it.
     reply_timeout: Duration,
+    overdue: Duration,
 }
 
 /// Starts a service on a port that the system chooses.
@@ -232,8 +233,8 @@ async fn play() -> Played {
             });
         }
     });
-    let reply_timeout = Duration::from_secs(30);
-    Played { status, access: local(port), ca, connections, gate, release, reply_timeout }
+    let [reply_timeout, overdue] = [Duration::from_secs(30); 2];
+    Played { status, access: local(port), ca, connections, gate, release, reply_timeout, overdue }
 }
 
 async fn serve(
@@ -368,7 +369,7 @@ impl World {
             access,
             connections,
             reply_timeout: played.reply_timeout,
-            overdue: Duration::from_secs(30),
+            overdue: played.overdue,
             write_timeout: Duration::from_secs(3),
             tls: Arc::new(tls),
         };

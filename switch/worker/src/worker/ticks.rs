@@ -158,4 +158,13 @@ mod tests {
             assert!(end.mono_us.abs_diff(1_495_000) <= 7_500);
         }
     }
+
+    #[test]
+    fn a_site_is_quiet_only_while_it_sleeps_through_ticks() {
+        let mut ticks = Ticks::new(Timing::default());
+        for (is_quiet, wake_us) in [(true, 10_000), (false, 0)] {
+            ticks.set_quiet(is_quiet);
+            assert_eq!((ticks.is_quiet(), ticks.wake_us()), (is_quiet, wake_us));
+        }
+    }
 }

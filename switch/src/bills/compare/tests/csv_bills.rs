@@ -562,3 +562,15 @@ fn a_sale_is_missing_so_far_until_another_bill_has_it() {
     let saved = crate::bills::saved::path(site.dir.path(), site.desk().scope(), DAY);
     assert!(!std::fs::read_to_string(saved).unwrap().contains("missing so far"));
 }
+
+#[test]
+fn under_the_earlier_rules_only_a_negative_fee_leaves_a_charge_unchecked() {
+    for (fee, is_unchecked) in [(-8, true), (0, false), (8, false)] {
+        let mut site = Site { checks_all_rows: false, ..Site::new(&[&card(1, "7")]) };
+        site.give(0, &format!("charge,,7,1251@{fee}")).unwrap();
+        site.checks_all_rows = true;
+        site.desk().accept(DAY, "a".into(), "b".into()).unwrap();
+        let report = site.desk().resume(DAY, &mut site).unwrap();
+        assert_eq!(report.totals.remarks.concat().contains("--bill"), is_unchecked, "{fee}");
+    }
+}

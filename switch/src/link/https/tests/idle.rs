@@ -38,3 +38,17 @@ fn lost_probes_do_not_delay_the_next_one() {
         .await;
     });
 }
+
+#[test]
+fn an_overdue_response_does_not_count_for_leader_placement() {
+    run(async {
+        let played = Played { overdue: Duration::ZERO, ..play().await };
+        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
+        world.state.contact.set_idle_interval(600_000_000);
+        world.state.contact.responded(crate::clock::mono_us());
+        world.ask(Operation::Query, ANSWERS);
+        let (_, evidence) = world.heard().await;
+        assert!(matches!(evidence, Evidence::Answered { .. }), "{evidence:?}");
+        assert!(world.state.contact.watch(crate::clock::mono_us() + 60_000_000));
+    });
+}

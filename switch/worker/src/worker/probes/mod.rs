@@ -377,4 +377,32 @@ mod tests {
         peer.condition.busy = true;
         assert_eq!([false, true].map(|it| peer.expected_us(it)), [Some(2), Some(40)]);
     }
+
+    #[test]
+    fn a_stall_is_longer_than_an_election_timeout_and_a_heartbeat() {
+        let timing = Timing::default();
+        let mut probes = Probes {
+            site: 2,
+            timing,
+            own: Condition::default(),
+            slowness: Slowness::default(),
+            peers: vec![Peer::default()],
+            priorities: Priorities::default(),
+            demoted: 0,
+            ticked_us: None,
+            busy_until_us: 0,
+            tolerant_until_us: 0,
+            due_us: 0,
+            readers: u64::MAX,
+            is_clock_compared: false,
+            is_clock_confirmed: None,
+            host_ahead_us: 0,
+        };
+        probes.heard(1);
+        let limit = timing.election_ticks + timing.heartbeat_ticks;
+        for tick in 1..=limit + 1 {
+            probes.count_stalls(&[], &[], Now::default());
+            assert_eq!(probes.peers[0].quiet_us.is_none(), tick > limit, "{tick}");
+        }
+    }
 }

@@ -172,3 +172,30 @@ fn a_retry_is_not_charged_while_its_sub_merchant_is_unassigned() {
     let mut it = without_its_sub_merchant();
     assert_eq!((it.told(|world| world.pay("a", 100)), it.moved), (MANUAL, vec![]));
 }
+
+#[test]
+fn a_failed_attempt_accounts_for_its_charge_once_that_is_refunded() {
+    let mut world = World::new();
+    let order = Some(order_digest(&mch(), &no("a")));
+    let send = world.charged("a", 100);
+    let entry = LostEntry { order, ..lost(send.request.charge_no, false, 100) };
+    world.answer_as(send.operation, &send, ChannelStatus::Declined, 1);
+    assert_eq!(world.engine.is_reported(send.channel, &entry), None);
+    world.answer(&send, Success);
+    let refund = world.sent(Operation::Refund);
+    world.answer(&refund, Success);
+    assert_eq!(world.engine.is_reported(send.channel, &entry), Some(true));
+}
+
+#[test]
+fn a_full_list_takes_corrections_and_removals_but_no_new_charge() {
+    let mut it = Restored::wallets();
+    let batch = |order: &str, amount: i64| vec![lost(charge_no(order, 1), false, amount)];
+    it.import(1, batch("a", 100)).unwrap();
+    let engine = &mut it.world.engine;
+    engine.state.set_lost_count(1, crate::LOST_MAX);
+    for (order, amount, fits) in [("a", 90, true), ("a", 0, true), ("b", 0, true), ("b", 1, false)]
+    {
+        assert_eq!(engine.entry_steps(1, batch(order, amount)).is_ok(), fits, "{order} {amount}");
+    }
+}
