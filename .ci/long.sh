@@ -27,7 +27,12 @@ run_part() { # NAME
   esac
 }
 
-all_seeds() { SIM_SEEDS=all cargo test --locked -p switch-worker -- --include-ignored "$@"; }
+# Optimised, the seeds run several times faster. The simulated crates keep their assertions.
+all_seeds() {
+  SIM_SEEDS=all cargo test --locked --release -p switch-worker --lib \
+    --config=profile.release.package.{protocol,storage,switch-{channel,contract,engine,replica,worker}}.{{debug-assertions,overflow-checks}=true,debug=false} \
+    -- --include-ignored "$@"
+}
 
 long_process_tests() { cargo test --locked --release -p tests --test it -- --ignored --test-threads 1 "$@"; }
 
