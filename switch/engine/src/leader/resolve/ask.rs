@@ -78,6 +78,7 @@ impl Engine {
         }
         let generation = self.leader.resolver.cases.generation(case);
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
+        let is_in_flight = open.asked.is_some();
         if !std::mem::replace(&mut open.queued, true) {
             let (mut since, number, subject) = (open.since_us, open.channel, open.subject);
             self.count_doubt(subject);
@@ -90,7 +91,10 @@ impl Engine {
                 channel.ready.push(since, (case, generation));
             }
         }
-        self.schedule_deadline(case, now);
+        // A request in flight keeps its timeout: it may hold the slot for which the case now waits.
+        if !is_in_flight {
+            self.schedule_deadline(case, now);
+        }
     }
 
     pub(super) fn run_ready(&mut self, number: u16, now: Now, out: &mut Outputs) {

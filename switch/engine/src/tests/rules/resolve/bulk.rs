@@ -344,3 +344,26 @@ fn a_throttled_poll_pauses_for_two_timeouts() {
     next(world, Operation::Query);
     assert!(world.now.mono_us - throttled_us >= 2 * wallet().reply_timeout_us);
 }
+
+#[test]
+fn a_lost_request_frees_the_window_although_a_late_response_has_queued_its_refund() {
+    let mut world = world_of(|it| it.bulk_in_flight_max = 1);
+    let timeout_us = world.config.channels[0].reply_timeout_us;
+    batch(&mut world, 1);
+    let first = world.sent(Operation::Refund);
+    world.evidence(first.operation, Evidence::Lost);
+    world.pass(SECOND);
+    let query = world.sent(Operation::QueryRefund);
+    world.refund("p0", "other", 10);
+    world.settle();
+    let other = world.sent(Operation::Refund);
+    world.answer(&query, NotFound);
+    assert_eq!(world.sent(Operation::Refund).priority, Bulk);
+    world.answer(&query, NotFound);
+    world.answer(&other, Success);
+    world.nothing_sent();
+    world.pass(timeout_us);
+    let last = world.sent(Operation::Refund);
+    world.answer(&last, Success);
+    assert_eq!(refunded(&world, 1), 2);
+}
