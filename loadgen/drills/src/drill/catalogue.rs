@@ -489,8 +489,7 @@ pub(super) fn list() {
          by code,\n\
          and latency before, during and after the fault. It passes if the audit is clean and its \
          targets are met.\n\
-         A former leader must lead again within {} s of its recovery (except in slow-disk, or \
-         while the provider fails).\n",
+         A former leader must lead again within {} s of its recovery (except in slow-disk).\n",
         HOME_MAX.as_secs()
     );
     for case in all(0.0, 3) {

@@ -2,10 +2,9 @@
 //! refunds that a service closes and for charges that never reach UnionPay.
 
 use crate::drill::operators::{Doubt, MANUAL, doubts};
-use crate::drill::script::{Fault, Home, POLL, Script};
+use crate::drill::script::{Fault, POLL, Script};
 use crate::stage::Stage;
 use loadgen_cluster::{Channels, Deployment};
-use loadgen_common::admin::total;
 use loadgen_common::number::Number;
 use loadgen_common::{Exit, Failure};
 use loadgen_simulators::web::ledger;
@@ -75,23 +74,7 @@ impl Script<'_> {
             tokio::time::sleep(POLL).await;
         }
         self.unmet.replace(unmet);
-        let mut fault = self.kill(site, hold).await?;
-        // Shards stay where they are while the provider fails: another leader would fare no better.
-        if fault.home == Home::Never && self.is_provider_failing().await {
-            fault.home = Home::NotAsked;
-            println!("   site {site} stays a follower while the provider's charges fail");
-        }
-        Ok(fault)
-    }
-
-    async fn is_provider_failing(&self) -> bool {
-        for site in self.stage.deployment.sites() {
-            let page = self.stage.deployment.metrics(site).await.unwrap_or_default();
-            if total(&page, "payswitch_channel_failing") > Some(0) {
-                return true;
-            }
-        }
-        false
+        self.kill(site, hold).await
     }
 
     /// The states of the open attempts and refunds at the service, in shards that `site` leads.
