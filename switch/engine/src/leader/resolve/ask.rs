@@ -19,8 +19,16 @@ impl Engine {
     pub(crate) fn work_due(&mut self, now: Now, out: &mut Outputs) {
         while let Some((case, generation)) = self.leader.resolver.due.pop_due(now.mono_us) {
             let current = self.leader.resolver.cases.live(case, generation);
-            if current.is_some_and(|open| open.due_us <= now.mono_us) {
+            if let Some(timer) = current.filter(|it| it.due_us <= now.mono_us).map(|it| it.timer) {
                 self.fall_due(case, now, out);
+                debug_assert!(
+                    self.leader
+                        .resolver
+                        .cases
+                        .live(case, generation)
+                        .is_none_or(|it| it.timer != timer),
+                    "an open case has no timer"
+                );
             }
         }
         for number in 1..=self.site.channels.len() as u16 {
@@ -48,6 +56,9 @@ impl Engine {
             self.channel_is_silent(channel, now);
             self.follow_up_is_unanswered(case, operation == Operation::QueryRefund, now);
             self.judge(case, now, out);
+            if self.leader.resolver.cases.get(case).is_some_and(|open| open.queued) {
+                return self.schedule_deadline(case, now);
+            }
             return self.next_step(case, now);
         }
         if !self.judge(case, now, out) {

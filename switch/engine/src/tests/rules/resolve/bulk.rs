@@ -345,10 +345,9 @@ fn a_throttled_poll_pauses_for_two_timeouts() {
     assert!(world.now.mono_us - throttled_us >= 2 * wallet().reply_timeout_us);
 }
 
-#[test]
-fn a_lost_request_frees_the_window_although_a_late_response_has_queued_its_refund() {
+/// A duplicate response has queued a refund whose resend is in flight, and fills the window.
+fn queued_in_flight() -> World {
     let mut world = world_of(|it| it.bulk_in_flight_max = 1);
-    let timeout_us = world.config.channels[0].reply_timeout_us;
     batch(&mut world, 1);
     let first = world.sent(Operation::Refund);
     world.evidence(first.operation, Evidence::Lost);
@@ -362,8 +361,35 @@ fn a_lost_request_frees_the_window_although_a_late_response_has_queued_its_refun
     world.answer(&query, NotFound);
     world.answer(&other, Success);
     world.nothing_sent();
-    world.pass(timeout_us);
+    world
+}
+
+#[test]
+fn a_lost_request_frees_the_window_although_a_late_response_has_queued_its_refund() {
+    let mut world = queued_in_flight();
+    world.pass(world.config.channels[0].reply_timeout_us);
     let last = world.sent(Operation::Refund);
     world.answer(&last, Success);
     assert_eq!(refunded(&world, 1), 2);
+}
+
+#[test]
+fn a_refund_queued_in_flight_reaches_the_operators_while_the_channel_is_down() {
+    let mut world = queued_in_flight();
+    world.give(Input::ChannelUp { channel: 1, up: false });
+    world.pass(7_300 * SECOND);
+    assert_eq!(world.engine.stats().manual, 1);
+}
+
+#[test]
+fn a_reversal_queued_behind_a_query_reaches_the_operators_while_the_channel_is_down() {
+    let mut world = world_of(|_| ());
+    let charge = world.charged("a", 100);
+    world.evidence(charge.operation, Evidence::Lost);
+    next(&mut world, Operation::Query);
+    world.give(Input::ChannelUp { channel: 1, up: false });
+    world.reverse("a");
+    world.settle();
+    world.pass(7_300 * SECOND);
+    assert_eq!(world.engine.stats().manual, 1);
 }
