@@ -356,7 +356,10 @@ impl State {
         let op = self.plan.op(n);
         let k = if op == Op::Pay { n } else { self.plan.target(n) };
         let known = self.known.get(k as usize).copied().unwrap_or(Known::Nothing);
-        if !known.admits(op) {
+        // This would create the payment, but with the original's expiry.
+        let is_too_late = (op, known) == (Op::Duplicate, Known::Rejected)
+            && self.expiry.is_near(self.plan.params(), k, self.now_ms(now_ns));
+        if !known.admits(op) || is_too_late {
             self.measure.skipped(planned_ns);
             return true;
         }
