@@ -72,6 +72,9 @@ pub(super) struct Reach {
     common_fault_until_us: u64,
     /// By shard: whether this site led it at the last measurement.
     has_led: Vec<bool>,
+    /// By shard: an absent site has come back during this leadership. It did not give the shard up
+    /// over the provider's fault, so that fault does not postpone the return.
+    owes_return: Vec<bool>,
     /// All voters place shards by demand.
     weighs_demand: bool,
     /// Behaves like version 0.3.
@@ -96,6 +99,7 @@ impl Reach {
             demand_sent_us: 0,
             common_fault_until_us: 0,
             has_led: Vec::new(),
+            owes_return: Vec::new(),
             weighs_demand: false,
             #[cfg(test)]
             omits_health: false,
@@ -131,6 +135,9 @@ impl Reach {
         let (peer, row) = (self.peers.get_mut(at)?, Some(row));
         peer.heard_us = now.mono_us;
         peer.meter.receive(progress, shards.iter().map(|shard| shard.newest), now);
+        if self.table.0[at].is_none() {
+            self.owes_return.clone_from(&self.has_led);
+        }
         self.has_changed |= self.table.0[at] != row;
         self.table.0[at] = row;
         Some(())
@@ -325,6 +332,7 @@ impl Reach {
         if ranking::shares_a_fault(&self.table, site) {
             self.common_fault_until_us = now_us + ranking::COMMON_FAULT_US;
         }
+        self.owes_return.resize(shards.len(), false);
         let mut peers = std::mem::take(&mut self.peers);
         peers.iter_mut().for_each(|it| it.rankings.resize_with(shards.len(), Ranking::default));
         for (at, Shard { engine, replica, .. }) in shards.iter_mut().enumerate() {
@@ -350,7 +358,8 @@ impl Reach {
                     now_us < self.common_fault_until_us
                         && engine.demand().any(|(target, _)| own.failure_rate(target) > 0)
                 });
-            if is_failing || engine.rations_queries(now_us) {
+            self.owes_return[at] &= replica.leads();
+            if is_failing && !self.owes_return[at] || engine.rations_queries(now_us) {
                 replica.postpone_return();
             }
         }

@@ -190,6 +190,17 @@ fn requests_that_fail_everywhere_cause_one_move_to_each_site() {
 }
 
 #[test]
+fn a_restarted_site_gets_its_shard_back_while_requests_fail_everywhere() {
+    play_busy(steady(), &[1], |cluster| {
+        (1..=3).for_each(|site| cluster.fail_requests(site, 70));
+        assert_eq!(cluster.leaders_under(&[1; 3], 10), [1, 2]);
+        cluster.inject(Fault::Stop { site: 1, down_us: 3 * SECOND });
+        let leaders = cluster.leaders_under(&[1; 3], 9);
+        assert!(leaders.starts_with(&[2, 1]), "{leaders:?}");
+    });
+}
+
+#[test]
 fn an_older_site_and_a_newer_one_do_not_pass_a_shard_back_and_forth() {
     for older in [1, 3] {
         play_busy(Shape::of(3).steady(Level::PROBES), &[1], |cluster| {
