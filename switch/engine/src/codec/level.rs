@@ -37,7 +37,7 @@ impl Level {
     /// The first level that stores provider accounts' keys.
     pub const PROVIDER_KEYS: Self = Self(12);
     /// The highest level that this program reads and writes.
-    pub const NEWEST: Self = Self(12);
+    pub const NEWEST: Self = Self(13);
 
     /// The level of this number, if this program knows it.
     pub fn known(number: u16) -> Option<Self> {
