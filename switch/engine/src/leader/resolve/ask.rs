@@ -272,7 +272,7 @@ impl Engine {
                 Some(Operation::Query)
             }
             AttemptState::Reversing => Some(Operation::Reverse),
-            // The query after a close that was not sent goes first, and the plan paces the next one.
+            // The query after a close goes first, and the plan paces the next one.
             _ if self.wants_close(order) && !open.reversal_left && !open.ask_charge => {
                 Some(Operation::Reverse)
             }

@@ -64,9 +64,7 @@ impl Engine {
             }
         };
         let is_routine = match order.attempt.state {
-            AttemptState::Awaiting => {
-                !self.wants_close(order) || open.reversal_left && !open.ask_charge
-            }
+            AttemptState::Awaiting => !self.is_closing(order, open),
             // A payer's close is an early expiry, and that payer waits for it.
             AttemptState::Reversing => {
                 order.cancel == CancelCause::Expired && order.expired(now.wall_us)

@@ -423,6 +423,16 @@ impl Engine {
         }
     }
 
+    /// A query has found a cancelled trade still open, so the plan's next step is another close.
+    pub(super) fn allow_another_close(&mut self, sequence: u64) {
+        let order = &self.state.orders[sequence];
+        if self.wants_close(order)
+            && let Some(open) = self.leader.resolver.cases.get_mut(order.live.case)
+        {
+            open.reversal_left = false;
+        }
+    }
+
     /// The reason that [`Self::case_failed`] has noted.
     pub(super) fn case_failure(&self, case: u32) -> Option<Reason> {
         self.leader.resolver.cases.get(case)?.failure

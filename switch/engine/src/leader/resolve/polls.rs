@@ -105,6 +105,11 @@ impl Engine {
         }
     }
 
+    /// Whether the next request about an offer is no poll, but its close or the query after that.
+    pub(super) fn is_closing(&self, order: &Order, open: &Case) -> bool {
+        self.wants_close(order) && (!open.reversal_left || open.ask_charge)
+    }
+
     /// Postpones a poll that callbacks make unnecessary. Returns whether it did.
     pub(super) fn skip_poll(&mut self, case: u32, now: Now) -> bool {
         let Some(open) = self.leader.resolver.cases.get(case) else { return false };
@@ -113,7 +118,7 @@ impl Engine {
         let record = self.leader.resolver.callbacks.get(&self.account_of(order));
         let work = record.is_some_and(|it| it.score > 0 && now.mono_us < it.last_us + PROOF_US);
         let is_wanted = order.live.waiters != NIL || now.mono_us < open.wanted_until_us;
-        if !work || is_wanted || order.expired(now.wall_us) {
+        if !work || is_wanted || self.is_closing(order, open) || order.expired(now.wall_us) {
             return false;
         }
         let next_us = now.mono_us.saturating_add(self.pause(open, now));

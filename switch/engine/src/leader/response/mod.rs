@@ -335,6 +335,9 @@ impl Engine {
         if self.state.restore.since_ms().is_some() {
             self.note_finding(sequence, asked, statement);
         }
+        if (asked, statement.class) == (Asked::Query, Class::Pending) {
+            self.allow_another_close(sequence);
+        }
         match statement.class {
             Class::Pending => self.case_known(case),
             Class::Success | Class::Integrity => self.case_took(case, statement.amount),

@@ -141,6 +141,38 @@ fn a_close_that_never_left_is_sent_at_the_next_step_of_the_plan() {
 }
 
 #[test]
+fn a_close_is_repeated_by_the_plan_while_queries_find_the_trade_open() {
+    let failures: [fn(&mut World, &Send); 5] = [
+        |world, close| world.evidence(close.operation, Evidence::Throttled { by_provider: true }),
+        |world, close| world.evidence(close.operation, Evidence::Lost),
+        |world, close| world.answer(close, Unavailable),
+        // The payer scans only after the close.
+        |world, close| world.answer(close, NotFound),
+        |_, _| {},
+    ];
+    for fail in failures {
+        let mut world = shown();
+        let close = cancel(&mut world);
+        fail(&mut world, &close);
+        assert_eq!(closes(&answer_until(&mut world, 110, Pending)), 3);
+        let close = next(&mut world, Operation::Reverse);
+        world.answer(&close, Reversed);
+        assert_eq!(outcome(&mut world), (OrderState::Closed, Reason::Cancelled));
+    }
+}
+
+#[test]
+fn working_callbacks_do_not_postpone_a_repeated_close() {
+    let mut world = world_with(vec![ChannelConfig { slow_poll_us: 300 * SECOND, ..standing(1) }]);
+    let other = polls::unpaid(&mut world, "b", 600);
+    world.answer(&other, Success);
+    polls::unpaid(&mut world, "a", 600);
+    cancel(&mut world);
+    answer_until(&mut world, 200, Pending);
+    assert_eq!(closes(&answer_until(&mut world, 293, Pending)), 3);
+}
+
+#[test]
 fn a_close_follows_a_query_that_is_under_way() {
     let mut world = shown();
     let mut refresh = world.order_input("a", protocol::message::kind::QUERY);
