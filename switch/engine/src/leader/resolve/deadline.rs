@@ -11,7 +11,29 @@ use crate::output::{AlarmKind, Outputs, raise};
 use crate::{Engine, Mutation, Now};
 use protocol::code::{Reason, RefundState};
 
+impl Case {
+    /// The part of the delay before a reversal or alarm that was left when the case began.
+    fn remaining_us(&self, delay_us: u64) -> u64 {
+        delay_us.saturating_sub(self.prior_age_us)
+    }
+}
+
 impl Engine {
+    /// The age of an attempt whose reversal and alarm count from its logged start, so that changes
+    /// of leader cannot postpone them.
+    pub(super) fn logged_age_us(&self, subject: Subject, now: Now) -> Option<u64> {
+        let Subject::Attempt(sequence) = subject else { return None };
+        let order = &self.state.orders[sequence];
+        let began_ms = match order.attempt.began_ms {
+            // Level 1 dates only the payment.
+            0 => (order.attempt.ordinal == 1).then_some(order.created_ms)?,
+            began_ms => began_ms,
+        };
+        let counts = matches!(order.attempt.state, AttemptState::Started | AttemptState::Unknown)
+            && !self.has_lost_records(sequence);
+        counts.then(|| (now.wall_us / 1000).saturating_sub(began_ms) * 1000)
+    }
+
     /// Schedules a case for its next planned query or deadline, whichever comes first.
     pub(super) fn schedule_next(&mut self, case: u32, now: Now) {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
@@ -39,10 +61,10 @@ impl Engine {
         }
         let clock_us = self.clock_us(open, now);
         let after = |delay_us: u64| clock_us.saturating_add(delay_us);
-        let mut moments =
-            [after(channel.manual_after_us), after(channel.in_doubt_alarm_us), 0, 0, 0];
+        let alarm_us = after(open.remaining_us(channel.in_doubt_alarm_us));
+        let mut moments = [after(channel.manual_after_us), alarm_us, 0, 0, 0];
         if channel.reverse_after_us > 0 {
-            moments[2] = after(channel.reverse_after_us);
+            moments[2] = after(open.remaining_us(channel.reverse_after_us));
         }
         if let Subject::Attempt(sequence) = open.subject {
             moments[3] = self.expiry_mono(sequence, now);
@@ -115,7 +137,7 @@ impl Engine {
         let Some(open) = self.leader.resolver.cases.get(case) else { return false };
         let channel = self.contract(open.channel);
         let age = now.mono_us.saturating_sub(self.clock_us(open, now));
-        let alarm = age >= channel.in_doubt_alarm_us && !open.alarmed;
+        let alarm = age >= open.remaining_us(channel.in_doubt_alarm_us) && !open.alarmed;
         let spent = age >= channel.manual_after_us;
         match open.subject {
             Subject::Refund(place) => self.judge_refund(case, place, (alarm, spent), now, out),
@@ -200,9 +222,10 @@ impl Engine {
             _ if awaiting => None,
             _ if !channel.queryable => Some(0),
             0 => None,
-            after_us => Some(after_us),
+            after_us => Some(open.remaining_us(after_us)),
         };
-        let gave_up_us = patience_us.map(|after_us| open.since_us.saturating_add(after_us));
+        // This is never before the case began, nor 0, so it takes a query by this leader.
+        let gave_up_us = patience_us.map(|after_us| open.since_us.saturating_add(after_us).max(1));
         let gave_up_us = gave_up_us.filter(|from_us| *from_us <= now.mono_us);
         let expired_us = self.expiry_mono(sequence, now).max(1);
         let expired = expired_us <= now.mono_us;

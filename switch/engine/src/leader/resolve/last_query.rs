@@ -4,6 +4,7 @@
 //! responses too, or when it times out. Tested in `tests/rules/providers/grace.rs`.
 
 use super::Case;
+use crate::Engine;
 use crate::input::{Now, Operation};
 
 #[derive(Default)]
@@ -12,7 +13,7 @@ pub(super) struct Queries {
     unanswered: u8,
     /// The newest one decides about a reversal.
     is_last: bool,
-    /// It is the last one, and may have been throttled. Then another one must follow.
+    /// It may be unsent, or is the last one and may have been throttled. Another one must follow.
     pub(super) is_excused: bool,
 }
 
@@ -42,6 +43,15 @@ impl Case {
         }
         if self.queries.is_last {
             self.queries = Queries::default();
+        }
+    }
+}
+
+impl Engine {
+    /// A query that has not left this site is not the provider's silence, and permits no reversal.
+    pub(crate) fn query_was_not_sent(&mut self, case: u32) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
+            open.queries.is_excused = true;
         }
     }
 }

@@ -62,6 +62,9 @@ pub(crate) struct Case {
     pub(crate) channel: u16,
     /// Since when in doubt.
     pub(crate) since_us: u64,
+    /// The attempt's age at `since_us`, if that counts towards its reversal and alarm. It is kept
+    /// apart, because the attempt may be older than this process's monotonic clock.
+    prior_age_us: u64,
     /// When it is looked at next.
     pub(crate) due_us: u64,
     /// When the plan asks next.
@@ -257,10 +260,12 @@ impl Engine {
             return known;
         }
         *self.leader.resolver.per_channel.entry(channel).or_default() += 1;
+        let prior_age_us = self.logged_age_us(subject, now).unwrap_or(0);
         let case = self.leader.resolver.cases.insert(Case {
             subject,
             channel,
             since_us: now.mono_us,
+            prior_age_us,
             due_us,
             plan_us: due_us,
             asked: None,
@@ -578,6 +583,7 @@ impl Engine {
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             (open.since_us, open.step, open.plan_us) = (now.mono_us, 0, due_us);
             (open.alarmed, open.resend, open.ask_charge) = (false, false, false);
+            open.prior_age_us = 0;
         }
         self.schedule_next(case, now);
         case

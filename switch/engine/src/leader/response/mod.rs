@@ -173,6 +173,9 @@ impl Engine {
             self.note_recall(case, evidence);
             self.note_unconfirmed(case, operation.operation, evidence);
         }
+        if operation.operation == Operation::Query && evidence.is_unsent() {
+            self.query_was_not_sent(case);
+        }
         if first {
             self.set_charge_in_flight(operation.sequence, false);
             self.request_has_left(case, now);

@@ -1,6 +1,7 @@
 //! Operations without a clear response: queries, late responses and decisions.
 
 mod bulk;
+mod deadlines;
 mod decisions;
 mod doubt;
 mod endings;

@@ -1,0 +1,88 @@
+//! Deadlines across changes of leader (C11). The reversal is due after 45 s, and the alarm after 60 s.
+
+use super::services::{next, service, world_with};
+use super::throttled::{inconclusive, serve};
+use super::*;
+use crate::order::AttemptState;
+use protocol::channel::ChannelStatus;
+use protocol::code::OrderState;
+
+fn barcode(reversible: bool) -> World {
+    let mut world = world_with(vec![ChannelConfig { reversible, ..service(1) }]);
+    world.charged("a", 100);
+    world
+}
+
+fn unconfirmed(world: &mut World, query: &Send) {
+    inconclusive(world, query, Evidence::FOUND);
+}
+
+fn is_reversing(world: &World) -> bool {
+    world.engine.state.orders[1].attempt.state == AttemptState::Reversing
+}
+
+/// The age in seconds at which `is_done` first holds, with a new leader every `term_s`.
+fn first_second(mut world: World, term_s: u64, is_done: fn(&World) -> bool) -> Option<u64> {
+    (1..150).find(|second| {
+        serve(&mut world, 1, unconfirmed);
+        if second % term_s == 0 {
+            world.hand_over(false);
+        }
+        is_done(&world)
+    })
+}
+
+/// The next leader's process starts when the reversal is overdue.
+fn overdue() -> World {
+    let mut world = barcode(true);
+    world.engine = world.replay(world.log.len());
+    world.now = crate::Now { mono_us: 1, wall_us: world.now.wall_us + 100 * SECOND };
+    world.hand_over(false);
+    world
+}
+
+#[test]
+fn the_reversal_and_the_alarm_count_from_the_logged_start() {
+    for term_s in [35, 7, 1_000] {
+        assert_eq!(first_second(barcode(true), term_s, is_reversing), Some(45));
+        let is_alarmed = |world: &World| has_alarm(world, AlarmKind::InDoubtTooLong);
+        assert_eq!(first_second(barcode(false), term_s, is_alarmed), Some(60));
+    }
+}
+
+#[test]
+fn an_overdue_reversal_waits_for_the_new_leaders_own_query() {
+    for status in [ChannelStatus::Success, ChannelStatus::Unavailable] {
+        let world = &mut overdue();
+        let query = next(world, Operation::Query);
+        world.pass(4 * SECOND);
+        assert!(!is_reversing(world));
+        world.answer(&query, status);
+        let is_paid = status == ChannelStatus::Success;
+        assert_eq!(world.view("a").state == OrderState::Paid, is_paid);
+        assert_eq!(is_reversing(world), !is_paid);
+    }
+}
+
+#[test]
+fn a_query_that_never_left_permits_no_reversal() {
+    let world = &mut overdue();
+    serve(world, 100, |world, query| world.evidence(query.operation, Evidence::NotSent));
+    assert!(!is_reversing(world) && has_alarm(world, AlarmKind::InDoubtTooLong));
+    serve(world, 6, |world, query| world.evidence(query.operation, Evidence::Lost));
+    assert!(is_reversing(world));
+}
+
+#[test]
+fn manual_and_the_alarm_of_a_restored_payment_count_from_the_takeover() {
+    for is_restored in [false, true] {
+        let world = &mut barcode(false);
+        world.jump(2 * service(1).manual_after_us);
+        let restart = if is_restored { World::restore_at } else { World::crash_at };
+        let blocks = world.log.len();
+        restart(world, blocks);
+        serve(world, 59, unconfirmed);
+        assert_eq!(world.view("a").state, OrderState::Processing);
+        assert_eq!(has_alarm(world, AlarmKind::InDoubtTooLong), !is_restored);
+    }
+}
