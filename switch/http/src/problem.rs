@@ -306,6 +306,14 @@ impl Problem {
         Self { money: Money::Possibly, ..Self::of(Code::IdempotencyConflict).because(detail) }
     }
 
+    /// The response to the query of a share that a restore may have lost. It must not read as
+    /// "unpaid" either.
+    pub(super) fn of_lost_share() -> Self {
+        let detail = "a restore may have lost this share, and it may be paid: repeat its PUT to \
+                      learn the outcome; never use a new ID";
+        Self { money: Money::Possibly, ..Self::of(Code::ChannelUnavailable).because(detail) }
+    }
+
     pub(super) fn is(&self, code: Code) -> bool {
         self.code == code.name()
     }

@@ -350,6 +350,11 @@ impl Level {
         self.0 >= 12
     }
 
+    /// A follow-up keeps whether a restore has found it open.
+    pub(crate) fn marks_restored_follow_ups(self) -> bool {
+        self.0 >= 13
+    }
+
     /// Daily caps apply per currency, and payments that end unpaid free their amount. Limits have a
     /// UTC offset and per-currency amounts. Records hold changes to limits, not the resulting
     /// limits.

@@ -220,7 +220,10 @@ impl Engine {
             Record::Delivered { taken: false, .. } => self.state.inner.outbox.oldest_given_up(),
             _ => None,
         };
-        for sequence in record.sequence().into_iter().chain(pushed_off) {
+        // A restore marks all open follow-ups.
+        let open = matches!(record, Record::FirstId(_)).then(|| self.state.orders.busy.ones());
+        let others = pushed_off.into_iter().chain(open.into_iter().flatten());
+        for sequence in record.sequence().into_iter().chain(others) {
             if freeze.awaits(sequence) {
                 freeze.kept.entry(sequence).or_insert_with(|| self.state.kept(sequence));
             }

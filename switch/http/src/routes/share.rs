@@ -157,6 +157,10 @@ pub(super) async fn query(
     };
     let told = hold::follow(&front, held, first, watch).await;
     asked.rule_out_link(&front, told.code).await?;
+    // A query needs a provider only after a restore.
+    if told.code == Code::ChannelUnavailable {
+        return asked.told(Err(Problem::of_lost_share().after(told.retry_after_ms)));
+    }
     asked.told(respond(&asked, &id, &told)).map_err(Problem::of_reading)
 }
 

@@ -537,12 +537,15 @@ fn read_refund(b: &mut Body<'_>, sequence: u64, level: Level) -> Option<FollowUp
         trace: None,
         channel_ref: b.short()?,
         class: Class::Silent,
+        is_restored: false,
         next: NIL,
         proposed: false,
         live: FollowUpLive::NONE,
     };
     if level.keeps_what_moved() {
-        refund.class = Class::from_wire(b.u8()?)?;
+        let byte = b.u8()?;
+        refund.is_restored = level.marks_restored_follow_ups() && byte >> 7 == 1;
+        refund.class = Class::from_wire(byte ^ u8::from(refund.is_restored) << 7)?;
     }
     if level.keeps_texts() {
         refund.reason_text = kept_reason(b.reason_text()?);

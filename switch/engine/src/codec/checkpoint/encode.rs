@@ -176,7 +176,7 @@ impl Replicated {
         put_text(b, refund.out_refund_no.as_bytes());
         put_text(b, refund.channel_ref.as_bytes());
         if self.level.keeps_what_moved() {
-            b.push(refund.class as u8);
+            b.push(refund.class as u8 | u8::from(refund.is_restored) << 7);
         }
         if self.level.keeps_texts() {
             put_text(b, refund.reason_text.as_deref().unwrap_or_default().as_bytes());

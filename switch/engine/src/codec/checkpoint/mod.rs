@@ -40,7 +40,7 @@
 //! Level 10 adds the forcibly removed sites (u64) before the count of given-up events.
 //! Level 11 follows the drained channels with the drains under holds, the maintenance windows and
 //! `unlisted_from_ms` (u64). Level 12 adds the former accounts to the window, and the provider
-//! keys after it.
+//! keys after it. From level 13 on, the top bit of a follow-up's class marks it as restored.
 
 pub(crate) mod decode;
 pub(crate) mod encode;

@@ -291,9 +291,11 @@ impl Engine {
                 let found = self.find_order(merchant, &query.order, &query.digest);
                 self.or_shut(found, &query.digest, Code::RefundNotFound, now)
             })
-            .and_then(|sequence| {
-                let place = self.find_queried(sequence, query);
-                place.ok_or(Code::RefundNotFound.into())
+            .and_then(|sequence| match self.find_queried(sequence, query) {
+                None if waiter.kind == QUERY_SHARE && self.may_lack_shares(sequence) => {
+                    Err(Refused(Code::ChannelUnavailable, ELSEWHERE_RETRY_MS))
+                }
+                place => place.ok_or(Code::RefundNotFound.into()),
             });
         match found {
             Ok(place) => {
@@ -489,7 +491,7 @@ impl Engine {
             // One number moves money once, so that sending it again is safe.
             Class::NotFound if !asked_refund && state == RefundState::Processing => {
                 self.refund_is_missing(case, now);
-                if self.trial_copy_is_missing(case) {
+                if self.last_copy_is_missing(case) {
                     self.judge(case, now, out);
                     return self.next_step(case, now);
                 }

@@ -69,6 +69,24 @@ impl Engine {
                 || self.window().is_open(self.state.orders[share.sequence].attempt.channel))
     }
 
+    /// Whether a share is only queried. It may have failed in a lost log, and its merchant may then
+    /// have paid the receiver under another ID.
+    pub(crate) fn is_restored_share(&self, it: &FollowUp) -> bool {
+        it.kind == FollowUpKind::Share && self.state.was_open_at_restore(it)
+    }
+
+    /// Whether a lost log may have shared this payment. No list has shares, and Alipay cannot deny
+    /// one, so only the merchant's retry finds out.
+    pub(super) fn may_lack_shares(&self, sequence: u64) -> bool {
+        let order = &self.state.orders[sequence];
+        // Without a window, the retry of a lost payment looks new until all of those have expired.
+        let may_be_retry = self.has_unlisted_losses()
+            && order.created_ms < self.restored_ms() + self.config.expire_max_us / 1000;
+        order.flags.has(PayFlags::SHARING)
+            && !matches!(order.state, OrderState::Failed | OrderState::Closed)
+            && (self.has_lost_records(sequence) || may_be_retry)
+    }
+
     pub(crate) fn share(&mut self, input: &ShareInput, now: Now, out: &mut Outputs) {
         if let Err(NotTaken(refused, field)) = self.try_share(input, now, out) {
             let mut reply = self.refusal(&input.origin, (&input.order, &input.digest), refused);

@@ -249,8 +249,8 @@ impl Engine {
                 if refund.live.ending || !refund.is_open() || self.refund_is_spent(case) {
                     return None;
                 }
-                // Operators may be about to say that it failed.
-                if refund.state == RefundState::Manual {
+                // Operators may be about to say that it failed, or a lost log may have said so.
+                if refund.state == RefundState::Manual || self.is_restored_share(refund) {
                     return channel.queryable.then_some(Operation::QueryRefund);
                 }
                 // A refund number moves money once: without queries it is sent again.

@@ -221,7 +221,7 @@ impl Engine {
         };
         let code = it.channel_ref;
         // A lost log may have unparked it.
-        if self.state.ids.restored_us().is_none_or(|at_us| at_us < it.created_ms * 1000)
+        if !self.state.was_open_at_restore(it)
             && let Some(open) = self.leader.resolver.cases.get_mut(case)
         {
             (open.window.copies, open.code, open.sent) =

@@ -138,7 +138,7 @@ impl Engine {
             let is_trial = open.reopened > 0
                 && !self.contract(open.channel).queryable
                 && !open.window.stops_clock;
-            is_trial && !open.known && open.step >= TRIAL_COPIES || self.trial_copy_is_lost(case)
+            is_trial && !open.known && open.step >= TRIAL_COPIES || self.last_copy_is_lost(case)
         })
     }
 

@@ -63,18 +63,20 @@ impl Engine {
         starts
     }
 
-    /// Whether a query has missed the trial's only copy.
-    pub(crate) fn trial_copy_is_missing(&self, case: u32) -> bool {
-        self.leader.resolver.cases.get(case).is_some_and(|it| it.is_on_trial && it.missed > 1)
+    /// Whether a query has missed a copy that no other may follow: a trial's only one, or that of
+    /// a restored share.
+    pub(crate) fn last_copy_is_missing(&self, case: u32) -> bool {
+        self.follow_up_in(case).is_some_and(|(open, it)| {
+            open.missed > 1 && (open.is_on_trial || self.is_restored_share(it))
+        })
     }
 
     /// Whether that query was so late that the copy can no longer contradict a decision.
-    pub(super) fn trial_copy_is_lost(&self, case: u32) -> bool {
+    pub(super) fn last_copy_is_lost(&self, case: u32) -> bool {
         let is_late = |open: &Case| {
             let life_us = self.contract(open.channel).max_msg_life_us;
             open.asked.is_none() && open.heard_us >= open.left_us.saturating_add(life_us)
         };
-        self.trial_copy_is_missing(case)
-            && self.leader.resolver.cases.get(case).is_some_and(is_late)
+        self.last_copy_is_missing(case) && self.leader.resolver.cases.get(case).is_some_and(is_late)
     }
 }

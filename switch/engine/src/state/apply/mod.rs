@@ -230,7 +230,10 @@ impl Engine {
             }
             Record::Restore(step) => self.apply_restore(step, at, out),
             Record::FirstId(first) => {
-                self.state.inner.ids.begin_at(*first, self.state.orders.committed)
+                self.state.inner.ids.begin_at(*first, self.state.orders.committed);
+                if self.state.level.marks_restored_follow_ups() {
+                    self.mark_restored(|_, _| true);
+                }
             }
             Record::Shut(shut) => self.apply_shut(shut, at, out)?,
         }
@@ -249,6 +252,9 @@ impl Engine {
         }
         if level.has_namespace() && self.accepts_namespace() {
             self.state.inner.orders.namespace = namespace;
+        }
+        if level.marks_restored_follow_ups() && self.state.ids.have_moved() {
+            self.mark_restored(Replicated::was_open_at_restore);
         }
         self.state.inner.level = level;
         // Replicas that began at a checkpoint have not counted the earlier events.

@@ -84,6 +84,18 @@ impl Engine {
         Ok(())
     }
 
+    /// Marks open follow-ups whose later records a restore may have lost.
+    pub(super) fn mark_restored(&mut self, applies: fn(&Replicated, &FollowUp) -> bool) {
+        let state = &self.state.inner;
+        let all = state.orders.busy.ones().flat_map(|it| state.orders.refunds_of(it));
+        let open = all.filter(|(_, it)| it.is_open() && !it.proposed && applies(state, it));
+        for place in Vec::from_iter(open.map(|(place, _)| place)) {
+            if let Some(it) = self.state.inner.orders.refunds.get_mut(place) {
+                it.is_restored = true;
+            }
+        }
+    }
+
     /// An external refund ends with the record that starts it.
     fn apply_external(
         &mut self,
@@ -198,6 +210,18 @@ impl Engine {
 }
 
 impl Replicated {
+    /// Whether a lost log may have sent or ended this open follow-up. Below level 13, only its time
+    /// can tell.
+    pub(crate) fn was_open_at_restore(&self, it: &FollowUp) -> bool {
+        match self.level.marks_restored_follow_ups() {
+            true => it.is_restored,
+            false => {
+                self.ids.predates_restore(it.sequence)
+                    && self.ids.restored_us() >= Some(it.created_ms * 1000)
+            }
+        }
+    }
+
     pub(super) fn committed_refund(&self, sequence: u64, ordinal: u8) -> Result<u32, ApplyError> {
         self.orders
             .refunds_of(sequence)

@@ -417,6 +417,8 @@ pub(crate) struct FollowUp {
     pub(crate) ordinal: u8,
     /// Ordinal of the attempt whose money goes back.
     pub(crate) attempt: u8,
+    /// A restore has found it open, from level 13 on.
+    pub(crate) is_restored: bool,
     pub(crate) next: u32,
     /// Volatile: not committed yet.
     pub(crate) proposed: bool,
@@ -533,6 +535,7 @@ pub(crate) fn refund_of(record: &RefundStart<'_>) -> FollowUp {
         class: Class::Silent,
         ordinal: record.ordinal,
         attempt: record.attempt,
+        is_restored: false,
         next: NIL,
         proposed: false,
         live: FollowUpLive::NONE,

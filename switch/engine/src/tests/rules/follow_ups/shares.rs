@@ -1,6 +1,7 @@
 //! Profit sharing (docs/internals/state-machine.md, C21).
 
 pub(crate) mod alipay;
+mod restored;
 
 use super::cards::restart_from_checkpoint;
 use super::services::{next, service, world_with};

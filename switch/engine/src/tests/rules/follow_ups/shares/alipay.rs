@@ -29,8 +29,14 @@ pub(crate) fn seller() -> World {
     world
 }
 
-fn paid() -> World {
-    let mut world = seller();
+pub(super) fn paid() -> World {
+    paid_at(Level::NEWEST)
+}
+
+pub(super) fn paid_at(level: Level) -> World {
+    let mut world = World::at_level(level, seller().config, None);
+    world.jump(RESTORABLE);
+    assign(&mut world, true, "alipay", "2021").unwrap();
     allow(&mut world, true);
     pay_tagged(&mut world);
     let charge = world.sent(Operation::Charge);
@@ -38,7 +44,7 @@ fn paid() -> World {
     world
 }
 
-fn state(world: &World) -> RefundState {
+pub(super) fn state(world: &World) -> RefundState {
     world.view("a").refunds[0].state
 }
 
@@ -55,7 +61,7 @@ fn two_copies(world: &mut World) -> [Send; 2] {
 }
 
 /// Responds to an hour of queries.
-fn queries_say(world: &mut World, status: ChannelStatus) -> RefundState {
+pub(super) fn queries_say(world: &mut World, status: ChannelStatus) -> RefundState {
     for _ in 0..3_600 {
         for query in std::mem::take(&mut world.out.sends) {
             assert_eq!(query.operation.operation, Operation::QueryRefund);
