@@ -272,6 +272,9 @@ impl Teller {
                     "{it} needs a manual decision: {channel} did not confirm the result in time."
                 )
             }
+            (S::Processing, Class::NotSent, _) if refund.kind.is_sharing() => {
+                format!("{it} is waiting to be sent to {channel}.")
+            }
             (S::Processing, Class::NotSent, _) => {
                 format!("{it} is waiting for maintenance at {channel} to end.")
             }

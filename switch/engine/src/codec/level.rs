@@ -355,6 +355,11 @@ impl Level {
         self.0 >= 13
     }
 
+    /// Record F parks a share or finish, and so can a G record.
+    pub(crate) fn parks_shares(self) -> bool {
+        self.0 >= 13
+    }
+
     /// Daily caps apply per currency, and payments that end unpaid free their amount. Limits have a
     /// UTC offset and per-currency amounts. Records hold changes to limits, not the resulting
     /// limits.

@@ -437,7 +437,9 @@ impl Engine {
                 return self.next_step(case, now);
             }
             let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
-            if may_miss_share || self.contract(channel).rules.may_miss_refunds {
+            let may_miss = may_miss_share || self.contract(channel).rules.may_miss_refunds;
+            // A second finish does no harm, so the merchant can simply request one.
+            if may_miss && kind != FollowUpKind::Finish {
                 let unproven = Statement::plain(Class::NotFound, reason);
                 return self.conclude_refund(place, RefundState::Manual, &unproven, now, out);
             }
@@ -506,6 +508,7 @@ impl Engine {
                 self.next_step(case, now);
             }
         }
+        self.park_unsent_share(case, now, out);
     }
 
     /// Whether the refund is MANUAL only because the channel did not answer. "Not found" is no

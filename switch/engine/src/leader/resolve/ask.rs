@@ -140,7 +140,7 @@ impl Engine {
     /// Asks the channel what this case needs next.
     pub(super) fn ask(&mut self, case: u32, is_bulk: bool, now: Now, out: &mut Outputs) {
         let due_us = self.end_wait(case, now).unwrap_or(now.mono_us);
-        let (lane, before) = (self.lane_of(case, now), out.sends.len());
+        let (turn, before) = ((self.lane_of(case, now), is_bulk, due_us), out.sends.len());
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         open.queued = false;
         let (subject, number) = (open.subject, open.channel);
@@ -177,7 +177,7 @@ impl Engine {
         let recalls = channel.rules.recalls_reversals;
         let (takes_turns, life_us) = (channel.takes_turns(), channel.max_msg_life_us);
         if operation == Operation::Refund
-            && (self.postpone_refund(case, now) || self.unpark(case, now, out))
+            && (self.postpone_refund(case, now) || self.unpark(case, turn, now, out))
         {
             return;
         }
@@ -224,7 +224,7 @@ impl Engine {
             live.in_flight += 1;
         }
         self.leader.resolver.schedule(case, now.mono_us + timeout);
-        let priority = self.take_slot(case, (lane, is_bulk, due_us));
+        let priority = self.take_slot(case, turn);
         self.poll_is_sent(case, now);
         match subject {
             Subject::Attempt(sequence) => {

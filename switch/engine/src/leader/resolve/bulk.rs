@@ -33,6 +33,9 @@ pub(super) struct Bulk {
     throttled: u8,
 }
 
+/// A request's lane, whether it leaves as bulk work, and since when it has been due.
+pub(super) type Turn = (Option<LaneId>, bool, u64);
+
 /// A lane's request in flight.
 #[derive(Clone, Copy)]
 struct Slot {
@@ -178,11 +181,7 @@ impl Engine {
     }
 
     /// Counts a request in its lane, if it has one, and returns its priority.
-    pub(super) fn take_slot(
-        &mut self,
-        case: u32,
-        (lane, is_bulk, due_us): (Option<LaneId>, bool, u64),
-    ) -> Priority {
+    pub(super) fn take_slot(&mut self, case: u32, (lane, is_bulk, due_us): Turn) -> Priority {
         let open = self.leader.resolver.cases.get(case);
         let is_normal = open.is_some_and(|open| {
             open.asked == Some(Operation::Charge) || open.extra && self.unpaid_offer(open).is_some()
@@ -200,11 +199,15 @@ impl Engine {
     /// A case's request is no longer in flight.
     pub(super) fn release_request(&mut self, case: u32, channel: u16) {
         self.release_in_flight(channel);
-        if let Some((open, backlog)) = self.with_backlog(case)
-            && let Some(slot) = open.bulk.slot.take()
-        {
-            backlog.end(slot.lane, slot.is_bulk);
-        }
+        self.release_slot(case);
+    }
+
+    /// Undoes [`Self::take_slot`]. Returns whether the slot was for bulk work.
+    pub(super) fn release_slot(&mut self, case: u32) -> bool {
+        let Some((open, backlog)) = self.with_backlog(case) else { return false };
+        let Some(slot) = open.bulk.slot.take() else { return false };
+        backlog.end(slot.lane, slot.is_bulk);
+        slot.is_bulk
     }
 
     /// Adapts the backlog's pace to a response. Returns whether nothing else follows from it.
@@ -245,6 +248,7 @@ impl Engine {
             self.evidence(id, &Evidence::Lost, now, out);
         } else if let Some(slot) = slot.filter(|slot| slot.is_bulk) {
             self.wait_again(case, slot.due_us, now);
+            self.park_unsent_share(case, now, out);
         }
         true
     }

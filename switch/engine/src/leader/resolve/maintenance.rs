@@ -3,16 +3,15 @@
 //! The window stops the clock of a capture, and of a follow-up that the provider has not processed.
 //! An acquirer may no longer recognise a late repeat of any other refund, and pay it twice.
 //!
-//! A new leader must know which card refunds are unprocessed. A G record of class `NotSent` *parks*
-//! one, and no copy leaves until another G record has unparked it. Tested in
-//! `tests/rules/follow_ups/captures/maintenance.rs`.
+//! A new leader must know which card refunds are unprocessed, so they are parked (`parking.rs`).
+//! Tested in `tests/rules/follow_ups/captures/maintenance.rs`.
 
 use super::{Case, Subject};
 use crate::input::{Evidence, Now};
-use crate::leader::{BUSY_RETRY_MS, Refused, Statement};
+use crate::leader::{BUSY_RETRY_MS, Refused};
 use crate::order::{Class, FollowUp, FollowUpKind};
 use crate::{Engine, LinkHealth, Outputs};
-use protocol::code::{Code, Reason, RefundState};
+use protocol::code::{Code, RefundState};
 
 /// "Issuer or switch inoperative" in the two editions of ISO 8583.
 const INOPERATIVE: [&str; 2] = ["91", "907"];
@@ -53,8 +52,6 @@ pub(super) struct Window {
     checked_us: u64,
     /// The clock stood still at that check.
     pub(super) stops_clock: bool,
-    /// The proposed G record parks or unparks the refund.
-    is_parking: bool,
     /// It has counted for an [`Outage`].
     has_failed: bool,
 }
@@ -63,12 +60,6 @@ impl Window {
     pub(super) fn copy_is_sent(&mut self) {
         let is_only = self.copies == Copies::Unprocessed;
         self.copies = if is_only { Copies::InFlight } else { Copies::MaybeBooked };
-    }
-}
-
-impl FollowUp {
-    fn is_parked(&self) -> bool {
-        (self.state, self.class) == (RefundState::Processing, Class::NotSent)
     }
 }
 
@@ -176,56 +167,5 @@ impl Engine {
         let parked =
             self.outlasts_windows(open).filter(|it| open.window.stops_clock && it.is_parked());
         parked.map_or(0, |it| now.wall_us.saturating_sub(it.created_ms * 1000).min(PARKED_MAX_US))
-    }
-
-    /// Starts the retry of a parked refund. Returns whether the case has one.
-    pub(super) fn unpark(&mut self, case: u32, now: Now, out: &mut Outputs) -> bool {
-        let Some((open, _)) = self.follow_up_in(case).filter(|(_, it)| it.is_parked()) else {
-            return false;
-        };
-        // A copy without a response would start the clock.
-        if open.window.stops_clock
-            && self.site.channels[usize::from(open.channel) - 1].health.is_silent
-        {
-            self.next_step(case, now);
-        } else {
-            self.propose_parking(case, Class::Silent, now, out);
-        }
-        true
-    }
-
-    fn propose_parking(&mut self, case: u32, class: Class, now: Now, out: &mut Outputs) {
-        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
-        let Subject::Refund(place) = open.subject else { return };
-        open.window.is_parking = true;
-        let statement = Statement::plain(class, Reason::None);
-        self.conclude_refund(place, RefundState::Processing, &statement, now, out);
-    }
-
-    /// Continues after a G record, if it has parked or unparked the refund. Returns whether it has.
-    pub(crate) fn follow_parking(&mut self, case: u32, now: Now, out: &mut Outputs) -> bool {
-        let open = self.leader.resolver.cases.get_mut(case);
-        let was_parking = open.is_some_and(|it| std::mem::take(&mut it.window.is_parking));
-        match self.follow_up_in(case).filter(|_| was_parking) {
-            Some((_, it)) if it.is_parked() => self.next_step(case, now),
-            Some(_) => self.start_now(case, now, out),
-            None => {}
-        }
-        was_parking
-    }
-
-    /// Tells a new leader's case what a parked refund's record proves.
-    pub(super) fn inherit_parked(&mut self, case: u32) {
-        let Some((_, it)) = self.follow_up_in(case).filter(|(_, it)| it.is_parked()) else {
-            return;
-        };
-        let code = it.channel_ref;
-        // A lost log may have unparked it.
-        if !self.state.was_open_at_restore(it)
-            && let Some(open) = self.leader.resolver.cases.get_mut(case)
-        {
-            (open.window.copies, open.code, open.sent) =
-                (Copies::Unprocessed, code, !code.is_empty());
-        }
     }
 }

@@ -19,6 +19,7 @@ mod last_query;
 mod maintenance;
 mod manual;
 mod missing;
+mod parking;
 mod polls;
 mod quiet;
 mod repeats;
@@ -155,6 +156,8 @@ pub(crate) struct Case {
     queued: bool,
     bulk: bulk::Bulk,
     window: maintenance::Window,
+    /// The proposed G record parks or unparks the follow-up.
+    is_parking: bool,
     backoff: throttled::Backoff,
     first_copy: FirstCopy,
     /// Until when polls are skipped while callbacks work.
@@ -313,6 +316,7 @@ impl Engine {
             queued: false,
             bulk: bulk::Bulk::default(),
             window: maintenance::Window::default(),
+            is_parking: false,
             backoff: throttled::Backoff::default(),
             first_copy: FirstCopy::MaybeSent,
             rests_until_us: 0,

@@ -31,7 +31,7 @@ impl Engine {
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.plan_us = now.mono_us + wait_us;
             if !open.sent || share_wait_us.is_some() {
-                // It is not in doubt while it waits for its turn. No earlier leader sent such a share.
+                // It is not in doubt while it waits for its turn.
                 open.repeat_us = open.plan_us;
             }
         }
@@ -67,8 +67,11 @@ impl Engine {
         if !refund.is_open() {
             return Some(now.wall_us.saturating_sub((refund.finished_ms + 1) * 1000));
         }
-        let open = self.leader.resolver.cases.get(refund.live.case).filter(|open| open.sent)?;
-        let in_flight = open.asked == Some(Operation::Refund);
-        Some(if in_flight { 0 } else { now.mono_us.saturating_sub(open.left_us) })
+        let open = self.leader.resolver.cases.get(refund.live.case)?;
+        // One that is being unparked is about to leave.
+        if open.asked == Some(Operation::Refund) || open.is_parking && refund.is_parked() {
+            return Some(0);
+        }
+        open.sent.then(|| now.mono_us.saturating_sub(open.left_us))
     }
 }

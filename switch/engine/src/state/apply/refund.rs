@@ -66,6 +66,9 @@ impl Engine {
         };
         if let Some(refund) = self.state.inner.orders.refunds.get_mut(place) {
             (refund.proposed, refund.created_ms) = (false, at.us / 1000);
+            if start.kind.is_sharing() && self.state.inner.level.parks_shares() {
+                refund.class = Class::NotSent;
+            }
         }
         self.state.inner.orders.busy.put(sequence, true);
         if start.kind.origin().is_some() {
@@ -92,6 +95,9 @@ impl Engine {
         for place in Vec::from_iter(open.map(|(place, _)| place)) {
             if let Some(it) = self.state.inner.orders.refunds.get_mut(place) {
                 it.is_restored = true;
+                if it.kind.is_sharing() && it.is_parked() {
+                    it.class = Class::Silent;
+                }
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Profit sharing (docs/internals/state-machine.md, C21).
 
 pub(crate) mod alipay;
+mod parked;
 mod restored;
 
 use super::cards::restart_from_checkpoint;
@@ -97,24 +98,30 @@ fn a_share_waits_a_minute_and_has_a_line_but_no_event() {
 
 #[test]
 fn a_waiting_share_raises_no_alarm_after_a_failover() {
-    let world =
-        &mut world_with(vec![ChannelConfig { share_after_us: 3_600 * SECOND, ..sharing(1) }]);
-    pay_tagged(world);
-    let charge = world.sent(Operation::Charge);
-    world.answer(&charge, Success);
-    share(world, "s", 30);
-    restart_from_checkpoint(world);
-    responds(world, QUERY_SHARE, NotFound);
-    world.pass(3_590 * SECOND);
-    world.nothing_sent();
-    responds(world, SHARE, Success);
-    assert!(world.out.alarms.is_empty());
+    for level in [Level::known(12).unwrap(), Level::NEWEST] {
+        let channel = ChannelConfig { share_after_us: 3_600 * SECOND, ..sharing(1) };
+        let world = &mut World::at_level(level, config(vec![channel]), None);
+        world.put_account(None, "1900000109").unwrap();
+        pay_tagged(world);
+        let charge = world.sent(Operation::Charge);
+        world.answer(&charge, Success);
+        share(world, "s", 30);
+        restart_from_checkpoint(world);
+        if level < Level::NEWEST {
+            responds(world, QUERY_SHARE, NotFound);
+        }
+        world.pass(3_590 * SECOND);
+        world.nothing_sent();
+        responds(world, SHARE, Success);
+        assert!(world.out.alarms.is_empty());
+    }
 }
 
 #[test]
 fn an_id_names_one_content_also_after_a_restart() {
     let world = &mut frozen();
     share(world, "s", 30);
+    next(world, Operation::Refund);
     restart_from_checkpoint(world);
     responds(world, QUERY_SHARE, NotFound);
     assert_eq!(responds(world, SHARE, Success).service.unwrap().receiver.as_deref(), Some(STORE));

@@ -134,11 +134,13 @@ fn a_throttled_copy_counts_only_after_a_lost_one() {
 }
 
 #[test]
-fn a_finish_whose_repeat_is_rejected_may_have_succeeded() {
+fn a_finish_whose_repeat_is_rejected_fails_and_can_be_requested_again() {
     let world = &mut paid();
     share(world, "f", 0);
     reject_repeat(world);
-    assert_eq!(queries_say(world, NotFound), RefundState::Manual);
+    assert_eq!(queries_say(world, NotFound), RefundState::Failed);
+    assert_eq!(share(world, "g", 0), Code::Ok);
+    responds(world, FINISH, Success);
 }
 
 #[test]
