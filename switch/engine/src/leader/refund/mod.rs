@@ -508,6 +508,7 @@ impl Engine {
                 self.next_step(case, now);
             }
         }
+        self.keep_follow_up_response(case, evidence);
         self.park_unsent_share(case, now, out);
     }
 

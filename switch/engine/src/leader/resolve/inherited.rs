@@ -72,10 +72,26 @@ impl Engine {
         }
     }
 
-    /// The responses to card purchases that a step-down would discard.
+    /// The same for the response that is ending a card refund or capture.
+    pub(crate) fn keep_follow_up_response(&mut self, case: u32, response: &Evidence) {
+        if self.follow_up_in(case).is_some_and(|(open, it)| {
+            matches!(it.live.becomes, Some(RefundState::Success | RefundState::Failed))
+                && self.cards(open.channel).is_some()
+        }) {
+            self.leader.resolver.uncommitted.insert(case, response.clone());
+        }
+    }
+
+    /// The acquirers' responses that a step-down would discard.
     pub fn uncommitted_responses(&self, now: Now) -> impl Iterator<Item = (FirstSend, &Evidence)> {
-        self.leader.uncommitted.iter().map(move |(sequence, response)| {
-            let send = self.unsent_charge(*sequence, now);
+        let purchases = self.leader.uncommitted.iter();
+        let purchases =
+            purchases.map(move |(it, response)| (self.unsent_charge(*it, now), response));
+        let follow_ups =
+            self.leader.resolver.uncommitted.iter().filter_map(move |(case, response)| {
+                Some((self.unsent_follow_up(self.follow_up_in(*case)?.1, now), response))
+            });
+        purchases.chain(follow_ups).map(|(send, response)| {
             let due_us = send.due_us + self.contract(send.channel).reply_timeout_us;
             (FirstSend { is_sent: true, due_us, ..send }, response)
         })
@@ -92,6 +108,12 @@ impl Engine {
         }
     }
 
+    /// A card purchase is its payment's last attempt, so its follow-ups have the same channel.
+    fn unsent_follow_up(&self, it: &FollowUp, now: Now) -> FirstSend {
+        let operation = self.first_send_id(it.sequence, Operation::Refund, it.ordinal);
+        FirstSend { operation, ..self.unsent_charge(it.sequence, now) }
+    }
+
     /// An attempt that this site proposed has committed after its term, which so never sent it.
     #[cold]
     pub(crate) fn note_unsent(&mut self, sequence: u64, now: Now) {
@@ -100,7 +122,15 @@ impl Engine {
         }
     }
 
-    /// The charges of this site's last term that have committed since its end and the last call.
+    /// The same for a card refund or capture.
+    #[cold]
+    pub(crate) fn note_unsent_follow_up(&mut self, place: u32, now: Now) {
+        if let Some(it) = self.state.orders.refunds.get(place).filter(|it| it.trace.is_some()) {
+            self.site.unsent.push(self.unsent_follow_up(it, now));
+        }
+    }
+
+    /// The requests of this site's last term that have committed since its end and the last call.
     pub fn take_unsent(&mut self) -> Vec<FirstSend> {
         std::mem::take(&mut self.site.unsent)
     }
@@ -164,7 +194,7 @@ impl Engine {
         self.leader.inherited = requests.map(OperationId::pack).collect();
     }
 
-    /// Expects responses to unlisted card purchases too. Call it just before
+    /// Expects responses to unlisted card requests too. Call it just before
     /// [`crate::Input::Lead`], and [`Self::stop_awaiting_list`] later.
     pub fn await_list(&mut self) {
         self.leader.awaits_list = true;
@@ -179,12 +209,26 @@ impl Engine {
     /// Whether a former leader may still forward an approval that would stand.
     fn may_be_approved(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
-        // Each leader waits anew, so only the purchase's age ends a series of waits.
-        let age_us = self.now.wall_us.saturating_sub(order.attempt.began_ms * 1000);
-        self.cards(order.attempt.channel).is_some()
-            && age_us < self.contract(order.attempt.channel).reply_timeout_us + PROOF_US
+        self.is_recent_card_request(order.attempt.channel, order.attempt.began_ms)
             && !order.cancel.is_cancel()
             && !self.may_have_been_paid(sequence)
+    }
+
+    /// Whether a former leader may still report the first copy of a card refund or capture. One
+    /// that cannot be repeated loses nothing by waiting, however old it is.
+    fn may_be_reported(&self, case: u32) -> bool {
+        self.follow_up_in(case).is_some_and(|(open, it)| {
+            (self.is_recent_card_request(open.channel, it.created_ms) || self.refund_is_spent(case))
+                && it.state == RefundState::Processing
+                && !it.is_parked()
+                && !self.state.was_open_at_restore(it)
+        })
+    }
+
+    /// Each leader waits anew for a list, so only the request's age ends a series of waits.
+    fn is_recent_card_request(&self, channel: u16, began_ms: u64) -> bool {
+        let age_us = self.now.wall_us.saturating_sub(began_ms * 1000);
+        self.cards(channel).is_some() && age_us < self.contract(channel).reply_timeout_us + PROOF_US
     }
 
     /// Marks a started attempt as in flight, if its response is expected. Returns whether it did.
@@ -205,6 +249,9 @@ impl Engine {
         let (case, id) =
             (it.live.case, self.first_send_id(it.sequence, Operation::Refund, it.ordinal));
         let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
+        if self.leader.awaits_list && self.may_be_reported(case) {
+            self.leader.inherited.insert(id.pack());
+        }
         if self.count_inherited(id, channel)
             && let Some(open) = self.leader.resolver.cases.get_mut(case)
         {

@@ -176,6 +176,8 @@ pub(crate) struct Resolver {
     due: Heap<(u32, u32)>,
     /// What a person must do so that a refund can go on, by case.
     advice: BTreeMap<u32, &'static str>,
+    /// The acquirers' responses to follow-ups whose outcome is only proposed, by case.
+    pub(crate) uncommitted: BTreeMap<u32, Evidence>,
     /// The cases of authorisations that only wait for their expiry.
     resting: BTreeSet<u32>,
     /// When a follow-up last succeeded.
@@ -352,6 +354,7 @@ impl Engine {
         self.link_case(closed.subject, NIL);
         self.leader.resolver.resting.remove(&case);
         self.leader.resolver.advice.remove(&case);
+        self.leader.resolver.uncommitted.remove(&case);
         self.leader.resolver.sweep();
     }
 

@@ -57,7 +57,8 @@ impl Engine {
         class: Class,
         out: &mut Outputs,
     ) {
-        let becomes = self.state.orders.refunds.get(place).and_then(|refund| refund.live.becomes);
+        let Some(refund) = self.state.orders.refunds.get(place) else { return };
+        let (becomes, case) = (refund.live.becomes, refund.live.case);
         let is_last_chance =
             !matches!(becomes, Some(RefundState::Processing | RefundState::Manual));
         let is_news = match class {
@@ -68,6 +69,7 @@ impl Engine {
             _ => class == Class::Integrity,
         };
         if is_news {
+            self.leader.resolver.uncommitted.remove(&case);
             self.keep(Deferred { operation, evidence: evidence.clone(), is_last_chance }, out);
         }
     }

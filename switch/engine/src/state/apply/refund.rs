@@ -83,6 +83,8 @@ impl Engine {
             let case = self.open_refund_case(place, true, now.mono_us + timeout, now);
             self.was_never_sent(case);
             self.start_now(case, now, out);
+        } else if at.has_led {
+            self.note_unsent_follow_up(place, now);
         }
         Ok(())
     }

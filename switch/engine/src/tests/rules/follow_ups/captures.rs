@@ -1,5 +1,6 @@
 //! Authorisations, captures and voids (docs/internals/state-machine.md, C20).
 
+mod lists;
 mod maintenance;
 mod outages;
 mod staff;
