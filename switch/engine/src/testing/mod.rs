@@ -3,8 +3,11 @@
 #![allow(missing_docs, clippy::new_without_default)] // Reason: these are test helpers.
 
 pub mod driver;
+pub mod mix;
 pub mod model;
+pub mod random;
 pub(crate) mod replicas;
+pub mod search;
 
 use crate::Engine;
 use crate::merchant::{Merchant, MerchantStatus};
