@@ -2,41 +2,63 @@
 //!
 //! Its peers keep the count, because a site that crashes would forget it.
 
+const SECOND: u64 = 1_000_000;
 /// The wait after the first, second and later failures, counted from the site's return.
-const WAITS_US: [u64; 5] = [0, 3_000_000, 6_000_000, 12_000_000, 24_000_000];
+const WAITS_S: [u64; 10] = [0, 3, 6, 12, 24, 48, 96, 192, 384, 600];
+/// A wait of this length or more doubles at most once in this time. Otherwise a few seconds of
+/// trouble would cost a site its shards for ten minutes.
+const SHORT_WAIT_US: u64 = 24 * SECOND;
 /// Failures are forgotten this long after the wait.
-const FORGET_US: u64 = 60_000_000;
+const FORGET_US: u64 = 600 * SECOND;
 /// From this many failures on, the site is reported as flapping.
 const FLAPPING: usize = 3;
+/// That report ends this long after the wait.
+const REPORT_US: u64 = 60 * SECOND;
 
 #[derive(Default)]
 pub(super) struct Backoff {
     failures: usize,
+    /// When `failures` last grew.
+    counted_us: u64,
+    returned_us: u64,
     until_us: u64,
 }
 
 impl Backoff {
     pub(super) fn failed(&mut self, now_us: u64) {
-        self.failures = (self.recent(now_us) + 1).min(WAITS_US.len());
+        if self.wait_us(now_us) < SHORT_WAIT_US || now_us >= self.counted_us + SHORT_WAIT_US {
+            self.failures = (self.recent(now_us) + 1).min(WAITS_S.len());
+            self.counted_us = now_us;
+        }
         self.until_us = now_us;
     }
 
     pub(super) fn returned(&mut self, now_us: u64) {
         self.failures = self.recent(now_us);
-        self.until_us = now_us + WAITS_US[self.failures.saturating_sub(1)];
+        (self.returned_us, self.until_us) = (now_us, now_us + self.wait_us(now_us));
     }
 
     pub(super) fn waits(&self, now_us: u64) -> bool {
         now_us < self.until_us
     }
 
+    /// Whether it waits even if it reaches providers that the leader does not. Payments fail
+    /// meanwhile, so this wait stays short.
+    pub(super) fn waits_although_needed(&self, now_us: u64) -> bool {
+        self.waits(now_us) && now_us < self.returned_us + SHORT_WAIT_US
+    }
+
     /// Whether its next return starts a wait.
     pub(super) fn will_wait(&self, now_us: u64) -> bool {
-        WAITS_US[self.recent(now_us).saturating_sub(1)] > 0
+        self.wait_us(now_us) > 0
     }
 
     pub(super) fn is_flapping(&self, now_us: u64) -> bool {
-        self.recent(now_us) >= FLAPPING
+        self.failures >= FLAPPING && now_us < self.until_us + REPORT_US
+    }
+
+    fn wait_us(&self, now_us: u64) -> u64 {
+        WAITS_S[self.recent(now_us).saturating_sub(1)] * SECOND
     }
 
     fn recent(&self, now_us: u64) -> usize {
@@ -48,21 +70,43 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    const SECOND: u64 = 1_000_000;
-
-    #[test]
-    fn the_wait_grows_until_the_site_is_stable() {
+    /// Fails the site for 3 s after each of these stable times. Returns its waits in seconds.
+    fn waits<const N: usize>(stable_s: [u64; N]) -> [u64; N] {
         let (mut backoff, mut now_us) = (Backoff::default(), 0);
-        let seen = [5, 5, 5, 5, 5, 59, 60].map(|stable_s| {
+        stable_s.map(|stable_s| {
             now_us += stable_s * SECOND;
             backoff.failed(now_us);
-            now_us += 10 * SECOND;
+            now_us += 3 * SECOND;
             backoff.returned(now_us);
-            let wait_s = (0..99).find(|s| !backoff.waits(now_us + s * SECOND)).unwrap();
-            now_us += wait_s * SECOND;
-            (wait_s, backoff.is_flapping(now_us))
-        });
-        assert_eq!(seen.map(|it| it.0), [0, 3, 6, 12, 24, 24, 0]);
-        assert_eq!(seen.map(|it| it.1), [false, false, true, true, true, true, false]);
+            (0..).find(|s| !backoff.waits(now_us + s * SECOND)).unwrap()
+        })
+    }
+
+    #[test]
+    fn the_wait_doubles_up_to_ten_minutes() {
+        for stable_s in [32, 500] {
+            assert_eq!(waits([stable_s; 11]), [0, 3, 6, 12, 24, 48, 96, 192, 384, 600, 600]);
+        }
+    }
+
+    #[test]
+    fn failures_are_forgotten_ten_minutes_after_the_wait() {
+        assert_eq!(waits([0, 599, 602, 606]), [0, 3, 6, 0]);
+    }
+
+    #[test]
+    fn a_short_burst_of_failures_causes_no_long_wait() {
+        assert_eq!(waits([3; 10]), [0, 3, 6, 12, 24, 24, 24, 24, 48, 48]);
+    }
+
+    #[test]
+    fn the_third_failure_is_reported_until_a_minute_after_its_wait() {
+        let mut backoff = Backoff::default();
+        for failures in 1..=3 {
+            backoff.failed(0);
+            backoff.returned(0);
+            assert_eq!(backoff.is_flapping(0), failures == 3);
+        }
+        assert_eq!([65, 66].map(|s| backoff.is_flapping(s * SECOND)), [true, false]);
     }
 }

@@ -279,11 +279,11 @@ impl Probes {
         self.peers[usize::from(site) - 1].flapping
     }
 
-    /// The sites that wait before they lead again, a bit each.
+    /// The sites that must not lead yet even if they reach more providers, a bit each.
     pub(super) fn in_backoff(&self, now: Now) -> u64 {
         let waiting = (1..).zip(&self.peers).filter(|(_, peer)| {
             // A site that returns may catch up before it responds to a probe.
-            peer.backoff.waits(now.mono_us)
+            peer.backoff.waits_although_needed(now.mono_us)
                 || peer.silent_us.is_none() && peer.backoff.will_wait(now.mono_us)
         });
         waiting.fold(0, |sites, (site, _)| sites | 1 << site)

@@ -184,6 +184,25 @@ fn a_site_with_short_stalls_stays_a_follower() {
     }
 }
 
+/// A long wait must not stop payments that no other site can serve.
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn a_site_that_freezes_every_35_s_stays_a_follower_until_it_is_needed() {
+    play(steady(), |cluster| {
+        cluster.leaders_after(3 * SECOND);
+        for round in 0..7 {
+            cluster.inject(stall(1, 3 * SECOND));
+            assert_eq!(cluster.leaders_after(35 * SECOND).contains(&1), round < 5, "round {round}");
+        }
+        let down = [(2, 1), (2, 2), (3, 1), (3, 2)].map(|(site, channel)| Fault::ChannelDown {
+            victim: Victim::Site(site),
+            channel,
+            for_us: LASTING_US,
+        });
+        endure(cluster, &down);
+    });
+}
+
 #[test]
 fn harmless_and_shared_stalls_are_no_flapping() {
     let cases: [(Shape, &[u8], u64, u64); 5] = [
