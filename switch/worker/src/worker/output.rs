@@ -189,6 +189,8 @@ impl<D: Disk> Worker<D> {
             for alarm in out.alarms.drain(..) {
                 self.shared.metrics.alarm(alarm.kind).add(1);
                 alarm::tell(&alarm, &shard.engine, &self.settings.config);
+                #[cfg(test)]
+                shard.rig.alarms.push(alarm);
             }
             self.load.begun(std::mem::take(&mut out.begun));
             for (stage, took_us) in out.stages.drain(..) {

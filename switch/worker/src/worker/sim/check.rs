@@ -65,6 +65,8 @@ pub(super) struct Checker {
     pub(super) accounts: BTreeSet<(u16, ShortText)>,
     /// The texts of committed offers. Each is the number of its charge.
     offers: BTreeSet<String>,
+    /// The attempts and follow-ups that were reported as in doubt: shard, payment and ordinal.
+    alarmed: BTreeSet<(usize, u64, u8)>,
     /// Prints the log as it grows: for one seed by hand.
     verbose: bool,
 }
@@ -96,6 +98,7 @@ impl Checker {
             merchants: BTreeSet::new(),
             accounts: BTreeSet::new(),
             offers: BTreeSet::new(),
+            alarmed: BTreeSet::new(),
             verbose,
         }
     }
@@ -107,6 +110,15 @@ impl Checker {
 
     pub(super) fn last_election_us(&self) -> u64 {
         self.leaders.values().map(|(_, at_us)| *at_us).max().unwrap_or(0)
+    }
+
+    /// When a shard's newest leader was elected.
+    pub(super) fn elected_us(&self, shard: u16) -> u64 {
+        self.leaders.range((shard, 0)..=(shard, u64::MAX)).next_back().map_or(0, |(_, it)| it.1)
+    }
+
+    pub(super) fn has_alarmed(&self, shard: u16, sequence: u64, ordinal: u8) -> bool {
+        self.alarmed.contains(&(shard.into(), sequence, ordinal))
     }
 
     /// How often this site was elected within these moments.
@@ -154,6 +166,9 @@ impl Checker {
             }
             assert!(!replica.leads() || setup.witness != Some(site), "a witness leads shard {at}");
             assert!(!replica.leads() || shard.gap.is_none(), "site {site} leads without history");
+            let doubts =
+                shard.rig.alarms.drain(..).filter(|it| it.kind == AlarmKind::InDoubtTooLong);
+            self.alarmed.extend(doubts.map(|it| (at, it.sequence, it.ordinal)));
             let applied = shard.engine.applied();
             for (index, term, bytes) in shard.tap.drain(..) {
                 self.applied_block(site, at, index, term, bytes, setup);
@@ -238,6 +253,10 @@ impl Checker {
             let now = self.view(setup, key).expect("payments stay");
             self.keeps_contracts(key, &now, setup);
             assert!(!before.state.is_final() || now.state == before.state, "11: {key} moved on");
+            if before.refunds.is_empty() && !now.refunds.is_empty() {
+                // Follow-ups reuse the ordinals of attempts, whose alarms must not count for them.
+                self.alarmed.retain(|it| (it.0, it.1) != (at, now.sequence));
+            }
             for (old, new) in before.attempts.iter().zip(&now.attempts) {
                 let moved = old.state.is_definitive() && old.state != new.state;
                 assert!(!moved, "11: {key} attempt left {:?}", old.state);

@@ -109,22 +109,25 @@ impl Clients {
         let usual = setup.keys.iter().take_while(|key| key.mch_id != setup.limited().mch_id);
         let usual = usual.count() as u64;
         // The limited merchant pays all the time.
-        if random.percent(35) {
+        if setup.mix.happens(random, "limited merchant", 45) {
             let limited = setup.keys.len() as u64 - usual;
             let key = (usual + random.below(limited)) as usize;
             return self.call(key, Ask::Pay { minor: 100 }, false);
         }
         let key = random.below(usual) as usize;
         let refund = random.below(u64::from(REFUNDS)) as u8;
-        let ask = match random.below(20) {
-            0..=7 => Ask::Pay { minor: if random.percent(10) { 999 } else { 100 } },
-            8 => Ask::Close,
-            9 => Ask::Reverse,
-            10..=13 => Ask::Query { refresh: random.percent(50) },
-            14..=17 => Ask::Refund { refund },
-            _ => Ask::QueryRefund { refund },
-        };
-        self.call(key, ask, false)
+        let others = [
+            ("conflicting pay", Ask::Pay { minor: 999 }),
+            ("close", Ask::Close),
+            ("reverse", Ask::Reverse),
+            ("query", Ask::Query { refresh: false }),
+            ("refresh", Ask::Query { refresh: true }),
+            ("refund", Ask::Refund { refund }),
+            ("query refund", Ask::QueryRefund { refund }),
+        ];
+        // No mix disables payments, because all other requests need them.
+        let other = setup.mix.pick(random, &others).filter(|_| random.percent(50));
+        self.call(key, other.unwrap_or(Ask::Pay { minor: 100 }), false)
     }
 
     pub(super) fn call(&mut self, key: usize, ask: Ask, stubborn: bool) -> usize {

@@ -3,7 +3,7 @@
 use storage::disk::Tear;
 
 use super::random::Random;
-use super::setup::{HEAL_US, MS, SECOND};
+use super::setup::{HEAL_US, MS, SECOND, Setup};
 
 /// At which boundary of a turn a process dies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,12 +72,7 @@ pub(super) enum Fault {
 }
 
 /// The faults of a run and their times.
-pub(super) fn draw(
-    sites: u8,
-    shards: u16,
-    releases: bool,
-    random: &mut Random,
-) -> Vec<(u64, Fault)> {
+pub(super) fn draw(setup: &Setup, random: &mut Random) -> Vec<(u64, Fault)> {
     // Now and then nothing but elections.
     if random.percent(15) {
         let contest = |nth: u64| {
@@ -88,14 +83,14 @@ pub(super) fn draw(
     }
     let count = random.between(3, 9);
     let mut faults: Vec<_> = (0..count)
-        .map(|_| {
+        .filter_map(|_| {
             let at = random.between(500 * MS, HEAL_US - SECOND);
-            (at, fault(sites, shards, random))
+            Some((at, fault(setup, random)?))
         })
         .collect();
-    if releases && random.percent(70) {
+    if setup.keep_bytes > 0 && random.percent(70) {
         // Away until the logs of the others do not reach back any more.
-        let site = random.between(1, u64::from(sites)) as u8;
+        let site = random.between(1, u64::from(setup.sites)) as u8;
         let away = Fault::Crash {
             victim: Victim::Site(site),
             writes: 0,
@@ -106,71 +101,53 @@ pub(super) fn draw(
         };
         faults.push((random.between(500 * MS, 2 * SECOND), away));
     }
-    let random = &mut random.fork();
-    if random.percent(35) {
-        faults.push((random.between(500 * MS, 4 * SECOND), degradation(shards, random)));
-    }
     faults
 }
 
-/// A fault that lasts long enough for others to happen meanwhile. Some exceed the round trip cap.
-fn degradation(shards: u16, random: &mut Random) -> Fault {
-    let victim = Victim::Leader(random.below(u64::from(shards)) as u16);
-    let for_us = random.between(SECOND, 6 * SECOND);
-    let most_us = *random.pick(&[120 * MS, 600 * MS]);
-    let round_trip_us = random.between(30 * MS, most_us);
-    let [down_us, up_us] = [700 * MS, 1_500 * MS].map(|most| random.between(100 * MS, most));
-    *random.pick(&[
-        Fault::SlowSite { victim, round_trip_us, for_us },
-        Fault::SlowLinks { round_trip_us, for_us },
-        Fault::Flap { victim, down_us, up_us, for_us },
-    ])
-}
-
-fn fault(sites: u8, shards: u16, random: &mut Random) -> Fault {
+/// One of the faults that the seed's mix enables.
+fn fault(setup: &Setup, random: &mut Random) -> Option<Fault> {
     let for_us = match random.below(3) {
         0 => random.between(20 * MS, 300 * MS),
         1 => random.between(300 * MS, SECOND),
         _ => random.between(SECOND, 3 * SECOND),
     };
-    let site = |random: &mut Random| random.between(1, u64::from(sites)) as u8;
-    let victim = match random.percent(60) {
-        true => Victim::Leader(random.below(u64::from(shards)) as u16),
-        false => Victim::Site(site(random)),
-    };
+    let [site, other] = [(); 2].map(|()| random.between(1, u64::from(setup.sites)) as u8);
+    let shard = random.below(u64::from(setup.shards)) as u16;
+    let victim = if random.percent(60) { Victim::Leader(shard) } else { Victim::Site(site) };
     let tear = *random.pick(&[Tear::Nothing, Tear::Everything, Tear::Prefix, Tear::Sectors]);
-    let channel = random.between(1, 2) as u16;
-    match random.below(100) {
-        0..=22 => Fault::Crash {
-            victim,
-            writes: random.below(6),
-            moment: *random.pick(&[Moment::Before, Moment::Silent, Moment::Posted, Moment::After]),
-            tear,
-            down_us: for_us,
-            hint: random.percent(50),
-        },
-        23..=27 => Fault::Pause { victim, for_us },
-        28..=32 => Fault::Unrest { victim, for_us },
-        33..=35 => Fault::Stop { site: site(random), down_us: for_us },
-        36..=40 => Fault::Blackout { tear, down_us: random.below(500 * MS) },
-        41..=44 => Fault::DiskError { victim },
-        45..=52 => {
-            let times = random.between(10, 1_000);
-            Fault::SlowDisk { victim, times, for_us }
-        }
-        53..=68 => {
-            let ways = random.below(4);
-            let hint = random.percent(50);
-            Fault::Cut { victim, to: ways != 0, from: ways != 1, for_us, hint }
-        }
-        69..=74 => Fault::CutLink { from: site(random), to: site(random), for_us },
-        75..=80 => Fault::Storm { loss: random.between(5, 40), for_us },
-        81..=84 => Fault::FalseHint { at: site(random), about: site(random) },
-        85..=88 => {
-            Fault::Transfer { shard: random.below(u64::from(shards)) as u16, to: site(random) }
-        }
-        89..=92 => Fault::Drain { site: site(random), for_us },
-        93..=96 => Fault::ChannelDown { victim, channel, for_us },
-        _ => Fault::ChannelLost { victim, channel },
-    }
+    let (channel, hint) = (random.between(1, 2) as u16, random.percent(50));
+    let writes = random.below(6);
+    let crash = |moment| Fault::Crash { victim, writes, moment, tear, down_us: for_us, hint };
+    let cut = |to, from| Fault::Cut { victim, to, from, for_us, hint };
+    // Degradations last long enough for other faults to happen. Some exceed the round trip cap.
+    let long_us = random.between(SECOND, 6 * SECOND);
+    let most_us = *random.pick(&[120 * MS, 600 * MS]);
+    let round_trip_us = random.between(30 * MS, most_us);
+    let [down_us, up_us] = [700 * MS, 1_500 * MS].map(|most| random.between(100 * MS, most));
+    let faults = [
+        ("crash before a turn", crash(Moment::Before)),
+        ("crash before sending", crash(Moment::Silent)),
+        ("crash while sending", crash(Moment::Posted)),
+        ("crash after a turn", crash(Moment::After)),
+        ("pause", Fault::Pause { victim, for_us }),
+        ("unrest", Fault::Unrest { victim, for_us }),
+        ("stop", Fault::Stop { site, down_us: for_us }),
+        ("blackout", Fault::Blackout { tear, down_us: random.below(500 * MS) }),
+        ("disk error", Fault::DiskError { victim }),
+        ("slow disk", Fault::SlowDisk { victim, times: random.between(10, 1_000), for_us }),
+        ("isolated site", cut(true, true)),
+        ("deaf site", cut(true, false)),
+        ("mute site", cut(false, true)),
+        ("cut link", Fault::CutLink { from: site, to: other, for_us }),
+        ("storm", Fault::Storm { loss: random.between(5, 40), for_us }),
+        ("false hint", Fault::FalseHint { at: site, about: other }),
+        ("transfer", Fault::Transfer { shard, to: site }),
+        ("drain", Fault::Drain { site, for_us }),
+        ("channel down", Fault::ChannelDown { victim, channel, for_us }),
+        ("channel lost", Fault::ChannelLost { victim, channel }),
+        ("slow site", Fault::SlowSite { victim, round_trip_us, for_us: long_us }),
+        ("slow links", Fault::SlowLinks { round_trip_us, for_us: long_us }),
+        ("flap", Fault::Flap { victim, down_us, up_us, for_us: long_us }),
+    ];
+    setup.mix.pick(random, &faults)
 }

@@ -18,6 +18,7 @@
 //! |---|---|
 //! | `cluster` | the agenda; `sites`, `members`, what is `outside`, `payers`, and `trouble` |
 //! | `cluster/availability` | whether merchants can pay during a long fault |
+//! | `cluster/lasting` | whether payments end or raise their alarm while a minority stays faulty |
 //! | `cluster/congestion` | full links, providers' quotas and flash sales |
 //! | `faults` | which faults, when |
 //! | `setup` | the parameters that a seed picks at the start |
@@ -28,7 +29,7 @@
 //! | `shares` | the invariants of profit sharing |
 //! | `check` | the invariants |
 //! | `rig` | consensus that refuses blocks early |
-//! | `random` | the seed |
+//! | `random` | the trace of a run |
 //! | `hand` | by hand: sites whose turns a test gives |
 //! | `blocked` | one shard that cannot propose |
 //! | `forced` | a forced quorum during a switch, after which the old majority returns |

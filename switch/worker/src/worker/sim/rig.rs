@@ -1,6 +1,7 @@
 //! Makes consensus refuse blocks early. The product refuses them when 64 MiB are uncommitted, which
-//! no seed reaches.
+//! no seed reaches. It also keeps a shard's alarms for the checker.
 
+use crate::engine::output::Alarm;
 use crate::replica::Replica;
 
 /// Test settings of one shard's proposals. The default changes nothing.
@@ -12,6 +13,8 @@ pub(in crate::worker) struct Rig {
     pub(super) refused_parts: u64,
     /// The flaw: a refused part is joined with the stamp of the rest, and no block is parsed.
     pub(in crate::worker) joins_stamp: bool,
+    /// The alarms that the checker has not seen yet.
+    pub(in crate::worker) alarms: Vec<Alarm>,
 }
 
 impl Rig {

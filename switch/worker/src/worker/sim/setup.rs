@@ -16,6 +16,7 @@ use crate::engine::config::{
 };
 use crate::engine::merchant::{Limits, Merchant, MerchantStatus};
 use crate::engine::mutation::Mutation;
+use crate::engine::testing::mix::Mix;
 use crate::engine::{EngineConfig, Level};
 use crate::replica::Timing;
 use crate::worker::WorkerSettings;
@@ -53,6 +54,8 @@ pub(super) struct Shape {
     pub(super) authorises: bool,
     /// Every payment is frozen for profit sharing.
     pub(super) shares: bool,
+    /// A minority stays faulty after the other faults have ended.
+    pub(super) lasting: bool,
     /// Nothing goes wrong.
     pub(super) calm: bool,
     /// Clients send no requests.
@@ -86,6 +89,7 @@ impl Shape {
             forwards: false,
             authorises: false,
             shares: false,
+            lasting: false,
             calm: false,
             quiet: false,
             varied: false,
@@ -118,6 +122,11 @@ impl Shape {
 
     pub(super) fn varied(self) -> Self {
         Self { varied: true, ..self }
+    }
+
+    /// In a third of the seeds, a minority stays faulty.
+    pub(super) fn for_seed(self, seed: u64) -> Self {
+        Self { lasting: seed % 3 == 1, ..self }
     }
 
     /// The last site joins while the others serve with compacted logs. Sometimes one of those
@@ -179,6 +188,9 @@ pub(super) struct Key {
 
 /// A run's constants.
 pub(super) struct Setup {
+    /// The weights of the faults, the requests and the providers' behaviours.
+    pub(super) mix: Mix,
+    pub(super) lasting: bool,
     pub(super) sites: u8,
     pub(super) voters: u8,
     pub(super) witness: Option<u8>,
@@ -238,6 +250,8 @@ impl Setup {
         let patient = random.percent(70);
         let own_us = timing.lease_max_us() + HOLD_US;
         let mut setup = Self {
+            mix: if shape.calm { Mix::EVEN } else { Mix::drawn(random.fork().next()) },
+            lasting: shape.lasting,
             sites,
             voters,
             witness: witness.then_some(voters),
@@ -297,6 +311,11 @@ impl Setup {
         }
         for channel in setup.channels.iter_mut().filter(|_| setup.is_tight) {
             (channel.bulk_in_flight_max, channel.slow_poll_us) = (1, 3 * SECOND);
+        }
+        // These deadlines fit into the run, and are long enough for leaders to change meanwhile.
+        for channel in setup.channels.iter_mut().filter(|_| shape.lasting) {
+            channel.in_doubt_alarm_us = random.between(3, 6) * SECOND;
+            channel.reverse_after_us *= random.between(1, 6);
         }
         setup
     }

@@ -1,10 +1,10 @@
 //! Seeds that must hold.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::cluster::{Cluster, Summary};
 use super::setup::{MS, Shape};
+use crate::engine::testing::search::{number, violation};
 
 mod busy;
 mod cities;
@@ -18,6 +18,8 @@ mod flaws;
 mod handovers;
 mod lost_city;
 mod reach;
+#[cfg(debug_assertions)]
+mod search;
 mod stalls;
 
 /// Seeds of a full run, by number of sites.
@@ -34,10 +36,6 @@ const SEEDS_OF_PRODUCT: u64 = 12;
 /// Seeds of each test without `SIM_SEEDS`.
 const SEEDS_BY_DEFAULT: u64 = 2;
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
 /// The number of seeds to run: `SIM_SEEDS` is an upper bound, or `all`.
 fn bounded(full: u64) -> u64 {
     match std::env::var("SIM_SEEDS").as_deref() {
@@ -53,29 +51,17 @@ fn outcome(seed: u64, shape: Shape) -> Result<Summary, String> {
     violation(|| Cluster::new(seed, shape, verbose).run())
 }
 
-/// Turns a violated invariant into an error.
-fn violation<T>(run: impl FnOnce() -> T) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
-        let text = panic.downcast_ref::<String>().cloned();
-        text.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned())).unwrap_or_default()
-    })
-}
-
-/// Runs the seeds that are asked for: `SIM_SEED` one, `SIM_SECONDS` as many as
-/// fit from `SIM_FROM` on, else a [`bounded`] number.
+/// Runs `SIM_SEED`, or a [`bounded`] number of seeds.
 fn hold(name: &str, shape: Shape, count: u64) {
     let (sites, shape) = (shape.sites, shape.varied());
-    let (one, from) = (number("SIM_SEED"), number("SIM_FROM").unwrap_or(0));
-    let until = number("SIM_SECONDS").map(|s| Instant::now() + Duration::from_secs(s));
-    let count = if until.is_some() { u64::MAX - from } else { bounded(count) };
-    let seeds = one.map_or(from..from + count, |seed| seed..seed + 1);
+    let seeds = number("SIM_SEED").map_or(0..bounded(count), |seed| seed..seed + 1);
     let (started, mut ran) = (Instant::now(), 0);
     let (mut crashes, mut terms, mut answers, mut virtual_us) = (0, 0, 0, 0);
     let (mut installed, mut raised, mut recalled, mut gaps) = (0, 0, 0, 0);
     let (mut refused_parts, mut products, mut killed_in) = (0, 0_u64, 0_u8);
     let mut throttled = 0;
     for seed in seeds {
-        match outcome(seed, shape) {
+        match outcome(seed, shape.for_seed(seed)) {
             Ok(summary) => {
                 crashes += summary.crashes;
                 terms += summary.terms;
@@ -96,9 +82,6 @@ fn hold(name: &str, shape: Shape, count: u64) {
             ),
         }
         ran += 1;
-        if until.is_some_and(|until| Instant::now() >= until) {
-            break;
-        }
     }
     println!(
         "{ran} seeds of {sites} sites in {:.1} s: {} s simulated, {crashes} crashes, \
@@ -227,7 +210,8 @@ fn a_site_whose_disk_hangs_does_not_get_its_shards_back() {
 fn a_seed_replays_identically() {
     for seed in 0..bounded(10) {
         for sites in [3, 5] {
-            let [first, second] = [0, 1].map(|_| outcome(seed, Shape::of(sites).varied()));
+            let [first, second] =
+                [0, 1].map(|_| outcome(seed, Shape::of(sites).varied().for_seed(seed)));
             assert_eq!(first, second, "seed {seed} of {sites} sites");
         }
     }

@@ -9,6 +9,7 @@ mod cost;
 mod degraded;
 mod forwarding;
 mod handovers;
+mod lasting;
 mod links;
 mod members;
 mod narrow;
@@ -172,6 +173,7 @@ pub(super) struct Cluster {
     cuts: BTreeMap<(u8, u8), u32>,
     storms: Vec<u64>,
     degraded: Degraded,
+    stuck: lasting::Stuck,
     busy: busy::Busy,
     narrow: Option<narrow::Narrow>,
     channels: Channels,
@@ -216,6 +218,7 @@ pub(super) struct Summary {
     pub(super) crashes: u64,
     pub(super) terms: usize,
     pub(super) blocks: usize,
+    pub(super) payments: u64,
     pub(super) answers: u64,
     /// Snapshots that sites installed.
     pub(super) installed: u64,
@@ -252,6 +255,7 @@ impl Cluster {
             cuts: BTreeMap::new(),
             storms: Vec::new(),
             degraded: Degraded::default(),
+            stuck: lasting::Stuck::default(),
             busy: busy::Busy::default(),
             narrow: None,
             channels: Channels::new(setup.channels.len()),
@@ -293,9 +297,7 @@ impl Cluster {
             let at = cluster.random.between(300 * MS, HEAL_US);
             cluster.plan(at, Event::Client);
         }
-        let releases = cluster.setup.keep_bytes > 0;
-        for (at, fault) in faults::draw(sites, cluster.setup.shards, releases, &mut cluster.random)
-        {
+        for (at, fault) in faults::draw(&cluster.setup, &mut cluster.random) {
             cluster.plan(at, Event::Fault(fault));
         }
         if !cluster.setup.kinds().is_empty() {
@@ -312,6 +314,11 @@ impl Cluster {
         self.clock.get()
     }
 
+    /// Whether a minor fault happens now, at the rate that the seed's mix gives it.
+    fn happens(&mut self, name: &str, usual_percent: u64) -> bool {
+        self.faults && self.setup.mix.happens(&mut self.random, name, usual_percent)
+    }
+
     fn plan(&mut self, after_us: u64, event: Event) {
         self.made += 1;
         self.agenda.push(Reverse((self.now() + after_us, self.made)));
@@ -322,6 +329,9 @@ impl Cluster {
     pub(super) fn run(mut self) -> Summary {
         self.run_until(HEAL_US);
         self.heal();
+        if self.setup.lasting {
+            self.outlast_a_minority();
+        }
         let patience = self.await_holds();
         self.settle(patience);
         // Once more from what is on the disks.
@@ -369,6 +379,7 @@ impl Cluster {
             crashes: self.crashes,
             terms: self.checker.terms(),
             blocks: self.checker.blocks(),
+            payments: (0..self.setup.shards).map(|it| self.checker.shadow(it).stats().orders).sum(),
             answers: self.clients.answers,
             installed: self.sites.iter().map(Site::installed).sum(),
             recalled: self.sites.iter().map(Site::recalled).sum(),
@@ -535,6 +546,7 @@ impl Cluster {
                     self.give(site, [(operation.shard, item)]);
                 }
             }
+            Event::Later(_, Later::Payer) if self.stuck.payers => self.plan(SECOND, event),
             Event::Later(send, later) => self.later(&send, &later),
             Event::Accounts => self.change_accounts(),
             Event::Bootstrap => self.bootstrap(),

@@ -62,7 +62,7 @@ impl Cluster {
     }
 
     pub(super) fn lost(&mut self) -> bool {
-        self.faults && self.random.percent(4)
+        self.happens("lost message", 4)
     }
 
     pub(super) fn next(&mut self, next: Next) {
@@ -112,7 +112,7 @@ impl Cluster {
             self.plan(after, Event::Ask(call, site));
         }
         for refund in 0..REFUNDS {
-            if self.clients.is_paid(key) && self.random.percent(35) {
+            if self.clients.is_paid(key) && self.happens("prompt refund", 45) {
                 let call = self.clients.call(key, Ask::Refund { refund }, false);
                 let after = self.random.below(400 * MS);
                 self.plan(after, Event::Ask(call, 0));
@@ -157,7 +157,7 @@ impl Cluster {
             if reply.waiter.stream != 0 {
                 self.respond_to_copy(reply);
             } else if !self.lost() {
-                let late = self.faults && self.random.percent(3);
+                let late = self.happens("late reply", 3);
                 let after = self.random.between(100, if late { 2 * SECOND } else { MS });
                 let body = Box::new(reply.body);
                 self.plan(after, Event::Answer { site, correlation, body });
@@ -170,7 +170,7 @@ impl Cluster {
                 (key.mch_id, key.out_trade_no) == (event.mch_id, event.out_trade_no)
             });
             self.checker.heard_event(key.expect("a known payment"), event.sequence);
-            if self.random.percent(if self.faults { 70 } else { 100 }) {
+            if !self.happens("lost event", 30) {
                 let after = self.random.between(200, 5 * MS);
                 let event_id = event.event_id;
                 self.plan(after, Event::Taken { site, life, event_id, waiter });
@@ -214,35 +214,13 @@ impl Cluster {
     pub(super) fn transmit(&mut self, site: u8, life: u32, send: Send) {
         self.trace.add(send.operation.pack());
         let operation = send.operation;
-        let fate = if self.faults { self.random.below(100) } else { 99 };
-        let mut copies = 1;
-        let mut said = None;
-        match fate {
-            0..=5 => copies = 0,
-            6 => (copies, said) = (0, Some(Evidence::NotSent)),
-            7..=8 => (copies, said) = (0, Some(Obstacle::Connection.evidence(operation))),
+        let is_charge = operation.operation == Operation::Charge;
+        if is_charge && self.happens("charge not sent yet", 15) {
             // These proofs can come late, also after a timeout or a change of leader.
-            80..=94 if operation.operation == Operation::Charge => {
-                let obstacle = if fate % 2 == 0 { Obstacle::Busy } else { Obstacle::Lease };
-                return self.reply(site, life, &send, Evidence::NotSentYet(obstacle));
-            }
-            9..=11 => said = Some(Evidence::Lost),
-            // A channel that is not idempotent is spoken to over a transport
-            // that does not repeat.
-            12..=15 => {
-                let channel = &self.setup.channels[usize::from(send.channel) - 1];
-                let repeats = operation.operation != Operation::Charge || channel.idempotent_pay;
-                copies += u32::from(repeats && channel.cards().is_none());
-            }
-            16..=40 if self.setup.is_tight && send.priority == Priority::Bulk => {
-                self.throttled += 1;
-                // Only an adapter reports a quota.
-                let is_wallet = send.service.as_ref().is_some_and(|it| it.card.is_none());
-                let by_provider = is_wallet && fate % 2 == 0;
-                (copies, said) = (0, Some(Evidence::Throttled { by_provider }));
-            }
-            _ => {}
+            let obstacle = *self.random.pick(&[Obstacle::Busy, Obstacle::Lease]);
+            return self.reply(site, life, &send, Evidence::NotSentYet(obstacle));
         }
+        let (copies, said) = self.fate_of(&send);
         if let Some(evidence) = said {
             let evidence = Box::new(evidence);
             self.plan(MS, Event::Evidence { site, life, operation, evidence });
@@ -253,8 +231,34 @@ impl Cluster {
         }
     }
 
+    /// How many copies of a request arrive, and what its link reports at once.
+    fn fate_of(&mut self, send: &Send) -> (u32, Option<Evidence>) {
+        let is_bulk = self.setup.is_tight && send.priority == Priority::Bulk;
+        if self.happens("lost request", 10) {
+            (0, None)
+        } else if self.happens("unsent request", 2) {
+            (0, Some(Evidence::NotSent))
+        } else if self.happens("no connection", 4) {
+            (0, Some(Obstacle::Connection.evidence(send.operation)))
+        } else if self.happens("broken connection", 6) {
+            (1, Some(Evidence::Lost))
+        } else if self.happens("duplicate request", 8) {
+            // The transport of a channel that is not idempotent does not repeat charges.
+            let channel = &self.setup.channels[usize::from(send.channel) - 1];
+            let repeats = send.operation.operation != Operation::Charge || channel.idempotent_pay;
+            (1 + u32::from(repeats && channel.cards().is_none()), None)
+        } else if is_bulk && self.happens("throttled request", 35) {
+            self.throttled += 1;
+            // Only an adapter reports a quota.
+            let is_wallet = send.service.as_ref().is_some_and(|it| it.card.is_none());
+            (0, Some(Evidence::Throttled { by_provider: is_wallet && self.random.percent(50) }))
+        } else {
+            (1, None)
+        }
+    }
+
     pub(super) fn wander(&mut self) -> u64 {
-        match self.faults && self.random.percent(20) {
+        match self.happens("slow provider", 30) {
             true => self.random.below(WANDER_US),
             false => self.random.between(MS, 20 * MS),
         }
@@ -275,9 +279,9 @@ impl Cluster {
             self.offered(offer, send);
         }
         self.checker.books(key, &self.channels, &self.setup);
-        let copies = if self.faults { 1 + u64::from(self.random.percent(5)) } else { 1 };
+        let copies = 1 + u64::from(self.happens("duplicate response", 10));
         for _ in 0..copies {
-            if !self.faults || !self.random.percent(12) {
+            if !self.happens("lost response", 20) {
                 self.reply(site, life, send, acted.evidence.clone());
             }
         }
@@ -295,6 +299,9 @@ impl Cluster {
 
     /// Sends a channel's statement to a site. A late one is overtaken by those that follow it.
     pub(super) fn reply(&mut self, site: u8, life: u32, send: &Send, evidence: Evidence) {
+        if self.stuck.channel == Some(send.channel) {
+            return;
+        }
         let chance = if self.faults { self.setup.late_percent } else { 0 };
         let is_late = chance > 0 && self.random.percent(chance);
         let after =

@@ -49,7 +49,7 @@ impl Cluster {
         }
         // Always the same site, because data that a majority has lost cannot be recovered.
         let may_lose = number == 1 && self.setup.flaw.is_none() && self.faults;
-        if may_lose && self.random.fork().percent(30) {
+        if may_lose && self.setup.mix.happens(&mut self.random, "lost history", 40) {
             site.history = crate::init::testing::history();
         }
         if !site.boot(&self.clock, &self.setup, skew_us) {
@@ -212,7 +212,7 @@ impl Cluster {
 
     /// Runs one job, or kills the process at some step of it.
     pub(super) fn work(&mut self, number: u8, life: u32) {
-        let dies = self.faults && self.random.percent(1);
+        let dies = self.happens("crash in a job", 1);
         let first_checkpoints = self.random.percent(50);
         let site = &mut self.sites[usize::from(number) - 1];
         if site.life != life || site.process.is_none() {
@@ -274,11 +274,12 @@ impl Cluster {
     pub(super) fn post(&mut self, from: u8, to: u8, bytes: Bytes) {
         self.trace.add(u64::from(from) << 8 | u64::from(to));
         self.trace.add_bytes(&bytes);
-        let loss = self.storms.iter().copied().max().unwrap_or(0) + u64::from(self.faults);
+        let is_lossy = self.faults && self.setup.mix.weight("lost packet") > 0;
+        let loss = self.storms.iter().copied().max().unwrap_or(0) + u64::from(is_lossy);
         if self.random.percent(loss) {
             return;
         }
-        let again = self.faults && self.random.percent(2);
+        let again = self.happens("duplicate packet", 2);
         // Chunks share an ordered stream, so only a fault lets one overtake another.
         let is_chunk = is_snapshot(&bytes) && chunk_position(&bytes).is_some();
         let usual = if is_chunk { 150 } else { MS };

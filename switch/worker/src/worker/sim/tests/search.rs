@@ -1,0 +1,44 @@
+//! The search for new failures, which `tests/search` starts. Each seed also draws its shape.
+
+use crate::channel::products;
+use crate::engine::mutation::Mutation;
+use crate::engine::testing::search::Search;
+use crate::worker::sim::cluster::Cluster;
+use crate::worker::sim::random::Random;
+use crate::worker::sim::setup::{Flaw, MS, Shape};
+
+fn shape(seed: u64) -> (&'static str, Shape) {
+    let (random, three) = (&mut Random::new(seed.rotate_left(32)), Shape::of(3));
+    let product = Some(random.below(products().count() as u64) as usize);
+    let (name, shape) = match random.below(16) {
+        0..=3 => ("three sites", three),
+        4..=6 => ("one product", Shape { product, ..three }),
+        7..=8 => ("a witness", three.with_witness()),
+        9 => ("five sites", Shape::of(5)),
+        10 => ("far apart", three.apart(60 * MS)),
+        11 => ("mixed timeouts", Shape { priorities: &[0, 1, 1], ..three.mixed() }),
+        12 => ("forwarding", Shape { forwards: true, ..three }),
+        13 => ("captures", three.authorising()),
+        14 => ("shares", three.sharing()),
+        _ => ("changing members", three.joined_by_one()),
+    };
+    (name, shape.varied().for_seed(seed))
+}
+
+#[test]
+fn search() {
+    Search {
+        package: env!("CARGO_PKG_NAME"),
+        shape: |seed| match shape(seed) {
+            (name, Shape { lasting: true, .. }) => format!("{name}, with a faulty minority"),
+            (name, _) => name.to_owned(),
+        },
+        run: |seed, trace| Cluster::new(seed, shape(seed).1, trace).run().payments,
+        canary: |seed| {
+            let flaw = Flaw::Rule(Mutation::TimeoutIsDecline);
+            Cluster::new(seed, shape(seed).1.with(flaw), false).run();
+        },
+        canary_violates: "answered as not paid but charged",
+    }
+    .start();
+}
