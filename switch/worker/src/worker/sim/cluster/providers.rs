@@ -13,6 +13,8 @@ use crate::queues::exchange::Item;
 pub(super) struct Flaky {
     site: u8,
     percent: u64,
+    /// Which of its next requests fail, in no order.
+    outcomes: Vec<bool>,
 }
 
 impl Cluster {
@@ -27,13 +29,18 @@ impl Cluster {
     }
 
     pub(in crate::worker::sim) fn fail_requests(&mut self, site: u8, percent: u64) {
-        self.flaky.push(Flaky { site, percent });
+        self.flaky.push(Flaky { site, percent, outcomes: Vec::new() });
     }
 
-    /// Decides whether a request fails.
+    /// Decides whether a request fails. Every 20 requests have the exact rate, because a scenario
+    /// is too short for independent draws to reach it.
     pub(super) fn fails(&mut self, site: u8, send: &Send) -> bool {
-        let link = self.flaky.iter().find(|it| (it.site, 1) == (site, send.channel));
-        link.is_some_and(|link| self.random.percent(link.percent))
+        let link = self.flaky.iter_mut().find(|it| (it.site, 1) == (site, send.channel));
+        let Some(Flaky { percent, outcomes, .. }) = link else { return false };
+        if outcomes.is_empty() {
+            outcomes.extend((0..100).step_by(5).map(|it| it < *percent));
+        }
+        outcomes.swap_remove(self.random.below(outcomes.len() as u64) as usize)
     }
 
     /// Gives shard 0 a payment for each of these channels every second, with no standby. Returns
