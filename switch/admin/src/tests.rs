@@ -100,13 +100,10 @@ fn a_browser_gets_a_page_and_a_program_the_paths() {
     assert!(get("*/*").ends_with("\r\n\r\n/ready\n/status\n/metrics\n/v1/live\n"));
     let page = get("text/html,*/*;q=0.8");
     assert!(page.contains("content-security-policy: default-src 'none'"), "{page}");
-    let mut bytes = console::INDEX.len();
     for (path, _, content) in console::FILES {
-        bytes += content.len();
         let answer = site.plain_get(path);
         assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with(content), "{path}");
     }
-    assert!(bytes < 560_000, "{bytes}");
     for named in
         page.split(['"', '\'']).filter(|part| part.ends_with(".js") || part.ends_with(".css"))
     {

@@ -56,7 +56,7 @@ pub(super) const FILES: &[(&str, &str, &str)] = files! {
     ("/assets/uplot.css", STYLE, include_str!("../../../../web/vendor/uplot.css")),
     ("/licenses", TEXT, include_str!("../../../../web/vendor/LICENSES")),
 };
-pub(super) const INDEX: &str = include_str!("index.html");
+const INDEX: &str = include_str!("index.html");
 
 /// The answer to `GET /` for clients that do not ask for HTML.
 const PATHS: &str = "/ready\n/status\n/metrics\n/v1/live\n";
