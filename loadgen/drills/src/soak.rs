@@ -15,6 +15,7 @@ use loadgen_common::units::{SECONDS, whole};
 use loadgen_common::{Exit, Failure, Stop, Watch, exit, interrupt};
 use loadgen_load::drive::{Outcome, Phase};
 use loadgen_load::measure::live::Progress;
+use loadgen_load::measure::sales::Sales;
 use loadgen_load::report::{self, Events, Mark, Origin, Report};
 use loadgen_load::run::FOLLOW_S;
 use std::path::PathBuf;
@@ -22,6 +23,10 @@ use std::time::{Duration, Instant};
 
 /// The site that the soak and the single-site demo kill.
 const VICTIM: u8 = 1;
+/// The demo's requests per second. A development build holds its rate beside other programs.
+const DEMO_RATE: f64 = if cfg!(debug_assertions) { 400.0 } else { 4_000.0 };
+/// The percentage of the demo's sales that must complete, despite its declines and its kill.
+const COMPLETED_MIN: u64 = 80;
 /// Load of one round of the soak.
 const ROUND: Duration = Duration::from_secs(4);
 /// The message for a scenario that ends early.
@@ -33,7 +38,7 @@ pub struct DemoArgs {
     #[command(flatten)]
     story: StoryArgs,
     /// Requests per second.
-    #[arg(long, default_value_t = 4_000.0)]
+    #[arg(long, default_value_t = DEMO_RATE)]
     rate: f64,
     /// Number of sites.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=i64::from(SITES_MAX)))]
@@ -154,6 +159,7 @@ async fn summed_up(
         audit.print();
     }
     let verdict = audit.and_then(|audit| verdict(&outcome, left, &audit));
+    let verdict = verdict.and_then(|()| check_completed(outcome.measure.sales()));
     let ended = broke.map_or(Ok(()), Err);
     report.conclusion = Some(report.conclude(&drill::weighed(verdict.clone(), ended.clone())));
     // A failure to write one file does not stop the other.
@@ -163,6 +169,18 @@ async fn summed_up(
     drill::weighed(verdict, ended.and(json).and(page))?;
     println!("clean: nothing acknowledged was lost, nothing was charged twice, the books agree.");
     Ok(())
+}
+
+/// Fails unless most sales completed. The audit is also clean if the sites reject every sale.
+fn check_completed(&Sales { offered, completed, .. }: &Sales) -> Result<(), Failure> {
+    if completed * 100 >= offered * COMPLETED_MIN {
+        return Ok(());
+    }
+    let text = format!(
+        "only {completed} of {offered} sales completed, but {COMPLETED_MIN} % must; stop other \
+         programs, or lower --rate"
+    );
+    Err(Failure::new(Exit::Missed, text))
 }
 
 /// Audits a scenario that ended early, and returns the failure to report.
@@ -333,4 +351,18 @@ async fn round(
     let (driven, kill) = tokio::join!(load, fault);
     let (outcome, ended) = driven?;
     Ok((outcome, ended.and(kill)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_demo_fails_unless_most_sales_complete() {
+        let exit = |completed| {
+            let sales = Sales { offered: 100, completed, ..Sales::default() };
+            check_completed(&sales).err().map(|it| it.exit)
+        };
+        assert_eq!([50, 79, 80].map(exit), [Some(Exit::Missed), Some(Exit::Missed), None]);
+    }
 }
