@@ -44,7 +44,7 @@ use scenarios::{
 use script::Script;
 use std::cell::Cell;
 use std::convert::Infallible;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -364,6 +364,10 @@ async fn told(setting: &Setting<'_>, report: &mut Report, stop: &Stop) -> Result
         () = stop.notified() => return Err(stopped()),
     };
     report.of_switch(stage.version());
+    let program = |path: &Path| std::fs::read(path).ok();
+    if earlier.is_some_and(|it| program(it) == program(&stage.deployment.payswitch)) {
+        println!("warning     --from is the program under test, so it is upgraded from itself");
+    }
     if case.course == Course::Restore {
         return restore::run(setting, stage, report, stop).await;
     }

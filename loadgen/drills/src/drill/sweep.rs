@@ -36,6 +36,8 @@ const RECOVERY: Duration = Duration::from_secs(2);
 const SMALL_SHARE: f64 = 0.1;
 /// A simulator that runs, or waits for a core, for more of a step may be the bottleneck.
 const BUSY_MAX: f64 = 0.9;
+/// Of a thousand admitted sales, this many may fail.
+pub(super) const FAILED_PER_MILLE: u64 = 1;
 
 /// The command line's choices.
 #[derive(Clone, Debug, PartialEq)]
@@ -83,7 +85,8 @@ pub(super) struct Sweep {
 
 impl Sweep {
     /// Fails unless the sites were the bottleneck. On a shared machine the simulators often wait
-    /// for a core, which spoils the times, but excuses no lost sale.
+    /// for a core, which spoils the times, but excuses no failed sale. So a sweep with failures
+    /// stays valid and misses its targets; otherwise a lucky repeat would hide them.
     pub(super) fn check(&self, waives_timing: bool) -> Result<(), Failure> {
         let is_late = self.wallets.as_ref().is_some_and(|day| !day.is_valid());
         let text = if is_late || self.steps.iter().any(|it| it.generator_late) {
@@ -95,7 +98,26 @@ impl Sweep {
         } else {
             return Ok(());
         };
+        if self.has_failures() {
+            println!("warning     {text}");
+            return Ok(());
+        }
         Err(Failure::new(Exit::Invalid, text))
+    }
+
+    /// The sum of a count over the search and the steps.
+    pub(super) fn sum(&self, of: fn(&Step) -> u64) -> u64 {
+        self.steps.iter().chain(&self.search).map(of).sum()
+    }
+
+    pub(super) fn admitted(&self) -> u64 {
+        self.sum(|it| it.sales.offered - it.sales.rejected)
+    }
+
+    fn has_failures(&self) -> bool {
+        self.sum(|it| it.sales.failed) * 1_000 > self.admitted() * FAILED_PER_MILLE
+            || self.recovery.sales.failed > 0
+            || self.wallets.as_ref().is_some_and(|day| day.missing_events > 0)
     }
 }
 

@@ -651,6 +651,19 @@ fn a_sweep_is_invalid_unless_the_sites_were_the_bottleneck() {
 }
 
 #[test]
+fn a_late_generator_or_a_busy_simulator_excuses_no_failed_sale() {
+    let changes: [fn(&mut Sweep); 4] = [
+        |it| (it.steps[0].generator_late, it.steps[0].sales.failed) = (true, 3),
+        |it| (it.steps[0].simulator_busy, it.steps[0].sales.failed) = (0.95, 3),
+        |it| (it.wallets.as_mut().unwrap().sent_late, it.recovery.sales.failed) = (0.02, 1),
+        |it| (it.steps[0].generator_late, it.wallets.as_mut().unwrap().missing_events) = (true, 1),
+    ];
+    assert_eq!(changes.map(swept), [[Some(Exit::Missed); 2]; 4]);
+    let allowed = swept(|it| (it.steps[0].generator_late, it.steps[0].sales.failed) = (true, 2));
+    assert_eq!(allowed, [Some(Exit::Invalid); 2]);
+}
+
+#[test]
 fn a_slow_failover_is_waived_but_not_a_missing_one() {
     for (fault_ms, expected) in [(10_000, None), (3_000, Some(Exit::Missed))] {
         let mut one = of_faults(&[(1, 1_000, 1_000 + fault_ms)], trace(0), 0);

@@ -8,7 +8,7 @@ use super::super::scenarios::wallet_down::{MOVED_IN_MS, NEVER_MOVED_MS, Wallets}
 use super::repetition::Affected;
 use super::{MORE_LOAD, NO_DATA, Repetition, Report, Spread, Verdict};
 use crate::drill::scenarios::restore;
-use crate::drill::sweep::{Step, Sweep};
+use crate::drill::sweep::{FAILED_PER_MILLE, Sweep};
 use loadgen_load::measure::Latency;
 
 /// With a lower share of its throughput at the end, a cluster is not slow but has not recovered.
@@ -38,17 +38,17 @@ fn none_of(what: &str, failed: u64, of: u64) -> Verdict {
 
 pub(super) fn of_sweep(sweep: &Sweep) -> Vec<Verdict> {
     let Sweep { steps, recovery, .. } = sweep;
-    let sum = |of: fn(&Step) -> u64| steps.iter().chain(&sweep.search).map(of).sum::<u64>();
     let lost = |what: &str, per_mille: u64, lost: u64, of: u64| {
         let met = (of > 0).then_some(lost * 1_000 <= of * per_mille);
         let target = format!("{what} <= {} %", per_mille as f64 / 10.0);
         Verdict { remedy: "raise --peak", ..Verdict::new(target, met, format!("{lost} of {of}")) }
     };
-    let admitted = sum(|it| it.sales.offered - it.sales.rejected);
-    let mut all = vec![lost("admitted sales that fail", 1, sum(|it| it.sales.failed), admitted)];
+    let failed = sweep.sum(|it| it.sales.failed);
+    let mut all =
+        vec![lost("admitted sales that fail", FAILED_PER_MILLE, failed, sweep.admitted())];
     if let Some(day) = &sweep.wallets {
         let what = "sales that small merchants lose";
-        all.push(lost(what, 0, sum(|it| it.small_lost), sum(|it| it.small_offered)));
+        all.push(lost(what, 0, sweep.sum(|it| it.small_lost), sweep.sum(|it| it.small_offered)));
         all.extend(at_most(
             "missing webhook events",
             "",

@@ -123,6 +123,16 @@ impl Scale {
         ]
     }
 
+    /// The busy merchant's sales that may fail in a phase, while the sites learn its limit.
+    fn failures_max(self, phase: &str) -> f64 {
+        let excess = match phase {
+            SLOW => self.slowed().0 - self.slowed().1,
+            QUOTA => self.quota,
+            _ => 0.0,
+        };
+        (excess * LEARNING.as_secs_f64()).floor()
+    }
+
     /// The busy merchant's rate at the slow provider, and the pool's capacity then.
     fn slowed(self) -> (f64, f64) {
         (self.capacity / 2.0, self.capacity * LATENCY_S / SLOW_S)
@@ -181,6 +191,17 @@ impl PeakDay {
         self.day.phases.iter().flat_map(|it| [it.busy_merchant, it.bystanders])
     }
 
+    /// A late generator spoils the rates, but excuses no failed sale.
+    fn is_valid(&self) -> bool {
+        let has_failures = |it: &PhaseFigures| {
+            let [busy, bystanders] =
+                [it.busy_merchant, it.bystanders].map(|it| it.failed - it.in_flight_at_kill);
+            bystanders > 0 || busy as f64 > self.scale.failures_max(it.name)
+        };
+        let Self { day, .. } = self;
+        day.is_valid() || day.missing_events > 0 || day.phases.iter().any(has_failures)
+    }
+
     pub(crate) fn goals(&self) -> Vec<Goal> {
         let (Self { scale, day }, mut goals) = (self, Vec::new());
         let mut goal = |what: String, is_minimum, bound: f64, value| {
@@ -189,13 +210,8 @@ impl PeakDay {
         for phase in &day.phases {
             let PhaseFigures { name, busy_merchant: busy, bystanders, .. } = *phase;
             let count = |count: u64| (bystanders.offered > 0).then_some(count as f64);
-            let excess = match name {
-                SLOW => scale.slowed().0 - scale.slowed().1,
-                QUOTA => scale.quota,
-                _ => 0.0,
-            };
             if busy.offered > 0 {
-                let bound = (excess * LEARNING.as_secs_f64()).floor();
+                let bound = scale.failures_max(name);
                 let failed = count(busy.failed - busy.in_flight_at_kill);
                 goal(format!("{name}: failed sales of the busy merchant"), false, bound, failed);
             }
@@ -285,10 +301,11 @@ impl Script<'_> {
         let open_max = (!options.is_quick).then_some(OPEN_MAX);
         let day = traffic.finish(Some(Kill { at_ms, shards }), open_max).await?;
         println!("{day}");
+        let day = PeakDay { scale, day };
         if !day.is_valid() {
             return Err(Failure::new(Exit::Invalid, "the generator was late; lower --sales"));
         }
-        Ok((vec![drain, kill], PeakDay { scale, day }))
+        Ok((vec![drain, kill], day))
     }
 }
 
@@ -365,6 +382,23 @@ impl Scene<'_> {
         tokio::select! {
             faults = faults => faults,
             () = orders.sell(scale.capacity / 4.0, crate::drill::LOAD_MAX) => Err(crate::drill::stopped()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_day_with_failed_sales_counts_although_the_generator_was_late() {
+        let scale = Scale::new(Options { sales: Some(10), is_quick: true }).unwrap();
+        let cases = [(QUOTA, 1, 0, false), (QUOTA, 0, 1, true), (FLASH_SALE, 1, 0, true)];
+        for (name, busy, bystanders, is_valid) in cases {
+            let mut it = PhaseFigures::default();
+            (it.name, it.busy_merchant.failed, it.bystanders.failed) = (name, busy, bystanders);
+            let day = Day { phases: vec![it], missing_events: 0, sent_late: 0.02, samples: vec![] };
+            assert_eq!(PeakDay { scale, day }.is_valid(), is_valid, "{name}");
         }
     }
 }
