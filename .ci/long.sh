@@ -1,29 +1,69 @@
 # shellcheck shell=bash
-# The parts of `.ci/run long`. Each builds what it needs, so it can have a machine of its own.
+# The parts of `.ci/run long`, each of which can have a machine of its own, and their builds.
 
-drill_parts=(drills-{1..6})
+drill_parts=(drills-{1..4})
 # shellcheck disable=SC2034 # .ci/run reads it.
-long_parts=(alerts "${drill_parts[@]}" bad-days simulation-{3-sites,5-sites,others} unit-tests
-  {process,drill}-tests fuzz packages)
+long_parts=(alerts "${drill_parts[@]}" bad-days overload {process,drill}-tests packages
+  simulation flaws search unit-tests fuzz)
+programs=$(realpath -m "${PAYSWITCH_TEST_PROGRAMS:-target/release}")
+last_release=$PWD/target/last-release/$(<.ci/last-release)/payswitch
+
+# Leaves both programs and the integration tests, `it`, in target/release.
+build_release() {
+  step "release build"
+  cargo build --locked --release --quiet
+  cargo test --locked --release --quiet -p tests --test it --no-run --message-format=json-render-diagnostics |
+    grep -o '[^"]*/deps/it-[0-9a-f]*' | tail -1 | xargs -I{} cp {} target/release/it
+}
+
+build_last_release() {
+  local commit sources
+  step "build of the last release"
+  [ ! -x "$last_release" ] || return 0
+  commit=$(<.ci/last-release) sources=$(mktemp -d)
+  git archive "$commit" | tar -xC "$sources"
+  (cd "$sources" && PAYSWITCH_COMMIT=${commit::12} cargo build --locked --release --quiet --bin payswitch)
+  install -D "$sources/target/release/payswitch" "$last_release"
+  rm -rf "$sources"
+}
+
+run_parts() { # NAME...
+  PATH=$PWD/target/rclone/bin:$PATH
+  step "packages, toolchains, Python and Node libraries"
+  install_tools
+  [ -n "${PAYSWITCH_TEST_PROGRAMS:-}" ] || ! wants 'alerts|drill.*|bad-days|overload|process-tests|packages' || build_release
+  run_each run_part "$@"
+}
+
+# Runs a step for each name, also after one has failed.
+run_each() { # FUNCTION NAME...
+  local name failed=()
+  end_step
+  for name in "${@:2}"; do
+    # As a condition, the function would ignore its commands' failures.
+    set +e
+    (set -e; trap end_step EXIT; step "$name"; "$1" "$name")
+    case $? in 0) ;; *) failed+=("$name") ;; esac
+    set -e
+  done
+  [ ${#failed[@]} = 0 ] || { step "failures in ${failed[*]}"; return 1; }
+}
 
 run_part() { # NAME
-  case $1 in simulation-* | unit-tests | fuzz) ;; *)
-    step "release build"
-    cargo build --locked --release --quiet
-  esac
-  step "$1"
   case $1 in
-    alerts) python3 packaging/alert_drill ;;
+    alerts) python3 packaging/alert_drill --programs "$programs" ;;
     drills-*) share_of_drills "${1#drills-}" ;;
-    bad-days) long_drill bad-days ;;
-    simulation-3-sites) all_seeds three_sites_hold ;;
-    simulation-5-sites) all_seeds five_sites_hold ;;
-    simulation-others) all_seeds hold_under_every_seed --skip={three,five}_sites_hold ;;
-    unit-tests) long_unit_tests ;;
+    bad-days) "$programs/loadgen" drill bad-days --waive-timing ;;
+    # It measures its own peak, so a slow machine excuses nothing.
+    overload) until_valid "$programs/loadgen" drill overload --wallets ;;
     process-tests) long_process_tests ::long:: --skip=drill::long:: ;;
     drill-tests) long_process_tests drill::long:: ;;
-    fuzz) fuzz/run 10 ;;
     packages) check_interfaces; check_packages ;;
+    simulation) all_seeds worker::sim:: --skip=sim::tests::flaws ;;
+    flaws) all_seeds sim::tests::flaws ;;
+    search) tests/search 1200 --from "${EPOCHSECONDS}000" ;;
+    unit-tests) long_unit_tests ;;
+    fuzz) fuzz/run 10 ;;
   esac
 }
 
@@ -34,10 +74,13 @@ all_seeds() {
     -- --include-ignored "$@"
 }
 
-long_process_tests() { cargo test --locked --release -p tests --test it -- --ignored --test-threads 1 "$@"; }
+long_process_tests() {
+  PAYSWITCH_TEST_PROGRAMS=$programs LOADGEN_KEY_CACHE=$PWD/target/test-keys \
+    env -C tests "$programs/it" --ignored --test-threads 1 "$@"
+}
 
 long_unit_tests() {
-  cargo test --locked --workspace --lib --quiet -- --ignored ::long::
+  cargo test --locked --workspace --lib --quiet -- --ignored ::long:: --skip=worker::sim::
   local seed=$EPOCHSECONDS
   step "unit tests, PROPTEST_RNG_SEED=$seed"
   PROPTEST_RNG_SEED=$seed cargo test --locked --workspace --lib --quiet
@@ -45,61 +88,52 @@ long_unit_tests() {
 
 long_drill() { # NAME
   local json=target/ci/drill-$1.json
-  local run=(drill target/release/loadgen "$1" --json "$json")
+  # A shared machine's pauses are not ours.
+  local run=("$programs/loadgen" drill "$1" --json "$json" --waive-timing)
   rm -f "$json"
   case $1 in
     wechatpay | alipay | unionpay | wallet-down) "${run[@]}" --rate 5000 ;;
-    restore) "${run[@]}" --rate 10000 --duration 20 ;;
-    # It adapts its load to the machine, so its throughput counts.
-    peak-day) target/release/loadgen drill peak-day ;;
     # An election after a stall of the machine would fail these.
-    kill-site | drain-site | rolling-restart | transfer-storm | cards-restart | steady)
-      "${run[@]}" --quick --round-trip 40 ;;
-    upgrade) "${run[@]}" --quick --round-trip 40 --from "${PAYSWITCH_TEST_UPGRADE_FROM:-target/release/payswitch}" ;;
-    overload)
-      until_valid "${run[@]}" --quick && until_valid "${run[@]}" --wallets ;;
-    wan-delay) until_valid "${run[@]}" --quick ;;
+    drain-site | rolling-restart | transfer-storm) "${run[@]}" --quick --round-trip 40 ;;
+    upgrade) "${run[@]}" --quick --round-trip 40 --from "${PAYSWITCH_TEST_RELEASED:-$programs/payswitch}" ;;
     slow-disk) "${run[@]}" --quick || jq -er '.ended // "" | select(startswith("slow-disk needs root")) | "Left out: " + .' "$json" ;;
-    bad-days) "${run[@]}" ;;
     *) "${run[@]}" --quick ;;
   esac
 }
 
-# The listed drills are dealt out in turns, so a new one needs no entry here.
+# The listed drills that no other part runs are dealt out in turns, so a new one needs no entry here.
 share_of_drills() { # NUMBER
-  local names name failed=()
-  names=$(target/release/loadgen drill list | sed '1,/^$/d' | grep -o '^[^ ]\+' | grep -vx bad-days |
+  local tested names
+  tested=$(grep -oP '\["\K[a-z-]+(?=", "--)' tests/it/drill/long.rs)
+  names=$("$programs/loadgen" drill list | sed '1,/^$/d' | grep -o '^[^ ]\+' | grep -vxF -e bad-days -e "$tested" |
     sed -n "$1~${#drill_parts[@]}p")
-  for name in $names; do
-    step "drill $name"
-    long_drill "$name" || failed+=("$name")
-  done
-  [ ${#failed[@]} = 0 ] || { echo "These drills failed: ${failed[*]}" >&2; return 1; }
+  # shellcheck disable=SC2086 # Each name is one word.
+  run_each long_drill $names
 }
 
 check_interfaces() {
   step "the benchmark's database client"
   go vet -C benches/peers/client
   step "admin API against its OpenAPI file"
-  timeout 600 .venv/bin/python tests/python/admin_api.py target/release/loadgen
+  timeout 600 .venv/bin/python tests/python/admin_api.py "$programs/loadgen"
 }
 
 check_packages() {
   local tarball
   step "packages, for the glibc of this machine"
   if command -v systemd-analyze >/dev/null && unshare --mount --pid --fork true 2>/dev/null; then
-    packaging/release.sh --no-boot target/release
+    packaging/release.sh --no-boot "$programs"
     tarball=$(echo target/dist/payswitch-*.tar.gz)
   else
     echo "Their installation is left out: that needs systemd, and permission to mount."
-    tarball=$(packaging/tarball/pack.sh target/release target/tmp "$(getconf GNU_LIBC_VERSION | cut -d" " -f2)")
+    tarball=$(packaging/tarball/pack.sh "$programs" target/tmp "$(getconf GNU_LIBC_VERSION | cut -d" " -f2)")
   fi
   gzip -dc "$tarball" | contains_manual
   step "containers"
   if [ -n "${PAYSWITCH_TEST_CONTAINERS:-}" ]; then
     packaging/containers/test.sh validate
-    packaging/licences.py target/release/licences
-    packaging/containers/test.sh build --build-context build=target/release
+    packaging/licences.py "$programs/licences"
+    packaging/containers/test.sh build --build-context build="$programs"
     packaging/containers/test.sh run
   else
     echo "Left out: install what packaging/containers/test.sh needs, and set PAYSWITCH_TEST_CONTAINERS=1."

@@ -34,14 +34,16 @@ start() { # NAME FUNCTION [ARGUMENTS]
   set +m
 }
 
-# Prints a job's output, and fails if the job did.
-await() { # NAME
-  step "wait for $1"
-  local code=0
-  wait "${running[$1]}" || code=$?
-  unset "running[$1]"
-  cat "target/ci/$1.out"
-  return "$code"
+# Prints each job's output, and fails if a job did.
+await() { # [NAME...]
+  local name code=0
+  for name; do
+    step "wait for $name"
+    wait "${running[$name]}" || code=$?
+    unset "running[$name]"
+    cat "target/ci/$name.out"
+    [ "$code" = 0 ] || return "$code"
+  done
 }
 
 finish() {

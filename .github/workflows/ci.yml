@@ -17,10 +17,18 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
+  last-release:
+    uses: ./.github/workflows/last-release.yml
+
   test:
     if: github.event_name != 'schedule'
+    needs: last-release
+    strategy:
+      fail-fast: false
+      matrix:
+        phase: [lint, unit, process, programs]
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 90
     container:
       # .ci/run installs Debian's packages.
       image: rust:1.95-bookworm
@@ -33,9 +41,14 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 20
+      - uses: actions/cache/restore@v4
+        with:
+          path: target/last-release
+          key: last-release-${{ hashFiles('.ci/last-release') }}
+          fail-on-cache-miss: true
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.phase }}
 
   dependencies:
     runs-on: ubuntu-24.04

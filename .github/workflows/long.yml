@@ -2,15 +2,20 @@ name: Long
 
 on:
   schedule:
-    - cron: "43 18 * * 6"
+    - cron: "43 18 * * *"
   workflow_dispatch:
 
 permissions:
   contents: read
 
 jobs:
-  list:
+  last-release:
+    uses: ./.github/workflows/last-release.yml
+
+  build:
     runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container: rust:1.95-bookworm
     outputs:
       parts: ${{ steps.list.outputs.parts }}
     steps:
@@ -18,17 +23,27 @@ jobs:
         with:
           persist-credentials: false
       - id: list
-        run: echo "parts=$(.ci/run parts | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+        run: echo "parts=[$(.ci/run parts | sed 's/.*/"&"/' | paste -sd,)]" >>"$GITHUB_OUTPUT"
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run build
+      - uses: actions/upload-artifact@v4
+        with:
+          name: programs
+          path: |
+            target/release/payswitch
+            target/release/loadgen
+            target/release/it
+          retention-days: 3
 
   run:
-    needs: list
+    needs: [build, last-release]
     strategy:
       fail-fast: false
       matrix:
-        part: ${{ fromJSON(needs.list.outputs.parts) }}
+        part: ${{ fromJSON(needs.build.outputs.parts) }}
     runs-on: ubuntu-24.04
     # Split a part that outgrows this.
-    timeout-minutes: 60
+    timeout-minutes: 90
     container:
       image: rust:1.95-bookworm
       options: --privileged --init --shm-size 2g
@@ -36,5 +51,15 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/cache/restore@v4
+        with:
+          path: target/last-release
+          key: last-release-${{ hashFiles('.ci/last-release') }}
+          fail-on-cache-miss: true
+      - uses: actions/download-artifact@v4
+        with:
+          name: programs
+          path: target/release
+      - run: chmod +x target/release/*
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run long ${{ matrix.part }}
+      - run: PAYSWITCH_TEST_PROGRAMS=target/release .ci/run long ${{ matrix.part }}

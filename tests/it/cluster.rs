@@ -314,19 +314,23 @@ fn a_rolling_restart_and_a_stopped_process_fail_no_request() {
     });
 }
 
-#[test]
-#[ignore = "slow: .ci/run tests"]
-fn a_site_that_was_away_for_long_is_brought_level_from_the_log() {
-    let (mut cluster, _channel) = three_quick_sites();
-    cluster.kill(3);
-    // One merchant, so that its shard's log grows beyond what memory keeps.
-    let load = "run --config gateway.toml --rate 4000 --duration 10 --merchants 1";
-    let ran = cluster.deployment.command("loadgen", load).output().unwrap();
-    assert!(matches!(ran.status.code(), Some(0 | 5)), "{}", tests::text(&ran));
-    cluster.start_site(3);
-    wait_until("site 3 has caught up", || {
-        let [own, other] = [3, 1].map(|site| cluster.deployment.of_shards(site, "applied"));
-        own.len() == usize::from(SHARDS) && own == other
-    });
-    wait_spread(&cluster, 3);
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "slow: .ci/run long"]
+    fn a_site_that_was_away_for_long_is_brought_level_from_the_log() {
+        let (mut cluster, _channel) = three_quick_sites();
+        cluster.kill(3);
+        // One merchant, so that its shard's log grows beyond what memory keeps.
+        let load = "run --config gateway.toml --rate 4000 --duration 10 --merchants 1";
+        let ran = cluster.deployment.command("loadgen", load).output().unwrap();
+        assert!(matches!(ran.status.code(), Some(0 | 5)), "{}", tests::text(&ran));
+        cluster.start_site(3);
+        wait_until("site 3 has caught up", || {
+            let [own, other] = [3, 1].map(|site| cluster.deployment.of_shards(site, "applied"));
+            own.len() == usize::from(SHARDS) && own == other
+        });
+        wait_spread(&cluster, 3);
+    }
 }

@@ -233,10 +233,9 @@ fn charge_anywhere(cluster: &Cluster, no: &str) -> (Code, OrderState) {
     })
 }
 
-/// Three sites with logs of the first level. They run the release whose `payswitch` is named by
-/// `PAYSWITCH_TEST_RELEASED`, or else today's.
+/// Three sites with logs of the first level. They run the last release.
 pub(crate) fn released_cluster() -> Cluster {
-    let earlier = std::env::var_os("PAYSWITCH_TEST_RELEASED").map(PathBuf::from);
+    let earlier = tests::last_release();
     let cluster = Cluster::of(Setup { earlier, founders: 3, merchants: 12, ..Setup::default() });
     if !cluster.deployment.site(1).get("log.first_level").is_null() {
         cluster.deployment.unset("log.first_level");

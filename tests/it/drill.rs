@@ -5,10 +5,8 @@ mod live;
 mod long;
 
 use serde_json::Value;
-use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::Duration;
-use tests::{Deployment, Ports};
+use tests::Ports;
 
 /// Leaves out the slow providers. After a kill, their payments can take two minutes to end.
 const NATIVE_ONLY: &str = "--mix=pay=80,query=15,refund=5";
@@ -41,14 +39,14 @@ fn told(args: &[&str]) -> (Option<i32>, String, Value) {
     (output.status.code(), tests::text(&output), result)
 }
 
-/// Runs a drill to a clean audit, and returns its output and JSON. Times are waived: a test's load
+/// Runs a drill that must pass, and returns its output and JSON. Times are waived: a test's load
 /// can be too light to measure them, which would make the run invalid.
 fn played(args: &[&str]) -> (String, Value) {
     clean(args, told(&[args, &["--waive-timing"]].concat()))
 }
 
 fn clean(args: &[&str], (code, printed, result): (Option<i32>, String, Value)) -> (String, Value) {
-    assert!(matches!(code, Some(0 | 1)), "{printed}");
+    assert_eq!(code, Some(0), "{printed}");
     assert_eq!(result["drill"], args[0]);
     assert_eq!(result["audit"]["violation_count"], 0, "{printed}");
     assert!(result["ended"].is_null(), "{printed}");
@@ -59,134 +57,10 @@ fn clean(args: &[&str], (code, printed, result): (Option<i32>, String, Value)) -
     (printed, result)
 }
 
-#[test]
-fn closes_overtake_old_answers_and_no_money_goes_back_twice() {
-    let (printed, result) = played(&["channel-stragglers", "--rate", "800"]);
-    assert!(result["audit"]["checked"]["cancels"].as_u64().unwrap() > 50, "{printed}");
-}
-
-/// What DuckDB makes of a site's books with the manual's query: `net` by store.
-fn net_by_store(data: &Path) -> Vec<(Option<String>, i64)> {
-    const PROGRAM: &str = "import duckdb, json, sys
-rows = duckdb.sql(sys.argv[1]).aggregate('store, sum(net)').order('store').fetchall()
-print(json.dumps(rows))";
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/books-format.md");
-    let manual = std::fs::read_to_string(manual).unwrap();
-    let query = manual.split("```sql").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
-    let mut python = Command::new(tests::python());
-    let output = python.args(["-c", PROGRAM, query]).current_dir(data).output().unwrap();
-    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", tests::text(&output)))
-}
-
-#[test]
-#[ignore = "needs Python: .ci/run tests"]
-fn a_site_with_a_damaged_log_is_replaced_under_load_and_all_books_add_up() {
-    let dir = tempfile::tempdir().unwrap();
-    let kept = dir.path().to_str().unwrap();
-    let (printed, result) =
-        played(&["damaged-middle", "--rate=600", NATIVE_ONLY, "--duration", "3", "--dir", kept]);
-    let repetition = &result["repetitions"][0];
-    let mark = repetition["marks"][0]["text"].as_str().unwrap();
-    assert!(mark.ends_with("damaged log; site 4 takes its place"), "{mark}: {printed}");
-    assert!(repetition["level_ms"][0].is_u64(), "{printed}");
-    // A site that has only just joined may not know the merchants, but must not say that
-    // there are none.
-    assert!(result["errors_by_code"]["UNKNOWN_MERCHANT"].is_null(), "{printed}");
-    let (lost, leaders) = (&repetition["victims"][0], &repetition["leaders_after"]);
-    assert!(!leaders.as_array().unwrap().contains(lost), "{printed}");
-    assert_eq!(result["audit"]["checked"]["sites"], 3, "the new one's log is evidence: {printed}");
-    let books = &result["audit"]["books"];
-    let (sites, sums) = (books["sites"].as_array().unwrap(), &books["sums"]["CNY"]);
-    assert!(sites.len() == 3 && sums["refunded"].as_i64() > Some(0), "{printed}");
-    let data = |site: &Value| dir.path().join("data").join(site["site"].as_str().unwrap());
-    for site in sites {
-        let stores = net_by_store(&data(site));
-        assert_eq!(stores.iter().map(|(_, net)| net).sum::<i64>(), sums["net"], "{site}");
-        // Only the site that has joined may have filled its books, without tags.
-        let has_tags = site["tags_unknown"] == 0 && stores.len() == 5;
-        assert!(has_tags || site["site"] == "site-4", "{site}: {stores:?}");
-    }
-    // The audit misses the lines of a file that is gone.
-    let within = |dir: PathBuf| std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    let day = within(data(&sites[0]).join("books/lines")).next().unwrap();
-    let file = within(day).find(|file| file.extension().is_some_and(|it| it == "parquet"));
-    std::fs::remove_file(file.unwrap()).unwrap();
-    let mut audit = Command::new(tests::binaries().join("loadgen"));
-    audit.args(["audit", kept]).args(sites.iter().flat_map(|site| ["--data".into(), data(site)]));
-    let output = audit.output().unwrap();
-    let printed = tests::text(&output);
-    assert!(output.status.code() == Some(4) && printed.contains("rule 25: books of"), "{printed}");
-}
-
-#[test]
-#[ignore = "slow: .ci/run tests"]
-fn what_was_done_before_a_drill_is_stopped_is_audited() {
-    let _turn = TURN.lock();
-    let deployment = Deployment::init(5);
-    let json = deployment.file("drill.json");
-    let args = ["drill", "kill-site", "--rate=600", "--duration", "3", "--repeat", "20"];
-    let mut args = [&args[..], &[NATIVE_ONLY, "--json", json.to_str().unwrap()]].concat();
-    let ports = format!("--port-base={}", deployment.port_base());
-    args.extend([&ports, "--waive-timing"]);
-    let mut drill = deployment.start_loadgen("drill.out", &args);
-    drill.says("; payments ");
-    drill.says("audited later");
-    drill.signal("INT");
-    let ended = drill.wait(Duration::from_secs(120)).code();
-    let printed = drill.printed();
-    assert_eq!(ended, Some(5), "{printed}");
-    let result: Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
-    assert!(result["ended"].as_str().unwrap().contains("stopped"), "{printed}");
-    let repetitions = result["repetitions"].as_array().unwrap().len();
-    assert!(repetitions >= 2, "{printed}");
-    assert_eq!(result["audited"], repetitions, "{printed}");
-    assert_eq!(result["audit"]["violation_count"], 0, "{printed}");
-    let told = format!("audited     {repetitions} of {repetitions} repetitions");
-    assert!(printed.contains(&told), "{printed}");
-}
-
 /// The targets whose text begins like this.
 fn targets<'a>(result: &'a Value, begins: &'a str) -> Vec<&'a Value> {
     let targets = result["targets"].as_array().unwrap().iter();
     targets.filter(|one| one["target"].as_str().unwrap().starts_with(begins)).collect()
-}
-
-#[test]
-#[ignore = "slow: .ci/run tests"]
-fn faults_of_a_plan_wait_for_their_place_and_leave_each_other_alone() {
-    let dir = tempfile::tempdir().unwrap();
-    let (plan, json) = (dir.path().join("plan.toml"), dir.path().join("plan.json"));
-    let fault = |at: f64, what: &str| format!("[[faults]]\nat = {at}\nhold = 1\nwhat = {what}\n");
-    let faults = [
-        fault(2.0, "\"kill\"\nsite = 1"),
-        fault(3.0, "\"pause\"\nsite = 1"),
-        fault(2.0, "\"isolate\"\nsite = 2"),
-        fault(3.0, "\"one-way\"\nsite = 3"),
-    ];
-    let text = format!("rate = 300\n[[phases]]\nseconds = 8\n{}", faults.concat());
-    std::fs::write(&plan, text).unwrap();
-    let output = drill(&["--plan", plan.to_str().unwrap(), "--json", json.to_str().unwrap()]);
-    let printed = tests::text(&output);
-    assert!(matches!(output.status.code(), Some(0 | 1)), "{printed}");
-    let result: Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
-    assert!(result["ended"].is_null(), "{printed}");
-    assert_eq!(result["audit"]["violation_count"], 0, "{printed}");
-    let repetition = &result["repetitions"][0];
-    let marks = repetition["marks"].as_array().unwrap();
-    let number = |mark: &Value, key: &str| mark[key].as_u64().unwrap();
-    let of = |begins: &str| {
-        let mut found =
-            marks.iter().filter(|mark| mark["text"].as_str().unwrap().starts_with(begins));
-        found.next().unwrap_or_else(|| panic!("{begins}: {printed}"))
-    };
-    let (kill, pause) = (of("kill -9 of site 1"), of("site 1 is paused"));
-    let (isolate, one_way) = (of("cut 2-*"), of("cut "));
-    assert!(number(pause, "at_ms") > number(kill, "until_ms"), "{printed}");
-    assert_eq!(isolate, one_way, "the first cut is the first one: {printed}");
-    let second = marks.iter().rfind(|mark| mark["text"].as_str().unwrap().starts_with("cut "));
-    assert!(number(second.unwrap(), "at_ms") > number(isolate, "until_ms"), "{printed}");
-    assert_eq!(marks.len(), 4, "{printed}");
-    assert!(repetition["not_home"].is_u64(), "{printed}");
 }
 
 #[test]

@@ -130,28 +130,6 @@ fn a_subscriber_gets_a_backlog_as_fast_as_it_reads() {
     });
 }
 
-#[test]
-#[ignore = "slow: .ci/run tests"]
-fn a_webhook_gets_a_backlog_without_waiting_for_repeats() {
-    let (deployment, _channel) = with_backlog();
-    let shop = TcpListener::bind("127.0.0.1:0").unwrap();
-    let webhook = format!(
-        "[[webhooks]]\nname = \"shop\"\nurl = \"http://{}/\"\nmerchants = [\"*\"]\n\
-         secret = \"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\"",
-        shop.local_addr().unwrap()
-    );
-    deployment.add(&webhook);
-    std::thread::spawn(move || {
-        for connection in shop.incoming().flatten() {
-            std::thread::spawn(|| take_all(connection));
-        }
-    });
-    let _switch = deployment.serve();
-    for left in (0..BACKLOG).step_by(5_000).rev() {
-        wait_until("more were taken", || deployment.total(1, "events") <= left as u64);
-    }
-}
-
 /// Answers each request of a connection with 204. A message's JSON ends with `}}`.
 fn take_all(mut connection: TcpStream) {
     let (mut request, mut piece) = (Vec::new(), [0; 2048]);
@@ -203,5 +181,27 @@ mod long {
             }
             panic!("{} events still wait", sold - handled.len());
         });
+    }
+
+    #[test]
+    #[ignore = "slow: .ci/run long"]
+    fn a_webhook_gets_a_backlog_without_waiting_for_repeats() {
+        let (deployment, _channel) = with_backlog();
+        let shop = TcpListener::bind("127.0.0.1:0").unwrap();
+        let webhook = format!(
+            "[[webhooks]]\nname = \"shop\"\nurl = \"http://{}/\"\nmerchants = [\"*\"]\n\
+             secret = \"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\"",
+            shop.local_addr().unwrap()
+        );
+        deployment.add(&webhook);
+        std::thread::spawn(move || {
+            for connection in shop.incoming().flatten() {
+                std::thread::spawn(|| take_all(connection));
+            }
+        });
+        let _switch = deployment.serve();
+        for left in (0..BACKLOG).step_by(5_000).rev() {
+            wait_until("more were taken", || deployment.total(1, "events") <= left as u64);
+        }
     }
 }

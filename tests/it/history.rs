@@ -119,48 +119,6 @@ fn age(deployment: &Deployment) {
     history.put(99, 1, &mut (1..420_000).map(row)).unwrap();
 }
 
-#[test]
-#[ignore = "slow: .ci/run tests"]
-fn a_site_that_is_killed_while_it_folds_still_knows_every_order_id() {
-    let (deployment, m, old) = with_old_payment();
-    age(&deployment);
-    deployment.set("history.filter_mib", 1).set("history.scrub_mib_s", 0);
-    let check = || done(&deployment.configured(1, "check", &[]));
-    assert!(check().contains("beyond 0.4 million payments"));
-    let parts = || -> Vec<PathBuf> {
-        let files = fs::read_dir(deployment.file("data/site-1/history/store/generations")).unwrap();
-        let paths = files.map(|file| file.unwrap().path());
-        paths.filter(|path| path.to_string_lossy().contains("/cold-keys-")).collect()
-    };
-    let _channel = deployment.channel(&[]);
-    let switch = deployment.serve();
-    pay_until_forgotten(&deployment, &m, "later");
-    wait_until("a fold begins", || !parts().is_empty());
-    switch.kill();
-
-    let switch = deployment.serve();
-    wait_until("the fold ends", || deployment.metric("history_cold_keys") > 400_000);
-    assert!(check().contains("keys have no filter"));
-    assert!(ask(&deployment, &old).replayed);
-    let explained = done(&deployment.admin(&["explain", &m.id.to_string(), "h-2"]));
-    assert!(explained.contains("PAID"), "{explained}");
-    let pays = |prefix: &str| {
-        let one = |number| signed_pay(&m, &pay(&m, &format!("{prefix}-{number}"), 11), number);
-        ask_all(&deployment, (2..500).map(one))
-    };
-    pays("h").iter().for_each(|reply| assert_eq!(reply.code, Code::IdempotencyConflict));
-    let reads = deployment.metric("history_reads_total");
-    assert!(pays("new").iter().all(|reply| reply.state == OrderState::Paid && !reply.replayed));
-    assert!(deployment.metric("history_reads_total") >= reads + 498);
-    switch.kill();
-
-    let switch = deployment.serve();
-    parts().iter().for_each(|part| fs::write(part, []).unwrap());
-    assert_eq!(ask(&deployment, &old).code, Code::Internal);
-    switch.kill();
-    refused(&deployment, "the history is damaged");
-}
-
 pub fn refused(deployment: &Deployment, why: &str) {
     let printed = deployment.start_switch().exits(2);
     assert!(printed.contains(why), "{printed}");
@@ -267,43 +225,6 @@ fn copy_dir(from: &Path, to: &Path) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
-fn a_site_alone_finds_damage_and_gets_its_history_back_from_a_copy_and_the_log() {
-    let (deployment, m, old) = with_old_payment();
-    let (store, copy) = (deployment.file("data/site-1/history"), deployment.file("copy"));
-    let make_copy =
-        || done(&deployment.configured(1, "history", &["copy", copy.to_str().unwrap()]));
-    let _channel = deployment.channel(&[]);
-    let switch = deployment.serve();
-    wait_until("the scrub is through", || deployment.metric("history_scrubs_total") == 1);
-    for after_ms in [5, 10, 20, 40, 80, 160] {
-        let mut command = Command::new(tests::binaries().join("payswitch"));
-        command.args(["history", "copy"]).arg(&copy).arg("--config").arg(deployment.site_file(1));
-        let mut copying = command.stdout(Stdio::null()).spawn().unwrap();
-        std::thread::sleep(Duration::from_millis(after_ms));
-        copying.kill().and_then(|()| copying.wait()).unwrap();
-    }
-    make_copy();
-    assert!(has_runs(&copy.join("history")));
-    refund(&deployment, &m);
-    pay_until_forgotten(&deployment, &m, "later");
-    switch.kill();
-
-    damage_page(&store);
-    let switch = deployment.serve();
-    wait_until("the damage is found", || deployment.metric("history_damaged") == 1);
-    switch.kill();
-
-    copy_dir(&copy.join("history"), &store);
-    refused(&deployment, "is an older copy");
-    make_copy();
-    copy_dir(&copy.join("history"), &store);
-    let _switch = deployment.serve();
-    assert_eq!(query(&deployment, &m).refunded, 40);
-    assert!(ask(&deployment, &old).replayed);
-}
-
-#[test]
 fn the_load_generator_asks_about_the_payments_of_an_earlier_run() {
     let deployment = Deployment::init(20);
     let _running = (deployment.channel(&[]), deployment.serve());
@@ -317,4 +238,92 @@ fn the_load_generator_asks_about_the_payments_of_an_earlier_run() {
     let told = run("--known 200 --mix pay=1,refund=1");
     assert!(told.contains("refund") && !told.contains("ORDER_NOT_FOUND"), "{told}");
     wait_until("its own payments are new ones", || sum(&deployment, "orders") > 250);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "slow: .ci/run long"]
+    fn a_site_that_is_killed_while_it_folds_still_knows_every_order_id() {
+        let (deployment, m, old) = with_old_payment();
+        age(&deployment);
+        deployment.set("history.filter_mib", 1).set("history.scrub_mib_s", 0);
+        let check = || done(&deployment.configured(1, "check", &[]));
+        assert!(check().contains("beyond 0.4 million payments"));
+        let parts = || -> Vec<PathBuf> {
+            let files =
+                fs::read_dir(deployment.file("data/site-1/history/store/generations")).unwrap();
+            let paths = files.map(|file| file.unwrap().path());
+            paths.filter(|path| path.to_string_lossy().contains("/cold-keys-")).collect()
+        };
+        let _channel = deployment.channel(&[]);
+        let switch = deployment.serve();
+        pay_until_forgotten(&deployment, &m, "later");
+        wait_until("a fold begins", || !parts().is_empty());
+        switch.kill();
+
+        let switch = deployment.serve();
+        wait_until("the fold ends", || deployment.metric("history_cold_keys") > 400_000);
+        assert!(check().contains("keys have no filter"));
+        assert!(ask(&deployment, &old).replayed);
+        let explained = done(&deployment.admin(&["explain", &m.id.to_string(), "h-2"]));
+        assert!(explained.contains("PAID"), "{explained}");
+        let pays = |prefix: &str| {
+            let one = |number| signed_pay(&m, &pay(&m, &format!("{prefix}-{number}"), 11), number);
+            ask_all(&deployment, (2..500).map(one))
+        };
+        pays("h").iter().for_each(|reply| assert_eq!(reply.code, Code::IdempotencyConflict));
+        let reads = deployment.metric("history_reads_total");
+        assert!(pays("new").iter().all(|reply| reply.state == OrderState::Paid && !reply.replayed));
+        assert!(deployment.metric("history_reads_total") >= reads + 498);
+        switch.kill();
+
+        let switch = deployment.serve();
+        parts().iter().for_each(|part| fs::write(part, []).unwrap());
+        assert_eq!(ask(&deployment, &old).code, Code::Internal);
+        switch.kill();
+        refused(&deployment, "the history is damaged");
+    }
+
+    #[test]
+    #[ignore = "slow: .ci/run long"]
+    fn a_site_alone_finds_damage_and_gets_its_history_back_from_a_copy_and_the_log() {
+        let (deployment, m, old) = with_old_payment();
+        let (store, copy) = (deployment.file("data/site-1/history"), deployment.file("copy"));
+        let make_copy =
+            || done(&deployment.configured(1, "history", &["copy", copy.to_str().unwrap()]));
+        let _channel = deployment.channel(&[]);
+        let switch = deployment.serve();
+        wait_until("the scrub is through", || deployment.metric("history_scrubs_total") == 1);
+        for after_ms in [5, 10, 20, 40, 80, 160] {
+            let mut command = Command::new(tests::binaries().join("payswitch"));
+            command
+                .args(["history", "copy"])
+                .arg(&copy)
+                .arg("--config")
+                .arg(deployment.site_file(1));
+            let mut copying = command.stdout(Stdio::null()).spawn().unwrap();
+            std::thread::sleep(Duration::from_millis(after_ms));
+            copying.kill().and_then(|()| copying.wait()).unwrap();
+        }
+        make_copy();
+        assert!(has_runs(&copy.join("history")));
+        refund(&deployment, &m);
+        pay_until_forgotten(&deployment, &m, "later");
+        switch.kill();
+
+        damage_page(&store);
+        let switch = deployment.serve();
+        wait_until("the damage is found", || deployment.metric("history_damaged") == 1);
+        switch.kill();
+
+        copy_dir(&copy.join("history"), &store);
+        refused(&deployment, "is an older copy");
+        make_copy();
+        copy_dir(&copy.join("history"), &store);
+        let _switch = deployment.serve();
+        assert_eq!(query(&deployment, &m).refunded, 40);
+        assert!(ask(&deployment, &old).replayed);
+    }
 }

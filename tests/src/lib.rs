@@ -33,7 +33,7 @@ pub use commands::json_of;
 pub use ports::Ports;
 pub use process::{Process, signal};
 pub use settings::Settings;
-pub use tools::{browser, nginx, node, python};
+pub use tools::{browser, last_release, nginx, node, python};
 pub use wait::{wait_for, wait_until};
 pub use wallet::{Provider, Wallet};
 

@@ -1,6 +1,7 @@
 //! Programs that some tests need beside Rust. Such a test is marked as ignored, with the reason,
 //! and fails when it is run without them.
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -39,4 +40,18 @@ pub fn nginx() -> PathBuf {
     let unpacked = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/nginx/usr/sbin/nginx");
     let found = [unpacked, "/usr/sbin/nginx".into()].into_iter().find(|path| path.is_file());
     found.unwrap_or_else(|| panic!("nginx is missing: {INSTALL}"))
+}
+
+/// The last release's `payswitch`, which an upgrade test starts from. `None` means today's.
+pub fn last_release() -> Option<PathBuf> {
+    let program = std::env::var_os("PAYSWITCH_TEST_RELEASED").map(PathBuf::from);
+    if program.is_none() {
+        let note = format!(
+            "note: {} upgrades this build from itself, because PAYSWITCH_TEST_RELEASED is not set\n",
+            std::thread::current().name().unwrap_or("a test")
+        );
+        // The harness would hide the output of `eprintln!` in a test that passes.
+        std::io::stderr().write_all(note.as_bytes()).unwrap();
+    }
+    program
 }

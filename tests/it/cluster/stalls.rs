@@ -50,15 +50,12 @@ fn start_acquirer(deployment: &Deployment, latency: &str) -> Process {
     deployment.loadgen_ready("cards.out", &["channel", "--config", &config, "--latency", latency])
 }
 
-/// The sites begin with `PAYSWITCH_TEST_RELEASED`, if it is set.
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn an_approval_outlasts_a_handover_and_a_freeze_during_an_upgrade() {
-    let earlier = std::env::var_os("PAYSWITCH_TEST_RELEASED").map(Into::into);
-    let is_mixed = earlier.is_some();
+    let earlier = tests::last_release();
     let cluster = Cluster::of(Setup { earlier, founders: 3, merchants: 1, ..Setup::default() });
-    // 0.6.0 forwards only approvals that arrive after it has stepped down.
-    let _acquirer = start_acquirer(&cluster.deployment, if is_mixed { "4s" } else { "1s" });
+    let _acquirer = start_acquirer(&cluster.deployment, "1s");
     let (mut cluster, _channel) = cluster.serve();
     insist(&cluster, &["account", "*", "iso8583", "SHOP2/T2/5411"]);
     let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
@@ -77,7 +74,6 @@ fn an_approval_outlasts_a_handover_and_a_freeze_during_an_upgrade() {
             cluster.sites().all(|site| cluster.leader(site, shard) == to)
         });
     };
-    let mut reversals = 0;
     // The frozen leader is first the only upgraded site, and then the only other one.
     for (upgraded, other, leader) in [(1, 2, 1), (2, 2, 3)] {
         cluster.upgrade(upgraded);
@@ -90,13 +86,10 @@ fn an_approval_outlasts_a_handover_and_a_freeze_during_an_upgrade() {
 
         purchase(&cluster, &frozen);
         cluster.process(leader).signal("STOP");
-        let successor = wait_for("another site leads", || {
-            Some(cluster.leader(other, shard)).filter(|it| ![0, leader].contains(it))
-        });
+        wait_until("another site leads", || ![0, leader].contains(&cluster.leader(other, shard)));
         cluster.process(leader).signal("CONT");
         let end = caller.until(&frozen, |it| it["final"] == true);
-        assert!(end["state"] == "PAID" || is_mixed && successor > upgraded, "{end}");
-        reversals += usize::from(end["state"] != "PAID");
+        assert_eq!(end["state"], "PAID", "{end}");
     }
-    assert_eq!([booked(&cluster, "approved"), booked(&cluster, "reversed")], [4, reversals]);
+    assert_eq!([booked(&cluster, "approved"), booked(&cluster, "reversed")], [4, 0]);
 }

@@ -18,12 +18,6 @@ const ORDERS: &[u8] = b"0729c890bc6";
 const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
-fn a_rolling_restart_under_purchases_is_clean_and_leaves_no_card_data() {
-    searched("cards-restart", "1600", &["wal", "dump", "export"]);
-}
-
-#[test]
 fn two_acquirers_share_a_merchant_and_their_bills_show_exactly_what_was_planted() {
     let (printed, result) = played(&["two-acquirers", "--quick", "--duration", "3"]);
     assert_eq!(result["passed"], true, "{printed}");
@@ -49,9 +43,9 @@ fn the_search_finds_a_card_in_any_encoding_also_in_a_packed_file() {
 
 /// Plays a drill to a clean audit, and searches its sites. The search must see payments in each of
 /// the `kinds` of places. Returns what the drill printed, and its JSON.
-pub(super) fn searched(drill: &str, rate: &str, kinds: &[&str]) -> (String, Value) {
+pub(super) fn searched(args: &[&str], kinds: &[&str]) -> (String, Value) {
     let (dir, mut search) = (tempfile::tempdir().unwrap(), Search::default());
-    let args = [drill, "--rate", rate, "--dir", dir.path().to_str().unwrap()];
+    let args = [args, &["--dir", dir.path().to_str().unwrap()]].concat();
     let mut pages = 0;
     let outcome = std::thread::scope(|scope| {
         let drill = scope.spawn(|| played(&args));
