@@ -1,4 +1,4 @@
-//! Profit sharing by a service provider's seller.
+//! Profit sharing at Alipay.
 
 use super::*;
 use tests::caller::{payment, with};
@@ -51,4 +51,48 @@ fn a_seller_shares_once_it_has_a_receiver_although_responses_are_errors() {
     assert_eq!(put("d", &sale)["code"], "NO_ROUTE");
     put("c/shares/s", &share(PARTNER));
     assert_eq!(caller.ends("c/shares/s", "FAILED")["channel_ref"], "ROYALTY_RECEIVER_INVALID");
+}
+
+/// A site whose first merchant has a receiver.
+fn sharing_site(configure: fn(&tests::Settings)) -> (Deployment, Wallet, Process) {
+    let deployment = Deployment::init(2);
+    let alipay = deployment.wallet(Provider::Alipay, "--time-lapse=600");
+    let channel = deployment.connect(&alipay, "code");
+    channel.set("sharing", true).set("share_after_ms", 200);
+    channel.set("refund_plan_ms", [200]).set("query_plan_ms", [200]);
+    configure(&channel);
+    deployment.route(["MICROPAY"], [2]);
+    let switch = deployment.serve_providers();
+    deployment.assign("M000001", &alipay);
+    done(&deployment.admin_line(&format!("receiver add M000001 {PARTNER}")));
+    (deployment, alipay, switch)
+}
+
+fn frozen_sale() -> Value {
+    with(barcode(ALIPAY_CODE), json!({ "tags": { "profit_sharing": "true" } }))
+}
+
+fn partners_share() -> Value {
+    json!({ "amount": 100, "currency": "CNY", "receiver": PARTNER })
+}
+
+#[test]
+fn a_share_that_never_arrived_is_resent_whatever_error_its_query_gets() {
+    let (deployment, alipay, _switch) = sharing_site(|_| {});
+    let (caller, orders) = (Caller::new(&deployment), ["a", "b", "c"]);
+    let plan = "--time-lapse=600\n--sharing=query-error";
+    alipay.replan(&format!("{plan}\n--follow-up-code=ACQ.TRADE_SETTLE_ERROR"));
+    for id in orders {
+        caller.pay(id, frozen_sale());
+        caller.ends(id, "PAID");
+        caller.impatient().put(&format!("{id}/shares/s"), &partners_share());
+        wait_until("the first copy is in doubt", || {
+            text(&deployment.admin(&["explain", id])).contains("TRADE_SETTLE_ERROR")
+        });
+    }
+    alipay.replan(plan);
+    for id in orders {
+        caller.ends(&format!("{id}/shares/s"), "SUCCESS");
+    }
+    assert_eq!(alipay.ledger().matches(PARTNER).count(), orders.len());
 }

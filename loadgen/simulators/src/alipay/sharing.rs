@@ -3,7 +3,9 @@
 //! Tested with the service.
 
 use super::call::{Pay, Product, Wanted, is_user};
-use super::code::{DISCORDANT, Refusal, SELLER_BALANCE, STATUS_ERROR, business, parameter};
+use super::code::{
+    DISCORDANT, NOT_EXIST, Refusal, SELLER_BALANCE, STATUS_ERROR, SYSTEM_ERROR, business, parameter,
+};
 use super::config::Account;
 use super::service::{Alipay, Done};
 use super::value::{DAY_MS, parse_yuan, time_text, yuan};
@@ -27,6 +29,15 @@ const SLOW_QUERY_MS: u64 = 5_000;
 const REQUESTS_MAX: usize = 50;
 const PERCENT_MAX: i64 = 30;
 const DUPLICATE: Refusal = business("ACQ.DUP_OUT_REQUEST_NO", "请求号重复");
+const MISMATCH: Refusal = business("ACQ.MERCHANT_TRADE_NOT_MATCH", "交易不匹配");
+/// Possible responses to the query of an unknown share. The last code is in no document.
+const QUERY_ERRORS: [Refusal; 5] = [
+    parameter("参数无效"),
+    SYSTEM_ERROR,
+    MISMATCH,
+    NOT_EXIST,
+    business("ACQ.SETTLE_NOT_EXIST", "分账不存在"),
+];
 pub(super) const UNSUPPORTED: Refusal = business("ACQ.NOT_SUPPORT_ROYALTY", "不支持分账");
 
 /// The other reading of a point on which Alipay's documents conflict or are silent.
@@ -36,7 +47,7 @@ pub(crate) enum Reading {
     RejectsRepeats,
     /// A rejected ID can never succeed.
     BurnsIds,
-    /// A query of an unknown ID gets INVALID_PARAMETER instead of an empty list.
+    /// A query of an unknown ID gets an error instead of an empty list. Its code depends on the ID.
     QueryError,
     /// Queries miss a share for five seconds, whatever the time lapse.
     SlowQuery,
@@ -144,7 +155,7 @@ impl Alipay {
         if step == Step::Settle {
             return self.settle(trade?, asked, now_ms);
         }
-        let (at, _) = trade.map_err(|_| business("ACQ.MERCHANT_TRADE_NOT_MATCH", "交易不匹配"))?;
+        let (at, _) = trade.map_err(|_| MISMATCH)?;
         self.query_share(self.frame.book.order(at), &asked.out_request_no, now_ms).map(Done::shows)
     }
 
@@ -242,7 +253,7 @@ impl Alipay {
             order.shares.iter().find(|it| it.number == id && now_ms >= it.taken_ms + lag_ms);
         let Some(share) = found.filter(|it| is_other || it.receiver.is_some()) else {
             return if self.reads(Reading::QueryError) {
-                Err(parameter("参数无效"))
+                Err(QUERY_ERRORS[fold(id.as_bytes()) as usize % QUERY_ERRORS.len()])
             } else {
                 Ok(member)
             };

@@ -156,6 +156,11 @@ impl Question<'_> {
             codes::DONE if is_sharing => return self.shared(content),
             codes::DONE => self.done(content)?,
             codes::PAYER_CONFIRMS => self.says(ChannelStatus::Unavailable),
+            // The engine then resends the share under its ID, and takes nothing for proven.
+            _ if is_sharing && !self.executes_follow_up() => {
+                let status = ChannelStatus::NotFound;
+                return Some(ServiceReply { status, ..self.refused(content, meaning) });
+            }
             _ => return Some(self.refused(content, meaning)),
         };
         let is_statement = reply.detail == Evidence::FOUND

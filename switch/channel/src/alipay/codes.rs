@@ -225,13 +225,6 @@ const SHARE: Table = &[
     ("USER_LOGONID_DUP", Declined(ChannelDeclined)),
 ];
 
-/// Codes in response to their query. None is documented for an unknown ID, but the first may mean it.
-const SHARE_QUERY: Table = &[
-    ("INVALID_PARAMETER", Absent),
-    ("MERCHANT_TRADE_NOT_MATCH", Doubt),
-    ("OPENID_APPID_NOT_MATCH", Doubt),
-];
-
 /// The meaning of an error in answer to a request of this [`kind`].
 pub(super) fn meaning(asked: u8, code: &str, sub_code: &str) -> Meaning {
     let (table, moves_money) = match asked {
@@ -239,7 +232,7 @@ pub(super) fn meaning(asked: u8, code: &str, sub_code: &str) -> Meaning {
         kind::REFUND => (REFUND, true),
         kind::REVERSE => (REVERSE, false),
         kind::SHARE | kind::FINISH => (SHARE, true),
-        kind::QUERY_SHARE | kind::QUERY_FINISH => (SHARE_QUERY, false),
+        kind::QUERY_SHARE | kind::QUERY_FINISH => return of_share_query(code),
         _ => (QUERY, false),
     };
     match (code, bare(sub_code)) {
@@ -258,6 +251,16 @@ pub(super) fn meaning(asked: u8, code: &str, sub_code: &str) -> Meaning {
             false => Doubt,
         },
         _ => Unknown,
+    }
+}
+
+/// Alipay documents no response for an unknown share, so any code may be that response. Even
+/// `SYSTEM_ERROR` must therefore not count against the address.
+fn of_share_query(code: &str) -> Meaning {
+    match code {
+        "20000" => Broken,
+        "40005" => Slow,
+        _ => Doubt,
     }
 }
 

@@ -37,7 +37,6 @@ fn each_reading_changes_its_case() {
     for (reading, steps, usual, other) in [
         ("rejects-repeats", "3 3", "10000", "DUP_OUT_REQUEST_NO"),
         ("burns-ids", "3.01 3", "10000", "DUP_OUT_REQUEST_NO"),
-        ("query-error", "query", "[]", "INVALID_PARAMETER"),
         ("slow-query", "3 query", r#"["3.00"]"#, "[]"),
         ("other-details", "3 refund query", r#"["3.00","0.30"]"#, "[3.0,0.3]"),
         ("never-finished", "finish 3", "ALREADY_FINISH_ALLOC", "10000"),
@@ -52,4 +51,16 @@ fn each_reading_changes_its_case() {
         let words = ["", &format!("--sharing={reading}")].map(|plan| last_word(plan, steps));
         assert_eq!(words, [usual, other], "{reading}");
     }
+}
+
+#[test]
+fn the_error_for_an_unknown_share_varies() {
+    assert_eq!(last_word("", "query"), "[]");
+    let mut bench = Bench::new("--sharing=query-error");
+    let trade_no = bench.ask("pay", &code("a"))["trade_no"].clone();
+    let codes = std::collections::BTreeSet::from_iter((0..40).map(|id| {
+        let query = json!({"trade_no": trade_no, "out_request_no": format!("s{id}")});
+        word(&bench.ask("order.settle.query", &query)).replace("ACQ.", "")
+    }));
+    assert!(codes.len() == 5 && codes.contains("SYSTEM_ERROR"), "{codes:?}");
 }

@@ -94,14 +94,38 @@ fn only_the_final_rejection_of_a_first_copy_is_a_decline() {
         (kind::FINISH, true, "ALREADY_FINISH_ALLOC", Success, false),
         (kind::FINISH, false, "DUP_OUT_REQUEST_NO", Unavailable, false),
         (kind::CHARGE, false, "NOT_SUPPORT_ROYALTY", Declined, true),
-        (kind::QUERY_SHARE, true, "INVALID_PARAMETER", NotFound, false),
-        (kind::QUERY_SHARE, true, "MERCHANT_TRADE_NOT_MATCH", Unavailable, false),
     ] {
         let said = reply(asked, again, &refusal("40004", &format!("ACQ.{code}")));
         assert_eq!((said.status, said.detail != 0), (status, is_rejection), "{asked} {code}");
     }
     let early = reply(kind::SHARE, false, &refusal("40004", "ACQ.ALLOC_REFUSE_BEFORE_SETTLE"));
     assert!(early.turned_away && !early.slow);
+}
+
+#[test]
+fn every_signed_error_of_a_query_leads_to_a_resend() {
+    for asked in [kind::QUERY_SHARE, kind::QUERY_FINISH] {
+        for (code, sub_code) in [
+            ("40004", "ACQ.INVALID_PARAMETER"),
+            ("40004", "ACQ.SYSTEM_ERROR"),
+            ("40004", "ACQ.MERCHANT_TRADE_NOT_MATCH"),
+            ("40004", "ACQ.TRADE_NOT_EXIST"),
+            ("40004", "ACQ.UNLISTED"),
+            ("40005", "isv.app-call-limited"),
+            ("40006", "isv.insufficient-isv-permissions"),
+            ("20000", "isp.unknow-error"),
+        ] {
+            let error = refusal(code, sub_code);
+            let signed = reply(asked, true, &error);
+            assert_eq!((signed.status, signed.detail), (NotFound, 0), "{sub_code}");
+            assert_eq!((signed.failed, signed.slow), (code == "20000", code == "40005"));
+
+            let body = envelope(request::method(&CODE, asked), &error).replace(sub_code, "OTHER");
+            let (call, forged) = (sharing_call(asked, true), message(body.as_bytes()));
+            let unsigned = adapter(&CODE, WITH_PUBLIC_KEY).answer(&call, &forged, NOW, &[0; 16]);
+            assert_eq!(unsigned.status, Unavailable, "{sub_code}");
+        }
+    }
 }
 
 #[test]
