@@ -1,6 +1,6 @@
 //! What passes between the link and an adapter: calls, HTTP messages and their meaning.
 
-use protocol::channel::{ChannelRequest, ChannelStatus};
+use protocol::channel::{ChannelRequest, ChannelStatus, kind};
 use protocol::code::{Method, Reason, Scene};
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use protocol::message::Offer;
@@ -60,6 +60,20 @@ pub struct ServiceCall<'a> {
 }
 
 impl ServiceCall<'_> {
+    /// Whether this is a share, a finish, or the query of one.
+    pub(crate) fn is_sharing(&self) -> bool {
+        matches!(
+            self.request.kind,
+            kind::SHARE | kind::QUERY_SHARE | kind::FINISH | kind::QUERY_FINISH
+        )
+    }
+
+    /// Whether the charge must be queried first. Profit sharing names a payment only by the
+    /// provider's transaction ID, which an operators' decision does not record.
+    pub fn lacks_charge_id(&self) -> bool {
+        self.is_sharing() && self.channel_ref.is_empty()
+    }
+
     /// Whether this charge is a try of a payment link. The tag alone may be a merchant's own.
     pub(crate) fn is_checkout_try(&self) -> bool {
         matches!(self.out_trade_no.as_str().as_bytes(), [.., b'*', b'1'..=b'9'])

@@ -96,3 +96,28 @@ fn a_share_that_never_arrived_is_resent_whatever_error_its_query_gets() {
     }
     assert_eq!(alipay.ledger().matches(PARTNER).count(), orders.len());
 }
+
+#[test]
+fn a_payment_that_operators_decided_is_shared_and_finished() {
+    let (deployment, alipay, _switch) = sharing_site(|channel| {
+        channel.set("in_doubt_alarm_ms", 1_000).set("manual_after_ms", 2_000);
+    });
+    let caller = Caller::new(&deployment);
+    alipay.replan("--time-lapse=600\n--bad-signature=100%");
+    caller.impatient().pay("a", frozen_sale());
+    caller.reaches("a", "MANUAL");
+    for name in ["admin", "admin-2"] {
+        done(&deployment.admin_as(name, "decide M000001 a --moved --note=portal"));
+    }
+    assert_eq!(caller.ends("a", "PAID")["channel_ref"], Value::Null);
+    // Only a query reveals the share's success, and only its own response that of the finish.
+    for (path, body, plan) in [
+        ("a/shares/s", partners_share(), "--system-error=100%\n--sharing=rejects-repeats"),
+        ("a/shares/f", json!({ "finish": true }), "--sharing=vague-finish"),
+    ] {
+        alipay.replan(&format!("--time-lapse=600\n{plan}"));
+        wait_until("the request is accepted", || caller.put(path, &body)["state"].is_string());
+        assert_eq!(caller.until(path, |it| it["final"] == true)["state"], "SUCCESS");
+    }
+    assert_eq!(alipay.ledger().matches(PARTNER).count(), 1);
+}

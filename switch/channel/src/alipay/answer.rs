@@ -143,7 +143,7 @@ impl Question<'_> {
     fn read(&self, content: &Content, meaning: Meaning) -> Option<ServiceReply> {
         let request = &self.call.request;
         let refund_no = request.refund_no.as_ref().map_or("", |number| number.as_str());
-        let is_sharing = sharing::is_sharing(request.kind);
+        let is_sharing = self.call.is_sharing();
         let is_other = |named: &str, asked| !named.is_empty() && named != asked;
         if is_other(&content.out_trade_no, request.charge_no.as_str())
             || is_other(&content.out_request_no, refund_no)

@@ -138,7 +138,7 @@ impl Draft<'_> {
         if request.currency.as_str() != CURRENCY {
             return Err(Unsent::Unfit("the currency is not CNY"));
         }
-        if sharing::is_sharing(request.kind) {
+        if self.call.is_sharing() {
             return self.send(&sharing::content(self.call, self.now)?, "");
         }
         if !(kind::CHARGE..=kind::QUERY_REFUND).contains(&request.kind) {

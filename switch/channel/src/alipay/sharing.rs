@@ -9,10 +9,6 @@ use protocol::channel::{ChannelStatus, kind};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-pub(super) fn is_sharing(asked: u8) -> bool {
-    matches!(asked, kind::SHARE | kind::QUERY_SHARE | kind::FINISH | kind::QUERY_FINISH)
-}
-
 pub(super) fn user_id(receiver: &str) -> Option<&str> {
     receiver.strip_prefix("ALIPAY_USER_ID:")
 }

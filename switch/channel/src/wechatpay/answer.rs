@@ -187,9 +187,7 @@ impl Question<'_> {
                 let total = paid.amount.filter(|_| self.asked.is_probe());
                 Some(ServiceReply { amount: total.map_or(said.amount, |it| it.total), ..said })
             }
-            other if sharing::is_sharing(other) => {
-                sharing::response(&self.merchant, self.asked, body)
-            }
+            _ if self.asked.is_sharing() => sharing::response(&self.merchant, self.asked, body),
             _ => {
                 let refund: Refund<'_> = serde_json::from_slice(body).ok()?;
                 let ours = refund.out_trade_no == request.charge_no.as_str()

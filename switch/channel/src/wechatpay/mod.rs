@@ -270,7 +270,7 @@ impl WechatPay {
         };
         match account.apps.choose(&self.shop.appid, merchant, way, call.payer.as_ref()) {
             Ok(merchant) => Ok((account, merchant)),
-            Err(_) if sharing::is_sharing(call.request.kind) => {
+            Err(_) if call.is_sharing() => {
                 Ok((account, Merchant { appid: account.apps.first_listed(), ..merchant }))
             }
             Err(_) if call.payer.is_none() => Ok((account, merchant)),
@@ -330,12 +330,7 @@ impl Adapter for WechatPay {
             return Ok(Call::Reply(sharing::without_sub_appid(asked)));
         };
         let unsigned = request::call(self.product, &self.shop, &merchant, asked)?;
-        let request = request::signed(account, unsigned, now, nonce);
-        // A payment that operators have decided lacks WeChat Pay's transaction ID.
-        Ok(match sharing::is_sharing(asked.request.kind) && asked.channel_ref.is_empty() {
-            true => Call::QueryFirst(request),
-            false => Call::Send(request),
-        })
+        Ok(Call::Send(request::signed(account, unsigned, now, nonce)))
     }
 
     fn answer(

@@ -249,7 +249,7 @@ pub(super) fn call(
             Unsigned::post(format!("{order}/reverse"), &Who::of(merchant, Some(merchant.appid)))
         }
         kind::REFUND | kind::QUERY_REFUND => return refund(merchant, asked),
-        other if sharing::is_sharing(other) => return sharing::request(merchant, asked),
+        _ if asked.is_sharing() => return sharing::request(merchant, asked),
         _ => return Err(Unsent::Unfit("unsupported operation")),
     })
 }

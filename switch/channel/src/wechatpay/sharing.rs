@@ -13,10 +13,6 @@ use serde_json::json;
 const ORDERS: &str = "/v3/profitsharing/orders";
 const DESCRIPTION_MAX: usize = 80;
 
-pub(super) fn is_sharing(kind: u8) -> bool {
-    matches!(kind, kind::SHARE | kind::QUERY_SHARE | kind::FINISH | kind::QUERY_FINISH)
-}
-
 /// These calls name the payment only by WeChat Pay's transaction ID.
 pub(super) fn request(
     merchant: &Merchant<'_>,

@@ -1,31 +1,48 @@
-//! Looks up the provider's ID of a charge, for a refund whose record lacks it.
+//! Looks up the provider's ID of a charge, for a refund or share whose record lacks it.
 
 use super::http::Link;
 use super::queue::Job;
 use super::transport::Sent;
-use crate::channel::{Call, HttpRequest, ServiceReply};
-use crate::engine::input::Operation;
+use crate::channel::{Call, HttpRequest, ServiceCall, ServiceReply};
+use crate::engine::input::{Evidence, Operation};
 use protocol::channel::{ChannelStatus, kind};
 use std::rc::Rc;
 use std::sync::Arc;
 
+/// The evidence of a request that was not sent because the lookup failed. A query has learnt
+/// nothing, so it must not report that its share was rejected.
+pub(super) fn postponed(call: &ServiceCall<'_>) -> Evidence {
+    match call.id.operation {
+        Operation::QueryRefund => ServiceReply::nothing(call.request.currency).evidence(call),
+        _ => Evidence::TurnedAway { advice: None },
+    }
+}
+
 impl Link {
-    /// The request for a refund, after [`Call::QueryFirst`]; `None` if it must be retried later.
-    /// The query counts against the refund's deadline, so a deposed leader still stops in time.
-    pub(super) async fn refund_after_query(
+    /// The request to send, and the job with the ID if one was found; `None` if it must be retried
+    /// later. The query counts against the job's deadline, so a deposed leader still stops in time.
+    pub(super) async fn with_charge_id(
         self: &Rc<Self>,
         job: &Job,
         fallback: HttpRequest,
         nonce: [u8; 16],
-    ) -> Option<HttpRequest> {
+    ) -> Option<(HttpRequest, Option<Job>)> {
         let charge = self.query_charge(job, nonce).await?;
-        if charge.status != ChannelStatus::Success {
-            return (!charge.failed && !charge.slow).then_some(fallback);
+        let is_refund = job.send.request.kind == kind::REFUND;
+        match charge.status {
+            ChannelStatus::Success => {}
+            // Alipay closes a trade that is refunded in full, and still reports its shares.
+            ChannelStatus::Reversed if !is_refund => {}
+            // Without the ID a share fails, which an inconclusive response does not justify.
+            ChannelStatus::Unavailable if !is_refund => return None,
+            _ => return (!charge.failed && !charge.slow).then_some((fallback, None)),
         }
         let mut send = job.send.clone();
         Arc::make_mut(send.service.as_mut()?).channel_ref = charge.channel_ref;
-        match self.sign(&self.adapter(), &job.step(send), nonce).await?.ok()? {
-            Call::Send(request) | Call::QueryFirst(request) => Some(request),
+        let completed = job.step(send);
+        let signed = self.sign(&self.adapter(), &completed, nonce).await?;
+        match signed.ok()? {
+            Call::Send(request) | Call::QueryFirst(request) => Some((request, Some(completed))),
             Call::Reply(_) | Call::SendAs(..) => None,
         }
     }

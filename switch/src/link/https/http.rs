@@ -375,16 +375,16 @@ impl Link {
         let Some(signed) = self.sign(&adapter, job, nonce).await else {
             return Some(job.too_late());
         };
-        let request = match signed {
-            Ok(Call::Send(request)) => request,
+        let (request, completed) = match signed {
+            Ok(Call::Send(request)) if !asked.lacks_charge_id() => (request, None),
             Ok(Call::SendAs(request, certificate)) => {
                 let sent = self.send_as((signer, &certificate), &request, job.until).await;
                 return self.certified_evidence(sent, adapter, job, nonce).await;
             }
-            Ok(Call::QueryFirst(fallback)) => {
-                match self.refund_after_query(job, fallback, nonce).await {
-                    Some(request) => request,
-                    None => return Some(Evidence::TurnedAway { advice: None }),
+            Ok(Call::Send(fallback) | Call::QueryFirst(fallback)) => {
+                match self.with_charge_id(job, fallback, nonce).await {
+                    Some(found) => found,
+                    None => return Some(super::charge_id::postponed(&asked)),
                 }
             }
             // It says nothing about the service's health.
@@ -402,7 +402,8 @@ impl Link {
         match self.send(&request, job).await {
             Sent::Answered(answer, at) => {
                 let (status, took) = (answer.status, job.age().saturating_sub(queued));
-                let (reply, remark) = self.verify(adapter, job, answer, nonce).await?;
+                let (reply, remark) =
+                    self.verify(adapter, completed.as_ref().unwrap_or(job), answer, nonce).await?;
                 let detail = self.weigh(job, &reply, (status, at, took), signer);
                 self.keep_remark(remark, &reply, &asked, status);
                 self.heed(&reply, &asked);

@@ -46,7 +46,7 @@ fn requests_name_the_transaction_and_keep_the_rest_frozen() {
         assert_eq!(sent(&call(kind)).0, format!("{orders}/{ID}?sub_mchid=19&transaction_id=4200"));
     }
     let decided = ServiceCall { channel_ref: ShortText::EMPTY, ..call(kind::SHARE) };
-    assert!(matches!(adapter(&CODE).request(&decided, NOW, &[0; 16]), Ok(Call::QueryFirst(_))));
+    assert!(decided.lacks_charge_id() && !call(kind::SHARE).lacks_charge_id());
 }
 
 #[test]
