@@ -35,6 +35,7 @@ func (c *Client) QueryAgreement(ctx context.Context, mchID, outTradeNo, scene st
 }
 
 // CancelAgreement ends a payment's agreement. It is safe to repeat after any error.
+// Unless the state is ENDED, cancel again later.
 func (c *Client) CancelAgreement(ctx context.Context, mchID, outTradeNo, scene string) (*Agreement, error) {
 	return do[Agreement](ctx, c, agreement(call.CancelAgreement, mchID, outTradeNo, scene))
 }

@@ -47,7 +47,8 @@ async fn relay(mut asked: Asked, cancel: bool) -> Result<Whole, Problem> {
 /// Each operation with its path and method, without the errors.
 pub(super) fn operations() -> [(&'static str, &'static str, Value); 2] {
     let query = "Ask Alipay for the agreement that a payment has signed.";
-    let cancel = "End a payment's agreement. It is safe to retry, and refunds nothing.";
+    let cancel = "End a payment's agreement. It is safe to retry, and refunds nothing. \
+        Unless the state is `ENDED`, cancel again later.";
     let all =
         [(AGREEMENT, "get", "queryAgreement", query), (CANCEL, "post", "cancelAgreement", cancel)];
     all.map(|(path, method, id, summary)| {

@@ -120,6 +120,7 @@ fn a_merchant_manages_only_its_own_codes_and_stores() {
     for (field, value) in [
         ("request_id", json!("a b")),
         ("tags", json!({ "wallets": "alipay" })),
+        ("tags", json!({ "to.alipay.sign_period": "1M" })),
         ("currency", json!("RMB")),
         ("mch", json!(OTHER)),
     ] {

@@ -166,3 +166,34 @@ fn unrecorded_links_work_but_never_share_an_id_with_a_recorded_one(world: &World
     wait_until("the close", || state()["state"] == "CANCELLED");
     assert_eq!(payer.pay(&reissued, WECHAT)["state"], "cancelled");
 }
+
+#[test]
+fn a_paid_link_names_its_wallet() {
+    let world = World::new();
+    world.wallets[0].replan("--payers=100ms");
+    let url = world.link("a", Value::Null);
+    world.payer(1).pay(&url, WECHAT);
+    wait_until("the payment", || world.state("a")["state"] == "PAID");
+    for link in
+        [world.state("a"), world.close("a"), world.call("GET", "checkouts", "a", &Value::Null)]
+    {
+        assert_eq!(link["payment"]["wallet"], "wechatpay", "{link}");
+    }
+}
+
+#[test]
+fn a_link_cannot_sign_an_agreement() {
+    let world = World::with(|deployment| {
+        let orders = deployment.site(1);
+        let url = orders.get("channels[2].access")[0].as_str().unwrap().to_owned();
+        let channel = deployment.add_channel("agreements", "alipay", "agreement", &url);
+        channel.set("keys", orders.get("channels[2].keys")).set("ca", orders.get("channels[2].ca"));
+        deployment
+    });
+    let tags = json!({
+        "to.alipay.sign_scene": "INDUSTRY|MOBILE", "to.alipay.sign_period": "1M",
+        "to.alipay.sign_first_date": "2099-01-01", "to.alipay.sign_max_amount": "1000",
+    });
+    let response = world.call("PUT", "links", "a", &terms(json!({ "tags": tags })));
+    assert!(response["code"] == "INVALID_FIELD" && response["field"] == "tags", "{response}");
+}

@@ -11,6 +11,7 @@ use crate::api::{
 use crate::auth::session::now_ms;
 use crate::engine::CHECKOUT_TAGS;
 use crate::engine::Ground;
+use crate::engine::routing::SIGN_TAG_PREFIX;
 use crate::engine::settings::codes::{Code, end_ms};
 use crate::engine::settings::{Change, Kind, Owner, Settings};
 use crate::engine::text::Harmless;
@@ -196,6 +197,9 @@ fn tags(request: &CreateCodeRequest) -> Result<CodeTags, Refusal> {
             return invalid(format!(
                 "expected printable names of 1 to {TAG_NAME_MAX} bytes, values of 1 to {TAG_VALUE_MAX}"
             ));
+        }
+        if name.as_bytes().starts_with(SIGN_TAG_PREFIX) {
+            return invalid(format!("the checkout cannot sign an agreement, so remove {name}"));
         }
         if name == "store" || CHECKOUT_TAGS.contains(&name.as_bytes()) {
             return invalid(format!("the checkout reserves the name {name}"));

@@ -189,6 +189,11 @@ impl Inquiry {
             }
             (Step::FindPayer, "TRADE_NOT_EXIST") if !self.is_paid => State::Absent,
             (Step::Query | Step::QueryByPayer(..), "USER_AGREEMENT_NOT_EXIST") => State::Absent,
+            // Alipay ends only an agreement that is in force, which this one may yet become.
+            (
+                Step::Cancel(_),
+                "USER_AGREEMENT_STATUS_NOT_NORMAL" | "USER_AGREEMENT_STATUS_IS_NOT_NORMAL",
+            ) => State::Inactive,
             // The misspelling is Alipay's.
             (Step::Cancel(_), "AGREEMENT_NOT_EXIST" | "AGREEMENT_NOT_EXSIT")
             | (_, "AGREEMENT_HAS_UNSIGNED") => State::Ended,

@@ -254,11 +254,11 @@ impl Asked {
                 return Err(Problem::of(Code::IdempotencyConflict).because(detail));
             }
         };
-        // The offer is only for the payer's browser.
         let payment = |it: Try| {
-            tries::order_id(&self.id, it.ordinal).map(|order_id| {
-                Payment::new(&self.mch_id, &order_id, &it.reply, Default::default())
-            })
+            // An open try's offer is only for the payer's browser.
+            let parts = if it.reply.state.is_final() { it.parts() } else { Default::default() };
+            tries::order_id(&self.id, it.ordinal)
+                .map(|order_id| Payment::new(&self.mch_id, &order_id, &it.reply, parts))
         };
         let payment = current.map(payment).transpose()?;
         Ok(LinkStatus { id: self.id.clone(), state: Named(state), payment })

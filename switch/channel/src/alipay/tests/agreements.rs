@@ -174,7 +174,8 @@ fn no_error_passes_for_an_absent_or_ended_agreement() {
         ("AGREEMENT_HAS_UNSIGNED", state("ENDED"), state("ENDED")),
         ("AGREEMENT_NOT_EXSIT", Err(false), state("ENDED")),
         ("SYSTEM_ERROR", Err(false), Err(false)),
-        ("USER_AGREEMENT_STATUS_NOT_NORMAL", Err(false), Err(false)),
+        ("USER_AGREEMENT_STATUS_NOT_NORMAL", Err(false), state("INACTIVE")),
+        ("USER_AGREEMENT_STATUS_IS_NOT_NORMAL", Err(false), state("INACTIVE")),
         ("MERCHANT_AGREEMENT_IS_NOT_EXIST", Err(true), Err(true)),
     ] {
         let response = refusal("40004", code);

@@ -8,7 +8,7 @@ use crate::leader::pay::NotTaken;
 use crate::order::PayFlags;
 use crate::payer::encode_fields;
 use crate::record::put_text;
-use crate::routing::{WALLETS_TAG, Wish};
+use crate::routing::{WALLETS_TAG, Wish, signing};
 use crate::{Engine, Ground, LINK_LIFE_MAX_MS, Outputs, Rejection};
 use protocol::code::{Code, Scene};
 use protocol::id::{MchId, OutTradeNo, ShortText};
@@ -130,6 +130,10 @@ impl Engine {
         let money = (link.money.0.minor(), link.money.1);
         if money.1.exponent().is_none() {
             return Err(NotTaken::invalid("currency"));
+        }
+        // Payers sign only in apps and mini programs, never on the checkout's page.
+        if signing::has_terms(link.tags) {
+            return Err(NotTaken::invalid("tags"));
         }
         // The cap may have room by the time that somebody pays.
         if let Err(refused) = self.judge_merchant(merchant, money, false, now)

@@ -15,6 +15,7 @@ mod table;
 mod wallets;
 
 pub use choice::{Candidate, Choice, Passed};
+pub use signing::SIGN_TAG_PREFIX;
 pub(crate) use skips::RecentSkips;
 pub use skips::Skip;
 pub use table::{Fits, ROUTE_MAX, RouteRule, Routes, Takes};

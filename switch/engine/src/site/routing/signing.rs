@@ -10,13 +10,13 @@ use protocol::code::Method;
 use protocol::message::Tags;
 
 /// Any such tag asks for a signature. The adapter validates the terms.
-const PREFIX: &[u8] = b"to.alipay.sign_";
+pub const SIGN_TAG_PREFIX: &[u8] = b"to.alipay.sign_";
 const FIRST_DATE: &str = "to.alipay.sign_first_date";
 const BEIJING_MIN: i16 = 8 * 60;
 
 #[inline]
-pub(super) fn has_terms(tags: Tags<'_>) -> bool {
-    tags.pairs().any(|(name, _)| name.starts_with(PREFIX))
+pub(crate) fn has_terms(tags: Tags<'_>) -> bool {
+    tags.pairs().any(|(name, _)| name.starts_with(SIGN_TAG_PREFIX))
 }
 
 /// Also decides whose tags the state keeps, so a change needs a format level.

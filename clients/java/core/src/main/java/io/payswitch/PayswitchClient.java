@@ -329,7 +329,7 @@ public final class PayswitchClient implements AutoCloseable {
     return agreement(new Request(Op.QUERY_AGREEMENT, mchId, outTradeNo), scene).async();
   }
 
-  /** Ends a payment's agreement. It is safe to repeat after any exception. */
+  /** Ends a payment's agreement. Repeat it after any exception, and later unless it is ENDED. */
   public Agreement cancelAgreement(String mchId, String outTradeNo, String scene)
       throws RejectedException, OutcomeUnknownException {
     return agreement(new Request(Op.CANCEL_AGREEMENT, mchId, outTradeNo), scene).await();
