@@ -156,7 +156,7 @@ impl MerchantControl for StubNode {
 
     fn accounts_after(&self, _: Owner, set: ShortText, new: &str) -> Answer<Vec<SetAccount>> {
         let account = (!new.is_empty()).then(|| new.into());
-        now(Ok(vec![SetAccount { set, account, is_default: false, is_used: false }]))
+        now(Ok(vec![SetAccount { set, account, ..SetAccount::default() }]))
     }
 
     fn assigned_accounts(&self) -> Answer<Vec<Arc<str>>> {

@@ -121,3 +121,21 @@ fn a_payment_that_operators_decided_is_shared_and_finished() {
     }
     assert_eq!(alipay.ledger().matches(PARTNER).count(), 1);
 }
+
+#[test]
+fn a_new_account_says_that_it_needs_the_receivers_again() {
+    let (deployment, alipay, _switch) = sharing_site(|_| {});
+    let admin = |line: String| done(&deployment.admin_line(&line));
+    for (owner, account, warns) in [
+        ("M000001", 0, false),
+        ("M000001", 1, true),
+        ("M000002", 1, false),
+        ("*", 0, false),
+        ("*", 1, true),
+    ] {
+        let output = admin(format!("account {owner} alipay {}", alipay.account(account)));
+        assert_eq!(output.contains("receiver add"), warns, "{output}");
+    }
+    let shown = MERCHANTS.map(|it| admin(format!("merchant show {it}")).contains("Alipay sharing"));
+    assert_eq!(shown, [true, false]);
+}

@@ -99,6 +99,10 @@ fn operators_add_and_remove_receivers() {
     }
     let add = format!("{add} --name 示例门店");
     assert!(done(&admin(&add)).contains("confirmed"));
+    for account in [world.wallet.partner().join("/"), world.wallet.account(0)] {
+        let output = done(&admin(&format!("account M000001 wechatpay {account}")));
+        assert!(output.contains("receiver add"), "{output}");
+    }
 
     done(&admin("policy account-approval on"));
     done(&admin(&format!("receiver remove M000001 {STORE}")));

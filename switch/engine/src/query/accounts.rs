@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// An owner's account in one set.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct SetAccount {
     /// `KIND` or `KIND:SET`.
     pub set: ShortText,
@@ -20,6 +20,8 @@ pub struct SetAccount {
     pub is_default: bool,
     /// A channel uses the set.
     pub is_used: bool,
+    /// The owner shares payments, and its receivers were added to other accounts.
+    pub needs_receivers: bool,
 }
 
 impl Engine {
@@ -45,9 +47,34 @@ impl Engine {
                 false => own.of(set),
             };
             let is_default = account.is_some_and(|it| defaults.pays(payee(set, it)));
-            SetAccount { set: *set, account: account.cloned(), is_default, is_used }
+            let needs_receivers = account.is_some_and(|it| self.needs_receivers(owner, set, it));
+            SetAccount {
+                set: *set,
+                account: account.cloned(),
+                is_default,
+                is_used,
+                needs_receivers,
+            }
         };
         [&set].into_iter().chain(used.iter().filter(|it| **it != set)).map(in_set).collect()
+    }
+
+    /// A wallet keeps receivers by account, so they do not follow their merchant to a new one.
+    fn needs_receivers(&self, owner: Owner, set: &ShortText, new: &Arc<str>) -> bool {
+        let Some((settings, own)) = self.owned_by(owner) else { return false };
+        let mut channels = self
+            .config
+            .channels
+            .iter()
+            .filter(|it| it.sharing && it.service.as_ref().is_some_and(|it| it.set == *set));
+        let defaults = &self.state.accounts_of_all;
+        let has_receivers = match owner {
+            Owner::Merchant(_) => settings.has_receivers_at(kind_of_set(set.as_str())),
+            // The merchants of other shards use a default account too.
+            Owner::Shard(_) => own.has_kind_of(set),
+        };
+        has_receivers
+            && channels.any(|it| self.account_among(own, defaults, it.number) != Some(new))
     }
 
     /// The stored keys of provider accounts. Only shard 0 has any.

@@ -175,6 +175,9 @@ fn text(MerchantInUse { merchant, accounts, today, day_ends_ms }: &MerchantInUse
     if !merchant.without_h5.is_empty() {
         rows.push(("H5 off".to_owned(), merchant.without_h5.join(", ")));
     }
+    if merchant.alipay_sharing {
+        rows.push(("Alipay sharing".to_owned(), "on".to_owned()));
+    }
     if merchant.external_refund_events {
         rows.push(("events".to_owned(), "also for external refunds".to_owned()));
     }
@@ -223,6 +226,7 @@ mod tests {
         let merchant = MerchantView {
             external_refund_events: false,
             without_h5: Vec::new(),
+            alipay_sharing: false,
             id: "M1".to_owned(),
             name: None,
             status: StatusSpec::Suspended,

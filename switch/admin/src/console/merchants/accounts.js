@@ -18,7 +18,7 @@ import { SERVICES, set_name } from "./words.js";
 /**
  * @typedef {{ mch?: string, shard?: number, service: string, account: string }} Target An empty account is a removal.
  * @typedef {Target & { old: string }} AccountChange
- * @typedef {{ service: string, account: string, has_channel: boolean, is_default: boolean, shared_with: string[], missing_appid?: string }} Effect
+ * @typedef {{ service: string, account: string, has_channel: boolean, is_default: boolean, shared_with: string[], missing_appid?: string, needs_receivers?: boolean }} Effect
  * @typedef {AccountChange & { operator: string, effects?: Effect[], until_ms?: number, expired?: boolean, durable?: boolean }} Proposal
  * @typedef {{ items: Proposal[][], keys: Keys[], more: boolean, silent: { site: number }[] }} Proposals Each item has one proposal, or a default account's for each shard.
  */
@@ -37,7 +37,7 @@ export const authorisation_field = (service, account, name = "app_auth_token") =
   ? field(t("The seller's app_auth_token"), name, { required: true }) : nothing);
 
 /** @param {Effect} effect */
-export function describe_effect({ service: set, account, has_channel, is_default, shared_with, missing_appid: appid }) {
+export function describe_effect({ service: set, account, has_channel, is_default, shared_with, missing_appid: appid, needs_receivers }) {
   const values = { service: set_name(set), account, merchants: shared_with.map(merchant_label).join(", ") };
   const result = account ? t("New payments at {service} will go to {account}.", values) : t("No account will take new payments at {service}.", values);
   const warnings = [
@@ -45,6 +45,7 @@ export function describe_effect({ service: set, account, has_channel, is_default
     is_default && t("Warning: {account} is the platform's default account, shared by all merchants without their own.", values),
     values.merchants && t("Warning: {account} already receives the payments of {merchants}.", values),
     appid && t("Warning: {account} cannot be paid inside WeChat until appids.page lists {appid}.", { account, appid }),
+    needs_receivers && t("Warning: {account} inherits no receivers, so shares fail until you add them again with {command}.", { account, command: "payswitch admin receiver add" }),
   ];
   return html`${has_channel ? html`<br>${result}` : nothing}${warnings.filter(Boolean).map(text => html`<br><b class="bad">${text}</b>`)}`;
 }

@@ -36,6 +36,7 @@ export const TEXTS = {
   "no account": "无账户",
   "no account of its own": "无自有账户",
   "Warning: {account} cannot be paid inside WeChat until appids.page lists {appid}.": "注意：{account} 的 appids.page 未包含 {appid}，无法在微信内收款。",
+  "Warning: {account} inherits no receivers, so shares fail until you add them again with {command}.": "注意：{account} 不会沿用原有的分账接收方，须用 {command} 重新添加，否则分账将失败。",
   "Warning: {account} already receives the payments of {merchants}.": "注意：{account} 已是 {merchants} 的收款账户。",
   "all merchants without their own": "所有未单独配置账户的商户",
   "Confirm the account with its holder yourself before you approve.": "请先亲自向账户持有人核实，再予以通过。",

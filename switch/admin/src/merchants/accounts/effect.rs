@@ -24,6 +24,7 @@ pub(crate) async fn of(
             account: account.to_owned(),
             has_channel: it.is_used,
             is_default: it.is_default,
+            needs_receivers: it.needs_receivers,
             missing_appid: missing_appid(site, account),
             shared_with: other_holders(site, owner.mch_id(), &(it.set, account.into())).await?,
         });
@@ -70,6 +71,11 @@ impl AccountEffect {
         warnings.extend(self.missing_appid.iter().map(|appid| {
             format!("cannot be paid inside WeChat until appids.page lists the checkout's {appid}")
         }));
+        if self.needs_receivers {
+            let advice = "inherits no receivers, so shares fail until you add them again with \
+                          `payswitch admin receiver add`";
+            warnings.push(advice.to_owned());
+        }
         match warnings.is_empty() {
             true => text,
             false => format!("{text}. Warning: {account} {}", warnings.join(", and ")),

@@ -40,6 +40,9 @@ pub struct AccountEffect {
     /// This site's `checkout.wechat_appid`, if the account does not list it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_appid: Option<String>,
+    /// Shares fail until their receivers are added again, for this account.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_receivers: bool,
 }
 
 /// A change of account that one operator has requested.

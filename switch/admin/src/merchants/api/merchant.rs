@@ -83,6 +83,9 @@ pub struct MerchantView {
     /// The wallets whose H5 payments the hosted checkout does not offer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without_h5: Vec<String>,
+    /// Whether its payments with `profit_sharing` can go to Alipay.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub alipay_sharing: bool,
     /// Its present status.
     pub status: StatusSpec,
     /// Its suspension, if an operator suspended it.
@@ -146,6 +149,7 @@ impl MerchantView {
             id: merchant.mch_id.to_string(),
             name: merchant.name().map(str::to_owned),
             external_refund_events: merchant.wants_external_events(),
+            alipay_sharing: merchant.settings.shares_at_alipay(),
             without_h5: merchant.settings.without_h5().wallets().map(str::to_owned).collect(),
             status: merchant.status_now().into(),
             suspended: merchant.suspended.as_ref().map(|by| SuspendedBy {

@@ -25,6 +25,14 @@ impl Change {
 }
 
 impl Settings {
+    /// Whether operators have given the merchant receivers at this wallet.
+    pub(crate) fn has_receivers_at(&self, wallet: &str) -> bool {
+        match wallet {
+            ALIPAY => self.shares_at_alipay(),
+            _ => self.get(Kind::ReceiverRequest, "").is_some(),
+        }
+    }
+
     /// Whether Alipay may freeze the merchant's payments.
     pub fn shares_at_alipay(&self) -> bool {
         self.get(Kind::Policy, NAME).is_some()
