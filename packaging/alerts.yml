@@ -110,6 +110,15 @@ groups:
           summary: "channel {{ $labels.channel }} is unfinished after a restore and cannot be queried, so payments that it could have taken are rejected"
           command: "journalctl -u payswitch -r -g channel"
           runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#channel-blocking
+      - alert: PayswitchFormerAccountFails
+        expr: "payswitch_channel_former_accounts_failing > 0"
+        for: 30s
+        labels:
+          severity: page
+        annotations:
+          summary: "site {{ $labels.site }} rejects a merchant's payments after a restore, because channel {{ $labels.channel }} cannot query its former account"
+          command: "journalctl -u payswitch -r -g FormerAccountFails"
+          runbook_url: /usr/share/doc/payswitch/RUNBOOK.md#former-account-fails
       - alert: PayswitchAccountMissing
         expr: "payswitch_channel_account_missing == 1"
         for: 0s

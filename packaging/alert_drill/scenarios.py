@@ -228,6 +228,23 @@ def unfinished_channel_dies(it: Deployment) -> Steps:
     it.kill("channel")
 
 
+@causes("FormerAccountFails")
+def sub_merchant_is_mistyped_after_a_restore(it: Deployment) -> Steps:
+    it.up_with_wechat()
+    it.stop("site-1")
+    it.run(it.payswitch, "recover", "--restored", "--hold", "--config=site-1.toml")
+    it.serve()
+    wait_until("queries work", lambda: bool(request(it.port(ADMIN), "/ready?for=queries")))
+    it.admin("restore", "resume")
+    it.pay()
+    yield
+    accounts = tomllib.loads((it.folder / "channels/wechat.toml").read_text())["accounts"]
+    for account in (f"{accounts[-1]['mchid']}/1999999999", accounts[0]["mchid"]):
+        it.admin("account", MERCHANT, "wechatpay", account)
+    token = (it.folder / "http.token").read_text().strip()
+    request(it.port(HTTP), f"/v1/payments/{MERCHANT}/unknown", token=token)
+
+
 @causes("UnclaimedCharges")
 def lost_charge_has_no_order(it: Deployment) -> Steps:
     it.up()

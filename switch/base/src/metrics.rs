@@ -329,6 +329,8 @@ pub struct ChannelMetrics {
     pub maintenance: Gauge,
     /// 1 while its restore window blocks payments in shards led here.
     pub blocking: Gauge,
+    /// The former accounts whose failing queries block payments there, each with one merchant.
+    pub failing_accounts: std::sync::Mutex<std::collections::BTreeMap<String, String>>,
     /// Operations without answer.
     pub in_flight: Gauge,
     /// The limit on those operations, over all shards.
@@ -814,6 +816,7 @@ impl ChannelMetrics {
             unused: Gauge::default(),
             maintenance: Gauge::default(),
             blocking: Gauge::default(),
+            failing_accounts: Default::default(),
             in_flight: Gauge::default(),
             in_flight_max: Gauge::default(),
             sent: Counter::default(),

@@ -59,7 +59,7 @@ pub use leader::limit_hits::{LimitHit, LimitHits};
 pub use leader::refund::external::{ExternalRefund, Returned};
 pub use leader::resolve::FirstSend;
 pub use leader::restore::commands::{lost_callback, named_callback, stray_callback};
-pub use leader::restore::coverage::ListPeriod;
+pub use leader::restore::coverage::{ListPeriod, exact_account};
 pub use leader::restore::import::{IMPORT_BATCH_MAX, LOST_MAX};
 pub use leader::restore::links::restore_stamp;
 pub use leader::staff::action::{Action, StaffAction};

@@ -16,8 +16,10 @@ use crate::engine::{Engine, Ground, LostEntry, Rejection, Wanted};
 /// The site stops.
 pub async fn plan(engines: Engines) -> Result<RestorePlan, ControlError> {
     let mut plan = engines.look(0, windows).await?;
-    for ChannelPlan { channel, covered_ms, accounts, .. } in &mut plan.channels {
+    for ChannelPlan { channel, covered_ms, accounts, former_accounts, .. } in &mut plan.channels {
         let channel = *channel;
+        let former = move |engine: &Engine| Vec::from_iter(engine.former_accounts(channel));
+        former_accounts.extend(BTreeSet::from_iter(engines.clone().gather(former).await?));
         let of_shard = move |engine: &Engine| Vec::from_iter(engine.list_accounts(channel));
         let mut all = BTreeSet::from_iter(engines.clone().gather(of_shard).await?);
         let recorded =
@@ -48,7 +50,12 @@ fn windows(engine: &Engine) -> RestorePlan {
         channel,
         service: engine.wallet_kind(channel).unwrap_or_default().to_string(),
         covered_ms: window.covered_ms(channel, "").unwrap_or_default(),
-        accounts: window.recorded_accounts(channel).map(account).collect(),
+        accounts: window
+            .recorded_accounts(channel)
+            .filter(|it| !engine.is_part_of_bill(channel, it.0))
+            .map(account)
+            .collect(),
+        former_accounts: Vec::new(),
     });
     RestorePlan {
         since_ms: window.since_ms().unwrap_or_default(),

@@ -125,6 +125,9 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
         if metrics.channel(channel.number).is_some_and(|it| it.blocking.value() > 0) {
             raise(Alarm::ChannelBlocking, &labels, &"");
         }
+        if let Some(detail) = failing_account(metrics, channel.number) {
+            raise(Alarm::FormerAccountFails, &labels, &detail);
+        }
         if !channel.misfit.is_empty() {
             raise(Alarm::ChannelMisfit, &labels, &channel.misfit);
         } else if !channel.up && !is_unused {
@@ -302,6 +305,15 @@ pub(super) fn raised(status: &Status, metrics: &Metrics, past: &Past<'_>) -> Vec
     all.extend(risks(metrics, past));
     all.retain(|it| metrics.non_member.value() == 0 || !it.alarm.is_only_for_members());
     all
+}
+
+/// Describes the first former account that blocks payments at a channel.
+fn failing_account(metrics: &Metrics, channel: u16) -> Option<String> {
+    let all = metrics.channel(channel)?.failing_accounts.lock().ok()?;
+    let (account, mch_id) = all.first_key_value()?;
+    let more = if all.len() > 1 { format!("; and {} more", all.len() - 1) } else { String::new() };
+    let advice = super::restore::period_advice(account);
+    Some(format!("{mch_id}, account {account}. If it is mistyped or closed, {advice}{more}"))
 }
 
 /// The alarms about other sites and this site's links to them.

@@ -24,6 +24,13 @@ use switch_base::queues::card::contains_card_number;
 const PERIODS_MAX: usize = 100_000;
 const IMPORT_BYTES_MAX: usize = 16 << 20;
 
+/// What operators do about a former account whose queries will never succeed.
+pub(crate) fn period_advice(account: &str) -> String {
+    format!(
+        "import any lost charges that it has, then run `payswitch admin restore period {account}`"
+    )
+}
+
 pub(crate) async fn unclaimed(State(site): Site) -> Routed {
     Ok(json(&wait(site.control.unclaimed()).await?))
 }

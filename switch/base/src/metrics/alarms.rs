@@ -120,6 +120,10 @@ alarms! {
         "max by (channel) (payswitch_channel_blocking) == 1"
         "channel {channel} is unfinished after a restore and cannot be queried, so payments that it could have taken are rejected"
         "journalctl -u payswitch -r -g channel"
+    FormerAccountFails Page 30
+        "payswitch_channel_former_accounts_failing > 0"
+        "site {site} rejects a merchant's payments after a restore, because channel {channel} cannot query its former account"
+        "journalctl -u payswitch -r -g FormerAccountFails"
     AccountMissing Page 0
         "payswitch_channel_account_missing == 1"
         "site {site} has no working keys for a provider account that channel {channel} needs"

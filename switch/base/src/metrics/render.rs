@@ -437,7 +437,7 @@ impl Metrics {
 
     fn channel_links(&self, page: &mut Page<'_>) {
         type Field = fn(&ChannelMetrics) -> u64;
-        let fields: [(&str, &str, &str, Field); 23] = [
+        let fields: [(&str, &str, &str, Field); 24] = [
             (
                 "channel_load_percent",
                 "gauge",
@@ -466,6 +466,12 @@ impl Metrics {
             ("channel_blocking", "gauge", "1 if its restore window blocks payments.", |c| {
                 c.blocking.value()
             }),
+            (
+                "channel_former_accounts_failing",
+                "gauge",
+                "Former accounts that block payments.",
+                |c| c.failing_accounts.lock().map_or(0, |all| all.len() as u64),
+            ),
             ("channel_misfit", "gauge", "1 if the channel's ID conflicts with stored data.", |c| {
                 c.misfit.value()
             }),

@@ -22,6 +22,8 @@ pub struct SetAccount {
     pub is_used: bool,
     /// The owner shares payments, and its receivers were added to other accounts.
     pub needs_receivers: bool,
+    /// The former accounts whose queries must succeed while a restore window is open.
+    pub still_queried: BTreeSet<String>,
 }
 
 impl Engine {
@@ -54,6 +56,7 @@ impl Engine {
                 is_default,
                 is_used,
                 needs_receivers,
+                still_queried: self.queried_after(owner, set, account),
             }
         };
         [&set].into_iter().chain(used.iter().filter(|it| **it != set)).map(in_set).collect()

@@ -59,6 +59,9 @@ pub struct Stats {
     pub limit_hits: crate::LimitHits,
     /// By channel, in the order of the configuration.
     pub channels: Vec<ChannelStats>,
+    /// The former accounts whose failing queries make this leader reject payments, each with its
+    /// channel and the merchant that was last affected.
+    pub failing_accounts: Vec<(u16, Arc<str>, MchId)>,
 }
 
 /// Figures of one channel.
@@ -380,6 +383,7 @@ impl Engine {
             ignored_records: self.state.counters.ignored_records,
             unmatched: self.site.unmatched,
             limit_hits: self.leader.limit_hits,
+            failing_accounts: self.failing_accounts(),
             channels: channels
                 .map(|(live, config)| ChannelStats {
                     number: config.number,

@@ -6,12 +6,14 @@ mod list;
 use super::show::{Screen, amount, table};
 use super::{Exit, Failure};
 use crate::admin::api::{
-    ForeignCharges, RestoreDismissRequest, RestoreFinishRequest, RestoreResumeRequest,
-    RestoreStatus, Unclaimed, UnclaimedCharge,
+    Done, ForeignCharges, LostPeriod, RestoreDismissRequest, RestoreFinishRequest,
+    RestoreImportRequest, RestorePlan, RestoreResumeRequest, RestoreStatus, Unclaimed,
+    UnclaimedCharge,
 };
 use crate::admin::client::Client;
 use crate::channel::bill::{CURRENCY, yuan};
 use crate::cli::{ask, is_interactive, tell};
+use crate::engine::exact_account;
 use clap::Subcommand;
 use std::fs::File;
 use std::io::Write;
@@ -31,6 +33,12 @@ pub(super) enum RestoreCommand {
         channel: u16,
         /// CSV from `reconcile --lost`, or in its format (docs/reference/restore-window.md).
         file: PathBuf,
+    },
+    /// Declare that the list has every lost charge of a mistyped or closed former account, and that
+    /// none can follow. Its failing queries then block no payments. This cannot be undone.
+    Period {
+        /// The account, as the alarm FormerAccountFails names it.
+        account: String,
     },
     /// Declare a channel's list complete. This releases the channel, and stops querying the
     /// provider for unknown orders.
@@ -70,6 +78,7 @@ pub(super) fn run<W: Write>(
             }
             list.import(client, channel)?
         }
+        RestoreCommand::Period { account } => import_period(client, &account)?,
         RestoreCommand::Finish { channel } => {
             client.post("/v1/restore/finish", &RestoreFinishRequest { channel })?
         }
@@ -84,6 +93,27 @@ pub(super) fn run<W: Write>(
             });
         }
     })
+}
+
+/// Covers one former account until the last lost offer has expired, at every channel that queries it.
+fn import_period(client: &Client, account: &str) -> Result<Done, Failure> {
+    let RestorePlan { mut channels, offers_end_ms: to_ms, .. } = client.get("/v1/restore/plan")?;
+    channels.retain(|it| it.former_accounts.iter().any(|it| it == account));
+    if channels.is_empty() {
+        let why = format!(
+            "no restore window reports {account} as a former account: check its spelling, and \
+             that every site is upgraded"
+        );
+        return Err(Failure::new(Exit::Missed, why));
+    }
+    for channel in channels.iter().map(|it| it.channel) {
+        let (provider, account) = (format!("channel {channel}"), exact_account(account));
+        let periods = vec![LostPeriod { provider, account, from_ms: 0, to_ms }];
+        let request =
+            RestoreImportRequest { channel, entries: Vec::new(), complete: true, periods };
+        client.post::<Done>("/v1/restore/import", &request)?;
+    }
+    Ok(Done { done: format!("the list now replaces failed queries of account {account}") })
 }
 
 /// Lets a person back out of `channel release`.

@@ -74,6 +74,12 @@ impl NodeControl {
             channel.maintenance.set(report.is_in_maintenance(number).into());
             channel.misfit.set(engines.clone().any(|c| c.misfit.is_some()).into());
             channel.blocking.set(engines.clone().any(|c| c.is_blocking).into());
+            if let Ok(mut accounts) = channel.failing_accounts.lock() {
+                let all = report.shards.iter().flat_map(|shard| &shard.engine.failing_accounts);
+                let own = all.filter(|(at, ..)| *at == number);
+                *accounts =
+                    own.map(|(_, it, mch_id)| (it.to_string(), mch_id.to_string())).collect();
+            }
         }
         if let Some(log) = &report.log {
             let segments =

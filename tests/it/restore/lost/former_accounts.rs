@@ -47,3 +47,43 @@ fn retries_find_a_replaced_account_and_bills_find_a_forgotten_one() {
     });
     assert!(shown.contains("after-qr") && shown.contains("after-code"), "{shown}");
 }
+
+#[test]
+fn a_mistyped_account_raises_an_alarm_whose_command_lets_the_shop_sell() {
+    const ALARM: &str = "FormerAccountFails";
+    let mut world = World::new(&[WECHAT]);
+    let [partner, sub] = world.wallet(WECHAT).partner();
+    let [right, wrong] = [&*sub, "1999999999"].map(|it| format!("{partner}/{it}"));
+    let assign = |world: &World, to: &str| world.admin(&format!("account M000001 wechatpay {to}"));
+    assert!(!assign(&world, &right).contains("restore"));
+    done(&world.run("backup backups"));
+    assert_eq!(world.pay("lost", None), "PAID");
+    world.restore();
+    world.admin("restore resume");
+    assign(&world, &wrong);
+    let output = assign(&world, &right);
+    let sell = || [world.pay("qr", None), world.pay("code", Some(WECHAT))];
+    wait_until("the alarm", || {
+        assert_eq!(world.once(sell), [UNAVAILABLE; 2]);
+        world.deployment.alarm(ALARM).is_some()
+    });
+    let command = format!("restore period {wrong}");
+    for shown in [output, text(&world.run("admin status"))] {
+        assert!(shown.contains("M000001") && shown.contains(&command), "{shown}");
+    }
+    for other in [&right, &partner] {
+        assert!(text(&world.run(&format!("admin restore period {other}"))).contains("spelling"));
+    }
+    world.admin(&command);
+    world.deployment.wait_alarm(ALARM, false);
+    assert_eq!(sell(), ["PAID"; 2]);
+    assert!(text(&world.run("admin restore finish 2")).contains(&partner));
+
+    world.start_at(21);
+    assert_eq!(["lost", "next"].map(|it| world.pay(it, None)), ["PAID"; 2]);
+    assert_eq!(world.moved(WECHAT), [4_000, 0]);
+    world.start_at(3 * 24 * 60);
+    wait_until("the bills finish the wallet", || {
+        world.run("admin restore bills --offer-minutes 0").status.success()
+    });
+}

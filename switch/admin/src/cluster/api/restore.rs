@@ -32,7 +32,8 @@ pub struct RestoreImportRequest {
 pub struct LostPeriod {
     /// `wechatpay`, `alipay`, `unionpay`, or `channel N`.
     pub provider: String,
-    /// An account as `GET /v1/restore/plan` names it; empty: all.
+    /// An account as `GET /v1/restore/plan` names it; empty: all. From format level 13,
+    /// `MCHID/SUB_MCHID` or `ID/` covers only that former account, and does not count for `finish`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub account: String,
     /// Its start, Unix milliseconds.
@@ -105,6 +106,9 @@ pub struct ChannelPlan {
     pub covered_ms: u64,
     /// The accounts that need periods. A seller appears once for each merchant.
     pub accounts: Vec<ListAccount>,
+    /// The accounts that merchants have left since the backup, and that are still queried.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_accounts: Vec<String>,
 }
 
 /// An account at which money may have moved since the backup.

@@ -18,7 +18,7 @@ import { SERVICES, set_name } from "./words.js";
 /**
  * @typedef {{ mch?: string, shard?: number, service: string, account: string }} Target An empty account is a removal.
  * @typedef {Target & { old: string }} AccountChange
- * @typedef {{ service: string, account: string, has_channel: boolean, is_default: boolean, shared_with: string[], missing_appid?: string, needs_receivers?: boolean }} Effect
+ * @typedef {{ service: string, account: string, has_channel: boolean, is_default: boolean, shared_with: string[], missing_appid?: string, needs_receivers?: boolean, still_queried?: string[] }} Effect
  * @typedef {AccountChange & { operator: string, effects?: Effect[], until_ms?: number, expired?: boolean, durable?: boolean }} Proposal
  * @typedef {{ items: Proposal[][], keys: Keys[], more: boolean, silent: { site: number }[] }} Proposals Each item has one proposal, or a default account's for each shard.
  */
@@ -37,7 +37,7 @@ export const authorisation_field = (service, account, name = "app_auth_token") =
   ? field(t("The seller's app_auth_token"), name, { required: true }) : nothing);
 
 /** @param {Effect} effect */
-export function describe_effect({ service: set, account, has_channel, is_default, shared_with, missing_appid: appid, needs_receivers }) {
+export function describe_effect({ service: set, account, has_channel, is_default, shared_with, missing_appid: appid, needs_receivers, still_queried = [] }) {
   const values = { service: set_name(set), account, merchants: shared_with.map(merchant_label).join(", ") };
   const result = account ? t("New payments at {service} will go to {account}.", values) : t("No account will take new payments at {service}.", values);
   const warnings = [
@@ -46,6 +46,8 @@ export function describe_effect({ service: set, account, has_channel, is_default
     values.merchants && t("Warning: {account} already receives the payments of {merchants}.", values),
     appid && t("Warning: {account} cannot be paid inside WeChat until appids.page lists {appid}.", { account, appid }),
     needs_receivers && t("Warning: {account} inherits no receivers, so shares fail until you add them again with {command}.", { account, command: "payswitch admin receiver add" }),
+    ...still_queried.map(former => t("Warning: until the restore is finished, payments are rejected if queries fail at the former account {account}. If it is mistyped or closed, import any lost charges that it has, then run {command}.",
+      { account: former, command: `payswitch admin restore period ${former}` })),
   ];
   return html`${has_channel ? html`<br>${result}` : nothing}${warnings.filter(Boolean).map(text => html`<br><b class="bad">${text}</b>`)}`;
 }

@@ -3,6 +3,7 @@
 use super::{Account, AccountChange, other_holders, owner_of, parse};
 use crate::api::AccountEffect;
 use crate::channel::wechatpay::lacks_page_appid;
+use crate::cluster::restore::period_advice;
 use crate::engine::settings::Owner;
 use crate::shared::request::{Query, Refusal, Routed, json, wait};
 use crate::shared::{Context, Site};
@@ -25,6 +26,7 @@ pub(crate) async fn of(
             has_channel: it.is_used,
             is_default: it.is_default,
             needs_receivers: it.needs_receivers,
+            still_queried: Vec::from_iter(it.still_queried),
             missing_appid: missing_appid(site, account),
             shared_with: other_holders(site, owner.mch_id(), &(it.set, account.into())).await?,
         });
@@ -56,7 +58,7 @@ impl AccountEffect {
 
     pub(crate) fn describe(&self, mch: Option<&str>) -> String {
         let (Self { service, account, .. }, whose) = (self, mch.unwrap_or(WITHOUT_OWN));
-        let text = match (self.has_channel, account.is_empty()) {
+        let mut text = match (self.has_channel, account.is_empty()) {
             (false, _) => format!("Warning: no channel uses the account set {service}"),
             (true, true) => format!("No {service} account takes new payments of {whose}"),
             (true, false) => format!("New {service} payments of {whose} go to {account}"),
@@ -76,9 +78,16 @@ impl AccountEffect {
                           `payswitch admin receiver add`";
             warnings.push(advice.to_owned());
         }
-        match warnings.is_empty() {
-            true => text,
-            false => format!("{text}. Warning: {account} {}", warnings.join(", and ")),
+        if !warnings.is_empty() {
+            text += &format!(". Warning: {account} {}", warnings.join(", and "));
         }
+        for former in &self.still_queried {
+            text += &format!(
+                ". Warning: until the restore is finished, payments of {whose} are rejected if \
+                 queries fail at the former account {former}. If it is mistyped or closed, {}",
+                period_advice(former)
+            );
+        }
+        text
     }
 }

@@ -43,6 +43,9 @@ pub struct AccountEffect {
     /// Shares fail until their receivers are added again, for this account.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_receivers: bool,
+    /// Former accounts that a restore window queries. While one fails, new payments are rejected.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub still_queried: Vec<String>,
 }
 
 /// A change of account that one operator has requested.

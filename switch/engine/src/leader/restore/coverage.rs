@@ -3,7 +3,7 @@
 
 use crate::settings::Kind;
 use crate::state::restore::for_accounts;
-use crate::{Engine, Ground, Rejection, RestoreStep, signer};
+use crate::{Engine, Ground, Rejection, RestoreStep, is_account, signer};
 use protocol::id::{MchId, ShortText};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +12,17 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct ListPeriod {
     /// A wallet's kind, or `channel N`.
     pub provider: String,
-    /// One of [`Engine::list_accounts`]; empty: all.
+    /// One of [`Engine::list_accounts`], or an [`exact_account`]; empty: all.
     pub account: String,
     /// Its start, Unix milliseconds.
     pub from_ms: u64,
     /// Its end, Unix milliseconds.
     pub to_ms: u64,
+}
+
+/// How a period names one account without the sub-merchants that share its keys.
+pub fn exact_account(account: &str) -> String {
+    if account.contains('/') { account.to_owned() } else { format!("{account}/") }
 }
 
 impl Engine {
@@ -58,12 +63,19 @@ impl Engine {
         self.wallet_kind(channel).is_some_and(|it| it.as_str() == "alipay")
     }
 
+    /// Whether a period's account is only a part of a bill. Such a period replaces the account's
+    /// failed queries, but `finish` still needs the bill.
+    pub fn is_part_of_bill(&self, channel: u16, account: &str) -> bool {
+        account.ends_with('/') || account.contains('/') && !self.has_sellers(channel)
+    }
+
     /// Whether the channel is finished, or its imports cover the account up to this time.
     pub(super) fn has_list(&self, channel: u16, account: &str, until_ms: u64) -> bool {
         let (window, signer) = (self.window(), signer(account));
         let holder = if self.has_sellers(channel) { account } else { signer.as_str() };
         window.channels.get(&channel).is_none_or(|open| {
-            open.is_imported && window.covered_ms(channel, holder) >= Some(until_ms)
+            let covers = |name: &str| window.covered_ms(channel, name) >= Some(until_ms);
+            open.is_imported && (covers(holder) || covers(&exact_account(account)))
         })
     }
 
@@ -118,7 +130,19 @@ impl Engine {
             let known_ms = window.covered_ms(channel, account).unwrap_or(start_ms);
             own.iter().fold(known_ms, |ms, it| if it.from_ms <= ms { ms.max(it.to_ms) } else { ms })
         };
-        let reached: Vec<_> = accounts.iter().map(|it| (it.as_str(), reach(it))).collect();
+        let mut reached: Vec<_> = accounts.iter().map(|it| (it.as_str(), reach(it))).collect();
+        for &part in named.keys().filter(|it| self.is_part_of_bill(channel, it)) {
+            let holder = signer(part);
+            let is_queried = !self.is_unqueryable(channel)
+                && is_account(part.as_bytes())
+                && accounts.iter().any(|it| it == holder.as_str());
+            // A part that ends before the restore replaces no query, and would pass for a gap.
+            if is_queried && reach(part) > reach(holder.as_str()).max(window.since_ms) {
+                // Earlier versions would ignore the period, and look for a bill of that name.
+                self.state.level.require(13)?;
+                reached.push((part, reach(part)));
+            }
+        }
         if !self.state.level.tracks_lists() {
             let covered_ms = reached.iter().map(|it| it.1).min().unwrap_or_else(|| reach(""));
             let goal_ms = reached.iter().map(|it| it.1).max().unwrap_or(0).min(window.since_ms);

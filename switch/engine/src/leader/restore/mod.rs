@@ -13,6 +13,7 @@ pub(crate) mod commands;
 pub(crate) mod coverage;
 mod failovers;
 mod findings;
+mod former;
 pub(crate) mod import;
 pub(crate) mod links;
 mod open_payments;

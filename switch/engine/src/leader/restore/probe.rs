@@ -71,7 +71,7 @@ pub(super) struct Probe {
     pub(super) began_us: u64,
     results: BTreeMap<Question, Found>,
     /// The account of each question, when it was asked.
-    accounts: Vec<(Question, Option<Arc<str>>)>,
+    pub(super) accounts: Vec<(Question, Option<Arc<str>>)>,
     /// The IDs of the questions without a result.
     pending: Vec<u64>,
     due_us: Option<u64>,
@@ -138,6 +138,8 @@ pub(crate) struct Probes {
     pub(super) failovers: BTreeMap<u64, Option<bool>>,
     /// By open payment and attempt.
     pub(super) findings: BTreeMap<(u64, u8), Finding>,
+    /// The former accounts whose latest probe has failed, by channel, with that probe's merchant.
+    pub(super) failing: BTreeMap<(u16, Arc<str>), u32>,
     asked: u32,
     sweep_us: u64,
     /// Cancelled or claimed orders that were found unpaid, with their list version at that time.
@@ -231,6 +233,7 @@ impl Engine {
         if probe.pending.is_empty()
             && let Some(probe) = probes.remove(&digest)
         {
+            self.record_former_failures(&probe);
             self.advance_probe(probe, now, out);
         }
     }

@@ -8,6 +8,7 @@ use crate::{Level, ListPeriod};
 struct Shop {
     it: Restored,
     charges: Vec<(&'static str, ChannelNo, ChannelStatus)>,
+    /// The accounts whose requests fail, separated by spaces.
     rejecting: &'static str,
 }
 
@@ -45,7 +46,7 @@ impl Shop {
             let id = request.refund_no.unwrap_or(request.charge_no);
             let known = self.charges.iter().find(|it| (it.0, it.1) == (account, id));
             let (status, amount) = match known {
-                _ if account == self.rejecting => (Unavailable, 0),
+                _ if self.rejecting.split(' ').any(|it| it == account) => (Unavailable, 0),
                 _ if operation.operation == Operation::Charge => {
                     self.it.moved.push(id);
                     (Success, 100)
@@ -79,6 +80,10 @@ impl Shop {
 
     fn account(&self, order: &str) -> String {
         self.it.world.view(order).attempts.pop().unwrap().account.to_string()
+    }
+
+    fn failing(&self) -> String {
+        self.it.world.engine.stats().failing_accounts.iter().map(|it| &*it.1).collect()
     }
 
     fn import(&mut self, account: &str, entries: Vec<LostEntry>) {
@@ -284,4 +289,54 @@ fn level_11_rejects_what_it_cannot_remember() {
     put(&mut it.world, true, "A");
     assert!(it.world.engine.lost_accounts(0, 1).map(|it| &**it).eq(["A", "D"]));
     it.assert_replicas_agree();
+}
+
+#[test]
+fn a_period_for_one_account_covers_neither_its_neighbours_nor_the_bill() {
+    for (former, period) in [("P/1", "P/1"), ("P", "P/")] {
+        let mut shop = Shop::restored(&wechatpay::ORDER.contract, former);
+        put(&mut shop.it.world, true, "P/2");
+        put(&mut shop.it.world, true, "P/3");
+        shop.rejecting = former;
+        assert_eq!((shop.pay("new"), &*shop.failing()), (UNAVAILABLE, former));
+        shop.import(period, vec![listed(former, "")]);
+        assert_eq!(shop.failing(), "");
+        assert_eq!(["a", "new"].map(|it| shop.pay(it)), [MANUAL, PAID]);
+
+        shop.rejecting = "P/2";
+        assert_eq!((shop.pay("b"), &*shop.failing()), (UNAVAILABLE, "P/2"));
+        shop.charges.push((former, charge_no("unlisted", 1), Success));
+        shop.rejecting = "";
+        assert_eq!((shop.pay("unlisted"), &*shop.failing()), (PAID, ""));
+        assert_eq!(shop.it.moved, [charge_no("new", 1)]);
+
+        let finish = || AdminCommand::FinishRestore { channel: 1 };
+        assert!(shop.it.world.command(finish()).is_err());
+        shop.import_until("P/2", Vec::new(), 1);
+        shop.import("P", Vec::new());
+        shop.import("D", Vec::new());
+        shop.it.world.command(finish()).unwrap();
+    }
+}
+
+#[test]
+fn a_former_account_is_reported_only_while_it_is_the_obstacle() {
+    let mut shop = Shop::moved(&wechatpay::ORDER.contract);
+    for (rejecting, reported) in [("A B", ""), ("B", ""), ("A", "A"), ("A B", "A")] {
+        shop.rejecting = rejecting;
+        assert_eq!((shop.pay("a"), &*shop.failing()), (UNAVAILABLE, reported));
+    }
+    shop.it.finish(1, Vec::new());
+    assert_eq!(shop.failing(), "");
+}
+
+#[test]
+fn level_12_rejects_a_period_for_one_sub_merchant() {
+    let world = World::at_level(Level::known(12).unwrap(), config(vec![service(1)]), None);
+    let mut import = full_import(1, Vec::new());
+    if let AdminCommand::ImportLost { periods, accounts, .. } = &mut import {
+        (periods[0].account, *accounts) = ("P/1".into(), vec!["P".into()]);
+    }
+    let error = Restored::resumed(world).world.command(import).unwrap_err().to_string();
+    assert!(error.contains("level raise"), "{error}");
 }
