@@ -96,6 +96,14 @@ impl Cluster {
         status["shards"][usize::from(shard)]["leader"].as_u64().unwrap_or(0) as u8
     }
 
+    /// Hands a shard over, and waits until all sites know its new leader.
+    pub fn transfer(&self, shard: u16, to: u8) {
+        crate::wait_until("the shard has moved", || {
+            self.deployment.admin_line(&format!("transfer {shard} {to}"));
+            self.sites().all(|site| self.leader(site, shard) == to)
+        });
+    }
+
     /// How many shards each site leads, by number, as `asked` sees it; at place 0 those without
     /// leader.
     pub fn leads(&self, asked: u8) -> Vec<usize> {

@@ -471,7 +471,7 @@ async fn net_main(
         // Before any channel is up.
         inbox.push_for_all(Item::Input(Input::Routes(Arc::new(config.routing()))));
         let clients = tls.channels.into_iter().map(Shown::fit).collect();
-        start_links(&config, clients, inbox, control.metrics(), &kek)
+        start_links(&config, clients, inbox, control.metrics(), control.cluster_view(), &kek)
     })?;
     control
         .wallets
@@ -552,13 +552,16 @@ fn start_links(
     clients: Vec<Option<quinn::ClientConfig>>,
     inbox: &Rc<Inbox>,
     metrics: &Arc<Metrics>,
+    cluster_view: &Arc<ClusterView>,
     kek: &Arc<Kek>,
 ) -> Result<Vec<AnyLink>, ServeError> {
     let (mut links, mut clients) = (Vec::new(), clients.into_iter());
     let served = config.channels.iter().filter(|_| !config.this_site().witness);
     for channel in served {
         if let Some(cards) = &channel.cards {
-            links.push(AnyLink::Cards(CardLink::start(config, (channel, cards), inbox, metrics)?));
+            let view = Arc::clone(cluster_view);
+            let link = CardLink::start(config, (channel, cards), inbox, metrics, view)?;
+            links.push(AnyLink::Cards(link));
             continue;
         }
         if let Some(product) = channel.service() {

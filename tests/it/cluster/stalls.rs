@@ -40,14 +40,14 @@ fn a_freeze_that_ends_the_connection_fails_and_rejects_no_payment() {
     site.says("connection ended");
 }
 
-fn start_acquirer(deployment: &Deployment, latency: &str) -> Process {
+fn start_acquirer(deployment: &Deployment, faults: &[&str]) -> Process {
     let (config, listen) = (deployment.path("cards.toml"), deployment.local(40));
     let init = ["channel", "--config", &config, "--init=iso8583", "--listen", &listen];
     let printed = done(&deployment.loadgen(&init));
     deployment.add(&printed[printed.find("[[channels]]").unwrap()..]);
     deployment.set("channels[1].fence_on_cancel", true).set("engine.sync_wait_ms", 50);
     deployment.set("channels[1].reply_timeout_ms", 10_000);
-    deployment.loadgen_ready("cards.out", &["channel", "--config", &config, "--latency", latency])
+    deployment.loadgen_ready("cards.out", &[&["channel", "--config", &config], faults].concat())
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn start_acquirer(deployment: &Deployment, latency: &str) -> Process {
 fn an_approval_outlasts_a_handover_and_a_freeze_during_an_upgrade() {
     let earlier = tests::last_release();
     let cluster = Cluster::of(Setup { earlier, founders: 3, merchants: 1, ..Setup::default() });
-    let _acquirer = start_acquirer(&cluster.deployment, "1s");
+    let _acquirer = start_acquirer(&cluster.deployment, &["--latency=1s"]);
     let (mut cluster, _channel) = cluster.serve();
     insist(&cluster, &["account", "*", "iso8583", "SHOP2/T2/5411"]);
     let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
@@ -68,20 +68,14 @@ fn an_approval_outlasts_a_handover_and_a_freeze_during_an_upgrade() {
         caller.pay(id, json!({ "method": "CARD", "scene": "WEB", "payer_token": "tok_1" }));
         wait_until("the acquirer has it", || booked(cluster, "approved") > before);
     };
-    let transfer = |cluster: &Cluster, to: u8| {
-        wait_until("the shard has moved", || {
-            cluster.deployment.admin_line(&format!("transfer {shard} {to}"));
-            cluster.sites().all(|site| cluster.leader(site, shard) == to)
-        });
-    };
     // The frozen leader is first the only upgraded site, and then the only other one.
     for (upgraded, other, leader) in [(1, 2, 1), (2, 2, 3)] {
         cluster.upgrade(upgraded);
         cluster.deployment.wait_providers();
         let [planned, frozen] = ["planned", "frozen"].map(|it| format!("{it}-{leader}"));
-        transfer(&cluster, other);
+        cluster.transfer(shard, other);
         purchase(&cluster, &planned);
-        transfer(&cluster, leader);
+        cluster.transfer(shard, leader);
         caller.ends(&planned, "PAID");
 
         purchase(&cluster, &frozen);
@@ -92,4 +86,47 @@ fn an_approval_outlasts_a_handover_and_a_freeze_during_an_upgrade() {
         assert_eq!(end["state"], "PAID", "{end}");
     }
     assert_eq!([booked(&cluster, "approved"), booked(&cluster, "reversed")], [4, 0]);
+}
+
+/// Site 3 runs the last release at first.
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn requests_at_the_vault_outlast_a_handover_and_a_freeze_during_an_upgrade() {
+    let earlier = tests::last_release();
+    // 0.7.0 forwards only refunds' responses that arrive after it has stepped down.
+    let latency = if earlier.is_some() { "--latency=2s" } else { "--latency=1ms" };
+    let cluster = Cluster::of(Setup { earlier, founders: 3, merchants: 1, ..Setup::default() });
+    let _acquirer = start_acquirer(&cluster.deployment, &["--vault-late=100%:1500", latency]);
+    cluster.deployment.set("channels[1].refunds", "request");
+    let (mut cluster, _channel) = cluster.serve();
+    (1..=2).for_each(|site| cluster.upgrade(site));
+    cluster.deployment.wait_providers();
+    insist(&cluster, &["account", "*", "iso8583", "SHOP2/T2/5411"]);
+    let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+    let (caller, shard) = (caller.impatient(), merchant(&cluster.deployment, 0).id.shard(SHARDS));
+    let refunded = |path: &str| assert_eq!(caller.processed(path)["state"], "SUCCESS", "{path}");
+
+    cluster.transfer(shard, 1);
+    caller.pay("a", json!({ "method": "CARD", "scene": "WEB", "payer_token": "tok_1" }));
+    cluster.transfer(shard, 2);
+    caller.ends("a", "PAID");
+    caller.refund("a/refunds/planned", 1);
+    cluster.transfer(shard, 3);
+    refunded("a/refunds/planned");
+
+    for (leader, path) in [(3, "a/refunds/earlier"), (2, "a/refunds/upgraded")] {
+        cluster.transfer(shard, leader);
+        caller.refund(path, 1);
+        cluster.process(leader).signal("STOP");
+        wait_until("another site leads", || ![0, leader].contains(&cluster.leader(1, shard)));
+        cluster.process(leader).signal("CONT");
+        caller.until(path, |it| it["state"].is_string());
+        refunded(path);
+        if leader == 3 {
+            cluster.upgrade(3);
+            cluster.deployment.wait_providers();
+        }
+    }
+    let ledger = cluster.deployment.read("data/channel/iso8583.jsonl");
+    assert_eq!(ledger.matches("approved").count(), 4, "{ledger}");
 }

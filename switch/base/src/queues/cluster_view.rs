@@ -288,6 +288,8 @@ pub struct ClusterView {
     leases: Vec<AtomicU64>,
     /// Per shard: how many requests to channels have left the lease gate.
     passed: Vec<AtomicU64>,
+    /// Per shard: the term that this site is handing over, or has handed over; 0: none.
+    handed_over: Vec<AtomicU64>,
     forwarding: AtomicBool,
     level: AtomicU16,
     mixed_timing: AtomicBool,
@@ -313,6 +315,7 @@ impl ClusterView {
             leaders: (0..shards).map(|_| AtomicU64::new(0)).collect(),
             leases: (0..shards).map(|_| AtomicU64::new(0)).collect(),
             passed: (0..shards).map(|_| AtomicU64::new(0)).collect(),
+            handed_over: (0..shards).map(|_| AtomicU64::new(0)).collect(),
             forwarding: AtomicBool::new(false),
             level: AtomicU16::new(Level::FIRST.number()),
             mixed_timing: AtomicBool::new(false),
@@ -372,6 +375,18 @@ impl ClusterView {
     pub fn may_send(&self, shard: u16, now_us: u64) -> bool {
         let slot = self.leases.get(usize::from(shard));
         slot.is_some_and(|slot| now_us < slot.load(Ordering::Acquire))
+    }
+
+    /// Sets the term whose requests this site has listed for a planned successor; 0: none.
+    pub fn publish_handover(&self, shard: u16, term: u64) {
+        if let Some(slot) = self.handed_over.get(usize::from(shard)) {
+            slot.store(term, Ordering::Release);
+        }
+    }
+
+    pub fn is_handed_over(&self, shard: u16, term: u64) -> bool {
+        let slot = self.handed_over.get(usize::from(shard));
+        slot.is_some_and(|slot| slot.load(Ordering::Acquire) == term)
     }
 
     /// A request has left the lease gate, whether or not it was sent. Only one thread may call this.

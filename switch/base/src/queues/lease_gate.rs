@@ -44,8 +44,8 @@ impl LeaseGate {
     }
 
     /// Removes the requests that need not wait any longer, and calls `each` for those of the
-    /// current term and for all charges, which the next leader can send instead. Requests of a shard
-    /// keep their order.
+    /// current term and for all charges and follow-ups, which the next leader can send instead.
+    /// Requests of a shard keep their order.
     pub fn settle(
         &mut self,
         cluster_view: &ClusterView,
@@ -63,7 +63,9 @@ impl LeaseGate {
                 waits.push(shard);
                 return true;
             };
-            if fate != Fate::Forgotten || send.operation.operation == Operation::Charge {
+            let is_listed =
+                matches!(send.operation.operation, Operation::Charge | Operation::Refund);
+            if fate != Fate::Forgotten || is_listed {
                 each(send, fate);
             }
             cluster_view.count_passed(shard);
@@ -82,6 +84,22 @@ pub fn fate(send: &Send, cluster_view: &ClusterView, now_us: u64) -> Option<Fate
     } else {
         cluster_view.may_send(shard, now_us).then_some(Fate::Sent)
     }
+}
+
+/// The same for a card request that has passed the gate, and then waited for the vault. Its link
+/// keeps the deadline.
+pub fn fate_after_vault(send: &Send, cluster_view: &ClusterView, now_us: u64) -> Option<Fate> {
+    let shard = send.operation.shard;
+    // In this order, neither a later term's lease nor a handover in between can mislead.
+    let has_lease = cluster_view.may_send(shard, now_us);
+    let leads = cluster_view.leader_of(shard) == (send.term, cluster_view.site());
+    // A planned successor waits for this purchase, and could not send it instead.
+    if send.operation.operation == Operation::Charge
+        && cluster_view.is_handed_over(shard, send.term)
+    {
+        return Some(Fate::Sent);
+    }
+    if leads { has_lease.then_some(Fate::Sent) } else { Some(Fate::Forgotten) }
 }
 
 #[cfg(test)]

@@ -16,6 +16,8 @@ use crate::link::health::REPORT_EVERY;
 use crate::link::health::addresses::Addresses;
 use crate::link::send_by::SendBy;
 use crate::metrics::service::{KeptRemark, ServiceState};
+use crate::queues::cluster_view::ClusterView;
+use crate::queues::lease_gate::{Fate, fate_after_vault};
 use protocol::channel::kind;
 use protocol::code::Reason;
 use protocol::id::ShortText;
@@ -33,6 +35,8 @@ use tracing::{error, info, warn};
 
 /// Shortest and longest pause between attempts to sign on.
 const RECONNECT: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+/// How often a request that waits for the lease looks again.
+const LEASE_POLL: Duration = Duration::from_millis(5);
 const SWEEP: Duration = Duration::from_secs(1);
 /// How often the link checks whether a probe of the vault is due, and its pause after a failure.
 const PROBE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(1));
@@ -55,6 +59,7 @@ pub(super) struct Settings {
     /// This site's number from 1, and the count of sites.
     place: (u32, u32),
     state: Arc<ServiceState>,
+    cluster_view: Arc<ClusterView>,
 }
 
 impl Settings {
@@ -63,6 +68,7 @@ impl Settings {
         cards: &CardSection,
         place: (u32, u32),
         state: Arc<ServiceState>,
+        cluster_view: Arc<ClusterView>,
     ) -> Self {
         let vault = Access::parse(&cards.vault.access);
         Self {
@@ -79,6 +85,7 @@ impl Settings {
             message_life: Duration::from_millis(channel.max_msg_life_ms),
             place,
             state,
+            cluster_view,
         }
     }
 }
@@ -293,6 +300,20 @@ impl Link {
         if let Some(Job::Request { send, .. }) = left {
             self.tell(Event::Evidence(send.operation, Evidence::NotSent));
         }
+    }
+
+    /// Whether a request may be written now; `None`: it must wait for the lease.
+    pub(super) fn fate(&self, send: &Send, until: SendBy) -> Option<Fate> {
+        match until.has_passed() {
+            true => Some(Fate::TooLate),
+            false => fate_after_vault(send, &self.settings.cluster_view, clock::mono_us()),
+        }
+    }
+
+    /// Queues a job again after a pause, so that it holds up no other shard's requests.
+    pub(super) async fn queue_later(self: Rc<Self>, job: Job) {
+        sleep(LEASE_POLL).await;
+        self.queue(job);
     }
 
     async fn request(self: Rc<Self>, mut send: Box<Send>, until: SendBy) {

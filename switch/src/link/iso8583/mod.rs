@@ -37,6 +37,7 @@ use crate::engine::output::{AlarmKind, Send};
 use crate::failure::ServeError;
 use crate::metrics::Metrics;
 use crate::metrics::service::ServiceState;
+use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::Item;
 use crate::queues::inbox::Inbox;
 use host::{Command, Event, Settings};
@@ -69,6 +70,7 @@ impl CardLink {
         (channel, cards): (&ChannelSection, &CardSection),
         inbox: &Rc<Inbox>,
         metrics: &Arc<Metrics>,
+        cluster_view: Arc<ClusterView>,
     ) -> Result<Rc<Self>, ServeError> {
         let unfit = |error: FileError| ServeError::Config(error.to_string());
         let acquirer = files::acquirer(channel, cards).map_err(unfit)?;
@@ -81,7 +83,7 @@ impl CardLink {
         let state = state.unwrap_or_default();
         state.trace_overlap.set(warnings::has_trace_overlap(config, (channel, cards)).into());
         let place = (config.site.into(), config.sites.len() as u32);
-        let settings = Settings::new(channel, cards, place, Arc::clone(&state));
+        let settings = Settings::new(channel, cards, place, Arc::clone(&state), cluster_view);
         let (events, heard) = mpsc::unbounded_channel();
         let commands = forbid_core_dumps()
             .and_then(|()| host::start(settings, acquirer, tls, events))

@@ -11,6 +11,7 @@ use crate::engine::input::Evidence;
 use crate::engine::output::Send;
 use crate::link::send_by::SendBy;
 use crate::link::stream::{self, Stream};
+use crate::queues::lease_gate::Fate;
 use protocol::id::ShortText;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
+use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use zeroize::{Zeroize, Zeroizing};
 
@@ -107,23 +109,18 @@ impl Session {
                 read = self.stream.read(&mut self.buffer[self.filled..]) => self.take(read).await?,
                 () = sleep_until(due) => self.time_out().await?,
                 job = jobs.recv() => match job {
-                    Some(Job::Request { send, until, .. }) if until.has_passed() => {
-                        self.link.tell(Event::Evidence(send.operation, Evidence::NotSent));
-                    }
-                    Some(Job::Request { send, key, .. })
-                        if self.link.outstanding.borrow().is_taken(&key, &send) =>
-                    {
-                        let why = "a request was not sent: a pending one has the same match_fields";
-                        self.link.warn(why.into());
-                        self.link.tell(Event::Evidence(send.operation, Evidence::NotSent));
-                    }
-                    Some(Job::Request { send, key, frame, .. }) => {
-                        let now = Instant::now();
-                        self.link.outstanding.borrow_mut().insert(key, *send, number, now);
-                        if self.link.acquirer.profile.has_network() {
-                            self.check.get_or_insert((now + SUSPECT_AFTER, Check::Echo));
+                    Some(Job::Request { send, key, frame, until }) => {
+                        // The site may have frozen, and lost the shard, during the vault's call.
+                        match self.link.fate(&send, until) {
+                            Some(Fate::Sent) => self.request(number, *send, key, &frame).await?,
+                            Some(Fate::TooLate | Fate::Forgotten) => {
+                                self.link.tell(Event::Evidence(send.operation, Evidence::NotSent));
+                            }
+                            None => {
+                                let job = Job::Request { send, key, frame, until };
+                                spawn_local(Rc::clone(&self.link).queue_later(job));
+                            }
                         }
-                        self.write(&frame).await?;
                     }
                     Some(Job::SignOff(_done)) => return self.exchange(Function::SignOff).await,
                     None => break,
@@ -134,6 +131,27 @@ impl Session {
         let until = Instant::now() + self.link.settings.reply_timeout;
         while self.read_before(until).await? {}
         Ok(())
+    }
+
+    async fn request(
+        &mut self,
+        number: u64,
+        send: Send,
+        key: MatchKey,
+        frame: &[u8],
+    ) -> Result<(), String> {
+        if self.link.outstanding.borrow().is_taken(&key, &send) {
+            let why = "a request was not sent: a pending one has the same match_fields";
+            self.link.warn(why.into());
+            self.link.tell(Event::Evidence(send.operation, Evidence::NotSent));
+            return Ok(());
+        }
+        let now = Instant::now();
+        self.link.outstanding.borrow_mut().insert(key, send, number, now);
+        if self.link.acquirer.profile.has_network() {
+            self.check.get_or_insert((now + SUSPECT_AFTER, Check::Echo));
+        }
+        self.write(frame).await
     }
 
     async fn time_out(&mut self) -> Result<(), String> {

@@ -25,6 +25,7 @@ struct Rig {
     hosts: [TcpListener; 2],
     vault: TcpListener,
     state: Arc<ServiceState>,
+    view: Arc<ClusterView>,
     commands: mpsc::UnboundedSender<Command>,
     events: mpsc::UnboundedReceiver<Event>,
 }
@@ -55,12 +56,18 @@ impl Rig {
         let channel: ChannelSection = toml::from_str(&entry).unwrap();
         let cards = channel.cards.as_ref().unwrap();
         let state = Arc::<ServiceState>::default();
-        let mut settings = Settings::new(&channel, cards, (2, 3), Arc::clone(&state));
+        let view = Arc::new(ClusterView::new(2, 3, 2));
+        for shard in 0..2 {
+            view.publish_leader(shard, 1, 2);
+            view.publish_lease(shard, u64::MAX);
+        }
+        let mut settings =
+            Settings::new(&channel, cards, (2, 3), Arc::clone(&state), Arc::clone(&view));
         change(&mut settings);
         let (tls, (told, events)) =
             (CardTls::read(&channel, cards).unwrap(), mpsc::unbounded_channel());
         let commands = host::start(settings, acquirer(profile), tls, told).unwrap();
-        Self { hosts, vault, state, commands, events }
+        Self { hosts, vault, state, view, commands, events }
     }
 
     async fn accept(&self, at: usize) -> Host {
@@ -214,6 +221,52 @@ async fn a_purchase_that_waits_for_the_vault_during_a_suspend_is_not_sent() {
     vault.write_all(format!("{head}\r\n\r\n{CARD}").as_bytes()).await.unwrap();
     rig.hears(&["1 NotSent"]).await;
     rig.purchase(&mut host, 2).await;
+}
+
+#[tokio::test]
+async fn after_the_vault_a_request_waits_for_the_lease_until_its_deadline() {
+    let mut rig = Rig::start("").await;
+    let mut host = rig.sign_on(0, "00").await;
+    rig.view.publish_lease(0, 0);
+    let mut of_other_shard = send(Charge, 3, false);
+    of_other_shard.operation.shard = 1;
+    for (send, hold) in [
+        (send(Refund, 1, false), PATIENCE),
+        (send(Charge, 2, false), Duration::from_secs(2)),
+        (of_other_shard, PATIENCE),
+    ] {
+        rig.request(send, hold);
+        rig.vault_says(200, CARD).await;
+        if hold != PATIENCE {
+            rig.hears(&["2 NotSent"]).await;
+        }
+    }
+    assert_eq!(host.read(200).await[&11].parse(), Ok(3));
+    rig.view.publish_lease(0, u64::MAX);
+    host.read(220).await;
+}
+
+#[tokio::test]
+async fn only_a_purchase_that_was_handed_over_outlasts_its_term() {
+    let mut rig = Rig::start("").await;
+    let mut host = rig.sign_on(0, "00").await;
+    // The lease is that of a later term.
+    rig.view.publish_leader(0, 3, 2);
+    for (operation, handed_over) in [(Charge, 0), (Refund, 0), (Refund, 1)] {
+        rig.view.publish_handover(0, handed_over);
+        rig.request(send(operation, 1, false), 2 * PATIENCE);
+        rig.vault_says(200, CARD).await;
+        rig.hears(&["1 NotSent"]).await;
+    }
+    rig.purchase(&mut host, 2).await;
+}
+
+#[test]
+fn the_gate_reports_a_refund_of_an_ended_term_for_the_successor() {
+    let (mut gate, mut reported) = (crate::queues::lease_gate::LeaseGate::default(), Vec::new());
+    [Refund, Reverse].into_iter().for_each(|it| gate.push(&send(it, 1, false)));
+    gate.settle(&ClusterView::new(1, 3, 1), 0, |send, _| reported.push(send.operation.operation));
+    assert_eq!(reported, [Refund]);
 }
 
 #[tokio::test]

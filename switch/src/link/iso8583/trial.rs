@@ -10,6 +10,7 @@ use crate::config::{Access, ChannelSection, Config, Proxy};
 use crate::egress::Egress;
 use crate::link::blocking::block_on;
 use crate::link::https::Client;
+use crate::queues::cluster_view::ClusterView;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,8 @@ impl CardTrial {
     ) -> Result<Self, FileError> {
         files::check(channel, cards)?;
         let place = (config.site.into(), config.sites.len() as u32);
-        let mut settings = Settings::new(channel, cards, place, Arc::default());
+        let without_shards = Arc::new(ClusterView::new(1, 1, 0));
+        let mut settings = Settings::new(channel, cards, place, Arc::default(), without_shards);
         settings.is_trial = true;
         let (acquirer, tls) = (files::acquirer(channel, cards)?, CardTls::read(channel, cards)?);
         let link = Rc::new(Link::new(settings, acquirer, tls, unbounded_channel().0));

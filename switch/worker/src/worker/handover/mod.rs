@@ -13,7 +13,6 @@ use storage::disk::Disk;
 
 use super::Worker;
 use super::shard::Shard;
-use crate::engine::input::Operation;
 use crate::engine::{Input, Level, Now};
 use crate::queues::cluster_view::{ClusterView, Urgency};
 use crate::queues::exchange::Item;
@@ -91,9 +90,7 @@ impl Shard {
     /// Notes the requests whose responses the next leader will need. `is_final`: the engine is
     /// about to step down, planned or not.
     pub(super) fn list_requests(&mut self, is_final: bool, now: Now) {
-        let mut sends = self.engine.first_sends(now);
-        // The gate discards follow-ups when their term ends, and no response would come for those.
-        sends.retain(|it| it.operation.operation == Operation::Charge || self.has_sent_all());
+        let sends = self.engine.first_sends(now);
         self.handover.outstanding.add(sends, self.handover.term, is_final);
         for (send, response) in self.engine.uncommitted_responses(now) {
             self.handover.outstanding.add([send], self.handover.term, is_final);
@@ -138,11 +135,12 @@ impl Shard {
         }
     }
 
-    fn continue_pause(&mut self, now: Now) {
+    fn continue_pause(&mut self, view: &ClusterView, now: Now) {
         match self.handover.pause {
             Some(Pause::Draining { until_us }) => {
                 let is_ready = self.is_drained() && self.has_sent_all();
                 if is_ready || now.mono_us >= until_us || self.lapse.is_unfit() {
+                    view.publish_handover(self.replica.shard(), self.handover.term);
                     self.transfer(now);
                 }
             }
@@ -150,6 +148,9 @@ impl Shard {
                 let may_campaign =
                     now.mono_us < until_us && self.replica.matched(to) == Some(self.replica.last());
                 if !may_campaign && !self.replica.is_transferring() {
+                    if self.replica.leads() {
+                        view.publish_handover(self.replica.shard(), 0);
+                    }
                     self.end_pause(now);
                 }
             }
@@ -209,7 +210,7 @@ impl<D: Disk> Worker<D> {
             if shard.replica.leads() && !shard.is_paused() && !shard.is_rising() {
                 shard.begin_pause(upgraded, now);
             }
-            shard.continue_pause(now);
+            shard.continue_pause(view, now);
             if !shard.handover.outstanding.is_empty() {
                 shard.report_requests(view, upgraded, now);
                 is_forwarding = true;
