@@ -223,3 +223,54 @@ fn a_share_that_always_gets_an_unknown_code_rests_in_manual() {
         })
     });
 }
+
+#[test]
+fn after_a_restore_the_query_of_an_unknown_share_asks_for_its_put() {
+    let (world, switch) = frozen_payment("--time-lapse 600");
+    assert!(switch.stop().success());
+    done(&world.deployment.configured(1, "recover", &["--restored"]));
+    let (_switch, caller) = (world.serve(), Caller::new(&world.deployment));
+    let unknown = caller.get("a/shares/s");
+    let fields = ["code", "again", "money"].map(|name| &unknown[name]);
+    assert_eq!(fields, ["CHANNEL_UNAVAILABLE", "same", "possibly"]);
+    assert!(unknown["detail"].as_str().unwrap().contains("repeat its PUT"));
+    let share = json!({"amount": 100, "currency": "CNY", "receiver": STORE});
+    assert_eq!(outcome(&caller, "a/shares/s", &share), "SUCCESS");
+}
+
+#[test]
+#[ignore = "slow: .ci/run tests"]
+fn waiting_shares_change_their_leader_during_an_upgrade_and_are_parked_after_it() {
+    let cluster = released_cluster();
+    let (wallet, channel) = add_till(&cluster.deployment, "--time-lapse 600");
+    channel.set("sharing", true).set("share_after_ms", 3_000);
+    cluster.deployment.set("log.first_level", 12);
+    let (mut cluster, _native) = cluster.serve();
+    cluster.deployment.assign("*", &wallet);
+    let (_front, caller) = (cluster.deployment.http_front(), Caller::new(&cluster.deployment));
+    let shard = merchant(&cluster.deployment, 0).id.shard(12);
+    let share = |cluster: &Cluster, (from, to): (u8, u8), receiver: &str, state: &str| {
+        cluster.deployment.wait_providers();
+        cluster.transfer(shard, from);
+        assert_eq!(outcome(&caller, &format!("at-{from}"), &sale(true)), "PAID");
+        let path = format!("at-{from}/shares/s");
+        caller
+            .impatient()
+            .put(&path, &json!({"amount": 1, "currency": "CNY", "receiver": receiver}));
+        cluster.transfer(shard, to);
+        caller.ends(&path, state);
+    };
+    let is_unparked = |cluster: &Cluster| cluster.deployment.dump().contains("refund_reopened");
+    cluster.upgrade(1);
+    share(&cluster, (1, 2), STORE, "SUCCESS");
+    share(&cluster, (2, 1), STORE, "SUCCESS");
+    assert!(!is_unparked(&cluster));
+
+    (2..=3).for_each(|site| cluster.upgrade(site));
+    insist(&cluster, &["level", "raise"]);
+    wait_until("every shard has followed", || {
+        !cluster.deployment.of_shards(1, "level").contains(&12)
+    });
+    share(&cluster, (3, 1), "MERCHANT_ID:7", "FAILED");
+    assert!(is_unparked(&cluster));
+}
