@@ -203,7 +203,7 @@ impl Engine {
                 open.count_query(is_last, full_timeout, now);
             }
             Operation::Reverse => {
-                (open.lands_by_us, open.recovery) = (None, None);
+                (open.lands_by_us, open.recovery, open.reversed_us) = (None, None, now.mono_us);
                 if delays_decision {
                     open.reverses_in_manual(life_us.max(timeout), now);
                 }

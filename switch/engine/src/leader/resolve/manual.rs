@@ -192,20 +192,21 @@ impl Engine {
         true
     }
 
-    /// Whether such a retry may have undone the charge without a query having shown it.
+    /// Whether a reversal may yet undo, or has undone, the charge without a query having shown it.
     pub(crate) fn reversal_may_land(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
         let Some(open) = self.leader.resolver.cases.get(order.live.case) else { return false };
         let channel = self.contract(open.channel);
-        // Retries are not in the log, so the former leader may just have sent one.
+        // Retries are not in the log, so the former leader may just have sent one. So may this
+        // leader, just before the attempt became MANUAL.
         // Closing an order does not undo its payment.
-        let may_be_inherited = channel.queryable
+        let may_be_in_transit = channel.queryable
             && !channel.rules.offers
             && (order.attempt.reversal_started, order.attempt.class) == (true, Class::BudgetSpent)
-            && !open.has_reversed
-            && self.now.mono_us < open.left_us.saturating_add(channel.max_msg_life_us);
+            && self.now.mono_us
+                < open.left_us.max(open.reversed_us).saturating_add(channel.max_msg_life_us);
         let is_awaited = |by_us| self.now.mono_us < by_us || self.is_up(open.channel);
-        may_be_inherited || open.lands_by_us.is_some_and(is_awaited)
+        may_be_in_transit || open.lands_by_us.is_some_and(is_awaited)
     }
 
     /// As [`Self::review_label`], for a finding that a charge stands. A retry may have outdated it.

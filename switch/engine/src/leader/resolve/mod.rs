@@ -112,6 +112,8 @@ pub(crate) struct Case {
     recalls: u8,
     /// This leader has sent a reversal or a close.
     pub(crate) has_reversed: bool,
+    /// When it sent the last of them; 0: never.
+    reversed_us: u64,
     /// The last of them may have reached the channel, and no failure was heard since.
     reversal_left: bool,
     /// The next operation is the charge or refund itself, or a MANUAL attempt's reversal.
@@ -295,6 +297,7 @@ impl Engine {
             failed_again: 0,
             recalls: 0,
             has_reversed: false,
+            reversed_us: 0,
             reversal_left: false,
             resend: false,
             sent: true,

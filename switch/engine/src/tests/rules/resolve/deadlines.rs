@@ -86,3 +86,19 @@ fn manual_and_the_alarm_of_a_restored_payment_count_from_the_takeover() {
         assert_eq!(has_alarm(world, AlarmKind::InDoubtTooLong), !is_restored);
     }
 }
+
+#[test]
+fn operators_cannot_keep_a_charge_while_an_earlier_reversal_may_land() {
+    let channel = ChannelConfig { manual_after_us: 100 * SECOND, ..service(1) };
+    let (life_us, world) = (channel.max_msg_life_us, &mut world_with(vec![channel]));
+    world.charged("a", 100);
+    while world.view("a").state != OrderState::Manual {
+        world.pass(SECOND);
+    }
+    for (pause_us, expected) in [(0, OrderState::Manual), (life_us, OrderState::Paid)] {
+        world.pass(pause_us);
+        world.decide(None, true, "ben");
+        world.settle();
+        assert_eq!(world.view("a").state, expected);
+    }
+}
