@@ -66,6 +66,7 @@ impl Engine {
     pub(super) fn may_repeat_lost_share(&self, share: &FollowUp) -> bool {
         self.may_miss_share(share.sequence, share.kind)
             && (self.has_lost_records(share.sequence)
+                || self.may_lack_shares(share.sequence)
                 || self.window().is_open(self.state.orders[share.sequence].attempt.channel))
     }
 

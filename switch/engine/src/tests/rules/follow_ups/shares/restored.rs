@@ -131,3 +131,16 @@ fn a_checkpoint_from_before_the_restore_lacks_its_marks() {
     let mut slices = std::iter::repeat_with(|| world.engine.checkpoint_slice(9, &mut |_| {}));
     assert_eq!(slices.find(|it| *it != Slice::More), Some(Slice::Done { hash }));
 }
+
+#[test]
+fn without_a_window_the_share_of_a_retried_payment_is_a_repeat() {
+    let world = &mut super::alipay::seller();
+    super::alipay::allow(world, true);
+    world.restore_at(world.log.len());
+    pay_tagged(world);
+    let charge = world.sent(Operation::Charge);
+    world.answer(&charge, Success);
+    assert_eq!(query(world, "a"), Code::ChannelUnavailable);
+    request(world, "s", 30, USER);
+    assert!(responds(world, SHARE, Success).service.unwrap().again);
+}
