@@ -35,7 +35,8 @@ pub(super) enum RestoreCommand {
         file: PathBuf,
     },
     /// Declare that the list has every lost charge of a mistyped or closed former account, and that
-    /// none can follow. Its failing queries then block no payments. This cannot be undone.
+    /// none can follow. Its failing queries then block no payments. This cannot be undone, and the
+    /// retry of a charge that you have not imported is charged again.
     Period {
         /// The account, as the alarm FormerAccountFails names it.
         account: String,
