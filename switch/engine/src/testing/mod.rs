@@ -1,10 +1,11 @@
 //! Drives an engine in the tests of this crate and of the crates above it.
-#![allow(clippy::disallowed_methods, clippy::print_stdout)] // Reason: `ENGINE_SEED` prints a trace.
+#![allow(clippy::disallowed_methods, clippy::print_stdout)] // Reason: a search reads its options and prints.
 #![allow(missing_docs, clippy::new_without_default)] // Reason: these are test helpers.
 
 pub mod driver;
 pub mod mix;
 pub mod model;
+pub mod providers;
 pub mod random;
 pub(crate) mod replicas;
 pub mod search;
@@ -13,7 +14,8 @@ use crate::Engine;
 use crate::merchant::{Merchant, MerchantStatus};
 use driver::{World, merchant};
 
-pub use model::{Random, history};
+pub use model::history;
+pub use random::Random;
 
 /// An engine with one PAID payment, whose merchant has this status by now.
 pub fn paid_with_status(status: MerchantStatus) -> Engine {

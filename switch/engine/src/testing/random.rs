@@ -1,7 +1,7 @@
 //! The one source of chance: everything that happens follows from its seed.
 
 /// SplitMix64.
-pub struct Random(u64);
+pub struct Random(pub u64);
 
 impl Random {
     pub fn new(seed: u64) -> Self {

@@ -1,13 +1,13 @@
 //! Checks that all replicas of a shard have the same state, regardless of their history. They run
-//! on every block of every seed of the model.
+//! on every block of some of the model's seeds.
 //!
 //! Besides the leader with its proposals and the follower of the log, a third engine is restored
 //! from a checkpoint now and then and follows the tail. A leader that dies comes back from a
 //! checkpoint, from the log, or was only deposed. Checkpoints that the leader writes in slices,
 //! while blocks are applied in between, must equal the bytes that the follower writes in one call.
 
+use super::Random;
 use super::driver::{Store, World};
-use super::model::Random;
 use crate::{CHUNK_BYTES_MAX, Engine, Input, Now, Outputs, Slice, Stats};
 
 pub struct Replicas {

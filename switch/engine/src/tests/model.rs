@@ -1,90 +1,78 @@
-//! The seeded model holds under every seed, and catches every mutated rule.
+//! The seeded model holds under its fixed seeds, catches every mutated rule, and searches new seeds.
 
 use crate::mutation::Mutation;
-use crate::testing::model::run_seed;
+use crate::testing::model::{Product, Shape, run_seed};
+use crate::testing::search::{Search, violation};
 use std::ops::Range;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use switch_channel::wechatpay::ORDER;
 
-/// `None` when the seed shows no violation, else what was violated.
-fn violation(seed: u64, mutation: Option<Mutation>, rogue: bool) -> Option<String> {
-    let result =
-        catch_unwind(AssertUnwindSafe(|| run_seed(seed, mutation, rogue, &ORDER.contract)));
-    result.err().map(|panic| {
-        let text = panic.downcast_ref::<String>().cloned();
-        text.or_else(|| panic.downcast_ref::<&str>().map(|s| s.to_string())).unwrap_or_default()
-    })
+const SEEDS: u64 = 5_000;
+/// An ignored test runs the rest.
+const FIRST_SEEDS: u64 = 400;
+
+fn shape(seed: u64) -> Shape {
+    let products = switch_channel::products();
+    let products =
+        products.map(|it| Product { kind: it.kind, name: it.name, contract: it.contract });
+    Shape::drawn(seed, &Vec::from_iter(products))
 }
 
-const SEEDS: u64 = 2_000;
-/// The ignored tests run the rest.
-const FIRST_SEEDS: u64 = 120;
+fn run(seed: u64, mutation: Option<Mutation>) -> Result<u64, String> {
+    violation(|| run_seed(seed, shape(seed), mutation, false))
+}
 
-fn hold(seeds: Range<u64>, rogue: bool) {
-    for seed in seeds.clone() {
-        if let Some(violated) = violation(seed, None, rogue) {
-            panic!("ENGINE_SEED={seed} violates {violated}");
-        }
-    }
+fn hold(seeds: Range<u64>) {
+    let run =
+        |seed| run(seed, None).unwrap_or_else(|it| panic!("SEARCH_SEED={seed} violates {it}"));
+    let payments: u64 = seeds.clone().map(run).sum();
+    assert!(payments > 6 * (seeds.end - seeds.start), "only {payments} payments have begun");
     // `.ci/run` looks for this line.
     println!("seeds {seeds:?} hold");
 }
 
-/// The seed that `ENGINE_SEED` names, or else the first `count`.
-fn chosen_seeds(count: u64) -> Range<u64> {
-    let one = std::env::var("ENGINE_SEED").ok().and_then(|seed| seed.parse().ok());
-    one.map_or(0..count, |seed: u64| seed..seed + 1)
-}
-
 #[test]
-fn sound_rules_hold_under_every_seed() {
-    hold(chosen_seeds(FIRST_SEEDS), false);
+fn sound_rules_hold_under_the_first_seeds() {
+    hold(0..FIRST_SEEDS);
 }
 
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn sound_rules_hold_under_the_remaining_seeds() {
-    hold(FIRST_SEEDS..SEEDS, false);
-}
-
-/// The switch refunds charges that appear after their attempt ended, and charges that the channel
-/// kept despite a reversal. No answer changes because of them.
-#[test]
-fn orphans_are_compensated_under_every_seed() {
-    hold(chosen_seeds(FIRST_SEEDS / 4), true);
+    hold(FIRST_SEEDS..SEEDS);
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
-fn orphans_are_compensated_under_the_remaining_seeds() {
-    hold(FIRST_SEEDS / 4..SEEDS / 4, true);
-}
-
-fn must_be_caught(mutation: Mutation) {
-    let rogue = mutation == Mutation::LateSuccessFlipsClosed;
-    let caught =
-        (0..SEEDS).find_map(|seed| violation(seed, Some(mutation), rogue).map(|v| (seed, v)));
-    let (seed, violated) = caught.unwrap_or_else(|| panic!("{mutation:?} went unnoticed"));
-    println!("{mutation:?} caught at seed {seed}: {violated}");
+#[cfg_attr(not(debug_assertions), ignore = "a release build cannot break a rule")]
+fn search() {
+    let search = Search {
+        package: "switch-engine",
+        shape: |seed| format!("{:?}", shape(seed)),
+        run: |seed, is_traced| run_seed(seed, shape(seed), None, is_traced),
+        canary: |seed| _ = run_seed(seed, shape(seed), Some(Mutation::TimeoutIsDecline), false),
+        canary_violates: "is charged",
+    };
+    search.start();
 }
 
 #[test]
 #[cfg_attr(not(debug_assertions), ignore = "a release build cannot break a rule")]
 fn every_mutated_rule_is_caught() {
-    for mutation in [
-        Mutation::TimeoutIsDecline,
-        Mutation::NotFoundIsFinal,
-        Mutation::GiveUpIsFailed,
-        Mutation::SendBeforeCommitted,
-        Mutation::AnswerBeforeCommitted,
-        Mutation::LateSuccessFlipsClosed,
-        Mutation::DoubtDropsReservation,
-        Mutation::CancelIgnoresRefunds,
-        Mutation::NewNumberOnRefundRetry,
-        Mutation::CopyIsNew,
-        Mutation::LeavesUnstored,
-        Mutation::LostChargeIsRetried,
+    for (mutation, violated) in [
+        (Mutation::TimeoutIsDecline, "is charged"),
+        (Mutation::NotFoundIsFinal, "is charged"),
+        (Mutation::GiveUpIsFailed, "is charged"),
+        (Mutation::SendBeforeCommitted, "2: "),
+        (Mutation::AnswerBeforeCommitted, "6: "),
+        (Mutation::LateSuccessFlipsClosed, ""),
+        (Mutation::DoubtDropsReservation, ""),
+        (Mutation::CancelIgnoresRefunds, ""),
+        (Mutation::NewNumberOnRefundRetry, "9: "),
+        (Mutation::CopyIsNew, ""),
+        (Mutation::LeavesUnstored, ""),
+        (Mutation::LostChargeIsRetried, "is charged"),
+        (Mutation::RestoreIsFailover, "was PAID and is undone"),
+        (Mutation::AbsentIsUnpaid, "is denied but charged"),
     ] {
-        must_be_caught(mutation);
+        let is_caught = |seed| run(seed, Some(mutation)).is_err_and(|it| it.contains(violated));
+        assert!((0..SEEDS).any(is_caught), "{mutation:?} went unnoticed");
     }
 }

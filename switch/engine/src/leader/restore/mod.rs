@@ -4,7 +4,7 @@
 //! `screen` holds a request back, `probe` queries the providers, `verdict` interprets the results,
 //! and `adopt` records a lost charge. `claims` starts probes that no request does, and `links`
 //! and `findings` have the rules for the checkout and for open payments. Tested in `tests/rules/restore/window.rs` and
-//! `testing/model/windows.rs`.
+//! `testing/model/restore.rs`.
 
 mod adopt;
 mod backlog;

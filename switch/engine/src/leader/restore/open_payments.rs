@@ -3,7 +3,7 @@
 //! The lost end of the log may have reported such a payment as PAID, by its last known attempt or
 //! by a later one. So the leader only queries it, and leaves what it cannot prove to operators.
 //! These are rules of the leader alone, and need no format level. Tested in
-//! `tests/rules/restore/restored.rs` and `testing/model/restores.rs`.
+//! `tests/rules/restore/restored.rs` and `testing/model/restore.rs`.
 
 use crate::leader::{Facts, Statement};
 use crate::order::{AttemptState, CancelCause, Class};

@@ -10,12 +10,12 @@ use protocol::id::{MchId, ShortText};
 use protocol::message::{Offer, OrderReply, RefundReply};
 use storage::{CHAIN_START, chain_next};
 
-use super::channel::{Channels, Charge};
 use super::setup::{LIMITED_BURST, LIMITED_INTERVAL_US, MS, SECOND, Setup};
 use super::site::Process;
 use crate::engine::order::{AttemptState, FollowUpKind};
 use crate::engine::output::{AlarmKind, Outputs, Send};
 use crate::engine::record::{Begin, Record, Records};
+use crate::engine::testing::providers::{Channels, Charge, check_follow_ups, shares};
 use crate::engine::{Engine, Now, OrderView};
 
 /// A block of a shard's log that some site has applied.
@@ -428,7 +428,7 @@ impl Checker {
         };
         check_offers(key, &view, channels);
         check_refunds(key, &view, channels, prefix);
-        super::shares::check(key, &view, channels, prefix);
+        shares::check(key, &view, channels, prefix);
     }
 
     /// Final check: everything has ended, all sites agree, the books balance, and everything
@@ -485,20 +485,7 @@ fn check_offers(key: usize, view: &OrderView, channels: &Channels) {
 }
 
 fn check_refunds(key: usize, view: &OrderView, channels: &Channels, prefix: &str) {
-    let held: i64 = view
-        .refunds
-        .iter()
-        .filter(|r| r.kind.reduces_payment() && r.state != RefundState::Failed)
-        .map(|r| r.amount)
-        .sum();
-    assert!(held <= view.amount, "8: {key} holds {held} of {}", view.amount);
-    let merchants = view.refunds.iter().position(|r| r.kind == FollowUpKind::Merchant);
-    let reversal = view.refunds.iter().position(|r| r.kind == FollowUpKind::Reversal);
-    if let (Some(refund), Some(reversal)) = (merchants, reversal) {
-        assert!(refund > reversal, "10: {key} was reversed after a refund");
-        let failed = view.refunds[reversal].state == RefundState::Failed;
-        assert!(failed, "10: {key} was refunded after a reversal");
-    }
+    check_follow_ups(key, view);
     for charge in channels.charges(prefix) {
         let (back, taken) = (charge.given_back(), charge.taken());
         assert!(back <= taken, "8: {key} gave back {back} of a charge that holds {taken}");

@@ -3,7 +3,6 @@
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 
-use super::channel::Said;
 use super::client::{Ask, item};
 use super::hand::{ALL, Sites, next, round};
 use super::setup::{MS, SECOND};
@@ -12,6 +11,7 @@ use crate::config::LevelSettings;
 use crate::engine::config::{CardConfig, CardRefunds, TracePeriod, TraceRange};
 use crate::engine::input::{AccountOf, AdminCommand, AdminInput, Operation};
 use crate::engine::output::{Fields, Send};
+use crate::engine::testing::providers::Said;
 use crate::engine::{Input, Level};
 use crate::queues::exchange::Item;
 use crate::worker::snapshot::Capabilities;

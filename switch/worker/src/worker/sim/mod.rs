@@ -23,10 +23,8 @@
 //! | `faults` | which faults, when |
 //! | `setup` | the parameters that a seed picks at the start |
 //! | `site`, `disk` | a site across restarts, its disk in virtual time |
-//! | `client`, `channel`, `service` | simulated gateways, native channels and adapters' products |
-//! | `host` | a simulated acquirer |
-//! | `authorisations`, `cluster/captures` | providers that reserve and capture; merchants who race them |
-//! | `shares` | the invariants of profit sharing |
+//! | `client` | simulated gateways; the providers are in `engine::testing` |
+//! | `cluster/captures` | merchants who race captures and voids |
 //! | `check` | the invariants |
 //! | `rig` | consensus that refuses blocks early |
 //! | `random` | the trace of a run |
@@ -38,9 +36,7 @@
 //! | `history` | payments that have left memory, and a store that fails |
 //! | `level` | format levels: how a log begins, and what waits while one rises |
 
-mod authorisations;
 mod blocked;
-mod channel;
 mod check;
 mod client;
 mod cluster;
@@ -50,16 +46,13 @@ mod forced;
 mod hand;
 mod handover;
 mod history;
-mod host;
 mod level;
 mod operators;
 mod proposals;
 mod random;
 mod replaced;
 mod rig;
-mod service;
 mod setup;
-mod shares;
 mod site;
 mod tests;
 mod watermarks;

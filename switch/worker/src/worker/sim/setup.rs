@@ -17,6 +17,7 @@ use crate::engine::config::{
 use crate::engine::merchant::{Limits, Merchant, MerchantStatus};
 use crate::engine::mutation::Mutation;
 use crate::engine::testing::mix::Mix;
+use crate::engine::testing::providers::Terms;
 use crate::engine::{EngineConfig, Level};
 use crate::replica::Timing;
 use crate::worker::WorkerSettings;
@@ -387,6 +388,17 @@ impl Setup {
     /// The product that a channel charges with; `None`: it is a native channel.
     pub(super) fn product(&self, channel: u16) -> Option<&'static Product> {
         self.products[usize::from(channel) - 1]
+    }
+
+    pub(super) fn terms(&self, channel: u16) -> Terms<'_> {
+        Terms {
+            channel: &self.channels[usize::from(channel) - 1],
+            defers_outcomes: self.product(channel).is_some_and(|it| it.contract.defers_outcomes),
+            authorises: self.authorises,
+            shares: self.shares,
+            // The simulated operators decide only whole amounts.
+            approves_parts: self.patient,
+        }
     }
 
     /// When an offer that cannot be withdrawn stops working, microseconds of the run: as late as

@@ -213,3 +213,17 @@ fn a_retried_order_that_is_unpaid_fails_over_after_its_query() {
         assert!(world.out.sends.iter().any(is_failover), "{status:?}");
     }
 }
+
+#[test]
+fn an_attempt_without_an_offer_is_sought_under_its_retrys_id() {
+    let channel = service(1).under_contract("wechatpay", &ORDER.contract, String::new());
+    let world = &mut world_with(vec![channel]);
+    world.charged("a", 100);
+    world.restore_at(world.log.len());
+    for (ordinal, status) in [(1, Reversed), (2, Success)] {
+        let query = next(world, Operation::Query);
+        assert_eq!(query.operation.ordinal, ordinal);
+        world.answer(&query, status);
+    }
+    assert_eq!(world.view("a").state, OrderState::Paid);
+}

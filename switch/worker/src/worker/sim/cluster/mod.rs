@@ -28,7 +28,6 @@ use bytes::Bytes;
 use raft::eraftpb::Entry;
 use storage::disk::Tear;
 
-use super::channel::{Channels, Later};
 use super::check::Checker;
 use super::client::{Ask, Clients};
 use super::faults::{self, Fault, Moment};
@@ -39,6 +38,7 @@ use crate::engine::Input;
 use crate::engine::Stats;
 use crate::engine::input::{Evidence, OperationId, Waiter};
 use crate::engine::output::{ReplyBody, Send};
+use crate::engine::testing::providers::{Channels, Later};
 use crate::queues::exchange::Item;
 use crate::queues::exchange::Listen;
 use crate::replica::Wanted;
@@ -258,7 +258,7 @@ impl Cluster {
             stuck: lasting::Stuck::default(),
             busy: busy::Busy::default(),
             narrow: None,
-            channels: Channels::new(setup.channels.len()),
+            channels: Channels::new(setup.channels.len(), setup.mix),
             detours: BTreeMap::new(),
             down: BTreeMap::new(),
             severed_until_us: BTreeMap::new(),

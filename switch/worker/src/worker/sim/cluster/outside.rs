@@ -267,7 +267,13 @@ impl Cluster {
     pub(super) fn arrive(&mut self, site: u8, life: u32, send: &Send) {
         self.checker.arrives(send);
         let wall_ms = (START_WALL + self.now() + self.setup.skew_us / 2) / 1000;
-        let acted = self.channels.act(send, wall_ms, &self.setup, self.faults, &mut self.random);
+        let acted = self.channels.act(
+            send,
+            wall_ms,
+            self.setup.terms(send.channel),
+            self.faults,
+            &mut self.random,
+        );
         let key = self.key_of(send);
         if self.verbose {
             println!("{:>10} acts {key} {:?} {:?}", self.now(), send.operation, acted.evidence);

@@ -5,12 +5,12 @@ use protocol::channel::ChannelStatus;
 use protocol::id::ShortText;
 use protocol::message::Offer;
 
-use super::super::channel::{Later, Said};
 use super::super::setup::{MS, SECOND};
 use super::{Cluster, Event};
 use crate::channel::{self, Product};
 use crate::engine::input::{AccountOf, AdminCommand};
 use crate::engine::output::Send;
+use crate::engine::testing::providers::{Later, Said};
 
 impl Cluster {
     /// A service has made an offer, which no payer has seen yet.

@@ -37,51 +37,51 @@ fn search(flaw: Flaw, by: &[&str], run: impl Fn(u64) -> Option<String>) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn a_send_before_begin_is_durable_is_found() {
     found(Flaw::Rule(Mutation::SendBeforeCommitted), &["2:"]);
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn an_acknowledgement_before_commit_is_found() {
     found(Flaw::Rule(Mutation::AnswerBeforeCommitted), &["6:"]);
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn a_vote_forgotten_over_a_restart_is_found() {
     found(Flaw::ForgetVote, &["two leaders"]);
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn a_missing_fsync_is_found() {
     found(Flaw::SkipSync, &["logs of shard", "forgotten", "to_commit", "4:", "6:", "two leaders"]);
 }
 
 /// The flaw is also found by its consequences if the site that it stopped is restarted.
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn a_missing_fsync_is_found_by_its_consequences() {
     let by = ["logs of shard", "to_commit", "4:", "6:", "two leaders"];
     found(Flaw::SkipSyncStartAgain, &by);
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn a_state_that_counts_before_it_is_durable_is_found() {
     found(Flaw::HastyState, &["site"]);
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn a_fail_over_on_time_out_is_found() {
     found(Flaw::Rule(Mutation::TimeoutIsDecline), &["1:", "3:"]);
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn a_forwarded_copy_that_executes_after_its_rejection_is_found() {
     for flaw in [Flaw::Rule(Mutation::StaleForwardExecutes), Flaw::ForgetsCopies] {
         found_in(Shape { forwards: true, ..Shape::of(3) }, flaw, &["27:"]);
@@ -99,26 +99,26 @@ fn a_read_without_barrier_is_found() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn proposals_kept_over_a_step_down_are_found() {
     let by = ["4:", "6:", "16-18:", "block", "state of shard"];
     found(Flaw::Rule(Mutation::StepDownKeepsProposals), &by);
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn limits_that_start_anew_after_a_takeover_are_found() {
     found(Flaw::Rule(Mutation::LimitsStayUnused), &["13:"]);
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn a_replaced_leader_that_goes_on_sending_is_found() {
     found(Flaw::Rule(Mutation::SendWithoutLease), &["12:"]);
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn a_lease_that_outlives_its_promise_is_found() {
     let flaw = Flaw::Rule(Mutation::LeaseOutlivesPromise);
     let shape = Shape::of(3).steady(Level::FIRST).with(flaw);
@@ -141,7 +141,7 @@ fn each_broken_rule_of_captures_is_found() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn each_broken_rule_of_shares_is_found() {
     for (rule, by) in [
         (Mutation::NewNumberOnRefundRetry, "30: a share"),
@@ -162,21 +162,21 @@ fn a_slow_leader_that_keeps_its_shards_is_found() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn a_leader_that_has_not_applied_all_is_found() {
     let by = ["4:", "6:", "16-18:", "block", "state of shard", "site"];
     found(Flaw::Rule(Mutation::LeadsTooEarly), &by);
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn a_payment_that_leaves_memory_before_its_newest_state_is_stored_is_found() {
     let by = ["1:", "4:", "6:", "8:", "9:", "16-18:", "20:", "block", "state of shard"];
     found(Flaw::Rule(Mutation::LeavesUnstored), &by);
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn a_refund_that_does_not_wait_for_an_outcome_is_found() {
     let by = ["4:", "6:", "8:", "9:", "16-18:", "20:", "block", "state of shard"];
     let (flaw, shape) =
@@ -196,20 +196,20 @@ fn a_refund_that_does_not_wait_for_an_outcome_is_found() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn a_refused_block_that_is_joined_with_a_stamp_is_found() {
     found_in(Shape::of(3).varied(), Flaw::JoinsStamp, &["block"]);
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn an_offer_that_is_given_up_while_its_payer_can_pay_is_found() {
     let flaw = Flaw::Rule(Mutation::ShownOfferEndsUnseen);
     found_in(Shape::of(3).varied(), flaw, &["1:", "3:"]);
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
+#[ignore = "slow: .ci/run long"]
 fn an_order_that_is_closed_while_its_offer_still_works_is_found() {
     let flaw = Flaw::Rule(Mutation::UnknownOrderIsUnpayable);
     let product = crate::channel::products()

@@ -5,8 +5,9 @@ use protocol::code::OrderState;
 use super::bounded;
 use crate::engine::Input;
 use crate::engine::input::Operation;
+use crate::engine::testing::mix::Mix;
+use crate::engine::testing::providers::{Channels, Charge};
 use crate::queues::exchange::Item;
-use crate::worker::sim::channel::{Channels, Charge};
 use crate::worker::sim::client::{Ask, item};
 use crate::worker::sim::hand::{ALL, Sites, round};
 use crate::worker::sim::level::{NEW, lead, with_merchants};
@@ -48,7 +49,7 @@ impl Cities {
         });
         lead(&mut sites);
         with_merchants(&mut sites);
-        Self { sites, channels: Channels::new(2), random }
+        Self { sites, channels: Channels::new(2, Mix::EVEN), random }
     }
 
     /// With only one channel, no payment fails over.
@@ -80,7 +81,9 @@ impl Cities {
                     continue;
                 }
                 let wall_ms = (START_WALL + sites.clock.get()) / MS;
-                let evidence = channels.act(send, wall_ms, &sites.setup, false, random).evidence;
+                let evidence = channels
+                    .act(send, wall_ms, sites.setup.terms(send.channel), false, random)
+                    .evidence;
                 if internet == Internet::Up {
                     sites.push(
                         site,

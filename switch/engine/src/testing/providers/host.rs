@@ -6,11 +6,10 @@ use std::collections::BTreeMap;
 use protocol::channel::ChannelStatus;
 use protocol::id::ChannelNo;
 
-use super::channel::{Charge, Request, Said};
-use super::setup::Setup;
-use crate::engine::config::CardRefunds;
-use crate::engine::input::Operation;
-use crate::engine::output::Send;
+use super::{Charge, Request, Said, Terms};
+use crate::config::CardRefunds;
+use crate::input::Operation;
+use crate::output::Send;
 
 /// The transactions that have reached the hosts, by channel and trace number: our number and time.
 #[derive(Default)]
@@ -31,20 +30,24 @@ impl Journal {
     }
 }
 
-/// The host acts on a request.
-pub(super) fn act(setup: &Setup, charge: &mut Charge, request: &Request) -> Said {
+/// The host acts on a request. After `memory_ms`, it pays the repeat of a refund again.
+pub(super) fn act(
+    terms: Terms,
+    memory_ms: u64,
+    charge: &mut Charge,
+    request: &mut Request,
+) -> Said {
     let (send, number) = (request.send, request.send.request.charge_no);
-    let channel = &setup.channels[usize::from(send.channel) - 1];
+    let channel = terms.channel;
     Said::Status(match send.operation.operation {
         Operation::Query | Operation::QueryRefund => panic!("C19: {number} is queried"),
         Operation::Charge => {
             let before = std::mem::replace(&mut charge.began_ms, request.wall_ms);
             assert_eq!(before, 0, "C19: the purchase {number} is sent twice");
-            if charge.is_shut(channel.fence_on_cancel) || request.chance >= 85 {
+            if charge.is_shut(channel.fence_on_cancel) || request.does("decline", 15) {
                 return Said::Status(ChannelStatus::Declined);
             }
-            // The simulated operators decide only whole amounts.
-            let is_partial = request.chance >= 75 && setup.patient;
+            let is_partial = terms.approves_parts && request.does("approve a part", 12);
             charge.amount = if is_partial { request.minor() / 2 } else { request.minor() };
             (charge.state, charge.charged) = (Some(ChannelStatus::Success), 1);
             if is_partial {
@@ -52,7 +55,7 @@ pub(super) fn act(setup: &Setup, charge: &mut Charge, request: &Request) -> Said
             }
             ChannelStatus::Success
         }
-        Operation::Reverse if charge.confirmed || request.chance >= 90 => {
+        Operation::Reverse if charge.confirmed || request.fails("fail a reversal or close", 10) => {
             ChannelStatus::Unavailable
         }
         Operation::Reverse => match (charge.amount, charge.reverse(channel.fence_on_cancel)) {
@@ -61,15 +64,24 @@ pub(super) fn act(setup: &Setup, charge: &mut Charge, request: &Request) -> Said
             _ => ChannelStatus::Unavailable,
         },
         Operation::Refund => {
-            let booked = charge.refunds.get(&request.refund_no());
+            let booked = charge
+                .refunds
+                .get(&request.refund_no())
+                .filter(|it| it.1 == ChannelStatus::Success);
             let is_advice = channel.cards().is_some_and(|it| it.refunds == CardRefunds::Advice);
             assert!(is_advice || booked.is_none(), "C19: a refund of {number} is sent twice");
             // A refusal leaves no trace, and may also meet the repeat of what is booked.
-            if request.chance >= 80 {
+            if request.does("decline a refund", 20) {
                 return Said::Status(ChannelStatus::Declined);
             }
+            let mut id = request.refund_no();
+            if request.wall_ms - *charge.times_ms.entry(id.clone()).or_insert(request.wall_ms)
+                > memory_ms
+            {
+                id += " again";
+            }
             let paid_out = (request.minor(), ChannelStatus::Success);
-            charge.refunds.entry(request.refund_no()).or_insert(paid_out).1
+            charge.refunds.entry(id).or_insert(paid_out).1
         }
     })
 }

@@ -4,8 +4,8 @@
 use protocol::channel::ChannelStatus::{self, Declined, NotFound, Pending, Success};
 use protocol::channel::kind;
 
-use super::channel::{Charge, Request, Said};
-use crate::engine::config::ChannelConfig;
+use super::{Charge, Request, Said};
+use crate::config::ChannelConfig;
 
 /// What a ledger entry keeps of an authorisation. Its charge is `Pending` until the capture.
 #[derive(Clone, Debug, Default)]
@@ -19,7 +19,11 @@ pub(super) struct Authorisation {
 }
 
 /// The provider acts on a request; `None` if it is about a refund.
-pub(super) fn act(channel: &ChannelConfig, charge: &mut Charge, request: &Request) -> Option<Said> {
+pub(super) fn act(
+    channel: &ChannelConfig,
+    charge: &mut Charge,
+    request: &mut Request,
+) -> Option<Said> {
     let (asked, number) = (request.send.request.kind, request.send.request.charge_no);
     let is_query = matches!(asked, kind::QUERY | kind::QUERY_CAPTURE);
     assert!(channel.queryable || !is_query, "C19: {number} is queried");
@@ -43,16 +47,18 @@ pub(super) fn act(channel: &ChannelConfig, charge: &mut Charge, request: &Reques
     })
 }
 
-fn authorise(channel: &ChannelConfig, charge: &mut Charge, request: &Request) -> Said {
+fn authorise(channel: &ChannelConfig, charge: &mut Charge, request: &mut Request) -> Said {
     let sent = &request.send.request;
     let is_retry = std::mem::replace(&mut charge.authorisation.expires_ms, sent.time_expire_ms) > 0;
     assert!(channel.idempotent_pay || !is_retry, "C20: {} is sent twice", sent.charge_no);
     if charge.state.is_none() {
-        let declines = request.has_expired() || request.chance >= 92;
+        let declines = request.has_expired() || request.does("decline", 8);
         charge.state = Some(if declines { Declined } else { Pending });
-        charge.amount = if request.chance >= 85 { request.minor() / 2 } else { request.minor() };
+        charge.amount =
+            if request.fails("approve a part", 8) { request.minor() / 2 } else { request.minor() };
     }
-    match channel.cards().is_some() && charge.state == Some(Pending) && request.chance >= 88 {
+    let is_partial = charge.state == Some(Pending) && charge.amount < request.minor();
+    match channel.cards().is_some() && is_partial && request.random.percent(50) {
         true => Said::Partial(charge.amount),
         false => state(charge),
     }
@@ -66,16 +72,16 @@ fn state(charge: &Charge) -> Said {
     }
 }
 
-fn capture(channel: &ChannelConfig, charge: &mut Charge, request: &Request) -> ChannelStatus {
+fn capture(channel: &ChannelConfig, charge: &mut Charge, request: &mut Request) -> ChannelStatus {
     let (number, known) = (request.send.request.charge_no, &mut charge.authorisation);
     let card = request.send.service.as_ref().and_then(|service| service.card.as_ref());
     let this = (request.minor(), card.map(|card| card.trace));
     assert!(*known.requested.get_or_insert(this) == this, "28: {number} is captured twice");
     let is_declined = known.capture == Some(Declined);
     assert!(!known.has_void || is_declined, "29: {number} is captured after its void");
-    let is_host = channel.cards().is_some();
+    let (is_host, declines) = (channel.cards().is_some(), request.does("decline a capture", 15));
     // A host's decline leaves no trace, and may also meet the retry of what is booked.
-    if is_host && request.chance >= 85 {
+    if is_host && declines {
         return Declined;
     }
     if let Some(result) = known.capture {
@@ -83,7 +89,7 @@ fn capture(channel: &ChannelConfig, charge: &mut Charge, request: &Request) -> C
     }
     let is_reserved = charge.state == Some(Pending) && request.minor() <= charge.amount;
     assert!(is_reserved, "28: {number} captures what is not reserved");
-    if request.chance >= 85 || !is_host && request.wall_ms >= known.expires_ms {
+    if declines || !is_host && request.wall_ms >= known.expires_ms {
         return *known.capture.insert(Declined);
     }
     (charge.state, charge.amount, charge.charged) = (Some(Success), request.minor(), 1);

@@ -1,0 +1,169 @@
+//! Operators: they change accounts, and decide cases by the providers' ledgers at any moment.
+
+use super::{Business, Event, Model};
+use crate::config::EngineConfig;
+use crate::input::{AccountOf, AdminCommand, Word};
+use crate::order::{AttemptState, FollowUpKind};
+use crate::settings::{Change, Edit, Owner};
+use crate::testing::driver::{SECOND, World, mch, note, short};
+use crate::{AttemptView, OrderView, RefundView};
+use protocol::channel::ChannelStatus;
+use protocol::code::RefundState;
+use protocol::id::OutRefundNo;
+use protocol::money::Amount;
+
+pub(super) fn onboard(world: &mut World, business: Business) {
+    for command in assignments(&world.config, 0) {
+        world.command(command).expect("the level has accounts");
+    }
+    if business == Business::Sharing {
+        let edit = Edit::new(
+            Owner::Merchant(mch()),
+            Default::default(),
+            vec![Change::alipay_sharing(true)],
+        );
+        world.command(AdminCommand::EditSettings(edit.into())).expect("the level has the setting");
+    }
+}
+
+fn assignments(config: &EngineConfig, account: u8) -> Vec<AdminCommand> {
+    let kinds = config.channels.iter().filter_map(|it| Some(it.service.as_ref()?.kind));
+    let (whose, account) = (AccountOf::Merchant(mch()), format!("account-{account}"));
+    kinds
+        .map(|kind| AdminCommand::PutAccount { whose, kind, account: account.as_str().into() })
+        .collect()
+}
+
+pub(super) fn needs_operators(view: &OrderView) -> bool {
+    view.attempts.iter().any(|it| it.state == AttemptState::Manual)
+        || view.refunds.iter().any(|it| it.state == RefundState::Manual)
+}
+
+impl Model {
+    pub(super) fn assign_accounts(&mut self, account: u8) {
+        self.trace(format_args!("operators assign account-{account}"));
+        for command in assignments(&self.world.config, account) {
+            self.command(command).expect("an account can change at any time");
+        }
+    }
+
+    pub(super) fn call_operators(&mut self, sale: usize) {
+        let after_us = SECOND + self.any_delay(600 * SECOND);
+        self.plan(after_us, Event::Decision(sale));
+    }
+
+    /// A decision can be rejected or lost, so operators return until nothing is MANUAL.
+    pub(super) fn decide(&mut self, sale: usize) {
+        let Some(view) = self.sales[sale].view.clone().filter(needs_operators) else { return };
+        self.disturb(sale, 0);
+        if let Some(attempt) = view.attempts.last().filter(|it| it.state == AttemptState::Manual) {
+            let word = self.examine_charge(sale, &view, attempt);
+            self.submit_decision(sale, &view, None, word);
+        }
+        for it in view.refunds.iter().filter(|it| it.state == RefundState::Manual) {
+            let word = if self.examine_follow_up(sale, &view, it) {
+                Word::Moved(None)
+            } else {
+                Word::NotMoved
+            };
+            self.submit_decision(sale, &view, Some(it.out_refund_no), word);
+        }
+        self.call_operators(sale);
+    }
+
+    fn submit_decision(
+        &mut self,
+        sale: usize,
+        view: &OrderView,
+        out_refund_no: Option<OutRefundNo>,
+        word: Word,
+    ) {
+        let (mch_id, out_trade_no) = (view.mch_id, view.out_trade_no);
+        let (second, notes) = (short("ben"), Box::new([note("ledger"); 2]));
+        self.world.out.admin.clear();
+        self.submit(AdminCommand::Decide {
+            mch_id,
+            out_trade_no,
+            out_refund_no,
+            word,
+            second,
+            notes,
+        });
+        self.trace(format_args!(
+            "#{sale} decision {out_refund_no:?} {word} {:?}",
+            self.world.out.admin
+        ));
+    }
+
+    /// The ledger's ID of an attempt's charge. An adopted payment does not know the charge's time.
+    fn ledger_id(&self, attempt: &AttemptView) -> String {
+        let AttemptView { channel, charge_no, account, began_ms, .. } = attempt;
+        let mut entries = self.providers.entries(charge_no.as_str());
+        match entries
+            .find(|(at, id, it)| at == channel && it.charged > 0 && (id.contains(&**account)))
+        {
+            Some((_, id, _)) => id.to_owned(),
+            None => self.providers.id(self.channel(*channel), *charge_no, account, *began_ms),
+        }
+    }
+
+    /// Operators look the charge up, and have the provider block it if it is unpaid.
+    fn examine_charge(&mut self, sale: usize, view: &OrderView, attempt: &AttemptView) -> Word {
+        let id = self.ledger_id(attempt);
+        let is_paid = self.providers.decide_charge(attempt.channel, &id);
+        if self.is_restored() {
+            // What a lost log did elsewhere is settled at the providers (docs/operate/backup.md).
+            let it = &mut self.sales[sale];
+            it.is_exempt |= self.providers.entries(&it.prefix).any(|(at, other, charge)| {
+                (at, other) != (attempt.channel, &*id)
+                    && (charge.charged > 0 || charge.waits_for_payer())
+                    || charge.refunds.values().any(|refund| refund.0 == charge.amount)
+            });
+        }
+        let taken = self.providers.charge(attempt.channel, &id).amount;
+        let amount = Amount::new(taken).filter(|_| taken != view.amount);
+        if !is_paid {
+            Word::NotMoved
+        } else if !self.sales[sale].was_paid && (amount.is_some() || self.happens("give back", 20))
+        {
+            Word::GiveBack(amount)
+        } else {
+            Word::Moved(amount)
+        }
+    }
+
+    /// The same for a follow-up. Returns whether it has moved money.
+    fn examine_follow_up(&mut self, sale: usize, view: &OrderView, it: &RefundView) -> bool {
+        let attempt = &view.attempts[usize::from(it.attempt) - 1];
+        let (channel, charge) = (attempt.channel, self.ledger_id(attempt));
+        if it.kind == FollowUpKind::Capture {
+            return self.providers.decide_capture(channel, &charge);
+        }
+        let id = self.providers.id(self.channel(channel), it.refund_no, "", it.created_at_ms);
+        let mut is_paid = self.providers.decide_refund(channel, &charge, &id, it.amount);
+        let entry = self.providers.charge(channel, &charge);
+        if it.kind.is_sharing() {
+            entry.shares.insert(id, it.receiver.clone());
+            return is_paid;
+        }
+        // A lost log may have sent the refund under another ID, or another refund under this one.
+        if self.sales[sale].has_lost_follow_ups {
+            let same = entry
+                .refunds
+                .iter_mut()
+                .filter(|(id, other)| other.0 == it.amount && !entry.shares.contains_key(*id));
+            is_paid = false;
+            for (_, (_, status)) in same
+                .filter(|(_, it)| matches!(it.1, ChannelStatus::Pending | ChannelStatus::Success))
+            {
+                (*status, is_paid) = (ChannelStatus::Success, true);
+            }
+        }
+        // No merchant would request this refund again, so operators have the provider make it.
+        if !is_paid && self.shadow.is_ours_to_end(view.sequence, it.kind) {
+            entry.refunds.insert(id, (it.amount, ChannelStatus::Success));
+            return true;
+        }
+        is_paid
+    }
+}

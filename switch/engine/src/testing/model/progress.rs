@@ -1,0 +1,146 @@
+//! Checks that the engine makes the progress that users are promised.
+//!
+//! A fault excuses only the sales that it hits, and only for a while. These checks therefore apply
+//! in the middle of a run, and across changes of leader.
+
+use super::Model;
+use super::restore::Stage;
+use crate::order::{AttemptState, CancelCause, FollowUpKind};
+use crate::testing::driver::SECOND;
+use crate::{AttemptView, Level, OrderView};
+use protocol::channel::ChannelStatus;
+use protocol::code::RefundState;
+
+/// The time between two checks.
+const PERIOD_US: u64 = 10 * SECOND;
+/// The time for a few commits, and for requests that wait for their channel's budget.
+const SLACK_US: u64 = 8 * SECOND;
+
+/// What has happened to a sale, on the monotonic clock.
+#[derive(Default)]
+pub(super) struct Clocks {
+    /// When its latest request or record was made.
+    pub(super) active_us: u64,
+    /// When its latest fault has ended, or will; 0: it had none.
+    disturbed_us: u64,
+    /// When its payer or provider last acted without a request.
+    pub(super) payer_us: u64,
+    /// When its trade was first found open although it is cancelled or abandoned.
+    unwanted_us: Option<u64>,
+    pub(super) has_alarm: bool,
+}
+
+impl Model {
+    pub(super) fn disturb(&mut self, sale: usize, length_us: u64) {
+        let (until_us, clocks) = (self.now() + length_us, &mut self.sales[sale].clocks);
+        clocks.disturbed_us = clocks.disturbed_us.max(until_us);
+    }
+
+    /// A lost leader or link disturbs the sales that may have a request or record in flight.
+    pub(super) fn interrupt_requests(&mut self) {
+        for sale in 0..self.sales.len() {
+            if self.now() < self.sales[sale].clocks.active_us + 2 * SECOND {
+                self.disturb(sale, 0);
+            }
+        }
+    }
+
+    /// Nothing becomes MANUAL if each of its requests got its response.
+    pub(super) fn check_doubt(&self, sale: usize, view: &OrderView) {
+        let is_certain = self.sales[sale].clocks.disturbed_us == 0
+            && self.shape.level == Level::NEWEST
+            && !self.is_restored();
+        // A payer can take longer than an impatient switch waits.
+        let is_manual = !self.shape.is_impatient
+            && view.attempts.iter().any(|it| it.state == AttemptState::Manual)
+            || view
+                .refunds
+                .iter()
+                .any(|it| it.state == RefundState::Manual && it.kind != FollowUpKind::Orphan);
+        assert!(
+            !(is_certain && is_manual),
+            "C11: #{sale} is MANUAL although its outcome is certain"
+        );
+    }
+
+    /// Checks the open payments before the clock jumps to `at_us`.
+    pub(super) fn check_progress(&mut self, at_us: u64) {
+        let is_busy = !self.sealed.is_empty() || self.world.engine.is_walking();
+        if at_us / PERIOD_US == self.now() / PERIOD_US || is_busy || self.stage == Stage::Destroyed
+        {
+            return;
+        }
+        for sequence in Vec::from_iter(self.shadow.unfinished()) {
+            let sale = self.sale_of(sequence);
+            self.check_timers(sale, sequence);
+            if !self.is_restored() {
+                let view = self.sales[sale].view.as_ref().expect("it is committed");
+                self.check_deadlines(sale, view.attempts.last().expect("an attempt"), at_us);
+                self.check_closes(sale, sequence, at_us);
+            }
+        }
+    }
+
+    /// Every open case has a timer, or waits for operators.
+    fn check_timers(&self, sale: usize, sequence: u64) {
+        use AttemptState::{Awaiting, Reversing, Unknown};
+        let engine = &self.world.engine;
+        let order = &engine.state.orders[sequence];
+        let is_open = matches!(order.attempt.state, Unknown | Awaiting | Reversing);
+        let attempt = (is_open && !engine.is_capturing(sequence)).then_some(order.live.case);
+        let follow_ups =
+            engine.refunds_of(sequence).filter(|(_, it)| it.state == RefundState::Processing);
+        for case in follow_ups.map(|(_, it)| it.live.case).chain(attempt) {
+            let due_us = engine.leader.resolver.cases.get(case).map(|it| it.due_us);
+            let has_timer = due_us.zip(engine.next_due()).is_some_and(|(own, next)| own >= next);
+            assert!(has_timer, "C11: an open case of #{sale} has no timer");
+        }
+    }
+
+    /// The alarm and the reversal of a charge in doubt count from its start, whoever leads.
+    fn check_deadlines(&self, sale: usize, attempt: &AttemptView, at_us: u64) {
+        let (channel, clocks) = (self.channel(attempt.channel), &self.sales[sale].clocks);
+        // Level 1 does not date attempts.
+        if attempt.began_ms == 0
+            || attempt.state != AttemptState::Unknown
+            || at_us < self.leads_since_us + SLACK_US
+        {
+            return;
+        }
+        let began_us = self.now() - (self.world.now.wall_us - attempt.began_ms * 1000);
+        // A request that is in flight at a deadline may take its whole timeout.
+        let is_past = |due_us: u64| at_us > due_us + 2 * channel.reply_timeout_us + SLACK_US;
+        let lacks_alarm = !clocks.has_alarm && is_past(began_us + channel.in_doubt_alarm_us);
+        assert!(!lacks_alarm, "C11: the alarm of #{sale} is overdue");
+        let due_us = clocks.disturbed_us.max(began_us + channel.reverse_after_us);
+        // An attempt that returns from MANUAL gets a new clock.
+        let reverses =
+            channel.reversible && channel.reverse_after_us > 0 && !self.shape.is_impatient;
+        assert!(!(reverses && is_past(due_us)), "C11: the reversal of #{sale} is overdue");
+    }
+
+    /// A trade that nobody wants stops being payable once its provider works.
+    fn check_closes(&mut self, sale: usize, sequence: u64, at_us: u64) {
+        let is_cancelled = self.shadow.state.orders[sequence].cancel == CancelCause::Merchant;
+        let it = &self.sales[sale];
+        let open = it.view.iter().flat_map(|it| &it.attempts).find(|attempt| {
+            let channel = self.channel(attempt.channel);
+            let is_unwanted = match attempt.state {
+                AttemptState::Void => !channel.reversible,
+                AttemptState::Manual => false,
+                _ => is_cancelled,
+            };
+            let mut trades = self.providers.charges(attempt.charge_no.as_str());
+            channel.rules.offers
+                && is_unwanted
+                && trades.any(|it| it.state == Some(ChannelStatus::Pending))
+        });
+        let Some(channel) = open.map(|it| self.channel(it.channel)) else { return };
+        let poll_us = channel.payer_plan_us.iter().max().expect("a plan");
+        let limit_us = 2 * (poll_us + channel.reply_timeout_us) + SLACK_US;
+        let clocks = &mut self.sales[sale].clocks;
+        let since_us = *clocks.unwanted_us.get_or_insert(self.world.now.mono_us);
+        let since_us = since_us.max(clocks.disturbed_us).max(clocks.payer_us);
+        assert!(at_us < since_us + limit_us, "C16: the closed trade of #{sale} stays payable");
+    }
+}

@@ -1,0 +1,141 @@
+//! A disaster loses the end of the log, while the providers keep their ledgers (C18 and C23).
+
+use super::operators::needs_operators;
+use super::shop::SHARES;
+use super::{Event, FAULTS_US, HOUR, Model, RUSH_US, Trouble};
+use crate::LostEntry;
+use crate::input::AdminCommand;
+use crate::testing::driver::{Store, full_import, lost, mch, no, short};
+use protocol::channel::{ChannelStatus, order_digest};
+use protocol::code::{OrderState, RefundState};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// Every backup has the first blocks, which set up the merchant.
+    Intact {
+        first_backup: usize,
+    },
+    /// No site runs.
+    Destroyed,
+    Restored {
+        first_term: u64,
+    },
+}
+
+impl Model {
+    pub(super) fn is_restored(&self) -> bool {
+        !matches!(self.stage, Stage::Intact { .. })
+    }
+
+    pub(super) fn is_lost_term(&self, term: u64) -> bool {
+        match self.stage {
+            Stage::Intact { .. } => false,
+            Stage::Destroyed => true,
+            Stage::Restored { first_term } => term < first_term,
+        }
+    }
+
+    /// Cuts the log after any record.
+    pub(super) fn destroy(&mut self) {
+        let Stage::Intact { first_backup } = self.stage else { return };
+        let setup = Vec::from_iter(self.world.log.drain(..first_backup));
+        self.world.split_log();
+        let records = self.world.log.len() as u64;
+        let lost_max = records.min(*self.random.pick(&[5, 20, records]));
+        self.world.log.truncate((records - self.random.between(0, lost_max)) as usize);
+        self.world.log.splice(..0, setup);
+        self.shadow = self.world.replay(self.world.log.len());
+        (self.stage, self.replicas, self.is_commit_planned) = (Stage::Destroyed, None, false);
+        self.sealed.clear();
+        self.agenda.retain(|_, it| !matches!(**it, Event::Request(..) | Event::AccountChange));
+        (0..self.sales.len()).for_each(|sale| self.lose_records(sale));
+        // Requests of the lost log are not in transit any more when the sites return.
+        let life_us = self.channel(1).max_msg_life_us.max(self.channel(2).max_msg_life_us);
+        let downtime_us = life_us + self.any_delay(HOUR);
+        self.plan(downtime_us, Event::Restore);
+    }
+
+    /// Keeps of a sale's outcomes what must still be true: money that has moved, and failed shares.
+    fn lose_records(&mut self, sale: usize) {
+        let it = &mut self.sales[sale];
+        let saved = self.shadow.order_view(&mch(), &no(&it.order_id));
+        let order = saved.as_ref().map(|it| &self.shadow.state.orders[it.sequence]);
+        // A cancellation or reversal that the backup has goes on, whatever became of it.
+        let is_undone =
+            order.is_some_and(|it| it.cancel.is_cancel() || it.attempt.reversal_started);
+        it.was_paid = it.view.as_ref().is_some_and(|it| it.state == OrderState::Paid) && !is_undone;
+        it.is_exempt |= self.shape.trouble == Trouble::BareRestore
+            && order.is_none_or(|it| it.state.is_final());
+        it.follow_ups.retain(|id, state| *state == RefundState::Success || SHARES.contains(id));
+        it.has_lost_follow_ups = it.view.as_ref().is_some_and(|it| !it.refunds.is_empty());
+        (it.view, it.outcome, it.blocked_ms) = (saved, None, None);
+        self.trace(format_args!("#{sale} in the backup: {:?}", self.sales[sale].view));
+    }
+
+    pub(super) fn restore(&mut self) {
+        self.trace(format_args!("the cluster is restored"));
+        self.world.store = Store::default();
+        if self.shape.trouble == Trouble::BareRestore {
+            self.world.restore_at(self.world.log.len());
+            self.world.engine.site.shard0.newest_restore = self.world.engine.newest_restore();
+        } else {
+            self.world.restore_with_hold(self.world.log.len());
+            let hold_us = self.any_delay(RUSH_US);
+            self.plan(hold_us, Event::Resume);
+            for sale in 0..self.sales.len() {
+                // Cards need the next period's trace numbers.
+                let pause_us = *self.random.pick(&[2 * RUSH_US, HOUR]);
+                self.plan_requests(sale, 0);
+                self.plan_requests(sale, pause_us);
+            }
+        }
+        self.stage = Stage::Restored { first_term: self.world.term };
+        self.shadow = self.world.replay(self.world.log.len());
+        self.faults_until_us = self.now() + FAULTS_US;
+        for sale in 0..self.sales.len() {
+            self.sales[sale].view = self.shadow.order_view(&mch(), &no(&self.sales[sale].order_id));
+            if self.sales[sale].view.as_ref().is_some_and(needs_operators) {
+                self.call_operators(sale);
+            }
+        }
+        self.connect();
+        // The manual has operators repeat the lost assignments first.
+        (0..=self.account).for_each(|account| self.assign_accounts(account));
+        self.plan_faults();
+    }
+
+    pub(super) fn resume(&mut self) {
+        self.trace(format_args!("operators resume"));
+        self.command(AdminCommand::ReleaseChannels { keep_held: true }).expect("it is on hold");
+        (1..=2).for_each(|channel| self.plan_within(3 * RUSH_US, Event::Import(channel)));
+    }
+
+    /// Imports what the provider's portal shows as paid or pending, and finishes the channel.
+    pub(super) fn import(&mut self, channel: u16) {
+        self.trace(format_args!("operators finish channel {channel}"));
+        let is_listed = |it| matches!(it, ChannelStatus::Success | ChannelStatus::Pending);
+        let mut entries = Vec::new();
+        for sale in &self.sales {
+            let order = Some(order_digest(&mch(), &no(&sale.order_id)));
+            for (_, id, charge) in self.providers.entries(&sale.prefix).filter(|it| it.0 == channel)
+            {
+                let account = id.split(' ').nth(1).unwrap_or_default();
+                let entry = |id: &str, is_refund, amount| {
+                    let id = short(id.split(' ').next().unwrap_or(id));
+                    LostEntry { order, account: account.into(), ..lost(id, is_refund, amount) }
+                };
+                entries.extend(
+                    charge.state.is_some_and(is_listed).then(|| entry(id, false, charge.amount)),
+                );
+                let refunds = charge
+                    .refunds
+                    .iter()
+                    .filter(|(id, it)| is_listed(it.1) && !charge.shares.contains_key(*id));
+                entries.extend(refunds.map(|(id, it)| entry(id, true, it.0)));
+            }
+        }
+        for command in [full_import(channel, entries), AdminCommand::FinishRestore { channel }] {
+            self.command(command).expect("C23: a true list is accepted");
+        }
+    }
+}

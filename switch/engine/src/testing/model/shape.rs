@@ -1,0 +1,195 @@
+//! What a seed decides before its run: the products, their timers, and the kind of trouble.
+
+use crate::Level;
+use crate::config::{
+    CardConfig, CardRefunds, ChannelConfig, Contract, EngineConfig, TracePeriod, TraceRange,
+};
+use crate::order::PayFlags;
+use crate::testing::Random;
+use crate::testing::driver::{SECOND, channel, config};
+use crate::testing::mix::Mix;
+
+/// An adapter's product. The engine does not depend on the adapters, so callers list them.
+#[derive(Clone, Copy)]
+pub struct Product {
+    pub kind: &'static str,
+    pub name: &'static str,
+    pub contract: Contract,
+}
+
+impl std::fmt::Debug for Product {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.kind, self.name)
+    }
+}
+
+/// The worst that happens in a run, beside the faults of its mix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trouble {
+    Ordinary,
+    /// Only leaders change, so no other fault excuses a delay or a MANUAL case.
+    OnlyFailovers,
+    /// No leader lasts as long as a reversal takes to become due.
+    Flapping,
+    /// The end of the log is lost, and a restore window opens.
+    Restore,
+    /// The same without a window. Only the payments that are open in the backup are protected.
+    BareRestore,
+    /// The channels break their contract: a charge can arrive after its message life.
+    LateCharges,
+    /// They also confirm reversals that they do not carry out.
+    FalseReversals,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Business {
+    Sales,
+    Sharing,
+    Authorisations,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Shape {
+    /// The products of both channels. `None` is a native channel.
+    pub products: [Option<Product>; 2],
+    pub business: Business,
+    pub trouble: Trouble,
+    /// Cases become MANUAL after a minute instead of two hours.
+    pub is_impatient: bool,
+    /// The format level at which the log begins.
+    pub level: Level,
+}
+
+impl Shape {
+    pub fn drawn(seed: u64, all: &[Product]) -> Self {
+        use Trouble::*;
+        let random = &mut Random::new(seed).fork();
+        let trouble = match random.below(20) {
+            0..=6 => Ordinary,
+            7..=8 => OnlyFailovers,
+            9..=11 => Flapping,
+            12..=16 => Restore,
+            17 => BareRestore,
+            18 => LateCharges,
+            _ => FalseReversals,
+        };
+        let mut draw = |other: Option<Product>| {
+            // The kind comes first, so that cards are as common as a wallet with many products.
+            let kind = *random.pick(&["native", "wechatpay", "alipay", "unionpay", "http", CARDS]);
+            let fits = |it: &&Product| it.kind == kind && other.is_none_or(|it| it.kind != kind);
+            let fitting = Vec::from_iter(all.iter().filter(fits));
+            (!fitting.is_empty() && !trouble.breaks_contract()).then(|| **random.pick(&fitting))
+        };
+        let first = draw(None);
+        let products = [first, draw(first)];
+        let business = match first.map(|it| it.kind) {
+            Some("wechatpay" | "alipay") if random.percent(40) => Business::Sharing,
+            None | Some(CARDS) if matches!(trouble, Ordinary | Flapping) && random.percent(25) => {
+                Business::Authorisations
+            }
+            _ => Business::Sales,
+        };
+        let is_plain = products.iter().all(Option::is_none) && business == Business::Sales;
+        let oldest = if is_plain { Level::FIRST } else { Level::PROVIDER_KEYS };
+        let level = if random.percent(25) { oldest } else { Level::NEWEST };
+        Self { products, business, trouble, is_impatient: random.percent(30), level }
+    }
+
+    pub(super) fn flags(&self) -> PayFlags {
+        match self.business {
+            Business::Sales => PayFlags::NONE,
+            Business::Sharing => PayFlags::SHARING,
+            Business::Authorisations => PayFlags::AUTHORISE,
+        }
+    }
+
+    pub(super) fn config(&self, mix: Mix, random: &mut Random) -> EngineConfig {
+        let mut config = config(Vec::from_iter((1..=2).map(|number| self.channel(number, random))));
+        let first = &mut config.channels[0];
+        match self.business {
+            Business::Sales => {}
+            Business::Sharing => (first.sharing, first.share_after_us) = (true, 60 * SECOND),
+            Business::Authorisations => {
+                (first.reversible, first.authorise_max_us) = (true, 86_400 * SECOND);
+            }
+        }
+        if mix.happens(random, "little capacity", 40) {
+            config.takeover_slice = 1;
+            for channel in &mut config.channels {
+                (channel.bulk_in_flight_max, channel.slow_poll_us) = (1, 120 * SECOND);
+                channel.resolver_per_second = 5;
+            }
+        }
+        EngineConfig { sync_wait_us: 3 * SECOND, event_tries_max: 200, ..config }
+    }
+
+    fn channel(&self, number: u16, random: &mut Random) -> ChannelConfig {
+        let mut channel = native(number, random);
+        if let Some(product) = self.products[usize::from(number) - 1] {
+            channel = with_defaults(product, channel, random);
+        }
+        if self.trouble.breaks_contract() {
+            (channel.reversible, channel.queryable) =
+                (self.trouble == Trouble::FalseReversals, true);
+            (channel.idempotent_pay, channel.fence_on_cancel) = (false, true);
+        }
+        if self.is_impatient {
+            channel.manual_after_us = channel.in_doubt_alarm_us;
+        }
+        channel
+    }
+}
+
+impl Trouble {
+    pub(super) fn breaks_contract(self) -> bool {
+        matches!(self, Self::LateCharges | Self::FalseReversals)
+    }
+
+    pub(super) fn restores(self) -> bool {
+        matches!(self, Self::Restore | Self::BareRestore)
+    }
+}
+
+const CARDS: &str = "iso8583";
+
+fn native(number: u16, random: &mut Random) -> ChannelConfig {
+    let mut channel = channel(number);
+    channel.reversible = random.percent(70);
+    channel.queryable = random.percent(80) || !channel.reversible;
+    channel.idempotent_pay = random.percent(60);
+    channel.fence_on_cancel = random.percent(70);
+    channel.rules.hashed_refund_numbers = random.percent(50);
+    channel.reverse_after_us = random.below(2) * 30 * SECOND;
+    channel.query_plan_us = [1, 2, 4, 8, 15, 30, 60, 300].map(|it| it * SECOND).into();
+    channel
+}
+
+/// A product's channel with the timers of docs/reference/configuration.md.
+fn with_defaults(product: Product, native: ChannelConfig, random: &mut Random) -> ChannelConfig {
+    let Product { kind, contract, .. } = product;
+    let micros = |plan: &[u64]| plan.iter().map(|ms| ms * 1000).collect();
+    let reply_grace_us = if matches!(kind, "http" | CARDS) { 0 } else { 10 * SECOND };
+    let channel = ChannelConfig {
+        max_msg_life_us: contract.max_msg_life_ms * 1000,
+        reply_timeout_us: native.reply_timeout_us + reply_grace_us,
+        reply_grace_us,
+        first_query_after_us: contract.query_plan_ms[0] * 1000,
+        query_plan_us: micros(contract.query_plan_ms),
+        payer_plan_us: micros(contract.payer_plan_ms),
+        refund_plan_us: micros(contract.refund_plan_ms),
+        reverse_after_us: contract.reverse_after_ms * 1000,
+        ..native
+    };
+    if kind != CARDS {
+        return channel.under_contract(kind, &contract, String::new());
+    }
+    let cards = CardConfig {
+        shards: 4,
+        period: TracePeriod::Hour,
+        range: TraceRange::new(500_000, 599_999).expect("a range"),
+        refunds: *random.pick(&[CardRefunds::Advice, CardRefunds::Request]),
+        terminals: vec!["*".into()],
+    };
+    let channel = channel.for_cards(kind, &contract, cards, String::new());
+    ChannelConfig { reply_timeout_us: 30 * SECOND, first_query_after_us: 1000, ..channel }
+}

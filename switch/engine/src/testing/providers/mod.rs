@@ -1,0 +1,516 @@
+//! Honest providers with a ledger, for the engine's model and the cluster simulation.
+//!
+//! They act on every request that arrives, even a repeated or late one. They pay out any refund,
+//! also of a charge that they have reversed, so only the switch keeps a payer from being repaid
+//! twice. Native channels are here, wallets in `service`, and acquirers in `host`.
+
+mod authorisations;
+mod host;
+mod service;
+pub mod shares;
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use protocol::channel::{ChannelRequest, ChannelStatus, kind};
+use protocol::code::RefundState;
+use protocol::id::{ChannelNo, ShortText};
+use protocol::message::Offer;
+
+use self::authorisations::Authorisation;
+use super::driver::SECOND;
+use super::mix::Mix;
+use super::random::Random;
+use crate::OrderView;
+use crate::config::ChannelConfig;
+use crate::input::{Evidence, Operation};
+use crate::order::FollowUpKind;
+use crate::output::Send;
+
+/// A channel's ledger entry for one charge number.
+#[derive(Clone, Debug, Default)]
+pub struct Charge {
+    pub state: Option<ChannelStatus>,
+    pub amount: i64,
+    /// Money movements; more than one is a double charge.
+    pub charged: u32,
+    pub refunds: BTreeMap<String, (i64, ChannelStatus)>,
+    /// At a payment service: the account that all requests name, and when the charge arrived.
+    pub account: Option<Arc<str>>,
+    pub began_ms: u64,
+    /// When the charge and each refund began, by number, as their first request has said.
+    pub times_ms: BTreeMap<String, u64>,
+    /// An offer that cannot be withdrawn works, although the service knows no order yet.
+    pub offered: bool,
+    /// A payer has seen its offer.
+    pub shown: bool,
+    /// An operator had the number blocked, so later requests are refused.
+    blocked: bool,
+    /// An operator has found the charge paid, so an acquirer rejects later reversals.
+    pub confirmed: bool,
+    authorisation: Authorisation,
+    /// The entries of `refunds` that are shares or finishes, with their receivers.
+    pub shares: BTreeMap<String, Option<Arc<str>>>,
+}
+
+impl Charge {
+    /// Whether the number can never be charged.
+    fn is_shut(&self, fences: bool) -> bool {
+        self.blocked || fences && self.state == Some(ChannelStatus::Reversed)
+    }
+
+    pub fn waits_for_payer(&self) -> bool {
+        self.state.map_or(self.offered, |state| state == ChannelStatus::Pending)
+    }
+
+    /// Whether a payer has its offer, and can pay it.
+    pub fn is_payable(&self) -> bool {
+        self.shown && self.waits_for_payer()
+    }
+
+    /// Takes the money, declines, or asks the payer.
+    fn take(&mut self, request: &mut Request) {
+        let status = if request.has_expired() || request.does("decline", 20) {
+            ChannelStatus::Declined
+        } else if request.does("ask the payer", 20) {
+            ChannelStatus::Pending
+        } else {
+            ChannelStatus::Success
+        };
+        request.later = (status == ChannelStatus::Pending).then_some(Later::Payer);
+        self.amount = request.minor();
+        self.charged += u32::from(status == ChannelStatus::Success);
+        self.state = Some(status);
+    }
+
+    /// Undoes the charge unless it has refunds. `fences`: also one that has not arrived yet.
+    fn reverse(&mut self, fences: bool) -> ChannelStatus {
+        if !self.refunds.is_empty() {
+            return ChannelStatus::Declined;
+        }
+        if fences || self.state.is_some() {
+            (self.state, self.charged) = (Some(ChannelStatus::Reversed), 0);
+        }
+        ChannelStatus::Reversed
+    }
+
+    fn refund_status(&self, request: &Request) -> ChannelStatus {
+        self.refunds.get(&request.refund_no()).map_or(ChannelStatus::NotFound, |refund| refund.1)
+    }
+
+    fn is_exceeded_by(&self, request: &Request) -> bool {
+        let refunds = self.refunds.iter().filter(|(id, it)| {
+            matches!(it.1, ChannelStatus::Success | ChannelStatus::Pending)
+                && !self.shares.contains_key(*id)
+        });
+        request.send.request.kind == kind::REFUND
+            && !self.refunds.contains_key(&request.refund_no())
+            && refunds.map(|(_, it)| it.0).sum::<i64>() + request.minor() > self.amount
+    }
+
+    /// Money that was taken, and not undone by a reversal.
+    pub fn taken(&self) -> i64 {
+        self.amount * i64::from(self.charged)
+    }
+
+    pub fn given_back(&self) -> i64 {
+        let refunds = self.refunds.iter().filter(|(id, _)| !self.shares.contains_key(*id));
+        refunds.filter(|(_, it)| it.1 == ChannelStatus::Success).map(|(_, it)| it.0).sum()
+    }
+
+    /// Money that stands charged.
+    pub fn standing(&self) -> i64 {
+        match self.state {
+            Some(ChannelStatus::Success) => self.taken() - self.given_back(),
+            _ => 0,
+        }
+    }
+}
+
+/// How a channel's provider is set up.
+#[derive(Clone, Copy)]
+pub struct Terms<'a> {
+    pub channel: &'a ChannelConfig,
+    /// See [`crate::config::Contract::defers_outcomes`].
+    pub defers_outcomes: bool,
+    /// Every payment is an authorisation.
+    pub authorises: bool,
+    /// Every payment is frozen for profit sharing.
+    pub shares: bool,
+    /// An acquirer may approve only a part of a purchase.
+    pub approves_parts: bool,
+}
+
+/// A request as it arrives.
+struct Request<'a> {
+    send: &'a Send,
+    /// The channel's time.
+    wall_ms: u64,
+    /// `None` if the provider approves everything.
+    mix: Option<Mix>,
+    random: &'a mut Random,
+    /// The ledger's ID of the follow-up that it is about.
+    refund_id: Option<String>,
+    /// See [`Channels::expects_restore`].
+    may_repeat_id: bool,
+    /// What the request sets off.
+    later: Option<Later>,
+    /// See [`Acted::has_failed`].
+    has_failed: bool,
+}
+
+impl Request<'_> {
+    /// Draws whether the provider shows this behaviour now.
+    fn does(&mut self, behaviour: &str, usual_percent: u64) -> bool {
+        self.mix.is_some_and(|mix| mix.happens(self.random, behaviour, usual_percent))
+    }
+
+    /// The same for a behaviour that keeps the switch from making progress.
+    fn fails(&mut self, behaviour: &str, usual_percent: u64) -> bool {
+        let fails = self.does(behaviour, usual_percent);
+        self.has_failed |= fails;
+        fails
+    }
+
+    fn minor(&self) -> i64 {
+        self.send.request.amount.minor()
+    }
+
+    fn has_expired(&self) -> bool {
+        self.wall_ms >= self.send.request.time_expire_ms
+    }
+
+    fn refund_no(&self) -> String {
+        self.refund_id.clone().expect("a refund has an ID")
+    }
+}
+
+/// Something that happens at a channel without a request.
+#[derive(Debug)]
+pub enum Later {
+    /// The service tells that a charge has succeeded, which it had only accepted.
+    Notice,
+    /// The payer confirms the charge, or refuses it.
+    Payer,
+    /// The payer opens an offer that cannot be withdrawn, and the service learns of the order.
+    PayerOpens,
+    /// Such an offer stops working.
+    OfferEnds,
+    /// The refund with this number ends.
+    Refund(String),
+}
+
+/// A channel's answer.
+pub enum Said {
+    Status(ChannelStatus),
+    /// The payer can pay through this offer.
+    Offer(Offer),
+    /// The refusal of a repeated request, which says nothing about the earlier one.
+    RefusedAgain,
+    /// The charge has failed, and is to be reversed.
+    NeedsReversal,
+    /// The refund is not taken for now; perhaps a person must act.
+    TurnedAway(Option<&'static str>),
+    /// The refund is taken, and a person must act.
+    Stuck,
+    /// Only this much of a purchase is approved.
+    Partial(i64),
+    /// This much is reserved.
+    Authorised(i64),
+    /// This much of an authorisation was taken.
+    Captured(i64),
+}
+
+impl Said {
+    /// The answer as the engine gets it. `detail` is the reason, if it is a refusal.
+    pub fn evidence(self, request: &ChannelRequest, detail: u16) -> Evidence {
+        let charge_no = request.charge_no;
+        let amount = match self {
+            Self::Status(ChannelStatus::Success) => request.amount.minor(),
+            Self::Partial(amount) | Self::Captured(amount) => amount,
+            _ => 0,
+        };
+        let (status, detail) = match self {
+            Self::Offer(offer) => return Evidence::Offered { charge_no, offer: Arc::new(offer) },
+            Self::NeedsReversal => return Evidence::NeedsReversal { detail },
+            Self::TurnedAway(advice) => return Evidence::TurnedAway { advice },
+            Self::Stuck => {
+                return Evidence::Stuck { advice: "help", channel_ref: ShortText::EMPTY };
+            }
+            Self::Authorised(amount) => {
+                let (currency, channel_ref) = (request.currency, ShortText::EMPTY);
+                return Evidence::Authorised { charge_no, amount, currency, channel_ref };
+            }
+            Self::Captured(_) => (ChannelStatus::Success, 0),
+            Self::Partial(_) => (ChannelStatus::Unavailable, 0),
+            Self::RefusedAgain => (ChannelStatus::Unavailable, detail),
+            Self::Status(ChannelStatus::Declined) => (ChannelStatus::Declined, detail),
+            Self::Status(status) => (status, 0),
+        };
+        Evidence::Answered {
+            status,
+            detail,
+            charge_no,
+            amount,
+            currency: request.currency,
+            channel_ref: ShortText::EMPTY,
+            discount: None,
+        }
+    }
+}
+
+/// The outcome of a request.
+pub struct Acted {
+    pub evidence: Evidence,
+    /// What follows, and after how many microseconds.
+    pub later: Option<(u64, Later)>,
+    /// The provider has not served the request, or has hidden its result.
+    pub has_failed: bool,
+}
+
+/// All channels.
+pub struct Channels {
+    /// By channel number - 1.
+    ledgers: Vec<BTreeMap<String, Charge>>,
+    journal: host::Journal,
+    /// No charge is declined or left to the payer.
+    pub approves: bool,
+    /// The weights of the providers' behaviours.
+    mix: Mix,
+    /// A restored log may send an ID again, with another account or time.
+    pub expects_restore: bool,
+    /// For how long an acquirer recognises the repeat of a refund.
+    pub repeat_memory_ms: u64,
+}
+
+impl Channels {
+    pub fn new(count: usize, mix: Mix) -> Self {
+        Self {
+            ledgers: vec![BTreeMap::new(); count],
+            journal: host::Journal::default(),
+            approves: false,
+            mix,
+            expects_restore: false,
+            repeat_memory_ms: u64::MAX,
+        }
+    }
+
+    /// Every charge whose number begins with `prefix`.
+    pub fn charges<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Charge> {
+        self.entries(prefix).map(|(.., charge)| charge)
+    }
+
+    /// The same, each with its channel and its ID in that ledger.
+    pub fn entries<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (u16, &'a str, &'a Charge)> {
+        self.ledgers.iter().zip(1..).flat_map(move |(ledger, channel)| {
+            let later = ledger.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+            let matching = later.take_while(move |(id, _)| id.starts_with(prefix));
+            matching.map(move |(id, charge)| (channel, id.as_str(), charge))
+        })
+    }
+
+    /// The ledger's ID of a charge or refund. An ID at another account names another transaction,
+    /// and at UnionPay and acquirers so does one with another time.
+    pub fn id(
+        &self,
+        channel: &ChannelConfig,
+        sent: ChannelNo,
+        account: &str,
+        at_ms: u64,
+    ) -> String {
+        match self.expects_restore && channel.service.is_some() {
+            true if channel.rules.held_after_restore => format!("{sent} {account} {at_ms}"),
+            true => format!("{sent} {account}"),
+            false => sent.as_str().to_owned(),
+        }
+    }
+
+    /// The ledger's ID of the charge that a request is about.
+    pub fn charge_id(&self, channel: &ChannelConfig, send: &Send) -> String {
+        let sent = send.request.charge_no;
+        let Some(named) = &send.service else { return sent.as_str().to_owned() };
+        // A refund names its charge by the provider's ID, which an adopted payment has too.
+        let mut paid = self.entries(sent.as_str()).filter(|(at, _, it)| {
+            *at == send.channel && it.charged > 0 && it.account.as_ref() == Some(&named.account)
+        });
+        match send.request.refund_no.and_then(|_| paid.next()) {
+            Some((_, id, _)) => id.to_owned(),
+            None => self.id(channel, sent, &named.account, named.charge_begun_ms),
+        }
+    }
+
+    /// Whether a channel has taken any money.
+    pub fn has_taken(&self, channel: u16) -> bool {
+        self.ledgers[usize::from(channel) - 1].values().any(|charge| charge.taken() > 0)
+    }
+
+    pub fn charge(&mut self, channel: u16, number: &str) -> &mut Charge {
+        self.ledgers[usize::from(channel) - 1].entry(number.to_owned()).or_default()
+    }
+
+    /// A channel acts on a request.
+    pub fn act(
+        &mut self,
+        send: &Send,
+        wall_ms: u64,
+        terms: Terms,
+        faults: bool,
+        random: &mut Random,
+    ) -> Acted {
+        let (channel, memory_ms) = (terms.channel, self.repeat_memory_ms);
+        let is_host = channel.cards().is_some();
+        // A capture has no ID of its own, so invariant 28 checks its trace number.
+        if is_host && send.request.kind != kind::CAPTURE && !self.expects_restore {
+            self.journal.note(send);
+        }
+        let begun_ms = send.service.as_ref().map_or(0, |it| it.begun_ms);
+        let mut request = Request {
+            send,
+            wall_ms,
+            mix: Some(self.mix).filter(|_| !self.approves),
+            random,
+            refund_id: send.request.refund_no.map(|it| self.id(channel, it, "", begun_ms)),
+            may_repeat_id: self.expects_restore,
+            later: None,
+            has_failed: false,
+        };
+        let is_busy = faults && self.mix.happens(request.random, "act but respond busy", 5);
+        let charge = self.charge(send.channel, &self.charge_id(channel, send));
+        let special = match terms {
+            // Only the provider can count the refunds that a restore has lost.
+            _ if request.may_repeat_id && !is_host && charge.is_exceeded_by(&request) => {
+                charge
+                    .refunds
+                    .insert(request.refund_no(), (request.minor(), ChannelStatus::Declined));
+                None
+            }
+
+            Terms { shares: true, .. } => shares::act(channel, charge, &mut request),
+            Terms { authorises: true, .. } => authorisations::act(channel, charge, &mut request),
+            _ => None,
+        };
+        let said = special.unwrap_or_else(|| match channel.service {
+            _ if is_host => host::act(terms, memory_ms, charge, &mut request),
+            Some(_) => service::act(terms, charge, &mut request),
+            None => Said::Status(native(channel, charge, &mut request)),
+        });
+        let said = if is_busy { Said::Status(ChannelStatus::Unavailable) } else { said };
+        let detail = if request.does("blame the payer", 10) { 1 } else { 4 };
+        let mut evidence = said.evidence(&send.request, detail);
+        // A probe after a restore does not know the amount.
+        if let Evidence::Answered { status: ChannelStatus::Success, amount, .. } = &mut evidence {
+            let refund = request.refund_id.and_then(|id| charge.refunds.get(&id));
+            *amount = refund.map_or(charge.amount, |it| it.0);
+        }
+        let later = request.later.map(|later| (request.random.below(3 * SECOND), later));
+        Acted { evidence, later, has_failed: request.has_failed || is_busy }
+    }
+
+    /// An operator's inquiry about a charge: returns whether money moved. If not, the number is
+    /// blocked permanently.
+    pub fn decide_charge(&mut self, channel: u16, number: &str) -> bool {
+        let charge = self.charge(channel, number);
+        let success = charge.charged == 1;
+        charge.confirmed = success;
+        if !success {
+            charge.state = Some(ChannelStatus::Reversed);
+            charge.blocked = true;
+        }
+        success
+    }
+
+    /// The same about a capture.
+    pub fn decide_capture(&mut self, channel: u16, number: &str) -> bool {
+        let result = &mut self.charge(channel, number).authorisation.capture;
+        *result.get_or_insert(ChannelStatus::Declined) == ChannelStatus::Success
+    }
+
+    /// The same about a refund.
+    pub fn decide_refund(&mut self, channel: u16, charge: &str, refund: &str, amount: i64) -> bool {
+        // Operators wait for a refund that the service is working on.
+        self.end_refund(channel, charge, refund, true);
+        let refund = self.charge(channel, charge).refunds.entry(refund.to_owned());
+        refund.or_insert((amount, ChannelStatus::Declined)).1 == ChannelStatus::Success
+    }
+
+    /// A payer gets the offer of a charge.
+    pub fn show(&mut self, channel: u16, number: &str) {
+        self.charge(channel, number).shown = true;
+    }
+
+    pub fn payer_opens(&mut self, channel: u16, number: &str) {
+        let charge = self.charge(channel, number);
+        if charge.waits_for_payer() {
+            charge.state = Some(ChannelStatus::Pending);
+        }
+    }
+
+    /// The service closes an order that was opened and not paid, or `forgets` it.
+    pub fn end_offer(&mut self, channel: u16, number: &str, forgets: bool) {
+        let charge = self.charge(channel, number);
+        charge.offered = false;
+        if charge.waits_for_payer() {
+            charge.state = (!forgets).then_some(ChannelStatus::Reversed);
+        }
+    }
+
+    /// The payer of a pending charge pays or does not. Returns whether money moved.
+    pub fn payer_acts(&mut self, channel: u16, number: &str, pays: bool) -> bool {
+        let charge = self.charge(channel, number);
+        let waits = charge.waits_for_payer();
+        if waits {
+            charge.charged = u32::from(pays);
+            charge.state = Some(outcome(pays));
+        }
+        waits && pays
+    }
+
+    /// A refund that the service is working on is paid out or is not.
+    pub fn end_refund(&mut self, channel: u16, charge: &str, refund: &str, pays: bool) {
+        let refund = self.charge(channel, charge).refunds.get_mut(refund);
+        if let Some((_, status @ ChannelStatus::Pending)) = refund {
+            *status = outcome(pays);
+        }
+    }
+}
+
+fn outcome(pays: bool) -> ChannelStatus {
+    if pays { ChannelStatus::Success } else { ChannelStatus::Declined }
+}
+
+fn native(contract: &ChannelConfig, charge: &mut Charge, request: &mut Request) -> ChannelStatus {
+    match request.send.operation.operation {
+        Operation::Charge => {
+            let again = charge.state.is_some() && contract.idempotent_pay;
+            if !again && !charge.is_shut(contract.fence_on_cancel) {
+                charge.take(request);
+            }
+            charge.state.unwrap_or(ChannelStatus::Unavailable)
+        }
+        Operation::Query => charge.state.unwrap_or(ChannelStatus::NotFound),
+        Operation::Reverse => charge.reverse(contract.fence_on_cancel),
+        Operation::Refund => {
+            let refund = (request.minor(), outcome(!request.does("decline a refund", 10)));
+            charge.refunds.entry(request.refund_no()).or_insert(refund).1
+        }
+        Operation::QueryRefund => charge.refund_status(request),
+    }
+}
+
+/// Invariants 8 and 10 of a payment in the log.
+pub fn check_follow_ups(key: usize, view: &OrderView) {
+    let live = view.refunds.iter().filter(|it| it.state != RefundState::Failed);
+    let held: i64 = live.filter(|it| it.kind.reduces_payment()).map(|it| it.amount).sum();
+    assert!(held <= view.amount, "8: {key} holds {held} of {}", view.amount);
+    let merchants = view.refunds.iter().position(|r| r.kind == FollowUpKind::Merchant);
+    let reversal = view.refunds.iter().position(|r| r.kind == FollowUpKind::Reversal);
+    if let (Some(refund), Some(reversal)) = (merchants, reversal) {
+        assert!(refund > reversal, "10: {key} was reversed after a refund");
+        let failed = view.refunds[reversal].state == RefundState::Failed;
+        assert!(failed, "10: {key} was refunded after a reversal");
+    }
+}

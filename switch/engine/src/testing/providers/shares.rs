@@ -1,0 +1,82 @@
+//! Profit sharing, and its invariants 30 and 31. The provider pays every share under a new ID, so
+//! only the switch can uphold them. Each share of a payment has its own receiver.
+
+use protocol::channel::{ChannelStatus, kind};
+use protocol::code::RefundState;
+
+use super::{Channels, Charge, Request, Said};
+use crate::OrderView;
+use crate::config::ChannelConfig;
+use crate::order::FollowUpKind;
+
+/// Alipay's default limit on the part of a payment that can be shared.
+const CAP_PERCENT: i64 = 30;
+
+/// The provider acts on a request. Returns `None` if it treats it like any charge or refund.
+pub(super) fn act(
+    channel: &ChannelConfig,
+    charge: &mut Charge,
+    request: &mut Request,
+) -> Option<Said> {
+    let send = request.send;
+    let is_frozen = send.channel == 1 && send.service.as_ref().is_some_and(|it| it.freezes);
+    let may_be_probe = request.may_repeat_id && send.request.kind != kind::CHARGE;
+    assert!(is_frozen || may_be_probe, "C21: the money is not frozen");
+    let (asked, is_alipay) = (send.service.as_ref()?, channel.rules.may_miss_shares);
+    let has_failed = send.request.refund_no.is_some()
+        && charge.refund_status(request) == ChannelStatus::Declined;
+    match send.request.kind {
+        kind::SHARE | kind::FINISH => {
+            assert!(charge.charged == 1, "31: {} shares what is not paid", request.refund_no());
+            charge.shares.insert(request.refund_no(), asked.receiver.clone());
+            let rejection = if asked.again {
+                Said::RefusedAgain
+            } else {
+                Said::Status(ChannelStatus::Declined)
+            };
+            (is_alipay && (has_failed || alipay_rejects(charge, request))).then_some(rejection)
+        }
+        // Alipay has no "not found", so its adapter reports errors and failed entries as that.
+        kind::QUERY_SHARE | kind::QUERY_FINISH
+            if is_alipay && (has_failed || request.does("miss a share", 20)) =>
+        {
+            request.has_failed = true;
+            Some(Said::Status(ChannelStatus::NotFound))
+        }
+        _ => None,
+    }
+}
+
+/// A rejection leaves no trace. The cap also counts the first copy of a repeated share.
+fn alipay_rejects(charge: &Charge, request: &mut Request) -> bool {
+    let ids = charge.shares.iter().filter(|(_, to)| to.is_some());
+    let shares = ids.filter_map(|(id, _)| charge.refunds.get(id));
+    let taken = shares.filter(|it| matches!(it.1, ChannelStatus::Success | ChannelStatus::Pending));
+    let total = taken.map(|it| it.0).sum::<i64>() + request.minor();
+    request.send.request.kind == kind::SHARE && total * 100 > charge.amount * CAP_PERCENT
+        || request.does("reject a share", 15)
+}
+
+pub fn check(key: usize, view: &OrderView, channels: &Channels, prefix: &str) {
+    let all = |kind| view.refunds.iter().filter(move |it| it.kind == kind);
+    for share in all(FollowUpKind::Share) {
+        let payouts = channels.charges(prefix).flat_map(|charge| {
+            let ids = charge.shares.iter().filter(move |(_, to)| **to == share.receiver);
+            ids.filter_map(move |(id, _)| charge.refunds.get(id))
+        });
+        let paid = payouts.filter(|it| it.1 == ChannelStatus::Success).count();
+        assert!(paid <= 1, "30: a share of {key} is paid {paid} times");
+        let same = all(FollowUpKind::Share).filter(|it| it.receiver == share.receiver);
+        let booked = same.filter(|it| it.state == RefundState::Success).count();
+        let is_open = matches!(share.state, RefundState::Processing | RefundState::Manual);
+        assert!(is_open || booked == paid, "30: the log of {key} has {booked} payouts of {paid}");
+    }
+    let live = |kind| all(kind).filter(|it| it.state != RefundState::Failed);
+    let shared: i64 = live(FollowUpKind::Share).map(|it| it.amount).sum();
+    assert!(shared <= view.amount, "31: {key} shares {shared} of {}", view.amount);
+    let is_reversed = live(FollowUpKind::Reversal).next().is_some();
+    assert!(shared == 0 || !is_reversed, "31: {key} is both shared and reversed");
+    let has_open = live(FollowUpKind::Share).any(|it| it.state != RefundState::Success);
+    let is_finished = live(FollowUpKind::Finish).next().is_some();
+    assert!(!(has_open && is_finished), "31: {key} has an open share after its finish");
+}
