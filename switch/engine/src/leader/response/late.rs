@@ -30,8 +30,8 @@ pub(crate) struct Contradictions {
 }
 
 struct Contradiction {
-    /// From this time on a success is believed: a channel may need a moment until all its servers
-    /// know of a reversal.
+    /// From this time on a success is believed. Until then, a copy of the reversal may still arrive,
+    /// or some of the provider's servers may not know of it.
     believed_us: u64,
     /// Queries that may still be sent.
     left: u8,
@@ -148,9 +148,12 @@ impl Engine {
             // A service may name no amount of a charge once a refund has taken from it.
             Step::Conflict if names_no_amount && self.has_refund(key) => {}
             Step::Conflict => {
-                let life_us = self.verifiable(key).unwrap_or_default();
-                let first =
-                    self.leader.contradictions.learn(key, now.mono_us.saturating_add(life_us), out);
+                let stale_us = self.verifiable(key).unwrap_or_default();
+                let first = self.leader.contradictions.learn(
+                    key,
+                    now.mono_us.saturating_add(stale_us),
+                    out,
+                );
                 self.note(key, statement, now, out);
                 if first {
                     self.leader.contradictions.settle(key);
@@ -179,14 +182,14 @@ impl Engine {
             self.leader.contradictions.settle(key);
             return self.compensate(key, now, out);
         }
-        let Some(life_us) = self.verifiable(key) else { return };
+        let Some(stale_us) = self.verifiable(key) else { return };
         // A notice has the id of its charge, however new it is. Only a fence rules that out.
         let is_fenced =
             self.state.orders.attempt(key.0, key.1).is_some_and(|it| it.class == Class::Reversed);
         if asked == Asked::Charge && !is_fenced && !self.is_compensated(key) {
             self.leader.contradictions.forget_settled(key);
         }
-        let believed_us = now.mono_us.saturating_add(life_us);
+        let believed_us = now.mono_us.saturating_add(stale_us);
         if self.leader.contradictions.learn(key, believed_us, out) {
             self.ask_what_stands(key, out);
             self.leader.contradictions.due.push(believed_us, key);
@@ -199,8 +202,8 @@ impl Engine {
     /// Watches an ended attempt that the payer can still pay. Until the order expires, every
     /// pending answer to the watch renews its budget.
     fn watch(&mut self, key: Key, phase: Phase, now: Now, out: &mut Outputs) {
-        let Some(life_us) = self.verifiable(key) else { return };
-        if self.leader.contradictions.learn(key, now.mono_us.saturating_add(life_us), out) {
+        let Some(stale_us) = self.verifiable(key) else { return };
+        if self.leader.contradictions.learn(key, now.mono_us.saturating_add(stale_us), out) {
             self.leader.contradictions.due.push(now.mono_us.saturating_add(PAUSE_US), key);
         } else if phase == Phase::Ended
             && !self.state.orders[key.0].expired(now.wall_us)
@@ -226,13 +229,13 @@ impl Engine {
         }
     }
 
-    /// How long an answer from the attempt's channel may be in transit; `None` for a channel that
-    /// cannot be queried.
+    /// For how long a response may still describe the past; `None` for a channel that cannot be
+    /// queried. That is one message life for the reversal, and one for the response.
     fn verifiable(&self, (sequence, ordinal): Key) -> Option<u64> {
         let attempt = self.state.orders.attempt(sequence, ordinal)?;
         let channel = self.channel(attempt.channel).filter(|channel| channel.queryable)?;
         // At least the reply time-out, in case the channel guarantees no message life.
-        Some(channel.max_msg_life_us.max(channel.reply_timeout_us))
+        Some(channel.max_msg_life_us.max(channel.reply_timeout_us).saturating_mul(2))
     }
 
     /// Puts a contradiction on record, once per attempt.

@@ -123,7 +123,7 @@ fn c8_a_charge_that_stands_although_it_was_reversed_is_given_back_once() {
     world.answer(&query, ChannelStatus::Success);
     world.nothing_sent();
     assert_eq!(world.log.len(), noted, "put on record once");
-    world.pass(61 * SECOND);
+    world.pass(121 * SECOND);
     let query = world.sent(Operation::Query);
     world.answer(&query, ChannelStatus::Success);
     assert!(has_alarm(&world, AlarmKind::OrphanSuccess));
@@ -139,6 +139,18 @@ fn c8_a_charge_that_stands_although_it_was_reversed_is_given_back_once() {
     assert_eq!(given_back, [(FollowUpKind::Orphan, RefundState::Success)]);
     assert_eq!(world.engine.stats().open, 0);
     world.assert_follower_agrees();
+}
+
+#[test]
+fn c8_a_slow_response_to_the_first_query_refunds_nothing() {
+    let mut world = World::new();
+    let send = reversed(&mut world);
+    world.answer(&send, ChannelStatus::Success);
+    let early = world.sent(Operation::Query);
+    // The query and its response each take most of a message life. Meanwhile, the reversal lands.
+    world.pass(110 * SECOND);
+    world.answer(&early, ChannelStatus::Success);
+    assert!(world.view("a").refunds.is_empty());
 }
 
 #[test]
