@@ -114,6 +114,17 @@ impl Engine {
         self.after_waits(open, self.start_us(open, now), now).max(open.window.clock_us)
     }
 
+    fn age_us(&self, open: &Case, now: Now) -> u64 {
+        now.mono_us.saturating_sub(self.clock_us(open, now))
+    }
+
+    pub(super) fn is_alarm_due(&self, open: &Case, now: Now) -> bool {
+        let after_us = self.contract(open.channel).in_doubt_alarm_us;
+        !open.alarmed
+            && (self.age_us(open, now) >= open.remaining_us(after_us)
+                || self.silence_us(open, now) >= after_us)
+    }
+
     /// For how long a case has been in doubt at a silent provider. Its waits in the backlog count,
     /// because they then consist of the other cases' timeouts.
     fn silence_us(&self, open: &Case, now: Now) -> u64 {
@@ -184,12 +195,8 @@ impl Engine {
     pub(crate) fn judge(&mut self, case: u32, now: Now, out: &mut Outputs) -> bool {
         self.follow_maintenance(case, now, out);
         let Some(open) = self.leader.resolver.cases.get(case) else { return false };
-        let channel = self.contract(open.channel);
-        let age = now.mono_us.saturating_sub(self.clock_us(open, now));
-        let alarm = !open.alarmed
-            && (age >= open.remaining_us(channel.in_doubt_alarm_us)
-                || self.silence_us(open, now) >= channel.in_doubt_alarm_us);
-        let spent = age >= channel.manual_after_us;
+        let alarm = self.is_alarm_due(open, now);
+        let spent = self.age_us(open, now) >= self.contract(open.channel).manual_after_us;
         match open.subject {
             Subject::Refund(place) => self.judge_refund(case, place, (alarm, spent), now, out),
             Subject::Attempt(sequence) => {

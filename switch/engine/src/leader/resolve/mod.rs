@@ -498,6 +498,10 @@ impl Engine {
             open.step = open.step.saturating_add(1);
             open.plan_us = now.mono_us.saturating_add(delay);
         }
+        // The alarm has no timer while a request is in flight, so it may have fallen due unnoticed.
+        if self.leader.resolver.cases.get(case).is_some_and(|it| self.is_alarm_due(it, now)) {
+            return self.leader.resolver.schedule(case, now.mono_us);
+        }
         self.schedule_next(case, now);
     }
 

@@ -69,6 +69,27 @@ fn new_leaders_do_not_postpone_the_alarm_of_an_offer_a_reversal_or_a_refund() {
 }
 
 #[test]
+fn a_refunds_alarm_is_not_skipped_if_it_falls_due_during_a_request() {
+    for ending in [None, Some(Evidence::Inconclusive { code: short("96") })] {
+        let refund_plan_us = vec![53 * SECOND, 600 * SECOND, 600 * SECOND];
+        let world = &mut world_with(vec![ChannelConfig { refund_plan_us, ..service(1) }]);
+        world.paid("a", 100);
+        world.refund("a", "r", 10);
+        world.settle();
+        world.sent(Operation::Refund);
+        let query = next(world, Operation::QueryRefund);
+        world.pass(3 * SECOND);
+        assert!(!is_alarmed(world));
+        match ending {
+            Some(response) => world.evidence(query.operation, response),
+            None => world.give(Input::LinkLost { channel: 1 }),
+        }
+        world.pass(SECOND);
+        assert!(is_alarmed(world));
+    }
+}
+
+#[test]
 fn an_old_offer_or_pending_refund_raises_no_alarm_if_its_provider_responds() {
     let world = &mut world_with(vec![wallet()]);
     world.paid("a", 100);
