@@ -288,6 +288,13 @@ impl Engine {
             if known.settled {
                 continue;
             }
+            if known.left == 0 && now.mono_us < known.believed_us {
+                // No response so far could have proved a charge, so one more query follows.
+                known.left = 1;
+                let believed_us = known.believed_us;
+                self.leader.contradictions.due.push(believed_us, key);
+                continue;
+            }
             if known.left == 0 {
                 known.give_up(key, out);
                 known.settled = true;

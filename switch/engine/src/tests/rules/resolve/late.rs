@@ -154,6 +154,21 @@ fn c8_a_slow_response_to_the_first_query_refunds_nothing() {
 }
 
 #[test]
+fn c8_the_queries_do_not_end_before_a_success_can_be_believed() {
+    let mut world = world_of(|channel| channel.query_plan_us = vec![5 * SECOND]);
+    let send = reversed(&mut world);
+    world.answer(&send, ChannelStatus::Pending);
+    for _ in 0..130 {
+        world.pass(SECOND);
+        for request in std::mem::take(&mut world.out.sends) {
+            world.answer(&request, ChannelStatus::Success);
+        }
+    }
+    assert!(has_alarm(&world, AlarmKind::OrphanSuccess));
+    assert!(!has_alarm(&world, AlarmKind::Unverified));
+}
+
+#[test]
 fn c8_a_reversed_charge_that_the_channel_revoked_is_asked_about_once() {
     let mut world = World::new();
     let send = reversed(&mut world);
