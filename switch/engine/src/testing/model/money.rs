@@ -99,6 +99,7 @@ impl Model {
             earlier.all(|it| matches!(it.state, AttemptState::Declined | AttemptState::Void));
         assert!(have_ended, "7: #{sale} starts an attempt beside another");
         check_follow_ups(sale, &view);
+        self.sales[sale].is_exempt |= self.is_paid_by_stray(sale, &view);
         if needs_operators(&view) && !before.as_ref().is_some_and(needs_operators) {
             self.check_doubt(sale, &view);
             self.call_operators(sale);
@@ -106,6 +107,16 @@ impl Model {
         self.sales[sale].clocks.recorded_us = self.now();
         (self.sales[sale].clocks.active_us, self.sales[sale].view) = (self.now(), Some(view));
         self.check_money(sale);
+    }
+
+    /// Whether a restored payment has taken the charge of a trade that the lost log had abandoned.
+    /// The charge of its lost next attempt is then unclaimed, and operators refund it.
+    fn is_paid_by_stray(&self, sale: usize, view: &OrderView) -> bool {
+        let paid = view.attempts.last().filter(|it| it.state == AttemptState::Succeeded);
+        let mut strays = self.sales[sale].strays.iter();
+        self.is_restored()
+            && paid.is_some_and(|paid| strays.any(|it| it.starts_with(paid.charge_no.as_str())))
+            && self.effective_charges(sale) > 0
     }
 
     /// The invariants that hold at every moment.

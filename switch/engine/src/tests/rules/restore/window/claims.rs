@@ -1,7 +1,7 @@
 //! Listed charges that no merchant asks about.
 
 use super::super::services::assign;
-use super::checkout::restored_at;
+use super::checkout::{named, restored_at};
 use super::*;
 use crate::order::PayFlags;
 use crate::{Level, named_callback};
@@ -72,6 +72,24 @@ fn an_adoption_without_a_request_or_an_event_is_not_reported() {
     assert_eq!(it.world.view("claimed").state, OrderState::Paid);
     let reported = ["claimed", "asked"].map(|order| is_reported(&it, 1, order));
     assert_eq!(reported, [Some(false), Some(true)]);
+}
+
+#[test]
+fn a_lost_attempts_charge_is_unclaimed_if_the_attempt_in_the_backup_was_paid_too() {
+    let mut world = named(&["alipay", "wechatpay"]);
+    world.jump(RESTORABLE);
+    world.charged("a", 100);
+    let mut it = Restored::held(world);
+    it.world.command(RESUME).unwrap();
+    for attempt in 1..=2 {
+        it.has(attempt.into(), charge_no("a", attempt), Success, 100);
+    }
+    it.wait(100);
+    assert_eq!(it.told(|world| world.ask_order("a")), PAID);
+    let order = Some(order_digest(&mch(), &no("a")));
+    let second = LostEntry { order, ..lost(charge_no("a", 2), false, 100) };
+    assert_eq!(is_reported(&it, 1, "a"), Some(true));
+    assert_ne!(it.world.engine.is_reported(2, &second), Some(true));
 }
 
 #[test]
