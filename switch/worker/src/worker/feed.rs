@@ -75,7 +75,10 @@ impl<D: Disk> Worker<D> {
                         handle(shard, item, &batch.arena, now);
                     }
                 }
-                Item::Link(channel, report) => self.capacity.report(*channel, report, now),
+                Item::Link(channel, report) => {
+                    self.capacity.report(*channel, report, now);
+                    self.reach.providers.note_capacity(*channel, report);
+                }
                 Item::Rates(rates) => self.channel_rates.replace(rates, &mut self.capacity),
                 Item::RaiseLevel(ticket, operator) => self.ask_for_level(*ticket, *operator),
                 _ => match (self.shards.get_mut(usize::from(*shard)), item.waiter()) {

@@ -6,6 +6,7 @@ mod diagnosis;
 mod disk;
 mod lag;
 mod packet;
+mod provider_faults;
 mod ranking;
 
 use super::Shared;
@@ -21,6 +22,7 @@ pub(super) use lag::Newest;
 use lag::{Lags, Meter, Progress};
 pub(super) use packet::is_reach;
 use protocol::id::ShortText;
+use provider_faults::ProviderFaults;
 use ranking::Ranking;
 use std::cmp::Ordering;
 
@@ -70,6 +72,7 @@ pub(super) struct Reach {
     demand_sent_us: u64,
     /// Until when this site's failure rates are probably the provider's fault.
     common_fault_until_us: u64,
+    pub(super) providers: ProviderFaults,
     /// By shard: whether this site led it at the last measurement.
     has_led: Vec<bool>,
     /// By shard: an absent site has come back during this leadership. It did not give the shard up
@@ -98,6 +101,7 @@ impl Reach {
             age_demand_us: 0,
             demand_sent_us: 0,
             common_fault_until_us: 0,
+            providers: ProviderFaults::default(),
             has_led: Vec::new(),
             owes_return: Vec::new(),
             weighs_demand: false,
@@ -332,6 +336,8 @@ impl Reach {
         if ranking::shares_a_fault(&self.table, site) {
             self.common_fault_until_us = now_us + ranking::COMMON_FAULT_US;
         }
+        let candidates = shards.iter().fold(0, |all, shard| all | shard.replica.candidates());
+        self.providers.note_outages(&self.table, candidates, now_us);
         self.owes_return.resize(shards.len(), false);
         let mut peers = std::mem::take(&mut self.peers);
         peers.iter_mut().for_each(|it| it.rankings.resize_with(shards.len(), Ranking::default));
@@ -347,7 +353,9 @@ impl Reach {
                     rows.is_some_and(|(own, theirs)| !theirs.covers(own)),
                     now_us,
                 );
-                let may_be_common = rows.is_some_and(|it| self.may_be_common(it, now_us));
+                let may_be_common = rows.is_some_and(|it| {
+                    self.may_be_common(it, now_us) || self.providers.explain(engine, it)
+                });
                 better |= u64::from(ranking.is_worth_a_move(may_be_common, now_us)) << other;
                 worse |= u64::from(ranking.is_worse(now_us)) << other;
             }
@@ -358,8 +366,10 @@ impl Reach {
                     now_us < self.common_fault_until_us
                         && engine.demand().any(|(target, _)| own.failure_rate(target) > 0)
                 });
+            let is_queued = self.providers.limit(engine);
             self.owes_return[at] &= replica.leads();
-            if is_failing && !self.owes_return[at] || engine.rations_queries(now_us) {
+            if (is_failing || is_queued) && !self.owes_return[at] || engine.rations_queries(now_us)
+            {
                 replica.postpone_return();
             }
         }

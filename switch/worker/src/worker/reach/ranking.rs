@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 /// A difference counts after this long. When a provider fails for all sites, they notice it up to
 /// one probe interval apart, and that must move nothing.
 const LASTING_US: u64 = 3_000_000;
-/// The same for failure rates that another site has too. Each measures its own traffic, so they
-/// notice a fault and its end further apart.
+/// The same for failure rates that another site has too, and for a provider that queues. Each site
+/// measures its own traffic, so they notice such a fault and its end further apart.
 pub(super) const COMMON_FAULT_US: u64 = 20_000_000;
 /// A site that lacked a channel gets its shards back after this long. That is more than a single
 /// response counts for, so a path that rarely works attracts no shards.
@@ -87,6 +87,8 @@ fn order(is_better: bool, is_worse: bool) -> Ordering {
 #[derive(Default)]
 pub(super) struct Ranking {
     better_since_us: Option<u64>,
+    /// The first and the last moment of a period in which it was better, apart from short breaks.
+    mostly_better_us: Option<(u64, u64)>,
     worse_since_us: Option<u64>,
     probation_until_us: u64,
 }
@@ -95,6 +97,10 @@ impl Ranking {
     /// Only a lost channel starts a probation: keys do not flap, and failure rates expire slowly.
     pub(super) fn update(&mut self, theirs: Ordering, lacks_channel: bool, now_us: u64) {
         self.better_since_us = theirs.is_gt().then(|| self.better_since_us.unwrap_or(now_us));
+        self.mostly_better_us.take_if(|(_, last_us)| has_lasted(Some(*last_us), now_us));
+        if theirs.is_gt() {
+            self.mostly_better_us.get_or_insert((now_us, now_us)).1 = now_us;
+        }
         self.worse_since_us = theirs.is_lt().then(|| self.worse_since_us.unwrap_or(now_us));
         if lacks_channel && has_lasted(self.worse_since_us, now_us) {
             self.probation_until_us = now_us + PROBATION_US;
@@ -102,8 +108,8 @@ impl Ranking {
     }
 
     pub(super) fn is_worth_a_move(&self, may_be_common: bool, now_us: u64) -> bool {
-        let wait_us = if may_be_common { COMMON_FAULT_US } else { LASTING_US };
-        self.better_since_us.is_some_and(|since_us| now_us >= since_us + wait_us)
+        let has_waited = |(first_us, _)| now_us >= first_us + COMMON_FAULT_US;
+        self.is_better(now_us) && (!may_be_common || self.mostly_better_us.is_some_and(has_waited))
     }
 
     fn is_better(&self, now_us: u64) -> bool {
@@ -118,4 +124,22 @@ impl Ranking {
 
 fn has_lasted(since_us: Option<u64>, now_us: u64) -> bool {
     since_us.is_some_and(|since_us| now_us >= since_us + LASTING_US)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_break_restarts_the_wait_for_a_common_fault() {
+        let first_move_s = |break_s: u64| {
+            let mut ranking = Ranking::default();
+            (0..100).find(|second| {
+                let is_better = second % 12 >= break_s;
+                ranking.update(order(is_better, false), false, second * 1_000_000);
+                ranking.is_worth_a_move(true, second * 1_000_000)
+            })
+        };
+        assert_eq!([0, 1, 5].map(first_move_s), [Some(20), Some(21), None]);
+    }
 }

@@ -45,6 +45,17 @@ impl Cluster {
         (rejected.sum(), self.congestion.as_ref().map_or(0, |it| it.throttled))
     }
 
+    /// Has a site's link report the requests that its provider completes a second, if it queues.
+    pub(in crate::worker::sim) fn report_queue(
+        &mut self,
+        site: u8,
+        channel: u16,
+        rate: Option<u32>,
+    ) {
+        let link = LinkCapacity { charges_max: 1_000, per_second: 20, provider_rate: rate };
+        assert!(self.give(site, [(0, Item::Link(channel, LinkReport::Capacity(link)))]));
+    }
+
     /// The provider's response, if it throttles the request.
     pub(super) fn throttle(&mut self, site: u8, send: &Send) -> Option<Evidence> {
         let (now_us, operation) = (self.now(), send.operation.operation);

@@ -52,6 +52,19 @@ fn a_provider_that_is_down_for_all_moves_nothing_and_hides_no_other_outage() {
 }
 
 #[test]
+fn a_site_gets_time_to_notice_the_end_of_a_common_outage() {
+    play(steady(), |cluster| {
+        cluster.leaders_after(3 * SECOND);
+        cluster.inject(loses(1, 1));
+        for victim in [2, 3].map(Victim::Site) {
+            cluster.inject(Fault::ChannelDown { victim, channel: 1, for_us: 2 * SECOND });
+        }
+        assert_eq!(cluster.leaders_after(10 * SECOND), SPREAD);
+        assert_eq!(cluster.leaders_after(5 * SECOND), [2, 2, 3]);
+    });
+}
+
+#[test]
 fn sites_that_lack_different_providers_keep_their_shards() {
     play(steady(), |cluster| {
         assert_eq!(cluster.endure(&[loses(1, 1), loses(2, 2), loses(3, 2)]).terms, 0);
@@ -177,6 +190,41 @@ fn a_site_that_fails_most_requests_gives_up_its_shard() {
     play_busy(steady(), &[1], |cluster| {
         cluster.fail_requests(1, 70);
         assert_eq!(cluster.leaders_under(&[1; 3], 10), [1, 2]);
+    });
+}
+
+#[test]
+fn a_shard_leaves_a_provider_that_queues_only_after_a_long_wait() {
+    play_busy(steady(), &[1], |cluster| {
+        cluster.report_queue(1, 1, Some(20));
+        cluster.fail_requests(1, 70);
+        // The shard does not use this channel.
+        cluster.inject(loses(1, 2));
+        assert_eq!(cluster.leaders_under(&[1; 3], 15), [1]);
+        assert_eq!(cluster.leaders_under(&[1; 3], 15), [1, 2]);
+    });
+}
+
+#[test]
+fn a_queue_delays_no_move_for_a_silent_provider_or_for_another_channel() {
+    for (channel, rate) in [(1, 0), (2, 20)] {
+        play_busy(steady(), &[1], |cluster| {
+            cluster.report_queue(1, channel, Some(rate));
+            cluster.inject(loses(1, 1));
+            assert_eq!(cluster.leaders_under(&[1], 5), [1, 2]);
+        });
+    }
+}
+
+#[test]
+fn a_shard_returns_to_its_site_only_when_its_provider_no_longer_queues() {
+    play_busy(steady(), &[1], |cluster| {
+        cluster.inject(Fault::Drain { site: 1, for_us: 2 * SECOND });
+        assert_eq!(cluster.leaders_under(&[1], 1), [1, 2]);
+        cluster.report_queue(2, 1, Some(0));
+        assert_eq!(cluster.leaders_under(&[1], 10), [2]);
+        cluster.report_queue(2, 1, None);
+        assert_eq!(cluster.leaders_under(&[1], 10), [2, 1]);
     });
 }
 
