@@ -4,20 +4,25 @@
 //! site's shards leave six seconds after the first, so they stay unless several in a row are lost.
 //!
 //! A provider that queues works on abandoned probes too, and those of all sites could keep it down.
-//! So while probes hang, they are rarer. They then follow the wall clock, because a site that noticed
-//! the recovery much sooner than the others would get their shards.
+//! So probes are rarer in two cases:
+//! - After a slow response, the next probe gets up to 2.5 s before another one starts.
+//! - While probes hang, one address is probed every four seconds. That follows the wall clock,
+//!   because a site that noticed the recovery much sooner than the others would get their shards.
 
 use super::http::{Link, host_time};
 use super::transport::Line;
 use crate::clock;
 use crate::metrics::contact::SILENT_US;
 use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The same after a slow response. A longer pause would let one lost probe move shards.
+const RETRY_AFTER_MAX: Duration = Duration::from_millis(2_500);
 /// The seconds between probes that hang.
 const HANG_PERIOD_S: u64 = 4;
 
@@ -28,12 +33,25 @@ struct Probing {
     has_failed: Cell<bool>,
     /// The last probe that ended has timed out.
     hangs: Cell<bool>,
+    /// The time of the last probe that ended, if it succeeded.
+    took: Cell<Duration>,
 }
 
 impl Probing {
     /// Whether a probe may follow one that began at `last_s`. Times are Unix seconds.
     fn may_follow(&self, last_s: u64, now_s: u64) -> bool {
         !self.hangs.get() || last_s / HANG_PERIOD_S != now_s / HANG_PERIOD_S
+    }
+
+    /// The time from the start of a probe until the next one may start.
+    fn pause(&self) -> Duration {
+        (self.took.get() * 5 / 4).clamp(RETRY_AFTER, RETRY_AFTER_MAX)
+    }
+
+    /// The addresses that a probe tries in turn, modulo their `count`.
+    fn addresses(&self, current: usize, count: usize, now_s: u64) -> Range<usize> {
+        let by_clock = (now_s / HANG_PERIOD_S % count as u64) as usize;
+        if self.hangs.get() { by_clock..by_clock + 1 } else { current..current + count }
     }
 }
 
@@ -56,7 +74,7 @@ impl Link {
                 tokio::task::spawn_local(Rc::clone(&self).probe_once(Rc::clone(&probing), round));
                 (round, last_s) = (round + 1, now_s);
             }
-            sleep(if begins { RETRY_AFTER } else { CHECK_EVERY }).await;
+            sleep(if begins { probing.pause() } else { CHECK_EVERY }).await;
         }
     }
 
@@ -77,15 +95,16 @@ impl Link {
     async fn first_to_respond(
         &self,
         probing: &Probing,
-        first: usize,
+        current: usize,
         round: usize,
         line: &mut Line,
     ) -> Option<usize> {
         let count = self.settings.access.len();
-        for at in (first..first + count).map(|at| at % count) {
-            let probe = self.answers_probe(at, round, line);
+        for at in probing.addresses(current, count, host_time().seconds()).map(|at| at % count) {
+            let (probe, start) = (self.answers_probe(at, round, line), Instant::now());
             let result = timeout(Duration::from_micros(SILENT_US), probe).await;
             probing.hangs.set(result.is_err());
+            probing.took.set(if result == Ok(true) { start.elapsed() } else { Duration::ZERO });
             match result {
                 Ok(true) => return Some(at),
                 Ok(false) => {}
@@ -110,5 +129,24 @@ mod tests {
         assert_eq!(times(101).len(), 10);
         probing.hangs.set(true);
         assert_eq!([times(101), times(103)], [[104, 108]; 2]);
+    }
+
+    #[test]
+    fn probes_that_hang_try_one_address_each_and_the_same_one_everywhere() {
+        let probing = Probing::default();
+        assert_eq!(probing.addresses(1, 2, 104), 1..3);
+        probing.hangs.set(true);
+        for current in 0..2 {
+            assert_eq!([104, 108].map(|now_s| probing.addresses(current, 2, now_s)), [0..1, 1..2]);
+        }
+    }
+
+    #[test]
+    fn a_slow_provider_gets_one_probe_at_a_time() {
+        let pause_ms = |took_ms| {
+            let took = Duration::from_millis(took_ms).into();
+            Probing { took, ..Probing::default() }.pause().as_millis()
+        };
+        assert_eq!([300, 1_600, 4_000].map(pause_ms), [1_000, 2_000, 2_500]);
     }
 }
