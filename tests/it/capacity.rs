@@ -1,7 +1,7 @@
-//! A wallet gets more payments than its connections, its quota, its workers or a configured rate
+//! A provider gets more payments than its connections, its quota, its workers or a configured rate
 //! allow.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tests::caller::{Caller, barcode, payment};
 use tests::{Deployment, Process, Settings, Wallet, done, text, wait_until};
 
@@ -80,21 +80,58 @@ fn a_learnt_quota_rejects_payments_of_its_account_only() {
     Caller::new(&deployment).ends(BYSTANDER, "PAID");
 }
 
-#[test]
-fn a_provider_that_queues_is_named_as_the_limit() {
-    let (deployment, _wallet, _site) = shop("--workers=2 --latency=500ms", |it| {
-        it.set("reply_timeout_ms", 5_000);
-    });
-    let (caller, mut numbers) = (Caller::new(&deployment), 0..);
+const QUEUES: &str = "--workers=2 --latency=500ms";
+
+/// Sells until a payment is rejected, and the status names the channel's provider as the limit.
+fn overload(deployment: &Deployment, channel: u16, fields: impl Fn(u64) -> Value) {
+    let (caller, mut numbers) = (Caller::new(deployment), 0..);
     let mut sell = || {
         let number = numbers.next().unwrap();
-        caller.call("PUT", &format!("sale-{number}"), &payment(code(number))).status
+        caller.call("PUT", &format!("sale-{number}"), &payment(fields(number))).status
     };
+    let line = format!("channel {channel} is full, limited by the provider, which completes");
     wait_until("the provider is the limit", || {
         let is_rejected = [(); 6].map(|()| sell()).contains(&503);
         std::thread::sleep(std::time::Duration::from_millis(300));
-        let status = text(&deployment.admin(&["status"]));
-        is_rejected
-            && status.contains("channel 2 is full, limited by the provider, which completes")
+        is_rejected && text(&deployment.admin(&["status"])).contains(&line)
     });
+}
+
+#[test]
+fn a_provider_that_queues_is_named_as_the_limit() {
+    let (deployment, _wallet, _site) = shop(QUEUES, |it| {
+        it.set("reply_timeout_ms", 5_000);
+    });
+    overload(&deployment, 2, code);
+}
+
+#[test]
+fn a_native_channel_that_queues_is_named_as_the_limit() {
+    let deployment = Deployment::init(1);
+    deployment.set("engine.sync_wait_ms", 10);
+    let _channel = deployment.channel(&Vec::from_iter(QUEUES.split(' ')));
+    let _site = deployment.serve();
+    overload(&deployment, 1, |_| json!({ "method": "WALLET", "scene": "APP", "payer_token": "t" }));
+}
+
+#[test]
+fn an_acquirer_that_queues_is_named_as_the_limit() {
+    let deployment = Deployment::init(1);
+    let [config, plan] = ["cards.toml", "cards.plan"].map(|it| deployment.path(it));
+    let listen = format!("--listen=127.0.0.1:{}", deployment.port_base() + 40);
+    let printed =
+        done(&deployment.loadgen(&["channel", "--config", &config, "--init=iso8583", &listen]));
+    let entry = &printed[printed.find("[[channels]]").unwrap()..];
+    deployment.add(&entry.replace("reply_timeout_ms = 2000", "reply_timeout_ms = 5000"));
+    deployment.set("engine.sync_wait_ms", 10);
+    std::fs::write(&plan, QUEUES).unwrap();
+    let _host =
+        deployment.loadgen_ready("cards.out", &["channel", "--config", &config, "--plan", &plan]);
+    let _site = deployment.serve_providers();
+    done(&deployment.admin(&["account", "*", "iso8583", "SHOP2/T2/5411"]));
+    overload(
+        &deployment,
+        2,
+        |_| json!({ "method": "CARD", "scene": "WEB", "payer_token": "tok_1" }),
+    );
 }
