@@ -5,8 +5,10 @@
 //! front (`tests/http.rs`), and by the system tests against the real one.
 
 mod client;
+mod connection;
 mod json;
 mod pool;
+mod response;
 pub mod server;
 
 use crate::acks::{Ack, AckWriter, flag};
@@ -22,9 +24,9 @@ use crate::plan::{Op, Plan};
 use bytes::Bytes;
 use clap::Args;
 pub use client::Client;
-use http_body_util::Full;
-use hyper::header::{AUTHORIZATION, HeaderValue};
-use hyper::{Request, StatusCode};
+use connection::Connection;
+use hyper::StatusCode;
+use hyper::header::HeaderValue;
 use json::Call;
 pub use json::event;
 use loadgen_common::config::beside;
@@ -32,7 +34,7 @@ use loadgen_common::{Failure, Stop, output};
 pub(crate) use pool::connections;
 use pool::{Pool, Slot};
 use protocol::code::Code;
-use server::{Connection, Server, Url};
+use server::{Server, Url};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -69,9 +71,10 @@ pub struct HttpArgs {
 /// The HTTP front under test.
 pub struct Front {
     server: Server,
-    authorization: HeaderValue,
+    /// The header lines of every request.
+    headers: String,
     notify: bool,
-    prefer: Option<HeaderValue>,
+    waits_for_offer: bool,
 }
 
 type Answered = (StatusCode, Bytes);
@@ -89,10 +92,10 @@ impl HttpArgs {
             Failure::usage(format_args!("cannot use the token in {}: {why}", path.display()))
         };
         let token = std::fs::read_to_string(&path).map_err(|error| unusable(&error))?;
-        let authorization = format!("Bearer {}", token.trim()).parse();
-        let authorization =
-            authorization.map_err(|_| unusable(&"it contains invalid characters"))?;
-        Ok(Some(Front { server, authorization, notify: self.notify, prefer: None }))
+        let (host, token) = (url.authority(), token.trim());
+        HeaderValue::from_str(token).map_err(|_| unusable(&"it contains invalid characters"))?;
+        let headers = format!("host: {host}\r\nauthorization: Bearer {token}\r\n");
+        Ok(Some(Front { server, headers, notify: self.notify, waits_for_offer: false }))
     }
 }
 
@@ -102,18 +105,13 @@ impl Front {
         connection: &mut Connection,
         call: &Call,
     ) -> Result<Answered, server::Error> {
-        let mut request = Request::new(Full::new(call.body.clone()));
-        *request.method_mut() = call.method.clone();
-        // Merchants and numbers are of letters that need no escaping.
-        *request.uri_mut() = call.path.parse().unwrap_or_default();
-        request.headers_mut().insert(AUTHORIZATION, self.authorization.clone());
-        if let Some(signature) = &call.signature {
-            request.headers_mut().insert("payswitch-signature", signature.clone());
-        }
-        if let Some(prefer) = &self.prefer {
-            request.headers_mut().insert("prefer", prefer.clone());
-        }
-        self.server.send(connection, request).await
+        let prefer = if self.waits_for_offer { "prefer: wait-for-offer=5\r\n" } else { "" };
+        // Merchant and order IDs consist of characters that need no escaping.
+        let Call { method, path, headers, body } = call;
+        let request =
+            [method, " ", path, " HTTP/1.1\r\n", &self.headers, prefer, headers, "\r\n", body];
+        let response = connection.exchange(&request.map(str::as_bytes)).await?;
+        Ok((response.status, response.body))
     }
 
     /// Fails if the server is unreachable, is not payswitch, or rejects the token.
@@ -122,7 +120,7 @@ impl Front {
         let failed = |why: &dyn std::fmt::Display| {
             Failure::environment(format_args!("cannot pay over HTTP at {url}: {why}"))
         };
-        let asked = async { self.ask(&mut self.server.connect().await?, query).await };
+        let asked = async { self.ask(&mut Connection::open(&self.server).await?, query).await };
         let asked = timeout(CHECK_MAX, asked).await.map_err(|_| failed(&"timed out"))?;
         let (status, body) = asked.map_err(|error| failed(&error))?;
         let is_ours = json::told(Op::Query, &body).is_some();
@@ -274,13 +272,14 @@ impl Load {
     }
 
     /// Writes acknowledgements and closes each second, until a write fails.
-    async fn housekeeping(&self, phase: &Phase) -> Failure {
+    async fn housekeeping(self: &Rc<Self>, phase: &Phase) -> Failure {
         let (mut view, mut second) = (View::new(phase.live), 0);
         loop {
             sleep(HOUSEKEEPING).await;
             if let Err(failure) = self.flush() {
                 return failure;
             }
+            self.start_due();
             let (in_flight, waiting) = (self.pool.borrow().in_use(), self.due.borrow().len());
             let mut measure = self.measure.borrow_mut();
             if let Some(series) = &mut measure.series {
@@ -296,10 +295,11 @@ impl Load {
     }
 
     /// Waits for the requests that are due or in flight.
-    async fn drain(&self, stop: &Stop) -> Result<(), Failure> {
+    async fn drain(self: &Rc<Self>, stop: &Stop) -> Result<(), Failure> {
         self.closed_until_ns.set(0);
         let is_busy = || self.pool.borrow().in_use() > 0;
         while is_busy() {
+            self.start_due();
             if timeout(HOUSEKEEPING, stop.notified()).await.is_ok() {
                 self.is_halted.set(true);
                 for (n, planned_ns) in self.due.take() {
@@ -316,13 +316,23 @@ impl Load {
 
     /// Sends, queues or sheds a request that is due.
     fn dispatch(self: &Rc<Self>, n: u64, planned_ns: u64, waiting_max: usize) {
+        self.due.borrow_mut().push_back((n, planned_ns));
+        self.start_due();
         let mut due = self.due.borrow_mut();
-        if let Some(slot) = self.pool.borrow_mut().take() {
-            tokio::task::spawn_local(Rc::clone(self).serve(slot, (n, planned_ns)));
-        } else if due.len() < waiting_max {
-            due.push_back((n, planned_ns));
-        } else {
+        if due.len() > waiting_max {
+            due.pop_back();
             self.measure.borrow_mut().not_sent(self.plan.op(n), planned_ns);
+        }
+    }
+
+    /// Starts waiting requests, for as long as the pool has connections for them.
+    fn start_due(self: &Rc<Self>) {
+        let mut due = self.due.borrow_mut();
+        while let Some(&first) = due.front()
+            && let Some(slot) = self.pool.borrow_mut().take(|| self.start.elapsed())
+        {
+            due.pop_front();
+            tokio::task::spawn_local(Rc::clone(self).serve(slot, first));
         }
     }
 
@@ -361,6 +371,10 @@ impl Load {
         match response.as_ref().and_then(|(_, body)| json::told(op, body)) {
             Some(answer) => {
                 self.acknowledge(n, op, &answer, now_ns);
+                if op == Op::Pay && answer.code == Code::Ok {
+                    let took = Duration::from_nanos(now_ns - sample.sent_ns);
+                    self.pool.borrow_mut().record_payment(took);
+                }
                 let response = (&answer, was_retried == Some(true));
                 let is_open = self.measure.borrow_mut().responded(sample, response, 1, now_ns);
                 if is_open {
@@ -430,15 +444,11 @@ impl Load {
         let mut was_retried = false;
         loop {
             // A proxy may close the connection after any response, which causes no retry.
-            if let Some(open) = connection
-                && open.ready().await.is_err()
-            {
-                *connection = None;
-            }
+            connection.take_if(|it| !it.is_open());
             let is_new = connection.is_none();
             let taken = match connection.take() {
                 // Boxed, so that the task of each request stays small.
-                None => Box::pin(self.front.server.connect()).await.ok(),
+                None => Box::pin(Connection::open(&self.front.server)).await.ok(),
                 open => open,
             };
             if self.is_halted.get() {

@@ -1,12 +1,12 @@
 //! Single requests of a plan, for callers that decide their next request by the response.
 
+use super::connection::Connection;
 use super::json;
 use super::pool::allow_files;
-use super::server::{Connection, Url};
+use super::server::Url;
 use super::{Front, HttpArgs};
 use crate::drive::Answer;
 use crate::plan::{Op, Plan};
-use hyper::header::HeaderValue;
 use loadgen_common::Failure;
 use loadgen_common::config::Merchant;
 use serde::Deserialize;
@@ -57,13 +57,12 @@ impl Client {
         let url = Url::parse(&address.to_string()).map_err(Failure::usage)?;
         let args = HttpArgs { http: Some(url), ca: None, token: None, notify: true };
         let front = args.front(gateway_file)?.expect("it has an address");
-        let prefer = Some(HeaderValue::from_static("wait-for-offer=5"));
-        Ok(Front { prefer, ..front }.into())
+        Ok(Front { waits_for_offer: true, ..front }.into())
     }
 
     /// Sends plain requests, which do not ask the server to wait for an offer.
     pub fn plain(self) -> Self {
-        Front { prefer: None, ..self.front }.into()
+        Front { waits_for_offer: false, ..self.front }.into()
     }
 
     /// Sends request `n`, which does `op` to payment `k`, once. `None`: there was no response.
@@ -75,10 +74,10 @@ impl Client {
     ) -> Option<Result<Answer, Problem>> {
         let call = json::call(plan, merchant, (n, op, k), (0, expire_ms), true);
         // The server closes idle connections.
-        let open = std::iter::from_fn(|| self.idle.borrow_mut().pop()).find(|it| !it.is_closed());
-        let mut connection = match open {
+        let mut idle = std::iter::from_fn(|| self.idle.borrow_mut().pop());
+        let mut connection = match idle.find_map(|mut it| it.is_open().then_some(it)) {
             Some(open) => open,
-            None => self.front.server.connect().await.ok()?,
+            None => Connection::open(&self.front.server).await.ok()?,
         };
         let (status, body) = self.front.ask(&mut connection, &call).await.ok()?;
         self.idle.borrow_mut().push(connection);

@@ -3,9 +3,6 @@
 use crate::drive::Answer;
 use crate::measure::Business;
 use crate::plan::{Op, Plan, encode};
-use bytes::Bytes;
-use hyper::Method;
-use hyper::header::HeaderValue;
 use loadgen_common::config::Merchant;
 use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::message::Auth;
@@ -14,11 +11,11 @@ use serde_json::{Value, json};
 
 /// A request, without the caller's token.
 pub(super) struct Call {
-    pub(super) method: Method,
+    pub(super) method: &'static str,
     pub(super) path: String,
-    pub(super) body: Bytes,
-    /// A merchant's signature, which counts in place of the token.
-    pub(super) signature: Option<HeaderValue>,
+    /// Its own header lines. A merchant's signature among them counts in place of the token.
+    pub(super) headers: String,
+    pub(super) body: String,
 }
 
 #[derive(Serialize)]
@@ -58,28 +55,25 @@ pub(super) fn call(
                 payer_token: &String::from_utf8_lossy(pay.payer_token),
                 notify,
             };
-            (Method::PUT, path, serde_json::to_string(&body).ok())
+            ("PUT", path, serde_json::to_string(&body).ok())
         }
-        Op::Query => (Method::GET, path, None),
-        Op::Close => (Method::POST, path + "/close", None),
-        Op::Reverse => (Method::POST, path + "/reverse", None),
+        Op::Query => ("GET", path, None),
+        Op::Close => ("POST", path + "/close", None),
+        Op::Reverse => ("POST", path + "/reverse", None),
         Op::Refund => {
             let amount = plan.refund_amount(n, k).minor();
             let body = json!({ "amount": amount, "currency": currency, "reason": "load" });
-            (
-                Method::PUT,
-                format!("{path}/refunds/{}", plan.out_refund_no(n)),
-                Some(body.to_string()),
-            )
+            ("PUT", format!("{path}/refunds/{}", plan.out_refund_no(n)), Some(body.to_string()))
         }
     };
-    let signature = (op == Op::BadSignature).then(|| {
+    let body = body.unwrap_or_default();
+    let mut headers = format!("content-length: {}\r\n", body.len());
+    if op == Op::BadSignature {
         let (key_id, wrong) = (merchant.key_id, "01".repeat(merchant.key.signature_len()));
-        let text = format!("key_id={key_id}, timestamp={now_ms}, nonce={n}, signature={wrong}");
-        text.parse().expect("it is printable ASCII")
-    });
-    let body = body.unwrap_or_default().into();
-    Call { method, path, body, signature }
+        let fields = format!("key_id={key_id}, timestamp={now_ms}, nonce={n}, signature={wrong}");
+        headers += &format!("payswitch-signature: {fields}\r\n");
+    }
+    Call { method, path, headers, body }
 }
 
 /// Reads a webhook event's `data` as the response to a query of its payment or refund.

@@ -1,14 +1,26 @@
 //! The generator's HTTP connections. Each request in flight holds one slot of the pool.
+//!
+//! A pool on demand may at once have what its rate needs at the fastest payment's response time.
+//! Beyond that, it grows at a limited rate. Otherwise, every request that is due during a stall
+//! would open a connection, and accepting those would prolong the stall. A request that waits for a
+//! slot still counts its latency from its planned time.
 
-use super::server::Connection;
+use super::connection::Connection;
 use crate::drive::{Options, Phase};
 use loadgen_common::Failure;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::collections::VecDeque;
+use std::time::Duration;
 
 /// Below the server's default `connections_max`, and below half of Linux's ephemeral ports, beyond
 /// which connecting gets slow.
 const ON_DEMAND_MAX: u64 = 12_000;
+/// A pool on demand gains a slot at this interval, so up to 1,000 requests a second never wait.
+const GROW_EVERY: Duration = Duration::from_millis(1);
+/// After a pause in its growth, it gains so many at once.
+const GROWTH_BURST: u32 = 256;
+/// The slots for a slow provider, as a multiple of those that its fastest response needs.
+const HEADROOM: f64 = 2.0;
 /// Open files that the generator needs beside its connections.
 const OTHER_FILES: u64 = 64;
 /// Files that a pool on demand leaves to a webhook receiver in this process.
@@ -21,7 +33,14 @@ pub(super) struct Pool {
     /// The one used last is at the back.
     free: VecDeque<Slot>,
     size: usize,
+    size_max: usize,
     is_fixed: bool,
+    /// The time in the phase by which the growth so far would have happened without bursts.
+    grown_until: Duration,
+    /// The shortest time that a payment has taken.
+    fastest: Option<Duration>,
+    /// Requests per second.
+    rate: f64,
 }
 
 /// How many connections a phase uses; `None`: as many as it needs.
@@ -41,14 +60,38 @@ impl Pool {
             }
         };
         allow_files(size as u64)?;
-        Ok(Self { free: (0..size).map(|_| None).collect(), size, is_fixed: fixed.is_some() })
+        Ok(Self::of(size, fixed.is_some(), phase.rate))
     }
 
-    /// A fixed pool uses all its connections in turn. Any other connects only if none is idle.
-    pub(super) fn take(&mut self) -> Option<Slot> {
-        let slot = if self.is_fixed { self.free.pop_front() } else { self.free.pop_back() }?;
-        // The server closes idle connections.
-        Some(slot.filter(|connection| !connection.is_closed()))
+    fn of(size_max: usize, is_fixed: bool, rate: f64) -> Self {
+        let size = if is_fixed { size_max } else { 0 };
+        let free = (0..size).map(|_| None).collect();
+        Self { free, size, size_max, is_fixed, grown_until: Duration::ZERO, fastest: None, rate }
+    }
+
+    /// A fixed pool uses all its connections in turn. Any other grows only if none is idle.
+    pub(super) fn take(&mut self, elapsed: impl FnOnce() -> Duration) -> Option<Slot> {
+        let idle = if self.is_fixed { self.free.pop_front() } else { self.free.pop_back() };
+        idle.or_else(|| self.grow(elapsed()).then_some(None))
+    }
+
+    fn grow(&mut self, now: Duration) -> bool {
+        let needed = HEADROOM * self.rate * self.fastest.unwrap_or_default().as_secs_f64();
+        let is_needed = (self.size as f64) < needed;
+        let until = self.grown_until.max(now) + GROW_EVERY;
+        if self.size == self.size_max || !is_needed && until > now + GROWTH_BURST * GROW_EVERY {
+            return false;
+        }
+        if !is_needed {
+            self.grown_until = until;
+        }
+        self.size += 1;
+        true
+    }
+
+    /// Records the response time of a payment that the server has accepted.
+    pub(super) fn record_payment(&mut self, took: Duration) {
+        self.fastest = Some(self.fastest.map_or(took, |fastest| fastest.min(took)));
     }
 
     pub(super) fn put(&mut self, slot: Slot) {
@@ -72,4 +115,44 @@ pub(super) fn allow_files(connections: u64) -> Result<(), Failure> {
     // Grows the descriptor table now. Under load, each doubling would wait for an RCU grace period.
     drop(rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), wanted as i32 - 1));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn take_all(pool: &mut Pool, at_ms: u64) -> usize {
+        std::iter::from_fn(|| pool.take(|| Duration::from_millis(at_ms))).count()
+    }
+
+    #[test]
+    fn a_stall_opens_connections_at_a_limited_rate() {
+        let pool = &mut Pool::of(700, false, 0.0);
+        let taken = [0, 0, 100, 5_000, 9_000].map(|at_ms| take_all(pool, at_ms));
+        assert_eq!((taken, pool.in_use()), ([256, 0, 100, 256, 88], 700));
+    }
+
+    #[test]
+    fn a_slow_provider_gets_its_connections_at_once_but_a_growing_queue_gets_no_more() {
+        let pool = &mut Pool::of(12_000, false, 8_000.0);
+        take_all(pool, 0);
+        for took_ms in [250, 500] {
+            pool.record_payment(Duration::from_millis(took_ms));
+            take_all(pool, 0);
+            assert_eq!(pool.in_use(), 4_000);
+        }
+    }
+
+    #[test]
+    fn a_slot_whose_connection_was_closed_is_reused_at_once() {
+        let pool = &mut Pool::of(700, false, 0.0);
+        take_all(pool, 0);
+        pool.put(None);
+        assert_eq!(take_all(pool, 0), 1);
+    }
+
+    #[test]
+    fn a_fixed_pool_has_all_its_slots_from_the_start() {
+        assert_eq!(take_all(&mut Pool::of(700, true, 0.0), 0), 700);
+    }
 }

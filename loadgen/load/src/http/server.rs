@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 /// The longest response that is read, in bytes. The switch has the same limit for providers.
-const RESPONSE_MAX: usize = 256 << 10;
+pub(super) const RESPONSE_MAX: usize = 256 << 10;
 /// A load opens thousands of connections at once, which share a lookup for this long.
 const LOOKUP_LIFE: Duration = Duration::from_secs(1);
 /// How long an address is tried before the name's next one.

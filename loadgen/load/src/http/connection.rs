@@ -1,0 +1,55 @@
+//! An HTTP/1.1 connection of the load, which carries one request at a time.
+//!
+//! It reads and writes in its caller's task. hyper's client passes each request and response to
+//! another task, and then costs as much as the server that the load measures.
+
+use super::response::{self, Response};
+use super::server::{Error, Server, Stream};
+use std::pin::Pin;
+use std::task::{Context, Waker};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
+
+/// The free bytes that each read gets. A payment's response fits in them.
+const READ_BYTES: usize = 1_024;
+
+pub(super) struct Connection {
+    stream: Box<dyn Stream>,
+    /// Holds the request, and then its response.
+    buffer: Vec<u8>,
+    is_reusable: bool,
+}
+
+impl Connection {
+    /// The caller limits the time.
+    pub(super) async fn open(server: &Server) -> Result<Self, Error> {
+        Ok(Self { stream: server.open().await?, buffer: Vec::new(), is_reusable: true })
+    }
+
+    /// Whether it can carry another request. Servers close idle connections, and some send an
+    /// error first. This makes a system call only if something has arrived.
+    pub(super) fn is_open(&mut self) -> bool {
+        let (context, mut byte) = (&mut Context::from_waker(Waker::noop()), [0]);
+        let mut read =
+            || Pin::new(&mut self.stream).poll_read(context, &mut ReadBuf::new(&mut byte));
+        self.is_reusable = self.is_reusable && read().is_pending();
+        self.is_reusable
+    }
+
+    /// Sends the concatenation of `request`, and reads the whole response.
+    pub(super) async fn exchange(&mut self, request: &[&[u8]]) -> Result<Response, Error> {
+        self.is_reusable = false;
+        self.buffer.clear();
+        request.iter().for_each(|part| self.buffer.extend_from_slice(part));
+        self.stream.write_all(&self.buffer).await?;
+        self.stream.flush().await?;
+        self.buffer.clear();
+        loop {
+            self.buffer.reserve(READ_BYTES);
+            let has_ended = self.stream.read_buf(&mut self.buffer).await? == 0;
+            if let Some(response) = response::parse(&self.buffer, has_ended)? {
+                self.is_reusable = !response.is_last;
+                return Ok(response);
+            }
+        }
+    }
+}
