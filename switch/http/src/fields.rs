@@ -16,7 +16,7 @@ const MILLIS_MIN: u64 = 100_000_000_000;
 
 type Refused = Cow<'static, str>;
 
-fn expected<T>(value: &Json, what: &str) -> Result<T, Refused> {
+fn expected<T>(value: &Json<'_>, what: &str) -> Result<T, Refused> {
     Err(format!("is {}; expected {what}", value.kind()).into())
 }
 
@@ -29,7 +29,7 @@ impl Schema for Amount {
 impl Read for Amount {
     const CODE: Code = Code::InvalidAmount;
 
-    fn read(value: Json) -> Result<Self, Refused> {
+    fn read(value: Json<'_>) -> Result<Self, Refused> {
         match value {
             Json::Whole(minor) => i64::try_from(minor)
                 .ok()
@@ -47,7 +47,7 @@ impl Schema for Currency {
 }
 
 impl Read for bool {
-    fn read(value: Json) -> Result<Self, Refused> {
+    fn read(value: Json<'_>) -> Result<Self, Refused> {
         match value {
             Json::Bool(value) => Ok(value),
             other => expected(&other, "true or false"),
@@ -56,7 +56,7 @@ impl Read for bool {
 }
 
 impl Read for Currency {
-    fn read(value: Json) -> Result<Self, Refused> {
+    fn read(value: Json<'_>) -> Result<Self, Refused> {
         let code = match &value {
             Json::Text(text) => text.as_bytes().try_into().ok().and_then(Self::new),
             _ => None,
@@ -101,7 +101,7 @@ impl<T: Table> Schema for Named<T> {
 }
 
 impl<T: Table> Read for Named<T> {
-    fn read(value: Json) -> Result<Self, Refused> {
+    fn read(value: Json<'_>) -> Result<Self, Refused> {
         let named = match &value {
             Json::Text(text) => T::ALL.iter().find(|value| value.name() == text),
             _ => None,
@@ -119,6 +119,22 @@ impl<T: Table> Serialize for Named<T> {
     }
 }
 
+/// An ID or a code, which a response shows as a string without copying it to the heap.
+#[derive(Clone, Copy)]
+pub(super) struct AsText<T>(pub(super) T);
+
+impl<T> Schema for AsText<T> {
+    fn schema() -> Value {
+        String::schema()
+    }
+}
+
+impl<T: std::fmt::Display> Serialize for AsText<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&self.0)
+    }
+}
+
 /// A moment, Unix milliseconds.
 pub(super) struct Millis(pub(super) u64);
 
@@ -129,7 +145,7 @@ impl Schema for Millis {
 }
 
 impl Read for Millis {
-    fn read(value: Json) -> Result<Self, Refused> {
+    fn read(value: Json<'_>) -> Result<Self, Refused> {
         match value {
             Json::Whole(time) if time >= MILLIS_MIN => Ok(Self(time)),
             Json::Whole(_) => {
@@ -150,7 +166,7 @@ impl Schema for ClientIp {
 }
 
 impl Read for ClientIp {
-    fn read(value: Json) -> Result<Self, Refused> {
+    fn read(value: Json<'_>) -> Result<Self, Refused> {
         let Json::Text(text) = &value else { return expected(&value, "an IP address as a string") };
         if let Some(bytes) = hex::decode(text).and_then(|bytes| bytes.try_into().ok()) {
             return Ok(Self(bytes));
@@ -173,10 +189,10 @@ impl<const MAX: usize> Schema for Signable<MAX> {
 }
 
 impl<const MAX: usize> Read for Signable<MAX> {
-    fn read(value: Json) -> Result<Self, Refused> {
+    fn read(value: Json<'_>) -> Result<Self, Refused> {
         match value {
             Json::Text(text) if text.len() <= MAX && text::is_plain(text.as_bytes()) => {
-                Ok(Self(text))
+                Ok(Self(text.into_owned()))
             }
             Json::Text(_) => {
                 Err(format!("expected up to {MAX} printable ASCII characters without & and =")
@@ -214,7 +230,7 @@ impl Schema for Notify {
 }
 
 impl Read for Notify {
-    fn read(value: Json) -> Result<Self, Refused> {
+    fn read(value: Json<'_>) -> Result<Self, Refused> {
         match value {
             Json::Bool(wanted) => Ok(Self(if wanted { "yes" } else { "" }.to_owned())),
             Json::Text(_) => NotifyText::read(value).map(|text| Self(text.0)),
@@ -234,7 +250,7 @@ impl<const MAX: usize> Schema for Free<MAX> {
 }
 
 impl<const MAX: usize> Read for Free<MAX> {
-    fn read(value: Json) -> Result<Self, Refused> {
+    fn read(value: Json<'_>) -> Result<Self, Refused> {
         let Json::Text(text) = &value else { return expected(&value, "a string") };
         let too_long = || format!("is too long; allowed: {}", limit(MAX)).into();
         text::encode(text, MAX).map(Self).ok_or_else(too_long)
@@ -268,7 +284,7 @@ impl<const MAX: usize> Schema for Cut<MAX> {
 }
 
 impl<const MAX: usize> Read for Cut<MAX> {
-    fn read(value: Json) -> Result<Self, Refused> {
+    fn read(value: Json<'_>) -> Result<Self, Refused> {
         let Json::Text(text) = &value else { return expected(&value, "a string") };
         let kept = cut(text, MAX);
         let wire = text::encode(kept, MAX).filter(|_| text.chars().count() <= UNCUT_MAX);
@@ -349,7 +365,7 @@ impl Schema for Tags {
 }
 
 impl Read for Tags {
-    fn read(value: Json) -> Result<Self, Refused> {
+    fn read(value: Json<'_>) -> Result<Self, Refused> {
         let fields = match value {
             Json::Object(fields) => fields,
             Json::EmptyList => Vec::new(),

@@ -29,7 +29,7 @@ pub(super) trait Read: Schema + Sized {
     ///
     /// # Errors
     /// The reason why the value is invalid, without its content.
-    fn read(value: Json) -> Result<Self, Cow<'static, str>>;
+    fn read(value: Json<'_>) -> Result<Self, Cow<'static, str>>;
 
     /// The default for an absent field; `None`: the field is required.
     fn absent() -> Option<Self> {
@@ -48,7 +48,7 @@ impl<T: Schema> Schema for Option<T> {
 impl<T: Read> Read for Option<T> {
     const CODE: Code = T::CODE;
 
-    fn read(value: Json) -> Result<Self, Cow<'static, str>> {
+    fn read(value: Json<'_>) -> Result<Self, Cow<'static, str>> {
         T::read(value).map(Some)
     }
 
@@ -58,11 +58,12 @@ impl<T: Read> Read for Option<T> {
 }
 
 /// A JSON value that keeps repeated names apart, and of numbers only whole ones.
-pub(super) enum Json {
-    Text(String),
+pub(super) enum Json<'a> {
+    /// Borrowed from the body, unless it has escapes.
+    Text(Cow<'a, str>),
     /// Below 2^53: beyond, JavaScript and others change a number when they read it.
     Whole(u64),
-    Object(Vec<(String, Json)>),
+    Object(Vec<(String, Json<'a>)>),
     Bool(bool),
     Null,
     /// `[]`, which is also how PHP writes an empty object.
@@ -73,7 +74,7 @@ pub(super) enum Json {
 
 const TOO_LARGE: &str = "a number of 2^53 or more";
 
-impl Json {
+impl Json<'_> {
     pub(super) const WHOLE_MAX: u64 = (1 << 53) - 1;
 
     /// The name of the value's type, for error messages.
@@ -90,51 +91,51 @@ impl Json {
     }
 }
 
-impl<'de> Deserialize<'de> for Json {
+impl<'de> Deserialize<'de> for Json<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Any;
         impl<'de> Visitor<'de> for Any {
-            type Value = Json;
+            type Value = Json<'de>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("JSON")
             }
 
-            fn visit_bool<E>(self, value: bool) -> Result<Json, E> {
+            fn visit_bool<E>(self, value: bool) -> Result<Json<'de>, E> {
                 Ok(Json::Bool(value))
             }
 
-            fn visit_unit<E>(self) -> Result<Json, E> {
+            fn visit_unit<E>(self) -> Result<Json<'de>, E> {
                 Ok(Json::Null)
             }
 
-            fn visit_i64<E>(self, _: i64) -> Result<Json, E> {
+            fn visit_i64<E>(self, _: i64) -> Result<Json<'de>, E> {
                 Ok(Json::Other("a negative number"))
             }
 
-            fn visit_u64<E>(self, number: u64) -> Result<Json, E> {
+            fn visit_u64<E>(self, number: u64) -> Result<Json<'de>, E> {
                 Ok(match number <= Json::WHOLE_MAX {
                     true => Json::Whole(number),
                     false => Json::Other(TOO_LARGE),
                 })
             }
 
-            fn visit_f64<E>(self, number: f64) -> Result<Json, E> {
+            fn visit_f64<E>(self, number: f64) -> Result<Json<'de>, E> {
                 Ok(Json::Other(match number >= Json::WHOLE_MAX as f64 {
                     true => TOO_LARGE,
                     false => "a number with a sign, a fraction or an exponent",
                 }))
             }
 
-            fn visit_str<E>(self, text: &str) -> Result<Json, E> {
-                Ok(Json::Text(text.to_owned()))
+            fn visit_str<E>(self, text: &str) -> Result<Json<'de>, E> {
+                Ok(Json::Text(text.to_owned().into()))
             }
 
-            fn visit_string<E>(self, text: String) -> Result<Json, E> {
-                Ok(Json::Text(text))
+            fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Json<'de>, E> {
+                Ok(Json::Text(text.into()))
             }
 
-            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Json, A::Error> {
+            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Json<'de>, A::Error> {
                 let mut found = Json::EmptyList;
                 while list.next_element::<IgnoredAny>()?.is_some() {
                     found = Json::Other("a list");
@@ -142,7 +143,7 @@ impl<'de> Deserialize<'de> for Json {
                 Ok(found)
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Json, A::Error> {
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Json<'de>, A::Error> {
                 let mut fields = Vec::new();
                 while let Some(field) = map.next_entry()? {
                     fields.push(field);
@@ -155,7 +156,7 @@ impl<'de> Deserialize<'de> for Json {
 }
 
 /// The fields of a request that have not been taken yet.
-pub(super) struct Fields<'a>(Vec<(Cow<'a, str>, Json)>);
+pub(super) struct Fields<'a>(Vec<(Cow<'a, str>, Json<'a>)>);
 
 /// Borrows the names from the body, unless they have escapes.
 impl<'de> Deserialize<'de> for Fields<'de> {

@@ -8,6 +8,7 @@
 
 mod agreements;
 mod api;
+mod batching;
 mod books;
 mod caller;
 mod capture;

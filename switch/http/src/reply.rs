@@ -1,7 +1,7 @@
 //! Answers of the sites as JSON.
 
 use super::capture::PaymentState;
-use super::fields::Named;
+use super::fields::{AsText, Named};
 use super::hold::Told;
 use super::json::object;
 use super::problem::Problem;
@@ -10,11 +10,12 @@ use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use protocol::code::{Code, OrderState, Reason, RefundState};
-use protocol::id::{MchId, OutRefundNo, OutTradeNo};
+use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText, TransactionId};
 use protocol::message::{
     Detail, Existing, FieldAtFault, LinkTerms, Offer, OfferKind, OfferWallet, OrderReply, Parts,
     PayerAmount, PayerWallet, RefundReply, RetryAdvice, RouteWallets, Unavailable,
 };
+use protocol::money::Currency;
 use serde::Serialize;
 
 object! {
@@ -31,13 +32,13 @@ object! {
         /// Whether this request is a retry, so that the response describes the original.
         replayed: bool,
         /// The merchant.
-        mch_id: String,
+        mch_id: AsText<MchId>,
         /// The merchant's order ID.
-        out_trade_no: String,
+        out_trade_no: AsText<OutTradeNo>,
         /// The transaction ID that payswitch assigned, 18 digits. Absent if the order ID was closed
         /// before any payment request arrived.
         #[serde(skip_serializing_if = "Option::is_none")]
-        transaction_id: Option<String>,
+        transaction_id: Option<AsText<TransactionId>>,
         /// Minor units of the currency; 0 without a `transaction_id`. After a capture, the captured
         /// amount.
         amount: i64,
@@ -49,7 +50,7 @@ object! {
         wallet: Option<String>,
         /// The ISO 4217 currency code.
         #[serde(skip_serializing_if = "Option::is_none")]
-        currency: Option<String>,
+        currency: Option<AsText<Currency>>,
         /// The amount refunded so far, in minor units.
         refunded: i64,
         /// The amount reserved by refunds in progress, in minor units.
@@ -70,7 +71,7 @@ object! {
         channel: Option<u16>,
         /// The provider's transaction ID, or its response code if the payment is not paid.
         #[serde(skip_serializing_if = "Option::is_none")]
-        channel_ref: Option<String>,
+        channel_ref: Option<AsText<ShortText>>,
         /// After a decline. `AUTHENTICATE`: authenticate the payer, then use a new order ID.
         /// `DO_NOT_RETRY`: never try this card again.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -114,19 +115,19 @@ object! {
         /// Whether this request is a retry, so that the response describes the original.
         replayed: bool,
         /// The merchant.
-        mch_id: String,
+        mch_id: AsText<MchId>,
         /// The merchant's order ID.
-        out_trade_no: String,
+        out_trade_no: AsText<OutTradeNo>,
         /// The merchant's refund ID.
-        out_refund_no: String,
+        out_refund_no: AsText<OutRefundNo>,
         /// The transaction ID that payswitch assigned, 18 digits.
         #[serde(skip_serializing_if = "Option::is_none")]
-        transaction_id: Option<String>,
+        transaction_id: Option<AsText<TransactionId>>,
         /// The amount of this refund, in minor units.
         amount: i64,
         /// The ISO 4217 currency code.
         #[serde(skip_serializing_if = "Option::is_none")]
-        currency: Option<String>,
+        currency: Option<AsText<Currency>>,
         /// The total refunded from the payment, in minor units.
         refunded: i64,
         /// The amount reserved by refunds in progress, in minor units.
@@ -136,7 +137,7 @@ object! {
         finished_at: Option<u64>,
         /// The provider's refund ID.
         #[serde(skip_serializing_if = "Option::is_none")]
-        channel_ref: Option<String>,
+        channel_ref: Option<AsText<ShortText>>,
     }
 }
 
@@ -171,25 +172,25 @@ impl Payment {
             reason: Named(reply.reason),
             r#final: reply.state.is_final(),
             replayed: reply.replayed && exists,
-            mch_id: mch_id.to_string(),
-            out_trade_no: out_trade_no.to_string(),
-            transaction_id: reply.transaction_id.map(|id| id.to_string()),
+            mch_id: AsText(*mch_id),
+            out_trade_no: AsText(*out_trade_no),
+            transaction_id: reply.transaction_id.map(AsText),
             amount: if exists { reply.amount } else { 0 },
             payer_amount: PayerAmount::of(parts).map(|paid| paid.0),
             wallet: PayerWallet::of(parts).map(|PayerWallet(name)| name.to_string()),
-            currency: reply.currency.filter(|_| exists).map(|currency| currency.to_string()),
+            currency: reply.currency.filter(|_| exists).map(AsText),
             refunded: reply.refunded,
             refunding: reply.refunding,
             finished_at: (reply.finished_at_ms > 0).then_some(reply.finished_at_ms),
             channel: (reply.channel > 0).then_some(reply.channel),
-            channel_ref: text(reply.channel_ref.as_str()),
+            channel_ref: text(reply.channel_ref),
             retry_advice: RetryAdvice::of(parts).map(|advice| advice.name().to_owned()),
         }
     }
 }
 
-fn text(text: &str) -> Option<String> {
-    (!text.is_empty()).then(|| text.to_owned())
+fn text(text: ShortText) -> Option<AsText<ShortText>> {
+    (!text.is_empty()).then_some(AsText(text))
 }
 
 /// Converts a site's reply about a payment into an HTTP response.
@@ -326,16 +327,16 @@ pub(super) fn refund(
         reason: Named(reply.reason),
         r#final: is_final,
         replayed: reply.replayed,
-        mch_id: mch_id.to_string(),
-        out_trade_no: out_trade_no.to_string(),
-        out_refund_no: out_refund_no.to_string(),
-        transaction_id: reply.transaction_id.map(|id| id.to_string()),
+        mch_id: AsText(*mch_id),
+        out_trade_no: AsText(*out_trade_no),
+        out_refund_no: AsText(*out_refund_no),
+        transaction_id: reply.transaction_id.map(AsText),
         amount: reply.amount,
-        currency: reply.currency.map(|currency| currency.to_string()),
+        currency: reply.currency.map(AsText),
         refunded: reply.refunded,
         refunding: reply.refunding,
         finished_at: (reply.finished_at_ms > 0).then_some(reply.finished_at_ms),
-        channel_ref: text(reply.channel_ref.as_str()),
+        channel_ref: text(reply.channel_ref),
     };
     Ok(json(is_final, reply.retry_after_ms, &refund))
 }

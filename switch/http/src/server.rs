@@ -8,6 +8,7 @@ pub use super::quota::{Permit, Quota};
 pub use super::throttle::network;
 pub(super) use long_lived::{LongLived, Slot};
 
+use super::batching;
 use super::hangup::{self, Hangup, Probing};
 use crate::engine::merchant::AddressRange;
 use crate::merchants::directory::{contains, mapped};
@@ -340,7 +341,9 @@ async fn connection<S>(
 {
     let stream = Probing::new(stream, peer.hangup.clone());
     let (peer, moved) = (Arc::new(peer), &Arc::new(AtomicBool::new(false)));
+    let counted = batching::Connection::new();
     let service = service_fn(|mut request: Request<Incoming>| {
+        counted.count_request();
         if slot.has_pool() {
             request.extensions_mut().insert(Arc::clone(slot));
         }

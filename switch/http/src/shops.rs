@@ -76,7 +76,7 @@ request! {
 }
 
 impl Read for u64 {
-    fn read(value: Json) -> Result<Self, Cow<'static, str>> {
+    fn read(value: Json<'_>) -> Result<Self, Cow<'static, str>> {
         match value {
             Json::Whole(number) => Ok(number),
             other => Err(format!("is {}; expected a whole number", other.kind()).into()),

@@ -68,6 +68,7 @@ impl Thread {
             INDEX.set(index);
             match Builder::new_current_thread()
                 .enable_all()
+                .on_thread_park(super::batching::pause)
                 .max_blocking_threads(LOOKUPS_MAX)
                 .build()
             {

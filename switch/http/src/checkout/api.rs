@@ -122,7 +122,7 @@ impl Schema for ReturnUrl {
 }
 
 impl Read for ReturnUrl {
-    fn read(value: Json) -> Result<Self, Cow<'static, str>> {
+    fn read(value: Json<'_>) -> Result<Self, Cow<'static, str>> {
         let is_valid = |url: &str| {
             url.len() <= URL_MAX
                 && url.bytes().all(|it| it.is_ascii_graphic() && !b"\"\\".contains(&it))
@@ -131,7 +131,7 @@ impl Read for ReturnUrl {
                     .is_ok_and(|it| matches!(it.scheme_str(), Some("http" | "https")))
         };
         match value {
-            Json::Text(url) if is_valid(&url) => Ok(Self(url)),
+            Json::Text(url) if is_valid(&url) => Ok(Self(url.into_owned())),
             _ => {
                 Err(format!("expected an http or https URL of at most {URL_MAX} ASCII characters")
                     .into())

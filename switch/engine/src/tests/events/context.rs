@@ -259,7 +259,7 @@ fn large_tags_fill_the_shard_and_batches_sooner_until_a_checkpoint_frees_them() 
     assert_eq!((world.engine.stats().held, world.engine.held_max()), (0, 100));
 }
 
-/// `tests/alloc.rs` counts their allocations.
+/// `tests/alloc/` counts their allocations.
 #[test]
 fn payments_without_tags_or_events_take_as_many_bytes_as_at_level_8() {
     for (tags, notify) in [(&[][..], false), (&[][..], true), (CART, false)] {

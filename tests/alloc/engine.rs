@@ -1,10 +1,4 @@
-//! No allocation per payment in codec and engine after warm-up (the log's own
-//! test is in `storage/tests/alloc.rs`). A program of its own: nothing else may
-//! allocate beside the measurement.
-#![allow(unsafe_code, reason = "a counting allocator must implement GlobalAlloc")]
-
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::sync::atomic::{AtomicU64, Ordering};
+//! The codec and the engine allocate nothing for a payment, once they are warm.
 
 use protocol::channel::{ChannelStatus, charge_number, order_digest};
 use protocol::code::{Method, Scene};
@@ -19,33 +13,6 @@ use switch::engine::input::{
 };
 use switch::engine::merchant::{Limits, Merchant, MerchantStatus};
 use switch::engine::{Engine, Existing, Input, Level, Namespace, Now, Outputs};
-
-struct Counting;
-
-static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
-
-// SAFETY: every call goes to the system allocator unchanged.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
-        // SAFETY: the caller's contract is handed on.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller's contract is handed on.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-
-    unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
-        // SAFETY: the caller's contract is handed on.
-        unsafe { System.realloc(pointer, layout, size) }
-    }
-}
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
 
 const BATCH: u64 = 64;
 const WARM_UP: u64 = 1_000;
@@ -268,7 +235,7 @@ impl Bench {
     }
 }
 
-fn main() {
+pub(super) fn check() {
     let mch_id = MchId::parse(b"M1").expect("an id");
     let mut bench = Bench {
         engine: Engine::new(config()),
@@ -310,14 +277,13 @@ fn main() {
     for _ in 0..WARM_UP {
         bench.batch();
     }
-    let before = ALLOCATIONS.load(Ordering::Relaxed);
+    let before = super::allocations();
     for _ in 0..MEASURED {
         bench.batch();
     }
-    let allocations = ALLOCATIONS.load(Ordering::Relaxed) - before;
+    let allocations = super::allocations() - before;
     let payments = MEASURED * BATCH;
     println!("{allocations} allocations for {payments} payments");
     // The remaining allocations are table growth: chunks and index tables, by the thousand.
     assert!(allocations * 100 < payments, "{allocations} allocations for {payments} payments");
-    println!("test result: ok. 1 passed; 0 failed");
 }
