@@ -32,7 +32,7 @@ pub use json::event;
 use loadgen_common::config::beside;
 use loadgen_common::{Failure, Stop, output};
 pub(crate) use pool::connections;
-use pool::{Pool, Slot};
+use pool::{Pool, RECONNECT_EVERY, Slot};
 use protocol::code::Code;
 use server::{Server, Url};
 use std::cell::{Cell, RefCell};
@@ -43,8 +43,6 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::time::{sleep, timeout};
 
-/// Pause before another attempt to connect.
-const PAUSE: Duration = Duration::from_millis(10);
 /// Interval of everything that is not per request.
 const HOUSEKEEPING: Duration = Duration::from_millis(20);
 /// The longest wait for the first response. It exceeds the server's own wait for the sites.
@@ -437,6 +435,13 @@ impl Load {
         Some(json::call(plan, merchant, (n, op, k), times, self.front.notify))
     }
 
+    async fn connect(&self) -> Option<Connection> {
+        self.pool.borrow_mut().may_connect(self.start.elapsed()).then_some(())?;
+        let connection = Connection::open(&self.front.server).await.ok();
+        self.pool.borrow_mut().record_connect(connection.is_some(), self.start.elapsed());
+        connection
+    }
+
     /// Resends a request until it is answered; its numbers make that idempotent. The connection is
     /// put back only then, so a late answer is never matched to another request. Also returns
     /// whether it was resent.
@@ -448,7 +453,7 @@ impl Load {
             let is_new = connection.is_none();
             let taken = match connection.take() {
                 // Boxed, so that the task of each request stays small.
-                None => Box::pin(Connection::open(&self.front.server)).await.ok(),
+                None => Box::pin(self.connect()).await,
                 open => open,
             };
             if self.is_halted.get() {
@@ -463,7 +468,7 @@ impl Load {
                 was_retried = true;
             }
             if is_new {
-                sleep(PAUSE).await;
+                sleep(RECONNECT_EVERY).await;
             }
         }
     }

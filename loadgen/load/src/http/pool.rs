@@ -21,6 +21,8 @@ const GROW_EVERY: Duration = Duration::from_millis(1);
 const GROWTH_BURST: u32 = 256;
 /// The slots for a slow provider, as a multiple of those that its fastest response needs.
 const HEADROOM: f64 = 2.0;
+/// While the server accepts no connections, all slots together try to connect at this interval.
+pub(super) const RECONNECT_EVERY: Duration = Duration::from_millis(10);
 /// Open files that the generator needs beside its connections.
 const OTHER_FILES: u64 = 64;
 /// Files that a pool on demand leaves to a webhook receiver in this process.
@@ -41,6 +43,8 @@ pub(super) struct Pool {
     fastest: Option<Duration>,
     /// Requests per second.
     rate: f64,
+    /// When a slot may next try to connect, if the last attempt has failed.
+    reconnect_at: Option<Duration>,
 }
 
 /// How many connections a phase uses; `None`: as many as it needs.
@@ -66,7 +70,17 @@ impl Pool {
     fn of(size_max: usize, is_fixed: bool, rate: f64) -> Self {
         let size = if is_fixed { size_max } else { 0 };
         let free = (0..size).map(|_| None).collect();
-        Self { free, size, size_max, is_fixed, grown_until: Duration::ZERO, fastest: None, rate }
+        let grown_until = Duration::ZERO;
+        Self {
+            free,
+            size,
+            size_max,
+            is_fixed,
+            grown_until,
+            fastest: None,
+            rate,
+            reconnect_at: None,
+        }
     }
 
     /// A fixed pool uses all its connections in turn. Any other grows only if none is idle.
@@ -92,6 +106,20 @@ impl Pool {
     /// Records the response time of a payment that the server has accepted.
     pub(super) fn record_payment(&mut self, took: Duration) {
         self.fastest = Some(self.fastest.map_or(took, |fastest| fastest.min(took)));
+    }
+
+    /// Whether a slot may try to connect now. If so, it uses up the turn.
+    pub(super) fn may_connect(&mut self, now: Duration) -> bool {
+        match &mut self.reconnect_at {
+            Some(at) if now < *at => return false,
+            Some(at) => *at = now + RECONNECT_EVERY,
+            None => {}
+        }
+        true
+    }
+
+    pub(super) fn record_connect(&mut self, has_succeeded: bool, now: Duration) {
+        self.reconnect_at = (!has_succeeded).then(|| now + RECONNECT_EVERY);
     }
 
     pub(super) fn put(&mut self, slot: Slot) {
@@ -149,6 +177,15 @@ mod tests {
         take_all(pool, 0);
         pool.put(None);
         assert_eq!(take_all(pool, 0), 1);
+    }
+
+    #[test]
+    fn slots_take_turns_to_connect_to_a_server_that_is_down() {
+        let (pool, ms) = (&mut Pool::of(700, false, 0.0), Duration::from_millis);
+        pool.record_connect(false, ms(0));
+        assert_eq!([5, 10, 10, 20].map(|at| pool.may_connect(ms(at))), [false, true, false, true]);
+        pool.record_connect(true, ms(21));
+        assert_eq!([21, 21].map(|at| pool.may_connect(ms(at))), [true, true]);
     }
 
     #[test]
