@@ -195,8 +195,8 @@ pub(super) const ROUNDS: &[&[Scenario]] = &[
     &[
         Scenario { name: "queue-1.2", rush: 3.0, deadline_s: 15, ..QUEUE },
         Scenario { name: "queue-2", rush: 5.0, ..QUEUE },
-        Scenario { name: "queue-5", rush: 12.5, ..QUEUE },
-        Scenario { name: "queue-slower", rate: 10.0, always: "--workers=6", trouble: &[(90, "--latency=uniform:1s..2s", Workers(4.0))], ..QUEUE },
+        Scenario { name: "queue-5", floor: Some(80), rush: 12.5, ..QUEUE },
+        Scenario { name: "queue-slower", floor: Some(50), rate: 10.0, always: "--workers=6", trouble: &[(90, "--latency=uniform:1s..2s", Workers(4.0))], ..QUEUE },
         Scenario { name: "queue-outage", trouble: &[(60, "--reject=all:100%:hang", Fails(1.0))], after_s: 60, ..QUEUE },
         Scenario { name: "queue-standby", rush: 5.0, standby: Standby::Healthy, aim: AIM, ..QUEUE },
     ],
