@@ -325,13 +325,13 @@ impl Cluster {
         (self.faults, self.channels.approves, self.latency_us) = (false, true, 2 * SECOND);
         let key = self.pay(0);
         self.run_until(self.now() + 200 * MS);
-        // A second success counts only once a message's life has passed since the first.
-        self.latency_us = LATE_US;
+        // A second success counts only once two message lives have passed since the first.
+        self.latency_us = 2 * LATE_US;
         self.run_until(self.now() + 500 * MS);
         self.latency_us = 0;
         let call = self.clients.call(key, Ask::Reverse, false);
         self.plan(0, Event::Ask(call, 0));
-        self.run_until(self.now() + LATE_US + SECOND);
+        self.run_until(self.now() + 2 * LATE_US + SECOND);
     }
 
     /// An operator decides manual cases by the channel's ledger, once no message about them can
