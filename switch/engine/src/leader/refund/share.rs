@@ -9,7 +9,7 @@ use crate::input::{Now, ShareInput};
 use crate::leader::pay::NotTaken;
 use crate::leader::{Owner, Postponed, Refused};
 use crate::merchant::MerchantStatus;
-use crate::order::{FollowUp, FollowUpKind, PayFlags, REVERSAL_ORDINAL};
+use crate::order::{AttemptState, FollowUp, FollowUpKind, PayFlags, REVERSAL_ORDINAL};
 use crate::record::RefundedBy;
 use crate::settings::sharing::ALIPAY;
 use crate::{Engine, Mutation, Outputs};
@@ -83,8 +83,11 @@ impl Engine {
         // Without a window, the retry of a lost payment looks new until all of those have expired.
         let may_be_retry = self.has_unlisted_losses()
             && order.created_ms < self.restored_ms() + self.config.expire_max_us / 1000;
+        // A payment that is reversed after the restore may have been paid and shared before it.
+        let is_unpaid = matches!(order.state, OrderState::Failed | OrderState::Closed)
+            && order.attempt.state != AttemptState::Succeeded;
         order.flags.has(PayFlags::SHARING)
-            && !matches!(order.state, OrderState::Failed | OrderState::Closed)
+            && !is_unpaid
             && (self.has_lost_records(sequence) || may_be_retry)
     }
 

@@ -4,6 +4,7 @@ use super::alipay::{USER, paid, paid_at, queries_say, state};
 use super::*;
 use crate::Slice;
 use crate::input::{AdminCommand, QueryRefundInput};
+use crate::tests::rules::resolve::{polls::wallet, throttled::serve};
 
 fn query(world: &mut World, payment: &str) -> Code {
     let OrderInput { origin, order, digest, .. } = world.order_input(payment, kind::QUERY_SHARE);
@@ -24,6 +25,25 @@ fn restore(world: &mut World) {
     world.settle();
     world.restore_with_hold(world.log.len());
     world.command(AdminCommand::ReleaseChannels { keep_held: true }).unwrap();
+}
+
+#[test]
+fn an_unknown_share_is_not_denied_after_its_restored_payment_was_reversed() {
+    let channel = ChannelConfig { sharing: true, ..wallet() };
+    let world = &mut world_with(vec![channel]);
+    world.jump(RESTORABLE);
+    pay_tagged(world);
+    world.sent(Operation::Charge);
+    restore(world);
+    world.reverse("a");
+    world.settle();
+    serve(world, 100, |world, send| match send.operation.operation {
+        Operation::Reverse => world.answer(send, ChannelStatus::Unavailable),
+        Operation::QueryRefund => world.answer(send, NotFound),
+        _ => world.answer(send, Success),
+    });
+    assert_eq!(world.view("a").state, protocol::code::OrderState::Closed);
+    assert_eq!(query(world, "a"), Code::ChannelUnavailable);
 }
 
 #[test]
