@@ -3,6 +3,7 @@
 
 mkdir -p target/ci
 : >target/ci/steps
+rm -f target/ci/failed.out
 declare -A running=()
 job='' current_step='' step_began=0 idle_before=0
 
@@ -20,6 +21,11 @@ step() {
   end_step
   current_step=$* step_began=$SECONDS idle_before=$(idle_ticks)
   printf '\n== %s (at %d s)\n' "$*" "$SECONDS"
+}
+
+# If the command fails, the summary repeats the end of its output, which has the cause.
+logged() { # COMMAND...
+  "$@" 2>&1 | tee target/ci/failed.out && rm target/ci/failed.out
 }
 
 # A job has its own process group, so that it can be ended with all its children.
@@ -56,6 +62,7 @@ finish() {
   end_step
   printf '\n%6s %8s %9s  %s\n' start seconds 'idle CPU' step
   sort -sn target/ci/steps
+  [ ! -f target/ci/failed.out ] || tail -n 8 target/ci/failed.out
   if [ "$code" = 0 ]; then echo "Passed in $SECONDS s."; else echo "FAILED after $SECONDS s: $last"; fi
   exit "$code"
 }
