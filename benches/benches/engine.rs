@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use switch::engine::config::{ChannelConfig, EngineConfig, Rules};
 use switch::engine::input::{AdminCommand, AdminInput, Evidence, Origin, PayInput, Waiter};
 use switch::engine::merchant::{Limits, Merchant, MerchantStatus};
-use switch::engine::{Engine, Existing, Input, Now, Outputs, Slice};
+use switch::engine::{CheckpointProgress, Engine, Existing, Input, Now, Outputs};
 
 /// Payments per block, as a busy worker batches them.
 const BATCH: u64 = 64;
@@ -24,24 +24,24 @@ fn config() -> EngineConfig {
         cell: Default::default(),
         sync_wait_us: 5 * SECOND,
         orders_max: u64::MAX,
-        recalled_stays_us: 10_000_000,
+        history_cache_us: 10_000_000,
         compares_rows: false,
         waiters_per_order_max: 4,
         refunds_per_order_max: 50,
         refund_window_us: 365 * 86_400 * SECOND,
         reverse_window_us: 86_400 * SECOND,
-        shut_us: 605 * SECOND,
+        tombstone_us: 605 * SECOND,
         expire_max_us: 7 * 86_400 * SECOND,
         outbox_max: 1 << 20,
         event_retry_us: 5 * SECOND,
         event_tries_max: 10,
         event_batch_max: 1_024,
         webhook_attempts_max: 1_024,
-        takeover_slice: 512,
+        leader_change_batch: 512,
         checkout_gateways: Vec::new(),
         gateways: Vec::new(),
         channels: vec![ChannelConfig {
-            number: 1,
+            id: 1,
             name: "native".into(),
             idempotent_pay: true,
             queryable: true,
@@ -65,7 +65,7 @@ fn config() -> EngineConfig {
             resolver_per_second: 500,
             refund_plan_us: Vec::new(),
             rules: Rules::NATIVE,
-            service: None,
+            provider: None,
             details: false,
         }],
         routes: Vec::new(),
@@ -179,7 +179,7 @@ impl Bench {
     fn answer(&mut self) {
         let sends = std::mem::take(&mut self.out.sends);
         for send in &sends {
-            let evidence = Evidence::Answered {
+            let evidence = Evidence::Response {
                 status: ChannelStatus::Success,
                 detail: 0,
                 charge_no: send.request.charge_no,
@@ -311,7 +311,7 @@ fn checkpoints(criterion: &mut Criterion) {
                     black_box(chunk.len());
                 });
                 took += start.elapsed();
-                if slice != Slice::More {
+                if slice != CheckpointProgress::More {
                     bench.engine.begin_checkpoint(&mut |_| ());
                 }
             }

@@ -24,7 +24,7 @@ use switch::clock;
 use switch::config::{Config, HISTORY};
 use switch::engine::order::{AttemptState, Class};
 use switch::engine::record::{Begin, Outcome, Record, append};
-use switch::engine::{Engine, Now, Outputs, Restore, Slice, digest_of, rows};
+use switch::engine::{CheckpointProgress, Engine, Now, Outputs, Restore, digest_of, rows};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -142,13 +142,13 @@ impl Shard {
     }
 
     fn begun(&self) -> u64 {
-        self.engine.left() + self.engine.held()
+        self.engine.evicted_count() + self.engine.resident_count()
     }
 
     /// Moves the settled payments from memory to the history.
     fn store(&mut self, history: &DiskHistory) -> Result<()> {
         let index = self.engine.begin_checkpoint(&mut |_| {});
-        while self.engine.checkpoint_slice(SLICE, &mut |_| {}) != Slice::None {}
+        while self.engine.checkpoint_slice(SLICE, &mut |_| {}) != CheckpointProgress::None {}
         let packed = self.engine.checkpoint_rows();
         let row = |(sequence, state): (u64, &[u8])| Row {
             sequence,
@@ -159,7 +159,7 @@ impl Shard {
         let all: Vec<_> = rows(&packed).collect();
         history.put(self.at.shard, index, &mut all.into_iter().map(row))?;
         self.engine.checkpoint_is_durable(Now::default());
-        self.engine.release(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() });
+        self.engine.evict(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() });
         Ok(())
     }
 
@@ -200,10 +200,10 @@ fn pay(block: &mut Vec<u8>, now_us: u64, sequence: u64, mch_id: MchId) {
         notify: false,
         flags: Default::default(),
         second_signature: false,
-        behind_cancel: false,
+        after_cancel: false,
         ordinal: 1,
         hashed_refunds: false,
-        service: None,
+        provider: None,
         content: &[],
     };
     append(block, now_us, &Record::Begin(begin));

@@ -16,7 +16,7 @@ use crate::clock;
 use crate::config::notices::NoticesSection;
 use crate::engine::Input;
 use crate::engine::input::{Evidence, Operation, OperationId};
-use crate::engine::{ChargeView, Engine, Wanted, signer};
+use crate::engine::{ChargeView, Engine, HistoryKey, signer};
 use crate::failure::ServeError;
 use crate::http::server::{Bounds, Port, ServerTls};
 use crate::http::threads::Thread;
@@ -263,10 +263,10 @@ impl Receiver {
     /// The state of a charge in this site's log, whether or not this site leads its shard.
     async fn look(&self, charge: OperationId) -> Option<(ChargeView, MchId, OutTradeNo)> {
         let look = move |engine: &Engine| {
-            let (mch_id, order) = engine.names(charge.sequence)?;
+            let (mch_id, order) = engine.order_key(charge.sequence)?;
             Some((engine.charge_view(charge.sequence, charge.ordinal)?, *mch_id, *order))
         };
-        self.inspect(charge.shard, Some(Wanted::Payment(charge.sequence)), look).await?
+        self.inspect(charge.shard, Some(HistoryKey::Payment(charge.sequence)), look).await?
     }
 
     /// Names the account of the charge in the URL, because the body does not. The provider has
@@ -313,7 +313,7 @@ fn evidence(notice: &Notice) -> Evidence {
     if let Some(total) = said.refunded_total {
         return Evidence::RefundedTotal { charge_no: notice.charge_no, total };
     }
-    Evidence::Answered {
+    Evidence::Response {
         status: said.status,
         detail: said.detail,
         charge_no: notice.charge_no,

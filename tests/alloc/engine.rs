@@ -20,7 +20,7 @@ const MEASURED: u64 = 500;
 
 fn config() -> EngineConfig {
     let channel = ChannelConfig {
-        number: 1,
+        id: 1,
         name: "native-1".into(),
         idempotent_pay: true,
         queryable: true,
@@ -44,7 +44,7 @@ fn config() -> EngineConfig {
         resolver_per_second: 1_000,
         refund_plan_us: Vec::new(),
         rules: Rules::NATIVE,
-        service: None,
+        provider: None,
         details: false,
     };
     EngineConfig {
@@ -52,20 +52,20 @@ fn config() -> EngineConfig {
         cell: Default::default(),
         sync_wait_us: 5_000_000,
         orders_max: 1_000_000,
-        recalled_stays_us: 10_000_000,
+        history_cache_us: 10_000_000,
         compares_rows: false,
         waiters_per_order_max: 4,
         refunds_per_order_max: 50,
         refund_window_us: u64::MAX / 4,
         reverse_window_us: u64::MAX / 4,
-        shut_us: 605_000_000,
+        tombstone_us: 605_000_000,
         expire_max_us: 7 * 86_400_000_000,
         outbox_max: 1_000,
         event_retry_us: 1_000_000,
         event_tries_max: 15,
         event_batch_max: 1_024,
         webhook_attempts_max: 1_024,
-        takeover_slice: 512,
+        leader_change_batch: 512,
         checkout_gateways: Vec::new(),
         gateways: Vec::new(),
         channels: vec![channel],
@@ -205,7 +205,7 @@ impl Bench {
         assert_eq!(self.out.sends.len() as u64, BATCH);
         for at in 0..self.out.sends.len() {
             let send = self.out.sends[at].clone();
-            let evidence = Evidence::Answered {
+            let evidence = Evidence::Response {
                 status: ChannelStatus::Success,
                 detail: 0,
                 charge_no: send.request.charge_no,

@@ -27,9 +27,9 @@ fn restored() -> Vec<Vec<u8>> {
     world.jump(RESTORABLE);
     world.charged("open", 100);
     world.request_action("open", Action::Close);
-    world.settle();
+    world.run_until_idle();
     world.restore_with_hold(world.log.len());
-    world.pass(300 * SECOND);
+    world.advance(300 * SECOND);
     world.command(full_import(1, vec![lost(charge_no("lost", 1), false, 100)])).unwrap();
     world.log
 }

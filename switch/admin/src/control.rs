@@ -7,7 +7,7 @@ use crate::cluster::ClusterControl;
 use crate::config::SiteConfig;
 use crate::engine::input::AdminCommand;
 use crate::engine::settings::{Owner, Settings};
-use crate::engine::{NotDone, Rejection};
+use crate::engine::{AdminError, Rejection};
 use crate::finance::FinanceControl;
 use crate::merchants::MerchantControl;
 use crate::metrics::Metrics;
@@ -83,11 +83,11 @@ pub enum ControlError {
     Rejected(#[from] Rejection),
 }
 
-impl From<NotDone> for ControlError {
-    fn from(why: NotDone) -> Self {
+impl From<AdminError> for ControlError {
+    fn from(why: AdminError) -> Self {
         match why {
-            NotDone::Moved => Self::NoLeader,
-            NotDone::Refused(why) => Self::Rejected(why),
+            AdminError::NotLeader => Self::NoLeader,
+            AdminError::Rejected(why) => Self::Rejected(why),
         }
     }
 }

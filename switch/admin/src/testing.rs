@@ -7,7 +7,7 @@ use crate::client::Client;
 use crate::cluster::{ClusterControl, Work};
 use crate::config::Config;
 use crate::control::{Answer, Control, ControlError};
-use crate::engine::input::{AdminCommand, Word};
+use crate::engine::input::{AdminCommand, Ruling};
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
 use crate::engine::{LostEntry, Rejection, SetAccount};
@@ -86,10 +86,10 @@ impl Control for StubNode {
             *leaderless -= 1;
             return now(Err(ControlError::NoLeader));
         }
-        if let AdminCommand::Decide { word: Word::NotMoved, .. } = command {
+        if let AdminCommand::Decide { ruling: Ruling::NotMoved, .. } = command {
             return now(Err(ControlError::Refused("the attempt is not in doubt".to_owned())));
         }
-        if let AdminCommand::Weigh { out_trade_no, .. } = command {
+        if let AdminCommand::PreviewDecision { out_trade_no, .. } = command {
             let known = out_trade_no.as_str() != "404";
             let refused = || ControlError::Refused("no such payment".to_owned());
             return now(known.then(|| "it becomes PAID".to_owned()).ok_or_else(refused));

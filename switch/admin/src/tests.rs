@@ -2,7 +2,7 @@ use crate::api::*;
 use crate::client::{Client, ClientError};
 use crate::config::merchants::{KeySpec, KindSpec, LimitsSpec, MerchantSpec, StatusSpec};
 use crate::console;
-use crate::engine::input::{AdminCommand, Word};
+use crate::engine::input::{AdminCommand, Ruling};
 use crate::engine::merchant::LimitsChange;
 use crate::engine::{Existing, GivenUpEvents};
 use crate::init::{InitOptions, init};
@@ -230,8 +230,8 @@ fn operators_put_many_merchants_at_once() {
         _ => panic!("{:?}", commands[at]),
     };
     assert_eq!(commands.len(), 299);
-    assert!(matches!(existing(6), Existing::Guarded { names_limits: true, .. }));
-    assert!(matches!(existing(7), Existing::Guarded { names_limits: false, .. }));
+    assert!(matches!(existing(6), Existing::Guarded { has_limits: true, .. }));
+    assert!(matches!(existing(7), Existing::Guarded { has_limits: false, .. }));
 }
 
 #[test]
@@ -337,7 +337,7 @@ fn operators_list_events_that_were_given_up_and_send_them_again() {
     for (request, which) in [&one, &of, &all].into_iter().zip(expected) {
         let _: Done = operator.post("/v1/events/resend", request).unwrap();
         let command = site.control.commands.lock().unwrap().pop().unwrap();
-        assert_eq!(command.1, AdminCommand::SendEventsAgain(which));
+        assert_eq!(command.1, AdminCommand::ResendEvents(which));
     }
     let both = ResendRequest { shard: Some(3), ..of };
     for unclear in [both, ResendRequest::default()] {
@@ -387,7 +387,8 @@ fn decisions_about_money_need_two_operators() {
     let done: Done = lee.post("/v1/decide", &request).unwrap();
     assert_eq!(done.done, "done so");
     let commands = site.control.commands.lock().unwrap();
-    let (first, AdminCommand::Decide { second, notes, word: Word::Moved(None), .. }) = &commands[0]
+    let (first, AdminCommand::Decide { second, notes, ruling: Ruling::Moved(None), .. }) =
+        &commands[0]
     else {
         panic!("{commands:?}")
     };

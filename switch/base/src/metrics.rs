@@ -27,7 +27,7 @@ pub use stalls::Stalls;
 use crate::config::{Config, PerSite};
 use crate::engine::capacity::{Bottleneck, ChannelLoad};
 use crate::engine::input::Evidence;
-use crate::engine::routing::Passed;
+use crate::engine::routing::SkipReason;
 use protocol::code::{Code, OrderState, RefundState};
 use service::ServiceState;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -357,8 +357,8 @@ pub struct ChannelMetrics {
     pub unmatched: Counter,
     /// Attempts that ended in shards led here, by [`OUTCOMES`].
     pub outcomes: Table<{ OUTCOMES.len() }>,
-    /// Payments that passed it over in shards led here, by [`Passed::NAMES`].
-    pub passed: Table<{ Passed::NAMES.len() }>,
+    /// Payments that passed it over in shards led here, by [`SkipReason::NAMES`].
+    pub passed: Table<{ SkipReason::NAMES.len() }>,
     /// How much of its closest capacity limit is in use.
     pub load_percent: Gauge,
     /// 1 while it rejects new payments for lack of capacity.
@@ -785,8 +785,8 @@ impl Metrics {
         channel.outcomes.0.iter().zip(outcomes).for_each(|(counter, n)| counter.add(n));
     }
 
-    /// Payments passed a channel over, by [`Passed::NAMES`].
-    pub fn passed(&self, channel: u16, reasons: [u64; Passed::NAMES.len()]) {
+    /// Payments passed a channel over, by [`SkipReason::NAMES`].
+    pub fn passed(&self, channel: u16, reasons: [u64; SkipReason::NAMES.len()]) {
         let Some(channel) = self.channel(channel) else { return };
         channel.passed.0.iter().zip(reasons).for_each(|(counter, n)| counter.add(n));
     }

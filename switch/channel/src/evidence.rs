@@ -28,7 +28,7 @@ impl ServiceReply {
             && self.status == ChannelStatus::Unavailable
             && self.detail != Evidence::NO_RECALL;
         let coded = is_inconclusive.then_some(Evidence::Inconclusive { code: self.channel_ref });
-        special.or(coded).unwrap_or(Evidence::Answered {
+        special.or(coded).unwrap_or(Evidence::Response {
             status: self.status,
             detail: self.detail,
             charge_no: call.request.charge_no,
@@ -68,10 +68,10 @@ impl ServiceReply {
         // During a key change the same request succeeds a moment later.
         let is_rejection = self.detail != 0 || self.unknown_code;
         if executes && self.keys_refused && is_rejection {
-            return Some(Evidence::TurnedAway { advice: Some(KEYS_REJECTED) });
+            return Some(Evidence::RetryLater { advice: Some(KEYS_REJECTED) });
         }
         if is_refused && executes {
-            return Some(Evidence::TurnedAway { advice: self.advice });
+            return Some(Evidence::RetryLater { advice: self.advice });
         }
         let advice = self.advice.filter(|_| self.status == ChannelStatus::Pending)?;
         Some(Evidence::Stuck { advice, channel_ref: self.channel_ref })

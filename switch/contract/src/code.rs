@@ -1,11 +1,11 @@
-//! A provider's code with its retry advice, in the one text that records store: `1A;AUTHENTICATE`.
+//! Joins a provider's result code and retry advice into one text for the log: `1A;AUTHENTICATE`.
 
 use protocol::id::ShortText;
 use protocol::message::RetryAdvice;
 
 const SEPARATOR: char = ';';
 
-/// Appends the advice to the code of a declined charge, if there is room for it.
+/// Appends the advice to the code of a declined charge, if it fits.
 pub fn with_advice(code: ShortText, advice: Option<RetryAdvice>) -> ShortText {
     let joined = advice.map(|advice| format!("{code}{SEPARATOR}{}", advice.name()));
     joined.and_then(|text| ShortText::new(text.as_bytes())).unwrap_or(code)

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 /// What coupons and points covered, whoever funded them. It never affects refunds or statements.
 ///
-/// It holds the value plus one, so that an unknown discount needs no extra space.
+/// The field holds the value plus one, so that an unknown discount needs no extra space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Discount(NonZeroU32);
 
@@ -12,23 +12,23 @@ impl Discount {
     /// The payer paid the whole amount.
     pub const ZERO: Self = Self(NonZeroU32::MIN);
 
-    /// From minor units; `None` for `u32::MAX`.
+    /// Creates a discount from minor units. Returns `None` for `u32::MAX`.
     pub fn new(minor: u32) -> Option<Self> {
         NonZeroU32::MIN.checked_add(minor).map(Self)
     }
 
-    /// `None` if the payer's amount is implausible.
+    /// Returns the difference of the amounts, or `None` if the payer's amount is implausible.
     pub fn between(amount: i64, payer_amount: i64) -> Option<Self> {
         let minor = (0..=amount).contains(&payer_amount).then(|| amount - payer_amount)?;
         Self::new(minor.try_into().ok()?)
     }
 
-    /// Minor units.
+    /// Returns the discount in minor units.
     pub fn minor(self) -> u32 {
         self.0.get() - 1
     }
 
-    /// What the payer paid of `amount`.
+    /// Returns the part of `amount` that the payer paid.
     pub fn payer_amount(self, amount: i64) -> i64 {
         amount.saturating_sub(self.minor().into())
     }

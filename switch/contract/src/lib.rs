@@ -13,5 +13,5 @@ pub mod testing;
 
 pub use discount::Discount;
 pub use operation::{Evidence, Obstacle, Operation, OperationId, Phase};
-pub use request::{ACCOUNT_MAX, CardRequest, Payer, Priority, Send, ServiceRequest};
+pub use request::{ACCOUNT_MAX, CardRequest, Payer, Priority, ProviderRequest, Send};
 pub use rules::{CardRefunds, Contract, Rules};

@@ -7,33 +7,31 @@ use protocol::message::Offer;
 use protocol::money::Currency;
 use std::sync::Arc;
 
-/// Names one operation at a channel; packs into the 64-bit correlation id of
-/// the native channel protocol, so that a late reply finds its payment even
-/// after a restart.
+/// Identifies one operation at a channel. It packs into the 64-bit correlation ID of the native
+/// channel protocol, so that a late response finds its payment even after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct OperationId {
-    /// Shard (below 1024).
+    /// The shard ID, below 1024.
     pub shard: u16,
-    /// Payment sequence within the shard (below 2^44).
+    /// The payment's sequence number within the shard, below 2^44.
     pub sequence: u64,
     /// The kind of request.
     pub operation: Operation,
-    /// Attempt number (charge, query, reverse) or refund ordinal (refund,
-    /// query-refund) within the payment, from 1 (below 128).
+    /// The position of the attempt or follow-up (such as a refund) in its payment, from 1 to 127.
     pub ordinal: u8,
-    /// When the request was sent, which is all that is known of its answer's age.
+    /// The phase in which the request was sent, which bounds the age of its response.
     pub phase: Phase,
 }
 
-/// The part of an attempt's life in which a query or reversal was sent. An answer is as old as its
-/// question, however late it comes.
+/// The stage of an attempt in which a query or reversal was sent. A response is only as recent as
+/// its request, however late it arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Phase {
     /// The charge could still reach the channel. All other operations have this phase, too.
     Open,
     /// The charge could not reach the channel any more.
     Quiet,
-    /// Queries only: the attempt was definitive, so the channel had given its final word.
+    /// The attempt already had its final result. Only queries have this phase.
     Ended,
 }
 
@@ -43,18 +41,18 @@ pub enum Phase {
 pub enum Operation {
     /// Charge the payer, or authorise.
     Charge,
-    /// Ask for a charge's state.
+    /// Query a charge's state.
     Query,
-    /// Undo a charge or fence its number.
+    /// Undo a charge, or fence its ID so that it can never be charged.
     Reverse,
     /// Execute a follow-up: a refund, capture, share or finish.
     Refund,
-    /// Ask for a follow-up's state.
+    /// Query a follow-up's state.
     QueryRefund,
 }
 
-/// Operation and phase, by their three bits in a packed id. Services keep such ids in the addresses
-/// of notices, so no code changes its meaning.
+/// The operation and phase for each 3-bit code in a packed ID. Providers keep such IDs in callback
+/// URLs, so a code must never change its meaning.
 const CODES: [(Operation, Phase); 8] = [
     (Operation::Charge, Phase::Open),
     (Operation::Query, Phase::Open),
@@ -77,7 +75,7 @@ impl OperationId {
             | self.sequence
     }
 
-    /// Reads a packed id.
+    /// The inverse of [`Self::pack`].
     pub fn unpack(raw: u64) -> Self {
         let (operation, phase) = CODES[(raw >> 51 & 7) as usize];
         Self {
@@ -90,31 +88,31 @@ impl OperationId {
     }
 }
 
-/// The result of one channel operation, as far as the link can tell.
+/// The result of one operation, as far as the channel's link (its connection) can determine it.
 #[derive(Clone, Debug)]
 pub enum Evidence {
-    /// The channel's answer (signature or transport identity already verified).
-    Answered {
-        /// Outcome.
+    /// The provider's response, whose signature or transport identity is already verified.
+    Response {
+        /// The reported outcome.
         status: ChannelStatus,
-        /// Decline class (a `protocol::code::Reason` number).
+        /// A decline's `protocol::code::Reason`, or a constant such as [`Self::FOUND`].
         detail: u16,
-        /// The charge number the channel answered for.
+        /// The charge ID in the response.
         charge_no: ChannelNo,
-        /// Amount, minor units.
+        /// The amount, in minor units.
         amount: i64,
         /// Currency.
         currency: Currency,
-        /// The channel's own number.
+        /// The provider's transaction ID.
         channel_ref: ShortText,
-        /// Of a successful charge, if the provider reports it.
+        /// The discount of a successful charge, if the provider reports it.
         discount: Option<Discount>,
     },
     /// The provider has reserved an amount. No money has moved.
     Authorised {
         /// The charge ID in the response.
         charge_no: ChannelNo,
-        /// The reserved amount, minor units.
+        /// The reserved amount, in minor units.
         amount: i64,
         /// Currency.
         currency: Currency,
@@ -128,28 +126,28 @@ pub enum Evidence {
     },
     /// The channel has created the charge, and the payer must act on its offer.
     Offered {
-        /// The charge number the channel answered for.
+        /// The charge ID in the response.
         charge_no: ChannelNo,
         /// The offer that the payer must act on.
         offer: Arc<Offer>,
     },
-    /// The charge has failed, and the service asks for its reversal: until then the payer's money
+    /// The charge has failed, and the provider requires a reversal. Until then, the payer's money
     /// may be held, or the payer may try again.
     NeedsReversal {
-        /// Decline class (a `protocol::code::Reason` number).
+        /// The reason for the decline, as a `protocol::code::Reason`.
         detail: u16,
     },
-    /// The service did not take a refund, and may take it later. An earlier request for the same
-    /// refund may have been taken.
-    TurnedAway {
+    /// The provider has rejected a refund temporarily. An earlier request for the same refund may
+    /// have been accepted.
+    RetryLater {
         /// What a person must do first, if anything.
         advice: Option<&'static str>,
     },
-    /// The service has accepted a refund, and cannot finish it without a person.
+    /// The provider has accepted a refund, and cannot finish it without a person.
     Stuck {
         /// What that person must do.
         advice: &'static str,
-        /// The service's own number.
+        /// The provider's ID of the refund.
         channel_ref: ShortText,
     },
     /// The sum of a charge's refunds, whoever made them. It is no operation's result: it comes in a
@@ -157,38 +155,37 @@ pub enum Evidence {
     RefundedTotal {
         /// The charge ID.
         charge_no: ChannelNo,
-        /// Minor units.
+        /// The sum, in minor units.
         total: i64,
     },
-    /// An acquirer has seen this reversal or refund before, and does not say what became of it.
+    /// An acquirer has seen this reversal or refund before, and does not report its outcome.
     Duplicate,
     /// A bulk request or a follow-up was not executed for lack of capacity.
     Throttled {
-        /// The provider's quota was exceeded. Otherwise the request was never sent.
+        /// Whether the provider's quota was exceeded. Otherwise the request was never sent.
         by_provider: bool,
     },
-    /// Proof that not one byte was handed to the transport, in this process's life.
+    /// Proof that this process has handed no byte of the request to the transport.
     NotSent,
-    /// The same proof about a charge, for a cause that may soon be gone.
+    /// Like [`Self::NotSent`], for a charge whose obstacle is temporary.
     NotSentYet(Obstacle),
-    /// Something may have been sent and no answer will come on this path
-    /// (connection lost, unparsable answer).
+    /// The request may have been sent, but its connection was lost or its response is unreadable.
     Lost,
 }
 
-/// A momentary reason why a charge was not sent.
+/// A temporary reason why a charge was not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// Its site had no lease.
+    /// The site had no leader lease.
     Lease,
-    /// The provider has throttled it, or the link was full.
+    /// The provider has throttled the charge, or the link was full.
     Busy,
     /// There was no connection to the provider.
     Connection,
 }
 
 impl Obstacle {
-    /// The evidence that it has kept a request from being sent.
+    /// Returns the evidence that this obstacle has kept a request from being sent.
     pub fn evidence(self, id: OperationId) -> Evidence {
         if id.operation == Operation::Charge {
             Evidence::NotSentYet(self)
@@ -213,24 +210,24 @@ impl Evidence {
     pub const REVOKED: u16 = u16::MAX - 4;
     /// The `detail` of a response to a reversal, if the provider asks for no retry.
     pub const NO_RECALL: u16 = u16::MAX - 5;
-    /// The `detail` of a response to a charge, if the provider rejects the merchant's account. The
-    /// number above it stands for a native channel's unknown reasons. Both mean a plain decline.
+    /// The `detail` of a response to a charge, if the provider rejects the merchant's account.
+    /// `u16::MAX - 6` is for a native channel's unknown reasons. Both mean a plain decline.
     pub const ACCOUNT_BLAMED: u16 = u16::MAX - 7;
 
-    /// Whether it proves that this copy of a request was never executed.
+    /// Whether this proves that one copy of a request was never executed.
     pub fn is_unsent(&self) -> bool {
         matches!(self, Self::NotSent | Self::NotSentYet(_) | Self::Throttled { by_provider: false })
     }
 
     /// The discount, if the provider reports it.
     pub fn discount(&self) -> Option<Discount> {
-        if let Self::Answered { discount, .. } = *self { discount } else { None }
+        if let Self::Response { discount, .. } = *self { discount } else { None }
     }
 
-    /// What a person must do so that a refund can go on.
+    /// Returns what a person must do before a refund can proceed.
     pub fn advice(&self) -> Option<&'static str> {
         match *self {
-            Self::TurnedAway { advice } => advice,
+            Self::RetryLater { advice } => advice,
             Self::Stuck { advice, .. } => Some(advice),
             _ => None,
         }

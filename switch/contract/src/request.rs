@@ -7,60 +7,60 @@ use protocol::id::{OutTradeNo, ShortText};
 use protocol::money::Amount;
 use std::sync::Arc;
 
-/// Longest name of an account.
+/// The maximum length of an account's name, in bytes.
 pub const ACCOUNT_MAX: usize = 70;
 
 /// A request to a channel.
 #[derive(Clone, Debug)]
 pub struct Send {
-    /// Channel number of the configuration.
+    /// The channel ID.
     pub channel: u16,
-    /// Correlation.
+    /// The ID that correlates the request with its response.
     pub operation: OperationId,
     /// The term of the leader that sends it.
     pub term: u64,
-    /// When the engine emitted it, monotonic microseconds. Its message life counts from then.
+    /// The engine's send time, in monotonic microseconds. `max_msg_life_ms` counts from it.
     pub since_us: u64,
-    /// Its class in a link's queues.
+    /// The priority in the queues of the channel's link.
     pub priority: Priority,
     /// The request.
     pub request: ChannelRequest,
     /// Extra data for a channel that receives payer details.
-    pub service: Option<Arc<ServiceRequest>>,
+    pub provider: Option<Arc<ProviderRequest>>,
 }
 
 /// The classes of requests that compete for a link's connections and signatures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Priority {
-    /// It resolves money in doubt, or undoes a charge.
+    /// Requests that resolve money in doubt, or undo a charge.
     Urgent,
-    /// Charges, and what may delay them no more than another charge would.
+    /// Charges, and requests that may compete with them on equal terms.
     Normal,
-    /// Nothing is lost if it is late. A busy link returns it as [`crate::Evidence::Throttled`].
+    /// Requests that can wait. A busy link returns them as [`crate::Evidence::Throttled`].
     Bulk,
 }
 
 impl Priority {
-    /// The class of a request that is not routine work.
+    /// Returns the priority of a request that is not routine work.
     pub fn of(operation: crate::Operation) -> Self {
         if operation == crate::Operation::Charge { Self::Normal } else { Self::Urgent }
     }
 }
 
-/// The extra data of a request to a payment service.
+/// The data that a provider's adapter needs beyond the [`ChannelRequest`].
 #[derive(Clone)]
-pub struct ServiceRequest {
-    /// The account that was charged, or is to be.
+pub struct ProviderRequest {
+    /// The merchant's account at the provider, which the charge uses.
     pub account: Arc<str>,
     /// The seller's current authorisation for that account, wrapped by the key-encryption key.
     pub grant: Option<Arc<[u8]>>,
-    /// Amount of the charge.
+    /// The amount of the charge.
     pub total: Amount,
-    /// When the attempt or refund began, Unix milliseconds.
+    /// When the attempt or refund began, in Unix milliseconds.
     pub begun_ms: u64,
-    /// When the attempt began, Unix milliseconds; also in a request about its refund.
+    /// When the attempt began, in Unix milliseconds, even if the request is about its refund.
     pub charge_begun_ms: u64,
-    /// The provider is to freeze the payment's money for profit sharing.
+    /// Whether the provider must freeze the payment's money for profit sharing.
     pub freezes: bool,
     /// The receiver of a share, as `TYPE:ACCOUNT`.
     pub receiver: Option<Arc<str>>,
@@ -68,23 +68,23 @@ pub struct ServiceRequest {
     pub method: Method,
     /// Where the payment happens.
     pub scene: Scene,
-    /// The service's own number of the charge; empty until the service has named it.
+    /// The provider's transaction ID, or empty until the provider has reported it.
     pub channel_ref: ShortText,
     /// The merchant's reason for a refund, as written.
     pub reason: Option<Arc<str>>,
     /// The merchant.
     pub mch_id: protocol::id::MchId,
-    /// The merchant's number of the payment.
+    /// The order ID.
     pub out_trade_no: OutTradeNo,
-    /// It may have been sent before.
+    /// Whether the request may have been sent before.
     pub again: bool,
     /// Method, scene and payer details; set only for a charge.
     pub payer: Option<(Method, Scene, Arc<Payer>)>,
-    /// Set at a card channel.
+    /// The card data, which is set only at a card channel.
     pub card: Option<CardRequest>,
 }
 
-/// What the log keeps for the messages to an acquirer's host. Never printed.
+/// The logged data that messages to an acquirer's host need. It is never printed.
 #[derive(Clone)]
 pub struct CardRequest {
     /// The vault's token.
@@ -97,17 +97,17 @@ pub struct CardRequest {
     pub authorised: Option<i64>,
 }
 
-impl std::fmt::Debug for ServiceRequest {
-    /// Without the payer.
+impl std::fmt::Debug for ProviderRequest {
+    /// Omits the payer's details.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "ServiceRequest({} {})", self.account, self.out_trade_no)
+        write!(f, "ProviderRequest({} {})", self.account, self.out_trade_no)
     }
 }
 
 /// Payer details: the payer's identity and address, and the purpose. Never printed.
 pub struct Payer {
-    /// The payer's address, IPv4 mapped into IPv6; all zero when unknown.
+    /// The payer's IP address, with IPv4 mapped into IPv6, or all zeros if it is unknown.
     pub client_ip: [u8; 16],
-    /// The rest, as [`super::payer::encode_content`] writes it.
+    /// The other details, as [`super::payer::encode_content`] writes it.
     pub content: Box<[u8]>,
 }

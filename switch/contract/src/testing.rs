@@ -6,7 +6,7 @@ use protocol::id::{MchId, OutTradeNo};
 use protocol::message::{Auth, Pay, Tags};
 use protocol::money::{Amount, Currency};
 
-/// The content of a payment with these tags, in the order of their names.
+/// Encodes a payment's content. The tags must be sorted by name.
 pub fn content(payer_token: &str, device_id: &str, tags: &[(&str, &str)]) -> Vec<u8> {
     let mut encoded = Vec::new();
     for text in tags.iter().flat_map(|(name, value)| [name, value]) {

@@ -1,69 +1,69 @@
-//! The engine's settings: resolved and checked by `config`, the same
-//! on every replica of a shard.
+//! The engine's settings. They are already validated, and the same on every replica of a shard.
 
 pub use switch_contract::{CardRefunds, Contract, Rules};
 
 use crate::routing::RouteRule;
 use protocol::id::ShortText;
 
-/// The most shares of one payment, not counting failed ones. This is WeChat Pay's limit.
+/// WeChat Pay's limit on the profit shares of one payment, not counting failed ones.
 pub const SHARES_MAX: u8 = 20;
-/// The finishes for which a payment always has ordinals. Another one follows only a failure.
+/// The ordinals reserved for a payment's finishes, which end its profit sharing. A further finish
+/// is needed only after a failure.
 pub const FINISHES_MIN: u8 = 5;
-/// The most refunds of one payment that leave ordinals for all of those.
+/// The most refunds per payment that still leave ordinals for all shares and finishes.
 pub const REFUNDS_MAX_WITH_SHARING: u8 =
     crate::order::REVERSAL_ORDINAL - 1 - SHARES_MAX - FINISHES_MIN;
 
 /// Settings of one engine.
 #[derive(Clone, Debug)]
 pub struct EngineConfig {
-    /// This shard.
+    /// This shard's ID.
     pub shard: u16,
-    /// The cell of its cluster.
+    /// The cluster's cell.
     pub cell: crate::Cell,
-    /// Longest a pay, close, reverse or refund waits before the early answer
-    /// PROCESSING, microseconds.
+    /// How long a pay, close, reverse or refund may wait for its outcome before the response is
+    /// PROCESSING, in microseconds.
     pub sync_wait_us: u64,
-    /// Most payments held; above it pays are refused with CAPACITY_REACHED.
+    /// The maximum number of payments held. Further ones are rejected with CAPACITY_REACHED.
     pub orders_max: u64,
     /// How long a payment read from the history stays in memory, microseconds.
-    pub recalled_stays_us: u64,
-    /// Asserts that a payment's row in a record equals the replica's own. For tests only: rows may
-    /// differ after a forced quorum.
+    pub history_cache_us: u64,
+    /// Whether to assert that the copy of a payment in a record equals the replica's own. For tests
+    /// only, because the two may differ after a forced quorum.
     pub compares_rows: bool,
-    /// Most waiters attached to one order.
+    /// The maximum number of requests that wait for one order.
     pub waiters_per_order_max: u8,
-    /// Most refunds of one payment.
+    /// The maximum number of refunds per payment.
     pub refunds_per_order_max: u8,
     /// How long after payment refunds are accepted, microseconds.
     pub refund_window_us: u64,
     /// How long after payment a reverse is accepted, microseconds.
     pub reverse_window_us: u64,
-    /// How long a number stays shut after a cancel overtook its pay, microseconds: as long as any
-    /// site may still accept a copy of that pay.
-    pub shut_us: u64,
-    /// Longest allowed distance of `time_expire`, microseconds (7 days).
+    /// How long an order ID stays blocked after a cancel overtook its pay request, in microseconds.
+    /// It covers the time in which any site may still accept a copy of that request.
+    pub tombstone_us: u64,
+    /// How far in the future `time_expire` may be, in microseconds (7 days).
     pub expire_max_us: u64,
-    /// Most undelivered events held. Above it the leader gives up the oldest event of the merchant
-    /// that has the most.
+    /// The maximum number of undelivered events. Above it the leader gives up the oldest event of
+    /// the merchant that has the most.
     pub outbox_max: usize,
-    /// Pause after which an unacknowledged event is delivered again, microseconds;
-    /// 0: pauses that grow.
+    /// The delay before an unacknowledged event is sent again, in microseconds, or 0 for
+    /// exponential back-off.
     pub event_retry_us: u64,
-    /// Deliveries before an event is given up; 0: it is given up after a day.
+    /// The number of deliveries before an event is given up, or 0 to give it up after a day.
     pub event_tries_max: u8,
-    /// Most events of a backlog that are offered at a time. All shards share a subscriber's buffer.
+    /// The maximum batch of backlogged events. All shards share a subscriber's buffer.
     pub event_batch_max: usize,
     /// The most delivery attempts of stored webhooks that the leader keeps.
     pub webhook_attempts_max: usize,
-    /// The open payments that a new leader takes over in one step.
-    pub takeover_slice: usize,
+    /// The number of open payments that a new leader takes over in one step.
+    pub leader_change_batch: usize,
     /// Names of the gateways, indexed by `Origin::gateway` - 1: merchants name
     /// the gateways that get their events.
     pub gateways: Vec<ShortText>,
-    /// The gateways that want the events of links and collection codes.
+    /// The gateways that want the events of payment links and collection codes.
     pub checkout_gateways: Vec<u16>,
-    /// Channels, indexed by number - 1.
+    /// The channels, indexed by channel ID - 1.
     pub channels: Vec<ChannelConfig>,
     /// The routing rules until [`super::Input::Routes`] brings the whole table.
     pub routes: Vec<RouteRule>,
@@ -74,66 +74,66 @@ pub struct EngineConfig {
 /// A channel's contract and budgets (docs/internals/state-machine.md, C11).
 #[derive(Clone, Debug)]
 pub struct ChannelConfig {
-    /// Number, from 1; part of the log.
-    pub number: u16,
-    /// Name for people.
+    /// The channel's ID, from 1. Log records refer to it.
+    pub id: u16,
+    /// The human-readable name.
     pub name: String,
-    /// A repeated charge with the same number does not charge twice.
+    /// Whether a repeated charge with the same charge ID is executed only once.
     pub idempotent_pay: bool,
-    /// Charges can be queried.
+    /// Whether charges can be queried.
     pub queryable: bool,
-    /// Charges can be reversed.
+    /// Whether charges can be reversed.
     pub reversible: bool,
-    /// After a confirmed reversal the number can never be charged.
+    /// Whether a confirmed reversal prevents any later charge with that charge ID.
     pub fence_on_cancel: bool,
-    /// Longest time a request may be in transit before the channel acts on it, microseconds; 0: the
-    /// channel guarantees nothing.
+    /// Longest time a request may be in transit before the channel acts on it, in microseconds, or
+    /// 0 if the channel guarantees nothing.
     pub max_msg_life_us: u64,
     /// Time to wait for a reply, microseconds.
     pub reply_timeout_us: u64,
-    /// The last part of that time, in which a charge already counts as overdue, microseconds.
+    /// The final part of the timeout, in which a charge already counts as overdue, microseconds.
     pub reply_grace_us: u64,
-    /// First query after the time-out, microseconds.
+    /// The delay between the timeout and the first query, in microseconds.
     pub first_query_after_us: u64,
     /// Delays between queries, microseconds; the last repeats.
     pub query_plan_us: Vec<u64>,
     /// Delays between queries while the payer must act, microseconds; the last repeats.
     pub payer_plan_us: Vec<u64>,
-    /// The delay between polls of an unpaid offer while callbacks work, microseconds; 0: the plan
-    /// always applies.
+    /// The delay between polls of an unpaid offer while callbacks work, in microseconds, or 0 to
+    /// always use `payer_plan_us`.
     pub slow_poll_us: u64,
-    /// In-doubt attempts are reversed after this, microseconds; 0: only at expiry.
+    /// The microseconds in doubt after which an attempt is reversed, or 0 to wait for expiry.
     pub reverse_after_us: u64,
-    /// How long it keeps an amount reserved, microseconds; 0: it takes no authorisations.
+    /// How long an authorisation stays valid, in microseconds, or 0 if the channel has none.
     pub authorise_max_us: u64,
-    /// It takes payments whose money is frozen for profit sharing.
+    /// Whether the channel accepts payments whose money is frozen for profit sharing.
     pub sharing: bool,
     /// No share or finish is sent sooner than this after the payment, microseconds.
     pub share_after_us: u64,
-    /// Alarm after this time in doubt, microseconds.
+    /// The time in doubt after which an alarm is raised, in microseconds.
     pub in_doubt_alarm_us: u64,
-    /// Handed to an operator after this time in doubt, microseconds.
+    /// The time in doubt after which operators must decide (MANUAL), in microseconds.
     pub manual_after_us: u64,
-    /// Most operations without answer on this channel, per shard.
+    /// The maximum number of outstanding requests on this channel, per shard.
     pub in_flight_max: u32,
-    /// Most bulk requests among them. They also never exceed a quarter.
+    /// The limit on low-priority (bulk) requests, itself at most a quarter of `in_flight_max`.
     pub bulk_in_flight_max: u32,
-    /// Resolver operations per second and shard (the channel's query budget).
+    /// The budget for queries and retries, per second and shard.
     pub resolver_per_second: u32,
-    /// Delays between queries about a refund, microseconds; the last repeats. Empty: those of
-    /// `query_plan_us`, which grow while the channel works on the refund.
+    /// Delays between queries about a refund, microseconds; the last repeats. If empty, those of
+    /// `query_plan_us` apply, and grow while the channel works on the refund.
     pub refund_plan_us: Vec<u64>,
-    /// How its statements are to be read.
+    /// How the channel's responses are interpreted.
     pub rules: Rules,
-    /// Set for a payment service, `None` for a native channel.
-    pub service: Option<ServiceConfig>,
+    /// The provider's settings, or `None` for a native channel.
+    pub provider: Option<ProviderConfig>,
     /// Whether this native channel receives payer details.
     pub details: bool,
 }
 
 impl ChannelConfig {
-    /// This channel's times and budgets under a product's contract. `set` names its accounts, and
-    /// `keys` their file.
+    /// Applies a provider product's contract, and keeps the channel's timeouts and budgets. `set`
+    /// names its set of accounts, and `keys` their key file.
     pub fn under_contract(self, set: &str, contract: &Contract, keys: String) -> Self {
         let [kind, set] = [crate::kind_of_set(set), set]
             .map(|it| ShortText::new(it.as_bytes()).unwrap_or_default());
@@ -143,13 +143,13 @@ impl ChannelConfig {
             reversible: contract.reversible,
             fence_on_cancel: contract.fences,
             rules: contract.rules,
-            service: Some(ServiceConfig { kind, set, keys, cards: None }),
+            provider: Some(ProviderConfig { kind, set, keys, cards: None }),
             ..self
         }
     }
 
-    /// As [`Self::under_contract`], for a card channel. Hosts differ in their fence, so the channel
-    /// keeps its own.
+    /// As [`Self::under_contract`], for a card channel. Acquirers differ in `fence_on_cancel`, so
+    /// the channel keeps its configured value.
     pub fn for_cards(
         self,
         set: &str,
@@ -159,15 +159,15 @@ impl ChannelConfig {
     ) -> Self {
         let fence_on_cancel = self.fence_on_cancel;
         let channel = self.under_contract(set, contract, keys);
-        let service =
-            channel.service.map(|service| ServiceConfig { cards: Some(cards), ..service });
-        Self { fence_on_cancel, service, ..channel }
+        let provider =
+            channel.provider.map(|provider| ProviderConfig { cards: Some(cards), ..provider });
+        Self { fence_on_cancel, provider, ..channel }
     }
 
-    /// Its settings as a card channel, if it is one.
+    /// Returns the card settings, if this is a card channel.
     #[inline]
     pub fn cards(&self) -> Option<&CardConfig> {
-        self.service.as_ref()?.cards.as_ref()
+        self.provider.as_ref()?.cards.as_ref()
     }
 
     /// The time after which a charge without a response is overdue, microseconds.
@@ -176,24 +176,24 @@ impl ChannelConfig {
     }
 
     /// Whether a query follows each reversal.
-    pub fn takes_turns(&self) -> bool {
-        self.rules.settled_by_state && self.queryable
+    pub fn queries_reversals(&self) -> bool {
+        self.rules.final_by_state && self.queryable
     }
 
-    /// Whether its charges carry payer details. Only the leader that accepted a payment has them.
-    pub fn hears_payer(&self) -> bool {
-        self.details || self.service.is_some()
+    /// Whether this channel's charges carry payer details.
+    pub fn needs_payer(&self) -> bool {
+        self.details || self.provider.is_some()
     }
 }
 
-/// The accounts of a payment service. Unlike a native channel it charges a merchant's own account.
+/// A provider's account settings. Unlike a native channel, it charges a merchant's own account.
 #[derive(Clone, Debug)]
-pub struct ServiceConfig {
-    /// Kind of its accounts.
+pub struct ProviderConfig {
+    /// The kind of provider.
     pub kind: ShortText,
-    /// The set of its accounts: the kind, or `KIND:SET`.
+    /// The name of the channel's set of accounts: `KIND` or `KIND:SET`.
     pub set: ShortText,
-    /// The file with their keys, for messages.
+    /// The file with the accounts' keys, for error messages.
     pub keys: String,
     /// Set for a card channel.
     pub cards: Option<CardConfig>,
@@ -202,15 +202,15 @@ pub struct ServiceConfig {
 /// What a card channel adds to its contract (docs/internals/state-machine.md, C19).
 #[derive(Clone, Debug)]
 pub struct CardConfig {
-    /// The shards that share the trace numbers.
+    /// The number of shards that share the trace numbers.
     pub shards: u16,
     /// The period in which no trace number may repeat.
     pub period: TracePeriod,
     /// The trace numbers for periods that have not begun yet.
     pub range: TraceRange,
-    /// How the host takes refunds.
+    /// How the acquirer's host accepts refunds.
     pub refunds: CardRefunds,
-    /// Patterns that [cover](covers) the channel's terminals.
+    /// Patterns that [match](covers) the channel's terminals.
     pub terminals: Vec<String>,
 }
 
@@ -222,19 +222,19 @@ impl CardConfig {
     }
 }
 
-/// Whether a text is the pattern, or begins as a pattern with a closing `*` does.
+/// Whether a text matches a pattern, in which a trailing `*` matches any suffix.
 pub fn covers(pattern: &str, text: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == text, |start| text.starts_with(start))
 }
 
-/// The trace numbers of a channel's purchases and refunds, with both ends.
+/// The inclusive range of trace numbers for a channel's purchases and refunds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceRange {
     pub(super) first: u32,
     pub(super) last: u32,
 }
 
-/// A period of UTC.
+/// The period, in UTC, within which trace numbers must be unique.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TracePeriod {
     /// From one full hour to the next.

@@ -11,20 +11,20 @@ use protocol::message::{Checkout, OrderRef};
 use protocol::money::{Amount, Currency};
 use std::sync::Arc;
 
-/// Time as the runtime hands it in. The engine never reads a clock.
+/// The current time, as supplied by the runtime. The engine never reads a clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Now {
     /// Monotonic microseconds of this process: time-outs, waits, back-off.
     pub mono_us: u64,
-    /// Unix microseconds, never running backwards within a process: stamps in
-    /// records, expiry, rate limits.
+    /// Unix microseconds, never running backwards within a process: timestamps in records, expiry,
+    /// rate limits.
     pub wall_us: u64,
 }
 
-/// Where an answer goes. Opaque to the engine.
+/// The return address of a request. It is opaque to the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Waiter {
-    /// Connection slot and generation of the gateway front.
+    /// The slot and generation of the gateway's connection.
     pub connection: u64,
     /// Stream index within the connection.
     pub stream: u32,
@@ -34,19 +34,19 @@ pub struct Waiter {
     pub correlation: u64,
 }
 
-/// The fields common to every request. The gateway front has already checked signature, gateway
-/// identity and address against the merchant directory.
+/// The fields common to every request. The site has already checked the signature, gateway identity
+/// and address against the merchant directory.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
-    /// Where the answer goes.
+    /// Where the response goes.
     pub waiter: Waiter,
     /// The merchant.
     pub mch_id: MchId,
-    /// Number of the gateway certificate in the configuration.
+    /// The gateway's ID: the position of its certificate in the configuration.
     pub gateway: u16,
-    /// How long the caller waits from `Now`, microseconds; 0: the engine's bound.
+    /// How long the caller waits from `Now`, in microseconds, or 0 for the engine's maximum.
     pub wait_us: u64,
-    /// The only term in which a forwarded request may execute; 0: any.
+    /// The only term in which a forwarded request may execute, or 0 for any.
     pub term: u64,
     /// Set for requests of the hosted checkout.
     pub checkout: Option<Checkout>,
@@ -55,12 +55,12 @@ pub struct Origin {
 /// A pay request.
 #[derive(Clone, Copy, Debug)]
 pub struct PayInput<'a> {
-    /// Common part.
+    /// The fields common to all requests.
     pub origin: Origin,
-    /// The merchant's number.
+    /// The order ID.
     pub out_trade_no: OutTradeNo,
-    /// First 16 bytes of SHA-256(mch_id, 0x00, out_trade_no): index key and
-    /// the root of the channel numbers (`protocol::channel::order_digest`).
+    /// First 16 bytes of SHA-256(mch_id, 0x00, out_trade_no): the index key, from which charge IDs
+    /// derive (`protocol::channel::order_digest`).
     pub digest: [u8; 16],
     /// Fingerprint of the immutable content (docs/internals/state-machine.md, C1): first 16
     /// bytes of SHA-256 over its encoding.
@@ -73,7 +73,7 @@ pub struct PayInput<'a> {
     pub method: Method,
     /// Where the payer pays.
     pub scene: Scene,
-    /// After this no attempt starts, Unix milliseconds.
+    /// The time after which no attempt starts, in Unix milliseconds.
     pub time_expire_ms: u64,
     /// The payer's address, IPv4 mapped into IPv6; all zero when unknown.
     pub client_ip: [u8; 16],
@@ -83,48 +83,48 @@ pub struct PayInput<'a> {
     pub device_hash: u64,
     /// Whether outcome events are wanted.
     pub notify: bool,
-    /// What sets it apart from an ordinary payment.
+    /// Marks special payments, such as authorisations.
     pub flags: PayFlags,
-    /// A valid second signature came with it.
+    /// Whether the request has a valid second signature.
     pub second_signature: bool,
-    /// When the caller signed it, by its own clock, Unix milliseconds; 0: unsigned.
+    /// The caller's time of signing, in Unix milliseconds, or 0 if the request is unsigned.
     pub signed_ms: u64,
-    /// The payer token is one that the deployment does not take.
+    /// Whether the deployment forbids this kind of payer token.
     pub forbidden_token: bool,
-    /// It is a card payment with a card number in a tag, and the deployment rejects those.
+    /// Whether a card payment has a card number in a tag, and the deployment forbids that.
     pub forbidden_tags: bool,
     /// Encoded remaining content (notify target, payer token, device id, tags):
     /// kept in the log, not read by the engine.
     pub content: &'a [u8],
 }
 
-/// Query, close or reverse.
+/// A query, close or reverse request.
 #[derive(Clone, Copy, Debug)]
 pub struct OrderInput {
-    /// Common part.
+    /// The fields common to all requests.
     pub origin: Origin,
     /// Which payment.
     pub order: OrderRef,
     /// `order_digest`, when the payment is named by `out_trade_no`; else zero.
     pub digest: [u8; 16],
-    /// Query only: ask the channel when in doubt.
+    /// Whether a query also queries the channel if the payment is in doubt.
     pub refresh: bool,
-    /// Query only: it may wait for a change of an open payment.
+    /// Whether a query may wait for an open payment to change.
     pub watch: bool,
     /// Makes the watch a [long poll](protocol::message::LongPoll) that lasts for `origin.wait_us`.
     pub known_state: Option<u8>,
-    /// Query only: its rate was taken by [`super::Engine::prepay_query`].
+    /// Whether [`super::Engine::prepay_query`] has counted this query towards the rate limit.
     pub prepaid: bool,
     /// As [`PayInput::signed_ms`].
     pub signed_ms: u64,
-    /// A signed cancel also applies to pays that are signed later. No signature covers this.
+    /// Whether a signed cancel also blocks pays signed later. No signature covers this flag.
     pub blocks_order: bool,
 }
 
 /// A capture request.
 #[derive(Clone, Copy, Debug)]
 pub struct CaptureInput {
-    /// Common part.
+    /// The fields common to all requests.
     pub origin: Origin,
     /// Which payment.
     pub order: OrderRef,
@@ -139,34 +139,34 @@ pub struct CaptureInput {
 /// A refund request.
 #[derive(Clone, Copy, Debug)]
 pub struct RefundInput {
-    /// Common part.
+    /// The fields common to all requests.
     pub origin: Origin,
     /// Which payment.
     pub order: OrderRef,
     /// `order_digest`, when the payment is named by `out_trade_no`; else zero.
     pub digest: [u8; 16],
-    /// The merchant's number of the refund.
+    /// The refund ID.
     pub out_refund_no: OutRefundNo,
     /// Amount.
     pub amount: Amount,
     /// Currency.
     pub currency: Currency,
-    /// Why; may be empty. It is no part of the refund's identity.
+    /// The merchant's reason. It may be empty, and may differ in a retry.
     pub reason: WireReason,
-    /// The reason contains a card number, and the deployment rejects those for card payments.
+    /// Whether the reason has a card number, and the deployment forbids that for card payments.
     pub card_like_reason: bool,
 }
 
-/// A share or a finish.
+/// A request to pay out a share, or to finish profit sharing.
 #[derive(Clone, Debug)]
 pub struct ShareInput {
-    /// Common part.
+    /// The fields common to all requests.
     pub origin: Origin,
     /// Which payment.
     pub order: OrderRef,
     /// `order_digest`, when the payment is named by `out_trade_no`; else zero.
     pub digest: [u8; 16],
-    /// The merchant's ID for it.
+    /// The merchant's ID for the share or finish.
     pub out_share_no: OutRefundNo,
     /// Amount, currency and a valid [receiver](protocol::message::Receiver); `None` for a finish.
     pub payout: Option<(Amount, Currency, Box<str>)>,
@@ -177,7 +177,7 @@ pub struct ShareInput {
 /// A query of a refund, or of a share if its waiter has that kind.
 #[derive(Clone, Copy, Debug)]
 pub struct QueryRefundInput {
-    /// Common part.
+    /// The fields common to all requests.
     pub origin: Origin,
     /// Which payment.
     pub order: OrderRef,
@@ -187,7 +187,7 @@ pub struct QueryRefundInput {
     pub out_refund_no: OutRefundNo,
     /// As [`OrderInput::prepaid`].
     pub prepaid: bool,
-    /// It may wait for a change of an open refund.
+    /// Whether the query may wait for an open refund to change.
     pub watch: bool,
     /// Makes the watch a [long poll](protocol::message::LongPoll) that lasts for `origin.wait_us`.
     pub known_state: Option<u8>,
@@ -196,7 +196,7 @@ pub struct QueryRefundInput {
 /// An operator's command, already authenticated and authorised.
 #[derive(Clone, Debug)]
 pub struct AdminInput {
-    /// Ticket of the answer.
+    /// The ID that matches the response to this command.
     pub ticket: u64,
     /// The operator's certificate name, at most 32 bytes of ASCII.
     pub operator: ShortText,
@@ -204,12 +204,12 @@ pub struct AdminInput {
     pub command: AdminCommand,
 }
 
-/// Operators' commands. Each becomes a record with operator, time, before and after.
+/// An operator's command. Each is logged with its operator, its time and the change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminCommand {
     /// Create or replace a merchant.
     PutMerchant {
-        /// The record.
+        /// The merchant's new entry.
         merchant: crate::merchant::Merchant,
         /// How to treat an existing entry.
         existing: crate::Existing,
@@ -225,68 +225,68 @@ pub enum AdminCommand {
         /// `true` suspends: the merchant can make no new payments.
         suspended: bool,
     },
-    /// Suspend a merchant for a risk rule. It is refused if the shard has a suspension or a release
-    /// that the sender has not read, so that it undoes no release.
+    /// Suspend a merchant for a risk rule. The command is rejected if the shard has a suspension or
+    /// release that the sender has not read, so that it cannot undo a release.
     FreezeMerchant {
         /// The merchant.
         mch_id: MchId,
-        /// The rule and its figure.
+        /// The rule and its measured value.
         note: Note,
-        /// The last block that the sender has read.
+        /// The index of the last log block that the sender has read.
         read: u64,
     },
-    /// Name the account that a payment service charges for a merchant.
+    /// Set a merchant's account at a provider.
     PutAccount {
         /// The merchants that the account is for.
-        whose: AccountOf,
-        /// Kind of the service.
+        owner: AccountOf,
+        /// The kind of provider.
         kind: ShortText,
-        /// The account; empty: none.
+        /// The account, or empty to remove it.
         account: Box<str>,
     },
-    /// Change limits until a given time (Unix milliseconds; 0: permanently).
+    /// Change a merchant's limits, temporarily or permanently.
     ChangeLimits {
         /// The merchant.
         mch_id: MchId,
         /// The changes.
         change: crate::merchant::LimitsChange,
-        /// When the previous limits come back; 0: never.
+        /// When the previous limits return, in Unix milliseconds, or 0 for never.
         until_ms: u64,
     },
-    /// Let a site lead shards or not. Kept in shard 0, valid for all.
+    /// Drain or undrain a site. Shard 0 logs this for all shards.
     SetDrained {
         /// Site, from 1.
         site: u8,
-        /// It shall not lead.
+        /// Whether the site is barred from leading.
         drained: bool,
-        /// The other sites that can lead, a bit per number. At least one must remain undrained.
+        /// The other sites that can lead, one bit per site ID. One must remain undrained.
         others: u64,
     },
-    /// Record a request to add a site to the cluster or remove it. Kept in shard 0, valid for all.
+    /// Request that a site be added or removed. Shard 0 logs this for all shards.
     SetMember {
         /// Site, from 1.
         site: u8,
-        /// It shall be a member.
+        /// `true` adds the site, and `false` removes it.
         member: bool,
     },
-    /// Send events again that were given up.
-    SendEventsAgain(crate::GivenUpEvents),
+    /// Resend events that were given up.
+    ResendEvents(crate::GivenUpEvents),
     /// Query every open attempt and refund at a channel, within its budget.
-    AskChannel {
-        /// Number.
+    QueryChannel {
+        /// The channel's ID.
         channel: u16,
     },
     /// Validate a decision and describe its effect without making it, so that a second operator is
-    /// not asked to confirm a decision that would be refused.
-    Weigh {
+    /// not asked to confirm a decision that would be rejected.
+    PreviewDecision {
         /// The merchant.
         mch_id: MchId,
         /// The payment.
         out_trade_no: OutTradeNo,
-        /// Refund number when the decision is about a refund; else `None`.
+        /// The refund ID, if the decision is about a refund.
         out_refund_no: Option<OutRefundNo>,
-        /// The operators' finding about the money.
-        word: Word,
+        /// The operators' ruling on whether the money moved.
+        ruling: Ruling,
         /// The operator's evidence.
         note: Note,
     },
@@ -297,34 +297,34 @@ pub enum AdminCommand {
     /// Close, capture or finish a payment, or resend its event. The response comes when that is
     /// durable.
     Act(Box<crate::StaffAction>),
-    /// Record money that went back outside payswitch, or only describe the effect.
-    Returned(Box<crate::Returned>),
-    /// Rename a channel's service. Kept by shard 0, valid for all.
+    /// Record a refund that was made outside payswitch, or only describe the effect.
+    ExternalRefund(Box<crate::ExternalRefundInput>),
+    /// Rename a channel. Shard 0 logs this for all shards.
     RenameChannel {
-        /// Its number.
+        /// The channel's ID.
         channel: u16,
-        /// Its name from now on.
+        /// The new name.
         name: ShortText,
     },
-    /// Stop a channel's new charges, or let them go on. Kept by shard 0, valid for all.
+    /// Stop or resume a channel's new charges. Shard 0 logs this for all shards.
     DrainChannel {
-        /// Its number.
+        /// The channel's ID.
         channel: u16,
-        /// It shall get no new charges.
+        /// Whether the channel is barred from new charges.
         drained: bool,
     },
-    /// Schedule or cancel maintenance windows, all or none. Kept by shard 0, valid for all.
+    /// Schedule or cancel maintenance windows, atomically. Shard 0 logs this for all shards.
     PlanMaintenance {
-        /// The channel's number.
+        /// The channel's ID.
         channel: u16,
-        /// `false` cancels them.
+        /// `true` schedules the windows, and `false` cancels them.
         scheduled: bool,
         /// The windows.
         periods: Vec<crate::Period>,
     },
     /// Release the channels that a restore has drained or held, together. Kept by shard 0.
     ReleaseChannels {
-        /// Held channels stay held.
+        /// Whether held channels stay held.
         keep_held: bool,
     },
     /// Change the list of lost charges and refunds. Kept by shard 0.
@@ -333,21 +333,21 @@ pub enum AdminCommand {
         channel: u16,
         /// At most [`super::IMPORT_BATCH_MAX`].
         entries: Vec<crate::LostEntry>,
-        /// The IDs of those charges that name an order, and its ID.
+        /// Pairs of charge ID and order ID, for the charges that name their order.
         names: Vec<(ShortText, OutTradeNo)>,
-        /// What the whole list covers.
+        /// The periods that the whole list covers.
         periods: Vec<crate::ListPeriod>,
         /// The accounts that need a list, from [`crate::Engine::list_accounts`] of all shards.
         accounts: Vec<String>,
-        /// No further batch follows.
+        /// Whether this is the last batch.
         is_complete: bool,
     },
     /// End a channel's restore window. Kept by shard 0.
     FinishRestore {
-        /// Its number.
+        /// The channel's ID.
         channel: u16,
     },
-    /// Probe an order that has a listed charge. The site sends this by itself.
+    /// Probe an order whose charge is listed as lost. The site sends this by itself.
     Claim {
         /// The merchant.
         mch_id: MchId,
@@ -356,9 +356,9 @@ pub enum AdminCommand {
     },
     /// Stop reporting a listed charge as unclaimed. Kept by shard 0.
     DismissCharge {
-        /// The channel whose list has it.
+        /// The channel whose list has the charge.
         channel: u16,
-        /// Its ID in that list.
+        /// The charge's ID in that list.
         id: ShortText,
     },
     /// Decide a MANUAL attempt or refund. Either result is about money and needs a second operator.
@@ -367,13 +367,13 @@ pub enum AdminCommand {
         mch_id: MchId,
         /// The payment.
         out_trade_no: OutTradeNo,
-        /// Refund number when the decision is about a refund; else `None`.
+        /// The refund ID, if the decision is about a refund.
         out_refund_no: Option<OutRefundNo>,
-        /// The operators' finding about the money.
-        word: Word,
+        /// The operators' ruling on whether the money moved.
+        ruling: Ruling,
         /// The second operator.
         second: ShortText,
-        /// Evidence, as each of the two describes it.
+        /// The evidence of each of the two operators.
         notes: Box<[Note; 2]>,
     },
 }
@@ -387,24 +387,24 @@ pub enum AccountOf {
     Others(u16),
 }
 
-/// The operators' finding about the money of a MANUAL attempt or refund.
+/// The operators' ruling on whether the money of a MANUAL attempt or refund moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Word {
-    /// The money moved and counts. Without an amount: the one that the channel reported, or else
-    /// the one requested.
+pub enum Ruling {
+    /// The money moved, and the result stands. The amount defaults to the one that the channel
+    /// reported, or else to the one requested.
     Moved(Option<Amount>),
-    /// It moved, goes back to the payer, and the payment is closed.
-    GiveBack(Option<Amount>),
-    /// It did not move.
+    /// The money moved and is refunded to the payer. The payment is closed.
+    Refund(Option<Amount>),
+    /// The money did not move.
     NotMoved,
 }
 
-impl std::fmt::Display for Word {
-    /// As the options of `payswitch admin decide`.
+impl std::fmt::Display for Ruling {
+    /// Formats the ruling as options of `payswitch admin decide`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (option, amount) = match self {
             Self::Moved(amount) => ("--moved", amount),
-            Self::GiveBack(amount) => ("--give-back", amount),
+            Self::Refund(amount) => ("--give-back", amount),
             Self::NotMoved => ("--not-moved", &None),
         };
         f.write_str(option)?;
@@ -431,12 +431,11 @@ pub enum Input<'a> {
     Share(Box<ShareInput>),
     /// A query of a refund or share. Leader only.
     QueryRefund(QueryRefundInput),
-    /// A subscriber of outcome events for these merchants; replaces an earlier
-    /// one with the same connection and stream.
+    /// Subscribes to outcome events. Replaces any subscription on the same connection and stream.
     Subscribe {
         /// Where events go.
         waiter: Waiter,
-        /// The gateway: it gets events of the merchants it is allowed for.
+        /// The gateway, which gets the events of the merchants that it may act for.
         gateway: u16,
     },
     /// As `Subscribe`, for the events of all merchants with a stored webhook.
@@ -454,17 +453,17 @@ pub enum Input<'a> {
         connection: u64,
         /// `Waiter::stream`.
         stream: u32,
-        /// It is full.
+        /// Whether the stream is full.
         paused: bool,
     },
     /// A subscriber is working through a backlog, of any shard.
     EventLag {
         /// Its subscription.
         waiter: Waiter,
-        /// How long ago the event was sent that it has just acknowledged.
+        /// The microseconds since the event that it has just acknowledged was sent.
         lag_us: u64,
     },
-    /// A subscription ended, its connection lives on.
+    /// A subscription has ended, but its connection stays open.
     Unsubscribe {
         /// `Waiter::connection`.
         connection: u64,
@@ -499,40 +498,40 @@ pub enum Input<'a> {
         operation: OperationId,
         /// The result.
         evidence: Evidence,
-        /// No former leader has sent another copy of the request.
+        /// Whether it is certain that no former leader has sent another copy of the request.
         is_only_copy: bool,
     },
-    /// No operation sent on this channel's link so far will ever be answered on it.
+    /// The channel's link (its connection) is lost, so no outstanding request gets a response.
     LinkLost {
-        /// Channel number.
+        /// The channel's ID.
         channel: u16,
     },
-    /// Which accounts this site can sign for at a payment service.
+    /// Which accounts this site can sign for at a provider.
     ChannelKeys {
-        /// Channel number.
+        /// The channel's ID.
         channel: u16,
-        /// The verdicts on all of this site's keys.
-        verdicts: std::sync::Arc<crate::Verdicts>,
+        /// The results of checking all of this site's keys.
+        verdicts: std::sync::Arc<crate::KeyVerdicts>,
     },
     /// Whether a channel can take requests now (link state, back-pressure).
     ChannelUp {
-        /// Channel number.
+        /// The channel's ID.
         channel: u16,
         /// Up or down.
         up: bool,
     },
-    /// Whether a payment service answers. One that does not is the last choice of its routes.
+    /// Whether a provider is reachable. An unreachable one is the last choice of its routes.
     ChannelReached {
-        /// Channel number.
+        /// The channel's ID.
         channel: u16,
-        /// It answers.
+        /// Whether the provider responds.
         reached: bool,
     },
     /// How well a channel's requests are served at this site.
     ChannelHealth {
-        /// Channel number.
+        /// The channel's ID.
         channel: u16,
-        /// Its link's report.
+        /// The report of the channel's link.
         health: crate::LinkHealth,
     },
     /// This site's routing table from now on.
@@ -574,7 +573,7 @@ impl Input<'_> {
         }
     }
 
-    /// Whether it is about the site, so that the engine of every shard needs it.
+    /// Whether the input concerns the whole site, so that every shard's engine needs it.
     pub fn is_for_all(&self) -> bool {
         matches!(
             self,

@@ -1,7 +1,7 @@
 //! The payment state machine of one shard: pure and deterministic.
 //!
-//! Knows no file, socket, thread, clock or random source: everything comes in
-//! as [`Input`] with [`Now`], everything it wants goes out through [`Outputs`].
+//! The engine uses no file, socket, thread, clock or random source. Everything arrives as an
+//! [`Input`] with the time [`Now`], and every effect leaves through [`Outputs`].
 //!
 //! Replicated state changes only when a committed record is applied. The leader validates a request
 //! against that state *plus its own proposals*, which it rolls back on step-down. Responses that
@@ -56,35 +56,35 @@ pub use leader::checkout::create_link::StaffLink;
 pub use leader::events::given_up::GivenUpEvents;
 pub use leader::events::webhooks::{WebhookAttempt, WebhookState};
 pub use leader::limit_hits::{LimitHit, LimitHits};
-pub use leader::refund::external::{ExternalRefund, Returned};
+pub use leader::refund::external::{ExternalRefund, ExternalRefundInput};
 pub use leader::resolve::FirstSend;
-pub use leader::restore::commands::{lost_callback, named_callback, stray_callback};
+pub use leader::restore::commands::{lost_callback, order_id_callback, stray_callback};
 pub use leader::restore::coverage::{ListPeriod, exact_account};
 pub use leader::restore::import::{IMPORT_BATCH_MAX, LOST_MAX};
 pub use leader::restore::links::restore_stamp;
 pub use leader::staff::action::{Action, StaffAction};
 pub use leader::staff::merchants::{Effect, Existing};
 pub use leader::staff::refund::StaffRefund;
-pub use output::{Done, NotDone, Outputs};
+pub use output::{AdminError, AdminResult, Outputs};
 pub use query::accounts::SetAccount;
-pub use query::agreements::SigningAttempt;
+pub use query::agreements::AgreementAttempt;
 pub use query::books::Ended;
 pub use query::events::{EventView, HeldEvent};
 pub use query::search::{AccountUse, DailyUse, MerchantUse};
 pub use query::view::{
     AttemptView, ChannelStats, ChargeView, DoubtView, OrderView, Progress, RefundView, Stats,
 };
-pub use rejection::{Ground, Rejection};
+pub use rejection::{RejectKind, Rejection};
 pub use site::channels::ChannelUse;
 pub use site::demand::Target;
 pub use site::health::{ALL_FAIL, LinkHealth, OpenBreaker, OpenBreakers};
-pub use site::signers::{Verdicts, signer};
+pub use site::signers::{KeyVerdicts, signer};
 pub use site::{capacity, routing};
 pub use state::apply::ApplyError;
-pub use state::channel_names::{ChannelName, ChannelNames, Misfit};
-pub use state::checkpoint::Slice;
+pub use state::channel_names::{ChannelMismatch, ChannelName, ChannelNames};
+pub use state::checkpoint::CheckpointProgress;
 pub use state::drains::{Drain, Drains, RECOVERY, RESTORE};
-pub use state::eviction::{Wanted, digest_of, put_row, rows};
+pub use state::eviction::{HistoryKey, digest_of, put_row, rows};
 pub use state::ids::first_id;
 pub use state::keys;
 pub use state::maintenance::{Maintenance, Period};
@@ -102,7 +102,7 @@ pub use switch_contract::payer;
 use leader::Leader;
 use leader::events::Delivery;
 use leader::events::webhooks::Audience;
-use leader::pay::offers::withhold_ended;
+use leader::pay::offers::hide_expired_offers;
 use mutation::Mutation;
 use site::Site;
 use state::{Replicated, State, Stored};
@@ -114,7 +114,7 @@ pub struct Engine {
     leader: Leader,
     site: Site,
     delivery: Delivery,
-    /// The term this replica leads in.
+    /// The term in which this replica leads, or `None` if it does not.
     term: Option<u64>,
     /// The time of the last input, for routing.
     now: Now,
@@ -123,9 +123,9 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// An engine without state: the log or a checkpoint brings it.
+    /// Creates an empty engine, which gets its state from the log or a checkpoint.
     pub fn new(config: EngineConfig) -> Self {
-        let state = State::new(Replicated::new(&config), Stored::nothing());
+        let state = State::new(Replicated::new(&config), Stored::empty());
         Self::with_state(config, state)
     }
 
@@ -143,11 +143,11 @@ impl Engine {
         }
     }
 
-    /// Takes one input.
+    /// Processes one input.
     ///
     /// # Errors
-    /// [`ApplyError`] for a committed block that cannot be applied: the replica
-    /// must stop, its state no longer follows the log.
+    /// [`ApplyError`] for a committed block that cannot be applied. The replica must stop, because
+    /// its state no longer follows the log.
     pub fn handle(
         &mut self,
         input: Input<'_>,
@@ -159,20 +159,26 @@ impl Engine {
         if !self.leader.untouched.is_empty() {
             self.take_over_named(&input, now, out);
         }
-        let is_screened = self.state.restore.since_ms().is_some() && self.screen(&input, now, out);
-        let taken = if is_screened { Ok(()) } else { self.take(input, now, out) };
-        withhold_ended(&mut out.replies[replied..], now);
+        let is_screened =
+            self.state.restore.since_ms().is_some() && self.screen_input(&input, now, out);
+        let result = if is_screened { Ok(()) } else { self.dispatch(input, now, out) };
+        hide_expired_offers(&mut out.replies[replied..], now);
         if let Some(term) = self.term {
             for send in out.sends.iter_mut().skip(before) {
                 (send.term, send.since_us) = (term, now.mono_us);
             }
         }
-        taken
+        result
     }
 
-    // In one frame with its caller, which would copy the input for it.
+    // Inlined, because a call would copy the input.
     #[inline(always)]
-    fn take(&mut self, input: Input<'_>, now: Now, out: &mut Outputs) -> Result<(), ApplyError> {
+    fn dispatch(
+        &mut self,
+        input: Input<'_>,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<(), ApplyError> {
         match input {
             Input::Pay(ref pay) => self.pay(pay, now, out),
             _ if self.intercept_marker(&input, out) => {}
@@ -202,7 +208,7 @@ impl Engine {
             Input::EndWatches => self.end_watches(out),
             Input::ConnectionClosed { connection } => self.connection_closed(connection),
             Input::Evidence { operation, ref evidence } => {
-                self.evidence(operation, evidence, now, out);
+                self.on_evidence(operation, evidence, now, out);
             }
             Input::Forwarded { operation, ref evidence, is_only_copy } => {
                 self.forwarded(operation, (evidence, is_only_copy), now, out);
@@ -218,7 +224,7 @@ impl Engine {
             Input::Routes(routes) => self.site.routes = routes,
             Input::ChannelKeys { channel, verdicts } => {
                 if let Some(channel) = self.live_channel(channel) {
-                    channel.signers.judge(verdicts);
+                    channel.signers.set_verdicts(verdicts);
                 }
             }
             Input::Admin(admin) => self.admin(admin, now, out),
@@ -232,25 +238,24 @@ impl Engine {
         Ok(())
     }
 
-    /// Asks for the memory that a pay or query of this digest will read first.
-    /// Called for a whole batch ahead of handling it, the cache misses of its
-    /// payments overlap instead of adding up.
+    /// Prefetches the memory that a pay or query with this digest reads first. Calling it for a
+    /// whole batch beforehand makes the cache misses overlap instead of adding up.
     #[inline]
-    pub fn warm_key(&self, digest: &[u8; 16]) {
-        self.state.orders.index.warm(digest);
+    pub fn prefetch_key(&self, digest: &[u8; 16]) {
+        self.state.orders.index.prefetch(digest);
     }
 
-    /// As [`Self::warm_key`], for a merchant's limits.
+    /// As [`Self::prefetch_key`], for a merchant's limits.
     #[inline]
-    pub fn warm_merchant(&self, mch_id: &protocol::id::MchId) {
-        if let Some(place) = self.state.merchants.find(mch_id) {
-            prefetch::prefetch(self.state.merchants.at(place));
+    pub fn prefetch_merchant(&self, mch_id: &protocol::id::MchId) {
+        if let Some(index) = self.state.merchants.find(mch_id) {
+            prefetch::prefetch(self.state.merchants.at(index));
         }
     }
 
-    /// As [`Self::warm_key`], for what concerns a known payment.
+    /// As [`Self::prefetch_key`], for a known payment.
     #[inline]
-    pub fn warm_order(&self, sequence: u64) {
-        self.state.orders.warm(sequence);
+    pub fn prefetch_order(&self, sequence: u64) {
+        self.state.orders.prefetch(sequence);
     }
 }

@@ -1,4 +1,4 @@
-//! Mutations: tests break one rule at a time, to show that the checker notices
+//! Mutations: tests break one rule at a time, to show that the checker detects it
 //! (docs/internals/state-machine.md, C12). In a release build every rule is in force and the checks
 //! cost nothing.
 
@@ -12,11 +12,11 @@ pub enum Mutation {
     NotFoundIsFinal,
     GiveUpIsFailed,
     SendBeforeCommitted,
-    AnswerBeforeCommitted,
+    ResponseBeforeCommitted,
     LateSuccessFlipsClosed,
     DoubtDropsReservation,
     CancelIgnoresRefunds,
-    NewNumberOnRefundRetry,
+    NewIdOnRefundRetry,
     CopyIsNew,
     StepDownKeepsProposals,
     ReadWithoutBarrier,
@@ -41,7 +41,7 @@ pub enum Mutation {
     RestoreIsFailover,
     /// A restored log is trusted to know every order and refund.
     AbsentIsUnpaid,
-    /// An answer to a query from before the reversal shows that the charge stands.
+    /// A query from before the reversal counts as proof that the charge remains.
     StaleQueryShowsCharge,
     /// An order that its payer has seen ends like one that nobody can pay.
     ShownOfferEndsUnseen,
@@ -69,7 +69,7 @@ impl Engine {
         cfg!(debug_assertions) && self.mutation == Some(rule)
     }
 
-    /// An ordinal never used before, for the mutation that renumbers retries.
+    /// Returns an unused ordinal, for the mutation that gives each refund retry a new ID.
     pub(super) fn next_salt(&self) -> u8 {
         self.salt.set(self.salt.get().wrapping_add(1));
         64 | (self.salt.get() & 63)

@@ -2,7 +2,7 @@
 //! costs no allocation.
 
 pub use crate::state::orders::context::Labels;
-pub use switch_contract::{CardRequest, Payer, Priority, Send, ServiceRequest};
+pub use switch_contract::{CardRequest, Payer, Priority, ProviderRequest, Send};
 
 use crate::input::{Discount, Waiter};
 use crate::merchant::Merchant;
@@ -17,19 +17,18 @@ use std::sync::Arc;
 
 /// Outputs of one or more `handle` calls.
 ///
-/// `block` holds proposed records: the runtime hands it to the replica when
-/// it can take the next block and then clears it. Everything else may leave at
-/// once: the engine emits replies, sends and events only when the record that
-/// they rest on was committed (or when they rest on none).
+/// `block` holds proposed records: the runtime hands it to the replica when it can take the next
+/// block and then clears it. Everything else may be sent at once: the engine emits replies, sends
+/// and events only when the record that they depend on, if any, is committed.
 #[derive(Default)]
 pub struct Outputs {
-    /// Records proposed since the last seal, encoded.
+    /// The encoded records that were proposed since the runtime last took the block.
     pub block: Vec<u8>,
     /// Number of records in `block`.
     pub block_records: u32,
     /// The shortest delay of those records. Meaningless while there are none.
     pub block_delay: Delay,
-    /// Answers to gateways.
+    /// Responses to gateways.
     pub replies: Vec<Reply>,
     /// Requests to channels.
     pub sends: Vec<Send>,
@@ -37,29 +36,29 @@ pub struct Outputs {
     pub events: Vec<(Waiter, Event, EventParts)>,
     /// Changes of the merchant directory, on every replica.
     pub merchants: Vec<Merchant>,
-    /// Answers to operators, by ticket.
-    pub admin: Vec<(u64, Done)>,
+    /// Responses to operators' commands, by ticket.
+    pub admin: Vec<(u64, AdminResult)>,
     /// Alarms for the operator: in-doubt too long, integrity, orphan success.
     pub alarms: Vec<Alarm>,
     /// How long records of some payments took to become durable, microseconds.
     pub stages: Vec<(Stage, u64)>,
-    /// Payments of this leader whose first record became durable.
+    /// The number of this leader's payments whose first record became durable.
     pub begun: u64,
 }
 
 /// How long a record may wait for others, to share their write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Delay {
-    /// Cards, native channels and commands.
+    /// No delay: for cards, native channels and commands.
     #[default]
     None,
-    /// Its payment's provider takes far longer.
+    /// A short delay, because the payment's provider takes far longer.
     Short,
-    /// Nobody waits for it.
+    /// A long delay, because nobody waits for the record.
     Long,
 }
 
-/// What follows an event's fields.
+/// The optional parts that follow an event's fixed fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventParts {
     /// The amount that moved, if it differs from the amount requested.
@@ -68,11 +67,11 @@ pub struct EventParts {
     pub channel_ref: ShortText,
     /// The origin of an external refund.
     pub origin: Option<RefundOrigin>,
-    /// The subscriber delivers it to the merchant's stored webhook.
+    /// Whether the subscriber delivers the event to the merchant's stored webhook.
     pub needs_endpoint: bool,
-    /// The payment's tags and code ID; `None`: unknown.
+    /// The payment's tags and collection code ID, if known.
     pub labels: Option<Labels>,
-    /// The link of which the payment is a try.
+    /// The payment link that the payment belongs to.
     pub link_id: Option<ShortText>,
     /// The payment's refunded total when the event was created.
     pub refunded: Option<i64>,
@@ -83,7 +82,7 @@ pub struct EventParts {
 }
 
 impl EventParts {
-    /// Appends them to an event's body.
+    /// Appends the parts to an event's body.
     pub fn encode(&self, out: &mut Vec<u8>) {
         if let Some(moved) = self.moved {
             moved.encode(out);
@@ -109,17 +108,17 @@ impl EventParts {
 }
 
 /// The result of an operator's command.
-pub type Done = Result<String, NotDone>;
+pub type AdminResult = Result<String, AdminError>;
 
 /// Why an operator's command has no known effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotDone {
+pub enum AdminError {
     /// Another site leads. The command may still have taken effect, and can be repeated.
     #[error("the leader has changed; retry at the new leader")]
-    Moved,
-    /// The command was refused for this reason.
+    NotLeader,
+    /// The command was rejected for this reason.
     #[error("{0}")]
-    Refused(crate::Rejection),
+    Rejected(crate::Rejection),
 }
 
 /// A stage of a payment that ends with a durable record.
@@ -127,11 +126,11 @@ pub enum NotDone {
 pub enum Stage {
     /// From the decision to admit a pay to its durable BEGIN.
     Begin,
-    /// From the evidence that settles an attempt to its durable outcome.
+    /// From the provider's final response to the attempt's durable outcome.
     End,
 }
 
-/// An answer to a gateway.
+/// A response to a gateway.
 #[derive(Clone, Debug)]
 pub struct Reply {
     /// The recipient.
@@ -146,9 +145,8 @@ impl Reply {
         self.body.code()
     }
 
-    /// An answer that says only why nothing was done, in the layout that the
-    /// request's kind asks for.
-    pub fn refusal(waiter: Waiter, code: Code, retry_after_ms: u32) -> Self {
+    /// Builds a rejection, in the layout that the request's kind requires.
+    pub fn rejection(waiter: Waiter, code: Code, retry_after_ms: u32) -> Self {
         let fields = if kind::has_refund_reply(waiter.kind) {
             Fields::Refund(RefundReply {
                 code,
@@ -188,7 +186,7 @@ impl Reply {
     }
 }
 
-/// An answer's fields and the optional parts that follow them (docs/reference/quic-protocol.md,
+/// A response's fields and the optional parts that follow them (docs/reference/quic-protocol.md,
 /// 6.3).
 #[derive(Clone, Debug)]
 pub struct ReplyBody {
@@ -204,26 +202,27 @@ pub struct ReplyBody {
     pub discount: Option<Discount>,
     /// The reserved amount, while it can be captured.
     pub authorised: Option<Authorised>,
-    /// What a decline means for another try.
+    /// Whether and how a declined payment may be retried.
     pub retry_advice: Option<RetryAdvice>,
     /// Why no channel takes the payment now.
     pub unavailable: Option<Unavailable>,
-    /// Boxed, so that other responses stay small.
+    /// Rarely used parts, boxed so that other responses stay small.
     pub rare: Option<Box<RareParts>>,
-    /// Name of the field for which the request is refused.
+    /// Name of the field for which the request is rejected.
     pub field_at_fault: Option<&'static str>,
 }
 
-/// The parts of a response that concern links, codes, conflicts and invalid tags.
+/// The parts of a response that concern payment links, collection codes, conflicts and invalid
+/// tags.
 #[derive(Clone, Debug, Default)]
 pub struct RareParts {
-    /// The merchant.
+    /// The merchant's checkout profile.
     pub profile: Option<Profile>,
-    /// The tags of the profile's code.
+    /// The tags of the profile's collection code.
     pub code_tags: Option<CodeTags>,
-    /// Accompanies the profile.
+    /// The wallets that the profile's page does not offer in a phone's browser.
     pub without_h5: WithoutH5,
-    /// Accompanies the profile, if they are known.
+    /// The profile's applications for payments inside WeChat, if they are known.
     pub page_apps: Option<PageApps>,
     /// What the order ID holds instead of a payment.
     pub marker: Option<Marker>,
@@ -263,9 +262,9 @@ impl RareParts {
 /// The two reply layouts.
 #[derive(Clone, Copy, Debug)]
 pub enum Fields {
-    /// To pay, query, close, reverse.
+    /// The reply to a pay, query, close or reverse request.
     Order(OrderReply),
-    /// To refund and query-refund.
+    /// The reply to a refund request or refund query.
     Refund(RefundReply),
 }
 
@@ -292,7 +291,7 @@ impl ReplyBody {
         printable ASCII counts as three (`payswitch admin level raise`)";
 
     /// Adds what is known about the cause of a rejection.
-    pub fn blame(&mut self, field: Option<&'static str>, detail: Option<String>) {
+    pub fn set_cause(&mut self, field: Option<&'static str>, detail: Option<String>) {
         self.field_at_fault = field;
         if let Some(detail) = detail {
             self.rare.get_or_insert_default().detail = Some(Detail(detail));
@@ -307,7 +306,7 @@ impl ReplyBody {
         }
     }
 
-    /// Sets the retry delay, milliseconds; 0: a retry does not help, or the delay is unknown.
+    /// Sets the retry delay in milliseconds, or 0 if it is unknown or a retry does not help.
     pub fn retry_after(&mut self, ms: u32) {
         match &mut self.fields {
             Fields::Order(fields) => fields.retry_after_ms = ms,
@@ -315,8 +314,8 @@ impl ReplyBody {
         }
     }
 
-    /// Names the site to ask next time; 0: none.
-    pub fn hint(&mut self, leader: u8) {
+    /// Sets the site that the caller should use next time, or 0 if there is none.
+    pub fn set_leader_hint(&mut self, leader: u8) {
         match &mut self.fields {
             Fields::Order(fields) => fields.leader_hint = leader,
             Fields::Refund(fields) => fields.leader_hint = leader,
@@ -365,7 +364,7 @@ impl ReplyBody {
 /// Something an operator should see. Also counted by kind in the metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alarm {
-    /// Kind.
+    /// The kind of problem.
     pub kind: AlarmKind,
     /// Payment sequence.
     pub sequence: u64,
@@ -378,19 +377,19 @@ pub struct Alarm {
 pub enum AlarmKind {
     /// In doubt for longer than the alarm bound.
     InDoubtTooLong,
-    /// Handed to an operator: the budget is spent, or a compensation was declined.
+    /// Operators must decide: the time in doubt has run out, or an automatic refund was declined.
     Manual,
-    /// Amount, currency or number differ from what was asked.
+    /// The amount, currency or ID in a response differs from the request.
     Integrity,
     /// A charge appeared after its attempt was declined or void.
     OrphanSuccess,
-    /// A definitive state was contradicted.
+    /// A final state was contradicted.
     Conflict,
-    /// A channel spoke of money that no record counts, and no leader follows that up.
+    /// A provider reported money that no record accounts for, and no leader is verifying it.
     Unverified,
-    /// Events of a merchant begin to be given up.
+    /// The delivery of a merchant's events has begun to be abandoned.
     EventsGivenUp,
-    /// A limit is reached that stops service for all merchants. The worker raises this one.
+    /// A limit is reached that blocks all merchants. The worker raises this alarm.
     LimitReached,
     /// The leader rejected its own record, which would have violated a money invariant.
     InvariantViolated,

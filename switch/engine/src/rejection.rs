@@ -1,29 +1,29 @@
 //! Why an operator's command is rejected: a code for programs and translations, and a message.
 
-use crate::NotDone;
-use crate::leader::Refused;
+use crate::AdminError;
+use crate::leader::Rejected;
 use protocol::code::Code;
 
-/// A rejected command has had no effect.
+/// The reason why a command was rejected. The command has had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Rejection {
-    /// What programs branch on.
-    pub ground: Ground,
-    /// For people; its wording may change.
+    /// The kind of rejection, which programs branch on.
+    pub kind: RejectKind,
+    /// The message for people. Its wording may change.
     pub message: String,
 }
 
-macro_rules! grounds {
+macro_rules! reject_kinds {
     ($($name:ident $code:literal $message:literal,)*) => {
         /// The kind of a [`Rejection`].
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Ground {
+        pub enum RejectKind {
             $(#[doc = $message] $name,)*
         }
 
-        impl Ground {
-            /// All of them.
+        impl RejectKind {
+            /// Every kind of rejection.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
             /// `error.reason` in the admin API.
@@ -43,7 +43,7 @@ macro_rules! grounds {
     };
 }
 
-grounds! {
+reject_kinds! {
     AccountChanged "account_changed" "somebody else has changed the account",
     AccountKeys "account_keys" "this site has no working keys for the account",
     AlreadyApproved "already_approved"
@@ -133,10 +133,10 @@ grounds! {
     UnreadSuspension "unread_suspension" "a merchant was suspended or resumed in the meantime",
 }
 
-impl Ground {
+impl RejectKind {
     /// A rejection with a more specific message.
     pub fn because(self, message: impl Into<String>) -> Rejection {
-        Rejection { ground: self, message: message.into() }
+        Rejection { kind: self, message: message.into() }
     }
 
     /// A rejection whose message begins with the code that a merchant would get.
@@ -144,7 +144,7 @@ impl Ground {
         self.because(format!("{}: {}", code.name(), self.message()))
     }
 
-    /// Codes whose meaning depends on the request are for the caller to map.
+    /// Maps a result code. The caller must map those whose meaning depends on the request.
     pub(super) fn of(code: Code) -> Self {
         match code {
             Code::UnknownMerchant => Self::NoMerchant,
@@ -169,29 +169,29 @@ impl Ground {
     }
 }
 
-impl From<Ground> for Rejection {
-    fn from(ground: Ground) -> Self {
-        ground.because(ground.message())
+impl From<RejectKind> for Rejection {
+    fn from(kind: RejectKind) -> Self {
+        kind.because(kind.message())
     }
 }
 
-impl From<Rejection> for NotDone {
+impl From<Rejection> for AdminError {
     fn from(rejection: Rejection) -> Self {
-        Self::Refused(rejection)
+        Self::Rejected(rejection)
     }
 }
 
-impl From<Ground> for NotDone {
-    fn from(ground: Ground) -> Self {
-        Self::Refused(ground.into())
+impl From<RejectKind> for AdminError {
+    fn from(kind: RejectKind) -> Self {
+        Self::Rejected(kind.into())
     }
 }
 
-impl From<Refused> for NotDone {
-    fn from(Refused(code, _): Refused) -> Self {
+impl From<Rejected> for AdminError {
+    fn from(Rejected(code, _): Rejected) -> Self {
         match code {
-            Code::NotLeader => Self::Moved,
-            code => Self::Refused(Ground::of(code).with_code(code)),
+            Code::NotLeader => Self::NotLeader,
+            code => Self::Rejected(RejectKind::of(code).with_code(code)),
         }
     }
 }

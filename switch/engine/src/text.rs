@@ -1,5 +1,5 @@
-//! People's texts in any script: operators' notes and refunds' reasons. Also how any text of other
-//! people is shown to operators.
+//! Texts in any script, for operators' notes and refund reasons, and the safe display of untrusted
+//! text to operators.
 
 use protocol::text::REASON_MAX;
 use std::fmt;
@@ -12,7 +12,7 @@ pub struct Text<const MAX: usize> {
     bytes: [u8; MAX],
 }
 
-/// Most characters of a note.
+/// The maximum length of a note, in characters.
 const NOTE_CHARS_MAX: usize = 32;
 
 /// An operator's evidence or reason, such as the number of a ticket.
@@ -25,7 +25,7 @@ impl<const MAX: usize> Text<MAX> {
     /// The empty text.
     pub const EMPTY: Self = Self { len: 0, bytes: [0; MAX] };
 
-    /// Copies `text`; `None` when it is too long or not UTF-8.
+    /// Copies `text`. Returns `None` if it is too long or not UTF-8.
     pub fn new(text: &[u8]) -> Option<Self> {
         let mut copy = Self { len: u8::try_from(text.len()).ok()?, ..Self::EMPTY };
         copy.bytes.get_mut(..text.len())?.copy_from_slice(text);
@@ -45,10 +45,10 @@ impl<const MAX: usize> Text<MAX> {
 }
 
 impl Note {
-    /// What [`Self::parse`] takes, for its callers' refusals.
+    /// Describes what [`Self::parse`] accepts, for error messages.
     pub const ALLOWED: &str = "1 to 32 characters of any script, without control characters";
 
-    /// Takes what an operator wrote, if it is [allowed](Self::ALLOWED).
+    /// Parses an operator's note. Returns `None` unless it is [allowed](Self::ALLOWED).
     pub fn parse(text: &str) -> Option<Self> {
         let fits = (1..=NOTE_CHARS_MAX).contains(&text.chars().count());
         Self::new(text.as_bytes()).filter(|_| fits && !text.contains(is_control))
@@ -73,11 +73,11 @@ impl<const MAX: usize> Display for Text<MAX> {
     }
 }
 
-/// Shows a text as it was written, except that a character that would command a terminal, end the
-/// line or reorder it appears as JSON escapes it: `\u001b`.
-pub struct Harmless<'a>(pub &'a str);
+/// Displays a text with JSON escapes, such as `\u001b`, for the characters that could control a
+/// terminal, end the line or reorder it.
+pub struct Printable<'a>(pub &'a str);
 
-impl Display for Harmless<'_> {
+impl Display for Printable<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.chars().try_for_each(|character| match is_control(character) {
             true => write!(f, "\\u{:04x}", u32::from(character)),
@@ -86,8 +86,8 @@ impl Display for Harmless<'_> {
     }
 }
 
-/// C0 and C1 controls, the separators of lines and paragraphs, and the controls that embed, override
-/// or isolate the direction of writing.
+/// Whether this is a C0 or C1 control, a line or paragraph separator, or a control that embeds,
+/// overrides or isolates the writing direction.
 fn is_control(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_too_many_or_no_text_are_refused() {
+    fn overlong_or_invalid_utf8_is_rejected() {
         assert!(WireReason::new(&[b'x'; 80]).is_some());
         for bytes in [&[b'x'; 81][..], &[b'x'; 256], &"已".as_bytes()[..2]] {
             assert_eq!(WireReason::new(bytes), None);
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn only_controls_are_escaped() {
-        let shown = Harmless("咖啡 \"A&B\" 5%\u{1b}[2J\r\n\u{9b}\u{202e}").to_string();
+        let shown = Printable("咖啡 \"A&B\" 5%\u{1b}[2J\r\n\u{9b}\u{202e}").to_string();
         assert_eq!(shown, r#"咖啡 "A&B" 5%\u001b[2J\u000d\u000a\u009b\u202e"#);
     }
 }

@@ -398,7 +398,7 @@ mod tests {
     #[test]
     fn blocks_of_payments_are_no_changes() {
         let mut block = Vec::new();
-        Record::Delivered { event_id: 7, taken: true }.append(5, &mut block);
+        Record::Delivered { event_id: 7, acked: true }.append(5, &mut block);
         assert_eq!(of_block(&block), None);
         assert_eq!(of_block(b""), None);
         assert_eq!(of_block(&[b'C'; 40]), None);

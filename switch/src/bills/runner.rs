@@ -9,7 +9,7 @@ use crate::admin::finance::bills::BillError;
 use crate::channel::bill::{Layout, csv};
 use crate::config::Config;
 use crate::config::bills::BillSection;
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use books::Day;
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -71,7 +71,7 @@ impl Runner {
         bills
             .iter_mut()
             .try_for_each(|bill| validate(bill, now_ms))
-            .map_err(|why| Ground::BillInvalid.because(why))?;
+            .map_err(|why| RejectKind::BillInvalid.because(why))?;
         bills.dedup();
         self.spawn(bills, Task::Reconcile, now_ms)
     }
@@ -88,7 +88,7 @@ impl Runner {
         now_ms: u64,
     ) -> Result<ReconcileRun, BillError> {
         validate_upload(&self.csv_bills, &id, now_ms)
-            .map_err(|why| Ground::BillInvalid.because(why))?;
+            .map_err(|why| RejectKind::BillInvalid.because(why))?;
         // From a pipe, the command would accept half a bill if the site crashed.
         let file = tempfile::tempfile_in(&self.data_dir)
             .and_then(|mut file| file.write_all(content).map(|()| file))
@@ -142,7 +142,7 @@ impl Runner {
         let found = self.identities.iter().find(|[_, key]| File::open(key).is_ok());
         let why = "the site can read neither certs/bills.key nor admin.admin_key: issue \
                    bills.viewer.payswitch with `payswitch certificate`";
-        Ok(found.ok_or_else(|| Ground::BillsKey.because(why))?.clone())
+        Ok(found.ok_or_else(|| RejectKind::BillsKey.because(why))?.clone())
     }
 
     fn work(&self, identity: &[PathBuf; 2], bills: Vec<BillId>, task: &Task) {

@@ -382,7 +382,7 @@ mod tests {
     fn block(index: u64) -> Vec<u8> {
         let mut block = Vec::new();
         for event_id in 1..=index {
-            Record::Delivered { event_id, taken: true }.append(AT_US + event_id, &mut block);
+            Record::Delivered { event_id, acked: true }.append(AT_US + event_id, &mut block);
         }
         block
     }

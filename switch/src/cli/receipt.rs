@@ -4,7 +4,7 @@ use super::admin::show::{Screen, time};
 use super::books::source::{self, Source, SourceArgs};
 use super::{Exit, Failure, print};
 use crate::bookkeeper::read_key;
-use crate::engine::text::Harmless;
+use crate::engine::text::Printable;
 use books::{Books, JwsError, KeySet, Live, Receipt, Wanted};
 use clap::{Args, Subcommand};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo};
@@ -151,7 +151,7 @@ fn describe(Receipt { cluster, line, refunded, as_of }: &Receipt) -> String {
     ];
     let facts = facts
         .into_iter()
-        .filter_map(|(name, value)| Some(format!("{name:16}{}\n", Harmless(&value?))));
-    let head = format!("The signature is valid. Cluster {} has recorded:\n", Harmless(cluster));
+        .filter_map(|(name, value)| Some(format!("{name:16}{}\n", Printable(&value?))));
+    let head = format!("The signature is valid. Cluster {} has recorded:\n", Printable(cluster));
     std::iter::once(head).chain(facts).collect()
 }

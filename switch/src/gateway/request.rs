@@ -277,7 +277,7 @@ impl Context<'_> {
         let (connections, waiter) = (Rc::clone(&self.front.connections), self.waiter);
         tokio::task::spawn_local(async move {
             let parts = if let Some(it) = exchange { it.run().await } else { Vec::new() };
-            connections.answer(&Reply::refusal(waiter, Code::Ok, 0), &parts, clock::mono_us());
+            connections.answer(&Reply::rejection(waiter, Code::Ok, 0), &parts, clock::mono_us());
             connections.wake_streams();
         });
         Ok(())
@@ -499,8 +499,8 @@ impl Context<'_> {
     fn refuse(&self, refusal: &Refusal) -> bool {
         let retry_ms = if refusal.code.retryable() { self.front.load.retry_after_ms() } else { 0 };
         self.front.metrics.refusals.of(refusal.code).add(1);
-        let mut reply = Reply::refusal(self.waiter, refusal.code, retry_ms);
-        reply.body.hint(refusal.leader);
+        let mut reply = Reply::rejection(self.waiter, refusal.code, retry_ms);
+        reply.body.set_leader_hint(refusal.leader);
         reply.body.field_at_fault = refusal.field;
         let out = &mut self.stream.buffer.borrow_mut();
         crate::gateway::encode_reply(&reply, &[], out);

@@ -321,7 +321,7 @@ fn one_gateway_has_half_of_the_room_and_the_others_the_rest() {
             kind: kind::QUERY,
             correlation: 0,
         };
-        let answer = Reply::refusal(waiter, Code::OrderNotFound, 0);
+        let answer = Reply::rejection(waiter, Code::OrderNotFound, 0);
         site.front.connections.answer(&answer, &[], 0);
         assert_eq!(told(&streams[0]).code, Code::OrderNotFound);
         assert!(ask(1, 101).is_none());

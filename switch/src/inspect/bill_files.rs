@@ -20,7 +20,7 @@ use crate::bills::runner::Runner;
 use crate::bills::{Account, Accounts, Desk, Trouble, saved, stored_bill, sums, uploads};
 use crate::channel::bill::Layout;
 use crate::clock;
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::engine::settings::Settings;
 
 /// A site's folder of bills.
@@ -81,8 +81,9 @@ impl BillFiles {
     }
 
     fn lost_file(&self, service: &str) -> Result<(&'static Layout, PathBuf), BillError> {
-        let layout = Layout::of(service)
-            .ok_or_else(|| Ground::BillInvalid.because("service: this provider has no bills"))?;
+        let layout = Layout::of(service).ok_or_else(|| {
+            RejectKind::BillInvalid.because("service: this provider has no bills")
+        })?;
         Ok((layout, self.folder.with_file_name(format!("lost-{}.csv", layout.kind))))
     }
 
@@ -128,7 +129,7 @@ impl BillStore for BillFiles {
         if path.metadata().map_err(failed)?.len() > FILE_BYTES_MAX as u64 {
             let (path, site) = (path.display(), self.site);
             let why = format!("the bill is too large to download: copy {path} from site {site}");
-            return Err(Ground::BillTooLarge.because(why).into());
+            return Err(RejectKind::BillTooLarge.because(why).into());
         }
         std::fs::read(&path).map_err(failed)
     }
@@ -227,7 +228,7 @@ fn unavailable(error: io::Error) -> BillError {
 
 fn desk_error(trouble: Trouble) -> BillError {
     match trouble {
-        Trouble::Refused(why) => Ground::BillResolved.because(why).into(),
+        Trouble::Refused(why) => RejectKind::BillResolved.because(why).into(),
         Trouble::NotReady(why) => BillError::Unavailable(why),
     }
 }

@@ -61,7 +61,7 @@ fn put_in_words(item: &mut InDoubt, teller: &Teller, ordinal: u8) {
     let is_its = |attempt: &&AttemptView| refund.is_none_or(|it| it.attempt == attempt.ordinal);
     let Some(attempt) = order.attempts.iter().rfind(is_its) else { return };
     let (what, number, theirs, answered) = match refund {
-        Some(it) => (it.kind.word(), it.refund_no, it.channel_ref, teller.refund(it)),
+        Some(it) => (it.kind.label(), it.refund_no, it.channel_ref, teller.refund(it)),
         None if teller.is_authorisation() => {
             ("authorisation", attempt.charge_no, attempt.channel_ref, teller.attempt(attempt))
         }
@@ -139,7 +139,7 @@ fn why_refund(refund: &RefundView, doubt: &DoubtView) -> Cause {
     if refund.state != RefundState::Manual {
         return match (doubt.progress, refund.class) {
             (Progress::Stuck(advice), _) => ("NEEDS_ACTION", advice.into()),
-            (Progress::TurnedAway, _) => {
+            (Progress::AwaitingRetry, _) => {
                 ("RETRYING", "the provider rejected it temporarily; payswitch is retrying".into())
             }
             (Progress::Accepted, _) | (_, Class::Pending) => {

@@ -6,7 +6,7 @@ use std::cell::Cell;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::admin::control::ControlError;
-use crate::engine::{Engine, Wanted};
+use crate::engine::{Engine, HistoryKey};
 use crate::queues::exchange::{Item, Look};
 
 /// The way to the engines.
@@ -54,12 +54,12 @@ impl Engines {
     pub async fn look_with<T: Send + 'static>(
         &self,
         shard: u16,
-        wanted: Wanted,
+        wanted: HistoryKey,
         look: impl FnOnce(&Engine) -> T + Send + 'static,
     ) -> Result<T, ControlError> {
         let why = "the payment cannot be read from this site's history: ask another site";
         let seen = self.send(shard, |look| Item::InspectPayment(wanted, look), look).await;
-        seen.ok_or_else(|| crate::engine::Ground::History.because(why).into())
+        seen.ok_or_else(|| crate::engine::RejectKind::History.because(why).into())
     }
 
     async fn send<T: Send + 'static>(

@@ -20,7 +20,7 @@ use crate::admin::control::ControlError;
 use crate::clock;
 use crate::engine::payer::PayerDetails;
 use crate::engine::record::{Record, Records, Stamped};
-use crate::engine::{Engine, OrderView, Wanted};
+use crate::engine::{Engine, HistoryKey, OrderView};
 
 /// A log of at most this many segments is read in full.
 const WHOLE_MAX: usize = 16;
@@ -80,7 +80,7 @@ enum Subject {
 
 impl Subject {
     async fn load(engines: &Engines, mch_id: MchId, id: OutTradeNo) -> Result<Self, ControlError> {
-        let wanted = Wanted::Number(order_digest(&mch_id, &id));
+        let wanted = HistoryKey::Digest(order_digest(&mch_id, &id));
         let look = move |engine: &Engine| Self::find(engine, &mch_id, &id);
         engines.look_with(mch_id.shard(engines.shards), wanted, look).await
     }
@@ -92,7 +92,7 @@ impl Subject {
             None => Self::Number {
                 mch_id: *mch_id,
                 out_trade_no: *out_trade_no,
-                shut_until_ms: engine.shut_until_ms(mch_id, out_trade_no, clock::now()),
+                shut_until_ms: engine.blocked_until_ms(mch_id, out_trade_no, clock::now()),
             },
         }
     }
@@ -102,7 +102,7 @@ impl Subject {
             (Self::Payment(payment), record) => {
                 record.sequence() == Some(payment.teller.order.sequence)
             }
-            (Self::Number { mch_id, out_trade_no, .. }, Record::Shut(shut)) => {
+            (Self::Number { mch_id, out_trade_no, .. }, Record::Tombstone(shut)) => {
                 (&shut.mch_id, &shut.out_trade_no) == (mch_id, out_trade_no)
             }
             (Self::Number { .. }, _) => false,
@@ -204,8 +204,10 @@ impl Found {
                     self.is_foreign =
                         (begin.mch_id, begin.out_trade_no) != (it.mch_id, it.out_trade_no);
                 }
-                (Record::Shut(shut), _) => shut_until_ms = Some(shut.until_ms),
-                (Record::Delivered { event_id, taken }, _) => delivered = Some((*event_id, *taken)),
+                (Record::Tombstone(shut), _) => shut_until_ms = Some(shut.until_ms),
+                (Record::Delivered { event_id, acked: taken }, _) => {
+                    delivered = Some((*event_id, *taken))
+                }
                 _ => {}
             }
             if !self.is_foreign {
@@ -350,7 +352,7 @@ mod tests {
     use storage::{CHAIN_START, Checkpoint, Log, LogConfig, Notify, chain_next};
 
     use super::*;
-    use crate::engine::record::{Shut, append};
+    use crate::engine::record::{TombstonePut, append};
     use crate::inspect::sentences::Teller;
     use crate::inspect::sentences::tests::order;
 
@@ -368,9 +370,9 @@ mod tests {
         let mut log = small_log(dir.path());
         let mch_id = MchId::parse(b"merchant").unwrap();
         let [used, unused] = [&b"early"[..], b"never"].map(|no| OutTradeNo::parse(no).unwrap());
-        let shut = Shut { mch_id, out_trade_no: used, signed_ms: 0, until_ms: 5 };
+        let shut = TombstonePut { mch_id, out_trade_no: used, signed_ms: 0, until_ms: 5 };
         let mut payload = Vec::new();
-        append(&mut payload, 1, &Record::Shut(shut));
+        append(&mut payload, 1, &Record::Tombstone(shut));
         let (kind, chain) = (FrameKind::Block, chain_next(&CHAIN_START, &payload));
         let block = Frame { kind, shard: 3, term: 1, index: 1, chain, payload: &payload };
         log.append(&block).unwrap();

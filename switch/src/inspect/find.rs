@@ -15,7 +15,7 @@ use super::engines::Engines;
 use crate::admin::api::{Hit, NumberKind};
 use crate::admin::control::ControlError;
 use crate::admin::payments::Sought;
-use crate::engine::{Engine, OrderView, RefundView, Wanted};
+use crate::engine::{Engine, HistoryKey, OrderView, RefundView};
 
 /// So many of a shard's newest payments are compared, besides the open ones. They bridge the moment
 /// between a payment's end and its line in the books.
@@ -43,7 +43,7 @@ pub async fn find(
         views.extend(by_id(&engines, &sought, &shards).await?);
         for shard in shards {
             let look = move |engine: &Engine| {
-                engine.views_with_number((sought.mch_id.as_ref(), &sought.number), RECENT, limit)
+                engine.views_with_id((sought.mch_id.as_ref(), &sought.number), RECENT, limit)
             };
             views.extend(engines.look(shard, look).await?);
         }
@@ -83,14 +83,14 @@ async fn in_shard(
 ) -> Result<Option<OrderView>, ControlError> {
     if let Some(digest) = of_order {
         let look = move |engine: &Engine| engine.view_by_digest(&digest);
-        if let Some(found) = engines.look_with(shard, Wanted::Number(digest), look).await? {
+        if let Some(found) = engines.look_with(shard, HistoryKey::Digest(digest), look).await? {
             return Ok(Some(found));
         }
     }
     let Some(sent) = sent else { return Ok(None) };
     for digest in engines.look(shard, Engine::namespace).await?.order_digests(sent) {
         let look = move |engine: &Engine| engine.view_sent_as(&digest, &sent);
-        if let Some(found) = engines.look_with(shard, Wanted::Number(digest), look).await? {
+        if let Some(found) = engines.look_with(shard, HistoryKey::Digest(digest), look).await? {
             return Ok(Some(found));
         }
     }
@@ -132,7 +132,7 @@ async fn view(engines: &Engines, id: TransactionId) -> Result<Option<OrderView>,
     let sequence = engines.look(id.shard(), move |engine| engine.sequence_by_id(id)).await?;
     let Some(sequence) = sequence else { return Ok(None) };
     let look = move |engine: &Engine| engine.view(sequence);
-    engines.look_with(id.shard(), Wanted::Payment(sequence), look).await
+    engines.look_with(id.shard(), HistoryKey::Payment(sequence), look).await
 }
 
 fn hit(view: &OrderView, number: &ShortText) -> Hit {

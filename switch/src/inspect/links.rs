@@ -9,7 +9,7 @@ use crate::admin::api::{HITS_MAX, UnusedLink};
 use crate::admin::control::ControlError;
 use crate::admin::payments::Sought;
 use crate::clock;
-use crate::engine::{Engine, Wanted};
+use crate::engine::{Engine, HistoryKey};
 
 /// The history's index needs the merchant. Without one, this many links of each shard are compared.
 const RECENT: usize = 16_384;
@@ -43,11 +43,12 @@ async fn read(
     let (shard, now_ms) = (mch_id.shard(engines.shards), clock::now().wall_us / 1000);
     let [link, first_try] = ids.map(|id| order_digest(&mch_id, &id));
     let look = move |it: &Engine| it.link_by_digest(&link, now_ms);
-    let Some(terms) = engines.look_with(shard, Wanted::Number(link), look).await? else {
+    let Some(terms) = engines.look_with(shard, HistoryKey::Digest(link), look).await? else {
         return Ok(None);
     };
     let look = move |it: &Engine| (it.view_by_digest(&first_try), it.link_closed_ms(&first_try));
-    let (payment, closed_ms) = engines.look_with(shard, Wanted::Number(first_try), look).await?;
+    let (payment, closed_ms) =
+        engines.look_with(shard, HistoryKey::Digest(first_try), look).await?;
     let state = match terms.validity {
         // An HTTP API server also closes links that have expired.
         _ if closed_ms.is_some_and(|it| it < terms.expire_ms) => "CLOSED",

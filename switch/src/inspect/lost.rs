@@ -8,7 +8,7 @@ use protocol::id::MchId;
 use super::engines::Engines;
 use crate::admin::api::{ChannelPlan, ListAccount, RestorePlan};
 use crate::admin::control::ControlError;
-use crate::engine::{Engine, Ground, LostEntry, Rejection, Wanted};
+use crate::engine::{Engine, HistoryKey, LostEntry, RejectKind, Rejection};
 
 /// The open windows, with their accounts in order.
 ///
@@ -40,7 +40,7 @@ pub async fn plan(engines: Engines) -> Result<RestorePlan, ControlError> {
 
 /// The windows as shard 0 has recorded them.
 fn windows(engine: &Engine) -> RestorePlan {
-    let window = engine.window();
+    let window = engine.restore_window();
     let account = |(account, covered_ms): (&str, u64)| ListAccount {
         account: account.to_owned(),
         mch: None,
@@ -95,7 +95,7 @@ pub async fn check(
     let mut results = Vec::new();
     for row in rows {
         results.push(match row {
-            Err(why) => Err(Ground::Invalid.because(why)),
+            Err(why) => Err(RejectKind::Invalid.because(why)),
             // A removal may concern an entry that an earlier version has accepted.
             Ok((entry, ..)) if entry.amount == 0 => Ok(entry),
             Ok((entry, _, Some(order))) if !is_card => check_amount(&engines, order, entry).await?,
@@ -103,12 +103,14 @@ pub async fn check(
             Ok((entry, ..)) if !begins_one(&entry.account, &accounts) => {
                 let why = "account: no terminal of the channel begins so. Correct it, with any \
                            leading zeros, or empty it";
-                Err(Ground::Invalid.because(why))
+                Err(RejectKind::Invalid.because(why))
             }
             Ok((entry @ LostEntry { order: Some(order), .. }, Some(mch_id), _)) => {
                 let has_charge = charged.contains(&order);
                 let look = move |it: &Engine| it.check_card_order(&mch_id, entry, has_charge);
-                engines.look_with(mch_id.shard(engines.shards), Wanted::Number(order), look).await?
+                engines
+                    .look_with(mch_id.shard(engines.shards), HistoryKey::Digest(order), look)
+                    .await?
             }
             Ok((entry, ..)) => Ok(entry),
         });
@@ -125,7 +127,7 @@ async fn check_amount(
     let amount = entry.amount;
     for shard in 0..engines.shards {
         let look = move |it: &Engine| it.check_adopted_amount(order, amount);
-        if let Err(why) = engines.look_with(shard, Wanted::Number(order), look).await? {
+        if let Err(why) = engines.look_with(shard, HistoryKey::Digest(order), look).await? {
             return Ok(Err(why));
         }
     }

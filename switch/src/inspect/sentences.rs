@@ -317,13 +317,13 @@ impl Teller {
                 "payswitch stopped tracking the abandoned order at {}.",
                 self.channel(*attempt)
             ),
-            Record::Delivered { event_id, taken: true } => {
+            Record::Delivered { event_id, acked: true } => {
                 format!("{} was delivered.", event(*event_id))
             }
             Record::Delivered { event_id, .. } => {
                 format!("{} could not be delivered.", event(*event_id))
             }
-            Record::SentAgain { event_id, .. } => {
+            Record::Resent { event_id, .. } => {
                 format!("{} was resent by an operator.", event(*event_id))
             }
             Record::Staff(it) if it.event.is_some() => format!("{} resent an event.", it.operator),
@@ -409,12 +409,12 @@ impl Teller {
         };
         let moved = self.money(it.money.map_or(self.order.amount, |money| money.moved));
         let follow_up = self.order.refunds.iter().find(|known| known.ordinal == it.ordinal);
-        let noun = follow_up.map_or("refund", |known| known.kind.word());
+        let noun = follow_up.map_or("refund", |known| known.kind.label());
         let what = match (it.refund, it.success) {
             (true, true) => format!("the {noun} succeeded"),
             (true, false) => format!("the {noun} failed"),
             (false, false) => "nothing was charged".to_owned(),
-            _ if it.money.is_some_and(|money| money.give_back) => {
+            _ if it.money.is_some_and(|money| money.refund_payer) => {
                 format!("{moved} was charged and must be refunded")
             }
             _ => format!("{moved} was charged"),

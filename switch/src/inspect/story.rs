@@ -10,7 +10,7 @@ use crate::admin::api::{
     CardIds, Delivery, InDoubt, SkippedChannel, Story, StoryAttempt, StoryEvent, StoryRefund,
 };
 use crate::engine::record::Record;
-use crate::engine::routing::{Passed, Skip};
+use crate::engine::routing::{Skip, SkipReason};
 use crate::engine::{AttemptView, Engine, EventView, OrderView, RefundView};
 
 /// What an engine knows of a payment.
@@ -172,7 +172,7 @@ fn skipped(engine: &Engine, order: &OrderView, of: &AttemptView) -> Option<Vec<S
     let view = |skip: &Skip| SkippedChannel {
         channel: skip.channel,
         channel_name: engine.channel_name(skip.channel),
-        why: Passed::NAMES[usize::from(skip.why)].into(),
+        why: SkipReason::NAMES[usize::from(skip.reason)].into(),
         detail: skip.detail.map(str::to_owned),
         breaker: skip.trip.map(Into::into),
     };

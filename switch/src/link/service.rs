@@ -19,7 +19,7 @@ use crate::engine::Input;
 use crate::engine::input::Operation;
 use crate::engine::keys::KeyStore;
 use crate::engine::output::Send;
-use crate::engine::{Verdicts, signer};
+use crate::engine::{KeyVerdicts, signer};
 use crate::failure::ServeError;
 use crate::link::https::sources::{Cause, Sources};
 use crate::link::https::{HttpLink, LinkEvent, Settings, start};
@@ -103,7 +103,7 @@ impl ServiceLink {
         let (news, heard) = mpsc::unbounded_channel();
         // The first verdicts may take several time-outs. Other sites should lead meanwhile.
         let open = sources.signers(&store.borrow());
-        let unasked = Arc::new(Verdicts { open, ..Verdicts::default() });
+        let unasked = Arc::new(KeyVerdicts { unchecked: open, ..KeyVerdicts::default() });
         inbox.push_for_all(Item::Input(Input::ChannelKeys {
             channel: channel.number,
             verdicts: unasked,

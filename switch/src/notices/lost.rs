@@ -5,7 +5,7 @@ use super::{NOT_YET, PAUSE, Receiver, Refusal, Service, evidence, is_about};
 use crate::channel::Notice;
 use crate::clock;
 use crate::engine::input::{Evidence, OperationId};
-use crate::engine::{Engine, Input, Wanted, lost_callback, named_callback, stray_callback};
+use crate::engine::{Engine, HistoryKey, Input, lost_callback, order_id_callback, stray_callback};
 use crate::queues::exchange::Item;
 use std::cell::Cell;
 use tokio::sync::oneshot;
@@ -38,7 +38,7 @@ impl Receiver {
             let all = (1..).map_while(|at| Some((at, engine.charge_view(sequence, at)?)));
             Some((sequence, all.collect::<Vec<_>>()))
         };
-        let known = self.inspect(charge.shard, Some(Wanted::Number(digest)), attempts).await?;
+        let known = self.inspect(charge.shard, Some(HistoryKey::Digest(digest)), attempts).await?;
         let Some((sequence, attempts)) = known else { return Some(Lookup::Lost(None)) };
         Some(match attempts.iter().find(|(_, it)| is_about(notice, it, service)) {
             Some(&(ordinal, _)) => Lookup::Attempt(OperationId { sequence, ordinal, ..charge }),
@@ -81,9 +81,9 @@ impl Receiver {
     /// Returns once the list has the callback's order ID, which no bill may repeat.
     async fn name(&self, channel: u16, notice: &Notice, until: Instant) -> Result<(), Refusal> {
         let (id, Some(name)) = (notice.charge_no, notice.order) else { return Ok(()) };
-        let lacks = move |engine: &Engine| engine.wants_name(channel, id, name);
+        let lacks = move |engine: &Engine| engine.wants_order_id(channel, id, name);
         let mut unsent = Some(evidence(notice));
-        if let Some(Evidence::Answered { channel_ref, .. }) = &mut unsent {
+        if let Some(Evidence::Response { channel_ref, .. }) = &mut unsent {
             *channel_ref = name.into();
         }
         while self.inspect(0, None, lacks).await.ok_or(NOT_YET)? {
@@ -91,7 +91,7 @@ impl Receiver {
                 return Err(NOT_YET);
             }
             if let Some(evidence) = unsent.take() {
-                let input = Input::Evidence { operation: named_callback(channel), evidence };
+                let input = Input::Evidence { operation: order_id_callback(channel), evidence };
                 self.items.send((0, Item::Input(input))).await.map_err(|_| NOT_YET)?;
             }
             sleep(PAUSE.1).await;
@@ -103,7 +103,7 @@ impl Receiver {
     pub(super) async fn inspect<T: Send + 'static>(
         &self,
         shard: u16,
-        payment: Option<Wanted>,
+        payment: Option<HistoryKey>,
         read: impl FnOnce(&Engine) -> T + Send + 'static,
     ) -> Option<T> {
         let (tell, told) = oneshot::channel();

@@ -14,7 +14,7 @@ use crate::config::{Config, merchants};
 use crate::engine::Input;
 use crate::engine::input::{AdminCommand, AdminInput};
 use crate::engine::merchant::Merchant;
-use crate::engine::{Existing, NotDone};
+use crate::engine::{AdminError, Existing};
 use crate::merchants::Merchants;
 use crate::merchants::directory::Directory;
 use crate::queues::exchange::Item;
@@ -142,11 +142,11 @@ impl Open {
         }
         for (at, mch_id, answer) in proposed {
             match answer.await {
-                Ok(Err(NotDone::Refused(why))) => {
+                Ok(Err(AdminError::Rejected(why))) => {
                     self.refuse(at, mch_id, why.message, &way.control)
                 }
                 // Where leadership moved, the new leader's site proposes it.
-                Ok(Ok(_) | Err(NotDone::Moved)) | Err(_) => {}
+                Ok(Ok(_) | Err(AdminError::NotLeader)) | Err(_) => {}
             }
         }
     }

@@ -56,7 +56,9 @@ use crate::engine::Input;
 use crate::engine::input::{AccountOf, AdminCommand, AdminInput};
 use crate::engine::merchant::Merchant;
 use crate::engine::settings::{Owner, Settings};
-use crate::engine::{Done, Engine, GivenUpEvents, Ground, LostEntry, Rejection, SetAccount};
+use crate::engine::{
+    AdminResult, Engine, GivenUpEvents, LostEntry, RejectKind, Rejection, SetAccount,
+};
 use crate::inspect::bill_files::BillFiles;
 use crate::inspect::engines::Engines;
 use crate::inspect::{doubt, explain, find, known, links, lost, merchants};
@@ -73,7 +75,7 @@ use crate::worker::Shared;
 const COMMANDS_MAX: usize = 256;
 
 /// Answer of an engine to an operator's command.
-pub type CommandAnswer = oneshot::Receiver<Done>;
+pub type CommandAnswer = oneshot::Receiver<AdminResult>;
 
 /// The node.
 pub struct NodeControl {
@@ -101,7 +103,7 @@ pub struct NodeControl {
     started: Instant,
     commands: mpsc::Sender<(u16, Item)>,
     inbox: Mutex<Option<mpsc::Receiver<(u16, Item)>>>,
-    tickets: Mutex<HashMap<u64, oneshot::Sender<Done>>>,
+    tickets: Mutex<HashMap<u64, oneshot::Sender<AdminResult>>>,
     next_ticket: AtomicU64,
     /// Sites that never lead, a bit per number.
     witnesses: u64,
@@ -206,7 +208,7 @@ impl NodeControl {
     }
 
     /// An engine answered a ticket.
-    pub fn answer(&self, ticket: u64, result: Done) {
+    pub fn answer(&self, ticket: u64, result: AdminResult) {
         let sender = self.tickets.lock().ok().and_then(|mut tickets| tickets.remove(&ticket));
         if let Some(sender) = sender {
             // The caller may have left; the record stands all the same.
@@ -300,7 +302,7 @@ impl NodeControl {
         shard: u16,
         operator: ShortText,
         command: AdminCommand,
-    ) -> Option<Done> {
+    ) -> Option<AdminResult> {
         let permit = self.commands.try_reserve().ok()?;
         let (ticket, answer) = self.ticket();
         permit.send((shard, Item::Input(Input::Admin(AdminInput { ticket, operator, command }))));
@@ -428,7 +430,7 @@ pub async fn run_commands(open: Rc<Inbox>, links: Rc<Links>, control: Arc<NodeCo
         if let Item::Input(Input::Admin(input)) = &item
             && let Some(why) = cannot_charge(&links, &control.account_sets, &input.command)
         {
-            control.answer(input.ticket, Err(Ground::AccountKeys.because(why).into()));
+            control.answer(input.ticket, Err(RejectKind::AccountKeys.because(why).into()));
             continue;
         }
         open.push(shard, item);
@@ -496,38 +498,38 @@ impl Control for NodeControl {
         let shard = match &command {
             AdminCommand::PutMerchant { merchant, .. } => merchant.mch_id.shard(self.shards),
             AdminCommand::EditSettings(edit) => edit.owner.shard(self.shards),
-            AdminCommand::PutAccount { whose: AccountOf::Merchant(mch_id), .. } => {
+            AdminCommand::PutAccount { owner: AccountOf::Merchant(mch_id), .. } => {
                 mch_id.shard(self.shards)
             }
-            AdminCommand::PutAccount { whose: AccountOf::Others(shard), .. }
-            | AdminCommand::SendEventsAgain(GivenUpEvents::All(shard)) => *shard,
-            AdminCommand::SendEventsAgain(GivenUpEvents::One(event_id)) => {
+            AdminCommand::PutAccount { owner: AccountOf::Others(shard), .. }
+            | AdminCommand::ResendEvents(GivenUpEvents::All(shard)) => *shard,
+            AdminCommand::ResendEvents(GivenUpEvents::One(event_id)) => {
                 crate::engine::Cell::of_cluster(self.cluster).event_shard(*event_id)
             }
-            AdminCommand::SendEventsAgain(GivenUpEvents::Of(mch_id))
+            AdminCommand::ResendEvents(GivenUpEvents::Of(mch_id))
             | AdminCommand::SuspendMerchant { mch_id, .. }
             | AdminCommand::FreezeMerchant { mch_id, .. }
             | AdminCommand::ChangeLimits { mch_id, .. }
             | AdminCommand::Claim { mch_id, .. }
-            | AdminCommand::Weigh { mch_id, .. }
+            | AdminCommand::PreviewDecision { mch_id, .. }
             | AdminCommand::Decide { mch_id, .. } => mch_id.shard(self.shards),
             AdminCommand::CreateLink(link) => link.mch_id.shard(self.shards),
             AdminCommand::Refund(refund) => refund.mch_id.shard(self.shards),
             AdminCommand::Act(request) => request.mch_id.shard(self.shards),
-            AdminCommand::Returned(request) => request.mch_id.shard(self.shards),
+            AdminCommand::ExternalRefund(request) => request.mch_id.shard(self.shards),
             // Concerns every shard: see `ask_channel`.
-            AdminCommand::AskChannel { .. } => return refused(ControlError::NotFound),
+            AdminCommand::QueryChannel { .. } => return refused(ControlError::NotFound),
             AdminCommand::SetDrained { site, .. } | AdminCommand::SetMember { site, .. } => {
                 if !(1..=self.cluster_view().sites()).contains(site) {
                     return refused(
-                        Ground::NoSite.because(format!("there is no site {site}")).into(),
+                        RejectKind::NoSite.because(format!("there is no site {site}")).into(),
                     );
                 }
                 0
             }
             &AdminCommand::DismissCharge { channel, id } if !self.lists_charge(channel, id) => {
                 let why = format!("the list of channel {channel} has no charge {id}");
-                return refused(Ground::Invalid.because(why).into());
+                return refused(RejectKind::Invalid.because(why).into());
             }
             AdminCommand::RenameChannel { .. }
             | AdminCommand::DrainChannel { .. }
@@ -679,10 +681,10 @@ impl PaymentControl for NodeControl {
     fn ask_channel(&self, operator: ShortText, channel: u16) -> Answer<String> {
         if self.metrics().channel(channel).is_none() {
             return refused(
-                Ground::NoChannel.because(format!("there is no channel {channel}")).into(),
+                RejectKind::NoChannel.because(format!("there is no channel {channel}")).into(),
             );
         }
-        let command = AdminCommand::AskChannel { channel };
+        let command = AdminCommand::QueryChannel { channel };
         let (here, elsewhere): (Vec<_>, Vec<_>) =
             (0..self.shards).partition(|shard| self.leads(*shard));
         let item = |ticket| {

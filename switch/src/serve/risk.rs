@@ -17,7 +17,7 @@ use crate::bookkeeper::View;
 use crate::bookkeeper::risk::{Freeze, OPERATOR};
 use crate::clock;
 use crate::engine::input::AdminCommand;
-use crate::engine::{Ground, NotDone};
+use crate::engine::{AdminError, RejectKind};
 use crate::risk::Rules;
 
 /// The time between two looks for freezes.
@@ -67,7 +67,9 @@ fn propose(control: &NodeControl, Freeze { mch_id, note, read }: Freeze) -> Opti
             warn!(mch_id = mch_id.as_str(), "risk: {note}: {done}");
             None
         }
-        Err(NotDone::Refused(why)) if why.ground != Ground::UnreadSuspension => Some(why.message),
+        Err(AdminError::Rejected(why)) if why.kind != RejectKind::UnreadSuspension => {
+            Some(why.message)
+        }
         Err(_) => None,
     }
 }

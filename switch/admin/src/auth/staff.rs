@@ -16,7 +16,7 @@ use crate::api::{
 };
 use crate::config::AdminConfig;
 use crate::control::ControlError;
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::engine::settings::{Change, Kind, LISTED_STAFF, Owner, Settings};
 use crate::shared::approvals::{Approvals, Moment, in_effect, pending};
 use crate::shared::request::{Json, Refusal, Routed, json};
@@ -144,7 +144,7 @@ pub(crate) async fn set(
     let change = |now: &Settings| {
         check_operators(now, operators)?;
         if Person::named(&name, now) != before {
-            return Err(Ground::StaffChanged
+            return Err(RejectKind::StaffChanged
                 .because(format!(
                     "the staff entry of {name} was changed by another request: check it and retry"
                 ))
@@ -232,7 +232,7 @@ fn shortage(after: &Settings) -> &'static str {
 fn check_operators(settings: &Settings, operators: [ShortText; 2]) -> Result<(), Refusal> {
     match operators.into_iter().find(|name| !name.is_empty() && !is_operator(settings, *name)) {
         Some(name) => {
-            Err(Ground::StaffChanged.because(format!("{name} is no longer an operator")).into())
+            Err(RejectKind::StaffChanged.because(format!("{name} is no longer an operator")).into())
         }
         None => Ok(()),
     }
@@ -243,14 +243,14 @@ fn check_fits(settings: &Settings, name: &str, person: &Person) -> Result<(), Re
         settings.of(Kind::Staff).map(|it| it.name.len() + it.value.len()).sum()
     };
     if bytes(&settings.with(&[person.store(name)])) > LIST_BYTES_MAX.max(bytes(settings)) {
-        return Err(Ground::SettingsFull
+        return Err(RejectKind::SettingsFull
             .because("the staff list is full: remove the keys of former staff")
             .into());
     }
     let mut others = Person::all(settings).filter(|(other, _)| *other != name);
     match others.find(|(_, other)| other.keys.iter().any(|key| person.keys.contains(key))) {
         Some((owner, _)) => {
-            Err(Ground::PasskeyTaken.because(format!("this passkey belongs to {owner}")).into())
+            Err(RejectKind::PasskeyTaken.because(format!("this passkey belongs to {owner}")).into())
         }
         None => Ok(()),
     }

@@ -7,7 +7,7 @@ use crate::api::{
     DrainDone, DrainOutcome, DrainPlan, DrainRequest, ReachStatus, ShardMove, ShardStatus,
     SiteState, SiteStatus, Status,
 };
-use crate::engine::{Ground, Level, Rejection};
+use crate::engine::{Level, RejectKind, Rejection};
 use crate::replica::Priorities;
 use crate::shared::request::{Json, Query, Refusal, Routed, json, site_number, wait};
 use crate::shared::{Context, Operator, Site};
@@ -89,7 +89,7 @@ impl<'a> Before<'a> {
         if let Some(why) = self.refusal(request) {
             return DrainPlan { text: why.clone(), refused: Some(why), ..plan };
         }
-        if let Some(Rejection { ground, message }) = self.needs_force(request) {
+        if let Some(Rejection { kind: ground, message }) = self.needs_force(request) {
             let needs_force = Some(ground.code().to_owned());
             return DrainPlan {
                 text: message.clone(),
@@ -148,7 +148,7 @@ impl<'a> Before<'a> {
         }
         let with_room = serving.filter(|it| !self.full.contains(it));
         if with_room.clone().eq([site]) {
-            return Some(Ground::DisksFull.because(format!(
+            return Some(RejectKind::DisksFull.because(format!(
                 "site {site} is the last available one with free disk space: new payments would \
                  be rejected. First free some space at another site, or undrain one; or use --force"
             )));
@@ -159,7 +159,7 @@ impl<'a> Before<'a> {
         let is_lost = |name: &&String| with_room.clone().filter(|it| reaches(*it, name)).eq([site]);
         let lost: Vec<_> = self.used.iter().filter(is_lost).map(String::as_str).collect();
         (!lost.is_empty()).then(|| {
-            Ground::LastReach.because(format!(
+            RejectKind::LastReach.because(format!(
                 "site {site} is the last available one that reaches channel {}: its payments \
                  would be rejected. First restore another site's connection, or undrain a site \
                  that has one; or use --force",

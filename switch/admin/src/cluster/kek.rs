@@ -2,7 +2,7 @@
 
 use crate::api::{RewrapProgress, RewrapRequest, SiteState, SiteStatus, Status};
 use crate::control::ControlError;
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::engine::input::AdminCommand;
 use crate::engine::settings::Owner;
 use crate::shared::lists::silent;
@@ -44,7 +44,7 @@ pub(crate) async fn rewrap(
     };
     for response in pending {
         match wait(response).await {
-            Err(refusal) if !refusal.is(Ground::Conflict) => return Err(refusal),
+            Err(refusal) if !refusal.is(RejectKind::Conflict) => return Err(refusal),
             _ => {}
         }
     }

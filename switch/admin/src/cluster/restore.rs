@@ -6,7 +6,7 @@ use crate::api::{
 };
 use crate::engine::input::AdminCommand;
 use crate::engine::settings::Owner;
-use crate::engine::{Ground, IMPORT_BATCH_MAX, ListPeriod, LostEntry, for_accounts};
+use crate::engine::{IMPORT_BATCH_MAX, ListPeriod, LostEntry, RejectKind, for_accounts};
 use crate::finance::{bills::with_store, books};
 use crate::shared::command::{Command, command};
 use crate::shared::request::{
@@ -71,7 +71,7 @@ fn check_accounts(plan: &RestorePlan, channel: u16) -> Result<(), Refusal> {
              with a `period` row (docs/reference/restore-window.md#periods)",
             for_accounts(&behind)
         );
-        return Err(Ground::RestoreStep.because(why).into());
+        return Err(RejectKind::RestoreStep.because(why).into());
     }
     Ok(())
 }
@@ -103,7 +103,11 @@ pub(crate) async fn check(
     let results = check_rows(&site, &request).await?.into_iter().enumerate();
     let problems = results.filter_map(|(row, result)| {
         let error = result.err()?;
-        Some(RowProblem { row, needs_charge: error.is(Ground::NoPayment), message: error.message })
+        Some(RowProblem {
+            row,
+            needs_charge: error.is(RejectKind::NoPayment),
+            message: error.message,
+        })
     });
     Ok(json(&Vec::from_iter(problems)))
 }
@@ -161,7 +165,7 @@ async fn check_rows(
     };
     let mut checked =
         wait(site.control.check_lost(request.channel, rows, former)).await?.into_iter();
-    let mut next = || checked.next().unwrap_or_else(|| Err(Ground::Internal.into()));
+    let mut next = || checked.next().unwrap_or_else(|| Err(RejectKind::Internal.into()));
     Ok(parsed.into_iter().map(|row| row.and_then(|_| Ok(next()?))).collect())
 }
 

@@ -7,7 +7,7 @@ pub(crate) use overview::overview;
 use crate::api::{ChannelDrainRequest, ChannelRequest, ReleaseRequest, RouteRequest};
 use crate::engine::input::AdminCommand;
 use crate::engine::payer::encode_fields;
-use crate::engine::routing::{WALLETS_TAG, Wish};
+use crate::engine::routing::{RoutingInput, WALLETS_TAG};
 use crate::shared::Site;
 use crate::shared::command::Command;
 use crate::shared::request::{Json, Refusal, Routed, json, mch_id, text, wait};
@@ -26,22 +26,22 @@ pub struct RouteQuestion {
     /// The merchant.
     pub mch_id: MchId,
     /// Without its payer.
-    wish: Wish<'static>,
+    wish: RoutingInput<'static>,
     client_ip: [u8; 16],
     content: Vec<u8>,
 }
 
 impl RouteQuestion {
     /// What routing reads of it.
-    pub fn wish(&self) -> Wish<'_> {
-        Wish { payer: Some((self.client_ip, &self.content)), ..self.wish }
+    pub fn wish(&self) -> RoutingInput<'_> {
+        RoutingInput { payer: Some((self.client_ip, &self.content)), ..self.wish }
     }
 
     fn of(request: &RouteRequest) -> Result<Self, Refusal> {
         let bad = Refusal::bad_request;
         let currency = request.currency.as_bytes().try_into().ok().and_then(Currency::new);
         let currency = currency.filter(|currency| currency.exponent().is_some());
-        let wish = Wish {
+        let wish = RoutingInput {
             flags: Default::default(),
             time_expire_ms: 0,
             method: named("method", &request.method, Method::ALL, |it| it.name())?,

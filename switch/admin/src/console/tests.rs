@@ -1,7 +1,7 @@
 //! Checks the Chinese dictionary against the texts and codes that need it.
 
 use super::FILES;
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::metrics::alarms::Alarm;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -95,7 +95,7 @@ fn every_error_and_alarm_has_a_translation() {
     let mut codes = error_codes(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
     assert!(codes.iter().any(|code| code == "error.wrong_role"), "the search finds nothing");
     codes.extend(Alarm::ALL.iter().map(|alarm| format!("alarm.{}", alarm.row().name)));
-    codes.extend(Ground::ALL.iter().map(|ground| format!("reason.{}", ground.code())));
+    codes.extend(RejectKind::ALL.iter().map(|ground| format!("reason.{}", ground.code())));
     codes.extend(calls("by_code").into_iter().filter_map(literal).map(str::to_owned));
     for source in [
         include_str!("../../../channel/src/keys.rs"),

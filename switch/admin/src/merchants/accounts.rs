@@ -233,7 +233,8 @@ pub(crate) async fn put(
         Owner::Shard(shard) => AccountOf::Others(shard),
     };
     let (kind, account) = change.new.clone();
-    let done = execute(&site, operator, AdminCommand::PutAccount { whose, kind, account }).await?;
+    let done =
+        execute(&site, operator, AdminCommand::PutAccount { owner: whose, kind, account }).await?;
     // The engine's "has no account" would be wrong where the default account takes over.
     Ok(change.respond(&if change.new.1.is_empty() { change.describe() } else { done }, false))
 }

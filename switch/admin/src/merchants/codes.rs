@@ -11,11 +11,11 @@ use crate::api::{
 use crate::auth::session::now_ms;
 use crate::channel::wechatpay::{self, lacks_page_appid, shared_appid};
 use crate::engine::CHECKOUT_TAGS;
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::engine::routing::SIGN_TAG_PREFIX;
 use crate::engine::settings::codes::{Code, end_ms};
 use crate::engine::settings::{Change, Kind, Owner, Settings};
-use crate::engine::text::Harmless;
+use crate::engine::text::Printable;
 use crate::shared::request::{self, Json, Query, Refusal, Routed, json, mch_id, wait};
 use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
@@ -60,7 +60,7 @@ pub(super) fn find(settings: &Settings, id: &str) -> Result<Code, Refusal> {
 fn find_valid(settings: &Settings, id: &str) -> Result<Code, Refusal> {
     let code = find(settings, id)?;
     match code.terms.has_ended(now_ms()) {
-        true => Err(conflict(Ground::CodeEnded, "the code has expired: create a new one")),
+        true => Err(conflict(RejectKind::CodeEnded, "the code has expired: create a new one")),
         false => Ok(code),
     }
 }
@@ -82,7 +82,7 @@ fn replaces(new: &Code, old: &Code) -> bool {
 /// The changes that add a code. At the limit, the one that ended first makes room.
 pub(super) fn add(code: &Code, settings: &Settings) -> Result<Vec<Change>, Refusal> {
     if settings.get(Kind::Code, &code.id()).is_some() {
-        return Err(conflict(Ground::Busy, "the generated code ID is already in use: retry"));
+        return Err(conflict(RejectKind::Busy, "the generated code ID is already in use: retry"));
     }
     let mut changes = vec![code.save()];
     if settings.of(Kind::Code).count() >= CODES_MAX {
@@ -90,7 +90,7 @@ pub(super) fn add(code: &Code, settings: &Settings) -> Result<Vec<Change>, Refus
         let ended = ends.min().filter(|(end_ms, _)| *end_ms <= code.terms.created_ms);
         let (_, id) = ended.ok_or_else(|| {
             conflict(
-                Ground::SettingsFull,
+                RejectKind::SettingsFull,
                 &format!("a merchant has at most {CODES_MAX} codes: revoke one first"),
             )
         })?;
@@ -114,7 +114,7 @@ pub(super) fn replace(
     if let Some(new) = settings.of(Kind::Code).filter_map(Code::read).find(|it| replaces(it, &old))
     {
         return Err(conflict(
-            Ground::CodeEnded,
+            RejectKind::CodeEnded,
             &format!("code {} already replaces it: use that one", new.id()),
         ));
     }
@@ -164,12 +164,12 @@ pub(super) fn poster_of(
     let name = settings.get(Kind::Name, "").map_or(mch, |name| name.value);
     let svg = url(&code, site, mch).and_then(|url| poster::svg(&url, name, id, &code.terms));
     let svg = svg.ok_or_else(|| {
-        conflict(Ground::CheckoutUrl, "to print codes, set admin.checkout_url at all sites")
+        conflict(RejectKind::CheckoutUrl, "to print codes, set admin.checkout_url at all sites")
     })?;
     Ok(Poster { svg })
 }
 
-pub(super) fn conflict(ground: Ground, message: &str) -> Refusal {
+pub(super) fn conflict(ground: RejectKind, message: &str) -> Refusal {
     ground.because(message).into()
 }
 
@@ -191,7 +191,7 @@ fn tags(request: &CreateCodeRequest) -> Result<CodeTags, Refusal> {
         return invalid(format!("a code has at most {TAGS_MAX} tags"));
     }
     let fits = |it: &str, max| {
-        !it.is_empty() && text::encode(it, max).is_some() && Harmless(it).to_string() == it
+        !it.is_empty() && text::encode(it, max).is_some() && Printable(it).to_string() == it
     };
     for (name, value) in &request.tags {
         if !fits(name, TAG_NAME_MAX) || !fits(value, TAG_VALUE_MAX) {

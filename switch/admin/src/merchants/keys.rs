@@ -19,7 +19,7 @@ use crate::channel::stored::{self, Bundle};
 use crate::config::Config;
 use crate::engine::keys::{KeyStore, Slot, Version};
 use crate::engine::settings::{Edit, Owner};
-use crate::engine::{Ground, kind_of_set, signer};
+use crate::engine::{RejectKind, kind_of_set, signer};
 use crate::shared::approvals::{Moment, PROPOSAL_LIFE, pending_text};
 use crate::shared::request::{Json, Refusal, Routed, json, wait};
 use crate::shared::{Context, Operator, Site, settings};
@@ -104,8 +104,8 @@ impl<'a> Account<'a> {
         self.decrypt(self.get(slot)?)
     }
 
-    fn encrypt(&self, keys: &Bundle) -> Result<Vec<u8>, Ground> {
-        self.site.kek.wrap_keys(self.kind, self.id.as_str(), keys).map_err(|_| Ground::Internal)
+    fn encrypt(&self, keys: &Bundle) -> Result<Vec<u8>, RejectKind> {
+        self.site.kek.wrap_keys(self.kind, self.id.as_str(), keys).map_err(|_| RejectKind::Internal)
     }
 
     fn edit(&self, moves: &Moves<'_>) -> Edit {
@@ -122,7 +122,7 @@ impl<'a> Account<'a> {
             && !settings::try_commit(self.site, operator, edit.clone(), until).await?
         {
             if snapshot(self.site).slots(&format!("{}/{}", self.kind, self.id)) != edit.seen {
-                return Err(Ground::Conflict.into());
+                return Err(RejectKind::Conflict.into());
             }
         }
         Ok(())
@@ -137,7 +137,7 @@ impl<'a> Account<'a> {
         wrapped: &[u8],
     ) -> Result<String, Refusal> {
         let mut random = [0; 8];
-        aws_lc_rs::rand::fill(&mut random).map_err(|_| Ground::Internal)?;
+        aws_lc_rs::rand::fill(&mut random).map_err(|_| RejectKind::Internal)?;
         let id = u64::from_le_bytes(random);
         let details = KeysVersion {
             version: format!("{id:016x}"),
@@ -146,7 +146,7 @@ impl<'a> Account<'a> {
             restore: wait(self.site.control.newest_restore()).await?.to_string(),
             ..details
         };
-        let text = serde_json::to_string(&details).map_err(|_| Ground::Internal)?;
+        let text = serde_json::to_string(&details).map_err(|_| RejectKind::Internal)?;
         let version = Version { id, details: &text, wrapped };
         self.commit(operator, self.edit(&[(Slot::Proposed, None), (slot, Some(version))])).await?;
         Ok(details.version)
@@ -274,7 +274,9 @@ pub(crate) async fn put(
     let (keys, details) =
         account.merge(if is_own { Slot::Proposed } else { newest }, &request.fields)?;
     if account.channels().next().is_none() {
-        return Err(Ground::NoChannel.because(format!("no channel uses {}", account.kind)).into());
+        return Err(RejectKind::NoChannel
+            .because(format!("no channel uses {}", account.kind))
+            .into());
     }
     let is_in = |slot| account.keys(slot).is_some_and(|it| it == keys);
     if let Some(same) = account.get(newest).filter(|_| is_in(newest)) {
@@ -337,7 +339,7 @@ pub(crate) async fn approve(
         return Ok(account.respond(STORED, version, false));
     }
     let accepted = account.accept(second, |it| it.version == version).await?;
-    Ok(accepted.ok_or(Ground::ProposalGone)?)
+    Ok(accepted.ok_or(RejectKind::ProposalGone)?)
 }
 
 /// Any operator may discard a version that is not in use.

@@ -7,7 +7,7 @@ use super::accounts::{self, auth_codes};
 use super::{tokens, webhooks};
 use crate::api::{CreateRequest, Done, H5Request, MerchantCreated, NameRequest, NewAccount};
 use crate::config::merchants::MerchantSpec;
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::engine::settings::{Change, Edit, Kind, Owner, Settings};
 use crate::shared::request::{Json, Refusal, Routed, invalid, json, label, mch_id};
 use crate::shared::{Operator, Site, settings};
@@ -55,7 +55,7 @@ pub(crate) async fn create(
         }
         // A merchant ID that is taken must not use up the code.
         if app_auth_code.is_some() && settings::read(&site, owner).await.is_ok() {
-            return Err(explain(Ground::MerchantExists.into(), id));
+            return Err(explain(RejectKind::MerchantExists.into(), id));
         }
         let token =
             auth_codes::token(&site, Some(id), &account.1, app_auth_token, app_auth_code).await?;
@@ -77,7 +77,7 @@ pub(crate) async fn create(
 }
 
 fn explain(refusal: Refusal, id: MchId) -> Refusal {
-    if !refusal.is(Ground::MerchantExists) {
+    if !refusal.is(RejectKind::MerchantExists) {
         return refusal;
     }
     let message = format!(

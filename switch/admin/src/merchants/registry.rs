@@ -46,9 +46,9 @@ impl PutMode {
             Self { keep: true, .. } => Existing::Kept,
             Self { replace: true, .. } => Existing::Replaced,
             _ => Existing::Guarded {
-                names_limits: spec.limits.is_some(),
-                names_cap: spec.limits.as_ref().is_some_and(|it| it.daily_cap.is_some()),
-                names_max: spec.limits.as_ref().is_some_and(|it| it.single_max.is_some()),
+                has_limits: spec.limits.is_some(),
+                has_cap: spec.limits.as_ref().is_some_and(|it| it.daily_cap.is_some()),
+                has_max: spec.limits.as_ref().is_some_and(|it| it.single_max.is_some()),
             },
         }
     }

@@ -11,7 +11,7 @@ use super::codes::{self, conflict};
 use crate::api::{CreateCodeRequest, ShopCommand};
 use crate::auth::session::now_ms;
 use crate::control::ControlError;
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::engine::settings::codes::{Code, request_of};
 use crate::engine::settings::{Change, Kind, Owner, Settings};
 use crate::finance::books::asker::Delegate;
@@ -135,15 +135,15 @@ pub(crate) async fn execute(
     };
     let author = ShortText::new(AUTHOR).unwrap_or(ShortText::EMPTY);
     match settings::transact(&site, author, Owner::Merchant(mch_id), change).await {
-        Err(refusal) if refusal.is(Ground::Conflict) => Err(ControlError::Busy.into()),
+        Err(refusal) if refusal.is(RejectKind::Conflict) => Err(ControlError::Busy.into()),
         result => Ok(json(&result?)),
     }
 }
 
 fn check_room(seen: &Settings, changes: &[Change]) -> Result<(), Refusal> {
-    match seen.with(changes).room() < seen.room().min(RESERVED_BYTES) {
+    match seen.with(changes).free_bytes() < seen.free_bytes().min(RESERVED_BYTES) {
         true => Err(conflict(
-            Ground::SettingsFull,
+            RejectKind::SettingsFull,
             "the merchant's codes and stores exceed the storage limit: revoke some",
         )),
         false => Ok(()),
@@ -151,8 +151,9 @@ fn check_room(seen: &Settings, changes: &[Change]) -> Result<(), Refusal> {
 }
 
 fn plan(site: &Context, mch: &str, command: &ShopCommand, seen: &Settings) -> Plan<Value> {
-    let unset =
-        || conflict(Ground::CheckoutUrl, "the operator must set admin.checkout_url at all sites");
+    let unset = || {
+        conflict(RejectKind::CheckoutUrl, "the operator must set admin.checkout_url at all sites")
+    };
     let url = &site.checkout_url.as_ref().ok_or_else(unset)?.0;
     let stores = stores::Stores { kek: &site.kek, url, mch, seen, now_ms: now_ms() };
     let show = |(code, changes): (Code, Vec<Change>)| {

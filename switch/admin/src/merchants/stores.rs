@@ -2,7 +2,7 @@
 
 use crate::api::{Done, MerchantStore, StorePage, StoreRequest};
 use crate::auth::session::now_ms;
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::engine::settings::stores::{self, Command, Error};
 use crate::engine::settings::{Owner, Settings};
 use crate::shared::request::{Json, Query, Refusal, Routed, json, mch_id, wait};
@@ -77,7 +77,9 @@ fn new_page(
     let url = site.checkout_url.as_ref().map(|origin| secret.url(&origin.0, mch.as_str()));
     let svg = url.as_deref().and_then(card);
     let (url, svg) = url.zip(svg).ok_or_else(|| {
-        Refusal::from(Ground::CheckoutUrl.because("stores need admin.checkout_url at all sites"))
+        Refusal::from(
+            RejectKind::CheckoutUrl.because("stores need admin.checkout_url at all sites"),
+        )
     })?;
     let done = format!("store {name} of merchant {mch} {verb}");
     Ok((StorePage { done, name, url, svg }, secret.hash()))
@@ -113,8 +115,8 @@ pub(super) fn rejection(error: Error) -> Refusal {
     let (status, code) = match error {
         Error::InvalidName => (StatusCode::BAD_REQUEST, "bad_request"),
         Error::NotFound => (StatusCode::NOT_FOUND, "not_found"),
-        Error::Exists => return Ground::StoreExists.because(error.to_string()).into(),
-        Error::TooMany => return Ground::SettingsFull.because(error.to_string()).into(),
+        Error::Exists => return RejectKind::StoreExists.because(error.to_string()).into(),
+        Error::TooMany => return RejectKind::SettingsFull.because(error.to_string()).into(),
     };
     Refusal::new(status, code, error.to_string())
 }

@@ -5,7 +5,7 @@ use crate::api::{
     Done, PaymentActionRequest, ResendEventRequest, StaffCaptureRequest, StaffCloseLinkRequest,
 };
 use crate::engine::input::AdminCommand;
-use crate::engine::{Action, Ground, StaffAction};
+use crate::engine::{Action, RejectKind, StaffAction};
 use crate::shared::command::{Command, command, execute};
 use crate::shared::request::{
     Json, Refusal, Routed, currency, json, mch_id, out_refund_no, out_trade_no,
@@ -63,19 +63,19 @@ pub(crate) async fn close_link(
     Extension(operator): Operator,
     Json(StaffCloseLinkRequest { mch, id }): Json<StaffCloseLinkRequest>,
 ) -> Routed {
-    OutTradeNo::parse(id.as_bytes()).map_err(|_| Ground::NoLink)?;
+    OutTradeNo::parse(id.as_bytes()).map_err(|_| RejectKind::NoLink)?;
     execute(&site, operator, act(&mch, &id, Action::CheckLink)?).await?;
     let mut open = "any open payment is being closed".to_owned();
     for ordinal in 1..=9 {
         let order = format!("{id}*{ordinal}");
         match execute(&site, operator, act(&mch, &order, Action::CloseLink)?).await {
             Ok(_) => break,
-            Err(refusal) if refusal.is(Ground::TryExists) => {}
+            Err(refusal) if refusal.is(RejectKind::TryExists) => {}
             Err(refusal) => return Err(refusal),
         }
         match execute(&site, operator, act(&mch, &order, Action::Close)?).await {
             Ok(_) => {}
-            Err(refusal) if refusal.is(Ground::NeedsDecision) => {
+            Err(refusal) if refusal.is(RejectKind::NeedsDecision) => {
                 open = format!("two operators must decide order {order} manually")
             }
             Err(mut refusal) => {

@@ -5,7 +5,7 @@ use super::decisions::{DecisionTarget, Objection, Proposals, Verdict};
 use crate::api::{AskRequest, DecideRequest, Done, InDoubt, Proposed, StaffRole};
 use crate::auth::access::Caller;
 use crate::clock;
-use crate::engine::input::{AdminCommand, Word};
+use crate::engine::input::{AdminCommand, Ruling};
 use crate::engine::settings::Owner;
 use crate::engine::text::Note;
 use crate::shared::approvals::{Moment, PROPOSAL_LIFE};
@@ -67,7 +67,7 @@ pub(crate) async fn check(
 /// A decision that the shard's leader would accept.
 struct Weighed {
     matter: DecisionTarget,
-    word: Word,
+    word: Ruling,
     note: Note,
     /// The effect that it would have.
     outlook: String,
@@ -114,14 +114,14 @@ fn proposals(context: &Context) -> MutexGuard<'_, Proposals> {
     context.proposals.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn weighed(matter: DecisionTarget, word: Word, note: Note) -> AdminCommand {
+fn weighed(matter: DecisionTarget, word: Ruling, note: Note) -> AdminCommand {
     let DecisionTarget { mch_id, out_trade_no, out_refund_no } = matter;
-    AdminCommand::Weigh { mch_id, out_trade_no, out_refund_no, word, note }
+    AdminCommand::PreviewDecision { mch_id, out_trade_no, out_refund_no, ruling: word, note }
 }
 
 fn decided(
     matter: DecisionTarget,
-    word: Word,
+    word: Ruling,
     second: ShortText,
     notes: [Note; 2],
 ) -> AdminCommand {
@@ -130,22 +130,22 @@ fn decided(
         mch_id,
         out_trade_no,
         out_refund_no,
-        word,
+        ruling: word,
         second,
         notes: Box::new(notes),
     }
 }
 
-fn word(request: &DecideRequest) -> Result<Word, Refusal> {
+fn word(request: &DecideRequest) -> Result<Ruling, Refusal> {
     let amount = request.amount.map(|minor| {
         Amount::new(minor).ok_or_else(|| {
             Refusal::bad_request(format!("amount: 1 to {} minor units", Amount::MAX))
         })
     });
     match (request.success, request.give_back, amount.transpose()?) {
-        (true, false, amount) => Ok(Word::Moved(amount)),
-        (true, true, amount) => Ok(Word::GiveBack(amount)),
-        (false, false, None) => Ok(Word::NotMoved),
+        (true, false, amount) => Ok(Ruling::Moved(amount)),
+        (true, true, amount) => Ok(Ruling::Refund(amount)),
+        (false, false, None) => Ok(Ruling::NotMoved),
         (false, ..) => {
             Err(Refusal::bad_request("success: must be true if amount or give_back is set"))
         }

@@ -4,7 +4,7 @@
 //! The module is pure: the caller passes the time. Proposals live in this process only. If a
 //! restart loses one, the operator proposes it again.
 
-use crate::engine::input::Word;
+use crate::engine::input::Ruling;
 use crate::engine::text::Note;
 use crate::shared::approvals::PROPOSAL_LIFE;
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
@@ -41,7 +41,7 @@ pub(super) enum Objection {
         /// The operator who made the proposal.
         first: ShortText,
         /// The proposed decision.
-        word: Word,
+        word: Ruling,
     },
     /// Too many open proposals.
     Full,
@@ -49,7 +49,7 @@ pub(super) enum Objection {
 
 /// A decision that one operator has made.
 pub(super) struct Proposal {
-    pub(super) word: Word,
+    pub(super) word: Ruling,
     /// The predicted effect that the operator was shown.
     outlook: String,
     pub(super) operator: ShortText,
@@ -83,7 +83,7 @@ impl Proposals {
     /// Checks that an operator's decision would be taken.
     pub(super) fn check(
         &mut self,
-        (matter, word): (DecisionTarget, Word),
+        (matter, word): (DecisionTarget, Ruling),
         operator: ShortText,
         now: Instant,
     ) -> Result<(), Objection> {
@@ -106,7 +106,7 @@ impl Proposals {
     /// same effect. If the channel has since reported another amount, the second is a new proposal.
     pub(super) fn say(
         &mut self,
-        (matter, word): (DecisionTarget, Word),
+        (matter, word): (DecisionTarget, Ruling),
         outlook: &str,
         (operator, note): (ShortText, Note),
         now: Instant,
@@ -140,9 +140,9 @@ mod tests {
     use super::*;
     use protocol::money::Amount;
 
-    const MOVED: Word = Word::Moved(None);
+    const MOVED: Ruling = Ruling::Moved(None);
 
-    fn decision(number: &str, word: Word) -> (DecisionTarget, Word) {
+    fn decision(number: &str, word: Ruling) -> (DecisionTarget, Ruling) {
         let matter = DecisionTarget {
             mch_id: MchId::parse(b"M1").unwrap(),
             out_trade_no: OutTradeNo::parse(number.as_bytes()).unwrap(),
@@ -165,8 +165,8 @@ mod tests {
         assert_eq!(say("1", MOVED, ann, "a"), Ok(Verdict::Proposed));
         assert_eq!(say("1", MOVED, ann, "b"), Ok(Verdict::Proposed));
         assert_eq!(say("2", MOVED, lee, "c"), Ok(Verdict::Proposed));
-        let other_amount = Word::Moved(Amount::new(60));
-        for other in [Word::NotMoved, other_amount, Word::GiveBack(None)] {
+        let other_amount = Ruling::Moved(Amount::new(60));
+        for other in [Ruling::NotMoved, other_amount, Ruling::Refund(None)] {
             let contradicted = Err(Objection::Contradicted { first: ann, word: MOVED });
             assert_eq!(say("1", other, lee, "d"), contradicted);
         }

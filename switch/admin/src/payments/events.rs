@@ -40,6 +40,6 @@ impl Command for ResendRequest {
                 return Err(Refusal::bad_request("specify exactly one of event_id, mch and shard"));
             }
         };
-        Ok(AdminCommand::SendEventsAgain(which))
+        Ok(AdminCommand::ResendEvents(which))
     }
 }

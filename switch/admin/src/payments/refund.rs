@@ -5,7 +5,7 @@ use crate::api::{RefundLimits, RefundRequest, StaffRole};
 use crate::auth::access::Caller;
 use crate::engine::input::AdminCommand;
 use crate::engine::text::WireReason;
-use crate::engine::{Ground, StaffRefund};
+use crate::engine::{RejectKind, StaffRefund};
 use crate::shared::command::command;
 use crate::shared::request::{
     Json, Refusal, Routed, currency, mch_id, out_refund_no, out_trade_no,
@@ -28,7 +28,7 @@ pub(crate) async fn refund(
         check_limit(&refund, &caller.rights.refund_limits)?;
     }
     command(&site, operator, AdminCommand::Refund(Box::new(refund))).await.map_err(|mut refusal| {
-        if refusal.is(Ground::RefundsChanged) {
+        if refusal.is(RejectKind::RefundsChanged) {
             refusal.code = "refunds_changed";
         }
         refusal

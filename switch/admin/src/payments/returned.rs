@@ -4,7 +4,7 @@ use crate::api::{Done, MerchantEventsRequest, ReturnedRequest};
 use crate::engine::input::AdminCommand;
 use crate::engine::settings::{Change, Kind, Owner};
 use crate::engine::text::Note;
-use crate::engine::{EXTERNAL_REFUND_EVENTS, ExternalRefund, Returned};
+use crate::engine::{EXTERNAL_REFUND_EVENTS, ExternalRefund, ExternalRefundInput};
 use crate::shared::approvals::{Approvals, Moment, in_effect, pending};
 use crate::shared::request::{
     Json, Refusal, Routed, json, mch_id, note, out_refund_no, out_trade_no, wait,
@@ -40,7 +40,8 @@ pub(crate) async fn returned(
     // Proposals are local to a site, so both operators must reach the leader.
     site.control.check_leads(Owner::Merchant(request.mch_id))?;
     let effect =
-        wait(site.control.command(operator, AdminCommand::Returned(Box::new(request)))).await?;
+        wait(site.control.command(operator, AdminCommand::ExternalRefund(Box::new(request))))
+            .await?;
     let (open, now) = (&site.returned_approvals, Moment::at(&site));
     let payment = (request.mch_id, request.out_trade_no);
     let claim = Claim { refund: request.refund, effect: effect.clone(), note };
@@ -48,11 +49,12 @@ pub(crate) async fn returned(
         return Ok(pending(&effect));
     };
     let confirmation = Some((operator, [first.change.note, note]));
-    let command = AdminCommand::Returned(Box::new(Returned { confirmation, ..request }));
+    let command =
+        AdminCommand::ExternalRefund(Box::new(ExternalRefundInput { confirmation, ..request }));
     Ok(in_effect(wait(site.control.command(first.operator, command)).await?))
 }
 
-fn parse(body: &ReturnedRequest) -> Result<Returned, Refusal> {
+fn parse(body: &ReturnedRequest) -> Result<ExternalRefundInput, Refusal> {
     let total = Amount::new(body.total)
         .ok_or_else(|| Refusal::bad_request(format!("total: 1 to {} minor units", Amount::MAX)))?;
     let refund = match (&*body.origin, &body.out_refund_no) {
@@ -66,7 +68,7 @@ fn parse(body: &ReturnedRequest) -> Result<Returned, Refusal> {
         }
     };
     let (mch_id, out_trade_no) = (mch_id(&body.mch)?, out_trade_no(&body.out_trade_no)?);
-    Ok(Returned { mch_id, out_trade_no, refund, confirmation: None })
+    Ok(ExternalRefundInput { mch_id, out_trade_no, refund, confirmation: None })
 }
 
 pub(crate) async fn events(

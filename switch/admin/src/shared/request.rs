@@ -4,8 +4,8 @@ use crate::api::{ErrorBody, ErrorDetail, LINES_MAX};
 use crate::channel::FileError;
 use crate::config::{Problem, quotes_a_value};
 use crate::control::{Answer, ControlError};
-use crate::engine::text::{Harmless, Note};
-use crate::engine::{Ground, Rejection};
+use crate::engine::text::{Note, Printable};
+use crate::engine::{RejectKind, Rejection};
 use crate::secret::Secret;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Extension, FromRequest, FromRequestParts, Request};
@@ -48,7 +48,7 @@ impl Refusal {
         Self { status, code, message: message.into(), leader: None, reason: None }
     }
 
-    pub(crate) fn is(&self, ground: Ground) -> bool {
+    pub(crate) fn is(&self, ground: RejectKind) -> bool {
         self.reason == Some(ground.code())
     }
 
@@ -76,7 +76,7 @@ impl From<ControlError> for Refusal {
 }
 
 impl From<Rejection> for Refusal {
-    fn from(Rejection { ground, message }: Rejection) -> Self {
+    fn from(Rejection { kind: ground, message }: Rejection) -> Self {
         Self { reason: Some(ground.code()), ..Self::new(StatusCode::CONFLICT, "refused", message) }
     }
 }
@@ -87,8 +87,8 @@ impl From<FileError> for Refusal {
     }
 }
 
-impl From<Ground> for Refusal {
-    fn from(ground: Ground) -> Self {
+impl From<RejectKind> for Refusal {
+    fn from(ground: RejectKind) -> Self {
         Rejection::from(ground).into()
     }
 }
@@ -152,7 +152,7 @@ pub(crate) fn note(text: &str) -> Result<Note, Refusal> {
 /// A name for people, trimmed; may be empty.
 pub(crate) fn label<'a>(key: &str, text: &'a str) -> Result<&'a str, Refusal> {
     let text = text.trim();
-    if text.chars().count() > 64 || Harmless(text).to_string() != text {
+    if text.chars().count() > 64 || Printable(text).to_string() != text {
         return Err(Refusal::bad_request(format!("{key}: at most 64 printable characters")));
     }
     Ok(text)

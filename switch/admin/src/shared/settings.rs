@@ -2,7 +2,7 @@
 
 use super::Context;
 use super::request::{Refusal, wait};
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::engine::input::AdminCommand;
 use crate::engine::settings::{Change, Edit, Owner, Settings};
 use axum::http::StatusCode;
@@ -87,7 +87,7 @@ pub(crate) async fn commit_if(
             edit.seen = read_at_leader(site, edit.owner).await?;
         }
         if !condition(&edit.seen) {
-            return Err(Ground::Conflict.into());
+            return Err(RejectKind::Conflict.into());
         }
         if try_commit(site, operator, edit.clone(), until).await? {
             return Ok(());
@@ -103,7 +103,7 @@ pub(crate) async fn try_commit(
     until: Instant,
 ) -> Result<bool, Refusal> {
     match wait(site.control.command(operator, AdminCommand::EditSettings(Box::new(edit)))).await {
-        Err(refusal) if refusal.is(Ground::Conflict) && Instant::now() < until => {
+        Err(refusal) if refusal.is(RejectKind::Conflict) && Instant::now() < until => {
             sleep(CONFLICT_PAUSE).await;
             Ok(false)
         }

@@ -54,7 +54,7 @@ impl Config {
             cell: self.cell,
             sync_wait_us: engine.sync_wait_ms * MS,
             orders_max: engine.orders_max_per_shard,
-            recalled_stays_us: RECALLED_STAYS_US,
+            history_cache_us: RECALLED_STAYS_US,
             compares_rows: false,
             waiters_per_order_max: engine.waiters_per_order_max,
             refunds_per_order_max: engine.refunds_per_order_max,
@@ -62,7 +62,7 @@ impl Config {
             reverse_window_us: engine.reverse_window_h * HOUR,
             // A cancel's timestamp may be one window early and a pay's one window late. An accepted
             // pay may also wait for its leader for as long as its gateway may wait.
-            shut_us: (2 * self.gateway.timestamp_window_s * SECOND).max(BLOCKED_MIN_US)
+            tombstone_us: (2 * self.gateway.timestamp_window_s * SECOND).max(BLOCKED_MIN_US)
                 + engine.sync_wait_ms * MS,
             expire_max_us: engine.expire_max_h * HOUR,
             outbox_max: engine.outbox_max_per_shard as usize,
@@ -70,7 +70,7 @@ impl Config {
             event_tries_max: engine.event_tries_max.unwrap_or(0),
             event_batch_max: (EVENT_BATCHES_MAX / usize::from(self.shards)).min(1_024),
             webhook_attempts_max: WEBHOOK_ATTEMPTS_MAX / usize::from(self.shards),
-            takeover_slice: TAKEOVER_SLICE,
+            leader_change_batch: TAKEOVER_SLICE,
             gateways: self
                 .gateways
                 .iter()
@@ -95,7 +95,7 @@ impl Config {
         let own_us = lease_us + HOLD_US + section.link_idle_ms() * MS;
         let life_us = section.max_msg_life_ms * MS;
         let channel = ChannelConfig {
-            number: section.number,
+            id: section.number,
             name: section.logged_name(),
             // A repeated charge could not carry the payer's details.
             idempotent_pay: section.idempotent_pay && !section.details,
@@ -120,8 +120,8 @@ impl Config {
             bulk_in_flight_max: section.bulk_in_flight_max(),
             resolver_per_second: section.resolver_per_second,
             refund_plan_us: section.refund_plan_ms.iter().map(|delay| delay * MS).collect(),
-            rules: Rules { hashed_refund_numbers: section.hashed_refund_numbers, ..Rules::NATIVE },
-            service: None,
+            rules: Rules { hashed_refund_ids: section.hashed_refund_numbers, ..Rules::NATIVE },
+            provider: None,
         };
         let keys = section.keys.display().to_string();
         match (&section.cards, section.service()) {

@@ -365,7 +365,7 @@ impl LimitsSpec {
             daily_cap: self.daily_cap.unwrap_or(0),
             single_max: self.single_max.unwrap_or(0),
             second_signature_from: self.second_signature_from,
-            own: own.collect(),
+            overrides: own.collect(),
             utc_offset_min: match self.utc_offset.as_str() {
                 "" => 0,
                 text => parse_offset("limits.utc_offset", text, problems).unwrap_or(0),
@@ -437,7 +437,7 @@ fn format_offset(minutes: i16) -> String {
 
 impl From<&Limits> for LimitsSpec {
     fn from(limits: &Limits) -> Self {
-        let own = limits.own.iter().map(|(currency, amounts)| {
+        let own = limits.overrides.iter().map(|(currency, amounts)| {
             let amounts = AmountsSpec {
                 daily_cap: amounts.daily_cap,
                 single_max: amounts.single_max,
@@ -659,7 +659,7 @@ mod tests {
         let limits = parse(text).unwrap().remove(0).limits;
         assert_eq!(limits.utc_offset_min, -210);
         let own = Amounts { daily_cap: Some(0), single_max: Some(7), ..Amounts::default() };
-        assert_eq!(limits.own, [(Currency::new(*b"KWD").unwrap(), own)]);
+        assert_eq!(limits.overrides, [(Currency::new(*b"KWD").unwrap(), own)]);
         let mut problems = Vec::new();
         assert_eq!(LimitsSpec::from(&limits).parse(&mut problems), limits);
         assert!(problems.is_empty());

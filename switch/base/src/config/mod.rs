@@ -575,7 +575,7 @@ impl Document {
     /// The key repeats what the cluster's id says: versions without cells refuse such a file.
     fn cell(&mut self, number: u8, cluster: u64) -> Option<Cell> {
         let cell = Cell::of_cluster(cluster);
-        let made = cell.number();
+        let made = cell.id();
         if number != made {
             let why = "the cell cannot change after `payswitch init --cell`";
             self.problem("cell", format!("{number}; this cluster is cell {made}, and {why}"));

@@ -2,7 +2,7 @@
 
 use super::engine::{currency, method};
 use super::{ChannelSection, Config, RouteSection};
-use crate::engine::routing::{RouteRule, Routes, Takes};
+use crate::engine::routing::{ChannelFilter, RouteRule, Routes};
 use crate::risk::Mode;
 use protocol::code::Scene;
 use protocol::id::{MchId, ShortText};
@@ -16,7 +16,7 @@ impl Config {
         let logs_addresses = self.risk_rules().is_some_and(|it| it.addresses.mode != Mode::Off);
         let logs_card_addresses = self.risk_rules().is_some_and(|it| it.cards.mode != Mode::Off);
         Routes {
-            takes,
+            filters: takes,
             logs_addresses,
             logs_card_addresses,
             ..Routes::new(rules, self.default_route.clone())
@@ -72,19 +72,19 @@ pub(super) fn rule(section: &RouteSection) -> RouteRule {
     }
 }
 
-fn takes(section: &ChannelSection) -> Takes {
+fn takes(section: &ChannelSection) -> ChannelFilter {
     let product = section.service();
     let wallet = section.wallet.as_deref().or(product.and_then(|product| product.wallet));
     let prefixes = product.map_or(&[][..], |product| product.payer_prefixes);
     let prefixes = || prefixes.iter().map(ToString::to_string).collect();
     let currencies = product.iter().flat_map(|product| product.currencies).copied();
     let of_host = section.cards.iter().flat_map(|it| it.currencies.keys().map(String::as_str));
-    Takes {
+    ChannelFilter {
         wallet: wallet.and_then(|it| ShortText::new(it.as_bytes())).filter(|it| !it.is_empty()),
         payer_prefixes: section.payer_prefixes.clone().unwrap_or_else(prefixes),
         methods: product.map_or(&[], |product| product.methods),
         currencies: currencies.filter_map(currency).chain(of_host.filter_map(currency)).collect(),
-        fits: product.map(|product| product.fits),
+        payer_check: product.map(|product| product.fits),
         is_simulated: section.simulated,
     }
 }

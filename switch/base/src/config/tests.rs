@@ -34,7 +34,7 @@ fn resolves_paths_units_and_defaults() {
     assert_eq!(config.this_site().server_name, "site-1.site.payswitch");
     let engine = config.engine(7);
     assert_eq!((engine.shard, engine.sync_wait_us), (7, 2_000_000));
-    assert_eq!(engine.shut_us, 602_000_000, "copies are accepted and kept for so long");
+    assert_eq!(engine.tombstone_us, 602_000_000, "copies are accepted and kept for so long");
     assert_eq!(engine.channels[0].reply_timeout_us, 1_000_000);
     assert_eq!(engine.channels[0].query_plan_us[0], 200_000);
     assert_eq!(engine.default_route, [1]);
@@ -104,7 +104,7 @@ fn an_early_close_blocks_its_order_for_ten_minutes_with_any_timestamp_window() {
     let mut config = parse(&good()).unwrap();
     for (window_s, blocked_s) in [(10, 602), (900, 1_802)] {
         config.gateway.timestamp_window_s = window_s;
-        assert_eq!(config.engine(0).shut_us, blocked_s * 1_000_000);
+        assert_eq!(config.engine(0).tombstone_us, blocked_s * 1_000_000);
     }
 }
 
@@ -327,7 +327,7 @@ channels = [2]
     let config = parse(&text).unwrap();
     assert_eq!(config.channels[1].keys, Path::new("/etc/payswitch/channels/wechat.toml"));
     let channel = &config.engine(0).channels[1];
-    assert!(channel.service.is_some() && !channel.idempotent_pay && channel.queryable);
+    assert!(channel.provider.is_some() && !channel.idempotent_pay && channel.queryable);
     assert_eq!(channel.reverse_after_us, 45_000_000);
     assert!(!channel.rules.offers);
     let stated = parse(&text.replace("product =", "connections = 7\nproduct =")).unwrap();

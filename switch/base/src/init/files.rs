@@ -53,7 +53,7 @@ pub(super) fn identity(cluster: u64) -> String {
     let id = format!(
         "cluster = \"{cluster:016x}\"        # cluster ID; must match the data in data_dir"
     );
-    match Cell::of_cluster(cluster).number() {
+    match Cell::of_cluster(cluster).id() {
         0 => id,
         cell => format!("{id}\ncell = {cell:<29}# cannot change after the first start"),
     }

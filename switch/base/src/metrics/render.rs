@@ -9,7 +9,7 @@ use super::{
 };
 use crate::engine::capacity::Bottleneck;
 use crate::engine::output::AlarmKind;
-use crate::engine::routing::Passed;
+use crate::engine::routing::SkipReason;
 use crate::risk::{Mode, Rule};
 use protocol::code::{Code, OrderState, RefundState};
 use std::fmt::Write;
@@ -556,7 +556,7 @@ impl Metrics {
         let name = "route_passed_total";
         page.head(name, "counter", "Payments for which this site's routing skipped the channel.");
         for channel in &self.channels {
-            for (why, n) in Passed::NAMES.iter().zip(channel.passed.values()) {
+            for (why, n) in SkipReason::NAMES.iter().zip(channel.passed.values()) {
                 let labels = format!(",channel=\"{}\",why=\"{why}\"", escape(&channel.name));
                 page.sample(name, &labels, n);
             }

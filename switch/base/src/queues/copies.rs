@@ -74,7 +74,7 @@ mod tests {
     use crate::engine::output::Reply;
 
     fn ends(copies: Copies, kind: u8, code: Code, state: OrderState) -> bool {
-        let mut body = Reply::refusal(Waiter { kind, ..Waiter::default() }, code, 0).body;
+        let mut body = Reply::rejection(Waiter { kind, ..Waiter::default() }, code, 0).body;
         if let Fields::Order(fields) = &mut body.fields {
             fields.state = state;
         }

@@ -15,7 +15,7 @@ pub use self::sleeper::Sleeper;
 use crate::engine::input::{Input, Origin, PayInput, Waiter};
 use crate::engine::merchant::Merchant;
 use crate::engine::output::{EventParts, Reply, Send};
-use crate::engine::{Done, Engine, Wanted};
+use crate::engine::{AdminResult, Engine, HistoryKey};
 use crate::replica::Replica;
 use protocol::id::ShortText;
 use protocol::message::Event;
@@ -41,7 +41,7 @@ pub enum Item {
     /// A closure that reads the engine for the admin API; taken once.
     Inspect(std::cell::Cell<Option<Look>>),
     /// The same, with this payment in memory. It is dropped when the payment cannot be read.
-    InspectPayment(Wanted, std::cell::Cell<Option<Look>>),
+    InspectPayment(HistoryKey, std::cell::Cell<Option<Look>>),
 }
 
 impl Item {
@@ -102,7 +102,7 @@ pub struct OutBatch {
     pub sends: Vec<Send>,
     pub events: Vec<(Waiter, Event, EventParts)>,
     pub merchants: Vec<Merchant>,
-    pub admin: Vec<(u64, Done)>,
+    pub admin: Vec<(u64, AdminResult)>,
     /// Shards that this site has come to lead, and the terms. This batch or an earlier one holds
     /// all their merchants that were committed before.
     pub led: Vec<(u16, u64)>,

@@ -127,7 +127,7 @@ mod tests {
             time_expire_ms: 0,
         };
         let priority = crate::engine::output::Priority::Normal;
-        Send { channel: 1, operation, term: 5, since_us, priority, request, service: None }
+        Send { channel: 1, operation, term: 5, since_us, priority, request, provider: None }
     }
 
     fn settled(gate: &mut LeaseGate, cluster_view: &ClusterView, now_us: u64) -> Vec<(u64, Fate)> {

@@ -137,7 +137,7 @@ impl Load {
         let is_watched = now_us < self.watch_until_us.get();
         let Some(merchant) = is_watched.then(merchant).flatten() else { return Caller::default() };
         let mut shares = self.shares.borrow_mut();
-        let (asked, throughput) = (shares.ask(&merchant, now_us).asked, shares.throughput());
+        let (asked, throughput) = (shares.record(&merchant, now_us).requested, shares.throughput());
         let is_small = asked <= shares.fair_share(throughput * SMALL_PART);
         if is_small {
             self.reserve_until_us.set(now_us + WATCH_US);

@@ -74,10 +74,10 @@ pub static ORDER: Product = Product {
         refund_plan_ms: &[10_000, 60_000, 300_000, 1_800_000],
         rules: Rules {
             offers: true,
-            settled_by_state: true,
+            final_by_state: true,
             // A repeated refund is answered with its state, never refused.
-            refused_repeat_counts: false,
-            hides_refused_reversals: false,
+            rejected_repeat_counts: false,
+            hides_rejected_reversals: false,
             may_miss_refunds: false,
             may_miss_shares: false,
             first_query_waits: true,
@@ -85,7 +85,7 @@ pub static ORDER: Product = Product {
             reverse_not_before_us: 0,
             refund_spacing_us: 0,
             share_spacing_us: 0,
-            hashed_refund_numbers: true,
+            hashed_refund_ids: true,
             held_after_restore: false,
             needs_own_account: false,
             recalls_reversals: false,

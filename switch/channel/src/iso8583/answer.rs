@@ -96,7 +96,7 @@ impl Acquirer {
         if status == Success && call.purpose == Charge && call.authorised.is_some() {
             return Some(Evidence::Authorised { charge_no, amount, currency, channel_ref });
         }
-        Some(Evidence::Answered {
+        Some(Evidence::Response {
             status,
             detail: 0,
             charge_no,
@@ -158,7 +158,7 @@ impl Acquirer {
 
 /// The refusal of a request, with the host's code if the host has refused it.
 pub fn declined(send: &Send, reason: Reason, code: ShortText) -> Evidence {
-    Evidence::Answered {
+    Evidence::Response {
         status: ChannelStatus::Declined,
         detail: reason.wire(),
         charge_no: send.request.charge_no,

@@ -318,7 +318,7 @@ pub(super) fn fill<'a>(
 impl<'a> Call<'a> {
     /// The engine's request; `None` if it is not about a purchase.
     pub fn of(send: &'a Send) -> Option<Self> {
-        let service = send.service.as_deref()?;
+        let service = send.provider.as_deref()?;
         let card = service.card.as_ref()?;
         Some(Self {
             purpose: match (send.request.kind, card.authorised) {

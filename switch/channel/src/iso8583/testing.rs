@@ -8,7 +8,7 @@ use protocol::id::{MchId, OutTradeNo, ShortText};
 use protocol::money::{Amount, Currency};
 use std::collections::BTreeMap;
 use switch_contract::CardRefunds;
-use switch_contract::{CardRequest, Send, ServiceRequest};
+use switch_contract::{CardRequest, ProviderRequest, Send};
 use switch_contract::{Operation, OperationId, Phase};
 
 pub const ASCII: &str = include_str!("../../../../docs/cards/ascii.toml");
@@ -37,7 +37,7 @@ pub fn send(operation: Operation, trace: u32, again: bool) -> Send {
         purchase_trace: trace,
         authorised: None,
     };
-    let service = ServiceRequest {
+    let service = ProviderRequest {
         account: "SHOP/T1/5411".into(),
         grant: None,
         total: amount,
@@ -73,7 +73,7 @@ pub fn send(operation: Operation, trace: u32, again: bool) -> Send {
         OperationId { shard: 0, sequence: trace.into(), operation, ordinal: 1, phase: Phase::Open };
     let (priority, service) =
         (switch_contract::Priority::of(operation.operation), Some(service.into()));
-    Send { channel: 1, operation, term: 1, since_us: 0, priority, request, service }
+    Send { channel: 1, operation, term: 1, since_us: 0, priority, request, provider: service }
 }
 
 pub fn fields_of(message: &Message<'_>) -> Fields {

@@ -79,9 +79,9 @@ pub static CODE: Product = Product {
         refund_plan_ms: &[2_000, 10_000, 60_000, 300_000, 1_800_000],
         rules: Rules {
             offers: false,
-            settled_by_state: true,
-            refused_repeat_counts: true,
-            hides_refused_reversals: true,
+            final_by_state: true,
+            rejected_repeat_counts: true,
+            hides_rejected_reversals: true,
             may_miss_refunds: true,
             may_miss_shares: false,
             first_query_waits: true,
@@ -89,7 +89,7 @@ pub static CODE: Product = Product {
             reverse_not_before_us: 0,
             refund_spacing_us: 0,
             share_spacing_us: 0,
-            hashed_refund_numbers: true,
+            hashed_refund_ids: true,
             // A lost number that is sent again has another `txnTime`, so it moves money again.
             held_after_restore: true,
             needs_own_account: false,

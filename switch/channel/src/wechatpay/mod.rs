@@ -115,9 +115,9 @@ pub static ORDER: Product = Product {
         refund_plan_ms: &[10_000, 60_000, 300_000, 1_800_000],
         rules: Rules {
             offers: true,
-            settled_by_state: true,
-            refused_repeat_counts: true,
-            hides_refused_reversals: false,
+            final_by_state: true,
+            rejected_repeat_counts: true,
+            hides_rejected_reversals: false,
             may_miss_refunds: false,
             may_miss_shares: false,
             first_query_waits: true,
@@ -126,7 +126,7 @@ pub static ORDER: Product = Product {
             refund_spacing_us: 0,
             // WeChat Pay limits this rate without publishing a figure.
             share_spacing_us: 3_000_000,
-            hashed_refund_numbers: true,
+            hashed_refund_ids: true,
             held_after_restore: false,
             needs_own_account: false,
             recalls_reversals: false,

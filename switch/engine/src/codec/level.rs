@@ -2,24 +2,23 @@
 //!
 //! A level is a number in the replicated state. A `V` record raises it. Every replica applies the
 //! records after it by the rules of that level, whichever program version reads the log. So sites
-//! of the released version and of a later one hold the same state until all of them know the new
-//! rules.
+//! of an older and a newer version hold the same state until all of them know the new rules.
 //!
 //! Only records applied at a level may write the state that the level adds. A checkpoint of the
 //! previous level cannot hold that state, and a replica restored from one must not differ from a
 //! replica that replayed the log.
 //!
-//! Rules of the leader alone (refusals, when a channel is asked) need no level.
+//! Rules that only the leader applies (rejections, the timing of queries) need no level.
 
 use crate::text::Note;
-use crate::{Ground, Rejection};
+use crate::{RejectKind, Rejection};
 
-/// A format level. It never falls.
+/// A format level, which never decreases. Its predicates say which features it enables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Level(u16);
 
 impl Level {
-    /// The level of every log that does not say otherwise.
+    /// The level of a log without a `V` record.
     pub const FIRST: Self = Self(1);
     /// The first level that [survives restores](Self::survives_restores).
     pub const RESTORES: Self = Self(5);
@@ -27,24 +26,24 @@ impl Level {
     pub const PROBES: Self = Self(8);
     /// Sites that can read this level hand over their requests in flight, and report their health.
     pub const HANDOVERS: Self = Self(9);
-    /// The first level at which channels are drained and held.
+    /// The first level at which channels can be drained, or held after a restore.
     pub const DRAINS: Self = Self(6);
-    /// The first level at which a restore opens windows.
+    /// The first level with restore windows, in which providers may know more than the log.
     pub const WINDOWS: Self = Self(9);
-    /// The first level that [remembers forced removals](Self::remembers_forced_removals).
-    /// A switch of cities needs it too, so that no earlier version can be put back.
+    /// The first level that [remembers forced removals](Self::remembers_forced_removals). Moving
+    /// the votes to another city needs it too, to rule out a downgrade.
     pub const FORCED_REMOVALS: Self = Self(10);
     /// The first level that stores provider accounts' keys.
     pub const PROVIDER_KEYS: Self = Self(12);
     /// The highest level that this program reads and writes.
     pub const NEWEST: Self = Self(13);
 
-    /// The level of this number, if this program knows it.
+    /// Returns the level with this number, or `None` if this version does not support it.
     pub fn known(number: u16) -> Option<Self> {
         (Self::FIRST.0..=Self::NEWEST.0).contains(&number).then_some(Self(number))
     }
 
-    /// Its number: also the version of its checkpoints.
+    /// Returns the level's number, which is also the format version of its checkpoints.
     pub const fn number(self) -> u16 {
         self.0
     }
@@ -57,7 +56,7 @@ impl Level {
         if self.0 >= needed {
             return Ok(());
         }
-        Err(Ground::Level.because(format!(
+        Err(RejectKind::Level.because(format!(
             "this needs format level {needed}, but the shard is at level {}: upgrade every \
              site, then run `payswitch admin level raise` \
              (docs/operate/upgrade.md#format-levels)",
@@ -65,14 +64,14 @@ impl Level {
         )))
     }
 
-    /// An attempt or refund that is MANUAL for lack of an answer reopens when the channel answers
+    /// An attempt or refund that is MANUAL for lack of a response reopens when the channel responds
     /// again.
     pub(crate) fn reopens(self) -> bool {
         self.0 >= 2
     }
 
     /// Every site allows for the longest lease of any other. Leaders may therefore extend theirs on
-    /// slow links, and the sites' timeouts may differ.
+    /// slow networks, and the sites' timeouts may differ.
     pub fn extends_leases(self) -> bool {
         self.0 >= 8
     }
@@ -82,39 +81,39 @@ impl Level {
         self.0 >= 8
     }
 
-    /// Events that are given up stay in a list, and operators send them again.
+    /// Given-up events stay in a dead-letter list, from which operators can resend them.
     pub(crate) fn lists_given_up_events(self) -> bool {
         self.0 >= 2
     }
 
-    /// The log says which service each channel's number means.
+    /// The log records each channel's name, which ties the channel ID to its provider.
     pub(crate) fn names_channels(self) -> bool {
         self.0 >= 2
     }
 
-    /// Attempts keep when they began and what was charged.
-    pub(crate) fn dates_attempts(self) -> bool {
+    /// Attempts store their start time and the amount charged.
+    pub(crate) fn has_attempt_times(self) -> bool {
         self.0 >= 2
     }
 
-    /// A number that is cancelled before its payment comes is shut.
-    pub(crate) fn shuts_numbers(self) -> bool {
+    /// A cancel that arrives before its payment blocks the order ID with a tombstone.
+    pub(crate) fn has_tombstones(self) -> bool {
         self.0 >= 2
     }
 
-    /// Such a cancellation takes nothing of the refund rate.
-    pub(crate) fn shuts_without_refund_rate(self) -> bool {
+    /// Tombstones do not count towards the merchant's refund rate limit.
+    pub(crate) fn tombstones_skip_refund_rate(self) -> bool {
         self.0 >= 11
     }
 
-    /// MANUAL attempts and refunds keep the channel's last statement. Decisions record how much
-    /// moved and whether it is refunded.
-    pub(crate) fn keeps_what_moved(self) -> bool {
+    /// MANUAL attempts and refunds keep the channel's last response. Operators' decisions record
+    /// the amount that moved and whether it is refunded.
+    pub(crate) fn keeps_moved_amount(self) -> bool {
         self.0 >= 2
     }
 
-    /// Merchants have accounts at payment services, and attempts keep theirs.
-    pub(crate) fn names_accounts(self) -> bool {
+    /// Merchants have accounts at providers, and each attempt stores the account it charges.
+    pub(crate) fn has_accounts(self) -> bool {
         self.0 >= 3
     }
 
@@ -123,9 +122,9 @@ impl Level {
         self.0 >= 3
     }
 
-    /// Settled payments leave memory. Checkpoints hold only the others, and a refund's record
-    /// carries a copy of its payment.
-    pub fn forgets(self) -> bool {
+    /// Final payments with no open work are evicted from memory. Checkpoints hold only the others,
+    /// and a refund's record carries a copy of its payment.
+    pub fn evicts(self) -> bool {
         self.0 >= 4
     }
 
@@ -139,17 +138,17 @@ impl Level {
         self.0 >= 7
     }
 
-    /// Sites tell each other what they reach, and relay for each other.
+    /// Sites report their connectivity to each other, and relay for each other.
     pub fn shares_reach(self) -> bool {
         self.0 >= 8
     }
 
-    /// Sites tell each other up to which time their records are complete.
+    /// Sites report to each other up to which time their records are complete.
     pub fn shares_watermarks(self) -> bool {
         self.0 >= 8
     }
 
-    /// Operators' "moved" makes an order PAID that had only expired, as the service's success does.
+    /// The operators' decision "moved" makes an expired order PAID, like a provider's success.
     pub(crate) fn pays_expired_orders(self) -> bool {
         self.0 >= 5
     }
@@ -171,10 +170,10 @@ impl Level {
     }
 
     /// Checks that this level can record an operator's note.
-    pub(crate) fn judge_note(self, note: &Note) -> Result<(), Rejection> {
+    pub(crate) fn check_note(self, note: &Note) -> Result<(), Rejection> {
         let needed = if note.as_bytes().is_ascii() { 1 } else { 6 };
         self.require(needed)
-            .map_err(|remedy| Ground::Level.because(format!("the note is not ASCII: {remedy}")))
+            .map_err(|remedy| RejectKind::Level.because(format!("the note is not ASCII: {remedy}")))
     }
 
     /// Checks that a refund's record can name the member of staff who requested it.
@@ -188,18 +187,18 @@ impl Level {
         self.require(9)
     }
 
-    /// Numbers keep their meaning when a part of the log is lost: refunds' numbers follow from the
-    /// merchant's, and a record moves later ids.
+    /// IDs keep their meaning when part of the log is lost: a refund's ID at the provider derives
+    /// from the merchant's, and an `I` record advances later transaction and event IDs.
     pub fn survives_restores(self) -> bool {
         self >= Self::RESTORES
     }
 
-    /// Records take trace numbers, and a purchase keeps its token.
-    pub(crate) fn takes_cards(self) -> bool {
+    /// Card channels work: records allocate trace numbers, and a purchase stores its token.
+    pub(crate) fn has_cards(self) -> bool {
         self.0 >= 7
     }
 
-    /// The code of a declined attempt may end in retry advice.
+    /// The result code of a declined attempt may end in retry advice.
     pub(crate) fn keeps_retry_advice(self) -> bool {
         self.0 >= 8
     }
@@ -262,12 +261,12 @@ impl Level {
         self.0 >= 8
     }
 
-    /// Payments of the hosted checkout take no API rate, and have no event unless they are paid.
+    /// Hosted checkout payments bypass the API rate limit, and have an event only if paid.
     pub(crate) fn has_checkout(self) -> bool {
         self.0 >= 8
     }
 
-    /// Record B may be a marker, and checkpoints count those.
+    /// Record B may be a payment link's marker, and checkpoints count the markers.
     pub(crate) fn records_links(self) -> bool {
         self.0 >= 9
     }
@@ -287,12 +286,13 @@ impl Level {
         self.0 >= 9
     }
 
-    /// A restore records how far each account's list reaches, and which card orders it has adopted.
+    /// A restore records the period that each account's list of lost charges covers, and which card
+    /// orders it has adopted.
     pub(crate) fn tracks_lists(self) -> bool {
         self.0 >= 10
     }
 
-    /// A recovery without a hold records its lost period, which a later window may cover.
+    /// A recovery without a hold records its lost period, for a later restore window to cover.
     pub fn dates_unlisted_losses(self) -> bool {
         self.0 >= 11
     }
@@ -302,8 +302,8 @@ impl Level {
         self >= Self::FORCED_REMOVALS
     }
 
-    /// The restore's list keeps order IDs and dismissals. An adopted try reserves its link's ID, and
-    /// is cancelled if that ID is.
+    /// The list of lost charges keeps order IDs and dismissals. An adopted try reserves its payment
+    /// link's ID, and is cancelled if that ID is cancelled.
     pub(crate) fn claims_lost_charges(self) -> bool {
         self.0 >= 10
     }
@@ -325,7 +325,7 @@ impl Level {
         self.0 >= 12
     }
 
-    /// Operators drain channels.
+    /// Operators can drain channels.
     pub(crate) fn drains_channels(self) -> bool {
         self >= Self::DRAINS
     }
@@ -350,7 +350,7 @@ impl Level {
         self.0 >= 12
     }
 
-    /// A follow-up keeps whether a restore has found it open.
+    /// A follow-up records whether it was open at a restore.
     pub(crate) fn marks_restored_follow_ups(self) -> bool {
         self.0 >= 13
     }
@@ -376,7 +376,7 @@ impl Level {
     /// Daily caps apply per currency, and payments that end unpaid free their amount. Limits have a
     /// UTC offset and per-currency amounts. Records hold changes to limits, not the resulting
     /// limits.
-    pub(crate) fn tells_currencies_apart(self) -> bool {
+    pub(crate) fn has_currency_limits(self) -> bool {
         self.0 >= 2
     }
 }
@@ -386,10 +386,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_that_needs_a_later_level_is_told_what_helps() {
+    fn a_level_error_names_the_remedy() {
         assert_eq!(Level::NEWEST.require(2), Ok(()));
-        let refused = Level::FIRST.require(2).unwrap_err().message;
-        assert!(refused.contains("needs format level 2"), "{refused}");
-        assert!(refused.contains("admin level raise"), "{refused}");
+        let message = Level::FIRST.require(2).unwrap_err().message;
+        assert!(message.contains("needs format level 2"), "{message}");
+        assert!(message.contains("admin level raise"), "{message}");
     }
 }

@@ -1,5 +1,5 @@
-//! The bytes of records and checkpoints, and the format levels that version them. It reads a state
-//! or builds a new one, and never changes that of an engine.
+//! The encoding of log records and checkpoints, and the format levels that version it. This module
+//! reads a state or builds a new one, but never changes an engine's state.
 
 pub(crate) mod checkpoint;
 pub mod level;

@@ -1,4 +1,5 @@
-//! The bytes of Q records, and of the window in checkpoints.
+//! Encodes the steps of a restore (record Q), and the restore window in checkpoints. During that
+//! window providers may know more than the log, and operators import a list of the lost charges.
 
 use super::checkpoint::{Chunks, Kind, Sink};
 use super::record::{Body, put_text, put_u16, put_u64};
@@ -9,7 +10,7 @@ use protocol::id::{OutTradeNo, ShortText};
 use protocol::money::Currency;
 use std::sync::Arc;
 
-/// The first byte of a checkpoint's item.
+/// The tags with which the window's items begin in a checkpoint.
 const HEAD: u8 = 0;
 const CHANNEL: u8 = 1;
 const ENTRY: u8 = 2;
@@ -22,12 +23,12 @@ const NAME: u8 = 16;
 const DISMISSED: u8 = 17;
 const LOST_LINK: u8 = 18;
 
-/// Q: a step of a restore.
+/// Record Q: a step of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreRecord {
-    /// Empty for a callback.
+    /// The operator, or empty if a provider's callback caused the step.
     pub operator: ShortText,
-    /// The step's channel; 0: all. With [`RestoreStep::Open`], the highest one.
+    /// The channel's ID, or 0 for all. With [`RestoreStep::Open`], the highest channel ID.
     pub channel: u16,
     /// What changes.
     pub step: RestoreStep,
@@ -36,7 +37,7 @@ pub struct RestoreRecord {
 /// What a Q record does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestoreStep {
-    /// Starts the hold, and opens a window for every channel.
+    /// Puts traffic on hold, and opens a restore window for every channel.
     Open {
         /// The start of the lost period, Unix milliseconds.
         lost_from_ms: u64,
@@ -45,15 +46,15 @@ pub enum RestoreStep {
     },
     /// Ends the hold.
     Resume,
-    /// Ends the hold, and accepts what only a complete list would make safe.
+    /// Ends the hold, and also allows what is safe only with a complete list of lost charges.
     Release,
-    /// Changes the list.
+    /// Changes the list of lost charges and refunds.
     Lost(Box<LostEntry>),
-    /// Ends a batch of an import that has more.
+    /// Ends a batch of an import, when further batches follow.
     Importing,
     /// Ends an import.
     Imported {
-        /// Until when the channel's imports have no gap, Unix milliseconds.
+        /// The time up to which the channel's imports have no gap, in Unix milliseconds.
         covered_ms: u64,
     },
     /// Ends a window.
@@ -62,19 +63,19 @@ pub enum RestoreStep {
     Covered {
         /// An account that needs a list.
         account: Box<str>,
-        /// Until when its imports have no gap, Unix milliseconds.
+        /// The time up to which the account's imports have no gap, in Unix milliseconds.
         covered_ms: u64,
     },
     /// Adds a candidate for the ID of the order with this digest.
     Named([u8; 16], OutTradeNo),
     /// Stops reporting the charge with this ID as unclaimed.
     Dismissed(ShortText),
-    /// A recovery opens no window for its losses since this time, Unix milliseconds. From level 11.
+    /// Records losses since this Unix time in ms, without opening a window. From level 11 on.
     Unlisted(u64),
 }
 
 impl RestoreStep {
-    /// Its byte in records, and its name in dumps.
+    /// Returns the step's byte in records, and its name in dumps.
     pub(crate) fn code(&self) -> (u8, &'static str) {
         match self {
             Self::Open { .. } => (1, "open"),
@@ -163,7 +164,7 @@ impl LostEntry {
     }
 }
 
-/// What a checkpoint has yet to write of the window. The list is too long for one step.
+/// The part of the restore window that a checkpoint has yet to write, in several steps.
 pub(crate) struct FrozenWindow {
     lost: Pages<LostKey, LostEntry>,
     names: Pages<([u8; 16], ShortText), ()>,
@@ -219,7 +220,7 @@ impl Replicated {
         FrozenWindow { lost: self.restore.lost.clone(), names: self.restore.names.clone(), rest }
     }
 
-    /// Passes on the items before the list. A log that was never restored has none.
+    /// Emits the items that precede the list. A log that was never restored has none.
     fn encode_window(&self, mut item: impl FnMut(&dyn Fn(&mut Vec<u8>))) {
         let window = &*self.restore;
         let Some(since_ms) = window.since_ms() else { return };

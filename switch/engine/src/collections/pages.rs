@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 const PAGE_MAX: usize = 256;
 
-/// The pages are in order, and none is empty.
+/// The map's pages, in key order. None is empty.
 #[derive(Clone, Debug)]
 pub(crate) struct Pages<K, V>(Vec<Arc<BTreeMap<K, V>>>);
 
@@ -24,14 +24,14 @@ impl<K: Ord + Copy, V: Clone> Pages<K, V> {
         self.0.is_empty()
     }
 
-    /// The page that has the key, or would take it.
-    fn place(&self, key: &K) -> usize {
+    /// Returns the index of the page that holds the key, or into which it would be inserted.
+    fn page_of(&self, key: &K) -> usize {
         let is_before = |page: &Arc<BTreeMap<K, V>>| page.keys().next_back() < Some(key);
         self.0.partition_point(is_before).min(self.0.len().saturating_sub(1))
     }
 
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
-        self.0.get(self.place(key))?.get(key)
+        self.0.get(self.page_of(key))?.get(key)
     }
 
     pub(crate) fn contains_key(&self, key: &K) -> bool {
@@ -43,14 +43,14 @@ impl<K: Ord + Copy, V: Clone> Pages<K, V> {
     }
 
     pub(crate) fn iter_from(&self, first: K) -> impl Iterator<Item = (&K, &V)> {
-        self.0[self.place(&first)..].iter().flat_map(move |page| page.range(first..))
+        self.0[self.page_of(&first)..].iter().flat_map(move |page| page.range(first..))
     }
 
     pub(crate) fn insert(&mut self, key: K, value: V) {
         if self.0.is_empty() {
             self.0.push(Arc::default());
         }
-        let at = self.place(&key);
+        let at = self.page_of(&key);
         let page = Arc::make_mut(&mut self.0[at]);
         page.insert(key, value);
         if page.len() > PAGE_MAX
@@ -63,7 +63,7 @@ impl<K: Ord + Copy, V: Clone> Pages<K, V> {
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         self.get(key)?;
-        let at = self.place(key);
+        let at = self.page_of(key);
         let value = Arc::make_mut(&mut self.0[at]).remove(key);
         if self.0[at].is_empty() {
             self.0.remove(at);

@@ -7,9 +7,9 @@
 
 #![allow(unsafe_code)] // Reason: the instruction is an intrinsic that takes a pointer.
 
-/// Bytes of a cache line.
+/// The size of a cache line, in bytes.
 #[cfg(target_arch = "x86_64")]
-const LINE: usize = 64;
+const CACHE_LINE: usize = 64;
 
 /// Prefetches every cache line of `place`.
 #[inline(always)]
@@ -18,10 +18,10 @@ pub fn prefetch<T>(place: &T) {
     {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
         let start = std::ptr::from_ref(place).cast::<i8>();
-        for line in 0..size_of::<T>().div_ceil(LINE) {
+        for line in 0..size_of::<T>().div_ceil(CACHE_LINE) {
             // SAFETY: within or at the end of `place`, which is borrowed; a prefetch
             // reads and writes nothing and never faults.
-            unsafe { _mm_prefetch::<_MM_HINT_T0>(start.wrapping_add(line * LINE)) };
+            unsafe { _mm_prefetch::<_MM_HINT_T0>(start.wrapping_add(line * CACHE_LINE)) };
         }
     }
     #[cfg(not(target_arch = "x86_64"))]

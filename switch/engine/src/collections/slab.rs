@@ -1,8 +1,6 @@
-//! Storage of fixed-size records that grows without moving what it holds.
+//! Containers of fixed-size records that grow without moving their contents, and a sparse bitmap.
 //!
-//! Knows nothing of payments. Growth allocates one chunk at a time, so that
-//! no insert ever stalls on copying what is already there. Tested beside the
-//! code.
+//! Growth allocates one chunk at a time, so that no insert stalls on copying existing records.
 
 use super::prefetch::prefetch;
 use crate::FoldHasher;
@@ -12,13 +10,13 @@ use std::hash::BuildHasherDefault;
 const CHUNK_BITS: u32 = 14;
 const CHUNK: usize = 1 << CHUNK_BITS;
 
-/// A sequence in chunks of 16 Ki records: it grows at its end and is freed from its front.
+/// A sequence in chunks of 16 Ki records, which grows at its end and is freed from its start.
 pub(crate) struct Chunked<T> {
-    /// The index of the first record that it ever had.
+    /// The index of the first record ever pushed.
     first: u64,
     /// A freed chunk is empty.
     chunks: Vec<Vec<T>>,
-    /// Where the next record goes.
+    /// The index of the next record to be pushed.
     len: u64,
     /// The allocation of a freed chunk, kept for reuse.
     spare: Vec<T>,
@@ -34,9 +32,9 @@ impl<T> Chunked<T> {
         Self { first, chunks: Vec::new(), len: first, spare: Vec::new() }
     }
 
-    /// The chunk of a record, and its place there.
+    /// Returns the index of a record's chunk, and its offset in that chunk.
     #[inline]
-    fn place(&self, index: u64) -> (usize, usize) {
+    fn locate(&self, index: u64) -> (usize, usize) {
         let at = index.wrapping_sub(self.first);
         ((at >> CHUNK_BITS) as usize, at as usize & (CHUNK - 1))
     }
@@ -47,8 +45,8 @@ impl<T> Chunked<T> {
 
     pub(crate) fn push(&mut self, value: T) -> u64 {
         let index = self.len;
-        let (chunk, place) = self.place(index);
-        if place == 0 {
+        let (chunk, offset) = self.locate(index);
+        if offset == 0 {
             let mut chunk = std::mem::take(&mut self.spare);
             chunk.reserve_exact(CHUNK);
             self.chunks.push(chunk);
@@ -61,7 +59,7 @@ impl<T> Chunked<T> {
 
     /// Prefetches the memory of a record that is still to be pushed, if it is allocated.
     #[inline]
-    pub(crate) fn warm_spare(&mut self, index: u64) {
+    pub(crate) fn prefetch_spare(&mut self, index: u64) {
         let ahead = index.wrapping_sub(self.len) as usize;
         let slot = self.chunks.last_mut().and_then(|last| last.spare_capacity_mut().get(ahead));
         slot.into_iter().for_each(prefetch);
@@ -69,8 +67,8 @@ impl<T> Chunked<T> {
 
     /// Frees the chunk that ends at `end`, if any. Records before `end` must no longer be needed.
     pub(crate) fn free_before(&mut self, end: u64) {
-        let (next, place) = self.place(end);
-        let last = next.checked_sub(1).filter(|_| place == 0);
+        let (next, offset) = self.locate(end);
+        let last = next.checked_sub(1).filter(|_| offset == 0);
         if let Some(chunk) = last.and_then(|at| self.chunks.get_mut(at)) {
             self.spare = std::mem::take(chunk);
             self.spare.clear();
@@ -90,14 +88,14 @@ impl<T> Chunked<T> {
 
     #[inline]
     pub(crate) fn get(&self, index: u64) -> Option<&T> {
-        let (chunk, place) = self.place(index);
-        self.chunks.get(chunk)?.get(place)
+        let (chunk, offset) = self.locate(index);
+        self.chunks.get(chunk)?.get(offset)
     }
 
     #[inline]
     pub(crate) fn get_mut(&mut self, index: u64) -> Option<&mut T> {
-        let (chunk, place) = self.place(index);
-        self.chunks.get_mut(chunk)?.get_mut(place)
+        let (chunk, offset) = self.locate(index);
+        self.chunks.get_mut(chunk)?.get_mut(offset)
     }
 }
 
@@ -105,20 +103,20 @@ impl<T> std::ops::Index<u64> for Chunked<T> {
     type Output = T;
     #[inline]
     fn index(&self, index: u64) -> &T {
-        let (chunk, place) = self.place(index);
-        &self.chunks[chunk][place]
+        let (chunk, offset) = self.locate(index);
+        &self.chunks[chunk][offset]
     }
 }
 
 impl<T> std::ops::IndexMut<u64> for Chunked<T> {
     #[inline]
     fn index_mut(&mut self, index: u64) -> &mut T {
-        let (chunk, place) = self.place(index);
-        &mut self.chunks[chunk][place]
+        let (chunk, offset) = self.locate(index);
+        &mut self.chunks[chunk][offset]
     }
 }
 
-/// Index of nothing in a [`Slab`].
+/// The null index of a [`Slab`].
 pub(crate) const NIL: u32 = u32::MAX;
 
 struct Slot<T> {
@@ -142,7 +140,7 @@ impl<T> Default for Slab<T> {
 }
 
 impl<T> Slab<T> {
-    /// Records held.
+    /// Returns the number of records.
     pub(crate) fn used(&self) -> u32 {
         self.used
     }
@@ -157,13 +155,12 @@ impl<T> Slab<T> {
         let slot = &mut self.slots[u64::from(index)];
         self.free = slot.next_free;
         slot.value = Some(value);
-        self.warm(self.free);
+        self.prefetch(self.free);
         index
     }
 
-    /// Prefetches a slot.
     #[inline]
-    pub(crate) fn warm(&self, index: u32) {
+    pub(crate) fn prefetch(&self, index: u32) {
         if let Some(slot) = self.slots.get(u64::from(index)) {
             prefetch(slot);
         }
@@ -200,7 +197,7 @@ impl<T> Slab<T> {
     }
 
     /// The number of slots, used or free: every index is below it.
-    pub(crate) fn places(&self) -> u32 {
+    pub(crate) fn slot_count(&self) -> u32 {
         self.slots.len() as u32
     }
 
@@ -217,12 +214,12 @@ pub(crate) struct Bitmap {
     /// The position and value of the word changed last. It is kept out of `words`, so that
     /// consecutive changes to neighbouring bits need no look-up.
     last: (u64, u64),
-    set: u64,
+    count: u64,
 }
 
 impl Bitmap {
     pub(crate) fn count(&self) -> u64 {
-        self.set
+        self.count
     }
 
     pub(crate) fn has(&self, index: u64) -> bool {
@@ -235,14 +232,14 @@ impl Bitmap {
     pub(crate) fn put(&mut self, index: u64, value: bool) {
         let (at, bit) = (index >> 6, 1_u64 << (index & 63));
         if at != self.last.0 {
-            self.turn_to(at);
+            self.switch_to(at);
         }
         let word = &mut self.last.1;
-        self.set = self.set + u64::from(value) - u64::from(*word & bit != 0);
+        self.count = self.count + u64::from(value) - u64::from(*word & bit != 0);
         *word = if value { *word | bit } else { *word & !bit };
     }
 
-    fn turn_to(&mut self, at: u64) {
+    fn switch_to(&mut self, at: u64) {
         let next = (at, self.words.remove(&at).unwrap_or(0));
         let (at, word) = std::mem::replace(&mut self.last, next);
         if word != 0 {
@@ -264,7 +261,7 @@ impl Bitmap {
     }
 }
 
-/// The set bits of a [`Bitmap`] at one moment, from which bits can only be removed.
+/// A copy of a [`Bitmap`], whose bits can only be cleared.
 #[derive(Default)]
 pub(crate) struct Snapshot {
     /// Positions and words, descending. The last word is never zero.
@@ -323,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn chunked_is_freed_from_its_front_and_begins_anywhere() {
+    fn chunked_frees_old_chunks_and_starts_at_any_index() {
         let mut list = Chunked::new();
         (0..CHUNK as u64 + 3).for_each(|i| assert_eq!(list.push(i), i));
         list.free_before(CHUNK as u64 - 1);
@@ -341,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn slab_reuses_slots_and_tells_generations_apart() {
+    fn slab_reuses_slots_with_a_new_generation() {
         let mut slab = Slab::default();
         let a = slab.insert('a');
         let old = slab.generation(a);
@@ -381,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn bitmap_takes_no_memory_for_what_is_over() {
+    fn cleared_bits_take_no_memory() {
         let mut bits = Bitmap::default();
         for i in 1 << 50..(1 << 50) + 100_000 {
             bits.put(i, true);

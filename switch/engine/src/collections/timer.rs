@@ -1,11 +1,11 @@
-//! Timer queues. Constant delays need no heap: their entries fall due in insertion order. The owner
-//! of a queue lazily skips entries whose subject has ended meanwhile. This module reads no clock.
-//! Tested beside the code.
+//! Timer queues and a token bucket. Timers with a constant delay need no heap, because they fall
+//! due in insertion order. Nothing cancels a timer: the queue's owner skips stale entries. This
+//! module reads no clock.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
-/// Entries with one constant delay.
+/// A queue of timers that all have the same delay.
 #[derive(Default)]
 pub(crate) struct Fifo<T> {
     entries: VecDeque<(u64, T)>,
@@ -17,7 +17,7 @@ impl<T: Copy> Fifo<T> {
         self.entries.push_back((due_us, entry));
     }
 
-    pub(crate) fn front(&self) -> Option<(u64, T)> {
+    pub(crate) fn first(&self) -> Option<(u64, T)> {
         self.entries.front().copied()
     }
 
@@ -39,33 +39,33 @@ impl<T: Copy> Fifo<T> {
     }
 }
 
-/// Entries with any delay, earliest first; equal times in the order of entry.
+/// A queue of timers with any delay: earliest first, and in insertion order for equal times.
 pub(crate) struct Heap<T> {
     entries: BinaryHeap<Reverse<(u64, u64, T)>>,
-    made: u64,
+    serial: u64,
 }
 
 impl<T: Ord> Default for Heap<T> {
     fn default() -> Self {
-        Self { entries: BinaryHeap::new(), made: 0 }
+        Self { entries: BinaryHeap::new(), serial: 0 }
     }
 }
 
 impl<T: Copy + Ord> Heap<T> {
-    /// Returns a number that no other entry has.
+    /// Adds an entry, and returns its unique serial number.
     pub(crate) fn push(&mut self, key: u64, entry: T) -> u64 {
-        self.made += 1;
-        self.entries.push(Reverse((key, self.made, entry)));
-        self.made
+        self.serial += 1;
+        self.entries.push(Reverse((key, self.serial, entry)));
+        self.serial
     }
 
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Keeps the entries that `keep` wants, given the number from [`Self::push`].
+    /// Keeps the entries that `keep` accepts, given their serial number from [`Self::push`].
     pub(crate) fn retain(&mut self, keep: impl Fn(u64, T) -> bool) {
-        self.entries.retain(|Reverse((_, number, entry))| keep(*number, *entry));
+        self.entries.retain(|Reverse((_, serial, entry))| keep(*serial, *entry));
     }
 
     pub(crate) fn first(&self) -> Option<(u64, T)> {
@@ -112,12 +112,12 @@ impl Budget {
         enough
     }
 
-    /// Returns the token that was just taken.
-    pub(crate) fn give_back(&mut self) {
+    /// Puts back the token that was just taken.
+    pub(crate) fn put_back(&mut self) {
         self.credit += 1_000_000;
     }
 
-    /// When the next token is there.
+    /// Returns the time at which the next token is available, in microseconds.
     pub(crate) fn ready_at(&self) -> u64 {
         let missing = 1_000_000_u64.saturating_sub(self.credit);
         self.at_us + missing.div_ceil(u64::from(self.per_second.max(1)))
@@ -135,7 +135,7 @@ mod tests {
         fifo.push(20, 'b');
         assert_eq!(fifo.pop_due(9), None);
         assert_eq!(fifo.pop_due(15), Some('a'));
-        assert_eq!(fifo.front(), Some((20, 'b')));
+        assert_eq!(fifo.first(), Some((20, 'b')));
     }
 
     #[test]
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn budget_allows_its_rate_and_says_when() {
+    fn budget_limits_the_rate_and_reports_the_next_token() {
         let mut budget = Budget::new(2);
         assert!(budget.take(0) && budget.take(0));
         assert!(!budget.take(0));

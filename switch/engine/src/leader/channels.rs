@@ -1,25 +1,26 @@
-//! Proposes the names, drains and releases of channels.
+//! Validates and proposes changes to channels: names, drains, maintenance windows, and their
+//! release after a restore.
 
 use crate::record::{ChannelDrain, ChannelMaintenance, ChannelNamed, Record};
-use crate::{ChannelName, Engine, Ground, Now, Outputs, RECOVERY, RESTORE, Rejection};
+use crate::{ChannelName, Engine, Now, Outputs, RECOVERY, RESTORE, RejectKind, Rejection};
 use protocol::id::ShortText;
 
 /// The ticket of a record whose result nobody waits for.
 const NO_TICKET: u64 = 0;
-/// The most maintenance windows of a channel.
+/// The maximum number of maintenance windows per channel.
 const WINDOWS_MAX: usize = 64;
 const DAY_MS: u64 = 86_400_000;
 
 impl Engine {
-    /// As [`Self::look_at_channels`]. The leader also proposes the names that the log lacks, ahead
+    /// As [`Self::recheck_channels`]. The leader also proposes the names that the log lacks, ahead
     /// of any record that depends on them.
     pub(crate) fn compare_channels(&mut self, now: Now, out: &mut Outputs) {
-        self.look_at_channels();
+        self.recheck_channels();
         if self.term.is_none() || !self.state.level.names_channels() {
             return;
         }
         for at in 0..self.site.channels.len() {
-            if !self.site.channels[at].naming {
+            if !self.site.channels[at].name_proposed {
                 self.name_channel(at, now, out);
             }
         }
@@ -28,17 +29,17 @@ impl Engine {
     /// Proposes the name of a channel that is new to the log, or was renamed in shard 0.
     fn name_channel(&mut self, at: usize, now: Now, out: &mut Outputs) {
         let channel = &self.config.channels[at];
-        let guide = self.site.shard0.names.of(channel.number).copied();
-        let name = match self.state.names.of(channel.number) {
-            Some(known) => guide.filter(|guide| guide.renames > known.renames),
-            None if !self.site.channels[at].fits => None,
-            None => guide.or_else(|| {
+        let shard0 = self.site.shard0.names.of(channel.id).copied();
+        let name = match self.state.names.of(channel.id) {
+            Some(known) => shard0.filter(|shard0| shard0.renames > known.renames),
+            None if !self.site.channels[at].name_ok => None,
+            None => shard0.or_else(|| {
                 let name = ShortText::new(channel.name.as_bytes())?;
-                Some(ChannelName { channel: channel.number, name, renames: 0 })
+                Some(ChannelName { channel: channel.id, name, renames: 0 })
             }),
         };
         if let Some(name) = name {
-            self.site.channels[at].naming = true;
+            self.site.channels[at].name_proposed = true;
             let operator = ShortText::EMPTY;
             self.propose(now, &Record::ChannelNamed(ChannelNamed { operator, name }), out);
         }
@@ -47,84 +48,81 @@ impl Engine {
     /// Validates an operator's rename of a channel, and returns the new entry.
     pub(super) fn rename_channel(
         &mut self,
-        number: u16,
+        id: u16,
         name: ShortText,
     ) -> Result<ChannelName, Rejection> {
         self.state.level.require(2)?;
         let legal = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
         if name.as_str().splitn(2, ':').any(|part| part.is_empty() || !part.bytes().all(legal)) {
-            return Err(Ground::Invalid.because("a channel's name: 1 to 32 of a-z, 0-9 and -"));
+            return Err(RejectKind::Invalid.because("a channel's name: 1 to 32 of a-z, 0-9 and -"));
         }
-        let Some(known) = self.state.names.of(number) else {
-            return Err(Ground::NoChannel.because(format!("there is no channel {number}")));
+        let Some(known) = self.state.names.of(id) else {
+            return Err(RejectKind::NoChannel.because(format!("there is no channel {id}")));
         };
         let ((name, set), (_, mut suffixes)) =
             (ChannelName::split(name.as_str()), ChannelName::split(known.name.as_str()));
         if !set.is_empty() && set != suffixes {
-            self.check_move(number, suffixes)?;
+            self.check_move(id, suffixes)?;
             // No configuration could match it, and a channel moves only once.
             if set.trim_start_matches(':').len() > 16 {
-                return Err(Ground::Invalid.because("an account_set has at most 16 characters"));
+                return Err(RejectKind::Invalid.because("an account_set has at most 16 characters"));
             }
             suffixes = set;
         }
         let Some(name) = ShortText::new(format!("{name}{suffixes}").as_bytes()) else {
             let max = 32 - suffixes.len();
-            return Err(
-                Ground::Invalid.because(format!("this channel's name: at most {max} characters"))
-            );
+            return Err(RejectKind::Invalid
+                .because(format!("this channel's name: at most {max} characters")));
         };
         if let Some(other) = self.state.names.iter().find(|other| other.name == name) {
-            return match other.channel == number {
+            return match other.channel == id {
                 true => {
-                    Err(Ground::ChannelName
-                        .because(format!("channel {number} already has this name")))
+                    Err(RejectKind::ChannelName
+                        .because(format!("channel {id} already has this name")))
                 }
-                false => Err(Ground::ChannelName.because(format!(
+                false => Err(RejectKind::ChannelName.because(format!(
                     "{name} is the name of channel {}, and a channel ID must keep its provider. \
                      Restore the original IDs in [[channels]]",
                     other.channel
                 ))),
             };
         }
-        let renamed = ChannelName { channel: number, name, renames: known.renames + 1 };
-        let live = self.live_channel(number).ok_or(Ground::NoChannel)?;
-        if std::mem::replace(&mut live.naming, true) {
-            return Err(Ground::Busy.because("the channel is being renamed; retry"));
+        let renamed = ChannelName { channel: id, name, renames: known.renames + 1 };
+        let live = self.live_channel(id).ok_or(RejectKind::NoChannel)?;
+        if std::mem::replace(&mut live.name_proposed, true) {
+            return Err(RejectKind::Busy.because("the channel is being renamed; retry"));
         }
         Ok(renamed)
     }
 
     /// Checks that a channel may move into a named set of accounts. A restore can lose the move,
-    /// and then only a card channel's terminals still tell which accounts it has charged.
-    fn check_move(&self, number: u16, old_suffixes: &str) -> Result<(), Rejection> {
+    /// and then only a card channel's terminals still show which accounts it has charged.
+    fn check_move(&self, id: u16, old_suffixes: &str) -> Result<(), Rejection> {
         self.state.level.check_account_sets()?;
         let mut channels = self.config.channels.iter();
-        if !old_suffixes.is_empty()
-            || !channels.any(|it| it.number == number && it.cards().is_some())
-        {
-            return Err(Ground::Invalid.because(
+        if !old_suffixes.is_empty() || !channels.any(|it| it.id == id && it.cards().is_some()) {
+            return Err(RejectKind::Invalid.because(
                 "only a card channel without an account_set can get one: add a new channel instead",
             ));
         }
-        if self.window().channels().next().is_some() {
-            return Err(Ground::RestoreStep.because(
+        if self.restore_window().channels().next().is_some() {
+            return Err(RejectKind::RestoreStep.because(
                 "a channel keeps its account_set until every restore window is finished",
             ));
         }
         Ok(())
     }
 
-    /// An uncommitted command may be ending the same hold. A second end would then lift the
-    /// operator's drain that takes its place.
+    /// Rejects the end of a hold while an uncommitted command may be ending it too. The second end
+    /// would lift the operator's drain that replaces the hold.
     pub(super) fn check_end_of_hold(&self) -> Result<(), Rejection> {
         if self.state.drains.has_drain_under_hold() && !self.leader.tickets.is_empty() {
-            return Err(Ground::Busy.because("another command is being committed; retry"));
+            return Err(RejectKind::Busy.because("another command is being committed; retry"));
         }
         Ok(())
     }
 
-    /// Proposes the records of a release except the last, which it returns. That one opens all
+    /// Proposes the records of a release except the last, which it returns. The last opens all
     /// channels, so a release is atomic even if its block is split.
     pub(super) fn release_channels(
         &mut self,
@@ -147,20 +145,20 @@ impl Engine {
     /// release of a single channel.
     pub(super) fn end_restore_drain(
         &mut self,
-        wish: &ChannelDrain,
+        drain: &ChannelDrain,
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Rejection> {
-        if !self.state.drains.by(RESTORE).any(|channel| channel == wish.channel) {
+        if !self.state.drains.by(RESTORE).any(|channel| channel == drain.channel) {
             return Ok(());
         }
-        if !wish.drained {
-            return Err(Ground::ReleaseTogether.because(
+        if !drain.drained {
+            return Err(RejectKind::ReleaseTogether.because(
                 "after a restore, use `payswitch admin restore resume`: with only some \
                  channels, a retried payment could be charged twice",
             ));
         }
-        self.propose_drain(ChannelDrain { drained: false, ..*wish }, now, out);
+        self.propose_drain(ChannelDrain { drained: false, ..*drain }, now, out);
         Ok(())
     }
 
@@ -169,7 +167,7 @@ impl Engine {
         self.propose(now, &Record::ChannelDrain(record), out);
     }
 
-    /// The limits on a window's times catch a mistyped month or year.
+    /// Validates maintenance windows. The limits on their times catch a mistyped month or year.
     pub(super) fn check_maintenance(
         &self,
         change: &ChannelMaintenance,
@@ -178,14 +176,14 @@ impl Engine {
         self.state.level.require(11)?;
         let ChannelMaintenance { channel, scheduled, ref periods, .. } = *change;
         if scheduled && !self.is_configured(channel) {
-            return Err(Ground::NoChannel.because(format!("there is no channel {channel}")));
+            return Err(RejectKind::NoChannel.because(format!("there is no channel {channel}")));
         }
         let known =
             Vec::from_iter(self.state.drains.maintenance.of(channel, now_ms).map(|it| it.0));
         let mut new = periods.iter().filter(|it| !known.contains(it));
         let total = if scheduled { known.len() + new.clone().count() } else { 0 };
         if periods.is_empty() || total.max(periods.len()) > WINDOWS_MAX {
-            return Err(Ground::Invalid
+            return Err(RejectKind::Invalid
                 .because(format!("expected 1 to {WINDOWS_MAX} windows for a channel")));
         }
         let problem = new.find_map(|&(start, end)| match end.saturating_sub(start) {
@@ -195,17 +193,17 @@ impl Engine {
             length if length > 7 * DAY_MS => Some("a window may last at most 7 days"),
             _ => (start > now_ms + 365 * DAY_MS).then_some("a window must start within a year"),
         });
-        problem.map_or(Ok(()), |problem| Err(Ground::Invalid.because(problem)))
+        problem.map_or(Ok(()), |problem| Err(RejectKind::Invalid.because(problem)))
     }
 
-    /// Validates a command. One that changes nothing is recorded too: its opposite may be proposed
-    /// and not yet applied.
-    pub(super) fn judge_channel_drain(&self, wish: &ChannelDrain) -> Result<(), Rejection> {
+    /// Validates a drain or undrain. One that changes nothing is recorded too: its opposite may be
+    /// proposed and not yet applied.
+    pub(super) fn check_channel_drain(&self, drain: &ChannelDrain) -> Result<(), Rejection> {
         self.state.level.require(6)?;
-        let ChannelDrain { channel, drained, .. } = *wish;
+        let ChannelDrain { channel, drained, .. } = *drain;
         let is_held = self.state.drains.by(RECOVERY).any(|held| held == channel);
         if !drained && is_held && self.state.restore.is_open(channel) {
-            return Err(Ground::HeldUntilFinish.because(format!(
+            return Err(RejectKind::HeldUntilFinish.because(format!(
                 "channel {channel} stays held: in a restore window, undrain lifts only an \
                  operator's drain. Import the channel's list, then run `payswitch admin restore \
                  finish {channel}` (docs/operate/backup.md#finish)"
@@ -214,7 +212,7 @@ impl Engine {
         // A channel that has left the configuration can still be undrained.
         match self.is_configured(channel) || self.drain_of(channel).is_some() {
             true => Ok(()),
-            false => Err(Ground::NoChannel.because(format!("there is no channel {channel}"))),
+            false => Err(RejectKind::NoChannel.because(format!("there is no channel {channel}"))),
         }
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! Only a bug can fail it, so it derives its facts again instead of trusting its callers. It runs
 //! in release builds, and rejects one operation: a committed violation would move money wrongly, or
-//! stop every replica at every start. Tested in `tests/rules/requests/invariants.rs`.
+//! stop every replica at every start.
 
-use super::Refused;
+use super::Rejected;
 use crate::Engine;
 use crate::order::{AttemptState, CancelCause, FollowUpKind, PayFlags};
 use crate::output::{AlarmKind, Outputs, raise};
@@ -18,7 +18,7 @@ impl Engine {
         (sequence, kind, attempt, minor): (u64, FollowUpKind, u8, i64),
         ordinal: u8,
         out: &mut Outputs,
-    ) -> Result<Amount, Refused> {
+    ) -> Result<Amount, Rejected> {
         let is_new = self.refunds_of(sequence).all(|(_, it)| it.ordinal != ordinal);
         let fits = i128::from(minor) <= self.refundable(sequence, kind, attempt);
         let amount = Amount::new(minor).filter(|_| is_new && fits || self.is_mutated());
@@ -52,16 +52,17 @@ impl Engine {
             ) => {
                 // Replicas validate the record against these totals.
                 let totals = [order.refunded, order.reserved, order.reserving];
-                i128::from(order.counted()) - listed.max(totals.into_iter().map(i128::from).sum())
+                i128::from(order.effective_amount())
+                    - listed.max(totals.into_iter().map(i128::from).sum())
             }
             (FollowUpKind::Share, Some(AttemptState::Succeeded)) if is_frozen => {
                 let shares =
                     self.follow_ups(sequence, kind).filter(|it| it.state != RefundState::Failed);
                 let shared: i128 = shares.map(|it| i128::from(it.amount)).sum();
-                i128::from(order.counted()) - listed - shared
+                i128::from(order.effective_amount()) - listed - shared
             }
             (FollowUpKind::Finish, Some(AttemptState::Succeeded)) if is_frozen => {
-                i128::from(order.counted())
+                i128::from(order.effective_amount())
             }
             _ => 0,
         }
@@ -73,18 +74,18 @@ impl Engine {
         sequence: u64,
         ordinal: u8,
         out: &mut Outputs,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), Rejected> {
         let order = &self.state.orders[sequence];
         let mut earlier =
             (1..order.attempt.ordinal).map(|at| self.state.orders.attempt(sequence, at));
         let holds = earlier.all(|attempt| attempt.is_some_and(|it| is_unpaid(it.state)))
             && order.attempt.state != AttemptState::Succeeded
-            && is_unpaid(order.live.becomes.unwrap_or(order.attempt.state))
-            && !(order.live.starting || order.live.settling || order.state.is_final());
+            && is_unpaid(order.live.next_state.unwrap_or(order.attempt.state))
+            && !(order.live.starting || order.live.finalizing || order.state.is_final());
         if holds || self.is_mutated() { Ok(()) } else { Err(violated(sequence, ordinal, out)) }
     }
 
-    /// Mutations must get past these checks, to test the independent ones of model and simulation.
+    /// Whether a test has injected a bug. It must pass here, to test the model's own checks.
     pub(crate) fn is_mutated(&self) -> bool {
         self.mutation.is_some_and(|rule| self.mutated(rule))
     }
@@ -95,7 +96,7 @@ fn is_unpaid(state: AttemptState) -> bool {
 }
 
 #[cold]
-fn violated(sequence: u64, ordinal: u8, out: &mut Outputs) -> Refused {
+fn violated(sequence: u64, ordinal: u8, out: &mut Outputs) -> Rejected {
     raise(out, AlarmKind::InvariantViolated, sequence, ordinal);
     Code::Internal.into()
 }

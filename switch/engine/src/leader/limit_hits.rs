@@ -1,7 +1,7 @@
 //! Finds the merchants that keep hitting a limit. This is volatile state of the leader, and it
 //! allocates nothing, because a merchant can cause any number of rejections.
 
-use super::Refused;
+use super::Rejected;
 use crate::{Engine, Now};
 use protocol::code::Code;
 use protocol::id::MchId;
@@ -9,7 +9,7 @@ use protocol::id::MchId;
 const PERIOD_MS: u64 = 5_000;
 /// How long a rejection is remembered.
 const WINDOW_MS: u64 = u64::BITS as u64 * PERIOD_MS;
-/// One burst can touch two periods.
+/// The periods with rejections before a merchant is reported. A single burst can span two.
 const PERIODS_MIN: u32 = 3;
 
 /// The periods in which a limit has rejected a merchant's requests.
@@ -21,11 +21,12 @@ pub(crate) struct Hits {
 }
 
 impl Hits {
-    /// Adds a rejection, and returns whether they keep coming.
+    /// Records a rejection, and returns whether the merchant keeps hitting the limit.
     fn add(&mut self, at_ms: u64) -> bool {
         let period = at_ms / PERIOD_MS;
-        let passed = period.abs_diff(std::mem::replace(&mut self.newest, period));
-        self.periods = if passed < u64::from(u64::BITS) { (self.periods << passed) | 1 } else { 1 };
+        let elapsed = period.abs_diff(std::mem::replace(&mut self.newest, period));
+        self.periods =
+            if elapsed < u64::from(u64::BITS) { (self.periods << elapsed) | 1 } else { 1 };
         self.periods.count_ones() >= PERIODS_MIN
     }
 }
@@ -37,12 +38,12 @@ pub struct LimitHit {
     pub mch_id: MchId,
     /// The limit's name.
     pub limit: &'static str,
-    /// Unix milliseconds.
+    /// The time of the rejection, in Unix milliseconds.
     pub at_ms: u64,
 }
 
 impl LimitHit {
-    /// Whether it is still worth showing.
+    /// Whether the rejection is recent enough to report.
     pub fn is_recent(&self, now_ms: u64) -> bool {
         now_ms < self.at_ms + WINDOW_MS
     }
@@ -59,10 +60,10 @@ impl Engine {
         limit: &'static str,
         retry_ms: u32,
         now: Now,
-    ) -> Refused {
+    ) -> Rejected {
         self.note_hit(merchant, limit, now);
         let merchant = &self.state.merchants.at(merchant).merchant;
-        Refused(Code::RateLimited, merchant.retry_ms(retry_ms, now.wall_us / 1000))
+        Rejected(Code::RateLimited, merchant.retry_ms(retry_ms, now.wall_us / 1000))
     }
 
     /// Notes a rejected payment if a limit on amounts is the cause.
@@ -81,7 +82,7 @@ impl Engine {
             return;
         }
         let mch_id = entry.merchant.mch_id;
-        // Its own slot, or else an empty one, or else the oldest.
+        // Use the merchant's own slot, or else an empty one, or else the oldest.
         let slot = self.leader.limit_hits.iter_mut().min_by_key(|slot| match slot {
             Some(hit) => (hit.mch_id != mch_id, hit.at_ms),
             None => (true, 0),

@@ -1,14 +1,15 @@
-//! Request handlers, and the data that ends with a leadership.
+//! The leader's request handlers, and the volatile state that it drops when it steps down.
 //!
 //! Handlers read the committed state and the leader's own proposals. They change [`Leader`], the
 //! site's counters and the outputs. To change the state they propose a record; `state/apply/` calls
-//! them again once it commits. Tested in `tests/rules/`.
+//! them again once it commits.
 
 mod cancel;
 mod channels;
 pub(crate) mod checkout;
 pub(crate) mod events;
 mod invariants;
+mod leader_change;
 pub(crate) mod limit_hits;
 pub(crate) mod pay;
 mod postponed;
@@ -19,18 +20,17 @@ pub(crate) mod response;
 pub(crate) mod restore;
 mod send;
 pub(crate) mod staff;
-mod takeover;
 mod waiter;
 
 pub(crate) use postponed::Postponed;
-pub(crate) use response::transitions::{Asked, Facts, Step};
-pub(crate) use response::{Statement, decline_reason, is_answer};
-pub(crate) use restore::screen::named;
+pub(crate) use response::transitions::{AttemptOp, Facts, Step};
+pub(crate) use response::{Statement, decline_reason, is_response};
+pub(crate) use restore::screen::named_order;
 pub(crate) use waiter::Owner;
 
 use crate::collections::Snapshot;
 use crate::input::{Evidence, Now, Origin, Waiter};
-use crate::output::{Delay, NotDone, Outputs, Reply};
+use crate::output::{AdminError, Delay, Outputs, Reply};
 use crate::record::Record;
 use crate::state::{Gcra, Traces};
 use crate::{Engine, Level, Mutation, Namespace};
@@ -50,8 +50,7 @@ use staff::merchants::ProposedEntry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use waiter::Waiters;
 
-/// The state that ends with a leadership. A step-down replaces it whole, so that no field can be
-/// forgotten.
+/// The leader's volatile state. A step-down replaces it whole, so that no field is forgotten.
 #[derive(Default)]
 pub(super) struct Leader {
     pub(super) waiters: Waiters,
@@ -61,37 +60,37 @@ pub(super) struct Leader {
     pub(super) untouched: Snapshot,
     /// The packed IDs of requests whose response a former leader will forward.
     pub(super) inherited: BTreeSet<u64>,
-    /// A former leader may yet list its card purchases, so all started ones count as inherited.
+    /// Whether a former leader may yet list its card purchases. All started ones count as
+    /// inherited.
     awaits_list: bool,
     /// The responses to card purchases whose outcome is only proposed, by payment.
     uncommitted: BTreeMap<u64, Evidence>,
-    /// Payments whose offer is lost, or was due at a former leader and has not arrived.
+    /// Payments whose offer is lost, or was expected by a former leader and has not arrived.
     pub(super) interrupted: BTreeSet<u64>,
     pub(super) retries: Retries,
     /// Authorisations that are not final, including proposed ones.
     pub(super) authorisations: BTreeSet<u64>,
     pub(super) payer_usage: PayerUsage,
-    /// What each merchant has used of its rate for creating links.
+    /// Each merchant's rate limiter for creating payment links.
     pub(super) link_rates: BTreeMap<u32, Gcra>,
-    /// The same for cancelling unknown order IDs.
+    /// Each merchant's rate limiter for cancelling unknown order IDs.
     pub(super) tombstone_rates: BTreeMap<u32, Gcra>,
     pub(super) limit_hits: LimitHits,
     pub(super) unlogged: Unlogged,
-    /// Sites whose drain this leader has proposed, a bit per number.
+    /// Sites whose drain this leader has proposed, one bit per site ID.
     pub(super) draining: u64,
-    /// H records that are proposed.
+    /// The number of proposed records that suspend or resume a merchant.
     pub(super) suspensions: u32,
-    /// The owners of proposed O records, in log order.
+    /// The merchants of proposed settings records (`None` for the shard's), in log order.
     pub(super) edits: VecDeque<Option<MchId>>,
     /// Merchants' entries that are proposed, in log order.
     pub(super) entries: VecDeque<ProposedEntry>,
     pub(super) tombstones: BTreeMap<[u8; 16], ProposedTombstone>,
-    /// Operators waiting for their record, in log order.
+    /// The tickets of the operators' commands that await their commit, in log order.
     pub(super) tickets: VecDeque<u64>,
-    /// Statements that came while another outcome of their attempt or refund
-    /// was proposed and that might contradict it.
+    /// Responses that might contradict a proposed outcome of their attempt or refund.
     pub(super) deferred: Vec<Deferred>,
-    /// Work that waits for an outcome that may settle its payment.
+    /// Work that waits for the commit of an outcome that may make its payment final.
     pub(super) postponed: Vec<Postponed>,
     /// The providers' refund totals that wait for an open refund, by payment.
     pub(super) refunded_totals: BTreeMap<u64, i64>,
@@ -99,35 +98,34 @@ pub(super) struct Leader {
     pub(super) abandoned: Abandoned,
     /// The trace numbers that are taken, proposals included.
     pub(super) traces: Traces,
-    /// Payments that have taken one lately, oldest first.
-    pub(super) at_host: VecDeque<u64>,
-    /// A handover to a site of an earlier version is planned.
+    /// The payments that have recently taken a trace number, oldest first.
+    pub(super) at_acquirer: VecDeque<u64>,
+    /// Whether a handover to a site of an earlier version is planned.
     pub(super) winds_down: bool,
-    /// Nothing can be sent to providers now.
+    /// Whether the leader lacks its lease, and so can send nothing to providers.
     lacks_lease: bool,
 }
 
-/// A refusal code and the retry delay in milliseconds (0: a retry does not help, or the delay is
-/// unknown).
+/// A rejection's code and its retry delay in milliseconds. The delay is 0 if it is unknown, or if a
+/// retry does not help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Refused(pub(crate) Code, pub(crate) u32);
+pub(super) struct Rejected(pub(crate) Code, pub(crate) u32);
 
-impl From<Code> for Refused {
+impl From<Code> for Rejected {
     fn from(code: Code) -> Self {
         Self(code, 0)
     }
 }
 
-impl Refused {
-    /// The refusal as an answer.
+impl Rejected {
     pub(super) fn reply(self, waiter: Waiter) -> Reply {
-        Reply::refusal(waiter, self.0, self.1)
+        Reply::rejection(waiter, self.0, self.1)
     }
 }
 
-/// The refusal for a request about a record that is not durable yet, if the request cannot wait for
-/// the commit: too many requests wait already, or the record is another request's.
-pub(super) const TOO_MANY_ASK: Refused = Refused(Code::Overloaded, BUSY_RETRY_MS);
+/// The rejection for a request about a record that is not durable yet, if the request cannot wait
+/// for the commit: too many requests wait already, or the record is another request's.
+pub(super) const CANNOT_WAIT: Rejected = Rejected(Code::Overloaded, BUSY_RETRY_MS);
 
 /// Retry delay when a channel or queue is full or down, milliseconds.
 pub(super) const BUSY_RETRY_MS: u32 = 200;
@@ -143,57 +141,57 @@ impl Engine {
         if self.leader.lacks_lease { Err(Code::NotLeader) } else { Ok(()) }
     }
 
-    /// Leadership begins: everything open is in doubt, volatile views start
-    /// from what the log says.
+    /// Begins a term as leader. All open work is in doubt, and volatile state starts from the log.
     pub(super) fn lead(&mut self, term: u64, now: Now, out: &mut Outputs) {
         debug_assert_eq!(self.state.orders.len(), self.state.orders.committed);
         self.state.clear_leader_fields(usize::MAX);
         (self.term, self.site.last_term) = (Some(term), Some(term));
-        // A leader asks about everything that is open.
+        // A new leader queries everything that is open anyway.
         self.site.late_successes.clear();
         self.state.reset_admission();
         self.leader.traces = self.state.traces.clone();
         self.compare_channels(now, out);
-        self.begin_takeover(now, out);
+        self.begin_resuming(now, out);
         // A new leader does not know who has which event: all of them are offered.
         self.rescan_events();
-        self.work_due(now, out);
+        self.run_due(now, out);
     }
 
-    /// Leadership ends: forget what was proposed and who waits.
+    /// Ends a term as leader: drops the proposals and rejects the waiting requests.
     pub(super) fn step_down(&mut self, out: &mut Outputs) {
         if self.term.take().is_none() {
             return;
         }
         self.leader
             .waiters
-            .drain_all(|waiter| out.replies.push(Reply::refusal(waiter, Code::NotLeader, 0)));
-        self.forget_proposed_shut(out);
-        self.refuse_postponed(out);
+            .drain_all(|waiter| out.replies.push(Reply::rejection(waiter, Code::NotLeader, 0)));
+        self.drop_proposed_tombstones(out);
+        self.reject_postponed(out);
         self.leader.probes.step_down(out);
-        self.give_up_deferred(out);
+        self.drop_deferred(out);
         self.give_up_contradictions(out);
         if self.mutated(Mutation::StepDownKeepsProposals) {
             return;
         }
         self.state.roll_back();
-        self.state.clear_leader_fields(self.config.takeover_slice);
+        self.state.clear_leader_fields(self.config.leader_change_batch);
         for (channel, config) in self.site.channels.iter_mut().zip(&self.config.channels) {
             channel.backlog = Backlog::new(config);
             (channel.in_flight, channel.charges) = (0, 0);
             channel.silent_us = None;
-            channel.naming = false;
+            channel.name_proposed = false;
             channel.replies.clear();
             channel.slow_replies.clear();
             channel.ready.clear();
         }
-        self.forget_offers();
+        self.reset_delivery();
         let ended = std::mem::take(&mut self.leader);
-        out.admin.extend(ended.tickets.into_iter().map(|ticket| (ticket, Err(NotDone::Moved))));
+        out.admin
+            .extend(ended.tickets.into_iter().map(|ticket| (ticket, Err(AdminError::NotLeader))));
     }
 
     /// The merchant's index in the directory. Fails unless this replica leads in the request's term.
-    pub(super) fn merchant_of(&self, origin: &Origin) -> Result<u32, Refused> {
+    pub(super) fn merchant_of(&self, origin: &Origin) -> Result<u32, Rejected> {
         // The leader of a term in between may have rejected another copy of the request.
         let is_stale = origin.term != 0 && self.term != Some(origin.term);
         if self.term.is_none() || is_stale && !self.mutated(Mutation::StaleForwardExecutes) {
@@ -205,13 +203,13 @@ impl Engine {
         self.state.merchants.find(&origin.mch_id).ok_or(Code::UnknownMerchant.into())
     }
 
-    /// A merchant's order by either number.
+    /// Finds a merchant's payment by order ID or transaction ID, and returns its sequence.
     pub(super) fn find_order(
         &self,
         merchant: u32,
         order: &OrderRef,
         digest: &[u8; 16],
-    ) -> Result<u64, Refused> {
+    ) -> Result<u64, Rejected> {
         let found = match order {
             OrderRef::OutTradeNo(no) => self.state.orders.find(digest, merchant, no),
             OrderRef::TransactionId(id) => self.sequence_of(*id).filter(|sequence| {
@@ -231,7 +229,7 @@ impl Engine {
 
     /// When [`crate::Input::Tick`] is wanted next, monotonic microseconds.
     pub fn next_due(&self) -> Option<u64> {
-        if self.is_walking() {
+        if self.is_changing_role() {
             return Some(self.now.mono_us);
         }
         self.term?;
@@ -239,15 +237,16 @@ impl Engine {
             .site
             .channels
             .iter()
-            .flat_map(|it| [it.replies.front(), it.slow_replies.front()])
+            .flat_map(|it| [it.replies.first(), it.slow_replies.first()])
             .flatten();
-        // Where there is no room the next answer makes some.
+        // A full channel needs no timer, because its next response frees capacity.
         let ready =
             self.site.channels.iter().zip(&self.config.channels).filter_map(|(channel, config)| {
-                let room = channel.up && channel.fits && channel.in_flight < config.in_flight_max;
+                let usable =
+                    channel.up && channel.name_ok && channel.in_flight < config.in_flight_max;
                 let due_us =
                     channel.ready.first().map(|_| 0).or_else(|| channel.backlog.next_due());
-                due_us.filter(|_| room).map(|due_us| due_us.max(channel.budget.ready_at()))
+                due_us.filter(|_| usable).map(|due_us| due_us.max(channel.budget.ready_at()))
             });
         let (waiters, outbox) = (self.leader.waiters.next_due(), self.events_due());
         [waiters, outbox, self.leader.resolver.next_due(), self.leader.contradictions.next_due()]
@@ -263,16 +262,16 @@ impl Engine {
 
     pub(crate) fn tick(&mut self, now: Now, out: &mut Outputs) {
         if self.term.is_none() {
-            return self.state.clear_leader_fields(self.config.takeover_slice);
+            return self.state.clear_leader_fields(self.config.leader_change_batch);
         }
-        self.continue_takeover(now, out);
-        self.waits_over(now, out);
+        self.continue_resuming(now, out);
+        self.expire_waits(now, out);
         self.reply_timeouts(now, out);
         self.send_due_retries(now, out);
-        // A backlog of polls would leave it no budget.
+        // This comes first, because a backlog of polls would leave it no budget.
         self.close_abandoned(now, out);
-        self.work_due(now, out);
-        self.ask_again_due(now, out);
+        self.run_due(now, out);
+        self.query_contradictions(now, out);
         self.deliver_due(now, out);
         self.run_probes(now, out);
     }
@@ -301,7 +300,7 @@ impl Engine {
             _ => None,
         };
         let is_wallet = |(method, channel)| {
-            method != Method::Card && self.service(channel).is_some_and(|it| it.cards.is_none())
+            method != Method::Card && self.provider(channel).is_some_and(|it| it.cards.is_none())
         };
         if payment.is_some_and(is_wallet) { Delay::Short } else { Delay::None }
     }

@@ -1,19 +1,19 @@
-//! Merchants' queries. Those that watch wait for an open payment or refund, as a retry does.
+//! Handles merchants' queries. A watch is a query that waits for a payment or refund to change.
 //!
-//! Such a query takes nothing from the merchant's rate. It reads no disk and asks no channel, and
-//! the room for waiters bounds how many there are. One that cannot wait is an ordinary query.
-//! Tested in `tests/rules/requests/watches.rs`.
+//! A watch does not count towards the merchant's rate limit. It reads no disk and queries no
+//! channel, and the limit on waiters bounds the number of watches. A watch that cannot wait is an
+//! ordinary query.
 
-use super::{Owner, Refused, TOO_MANY_ASK};
+use super::{CANNOT_WAIT, Owner, Rejected};
 use crate::Engine;
 use crate::input::{Now, OrderInput, Origin, QueryRefundInput};
-use crate::leader::cancel::tombstones::Asker;
+use crate::leader::cancel::tombstones::Caller;
 use crate::output::{Outputs, Reply};
 use protocol::code::{Code, RefundState};
 use protocol::message::{LongPoll, OrderRef};
 
 impl Engine {
-    /// Whether the query waits now.
+    /// Makes the query wait for an open payment. Returns whether it waits.
     fn watch_order(&mut self, query: &OrderInput, now: Now, out: &mut Outputs) -> bool {
         let found = self.watchable(&query.origin, (&query.order, &query.digest), now);
         let open = found.filter(|sequence| {
@@ -26,7 +26,7 @@ impl Engine {
         })
     }
 
-    /// Whether the query waits now.
+    /// Makes the query wait for an open refund. Returns whether it waits.
     pub(super) fn watch_refund(
         &mut self,
         query: &QueryRefundInput,
@@ -34,17 +34,17 @@ impl Engine {
         out: &mut Outputs,
     ) -> bool {
         let found = self.watchable(&query.origin, (&query.order, &query.digest), now);
-        let place = found.and_then(|sequence| self.find_queried(sequence, query));
-        let open = place.filter(|place| {
-            let state = self.state.orders.refunds.get(*place).map(|refund| refund.state);
+        let slot = found.and_then(|sequence| self.find_queried(sequence, query));
+        let open = slot.filter(|slot| {
+            let state = self.state.orders.refunds.get(*slot).map(|refund| refund.state);
             matches!(state, Some(RefundState::Processing | RefundState::Manual))
         });
-        open.is_some_and(|place| {
-            self.attach_watch(Owner::Refund(place), (&query.origin, query.known_state), now, out)
+        open.is_some_and(|slot| {
+            self.attach_watch(Owner::Refund(slot), (&query.origin, query.known_state), now, out)
         })
     }
 
-    /// The payment, unless its merchant is forbidden to query.
+    /// Returns the payment's sequence, unless its merchant is forbidden to query.
     fn watchable(
         &self,
         origin: &Origin,
@@ -72,7 +72,7 @@ impl Engine {
                 && self.attach(owner, origin.waiter, origin.wait_us, false, now);
         }
         if !self.may_watch(owner) {
-            // Nobody tells the engine that a caller has left, and the oldest most likely has.
+            // The engine does not learn when a caller leaves, and the oldest most likely has.
             self.end_oldest_watch(owner, out);
         }
         let hold_us = match self.reported_state(owner) == known_state {
@@ -85,7 +85,7 @@ impl Engine {
     fn reported_state(&self, owner: Owner) -> Option<u8> {
         match owner {
             Owner::Order(sequence) => Some(self.state_and_offer(sequence).0.wire()),
-            Owner::Refund(place) => self.state.orders.refunds.get(place).map(|it| it.state.wire()),
+            Owner::Refund(slot) => self.state.orders.refunds.get(slot).map(|it| it.state.wire()),
         }
     }
 
@@ -99,43 +99,44 @@ impl Engine {
         {
             let reply = self.profile(query, (checkout, currency), now);
             let reply = reply.map(|reply| self.with_link(reply, query));
-            return out.replies.push(reply.unwrap_or_else(|refused| refused.reply(waiter)));
+            return out.replies.push(reply.unwrap_or_else(|rejected| rejected.reply(waiter)));
         }
         let found = self
             .take_query_rate(&query.origin, query.prepaid, now)
             .and_then(|merchant| self.find_order(merchant, &query.order, &query.digest))
             .and_then(|sequence| self.require_try(&query.origin, sequence));
-        if let (Err(Refused(Code::OrderNotFound, _)), OrderRef::OutTradeNo(no)) =
+        if let (Err(Rejected(Code::OrderNotFound, _)), OrderRef::OutTradeNo(no)) =
             (found, &query.order)
         {
-            let told = self.tell_shut((&query.digest, no), Asker::of_query(query), now, out);
-            return told.unwrap_or_else(|refused| out.replies.push(refused.reply(waiter)));
+            let result =
+                self.reply_already_closed((&query.digest, no), Caller::of_query(query), now, out);
+            return result.unwrap_or_else(|rejected| out.replies.push(rejected.reply(waiter)));
         }
         match found {
             Ok(sequence) => {
                 self.keep_polling(sequence, now);
                 if query.refresh {
-                    self.ask_soon(sequence, now, out);
+                    self.query_soon(sequence, now, out);
                 }
                 let owner = Owner::Order(sequence);
                 let reply = if self.is_durable(owner) {
                     Reply { waiter, body: self.order_body(sequence, Code::Ok, false) }
-                } else if self.hold(owner, waiter, false, now) {
+                } else if self.wait_for_commit(owner, waiter, false, now) {
                     return;
                 } else {
-                    TOO_MANY_ASK.reply(waiter)
+                    CANNOT_WAIT.reply(waiter)
                 };
                 out.replies.push(reply);
             }
-            Err(refused) => out.replies.push(refused.reply(waiter)),
+            Err(rejected) => out.replies.push(rejected.reply(waiter)),
         }
     }
 
-    /// Takes the rate of a query before it waits for the store, so that the merchant's rate limit
-    /// also bounds disk reads. Returns `false` if the query was refused.
+    /// Applies the rate limit to a query before it waits for the history, so that the limit also
+    /// bounds disk reads. Returns `false` if the query was rejected.
     pub fn prepay_query(&mut self, origin: &Origin, now: Now, out: &mut Outputs) -> bool {
         let taken = self.take_query_rate(origin, false, now);
-        taken.map_err(|refused| out.replies.push(refused.reply(origin.waiter))).is_ok()
+        taken.map_err(|rejected| out.replies.push(rejected.reply(origin.waiter))).is_ok()
     }
 
     pub(super) fn take_query_rate(
@@ -143,9 +144,9 @@ impl Engine {
         origin: &Origin,
         prepaid: bool,
         now: Now,
-    ) -> Result<u32, Refused> {
+    ) -> Result<u32, Rejected> {
         let merchant = self.merchant_of(origin)?;
-        // The HTTP servers limit payers' queries.
+        // The HTTP API servers limit payers' queries.
         if prepaid || origin.is_payer() {
             return Ok(merchant);
         }

@@ -13,7 +13,7 @@ impl Engine {
         self.send(attempt.channel, sequence, Operation::Charge, attempt.ordinal, out);
     }
 
-    /// Emits a request about an attempt, whose answer may be as old as the attempt.
+    /// Emits a request in [`Phase::Open`], whose response may be as old as the attempt.
     pub(super) fn send(
         &self,
         channel: u16,
@@ -22,11 +22,11 @@ impl Engine {
         ordinal: u8,
         out: &mut Outputs,
     ) {
-        self.send_in(Phase::Open, channel, (sequence, ordinal), operation, out);
+        self.send_in_phase(Phase::Open, channel, (sequence, ordinal), operation, out);
     }
 
     /// Emits a request about an attempt that is in this phase.
-    pub(super) fn send_in(
+    pub(super) fn send_in_phase(
         &self,
         phase: Phase,
         channel: u16,
@@ -59,13 +59,13 @@ impl Engine {
             },
             request: ChannelRequest {
                 kind,
-                charge_no: self.state.orders.charge_number(sequence, ordinal),
+                charge_no: self.state.orders.charge_id(sequence, ordinal),
                 refund_no: None,
                 amount,
                 currency: order.currency,
                 time_expire_ms: order.time_expire_ms,
             },
-            service: self.ask_service(channel, sequence, operation, ordinal),
+            provider: self.request_data(channel, sequence, operation, ordinal),
         });
     }
 }

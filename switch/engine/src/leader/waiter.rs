@@ -1,6 +1,6 @@
 //! Requests that wait for an outcome: bounded per payment, each with a deadline.
 //!
-//! This module knows payments only as owners of waiters. Tested through the engine.
+//! A waiter's *owner* is the payment or refund that it waits for.
 
 use crate::Engine;
 use crate::collections::{Fifo, Heap, NIL, Slab};
@@ -13,7 +13,7 @@ use protocol::message::kind;
 /// The payment or refund whose outcome a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
-    /// A payment.
+    /// A payment, by its sequence.
     Order(u64),
     /// A refund, by its slab index.
     Refund(u32),
@@ -23,14 +23,13 @@ pub(crate) enum Owner {
 pub(crate) struct Wait {
     pub(crate) waiter: Waiter,
     pub(crate) replayed: bool,
-    /// Answer it as soon as the record that it waits for is durable.
+    /// Whether to respond as soon as the awaited record is durable.
     pub(crate) overdue: bool,
     owner: Owner,
     next: u32,
 }
 
 impl Wait {
-    /// Whether it asked for a close or a reverse.
     pub(crate) fn is_cancel(&self) -> bool {
         matches!(self.waiter.kind, kind::CLOSE | kind::REVERSE)
     }
@@ -39,7 +38,7 @@ impl Wait {
 #[derive(Default)]
 pub(crate) struct Waiters {
     waits: Slab<Wait>,
-    /// Deadlines of the waits that last for the engine's bound.
+    /// Deadlines of the waits that last the full `sync_wait_us`.
     ends: Fifo<(u32, u32)>,
     /// Deadlines of shorter waits, and of long polls.
     other_ends: Heap<(u32, u32)>,
@@ -51,11 +50,11 @@ impl Waiters {
     }
 
     pub(crate) fn next_due(&self) -> Option<u64> {
-        let ends = self.ends.front().map(|(due, _)| due);
+        let ends = self.ends.first().map(|(due, _)| due);
         ends.into_iter().chain(self.other_ends.first().map(|(due, _)| due)).min()
     }
 
-    /// Forgets every waiter, telling `each` of it.
+    /// Removes every waiter, and passes it to `each`.
     pub(crate) fn drain_all(&mut self, mut each: impl FnMut(Waiter)) {
         let all: Vec<u32> = self.waits.indexes().collect();
         for index in all {
@@ -67,17 +66,16 @@ impl Waiters {
         self.other_ends.clear();
     }
 
-    /// Removes the entries of ended waits from the front, so that the queue is
-    /// as long as the oldest wait and no longer.
+    /// Removes ended waits from the head of the queue, so that it starts at the oldest live one.
     pub(crate) fn trim(&mut self) {
-        while let Some((_, (index, generation))) = self.ends.front()
+        while let Some((_, (index, generation))) = self.ends.first()
             && self.waits.live(index, generation).is_none()
         {
             self.ends.pop();
         }
     }
 
-    /// Takes `index` out of its owner's list without an answer.
+    /// Removes `index` from its owner's list without responding.
     fn unlink(&mut self, index: u32, state: &mut State) {
         let Some(gone) = self.waits.remove(index) else { return };
         let Some((head, count)) = head_of(state, gone.owner) else { return };
@@ -102,27 +100,26 @@ fn head_of(state: &mut State, owner: Owner) -> Option<(&mut u32, &mut u8)> {
         Owner::Order(sequence) => {
             state.find_live_mut(sequence).map(|(it, _)| (&mut it.waiters, &mut it.waiter_count))
         }
-        Owner::Refund(place) => {
-            state.follow_up_live_mut(place).map(|it| (&mut it.waiters, &mut it.waiter_count))
+        Owner::Refund(slot) => {
+            state.follow_up_live_mut(slot).map(|it| (&mut it.waiters, &mut it.waiter_count))
         }
     }
 }
 
 impl Engine {
-    /// Whether the owner has room for one more waiter.
+    /// Whether the owner can take one more waiter.
     pub(super) fn may_wait(&mut self, owner: Owner) -> bool {
-        let most = self.config.waiters_per_order_max;
-        head_of(&mut self.state, owner).is_some_and(|(_, count)| *count < most)
+        let max = self.config.waiters_per_order_max;
+        head_of(&mut self.state, owner).is_some_and(|(_, count)| *count < max)
     }
 
-    /// Whether the owner has room for one more query that watches. Those leave half of the room to
-    /// requests that act.
+    /// Whether the owner can take one more long poll. Half the slots are kept for other requests.
     pub(super) fn may_watch(&mut self, owner: Owner) -> bool {
-        let most = self.config.waiters_per_order_max / 2;
-        head_of(&mut self.state, owner).is_some_and(|(_, count)| *count < most)
+        let max = self.config.waiters_per_order_max / 2;
+        head_of(&mut self.state, owner).is_some_and(|(_, count)| *count < max)
     }
 
-    /// Lets a request wait; `false` when the owner has its maximum of waiters.
+    /// Makes a request wait. Returns `false` if the owner has its maximum of waiters.
     pub(super) fn attach(
         &mut self,
         owner: Owner,
@@ -193,21 +190,27 @@ impl Engine {
             return self.set_overdue(index, wait.owner);
         }
         self.leader.waiters.unlink(index, &mut self.state);
-        out.replies.push(Reply { waiter: wait.waiter, body: self.as_it_stands(&wait) });
+        out.replies.push(Reply { waiter: wait.waiter, body: self.current_reply(&wait) });
     }
 
     /// Prefetches a payment's first waiter.
     #[inline]
-    pub(crate) fn warm_waiter(&self, sequence: u64) {
+    pub(crate) fn prefetch_waiter(&self, sequence: u64) {
         if let Some(order) = self.state.orders.get(sequence) {
-            self.leader.waiters.waits.warm(order.live.waiters);
+            self.leader.waiters.waits.prefetch(order.live.waiters);
         }
     }
 
-    /// Lets a request wait only until its owner is durable. An earlier answer could report a
-    /// payment that a crash then loses, and its transaction id would go to another payment. `false`
-    /// when the owner has its maximum of waiters.
-    pub(super) fn hold(&mut self, owner: Owner, waiter: Waiter, replayed: bool, now: Now) -> bool {
+    /// Lets a request wait only until its owner is durable. An earlier response could report a
+    /// payment that a crash then loses, and its transaction ID would go to another payment. Returns
+    /// `false` if the owner has its maximum of waiters.
+    pub(super) fn wait_for_commit(
+        &mut self,
+        owner: Owner,
+        waiter: Waiter,
+        replayed: bool,
+        now: Now,
+    ) -> bool {
         if !self.attach(owner, waiter, 0, replayed, now) {
             return false;
         }
@@ -234,44 +237,42 @@ impl Engine {
         let orders = &self.state.orders;
         match owner {
             Owner::Order(sequence) => orders.committed(sequence).is_some(),
-            Owner::Refund(place) => orders.refunds.get(place).is_none_or(|r| !r.proposed),
+            Owner::Refund(slot) => orders.refunds.get(slot).is_none_or(|r| !r.proposed),
         }
     }
 
-    /// Answers the requests that waited only for the owner to become durable.
-    pub(crate) fn answer_overdue(&mut self, owner: Owner, out: &mut Outputs) {
-        let forgettable = match owner {
+    /// Responds to the requests that waited only for the owner to become durable.
+    pub(crate) fn reply_overdue(&mut self, owner: Owner, out: &mut Outputs) {
+        let is_volatile = match owner {
             Owner::Order(sequence) => !self.cancel_is_durable(sequence),
             Owner::Refund(_) => false,
         };
         let mut list = self.take_waiters(owner);
         while let Some(wait) =
-            self.next_of_list(&mut list, |wait| !wait.overdue || forgettable && wait.is_cancel())
+            self.next_waiter(&mut list, |wait| !wait.overdue || is_volatile && wait.is_cancel())
         {
-            let body = self.as_it_stands(&wait);
+            let body = self.current_reply(&wait);
             out.replies.push(Reply { waiter: wait.waiter, body });
         }
     }
 
-    /// The reply for a waiter, from its owner's current state.
-    pub(super) fn as_it_stands(&self, wait: &Wait) -> ReplyBody {
+    pub(super) fn current_reply(&self, wait: &Wait) -> ReplyBody {
         match wait.owner {
             Owner::Order(sequence) => self.order_body(sequence, Code::Ok, wait.replayed),
-            Owner::Refund(place) => self.follow_up_body(place, wait.waiter.kind, wait.replayed),
+            Owner::Refund(slot) => self.follow_up_body(slot, wait.waiter.kind, wait.replayed),
         }
     }
 
     /// The reply about a follow-up. A reverse or capture gets the payment's state instead.
-    pub(super) fn follow_up_body(&self, place: u32, request: u8, replayed: bool) -> ReplyBody {
-        match self.state.orders.refunds.get(place) {
+    pub(super) fn follow_up_body(&self, slot: u32, request: u8, replayed: bool) -> ReplyBody {
+        match self.state.orders.refunds.get(slot) {
             Some(it) if matches!(request, kind::REVERSE | kind::CAPTURE) => {
                 self.order_body(it.sequence, Code::Ok, replayed)
             }
-            _ => self.refund_body(place, Code::Ok, replayed),
+            _ => self.refund_body(slot, Code::Ok, replayed),
         }
     }
 
-    /// Takes the first waiter of an owner.
     pub(super) fn take_waiter(&mut self, owner: Owner) -> Option<Wait> {
         let (head, count) = head_of(&mut self.state, owner)?;
         let wait = self.leader.waiters.waits.remove(*head)?;
@@ -280,7 +281,7 @@ impl Engine {
         Some(wait)
     }
 
-    /// Takes the whole list, to be answered or attached again one by one.
+    /// Detaches an owner's list of waiters, and returns its head.
     pub(super) fn take_waiters(&mut self, owner: Owner) -> u32 {
         head_of(&mut self.state, owner).map_or(NIL, |(head, count)| {
             *count = 0;
@@ -288,9 +289,9 @@ impl Engine {
         })
     }
 
-    /// The next of a list taken by [`Engine::take_waiters`]; it stays linked
-    /// to its owner when `keep` says so.
-    pub(super) fn next_of_list(
+    /// Pops the next waiter of a list from [`Engine::take_waiters`]. Those that match `keep` are
+    /// skipped and attached to their owner again.
+    pub(super) fn next_waiter(
         &mut self,
         list: &mut u32,
         keep: impl Fn(&Wait) -> bool,
@@ -323,9 +324,8 @@ impl Engine {
         false
     }
 
-    /// Handles expired waits: answers PROCESSING, or keeps the request waiting for the commit that
-    /// the answer depends on.
-    pub(super) fn waits_over(&mut self, now: Now, out: &mut Outputs) {
+    /// Handles expired waits: responds with the current state, once that is durable.
+    pub(super) fn expire_waits(&mut self, now: Now, out: &mut Outputs) {
         loop {
             let waiters = &mut self.leader.waiters;
             let Some((index, generation)) = waiters
@@ -336,21 +336,21 @@ impl Engine {
                 return;
             };
             let Some(wait) = waiters.waits.live(index, generation).copied() else { continue };
-            let forgettable = match wait.owner {
+            let is_volatile = match wait.owner {
                 Owner::Order(sequence) => wait.is_cancel() && !self.cancel_is_durable(sequence),
                 Owner::Refund(_) => false,
             };
-            if forgettable || !self.is_durable(wait.owner) {
+            if is_volatile || !self.is_durable(wait.owner) {
                 self.set_overdue(index, wait.owner);
                 continue;
             }
             self.leader.waiters.unlink(index, &mut self.state);
-            let body = self.as_it_stands(&wait);
+            let body = self.current_reply(&wait);
             out.replies.push(Reply { waiter: wait.waiter, body });
         }
     }
 
-    /// A gateway connection ended.
+    /// Drops the subscriptions and waiters of a gateway connection that has ended.
     pub(crate) fn connection_closed(&mut self, connection: u64) {
         self.unsubscribe_all(connection);
         let waits = &self.leader.waiters.waits;

@@ -9,18 +9,18 @@ use protocol::id::{MchId, ShortText};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// An owner's account in one set.
+/// The account of an owner (a merchant, or the default) in one set of a provider's accounts.
 #[derive(Clone, Debug, Default)]
 pub struct SetAccount {
     /// `KIND` or `KIND:SET`.
     pub set: ShortText,
-    /// Its own, or else the default that serves it.
+    /// The owner's own account, or else the default that serves it.
     pub account: Option<Arc<str>>,
     /// The owner is a merchant, and shares the account with all that have none of their own.
     pub is_default: bool,
-    /// A channel uses the set.
+    /// Whether a channel uses the set.
     pub is_used: bool,
-    /// The owner shares payments, and its receivers were added to other accounts.
+    /// Whether the owner uses profit sharing, and its receivers were added to other accounts.
     pub needs_receivers: bool,
     /// The former accounts whose queries must succeed while a restore window is open.
     pub still_queried: BTreeSet<String>,
@@ -33,12 +33,9 @@ impl Engine {
         let mut own = self.owned_by(owner).map(|(_, own)| own.clone()).unwrap_or_default();
         own.put(set, account);
         let none = Accounts::default();
-        let defaults = if owner.mch_id().is_some() { &self.state.accounts_of_all } else { &none };
-        let channels = self
-            .config
-            .channels
-            .iter()
-            .filter_map(|it| Some((it.service.as_ref()?.set, it.number)));
+        let defaults = if owner.mch_id().is_some() { &self.state.default_accounts } else { &none };
+        let channels =
+            self.config.channels.iter().filter_map(|it| Some((it.provider.as_ref()?.set, it.id)));
         let mut used: BTreeSet<_> = channels.clone().map(|(set, _)| set).collect();
         used.retain(|it| kind_of_set(it.as_str()) == kind_of_set(set.as_str()));
         let in_set = |set: &ShortText| {
@@ -48,7 +45,7 @@ impl Engine {
                 true => channels.find_map(|(_, at)| self.account_among(&own, defaults, at)),
                 false => own.of(set),
             };
-            let is_default = account.is_some_and(|it| defaults.pays(payee(set, it)));
+            let is_default = account.is_some_and(|it| defaults.has_payee(payee(set, it)));
             let needs_receivers = account.is_some_and(|it| self.needs_receivers(owner, set, it));
             SetAccount {
                 set: *set,
@@ -56,7 +53,7 @@ impl Engine {
                 is_default,
                 is_used,
                 needs_receivers,
-                still_queried: self.queried_after(owner, set, account),
+                still_queried: self.queried_after_change(owner, set, account),
             }
         };
         [&set].into_iter().chain(used.iter().filter(|it| **it != set)).map(in_set).collect()
@@ -69,15 +66,14 @@ impl Engine {
             .config
             .channels
             .iter()
-            .filter(|it| it.sharing && it.service.as_ref().is_some_and(|it| it.set == *set));
-        let defaults = &self.state.accounts_of_all;
+            .filter(|it| it.sharing && it.provider.as_ref().is_some_and(|it| it.set == *set));
+        let defaults = &self.state.default_accounts;
         let has_receivers = match owner {
             Owner::Merchant(_) => settings.has_receivers_at(kind_of_set(set.as_str())),
             // The merchants of other shards use a default account too.
             Owner::Shard(_) => own.has_kind_of(set),
         };
-        has_receivers
-            && channels.any(|it| self.account_among(own, defaults, it.number) != Some(new))
+        has_receivers && channels.any(|it| self.account_among(own, defaults, it.id) != Some(new))
     }
 
     /// The stored keys of provider accounts. Only shard 0 has any.
@@ -87,12 +83,13 @@ impl Engine {
 
     /// Whether an assigned account, an open payment or a restore window needs a signer's keys.
     pub fn uses_keys(&self, kind: &str, id: ShortText) -> bool {
-        let is_of_kind = |channel| self.service(channel).is_some_and(|it| it.kind.as_str() == kind);
+        let is_of_kind =
+            |channel| self.provider(channel).is_some_and(|it| it.kind.as_str() == kind);
         let own = self.state.merchants.entries().iter().flat_map(|it| it.accounts.iter());
-        let mut assigned = own.chain(self.state.accounts_of_all.iter());
+        let mut assigned = own.chain(self.state.default_accounts.iter());
         let mut open = self.open_attempts().filter(|it| is_of_kind(it.channel));
-        // The lost log may have charged any account.
-        self.window().channels.keys().any(|it| is_of_kind(*it))
+        // The records that a restore lost may have charged any account.
+        self.restore_window().channels.keys().any(|it| is_of_kind(*it))
             || assigned.any(|(set, it)| kind_of_set(set.as_str()) == kind && signer(it) == id)
             || open.any(|it| signer(self.state.accounts.text(it.account)) == id)
     }
@@ -100,7 +97,7 @@ impl Engine {
     /// Up to `limit` merchants that have an account of their own with the same payee.
     pub fn account_holders(&self, set: &ShortText, account: &str, limit: usize) -> Vec<MchId> {
         let payee = payee(set, account);
-        let found = self.state.merchants.may_hold(payee).filter(|it| it.accounts.pays(payee));
+        let found = self.state.merchants.by_payee(payee).filter(|it| it.accounts.has_payee(payee));
         found.take(limit).map(|entry| entry.merchant.mch_id).collect()
     }
 }

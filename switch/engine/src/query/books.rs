@@ -1,9 +1,8 @@
-//! Payments and refunds as lines of the books (docs/reference/books-format.md), and which of them
-//! have ended.
+//! Builds the books' records of payments and refunds (docs/reference/books-format.md).
 //!
-//! A final line never changes. Whatever happens to a final payment later is a refund of some kind,
-//! and gets a line of its own. So a line is the same whenever it is read from the state. Tags and
-//! blocks are not in the state: the bookkeeper adds them. Tested in `bookkeeper/tests.rs`.
+//! A final record never changes: whatever happens to a final payment later is a refund of some
+//! kind, with its own record. So it does not matter when a record is read from the state. The state
+//! has no tags or block indexes, so the bookkeeper adds them.
 
 use crate::Engine;
 use crate::order::{Attempt, AttemptState, FollowUp, FollowUpKind};
@@ -14,28 +13,28 @@ use protocol::id::{MchId, ShortText};
 /// A payment or refund that has become final.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ended {
-    /// The payment.
+    /// The payment's sequence.
     pub sequence: u64,
-    /// The refund; 0: the payment itself.
+    /// The refund's ordinal, or 0 for the payment itself.
     pub ordinal: u8,
 }
 
 impl Engine {
-    /// The line of a payment in memory, or of one of its refunds.
+    /// Returns the record of a payment in memory (ordinal 0), or of one of its refunds.
     #[inline]
-    pub fn line(&self, sequence: u64, ordinal: u8) -> Option<Line> {
+    pub fn book_record(&self, sequence: u64, ordinal: u8) -> Option<Line> {
         if ordinal == 0 {
-            return self.payment_line(sequence);
+            return self.payment_book_record(sequence);
         }
         let mut refunds = self.refunds_of(sequence).map(|(_, refund)| refund);
-        self.refund_line(refunds.find(|refund| refund.ordinal == ordinal)?)
+        self.refund_book_record(refunds.find(|refund| refund.ordinal == ordinal)?)
     }
 
-    /// The lines of a payment in memory and of all its refunds, final or not.
-    pub fn lines(&self, sequence: u64) -> impl Iterator<Item = Line> {
+    /// The records of a payment in memory and of all its refunds, final or not.
+    pub fn book_records(&self, sequence: u64) -> impl Iterator<Item = Line> {
         let refunds = self.refunds_of(sequence);
-        let refunds = refunds.filter_map(|(_, refund)| self.refund_line(refund));
-        self.payment_line(sequence).into_iter().chain(refunds)
+        let refunds = refunds.filter_map(|(_, refund)| self.refund_book_record(refund));
+        self.payment_book_record(sequence).into_iter().chain(refunds)
     }
 
     /// The payments that are not final, or have an open refund.
@@ -53,20 +52,20 @@ impl Engine {
         self.state.orders.committed
     }
 
-    /// How far a merchant's day is ahead of UTC, minutes.
+    /// How far a merchant's day is ahead of UTC, in minutes.
     pub fn utc_offset_min(&self, mch_id: &MchId) -> Option<i16> {
         Some(self.merchant(mch_id)?.limits.utc_offset_min)
     }
 
     #[inline]
-    fn payment_line(&self, sequence: u64) -> Option<Line> {
+    fn payment_book_record(&self, sequence: u64) -> Option<Line> {
         let order = self.state.orders.payment(sequence)?;
         let moved = match order.attempt.state {
-            AttemptState::Succeeded => order.counted(),
+            AttemptState::Succeeded => order.effective_amount(),
             _ => 0,
         };
         let captured = self.capture_of(sequence).filter(|(_, it)| it.state == RefundState::Success);
-        let line = Line {
+        let record = Line {
             kind: Kind::Payment,
             at: if order.state.is_final() { order.finished_ms } else { order.created_ms },
             created_at: order.created_ms,
@@ -87,29 +86,29 @@ impl Engine {
             account: None,
             charge_no: None,
             refund_no: None,
-            channel_ref: named(order.attempt.reference().0),
-            capture_ref: captured.and_then(|(_, capture)| named(capture.channel_ref)),
+            channel_ref: non_empty(order.attempt.reference().0),
+            capture_ref: captured.and_then(|(_, capture)| non_empty(capture.channel_ref)),
             refund_reason: None,
             receiver: None,
             origin: None,
             tags: None,
             block: None,
         };
-        Some(self.at_attempt(line, sequence, &order.attempt))
+        Some(self.with_attempt(record, sequence, &order.attempt))
     }
 
-    fn refund_line(&self, refund: &FollowUp) -> Option<Line> {
+    fn refund_book_record(&self, refund: &FollowUp) -> Option<Line> {
         let order = self.state.orders.committed(refund.sequence).filter(|_| !refund.proposed)?;
         let amount = refund.reported_amount();
         let moved = if refund.state == RefundState::Success { amount } else { 0 };
-        // Orphans and the charges of cancelled payments never counted, so their return does not.
+        // Orphans and cancelled payments never counted as paid, so their refunds subtract nothing.
         let counted = refund.kind.reduces_payment() && order.state == OrderState::Paid;
-        let line = Line {
+        let record = Line {
             kind: match refund.kind {
                 FollowUpKind::Merchant | FollowUpKind::External(_) => Kind::Refund,
                 FollowUpKind::Reversal => Kind::Reversal,
                 FollowUpKind::Orphan => Kind::Orphan,
-                // The payment's own line has the captured amount.
+                // The payment's own record has the captured amount.
                 FollowUpKind::Capture => return None,
                 FollowUpKind::Share => Kind::Share,
                 FollowUpKind::Finish => Kind::Finish,
@@ -123,31 +122,31 @@ impl Engine {
             amount,
             moved,
             net: if counted { -moved } else { 0 },
-            refund_no: (!refund.kind.is_foreign()).then(|| self.state.orders.refund_number(refund)),
-            channel_ref: named(refund.channel_ref),
+            refund_no: (!refund.kind.is_foreign()).then(|| self.state.orders.refund_id(refund)),
+            channel_ref: non_empty(refund.channel_ref),
             capture_ref: None,
             refund_reason: refund.reason_text.clone(),
             receiver: refund.receiver.clone(),
             origin: refund.kind.origin(),
-            ..self.payment_line(refund.sequence)?
+            ..self.payment_book_record(refund.sequence)?
         };
         let attempt = self.state.orders.attempt(refund.sequence, refund.attempt)?;
-        Some(self.at_attempt(line, refund.sequence, attempt))
+        Some(self.with_attempt(record, refund.sequence, attempt))
     }
 
-    /// The line with an attempt's channel, account and number.
+    /// Adds an attempt's channel, account and charge ID to a record.
     #[inline(always)]
-    fn at_attempt(&self, line: Line, sequence: u64, attempt: &Attempt) -> Line {
+    fn with_attempt(&self, record: Line, sequence: u64, attempt: &Attempt) -> Line {
         let account = self.state.accounts.text(attempt.account);
         Line {
             channel: Some(attempt.channel).filter(|channel| *channel > 0),
             account: (!account.is_empty()).then(|| account.clone()),
-            charge_no: Some(self.state.orders.charge_number(sequence, attempt.ordinal)),
-            ..line
+            charge_no: Some(self.state.orders.charge_id(sequence, attempt.ordinal)),
+            ..record
         }
     }
 }
 
-fn named(channel_ref: ShortText) -> Option<ShortText> {
+fn non_empty(channel_ref: ShortText) -> Option<ShortText> {
     (!channel_ref.as_bytes().is_empty()).then_some(channel_ref)
 }

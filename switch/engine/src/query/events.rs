@@ -8,29 +8,29 @@ use protocol::code::OrderState;
 use protocol::id::{MchId, OutRefundNo, ShortText};
 use protocol::message::{Event, Moved, PayerAmount, PayerWallet};
 
-/// An event that a payment has had.
+/// A past or pending event of a payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventView {
-    /// Its number within the payment, from 1.
+    /// The event's position among the payment's events, from 1.
     pub number: u32,
-    /// Its id in records.
+    /// The event's ID in log records.
     pub logged_id: u64,
-    /// Its id for gateways. After a restore that is known only while the outbox holds the event.
+    /// The ID that gateways see. After a restore, it is known only while the outbox has the event.
     pub shown_id: Option<u64>,
-    /// Its refund, if that follows from the state of the payment.
+    /// The event's refund ID, if that can be derived from the payment's state.
     pub refund: Option<OutRefundNo>,
-    /// `None`: it has left the outbox.
+    /// The delivery state, or `None` if the event has left the outbox.
     pub held: Option<HeldEvent>,
 }
 
 /// An event that the outbox holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldEvent {
-    /// It waits for an operator to send it again.
+    /// Whether delivery was abandoned, so that only an operator can resend the event.
     pub is_given_up: bool,
-    /// The refund that it tells of.
+    /// The refund that the event reports.
     pub out_refund_no: Option<OutRefundNo>,
-    /// When this leader offers it again, Unix milliseconds.
+    /// When this leader retries the delivery, in Unix milliseconds.
     pub next_retry_ms: Option<u64>,
 }
 
@@ -44,26 +44,26 @@ impl Engine {
     fn event_view(&self, sequence: u64, number: u32) -> EventView {
         let outbox = &self.state.outbox;
         let logged_id = event_id(outbox.prefix, sequence, number);
-        let event = outbox.places.get(&logged_id).and_then(|place| outbox.events.get(*place));
+        let event = outbox.slots.get(&logged_id).and_then(|slot| outbox.events.get(*slot));
         let held = event.map(|event| {
-            let refund = event.refund.and_then(|place| self.state.orders.refunds.get(place));
+            let refund = event.refund.and_then(|slot| self.state.orders.refunds.get(slot));
             HeldEvent {
                 next_retry_ms: self.next_retry_ms(event),
                 is_given_up: event.stage == Stage::GivenUp,
                 out_refund_no: refund.map(|refund| refund.out_refund_no),
             }
         });
-        let plain_id = Some(logged_id).filter(|_| !self.state.ids.have_moved());
-        let shown_id = event.map(|event| outbox.shown_id(event)).or(plain_id);
+        let plain_id = Some(logged_id).filter(|_| !self.state.ids.has_lost_log());
+        let shown_id = event.map(|event| outbox.external_id(event)).or(plain_id);
         let refund = number.checked_sub(2).and_then(|at| {
             Some(self.refunds_with_events(sequence)?.get(at as usize)?.out_refund_no)
         });
         EventView { number, logged_id, shown_id, refund, held }
     }
 
-    pub(crate) fn parts_of(&self, event: &UndeliveredEvent, audience: Audience) -> EventParts {
+    pub(crate) fn event_parts(&self, event: &UndeliveredEvent, audience: Audience) -> EventParts {
         let order = &self.state.orders[event.payment];
-        let refund = event.refund.and_then(|place| self.state.orders.refunds.get(place));
+        let refund = event.refund.and_then(|slot| self.state.orders.refunds.get(slot));
         let wallet = self.wallet(order.attempt.channel).filter(|_| event.state == OrderState::Paid);
         EventParts {
             moved: order.other_amount().filter(|_| event.refund.is_none()).map(Moved),
@@ -80,10 +80,10 @@ impl Engine {
 
     pub(crate) fn event_of(&self, event: &UndeliveredEvent) -> Event {
         let order = &self.state.orders[event.payment];
-        let refund = event.refund.and_then(|place| self.state.orders.refunds.get(place));
+        let refund = event.refund.and_then(|slot| self.state.orders.refunds.get(slot));
         Event {
-            event_id: self.state.outbox.shown_id(event),
-            sequence: event.number,
+            event_id: self.state.outbox.external_id(event),
+            sequence: event.ordinal,
             mch_id: self.state.merchants.at(order.merchant).merchant.mch_id,
             out_trade_no: order.out_trade_no,
             transaction_id: self.transaction_id(event.payment),
@@ -93,7 +93,7 @@ impl Engine {
                 .map(|refund| ShortText::from(refund.out_refund_no))
                 .unwrap_or_default(),
             refund_state: event.refund_state,
-            amount: refund.map_or(order.counted(), |refund| refund.amount),
+            amount: refund.map_or(order.effective_amount(), |refund| refund.amount),
             currency: order.currency,
             // An event is created when its payment or refund ends.
             at_ms: refund.map_or(order.finished_ms, |refund| refund.finished_ms),

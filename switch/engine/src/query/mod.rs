@@ -29,24 +29,23 @@ impl Engine {
         &self.state.drains
     }
 
-    /// Whether a payment of this merchant and number exists.
-    pub fn knows(&self, pay: &PayInput<'_>) -> bool {
+    /// Whether a payment with this merchant and order ID exists.
+    pub fn has_payment(&self, pay: &PayInput<'_>) -> bool {
         let merchant = self.state.merchants.find(&pay.origin.mch_id);
         merchant.and_then(|it| self.state.orders.find(&pay.digest, it, &pay.out_trade_no)).is_some()
     }
 
-    /// The shard.
+    /// Returns the shard ID.
     pub fn shard(&self) -> u16 {
         self.config.shard
     }
 
-    /// Sites that shall not lead any shard, a bit per site number. Kept by the
-    /// engine of shard 0 only.
+    /// The sites that must not lead any shard, as one bit per site ID. Only shard 0 has them.
     pub fn drained(&self) -> u64 {
         self.state.drained
     }
 
-    /// Sites whose last membership change was a forced removal, a bit per site number.
+    /// Sites whose last membership change was a forced removal, as one bit per site ID.
     pub fn forced_out(&self) -> u64 {
         self.state.forced_out
     }
@@ -56,13 +55,12 @@ impl Engine {
         self.state.applied
     }
 
-    /// The level of the state.
+    /// Returns the state's format level.
     pub fn level(&self) -> Level {
         self.state.level
     }
 
-    /// Whether its log has said nothing yet that the state is made of: payments need
-    /// a merchant.
+    /// Whether the state has no merchants, settings or drains yet, and therefore no payments.
     pub fn is_blank(&self) -> bool {
         self.state.merchants.entries().is_empty()
             && self.state.drained == 0
@@ -70,12 +68,15 @@ impl Engine {
             && *self.state.drains == Drains::default()
     }
 
-    /// Until when a number is shut, Unix milliseconds: it was cancelled before its pay came.
-    pub fn shut_until_ms(&self, mch_id: &MchId, no: &OutTradeNo, now: Now) -> Option<u64> {
-        self.state.tombstones.find(&order_digest(mch_id, no), now).map(|number| number.until_ms)
+    /// Until when an order ID that was cancelled before its payment is blocked, Unix milliseconds.
+    pub fn blocked_until_ms(&self, mch_id: &MchId, no: &OutTradeNo, now: Now) -> Option<u64> {
+        self.state
+            .tombstones
+            .find(&order_digest(mch_id, no), now)
+            .map(|tombstone| tombstone.until_ms)
     }
 
-    /// An owner's committed settings; `None`: there is no such merchant.
+    /// An owner's committed settings, or `None` if there is no such merchant.
     pub fn settings(&self, owner: Owner) -> Option<&Settings> {
         self.owned_by(owner).map(|(settings, _)| settings)
     }
@@ -87,7 +88,7 @@ impl Engine {
 
     fn owned_by(&self, owner: Owner) -> Option<(&Settings, &Accounts)> {
         let Some(mch_id) = owner.mch_id() else {
-            return Some((&self.state.settings, &self.state.accounts_of_all));
+            return Some((&self.state.settings, &self.state.default_accounts));
         };
         let entry = self.state.merchants.at(self.state.merchants.find(&mch_id)?);
         Some((&entry.merchant.settings, &entry.accounts))
@@ -95,6 +96,6 @@ impl Engine {
 
     /// A merchant as committed.
     pub fn merchant(&self, mch_id: &MchId) -> Option<&Merchant> {
-        self.state.merchants.find(mch_id).map(|place| &self.state.merchants.at(place).merchant)
+        self.state.merchants.find(mch_id).map(|index| &self.state.merchants.at(index).merchant)
     }
 }

@@ -1,6 +1,5 @@
-//! Read-only searches for operators: payments by numbers that no request names, and merchants with
-//! their use of their limits. They run on the worker's thread, so none searches all payments or all
-//! merchants. Tested through `admin explain` and `admin merchant list` in `tests/it/lookup.rs`.
+//! Read-only searches for operators: payments by any of their IDs, and merchants with the usage of
+//! their limits. They run on the worker's thread, so none scans all payments or all merchants.
 
 use crate::merchant::Merchant;
 use crate::order::Order;
@@ -18,40 +17,40 @@ use std::sync::Arc;
 /// A merchant with its accounts and what it has taken today.
 #[derive(Clone, Debug)]
 pub struct MerchantUse {
-    /// Its entry.
+    /// The merchant's keys, limits and settings.
     pub merchant: Merchant,
     /// The accounts that its payments are charged to.
     pub accounts: Vec<AccountUse>,
-    /// By currency.
+    /// Today's sums, by currency.
     pub today: Vec<DailyUse>,
     /// When its next day begins, Unix milliseconds.
     pub day_ends_ms: u64,
 }
 
-/// An account at a kind of payment service.
+/// An account at a kind of provider.
 #[derive(Clone, Debug)]
 pub struct AccountUse {
-    /// Kind of the service.
+    /// The kind of provider.
     pub kind: ShortText,
     /// The account.
     pub account: Arc<str>,
-    /// `false`: it is the account of all merchants that have none of their own.
+    /// Whether it is the merchant's own account, rather than the default.
     pub own: bool,
 }
 
 /// Today's sum in one currency, as the daily cap counts it; minor units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DailyUse {
-    /// `None`: a sum of format level 1, which counts for every currency.
+    /// The currency, or `None` for a sum of format level 1, which counts for every currency.
     pub currency: Option<Currency>,
-    /// Accepted, and not ended unpaid.
+    /// The sum of accepted payments, except those that ended unpaid.
     pub used: i64,
-    /// 0: no cap.
+    /// The daily cap, or 0 if there is none.
     pub cap: i64,
 }
 
 impl Engine {
-    /// The merchants in order of creation, which is the same at all sites, after skipping some.
+    /// The merchants in order of creation, which is the same at all sites, from index `first`.
     pub fn merchants_from(&self, first: usize) -> impl Iterator<Item = &Merchant> {
         self.state.merchants.entries().iter().skip(first).map(|entry| &entry.merchant)
     }
@@ -75,12 +74,11 @@ impl Engine {
         })
     }
 
-    /// The payments with this order number, refund number or channel's own number, among those
-    /// that are open and the `recent` newest; of one merchant or of all. Newest first, at most
-    /// `limit`.
-    pub fn views_with_number(
+    /// Finds payments by order ID, refund ID or provider's transaction ID, among the open and the
+    /// `recent` newest ones, optionally of one merchant. Returns at most `limit`, newest first.
+    pub fn views_with_id(
         &self,
-        (of, number): (Option<&MchId>, &ShortText),
+        (of, id): (Option<&MchId>, &ShortText),
         recent: u64,
         limit: usize,
     ) -> Vec<OrderView> {
@@ -88,17 +86,17 @@ impl Engine {
         let newest =
             self.state.orders.committed.saturating_sub(recent)..self.state.orders.committed;
         let older = self.state.orders.busy.ones().filter(|sequence| *sequence < newest.start);
-        let has_it = |sequence: &u64| {
+        let is_match = |sequence: &u64| {
             self.state.orders.payment(*sequence).is_some_and(|order| {
                 merchant.is_none_or(|merchant| merchant == Some(order.merchant))
-                    && self.has_number(*sequence, number)
+                    && self.has_id(*sequence, id)
             })
         };
-        let found: Vec<u64> = older.chain(newest.clone()).filter(has_it).collect();
+        let found: Vec<u64> = older.chain(newest.clone()).filter(is_match).collect();
         found.into_iter().rev().take(limit).filter_map(|sequence| self.view(sequence)).collect()
     }
 
-    /// The merchants that have this ID among the `recent` newest links in memory.
+    /// The merchants that have this ID among the `recent` newest payment links in memory.
     pub fn link_owners(&self, id: &ShortText, recent: usize) -> Vec<MchId> {
         let orders = &self.state.orders;
         let newest =
@@ -107,7 +105,7 @@ impl Engine {
         found.map(|it| self.state.merchants.at(it.merchant).merchant.mch_id).collect()
     }
 
-    /// The committed link in memory that has this digest, and whether it takes a try at this time.
+    /// The committed payment link in memory with this digest, and whether it is valid at `now_ms`.
     pub fn link_by_digest(&self, digest: &[u8; 16], now_ms: u64) -> Option<LinkTerms> {
         let (sequence, link) = self.committed_by_digest(digest).filter(|(_, it)| it.is_link())?;
         let validity = match link.time_expire_ms {
@@ -132,37 +130,37 @@ impl Engine {
         Some((sequence, self.state.orders.committed(sequence)?))
     }
 
-    fn has_number(&self, sequence: u64, number: &ShortText) -> bool {
+    fn has_id(&self, sequence: u64, id: &ShortText) -> bool {
         let order = &self.state.orders[sequence];
         let attempts = 1..=order.attempt.ordinal;
         let mut attempts =
             attempts.filter_map(|ordinal| self.state.orders.attempt(sequence, ordinal));
         let mut refunds = self.refunds_of(sequence).filter(|(_, refund)| !refund.proposed);
         let matches = |reference: ShortText| {
-            reference == *number
+            reference == *id
                 || order.method == Method::Card
-                    && is_part_of_card_ref(number.as_str(), reference.as_str())
+                    && is_part_of_card_ref(id.as_str(), reference.as_str())
         };
-        order.out_trade_no.as_bytes() == number.as_bytes()
+        order.out_trade_no.as_bytes() == id.as_bytes()
             || attempts.any(|attempt| matches(attempt.reference().0))
             || refunds.any(|(_, refund)| {
-                refund.out_refund_no.as_bytes() == number.as_bytes() || matches(refund.channel_ref)
+                refund.out_refund_no.as_bytes() == id.as_bytes() || matches(refund.channel_ref)
             })
     }
 
-    /// How many merchants the shard has. A merchant keeps its place among them for ever.
+    /// How many merchants the shard has. A merchant's index never changes.
     pub fn merchant_count(&self) -> usize {
         self.state.merchants.entries().len()
     }
 
-    /// The merchants at these places that are wanted, and whose id or an own account fits.
+    /// Returns the wanted merchants in a range of indexes whose ID, name or own account `fits`.
     pub fn merchant_ids(
         &self,
-        places: Range<usize>,
+        range: Range<usize>,
         is_wanted: impl Fn(&Merchant) -> bool,
         fits: impl Fn(&str) -> bool,
     ) -> Vec<MchId> {
-        let entries = self.state.merchants.entries().iter().skip(places.start).take(places.len());
+        let entries = self.state.merchants.entries().iter().skip(range.start).take(range.len());
         let found = entries.filter(|entry| {
             is_wanted(&entry.merchant)
                 && (fits(entry.merchant.mch_id.as_str())
@@ -175,13 +173,13 @@ impl Engine {
     /// The defaults, and the accounts of all merchants. It copies only a pointer for each.
     pub fn assigned_accounts(&self) -> Vec<Arc<str>> {
         let own = self.state.merchants.entries().iter().flat_map(|it| it.accounts.iter());
-        own.chain(self.state.accounts_of_all.iter()).map(|(_, it)| Arc::clone(it)).collect()
+        own.chain(self.state.default_accounts.iter()).map(|(_, it)| Arc::clone(it)).collect()
     }
 
     /// The settings that may have a proposed account: the shard's, and those of some merchants.
     pub fn settings_with_proposals(&self) -> Vec<(Owner, Settings)> {
-        let merchants = self.state.merchants.with_proposals.iter().map(|place| {
-            let merchant = &self.state.merchants.at(*place).merchant;
+        let merchants = self.state.merchants.with_proposals.iter().map(|index| {
+            let merchant = &self.state.merchants.at(*index).merchant;
             (Owner::Merchant(merchant.mch_id), merchant.settings.clone())
         });
         merchants.chain([(Owner::Shard(self.shard()), self.state.settings.clone())]).collect()
@@ -192,7 +190,7 @@ impl Engine {
         let entry = self.state.merchants.at(self.state.merchants.find(mch_id)?);
         let limits = entry.merchant.limits_at(wall_us / 1000);
         let shared =
-            self.state.accounts_of_all.iter().filter(|(set, _)| !entry.accounts.has_kind_of(set));
+            self.state.default_accounts.iter().filter(|(set, _)| !entry.accounts.has_kind_of(set));
         let accounts =
             entry.accounts.iter().map(|it| (it, true)).chain(shared.map(|it| (it, false)));
         let daily = |(currency, used): (Option<Currency>, i64)| DailyUse {

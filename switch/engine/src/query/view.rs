@@ -1,10 +1,10 @@
 //! Read-only views of the state: reply bodies, statistics, the explain view.
 
 use crate::input::{Origin, Waiter};
-use crate::leader::{Owner, Refused, TOO_MANY_ASK};
+use crate::leader::{CANNOT_WAIT, Owner, Rejected};
 use crate::order::{Attempt, AttemptState, Class, FollowUp, FollowUpKind, PayFlags};
 use crate::output::{Fields, Reply, ReplyBody};
-use crate::{Engine, Misfit};
+use crate::{ChannelMismatch, Engine};
 use protocol::channel::order_digest;
 use protocol::code::{Code, Method, OrderState, Reason, RefundState, Scene};
 use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText, TransactionId};
@@ -12,22 +12,22 @@ use protocol::message::{Authorised, Moved, OrderRef, OrderReply, RefundReply, ki
 use protocol::money::Currency;
 use std::sync::Arc;
 
-/// Figures of one engine.
+/// The statistics of one shard's engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Payments and markers, committed.
+    /// Committed payments and markers.
     pub orders: u64,
-    /// The markers among them.
+    /// Committed markers: order IDs that hold a payment link or its close instead of a payment.
     pub markers: u64,
     /// Payments in memory. Every 300 bytes of their tags count as one more.
     pub held: u64,
-    /// Payments proposed.
+    /// Payments that are proposed, but not yet committed.
     pub proposed: u64,
     /// Payments that are not final or have an open refund.
     pub open: u64,
     /// Attempts and refunds in doubt, being undone or waiting for the payer.
     pub in_doubt: u64,
-    /// Those of them whose payer has an offer, and still has time.
+    /// The part of `in_doubt` whose payer has an offer, and still has time.
     pub unpaid: u64,
     /// MANUAL attempts and refunds.
     pub manual: u64,
@@ -35,68 +35,68 @@ pub struct Stats {
     pub stuck_refunds: u64,
     /// Polls, closes, refunds and shares that wait for their turn at a channel that is up.
     pub backlog: u64,
-    /// For how long the oldest of them has waited, seconds.
+    /// How long the oldest request in the backlog has waited, in seconds.
     pub backlog_age_s: u64,
-    /// The channels at which that is longer than ten times their `in_doubt_alarm_ms`.
+    /// The channels whose backlog is older than ten times their `in_doubt_alarm_ms`.
     pub backlog_overdue: u64,
     /// Requests that wait for an outcome.
     pub waiters: u64,
     /// Events not delivered.
     pub outbox: u64,
-    /// Since when the oldest of them waits, Unix milliseconds; 0: there is none.
+    /// Since when the oldest undelivered event waits, in Unix milliseconds, or 0 if there is none.
     pub outbox_since_ms: u64,
-    /// Those that no subscriber may receive; 0 unless this replica leads.
+    /// Undelivered events that no subscriber may receive. Only a leader counts them.
     pub events_unsubscribed: u64,
     /// Events that were given up.
     pub events_given_up: u64,
-    /// Refunds held.
+    /// Refunds and other follow-ups in memory.
     pub refunds: u64,
     /// Committed records that did not fit the state and changed nothing.
     pub ignored_records: u64,
-    /// Channel statements about payments that do not exist here.
+    /// Providers' responses about payments that do not exist here.
     pub unmatched: u64,
     /// Merchants that keep hitting a limit. Only a leader knows them.
     pub limit_hits: crate::LimitHits,
-    /// By channel, in the order of the configuration.
+    /// The statistics of each channel, in the order of the configuration.
     pub channels: Vec<ChannelStats>,
     /// The former accounts whose failing queries make this leader reject payments, each with its
     /// channel and the merchant that was last affected.
     pub failing_accounts: Vec<(u16, Arc<str>, MchId)>,
 }
 
-/// Figures of one channel.
+/// The statistics of one channel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChannelStats {
-    /// Number.
-    pub number: u16,
+    /// The channel ID.
+    pub id: u16,
     /// Whether it takes requests.
     pub up: bool,
-    /// Operations without answer.
+    /// Requests that await their response.
     pub in_flight: u32,
-    /// Those of them that count towards the channel's capacity.
+    /// The charges in flight, which count towards the channel's capacity.
     pub charges: u32,
     /// Whether this leader has an open payment or refund there.
     pub has_work: bool,
     /// Whether its restore window makes this leader reject payments after the resume.
     pub is_blocking: bool,
     /// The mismatch with the log's channel names, if any. This site then sends nothing over it.
-    pub misfit: Option<Misfit>,
+    pub mismatch: Option<ChannelMismatch>,
 }
 
-/// A payment for `explain`.
+/// A payment, as `payswitch admin explain` shows it.
 #[derive(Clone, Debug)]
 pub struct OrderView {
-    /// Our number.
+    /// The ID that payswitch assigned.
     pub transaction_id: TransactionId,
-    /// Merchant.
+    /// The merchant ID.
     pub mch_id: MchId,
-    /// The merchant's number.
+    /// The merchant's order ID.
     pub out_trade_no: OutTradeNo,
     /// Sequence in the shard, from 1.
     pub sequence: u64,
-    /// State.
+    /// The payment's state.
     pub state: OrderState,
-    /// Why.
+    /// The reason for that state.
     pub reason: Reason,
     /// How the payer pays.
     pub method: Method,
@@ -104,19 +104,19 @@ pub struct OrderView {
     pub scene: Scene,
     /// What sets it apart from an ordinary payment.
     pub flags: PayFlags,
-    /// Amount asked, minor units.
+    /// The requested amount, in minor units.
     pub amount: i64,
     /// What the payer paid after discounts, if the provider reported it.
     pub payer_amount: Option<i64>,
-    /// Currency.
+    /// The currency of all amounts.
     pub currency: Currency,
-    /// Given back, minor units.
+    /// The refunded sum, in minor units.
     pub refunded: i64,
-    /// Reserved, minor units.
+    /// The sum reserved for open refunds, in minor units.
     pub reserved: i64,
-    /// Accepted, Unix milliseconds.
+    /// When the payment was accepted, in Unix milliseconds.
     pub created_at_ms: u64,
-    /// Final, Unix milliseconds; 0 when not.
+    /// When the payment became final, in Unix milliseconds, or 0 if it is open.
     pub finished_at_ms: u64,
     /// Expiry, Unix milliseconds.
     pub time_expire_ms: u64,
@@ -135,13 +135,13 @@ pub struct DoubtView {
     pub ordinal: u8,
     /// State of the attempt or refund.
     pub state: &'static str,
-    /// Channel number.
+    /// The channel ID.
     pub channel: u16,
     /// The channel's name; empty if unknown.
     pub channel_name: String,
-    /// Whether it can be asked from here.
+    /// Whether this site can query the channel.
     pub channel_is_up: bool,
-    /// Since when, microseconds of the monotonic or the Unix clock.
+    /// When the doubt began, in microseconds of the monotonic or the Unix clock.
     pub since_us: u64,
     /// Whether `since_us` is monotonic.
     pub monotonic: bool,
@@ -156,10 +156,10 @@ pub struct DoubtView {
 pub enum Progress {
     /// Nothing is known.
     Unknown,
-    /// The channel has it.
+    /// The provider has accepted the request.
     Accepted,
-    /// The service did not take the refund, which waits for its repeat.
-    TurnedAway,
+    /// The provider has temporarily rejected the refund, which waits for its retry.
+    AwaitingRetry,
     /// The refund cannot go on until a person does this.
     Stuck(&'static str),
 }
@@ -167,84 +167,84 @@ pub enum Progress {
 /// An attempt for `explain`.
 #[derive(Clone, Debug)]
 pub struct AttemptView {
-    /// Ordinal.
+    /// The attempt's position within the payment, from 1.
     pub ordinal: u8,
-    /// Channel.
+    /// The channel ID.
     pub channel: u16,
     /// The account that is charged; empty at native channels.
     pub account: Arc<str>,
-    /// Number at the channel.
+    /// The charge ID that is sent to the provider.
     pub charge_no: ChannelNo,
     /// Its trace number, at a card channel.
     pub trace: Option<u32>,
     /// When it began, Unix milliseconds.
     pub began_ms: u64,
-    /// State.
+    /// The attempt's state.
     pub state: AttemptState,
-    /// Why.
+    /// The reason for that state.
     pub reason: Reason,
-    /// The last statement that counted.
+    /// The class of the provider's last recorded response.
     pub class: Class,
-    /// The amount charged according to that statement, minor units; 0: nothing, or not kept.
+    /// The amount charged according to that response, in minor units, or 0 if none is recorded.
     pub charged: i64,
-    /// The channel's own number.
+    /// The provider's transaction ID, or its result code.
     pub channel_ref: ShortText,
 }
 
-/// The facts against which a payment service's notification about a charge is checked.
+/// The facts against which a provider's callback about a charge is checked.
 #[derive(Clone, Debug)]
 pub struct ChargeView {
-    /// Number of the channel.
+    /// The channel ID.
     pub channel: u16,
     /// The account that is charged; empty at native channels.
     pub account: Arc<str>,
-    /// Number at the channel.
+    /// The charge ID that is sent to the provider.
     pub charge_no: ChannelNo,
     /// When it began, Unix milliseconds.
     pub began_ms: u64,
     /// The log says that the payer paid, or that the charge has a refund.
     pub is_paid: bool,
-    /// How much of the provider's refund total is recorded; `None`: no more ever will be.
+    /// How much of the provider's refund total is recorded, or `None` if no more ever will be.
     pub refunded: Option<i64>,
 }
 
 /// A refund for `explain`.
 #[derive(Clone, Debug)]
 pub struct RefundView {
-    /// Ordinal.
+    /// The refund's ordinal within the payment.
     pub ordinal: u8,
     /// The refund's purpose.
     pub kind: FollowUpKind,
-    /// The merchant's number, or ours.
+    /// The merchant's refund ID, or one that payswitch generated.
     pub out_refund_no: OutRefundNo,
     /// The merchant's reason, as written.
     pub reason_text: Option<Arc<str>>,
     /// The receiver of a share.
     pub receiver: Option<Arc<str>>,
-    /// Number at the channel.
+    /// The refund ID that is sent to the provider.
     pub refund_no: ChannelNo,
     /// Its trace number, at a card channel.
     pub trace: Option<u32>,
-    /// State.
+    /// The refund's state.
     pub state: RefundState,
-    /// Why.
+    /// The reason for that state.
     pub reason: Reason,
-    /// The last statement that counted.
+    /// The class of the provider's last recorded response.
     pub class: Class,
-    /// The channel's own number.
+    /// The provider's ID of the refund, or its result code.
     pub channel_ref: ShortText,
     /// Amount, minor units.
     pub amount: i64,
-    /// The attempt whose money goes back.
+    /// The ordinal of the attempt that is refunded.
     pub attempt: u8,
-    /// Accepted, Unix milliseconds.
+    /// When the refund was accepted, in Unix milliseconds.
     pub created_at_ms: u64,
-    /// Final, Unix milliseconds; 0 when not.
+    /// When the refund became final, in Unix milliseconds, or 0 if it is open.
     pub finished_at_ms: u64,
 }
 
 impl Engine {
-    /// Reply about a payment as it stands.
+    /// Builds a reply with a payment's current state.
     #[inline]
     pub(crate) fn order_body(&self, sequence: u64, code: Code, replayed: bool) -> ReplyBody {
         let order = &self.state.orders[sequence];
@@ -257,7 +257,7 @@ impl Engine {
             state,
             reason: order.reported_reason(),
             transaction_id: Some(self.transaction_id(sequence)),
-            amount: order.counted(),
+            amount: order.effective_amount(),
             currency: Some(order.currency),
             refunded: order.refunded,
             refunding: order.reserved,
@@ -283,11 +283,11 @@ impl Engine {
         }
     }
 
-    /// Reply about a refund as it stands.
-    pub(crate) fn refund_body(&self, place: u32, code: Code, replayed: bool) -> ReplyBody {
-        let Some(refund) = self.state.orders.refunds.get(place) else {
+    /// Builds a reply with a refund's current state.
+    pub(crate) fn refund_body(&self, slot: u32, code: Code, replayed: bool) -> ReplyBody {
+        let Some(refund) = self.state.orders.refunds.get(slot) else {
             let nobody = Waiter { kind: kind::REFUND, ..Waiter::default() };
-            return Reply::refusal(nobody, code, 0).body;
+            return Reply::rejection(nobody, code, 0).body;
         };
         let order = &self.state.orders[refund.sequence];
         let fields = Fields::Refund(RefundReply {
@@ -308,25 +308,25 @@ impl Engine {
         fields.into()
     }
 
-    /// Refuses a request that names its payment by either number, and includes that payment's
-    /// state, so that the refusal does not read as "no such payment".
-    pub(crate) fn refusal(
+    /// Rejects a request about a payment, and includes that payment's state, so that the rejection
+    /// does not read as "no such payment".
+    pub(crate) fn rejection_reply(
         &self,
         origin: &Origin,
         (order, digest): (&OrderRef, &[u8; 16]),
-        refused: Refused,
+        rejection: Rejected,
     ) -> Reply {
-        let Refused(code, retry_ms) = refused;
-        let mut reply = refused.reply(origin.waiter);
+        let Rejected(code, retry_ms) = rejection;
+        let mut reply = rejection.reply(origin.waiter);
         let found = self.merchant_of(origin).and_then(|of| self.find_order(of, order, digest));
-        // A request with other content under a known number learns nothing about the payment.
+        // A request with other content under a known ID learns nothing about the payment.
         let Some(sequence) = found.ok().filter(|_| code != Code::IdempotencyConflict) else {
             return reply;
         };
         if !self.is_durable(Owner::Order(sequence)) {
             // Never reveal a payment that a crash could still lose.
-            let speaks_of_it = matches!(code.wire(), 300..=399);
-            return if speaks_of_it { TOO_MANY_ASK.reply(origin.waiter) } else { reply };
+            let reveals_it = matches!(code.wire(), 300..=399);
+            return if reveals_it { CANNOT_WAIT.reply(origin.waiter) } else { reply };
         }
         match &mut reply.body.fields {
             Fields::Order(_) => {
@@ -349,11 +349,11 @@ impl Engine {
         self.state.orders.len() - self.state.orders.committed
     }
 
-    /// Figures for metrics and status.
+    /// Returns the statistics for metrics and status.
     pub fn stats(&self) -> Stats {
         let channels = self.site.channels.iter().zip(&self.config.channels);
         let manual = self.state.counters.manual_attempts + self.state.counters.manual_refunds;
-        let backlogs = channels.clone().filter(|(live, _)| live.up && live.fits);
+        let backlogs = channels.clone().filter(|(live, _)| live.up && live.name_ok);
         let ages = backlogs.clone().filter_map(|(live, config)| {
             let age_us = self.now.mono_us.saturating_sub(live.backlog.oldest_us()?);
             Some((age_us, age_us / 10 > config.in_doubt_alarm_us))
@@ -386,28 +386,27 @@ impl Engine {
             failing_accounts: self.failing_accounts(),
             channels: channels
                 .map(|(live, config)| ChannelStats {
-                    number: config.number,
-                    up: live.up && live.fits,
+                    id: config.id,
+                    up: live.up && live.name_ok,
                     in_flight: live.in_flight,
                     charges: live.charges,
                     has_work: live.in_flight > 0
-                        || self.leader.resolver.has_case_at(config.number)
-                        || self.has_abandoned_at(config.number),
-                    is_blocking: !self.awaits_resume()
-                        && self.blocking_cause(config.number).is_some(),
-                    misfit: if live.fits { None } else { self.misfit(config) },
+                        || self.leader.resolver.has_case_at(config.id)
+                        || self.has_abandoned_at(config.id),
+                    is_blocking: !self.awaits_resume() && self.blocking_cause(config.id).is_some(),
+                    mismatch: if live.name_ok { None } else { self.name_mismatch(config) },
                 })
                 .collect(),
         }
     }
 
-    /// A payment's merchant and the merchant's number for it.
-    pub fn names(&self, sequence: u64) -> Option<(&MchId, &OutTradeNo)> {
+    /// Returns a payment's merchant ID and order ID.
+    pub fn order_key(&self, sequence: u64) -> Option<(&MchId, &OutTradeNo)> {
         let order = self.state.orders.get(sequence).filter(|_| sequence > 0)?;
         Some((&self.state.merchants.at(order.merchant).merchant.mch_id, &order.out_trade_no))
     }
 
-    /// A committed payment by the merchant's number.
+    /// Finds a committed payment by its order ID.
     pub fn order_view(&self, mch_id: &MchId, out_trade_no: &OutTradeNo) -> Option<OrderView> {
         let merchant = self.state.merchants.find(mch_id)?;
         let digest = order_digest(mch_id, out_trade_no);
@@ -419,15 +418,15 @@ impl Engine {
         self.state.orders.payment(sequence)?;
         let attempt = self.state.orders.attempt(sequence, ordinal)?;
         let mut refunds = self.refunds_of(sequence);
-        let goes_back = refunds.any(|(_, refund)| {
+        let has_refund = refunds.any(|(_, refund)| {
             refund.kind.is_refund() && refund.attempt == ordinal && !refund.proposed
         });
         Some(ChargeView {
             channel: attempt.channel,
             account: Arc::clone(self.state.accounts.text(attempt.account)),
-            charge_no: self.state.orders.charge_number(sequence, ordinal),
+            charge_no: self.state.orders.charge_id(sequence, ordinal),
             began_ms: attempt.began_ms,
-            is_paid: attempt.state == AttemptState::Succeeded || goes_back,
+            is_paid: attempt.state == AttemptState::Succeeded || has_refund,
             refunded: self.recorded_total(sequence, ordinal),
         })
     }
@@ -473,7 +472,7 @@ impl Engine {
         self.unfinished().flat_map(|sequence| self.doubts_of(sequence)).take(limit).collect()
     }
 
-    /// The same of one payment, which must be in memory.
+    /// As [`Self::doubt_views`], for one payment, which must be in memory.
     pub fn doubts_of(&self, sequence: u64) -> impl Iterator<Item = DoubtView> {
         let order = &self.state.orders[sequence];
         let open = !order.attempt.state.is_definitive()
@@ -490,8 +489,7 @@ impl Engine {
         attempt.into_iter().chain(refunds).flatten()
     }
 
-    /// `None` for an attempt that simply waits for its first answer. `attempt`:
-    /// the one that it is about.
+    /// Returns `None` for an attempt that only awaits its first response.
     fn doubt_of(
         &self,
         (sequence, ordinal, attempt): (u64, u8, u8),
@@ -510,7 +508,7 @@ impl Engine {
             state,
             channel,
             channel_name: self.channel_name(channel),
-            channel_is_up: live.is_some_and(|live| live.up && live.fits),
+            channel_is_up: live.is_some_and(|live| live.up && live.name_ok),
             since_us: since.unwrap_or(order.created_at_ms.saturating_mul(1000)),
             monotonic: since.is_some(),
             is_cancelled: self.state.orders[sequence].cancel.is_cancel(),
@@ -526,7 +524,7 @@ impl Engine {
             out_refund_no: refund.out_refund_no,
             reason_text: refund.reason_text.clone(),
             receiver: refund.receiver.clone(),
-            refund_no: self.state.orders.refund_number(refund),
+            refund_no: self.state.orders.refund_id(refund),
             trace: refund.trace,
             state: refund.state,
             reason: refund.reason,
@@ -545,7 +543,7 @@ impl Engine {
             ordinal: attempt.ordinal,
             channel: attempt.channel,
             account: Arc::clone(self.state.accounts.text(attempt.account)),
-            charge_no: self.state.orders.charge_number(sequence, attempt.ordinal),
+            charge_no: self.state.orders.charge_id(sequence, attempt.ordinal),
             trace: self.state.orders.purchase(sequence, attempt.ordinal).map(|it| it.trace),
             began_ms: attempt.began_ms,
             state: attempt.state,

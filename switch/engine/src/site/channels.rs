@@ -1,20 +1,18 @@
-//! Channel names: the log records which service each channel number stands for.
+//! Channel names: the log records which provider each channel ID stands for.
 //!
-//! The log identifies a payment's channel by its number in the configuration. If an edit gave that
-//! number to another service, the leader would query a charge at the wrong service and repeat it
-//! there. So the leader logs the name of every number before any record that uses the number. A
-//! site whose configuration has another name there treats the channel as missing (C14 in
-//! docs/internals/state-machine.md). Addresses may differ: they do not identify a service.
+//! The log identifies a payment's channel by its ID in the configuration. If an edit gave that ID
+//! to another provider, the leader would query a charge at the wrong provider and repeat it there.
+//! So the leader logs the name of every ID before any record that uses the ID. A site whose
+//! configuration has another name there treats the channel as missing (C14 in
+//! docs/internals/state-machine.md). Addresses may differ: they do not identify a provider.
 //!
 //! Each shard keeps its own names, because no other log is ordered with its payments. Shard 0 is
-//! the reference for the others: a number that is new to a shard is checked against its names, and
-//! a rename in shard 0 is copied to every shard.
-//!
-//! Tested in `tests/rules/providers/channels.rs`.
+//! the reference for the others: an ID that is new to a shard is checked against its names, and a
+//! rename in shard 0 is copied to every shard.
 
 use crate::config::ChannelConfig;
 use crate::order::AttemptState;
-use crate::{ChannelName, ChannelNames, Engine, Misfit};
+use crate::{ChannelMismatch, ChannelName, ChannelNames, Engine};
 use protocol::id::ShortText;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +20,9 @@ use std::sync::Arc;
 /// A channel and the count of its open payments and refunds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChannelUse {
-    /// Its number.
+    /// The channel ID.
     pub channel: u16,
-    /// Its name in the log; empty: it has none yet.
+    /// The channel's name in the log, or empty if it has none yet.
     pub name: ShortText,
     /// Payments and refunds without a final state.
     pub open: u64,
@@ -32,10 +30,10 @@ pub struct ChannelUse {
 
 /// The settings for a payment whose channel cannot be used here. Nothing is sent; after the usual
 /// delays the alarm is raised and the payment becomes MANUAL.
-pub(crate) fn no_contract() -> ChannelConfig {
+pub(crate) fn fallback_contract() -> ChannelConfig {
     const MINUTE_US: u64 = 60_000_000;
     ChannelConfig {
-        number: 0,
+        id: 0,
         name: String::new(),
         idempotent_pay: false,
         queryable: false,
@@ -59,7 +57,7 @@ pub(crate) fn no_contract() -> ChannelConfig {
         resolver_per_second: 0,
         refund_plan_us: Vec::new(),
         rules: crate::config::Rules::NATIVE,
-        service: None,
+        provider: None,
         details: false,
     }
 }
@@ -71,9 +69,9 @@ impl Engine {
     }
 
     /// The name of a channel in the log, or else in this site's configuration.
-    pub fn channel_name(&self, number: u16) -> String {
-        let configured = self.config.channels.iter().find(|channel| channel.number == number);
-        let name = match self.state.names.of(number).or_else(|| self.site.shard0.names.of(number)) {
+    pub fn channel_name(&self, id: u16) -> String {
+        let configured = self.config.channels.iter().find(|channel| channel.id == id);
+        let name = match self.state.names.of(id).or_else(|| self.site.shard0.names.of(id)) {
             Some(known) => known.name.as_str(),
             None => configured.map_or("", |channel| &channel.name),
         };
@@ -81,24 +79,21 @@ impl Engine {
     }
 
     /// The mismatch, if any, between a channel of this site's configuration and the log.
-    pub fn misfit(&self, channel: &ChannelConfig) -> Option<Misfit> {
-        let (number, name) = (channel.number, channel.name.as_str());
-        if self.state.names.of(number).is_some() {
-            return self.state.names.misfit(number, name);
+    pub fn name_mismatch(&self, channel: &ChannelConfig) -> Option<ChannelMismatch> {
+        let (id, name) = (channel.id, channel.name.as_str());
+        if self.state.names.of(id).is_some() {
+            return self.state.names.mismatch(id, name);
         }
-        self.state
-            .names
-            .misfit(number, name)
-            .or_else(|| self.site.shard0.names.misfit(number, name))
+        self.state.names.mismatch(id, name).or_else(|| self.site.shard0.names.mismatch(id, name))
     }
 
     /// Whether every channel of this site's configuration matches its name in the log.
-    pub fn fits(&self) -> bool {
-        self.site.channels.iter().all(|channel| channel.fits)
+    pub fn channels_match(&self) -> bool {
+        self.site.channels.iter().all(|channel| channel.name_ok)
     }
 
-    /// The channels in the log with their counts of open payments and refunds, by number. Walks
-    /// over all open payments.
+    /// The channels in the log with their counts of open payments and refunds, by ID. Walks over
+    /// all open payments.
     pub fn channel_uses(&self) -> Vec<ChannelUse> {
         let mut open: BTreeMap<u16, u64> =
             self.state.names.iter().map(|known| (known.channel, 0)).collect();
@@ -136,8 +131,8 @@ impl Engine {
             AttemptState::Void => 2,
             _ => return,
         };
-        if let Some(place) = usize::from(attempt.channel).checked_sub(1)
-            && let Some(channel) = self.site.channels.get_mut(place)
+        if let Some(index) = usize::from(attempt.channel).checked_sub(1)
+            && let Some(channel) = self.site.channels.get_mut(index)
         {
             channel.ended[outcome] += 1;
         }
@@ -149,7 +144,7 @@ impl Engine {
         (1..).zip(self.site.channels.iter_mut().map(|channel| std::mem::take(&mut channel.ended)))
     }
 
-    /// Requests whose answer did not come in time, since the last call, by channel.
+    /// Returns the requests that have timed out since the last call, by channel.
     pub fn take_timeouts(&mut self) -> impl Iterator<Item = (u16, u64)> {
         (1..)
             .zip(self.site.channels.iter_mut().map(|channel| std::mem::take(&mut channel.timeouts)))
@@ -161,21 +156,21 @@ impl Engine {
     }
 
     /// The contract of a channel, or the fallback if the channel cannot be used here.
-    pub(crate) fn contract(&self, number: u16) -> &ChannelConfig {
-        self.channel(number).unwrap_or(&self.site.no_contract)
+    pub(crate) fn contract(&self, id: u16) -> &ChannelConfig {
+        self.channel(id).unwrap_or(&self.site.fallback_contract)
     }
 
-    /// Whether the configuration has a channel of this number, whichever service it is.
-    pub(crate) fn is_configured(&self, number: u16) -> bool {
-        (1..=self.config.channels.len()).contains(&usize::from(number))
+    /// Whether the configuration has a channel with this ID, whatever its provider.
+    pub(crate) fn is_configured(&self, id: u16) -> bool {
+        (1..=self.config.channels.len()).contains(&usize::from(id))
     }
 
     /// Compares the configuration with the log again.
-    pub(crate) fn look_at_channels(&mut self) {
+    pub(crate) fn recheck_channels(&mut self) {
         let named = self.state.level.names_channels();
         for at in 0..self.site.channels.len() {
-            let fits = !named || self.misfit(&self.config.channels[at]).is_none();
-            self.site.channels[at].fits = fits;
+            let fits = !named || self.name_mismatch(&self.config.channels[at]).is_none();
+            self.site.channels[at].name_ok = fits;
         }
     }
 }

@@ -1,5 +1,5 @@
-//! What a shard's recent requests needed, which decides where it is led. It is not in the log,
-//! because rejected requests count too.
+//! The channels and keys that a shard's recent requests needed, which decide where it is led. This
+//! is not in the log, because rejected requests count too.
 
 use super::routing::Choice;
 use crate::Engine;
@@ -7,14 +7,14 @@ use crate::leader::resolve::Subject;
 use protocol::id::ShortText;
 use std::collections::BTreeMap;
 
-/// A channel and one of its signers. The empty signer stands for the whole channel.
+/// A channel and a signer (an account with keys). The empty signer stands for the whole channel.
 pub type Target = (u16, ShortText);
 
-/// Further signers count towards their channel.
+/// The most targets that are tracked. Further signers count towards their channel.
 const TARGETS_MAX: usize = 1_024;
 /// Weights halve every minute.
 const DECAY_PER_SECOND: f64 = 0.988_514;
-/// What is left of one request after an hour.
+/// Targets are dropped below this weight, which is what remains of one request after an hour.
 const WEIGHT_MIN: f64 = 1e-18;
 const RETRY_SLOTS: usize = 8_192;
 /// A request that is still retried counts again after this many seconds.
@@ -51,9 +51,9 @@ impl Engine {
 
     /// The channels that are in demand, ascending.
     pub fn used_channels(&self) -> impl Iterator<Item = u16> {
-        (1..=self.site.channels.len() as u16).filter(|number| {
-            let first = self.site.demand.weights.range((*number, ShortText::EMPTY)..).next();
-            first.is_some_and(|((channel, _), _)| channel == number)
+        (1..=self.site.channels.len() as u16).filter(|id| {
+            let first = self.site.demand.weights.range((*id, ShortText::EMPTY)..).next();
+            first.is_some_and(|((channel, _), _)| channel == id)
         })
     }
 
@@ -65,7 +65,7 @@ impl Engine {
         }
     }
 
-    /// Call it once a second.
+    /// Decays the weights. Call it once a second.
     pub fn age_demand(&mut self) {
         let mut demand = std::mem::take(&mut self.site.demand);
         demand.weights.retain(|(channel, _), weight| {
@@ -92,7 +92,7 @@ impl Engine {
         if picked.is_none() && self.site.demand.is_retry(digest) {
             return;
         }
-        for channel in choice.wanted(picked) {
+        for channel in choice.preferred(picked) {
             if let Some(target) = self.target(channel, || Some(self.account(merchant, channel)?)) {
                 *self.site.demand.weight(target) += 1.0;
             }
@@ -114,7 +114,7 @@ impl Engine {
     pub(crate) fn count_doubt(&mut self, subject: Subject) {
         let attempt = match subject {
             Subject::Attempt(sequence) => Some(&self.state.orders[sequence].attempt),
-            Subject::Refund(place) => (self.state.orders.refunds.get(place))
+            Subject::Refund(slot) => (self.state.orders.refunds.get(slot))
                 .and_then(|refund| self.state.orders.attempt(refund.sequence, refund.attempt)),
         };
         if let Some(target) = attempt

@@ -1,12 +1,10 @@
-//! What this site can serve, which decides where payments go and where shards are led.
-//!
-//! Tested in `tests/rules/providers/health.rs`, and scored in `health/` beside it.
+//! The health of this site's channels, which decides where payments go and where shards are led.
 
 use super::breaker::{Breakers, Outcome, Payment, Scope, Trip, Verdict};
 use super::capacity::Capacity;
 use super::routing::Choice;
 use crate::input::{Evidence, Obstacle, OperationId};
-use crate::order::{AttemptState, Rated};
+use crate::order::{AttemptState, HealthRating};
 use crate::{Engine, Now, Target};
 use protocol::channel::ChannelStatus;
 use protocol::id::{MchId, ShortText};
@@ -14,7 +12,7 @@ use protocol::id::{MchId, ShortText};
 /// The failure rate of something that serves no request, in percent.
 pub const ALL_FAIL: u8 = 100;
 
-/// What a link's probes have found.
+/// What the probes of a channel's link have found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkHealth {
     /// Requests have failed, and probes after them too. New payments are rejected.
@@ -26,7 +24,7 @@ pub struct LinkHealth {
 /// An open breaker, for operators.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenBreaker {
-    /// Its state.
+    /// The breaker's state.
     pub trip: Trip,
     /// The merchant, if the breaker is a merchant's.
     pub merchant: Option<MchId>,
@@ -37,11 +35,11 @@ pub struct OpenBreaker {
 /// A channel's open breakers at this site.
 #[derive(Clone, Debug, Default)]
 pub struct OpenBreakers {
-    /// The widest ones.
+    /// The breakers with the widest scope.
     pub listed: Vec<OpenBreaker>,
-    /// The number of the others.
+    /// The number of open breakers that are not listed.
     pub unlisted: usize,
-    /// The widest one's percentage of lost charges, if they decide about most payments.
+    /// The widest breaker's percentage of lost charges, if open breakers affect most payments.
     pub lost_percent: Option<u8>,
 }
 
@@ -68,8 +66,8 @@ impl Capacity {
     /// second, with the engine of shard 0.
     pub fn age_failures(&mut self, engine: &Engine, now: Now) -> impl Iterator<Item = u8> {
         let channels = (1..).zip(&engine.site.channels);
-        self.breakers.iter_mut().zip(channels).map(move |(breakers, (number, channel))| {
-            breakers.follow_drain(engine.is_drained(number), channel.undrains);
+        self.breakers.iter_mut().zip(channels).map(move |(breakers, (id, channel))| {
+            breakers.sync_drain(engine.is_drained(id), channel.undrains);
             let is_out = channel.health != LinkHealth::default();
             breakers.age(is_out || !channel.up || !channel.reached, now.mono_us);
             if is_out { ALL_FAIL } else { breakers.reports().map(|it| it.1).max().unwrap_or(0) }
@@ -89,9 +87,9 @@ impl Capacity {
 impl Engine {
     /// Counts the first response to a charge for or against its channel.
     #[inline]
-    pub(crate) fn rate_response(&mut self, id: OperationId, evidence: &Evidence) {
+    pub(crate) fn score_response(&mut self, id: OperationId, evidence: &Evidence) {
         let order = &self.state.orders[id.sequence];
-        let was_excused = order.live.is_slow && order.live.rated != Rated::Overdue;
+        let was_excused = order.live.is_slow && order.live.rating != HealthRating::Overdue;
         if !order.live.in_flight || was_excused || order.attempt.ordinal != id.ordinal {
             return;
         }
@@ -101,16 +99,16 @@ impl Engine {
             Verdict::Failed | Verdict::Blamed => Some(Outcome::Lost),
             Verdict::Declined | Verdict::Neutral => None,
         };
-        self.rate(id.sequence, (!order.live.is_slow).then_some(verdict), outcome);
+        self.record_health(id.sequence, (!order.live.is_slow).then_some(verdict), outcome);
     }
 
     #[inline]
     fn charge_verdict(&self, channel: u16, evidence: &Evidence) -> Verdict {
-        // Only there can an inconclusive response mean that the payer is entering a password.
+        // Only at a wallet can an inconclusive response mean that the payer is entering a password.
         let is_wallet =
-            || self.contract(channel).service.as_ref().is_some_and(|it| it.cards.is_none());
+            || self.contract(channel).provider.as_ref().is_some_and(|it| it.cards.is_none());
         match *evidence {
-            Evidence::Answered { status, detail, .. } => match (status, detail) {
+            Evidence::Response { status, detail, .. } => match (status, detail) {
                 (_, Evidence::ACCOUNT_BLAMED) => Verdict::Blamed,
                 (_, Evidence::PROVIDER_ERROR) => Verdict::Failed,
                 (_, Evidence::THROTTLED) => Verdict::Neutral,
@@ -129,47 +127,57 @@ impl Engine {
         }
     }
 
-    /// An overdue charge is bad, but not lost yet.
-    pub(crate) fn rate_overdue(&mut self, sequence: u64) {
-        self.rate(sequence, Some(Verdict::Failed), None);
+    /// Counts an overdue charge as failed, but not yet as lost.
+    pub(crate) fn score_overdue(&mut self, sequence: u64) {
+        self.record_health(sequence, Some(Verdict::Failed), None);
     }
 
     /// Counts what became of a bad charge: its attempt's next state, or `Unknown` at its timeout.
     #[inline]
-    pub(crate) fn rate_result(&mut self, sequence: u64, state: AttemptState) {
-        let outcome = match (self.state.orders[sequence].live.rated, state) {
-            (Rated::Lost, AttemptState::Succeeded | AttemptState::Awaiting) => Outcome::Found,
-            (Rated::Overdue, AttemptState::Succeeded | AttemptState::Awaiting) => Outcome::Served,
-            (Rated::Overdue, AttemptState::Unknown) => Outcome::Lost,
+    pub(crate) fn score_result(&mut self, sequence: u64, state: AttemptState) {
+        let outcome = match (self.state.orders[sequence].live.rating, state) {
+            (HealthRating::Lost, AttemptState::Succeeded | AttemptState::Awaiting) => {
+                Outcome::Recovered
+            }
+            (HealthRating::Overdue, AttemptState::Succeeded | AttemptState::Awaiting) => {
+                Outcome::Served
+            }
+            (HealthRating::Overdue, AttemptState::Unknown) => Outcome::Lost,
             _ => return,
         };
-        self.rate(sequence, None, Some(outcome));
+        self.record_health(sequence, None, Some(outcome));
     }
 
     #[inline]
-    fn rate(&mut self, sequence: u64, verdict: Option<Verdict>, outcome: Option<Outcome>) {
-        self.state.live_mut(sequence).rated = match (verdict, outcome) {
-            (_, Some(Outcome::Lost)) => Rated::Lost,
-            (Some(Verdict::Failed), _) => Rated::Overdue,
-            _ => Rated::Fine,
+    fn record_health(&mut self, sequence: u64, verdict: Option<Verdict>, outcome: Option<Outcome>) {
+        self.state.live_mut(sequence).rating = match (verdict, outcome) {
+            (_, Some(Outcome::Lost)) => HealthRating::Lost,
+            (Some(Verdict::Failed), _) => HealthRating::Overdue,
+            _ => HealthRating::Fine,
         };
         let order = &self.state.orders[sequence];
         let channel = order.attempt.channel;
-        if self.breakers(channel).is_none_or(|it| order.live.rated == Rated::Fine && it.is_calm()) {
+        if self
+            .breakers(channel)
+            .is_none_or(|it| order.live.rating == HealthRating::Fine && it.is_clean())
+        {
             return;
         }
-        let source =
-            self.source(channel, order.merchant, self.state.accounts.text(order.attempt.account));
+        let source = self.breaker_scope(
+            channel,
+            order.merchant,
+            self.state.accounts.text(order.attempt.account),
+        );
         let breakers = &mut self.site.capacity.breakers[usize::from(channel) - 1];
         verdict.into_iter().for_each(|it| breakers.record(source, it, self.now.mono_us));
         outcome.into_iter().for_each(|it| breakers.record_outcome(source, it));
     }
 
-    /// The open breaker of such charges, and the percentage of them that is lost.
+    /// Returns the open breaker for a merchant's charges, and its percentage of lost charges.
     #[inline]
     pub(super) fn trip(&self, channel: u16, merchant: u32, account: &str) -> Option<(Trip, u8)> {
-        let breakers = self.breakers(channel).filter(|it| !it.is_calm())?;
-        breakers.trip(self.source(channel, merchant, account))
+        let breakers = self.breakers(channel).filter(|it| !it.is_clean())?;
+        breakers.trip(self.breaker_scope(channel, merchant, account))
     }
 
     /// Lets a new payment take an unhealthy channel whose trial is due, and returns that channel.
@@ -181,7 +189,7 @@ impl Engine {
         digest: &[u8; 16],
     ) -> Option<u16> {
         let is_due = |&(channel, percent): &(u16, u8)| {
-            let source = self.new_source(channel, merchant);
+            let source = self.current_scope(channel, merchant);
             percent < ALL_FAIL
                 && self
                     .breakers(channel)
@@ -189,9 +197,9 @@ impl Engine {
         };
         let (first_due, _) = choice.unhealthy().find(is_due)?;
         let wanted = choice.unhealthy().find(|it| is_due(it) && choice.avoids(it.0, digest));
-        choice.excess_trial = Some(first_due);
+        choice.overflow_trial = Some(first_due);
         let (channel, _) = wanted?;
-        *choice = choice.trusting(channel);
+        *choice = choice.assuming_healthy(channel);
         Some(channel)
     }
 
@@ -207,14 +215,14 @@ impl Engine {
         for channel in choice.unhealthy().map(|it| it.0).chain(trial) {
             let timeout_us = self.contract(channel).overdue_us();
             let payment = match choice.pick(digest) == Some(channel) {
-                true if trial == Some(channel) || choice.is_excess_trial(channel) => {
+                true if trial == Some(channel) || choice.is_overflow_trial(channel) => {
                     Payment::Trial { timeout_us }
                 }
                 true => Payment::LastResort,
                 false if choice.avoids(channel, digest) => Payment::Avoids,
                 false => Payment::Ignores,
             };
-            let source = self.new_source(channel, merchant);
+            let source = self.current_scope(channel, merchant);
             if let Some(it) = self.site.capacity.breakers.get_mut(usize::from(channel) - 1) {
                 it.count_payment(source, payment, self.now.mono_us);
             }
@@ -225,36 +233,41 @@ impl Engine {
         self.site.capacity.breakers.get(usize::from(channel).checked_sub(1)?)
     }
 
-    fn new_source(&self, channel: u16, merchant: u32) -> Scope {
-        self.source(channel, merchant, self.account(merchant, channel).map_or("", |it| &**it))
+    fn current_scope(&self, channel: u16, merchant: u32) -> Scope {
+        self.breaker_scope(
+            channel,
+            merchant,
+            self.account(merchant, channel).map_or("", |it| &**it),
+        )
     }
 
-    fn source(&self, channel: u16, merchant: u32, account: &str) -> Scope {
+    fn breaker_scope(&self, channel: u16, merchant: u32, account: &str) -> Scope {
         let (_, signer) = self.target(channel, || Some(account)).unwrap_or_default();
         Scope { signer, merchant: Some((self.config.shard, merchant)) }
     }
 
     /// The channels that new payments may be routed to, ascending.
     pub fn routed_channels(&self) -> impl Iterator<Item = u16> {
-        (1..=self.site.channels.len() as u16).filter(|number| self.is_routed(*number))
+        (1..=self.site.channels.len() as u16).filter(|id| self.is_routed(*id))
     }
 
-    pub(super) fn is_routed(&self, number: u16) -> bool {
-        self.site.routes.names(number) && !self.is_drained(number)
+    pub(super) fn is_routed(&self, id: u16) -> bool {
+        self.site.routes.uses_channel(id) && !self.is_drained(id)
     }
 
     /// The channels that serve no request.
     pub fn failed_links(&self) -> impl Iterator<Item = Target> {
-        (1..).zip(&self.site.channels).filter_map(|(number, channel)| {
-            let is_down = !channel.up || !channel.fits || channel.health != LinkHealth::default();
-            is_down.then_some((number, ShortText::EMPTY))
+        (1..).zip(&self.site.channels).filter_map(|(id, channel)| {
+            let is_down =
+                !channel.up || !channel.name_ok || channel.health != LinkHealth::default();
+            is_down.then_some((id, ShortText::EMPTY))
         })
     }
 
     /// The signers in demand for which this site has no confirmed keys, at channels that are up.
     pub fn unconfirmed_demand(&self) -> impl Iterator<Item = Target> {
-        self.demand().map(|(target, _)| target).filter(|(number, signer)| {
-            let channel = &self.site.channels[usize::from(*number) - 1];
+        self.demand().map(|(target, _)| target).filter(|(id, signer)| {
+            let channel = &self.site.channels[usize::from(*id) - 1];
             channel.up && !signer.is_empty() && channel.signers.is_unconfirmed(signer.as_str())
         })
     }

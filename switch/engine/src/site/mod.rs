@@ -22,10 +22,10 @@ use crate::leader::resolve::{Backlog, FirstSend};
 use crate::output::Payer;
 use crate::{ChannelNames, Drains, Ended, Engine, Now, RestoreWindow};
 use capacity::Capacity;
-use channels::no_contract;
+use channels::fallback_contract;
 use demand::Demand;
 use health::LinkHealth;
-use routing::{Passed, RecentSkips, Routes};
+use routing::{RecentSkips, Routes, SkipReason};
 use signers::Signers;
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -36,17 +36,17 @@ pub(crate) struct Site {
     pub(crate) shard0: Shard0,
     pub(crate) routes: Arc<Routes>,
     pub(crate) channels: Vec<Channel>,
-    /// For payments whose channel cannot be asked.
-    no_contract: ChannelConfig,
-    /// The site's, while the worker lends it.
+    /// The settings for payments whose channel cannot be used here.
+    fallback_contract: ChannelConfig,
+    /// The site-wide capacity, while the worker lends it to this shard.
     capacity: Capacity,
     demand: Demand,
     pub(crate) skips: RecentSkips,
     /// The payers of open payments that a provider may still charge. Checkpoints omit them.
     pub(crate) payers: HashMap<u64, Arc<Payer>>,
-    /// Successes that came while this replica did not lead, about what is still open.
+    /// Successes for open operations that arrived while this replica did not lead.
     pub(crate) late_successes: VecDeque<OperationId>,
-    /// What has become final, for the bookkeeper; `None` in an engine that serves.
+    /// What has become final, in the bookkeeper's engine. `None` in one that serves requests.
     pub(crate) ended: Option<Vec<Ended>>,
     /// The term in which this engine last led, and its charges that committed too late to be sent.
     pub(crate) last_term: Option<u64>,
@@ -55,9 +55,9 @@ pub(crate) struct Site {
     pub(crate) unmatched: u64,
     /// How far the site clock is known to be behind.
     clock_lag_us: u64,
-    /// The end of its last stall, monotonic microseconds.
+    /// When this site's last stall ended, in monotonic microseconds.
     resumed_us: Option<u64>,
-    /// Until when a member was unreachable; all ones while one is.
+    /// Until when a cluster member was unreachable, or `u64::MAX` while one is.
     pub(crate) lacked_member_us: u64,
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct Site {
 pub(crate) struct Shard0 {
     pub(crate) names: Arc<ChannelNames>,
     drains: Arc<Drains>,
-    /// The time of the worker's turn, for the maintenance windows; Unix microseconds.
+    /// The time of the worker's current iteration, for maintenance windows, in Unix microseconds.
     wall_us: u64,
     restore: Arc<RestoreWindow>,
     pub(crate) newest_restore: u64,
@@ -76,7 +76,7 @@ impl Site {
     pub(crate) fn new(config: &EngineConfig) -> Self {
         let channels = config.channels.iter().map(|channel| Channel {
             reached: true,
-            fits: true,
+            name_ok: true,
             backlog: Backlog::new(channel),
             budget: Budget::new(channel.resolver_per_second),
             ..Channel::default()
@@ -85,7 +85,7 @@ impl Site {
             shard0: Shard0::default(),
             routes: Arc::new(Routes::new(config.routes.clone(), config.default_route.clone())),
             channels: channels.collect(),
-            no_contract: no_contract(),
+            fallback_contract: fallback_contract(),
             capacity: Capacity::default(),
             demand: Demand::default(),
             skips: RecentSkips::default(),
@@ -119,49 +119,50 @@ impl Site {
 #[derive(Default)]
 pub(crate) struct Channel {
     pub(crate) up: bool,
-    /// From when it went down until another site should lead for it, monotonic microseconds.
+    /// From when the channel went down until another site should lead, in monotonic microseconds.
     pub(crate) outage: Range<u64>,
-    /// This site's last stalls and their aftermath, monotonic microseconds.
+    /// The monotonic period of this site's last stalls, in which timeouts are not the channel's
+    /// fault.
     excused: Range<u64>,
-    /// Its service answers, as far as its link can tell.
+    /// Whether the provider responds, as far as the channel's link can tell.
     pub(crate) reached: bool,
     pub(crate) health: LinkHealth,
     /// The undrains that this site has applied. Each closes the breakers.
     pub(crate) undrains: u64,
     pub(crate) signers: Signers,
-    /// Since when nothing comes back from it, monotonic microseconds.
+    /// Since when the channel has not responded, in monotonic microseconds.
     pub(crate) silent_us: Option<u64>,
     /// When it last responded, monotonic microseconds.
     pub(crate) responded_us: u64,
-    /// It is the service that the log means.
-    pub(crate) fits: bool,
-    /// This leader has proposed its name.
-    pub(crate) naming: bool,
-    /// Operations without answer, reservations of proposals included.
+    /// Whether the configured channel matches its name in the log.
+    pub(crate) name_ok: bool,
+    /// Whether this leader has proposed the channel's name.
+    pub(crate) name_proposed: bool,
+    /// Requests without a response, including those reserved by proposed records.
     pub(crate) in_flight: u32,
-    /// Those of them that are the first request of an attempt.
+    /// The part of `in_flight` that is the first request of an attempt.
     pub(crate) charges: u32,
     /// Attempts after a payment's first that the site's capacity has not counted yet.
     pub(crate) later_attempts: u32,
     /// Time-outs of first sends.
     pub(crate) replies: Fifo<(u64, u8)>,
-    /// The ends of their grace periods.
+    /// The ends of overdue charges' grace periods.
     pub(crate) slow_replies: Fifo<(u64, u8)>,
     pub(crate) retry_budget: RetryBudget,
-    /// Cases that want to ask, oldest doubt first.
+    /// The open operations that are due to send a request, longest in doubt first.
     pub(crate) ready: Heap<(u32, u32)>,
     pub(crate) backlog: Backlog,
     pub(crate) budget: Budget,
-    /// How much of that this leader has used.
+    /// How much of `budget` this leader has used.
     pub(crate) spent: u64,
     /// Attempts that ended while this site led: approved, declined, void.
     pub(crate) ended: [u64; 3],
-    /// Requests whose answer did not come in time.
+    /// Requests that have timed out.
     pub(crate) timeouts: u64,
     /// Paid offers that a poll reported before any callback.
     pub(crate) found_by_poll: u64,
-    /// Payments that passed it over, by [`Passed::NAMES`].
-    passed: [u64; Passed::NAMES.len()],
+    /// Payments that skipped the channel, by [`SkipReason::NAMES`].
+    skipped: [u64; SkipReason::NAMES.len()],
 }
 
 impl Engine {
@@ -171,45 +172,45 @@ impl Engine {
         self.site.clock_lag_us = lag_us;
     }
 
-    /// The time by which something new has expired. Open payments keep to the site clock.
+    /// Returns the time for checking new requests' expiry. Open payments use the site clock.
     pub(crate) fn without_lag(&self, now: Now) -> Now {
         Now { wall_us: now.wall_us + self.site.clock_lag_us, ..now }
     }
 
-    /// The channel, where it is the service that the log means.
-    pub(crate) fn channel(&self, number: u16) -> Option<&ChannelConfig> {
-        let at = usize::from(number).checked_sub(1)?;
-        self.config.channels.get(at).filter(|_| self.site.channels[at].fits)
+    /// Returns a channel's configuration, if it matches its name in the log.
+    pub(crate) fn channel(&self, id: u16) -> Option<&ChannelConfig> {
+        let at = usize::from(id).checked_sub(1)?;
+        self.config.channels.get(at).filter(|_| self.site.channels[at].name_ok)
     }
 
-    pub(crate) fn live_channel(&mut self, number: u16) -> Option<&mut Channel> {
-        self.site.channels.get_mut(usize::from(number).checked_sub(1)?)
+    pub(crate) fn live_channel(&mut self, id: u16) -> Option<&mut Channel> {
+        self.site.channels.get_mut(usize::from(id).checked_sub(1)?)
     }
 
-    pub(crate) fn release_in_flight(&mut self, number: u16) {
-        if let Some(channel) = self.live_channel(number) {
+    pub(crate) fn release_in_flight(&mut self, id: u16) {
+        if let Some(channel) = self.live_channel(id) {
             debug_assert!(channel.in_flight > 0);
             channel.in_flight = channel.in_flight.saturating_sub(1);
         }
     }
 
     /// Whether the channel takes requests.
-    pub(crate) fn is_up(&self, number: u16) -> bool {
-        self.channel(number).is_some() && self.site.channels[usize::from(number) - 1].up
+    pub(crate) fn is_up(&self, id: u16) -> bool {
+        self.channel(id).is_some() && self.site.channels[usize::from(id) - 1].up
     }
 
     /// Whether the channel takes one more operation now.
-    pub(crate) fn has_room(&self, number: u16) -> bool {
-        let Some(config) = self.channel(number) else { return false };
-        let channel = &self.site.channels[usize::from(number) - 1];
+    pub(crate) fn has_capacity(&self, id: u16) -> bool {
+        let Some(config) = self.channel(id) else { return false };
+        let channel = &self.site.channels[usize::from(id) - 1];
         channel.up && channel.in_flight < config.in_flight_max
     }
 
     /// Whether the channel takes one more operation, now or once it has reconnected.
-    pub(crate) fn has_room_soon(&self, number: u16) -> bool {
-        let in_flight = || self.site.channels[usize::from(number) - 1].in_flight;
-        self.has_room(number)
-            || self.is_reconnecting(number) && in_flight() < self.contract(number).in_flight_max
+    pub(crate) fn has_capacity_soon(&self, id: u16) -> bool {
+        let in_flight = || self.site.channels[usize::from(id) - 1].in_flight;
+        self.has_capacity(id)
+            || self.is_reconnecting(id) && in_flight() < self.contract(id).in_flight_max
     }
 
     /// What has become final since the last call, in the order of the log.

@@ -6,17 +6,17 @@ use std::sync::Arc;
 
 impl Engine {
     /// Adopts the channel names of shard 0 as the reference.
-    pub fn heed(&mut self, names: &Arc<ChannelNames>, now: Now, out: &mut Outputs) {
+    pub fn sync_channel_names(&mut self, names: &Arc<ChannelNames>, now: Now, out: &mut Outputs) {
         self.site.shard0.names = Arc::clone(names);
         self.compare_channels(now, out);
     }
 
     /// Adopts the drains and the restore window of shard 0.
-    pub fn heed_drains(&mut self, first: &Self) {
-        let drains = &first.state.drains;
-        self.site.shard0.newest_restore = first.state.ids.newest_restore();
-        if !Arc::ptr_eq(&first.state.restore, &self.site.shard0.restore) {
-            self.follow_window(&first.state.restore);
+    pub fn sync_drains(&mut self, shard0: &Self) {
+        let drains = &shard0.state.drains;
+        self.site.shard0.newest_restore = shard0.state.ids.newest_restore();
+        if !Arc::ptr_eq(&shard0.state.restore, &self.site.shard0.restore) {
+            self.sync_restore_window(&shard0.state.restore);
         }
         if !Arc::ptr_eq(drains, &self.site.shard0.drains) {
             self.site.shard0.drains = Arc::clone(drains);
@@ -40,45 +40,44 @@ impl Engine {
         self.maintenance_left_ms(channel) > 0
     }
 
-    /// The time until the channel is outside all its windows.
+    /// The time until the channel is outside all of its maintenance windows.
     pub(crate) fn maintenance_left_ms(&self, channel: u16) -> u64 {
         let now_ms = self.now.wall_us.max(self.site.shard0.wall_us) / 1000;
-        let [own, first] = [&self.state.drains, &self.site.shard0.drains]
+        let [own, shard0] = [&self.state.drains, &self.site.shard0.drains]
             .map(|drains| drains.maintenance.end_ms(channel, now_ms));
-        own.max(first) - now_ms
+        own.max(shard0) - now_ms
     }
 
     pub(crate) fn awaits_release(&self) -> bool {
-        let (own, first) = (&self.state.drains, &self.site.shard0.drains);
-        self.awaits_resume() || own.by(RESTORE).chain(first.by(RESTORE)).next().is_some()
+        let (own, shard0) = (&self.state.drains, &self.site.shard0.drains);
+        self.awaits_resume() || own.by(RESTORE).chain(shard0.by(RESTORE)).next().is_some()
     }
 
     /// Whether the channel gets neither charges nor refunds.
     pub(crate) fn is_held(&self, channel: u16) -> bool {
         // A site may lead this shard before its shard 0 has reached the same restore and its holds.
-        let may_be = || {
+        let may_be_held = || {
             self.config.shard != 0
                 && self.site.shard0.newest_restore < self.state.ids.newest_restore()
         };
         let is_hold = |drain: &Drain| drain.operator.as_str() == RECOVERY;
         self.contract(channel).rules.held_after_restore
-            && (self.drain_of(channel).is_some_and(is_hold) || may_be())
+            && (self.drain_of(channel).is_some_and(is_hold) || may_be_held())
     }
 
     pub(crate) fn drain_of(&self, channel: u16) -> Option<&Drain> {
         self.state.drains.of(channel).or(self.site.shard0.drains.of(channel))
     }
 
-    /// The state in force. A shard that is ahead of shard 0 at its site stays held by its own.
-    pub fn window(&self) -> &Arc<RestoreWindow> {
+    /// The restore window in force: this shard's own if it is newer than shard 0's at this site.
+    pub fn restore_window(&self) -> &Arc<RestoreWindow> {
         match self.site.shard0.restore.since_ms >= self.state.restore.since_ms {
             true => &self.site.shard0.restore,
             false => &self.state.restore,
         }
     }
 
-    /// Adopts a changed window of shard 0.
-    fn follow_window(&mut self, window: &Arc<RestoreWindow>) {
+    fn sync_restore_window(&mut self, window: &Arc<RestoreWindow>) {
         let before = std::mem::replace(&mut self.site.shard0.restore, Arc::clone(window));
         for &channel in before.channels.keys().filter(|it| !window.is_open(**it)) {
             self.query_after_finish(channel);

@@ -1,10 +1,9 @@
-//! Which accounts this site can sign for.
+//! Tracks the provider accounts for which this site has working keys. A *signer* owns a set of
+//! keys, which several accounts may share.
 //!
-//! Each site probes its own keys, so nothing here is replicated. A site that lacks keys which
-//! its shard needs starts nothing under that account, and lets another site lead. The same holds
-//! while the service has not confirmed the site's keys, after a restart for example.
-//!
-//! Tested in `tests/rules/providers/services.rs`.
+//! Each site probes its own keys, so nothing here is replicated. A site that lacks keys which its
+//! shard needs starts nothing under that account, and lets another site lead. The same holds while
+//! the provider has not confirmed the site's keys, after a restart for example.
 
 use crate::merchant::MerchantStatus;
 use crate::payer::PayerDetails;
@@ -13,47 +12,47 @@ use protocol::id::ShortText;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A payment service's verdicts on this site's keys, by [`signer`].
+/// The results of checking this site's keys with a provider, by [`signer`].
 #[derive(Clone, Default)]
-pub struct Verdicts {
-    /// Signers whose keys the service has confirmed.
+pub struct KeyVerdicts {
+    /// Signers whose keys the provider has confirmed.
     pub confirmed: BTreeSet<ShortText>,
-    /// Signers not checked, as the service was unreachable. They take no charges; the site is fine.
-    pub open: BTreeSet<ShortText>,
-    /// Signers whose keys are there, but are unusable or rejected.
+    /// Signers whose provider was unreachable. They take no charges, but the site is healthy.
+    pub unchecked: BTreeSet<ShortText>,
+    /// Signers whose keys are present, but are unusable or rejected.
     pub rejected: BTreeSet<ShortText>,
-    /// Signers whose keys do not cover the channel's product, which is no fault.
+    /// Signers whose keys do not cover the channel's product, which is not an error.
     pub unsupported: BTreeSet<ShortText>,
-    /// What the keys file in use says about a payer at an account.
-    pub fits: Option<Arc<AccountFits>>,
-    /// The application in which an account looks up a payer's openid, by the same file.
+    /// Checks whether an account can charge a payer, according to the loaded keys file.
+    pub payer_check: Option<Arc<AccountPayerCheck>>,
+    /// Finds the appid under which an account looks up a payer's openid, in the keys file.
     pub appid: Option<Arc<AccountAppid>>,
     /// The applications whose openids an account accepts, each with whether its AppSecret is known.
     pub page_apps: Option<Arc<AccountApps>>,
 }
 
-/// `None`: the channel takes no openids, or the file lacks the account.
+/// Returns `None` if the channel takes no openids, or the keys file lacks the account.
 type AccountApps = dyn Fn(&str) -> Option<Vec<(ShortText, bool)>> + Send + Sync;
 
-/// `None`: the payment has no openid, or the file lacks the account.
+/// Returns `None` if the payment has no openid, or the keys file lacks the account.
 type AccountAppid = dyn Fn(&str, &PayerDetails<'_>) -> Option<ShortText> + Send + Sync;
 
 /// Whether an account can charge a payer; the error names the request's field at fault.
-type AccountFits = dyn Fn(&str, &PayerDetails<'_>) -> Result<(), &'static str> + Send + Sync;
+type AccountPayerCheck = dyn Fn(&str, &PayerDetails<'_>) -> Result<(), &'static str> + Send + Sync;
 
-impl std::fmt::Debug for Verdicts {
+impl std::fmt::Debug for KeyVerdicts {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Verdicts(confirmed {:?}, open {:?})", self.confirmed, self.open)
+        write!(f, "Verdicts(confirmed {:?}, open {:?})", self.confirmed, self.unchecked)
     }
 }
 
-/// Interval between checks whether missing keys are still needed, microseconds.
-const LOOK_US: u64 = 1_000_000;
-/// The same for keys that are rejected or await the provider's verdict, which may last for days.
-const LOOK_AWAITED_US: u64 = 10_000_000;
-/// How long keys count as needed after a refund was refused for lack of them. The merchant retries:
-/// if no site has the keys, leadership goes round the sites once in this time.
-const REFUSED_US: u64 = 3_600_000_000;
+/// The interval between checks of whether missing keys are still needed.
+const RECHECK_US: u64 = 1_000_000;
+/// The interval for rejected or unchecked keys, which may stay so for days.
+const RECHECK_AWAITED_US: u64 = 10_000_000;
+/// How long keys count as needed after a refund was rejected for lack of them. The merchant
+/// retries: if no site has the keys, leadership goes round the sites once in this time.
+const REFUND_NEED_US: u64 = 3_600_000_000;
 
 /// The signer whose keys an account uses: the part of its name before the first `/`.
 pub fn signer(account: &str) -> ShortText {
@@ -61,29 +60,29 @@ pub fn signer(account: &str) -> ShortText {
     ShortText::new(first.as_bytes()).unwrap_or_default()
 }
 
-/// The state of one channel's signers, as its link reports it.
+/// The state of one channel's signers, as the channel's link reports it.
 #[derive(Default)]
 pub(crate) struct Signers {
-    /// `None`: the channel needs no keys, or has not been tried.
-    verdicts: Option<Arc<Verdicts>>,
+    /// `None` if the channel needs no keys, or they have not been checked yet.
+    verdicts: Option<Arc<KeyVerdicts>>,
     /// A signer that the shard needs and the site has no keys for.
     missing: Option<ShortText>,
-    /// The shard needs a signer whose keys the provider has not accepted.
+    /// Whether the shard needs a signer whose keys the provider has not accepted.
     awaited: bool,
     /// The rejected signers of merchants that may take payments.
     blocking: BTreeSet<ShortText>,
-    /// When to recompute these three, monotonic microseconds.
-    look_us: Option<u64>,
+    /// When to recompute the three fields above, in monotonic microseconds.
+    recheck_us: Option<u64>,
 }
 
 impl Signers {
-    pub(crate) fn judge(&mut self, verdicts: Arc<Verdicts>) {
-        (self.verdicts, self.look_us) = (Some(verdicts), Some(0));
+    pub(crate) fn set_verdicts(&mut self, verdicts: Arc<KeyVerdicts>) {
+        (self.verdicts, self.recheck_us) = (Some(verdicts), Some(0));
     }
 
     /// Takes over from a replaced engine, and checks again: the new state may need other accounts.
     pub(crate) fn inherit(&mut self, from: &mut Self) {
-        *self = Self { look_us: Some(0), ..std::mem::take(from) };
+        *self = Self { recheck_us: Some(0), ..std::mem::take(from) };
     }
 
     pub(crate) fn has_keys(&self) -> bool {
@@ -95,9 +94,13 @@ impl Signers {
     }
 
     /// Whether the account can charge this payer; the error names the request's field at fault.
-    pub(crate) fn fits(&self, account: &str, payer: &PayerDetails<'_>) -> Result<(), &'static str> {
-        let fits = self.verdicts.as_ref().and_then(|verdicts| verdicts.fits.as_ref());
-        fits.map_or(Ok(()), |fits| fits(account, payer))
+    pub(crate) fn check_payer(
+        &self,
+        account: &str,
+        payer: &PayerDetails<'_>,
+    ) -> Result<(), &'static str> {
+        let check = self.verdicts.as_ref().and_then(|verdicts| verdicts.payer_check.as_ref());
+        check.map_or(Ok(()), |check| check(account, payer))
     }
 
     pub(crate) fn appid(&self, account: &str, payer: &PayerDetails<'_>) -> Option<ShortText> {
@@ -108,20 +111,20 @@ impl Signers {
         self.verdicts.as_ref()?.page_apps.as_ref()?(account)
     }
 
-    /// The site has no keys for it, or the service refuses them.
+    /// Whether the site has no keys for the account, or the provider rejects them.
     pub(crate) fn lacks(&self, account: &str) -> bool {
         self.is_unconfirmed(account) && !self.is_awaited(account)
     }
 
     fn is_awaited(&self, account: &str) -> bool {
-        self.verdicts.as_ref().is_some_and(|it| it.open.contains(&signer(account)))
+        self.verdicts.as_ref().is_some_and(|it| it.unchecked.contains(&signer(account)))
     }
 
     fn is_rejected(&self, account: &str) -> bool {
         self.verdicts.as_ref().is_some_and(|it| it.rejected.contains(&signer(account)))
     }
 
-    /// The account's keys lack the one that the channel's product needs.
+    /// Whether the account's keys lack the one that the channel's product needs.
     pub(crate) fn is_unsupported(&self, account: &str) -> bool {
         let verdicts = self.verdicts.as_ref().filter(|it| !it.unsupported.is_empty());
         verdicts.is_some_and(|it| it.unsupported.contains(&signer(account)))
@@ -135,17 +138,17 @@ impl Signers {
         self.missing.is_none() && !self.awaited
     }
 
-    /// The shard needs this account from now on.
-    pub(crate) fn needs(&mut self, account: &str) {
+    pub(crate) fn mark_needed(&mut self, account: &str) {
         if self.lacks(account) || !self.awaited && self.is_awaited(account) {
-            self.look_us.get_or_insert(0);
+            self.recheck_us.get_or_insert(0);
         }
     }
 
-    /// Notes that a refund was refused for lack of this account's keys.
-    pub(crate) fn refused(&mut self, account: &str, now: Now) {
+    /// Notes that a refund was rejected for lack of this account's keys.
+    pub(crate) fn note_rejected_refund(&mut self, account: &str, now: Now) {
         if self.is_absent(account) {
-            (self.missing, self.look_us) = (Some(signer(account)), Some(now.mono_us + REFUSED_US));
+            (self.missing, self.recheck_us) =
+                (Some(signer(account)), Some(now.mono_us + REFUND_NEED_US));
         }
     }
 }
@@ -155,7 +158,7 @@ impl Engine {
     /// Walks over all merchants when keys have changed, or while some are missing or awaited.
     pub fn missing_keys(&mut self, now: Now) -> impl Iterator<Item = (u16, ShortText)> {
         for at in 0..self.site.channels.len() {
-            if self.site.channels[at].signers.look_us.is_some_and(|due| due <= now.mono_us) {
+            if self.site.channels[at].signers.recheck_us.is_some_and(|due| due <= now.mono_us) {
                 let missing = self.find_needed(at, Signers::is_absent);
                 let awaited = self
                     .find_needed(at, |it, id| it.is_awaited(id) || it.is_rejected(id))
@@ -163,49 +166,50 @@ impl Engine {
                 let blocking = if awaited { self.find_blocking(at) } else { BTreeSet::new() };
                 let signers = &mut self.site.channels[at].signers;
                 (signers.missing, signers.awaited, signers.blocking) = (missing, awaited, blocking);
-                let pause_us = missing.map(|_| LOOK_US).or(awaited.then_some(LOOK_AWAITED_US));
-                signers.look_us = pause_us.map(|pause_us| now.mono_us + pause_us);
+                let pause_us =
+                    missing.map(|_| RECHECK_US).or(awaited.then_some(RECHECK_AWAITED_US));
+                signers.recheck_us = pause_us.map(|pause_us| now.mono_us + pause_us);
             }
         }
         let channels = (1..).zip(&self.site.channels);
-        channels.filter_map(|(number, channel)| Some((number, channel.signers.missing?)))
+        channels.filter_map(|(channel_id, channel)| Some((channel_id, channel.signers.missing?)))
     }
 
-    /// The signers with rejected keys that stop merchants at a channel.
+    /// The signers whose rejected keys block merchants at the channel with index `at`.
     fn find_blocking(&self, at: usize) -> BTreeSet<ShortText> {
         let active = (0..).zip(self.state.merchants.entries()).filter(|(_, entry)| {
             matches!(entry.merchant.status_now(), MerchantStatus::Active | MerchantStatus::Limited)
         });
-        let accounts = active.filter_map(|(place, _)| self.account(place, at as u16 + 1));
+        let accounts = active.filter_map(|(merchant, _)| self.account(merchant, at as u16 + 1));
         let signers = &self.site.channels[at].signers;
         accounts.filter(|it| signers.is_rejected(it)).map(|it| signer(it)).collect()
     }
 
-    /// If rejected keys stop most of a channel's recent demand, one of their signers. Suspended
-    /// merchants are not stopped by their keys. Call [`Self::missing_keys`] first.
+    /// Returns a signer with rejected keys, if such keys block most of a channel's recent demand.
+    /// Suspended merchants do not count. Call [`Self::missing_keys`] first.
     pub fn dominant_rejection<'a>(
         shards: impl Iterator<Item = &'a Self> + Clone,
         channel: u16,
     ) -> Option<ShortText> {
         let blocking = |it: &'a Self| &it.site.channels[usize::from(channel) - 1].signers.blocking;
         shards.clone().find(|it| !blocking(it).is_empty())?;
-        let (mut excess, mut named) = (0.0, None);
+        let (mut excess, mut example) = (0.0, None);
         for engine in shards {
             for ((_, signer), weight) in engine.demand().filter(|((at, _), _)| *at == channel) {
                 match blocking(engine).contains(&signer) {
-                    true => (excess, named) = (excess + weight, Some(signer)),
+                    true => (excess, example) = (excess + weight, Some(signer)),
                     false => excess -= weight,
                 }
             }
         }
-        named.filter(|_| excess > 0.0)
+        example.filter(|_| excess > 0.0)
     }
 
     /// The signers whose keys this site has for a channel, unless the provider rejects them.
     pub(crate) fn known_signers(&self, channel: u16) -> BTreeSet<ShortText> {
         let live = self.site.channels.get(usize::from(channel).wrapping_sub(1));
         let verdicts = live.and_then(|it| it.signers.verdicts.as_ref());
-        verdicts.map(|it| &it.confirmed | &it.open).unwrap_or_default()
+        verdicts.map(|it| &it.confirmed | &it.unchecked).unwrap_or_default()
     }
 
     /// Marks a refunded attempt's account as needed: the next leader must be able to query it.
@@ -213,16 +217,16 @@ impl Engine {
         let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else { return };
         let at = usize::from(attempt.channel).wrapping_sub(1);
         if let Some(channel) = self.site.channels.get_mut(at) {
-            channel.signers.needs(self.state.accounts.text(attempt.account));
+            channel.signers.mark_needed(self.state.accounts.text(attempt.account));
         }
     }
 
     /// Marks the default accounts as needed, because a new merchant uses them.
-    pub(crate) fn need_keys_of_all(&mut self) {
+    pub(crate) fn need_default_keys(&mut self) {
         for (channel, config) in self.site.channels.iter_mut().zip(&self.config.channels) {
-            let service = config.service.as_ref();
-            if let Some(account) = service.and_then(|it| self.state.accounts_of_all.of(&it.set)) {
-                channel.signers.needs(account);
+            let provider = config.provider.as_ref();
+            if let Some(account) = provider.and_then(|it| self.state.default_accounts.of(&it.set)) {
+                channel.signers.mark_needed(account);
             }
         }
     }
@@ -239,18 +243,19 @@ impl Engine {
         })
     }
 
-    /// Finds a signer for which `is` holds, among the accounts of open and of future payments.
-    fn find_needed(&self, at: usize, is: fn(&Signers, &str) -> bool) -> Option<ShortText> {
-        let number = self.config.channels[at].number;
-        self.service(number)?;
+    /// Finds a signer that passes `test`, among the accounts of open and of future payments.
+    fn find_needed(&self, at: usize, test: fn(&Signers, &str) -> bool) -> Option<ShortText> {
+        let channel_id = self.config.channels[at].id;
+        self.provider(channel_id)?;
         let attempts = self.open_attempts();
-        let open = attempts.filter(|attempt| attempt.channel == number);
+        let open = attempts.filter(|attempt| attempt.channel == channel_id);
         let open = open.map(|attempt| self.state.accounts.text(attempt.account));
         let merchants = 0..self.state.merchants.entries().len() as u32;
-        let mut needed = open.chain(merchants.filter_map(|place| self.account(place, number)));
+        let mut needed =
+            open.chain(merchants.filter_map(|merchant| self.account(merchant, channel_id)));
         let signers = &self.site.channels[at].signers;
         needed
-            .find(|account| !account.is_empty() && is(signers, account))
+            .find(|account| !account.is_empty() && test(signers, account))
             .map(|account| signer(account))
     }
 }

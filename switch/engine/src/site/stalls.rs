@@ -1,9 +1,9 @@
-//! What a stall of this site excuses (docs/internals/state-machine.md, C3).
+//! Keeps a stall of this site from counting against channels (docs/internals/state-machine.md, C3).
 //!
-//! A stall of half a link's timeout can end its connection and time out its requests. Until the
-//! link has had time to notice that and reconnect, the fault is ours: missing responses do not
-//! count against the channel, and it takes requests without a connection. None of this proves
-//! anything about a charge. Tested in `tests/rules/providers/stalls.rs`.
+//! A *stall* is a time in which the process did not run. One of half the timeout of a channel's
+//! link can end its connection and time out its requests. Until the link has had time to reconnect,
+//! the channel is *excused*: missing responses do not count against it, and it takes requests
+//! without a connection. None of this proves anything about a charge.
 
 use crate::{Engine, Now};
 use std::ops::Range;
@@ -15,7 +15,7 @@ const RECONNECT_US: u64 = 1_000_000;
 const READ_US: u64 = 50_000;
 
 impl Engine {
-    /// Notes that this site did not run during a time, in monotonic microseconds.
+    /// Records a period in which this site did not run, in monotonic microseconds.
     #[cold]
     pub fn note_stall(&mut self, stall: Range<u64>) {
         let length_us = stall.end - stall.start;
@@ -32,30 +32,30 @@ impl Engine {
         }
     }
 
-    /// The time from which a new wait counts. After a stall within a turn, `now` is behind.
+    /// The time from which a new wait counts. `now` is stale if a stall came after it was read.
     pub(crate) fn latest_us(&self, now: Now) -> u64 {
         now.mono_us.max(self.site.resumed_us.unwrap_or(0))
     }
 
     /// Even a short stall can leave a timely response unread until its timeout.
-    pub(crate) fn is_timeout_excused(&self, number: u16) -> bool {
-        self.is_excused(number)
+    pub(crate) fn is_timeout_excused(&self, channel_id: u16) -> bool {
+        self.is_excused(channel_id)
             || self.site.resumed_us.is_some_and(|it| self.now.mono_us < it + READ_US)
     }
 
     /// Whether a recent stall can explain a request without a response.
-    pub(crate) fn is_excused(&self, number: u16) -> bool {
-        let channel = self.site.channels.get(usize::from(number).wrapping_sub(1));
+    pub(crate) fn is_excused(&self, channel_id: u16) -> bool {
+        let channel = self.site.channels.get(usize::from(channel_id).wrapping_sub(1));
         channel.is_some_and(|it| it.excused.contains(&self.now.mono_us))
     }
 
     /// Whether a stall has ended the channel's connection, and requests can wait for the next one.
-    pub(crate) fn is_reconnecting(&self, number: u16) -> bool {
-        let Some(config) = self.channel(number) else { return false };
-        let channel = &self.site.channels[usize::from(number) - 1];
+    pub(crate) fn is_reconnecting(&self, channel_id: u16) -> bool {
+        let Some(config) = self.channel(channel_id) else { return false };
+        let channel = &self.site.channels[usize::from(channel_id) - 1];
         // Repeated stalls must not hide an outage.
         let is_recent = channel.excused.contains(&channel.outage.start)
             && self.now.mono_us < channel.outage.end;
-        !channel.up && is_recent && self.is_excused(number) && config.cards().is_none()
+        !channel.up && is_recent && self.is_excused(channel_id) && config.cards().is_none()
     }
 }

@@ -1,22 +1,21 @@
-//! The provider that each channel number stands for in the log (docs/internals/state-machine.md,
-//! C14).
+//! The provider that the log binds to each channel ID (docs/internals/state-machine.md, C14).
 
 use protocol::id::ShortText;
 
-/// The name of the service behind a channel number.
+/// The name of the provider behind a channel ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChannelName {
-    /// The channel's number.
+    /// The channel ID.
     pub channel: u16,
-    /// Its name, then `:SET` if it has a named set of accounts, then any [`Self::V2_MARKER`].
+    /// The name, then `:SET` if it has a named set of accounts, then any [`Self::V2_MARKER`].
     pub name: ShortText,
-    /// How often operators have renamed the service.
+    /// How often operators have renamed the channel.
     pub renames: u32,
 }
 
 impl ChannelName {
-    /// Ends the logged name of a channel that uses WeChat Pay's API v2. One version may not find the
-    /// other's orders, so no configured name contains it, and a rename keeps it.
+    /// The suffix of a channel that uses WeChat Pay's API v2. One API version may not find the
+    /// other's orders, so the suffix cannot be configured, and a rename keeps it.
     pub const V2_MARKER: &str = "/v2";
 
     /// Splits a logged name into the configured name and its suffixes, which may be empty.
@@ -25,20 +24,20 @@ impl ChannelName {
     }
 }
 
-/// The channel names in the log, by number.
+/// The channel names in the log, sorted by channel ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChannelNames(Vec<ChannelName>);
 
 /// A mismatch between a configured channel and the names in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Misfit {
-    /// The log gives the channel's number to the service of this name.
-    Number(ShortText),
-    /// The log has the service under this other number.
-    Service(u16),
-    /// Only one of them has [`ChannelName::V2_MARKER`].
+pub enum ChannelMismatch {
+    /// The log binds the channel's ID to this other name.
+    OtherName(ShortText),
+    /// The log binds the channel's name to this other ID.
+    OtherId(u16),
+    /// Only one of the two names has [`ChannelName::V2_MARKER`].
     Api,
-    /// The log has another set of accounts, in this name.
+    /// The logged name, given here, has a different set of accounts.
     AccountSet(ShortText),
 }
 
@@ -52,28 +51,27 @@ impl FromIterator<(u16, ShortText)> for ChannelNames {
     }
 }
 
-impl Misfit {
-    /// Describes the mismatch and its remedy for operators. `number` and `name` are those of the
-    /// configured channel.
-    pub fn describe(&self, number: u16, name: &str) -> String {
+impl ChannelMismatch {
+    /// Describes the mismatch and its remedy, given the configured channel's ID and name.
+    pub fn describe(&self, id: u16, name: &str) -> String {
         match self {
-            Self::Number(known) => format!(
-                "channel {number} is {name} in this site's configuration and {known} in the log: \
+            Self::OtherName(known) => format!(
+                "channel {id} is {name} in this site's configuration and {known} in the log: \
                  it is disabled here. Restore the previous IDs in [[channels]]; if it is \
-                 the same provider under a new name: payswitch admin channel rename {number} {name}"
+                 the same provider under a new name: payswitch admin channel rename {id} {name}"
             ),
             Self::Api => format!(
-                "channel {number} ({name}) was changed to or from product code-v2, and might not \
+                "channel {id} ({name}) was changed to or from product code-v2, and might not \
                  find its paid orders: it is disabled here. Restore its previous entry in \
                  [[channels]], and add a new channel for the other product"
             ),
             Self::AccountSet(known) => format!(
-                "channel {number} ({name}) has another account_set than in the log, which knows \
+                "channel {id} ({name}) has another account_set than in the log, which knows \
                  it as {known}: it is disabled here. Restore its previous entry in [[channels]] \
                  (docs/providers/routing.md#change-a-set)"
             ),
-            Self::Service(known) => format!(
-                "channel {number} is {name} in this site's configuration, which is channel {known} \
+            Self::OtherId(known) => format!(
+                "channel {id} is {name} in this site's configuration, which is channel {known} \
                  in the log: it is disabled here. Restore the previous IDs in [[channels]]"
             ),
         }
@@ -81,7 +79,7 @@ impl Misfit {
 }
 
 impl ChannelNames {
-    /// All of them, by number.
+    /// Iterates over the names in order of channel ID.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &ChannelName> {
         self.0.iter()
     }
@@ -90,20 +88,22 @@ impl ChannelNames {
         self.0.iter().find(|known| known.channel == channel)
     }
 
-    /// The mismatch, if any, between these names and a configured number and name.
-    pub fn misfit(&self, channel: u16, name: &str) -> Option<Misfit> {
+    /// The mismatch, if any, between these names and a configured channel ID and name.
+    pub fn mismatch(&self, channel: u16, name: &str) -> Option<ChannelMismatch> {
         let marker = |name: &str| name.ends_with(ChannelName::V2_MARKER);
         let suffixes = |name| ChannelName::split(name).1;
         match self.of(channel) {
             Some(known) if known.name.as_str() == name => None,
-            Some(known) if marker(known.name.as_str()) != marker(name) => Some(Misfit::Api),
-            Some(known) if suffixes(known.name.as_str()) != suffixes(name) => {
-                Some(Misfit::AccountSet(known.name))
+            Some(known) if marker(known.name.as_str()) != marker(name) => {
+                Some(ChannelMismatch::Api)
             }
-            Some(known) => Some(Misfit::Number(known.name)),
+            Some(known) if suffixes(known.name.as_str()) != suffixes(name) => {
+                Some(ChannelMismatch::AccountSet(known.name))
+            }
+            Some(known) => Some(ChannelMismatch::OtherName(known.name)),
             None => {
                 let named = self.0.iter().find(|known| known.name.as_str() == name);
-                named.map(|known| Misfit::Service(known.channel))
+                named.map(|known| ChannelMismatch::OtherId(known.channel))
             }
         }
     }
@@ -118,12 +118,12 @@ impl ChannelNames {
         true
     }
 
-    /// Appends a name; `false` if its number is out of order.
+    /// Appends a name; `false` if its channel ID is out of order.
     pub(crate) fn push(&mut self, name: ChannelName) -> bool {
-        let follows = self.0.last().is_none_or(|last| last.channel < name.channel);
-        if follows {
+        let is_in_order = self.0.last().is_none_or(|last| last.channel < name.channel);
+        if is_in_order {
             self.0.push(name);
         }
-        follows
+        is_in_order
     }
 }

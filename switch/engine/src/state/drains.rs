@@ -1,4 +1,4 @@
-//! Channels that operators have drained: they get no new charges, and everything else goes on.
+//! Channels that operators have drained: they get no new charges, but still get other requests.
 //!
 //! A *hold* is a drain in the name of `payswitch recover`. It stops refunds too, at a channel that
 //! cannot recognise what a lost part of the log has sent (docs/internals/state-machine.md, C18).
@@ -6,17 +6,16 @@
 //! `payswitch restore` also drains every other channel. No channel is used while one of those drains
 //! remains: a retried payment would be routed to another provider, and be charged twice.
 //!
-//! The records stand in shard 0, and its state holds for all shards of a site. From format level 6
-//! on. Tested in `tests/rules/requests/routes.rs` and `tests/rules/restore/holds.rs`.
+//! The records are in shard 0, whose state applies to all shards of a site. Needs format level 6.
 
 use crate::record::{Body, ChannelDrain, put_text, put_u16, put_u64};
 use crate::{Level, Maintenance};
 use protocol::id::ShortText;
 use std::collections::BTreeMap;
 
-/// The operator that a hold names.
+/// The operator name that marks a drain as a hold.
 pub const RECOVERY: &str = "payswitch recover";
-/// The operator that the other drains of a restore name.
+/// The operator name that marks the other drains of a restore.
 pub const RESTORE: &str = "payswitch restore";
 
 impl ChannelDrain {
@@ -38,11 +37,11 @@ impl ChannelDrain {
 pub struct Drain {
     /// The operator.
     pub operator: ShortText,
-    /// Unix milliseconds.
+    /// The start of the drain, in Unix milliseconds.
     pub since_ms: u64,
 }
 
-/// The drained channels, by number.
+/// The drained channels, by channel ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Drains {
     in_force: BTreeMap<u16, Drain>,
@@ -91,7 +90,7 @@ impl Drains {
         }
     }
 
-    /// Appends them to a checkpoint's head.
+    /// Appends the drains to a checkpoint's head.
     pub(crate) fn encode(&self, level: Level, b: &mut Vec<u8>) {
         encode(&self.in_force, b);
         if level.separates_drains() {

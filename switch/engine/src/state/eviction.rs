@@ -1,17 +1,16 @@
-//! Eviction of settled payments from memory. They stay in the site's store, and are loaded again
-//! for a request or a refund (docs/internals/state-machine.md, C17).
+//! Evicts final payments from memory. They stay in the site's history (the *store*), and are loaded
+//! again for a request or a refund (docs/internals/state-machine.md, C17).
 //!
-//! A payment is settled when its order is final, none of its refunds is open, and it has no event
-//! that waits or can be sent again. From format level 4 on a checkpoint holds only the other
-//! payments; the settled ones go to the store with it, as [`rows`]. Each replica decides by itself
-//! when to evict a payment. So a record about a payment that another replica may have evicted
-//! either carries a copy of the payment, or changes nothing on any replica.
+//! A payment is *evictable* when its order is final, none of its refunds is open, and it has no
+//! event that waits or can be sent again. From format level 4 on a checkpoint holds only the other
+//! payments; the evictable ones go to the store with it, as [`rows`]. Each replica decides by
+//! itself when to evict a payment. So a record about a payment that another replica may have
+//! evicted either carries a copy of the payment, or changes nothing on any replica.
 //!
-//! The worker owns the store. Tested in `tests/settled.rs` and, with random eviction, in
-//! `tests/model.rs`.
+//! The worker owns the store.
 
 use super::Replicated;
-use super::checkpoint::Aside;
+use super::checkpoint::HistoryBatch;
 use crate::collections::NIL;
 use crate::order::{Class, Order};
 use crate::record::{Body, Record, put_u16, put_u64};
@@ -21,42 +20,41 @@ use protocol::id::{MchId, OutTradeNo};
 use protocol::message::OrderRef;
 use std::collections::{BTreeSet, VecDeque};
 
-/// New payments after which a checkpoint is due however small they are in the log.
+/// The number of new payments that makes a checkpoint due, however little log they take.
 const UNSTORED_MAX: u64 = 1 << 18;
 
-/// A walk over payments in order prefetches so many ahead.
-pub(crate) const WARM_AHEAD: u64 = 8;
+/// How many payments ahead a sequential scan prefetches.
+pub(crate) const PREFETCH_AHEAD: u64 = 8;
 
 /// Tracks which payments this replica's store holds. Not replicated.
 pub(crate) struct Stored {
     /// The store has the current state of all payments before this one, except the `missing`.
     before: u64,
     missing: BTreeSet<u64>,
-    /// The same, once the checkpoint under way is durable.
-    next: Option<Next>,
-    /// Payments before the floor that may be evicted, as time queued and sequence.
-    leaving: VecDeque<(u64, u64)>,
+    next: Option<NextStored>,
+    /// Eviction candidates below the order table's floor, as (time queued, sequence).
+    eviction_queue: VecDeque<(u64, u64)>,
     /// Counts the changes of the store's content.
-    edition: u64,
+    version: u64,
 }
 
-/// The values that [`Stored`] takes once the checkpoint under way is durable.
-struct Next {
+/// The values that [`Stored`] takes once the checkpoint in progress is durable.
+struct NextStored {
     before: u64,
     missing: BTreeSet<u64>,
-    /// Settled payments that were not handed over yet.
+    /// The rows of evictable payments that the worker has not taken yet.
     rows: Vec<u8>,
 }
 
 impl Stored {
-    pub(crate) fn nothing() -> Self {
-        let (missing, leaving) = (BTreeSet::new(), VecDeque::new());
-        Self { before: 1, missing, next: None, leaving, edition: 0 }
+    pub(crate) fn empty() -> Self {
+        let (missing, eviction_queue) = (BTreeSet::new(), VecDeque::new());
+        Self { before: 1, missing, next: None, eviction_queue, version: 0 }
     }
 
     /// The state after a restore: the store has all payments before `before`, except `missing`.
     pub(crate) fn all_but(missing: BTreeSet<u64>, before: u64) -> Self {
-        Self { before, missing, ..Self::nothing() }
+        Self { before, missing, ..Self::empty() }
     }
 
     /// Whether the store has the payment's current state.
@@ -64,35 +62,35 @@ impl Stored {
         sequence < self.before && !self.missing.contains(&sequence)
     }
 
-    /// The payments that the store lacks: these, and all from the second value on.
-    pub(crate) fn lacks(&self) -> (Vec<u64>, u64) {
+    /// The payments that the store lacks: those listed, and all from the returned sequence on.
+    pub(crate) fn unstored(&self) -> (Vec<u64>, u64) {
         (self.missing.iter().copied().collect(), self.before)
     }
 
-    /// Tracks a checkpoint of all payments before `before`; `None`: no checkpoint runs.
-    pub(crate) fn expect(&mut self, before: Option<u64>) {
-        let next = |before| Next { before, missing: BTreeSet::new(), rows: Vec::new() };
+    /// Tracks a checkpoint of all payments before `before`, or stops tracking if it is `None`.
+    pub(crate) fn track_checkpoint(&mut self, before: Option<u64>) {
+        let next = |before| NextStored { before, missing: BTreeSet::new(), rows: Vec::new() };
         self.next = before.map(next);
     }
 
     /// Collects the results of a checkpoint slice.
-    pub(crate) fn put_aside(&mut self, aside: Aside) {
+    pub(crate) fn add_batch(&mut self, batch: HistoryBatch) {
         if let Some(next) = &mut self.next {
             match next.rows.is_empty() {
-                true => next.rows = aside.rows,
-                false => next.rows.extend_from_slice(&aside.rows),
+                true => next.rows = batch.rows,
+                false => next.rows.extend_from_slice(&batch.rows),
             }
-            next.missing.extend(aside.outside);
+            next.missing.extend(batch.unstored);
         }
     }
 
     /// Invalidates the store reads that were made for the replaced engine.
-    pub(crate) fn follow(&mut self, before: &Self) {
-        self.edition = before.edition + 1;
+    pub(crate) fn invalidate_reads(&mut self, replaced: &Self) {
+        self.version = replaced.version + 1;
     }
 
-    /// Marks the payment's row as stale, in the store and in the checkpoint under way.
-    fn changes(&mut self, sequence: u64) {
+    /// Marks the payment's row as stale, in the store and in the checkpoint in progress.
+    fn mark_stale(&mut self, sequence: u64) {
         if sequence < self.before {
             self.missing.insert(sequence);
         }
@@ -104,70 +102,70 @@ impl Stored {
 
 /// A payment that must be read from the store before a request can be handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Wanted {
-    /// A payment that has left memory.
+pub enum HistoryKey {
+    /// The evicted payment with this sequence.
     Payment(u64),
     /// Whichever payment has this digest, if there is one.
-    Number([u8; 16]),
+    Digest([u8; 16]),
 }
 
 impl Engine {
-    /// The store read that a request needs, if any. A digest needs one only if the filter `perhaps`
-    /// says that the store may have it.
+    /// The store read that a request needs, if any. A digest needs one only if the filter
+    /// `may_contain` says that the store may have it.
     #[inline]
-    pub fn wants(
+    pub fn needed_read(
         &self,
         mch_id: &MchId,
         (order, digest): (&OrderRef, &[u8; 16]),
-        perhaps: impl FnOnce(&[u8; 16]) -> bool,
-    ) -> Option<Wanted> {
+        may_contain: impl FnOnce(&[u8; 16]) -> bool,
+    ) -> Option<HistoryKey> {
         match order {
-            OrderRef::TransactionId(id) => self.wants_payment(self.sequence_of(*id)?),
-            OrderRef::OutTradeNo(no) => self.wants_number(mch_id, (no, digest), perhaps),
+            OrderRef::TransactionId(id) => self.needed_payment_read(self.sequence_of(*id)?),
+            OrderRef::OutTradeNo(no) => self.needed_order_read(mch_id, (no, digest), may_contain),
         }
     }
 
-    /// As [`Self::wants`], for a merchant's number.
+    /// As [`Self::needed_read`], for an order ID.
     #[inline]
-    pub fn wants_number(
+    pub fn needed_order_read(
         &self,
         mch_id: &MchId,
         (out_trade_no, digest): (&OutTradeNo, &[u8; 16]),
-        perhaps: impl FnOnce(&[u8; 16]) -> bool,
-    ) -> Option<Wanted> {
-        if !self.state.level.forgets() || !perhaps(digest) {
+        may_contain: impl FnOnce(&[u8; 16]) -> bool,
+    ) -> Option<HistoryKey> {
+        if !self.state.level.evicts() || !may_contain(digest) {
             return None;
         }
         let merchant = self.state.merchants.find(mch_id)?;
         let known = self.state.orders.find(digest, merchant, out_trade_no).is_some();
-        (!known).then_some(Wanted::Number(*digest))
+        (!known).then_some(HistoryKey::Digest(*digest))
     }
 
-    /// As [`Self::wants`], for a payment's sequence.
+    /// As [`Self::needed_read`], for a payment's sequence.
     #[inline]
-    pub fn wants_payment(&self, sequence: u64) -> Option<Wanted> {
-        self.state.orders.has_left(sequence).then_some(Wanted::Payment(sequence))
+    pub fn needed_payment_read(&self, sequence: u64) -> Option<HistoryKey> {
+        self.state.orders.is_evicted(sequence).then_some(HistoryKey::Payment(sequence))
     }
 
     /// The store's version: a read stays valid while this number is unchanged.
-    pub fn stored_edition(&self) -> u64 {
-        self.state.stored.edition
+    pub fn store_version(&self) -> u64 {
+        self.state.stored.version
     }
 
-    /// Payments that only the store has.
-    pub fn left(&self) -> u64 {
-        self.state.orders.len() - 1 - self.state.orders.held()
+    /// The number of payments that only the store has.
+    pub fn evicted_count(&self) -> u64 {
+        self.state.orders.len() - 1 - self.state.orders.resident_count()
     }
 
-    /// Calls `look` with the payment temporarily loaded from its row. Also works on a follower.
+    /// Calls `visit` with the payment temporarily loaded from its row. Also works on a follower.
     /// Returns `false` if the row cannot be read.
-    pub fn show(&mut self, sequence: u64, state: &[u8], look: impl FnOnce(&Self)) -> bool {
-        let has_left = self.state.inner.orders.has_left(sequence);
-        if has_left && !self.state.inner.take_back(sequence, state) {
+    pub fn with_loaded(&mut self, sequence: u64, state: &[u8], visit: impl FnOnce(&Self)) -> bool {
+        let is_evicted = self.state.inner.orders.is_evicted(sequence);
+        if is_evicted && !self.state.inner.load_row(sequence, state) {
             return false;
         }
-        look(self);
-        if has_left {
+        visit(self);
+        if is_evicted {
             self.state.inner.orders.drop_older(sequence);
         }
         true
@@ -175,16 +173,16 @@ impl Engine {
 
     /// Loads a payment from its row back into memory; `false` if the row cannot be read. Call it
     /// only when all committed blocks are applied: the row may be ahead of this replica's log.
-    pub fn recall(&mut self, sequence: u64, state: &[u8], now: Now) -> bool {
-        if !self.state.inner.orders.has_left(sequence) {
+    pub fn load_payment(&mut self, sequence: u64, state: &[u8], now: Now) -> bool {
+        if !self.state.inner.orders.is_evicted(sequence) {
             return true;
         }
-        self.state.stored.leaving.push_back((now.mono_us, sequence));
-        self.state.inner.take_back(sequence, state)
+        self.state.stored.eviction_queue.push_back((now.mono_us, sequence));
+        self.state.inner.load_row(sequence, state)
     }
 
-    /// Settled payments for the store since the last call, as [`rows`] reads them. They have to
-    /// be durable there before the checkpoint may count.
+    /// Takes the new rows of evictable payments, as [`rows`] reads them. They must be durable in
+    /// the store before the checkpoint is valid.
     pub fn checkpoint_rows(&mut self) -> Vec<u8> {
         let next = self.state.stored.next.as_mut();
         next.map(|next| std::mem::take(&mut next.rows)).unwrap_or_default()
@@ -193,43 +191,47 @@ impl Engine {
     /// Notes that the last completed checkpoint and its rows are durable.
     pub fn checkpoint_is_durable(&mut self, now: Now) {
         let Some(next) = self.state.stored.next.take() else { return };
-        self.state.stored.edition += 1;
+        self.state.stored.version += 1;
         self.state.stored.before = next.before;
         let before = std::mem::replace(&mut self.state.stored.missing, next.missing);
         let floor = self.state.inner.orders.floor();
         let stored = before.difference(&self.state.stored.missing);
         let older = stored.filter(|sequence| **sequence < floor);
-        self.state.stored.leaving.extend(older.map(|sequence| (now.mono_us, *sequence)));
+        self.state.stored.eviction_queue.extend(older.map(|sequence| (now.mono_us, *sequence)));
     }
 
     /// The payments that no store is known to have, ascending. All of them are in memory.
     pub fn unstored(&self) -> impl Iterator<Item = u64> + use<> {
-        let (early, next) = self.state.stored.lacks();
-        early.into_iter().chain(next..self.state.orders.committed)
+        let (older, next) = self.state.stored.unstored();
+        older.into_iter().chain(next..self.state.orders.committed)
     }
 
-    /// Evicts every settled payment, for an engine that only follows the log and has no store.
-    pub fn forget_settled(&mut self) {
-        if !self.state.level.forgets() {
+    /// Evicts every evictable payment, for an engine that only follows the log and has no store.
+    pub fn evict_all(&mut self) {
+        if !self.state.level.evicts() {
             return;
         }
-        let warmed =
-            self.unstored().inspect(|sequence| self.state.inner.orders.warm(sequence + WARM_AHEAD));
-        let missing = warmed.filter(|sequence| !self.state.is_evictable(*sequence)).collect();
-        self.state.stored.next =
-            Some(Next { before: self.state.inner.orders.committed, missing, rows: Vec::new() });
+        let prefetched = self
+            .unstored()
+            .inspect(|sequence| self.state.inner.orders.prefetch(sequence + PREFETCH_AHEAD));
+        let missing = prefetched.filter(|sequence| !self.state.is_evictable(*sequence)).collect();
+        self.state.stored.next = Some(NextStored {
+            before: self.state.inner.orders.committed,
+            missing,
+            rows: Vec::new(),
+        });
         self.checkpoint_is_durable(Now::default());
-        while self.release(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() }) {}
+        while self.evict(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() }) {}
     }
 
-    /// Payments in memory.
-    pub fn held(&self) -> u64 {
-        self.state.orders.held()
+    /// The number of payments in memory.
+    pub fn resident_count(&self) -> u64 {
+        self.state.orders.resident_count()
     }
 
-    /// Most payments that a leader allows in memory, at the average size of the current ones.
-    pub fn held_max(&self) -> u64 {
-        let (held, load) = (self.state.orders.held(), self.state.orders.load());
+    /// The most payments that a leader allows in memory, at their current average size.
+    pub fn resident_max(&self) -> u64 {
+        let (held, load) = (self.state.orders.resident_count(), self.state.orders.load());
         if held == load {
             return self.config.orders_max;
         }
@@ -244,34 +246,38 @@ impl Engine {
 
     /// Whether so many payments await a checkpoint that one is needed to free memory.
     pub fn has_many_unstored(&self) -> bool {
-        let many = UNSTORED_MAX.min(self.held_max() / 4);
-        self.state.level.forgets() && self.state.orders.committed - self.state.stored.before > many
+        let threshold = UNSTORED_MAX.min(self.resident_max() / 4);
+        self.state.level.evicts()
+            && self.state.orders.committed - self.state.stored.before > threshold
     }
 
     /// Whether the shard is half full of payments that were open at the last checkpoint and may
-    /// have settled since.
+    /// have become evictable since.
     pub fn is_crowded(&self) -> bool {
-        self.state.stored.missing.len() as u64 > self.held_max() / 2
+        self.state.stored.missing.len() as u64 > self.resident_max() / 2
     }
 
     /// Evicts at most `count` payments while more than `keep` are in memory. Returns whether it
     /// used up `count`.
-    pub fn release(&mut self, keep: u64, count: u32, now: Now) -> bool {
-        // Settled payments must not fill the shard.
-        let keep = keep.min(self.held_max() / 2);
+    pub fn evict(&mut self, keep: u64, count: u32, now: Now) -> bool {
+        // Evictable payments must not fill the shard.
+        let keep = keep.min(self.resident_max() / 2);
         for _ in 0..count {
-            let stays_us = self.config.recalled_stays_us;
-            let over = |since_us: u64| since_us.saturating_add(stays_us) <= now.mono_us;
-            if let Some((_, sequence)) = self.state.stored.leaving.pop_front_if(|(at, _)| over(*at))
+            let stays_us = self.config.history_cache_us;
+            let is_due = |since_us: u64| since_us.saturating_add(stays_us) <= now.mono_us;
+            if let Some((_, sequence)) =
+                self.state.stored.eviction_queue.pop_front_if(|(at, _)| is_due(*at))
             {
-                self.release_older(sequence, now);
-            } else if self.held() > keep && self.state.orders.floor() < self.state.stored.before {
+                self.evict_older(sequence, now);
+            } else if self.resident_count() > keep
+                && self.state.orders.floor() < self.state.stored.before
+            {
                 let sequence = self.state.orders.floor();
-                let (has, used) = (self.state.stored.has(sequence), self.is_used(sequence));
-                if has && used {
-                    self.state.stored.leaving.push_back((now.mono_us, sequence));
+                let (is_stored, used) = (self.state.stored.has(sequence), self.is_used(sequence));
+                if is_stored && used {
+                    self.state.stored.eviction_queue.push_back((now.mono_us, sequence));
                 }
-                self.state.inner.orders.raise_floor(!has || used);
+                self.state.inner.orders.raise_floor(!is_stored || used);
             } else {
                 return false;
             }
@@ -279,20 +285,20 @@ impl Engine {
         true
     }
 
-    fn release_older(&mut self, sequence: u64, now: Now) {
-        // It changed meanwhile: the checkpoint that stores it will queue it again.
+    fn evict_older(&mut self, sequence: u64, now: Now) {
+        // If the payment has changed, the checkpoint that stores it will queue it again.
         if !self.state.stored.has(sequence) || self.state.inner.orders.get(sequence).is_none() {
             return;
         }
         if self.is_used(sequence) {
-            self.state.stored.leaving.push_back((now.mono_us, sequence));
+            self.state.stored.eviction_queue.push_back((now.mono_us, sequence));
         } else {
             self.state.inner.orders.drop_older(sequence);
         }
     }
 
-    /// Whether this leader still has work or waiters on a settled payment. Deferred statements and
-    /// postponed work wait for a proposal about their payment.
+    /// Whether this leader still has work or waiters on an evictable payment. Deferred provider
+    /// reports and postponed work wait for a proposal about their payment.
     fn is_used(&self, sequence: u64) -> bool {
         let orders = &self.state.orders;
         let Some(Order { live, digest, .. }) = orders.get(sequence) else { return false };
@@ -304,26 +310,26 @@ impl Engine {
             || refunds.any(|(_, r)| {
                 r.proposed || r.live.ending || r.live.waiters != NIL || r.live.case != NIL
             })
-            || self.leader.contradictions.is_about(sequence)
-            || self.leader.abandoned.is_about(sequence)
-            || self.leader.probes.is_about(digest)
+            || self.leader.contradictions.has_unresolved(sequence)
+            || self.leader.abandoned.has_payment(sequence)
+            || self.leader.probes.has_order(digest)
     }
 
     /// The copy of the payment that a refund's record carries; empty if the payment is sure to be
     /// open when the record is applied.
-    pub fn brought_along(&self, sequence: u64) -> Vec<u8> {
+    pub fn copy_for_record(&self, sequence: u64) -> Vec<u8> {
         let mut state = Vec::new();
-        if self.state.level.forgets() && !self.state.orders.busy.has(sequence) {
+        if self.state.level.evicts() && !self.state.orders.busy.has(sequence) {
             self.state.pack(&mut state, sequence);
         }
         state
     }
 
-    /// Replaces a settled payment in memory with the record's copy, to match replicas that evicted
-    /// it. The two differ only after a forced quorum: the leader's row may have a refund of the
-    /// lost log, which a replica that has read the surviving log lacks.
-    fn replace(&mut self, sequence: u64, state: &[u8]) -> bool {
-        let own = self.brought_along(sequence);
+    /// Replaces an evictable payment in memory with the record's copy, to match replicas that
+    /// evicted it. The two differ only after a forced quorum: the leader's row may have a refund of
+    /// the lost log, which a replica that has read the surviving log lacks.
+    fn replace_payment(&mut self, sequence: u64, state: &[u8]) -> bool {
+        let own = self.copy_for_record(sequence);
         if self.config.compares_rows && !self.mutated(Mutation::RowAheadOfLog) {
             debug_assert_eq!(own, state, "payment {sequence}");
         }
@@ -332,29 +338,29 @@ impl Engine {
             return true;
         }
         self.state.inner.orders.vacate(sequence);
-        self.state.inner.take_back(sequence, state)
+        self.state.inner.load_row(sequence, state)
     }
 
     /// Prepares a refund or resent event: loads the payment and marks its stored row as stale.
-    /// `Some(false)`: the record changes nothing on any replica. `None`: the record's copy of the
-    /// payment cannot be read.
-    pub(super) fn make_ready(&mut self, sequence: u64, state: &[u8]) -> Option<bool> {
+    /// Returns `Some(false)` if the record changes nothing on any replica, and `None` if the
+    /// record's copy of the payment cannot be read.
+    pub(super) fn load_for_record(&mut self, sequence: u64, state: &[u8]) -> Option<bool> {
         let orders = &self.state.orders;
-        let (has_left, begun) = (orders.has_left(sequence), sequence < orders.committed);
-        if !self.state.level.forgets() || !begun {
+        let (is_evicted, begun) = (orders.is_evicted(sequence), sequence < orders.committed);
+        if !self.state.level.evicts() || !begun {
             return Some(true);
         }
-        let is_settled = has_left || self.state.is_evictable(sequence);
-        if is_settled && state.is_empty() {
+        let is_evictable = is_evicted || self.state.is_evictable(sequence);
+        if is_evictable && state.is_empty() {
             return Some(false);
         }
-        if has_left {
-            self.state.inner.take_back(sequence, state).then_some(())?;
-        } else if is_settled {
-            self.replace(sequence, state).then_some(())?;
+        if is_evicted {
+            self.state.inner.load_row(sequence, state).then_some(())?;
+        } else if is_evictable {
+            self.replace_payment(sequence, state).then_some(())?;
         }
         if !self.mutated(Mutation::LeavesUnstored) {
-            self.state.stored.changes(sequence);
+            self.state.stored.mark_stale(sequence);
         }
         Some(true)
     }
@@ -369,19 +375,19 @@ impl Engine {
 }
 
 impl Replicated {
-    /// Whether the payment is settled, as committed, so that it may leave memory once it is stored.
+    /// Whether the payment's committed state allows it to leave memory once it is stored.
     pub(crate) fn is_evictable(&self, sequence: u64) -> bool {
         !self.orders.busy.has(sequence)
             && !self.outbox.has_events(sequence, self.orders[sequence].events)
     }
 
-    /// Encodes a settled payment for a row or a record.
+    /// Encodes an evictable payment for a row or a record.
     fn pack(&self, b: &mut Vec<u8>, sequence: u64) {
         put_u16(b, self.level.number());
-        self.encode_settled(b, sequence);
+        self.encode_final(b, sequence);
     }
 
-    /// Adds a settled payment to the rows for the store.
+    /// Adds an evictable payment to the rows for the store.
     pub(crate) fn add_row(&self, rows: &mut Vec<u8>, sequence: u64) {
         put_u64(rows, sequence);
         let at = rows.len();
@@ -391,23 +397,23 @@ impl Replicated {
         rows[at..at + 2].copy_from_slice(&length.to_le_bytes());
     }
 
-    fn take_back(&mut self, sequence: u64, state: &[u8]) -> bool {
+    fn load_row(&mut self, sequence: u64, state: &[u8]) -> bool {
         let mut body = Body(state);
         let level = body.u16().and_then(Level::known);
-        let taken = level.is_some_and(|level| {
+        let loaded = level.is_some_and(|level| {
             self.read_payment(&mut body, sequence, level).is_some() && body.0.is_empty()
         });
-        if !taken {
+        if !loaded {
             self.orders.drop_older(sequence);
         }
-        taken
+        loaded
     }
 
     /// Whether a record is about a payment that this replica has evicted. Ignoring it is safe: it
     /// changes nothing on replicas that still have the payment in memory either.
     #[inline]
-    pub(super) fn comes_too_late(&self, record: &Record<'_>) -> bool {
-        let is_about_one = match record {
+    pub(super) fn is_about_evicted(&self, record: &Record<'_>) -> bool {
+        let payment = match record {
             Record::Outcome(outcome) if outcome.class == Class::Noted => None,
             Record::NextAttempt(_)
             | Record::Outcome(_)
@@ -418,12 +424,12 @@ impl Replicated {
             | Record::Decision(_) => record.sequence(),
             _ => None,
         };
-        is_about_one.is_some_and(|sequence| self.orders.has_left(sequence))
+        payment.is_some_and(|sequence| self.orders.is_evicted(sequence))
     }
 }
 
-/// The payments of a checkpoint's rows: their sequences, and the states that [`Engine::recall`]
-/// takes.
+/// The payments of a checkpoint's rows: their sequences, and the states that
+/// [`Engine::load_payment`] takes.
 pub fn rows(bytes: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
     let mut body = Body(bytes);
     std::iter::from_fn(move || {

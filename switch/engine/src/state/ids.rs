@@ -1,49 +1,48 @@
-//! The ids that leave the switch: `transaction_id` and the ids of events
-//! (docs/internals/state-machine.md, C18).
+//! The externally visible transaction IDs and event IDs (docs/internals/state-machine.md, C18).
 //!
-//! They follow from a payment's sequence until a part of the log is lost. Sequences are then used
-//! again, so an I record moves all later ids beyond any that the lost part can have issued. Records
-//! keep naming payments and events by sequence. Tested in `tests/restores.rs`.
+//! They derive from a payment's sequence until a part of the log is lost. Sequences are then
+//! reused, so a `FirstId` record moves all later IDs beyond any that the lost part can have issued.
+//! Records still identify payments and events by sequence.
 
 use crate::Engine;
 use crate::record::{Body, put_u16, put_u64};
 use protocol::id::TransactionId;
 
-/// All ids of a shard stay below this. The bits above it tell cells apart.
+/// The exclusive upper bound of a shard's IDs. The higher bits identify the cell.
 pub(crate) const IDS_END: u64 = 1 << 44;
 /// 2026-01-01, Unix milliseconds.
 const EPOCH_MS: u64 = 1_767_225_600_000;
-/// Ids that a shard may use in a millisecond, on average since its last I record. At this rate they
-/// last until 2060.
+/// How many IDs a shard may use per millisecond, on average since its last `FirstId` record. At
+/// this rate they last until 2060.
 const IDS_PER_MS: u64 = 16;
-/// Ids that stay free behind the highest first one.
+/// The number of IDs that remain above the highest value of [`first_id`].
 const HEADROOM: u64 = 1 << 38;
 
-/// The first id of a log that goes on at this time, Unix milliseconds. Only the clock tells two
-/// restores of one backup apart. `None`: the clock is wrong.
+/// Returns the first ID of a log that resumes at `now_ms` (Unix time), or `None` if the clock is
+/// wrong. Only the clock distinguishes two restores of one backup.
 pub fn first_id(now_ms: u64) -> Option<u64> {
     let first = now_ms.checked_sub(EPOCH_MS)?.checked_mul(IDS_PER_MS)?;
     (1..IDS_END - HEADROOM).contains(&first).then_some(first)
 }
 
-/// The payments from `sequence` on, up to the next run, have the ids from `id` on.
+/// Consecutive IDs, starting at `id`, for the payments from `sequence` up to the next run.
 #[derive(Clone, Copy)]
 struct Run {
     sequence: u64,
     id: u64,
 }
 
-/// What a shard's I records have said.
+/// The mapping from sequences to IDs, as set by a shard's `FirstId` records.
 #[derive(Default)]
 pub(crate) struct Ids {
-    /// Ascending in both fields. Payments before the first have their sequence as id.
+    /// Sorted by both fields. Payments before the first run have their sequence as ID.
     runs: Vec<Run>,
-    /// The id of the next event; 0: events are named by payment and number.
+    /// The next event's ID, or 0 while event IDs derive from the payment and an ordinal.
     next_event: u64,
 }
 
 impl Ids {
-    /// Applies an I record that stands before payment `sequence`. Ids never go back.
+    /// Applies a `FirstId` record that precedes payment `sequence`. IDs never decrease.
     pub(crate) fn begin_at(&mut self, first: u64, sequence: u64) {
         let id = first.max(self.id(sequence));
         self.runs.pop_if(|unused| unused.sequence == sequence);
@@ -52,7 +51,7 @@ impl Ids {
     }
 
     /// Whether a part of the log has ever been lost.
-    pub(crate) fn have_moved(&self) -> bool {
+    pub(crate) fn has_lost_log(&self) -> bool {
         !self.runs.is_empty()
     }
 
@@ -62,7 +61,7 @@ impl Ids {
         self.runs.last().is_some_and(|run| sequence < run.sequence)
     }
 
-    /// The first id after the newest restore, which is the same in all shards; 0: there was none.
+    /// The first ID after the newest restore, equal in all shards, or 0 if there was none.
     pub(crate) fn newest_restore(&self) -> u64 {
         self.runs.last().map_or(0, |run| run.id)
     }
@@ -83,15 +82,15 @@ impl Ids {
         run.map_or(sequence, |run| run.id + (sequence - run.sequence))
     }
 
-    /// `None`: the id was skipped, and may have been a lost payment's.
+    /// Returns `None` if the ID was skipped, and so may have been a lost payment's.
     fn sequence(&self, id: u64) -> Option<u64> {
         let run = self.runs.iter().rfind(|run| run.id <= id);
         let sequence = run.map_or(id, |run| run.sequence + (id - run.id));
         (self.id(sequence) == id).then_some(sequence)
     }
 
-    /// The alias of a new event; 0: it needs none. An old payment may have had an event of the same
-    /// number in the lost log, so events are counted by themselves.
+    /// Allocates a new event's external ID, or returns 0 if it needs none. An old payment may have
+    /// had an event with the same ordinal in the lost log, so events have their own counter.
     #[inline]
     pub(crate) fn take_alias(&mut self) -> u64 {
         let alias = self.next_event;
@@ -109,10 +108,10 @@ impl Ids {
     }
 
     pub(crate) fn read(b: &mut Body<'_>) -> Option<Self> {
-        let number = |b: &mut Body<'_>| b.u64().filter(|number| *number < IDS_END);
-        let next_event = number(b)?;
+        let value = |b: &mut Body<'_>| b.u64().filter(|value| *value < IDS_END);
+        let next_event = value(b)?;
         let count = b.u16()?;
-        let run = |_| Some(Run { sequence: number(b)?, id: number(b)? });
+        let run = |_| Some(Run { sequence: value(b)?, id: value(b)? });
         let runs: Vec<Run> = (0..count).map(run).collect::<Option<_>>()?;
         let ascend = runs.is_sorted_by(|a, b| a.sequence < b.sequence && a.id < b.id);
         ascend.then_some(Self { runs, next_event })
@@ -127,22 +126,22 @@ impl Engine {
 
     /// The sequence that a payment with this id has or would get.
     pub(crate) fn sequence_of(&self, id: TransactionId) -> Option<u64> {
-        let sequence = self.state.ids.sequence(self.config.cell.own_id(id)?);
+        let sequence = self.state.ids.sequence(self.config.cell.local_id(id)?);
         sequence.filter(|_| id.shard() == self.config.shard)
     }
 
     /// Whether a restore has skipped the ID, so that it may be a lost payment's.
     pub(crate) fn is_skipped(&self, id: TransactionId) -> bool {
-        let own = self.config.cell.own_id(id).filter(|_| id.shard() == self.config.shard);
+        let own = self.config.cell.local_id(id).filter(|_| id.shard() == self.config.shard);
         own.is_some_and(|own| self.state.ids.sequence(own).is_none())
     }
 
-    /// The first ID after the newest restore or forced quorum; 0: there was none.
+    /// The first ID after the newest restore or forced quorum, or 0 if there was none.
     pub fn newest_restore(&self) -> u64 {
         self.state.ids.newest_restore()
     }
 
-    /// No id of a payment or an event has reached this number.
+    /// A value above every payment ID and event ID issued so far.
     pub fn next_id(&self) -> u64 {
         self.state.ids.next(self.state.orders.committed)
     }

@@ -1,8 +1,7 @@
 //! The encrypted keys of provider accounts, in shard 0. From format level 12 on.
 //!
-//! O records change them as settings of the cluster, named `KIND/ID/SLOT`. They are kept apart, by
-//! account, because thousands would not fit into one owner's settings. Tested in
-//! `tests/settings.rs`.
+//! `SettingsPut` records change them as cluster settings, named `KIND/ID/SLOT`. They are stored
+//! separately, by account, because thousands would not fit into one owner's settings.
 
 use crate::codec::checkpoint::{self, Chunks, Sink};
 use crate::record::Body;
@@ -12,22 +11,22 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 pub(crate) const ACCOUNTS_MAX: usize = 20_000;
-/// So many bytes of keys count as one item of a checkpoint's slice: about a payment's size.
+/// The bytes of keys that count as one item of a checkpoint slice: about a payment's size.
 const ITEM_BYTES: usize = 256;
 
-/// The stage of a version. An account has at most one version in each.
+/// The rollout stage of a version of keys. An account has at most one version in each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slot {
-    /// It waits for a second operator.
+    /// Awaiting a second operator's approval.
     Proposed,
-    /// It waits for the provider's proof.
+    /// Awaiting verification with the provider.
     Pending,
-    /// The provider has proved it.
+    /// Verified with the provider.
     Current,
 }
 
 impl Slot {
-    /// All of them.
+    /// All stages, in order.
     pub const ALL: [Self; 3] = [Self::Proposed, Self::Pending, Self::Current];
 
     fn name(self) -> &'static str {
@@ -50,9 +49,9 @@ impl Slot {
 /// One set of an account's keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Version<'a> {
-    /// It stays the same in another slot, and under another key-encryption key.
+    /// The version's ID, which survives a change of slot or of key-encryption key.
     pub id: u64,
-    /// What staff may see of it.
+    /// The description that staff may see.
     pub details: &'a str,
     /// The encrypted keys.
     pub wrapped: &'a [u8],
@@ -88,7 +87,7 @@ impl KeyStore {
         Some(Version { id: u64::from_le_bytes(*id), details: setting.value, wrapped })
     }
 
-    /// What an edit of the account `KIND/ID` must have seen.
+    /// The current slots of the account `KIND/ID`, on which an edit must be based.
     pub fn slots(&self, account: &str) -> Settings {
         self.0.get(account).cloned().unwrap_or_default()
     }
@@ -98,7 +97,7 @@ impl KeyStore {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Applies changes to one account's slots. `false`: they are about other settings.
+    /// Applies changes to one account's slots. Returns `false` if they concern other settings.
     pub fn apply(&mut self, changes: &[Change]) -> bool {
         let Some(account) = changes.first().and_then(|it| account_of(it.setting())) else {
             return false;
@@ -123,8 +122,8 @@ impl KeyStore {
     pub(crate) fn read_account(&mut self, b: &mut Body<'_>) -> Option<()> {
         let slots = Settings::read(b)?;
         let account = Arc::<str>::from(account_of(slots.iter().next()?)?);
-        let follows = self.0.last_key_value().is_none_or(|(last, _)| *last < account);
-        follows.then(|| drop(Arc::make_mut(&mut self.0).insert(account, slots)))
+        let is_in_order = self.0.last_key_value().is_none_or(|(last, _)| *last < account);
+        is_in_order.then(|| drop(Arc::make_mut(&mut self.0).insert(account, slots)))
     }
 }
 

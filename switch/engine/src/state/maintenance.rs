@@ -21,14 +21,14 @@ impl Maintenance {
         own.map(|(key, operator)| (key.1, operator)).filter(move |((_, end), _)| now_ms < *end)
     }
 
-    /// Whether one of them has started.
+    /// Whether the channel is in a maintenance window.
     #[inline]
     pub fn is_active(&self, channel: u16, now_ms: u64) -> bool {
         !self.0.is_empty()
             && self.of(channel, now_ms).next().is_some_and(|((start, _), _)| start <= now_ms)
     }
 
-    /// The first time from now on that is in none of them.
+    /// The first time from `now_ms` on that is outside all of the channel's windows.
     #[inline]
     pub(crate) fn end_ms(&self, channel: u16, now_ms: u64) -> u64 {
         if !self.is_active(channel, now_ms) {

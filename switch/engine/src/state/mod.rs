@@ -1,4 +1,4 @@
-//! What every replica of a shard has, and the only code that can change it.
+//! A shard's replicated state, and the only code that can change it.
 //!
 //! [`State`] dereferences to [`Replicated`] for reading. Writing needs its private field, so it
 //! compiles only below this module:
@@ -29,7 +29,7 @@ pub(crate) mod traces;
 
 pub(crate) use eviction::Stored;
 pub(crate) use ids::{IDS_END, Ids};
-pub(crate) use merchants::accounts::{AccountTexts, Accounts};
+pub(crate) use merchants::accounts::{AccountNames, Accounts};
 pub(crate) use merchants::daily::until_tomorrow_ms;
 pub(crate) use merchants::directory::Entry;
 pub(crate) use merchants::limit::{Gcra, Usage};
@@ -71,21 +71,21 @@ pub(crate) struct Replicated {
     pub(crate) outbox: Outbox,
     pub(crate) counters: Counters,
     pub(crate) ids: Ids,
-    /// Sites that shall not lead, a bit per number; kept in shard 0.
+    /// A bitmask of the site IDs that must not lead. Kept in shard 0.
     pub(crate) drained: u64,
-    /// Sites whose last membership change was a forced removal, a bit per number.
+    /// A bitmask of the site IDs whose last membership change was a forced removal.
     pub(crate) forced_out: u64,
-    /// The rules that records are applied by.
+    /// The format level, which decides how records are applied.
     pub(crate) level: Level,
-    /// Which service each channel's number means.
+    /// The provider that each channel ID stands for.
     pub(crate) names: Arc<ChannelNames>,
     /// Channels that get no new charges; kept in shard 0.
     pub(crate) drains: Arc<Drains>,
     pub(crate) restore: Arc<RestoreWindow>,
-    /// Accounts that attempts name.
-    pub(crate) accounts: AccountTexts,
+    /// The interned account names that attempts refer to.
+    pub(crate) accounts: AccountNames,
     /// Accounts of merchants that have none of their own.
-    pub(crate) accounts_of_all: Accounts,
+    pub(crate) default_accounts: Accounts,
     pub(crate) former_accounts: FormerAccounts,
     /// The cluster's settings; kept in shard 0.
     pub(crate) settings: Settings,
@@ -97,7 +97,7 @@ pub(crate) struct Replicated {
     pub(crate) traces: Traces,
     /// Index of the last block applied.
     pub(crate) applied: u64,
-    /// No later block has an H record. A restored engine takes the block of its checkpoint.
+    /// No block after this index has a `Suspend` record. Starts at a loaded checkpoint's index.
     pub(crate) last_suspension: u64,
 }
 
@@ -130,11 +130,11 @@ pub(crate) struct Counters {
 }
 
 impl Replicated {
-    /// A merchant's own account in a set, or without a merchant the default one.
+    /// A merchant's own account in a set, or the default account if `owner` is `None`.
     pub(crate) fn assigned(&self, owner: Option<MchId>, set: &ShortText) -> Option<&Arc<str>> {
         match owner {
             Some(mch_id) => self.merchants.at(self.merchants.find(&mch_id)?).accounts.of(set),
-            None => self.accounts_of_all.of(set),
+            None => self.default_accounts.of(set),
         }
     }
 
@@ -152,8 +152,8 @@ impl Replicated {
             names: Arc::default(),
             drains: Arc::default(),
             restore: Arc::default(),
-            accounts: AccountTexts::new(),
-            accounts_of_all: Accounts::default(),
+            accounts: AccountNames::new(),
+            default_accounts: Accounts::default(),
             former_accounts: FormerAccounts::default(),
             settings: Settings::default(),
             keys: keys::KeyStore::default(),

@@ -2,8 +2,8 @@
 //!
 //! They derive from the order's digest. Two deployments that share a provider account would
 //! therefore act on each other's payments, unless each masks the digest with a random value of its
-//! own. Unlike a salted hash, XOR leads back from an ID to the key of the index and the history.
-//! Tested in `tests/rules/requests/namespace.rs`.
+//! own. Unlike a salted hash, XOR is reversible, so an ID yields the key of the index and the
+//! history.
 
 use super::orders::Orders;
 use crate::Engine;
@@ -13,13 +13,12 @@ use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
 
-/// What sets a deployment's provider IDs apart. It is fixed before the first payment, and is no
-/// secret.
+/// A deployment's mask for provider IDs. It is fixed before the first payment, and not secret.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Namespace(u128);
 
 impl Namespace {
-    /// That of a log which began without one. It changes no ID.
+    /// The namespace of a log that began without one. It changes no ID.
     pub const NONE: Self = Self(0);
 
     /// The namespace with these bytes.
@@ -43,8 +42,8 @@ impl Namespace {
         (u128::from_be_bytes(*digest) ^ self.0).to_be_bytes()
     }
 
-    /// The digest in the IDs of an attempt. The native protocol has no accounts, and specifies the
-    /// order's own.
+    /// The digest in an attempt's IDs. Native channels have no accounts, and their protocol
+    /// specifies the unmasked digest.
     #[inline]
     pub fn provider_digest(self, order_digest: &[u8; 16], has_account: bool) -> [u8; 16] {
         if has_account { self.mask(order_digest) } else { *order_digest }
@@ -56,7 +55,7 @@ impl Namespace {
     }
 }
 
-/// The digest with which one of our IDs at a provider begins, in either case.
+/// Parses the digest at the start of an ID that we sent to a provider, ignoring case.
 pub fn parse_digest(id: &[u8]) -> Option<[u8; 16]> {
     const CROCKFORD: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
     let value = id.get(..26)?.iter().try_fold(0_u128, |value, character| {
@@ -86,8 +85,8 @@ impl Engine {
         self.state.orders.namespace
     }
 
-    /// Whether the shard's next level record can still bring a namespace. The IDs of its merchants
-    /// must never change.
+    /// Whether the shard's next level record can still set a namespace. Existing merchants' IDs at
+    /// providers must never change.
     pub fn accepts_namespace(&self) -> bool {
         !self.state.level.has_namespace() && self.state.merchants.entries().is_empty()
     }
@@ -103,7 +102,7 @@ impl Orders {
 
     /// The ID of an attempt at its provider.
     #[inline]
-    pub(crate) fn charge_number(&self, sequence: u64, attempt: u8) -> ChannelNo {
+    pub(crate) fn charge_id(&self, sequence: u64, attempt: u8) -> ChannelNo {
         charge_number(&self.provider_digest(sequence, attempt), attempt)
     }
 }

@@ -1,7 +1,7 @@
 //! What the leader may change in the state: its proposals, and its own embedded fields.
 //!
-//! Proposed orders and follow-ups stand beside the committed ones, so that a second request finds
-//! them. Nothing here reaches a checkpoint or the state's hash.
+//! Proposed orders and follow-ups are stored with the committed ones, so that a second request
+//! finds them. Nothing here reaches a checkpoint or the state's hash.
 
 use super::{Entry, Gcra, State, Usage};
 use crate::leader::limit_hits::Hits;
@@ -21,37 +21,37 @@ pub(crate) struct Admission<'a> {
 }
 
 impl State {
-    /// Takes the next slot, and the order ID, for a B record that is being proposed.
+    /// Reserves the next slot and the order ID for a BEGIN record that is being proposed.
     #[inline]
     pub(crate) fn propose_order(&mut self, begin: &Begin<'_>, merchant: u32) -> u64 {
         self.inner.orders.push(order_of(begin, merchant))
     }
 
-    /// The same for the record of a link, with its encoded tags.
+    /// As [`Self::propose_order`], for a payment link's marker with its encoded tags.
     pub(crate) fn propose_link(&mut self, begin: &Begin<'_>, merchant: u32, tags: Box<[u8]>) {
         let sequence = self.propose_order(begin, merchant);
         self.inner.orders.put_marker(sequence, tags);
     }
 
-    /// Reserves the ID and amount of an F record that is being proposed. Returns its slab index.
+    /// Reserves the ID and amount of a follow-up being proposed. Returns its slab index.
     pub(crate) fn propose_follow_up(&mut self, start: &RefundStart<'_>) -> u32 {
         let orders = &mut self.inner.orders;
         if start.kind.reduces_payment() {
             orders[start.sequence].reserving += start.amount.minor();
         }
-        let place = orders.add_refund(FollowUp { proposed: true, ..refund_of(start) });
-        orders.proposed_refunds.push_back((start.sequence, place));
-        place
+        let slot = orders.add_refund(FollowUp { proposed: true, ..refund_of(start) });
+        orders.proposed_refunds.push_back((start.sequence, slot));
+        slot
     }
 
     /// Removes all proposals, and queues the open payments for [`Self::clear_leader_fields`].
     pub(crate) fn roll_back(&mut self) {
         let orders = &mut self.inner.orders;
-        while let Some((sequence, place)) = orders.proposed_refunds.pop_back() {
-            if let Some(refund) = orders.refunds.remove(place)
+        while let Some((sequence, slot)) = orders.proposed_refunds.pop_back() {
+            if let Some(refund) = orders.refunds.remove(slot)
                 && let Some(order) = orders.get_mut(sequence)
             {
-                debug_assert_eq!(order.refunds, place);
+                debug_assert_eq!(order.refunds, slot);
                 order.refunds = refund.next;
                 order.refund_count -= u8::from(refund.kind.takes_next_ordinal());
                 order.reserving = 0;
@@ -61,7 +61,7 @@ impl State {
         self.uncleared = orders.busy.snapshot();
     }
 
-    /// Clears what a former leadership has left in so many payments. A follower ignores it meanwhile.
+    /// Clears the stale leader fields of up to `count` payments. A follower ignores them.
     pub(crate) fn clear_leader_fields(&mut self, count: usize) {
         for _ in 0..count {
             let Some(sequence) = self.uncleared.pop_first() else { return };
@@ -85,15 +85,15 @@ impl State {
         &mut self.inner.orders[sequence].live
     }
 
-    /// The same, and the channel of its newest attempt, if it is in memory.
+    /// A payment's leader fields and its newest attempt's channel, if it is in memory.
     #[inline]
     pub(crate) fn find_live_mut(&mut self, sequence: u64) -> Option<(&mut Live, u16)> {
         self.inner.orders.get_mut(sequence).map(|order| (&mut order.live, order.attempt.channel))
     }
 
     #[inline]
-    pub(crate) fn follow_up_live_mut(&mut self, place: u32) -> Option<&mut FollowUpLive> {
-        self.inner.orders.refunds.get_mut(place).map(|follow_up| &mut follow_up.live)
+    pub(crate) fn follow_up_live_mut(&mut self, slot: u32) -> Option<&mut FollowUpLive> {
+        self.inner.orders.refunds.get_mut(slot).map(|follow_up| &mut follow_up.live)
     }
 
     #[inline]
@@ -104,28 +104,28 @@ impl State {
 
     /// Forgets what was admitted and not applied: a new leader starts from the log.
     pub(crate) fn reset_admission(&mut self) {
-        self.inner.merchants.forget_admitted();
+        self.inner.merchants.reset_admitted();
     }
 }
 
-// Two mutations break the boundary on purpose. Each panics unless a test has selected it.
+// Two injected defects change the state directly. Each panics unless a test has selected it.
 impl Engine {
     pub(crate) fn flip_to_paid(&mut self, sequence: u64) {
         assert!(self.mutated(Mutation::LateSuccessFlipsClosed));
         self.state.inner.orders[sequence].state = OrderState::Paid;
     }
 
-    pub(crate) fn answer_uncommitted(
+    pub(crate) fn reply_uncommitted(
         &mut self,
         sequence: u64,
         (state, reason): (OrderState, Reason),
         now: Now,
         out: &mut Outputs,
     ) {
-        assert!(self.mutated(Mutation::AnswerBeforeCommitted));
+        assert!(self.mutated(Mutation::ResponseBeforeCommitted));
         let order = &mut self.state.inner.orders[sequence];
         let before = (replace(&mut order.state, state), replace(&mut order.reason, reason));
-        self.answer_settled(sequence, now, out);
+        self.reply_to_waiters(sequence, now, out);
         let order = &mut self.state.inner.orders[sequence];
         (order.state, order.reason) = before;
     }

@@ -1,8 +1,8 @@
-//! The restore window: the time in which providers know more than the log
+//! The restore window: the time after a restore in which providers know more than the log
 //! (docs/internals/state-machine.md, C23). From format level 9 on.
 //!
-//! Every shard records that it opens. Shard 0 has all later steps and the list of lost charges, and
-//! its state holds for all shards of a site.
+//! Every shard records the window's opening. Shard 0 records all later steps and *the list* of
+//! charges and refunds that the log may lack. Its state applies to all shards of a site.
 
 use crate::collections::Pages;
 use crate::leader::restore::commands::ordinal_of;
@@ -14,13 +14,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) type Digest = [u8; 16];
-/// An entry's order, channel, kind and ID, and its place among the entries that share those.
+/// An entry's order, channel, `is_refund` and ID, and an index among entries that share those.
 pub(crate) type LostKey = (Option<Digest>, u16, bool, ShortText, u32);
 
-/// A guarding entry's merchant, channel, kind, amount, order and ID.
+/// The merchant, channel, `is_refund`, amount, order and ID of a [guard](LostEntry::guard).
 type GuardKey = (ShortText, u16, bool, i64, Digest, ShortText);
 
-/// Begins the `account` of an entry that guards a merchant's amount.
+/// The `account` prefix of an entry that also matches by merchant and amount.
 const GUARD: char = '@';
 /// The most accounts that a message names.
 const NAMED_MAX: usize = 10;
@@ -30,26 +30,25 @@ const NAMED_MAX: usize = 10;
 pub struct LostEntry {
     /// The order's digest. Acquirers do not know it.
     pub order: Option<Digest>,
-    /// `false`: a charge.
+    /// Whether this is a refund rather than a charge.
     pub is_refund: bool,
     /// Our ID at the provider; at a card channel, any unique text.
     pub id: ShortText,
-    /// Minor units; 0 removes the entry.
+    /// The amount in minor units, or 0 to remove the entry.
     pub amount: i64,
     /// Currency.
     pub currency: Currency,
-    /// Without `order`, it concerns the accounts that begin with this. With one, see
-    /// [`Self::guard`].
+    /// Without `order`, the prefix of the accounts concerned. With it, see [`Self::guard`].
     pub account: Box<str>,
-    /// The provider's ID; may be empty.
+    /// The provider's transaction ID, which may be empty.
     pub reference: ShortText,
-    /// `false`: it comes from a callback.
+    /// Whether the entry comes from an import rather than a callback.
     pub is_imported: bool,
 }
 
 impl LostEntry {
-    /// Makes it match the merchant's other payments or refunds too, until its order claims it.
-    /// People type a card entry's order ID, so it may be wrong.
+    /// Makes the entry match the merchant's other payments or refunds too, until its order claims
+    /// it. People type a card entry's order ID, so it may be wrong.
     pub fn guard(&mut self, mch_id: &MchId) {
         self.account = format!("{GUARD}{mch_id}").into();
     }
@@ -59,8 +58,8 @@ impl LostEntry {
         Some((mch_id, channel, self.is_refund, self.amount, self.order?, self.id))
     }
 
-    pub(crate) fn key(&self, channel: u16, place: u32) -> LostKey {
-        (self.order, channel, self.is_refund, self.id, place)
+    pub(crate) fn key(&self, channel: u16, index: u32) -> LostKey {
+        (self.order, channel, self.is_refund, self.id, index)
     }
 
     /// Whether the two are different charges with one ID.
@@ -73,14 +72,13 @@ impl LostEntry {
             && are_twins(self.id.as_str(), self.source(), other.source())
     }
 
-    /// Its account and reference.
     pub(crate) fn source(&self) -> (&str, &str) {
         (&self.account, self.reference.as_str())
     }
 }
 
 /// Whether two reports of a charge ID are about different charges: each account can have one. A
-/// report has the start of an account and a reference, and either may be empty.
+/// report has an account prefix and a reference, and either may be empty.
 pub fn are_twins(id: &str, one: (&str, &str), other: (&str, &str)) -> bool {
     let ((account, reference), (other_account, other_reference)) = (one, other);
     let differ = match reference.is_empty() || other_reference.is_empty() {
@@ -95,38 +93,38 @@ pub fn are_twins(id: &str, one: (&str, &str), other: (&str, &str)) -> bool {
 pub(crate) struct ChannelWindow {
     pub(crate) is_imported: bool,
     pub(crate) is_released: bool,
-    /// Until when the log and the imports have no gap even at unknown accounts, Unix milliseconds.
+    /// The Unix time up to which the log and imports are complete, even for unknown accounts.
     pub(crate) covered_ms: u64,
 }
 
-/// The state of the newest restore with a hold.
+/// The state of the newest restore that was run with `--hold`.
 #[derive(Clone, Debug, Default)]
 pub struct RestoreWindow {
     pub(crate) since_ms: u64,
     /// `since_ms` of the earliest restore whose unfinished windows this one continues, or its own.
-    /// 0: that restore was below level 12.
+    /// It is 0 if that restore was below level 12.
     pub(crate) earliest_ms: u64,
     pub(crate) is_held: bool,
     /// When operators last imported or finished, Unix milliseconds.
     pub(crate) listed_ms: u64,
     /// Whether an earlier restore had no window, so that no list has its losses.
     pub(crate) follows_unlisted: bool,
-    /// When the earliest of those losses began, Unix milliseconds; 0: unknown. A checkpoint has it
-    /// in its head, because it precedes any window.
+    /// When the earliest of those losses began, in Unix milliseconds, or 0 if unknown. A checkpoint
+    /// has it in its head, because it precedes any window.
     pub(crate) unlisted_from_ms: u64,
     /// Whether any lost log may have sent sequential refund IDs for a payment that is adopted.
     pub(crate) has_sequential_refunds: bool,
     pub(crate) channels: BTreeMap<u16, ChannelWindow>,
     /// As [`ChannelWindow::covered_ms`], for the accounts of a channel. From level 10 on.
     pub(crate) accounts: BTreeMap<u16, Arc<BTreeMap<Box<str>, u64>>>,
-    /// It outlasts the windows: an unclaimed charge must not become absent again. Each change copies
-    /// the window for the other shards, and must not copy the whole list.
+    /// The list. It outlasts the windows: an unclaimed charge must not become absent again. Each
+    /// change copies the window for the other shards, and must not copy the whole list.
     pub(crate) lost: Pages<LostKey, LostEntry>,
-    /// Derived: the entries of each channel.
+    /// Derived: the number of entries at each channel.
     counts: BTreeMap<u16, usize>,
     /// Derived: the [guarding](LostEntry::guard) entries.
     guards: Pages<GuardKey, ()>,
-    /// Derived: their orders, by channel, kind and ID.
+    /// Derived: the guarding entries' orders, by channel, kind and ID.
     guard_orders: Pages<(u16, bool, ShortText, Digest), ()>,
     /// The card orders that this shard has adopted, which may have left memory, with the amount
     /// that operators have confirmed, or 0. From level 10 on.
@@ -138,7 +136,7 @@ pub struct RestoreWindow {
 }
 
 impl RestoreWindow {
-    /// The time of the restore, Unix milliseconds; `None`: there was none.
+    /// The time of the restore in Unix milliseconds, or `None` if there was none.
     #[inline]
     pub fn since_ms(&self) -> Option<u64> {
         (self.since_ms != 0).then_some(self.since_ms)
@@ -163,7 +161,7 @@ impl RestoreWindow {
             && self.lost.iter().any(|(key, it)| key.1 == channel && it.is_imported)
     }
 
-    /// The length of the list.
+    /// The number of listed charges and refunds.
     pub fn lost_count(&self) -> usize {
         self.lost.len()
     }
@@ -178,7 +176,7 @@ impl RestoreWindow {
         let id = charge.id.as_bytes();
         let Some((digest, attempt)) = parse_digest(id).zip(ordinal_of(id)) else { return false };
         let own = [FollowUpKind::Reversal, FollowUpKind::Orphan]
-            .map(|kind| ShortText::from(kind.number(&digest, kind.ordinal(0, 0, attempt))));
+            .map(|kind| ShortText::from(kind.provider_id(&digest, kind.ordinal(0, 0, attempt))));
         self.entries(charge.order).any(|(_, it)| it.is_refund && own.contains(&it.id))
             && self.twins(charge).next().is_none()
     }
@@ -255,7 +253,7 @@ impl RestoreWindow {
     pub(super) fn put(&mut self, channel: u16, entry: LostEntry, keeps_twins: bool) {
         if entry.is_imported {
             self.remove((None, channel, entry.is_refund, entry.id, 0));
-            let earlier = (0..).map_while(|place| self.remove(entry.key(channel, place)));
+            let earlier = (0..).map_while(|index| self.remove(entry.key(channel, index)));
             let (twins, replaced): (Vec<_>, Vec<_>) =
                 earlier.partition(|it| keeps_twins && it.is_twin_of(&entry));
             if replaced.is_empty() && !twins.is_empty() && entry.amount > 0 {
@@ -273,7 +271,7 @@ impl RestoreWindow {
         }
     }
 
-    /// Places have no gaps, so a checkpoint need not store them.
+    /// Adds an entry at its key's first free index, so a checkpoint need not store indexes.
     pub(crate) fn add(&mut self, channel: u16, entry: LostEntry) {
         let mut key = entry.key(channel, 0);
         while self.lost.contains_key(&key) {
@@ -311,8 +309,8 @@ impl RestoreWindow {
         }
     }
 
-    /// Until when the log and the imports have no gap at an account. The empty one stands for any
-    /// that is not known yet.
+    /// The time up to which the log and the imports are complete for an account. An empty account
+    /// stands for any that is not known yet.
     pub fn covered_ms(&self, channel: u16, account: &str) -> Option<u64> {
         let own = self.accounts.get(&channel).and_then(|it| it.get(account).copied());
         Some(self.channels.get(&channel)?.covered_ms.max(own.unwrap_or_default()))
@@ -324,7 +322,7 @@ impl RestoreWindow {
         accounts.map(|(name, covered_ms)| (&**name, *covered_ms))
     }
 
-    /// Until when none of them has a gap.
+    /// The time up to which all recorded accounts are complete.
     fn least_covered_ms(&self, channel: u16) -> Option<u64> {
         let least_ms = self.recorded_accounts(channel).map(|it| it.1).min();
         Some(self.channels.get(&channel)?.covered_ms.max(least_ms.unwrap_or_default()))
@@ -388,7 +386,7 @@ const BILL_OFFSET_MIN: i16 = 8 * 60;
 
 #[cfg(test)]
 impl super::State {
-    /// Spares a test a million entries.
+    /// Fakes the count, so that a test need not add a million entries.
     pub(crate) fn set_lost_count(&mut self, channel: u16, count: usize) {
         Arc::make_mut(&mut self.inner.restore).counts.insert(channel, count);
     }

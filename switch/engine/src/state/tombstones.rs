@@ -1,4 +1,5 @@
-//! Order IDs that were cancelled before their payment came (docs/internals/state-machine.md, C10).
+//! Order IDs that were cancelled before their payment arrived (docs/internals/state-machine.md,
+//! C10).
 
 use crate::Now;
 use protocol::id::OutTradeNo;
@@ -7,78 +8,77 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A payment's key, as `order_digest` makes it.
 pub(crate) type Digest = [u8; 16];
 
-/// A number that is shut.
+/// The marker of a closed order ID, which blocks a pay request that arrives late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tombstone {
     /// Merchant's index in the directory.
     pub(crate) merchant: u32,
-    /// When its newest cancel was signed, Unix milliseconds; 0: a cancel covers every pay.
+    /// When the newest cancel was signed, in Unix milliseconds, or 0 to block every payment.
     pub(crate) signed_ms: u64,
-    /// When it was shut, Unix milliseconds.
+    /// When the order ID was closed, in Unix milliseconds.
     pub(crate) since_ms: u64,
-    /// When it is forgotten, Unix milliseconds.
+    /// When the tombstone expires, in Unix milliseconds.
     pub(crate) until_ms: u64,
 }
 
-/// The signing time that represents two cancels of one number; 0 if either is unsigned.
-pub(crate) fn later(one_ms: u64, other_ms: u64) -> u64 {
+/// Merges the signing times of two cancels of one order ID. Returns 0 if either is unsigned.
+pub(crate) fn merge_signed_ms(one_ms: u64, other_ms: u64) -> u64 {
     if one_ms == 0 || other_ms == 0 { 0 } else { one_ms.max(other_ms) }
 }
 
-/// The numbers of a shard.
 #[derive(Default)]
 pub(crate) struct Tombstones {
-    pub(crate) numbers: BTreeMap<Digest, Tombstone>,
-    /// The same, by when they are forgotten.
-    pub(crate) ends: BTreeSet<(u64, Digest)>,
-    /// How many each merchant has.
-    pub(crate) of_merchant: BTreeMap<u32, u32>,
-    /// The order IDs of those that were shut since a restore and have no payment. A lost charge
-    /// that turns up under one is refunded.
+    pub(crate) by_digest: BTreeMap<Digest, Tombstone>,
+    pub(crate) by_expiry: BTreeSet<(u64, Digest)>,
+    /// The number of tombstones of each merchant.
+    pub(crate) counts: BTreeMap<u32, u32>,
+    /// The order IDs that were closed since a restore and have no payment. A lost charge that turns
+    /// up under one is refunded.
     pub(crate) since_restore: BTreeMap<Digest, OutTradeNo>,
-    /// The links of adopted tries. Their IDs cannot be shut, even if their markers are lost.
+    /// The payment links with a payment that was adopted after a restore. Their IDs get no
+    /// tombstone, even if their markers are lost.
     pub(crate) lost_links: BTreeSet<Digest>,
 }
 
 impl Tombstones {
-    /// In canonical order.
+    /// Iterates in order of digest.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Digest, &Tombstone)> {
-        self.numbers.iter()
+        self.by_digest.iter()
     }
 
-    /// The last one in canonical order.
+    /// The highest digest.
     pub(crate) fn last(&self) -> Option<&Digest> {
-        self.numbers.last_key_value().map(|(digest, _)| digest)
+        self.by_digest.last_key_value().map(|(digest, _)| digest)
     }
 
-    /// Shuts a number, or keeps it shut for longer.
-    pub(crate) fn put(&mut self, digest: Digest, mut number: Tombstone) {
+    /// Adds a tombstone, or extends an existing one.
+    pub(crate) fn put(&mut self, digest: Digest, mut entry: Tombstone) {
         if let Some(known) = self.remove(&digest) {
-            number.signed_ms = later(known.signed_ms, number.signed_ms);
-            number.since_ms = known.since_ms;
-            number.until_ms = number.until_ms.max(known.until_ms);
+            entry.signed_ms = merge_signed_ms(known.signed_ms, entry.signed_ms);
+            entry.since_ms = known.since_ms;
+            entry.until_ms = entry.until_ms.max(known.until_ms);
         }
-        self.numbers.insert(digest, number);
-        self.ends.insert((number.until_ms, digest));
-        *self.of_merchant.entry(number.merchant).or_default() += 1;
+        self.by_digest.insert(digest, entry);
+        self.by_expiry.insert((entry.until_ms, digest));
+        *self.counts.entry(entry.merchant).or_default() += 1;
     }
 
     pub(crate) fn remove(&mut self, digest: &Digest) -> Option<Tombstone> {
-        let number = self.numbers.remove(digest)?;
-        self.ends.remove(&(number.until_ms, *digest));
-        if let Some(count) = self.of_merchant.get_mut(&number.merchant) {
+        let entry = self.by_digest.remove(digest)?;
+        self.by_expiry.remove(&(entry.until_ms, *digest));
+        if let Some(count) = self.counts.get_mut(&entry.merchant) {
             *count -= 1;
             if *count == 0 {
-                self.of_merchant.remove(&number.merchant);
+                self.counts.remove(&entry.merchant);
             }
         }
-        Some(number)
+        Some(entry)
     }
 
-    /// Drops the numbers that have expired by a record's stamp.
+    /// Drops the tombstones that have expired at a record's timestamp.
     #[inline]
-    pub(crate) fn forget(&mut self, at_us: u64) {
-        while let Some((until_ms, digest)) = self.ends.first().copied()
+    pub(crate) fn expire(&mut self, at_us: u64) {
+        while let Some((until_ms, digest)) = self.by_expiry.first().copied()
             && until_ms <= at_us / 1000
         {
             self.remove(&digest);
@@ -86,8 +86,8 @@ impl Tombstones {
         }
     }
 
-    /// The number, if it is still shut by the leader's clock.
+    /// Returns the tombstone, unless it has expired by the leader's clock.
     pub(crate) fn find(&self, digest: &Digest, now: Now) -> Option<&Tombstone> {
-        self.numbers.get(digest).filter(|number| now.wall_us / 1000 < number.until_ms)
+        self.by_digest.get(digest).filter(|entry| now.wall_us / 1000 < entry.until_ms)
     }
 }

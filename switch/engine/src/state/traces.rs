@@ -1,8 +1,8 @@
-//! Trace numbers of card channels (docs/internals/state-machine.md, C19).
+//! ISO 8583 trace numbers (STANs) of card channels (docs/internals/state-machine.md, C19).
 //!
-//! Each shard goes round its own share of the numbers. The replicated state counts the numbers that
-//! records have taken, and notes the count at the start of an hour and of a day. A number repeats
-//! within such a period only if more than a share was taken since.
+//! Each shard cycles through its own share of the numbers. The replicated state counts the numbers
+//! that records have taken, and notes the count at the start of an hour and of a day. A number
+//! repeats within such a period only if more than a share was taken since.
 //!
 //! The log holds each channel's range. It changes only before a shard's first number of a period.
 
@@ -14,22 +14,22 @@ use std::collections::BTreeMap;
 /// The highest trace number of a purchase or refund. Network messages use those above it.
 pub const TRACE_MAX: u32 = 990_000;
 
-/// The counts of a shard, by channel.
+/// A shard's trace number counters, by channel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Traces(BTreeMap<u16, Count>);
+pub(crate) struct Traces(BTreeMap<u16, Counter>);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Count {
+struct Counter {
     taken: u64,
-    /// By [`TracePeriod`], because no configuration may decide how a record is applied. The period
-    /// before is kept too: the next leader's clock may still be in it.
+    /// Indexed by [`TracePeriod`], because configuration must not affect how a record is applied.
+    /// The previous period is kept too: the next leader's clock may still be in it.
     starts: [[Start; 2]; 2],
     range: TraceRange,
-    /// The numbers that were taken from earlier ranges.
+    /// How many numbers were taken from earlier ranges.
     before_range: u64,
 }
 
-/// The numbers that were taken before a period's first.
+/// How many numbers had been taken when a period began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Start {
     period: u64,
@@ -37,7 +37,7 @@ struct Start {
 }
 
 impl TracePeriod {
-    /// The number of the period that holds this Unix time.
+    /// The index of the period that contains this Unix time.
     pub(crate) fn at(self, wall_us: u64) -> u64 {
         match self {
             Self::Hour => wall_us / 3_600_000_000,
@@ -53,7 +53,7 @@ impl Default for TraceRange {
 }
 
 impl TraceRange {
-    /// The range of a channel that has no other.
+    /// The default range.
     pub const ALL: Self = Self { first: 1, last: TRACE_MAX };
     /// The smallest size. It leaves numbers for every shard, and network numbers for every site.
     pub const SIZE_MIN: u32 = 10_000;
@@ -69,7 +69,7 @@ impl TraceRange {
         self.first <= other.last && other.first <= self.last
     }
 
-    /// The proportional part of the numbers above [`TRACE_MAX`]. Disjoint ranges get disjoint parts.
+    /// This range's part of the numbers for network messages. Disjoint ranges get disjoint parts.
     pub fn network(self) -> std::ops::Range<u32> {
         let (all, above) = (u64::from(TRACE_MAX), u64::from(999_999 - TRACE_MAX));
         let scale = |count: u32| TRACE_MAX + 1 + (u64::from(count) * above / all) as u32;
@@ -92,22 +92,22 @@ impl TraceRange {
 /// A shard's trace numbers at one channel in the current period.
 #[derive(Clone, Copy, Debug)]
 pub struct TraceUsage {
-    /// How many are used.
+    /// How many numbers are used.
     pub used: u64,
     pub(crate) share: u64,
     /// The range to record before the next number is taken.
     pub(crate) new_range: Option<TraceRange>,
-    /// Each attempt may need a second number for its capture.
+    /// Whether each attempt may need a second number for its capture.
     pub(crate) has_captures: bool,
 }
 
 impl TraceUsage {
-    /// A shard starts no purchase once it has used so many numbers in a period.
+    /// The usage in a period at which a shard stops starting purchases.
     pub fn purchases_max(self) -> u64 {
         self.share * if self.has_captures { 45 } else { 90 } / 100
     }
 
-    /// The same for merchants' refunds. The rest is for the switch's own, which cannot be refused.
+    /// The limit for merchants' refunds. The rest is for automatic ones, which cannot be rejected.
     pub(crate) fn refunds_max(self) -> u64 {
         self.share * 99 / 100
     }
@@ -117,7 +117,7 @@ impl Traces {
     /// The shard's next number at a channel. A number belongs to the same shard in every range, so
     /// shards can change ranges at different times.
     pub(crate) fn next(&self, channel: u16, shard: u16, shards: u16) -> u32 {
-        let Count { taken, range, .. } = self.0.get(&channel).copied().unwrap_or_default();
+        let Counter { taken, range, .. } = self.0.get(&channel).copied().unwrap_or_default();
         let (round, shards) = ((taken % range.share(shards)) as u32, u32::from(shards));
         let offset = (u32::from(shard) + shards - (range.first - 1) % shards) % shards;
         range.first + round * shards + offset
@@ -167,7 +167,7 @@ impl Traces {
         TraceUsage { used, share, new_range, has_captures: false }
     }
 
-    /// Appends them to a checkpoint's head.
+    /// Appends the counters to a checkpoint's head.
     pub(crate) fn encode(&self, level: Level, b: &mut Vec<u8>) {
         put_u16(b, self.0.len() as u16);
         for (channel, count) in &self.0 {
@@ -190,7 +190,7 @@ impl Traces {
         for _ in 0..b.u16()? {
             let last = all.last_key_value().map_or(0, |(last, _)| *last);
             let channel = b.u16().filter(|channel| *channel > last)?;
-            let mut count = Count { taken: b.u64()?, ..Count::default() };
+            let mut count = Counter { taken: b.u64()?, ..Counter::default() };
             for start in count.starts.as_flattened_mut() {
                 *start =
                     Start { period: b.u64()?, taken: b.u64().filter(|it| *it <= count.taken)? };

@@ -1,18 +1,18 @@
-//! One engine with a log that commits when told, a channel that is scripted,
-//! and a clock that is moved by hand.
+//! Drives one engine in tests, with manual commits, scripted providers and a manual clock.
 
 use crate::config::{ChannelConfig, EngineConfig, Rules};
 use crate::input::{
     AccountOf, AdminCommand, AdminInput, Evidence, Input, Now, Operation, OperationId, OrderInput,
-    Origin, PayInput, QueryRefundInput, RefundInput, Waiter, Word,
+    Origin, PayInput, QueryRefundInput, RefundInput, Ruling, Waiter,
 };
 use crate::merchant::{Limits, LimitsChange, Merchant, MerchantStatus};
-use crate::output::{Fields, NotDone, Outputs, ReplyBody, Send};
+use crate::output::{AdminError, Fields, Outputs, ReplyBody, Send};
 use crate::record::{ChannelDrain, Record, split_off};
 use crate::text::{Note, WireReason};
 use crate::{
-    Action, Engine, Existing, Ground, Level, LostEntry, Mutation, Namespace, OrderView,
-    RestoreRecord, RestoreStep, Slice, StaffAction, Wanted, digest_of, first_id, rows,
+    Action, CheckpointProgress, Engine, Existing, HistoryKey, Level, LostEntry, Mutation,
+    Namespace, OrderView, RejectKind, RestoreRecord, RestoreStep, StaffAction, digest_of, first_id,
+    rows,
 };
 use protocol::channel::{ChannelStatus, charge_number, order_digest};
 use protocol::code::{Method, Scene};
@@ -23,17 +23,17 @@ use std::collections::BTreeMap;
 
 pub const SECOND: u64 = 1_000_000;
 pub const START_WALL: u64 = 1_764_000_000 * SECOND;
-/// A clock is late enough for the IDs of a restore this long after its start.
+/// How far the clock must advance from its start before a restore can derive IDs from it.
 pub const RESTORABLE: u64 = 50 * 86_400 * SECOND;
 
 pub fn cny() -> Currency {
     Currency::new(*b"CNY").expect("letters")
 }
 
-pub fn channel(number: u16) -> ChannelConfig {
+pub fn channel(id: u16) -> ChannelConfig {
     ChannelConfig {
-        number,
-        name: format!("channel-{number}"),
+        id,
+        name: format!("channel-{id}"),
         idempotent_pay: true,
         queryable: true,
         reversible: true,
@@ -56,7 +56,7 @@ pub fn channel(number: u16) -> ChannelConfig {
         resolver_per_second: 1000,
         refund_plan_us: Vec::new(),
         rules: Rules::NATIVE,
-        service: None,
+        provider: None,
         details: false,
     }
 }
@@ -67,23 +67,23 @@ pub fn config(channels: Vec<ChannelConfig>) -> EngineConfig {
         cell: Default::default(),
         sync_wait_us: 10 * SECOND,
         orders_max: 100_000,
-        recalled_stays_us: 200_000,
+        history_cache_us: 200_000,
         compares_rows: true,
         waiters_per_order_max: 4,
         refunds_per_order_max: 5,
         refund_window_us: 365 * 86_400 * SECOND,
         reverse_window_us: 86_400 * SECOND,
-        shut_us: 610 * SECOND,
+        tombstone_us: 610 * SECOND,
         expire_max_us: 7 * 86_400 * SECOND,
         outbox_max: 1000,
         event_retry_us: 2 * SECOND,
         event_tries_max: 3,
         event_batch_max: 1_024,
         webhook_attempts_max: 1_024,
-        takeover_slice: 512,
+        leader_change_batch: 512,
         checkout_gateways: Vec::new(),
         gateways: vec![ShortText::new(b"gw-1").expect("short")],
-        default_route: channels.iter().map(|c| c.number).collect(),
+        default_route: channels.iter().map(|c| c.id).collect(),
         channels,
         routes: Vec::new(),
     }
@@ -132,9 +132,9 @@ pub fn no(text: &str) -> OutTradeNo {
     OutTradeNo::parse(text.as_bytes()).expect("valid")
 }
 
-/// A channel's answer that it charged `amount`.
+/// A provider's response that it charged `amount`.
 pub fn success(send: &Send, amount: i64) -> Evidence {
-    Evidence::Answered {
+    Evidence::Response {
         status: ChannelStatus::Success,
         detail: 0,
         charge_no: send.request.charge_no,
@@ -145,7 +145,7 @@ pub fn success(send: &Send, amount: i64) -> Evidence {
     }
 }
 
-/// An entry of an import.
+/// An imported charge or refund that a restore may have lost.
 pub fn lost(id: impl Into<ShortText>, is_refund: bool, amount: i64) -> LostEntry {
     LostEntry {
         order: None,
@@ -167,64 +167,64 @@ pub struct World {
     /// Committed blocks.
     pub log: Vec<Vec<u8>>,
     pub term: u64,
-    asked: u64,
+    last_request: u64,
     /// How long the next requests wait for an outcome.
     pub wait_us: u64,
-    /// When the next requests are signed; 0: they are not.
+    /// The signing time of the next requests, or 0 to leave them unsigned.
     pub signed_ms: u64,
     pub store: Store,
 }
 
-/// The site's store of settled payments.
+/// A stand-in for the site's history, which holds evicted payments.
 #[derive(Default)]
 pub struct Store {
     states: BTreeMap<u64, Vec<u8>>,
-    numbers: BTreeMap<[u8; 16], u64>,
+    by_digest: BTreeMap<[u8; 16], u64>,
 }
 
 impl Store {
     pub fn put(&mut self, bytes: &[u8]) {
         for (sequence, state) in rows(bytes) {
-            self.numbers.insert(digest_of(state).expect("a row"), sequence);
+            self.by_digest.insert(digest_of(state).expect("a row"), sequence);
             self.states.insert(sequence, state.to_vec());
         }
     }
 
     /// Finds the row that an input needs, as the worker does.
     fn find(&self, engine: &Engine, input: &Input<'_>) -> Option<(u64, &[u8])> {
-        let perhaps = |digest: &[u8; 16]| self.numbers.contains_key(digest);
-        let named = |origin: &Origin, order: &OrderRef, digest: &[u8; 16]| {
-            engine.wants(&origin.mch_id, (order, digest), perhaps)
+        let may_contain = |digest: &[u8; 16]| self.by_digest.contains_key(digest);
+        let needed = |origin: &Origin, order: &OrderRef, digest: &[u8; 16]| {
+            engine.needed_read(&origin.mch_id, (order, digest), may_contain)
         };
         let wanted = match input {
             Input::Pay(pay) => {
-                named(&pay.origin, &OrderRef::OutTradeNo(pay.out_trade_no), &pay.digest)
+                needed(&pay.origin, &OrderRef::OutTradeNo(pay.out_trade_no), &pay.digest)
             }
             Input::Query(of) | Input::Close(of) | Input::Reverse(of) => {
-                named(&of.origin, &of.order, &of.digest)
+                needed(&of.origin, &of.order, &of.digest)
             }
-            Input::Capture(of) => named(&of.origin, &of.order, &of.digest),
-            Input::Refund(of) => named(&of.origin, &of.order, &of.digest),
-            Input::Share(of) => named(&of.origin, &of.order, &of.digest),
-            Input::QueryRefund(of) => named(&of.origin, &of.order, &of.digest),
+            Input::Capture(of) => needed(&of.origin, &of.order, &of.digest),
+            Input::Refund(of) => needed(&of.origin, &of.order, &of.digest),
+            Input::Share(of) => needed(&of.origin, &of.order, &of.digest),
+            Input::QueryRefund(of) => needed(&of.origin, &of.order, &of.digest),
             Input::Admin(AdminInput { command: AdminCommand::Act(of), .. }) => {
                 let digest = order_digest(&of.mch_id, &of.out_trade_no);
-                engine.wants_number(&of.mch_id, (&of.out_trade_no, &digest), perhaps)
+                engine.needed_order_read(&of.mch_id, (&of.out_trade_no, &digest), may_contain)
             }
             Input::Admin(AdminInput {
                 command: AdminCommand::Claim { mch_id, out_trade_no },
                 ..
-            }) => engine.wants_number(
+            }) => engine.needed_order_read(
                 mch_id,
                 (out_trade_no, &order_digest(mch_id, out_trade_no)),
-                perhaps,
+                may_contain,
             ),
-            Input::Evidence { operation, .. } => engine.wants_payment(operation.sequence),
+            Input::Evidence { operation, .. } => engine.needed_payment_read(operation.sequence),
             _ => None,
         };
         let sequence = match wanted? {
-            Wanted::Payment(sequence) => sequence,
-            Wanted::Number(digest) => *self.numbers.get(&digest)?,
+            HistoryKey::Payment(sequence) => sequence,
+            HistoryKey::Digest(digest) => *self.by_digest.get(&digest)?,
         };
         Some((sequence, self.states.get(&sequence).expect("what has left memory is stored")))
     }
@@ -236,15 +236,15 @@ impl World {
     }
 
     pub fn with(config: EngineConfig) -> Self {
-        Self::weak(config, None)
+        Self::with_mutation(config, None)
     }
 
-    pub fn weak(config: EngineConfig, mutation: Option<Mutation>) -> Self {
+    pub fn with_mutation(config: EngineConfig, mutation: Option<Mutation>) -> Self {
         Self::at_level(Level::NEWEST, config, mutation)
     }
 
-    /// A log as the released version writes it.
-    pub fn released(config: EngineConfig) -> Self {
+    /// A world whose log stays at format level 1.
+    pub fn at_level_1(config: EngineConfig) -> Self {
         Self::at_level(Level::FIRST, config, None)
     }
 
@@ -252,7 +252,7 @@ impl World {
         let mut world = Self::blank(config, mutation);
         world.raise(level);
         world.put_merchant(merchant());
-        world.settle();
+        world.run_until_idle();
         world
     }
 
@@ -267,7 +267,7 @@ impl World {
             out: Outputs::default(),
             log: Vec::new(),
             term: 1,
-            asked: 0,
+            last_request: 0,
             wait_us: 0,
             signed_ms: 0,
             store: Store::default(),
@@ -276,7 +276,7 @@ impl World {
         world
     }
 
-    /// The rules of this level hold from here on.
+    /// Raises the format level, unless it is already as high.
     pub fn raise(&mut self, level: Level) {
         if self.engine.level() < level {
             self.engine.raise_level(level, Namespace::NONE, self.now, &mut self.out);
@@ -285,62 +285,62 @@ impl World {
     }
 
     /// Writes a checkpoint, stores its rows, and evicts as many payments as possible.
-    pub fn forget(&mut self) {
+    pub fn evict(&mut self) {
         self.engine.begin_checkpoint(&mut |_| {});
-        while self.engine.checkpoint_slice(2, &mut |_| {}) == Slice::More {}
+        while self.engine.checkpoint_slice(2, &mut |_| {}) == CheckpointProgress::More {}
         self.store.put(&self.engine.checkpoint_rows());
         self.engine.checkpoint_is_durable(self.now);
-        self.engine.release(0, u32::MAX, self.now);
+        self.engine.evict(0, u32::MAX, self.now);
     }
 
-    /// Leadership and every channel up.
+    /// Makes the engine the leader, with every channel up.
     pub fn lead(&mut self) {
-        self.give(Input::Lead { term: self.term });
-        for number in 1..=self.config.channels.len() as u16 {
-            self.give(Input::ChannelUp { channel: number, up: true });
+        self.feed(Input::Lead { term: self.term });
+        for channel in 1..=self.config.channels.len() as u16 {
+            self.feed(Input::ChannelUp { channel, up: true });
         }
     }
 
     pub fn put_merchant(&mut self, merchant: Merchant) {
-        self.give(Input::Admin(AdminInput {
+        self.feed(Input::Admin(AdminInput {
             ticket: 1,
             operator: ShortText::new(b"ops").expect("short"),
             command: AdminCommand::PutMerchant { merchant, existing: Existing::Replaced },
         }));
     }
 
-    /// Names the account of a merchant, or of all others, at the payment service.
+    /// Sets a merchant's account at WeChat Pay, or the default account.
     pub fn put_account(&mut self, mch_id: Option<MchId>, account: &str) -> Result<String, String> {
         let whose = mch_id.map_or(AccountOf::Others(3), AccountOf::Merchant);
         let kind = ShortText::new(b"wechatpay").expect("short");
-        let command = AdminCommand::PutAccount { whose, kind, account: account.into() };
+        let command = AdminCommand::PutAccount { owner: whose, kind, account: account.into() };
         let operator = ShortText::new(b"ops").expect("short");
-        self.give(Input::Admin(AdminInput { ticket: 3, operator, command }));
-        self.settle();
+        self.feed(Input::Admin(AdminInput { ticket: 3, operator, command }));
+        self.run_until_idle();
         self.out.admin.pop().expect("answered").1.map_err(|why| why.to_string())
     }
 
-    /// Changes limits until a moment, and returns the answer.
+    /// Changes the limits until `until_ms`, and returns the response.
     pub fn change_limits(&mut self, change: LimitsChange, until_ms: u64) -> Result<String, String> {
-        self.give(Input::Admin(AdminInput {
+        self.feed(Input::Admin(AdminInput {
             ticket: 5,
             operator: ShortText::new(b"ops").expect("short"),
             command: AdminCommand::ChangeLimits { mch_id: mch(), change, until_ms },
         }));
-        self.settle();
-        let (ticket, answer) = self.out.admin.pop().expect("answered");
+        self.run_until_idle();
+        let (ticket, response) = self.out.admin.pop().expect("answered");
         assert_eq!(ticket, 5);
-        answer.map_err(|why| why.to_string())
+        response.map_err(|why| why.to_string())
     }
 
-    /// Why a change of limits is refused.
-    pub fn refused_limits(&mut self, change: LimitsChange, until_ms: u64) -> String {
+    /// Returns the error for a change of limits that must be rejected.
+    pub fn rejected_limits(&mut self, change: LimitsChange, until_ms: u64) -> String {
         self.change_limits(change, until_ms).expect_err("refused")
     }
 
-    pub fn give(&mut self, input: Input<'_>) {
+    pub fn feed(&mut self, input: Input<'_>) {
         if let Some((sequence, state)) = self.store.find(&self.engine, &input) {
-            assert!(self.engine.recall(sequence, state, self.now), "it can be read");
+            assert!(self.engine.load_payment(sequence, state, self.now), "it can be read");
         }
         self.engine.handle(input, self.now, &mut self.out).expect("a sound block");
     }
@@ -355,7 +355,7 @@ impl World {
         true
     }
 
-    /// The open block goes to consensus. Further records join the next one.
+    /// Takes the open block, as if for consensus. Further records join the next one.
     pub fn propose(&mut self) -> Vec<u8> {
         self.out.block_records = 0;
         std::mem::take(&mut self.out.block)
@@ -364,24 +364,24 @@ impl World {
     /// Commits and applies a block of [`Self::propose`].
     pub fn apply(&mut self, block: &[u8]) {
         self.log.push(block.to_vec());
-        self.give(Input::Committed { index: self.log.len() as u64, term: self.term, block });
+        self.feed(Input::Committed { index: self.log.len() as u64, term: self.term, block });
     }
 
-    /// The leader steps down, and the next one takes over. `kept`: the open block had reached it.
+    /// Changes the leader. `kept` is whether the open block has reached the new one.
     pub fn hand_over(&mut self, kept: bool) {
         let block = self.propose();
-        self.give(Input::StepDown);
+        self.feed(Input::StepDown);
         if kept {
             self.apply(&block);
         }
         self.term += 1;
         self.out.sends.clear();
         self.lead();
-        self.settle();
+        self.run_until_idle();
     }
 
     /// Commits until nothing is proposed any more.
-    pub fn settle(&mut self) {
+    pub fn run_until_idle(&mut self) {
         for _ in 0..50 {
             if !self.commit() {
                 return;
@@ -390,17 +390,17 @@ impl World {
         panic!("the engine proposes without end");
     }
 
-    /// Moves both clocks and runs what falls due on the way.
-    pub fn pass(&mut self, micros: u64) {
+    /// Advances both clocks, and runs the timers that fall due meanwhile.
+    pub fn advance(&mut self, micros: u64) {
         let end = self.now.mono_us + micros;
         for _ in 0..100_000 {
             match self.engine.next_due() {
                 Some(due) if due <= end => {
                     self.jump(due.max(self.now.mono_us));
                     let (before, at) = (self.out.sends.len(), self.now.mono_us);
-                    let takes_over = self.engine.is_walking();
-                    self.give(Input::Tick);
-                    self.settle();
+                    let takes_over = self.engine.is_changing_role();
+                    self.feed(Input::Tick);
+                    self.run_until_idle();
                     let moved = takes_over || self.engine.next_due() != Some(due);
                     if !moved && self.out.sends.len() == before {
                         assert!(at < end || due < end, "time stands still at {due}");
@@ -426,18 +426,18 @@ impl World {
     }
 
     pub fn origin(&mut self, kind: u8) -> Origin {
-        self.asked += 1;
-        let waiter = Waiter { connection: 7, stream: 0, kind, correlation: self.asked };
+        self.last_request += 1;
+        let waiter = Waiter { connection: 7, stream: 0, kind, correlation: self.last_request };
         Origin { waiter, mch_id: mch(), gateway: 1, wait_us: self.wait_us, term: 0, checkout: None }
     }
 
-    pub fn pay_input(&mut self, number: &str, minor: i64) -> PayInput<'static> {
+    pub fn pay_input(&mut self, id: &str, minor: i64) -> PayInput<'static> {
         let mut fingerprint = [0; 16];
         fingerprint[..8].copy_from_slice(&minor.to_le_bytes());
         PayInput {
             origin: self.origin(kind::PAY),
-            out_trade_no: no(number),
-            digest: order_digest(&mch(), &no(number)),
+            out_trade_no: no(id),
+            digest: order_digest(&mch(), &no(id)),
             fingerprint,
             amount: Amount::new(minor).expect("positive"),
             currency: cny(),
@@ -457,17 +457,17 @@ impl World {
         }
     }
 
-    pub fn pay(&mut self, number: &str, minor: i64) -> u64 {
-        let pay = self.pay_input(number, minor);
-        self.give(Input::Pay(pay));
+    pub fn pay(&mut self, id: &str, minor: i64) -> u64 {
+        let pay = self.pay_input(id, minor);
+        self.feed(Input::Pay(pay));
         pay.origin.waiter.correlation
     }
 
-    pub fn order_input(&mut self, number: &str, kind: u8) -> OrderInput {
+    pub fn order_input(&mut self, id: &str, kind: u8) -> OrderInput {
         OrderInput {
             origin: self.origin(kind),
-            order: OrderRef::OutTradeNo(no(number)),
-            digest: order_digest(&mch(), &no(number)),
+            order: OrderRef::OutTradeNo(no(id)),
+            digest: order_digest(&mch(), &no(id)),
             refresh: false,
             watch: false,
             known_state: None,
@@ -477,51 +477,51 @@ impl World {
         }
     }
 
-    pub fn query(&mut self, number: &str) -> OrderReply {
-        let asked = self.ask_order(number);
-        self.order_reply(asked).expect("queries of durable payments are answered at once")
+    pub fn query(&mut self, id: &str) -> OrderReply {
+        let request = self.send_query(id);
+        self.order_reply(request).expect("queries of durable payments are answered at once")
     }
 
-    pub fn ask_order(&mut self, number: &str) -> u64 {
-        let input = self.order_input(number, kind::QUERY);
-        self.give(Input::Query(input));
+    pub fn send_query(&mut self, id: &str) -> u64 {
+        let input = self.order_input(id, kind::QUERY);
+        self.feed(Input::Query(input));
         input.origin.waiter.correlation
     }
 
-    pub fn close(&mut self, number: &str) -> u64 {
-        let input = self.order_input(number, kind::CLOSE);
-        self.give(Input::Close(input));
+    pub fn close(&mut self, id: &str) -> u64 {
+        let input = self.order_input(id, kind::CLOSE);
+        self.feed(Input::Close(input));
         input.origin.waiter.correlation
     }
 
-    pub fn reverse(&mut self, number: &str) -> u64 {
-        let input = self.order_input(number, kind::REVERSE);
-        self.give(Input::Reverse(input));
+    pub fn reverse(&mut self, id: &str) -> u64 {
+        let input = self.order_input(id, kind::REVERSE);
+        self.feed(Input::Reverse(input));
         input.origin.waiter.correlation
     }
 
-    pub fn refund(&mut self, number: &str, refund: &str, minor: i64) -> u64 {
-        self.refund_because(number, refund, minor, "too small")
+    pub fn refund(&mut self, id: &str, refund: &str, minor: i64) -> u64 {
+        self.refund_with_reason(id, refund, minor, "too small")
     }
 
-    /// `reason`: in its wire form.
-    pub fn refund_because(&mut self, number: &str, refund: &str, minor: i64, reason: &str) -> u64 {
-        let input = self.refund_input(number, refund, minor, reason);
-        self.give(Input::Refund(input));
+    /// `reason` is in its wire form.
+    pub fn refund_with_reason(&mut self, id: &str, refund: &str, minor: i64, reason: &str) -> u64 {
+        let input = self.refund_input(id, refund, minor, reason);
+        self.feed(Input::Refund(input));
         input.origin.waiter.correlation
     }
 
     pub fn refund_input(
         &mut self,
-        number: &str,
+        id: &str,
         refund: &str,
         minor: i64,
         reason: &str,
     ) -> RefundInput {
         RefundInput {
             origin: self.origin(kind::REFUND),
-            order: OrderRef::OutTradeNo(no(number)),
-            digest: order_digest(&mch(), &no(number)),
+            order: OrderRef::OutTradeNo(no(id)),
+            digest: order_digest(&mch(), &no(id)),
             out_refund_no: OutRefundNo::parse(refund.as_bytes()).expect("valid"),
             amount: Amount::new(minor).expect("positive"),
             currency: cny(),
@@ -530,17 +530,17 @@ impl World {
         }
     }
 
-    pub fn query_refund(&mut self, number: &str, refund: &str) -> RefundReply {
-        let asked = self.ask_refund(number, refund);
-        self.refund_reply(asked).expect("queries of durable refunds are answered at once")
+    pub fn query_refund(&mut self, id: &str, refund: &str) -> RefundReply {
+        let request = self.send_refund_query(id, refund);
+        self.refund_reply(request).expect("queries of durable refunds are answered at once")
     }
 
-    pub fn ask_refund(&mut self, number: &str, refund: &str) -> u64 {
+    pub fn send_refund_query(&mut self, id: &str, refund: &str) -> u64 {
         let origin = self.origin(kind::QUERY_REFUND);
-        self.give(Input::QueryRefund(QueryRefundInput {
+        self.feed(Input::QueryRefund(QueryRefundInput {
             origin,
-            order: OrderRef::OutTradeNo(no(number)),
-            digest: order_digest(&mch(), &no(number)),
+            order: OrderRef::OutTradeNo(no(id)),
+            digest: order_digest(&mch(), &no(id)),
             out_refund_no: OutRefundNo::parse(refund.as_bytes()).expect("valid"),
             watch: false,
             known_state: None,
@@ -549,7 +549,7 @@ impl World {
         origin.waiter.correlation
     }
 
-    /// The answer to a request, if there is one; taken out.
+    /// Takes the response to a request, if there is one.
     pub fn order_reply(&mut self, correlation: u64) -> Option<OrderReply> {
         match self.take_reply(correlation)?.fields {
             Fields::Order(reply) => Some(reply),
@@ -570,7 +570,7 @@ impl World {
         Some(self.out.replies.remove(at).body)
     }
 
-    /// The oldest request to a channel, taken out; it must be this one.
+    /// Takes the oldest request to a provider, and asserts its operation.
     pub fn sent(&mut self, operation: Operation) -> Send {
         assert!(!self.out.sends.is_empty(), "{operation:?} expected, nothing was sent");
         let send = self.out.sends.remove(0);
@@ -583,29 +583,29 @@ impl World {
         assert!(sent.is_empty(), "unexpected: {sent:?}");
     }
 
-    /// The channel answers a request truthfully in number, amount, currency.
-    pub fn answer(&mut self, send: &Send, status: ChannelStatus) {
-        self.answer_as(send.operation, send, status, 0);
+    /// Responds as the provider, with the request's ID, amount and currency, and commits.
+    pub fn respond(&mut self, send: &Send, status: ChannelStatus) {
+        self.respond_as(send.operation, send, status, 0);
     }
 
-    /// As [`Self::answer`], but nothing is committed.
-    pub fn says(&mut self, send: &Send, status: ChannelStatus) {
+    /// As [`Self::respond`], but nothing is committed.
+    pub fn respond_uncommitted(&mut self, send: &Send, status: ChannelStatus) {
         let amount = if status == ChannelStatus::Success { send.request.amount.minor() } else { 0 };
         let mut evidence = success(send, amount);
-        if let Evidence::Answered { status: said, .. } = &mut evidence {
-            *said = status;
+        if let Evidence::Response { status: reported, .. } = &mut evidence {
+            *reported = status;
         }
-        self.give(Input::Evidence { operation: send.operation, evidence });
+        self.feed(Input::Evidence { operation: send.operation, evidence });
     }
 
-    pub fn answer_as(
+    pub fn respond_as(
         &mut self,
         operation: OperationId,
         send: &Send,
         status: ChannelStatus,
         detail: u16,
     ) {
-        let evidence = Evidence::Answered {
+        let evidence = Evidence::Response {
             status,
             detail,
             charge_no: send.request.charge_no,
@@ -614,60 +614,60 @@ impl World {
             channel_ref: ShortText::new(b"ref-1").expect("short"),
             discount: None,
         };
-        self.give(Input::Evidence { operation, evidence });
-        self.settle();
+        self.feed(Input::Evidence { operation, evidence });
+        self.run_until_idle();
     }
 
     pub fn evidence(&mut self, operation: OperationId, evidence: Evidence) {
-        self.give(Input::Evidence { operation, evidence });
-        self.settle();
+        self.feed(Input::Evidence { operation, evidence });
+        self.run_until_idle();
     }
 
-    /// An order whose charge was sent.
-    pub fn charged(&mut self, number: &str, minor: i64) -> Send {
-        self.pay(number, minor);
-        self.settle();
+    /// Starts a payment, and returns the charge that was sent.
+    pub fn charged(&mut self, id: &str, minor: i64) -> Send {
+        self.pay(id, minor);
+        self.run_until_idle();
         self.sent(Operation::Charge)
     }
 
-    /// Anna decides order "a", or a refund of it, with a second operator.
+    /// The operator anna decides order "a", or one of its refunds, with a second operator.
     pub fn decide(&mut self, refund: Option<&str>, success: bool, second: &str) {
-        let word = if success { Word::Moved(None) } else { Word::NotMoved };
-        self.decide_as(refund, word, second);
+        let decision = if success { Ruling::Moved(None) } else { Ruling::NotMoved };
+        self.decide_as(refund, decision, second);
     }
 
-    pub fn decide_as(&mut self, refund: Option<&str>, word: Word, second: &str) {
+    pub fn decide_as(&mut self, refund: Option<&str>, decision: Ruling, second: &str) {
         let short = |text: &str| ShortText::new(text.as_bytes()).expect("short");
         let out_refund_no = refund.map(|no| OutRefundNo::parse(no.as_bytes()).expect("valid"));
-        self.give(Input::Admin(AdminInput {
+        self.feed(Input::Admin(AdminInput {
             ticket: 9,
             operator: short("anna"),
             command: AdminCommand::Decide {
                 mch_id: mch(),
                 out_trade_no: no("a"),
                 out_refund_no,
-                word,
+                ruling: decision,
                 second: short(second),
                 notes: Box::new([note("bill of today"), note("ledger")]),
             },
         }));
     }
 
-    /// A paid order.
-    pub fn paid(&mut self, number: &str, minor: i64) -> Send {
-        let asked = self.pay(number, minor);
-        self.settle();
+    /// Runs a payment until it is PAID, and returns its charge.
+    pub fn paid(&mut self, id: &str, minor: i64) -> Send {
+        let request = self.pay(id, minor);
+        self.run_until_idle();
         let send = self.sent(Operation::Charge);
-        self.answer(&send, ChannelStatus::Success);
-        self.order_reply(asked).expect("answered");
+        self.respond(&send, ChannelStatus::Success);
+        self.order_reply(request).expect("answered");
         send
     }
 
-    pub fn view(&self, number: &str) -> OrderView {
-        self.engine.order_view(&mch(), &no(number)).expect("exists")
+    pub fn view(&self, id: &str) -> OrderView {
+        self.engine.order_view(&mch(), &no(id)).expect("exists")
     }
 
-    /// A new engine from the first `blocks` blocks; not leading.
+    /// Builds a follower from the first `blocks` blocks.
     pub fn replay(&self, blocks: usize) -> Engine {
         let mut engine = Engine::new(self.config.clone());
         engine.mutation = self.engine.mutation;
@@ -682,7 +682,7 @@ impl World {
         engine
     }
 
-    /// The process dies and comes back with the first `blocks` blocks.
+    /// Crashes, and restarts as the leader with only the first `blocks` blocks.
     pub fn crash_at(&mut self, blocks: usize) {
         self.engine = self.replay(blocks);
         self.log.truncate(blocks);
@@ -690,7 +690,7 @@ impl World {
         self.term += 1;
         self.jump(self.now.mono_us + SECOND);
         self.lead();
-        self.settle();
+        self.run_until_idle();
     }
 
     /// Starts from a backup of the first `blocks` blocks, with the records of `payswitch recover`.
@@ -711,7 +711,7 @@ impl World {
         let (operator, channel) = (ShortText::EMPTY, self.config.channels.len() as u16);
         let held = self.config.channels.iter().filter(|it| it.rules.held_after_restore);
         let mut records = vec![Record::Level(Level::WINDOWS.number(), Namespace::NONE)];
-        records.extend(held.flat_map(|it| ChannelDrain::hold(it.number)).map(Record::ChannelDrain));
+        records.extend(held.flat_map(|it| ChannelDrain::hold(it.id)).map(Record::ChannelDrain));
         let step = RestoreStep::Open {
             lost_from_ms: START_WALL / 1000,
             has_sequential_refunds: !self.replay(blocks).level().survives_restores(),
@@ -732,27 +732,27 @@ impl World {
     /// Commits an operator's command, and returns the response.
     pub fn command(&mut self, command: AdminCommand) -> Result<String, String> {
         let operator = ShortText::new(b"anna").expect("short");
-        self.give(Input::Admin(AdminInput { ticket: 7, operator, command }));
-        self.settle();
+        self.feed(Input::Admin(AdminInput { ticket: 7, operator, command }));
+        self.run_until_idle();
         self.out.admin.pop().expect("a response").1.map_err(|why| why.to_string())
     }
 
-    /// Sends a request of the operator mei.
+    /// Submits a staff action as the operator mei.
     pub fn request_action(&mut self, id: &str, action: Action) {
         let request = StaffAction { mch_id: mch(), out_trade_no: no(id), action };
         let (operator, command) =
             (ShortText::new(b"mei").expect("short"), AdminCommand::Act(request.into()));
         self.out.admin.clear();
-        self.give(Input::Admin(AdminInput { ticket: 7, operator, command }));
+        self.feed(Input::Admin(AdminInput { ticket: 7, operator, command }));
     }
 
-    /// Commits such a request.
-    pub fn act(&mut self, id: &str, action: Action) -> Result<(), Ground> {
+    /// Submits and commits a staff action.
+    pub fn act(&mut self, id: &str, action: Action) -> Result<(), RejectKind> {
         self.request_action(id, action);
-        self.settle();
+        self.run_until_idle();
         self.out.admin.pop().expect("a response").1.map(drop).map_err(|why| match why {
-            NotDone::Refused(rejection) => rejection.ground,
-            NotDone::Moved => panic!("it does not lead"),
+            AdminError::Rejected(rejection) => rejection.kind,
+            AdminError::NotLeader => panic!("it does not lead"),
         })
     }
 
@@ -775,7 +775,7 @@ impl World {
         }
     }
 
-    /// Leader and follower hold the same state.
+    /// Asserts that replaying the log yields the leader's state.
     pub fn assert_follower_agrees(&self) {
         assert!(self.out.block.is_empty(), "compare only when nothing is proposed");
         let follower = self.replay(self.log.len());
@@ -783,8 +783,8 @@ impl World {
     }
 }
 
-pub fn charge_no(number: &str, attempt: u8) -> protocol::id::ChannelNo {
-    charge_number(&order_digest(&mch(), &no(number)), attempt)
+pub fn charge_no(id: &str, attempt: u8) -> protocol::id::ChannelNo {
+    charge_number(&order_digest(&mch(), &no(id)), attempt)
 }
 
 /// Imports a list that covers all time.

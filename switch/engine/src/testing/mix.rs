@@ -16,7 +16,7 @@ impl Mix {
     /// Everything happens at its usual rate.
     pub const EVEN: Self = Self(None);
 
-    pub fn drawn(seed: u64) -> Self {
+    pub fn from_seed(seed: u64) -> Self {
         Self(Some(Random::new(!seed).next()))
     }
 
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn names_are_disabled_independently_in_half_of_the_seeds() {
         let mut seeds = [0; 4];
-        for mix in (0..4_000).map(Mix::drawn) {
+        for mix in (0..4_000).map(Mix::from_seed) {
             let [a, b] = ["a", "b"].map(|name| usize::from(mix.weight(name) > 0));
             seeds[2 * a + b] += 1;
         }
@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn what_is_disabled_never_happens() {
         let random = &mut Random::new(0);
-        for mix in (0..1_000).map(Mix::drawn) {
+        for mix in (0..1_000).map(Mix::from_seed) {
             match mix.pick(random, &[("a", "a"), ("b", "b")]) {
                 Some(name) => assert!((1..=100).contains(&mix.weight(name))),
                 None => assert_eq!(mix.weight("a") + mix.weight("b"), 0),

@@ -17,11 +17,11 @@ use driver::{World, merchant};
 pub use model::history;
 pub use random::Random;
 
-/// An engine with one PAID payment, whose merchant has this status by now.
+/// Returns an engine with one PAID payment, whose merchant has since changed to `status`.
 pub fn paid_with_status(status: MerchantStatus) -> Engine {
     let mut world = World::new();
     world.paid("A", 100);
     world.put_merchant(Merchant { status, ..merchant() });
-    world.settle();
+    world.run_until_idle();
     world.replay(world.log.len())
 }

@@ -1,4 +1,4 @@
-//! The one source of chance: everything that happens follows from its seed.
+//! The tests' only source of randomness, so that a seed determines a whole run.
 
 /// SplitMix64.
 pub struct Random(pub u64);

@@ -1,36 +1,36 @@
-//! Checks that all replicas of a shard have the same state, regardless of their history. They run
-//! on every block of some of the model's seeds.
+//! Checks that all replicas of a shard have the same state, regardless of their history. The checks
+//! run on every block of some of the model's seeds.
 //!
-//! Besides the leader with its proposals and the follower of the log, a third engine is restored
-//! from a checkpoint now and then and follows the tail. A leader that dies comes back from a
-//! checkpoint, from the log, or was only deposed. Checkpoints that the leader writes in slices,
-//! while blocks are applied in between, must equal the bytes that the follower writes in one call.
+//! Besides the leader and a follower, a third engine is restored from a checkpoint now and then and
+//! applies the later blocks. A new leader starts from a checkpoint or the log, or is the deposed
+//! one. Checkpoints that the leader writes in slices, while blocks are applied in between, must
+//! equal the bytes that the follower writes in one call.
 
 use super::Random;
 use super::driver::{Store, World};
-use crate::{CHUNK_BYTES_MAX, Engine, Input, Now, Outputs, Slice, Stats};
+use crate::{CHUNK_BYTES_MAX, CheckpointProgress, Engine, Input, Now, Outputs, Stats};
 
 pub struct Replicas {
     random: Random,
     restored: Engine,
     /// The expected bytes of the leader's checkpoint, and the bytes written so far.
     slicing: Option<(Vec<u8>, Vec<u8>)>,
-    /// The leader's checkpoint is written, and not durable yet.
-    whole: bool,
+    /// Whether the leader's checkpoint is complete but not yet durable.
+    is_complete: bool,
 }
 
-/// The settled payments of an engine that has all of them in memory, as rows.
-fn settled(engine: &Engine) -> Vec<u8> {
+/// The evictable payments of an engine that has all of them in memory, as rows.
+fn evictable_rows(engine: &Engine) -> Vec<u8> {
     let mut rows = Vec::new();
     for sequence in 1..engine.state.orders.committed {
-        if engine.state.level.forgets() && engine.state.is_evictable(sequence) {
+        if engine.state.level.evicts() && engine.state.is_evictable(sequence) {
             engine.state.add_row(&mut rows, sequence);
         }
     }
     rows
 }
 
-/// The chunks of a checkpoint at once.
+/// Writes a whole checkpoint in one call, and returns its chunks.
 pub fn chunks(engine: &Engine) -> Vec<Vec<u8>> {
     let mut chunks = Vec::new();
     let hash = engine.checkpoint(&mut |chunk| {
@@ -42,42 +42,46 @@ pub fn chunks(engine: &Engine) -> Vec<Vec<u8>> {
 }
 
 impl Replicas {
-    pub fn new(seed: u64, shadow: &Engine) -> Self {
-        let restored = Engine::restore(shadow.config.clone(), chunks(shadow)).expect("sound");
+    pub fn new(seed: u64, follower: &Engine) -> Self {
+        let restored = Engine::restore(follower.config.clone(), chunks(follower)).expect("sound");
         let random = Random(seed ^ 0x5eed);
-        Self { random, restored, slicing: None, whole: false }
+        Self { random, restored, slicing: None, is_complete: false }
     }
 
-    /// `shadow` applied a block.
-    pub fn follow(&mut self, index: u64, block: &[u8], shadow: &Engine) {
+    /// Applies a block that `follower` has applied, and compares the states.
+    pub fn follow(&mut self, index: u64, block: &[u8], follower: &Engine) {
         let mut out = Outputs::default();
         self.restored.apply(index, 0, block, Now::default(), &mut out).expect("sound");
-        assert_eq!(self.restored.state_hash(), shadow.state_hash(), "restored differs at {index}");
-        // Settled payments have left its memory with their refunds.
-        let figures = |engine: &Engine| Stats { refunds: 0, held: 0, ..engine.stats() };
-        assert_eq!(figures(&self.restored), figures(shadow));
+        assert_eq!(
+            self.restored.state_hash(),
+            follower.state_hash(),
+            "restored differs at {index}"
+        );
+        // Evictable payments have left its memory with their refunds.
+        let stats = |engine: &Engine| Stats { refunds: 0, held: 0, ..engine.stats() };
+        assert_eq!(stats(&self.restored), stats(follower));
         if self.random.percent(15) {
-            self.restored = Engine::restore(shadow.config.clone(), chunks(shadow)).expect("sound");
-            assert_eq!(chunks(&self.restored), chunks(shadow), "a checkpoint of a checkpoint");
+            self.restored =
+                Engine::restore(follower.config.clone(), chunks(follower)).expect("sound");
+            assert_eq!(chunks(&self.restored), chunks(follower), "a checkpoint of a checkpoint");
         }
     }
 
-    /// How the next leader came to be: restored from a checkpoint, or the old
-    /// one, deposed, which follows `log` from where it stood; `None`: by replaying
-    /// the log from its beginning.
+    /// Picks the next leader: an engine restored from a checkpoint, or the deposed one after it has
+    /// caught up with `log`. Returns `None` if the caller is to replay the whole log.
     pub fn restart(
         &mut self,
         mut deposed: Engine,
         log: &[Vec<u8>],
         store: &mut Store,
-        shadow: &Engine,
+        follower: &Engine,
     ) -> Option<Engine> {
-        (self.slicing, self.whole) = (None, false);
+        (self.slicing, self.is_complete) = (None, false);
         match self.random.below(3) {
             0 => {
-                store.put(&settled(shadow));
-                let config = shadow.config.clone();
-                Some(Engine::restore(config, chunks(shadow)).expect("sound"))
+                store.put(&evictable_rows(follower));
+                let config = follower.config.clone();
+                Some(Engine::restore(config, chunks(follower)).expect("sound"))
             }
             1 => {
                 let mut out = Outputs::default();
@@ -88,48 +92,48 @@ impl Replicas {
                     deposed.apply(index, 0, block, Now::default(), &mut out).expect("sound");
                     assert_eq!(deposed.stats().proposed, 0);
                 }
-                assert_eq!(deposed.state_hash(), shadow.state_hash(), "a deposed leader differs");
+                assert_eq!(deposed.state_hash(), follower.state_hash(), "a deposed leader differs");
                 Some(deposed)
             }
             _ => None,
         }
     }
 
-    /// Leader and follower applied the same block.
-    pub fn compare(&mut self, world: &mut World, shadow: &Engine) {
+    /// Compares leader and follower after a block, and advances checkpoints and eviction.
+    pub fn compare(&mut self, world: &mut World, follower: &Engine) {
         let World { engine: leader, store, now, .. } = world;
-        assert_eq!(leader.applied(), shadow.applied());
-        assert_eq!(leader.state_hash(), shadow.state_hash(), "leader and follower differ");
-        if self.whole {
+        assert_eq!(leader.applied(), follower.applied());
+        assert_eq!(leader.state_hash(), follower.state_hash(), "leader and follower differ");
+        if self.is_complete {
             if self.random.percent(50) {
                 store.put(&leader.checkpoint_rows());
                 leader.checkpoint_is_durable(*now);
-                self.whole = false;
+                self.is_complete = false;
             }
         } else if self.slicing.is_none() && self.random.percent(30) {
             let mut written = Vec::new();
             leader.begin_checkpoint(&mut |chunk| written.extend_from_slice(chunk));
-            self.slicing = Some((chunks(shadow).concat(), written));
+            self.slicing = Some((chunks(follower).concat(), written));
         } else if let Some((expected, written)) = &mut self.slicing {
             let payments = self.random.below(3);
             let slice =
                 leader.checkpoint_slice(payments, &mut |chunk| written.extend_from_slice(chunk));
-            if let Slice::Done { hash } = slice {
+            if let CheckpointProgress::Done { hash } = slice {
                 assert_eq!(written, expected, "written in slices and at once");
                 assert_eq!(hash, expected[expected.len() - 32..]);
                 self.slicing = None;
                 // Blocks may be applied before the rows are durable.
-                self.whole = true;
-            } else if slice == Slice::None {
+                self.is_complete = true;
+            } else if slice == CheckpointProgress::None {
                 // Abandoned: the level has risen, and the level determines the checkpoint's format.
                 let version = u16::from_le_bytes([expected[4], expected[5]]);
                 assert!(version < leader.level().number());
                 self.slicing = None;
             } else {
-                assert_eq!(slice, Slice::More);
+                assert_eq!(slice, CheckpointProgress::More);
             }
         }
         let (keep, count) = (self.random.below(3), self.random.below(4) as u32);
-        leader.release(keep, count, *now);
+        leader.evict(keep, count, *now);
     }
 }

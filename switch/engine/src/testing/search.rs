@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The canary must be found within this many seeds.
-const SEEDS_OF_CANARY: u64 = 1_000;
+/// The canary, a planted flaw, must be found within this many seeds.
+const CANARY_SEEDS_MAX: u64 = 1_000;
 
 /// A simulation that reports a violated invariant by a panic.
 pub struct Search {
@@ -25,7 +25,7 @@ pub struct Search {
     pub run: fn(seed: u64, trace: bool) -> u64,
     /// Runs a seed with a planted flaw. A search that cannot find it proves nothing.
     pub canary: fn(seed: u64),
-    /// A part of the violation that the planted flaw causes.
+    /// A substring of the panic message that the planted flaw causes.
     pub canary_violates: &'static str,
 }
 
@@ -38,17 +38,17 @@ struct Findings {
 }
 
 impl Search {
-    /// Searches as the environment says. Panics at the end if any seed has failed.
+    /// Searches as the environment variables specify. Panics at the end if any seed has failed.
     pub fn start(&self) {
-        if let Some(seed) = number("SEARCH_SEED") {
+        if let Some(seed) = env_number("SEARCH_SEED") {
             println!("seed {seed}: {}", (self.shape)(seed));
             (self.run)(seed, true);
             return;
         }
-        let from = number("SEARCH_FROM").unwrap_or(0);
-        let time = Duration::from_secs(number("SEARCH_SECONDS").unwrap_or(0));
+        let from = env_number("SEARCH_FROM").unwrap_or(0);
+        let time = Duration::from_secs(env_number("SEARCH_SECONDS").unwrap_or(0));
         self.find_canary(from);
-        let failures = self.explore(from, time, number("SEARCH_THREADS").unwrap_or(1));
+        let failures = self.explore(from, time, env_number("SEARCH_THREADS").unwrap_or(1));
         assert!(failures.is_empty(), "{} seeds failed:\n{}", failures.len(), failures.join("\n"));
     }
 
@@ -57,7 +57,7 @@ impl Search {
         let finds = |&seed: &u64| {
             violation(|| (self.canary)(seed)).is_err_and(|it| it.contains(self.canary_violates))
         };
-        let seed = (from..from + SEEDS_OF_CANARY).find(finds).expect("the canary went unnoticed");
+        let seed = (from..from + CANARY_SEEDS_MAX).find(finds).expect("the canary went unnoticed");
         println!("Seed {seed} found the canary.");
     }
 
@@ -117,7 +117,7 @@ pub fn violation<T>(run: impl FnOnce() -> T) -> Result<T, String> {
 }
 
 /// The number in an environment variable, if it is set.
-pub fn number(name: &str) -> Option<u64> {
+pub fn env_number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, but is `{text}`")))
 }

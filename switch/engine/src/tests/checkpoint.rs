@@ -1,4 +1,4 @@
-//! Checkpoints are restored whole or refused, are canonical, and are written in slices while the
+//! Checkpoints are restored whole or rejected, are canonical, and are written in slices while the
 //! state changes. The model checks the same on its seeds (`replicas`).
 
 use super::driver::*;
@@ -7,16 +7,18 @@ use crate::codec::checkpoint::testing::sealed;
 use crate::input::{Input, Operation};
 use crate::merchant::{AddressRange, Amounts, KeyKind, LimitsChange, MerchantKey};
 use crate::record::Record;
-use crate::{ApplyError, CHUNK_BYTES_MAX, Engine, Level, Restore, RestoreError, Slice};
+use crate::{
+    ApplyError, CHUNK_BYTES_MAX, CheckpointProgress, Engine, Level, Restore, RestoreError,
+};
 use proptest::prelude::*;
 use protocol::channel::ChannelStatus;
 use protocol::code::Code;
 use protocol::id::{MchId, ShortText};
 use protocol::money::Currency;
 
-/// A shard with something of everything: merchants with keys and temporary
-/// limits, paid, failed, closed, open and cancelled payments, several attempts,
-/// refunds in every state, events delivered and not.
+/// A shard with every kind of state: merchants with keys and temporary limits, paid, failed,
+/// closed, open and cancelled payments, several attempts, refunds in every state, events delivered
+/// and not.
 fn world() -> World {
     let mut first = channel(1);
     first.fence_on_cancel = true;
@@ -28,7 +30,7 @@ fn world() -> World {
     other.gateways = vec![ShortText::new(b"gw-1").expect("short")];
     other.addresses = vec![AddressRange { address: [1; 16], prefix_len: 96 }];
     world.put_merchant(other);
-    world.settle();
+    world.run_until_idle();
     let change = LimitsChange { burst: Some(1_000), ..Default::default() };
     world.change_limits(change, (START_WALL + 3600 * SECOND) / 1000).expect("done");
     let dinars = Amounts { single_max: Some(5), ..Amounts::default() };
@@ -38,26 +40,26 @@ fn world() -> World {
     world.change_limits(change, 0).expect("done");
     world.paid("paid", 100);
     world.refund("paid", "back", 30);
-    world.settle();
+    world.run_until_idle();
     let back = world.sent(Operation::Refund);
-    world.answer(&back, ChannelStatus::Success);
+    world.respond(&back, ChannelStatus::Success);
     world.refund("paid", "open", 20);
-    world.settle();
+    world.run_until_idle();
     world.sent(Operation::Refund);
     // Declined on the first channel, paid on the second.
     world.pay("second", 200);
-    world.settle();
+    world.run_until_idle();
     let charge = world.sent(Operation::Charge);
-    world.answer(&charge, ChannelStatus::Declined);
+    world.respond(&charge, ChannelStatus::Declined);
     if let Some(at) = world.out.sends.iter().position(|s| s.channel == 2) {
         let charge = world.out.sends.remove(at);
-        world.answer(&charge, ChannelStatus::Success);
+        world.respond(&charge, ChannelStatus::Success);
     }
     world.pay("open", 300);
-    world.settle();
+    world.run_until_idle();
     world.sent(Operation::Charge);
     world.close("open");
-    world.settle();
+    world.run_until_idle();
     world
 }
 
@@ -66,7 +68,7 @@ fn restored(world: &World) -> Engine {
 }
 
 #[test]
-fn a_restored_shard_is_the_same_and_goes_on_the_same() {
+fn a_restored_shard_has_the_same_state_and_behaviour() {
     let mut world = world();
     let mut twin = restored(&world);
     assert_eq!(chunks(&twin), chunks(&world.engine));
@@ -77,9 +79,9 @@ fn a_restored_shard_is_the_same_and_goes_on_the_same() {
     world.term += 1;
     world.out.sends.clear();
     world.lead();
-    world.settle();
+    world.run_until_idle();
     assert_eq!(format!("{:?}", world.view("second")), before);
-    // Known keys are known, refunds and limits stand, new numbers follow.
+    // Order IDs, refunds and limits are preserved, and new IDs continue the sequence.
     assert_eq!(world.query("paid").refunded, 30);
     assert_eq!(world.query("paid").refunding, 20);
     let over = world.refund("paid", "too-much", 51);
@@ -88,7 +90,7 @@ fn a_restored_shard_is_the_same_and_goes_on_the_same() {
     assert_eq!(world.order_reply(again).expect("refused").code, Code::IdempotencyConflict);
     let count = world.engine.stats().orders;
     world.pay("new", 5);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.engine.stats().orders, count + 1);
     twin = world.replay(world.log.len());
     assert_eq!(twin.state_hash(), world.engine.state_hash(), "the log says the same");
@@ -109,50 +111,55 @@ fn slices_write_the_state_as_it_was() {
         let mut nth = 23;
         let hash = loop {
             let mut keep = |chunk: &[u8]| written.push(chunk.to_vec());
-            if let Slice::Done { hash } = world.engine.checkpoint_slice(payments, &mut keep) {
+            if let CheckpointProgress::Done { hash } =
+                world.engine.checkpoint_slice(payments, &mut keep)
+            {
                 break hash;
             }
             world.refund(&format!("o{nth}"), "r", 10);
-            world.settle();
+            world.run_until_idle();
             world.sent(Operation::Refund);
             world.paid(&format!("new{nth}"), 100);
-            world.settle();
+            world.run_until_idle();
             nth -= 1;
         };
         assert_eq!(written, expected);
         assert_eq!(hash, expected.last().expect("an end")[32..64]);
-        assert_eq!(world.engine.checkpoint_slice(1, &mut |_| ()), Slice::None);
+        assert_eq!(world.engine.checkpoint_slice(1, &mut |_| ()), CheckpointProgress::None);
         assert!(payments > 5 || world.engine.state_hash() != hash, "it changed meanwhile");
     }
 }
 
 #[test]
 fn merchants_are_written_in_slices_as_they_were() {
-    let put = |world: &mut World, number: usize, burst| {
+    let put = |world: &mut World, index: usize, burst| {
         let mut entry = merchant();
-        entry.mch_id = MchId::parse(format!("shop-{number}").as_bytes()).expect("valid");
+        entry.mch_id = MchId::parse(format!("shop-{index}").as_bytes()).expect("valid");
         entry.limits.burst = burst;
         world.put_merchant(entry);
-        world.settle();
+        world.run_until_idle();
     };
     let mut world = World::new();
-    (0..19).for_each(|number| put(&mut world, number, 100));
+    (0..19).for_each(|index| put(&mut world, index, 100));
     world.close("shut-before");
-    world.settle();
+    world.run_until_idle();
     let (expected, mut written) = (chunks(&world.engine), Vec::new());
     let mut keep = |chunk: &[u8]| written.push(chunk.to_vec());
     world.engine.begin_checkpoint(&mut keep);
     world.paid("changes-usage", 100);
     world.close("shut-after");
     for slice in 1..=4 {
-        (0..25).step_by(2).for_each(|number| put(&mut world, number, 100 + slice));
-        assert_eq!(world.engine.checkpoint_slice(5, &mut keep) == Slice::More, slice < 4);
+        (0..25).step_by(2).for_each(|index| put(&mut world, index, 100 + slice));
+        assert_eq!(
+            world.engine.checkpoint_slice(5, &mut keep) == CheckpointProgress::More,
+            slice < 4
+        );
     }
     assert_eq!(written, expected);
 }
 
 #[test]
-fn a_checkpoint_begun_again_or_given_up_leaves_nothing() {
+fn a_restarted_or_abandoned_checkpoint_leaves_nothing() {
     let mut world = world();
     world.engine.begin_checkpoint(&mut |_| ());
     world.engine.checkpoint_slice(1, &mut |_| ());
@@ -160,13 +167,13 @@ fn a_checkpoint_begun_again_or_given_up_leaves_nothing() {
     world.paid("later", 1);
     let mut written = Vec::new();
     world.engine.begin_checkpoint(&mut |chunk| written.push(chunk.to_vec()));
-    while world.engine.checkpoint_slice(1, &mut |chunk| written.push(chunk.to_vec())) == Slice::More
-    {
-    }
+    while world.engine.checkpoint_slice(1, &mut |chunk| written.push(chunk.to_vec()))
+        == CheckpointProgress::More
+    {}
     assert_eq!(written, chunks(&world.engine));
     world.engine.begin_checkpoint(&mut |_| ());
     world.engine.abandon_checkpoint();
-    assert_eq!(world.engine.checkpoint_slice(1, &mut |_| ()), Slice::None);
+    assert_eq!(world.engine.checkpoint_slice(1, &mut |_| ()), CheckpointProgress::None);
 }
 
 #[test]
@@ -177,7 +184,7 @@ fn many_payments_fill_chunks_within_their_bound() {
     for nth in 0..6_000 {
         world.pay(&format!("o{nth}"), 100);
     }
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.engine.stats().orders, 6_000);
     let chunks = chunks(&world.engine);
     let full = &chunks[2..chunks.len() - 2];
@@ -186,7 +193,7 @@ fn many_payments_fill_chunks_within_their_bound() {
     assert_eq!(restored(&world).state_hash(), world.engine.state_hash());
 }
 
-fn refuse(world: &World, chunks: &[Vec<u8>]) -> RestoreError {
+fn restore_error(world: &World, chunks: &[Vec<u8>]) -> RestoreError {
     match Engine::restore(world.config.clone(), chunks) {
         Err(error) => error,
         Ok(_) => panic!("accepted"),
@@ -194,24 +201,24 @@ fn refuse(world: &World, chunks: &[Vec<u8>]) -> RestoreError {
 }
 
 #[test]
-fn whatever_is_missing_doubled_swapped_or_foreign_is_refused() {
+fn missing_duplicate_swapped_or_foreign_chunks_are_rejected() {
     let world = world();
     let whole = chunks(&world.engine);
     assert_eq!(whole.len(), 4, "head, merchants, payments, end");
     for count in 0..whole.len() {
-        assert_eq!(refuse(&world, &whole[..count]), RestoreError::Incomplete);
+        assert_eq!(restore_error(&world, &whole[..count]), RestoreError::Incomplete);
     }
     for at in 0..whole.len() {
         let mut doubled = whole.clone();
         doubled.insert(at, whole[at].clone());
-        refuse(&world, &doubled);
+        restore_error(&world, &doubled);
         let mut missing = whole.clone();
         missing.remove(at);
-        refuse(&world, &missing);
+        restore_error(&world, &missing);
     }
     let mut after_the_end = whole.clone();
     after_the_end.push(whole[3].clone());
-    refuse(&world, &after_the_end);
+    restore_error(&world, &after_the_end);
     let mut config = world.config.clone();
     config.shard += 1;
     let foreign = Engine::restore(config, &whole).err();
@@ -220,21 +227,21 @@ fn whatever_is_missing_doubled_swapped_or_foreign_is_refused() {
     later.paid("x", 1);
     let mut mixed = whole.clone();
     mixed[2] = chunks(&later.engine)[2].clone();
-    assert_eq!(refuse(&world, &mixed), RestoreError::Foreign { chunk: 2 });
+    assert_eq!(restore_error(&world, &mixed), RestoreError::Foreign { chunk: 2 });
     let mut newer = whole.clone();
     newer[0][4] = 200;
-    assert_eq!(refuse(&world, &newer), RestoreError::Version(200));
-    // After an error nothing is taken any more.
+    assert_eq!(restore_error(&world, &newer), RestoreError::Version(200));
+    // After an error, no further chunk is accepted.
     let mut restore = Restore::new(world.config.clone());
     assert!(restore.chunk(&whole[1]).is_err());
     assert!(restore.chunk(&whole[0]).is_err());
     assert_eq!(restore.finish().err(), Some(RestoreError::Incomplete));
 }
 
-/// Until its level rises a shard writes what the released version reads.
+/// Until its format level rises, a shard writes what a level 1 version can read.
 #[test]
-fn a_state_is_written_by_its_level_and_a_higher_one_keeps_it() {
-    let mut world = World::released(config(vec![channel(1)]));
+fn a_checkpoint_uses_its_levels_format_and_survives_an_upgrade() {
+    let mut world = World::at_level_1(config(vec![channel(1)]));
     world.paid("a", 100);
     let version = |world: &World| chunks(&world.engine)[0][4];
     assert_eq!(version(&world), 1);
@@ -242,7 +249,11 @@ fn a_state_is_written_by_its_level_and_a_higher_one_keeps_it() {
     let old = restored(&world);
     world.engine.begin_checkpoint(&mut |_| ());
     world.raise(Level::NEWEST);
-    assert_eq!(world.engine.checkpoint_slice(1, &mut |_| ()), Slice::None, "by the old level");
+    assert_eq!(
+        world.engine.checkpoint_slice(1, &mut |_| ()),
+        CheckpointProgress::None,
+        "by the old level"
+    );
     assert_eq!(u16::from(version(&world)), Level::NEWEST.number());
     world.paid("b", 100);
     assert_eq!(world.engine.state.orders[2].attempt.charged, 100);
@@ -259,8 +270,8 @@ fn a_state_is_written_by_its_level_and_a_higher_one_keeps_it() {
 
 /// Level 1 holds the current limits, the permanent ones, and one sum of all currencies.
 #[test]
-fn at_level_1_merchants_are_written_as_the_released_version_reads_them() {
-    let mut world = World::released(config(vec![channel(1)]));
+fn level_1_merchants_keep_their_released_format() {
+    let mut world = World::at_level_1(config(vec![channel(1)]));
     let until_ms = START_WALL / 1000 + 60_000;
     let change = LimitsChange { burst: Some(7), ..LimitsChange::default() };
     world.change_limits(change, until_ms).expect("done");
@@ -296,26 +307,26 @@ fn a_level_never_falls_and_an_unknown_one_stops_the_replica() {
 }
 
 #[test]
-fn every_flipped_bit_and_every_cut_is_refused() {
+fn every_bit_flip_and_truncation_is_rejected() {
     let world = world();
     let whole = chunks(&world.engine);
     for (at, chunk) in whole.iter().enumerate() {
         for byte in 0..chunk.len() {
             let mut altered = whole.clone();
             altered[at][byte] ^= 1 << (byte % 8);
-            refuse(&world, &altered);
+            restore_error(&world, &altered);
         }
         for length in [0, 1, 63, 64, chunk.len() - 1] {
             let mut cut = whole.clone();
             cut[at].truncate(length.min(chunk.len() - 1));
-            refuse(&world, &cut);
+            restore_error(&world, &cut);
         }
     }
 }
 
-/// Restores forged chunks with valid sums. The restore may refuse or accept them, but must never
-/// panic, and an accepted state must work as a leader.
-fn survive(world: &World, bodies: &[(u8, u32, Vec<u8>)]) {
+/// Restores forged chunks with valid checksums. The restore may reject or accept them, but must
+/// never panic, and an accepted state must work as a leader.
+fn restore_forged(world: &World, bodies: &[(u8, u32, Vec<u8>)]) {
     let forged =
         sealed(world.engine.level().number(), world.config.shard, world.engine.applied(), bodies);
     if let Ok(engine) = Engine::restore(world.config.clone(), &forged) {
@@ -324,24 +335,24 @@ fn survive(world: &World, bodies: &[(u8, u32, Vec<u8>)]) {
         led.engine = engine;
         led.term += 1;
         led.out = Default::default();
-        led.give(Input::Lead { term: led.term });
-        led.give(Input::ChannelUp { channel: 1, up: true });
+        led.feed(Input::Lead { term: led.term });
+        led.feed(Input::ChannelUp { channel: 1, up: true });
         led.engine.doubt_views(1_000);
     }
 }
 
 #[test]
-fn more_payments_than_transaction_ids_are_refused() {
+fn more_payments_than_transaction_ids_are_rejected() {
     let world = world();
     let mut bodies = bodies(&world);
     bodies[0].2[..8].copy_from_slice(&10_u64.pow(15).to_le_bytes());
     let (level, applied) = (world.engine.level().number(), world.engine.applied());
-    refuse(&world, &sealed(level, world.config.shard, applied, &bodies));
+    restore_error(&world, &sealed(level, world.config.shard, applied, &bodies));
 }
 
 fn bodies(world: &World) -> Vec<(u8, u32, Vec<u8>)> {
-    let word = |chunk: &[u8]| u32::from_le_bytes(chunk.try_into().expect("four bytes"));
-    let split = |chunk: &Vec<u8>| (chunk[6], word(&chunk[28..32]), chunk[64..].to_vec());
+    let le_u32 = |chunk: &[u8]| u32::from_le_bytes(chunk.try_into().expect("four bytes"));
+    let split = |chunk: &Vec<u8>| (chunk[6], le_u32(&chunk[28..32]), chunk[64..].to_vec());
     chunks(&world.engine).iter().map(split).collect()
 }
 
@@ -349,9 +360,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn noise_is_refused(noise in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 0..4)) {
+    fn noise_is_rejected(noise in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 0..4)) {
         let world = World::new();
-        refuse(&world, &noise);
+        restore_error(&world, &noise);
     }
 
     #[test]
@@ -370,6 +381,6 @@ proptest! {
             let at = cut.index(bodies[2].2.len());
             bodies[2].2.truncate(at);
         }
-        survive(&world, &bodies);
+        restore_forged(&world, &bodies);
     }
 }

@@ -43,7 +43,7 @@ fn amounts() -> impl Strategy<Value = Amounts> {
     })
 }
 
-/// Random limits; half of them use only the fields of the released version.
+/// Random limits; half of them use only the fields of format level 1.
 fn limits() -> impl Strategy<Value = Limits> {
     let own = prop::collection::vec((currency(), amounts()), 0..=CURRENCIES_MAX);
     let own = prop::option::of((own, any::<i16>())).prop_map(Option::unwrap_or_default);
@@ -56,7 +56,7 @@ fn limits() -> impl Strategy<Value = Limits> {
             daily_cap: amounts[0],
             single_max: amounts[1],
             second_signature_from: amounts[2],
-            own,
+            overrides: own,
             utc_offset_min,
         },
     )
@@ -122,17 +122,17 @@ fn offers() -> impl Strategy<Value = Arc<Offer>> {
 
 /// A random record; `content` is borrowed by BEGIN.
 fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
-    let number = "[0-9A-Za-z_|*-]{1,32}";
+    let id = "[0-9A-Za-z_|*-]{1,32}";
     let begin = (
         (any::<[u64; 4]>(), any::<[u8; 32]>(), any::<[u16; 2]>(), any::<[bool; 4]>()),
         prop::option::of((prop_oneof![Just(""), Just("1900000109/19")], any::<[u8; 16]>())),
-        (mch(), number, 1..=Amount::MAX, "[A-Z]{3}"),
+        (mch(), id, 1..=Amount::MAX, "[A-Z]{3}"),
         (one_of(Method::ALL), one_of(Scene::ALL)),
     )
         .prop_map(
             move |(
                 (n, bytes, small, flags),
-                service,
+                provider,
                 (mch_id, no, minor, currency),
                 (method, scene),
             )| {
@@ -155,11 +155,11 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
                     device_hash: n[3],
                     notify: flags[0],
                     second_signature: flags[1],
-                    behind_cancel: flags[2],
+                    after_cancel: flags[2],
                     hashed_refunds: flags[3],
                     flags: PayFlags::from_wire(small[1] as u8 % 128).expect("seven bits"),
                     ordinal: if small[1] & 16 == 0 { 1 } else { 1 + small[0] as u8 % 8 },
-                    service: service.map(|(account, client_ip)| ForService {
+                    provider: provider.map(|(account, client_ip)| ProviderData {
                         account,
                         client_ip,
                         trace: trace(n[0]),
@@ -201,34 +201,33 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
         },
     );
     let kinds = one_of(&FollowUpKind::ALL);
-    let refund =
-        (any::<u64>(), any::<[u8; 2]>(), kinds, 1..=Amount::MAX, number, any::<[bool; 4]>())
-            .prop_map(|(sequence, small, kind, minor, no, [counted, brings, hashed, says_why])| {
-                Record::RefundStart(RefundStart {
-                    sequence,
-                    ordinal: small[0],
-                    kind,
-                    attempt: small[1],
-                    amount: Amount::new(minor).expect("range"),
-                    out_refund_no: OutRefundNo::parse(no.as_bytes()).expect("alphabet"),
-                    counted,
-                    refund_no: hashed.then(|| super::driver::charge_no("a", small[0])),
-                    reason_text: if says_why { "太小 \"\\\u{1b}\n" } else { "" },
-                    receiver: if kind == FollowUpKind::Share { "MERCHANT_ID:9" } else { "" },
-                    trace: trace(sequence).map(|trace| (small[0].into(), trace)),
-                    by: (small[1] > 127).then_some(crate::record::RefundedBy {
-                        operator: "mei",
-                        mch_id: "M1",
-                        out_trade_no: "a",
-                        confirmation: kind.origin().map(|_| crate::record::Confirmation {
-                            second: "lee",
-                            notes: ["工单", "\""],
-                        }),
-                        currency: super::driver::cny(),
+    let refund = (any::<u64>(), any::<[u8; 2]>(), kinds, 1..=Amount::MAX, id, any::<[bool; 4]>())
+        .prop_map(|(sequence, small, kind, minor, no, [counted, has_copy, hashed, has_reason])| {
+            Record::RefundStart(RefundStart {
+                sequence,
+                ordinal: small[0],
+                kind,
+                attempt: small[1],
+                amount: Amount::new(minor).expect("range"),
+                out_refund_no: OutRefundNo::parse(no.as_bytes()).expect("alphabet"),
+                counted,
+                refund_no: hashed.then(|| super::driver::charge_no("a", small[0])),
+                reason_text: if has_reason { "太小 \"\\\u{1b}\n" } else { "" },
+                receiver: if kind == FollowUpKind::Share { "MERCHANT_ID:9" } else { "" },
+                trace: trace(sequence).map(|trace| (small[0].into(), trace)),
+                by: (small[1] > 127).then_some(crate::record::RefundedBy {
+                    operator: "mei",
+                    mch_id: "M1",
+                    out_trade_no: "a",
+                    confirmation: kind.origin().map(|_| crate::record::Confirmation {
+                        second: "lee",
+                        notes: ["工单", "\""],
                     }),
-                    state: if brings { b"a payment" } else { b"" },
-                })
-            });
+                    currency: super::driver::cny(),
+                }),
+                state: if has_copy { b"a payment" } else { b"" },
+            })
+        });
     let refund_outcome = (
         any::<u64>(),
         any::<u8>(),
@@ -250,11 +249,15 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
     // The record holds the second note only if it holds the amounts.
     let money = prop::option::of((any::<(i64, i64, bool)>(), note())).prop_map(|money| {
         let (money, second_note) = money.unzip();
-        let money = money.map(|(said, moved, give_back)| Money { said, moved, give_back });
+        let money = money.map(|(reported, moved, give_back)| Money {
+            reported,
+            moved,
+            refund_payer: give_back,
+        });
         (money, second_note.unwrap_or_default())
     });
-    let words = (short(), short(), note());
-    let decision = (any::<u64>(), any::<u8>(), any::<[bool; 2]>(), words, money).prop_map(
+    let texts = (short(), short(), note());
+    let decision = (any::<u64>(), any::<u8>(), any::<[bool; 2]>(), texts, money).prop_map(
         |(sequence, ordinal, flags, (operator, second, note), (money, second_note))| {
             let [refund, success] = flags;
             Record::Decision(Box::new(Decision {
@@ -320,9 +323,9 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
         (any::<u64>(), any::<u8>())
             .prop_map(|(sequence, attempt)| Record::TradeEnd { sequence, attempt }),
         (any::<u64>(), any::<bool>())
-            .prop_map(|(event_id, taken)| Record::Delivered { event_id, taken }),
+            .prop_map(|(event_id, taken)| Record::Delivered { event_id, acked: taken }),
         (any::<u64>(), short())
-            .prop_map(|(event_id, operator)| Record::SentAgain { event_id, operator }),
+            .prop_map(|(event_id, operator)| Record::Resent { event_id, operator }),
         (any::<u64>(), short(), any::<Option<(u32, u8, i64)>>(), 0..2_usize).prop_map(
             |(sequence, operator, event, length)| {
                 Record::Staff(StaffRecord {
@@ -330,8 +333,8 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
                     operator,
                     mch_id: super::driver::mch(),
                     out_trade_no: super::driver::no("a"),
-                    event: event.map(|(number, refund, refunded)| PastEvent {
-                        number,
+                    event: event.map(|(id, refund, refunded)| PastEvent {
+                        number: id,
                         refund,
                         refunded,
                     }),
@@ -361,7 +364,7 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
         ),
         (short(), mch(), limits(), any::<u64>()).prop_map(
             |(operator, mch_id, limits, until_ms)| {
-                let limits = Limits { own: Vec::new(), utc_offset_min: 0, ..limits };
+                let limits = Limits { overrides: Vec::new(), utc_offset_min: 0, ..limits };
                 Record::LimitsPut(LimitsPut { operator, mch_id, limits, until_ms })
             }
         ),
@@ -412,9 +415,9 @@ fn records(content: &'static [u8]) -> impl Strategy<Value = Record<'static>> {
         any::<(u16, Option<[u8; 16]>)>().prop_map(|(level, bytes)| {
             Record::Level(level, crate::Namespace::from_bytes(bytes.unwrap_or_default()))
         }),
-        (mch(), number, any::<[u64; 2]>()).prop_map(|(mch_id, no, [signed_ms, until_ms])| {
+        (mch(), id, any::<[u64; 2]>()).prop_map(|(mch_id, no, [signed_ms, until_ms])| {
             let out_trade_no = OutTradeNo::parse(no.as_bytes()).expect("alphabet");
-            Record::Shut(Shut { mch_id, out_trade_no, signed_ms, until_ms })
+            Record::Tombstone(TombstonePut { mch_id, out_trade_no, signed_ms, until_ms })
         }),
         (short(), 1..u16::MAX, "[a-z0-9-]{1,32}", any::<u32>()).prop_map(
             |(operator, channel, name, renames)| {
@@ -432,7 +435,7 @@ fn read(block: &[u8]) -> Result<Vec<Stamped<'_>>, DecodeError> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read(list in prop::collection::vec((records(b"payer \"token\""), 0_u64..9_000_000), 1..8)) {
+    fn records_round_trip(list in prop::collection::vec((records(b"payer \"token\""), 0_u64..9_000_000), 1..8)) {
         let (mut block, mut expected, mut at) = (Vec::new(), Vec::new(), 1_700_000_000_000_000);
         for (record, gap) in list {
             at += gap;
@@ -443,7 +446,7 @@ proptest! {
     }
 
     #[test]
-    fn a_block_in_parts_reads_as_the_whole(
+    fn a_split_block_yields_the_same_records(
         list in prop::collection::vec((records(b"c"), 0_u64..9_000_000), 1..12),
         max in 0_usize..2_000,
     ) {
@@ -465,16 +468,16 @@ proptest! {
         prop_assert_eq!(read_parts, read(&whole).unwrap());
     }
 
-    /// A cut block is an error, or ends at a record's border with what was before.
+    /// A truncated block is an error, or ends at a record boundary with the earlier records.
     #[test]
-    fn a_cut_block_never_yields_a_wrong_record(record in records(b"c"), other in records(b"d")) {
+    fn a_truncated_block_never_yields_a_wrong_record(record in records(b"c"), other in records(b"d")) {
         let mut block = Vec::new();
         append(&mut block, 5, &record);
-        let border = block.len();
+        let boundary = block.len();
         append(&mut block, 6, &other);
         for end in 1..block.len() {
             let cut = read(&block[..end]);
-            prop_assert!(cut.is_err() || end == border || end == 8, "{end}");
+            prop_assert!(cut.is_err() || end == boundary || end == 8, "{end}");
         }
     }
 
@@ -489,7 +492,7 @@ proptest! {
         let _ = read(&bytes);
     }
 
-    /// One JSON object a line, without the payer's content.
+    /// One JSON object per line, without the payer's content.
     #[test]
     fn json_lines_parse_and_hide_the_content(record in records(b"payer-secret")) {
         let mut line = String::new();

@@ -1,4 +1,4 @@
-//! Outcome events: delivery, retries, giving up, and sending again.
+//! Tests of the events that report outcomes to merchants: delivery, retries, giving up, resending.
 
 mod context;
 mod lag;
@@ -20,31 +20,31 @@ use protocol::message::kind;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
 
-fn on(connection: u64) -> Waiter {
+fn subscriber(connection: u64) -> Waiter {
     Waiter { connection, stream: 1, kind: kind::SUBSCRIBE, correlation: 5 }
 }
 
-/// A world with the default pauses and lifetime of events.
-fn as_shipped() -> World {
-    World::with(shipped())
+/// Returns a world with the default retry intervals and lifetime of events.
+fn default_world() -> World {
+    World::with(default_config())
 }
 
-fn shipped() -> crate::EngineConfig {
+fn default_config() -> crate::EngineConfig {
     let mut config = config(vec![channel(1)]);
     (config.event_retry_us, config.event_tries_max) = (0, 0);
     config.gateways = ["gw-1", "gw-2", "gw-3"].map(short).into();
     config
 }
 
-/// A payment of any merchant, paid.
-fn paid_to(world: &mut World, mch_id: &str, number: &str) {
+/// Makes a successful payment to the given merchant.
+fn paid_to(world: &mut World, mch_id: &str, order_id: &str) {
     let mch_id = MchId::parse(mch_id.as_bytes()).expect("valid");
-    let mut pay = world.pay_input(number, 100);
-    (pay.origin.mch_id, pay.digest) = (mch_id, order_digest(&mch_id, &no(number)));
-    world.give(Input::Pay(pay));
-    world.settle();
+    let mut pay = world.pay_input(order_id, 100);
+    (pay.origin.mch_id, pay.digest) = (mch_id, order_digest(&mch_id, &no(order_id)));
+    world.feed(Input::Pay(pay));
+    world.run_until_idle();
     let send = world.sent(Operation::Charge);
-    world.answer(&send, ChannelStatus::Success);
+    world.respond(&send, ChannelStatus::Success);
     let reply = world.order_reply(pay.origin.waiter.correlation).expect("answered");
     assert_eq!(reply.state, OrderState::Paid);
 }
@@ -52,34 +52,34 @@ fn paid_to(world: &mut World, mch_id: &str, number: &str) {
 fn add_merchant(world: &mut World, mch_id: &str) {
     let mch_id = MchId::parse(mch_id.as_bytes()).expect("valid");
     world.put_merchant(Merchant { mch_id, ..merchant() });
-    world.settle();
+    world.run_until_idle();
 }
 
-/// Numbers of the payments whose events were given up, newest first.
+/// Returns the order IDs of the events whose delivery was given up, newest first.
 fn given_up(engine: &Engine) -> Vec<String> {
     let events = engine.given_up_events(None, usize::MAX).into_iter();
     events.map(|(event, _)| event.out_trade_no.to_string()).collect()
 }
 
 fn send_again(world: &mut World, which: GivenUpEvents) -> Result<String, String> {
-    let (operator, command) = (short("anna"), AdminCommand::SendEventsAgain(which));
-    world.give(Input::Admin(AdminInput { ticket: 77, operator, command }));
-    world.settle();
+    let (operator, command) = (short("anna"), AdminCommand::ResendEvents(which));
+    world.feed(Input::Admin(AdminInput { ticket: 77, operator, command }));
+    world.run_until_idle();
     let at = world.out.admin.iter().position(|(ticket, _)| *ticket == 77);
     world.out.admin.remove(at.expect("answered")).1.map_err(|why| why.to_string())
 }
 
-/// Numbers of the payments whose events came since the last look, and to whom.
-fn heard(world: &mut World) -> Vec<(u64, String)> {
+/// Takes the new events, and returns the connection and order ID of each.
+fn take_events(world: &mut World) -> Vec<(u64, String)> {
     let events = world.out.events.drain(..);
     events.map(|(to, event, _)| (to.connection, event.out_trade_no.to_string())).collect()
 }
 
 fn acknowledge(world: &mut World) {
     for (waiter, event, _) in std::mem::take(&mut world.out.events) {
-        world.give(Input::EventAck { event_id: event.event_id, waiter });
+        world.feed(Input::EventAck { event_id: event.event_id, waiter });
     }
-    world.settle();
+    world.run_until_idle();
 }
 
 /// Acknowledges the new events, and returns their order IDs.
@@ -90,68 +90,68 @@ fn delivered(world: &mut World) -> Vec<String> {
 }
 
 #[test]
-fn events_are_delivered_until_taken_over_or_given_up() {
+fn events_are_delivered_until_acknowledged_or_given_up() {
     let mut world = World::new();
     world.paid("a", 500);
     assert_eq!(world.engine.stats().outbox, 1);
     let waiter = Waiter { connection: 9, stream: 1, kind: 0x20, correlation: 5 };
-    world.give(Input::Subscribe { waiter, gateway: 1 });
+    world.feed(Input::Subscribe { waiter, gateway: 1 });
     let (to, event, _) = world.out.events.remove(0);
     assert_eq!((to, event.sequence, event.state), (waiter, 1, OrderState::Paid));
-    world.pass(3 * SECOND);
+    world.advance(3 * SECOND);
     let (_, again, _) = world.out.events.remove(0);
     assert_eq!(again, event);
-    world.give(Input::EventAck { event_id: event.event_id, waiter });
-    world.settle();
+    world.feed(Input::EventAck { event_id: event.event_id, waiter });
+    world.run_until_idle();
     assert_eq!(world.engine.stats().outbox, 0);
     world.paid("b", 500);
-    world.pass(20 * SECOND);
+    world.advance(20 * SECOND);
     assert_eq!(world.out.events.len(), 3, "tried three times, then dead-lettered");
     assert_eq!(world.engine.stats().outbox, 0);
     world.assert_follower_agrees();
 }
 
-/// Event ids can be computed, so only a subscriber that may receive the event can acknowledge it,
-/// and only after it was offered.
+/// Event IDs are predictable, so only a subscriber that may receive the event can acknowledge it,
+/// and only after it was sent.
 #[test]
-fn an_event_is_taken_over_only_by_a_subscriber_that_may_have_it() {
+fn only_an_eligible_subscriber_can_acknowledge_an_event() {
     let mut config = config(vec![channel(1)]);
     config.gateways = ["gw-1", "gw-2"].map(|name| ShortText::new(name.as_bytes()).unwrap()).into();
     let mut world = World::with(config);
     world.put_merchant(Merchant { gateways: vec![ShortText::new(b"gw-2").unwrap()], ..merchant() });
-    world.settle();
+    world.run_until_idle();
     world.paid("a", 500);
     let sequence = world.query("a").transaction_id.expect("assigned").sequence();
     let on = |connection, stream| Waiter { connection, stream, kind: 0x20, correlation: 5 };
     let (foreign, own) = (on(1, 1), on(2, 1));
-    world.give(Input::Subscribe { waiter: foreign, gateway: 1 });
+    world.feed(Input::Subscribe { waiter: foreign, gateway: 1 });
     assert!(world.out.events.is_empty(), "another gateway's event");
-    // Shard 3, the first event of the first payment.
+    // This is the ID of the first payment's first event in shard 3.
     let event_id = 3 << 54 | 1 << 44 | sequence;
     let ignored = |world: &mut World, waiter: Waiter, why: &str| {
-        world.give(Input::EventAck { event_id, waiter });
+        world.feed(Input::EventAck { event_id, waiter });
         assert_eq!(world.out.block_records, 0, "{why}");
         assert_eq!(world.engine.stats().outbox, 1, "{why}");
     };
     ignored(&mut world, foreign, "a gateway that may not have it");
     ignored(&mut world, own, "nobody subscribed there");
-    world.give(Input::Subscribe { waiter: own, gateway: 2 });
+    world.feed(Input::Subscribe { waiter: own, gateway: 2 });
     let (to, event, _) = world.out.events.remove(0);
     assert_eq!((to, event.event_id), (own, event_id));
     ignored(&mut world, foreign, "delivered, and still not its");
     ignored(&mut world, on(2, 2), "another stream of the subscriber's connection");
     ignored(&mut world, on(3, 1), "the same stream of another connection");
-    // A new leader has delivered nothing yet: it ignores the acknowledgement and offers again.
-    world.give(Input::StepDown);
+    // A new leader has delivered nothing yet: it ignores the acknowledgement and resends.
+    world.feed(Input::StepDown);
     world.lead();
     ignored(&mut world, own, "not delivered by this leader");
-    world.pass(SECOND);
+    world.advance(SECOND);
     assert_eq!(world.out.events.remove(0).1, event);
-    world.give(Input::EventAck { event_id, waiter: own });
+    world.feed(Input::EventAck { event_id, waiter: own });
     assert_eq!(world.out.block_records, 1);
-    world.give(Input::EventAck { event_id, waiter: own });
+    world.feed(Input::EventAck { event_id, waiter: own });
     assert_eq!(world.out.block_records, 1, "once");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.engine.stats().outbox, 0);
     world.assert_follower_agrees();
 }
@@ -160,61 +160,61 @@ fn an_event_is_taken_over_only_by_a_subscriber_that_may_have_it() {
 fn a_subscription_that_ended_gets_nothing_more() {
     let mut world = World::new();
     let on = |stream| Waiter { connection: 9, stream, kind: 0x20, correlation: 5 };
-    world.give(Input::Subscribe { waiter: on(1), gateway: 1 });
+    world.feed(Input::Subscribe { waiter: on(1), gateway: 1 });
     world.paid("a", 500);
     let (to, event, parts) = world.out.events.remove(0);
     assert_eq!(to, on(1));
-    world.give(Input::Subscribe { waiter: on(2), gateway: 1 });
-    world.give(Input::Unsubscribe { connection: 9, stream: 1 });
-    for number in ["b", "c", "d"] {
-        world.paid(number, 500);
+    world.feed(Input::Subscribe { waiter: on(2), gateway: 1 });
+    world.feed(Input::Unsubscribe { connection: 9, stream: 1 });
+    for order_id in ["b", "c", "d"] {
+        world.paid(order_id, 500);
         assert_eq!(world.out.events.remove(0).0, on(2), "its connection's other stream lives on");
     }
-    world.pass(3 * SECOND);
+    world.advance(3 * SECOND);
     let again = world.out.events.iter().find(|(_, again, _)| again.event_id == event.event_id);
     assert_eq!(again, Some(&(on(2), event, parts)), "what it left behind");
 }
 
 #[test]
-fn a_backlog_leaves_in_batches_and_waits_while_its_subscription_is_paused() {
-    let mut config = shipped();
+fn a_backlog_is_sent_in_batches_unless_its_subscription_is_paused() {
+    let mut config = default_config();
     (config.outbox_max, config.orders_max, config.event_batch_max) = (3_000, 3_000, 500);
     let mut world = World::with(config);
-    for number in 0..2_500 {
-        world.paid(&number.to_string(), 500);
+    for index in 0..2_500 {
+        world.paid(&index.to_string(), 500);
     }
-    world.give(Input::Subscribe { waiter: on(9), gateway: 1 });
-    world.pass(1_000);
+    world.feed(Input::Subscribe { waiter: subscriber(9), gateway: 1 });
+    world.advance(1_000);
     assert_eq!(world.out.events.len(), 500, "the site has time to pause it");
     let pause = |paused| Input::PauseEvents { connection: 9, stream: 1, paused };
-    world.give(pause(true));
+    world.feed(pause(true));
     acknowledge(&mut world);
     world.paid("new", 500);
-    world.pass(HOUR);
+    world.advance(HOUR);
     assert_eq!((world.out.events.len(), world.engine.stats().outbox), (0, 2_001));
-    world.give(pause(false));
-    world.pass(SECOND);
+    world.feed(pause(false));
+    world.advance(SECOND);
     assert_eq!(world.out.events.len(), 2_001, "each once");
 }
 
 /// Acknowledges events for as long as any come.
 fn acknowledge_all(world: &mut World) {
-    world.pass(HOUR);
+    world.advance(HOUR);
     while !world.out.events.is_empty() {
         acknowledge(world);
-        world.pass(HOUR);
+        world.advance(HOUR);
     }
 }
 
 #[test]
-fn a_backlog_is_offered_whole_while_new_events_come() {
-    let mut config = shipped();
+fn a_whole_backlog_is_delivered_while_new_events_arrive() {
+    let mut config = default_config();
     config.outbox_max = 100_000;
     let mut world = World::with(config);
-    for number in 0..2_000 {
-        world.paid(&format!("n{number}"), 100);
+    for index in 0..2_000 {
+        world.paid(&format!("n{index}"), 100);
     }
-    world.give(Input::Subscribe { waiter: on(1), gateway: 1 });
+    world.feed(Input::Subscribe { waiter: subscriber(1), gateway: 1 });
     world.paid("new", 100);
     acknowledge_all(&mut world);
     let stats = world.engine.stats();
@@ -224,40 +224,40 @@ fn a_backlog_is_offered_whole_while_new_events_come() {
 proptest! {
     /// Whatever happens in the middle of a rescan, the subscribers that are left get every event.
     #[test]
-    fn no_event_waits_while_a_subscriber_may_have_it(
+    fn no_event_waits_while_it_has_an_eligible_subscriber(
         steps in prop::collection::vec((0..11, 1_u16..=2), 1..40),
     ) {
-        let mut config = shipped();
+        let mut config = default_config();
         config.event_batch_max = 1;
         let mut world = World::with(config);
-        // By gateway: whether its subscription is paused, if it has one.
+        // `paused` is indexed by gateway, and is `None` without a subscription.
         let (mut paused, mut allowed) = ([None; 3], 1..=2);
-        for (number, (step, gateway)) in steps.into_iter().enumerate() {
+        for (index, (step, gateway)) in steps.into_iter().enumerate() {
             let (connection, own) = (u64::from(gateway), &mut paused[usize::from(gateway)]);
             match step {
                 0 | 1 => {
                     *own = Some(false);
-                    world.give(Input::Subscribe { waiter: on(connection), gateway });
+                    world.feed(Input::Subscribe { waiter: subscriber(connection), gateway });
                 }
                 2 => {
                     *own = None;
-                    world.give(Input::ConnectionClosed { connection });
+                    world.feed(Input::ConnectionClosed { connection });
                 }
                 3 => {
                     *own = own.map(|paused| !paused);
                     let paused = *own == Some(true);
-                    world.give(Input::PauseEvents { connection, stream: 1, paused });
+                    world.feed(Input::PauseEvents { connection, stream: 1, paused });
                 }
                 4 => {
                     allowed = gateway..=gateway;
                     let gateways = vec![short(&format!("gw-{gateway}"))];
                     world.put_merchant(Merchant { gateways, ..merchant() });
-                    world.settle();
+                    world.run_until_idle();
                 }
                 5 => world.hand_over(false),
                 6 => acknowledge(&mut world),
-                7 => world.pass(SECOND / 50),
-                _ => drop(world.paid(&number.to_string(), 100)),
+                7 => world.advance(SECOND / 50),
+                _ => drop(world.paid(&index.to_string(), 100)),
             }
         }
         if allowed.any(|gateway| paused[usize::from(gateway)] == Some(false)) {
@@ -270,42 +270,42 @@ proptest! {
 
 #[test]
 fn other_subscriptions_get_the_events_of_a_paused_one() {
-    let mut world = as_shipped();
+    let mut world = default_world();
     for (connection, gateway) in [(7, 1), (8, 1), (9, 2)] {
-        world.give(Input::Subscribe { waiter: on(connection), gateway });
+        world.feed(Input::Subscribe { waiter: subscriber(connection), gateway });
     }
     for connection in [7, 9] {
-        world.give(Input::PauseEvents { connection, stream: 1, paused: true });
+        world.feed(Input::PauseEvents { connection, stream: 1, paused: true });
     }
-    for number in ["a", "b", "c"] {
-        world.paid(number, 500);
-        assert_eq!(heard(&mut world), [(8, number.to_owned())]);
+    for order_id in ["a", "b", "c"] {
+        world.paid(order_id, 500);
+        assert_eq!(take_events(&mut world), [(8, order_id.to_owned())]);
     }
 }
 
 #[test]
-fn a_subscriber_gets_its_events_whoever_led_when_it_came() {
+fn a_subscription_survives_changes_of_leader() {
     let mut world = World::new();
     let waiter = Waiter { connection: 9, stream: 1, kind: 0x20, correlation: 5 };
-    world.give(Input::StepDown);
-    world.give(Input::Subscribe { waiter, gateway: 1 });
+    world.feed(Input::StepDown);
+    world.feed(Input::Subscribe { waiter, gateway: 1 });
     assert!(world.out.events.is_empty());
     world.lead();
     world.paid("a", 500);
     assert_eq!(world.out.events.remove(0).0, waiter, "subscribed while another site led");
-    world.give(Input::StepDown);
+    world.feed(Input::StepDown);
     world.lead();
-    world.pass(SECOND);
+    world.advance(SECOND);
     assert_eq!(world.out.events.remove(0).0, waiter, "subscribed before leadership moved");
-    world.give(Input::ConnectionClosed { connection: 9 });
+    world.feed(Input::ConnectionClosed { connection: 9 });
     world.paid("b", 500);
     assert!(world.out.events.is_empty());
 }
 
 #[test]
-fn an_event_is_repeated_after_pauses_that_double_and_given_up_after_a_day() {
-    let mut world = as_shipped();
-    world.give(Input::Subscribe { waiter: on(1), gateway: 1 });
+fn an_event_is_retried_with_backoff_and_given_up_after_a_day() {
+    let mut world = default_world();
+    world.feed(Input::Subscribe { waiter: subscriber(1), gateway: 1 });
     world.paid("a", 500);
     let start = world.now.mono_us;
     let mut offered = Vec::new();
@@ -313,7 +313,7 @@ fn an_event_is_repeated_after_pauses_that_double_and_given_up_after_a_day() {
         if !std::mem::take(&mut world.out.events).is_empty() {
             offered.push((world.now.mono_us - start) / SECOND);
         }
-        world.pass(SECOND);
+        world.advance(SECOND);
     }
     assert_eq!(offered[..10], [0, 15, 45, 105, 225, 465, 945, 1905, 3705, 5505]);
     assert!(offered.windows(2).skip(7).all(|pair| pair[1] - pair[0] == 1800), "{offered:?}");
@@ -323,76 +323,76 @@ fn an_event_is_repeated_after_pauses_that_double_and_given_up_after_a_day() {
     world.assert_follower_agrees();
 }
 
-/// The age of an event is in the state. A new leader offers it at once, because it does not know
-/// which subscriber has it, and then continues with the pause for that age.
+/// An event's age is replicated. A new leader sends the event at once, because it does not know
+/// which subscriber has it, and then continues with the retry interval for that age.
 #[test]
-fn a_takeover_does_not_begin_the_pauses_anew() {
-    let mut world = as_shipped();
+fn a_failover_does_not_reset_the_backoff() {
+    let mut world = default_world();
     world.paid("a", 500);
-    world.pass(3 * HOUR);
+    world.advance(3 * HOUR);
     world.crash_at(world.log.len());
-    world.give(Input::Subscribe { waiter: on(1), gateway: 1 });
-    assert_eq!(heard(&mut world).len(), 1);
-    world.pass(29 * MINUTE);
+    world.feed(Input::Subscribe { waiter: subscriber(1), gateway: 1 });
+    assert_eq!(take_events(&mut world).len(), 1);
+    world.advance(29 * MINUTE);
     assert!(world.out.events.is_empty(), "{:?}", world.out.events);
-    world.pass(2 * MINUTE);
-    assert_eq!(heard(&mut world).len(), 1);
+    world.advance(2 * MINUTE);
+    assert_eq!(take_events(&mut world).len(), 1);
 }
 
 /// An event without an eligible subscriber is not retried: it waits, even for more than a day.
 #[test]
-fn a_gateway_that_was_away_for_two_days_gets_its_events() {
-    let mut world = as_shipped();
-    for number in ["a", "b", "c"] {
-        world.paid(number, 500);
+fn a_gateway_that_was_offline_for_two_days_gets_its_events() {
+    let mut world = default_world();
+    for order_id in ["a", "b", "c"] {
+        world.paid(order_id, 500);
     }
-    world.pass(48 * HOUR);
+    world.advance(48 * HOUR);
     assert_eq!(world.engine.stats().outbox, 3);
-    world.give(Input::Subscribe { waiter: on(1), gateway: 1 });
+    world.feed(Input::Subscribe { waiter: subscriber(1), gateway: 1 });
     assert_eq!(world.out.events.len(), 3);
     acknowledge(&mut world);
     assert_eq!(world.engine.stats().outbox, 0);
 }
 
-/// The gateway was connected and did not answer for hours, so the retry pauses are long.
+/// The gateway was connected but did not respond for hours, so the retry intervals are long.
 #[test]
-fn a_gateway_that_was_restarted_gets_at_once_what_it_had_not_acknowledged() {
-    let mut world = as_shipped();
-    world.give(Input::Subscribe { waiter: on(1), gateway: 1 });
+fn a_restarted_gateway_gets_its_unacknowledged_events_at_once() {
+    let mut world = default_world();
+    world.feed(Input::Subscribe { waiter: subscriber(1), gateway: 1 });
     world.paid("a", 500);
-    world.pass(5 * HOUR);
+    world.advance(5 * HOUR);
     world.out.events.clear();
-    world.give(Input::ConnectionClosed { connection: 1 });
-    world.give(Input::Subscribe { waiter: on(2), gateway: 1 });
-    assert_eq!(heard(&mut world), [(2, "a".to_owned())]);
-    world.give(Input::Subscribe { waiter: on(3), gateway: 2 });
+    world.feed(Input::ConnectionClosed { connection: 1 });
+    world.feed(Input::Subscribe { waiter: subscriber(2), gateway: 1 });
+    assert_eq!(take_events(&mut world), [(2, "a".to_owned())]);
+    world.feed(Input::Subscribe { waiter: subscriber(3), gateway: 2 });
     assert!(world.out.events.is_empty(), "somebody has it");
     // The end of a connection whose host died is noticed late.
-    world.give(Input::ConnectionClosed { connection: 2 });
-    world.pass(SECOND);
-    assert_eq!(heard(&mut world), [(3, "a".to_owned())]);
+    world.feed(Input::ConnectionClosed { connection: 2 });
+    world.advance(SECOND);
+    assert_eq!(take_events(&mut world), [(3, "a".to_owned())]);
 }
 
 #[test]
-fn an_event_goes_to_the_gateway_that_took_the_last_one_and_then_to_the_others() {
-    let mut world = as_shipped();
+fn an_event_goes_first_to_the_gateway_that_acknowledged_the_last_one() {
+    let mut world = default_world();
     for gateway in [1, 2, 3] {
-        world.give(Input::Subscribe { waiter: on(gateway), gateway: gateway as u16 });
+        world.feed(Input::Subscribe { waiter: subscriber(gateway), gateway: gateway as u16 });
     }
     world.paid("a", 500);
-    // The first gateway does not answer; the next one does.
+    // The first gateway does not respond; the next one does.
     world.out.events.clear();
-    world.pass(16 * SECOND);
+    world.advance(16 * SECOND);
     let taker = world.out.events[0].0.connection;
     acknowledge(&mut world);
-    for number in ["b", "c", "d"] {
-        world.paid(number, 500);
+    for order_id in ["b", "c", "d"] {
+        world.paid(order_id, 500);
         assert_eq!(world.out.events[0].0.connection, taker);
         acknowledge(&mut world);
     }
     world.paid("e", 500);
-    world.pass(2 * MINUTE);
-    let mut to: Vec<u64> = heard(&mut world).into_iter().map(|(to, _)| to).collect();
+    world.advance(2 * MINUTE);
+    let mut to: Vec<u64> = take_events(&mut world).into_iter().map(|(to, _)| to).collect();
     assert_eq!((to.len(), to[0], to[3]), (4, taker, taker));
     to.truncate(3);
     to.sort_unstable();
@@ -405,14 +405,14 @@ fn waiting_events_go_out_when_the_gateways_of_their_merchant_change() {
     config.gateways = ["gw-1", "gw-2"].map(short).into();
     let mut world = World::with(config);
     world.put_merchant(Merchant { gateways: vec![short("gw-2")], ..merchant() });
-    world.settle();
-    world.give(Input::Subscribe { waiter: on(1), gateway: 1 });
+    world.run_until_idle();
+    world.feed(Input::Subscribe { waiter: subscriber(1), gateway: 1 });
     world.paid("a", 100);
-    world.pass(HOUR);
+    world.advance(HOUR);
     assert!(world.out.events.is_empty());
     world.put_merchant(Merchant { gateways: vec![short("gw-1")], ..merchant() });
-    world.settle();
-    world.pass(SECOND);
+    world.run_until_idle();
+    world.advance(SECOND);
     assert!(!world.out.events.is_empty(), "the subscriber never hears of it");
 }
 
@@ -420,16 +420,16 @@ fn waiting_events_go_out_when_the_gateways_of_their_merchant_change() {
 /// first one loses events, the oldest first.
 #[test]
 fn a_full_outbox_gives_up_the_oldest_event_of_the_merchant_that_has_the_most() {
-    let mut config = shipped();
+    let mut config = default_config();
     config.outbox_max = 5;
     let mut world = World::with(config);
     add_merchant(&mut world, "gone");
     add_merchant(&mut world, "slow");
-    for number in ["s-1", "s-2"] {
-        paid_to(&mut world, "slow", number);
+    for order_id in ["s-1", "s-2"] {
+        paid_to(&mut world, "slow", order_id);
     }
-    for number in ["g-1", "g-2", "g-3", "g-4", "g-5"] {
-        paid_to(&mut world, "gone", number);
+    for order_id in ["g-1", "g-2", "g-3", "g-4", "g-5"] {
+        paid_to(&mut world, "gone", order_id);
     }
     assert_eq!(world.engine.stats().outbox, 5);
     assert_eq!(given_up(&world.engine), ["g-2", "g-1"]);
@@ -439,50 +439,51 @@ fn a_full_outbox_gives_up_the_oldest_event_of_the_merchant_that_has_the_most() {
 }
 
 #[test]
-fn an_alarm_says_that_events_begin_to_be_given_up_and_not_one_for_each() {
-    let mut config = shipped();
+fn giving_up_many_events_raises_one_alarm() {
+    let mut config = default_config();
     config.outbox_max = 1;
     let mut world = World::with(config);
     add_merchant(&mut world, "other");
     let alarms = |world: &mut World| -> Vec<String> {
         let alarms = std::mem::take(&mut world.out.alarms).into_iter();
         let alarms = alarms.filter(|alarm| alarm.kind == AlarmKind::EventsGivenUp);
-        let names = alarms.map(|alarm| world.engine.names(alarm.sequence).expect("known"));
-        names.map(|(mch_id, number)| format!("{mch_id} {number}")).collect()
+        let names = alarms.map(|alarm| world.engine.order_key(alarm.sequence).expect("known"));
+        names.map(|(mch_id, order_id)| format!("{mch_id} {order_id}")).collect()
     };
-    for number in 0..20 {
-        world.paid(&format!("a-{number}"), 500);
+    for order_id in 0..20 {
+        world.paid(&format!("a-{order_id}"), 500);
     }
     assert_eq!(alarms(&mut world), ["shop a-0"]);
     // A merchant that is affected later gets its own alarm, once a minute has passed.
-    world.pass(2 * MINUTE);
-    for number in 0..20 {
-        paid_to(&mut world, "other", &format!("b-{number}"));
+    world.advance(2 * MINUTE);
+    for order_id in 0..20 {
+        paid_to(&mut world, "other", &format!("b-{order_id}"));
     }
     assert_eq!(alarms(&mut world), ["other b-0"]);
-    world.pass(2 * HOUR);
+    world.advance(2 * HOUR);
     paid_to(&mut world, "other", "b-20");
     assert_eq!(alarms(&mut world).len(), 1, "it began again");
 }
 
-/// A shard with events of three merchants that were given up.
+/// Returns a shard that has given up events of three merchants.
 fn with_given_up() -> World {
-    let mut config = shipped();
+    let mut config = default_config();
     config.outbox_max = 1;
     let mut world = World::with(config);
     add_merchant(&mut world, "one");
     add_merchant(&mut world, "two");
-    for (mch_id, number) in [("one", "a"), ("two", "b"), ("one", "c"), ("shop", "d"), ("one", "e")]
+    for (mch_id, order_id) in
+        [("one", "a"), ("two", "b"), ("one", "c"), ("shop", "d"), ("one", "e")]
     {
-        paid_to(&mut world, mch_id, number);
-        world.pass(SECOND);
+        paid_to(&mut world, mch_id, order_id);
+        world.advance(SECOND);
     }
     assert_eq!(given_up(&world.engine), ["d", "c", "b", "a"]);
     world
 }
 
 #[test]
-fn what_was_given_up_is_listed_after_a_takeover_and_out_of_a_checkpoint() {
+fn given_up_events_are_listed_after_a_failover_and_from_a_checkpoint() {
     let mut world = with_given_up();
     let list = world.engine.given_up_events(None, 10);
     assert!(list.iter().all(|(event, given_up_ms)| *given_up_ms >= event.at_ms));
@@ -500,33 +501,33 @@ fn what_was_given_up_is_listed_after_a_takeover_and_out_of_a_checkpoint() {
 }
 
 #[test]
-fn operators_send_events_again_one_of_a_merchant_or_all() {
+fn operators_resend_one_event_a_merchants_events_or_all() {
     let mut world = with_given_up();
-    // Make room for them: the outbox was full.
+    // The outbox was full, so raise its capacity.
     world.config.outbox_max = 100;
     world.crash_at(world.log.len());
-    world.give(Input::Subscribe { waiter: on(1), gateway: 1 });
+    world.feed(Input::Subscribe { waiter: subscriber(1), gateway: 1 });
     assert_eq!(delivered(&mut world), ["e"]);
     let event_id = world.engine.given_up_events(None, 1)[0].0.event_id;
     let one = GivenUpEvents::One(event_id);
     assert_eq!(send_again(&mut world, one), Ok("shard 3: 1 resent".into()));
-    world.pass(SECOND);
+    world.advance(SECOND);
     assert_eq!(delivered(&mut world), ["d"]);
     assert!(send_again(&mut world, one).is_err(), "it has left the outbox");
     let mch_id = MchId::parse(b"one").expect("valid");
     let of_one = GivenUpEvents::Of(mch_id);
     assert_eq!(send_again(&mut world, of_one), Ok("shard 3: 2 resent".into()));
-    world.pass(SECOND);
+    world.advance(SECOND);
     assert_eq!(delivered(&mut world), ["a", "c"]);
     assert_eq!(send_again(&mut world, of_one), Ok("shard 3: no undelivered events".into()));
     let all = GivenUpEvents::All(world.config.shard);
     assert_eq!(send_again(&mut world, all), Ok("shard 3: 1 resent".into()));
-    world.pass(SECOND);
+    world.advance(SECOND);
     assert_eq!(world.out.events[0].1.out_trade_no.as_str(), "b");
     assert!(given_up(&world.engine).is_empty());
     world.assert_follower_agrees();
     // A resent event has another day to live.
-    world.pass(20 * HOUR);
+    world.advance(20 * HOUR);
     assert!(given_up(&world.engine).is_empty());
     acknowledge(&mut world);
     assert_eq!(world.engine.stats().outbox, 0);
@@ -535,7 +536,7 @@ fn operators_send_events_again_one_of_a_merchant_or_all() {
 #[test]
 fn events_that_were_sent_again_no_longer_count_as_given_up() {
     let mut world = with_given_up();
-    world.give(Input::Subscribe { waiter: on(9), gateway: 1 });
+    world.feed(Input::Subscribe { waiter: subscriber(9), gateway: 1 });
     acknowledge(&mut world);
     let (event, _) = world.engine.given_up_events(None, 1)[0];
     send_again(&mut world, GivenUpEvents::One(event.event_id)).expect("listed");
@@ -544,10 +545,10 @@ fn events_that_were_sent_again_no_longer_count_as_given_up() {
 
 #[test]
 fn a_late_acknowledgement_takes_an_event_off_the_list() {
-    let mut world = as_shipped();
-    world.give(Input::Subscribe { waiter: on(1), gateway: 1 });
+    let mut world = default_world();
+    world.feed(Input::Subscribe { waiter: subscriber(1), gateway: 1 });
     world.paid("a", 500);
-    world.pass(25 * HOUR);
+    world.advance(25 * HOUR);
     assert_eq!(given_up(&world.engine), ["a"]);
     world.out.events.truncate(1);
     acknowledge(&mut world);
@@ -559,34 +560,33 @@ fn a_late_acknowledgement_takes_an_event_off_the_list() {
 /// is given up is gone.
 #[test]
 fn before_level_2_nothing_is_listed_or_sent_again() {
-    let mut config = shipped();
+    let mut config = default_config();
     config.outbox_max = 1;
-    let mut world = World::released(config);
+    let mut world = World::at_level_1(config);
     world.paid("a", 500);
     world.paid("b", 500);
     let records = world.log.iter().flat_map(|block| Records::new(block).expect("a block"));
     let given_up_ids: Vec<u64> = records
         .filter_map(|stamped| match stamped.expect("a record").record {
-            Record::Delivered { event_id, taken: false } => Some(event_id),
+            Record::Delivered { event_id, acked: false } => Some(event_id),
             _ => None,
         })
         .collect();
     assert_eq!(given_up_ids.len(), 1);
     assert!(given_up(&world.engine).is_empty());
     assert_eq!(world.engine.stats().events_given_up, 1);
-    let refused = send_again(&mut world, GivenUpEvents::All(3)).expect_err("not at this level");
-    assert!(refused.contains("level 2"), "{refused}");
+    let rejection = send_again(&mut world, GivenUpEvents::All(3)).expect_err("not at this level");
+    assert!(rejection.contains("level 2"), "{rejection}");
     world.assert_follower_agrees();
 }
 
-/// The list is bounded: the oldest leave it.
 #[test]
-fn the_list_holds_the_newest_ten_thousand() {
-    let mut config = shipped();
+fn only_the_newest_ten_thousand_given_up_events_are_listed() {
+    let mut config = default_config();
     (config.outbox_max, config.orders_max) = (0, 20_000);
     let mut world = World::with(config);
-    for number in 0..10_002 {
-        world.paid(&number.to_string(), 500);
+    for index in 0..10_002 {
+        world.paid(&index.to_string(), 500);
     }
     let list = given_up(&world.engine);
     assert_eq!((list.len(), list[0].as_str()), (10_000, "10001"));
@@ -594,17 +594,17 @@ fn the_list_holds_the_newest_ten_thousand() {
     assert_eq!(world.engine.state.outbox.given_up_total, 10_002);
     assert_eq!(world.engine.stats().events_given_up, 10_000);
 
-    // The payment of an event that leaves the list is settled, but not for a checkpoint under way.
+    // Dropping an event makes its payment evictable, which must not affect a running checkpoint.
     let hash = world.engine.state_hash();
     world.engine.begin_checkpoint(&mut |_| {});
     world.paid("one-more", 500);
     let end = world.engine.checkpoint_slice(u64::MAX, &mut |_| {});
-    assert_eq!(end, crate::Slice::Done { hash });
+    assert_eq!(end, crate::CheckpointProgress::Done { hash });
 }
 
 #[test]
-fn events_are_unsubscribed_while_no_gateway_that_may_have_them_listens() {
-    let mut world = as_shipped();
+fn events_count_as_unsubscribed_without_an_eligible_gateway() {
+    let mut world = default_world();
     world.put_merchant(Merchant { gateways: vec![short("gw-2")], ..merchant() });
     add_merchant(&mut world, "open");
     paid_to(&mut world, mch().as_str(), "a");
@@ -612,10 +612,10 @@ fn events_are_unsubscribed_while_no_gateway_that_may_have_them_listens() {
     paid_to(&mut world, "open", "c");
     assert_eq!(world.engine.stats().events_unsubscribed, 3);
     for (gateway, left) in [(1, 1), (2, 0)] {
-        world.give(Input::Subscribe { waiter: on(gateway.into()), gateway });
+        world.feed(Input::Subscribe { waiter: subscriber(gateway.into()), gateway });
         assert_eq!(world.engine.stats().events_unsubscribed, left);
     }
-    world.give(Input::ConnectionClosed { connection: 2 });
+    world.feed(Input::ConnectionClosed { connection: 2 });
     assert_eq!(world.engine.stats().events_unsubscribed, 1);
     assert_eq!(world.replay(world.log.len()).stats().events_unsubscribed, 0, "a follower");
 }

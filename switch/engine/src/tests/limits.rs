@@ -1,4 +1,4 @@
-//! Limits: exact at admission, exact again after a restart.
+//! Tests that merchants' limits are exact at admission, also after a restart (C15).
 
 use super::driver::*;
 use crate::input::Input;
@@ -11,13 +11,13 @@ use protocol::money::Currency;
 fn world(limits: Limits) -> World {
     let mut world = World::new();
     world.put_merchant(Merchant { limits, ..merchant() });
-    world.settle();
+    world.run_until_idle();
     world
 }
 
-fn code(world: &mut World, number: &str, minor: i64) -> (Code, u32) {
-    let asked = world.pay(number, minor);
-    world.order_reply(asked).map_or((Code::Ok, 0), |reply| {
+fn try_pay(world: &mut World, order_id: &str, minor: i64) -> (Code, u32) {
+    let request = world.pay(order_id, minor);
+    world.order_reply(request).map_or((Code::Ok, 0), |reply| {
         assert_eq!(reply.state, OrderState::None, "a refusal leaves no order");
         (reply.code, reply.retry_after_ms)
     })
@@ -26,46 +26,46 @@ fn code(world: &mut World, number: &str, minor: i64) -> (Code, u32) {
 #[test]
 fn the_pay_rate_survives_a_restart_exactly() {
     let mut world = world(Limits { pay_per_minute: 60, burst: 3, ..limits() });
-    for number in ["a", "b", "c"] {
-        assert_eq!(code(&mut world, number, 1).0, Code::Ok);
+    for order_id in ["a", "b", "c"] {
+        assert_eq!(try_pay(&mut world, order_id, 1).0, Code::Ok);
     }
-    assert_eq!(code(&mut world, "d", 1), (Code::RateLimited, 1000));
-    world.settle();
+    assert_eq!(try_pay(&mut world, "d", 1), (Code::RateLimited, 1000));
+    world.run_until_idle();
     let before = world.now;
     world.crash_at(world.log.len());
     let passed = (world.now.wall_us - before.wall_us) / 1000;
     assert_eq!(passed, 1000);
-    assert_eq!(code(&mut world, "d", 1).0, Code::Ok);
-    assert_eq!(code(&mut world, "e", 1), (Code::RateLimited, 1000));
+    assert_eq!(try_pay(&mut world, "d", 1).0, Code::Ok);
+    assert_eq!(try_pay(&mut world, "e", 1), (Code::RateLimited, 1000));
 }
 
 #[test]
-fn proposals_that_vanish_give_their_rate_back() {
+fn lost_proposals_do_not_count_against_the_rate() {
     let mut world = world(Limits { pay_per_minute: 60, burst: 2, ..limits() });
-    assert_eq!(code(&mut world, "a", 1).0, Code::Ok);
-    assert_eq!(code(&mut world, "b", 1).0, Code::Ok);
+    assert_eq!(try_pay(&mut world, "a", 1).0, Code::Ok);
+    assert_eq!(try_pay(&mut world, "b", 1).0, Code::Ok);
     world.out.block.clear();
-    world.give(Input::StepDown);
-    let refused: Vec<_> = world.out.replies.drain(..).collect();
-    assert_eq!(refused.len(), 2, "both askers are told to go elsewhere");
+    world.feed(Input::StepDown);
+    let rejections: Vec<_> = world.out.replies.drain(..).collect();
+    assert_eq!(rejections.len(), 2, "both askers are told to go elsewhere");
     world.lead();
-    assert_eq!(code(&mut world, "c", 1).0, Code::Ok);
-    assert_eq!(code(&mut world, "a", 1).0, Code::Ok);
-    assert_eq!(code(&mut world, "b", 1).0, Code::RateLimited);
-    world.settle();
+    assert_eq!(try_pay(&mut world, "c", 1).0, Code::Ok);
+    assert_eq!(try_pay(&mut world, "a", 1).0, Code::Ok);
+    assert_eq!(try_pay(&mut world, "b", 1).0, Code::RateLimited);
+    world.run_until_idle();
     world.assert_follower_agrees();
 }
 
 #[test]
-fn tiers_bounds_and_status_refuse_before_anything_is_written() {
+fn tiers_bounds_and_status_reject_before_anything_is_written() {
     let mut world = world(Limits { single_max: 1000, second_signature_from: 500, ..limits() });
     let blocks = world.log.len();
-    assert_eq!(code(&mut world, "a", 1001).0, Code::SingleLimitExceeded);
-    assert_eq!(code(&mut world, "a", 500).0, Code::SecondSignatureRequired);
+    assert_eq!(try_pay(&mut world, "a", 1001).0, Code::SingleLimitExceeded);
+    assert_eq!(try_pay(&mut world, "a", 500).0, Code::SecondSignatureRequired);
     let mut pay = world.pay_input("a", 500);
     pay.second_signature = true;
     pay.time_expire_ms = world.now.wall_us / 1000;
-    world.give(Input::Pay(pay));
+    world.feed(Input::Pay(pay));
     assert_eq!(
         world.order_reply(pay.origin.waiter.correlation).expect("refused").code,
         Code::Expired
@@ -78,10 +78,10 @@ fn tiers_bounds_and_status_refuse_before_anything_is_written() {
     ] {
         let limits = Limits { single_max: 800, ..limits() };
         world.put_merchant(Merchant { status, limits, ..merchant() });
-        world.settle();
-        assert_eq!(code(&mut world, "a", 401).0, expected);
+        world.run_until_idle();
+        assert_eq!(try_pay(&mut world, "a", 401).0, expected);
     }
-    assert_eq!(code(&mut world, "a", 400).0, Code::Ok);
+    assert_eq!(try_pay(&mut world, "a", 400).0, Code::Ok);
 }
 
 fn single_max(amount: i64) -> LimitsChange {
@@ -89,37 +89,37 @@ fn single_max(amount: i64) -> LimitsChange {
     LimitsChange { amounts, ..LimitsChange::default() }
 }
 
-/// The largest payment that is let through now.
+/// Returns the largest amount that is currently accepted.
 fn single_max_now(world: &World) -> i64 {
     let merchant = world.engine.merchants().next().expect("one");
     merchant.limits_at(world.now.wall_us / 1000).single_max
 }
 
-/// Both levels, with a merchant whose payments end at 10.
+/// Returns worlds at the newest and the first format level, whose merchant's `single_max` is 10.
 fn worlds() -> [World; 2] {
-    let released = World::released(config(vec![channel(1)]));
+    let released = World::at_level_1(config(vec![channel(1)]));
     [World::new(), released].map(|mut world| {
         world
             .put_merchant(Merchant { limits: Limits { single_max: 10, ..limits() }, ..merchant() });
-        world.settle();
+        world.run_until_idle();
         world
     })
 }
 
 #[test]
-fn temporary_limits_end_by_themselves() {
+fn temporary_limits_expire() {
     for mut world in worlds() {
         let until_ms = world.now.wall_us / 1000 + 60_000;
         let changed = "limits of shop: single_max 100 minor units (was 10 minor units)";
         assert_eq!(world.change_limits(single_max(100), until_ms), Ok(changed.into()));
-        assert_eq!(code(&mut world, "a", 100).0, Code::Ok);
-        world.settle();
+        assert_eq!(try_pay(&mut world, "a", 100).0, Code::Ok);
+        world.run_until_idle();
         world.crash_at(world.log.len());
-        assert_eq!(code(&mut world, "b", 100).0, Code::Ok);
+        assert_eq!(try_pay(&mut world, "b", 100).0, Code::Ok);
         world.jump(world.now.mono_us + 61 * SECOND);
-        assert_eq!(code(&mut world, "c", 11).0, Code::SingleLimitExceeded);
-        assert_eq!(code(&mut world, "c", 10).0, Code::Ok);
-        world.settle();
+        assert_eq!(try_pay(&mut world, "c", 11).0, Code::SingleLimitExceeded);
+        assert_eq!(try_pay(&mut world, "c", 10).0, Code::Ok);
+        world.run_until_idle();
         world.assert_follower_agrees();
     }
 }
@@ -135,17 +135,17 @@ fn a_change_of_the_burst_makes_no_temporary_limit_permanent() {
             assert!(world.change_limits(burst, 0).is_ok());
             assert_eq!(single_max_now(&world), if seconds_later < 60 { 100 } else { 10 });
             world.jump(world.now.mono_us + 3600 * SECOND);
-            assert_eq!(code(&mut world, "a", 11).0, Code::SingleLimitExceeded);
+            assert_eq!(try_pay(&mut world, "a", 11).0, Code::SingleLimitExceeded);
             let merchant = world.engine.merchants().next().expect("one");
             assert_eq!(merchant.limits_at(world.now.wall_us / 1000).burst, 7);
-            world.settle();
+            world.run_until_idle();
             world.assert_follower_agrees();
         }
     }
 }
 
 #[test]
-fn each_temporary_limit_lasts_until_its_own_end() {
+fn each_temporary_limit_has_its_own_expiry() {
     let [mut world, _] = worlds();
     let start = world.now;
     let at = |minute: u64| start.wall_us / 1000 + minute * 60_000;
@@ -167,16 +167,16 @@ fn each_temporary_limit_lasts_until_its_own_end() {
 }
 
 #[test]
-fn ends_of_temporary_limits_are_bounded_and_not_in_the_past() {
+fn the_expiry_of_a_temporary_limit_is_bounded_and_not_in_the_past() {
     let [mut world, _] = worlds();
     let now_ms = world.now.wall_us / 1000;
-    assert!(world.refused_limits(single_max(1), now_ms).contains("has passed"));
+    assert!(world.rejected_limits(single_max(1), now_ms).contains("has passed"));
     let offset = LimitsChange { utc_offset_min: Some(60), ..LimitsChange::default() };
-    assert!(world.refused_limits(offset, now_ms + 1000).contains("temporarily"));
+    assert!(world.rejected_limits(offset, now_ms + 1000).contains("temporarily"));
     for minute in 1..=TEMPORARY_MAX as u64 {
         world.change_limits(single_max(1), now_ms + minute * 60_000).expect("room");
     }
-    assert!(world.refused_limits(single_max(1), now_ms + 1).contains("8 end times"));
+    assert!(world.rejected_limits(single_max(1), now_ms + 1).contains("8 end times"));
     world.change_limits(single_max(2), now_ms + 60_000).expect("an end that is known");
     world.jump(world.now.mono_us + 60 * SECOND);
     world.change_limits(single_max(1), now_ms + 3_600_000).expect("one has ended");
@@ -187,79 +187,79 @@ fn kwd(amounts: Amounts) -> LimitsChange {
     LimitsChange { amounts, currency, ..LimitsChange::default() }
 }
 
-fn code_in(world: &mut World, number: &str, minor: i64, currency: &[u8; 3]) -> Code {
-    let mut pay = world.pay_input(number, minor);
+fn pay_in(world: &mut World, order_id: &str, minor: i64, currency: &[u8; 3]) -> Code {
+    let mut pay = world.pay_input(order_id, minor);
     pay.currency = Currency::new(*currency).expect("letters");
-    world.give(Input::Pay(pay));
+    world.feed(Input::Pay(pay));
     let reply = world.order_reply(pay.origin.waiter.correlation);
     reply.map_or(Code::Ok, |reply| reply.code)
 }
 
 #[test]
-fn a_limit_of_one_currency_goes_before_the_one_for_all() {
+fn a_currencys_limit_overrides_the_general_one() {
     let [mut world, _] = worlds();
     let own = Amounts { single_max: Some(4), ..Amounts::default() };
     world.change_limits(kwd(own), 0).expect("done");
-    assert_eq!(code_in(&mut world, "a", 5, b"KWD"), Code::SingleLimitExceeded);
-    assert_eq!(code_in(&mut world, "a", 4, b"KWD"), Code::Ok);
-    assert_eq!(code_in(&mut world, "b", 10, b"CNY"), Code::Ok);
+    assert_eq!(pay_in(&mut world, "a", 5, b"KWD"), Code::SingleLimitExceeded);
+    assert_eq!(pay_in(&mut world, "a", 4, b"KWD"), Code::Ok);
+    assert_eq!(pay_in(&mut world, "b", 10, b"CNY"), Code::Ok);
     // The currency's other amounts still follow the general limits.
     let amounts = Amounts { second_signature_from: Some(2), ..Amounts::default() };
     world.change_limits(LimitsChange { amounts, ..LimitsChange::default() }, 0).expect("done");
-    assert_eq!(code_in(&mut world, "c", 3, b"KWD"), Code::SecondSignatureRequired);
+    assert_eq!(pay_in(&mut world, "c", 3, b"KWD"), Code::SecondSignatureRequired);
     world.change_limits(kwd(Amounts { second_signature_from: Some(0), ..own }), 0).expect("done");
-    assert_eq!(code_in(&mut world, "c", 3, b"KWD"), Code::Ok);
+    assert_eq!(pay_in(&mut world, "c", 3, b"KWD"), Code::Ok);
     world.change_limits(LimitsChange { forget: true, ..kwd(Amounts::default()) }, 0).expect("done");
-    assert_eq!(code_in(&mut world, "d", 3, b"KWD"), Code::SecondSignatureRequired);
-    world.settle();
+    assert_eq!(pay_in(&mut world, "d", 3, b"KWD"), Code::SecondSignatureRequired);
+    world.run_until_idle();
     world.assert_follower_agrees();
 }
 
 #[test]
-fn a_limited_merchant_pays_half_of_what_holds_for_the_currency() {
+fn a_limited_merchant_gets_half_of_the_currencys_limit() {
     let mut world = World::new();
     let own = vec![(
         Currency::new(*b"KWD").expect("letters"),
         Amounts { single_max: Some(8), ..Amounts::default() },
     )];
-    let limits = Limits { single_max: 100, own, ..limits() };
+    let limits = Limits { single_max: 100, overrides: own, ..limits() };
     world.put_merchant(Merchant { status: MerchantStatus::Limited, limits, ..merchant() });
-    world.settle();
-    assert_eq!(code_in(&mut world, "a", 5, b"KWD"), Code::SingleLimitExceeded);
-    assert_eq!(code_in(&mut world, "a", 4, b"KWD"), Code::Ok);
-    assert_eq!(code_in(&mut world, "b", 51, b"CNY"), Code::SingleLimitExceeded);
-    assert_eq!(code_in(&mut world, "b", 50, b"CNY"), Code::Ok);
+    world.run_until_idle();
+    assert_eq!(pay_in(&mut world, "a", 5, b"KWD"), Code::SingleLimitExceeded);
+    assert_eq!(pay_in(&mut world, "a", 4, b"KWD"), Code::Ok);
+    assert_eq!(pay_in(&mut world, "b", 51, b"CNY"), Code::SingleLimitExceeded);
+    assert_eq!(pay_in(&mut world, "b", 50, b"CNY"), Code::Ok);
 }
 
 #[test]
-fn what_the_released_version_cannot_write_is_refused_at_level_1() {
+fn what_the_released_version_cannot_write_is_rejected_at_level_1() {
     let [_, mut world] = worlds();
     let own = Amounts { single_max: Some(4), ..Amounts::default() };
     let offset = LimitsChange { utc_offset_min: Some(480), ..LimitsChange::default() };
     for change in [kwd(own), offset] {
-        let refused = world.refused_limits(change, 0);
-        assert!(refused.contains("utc_offset") && refused.contains("level 2"), "{refused}");
+        let rejection = world.rejected_limits(change, 0);
+        assert!(rejection.contains("utc_offset") && rejection.contains("level 2"), "{rejection}");
     }
     let blocks = world.log.len();
     let limits = Limits { utc_offset_min: 480, ..limits() };
     world.put_merchant(Merchant { limits, ..merchant() });
-    assert!(world.out.admin.pop().is_some_and(|(_, answer)| answer.is_err()));
+    assert!(world.out.admin.pop().is_some_and(|(_, response)| response.is_err()));
     assert!(world.out.block.is_empty() && world.log.len() == blocks);
     world.raise(Level::NEWEST);
     world.change_limits(offset, 0).expect("done");
 }
 
 #[test]
-fn new_payments_are_in_a_currency_that_exists() {
+fn an_unknown_currency_is_rejected() {
     let mut world = World::new();
     let mut pay = world.pay_input("a", 5);
     pay.currency = Currency::new(*b"CNX").expect("letters");
-    world.give(Input::Pay(pay));
-    let refused = world.out.replies.pop().expect("refused");
-    assert_eq!(refused.code(), Code::InvalidField);
-    assert_eq!(refused.body.field_at_fault, Some("currency"));
-    assert_eq!(code_in(&mut world, "a", 5, b"XAU"), Code::InvalidField);
-    assert_eq!(code_in(&mut world, "a", 5, b"JPY"), Code::Ok);
+    world.feed(Input::Pay(pay));
+    let rejection = world.out.replies.pop().expect("refused");
+    assert_eq!(rejection.code(), Code::InvalidField);
+    assert_eq!(rejection.body.field_at_fault, Some("currency"));
+    assert_eq!(pay_in(&mut world, "a", 5, b"XAU"), Code::InvalidField);
+    assert_eq!(pay_in(&mut world, "a", 5, b"JPY"), Code::Ok);
 }
 
 #[test]
@@ -268,34 +268,34 @@ fn cancelling_open_payments_neither_needs_nor_uses_the_refund_rate() {
         let mut world = world(Limits { refund_per_minute, burst: 1, ..limits() });
         world.paid("paid", 100);
         for id in ["close", "reverse", "staff"] {
-            world.pass(SECOND);
+            world.advance(SECOND);
             let charge = world.charged(id, 100);
-            world.answer(&charge, ChannelStatus::Pending);
+            world.respond(&charge, ChannelStatus::Pending);
             match id {
                 "close" => _ = world.close(id),
                 "reverse" => _ = world.reverse(id),
                 _ => world.act(id, crate::Action::Close).unwrap(),
             }
-            world.settle();
+            world.run_until_idle();
             let reversal = world.sent(crate::input::Operation::Reverse);
-            world.answer(&reversal, ChannelStatus::Reversed);
+            world.respond(&reversal, ChannelStatus::Reversed);
             assert_eq!(world.view(id).state, OrderState::Closed);
         }
         world.crash_at(world.log.len());
-        let asked = world.reverse("paid");
-        let rejection = world.order_reply(asked).map(|it| it.code);
+        let request = world.reverse("paid");
+        let rejection = world.order_reply(request).map(|it| it.code);
         assert_eq!(rejection, (refund_per_minute == 0).then_some(Code::RateLimited));
     }
 }
 
 #[test]
-fn every_rate_of_zero_asks_for_a_retry_in_a_minute() {
+fn every_rate_of_zero_advises_a_retry_in_a_minute() {
     let mut world = World::new();
     world.paid("a", 100);
     world.put_merchant(Merchant { limits: Limits { burst: 1, ..Limits::default() }, ..merchant() });
-    world.settle();
-    for asked in [world.pay("b", 1), world.ask_order("a"), world.reverse("a")] {
-        let reply = world.order_reply(asked).unwrap();
+    world.run_until_idle();
+    for request in [world.pay("b", 1), world.send_query("a"), world.reverse("a")] {
+        let reply = world.order_reply(request).unwrap();
         assert_eq!((reply.code, reply.retry_after_ms), (Code::RateLimited, 60_000));
     }
 }
@@ -308,11 +308,11 @@ fn no_retry_delay_outlasts_a_temporary_limit() {
     for (change, first_ms) in [(paused, 60_000), (capped, 600_000)] {
         let mut world = World::new();
         world.change_limits(change, world.now.wall_us / 1000 + 600_000).unwrap();
-        assert_eq!(code(&mut world, "a", 2).1, first_ms);
-        world.pass(595 * SECOND);
-        assert_eq!(code(&mut world, "a", 2).1, 5_000);
-        world.pass(5 * SECOND);
-        assert_eq!(code(&mut world, "a", 2).0, Code::Ok);
+        assert_eq!(try_pay(&mut world, "a", 2).1, first_ms);
+        world.advance(595 * SECOND);
+        assert_eq!(try_pay(&mut world, "a", 2).1, 5_000);
+        world.advance(5 * SECOND);
+        assert_eq!(try_pay(&mut world, "a", 2).0, Code::Ok);
     }
 }
 
@@ -321,14 +321,14 @@ fn refunds_and_queries_have_separate_rates() {
     let mut world =
         world(Limits { refund_per_minute: 60, query_per_minute: 60, burst: 1, ..limits() });
     world.paid("a", 100);
-    let asked = world.refund("a", "r1", 10);
-    assert!(world.refund_reply(asked).is_none());
-    let asked = world.refund("a", "r2", 10);
-    let reply = world.refund_reply(asked).expect("refused");
+    let request = world.refund("a", "r1", 10);
+    assert!(world.refund_reply(request).is_none());
+    let request = world.refund("a", "r2", 10);
+    let reply = world.refund_reply(request).expect("refused");
     assert_eq!((reply.code, reply.retry_after_ms), (Code::RateLimited, 1000));
     assert_eq!(world.query("a").code, Code::Ok);
     assert_eq!(world.query("a").code, Code::RateLimited);
-    world.settle();
+    world.run_until_idle();
     world.assert_follower_agrees();
 }
 
@@ -337,41 +337,41 @@ fn capacity_and_channels_bound_admission() {
     let mut config = config(vec![channel(1)]);
     (config.orders_max, config.channels[0].in_flight_max) = (3, 2);
     let mut world = World::with(config);
-    assert_eq!(code(&mut world, "a", 1).0, Code::Ok);
-    assert_eq!(code(&mut world, "b", 1).0, Code::Ok);
-    assert_eq!(code(&mut world, "c", 1).0, Code::ChannelUnavailable);
-    world.settle();
+    assert_eq!(try_pay(&mut world, "a", 1).0, Code::Ok);
+    assert_eq!(try_pay(&mut world, "b", 1).0, Code::Ok);
+    assert_eq!(try_pay(&mut world, "c", 1).0, Code::ChannelUnavailable);
+    world.run_until_idle();
     let send = world.sent(crate::input::Operation::Charge);
-    world.answer(&send, protocol::channel::ChannelStatus::Success);
-    assert_eq!(code(&mut world, "c", 1).0, Code::Ok);
-    assert_eq!(code(&mut world, "d", 1).0, Code::CapacityReached);
-    world.give(Input::ChannelUp { channel: 1, up: false });
-    let asked = world.ask_order("c");
-    assert!(world.order_reply(asked).is_none(), "not durable yet");
+    world.respond(&send, protocol::channel::ChannelStatus::Success);
+    assert_eq!(try_pay(&mut world, "c", 1).0, Code::Ok);
+    assert_eq!(try_pay(&mut world, "d", 1).0, Code::CapacityReached);
+    world.feed(Input::ChannelUp { channel: 1, up: false });
+    let request = world.send_query("c");
+    assert!(world.order_reply(request).is_none(), "not durable yet");
     world.commit();
-    assert_eq!(world.order_reply(asked).expect("durable").state, OrderState::Processing);
+    assert_eq!(world.order_reply(request).expect("durable").state, OrderState::Processing);
 }
 
-/// C15: rates count requests, and so bound what one merchant makes a channel do.
-/// A refund of an open payment asks the channel, so it must use a rate.
+/// C15: rates count requests, and so bound what one merchant makes a channel do. A refund of an
+/// open payment queries the channel, so it must count against a rate.
 #[test]
-fn refunds_of_an_open_payment_ask_the_channel_within_the_merchants_rates() {
+fn refunds_of_an_open_payment_query_the_channel_within_the_merchants_rates() {
     let mut world = World::new();
     let limits = Limits { query_per_minute: 1, refund_per_minute: 1, burst: 1, ..limits() };
     world.put_merchant(Merchant { limits, ..merchant() });
-    world.settle();
+    world.run_until_idle();
     let charge = world.charged("a", 100);
-    world.answer(&charge, ChannelStatus::Pending);
-    let mut questions = 0;
+    world.respond(&charge, ChannelStatus::Pending);
+    let mut queries = 0;
     for _ in 0..500 {
         world.refund("a", "r1", 10);
-        for question in std::mem::take(&mut world.out.sends) {
-            questions += 1;
-            world.answer(&question, ChannelStatus::Pending);
+        for query in std::mem::take(&mut world.out.sends) {
+            queries += 1;
+            world.respond(&query, ChannelStatus::Pending);
         }
-        world.pass(SECOND / 500);
+        world.advance(SECOND / 500);
     }
-    assert!(questions <= 2, "{questions} questions in a second, at rates of one a minute");
+    assert!(queries <= 2, "{queries} questions in a second, at rates of one a minute");
 }
 
 #[test]
@@ -385,8 +385,8 @@ fn a_merchant_is_reported_only_if_it_keeps_hitting_a_limit() {
         for (pause_s, is_reported) in
             [(0, false), (5, false), (400, false), (0, false), (5, false), (60, true), (0, true)]
         {
-            world.pass(pause_s * 1_000_000);
-            assert_ne!(code(&mut world, "a", 2).0, Code::Ok);
+            world.advance(pause_s * 1_000_000);
+            assert_ne!(try_pay(&mut world, "a", 2).0, Code::Ok);
             let hits = world.engine.stats().limit_hits.into_iter().flatten();
             assert!(hits.map(|it| (it.mch_id, it.limit)).eq(is_reported.then_some((mch(), name))));
         }
@@ -401,11 +401,11 @@ fn a_restart_counts_payments_by_the_limits_of_their_time() {
     let raised = LimitsChange { pay_per_minute: Some(60_000), ..LimitsChange::default() };
     world.change_limits(raised, world.now.wall_us / 1000 + 60_000).unwrap();
     world.jump(world.now.mono_us + 61 * SECOND);
-    for number in ["a", "b", "c"] {
-        assert_eq!(code(&mut world, number, 1).0, Code::Ok);
+    for order_id in ["a", "b", "c"] {
+        assert_eq!(try_pay(&mut world, order_id, 1).0, Code::Ok);
     }
-    world.settle();
+    world.run_until_idle();
     world.crash_at(world.log.len());
-    assert_eq!(code(&mut world, "d", 1).0, Code::Ok, "the restart took a second");
-    assert_eq!(code(&mut world, "e", 1), (Code::RateLimited, 1000));
+    assert_eq!(try_pay(&mut world, "d", 1).0, Code::Ok, "the restart took a second");
+    assert_eq!(try_pay(&mut world, "e", 1), (Code::RateLimited, 1000));
 }

@@ -1,23 +1,23 @@
-//! Merchants' entries against those that exist, and suspended merchants.
+//! Tests of creating, replacing and suspending merchants. An entry is a merchant's definition.
 
 use super::driver::*;
 use crate::input::{AdminCommand, AdminInput, Input, Operation};
 use crate::merchant::{KeyKind, Limits, Merchant, MerchantKey, MerchantStatus};
-use crate::{Effect, Engine, Existing, NotDone};
+use crate::{AdminError, Effect, Engine, Existing};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 use protocol::id::MchId;
 
-/// Runs an operator's command and returns the answer.
-fn say(world: &mut World, operator: &str, command: AdminCommand) -> Result<String, String> {
+/// Runs an operator's command and returns the response.
+fn run_as(world: &mut World, operator: &str, command: AdminCommand) -> Result<String, String> {
     world.out.admin.clear();
-    world.give(Input::Admin(AdminInput { ticket: 3, operator: short(operator), command }));
-    world.settle();
+    world.feed(Input::Admin(AdminInput { ticket: 3, operator: short(operator), command }));
+    world.run_until_idle();
     world.out.admin.pop().expect("answered").1.map_err(|why| why.to_string())
 }
 
 fn guarded(names_limits: bool) -> Existing {
-    Existing::Guarded { names_limits, names_cap: false, names_max: false }
+    Existing::Guarded { has_limits: names_limits, has_cap: false, has_max: false }
 }
 
 fn suspend(world: &mut World, operator: &str, note: &str) -> Result<String, String> {
@@ -26,45 +26,45 @@ fn suspend(world: &mut World, operator: &str, note: &str) -> Result<String, Stri
         note: super::driver::note(note),
         suspended: true,
     };
-    say(world, operator, command)
+    run_as(world, operator, command)
 }
 
 fn resume(world: &mut World) -> Result<String, String> {
     let note = super::driver::note("");
-    say(world, "ben", AdminCommand::SuspendMerchant { mch_id: mch(), note, suspended: false })
+    run_as(world, "ben", AdminCommand::SuspendMerchant { mch_id: mch(), note, suspended: false })
 }
 
-fn pay_code(world: &mut World, number: &str) -> Code {
-    let asked = world.pay(number, 100);
-    world.settle();
-    world.order_reply(asked).map_or(Code::Ok, |reply| reply.code)
+fn pay_code(world: &mut World, order_id: &str) -> Code {
+    let request = world.pay(order_id, 100);
+    world.run_until_idle();
+    world.order_reply(request).map_or(Code::Ok, |reply| reply.code)
 }
 
-fn known(world: &World) -> Merchant {
+fn stored(world: &World) -> Merchant {
     world.engine.merchants().next().expect("one").clone()
 }
 
 #[test]
-fn a_suspended_merchant_makes_no_new_payments_and_all_else_goes_on() {
+fn a_suspension_stops_only_new_payments() {
     let mut world = World::new();
     world.paid("paid", 100);
     let open = world.charged("open", 100);
-    let before = known(&world);
+    let before = stored(&world);
     assert!(suspend(&mut world, "anna", "OPS-7").expect("suspended").contains("is suspended"));
     assert_eq!(pay_code(&mut world, "new"), Code::MerchantNotActive);
     assert_eq!(world.query("paid").state, OrderState::Paid);
     world.refund("paid", "r", 30);
-    world.settle();
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
-    world.answer(&refund, ChannelStatus::Success);
+    world.respond(&refund, ChannelStatus::Success);
     assert_eq!(world.query("paid").refunded, 30);
-    world.answer(&open, ChannelStatus::Success);
+    world.respond(&open, ChannelStatus::Success);
     assert_eq!(world.query("open").state, OrderState::Paid, "what was accepted is finished");
 
     // A second suspend, a new entry and a restart all leave the suspension unchanged.
     assert!(suspend(&mut world, "ben", "other").expect("already").contains("by anna: OPS-7"));
     world.put_merchant(merchant());
-    world.settle();
+    world.run_until_idle();
     world.assert_follower_agrees();
     let mut chunks = Vec::new();
     world.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
@@ -79,18 +79,18 @@ fn a_suspended_merchant_makes_no_new_payments_and_all_else_goes_on() {
     assert_eq!(pay_code(&mut world, "new"), Code::MerchantNotActive);
 
     assert!(resume(&mut world).expect("resumed").contains("can accept payments again"));
-    assert_eq!(known(&world), before, "its settings are kept");
+    assert_eq!(stored(&world), before, "its settings are kept");
     assert_eq!(pay_code(&mut world, "new"), Code::Ok);
     assert!(resume(&mut world).expect("already").contains("is not suspended"));
     world.assert_follower_agrees();
 }
 
-/// An entry can say that a merchant may not pay. That is a setting: suspending keeps it.
+/// A status in the entry can also forbid payments. A suspension leaves that status unchanged.
 #[test]
-fn what_an_entry_says_is_ended_by_a_word_of_its_own() {
+fn a_dormant_and_suspended_merchant_must_be_resumed_twice() {
     let mut world = World::new();
     world.put_merchant(Merchant { status: MerchantStatus::Dormant, ..merchant() });
-    world.settle();
+    world.run_until_idle();
     suspend(&mut world, "anna", "OPS-7").expect("suspended");
     assert!(resume(&mut world).expect("resumed").contains("status is dormant"));
     assert_eq!(pay_code(&mut world, "a"), Code::MerchantNotActive);
@@ -100,36 +100,39 @@ fn what_an_entry_says_is_ended_by_a_word_of_its_own() {
 }
 
 #[test]
-fn suspending_needs_a_place_in_the_log_and_a_merchant() {
-    let mut released = World::released(config(vec![channel(1)]));
-    let refused = suspend(&mut released, "anna", "n").expect_err("level 1");
-    assert!(refused.contains("admin level raise"), "{refused}");
+fn suspending_needs_its_format_level_and_a_known_merchant() {
+    let mut released = World::at_level_1(config(vec![channel(1)]));
+    let rejection = suspend(&mut released, "anna", "n").expect_err("level 1");
+    assert!(rejection.contains("admin level raise"), "{rejection}");
     let mch_id = MchId::parse(b"nobody").expect("valid");
     let command =
         AdminCommand::SuspendMerchant { mch_id, note: super::driver::note("n"), suspended: true };
-    assert_eq!(say(&mut World::new(), "anna", command), Err("no such merchant".into()));
+    assert_eq!(run_as(&mut World::new(), "anna", command), Err("no such merchant".into()));
 }
 
 #[test]
-fn an_entry_takes_no_setting_away_that_it_does_not_name() {
+fn an_entry_removes_no_setting_that_it_omits() {
     let mut world = World::new();
     let key = MerchantKey { key_id: 1, kind: KeyKind::Ed25519, material: vec![7; 60] };
     let rich = Merchant { keys: vec![key], gateways: vec![short("gw-1")], ..merchant() };
     world.put_merchant(rich.clone());
-    world.settle();
+    world.run_until_idle();
     let poor = Merchant { limits: Default::default(), ..merchant() };
-    let judge = |entry: &Merchant, names_limits| {
-        world.engine.judge_entry(entry, guarded(names_limits)).map_err(|it| it.message)
+    let check = |entry: &Merchant, names_limits| {
+        world.engine.check_merchant_entry(entry, guarded(names_limits)).map_err(|it| it.message)
     };
-    let refused = judge(&poor, false).expect_err("it would lose them");
-    assert!(refused.contains("its keys and limits") && refused.contains("--replace"), "{refused}");
-    assert!(judge(&poor, true).expect_err("nobody can name no key").contains("its keys, which"));
+    let rejection = check(&poor, false).expect_err("it would lose them");
+    assert!(
+        rejection.contains("its keys and limits") && rejection.contains("--replace"),
+        "{rejection}"
+    );
+    assert!(check(&poor, true).expect_err("nobody can name no key").contains("its keys, which"));
     let keyed = Merchant { keys: rich.keys.clone(), ..poor.clone() };
-    assert!(judge(&keyed, false).expect_err("no limits").contains("its limits, which"));
-    assert_eq!(judge(&keyed, true), Ok(Effect::Replaced));
-    assert_eq!(judge(&rich, false), Ok(Effect::Replaced), "nothing is lost");
-    assert_eq!(world.engine.judge_entry(&poor, Existing::Replaced), Ok(Effect::Replaced));
-    assert_eq!(world.engine.judge_entry(&poor, Existing::Kept), Ok(Effect::Kept));
+    assert!(check(&keyed, false).expect_err("no limits").contains("its limits, which"));
+    assert_eq!(check(&keyed, true), Ok(Effect::Replaced));
+    assert_eq!(check(&rich, false), Ok(Effect::Replaced), "nothing is lost");
+    assert_eq!(world.engine.check_merchant_entry(&poor, Existing::Replaced), Ok(Effect::Replaced));
+    assert_eq!(world.engine.check_merchant_entry(&poor, Existing::Kept), Ok(Effect::Kept));
 }
 
 #[test]
@@ -137,35 +140,37 @@ fn an_entry_names_gateways_that_exist() {
     let mut world = World::new();
     let entry = Merchant { gateways: vec![short("gw-1"), short("gw-9")], ..merchant() };
     let put = |merchant| AdminCommand::PutMerchant { merchant, existing: Existing::Replaced };
-    let refused = say(&mut world, "anna", put(entry)).expect_err("no such gateway");
-    assert!(refused.contains("gw-9"), "{refused}");
+    let rejection = run_as(&mut world, "anna", put(entry)).expect_err("no such gateway");
+    assert!(rejection.contains("gw-9"), "{rejection}");
     let entry = Merchant { gateways: vec![short("gw-1")], ..merchant() };
-    assert_eq!(say(&mut world, "anna", put(entry)), Ok("merchant shop replaced".into()));
+    assert_eq!(run_as(&mut world, "anna", put(entry)), Ok("merchant shop replaced".into()));
 }
 
 #[test]
-fn one_site_is_left_that_may_lead() {
+fn the_last_site_that_may_lead_cannot_be_drained() {
     let mut world = World::new();
     let drain = |site: u8, drained| AdminCommand::SetDrained {
         site,
         drained,
         others: 0b1110 & !(1 << site),
     };
-    assert!(say(&mut world, "anna", drain(1, true)).expect("drained").contains("leads no shard"));
+    assert!(
+        run_as(&mut world, "anna", drain(1, true)).expect("drained").contains("leads no shard")
+    );
     // Two concurrent drains are checked as if one followed the other.
     for site in [2, 3] {
         let (ticket, operator) = (site.into(), short("anna"));
         let command = drain(site, true);
-        world.give(Input::Admin(AdminInput { ticket, operator, command }));
+        world.feed(Input::Admin(AdminInput { ticket, operator, command }));
     }
-    let (ticket, refused) = world.out.admin.pop().expect("answered at once");
+    let (ticket, rejection) = world.out.admin.pop().expect("answered at once");
     assert_eq!(ticket, 3);
-    assert!(refused.expect_err("the last one").to_string().contains("the last one"));
-    world.settle();
+    assert!(rejection.expect_err("the last one").to_string().contains("the last one"));
+    world.run_until_idle();
     assert_eq!(world.engine.drained(), 0b110);
-    assert_eq!(say(&mut world, "anna", drain(2, true)), Ok("site 2 is drained already".into()));
-    assert_eq!(say(&mut world, "anna", drain(2, false)), Ok("site 2 may lead again".into()));
-    assert!(say(&mut world, "anna", drain(3, true)).is_ok());
+    assert_eq!(run_as(&mut world, "anna", drain(2, true)), Ok("site 2 is drained already".into()));
+    assert_eq!(run_as(&mut world, "anna", drain(2, false)), Ok("site 2 may lead again".into()));
+    assert!(run_as(&mut world, "anna", drain(3, true)).is_ok());
     world.assert_follower_agrees();
 }
 
@@ -175,7 +180,7 @@ fn put(world: &mut World, mch_id: &str, single_max: u64, existing: Existing) -> 
     let limits = Limits { single_max: single_max as i64, ..limits() };
     let merchant = Merchant { mch_id, limits, ..merchant() };
     let command = AdminCommand::PutMerchant { merchant, existing };
-    world.give(Input::Admin(AdminInput { ticket: single_max, operator: short("ops"), command }));
+    world.feed(Input::Admin(AdminInput { ticket: single_max, operator: short("ops"), command }));
     mch_id
 }
 
@@ -188,24 +193,24 @@ fn only_if_absent_keeps_a_merchant_that_is_being_created() {
     put(&mut world, "new", 3, Existing::Kept);
     put(&mut world, "new", 4, Existing::Kept);
     assert_eq!(world.out.admin, [], "nothing is told before it is durable");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.engine.merchant(&new).expect("created").limits.single_max, 1);
     world.out.admin.sort_by_key(|(ticket, _)| *ticket);
-    let told = ["new created", "other created", "new kept as it is", "new kept as it is"];
-    let told: Vec<_> = (1..).zip(told.map(|told| Ok(format!("merchant {told}")))).collect();
-    assert_eq!(world.out.admin, told);
+    let texts = ["new created", "other created", "new kept as it is", "new kept as it is"];
+    let texts: Vec<_> = (1..).zip(texts.map(|texts| Ok(format!("merchant {texts}")))).collect();
+    assert_eq!(world.out.admin, texts);
 }
 
 #[test]
-fn a_merchant_whose_creation_is_lost_is_not_told_as_kept() {
+fn a_merchant_whose_creation_is_lost_is_not_reported_as_kept() {
     let mut world = World::new();
     world.out.admin.clear();
     put(&mut world, "new", 1, Existing::Replaced);
     put(&mut world, "new", 2, Existing::Kept);
     world.hand_over(false);
-    assert_eq!(world.out.admin, [(1, Err(NotDone::Moved)), (2, Err(NotDone::Moved))]);
+    assert_eq!(world.out.admin, [(1, Err(AdminError::NotLeader)), (2, Err(AdminError::NotLeader))]);
     let new = put(&mut world, "new", 3, Existing::Kept);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.engine.merchant(&new).expect("created").limits.single_max, 3);
 }
 
@@ -214,6 +219,6 @@ fn a_merchant_that_is_being_created_does_not_lose_its_limits() {
     let mut world = World::new();
     let new = put(&mut world, "new", 1, Existing::Replaced);
     put(&mut world, "new", 2, guarded(false));
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.engine.merchant(&new).expect("created").limits.single_max, 1);
 }

@@ -1,10 +1,11 @@
-//! Tests of the engine: `driver` plays log, channel and clock around it; the
-//! others each hold one part of docs/internals/state-machine.md.
+//! Tests of the engine. `driver` simulates its log, channels and clock. Each other module tests one
+//! part of docs/internals/state-machine.md.
 
 mod caps;
 mod checkpoint;
 mod codec;
 mod events;
+mod eviction;
 mod happy;
 mod limits;
 mod memory;
@@ -14,7 +15,6 @@ mod restores;
 mod risk;
 mod rules;
 mod settings;
-mod settled;
 mod table;
 
 use crate::testing::{driver, replicas};

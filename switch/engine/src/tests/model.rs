@@ -1,4 +1,5 @@
-//! The seeded model holds under its fixed seeds, catches every mutated rule, and searches new seeds.
+//! Runs the randomised model test on fixed seeds, with each rule deliberately broken, and as a
+//! search over new seeds.
 
 use crate::mutation::Mutation;
 use crate::testing::model::{Product, Shape, run_seed};
@@ -6,21 +7,21 @@ use crate::testing::search::{Search, violation};
 use std::ops::Range;
 
 const SEEDS: u64 = 5_000;
-/// An ignored test runs the rest.
+/// The number of seeds that run by default. An ignored test runs the rest.
 const FIRST_SEEDS: u64 = 400;
 
 fn shape(seed: u64) -> Shape {
     let products = switch_channel::products();
     let products =
         products.map(|it| Product { kind: it.kind, name: it.name, contract: it.contract });
-    Shape::drawn(seed, &Vec::from_iter(products))
+    Shape::from_seed(seed, &Vec::from_iter(products))
 }
 
 fn run(seed: u64, mutation: Option<Mutation>) -> Result<u64, String> {
     violation(|| run_seed(seed, shape(seed), mutation, false))
 }
 
-fn hold(seeds: Range<u64>) {
+fn check_seeds(seeds: Range<u64>) {
     let run =
         |seed| run(seed, None).unwrap_or_else(|it| panic!("SEARCH_SEED={seed} violates {it}"));
     let payments: u64 = seeds.clone().map(run).sum();
@@ -31,13 +32,13 @@ fn hold(seeds: Range<u64>) {
 
 #[test]
 fn sound_rules_hold_under_the_first_seeds() {
-    hold(0..FIRST_SEEDS);
+    check_seeds(0..FIRST_SEEDS);
 }
 
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn sound_rules_hold_under_the_remaining_seeds() {
-    hold(FIRST_SEEDS..SEEDS);
+    check_seeds(FIRST_SEEDS..SEEDS);
 }
 
 #[test]
@@ -61,11 +62,11 @@ fn every_mutated_rule_is_caught() {
         (Mutation::NotFoundIsFinal, "is charged"),
         (Mutation::GiveUpIsFailed, "is charged"),
         (Mutation::SendBeforeCommitted, "2: "),
-        (Mutation::AnswerBeforeCommitted, "6: "),
+        (Mutation::ResponseBeforeCommitted, "6: "),
         (Mutation::LateSuccessFlipsClosed, ""),
         (Mutation::DoubtDropsReservation, ""),
         (Mutation::CancelIgnoresRefunds, ""),
-        (Mutation::NewNumberOnRefundRetry, "9: "),
+        (Mutation::NewIdOnRefundRetry, "9: "),
         (Mutation::CopyIsNew, ""),
         (Mutation::LeavesUnstored, ""),
         (Mutation::LostChargeIsRetried, "is charged"),

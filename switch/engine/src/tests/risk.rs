@@ -1,12 +1,12 @@
-//! What the engine does for the risk rules: freezes, and payers' addresses in the log.
+//! Tests of the engine's support for risk rules: freezing merchants and logging payers' IPs.
 
 use super::driver::*;
 use crate::Engine;
 use crate::input::{AdminCommand, AdminInput, Input, PayInput};
 use crate::level::Level;
-use crate::output::NotDone;
-use crate::record::{ForService, Record, Records};
-use crate::rejection::Ground;
+use crate::output::AdminError;
+use crate::record::{ProviderData, Record, Records};
+use crate::rejection::RejectKind;
 use crate::routing::Routes;
 use protocol::code::Scene;
 use protocol::id::ShortText;
@@ -15,17 +15,17 @@ use std::sync::Arc;
 fn send(world: &mut World, command: AdminCommand) {
     world.out.admin.clear();
     let operator = ShortText::new(b"somebody").unwrap();
-    world.give(Input::Admin(AdminInput { ticket: 3, operator, command }));
+    world.feed(Input::Admin(AdminInput { ticket: 3, operator, command }));
 }
 
-/// Whether the freeze is taken.
+/// Requests a freeze based on the log up to block `read`. Returns whether it is accepted.
 fn freeze(world: &mut World, read: u64) -> bool {
     send(world, AdminCommand::FreezeMerchant { mch_id: mch(), note: note("takings 412%"), read });
-    !matches!(&world.out.admin[..], [(_, Err(NotDone::Refused(why)))] if why.ground == Ground::UnreadSuspension)
+    !matches!(&world.out.admin[..], [(_, Err(AdminError::Rejected(why)))] if why.kind == RejectKind::UnreadSuspension)
 }
 
 fn is_suspended(world: &mut World) -> bool {
-    world.settle();
+    world.run_until_idle();
     world.engine.merchant(&mch()).unwrap().suspended.is_some()
 }
 
@@ -46,7 +46,7 @@ fn a_freeze_never_undoes_a_release() {
     let (released, mut chunks) = (world.engine.applied(), Vec::new());
     world.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
     let restored = Engine::restore(world.config.clone(), chunks).unwrap();
-    assert!(restored.judge_freeze(frozen).is_err() && restored.judge_freeze(released).is_ok());
+    assert!(restored.check_freeze(frozen).is_err() && restored.check_freeze(released).is_ok());
     assert!(freeze(&mut world, released) && is_suspended(&mut world));
 }
 
@@ -59,7 +59,7 @@ fn a_suspension_replaces_a_freeze_from_level_8_on() {
         for (by, text) in [(rule, "takings 412%"), ("anna", "OPS-7"), (rule, "x"), ("ben", "y")] {
             let (operator, note) = (ShortText::new(by.as_bytes()).unwrap(), note(text));
             let command = AdminCommand::SuspendMerchant { mch_id: mch(), note, suspended: true };
-            world.give(Input::Admin(AdminInput { ticket: 3, operator, command }));
+            world.feed(Input::Admin(AdminInput { ticket: 3, operator, command }));
             assert!(is_suspended(&mut world));
         }
         let suspension = world.engine.merchant(&mch()).unwrap().suspended.as_ref().unwrap();
@@ -91,15 +91,15 @@ fn the_log_keeps_an_address_for_the_rule_and_the_leader_keeps_nothing() {
         let level = Level::known(level).unwrap();
         let mut world = World::at_level(level, config(vec![channel(1)]), None);
         let routes = Routes { logs_addresses, ..Routes::new(Vec::new(), vec![1]) };
-        world.give(Input::Routes(Arc::new(routes)));
+        world.feed(Input::Routes(Arc::new(routes)));
         let pay = PayInput { scene, client_ip, ..world.pay_input("A", 100) };
-        world.give(Input::Pay(pay));
+        world.feed(Input::Pay(pay));
         let block = world.propose();
         let first = Records::new(&block).unwrap().next().unwrap().unwrap();
         let Record::Begin(begin) = first.record else { panic!("no payment has begun") };
         assert_eq!(
-            begin.service,
-            is_logged.then_some(ForService { account: "", client_ip, trace: None })
+            begin.provider,
+            is_logged.then_some(ProviderData { account: "", client_ip, trace: None })
         );
         world.apply(&block);
         assert_eq!((world.out.sends.len(), world.engine.site.payers.capacity()), (1, 0));

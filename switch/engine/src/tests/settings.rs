@@ -1,4 +1,4 @@
-//! Record O: settings, and merchants that are created with them.
+//! Tests of the `settings` record (O), which changes settings and can create a merchant.
 
 use super::driver::*;
 use crate::input::{AdminCommand, AdminInput, Input};
@@ -6,16 +6,16 @@ use crate::keys::{Slot, Version};
 use crate::merchant::{KeyKind, Merchant, MerchantKey};
 use crate::record::Records;
 use crate::settings::{Change, Edit, Kind, Owner, RewrappedKeys, Settings};
-use crate::{Engine, Existing, Ground, Level};
+use crate::{Engine, Existing, Level, RejectKind};
 use protocol::id::MchId;
 
-const CONFLICT: &str = Ground::Conflict.message();
+const CONFLICT: &str = RejectKind::Conflict.message();
 
 /// Submits an edit without committing it.
 fn send(world: &mut World, edit: Edit) -> Result<(), String> {
     world.out.admin.clear();
     let command = AdminCommand::EditSettings(Box::new(edit));
-    world.give(Input::Admin(AdminInput { ticket: 3, operator: short("anna"), command }));
+    world.feed(Input::Admin(AdminInput { ticket: 3, operator: short("anna"), command }));
     world.out.admin.pop().map_or(Ok(()), |(_, result)| Err(result.unwrap_err().to_string()))
 }
 
@@ -25,7 +25,7 @@ fn edit(world: &World, owner: Owner, change: Change) -> Edit {
 
 fn commit(world: &mut World, owner: Owner, change: Change) -> Result<(), String> {
     let edit = edit(world, owner, change);
-    send(world, edit).inspect(|()| world.settle())
+    send(world, edit).inspect(|()| world.run_until_idle())
 }
 
 fn token(name: &str) -> Change {
@@ -77,7 +77,7 @@ fn one_record_creates_a_merchant_with_its_accounts_and_settings() {
     let reported: Vec<_> = world.out.merchants.iter().map(Merchant::name).collect();
     assert_eq!(reported, [Some("朝阳咖啡")]);
     assert_eq!(world.engine.own_account(creation().owner, &short("wechatpay")), Some("19/20"));
-    assert_eq!(send(&mut world, creation()).unwrap_err(), Ground::MerchantExists.message());
+    assert_eq!(send(&mut world, creation()).unwrap_err(), RejectKind::MerchantExists.message());
     world.assert_follower_agrees();
 }
 
@@ -90,8 +90,8 @@ fn a_proposed_creation_is_neither_replaced_nor_reported_as_existing() {
     send(&mut world, creation()).unwrap();
     let merchant = creation().entry.unwrap();
     let command = AdminCommand::PutMerchant { merchant, existing: Existing::Kept };
-    world.give(Input::Admin(AdminInput { ticket: 4, operator: short("ben"), command }));
-    world.settle();
+    world.feed(Input::Admin(AdminInput { ticket: 4, operator: short("ben"), command }));
+    world.run_until_idle();
     let (created, kept) = ("merchant new created", "merchant new kept as it is");
     assert_eq!(world.out.admin, [(3, Ok(created.to_owned())), (4, Ok(kept.to_owned()))]);
 }
@@ -104,7 +104,7 @@ fn settings_survive_a_new_entry_and_a_checkpoint() {
             commit(&mut world, owner, change).unwrap();
         }
         world.put_merchant(merchant());
-        world.settle();
+        world.run_until_idle();
         world.assert_follower_agrees();
         let engine = restored(&world);
         let settings: Vec<_> = engine.settings(owner).unwrap().iter().collect();
@@ -118,7 +118,7 @@ fn an_edit_of_outdated_state_is_rejected() {
     let [first, second] = ["a", "b"].map(|name| edit(&world, owner, token(name)));
     send(&mut world, first).unwrap();
     assert_eq!(send(&mut world, second.clone()).unwrap_err(), CONFLICT, "one is proposed");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(send(&mut world, second).unwrap_err(), CONFLICT, "it is applied");
 
     let [wrong, right] = ["19", ""].map(|seen| Edit {
@@ -178,22 +178,22 @@ fn a_rewrap_needs_level_9_and_never_brings_back_a_replaced_key() {
     };
     let mut world = World::at_level(Level::known(8).unwrap(), config(vec![channel(1)]), None);
     world.put_merchant(Merchant { keys: keys(1), ..merchant() });
-    world.settle();
+    world.run_until_idle();
     assert!(send(&mut world, rewrap(1, 9)).unwrap_err().contains("level 9"));
     world.raise(Level::NEWEST);
 
     world.put_merchant(Merchant { keys: keys(2), ..merchant() });
     assert_eq!(send(&mut world, rewrap(1, 9)).unwrap_err(), CONFLICT, "it is proposed");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(send(&mut world, rewrap(1, 9)).unwrap_err(), CONFLICT, "it is applied");
 
     send(&mut world, rewrap(2, 9)).unwrap();
-    world.settle();
+    world.run_until_idle();
     world.assert_follower_agrees();
     assert_eq!(restored(&world).merchant(&mch()), Some(&Merchant { keys: keys(9), ..merchant() }));
 }
 
-/// Stores 20 KiB of keys for an account, or without a version removes them.
+/// Returns an edit that stores 20 KiB of keys for an account, or removes them without a version.
 fn keys_edit(world: &World, account: usize, version: Option<u64>) -> Edit {
     let version = version.map(|id| Version { id, details: "{}", wrapped: &[7; 20 << 10] });
     let seen = world.engine.stored_keys().slots(&format!("alipay/{account}"));
@@ -207,7 +207,7 @@ fn keys_edit(world: &World, account: usize, version: Option<u64>) -> Edit {
 fn store_keys(world: &mut World, account: usize, version: Option<u64>) {
     let edit = keys_edit(world, account, version);
     send(world, edit).unwrap();
-    world.settle();
+    world.run_until_idle();
 }
 
 #[test]
@@ -221,10 +221,10 @@ fn provider_keys_need_level_12_and_an_unchanged_account() {
     assert!(send(&mut world, Edit { owner: Owner::Merchant(mch()), ..first.clone() }).is_err());
     send(&mut world, first).unwrap();
     assert_eq!(send(&mut world, stale.clone()).unwrap_err(), CONFLICT, "it is proposed");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(send(&mut world, stale).unwrap_err(), CONFLICT, "it is applied");
     send(&mut world, other).unwrap();
-    world.settle();
+    world.run_until_idle();
     store_keys(&mut world, 1, None);
     world.assert_follower_agrees();
     assert_eq!(Vec::from_iter(restored(&world).stored_keys().accounts("alipay")), ["2"]);
@@ -237,7 +237,7 @@ fn a_checkpoint_has_the_provider_keys_of_its_start_and_writes_them_in_slices() {
     let (hash, mut slices) = (world.engine.state_hash(), 0);
     let sink = &mut |chunk: &[u8]| chunks.push(chunk.to_vec());
     world.engine.begin_checkpoint(sink);
-    while world.engine.checkpoint_slice(256, sink) == crate::Slice::More {
+    while world.engine.checkpoint_slice(256, sink) == crate::CheckpointProgress::More {
         slices += 1;
         store_keys(&mut world, 40 - slices, (slices % 2 == 0).then_some(2));
     }

@@ -1,7 +1,7 @@
 //! A snapshot of the whole transition table of an attempt, illegal pairs included. A change to a
 //! rule shows which cells move.
 
-use crate::leader::response::transitions::{Asked, Facts, Step, step};
+use crate::leader::response::transitions::{AttemptOp, Facts, Step, step};
 use crate::order::{AttemptState, Class};
 use std::fmt::Write;
 
@@ -14,13 +14,13 @@ fn cell(step: Step) -> String {
 
 fn table(facts: &Facts) -> String {
     let mut text = String::new();
-    for asked in [Asked::Charge, Asked::Query, Asked::Reverse] {
+    for operation in [AttemptOp::Charge, AttemptOp::Query, AttemptOp::Reverse] {
         for state in AttemptState::ALL {
-            let _ = write!(text, "{asked:?} {}:", state.name());
+            let _ = write!(text, "{operation:?} {}:", state.name());
             for class in
                 Class::ALL.iter().filter(|c| !matches!(c, Class::RouteEnded | Class::Noted))
             {
-                let _ = write!(text, " {}", cell(step(state, asked, *class, facts)));
+                let _ = write!(text, " {}", cell(step(state, operation, *class, facts)));
             }
             text.push('\n');
         }
@@ -54,19 +54,19 @@ fn definitive_states_are_never_left_whatever_the_facts() {
             fences: bit(2),
             wanted: bit(3),
             lifetime_over: bit(4),
-            reversal_refused: bit(5),
+            reversal_rejected: bit(5),
             known: bit(8),
             reversal_started: bit(6),
             void_by_reversal: bit(7),
             reversal_open: bit(9),
             reopens: bit(10),
-            settled_by_state: bit(11),
+            final_by_state: bit(11),
             needs_reversal: bit(12),
         };
-        for asked in [Asked::Charge, Asked::Query, Asked::Reverse] {
+        for operation in [AttemptOp::Charge, AttemptOp::Query, AttemptOp::Reverse] {
             for class in Class::ALL {
                 for state in AttemptState::ALL {
-                    let to = step(state, asked, class, &facts);
+                    let to = step(state, operation, class, &facts);
                     if state.is_definitive() {
                         assert!(
                             !matches!(to, Step::To(_) | Step::Resend | Step::Fence),
@@ -94,23 +94,24 @@ fn definitive_states_are_never_left_whatever_the_facts() {
 
 #[test]
 fn not_found_resends_fences_or_waits_by_contract() {
-    let ask = |facts: &Facts| step(AttemptState::Unknown, Asked::Query, Class::NotFound, facts);
+    let not_found =
+        |facts: &Facts| step(AttemptState::Unknown, AttemptOp::Query, Class::NotFound, facts);
     let base = Facts { wanted: true, ..Facts::default() };
-    assert_eq!(ask(&base), Step::Wait);
-    assert_eq!(ask(&Facts { idempotent_pay: true, ..base }), Step::Resend);
-    assert_eq!(ask(&Facts { reversible: true, ..base }), Step::Fence);
-    assert_eq!(ask(&Facts { idempotent_pay: true, wanted: false, ..base }), Step::Wait);
-    assert_eq!(ask(&Facts { lifetime_over: true, ..base }), Step::To(AttemptState::Void));
-    assert_eq!(ask(&Facts { lifetime_over: true, known: true, ..base }), Step::Wait);
-    let patient = Facts { reversible: true, settled_by_state: true, ..base };
-    assert_eq!(ask(&patient), Step::Wait);
+    assert_eq!(not_found(&base), Step::Wait);
+    assert_eq!(not_found(&Facts { idempotent_pay: true, ..base }), Step::Resend);
+    assert_eq!(not_found(&Facts { reversible: true, ..base }), Step::Fence);
+    assert_eq!(not_found(&Facts { idempotent_pay: true, wanted: false, ..base }), Step::Wait);
+    assert_eq!(not_found(&Facts { lifetime_over: true, ..base }), Step::To(AttemptState::Void));
+    assert_eq!(not_found(&Facts { lifetime_over: true, known: true, ..base }), Step::Wait);
+    let patient = Facts { reversible: true, final_by_state: true, ..base };
+    assert_eq!(not_found(&patient), Step::Wait);
 }
 
 #[test]
 fn a_mismatched_charge_goes_to_operators_once_its_reversal_is_rejected() {
-    let next = [false, true].map(|reversal_refused| {
-        let facts = Facts { reversal_refused, ..Facts::default() };
-        step(AttemptState::Reversing, Asked::Query, Class::Integrity, &facts)
+    let next = [false, true].map(|reversal_rejected| {
+        let facts = Facts { reversal_rejected, ..Facts::default() };
+        step(AttemptState::Reversing, AttemptOp::Query, Class::Integrity, &facts)
     });
     assert_eq!(next, [Step::Alarm, Step::To(AttemptState::Manual)]);
 }

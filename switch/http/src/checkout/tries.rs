@@ -95,7 +95,7 @@ mod tests {
     use protocol::id::TransactionId;
 
     fn told(ordinal: u8, code: Code, state: OrderState, exists: bool) -> Try {
-        let Fields::Order(blank) = Reply::refusal(Default::default(), code, 0).body.fields else {
+        let Fields::Order(blank) = Reply::rejection(Default::default(), code, 0).body.fields else {
             panic!("not about a payment");
         };
         let id = TransactionId::from_u64(105_000_000_000_000_003).unwrap();

@@ -9,7 +9,7 @@ use crate::channel::stored::{self, Field};
 use crate::channel::text_file::OtherForm;
 use crate::cli::{Exit, Failure, print};
 use crate::config::AdminView;
-use crate::engine::text::Harmless;
+use crate::engine::text::Printable;
 use crate::trial::{BUDGET, PARTNER_HINT, TIMEOUT};
 use clap::{Args, Subcommand};
 use std::io::Write;
@@ -115,14 +115,14 @@ pub(super) fn run<W: Write>(
 }
 
 fn note<W: Write>(screen: &mut Screen<'_, W>, line: &str) -> Result<(), Failure> {
-    if screen.json { Ok(()) } else { print(screen.out, format_args!("{}\n", Harmless(line))) }
+    if screen.json { Ok(()) } else { print(screen.out, format_args!("{}\n", Printable(line))) }
 }
 
 /// Probes prove only keys. The checks of `payswitch try` also use settings, such as the `appid`.
 fn try_account(client: &Client, keys: AccountKeys) -> Result<String, Failure> {
     let untested = |why: &str| format!("not tested: {why}; use `payswitch try` on a site");
     let failure = |why: String| {
-        Failure::new(Exit::Missed, format!("this version is in use, but {}", Harmless(&why)))
+        Failure::new(Exit::Missed, format!("this version is in use, but {}", Printable(&why)))
     };
     let AccountKeys { service, account, in_file, current, .. } = keys;
     let Some(current) = current.filter(|_| !in_file) else {
@@ -257,5 +257,5 @@ fn text(keys: &AccountKeys) -> String {
             format!("  {name:<18} {value}{note}")
         }));
     }
-    lines.iter().map(|line| Harmless(line).to_string() + "\n").collect()
+    lines.iter().map(|line| Printable(line).to_string() + "\n").collect()
 }

@@ -6,7 +6,7 @@ use super::print;
 use crate::admin::api::Done;
 pub(in crate::cli) use crate::admin::api::percent_encode;
 use crate::admin::client::ClientError;
-use crate::engine::text::Harmless;
+use crate::engine::text::Printable;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use protocol::money::Currency;
@@ -31,7 +31,7 @@ impl<W: Write> Screen<'_, W> {
         }
         let text = serde_json::to_string_pretty(answer).map_err(ClientError::Answer)?;
         // JSON escapes only some of the characters that command a terminal.
-        let lines: Vec<_> = text.lines().map(|line| Harmless(line).to_string()).collect();
+        let lines: Vec<_> = text.lines().map(|line| Printable(line).to_string()).collect();
         print(self.out, format_args!("{}\n", lines.join("\n")))
     }
 

@@ -4,7 +4,7 @@ use super::doubt::{moved, payout_warning};
 use super::lists::remark;
 use super::show::{amount, table, time};
 use crate::admin::api::{CardIds, Explain, ExplainRecord, ExplainText, Said, ServiceAnswer, Story};
-use crate::engine::text::Harmless;
+use crate::engine::text::Printable;
 
 /// `records`: the time line shows records as the log has them.
 pub(super) fn text(explain: &Explain, records: bool) -> String {
@@ -12,7 +12,7 @@ pub(super) fn text(explain: &Explain, records: bool) -> String {
     let parts = [head(explain), texts(explain), steps(story), gaps(explain)];
     let parts = parts.iter().filter(|lines| !lines.is_empty());
     let paragraph = |lines: &Vec<String>| -> String {
-        lines.iter().map(|line| format!("{}\n", Harmless(line))).collect()
+        lines.iter().map(|line| format!("{}\n", Printable(line))).collect()
     };
     let mut parts: Vec<_> = parts.map(paragraph).collect();
     if !explain.records.is_empty() {
@@ -160,7 +160,7 @@ fn time_line(records: &[ExplainRecord], raw: bool) -> String {
         let (at, kind) = (time(it.at_ms), it.kind.clone());
         match raw {
             true => vec![it.index.to_string(), it.term.to_string(), at, kind, it.text.clone()],
-            false => vec![at, record_name(it, records), Harmless(&it.sentence).to_string()],
+            false => vec![at, record_name(it, records), Printable(&it.sentence).to_string()],
         }
     };
     let head: &[&str] = match raw {
@@ -172,7 +172,7 @@ fn time_line(records: &[ExplainRecord], raw: bool) -> String {
 
 fn answers(answers: &[ServiceAnswer]) -> String {
     let row = |it: &ServiceAnswer| {
-        vec![time(it.at_ms), it.channel.clone(), Harmless(&it.text).to_string()]
+        vec![time(it.at_ms), it.channel.clone(), Printable(&it.text).to_string()]
     };
     let rows: Vec<_> = answers.iter().map(row).collect();
     table(&["time", "channel", "provider's response to this site"], &rows)

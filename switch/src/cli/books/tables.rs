@@ -3,7 +3,7 @@
 
 use super::Report;
 use crate::cli::admin::show::{amount, table, time, time_in};
-use crate::engine::text::Harmless;
+use crate::engine::text::Printable;
 use books::{By, Group, Line, Page, Totals, Zone};
 use jiff::tz::{Offset, TimeZone};
 use std::collections::BTreeMap;
@@ -59,13 +59,13 @@ fn row(line: &Line) -> Vec<String> {
         match line.tags.as_ref().map(|tags| tags.as_json()) {
             None => "(unknown)".into(),
             Some("{}") => String::new(),
-            Some(json) => Harmless(json).to_string(),
+            Some(json) => Printable(json).to_string(),
         },
     ]
 }
 
 pub(super) fn totals(totals: &Totals) -> String {
-    let by = totals.by.as_ref().map(|by| Harmless(&by.to_string()).to_string());
+    let by = totals.by.as_ref().map(|by| Printable(&by.to_string()).to_string());
     let mut head = vec!["day", "currency", "payments", "failed", "closed", "refunds"];
     head.extend(["gross", "refunded", "net_of_refunds", "returned"]);
     let has_shares = totals.groups.iter().any(|group| group.shared != 0);
@@ -111,7 +111,7 @@ fn start_zone(totals: &Totals) -> TimeZone {
 
 fn name(group: &Group) -> String {
     match &group.group {
-        Some(name) => Harmless(name).to_string(),
+        Some(name) => Printable(name).to_string(),
         None if group.tags_unknown => "(unknown)".into(),
         None => "(none)".into(),
     }
@@ -151,7 +151,7 @@ fn notes(
 }
 
 pub(super) fn report(report: &Report) -> String {
-    let problems = report.problems.iter().map(|problem| format!("{}\n", Harmless(problem)));
+    let problems = report.problems.iter().map(|problem| format!("{}\n", Printable(problem)));
     let summary = format!(
         "{} with {} verified; {} without a seal yet; {}.\n",
         counted(report.sealed, "file"),

@@ -9,7 +9,7 @@ use super::{Exit, Failure};
 use crate::admin::api::{KekUsage, KnownChannel, Status};
 use crate::admin::client::{Client, ClientError};
 use crate::config::Config;
-use crate::engine::{ChannelNames, Misfit};
+use crate::engine::{ChannelMismatch, ChannelNames};
 use crate::inspect::known::{FromLog, NotRead, has_log, read_log};
 use crate::merchants::{Keyed, Secrets};
 use crate::metrics::alarms::Alarm;
@@ -113,12 +113,12 @@ fn compare(config: &Config, known: &[KnownChannel]) -> Vec<String> {
     let names = known.iter().filter_map(named).collect::<ChannelNames>();
     let mut warnings = Vec::new();
     for channel in &config.channels {
-        if let Some(misfit) = names.misfit(channel.number, &channel.logged_name()) {
+        if let Some(misfit) = names.mismatch(channel.number, &channel.logged_name()) {
             let open = match misfit {
-                Misfit::Number(_) | Misfit::Api | Misfit::AccountSet(_) => {
-                    open_at(known, channel.number)
-                }
-                Misfit::Service(number) => open_at(known, number),
+                ChannelMismatch::OtherName(_)
+                | ChannelMismatch::Api
+                | ChannelMismatch::AccountSet(_) => open_at(known, channel.number),
+                ChannelMismatch::OtherId(number) => open_at(known, number),
             };
             let what = misfit.describe(channel.number, &channel.name);
             warnings.push(format!("{what}. Open operations: {open}"));

@@ -113,7 +113,7 @@ impl NewIds {
         let first = engines.next();
         let numbers = config.channels.iter().map(|channel| channel.number);
         let (mut replaced_drains, channels): (Vec<u16>, _) =
-            numbers.partition(|number| ids.held.iter().any(|held| held.number == *number));
+            numbers.partition(|number| ids.held.iter().any(|held| held.id == *number));
         replaced_drains.retain(|number| {
             let older = first.filter(|engine| !engine.level().separates_drains());
             let drain = older.and_then(|engine| engine.drains().of(*number));
@@ -162,7 +162,7 @@ impl NewIds {
                 again.\nRepeat those changes: `payswitch admin merchant token revoke`, \
                 `payswitch admin staff disable`.\n";
         }
-        for ChannelConfig { number, name, .. } in &self.held {
+        for ChannelConfig { id: number, name, .. } in &self.held {
             text += &format!(
                 "channel {number} ({name}) is held: retries of lost payments and refunds would \
                  move money twice.\n"
@@ -209,7 +209,7 @@ impl NewIds {
         let level = rises.then_some(Record::Level(self.level().number(), namespace));
         // They come before the ids, by which other shards see that shard 0 has them.
         let held = self.held.iter().filter(move |_| shard == 0);
-        let holds = held.flat_map(|it| ChannelDrain::hold(it.number)).map(Record::ChannelDrain);
+        let holds = held.flat_map(|it| ChannelDrain::hold(it.id)).map(Record::ChannelDrain);
         let new_cluster = self.new_cluster.iter().filter(move |_| shard == 0);
         let drains = holds.chain(new_cluster.flat_map(NewCluster::records));
         let operator = ShortText::new(RECOVERY.as_bytes()).unwrap_or_default();

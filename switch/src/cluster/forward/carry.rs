@@ -126,7 +126,7 @@ impl Forwarder {
             }
             Err(code) => {
                 let retry_ms = if code.retryable() { load.retry_after_ms() } else { 0 };
-                self.answer(site, &Reply::refusal(waiter, code, retry_ms));
+                self.answer(site, &Reply::rejection(waiter, code, retry_ms));
             }
         }
     }

@@ -420,9 +420,9 @@ impl Forwarder {
             // A released leader cannot read a text's long form, and does not name the field.
             let mut held = self.held.borrow_mut();
             let field = held.get(answer.ticket).and_then(|held| held.long_text());
-            body.blame(field, field.map(|_| format!("a text {}", ReplyBody::LONG_TEXT)));
+            body.set_cause(field, field.map(|_| format!("a text {}", ReplyBody::LONG_TEXT)));
         }
-        body.hint(from);
+        body.set_leader_hint(from);
         self.finish(answer.ticket, body, parts);
         Ok(())
     }
@@ -474,7 +474,7 @@ fn read_answer(kind: u8, body: &[u8]) -> Result<(ReplyBody, Parts<'_>), envelope
         OrderReply::decode_with_parts(body)
     {
         let waiter = Waiter { kind, ..Waiter::default() };
-        return Ok((Reply::refusal(waiter, Code::NoRoute, 0).body, parts));
+        return Ok((Reply::rejection(waiter, Code::NoRoute, 0).body, parts));
     }
     let read = if kind::has_refund_reply(kind) {
         RefundReply::decode_with_parts(body).map(|(fields, parts)| (Fields::Refund(fields), parts))

@@ -63,7 +63,7 @@ fn read(request: &Request<'_>) -> Option<Evidence> {
     let (reply, parts) = ChannelReply::decode_with_parts(KIND, request.body).ok()?;
     let ChannelReply { status, detail, charge_no, amount, currency, channel_ref, .. } = reply;
     let discount = PayerAmount::of(parts).and_then(|paid| Discount::between(amount, paid.0));
-    Some(Evidence::Answered { status, detail, charge_no, amount, currency, channel_ref, discount })
+    Some(Evidence::Response { status, detail, charge_no, amount, currency, channel_ref, discount })
 }
 
 fn written(evidence: &Evidence) -> Option<(u8, Vec<u8>)> {
@@ -72,7 +72,7 @@ fn written(evidence: &Evidence) -> Option<(u8, Vec<u8>)> {
         write_evidence(&mut body, evidence);
         return Some((REFUND_KIND, body));
     }
-    let Evidence::Answered { status, detail, charge_no, amount, currency, channel_ref, discount } =
+    let Evidence::Response { status, detail, charge_no, amount, currency, channel_ref, discount } =
         *evidence
     else {
         return None;

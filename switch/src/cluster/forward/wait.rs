@@ -208,9 +208,9 @@ impl Forwarder {
             Code::NoLeader if elsewhere => Code::NotLeader,
             code => code,
         };
-        let mut body = Reply::refusal(waiter, code, self.around.load.retry_after_ms()).body;
+        let mut body = Reply::rejection(waiter, code, self.around.load.retry_after_ms()).body;
         if elsewhere {
-            body.hint(leader);
+            body.set_leader_hint(leader);
         }
         self.finish(ticket, body, Parts::default());
     }

@@ -85,7 +85,9 @@ fn an_invalid_bill_starts_no_process() {
         BillId { day: "2999-01-01".into(), ..id },
     ] {
         let result = files.reconcile(vec![bill]);
-        assert!(matches!(result, Err(BillError::Rejected(it)) if it.ground == Ground::BillInvalid));
+        assert!(
+            matches!(result, Err(BillError::Rejected(it)) if it.kind == RejectKind::BillInvalid)
+        );
     }
     assert_eq!(files.progress().total, 0);
 }

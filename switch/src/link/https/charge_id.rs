@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub(super) fn postponed(call: &ServiceCall<'_>) -> Evidence {
     match call.id.operation {
         Operation::QueryRefund => ServiceReply::nothing(call.request.currency).evidence(call),
-        _ => Evidence::TurnedAway { advice: None },
+        _ => Evidence::RetryLater { advice: None },
     }
 }
 
@@ -38,7 +38,7 @@ impl Link {
             _ => return (!charge.failed && !charge.slow).then_some((fallback, None)),
         }
         let mut send = job.send.clone();
-        Arc::make_mut(send.service.as_mut()?).channel_ref = charge.channel_ref;
+        Arc::make_mut(send.provider.as_mut()?).channel_ref = charge.channel_ref;
         let completed = job.step(send);
         let signed = self.sign(&self.adapter(), &completed, nonce).await?;
         match signed.ok()? {
@@ -49,7 +49,7 @@ impl Link {
 
     async fn query_charge(self: &Rc<Self>, refund: &Job, nonce: [u8; 16]) -> Option<ServiceReply> {
         let mut send = refund.send.clone();
-        let service = Arc::make_mut(send.service.as_mut()?);
+        let service = Arc::make_mut(send.provider.as_mut()?);
         (service.begun_ms, send.request.amount) = (service.charge_begun_ms, service.total);
         (send.request.kind, send.request.refund_no) = (kind::QUERY, None);
         send.operation.operation = Operation::Query;

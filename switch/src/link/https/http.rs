@@ -26,9 +26,9 @@ use crate::clock;
 use crate::config::{Access, Proxy};
 use crate::engine::capacity::{LinkReport, Throttling};
 use crate::engine::input::{Evidence, Obstacle, Operation, OperationId};
-use crate::engine::output::{Priority, Send, ServiceRequest};
+use crate::engine::output::{Priority, ProviderRequest, Send};
 use crate::engine::payer::PayerDetails;
-use crate::engine::{LinkHealth, Verdicts, signer};
+use crate::engine::{KeyVerdicts, LinkHealth, signer};
 use crate::link::health::REPORT_EVERY;
 use crate::link::send_by::SendBy;
 use crate::metrics::service::{CALLBACK_REMARK, KeptRemark, ServiceState};
@@ -74,7 +74,7 @@ pub enum LinkEvent {
     /// The outcome of a request.
     Evidence(OperationId, Evidence),
     /// The service's verdicts on the keys: sent once all were tried, and on every change.
-    Verdicts(Arc<Verdicts>),
+    Verdicts(Arc<KeyVerdicts>),
     /// The service refuses the keys of a reload.
     KeysRefused,
     /// Whether the service answers at all.
@@ -460,7 +460,7 @@ impl Link {
 
     /// Counts a charge that is about to leave.
     fn meter_charge(&self, job: &Job) {
-        let Some(request) = job.send.service.as_ref().filter(|_| job.is_charge()) else { return };
+        let Some(request) = job.send.provider.as_ref().filter(|_| job.is_charge()) else { return };
         let now_us = clock::mono_us();
         job.charged_us.set(Some(now_us));
         self.throttling.borrow_mut().sent(&request.account, now_us);
@@ -468,7 +468,7 @@ impl Link {
 
     /// Reports a throttled charge. Queries and refunds have other quotas.
     fn report_throttling(&self, job: &Job) {
-        if let Some((request, sent_us)) = job.send.service.as_ref().zip(job.charged_us.get())
+        if let Some((request, sent_us)) = job.send.provider.as_ref().zip(job.charged_us.get())
             && let Some(it) =
                 self.throttling.borrow_mut().throttled(&request.account, sent_us, clock::mono_us())
         {
@@ -492,7 +492,7 @@ impl Link {
         waiting.add(counted);
         let signed = self.pool.sign(send.priority, job.sign_by, move || {
             let asked = asked(&send)?;
-            Some(match &send.service.as_ref()?.grant {
+            Some(match &send.provider.as_ref()?.grant {
                 Some(wrapped) => grants::sign(&kek, &*adapter, asked, wrapped, &nonce),
                 None => adapter.request(&asked, host_time(), &nonce),
             })
@@ -663,8 +663,8 @@ impl Link {
 
 /// Converts an engine request for the adapter; `None` if it is not meant for a service.
 fn asked(send: &Send) -> Option<ServiceCall<'_>> {
-    let request = send.service.as_deref()?;
-    let ServiceRequest { account, total, begun_ms, out_trade_no, again, payer, .. } = request;
+    let request = send.provider.as_deref()?;
+    let ProviderRequest { account, total, begun_ms, out_trade_no, again, payer, .. } = request;
     let payer = payer.as_ref().and_then(|(method, scene, payer)| {
         PayerDetails::read(*method, *scene, payer.client_ip, &payer.content)
     });

@@ -6,7 +6,7 @@ use super::http::{Link, LinkEvent};
 use super::keyring::{Keyring, Published, Verdict};
 use super::sources::{Cause, Configured, Keys};
 use crate::channel::Unproven;
-use crate::engine::Verdicts;
+use crate::engine::KeyVerdicts;
 use crate::link::send_by::SendBy;
 use protocol::id::ShortText;
 use std::rc::Rc;
@@ -115,7 +115,7 @@ impl Link {
     }
 
     /// `told` are the verdicts that the engines have.
-    fn apply(&self, new: Published, told: &mut Option<Arc<Verdicts>>, is_overdue: bool) {
+    fn apply(&self, new: Published, told: &mut Option<Arc<KeyVerdicts>>, is_overdue: bool) {
         self.service.replace(new.adapter);
         self.proven.replace(new.proven);
         self.rotating.replace_with(|old| {
@@ -125,10 +125,10 @@ impl Link {
         if new.has_failed {
             self.tell(LinkEvent::KeysRefused);
         }
-        let is_news = |it: &Arc<Verdicts>| match &*told {
+        let is_news = |it: &Arc<KeyVerdicts>| match &*told {
             Some(old) => {
-                let signers =
-                    [it, old].map(|it| [&it.confirmed, &it.open, &it.rejected, &it.unsupported]);
+                let signers = [it, old]
+                    .map(|it| [&it.confirmed, &it.unchecked, &it.rejected, &it.unsupported]);
                 new.has_changed || signers[0] != signers[1]
             }
             None => new.is_tried || is_overdue && !it.confirmed.is_empty(),

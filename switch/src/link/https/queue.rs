@@ -130,7 +130,7 @@ impl Queue {
         }
         self.arrived.notify_last();
         self.filled.notify_one();
-        match job.send.service.as_ref().filter(|_| job.send.priority == Priority::Normal) {
+        match job.send.provider.as_ref().filter(|_| job.send.priority == Priority::Normal) {
             Some(request) => self.push_in_turn(request.mch_id, job),
             None => self.waiting.borrow_mut().push(job.send.priority, job),
         }

@@ -17,9 +17,9 @@ use crate::channel::{
 };
 use crate::channel::{Call, Loaded, Remark, Unproven};
 use crate::config::Access;
-use crate::engine::Verdicts;
+use crate::engine::KeyVerdicts;
 use crate::engine::input::{Evidence, Operation, OperationId};
-use crate::engine::output::{Payer, Priority, Send, ServiceRequest};
+use crate::engine::output::{Payer, Priority, ProviderRequest, Send};
 use crate::engine::payer::PayerDetails;
 use crate::link::send_by::SendBy;
 use crate::link::send_by::testing::{Machine, set_virtual_time};
@@ -295,7 +295,7 @@ fn request(priority: Priority, operation: Operation, sequence: u64, merchant: &s
     };
     let payer =
         Payer { client_ip: [0; 16], content: content("134567890123456789", "", &[]).into() };
-    let service = ServiceRequest {
+    let service = ProviderRequest {
         card: None,
         account: "1900000109/19".into(),
         grant: None,
@@ -322,7 +322,7 @@ fn request(priority: Priority, operation: Operation, sequence: u64, merchant: &s
     };
     let service = Some(Arc::new(service));
     let since_us = crate::clock::mono_us();
-    Send { channel: 1, operation, term: 1, since_us, priority, request, service }
+    Send { channel: 1, operation, term: 1, since_us, priority, request, provider: service }
 }
 
 struct World {
@@ -338,7 +338,7 @@ impl World {
         world
     }
 
-    async fn verdicts(&mut self) -> Arc<Verdicts> {
+    async fn verdicts(&mut self) -> Arc<KeyVerdicts> {
         loop {
             if let LinkEvent::Verdicts(verdicts) = self.news.recv().await.unwrap() {
                 return verdicts;
@@ -420,7 +420,7 @@ fn answers_come_back_and_connections_are_used_again() {
             world.ask(Operation::Query, ANSWERS);
             let (sequence, evidence) = world.heard().await;
             let success =
-                matches!(evidence, Evidence::Answered { status: ChannelStatus::Success, .. });
+                matches!(evidence, Evidence::Response { status: ChannelStatus::Success, .. });
             assert!(sequence == ANSWERS && success, "{evidence:?}");
         }
         assert_eq!(played.connections.load(Ordering::Relaxed), before + 1);
@@ -490,7 +490,7 @@ fn a_redirect_is_not_followed() {
         let (_, evidence) = world.heard().await;
         // At the redirect's target, the charge would succeed.
         let doubt =
-            matches!(evidence, Evidence::Answered { status: ChannelStatus::Unavailable, .. });
+            matches!(evidence, Evidence::Response { status: ChannelStatus::Unavailable, .. });
         assert!(doubt, "{evidence:?}");
     });
 }
@@ -508,7 +508,7 @@ fn a_query_is_sent_although_all_addresses_have_failed() {
                 break evidence;
             }
         };
-        assert!(matches!(evidence, Evidence::Answered { .. }), "{evidence:?}");
+        assert!(matches!(evidence, Evidence::Response { .. }), "{evidence:?}");
     });
 }
 
@@ -537,7 +537,7 @@ fn a_service_that_is_away_says_nothing_against_the_keys() {
     run(async {
         let (played, stranger) = (play().await, play().await);
         let verdicts = World::unconfirmed(&played, vec![stranger.access], 1).verdicts().await;
-        assert_eq!((verdicts.confirmed.len(), verdicts.open.len()), (0, 1));
+        assert_eq!((verdicts.confirmed.len(), verdicts.unchecked.len()), (0, 1));
     });
 }
 
@@ -567,7 +567,7 @@ async fn bulk_work_leaves_connections_to_charges_and_returns_what_waits() {
         heard.push(world.heard().await);
     }
     heard.sort_by_key(|(sequence, _)| *sequence != ANSWERS);
-    assert!(matches!(heard[0], (ANSWERS, Evidence::Answered { .. })), "{heard:?}");
+    assert!(matches!(heard[0], (ANSWERS, Evidence::Response { .. })), "{heard:?}");
     let is_returned = |it: &(u64, _)| matches!(it.1, Evidence::Throttled { by_provider: false });
     assert!(heard[1..].iter().all(is_returned), "{heard:?}");
 }
@@ -610,7 +610,7 @@ fn a_request_is_given_up_at_its_deadline_while_no_connection_is_free() {
         }
         assert!(matches!(world.heard().await, (LATE, Evidence::NotSentYet(_))));
         played.release.notify_one();
-        assert!(matches!(world.heard().await, (WAITS, Evidence::Answered { .. })), "not timed out");
+        assert!(matches!(world.heard().await, (WAITS, Evidence::Response { .. })), "not timed out");
     });
 }
 
@@ -638,7 +638,7 @@ fn what_never_left_counts_as_not_sent_and_another_address_is_tried() {
         let mut world = World::new(&played, vec![away, played.access.clone()], 1).await;
         world.ask(Operation::Charge, ANSWERS);
         let (_, evidence) = world.heard().await;
-        assert!(matches!(evidence, Evidence::Answered { .. }), "{evidence:?}");
+        assert!(matches!(evidence, Evidence::Response { .. }), "{evidence:?}");
     });
 }
 

@@ -380,13 +380,13 @@ impl Link {
     }
 
     fn watch_account(&self, send: &Send, code: ShortText, evidence: &mut Evidence) {
-        let (Some(service), Operation::Charge) = (&send.service, send.operation.operation) else {
+        let (Some(service), Operation::Charge) = (&send.provider, send.operation.operation) else {
             return;
         };
         if self.acquirer.blames_account(code.as_str()) {
             self.settings.state.blame_account(&service.account, service.mch_id, code);
             // A profile may give the code another reason, which the marker would replace.
-            if let Evidence::Answered { detail, .. } = evidence
+            if let Evidence::Response { detail, .. } = evidence
                 && *detail == Reason::ChannelDeclined.wire()
             {
                 *detail = Evidence::ACCOUNT_BLAMED;
@@ -465,7 +465,7 @@ impl Link {
 
     /// Keeps a line for the payment's story.
     fn remark(&self, send: &Send, words: &str) {
-        let Some(service) = &send.service else { return };
+        let Some(service) = &send.provider else { return };
         let (mch_id, out_trade_no) = (service.mch_id, service.out_trade_no);
         let (at_ms, text) = (clock::now().wall_us / 1_000, format!("{}: {words}", noun(send)));
         self.settings.state.keep(KeptRemark { mch_id, out_trade_no, at_ms, text }, true);

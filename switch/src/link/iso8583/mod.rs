@@ -116,7 +116,7 @@ impl CardLink {
         let now = Instant::now();
         let command = Command::Request(Box::new(send.clone()), self.hold.until(send));
         let is_taken = self.up.get() && self.commands.send(command).is_ok();
-        let is_first = send.service.as_ref().is_some_and(|service| !service.again);
+        let is_first = send.provider.as_ref().is_some_and(|service| !service.again);
         if is_taken && is_first && send.operation.operation != Operation::Reverse {
             let mut open = self.open.borrow_mut();
             while open.pop_front_if(|(since, _)| !self.is_in_time(*since)).is_some() {}

@@ -48,10 +48,10 @@ impl Outstanding {
     /// Otherwise it is a new message, because the host would only replay its response.
     pub(super) fn stamp(&self, send: &mut Send, fresh: impl FnOnce() -> (u32, u64)) {
         let open = self.reversals.get(&transaction(send)).and_then(|key| {
-            let service = self.find(key)?.service.as_ref()?;
+            let service = self.find(key)?.provider.as_ref()?;
             Some((service.card.as_ref()?.trace, service.begun_ms))
         });
-        if let Some(service) = send.service.as_mut().map(Arc::make_mut)
+        if let Some(service) = send.provider.as_mut().map(Arc::make_mut)
             && let Some(card) = &mut service.card
         {
             service.again = open.is_some();

@@ -137,7 +137,7 @@ impl Rig {
     async fn hears(&mut self, expected: &[&str]) {
         for expected in expected {
             let heard = match self.event().await {
-                Event::Evidence(id, Evidence::Answered { status, detail, .. }) => {
+                Event::Evidence(id, Evidence::Response { status, detail, .. }) => {
                     format!("{} {status:?} {detail}", id.sequence)
                 }
                 Event::Evidence(id, evidence) => format!("{} {evidence:?}", id.sequence),

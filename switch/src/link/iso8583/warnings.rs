@@ -60,7 +60,7 @@ fn card_channels(config: &Config) -> impl Iterator<Item = Channel<'_>> {
 }
 
 fn overlaps_other_cells(config: &Config, cards: &CardSection) -> bool {
-    config.cell.number() > 0 && cards.trace_range == TraceRange::ALL
+    config.cell.id() > 0 && cards.trace_range == TraceRange::ALL
 }
 
 /// One acquirer may have several addresses, so only different institution IDs rule it out.

@@ -24,7 +24,7 @@ pub(super) fn encode(send: &Send, out: &mut Vec<u8>) {
 }
 
 fn details(send: &Send) -> Option<Details<'_>> {
-    let asked = send.service.as_deref()?;
+    let asked = send.provider.as_deref()?;
     let &(method, scene, ref payer) = asked.payer.as_ref()?;
     let first = PayerDetails::read(method, scene, payer.client_ip, &payer.content)?;
     Some(Details {
@@ -40,7 +40,7 @@ fn details(send: &Send) -> Option<Details<'_>> {
 }
 
 fn reason(send: &Send) -> Option<RefundReason<'_>> {
-    let reason = send.service.as_deref()?.reason.as_deref()?;
+    let reason = send.provider.as_deref()?.reason.as_deref()?;
     (send.request.kind == kind::REFUND).then_some(RefundReason(reason))
 }
 
@@ -64,7 +64,7 @@ pub(super) fn evidence(kind: u8, body: &[u8], details: bool) -> Evidence {
         return Evidence::Offered { charge_no, offer: Arc::new(offer) };
     }
     let detail = without_markers(detail);
-    Evidence::Answered { status, detail, charge_no, amount, currency, channel_ref, discount: None }
+    Evidence::Response { status, detail, charge_no, amount, currency, channel_ref, discount: None }
 }
 
 /// Our adapters' markers can end a reversal early. On this wire they are merely unknown reasons.

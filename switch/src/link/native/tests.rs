@@ -13,7 +13,7 @@ use super::*;
 use crate::cluster::peer::PeerShared;
 use crate::config::Config;
 use crate::engine::input::{Evidence, Operation};
-use crate::engine::output::{Payer, ServiceRequest};
+use crate::engine::output::{Payer, ProviderRequest};
 use crate::link::send_by::testing::Machine;
 use crate::serve::testing::{Cluster, Node, eventually_async};
 use crate::tls::{ALPN_CHANNEL, Credentials};
@@ -39,7 +39,7 @@ fn charge(sequence: u64) -> Send {
     };
     let since_us = clock::mono_us();
     let priority = crate::engine::output::Priority::Normal;
-    Send { channel: 1, operation, term: 5, since_us, priority, request, service: None }
+    Send { channel: 1, operation, term: 5, since_us, priority, request, provider: None }
 }
 
 /// A channel that takes 16 KiB per stream unread.
@@ -211,7 +211,7 @@ fn details_follow_a_charge_that_stays_what_it_is() {
     let end = frame.len();
     assert!(Details::of(&frame[HEADER_LEN..]).is_none());
     let content = b"\x06notify\x05payer\x03POS\x01\x05store\x017"[..].into();
-    let service = ServiceRequest {
+    let service = ProviderRequest {
         card: None,
         account: "".into(),
         grant: None,
@@ -230,7 +230,7 @@ fn details_follow_a_charge_that_stays_what_it_is() {
         payer: Some((Method::QrCode, Scene::Pos, Arc::new(Payer { client_ip: [9; 16], content }))),
     };
     frame.clear();
-    frames::encode(&Send { service: Some(Arc::new(service)), ..charge(1) }, &mut frame);
+    frames::encode(&Send { provider: Some(Arc::new(service)), ..charge(1) }, &mut frame);
     let kinds = [Method::QrCode.wire(), Scene::Pos.wire()];
     let texts = b"\x01m\x02no\x05payer\x03POS\x01\x05store\x017";
     assert_eq!(frame[end..], [&kinds[..], &[9; 16], texts].concat());
@@ -244,7 +244,7 @@ fn details_follow_a_charge_that_stays_what_it_is() {
 #[test]
 fn a_reason_follows_a_refund_and_not_its_query() {
     let plain = charge(1);
-    let service = Arc::new(ServiceRequest {
+    let service = Arc::new(ProviderRequest {
         card: None,
         account: "".into(),
         grant: None,
@@ -267,7 +267,7 @@ fn a_reason_follows_a_refund_and_not_its_query() {
         let (request, mut frame) =
             (ChannelRequest { kind, refund_no, ..plain.request }, Vec::new());
         let service = Some(Arc::clone(&service));
-        frames::encode(&Send { request, service, ..charge(1) }, &mut frame);
+        frames::encode(&Send { request, provider: service, ..charge(1) }, &mut frame);
         assert_eq!(ChannelRequest::decode(kind, &frame[HEADER_LEN..]), Ok(request));
         assert_eq!(RefundReason::of(&frame[HEADER_LEN..]), told.map(RefundReason));
     }
@@ -289,7 +289,7 @@ fn only_a_pending_charge_at_a_channel_with_details_has_an_offer() {
         Offer { kind: OfferKind::QrCode, until_ms: 1, text: "code".into() }.encode(&mut body);
         match frames::evidence(kind, &body, details) {
             Evidence::Offered { offer, .. } => assert!(is_offered && offer.text == "code"),
-            Evidence::Answered { status: said, .. } => assert!(!is_offered && said == status),
+            Evidence::Response { status: said, .. } => assert!(!is_offered && said == status),
             other => panic!("{other:?}"),
         }
     }
@@ -304,7 +304,7 @@ fn a_provider_cannot_send_our_adapters_markers() {
         ChannelReply { kind, status, detail, charge_no, amount: 0, currency, channel_ref }
             .encode(&mut body);
         match frames::evidence(kind, &body, false) {
-            Evidence::Answered { detail, .. } => detail,
+            Evidence::Response { detail, .. } => detail,
             other => panic!("{other:?}"),
         }
     };

@@ -3,7 +3,7 @@
 use super::{NodeControl, later};
 use crate::admin::control::{Answer, ControlError};
 use crate::channel::AccountCall;
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::engine::signer;
 use crate::link::https::HttpLink;
 use crate::link::links::{AnyLink, Links};
@@ -39,7 +39,7 @@ impl NodeControl {
                 .unwrap_or_else(|_| Err("the outcome is unknown: no response in time".to_owned()))
                 .map_err(|why| {
                     ControlError::Rejected(
-                        Ground::ProviderRejected.because(format!("{field}: {why}")),
+                        RejectKind::ProviderRejected.because(format!("{field}: {why}")),
                     )
                 })?;
             if matches!(call, AccountCall::VerifyToken(_)) {

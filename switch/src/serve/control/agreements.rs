@@ -6,7 +6,7 @@ use crate::admin::control::{Answer, ControlError};
 use crate::admin::merchants::agreements::{AgreementRequest, AgreementResult};
 use crate::channel::alipay::agreement::{Agreement, Failure, Inquiry};
 use crate::channel::{AccountCall, alipay};
-use crate::engine::{Engine, SigningAttempt, Wanted};
+use crate::engine::{AgreementAttempt, Engine, HistoryKey};
 use crate::link::https::{HttpLink, grants};
 use crate::secret::Kek;
 use protocol::channel::order_digest;
@@ -20,9 +20,9 @@ impl NodeControl {
         let links = self.http_links.get().cloned().unwrap_or_default();
         let inquirer = Arc::new(Inquirer { links, kek: Arc::clone(&self.keys), request });
         later(async move {
-            let wanted = Wanted::Number(order_digest(&mch_id, &out_trade_no));
+            let wanted = HistoryKey::Digest(order_digest(&mch_id, &out_trade_no));
             let kind = alipay::SERVICE.kind;
-            let look = move |it: &Engine| it.signing_attempts(kind, &mch_id, &out_trade_no);
+            let look = move |it: &Engine| it.agreement_attempts(kind, &mch_id, &out_trade_no);
             // The HTTP API server has just found the payment, so only a new leader can lack it.
             let found = engines.look_with(shard, wanted, look).await?;
             let mut attempts = found.ok_or(ControlError::NoLeader)?;
@@ -47,7 +47,7 @@ struct Inquirer {
 impl Inquirer {
     /// Fails unless every attempt has a result. Each has its own task, so that neither another's
     /// failure nor the caller's timeout interrupts a cancellation.
-    async fn ask_all(self: Arc<Self>, attempts: Vec<SigningAttempt>) -> AgreementResult {
+    async fn ask_all(self: Arc<Self>, attempts: Vec<AgreementAttempt>) -> AgreementResult {
         let start = |attempt| tokio::spawn(timeout(TIMEOUT, Arc::clone(&self).ask(attempt)));
         let tasks = Vec::from_iter(attempts.into_iter().map(start));
         let mut all = Vec::new();
@@ -71,7 +71,7 @@ impl Inquirer {
         Err(Failure::Rejected(format!("no Alipay channel has the keys or token of {account}")))
     }
 
-    async fn ask(self: Arc<Self>, attempt: SigningAttempt) -> AgreementResult {
+    async fn ask(self: Arc<Self>, attempt: AgreementAttempt) -> AgreementResult {
         let AgreementRequest { mch_id, scene, cancels, .. } = &self.request;
         let mut inquiry = Inquiry::new(attempt.charge_no, scene, *cancels);
         inquiry.is_paid = attempt.is_paid;

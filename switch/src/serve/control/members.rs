@@ -9,7 +9,7 @@ use super::{NodeControl, refused, sites};
 use crate::admin::api::MemberProgress;
 use crate::admin::control::{Answer, ControlError};
 use crate::clock;
-use crate::engine::{Ground, Level};
+use crate::engine::{Level, RejectKind};
 use crate::queues::exchange::Item;
 use crate::replica::{By, ChangeError, Replica, Stage};
 
@@ -30,7 +30,7 @@ impl NodeControl {
                  SIGHUP",
                 self.site
             );
-            return refused(Ground::NoSite.because(text).into());
+            return refused(RejectKind::NoSite.because(text).into());
         }
         let table = self.cluster_view().reach();
         let done = if member { "the site is a member" } else { "the site is not a member" };
@@ -52,7 +52,7 @@ impl NodeControl {
         let levels = self.report().levels;
         if levels.in_force < Level::FORCED_REMOVALS {
             let text = format!("a switch needs format level 10, but {levels}");
-            return refused(Ground::Level.because(text).into());
+            return refused(RejectKind::Level.because(text).into());
         }
         self.step(operator, shard, move |replica, by| {
             progress(replica.seek_voters(voters, by), "the votes have moved")

@@ -116,8 +116,8 @@ impl NodeControl {
                 return Some(format!("shard {number} has reached engine.orders_max_per_shard"));
             }
             let channels = shard.engine.channels.iter();
-            let mut channels = channels.filter(|channel| routed.contains(&channel.number));
-            let takes = channels.any(|channel| channel.up && channel.misfit.is_none());
+            let mut channels = channels.filter(|channel| routed.contains(&channel.id));
+            let takes = channels.any(|channel| channel.up && channel.mismatch.is_none());
             (!takes && !is_planned).then(|| format!("shard {number} has no reachable channel"))
         })
     }

@@ -11,7 +11,7 @@ use crate::admin::cluster::RouteQuestion;
 use crate::admin::control::{Answer, ControlError};
 use crate::config::{Config, RouteSection};
 use crate::engine::Engine;
-use crate::engine::routing::{Candidate, Choice, Passed, Routes};
+use crate::engine::routing::{Candidate, Choice, Routes, SkipReason};
 use crate::metrics::Metrics;
 
 /// The routes in use, as status and readiness need them.
@@ -106,11 +106,11 @@ fn route(site: u16, choice: &Choice, engine: &Engine, metrics: &Metrics) -> Rout
         name: metrics.channel(it.channel).map(|known| known.name.clone()).unwrap_or_default(),
         wallet: engine.wallet(it.channel).map(|wallet| wallet.to_string()),
         share: choice.share(it),
-        why: it.passed.map(|passed| Passed::NAMES[passed.index()].to_owned()),
-        field: it.passed.and_then(Passed::field).map(str::to_owned),
-        breaker: it.passed.and_then(Passed::trip).map(Into::into),
+        why: it.skip_reason.map(|passed| SkipReason::NAMES[passed.index()].to_owned()),
+        field: it.skip_reason.and_then(SkipReason::field).map(str::to_owned),
+        breaker: it.skip_reason.and_then(SkipReason::trip).map(Into::into),
     };
-    let refusal = (!choice.is_taken()).then(|| choice.refusal());
+    let refusal = (!choice.has_channel()).then(|| choice.rejection());
     Route {
         site,
         rule: choice.rule,

@@ -66,13 +66,13 @@ impl NodeControl {
         for number in 1.. {
             let Some(channel) = metrics.channel(number) else { break };
             let engines = report.shards.iter().flat_map(|shard| &shard.engine.channels);
-            let engines = engines.filter(|c| c.number == number);
+            let engines = engines.filter(|c| c.id == number);
             channel.in_flight.set(engines.clone().map(|c| u64::from(c.in_flight)).sum());
             let is_routed = routed.contains(&number) && !self.has_no_accounts(number);
             let is_used = is_routed || engines.clone().any(|c| c.has_work);
             channel.unused.set((!is_used).into());
             channel.maintenance.set(report.is_in_maintenance(number).into());
-            channel.misfit.set(engines.clone().any(|c| c.misfit.is_some()).into());
+            channel.misfit.set(engines.clone().any(|c| c.mismatch.is_some()).into());
             channel.blocking.set(engines.clone().any(|c| c.is_blocking).into());
             if let Ok(mut accounts) = channel.failing_accounts.lock() {
                 let all = report.shards.iter().flat_map(|shard| &shard.engine.failing_accounts);
@@ -193,8 +193,8 @@ impl NodeControl {
                 .shards
                 .iter()
                 .flat_map(|shard| &shard.engine.channels)
-                .filter(|of| of.number == number)
-                .find_map(|of| of.misfit)
+                .filter(|of| of.id == number)
+                .find_map(|of| of.mismatch)
                 .map(|misfit| misfit.describe(number, &channel.name))
                 .unwrap_or_default(),
         });

@@ -20,7 +20,7 @@ use crate::bills::compare::sub_merchant;
 use crate::bookkeeper::changes;
 use crate::channel::wechatpay;
 use crate::engine::input::AdminCommand;
-use crate::engine::{Engine, LostEntry, RestoreWindow, Wanted};
+use crate::engine::{Engine, HistoryKey, LostEntry, RestoreWindow};
 use crate::inspect::engines::Engines;
 use crate::worker::Shared;
 
@@ -225,7 +225,7 @@ impl Search {
                 Some((engine.is_reported(channel, &copy)?, is_final))
             };
             if let Some((is_reported, is_final)) =
-                engines.look_with(shard, Wanted::Number(digest), look).await?
+                engines.look_with(shard, HistoryKey::Digest(digest), look).await?
             {
                 self.claimed.extend((is_reported && is_final).then(|| charge(channel, entry)));
                 return Ok(Some(is_reported));

@@ -180,7 +180,7 @@ impl Job<'_> {
         let newest = newest_checkpoint(&mut self.checkpoints, &self.settings, number);
         let newest = newest.map_err(Error::unavailable)?.filter(|(_, base)| base.index > since);
         let Some((engine, base)) = newest else { return Ok(()) };
-        let (through, payments) = (base.index, engine.left());
+        let (through, payments) = (base.index, engine.evicted_count());
         shard.checkpoint = store_checkpoint(&self.repository, engine)?;
         if payments > 0 {
             let query = RowQuery { shard: number, since, through, payments, from: 0 };

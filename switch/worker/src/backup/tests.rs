@@ -85,8 +85,8 @@ impl Fixture {
         config.log.segment_mib = 1;
         let stored = |blocks: &[Vec<u8>]| {
             let mut engine = replayed(&config, blocks);
-            engine.forget_settled();
-            engine.left()
+            engine.evict_all();
+            engine.evicted_count()
         };
         let is_useful =
             |all: &Vec<Vec<u8>>| (1..stored(all)).contains(&stored(&all[..all.len() / 2]));
@@ -165,9 +165,9 @@ impl Fixture {
         for sequence in 1..=expected.stats().orders {
             let row = history.state(0, sequence).unwrap().unwrap_or_default();
             let compare = |engine: &Engine| {
-                assert_eq!(engine.brought_along(sequence), expected.brought_along(sequence));
+                assert_eq!(engine.copy_for_record(sequence), expected.copy_for_record(sequence));
             };
-            assert!(engine.show(sequence, &row, compare), "payment {sequence} is lost");
+            assert!(engine.with_loaded(sequence, &row, compare), "payment {sequence} is lost");
         }
     }
 

@@ -45,7 +45,7 @@ impl Change {
         is_change(record, shard).then_some(())?;
         let mut line = format!("{{\"shard\":{shard},\"block\":{block},\"record\":{place},");
         if let Record::Decision(decision) = record
-            && let Some(of) = engine.line(decision.sequence, 0)
+            && let Some(of) = engine.book_record(decision.sequence, 0)
         {
             // Writing to a String cannot fail, and these numbers need no escapes.
             let _ = write!(
@@ -83,7 +83,7 @@ fn is_change(record: &Record<'_>, shard: u16) -> bool {
         | Record::SiteMember(_)
         | Record::ChannelMaintenance(_)
         | Record::ChannelDrain(_) => true,
-        Record::SentAgain { operator, .. } => !operator.as_bytes().is_empty(),
+        Record::Resent { operator, .. } => !operator.as_bytes().is_empty(),
         Record::RefundStart(start) => start.by.is_some(),
         Record::AccountPut(put) => put.mch_id.is_some() || shard == 0,
         // It changes nothing that the merchant or staff could notice.
@@ -110,7 +110,7 @@ fn is_change(record: &Record<'_>, shard: u16) -> bool {
         | Record::Doubt { .. }
         | Record::TradeEnd { .. }
         | Record::Delivered { .. }
-        | Record::Shut(_) => false,
+        | Record::Tombstone(_) => false,
     }
 }
 

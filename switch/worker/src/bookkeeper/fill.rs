@@ -68,8 +68,12 @@ pub(super) fn moor(site: &Site, shards: &mut [Shard], mark: &Mark) -> Result<(),
             continue;
         }
         let ledger = checkpoint(site, shard)?;
-        let fill =
-            Fill { since, through: ledger.base.index, settled: ledger.engine.left(), next: 0 };
+        let fill = Fill {
+            since,
+            through: ledger.base.index,
+            settled: ledger.engine.evicted_count(),
+            next: 0,
+        };
         if !files.is_empty() && !fill.is_possible(site, shard.number) {
             continue;
         }
@@ -163,8 +167,10 @@ fn fill_in_rows(site: &Site, shard: &mut Shard, read: &Rows) -> Result<(), Error
     for (sequence, state) in rows(&read.bytes) {
         let mut ledger = site.view.ledger(shard.number);
         let tags = ledger.tags_of(sequence);
-        let is_read = ledger.engine.show(sequence, state, |engine| {
-            lines.extend(engine.lines(sequence).map(|line| Line { tags: tags.clone(), ..line }));
+        let is_read = ledger.engine.with_loaded(sequence, state, |engine| {
+            lines.extend(
+                engine.book_records(sequence).map(|line| Line { tags: tags.clone(), ..line }),
+            );
         });
         if !is_read {
             return Err(Error::Row { shard: shard.number, sequence });

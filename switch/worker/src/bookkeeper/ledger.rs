@@ -73,7 +73,7 @@ impl Applied {
         if begin.is_marker() || begin.has_lost_content() {
             return None;
         }
-        let client_ip = begin.service.map_or([0; 16], |service| service.client_ip);
+        let client_ip = begin.provider.map_or([0; 16], |service| service.client_ip);
         let payer = PayerDetails::read(begin.method, begin.scene, client_ip, begin.content)?;
         let source = Source::of_payer(&payer, begin.device_hash);
         if source != Source::default() {
@@ -129,7 +129,7 @@ impl Ledger {
     fn take_lines(&mut self, Applied { ended, lines, .. }: &mut Applied) {
         ended.extend(self.engine.take_endings());
         ended.retain(|it| {
-            self.engine.line(it.sequence, it.ordinal).map(|line| lines.push(line)).is_some()
+            self.engine.book_record(it.sequence, it.ordinal).map(|line| lines.push(line)).is_some()
         });
         for (line, ended) in lines.iter_mut().zip(&*ended) {
             (line.tags, line.block) = (self.tags_of(ended.sequence), Some(self.base.index));
@@ -138,7 +138,9 @@ impl Ledger {
 
     /// The lines of a payment in memory, final or not, with the tags that memory has.
     pub(super) fn lines(&self, sequence: u64) -> impl Iterator<Item = Line> {
-        self.engine.lines(sequence).map(move |line| Line { tags: self.tags_of(sequence), ..line })
+        self.engine
+            .book_records(sequence)
+            .map(move |line| Line { tags: self.tags_of(sequence), ..line })
     }
 
     pub(super) fn open_lines(&self) -> impl Iterator<Item = Line> {
@@ -213,9 +215,9 @@ impl Ledger {
 
     /// Forgets settled payments, and the tags of old ones. All their lines must be booked.
     pub(super) fn evict(&mut self) {
-        self.engine.forget_settled();
+        self.engine.evict_all();
         let (engine, next) = (&self.engine, self.engine.next_sequence());
         self.tags.evict(|sequence| engine.is_unfinished(sequence));
-        self.evict_at = next + EVICT_AFTER.max(engine.held() / 4);
+        self.evict_at = next + EVICT_AFTER.max(engine.resident_count() / 4);
     }
 }

@@ -87,11 +87,11 @@ fn holds(site: &Site, shard: u16, line: &Line) -> Result<bool, Error> {
     let engine = &mut site.view.ledger(shard).engine;
     let Some(sequence) = engine.sequence_by_id(line.transaction_id) else { return Ok(false) };
     let unreadable = || Error::Row { shard, sequence };
-    let row = match engine.wants_payment(sequence) {
+    let row = match engine.needed_payment_read(sequence) {
         Some(_) => site.history.state(shard, sequence)?.ok_or_else(unreadable)?,
         None => Vec::new(),
     };
     let (bare, mut own) = (Line { tags: None, block: None, ..line.clone() }, None);
-    let look = |engine: &Engine| own = engine.line(sequence, line.ordinal);
-    engine.show(sequence, &row, look).then(|| own == Some(bare)).ok_or_else(unreadable)
+    let look = |engine: &Engine| own = engine.book_record(sequence, line.ordinal);
+    engine.with_loaded(sequence, &row, look).then(|| own == Some(bare)).ok_or_else(unreadable)
 }

@@ -358,7 +358,7 @@ fn is_doubled(site: &Site, ledger: &Ledger) -> bool {
 /// Brings the tags of a payment back into memory from its line, unless they are there.
 fn recall_tags(site: &Site, ledger: &mut Ledger, sequence: u64) -> Result<(), Error> {
     if ledger.tags_of(sequence).is_none()
-        && let Some(payment) = ledger.engine.line(sequence, 0)
+        && let Some(payment) = ledger.engine.book_record(sequence, 0)
         && let Some(tags) = booked_tags(site, ledger, &payment)?
     {
         ledger.recall_tags(sequence, tags);

@@ -128,7 +128,7 @@ fn facts(engine: &Engine, line: &Line, source: Source) -> Option<Payment> {
     Some(Payment {
         mch_id: line.mch_id,
         utc_offset_min: merchant.limits.utc_offset_min,
-        is_suspended: !merchant.status_now().pays(),
+        is_suspended: !merchant.status_now().allows_payments(),
         at_ms: line.at,
         amount: line.moved.try_into().ok()?,
         currency: line.currency,

@@ -11,7 +11,7 @@ use crate::metrics::alarms;
 
 /// Logs the alarm for operators. `config` is the path of the site's configuration.
 pub(super) fn tell(alarm: &Alarm, engine: &Engine, config: &Path) {
-    let names = engine.names(alarm.sequence);
+    let names = engine.order_key(alarm.sequence);
     let order = names.and_then(|(mch_id, number)| engine.order_view(mch_id, number));
     let command = names.map(|(mch_id, number)| {
         let (mch_id, number) = (mch_id.as_str(), number.as_str());

@@ -24,7 +24,7 @@ use super::WorkerSettings;
 use super::restore::{Restored, Whose, restore_all};
 use super::rows::{Gap, Rows};
 use crate::config::{Config, HISTORY};
-use crate::engine::{ApplyError, Engine, Now, Outputs, Slice, digest_of};
+use crate::engine::{ApplyError, CheckpointProgress, Engine, Now, Outputs, digest_of};
 use crate::replica::Base;
 
 /// The file that names the segment with which the next copy begins.
@@ -226,7 +226,9 @@ fn shards(
         let extent = history.extent(config.shard);
         let chain = start.as_ref().map_or(CHAIN_START, |start| start.base.chain);
         let engine = start.map_or_else(|| Engine::new(config), |start| start.engine);
-        if engine.left() > 0 && Gap::of(extent, engine.applied(), engine.left()).is_some() {
+        if engine.evicted_count() > 0
+            && Gap::of(extent, engine.applied(), engine.evicted_count()).is_some()
+        {
             return Err(CopyError::Foreign(engine.shard()));
         }
         shards.push(goal.map(|goal| Copied { engine, chain, goal, history: Arc::clone(history) }));
@@ -275,7 +277,7 @@ impl Copied {
         if self.chain != base.chain || self.engine.state_hash() != self.goal.engine.state_hash() {
             return Err(CopyError::Foreign(shard));
         }
-        if self.engine.level().forgets() {
+        if self.engine.level().evicts() {
             store_settled(&mut self.engine, &self.history)?.finish()?;
         }
         Ok(write_checkpoint(own, &self.engine, &base)?)
@@ -290,12 +292,12 @@ pub(crate) fn store_settled(
     let index = engine.begin_checkpoint(&mut |_| {});
     let history: Arc<dyn History> = disk.clone();
     let mut rows = Rows::new(&history, engine.shard(), index);
-    while engine.checkpoint_slice(SLICE, &mut |_| {}) != Slice::None {
+    while engine.checkpoint_slice(SLICE, &mut |_| {}) != CheckpointProgress::None {
         rows.add(engine.checkpoint_rows())?;
     }
     rows.write()?;
     engine.checkpoint_is_durable(Now::default());
-    engine.release(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() });
+    engine.evict(0, u32::MAX, Now { mono_us: u64::MAX, ..Now::default() });
     Ok(rows)
 }
 

@@ -159,7 +159,7 @@ mod tests {
             world.engine.swap_capacity(&mut capacity);
             for order in 0..200 {
                 world.pay(&format!("order-{order}"), 100);
-                world.settle();
+                world.run_until_idle();
             }
             world.out.sends.len()
         };

@@ -12,7 +12,7 @@ use crate::engine::input::{PayInput, Waiter};
 use crate::engine::mutation::Mutation;
 use crate::engine::output::Reply;
 use crate::engine::prefetch::prefetch;
-use crate::engine::{Ground, Input, NotDone, Now};
+use crate::engine::{AdminError, Input, Now, RejectKind};
 use crate::queues::exchange::{Batch, Item};
 
 /// Batches taken from the inbox between two polls of the log.
@@ -83,7 +83,11 @@ impl<D: Disk> Worker<D> {
                 Item::RaiseLevel(ticket, operator) => self.ask_for_level(*ticket, *operator),
                 _ => match (self.shards.get_mut(usize::from(*shard)), item.waiter()) {
                     (Some(shard), Some(waiter)) if shard.is_blocked(block_max) => {
-                        shard.out.replies.push(Reply::refusal(waiter, Code::Overloaded, retry_ms));
+                        shard.out.replies.push(Reply::rejection(
+                            waiter,
+                            Code::Overloaded,
+                            retry_ms,
+                        ));
                     }
                     (Some(shard), _) => shard.with_capacity(&mut self.capacity, |shard| {
                         route(shard, item, &batch.arena, self.alone, now);
@@ -98,7 +102,7 @@ impl<D: Disk> Worker<D> {
     fn is_known(&self, shard: u16, item: &Item) -> bool {
         let Item::Pay(pay, _) = item else { return false };
         self.shards.get(usize::from(shard)).is_some_and(|shard| {
-            shard.engine.knows(pay) || shard.parking.may_have_left(&pay.digest)
+            shard.engine.has_payment(pay) || shard.parking.may_have_left(&pay.digest)
         })
     }
 
@@ -111,9 +115,9 @@ impl<D: Disk> Worker<D> {
         // Two short loops: the processor overlaps the misses of a few hundred instructions only.
         for (shard, item) in items.clone() {
             match item {
-                Item::Pay(pay, _) => shard.engine.warm_key(&pay.digest),
+                Item::Pay(pay, _) => shard.engine.prefetch_key(&pay.digest),
                 Item::Input(Input::Evidence { operation, .. }) => {
-                    shard.engine.warm_order(operation.sequence)
+                    shard.engine.prefetch_order(operation.sequence)
                 }
                 _ => {}
             }
@@ -121,7 +125,7 @@ impl<D: Disk> Worker<D> {
         for (shard, item) in items {
             if let Item::Pay(pay, _) = item {
                 shard.parking.history.warm(&pay.digest);
-                shard.engine.warm_merchant(&pay.origin.mch_id);
+                shard.engine.prefetch_merchant(&pay.origin.mch_id);
             }
         }
     }
@@ -132,7 +136,7 @@ impl<D: Disk> Worker<D> {
 }
 
 pub(super) fn no_room(waiter: Waiter) -> Reply {
-    Reply::refusal(waiter, Code::StorageFull, STORAGE_RETRY_MS)
+    Reply::rejection(waiter, Code::StorageFull, STORAGE_RETRY_MS)
 }
 
 /// The waiter of a request that a full disk must refuse. Channel answers, events and operators'
@@ -173,11 +177,11 @@ fn route(shard: &mut Shard, item: &Item, arena: &[u8], alone: bool, now: Now) {
 
 fn transfer(shard: &mut Shard, ticket: u64, site: u16) {
     let answer = if !shard.replica.leads() {
-        Err(NotDone::Moved)
+        Err(AdminError::NotLeader)
     } else if shard.replica.transfer(u64::from(site)) {
         Ok(format!("transferring leadership of shard {} to site {site}", shard.replica.shard()))
     } else {
-        Err(Ground::Handover
+        Err(RejectKind::Handover
             .because(format!("site {site} cannot become the shard's leader now"))
             .into())
     };

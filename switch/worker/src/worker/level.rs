@@ -17,7 +17,7 @@ use super::rise::Due;
 use super::shard::Shard;
 use super::snapshot::Capabilities;
 use crate::config::LevelSettings;
-use crate::engine::{Done, Ground, Level, NotDone, Now};
+use crate::engine::{AdminError, AdminResult, Level, Now, RejectKind};
 use crate::queues::cluster_view::{ClusterView, Route, Urgency};
 use crate::replica::sites;
 
@@ -239,7 +239,7 @@ impl Levels {
     ///
     /// # Errors
     /// The answer, when there is nothing to wait for.
-    fn ask(&mut self, ticket: u64, operator: ShortText) -> Result<(), Done> {
+    fn ask(&mut self, ticket: u64, operator: ShortText) -> Result<(), AdminResult> {
         let Outlook { in_force, possible, .. } = self.outlook;
         if possible > in_force {
             let level = possible.number();
@@ -251,7 +251,7 @@ impl Levels {
         Err(if in_force == Level::NEWEST {
             Ok(text)
         } else {
-            Err(Ground::Level.because(text).into())
+            Err(RejectKind::Level.because(text).into())
         })
     }
 
@@ -259,12 +259,12 @@ impl Levels {
     fn answer(&mut self, first: &mut Shard) {
         let Outlook { in_force, possible, .. } = self.outlook;
         let answer = match first.replica.leads() {
-            false => Err(NotDone::Moved),
+            false => Err(AdminError::NotLeader),
             true if first.engine.level() > in_force => {
                 Ok(format!("format level {} is in force", first.engine.level().number()))
             }
             true if possible == in_force => {
-                Err(Ground::Level.because(self.outlook.to_string()).into())
+                Err(RejectKind::Level.because(self.outlook.to_string()).into())
             }
             true => return,
         };

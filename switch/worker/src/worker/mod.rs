@@ -101,7 +101,7 @@ use tracing::info;
 use crate::config::{Config, LevelSettings};
 use crate::engine::capacity::Capacity;
 use crate::engine::record::DecodeError;
-use crate::engine::{ApplyError, ChannelNames, EngineConfig, Input, Misfit, Now};
+use crate::engine::{ApplyError, ChannelMismatch, ChannelNames, EngineConfig, Input, Now};
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::{Exchange, Listen, OutBatch};
@@ -364,7 +364,7 @@ pub struct Worker<D: Disk = FileDisk> {
     /// Shard 0's channel names, as last passed to the other shards.
     channel_names: Arc<ChannelNames>,
     /// Channels whose configuration contradicts the log, as last logged.
-    misfits: Vec<(u16, Misfit)>,
+    misfits: Vec<(u16, ChannelMismatch)>,
     /// Accounts without keys, by channel, as last logged.
     missing_keys: BTreeSet<(u16, ShortText)>,
     limits: Limits,
@@ -561,8 +561,7 @@ impl<D: Disk> Worker<D> {
         }
         let mut more_leave = false;
         for shard in &mut self.shards {
-            more_leave |=
-                shard.engine.release(self.settings.recent_payments, RELEASED_PER_TURN, now);
+            more_leave |= shard.engine.evict(self.settings.recent_payments, RELEASED_PER_TURN, now);
         }
         self.backup_ages.run(&self.shards, &self.shared, now);
         self.release_log(now)?;
@@ -735,14 +734,14 @@ impl<D: Disk> Worker<D> {
         }
         self.channel_names = Arc::clone(names);
         for shard in others {
-            shard.engine.heed(names, now, &mut shard.out);
+            shard.engine.sync_channel_names(names, now, &mut shard.out);
         }
     }
 
     /// Tells the other shards which channels are drained in shard 0.
     fn share_drains(&mut self) {
         let Some((first, others)) = self.shards.split_first_mut() else { return };
-        others.iter_mut().for_each(|shard| shard.engine.heed_drains(&first.engine));
+        others.iter_mut().for_each(|shard| shard.engine.sync_drains(&first.engine));
     }
 
     /// Tells the engines whether a member is unreachable, and then which channels still respond.
@@ -750,7 +749,7 @@ impl<D: Disk> Worker<D> {
         let lacks_member = self.members() & !self.probes.live() != 0;
         self.shards.iter_mut().for_each(|shard| shard.engine.set_lacks_member(lacks_member, now));
         if lacks_member && let Some((first, others)) = self.shards.split_first_mut() {
-            others.iter_mut().for_each(|shard| shard.engine.share_responses(&mut first.engine));
+            others.iter_mut().for_each(|shard| shard.engine.sync_response_times(&mut first.engine));
         }
     }
 

@@ -30,7 +30,7 @@ use crate::engine::Input;
 use crate::engine::capacity::Capacity;
 use crate::engine::input::{AdminCommand, OrderInput, Origin, QueryRefundInput};
 use crate::engine::output::Reply;
-use crate::engine::{Ground, Now, Wanted, digest_of};
+use crate::engine::{HistoryKey, Now, RejectKind, digest_of};
 use crate::queues::exchange::{Exchange, Item};
 
 /// Requests of a shard that may wait in each lane; more are refused.
@@ -71,7 +71,7 @@ impl Lane {
 /// A shard's parked items, by the payment that they wait for.
 pub(super) struct Parking {
     pub(super) history: Arc<dyn History>,
-    parked: HashMap<Wanted, Vec<Parked>>,
+    parked: HashMap<HistoryKey, Vec<Parked>>,
     lanes: [Waiting; 2],
     /// Empty buffers for reuse.
     spare_lists: Vec<Vec<Parked>>,
@@ -85,7 +85,7 @@ struct Waiting {
     requests: usize,
     of_merchant: HashMap<MchId, usize>,
     /// Lookups not yet passed to a thread. The other lane may have served some of them.
-    fresh: VecDeque<Wanted>,
+    fresh: VecDeque<HistoryKey>,
 }
 
 impl Parking {
@@ -104,7 +104,7 @@ impl Parking {
         self.history.perhaps(digest)
     }
 
-    fn take(&mut self, wanted: &Wanted) -> Vec<Parked> {
+    fn take(&mut self, wanted: &HistoryKey) -> Vec<Parked> {
         let parked = self.parked.remove(wanted).unwrap_or_default();
         for (item, _) in &parked {
             if let Some(origin) = item.origin() {
@@ -115,7 +115,7 @@ impl Parking {
     }
 
     /// Queues a lookup. Those that nobody waits for would pile up in a stalled lane.
-    fn request(&mut self, lane: Lane, wanted: Wanted) {
+    fn request(&mut self, lane: Lane, wanted: HistoryKey) {
         let fresh = &mut self.lanes[lane as usize].fresh;
         if fresh.len() > 2 * self.parked.len() + LOOKUPS_MAX {
             let mut seen = HashSet::new();
@@ -125,7 +125,7 @@ impl Parking {
     }
 
     /// The next lookup that an item still waits for.
-    fn next_lookup(&mut self, lane: Lane) -> Option<Wanted> {
+    fn next_lookup(&mut self, lane: Lane) -> Option<HistoryKey> {
         let fresh = &mut self.lanes[lane as usize].fresh;
         std::iter::from_fn(|| fresh.pop_front()).find(|wanted| self.parked.contains_key(wanted))
     }
@@ -175,22 +175,24 @@ impl Shard {
         }
     }
 
-    fn wants(&self, item: &Item) -> Option<Wanted> {
+    fn wants(&self, item: &Item) -> Option<HistoryKey> {
         let engine = &self.engine;
         let perhaps = |digest: &[u8; 16]| self.parking.may_have_left(digest);
         let named = |origin: &Origin, order: &OrderRef, digest: &[u8; 16]| {
-            engine.wants(&origin.mch_id, (order, digest), perhaps)
+            engine.needed_read(&origin.mch_id, (order, digest), perhaps)
         };
         match item {
-            Item::InspectPayment(Wanted::Payment(sequence), _) => engine.wants_payment(*sequence),
-            Item::InspectPayment(wanted @ Wanted::Number(digest), _) => {
+            Item::InspectPayment(HistoryKey::Payment(sequence), _) => {
+                engine.needed_payment_read(*sequence)
+            }
+            Item::InspectPayment(wanted @ HistoryKey::Digest(digest), _) => {
                 perhaps(digest).then_some(*wanted)
             }
             // On a follower the engine refuses or ignores all other items.
             _ if !self.replica.leads() => None,
             Item::Pay(pay, _) => {
                 let number = (&pay.out_trade_no, &pay.digest);
-                engine.wants_number(&pay.origin.mch_id, number, perhaps)
+                engine.needed_order_read(&pay.origin.mch_id, number, perhaps)
             }
             Item::Input(Input::Query(of) | Input::Close(of) | Input::Reverse(of)) => {
                 named(&of.origin, &of.order, &of.digest)
@@ -200,26 +202,26 @@ impl Shard {
             Item::Input(Input::Share(of)) => named(&of.origin, &of.order, &of.digest),
             Item::Input(Input::QueryRefund(of)) => named(&of.origin, &of.order, &of.digest),
             Item::Input(Input::Evidence { operation, .. }) => {
-                engine.wants_payment(operation.sequence)
+                engine.needed_payment_read(operation.sequence)
             }
             Item::Input(Input::Admin(admin)) => match &admin.command {
-                AdminCommand::Weigh { mch_id, out_trade_no, .. }
+                AdminCommand::PreviewDecision { mch_id, out_trade_no, .. }
                 | AdminCommand::Claim { mch_id, out_trade_no }
                 | AdminCommand::Decide { mch_id, out_trade_no, .. } => {
                     let digest = order_digest(mch_id, out_trade_no);
-                    engine.wants_number(mch_id, (out_trade_no, &digest), perhaps)
+                    engine.needed_order_read(mch_id, (out_trade_no, &digest), perhaps)
                 }
-                AdminCommand::Returned(of) => {
+                AdminCommand::ExternalRefund(of) => {
                     let digest = order_digest(&of.mch_id, &of.out_trade_no);
-                    engine.wants_number(&of.mch_id, (&of.out_trade_no, &digest), perhaps)
+                    engine.needed_order_read(&of.mch_id, (&of.out_trade_no, &digest), perhaps)
                 }
                 AdminCommand::Act(of) => {
                     let digest = order_digest(&of.mch_id, &of.out_trade_no);
-                    engine.wants_number(&of.mch_id, (&of.out_trade_no, &digest), perhaps)
+                    engine.needed_order_read(&of.mch_id, (&of.out_trade_no, &digest), perhaps)
                 }
                 AdminCommand::Refund(of) => {
                     let digest = order_digest(&of.mch_id, &of.out_trade_no);
-                    engine.wants_number(&of.mch_id, (&of.out_trade_no, &digest), perhaps)
+                    engine.needed_order_read(&of.mch_id, (&of.out_trade_no, &digest), perhaps)
                 }
                 _ => None,
             },
@@ -227,11 +229,11 @@ impl Shard {
         }
     }
 
-    fn park(&mut self, wanted: Wanted, item: &Item, arena: &[u8], now: Now) {
+    fn park(&mut self, wanted: HistoryKey, item: &Item, arena: &[u8], now: Now) {
         let lane = Lane::of(item);
         if let Some(origin) = item.origin() {
             if !self.parking.lane(lane).has_room(lane, &origin.mch_id) {
-                let refusal = Reply::refusal(origin.waiter, Code::Overloaded, RETRY_MS);
+                let refusal = Reply::rejection(origin.waiter, Code::Overloaded, RETRY_MS);
                 return self.out.replies.push(refusal);
             }
             let is_query = matches!(item, Item::Input(Input::Query(_) | Input::QueryRefund(_)));
@@ -253,10 +255,10 @@ impl Shard {
 
     /// Resumes the items that waited for this lookup, whether or not it found a payment. Returns
     /// `false` if the row cannot be decoded.
-    fn go_on(&mut self, wanted: Wanted, row: Row, disk_full: bool, now: Now) -> bool {
+    fn go_on(&mut self, wanted: HistoryKey, row: Row, disk_full: bool, now: Now) -> bool {
         let leads = self.replica.leads();
         let (sequence, state) = row.unwrap_or_default();
-        if leads && !self.engine.recall(sequence, &state, now) {
+        if leads && !self.engine.load_payment(sequence, &state, now) {
             return false;
         }
         let mut parked = self.parking.take(&wanted);
@@ -264,12 +266,12 @@ impl Shard {
             match (&item, item.waiter()) {
                 (Item::InspectPayment(_, look), _) => {
                     if let Some(look) = look.take() {
-                        self.engine.show(sequence, &state, look);
+                        self.engine.with_loaded(sequence, &state, look);
                     }
                 }
                 (_, Some(waiter)) if !leads => self.refuse(waiter),
                 // The pay passed the full-disk check only because it might be a resend.
-                (Item::Pay(pay, _), Some(waiter)) if disk_full && !self.engine.knows(pay) => {
+                (Item::Pay(pay, _), Some(waiter)) if disk_full && !self.engine.has_payment(pay) => {
                     self.out.replies.push(feed::no_room(waiter));
                 }
                 _ => feed::handle(self, &item, &content, now),
@@ -296,17 +298,19 @@ impl Shard {
 
     /// Handles a failed lookup: the payment's state is unknown, and nothing was started. Returns
     /// whether any item stays parked.
-    fn fail(&mut self, wanted: Wanted) -> bool {
+    fn fail(&mut self, wanted: HistoryKey) -> bool {
         let mut kept = Vec::new();
         for (item, content) in self.parking.take(&wanted) {
             match (&item, item.waiter()) {
                 (_, Some(waiter)) => {
-                    self.out.replies.push(Reply::refusal(waiter, Code::Internal, 0));
+                    self.out.replies.push(Reply::rejection(waiter, Code::Internal, 0));
                 }
                 (Item::Input(Input::Evidence { .. }), _) => kept.push((item, content)),
                 (Item::Input(Input::Admin(admin)), _) => {
                     let why = "the payment cannot be read from the history".to_owned();
-                    self.out.admin.push((admin.ticket, Err(Ground::History.because(why).into())));
+                    self.out
+                        .admin
+                        .push((admin.ticket, Err(RejectKind::History.because(why).into())));
                 }
                 _ => {}
             }
@@ -346,8 +350,8 @@ pub(super) struct Lookup {
     at: usize,
     lane: Lane,
     shard: u16,
-    wanted: Wanted,
-    /// The engine's `stored_edition` when the lookup was requested.
+    wanted: HistoryKey,
+    /// The engine's `store_version` when the lookup was requested.
     edition: u64,
 }
 
@@ -361,8 +365,8 @@ impl Reading {
     fn read(&self, look: &Lookup) -> Result<Row, HistoryError> {
         let state = |sequence| self.0.state(look.shard, sequence).map(Option::unwrap_or_default);
         match look.wanted {
-            Wanted::Payment(sequence) => Ok(Some((sequence, state(sequence)?))),
-            Wanted::Number(digest) => {
+            HistoryKey::Payment(sequence) => Ok(Some((sequence, state(sequence)?))),
+            HistoryKey::Digest(digest) => {
                 let Some((shard, sequence)) = self.0.find(&digest)? else { return Ok(None) };
                 let state = state(sequence)?;
                 // The log with this payment was lost, and another payment has its sequence.
@@ -412,7 +416,7 @@ impl Readers {
             let Shard { parking, engine, .. } = &mut shards[*at];
             idle += 1;
             if let Some(wanted) = parking.next_lookup(lane) {
-                let (shard, edition) = (engine.shard(), engine.stored_edition());
+                let (shard, edition) = (engine.shard(), engine.store_version());
                 if (self.pending - before).is_multiple_of(BURST[lane as usize]) {
                     *reader = (*reader + 1) % self.queues.len();
                 }
@@ -432,7 +436,7 @@ impl Readers {
 pub(super) struct Lookups {
     lanes: [Readers; 2],
     /// Failed lookups, and when they are retried.
-    again: Vec<(usize, Wanted)>,
+    again: Vec<(usize, HistoryKey)>,
     again_us: u64,
     /// The last lookup failed, and the failure was logged.
     fails: bool,
@@ -494,7 +498,7 @@ impl Lookups {
                 // The other lane was quicker.
                 continue;
             }
-            if shard.engine.stored_edition() != look.edition {
+            if shard.engine.store_version() != look.edition {
                 shard.parking.request(look.lane, look.wanted);
                 continue;
             }
@@ -547,10 +551,10 @@ mod tests {
     #[test]
     fn a_stalled_lane_drops_the_lookups_that_the_other_has_served() {
         let mut parking = Parking::new(&history());
-        parking.parked.insert(Wanted::Payment(7), Vec::new());
-        (0..10_000).for_each(|n| parking.request(Lane::Queries, Wanted::Payment(n % 10)));
+        parking.parked.insert(HistoryKey::Payment(7), Vec::new());
+        (0..10_000).for_each(|n| parking.request(Lane::Queries, HistoryKey::Payment(n % 10)));
         assert!(parking.lane(Lane::Queries).fresh.len() < 2 * LOOKUPS_MAX);
-        assert_eq!(parking.next_lookup(Lane::Queries), Some(Wanted::Payment(7)));
+        assert_eq!(parking.next_lookup(Lane::Queries), Some(HistoryKey::Payment(7)));
     }
 
     #[test]
@@ -559,10 +563,10 @@ mod tests {
         let recovering = Recovering::new(&settings, None::<&storage::Checkpoints>).unwrap();
         let (mut shards, _) = recovering.finish(&history());
         for shard in &mut shards[..2] {
-            shard.parking.parked.extend((0..1_000).map(|n| (Wanted::Payment(n), Vec::new())));
+            shard.parking.parked.extend((0..1_000).map(|n| (HistoryKey::Payment(n), Vec::new())));
         }
-        shards[0].parking.lane(Lane::Queries).fresh.extend((0..1_000).map(Wanted::Payment));
-        shards[1].parking.lane(Lane::Queries).fresh.push_back(Wanted::Payment(1));
+        shards[0].parking.lane(Lane::Queries).fresh.extend((0..1_000).map(HistoryKey::Payment));
+        shards[1].parking.lane(Lane::Queries).fresh.push_back(HistoryKey::Payment(1));
         Lookups::here(&history()).lanes[Lane::Queries as usize].hand_in(&mut shards);
         assert_eq!(
             [0, 1].map(|at| shards[at].parking.lane(Lane::Queries).fresh.len()),

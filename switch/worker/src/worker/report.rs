@@ -16,7 +16,7 @@ use crate::engine::capacity::ChannelLoad;
 use crate::engine::output::AlarmKind;
 use crate::engine::settings::{Owner, Settings};
 use crate::engine::{
-    Drains, Engine, EngineConfig, Misfit, Namespace, Now, OpenBreakers, RestoreWindow,
+    ChannelMismatch, Drains, Engine, EngineConfig, Namespace, Now, OpenBreakers, RestoreWindow,
 };
 use crate::metrics::Metrics;
 use crate::metrics::alarms::Alarm;
@@ -77,7 +77,7 @@ impl Report {
     fn set_cluster_state(&mut self, first: &Engine, now: Now) {
         self.wall_ms = now.wall_us / 1000;
         self.drained = first.drained();
-        self.window = Arc::clone(first.window());
+        self.window = Arc::clone(first.restore_window());
         self.drained_channels = Arc::clone(first.drains());
         self.settings = first.settings(Owner::CLUSTER).cloned();
     }
@@ -176,7 +176,7 @@ impl<D: Disk> Worker<D> {
             for (channel, ended) in shard.engine.take_ended() {
                 self.shared.metrics.ended(channel, ended);
             }
-            for (channel, passed) in shard.engine.take_passed() {
+            for (channel, passed) in shard.engine.take_skip_counts() {
                 self.shared.metrics.passed(channel, passed);
             }
             for (channel, timeouts) in shard.engine.take_timeouts() {
@@ -249,11 +249,10 @@ impl<D: Disk> Worker<D> {
     fn traces_used(&self, now: Now) -> impl Iterator<Item = (Limit, u64, u64)> {
         let channels = self.settings.engines.first().into_iter().flat_map(|it| &it.channels);
         channels.filter_map(move |channel| {
-            let all =
-                self.shards.iter().filter_map(|it| it.engine.trace_usage(channel.number, now));
+            let all = self.shards.iter().filter_map(|it| it.engine.trace_usage(channel.id, now));
             // Shards have different ranges in the period of a change.
             let fullest = all.min_by_key(|it| it.purchases_max() as i64 - it.used as i64)?;
-            Some((Limit::TraceNumbers(channel.number), fullest.used, fullest.purchases_max()))
+            Some((Limit::TraceNumbers(channel.id), fullest.used, fullest.purchases_max()))
         })
     }
 
@@ -262,14 +261,13 @@ impl<D: Disk> Worker<D> {
         let missing = self.shards.iter_mut().flat_map(|shard| shard.engine.missing_keys(now));
         let known = std::mem::replace(&mut self.missing_keys, missing.collect());
         for channel in self.settings.engines.first().into_iter().flat_map(|it| &it.channels) {
-            let Some(service) = &channel.service else { continue };
+            let Some(service) = &channel.provider else { continue };
             let (name, keys) = (&channel.name, &service.keys);
             let engines = self.shards.iter().map(|shard| &shard.engine);
-            let rejected = crate::engine::Engine::dominant_rejection(engines, channel.number);
-            self.missing_keys.extend(rejected.map(|signer| (channel.number, signer)));
-            let mut missing =
-                self.missing_keys.iter().filter(|it| it.0 == channel.number).peekable();
-            if let Some(metrics) = self.shared.metrics.channel(channel.number) {
+            let rejected = crate::engine::Engine::dominant_rejection(engines, channel.id);
+            self.missing_keys.extend(rejected.map(|signer| (channel.id, signer)));
+            let mut missing = self.missing_keys.iter().filter(|it| it.0 == channel.id).peekable();
+            if let Some(metrics) = self.shared.metrics.channel(channel.id) {
                 if let Ok(mut accounts) = metrics.missing_accounts.lock() {
                     *accounts = missing.clone().map(|it| it.1.to_string()).collect();
                 }
@@ -332,7 +330,7 @@ impl<D: Disk> Worker<D> {
     }
 
     /// Logs which channels' configuration contradicts the log, when that changes.
-    fn say_misfits(&mut self, misfits: Vec<(u16, Misfit)>) {
+    fn say_misfits(&mut self, misfits: Vec<(u16, ChannelMismatch)>) {
         if misfits == self.misfits {
             return;
         }
@@ -358,7 +356,7 @@ fn used(report: &Report, engines: &[EngineConfig], metrics: &Metrics) -> Vec<(Li
     for (at, channel) in channels.iter().enumerate() {
         let in_flight = report.shards.iter().filter_map(|shard| shard.engine.channels.get(at));
         let fullest = in_flight.map(|of| of.in_flight).max().unwrap_or(0);
-        let limit = Limit::ChannelInFlight(channel.number);
+        let limit = Limit::ChannelInFlight(channel.id);
         all.push((limit, fullest.into(), channel.in_flight_max.into()));
     }
     let connections_max = metrics.connections_max.value();
@@ -373,9 +371,9 @@ fn used(report: &Report, engines: &[EngineConfig], metrics: &Metrics) -> Vec<(Li
 }
 
 /// The channels whose configuration contradicts some shard's log.
-fn misfits(report: &Report) -> Vec<(u16, Misfit)> {
+fn misfits(report: &Report) -> Vec<(u16, ChannelMismatch)> {
     let channels = report.shards.iter().flat_map(|shard| &shard.engine.channels);
-    let found = channels.filter_map(|channel| Some((channel.number, channel.misfit?)));
+    let found = channels.filter_map(|channel| Some((channel.id, channel.mismatch?)));
     let mut misfits: Vec<_> = found.collect();
     misfits.sort_by_key(|(number, _)| *number);
     misfits.dedup_by_key(|(number, _)| *number);

@@ -139,11 +139,11 @@ impl Shard {
         is_health_known: bool,
         now: Now,
     ) {
-        let (held, max) = (self.engine.held(), self.engine.held_max());
-        let fills = self.engine.level().forgets() && (stores_nothing || self.gap.is_some());
+        let (held, max) = (self.engine.resident_count(), self.engine.resident_max());
+        let fills = self.engine.level().evicts() && (stores_nothing || self.gap.is_some());
         // Unlike health, fitness cannot express that all sites lack the same thing.
         let serves = is_health_known || self.engine.has_all_keys() && !self.engine.lacks_host(now);
-        self.replica.set_fitness(match self.engine.fits() && serves {
+        self.replica.set_fitness(match self.engine.channels_match() && serves {
             _ if bad_disk || self.lapse.is_unfit() || fills && held >= max => Fitness::Unfit,
             _ if self.replica.has_wrong_clock() => Fitness::Unfit,
             false => Fitness::Partial,
@@ -270,7 +270,7 @@ impl Shard {
                     self.tap.push((index, term, block.clone()));
                     self.grown += (FRAME_HEADER_BYTES + block.len()) as u64;
                     let input = Input::Committed { index, term, block: &block };
-                    let forgot = self.engine.level().forgets();
+                    let forgot = self.engine.level().evicts();
                     self.handle(input, now)?;
                     self.note_applied(term);
                     self.newest.apply(index, &block, now);
@@ -280,7 +280,7 @@ impl Shard {
                         let previous = self.replica.chain_at(index - 1);
                         blocks.push(&Block { index, term, previous, chain, bytes: &block });
                     }
-                    if !forgot && self.engine.level().forgets() && self.engine.held() > 0 {
+                    if !forgot && self.engine.level().evicts() && self.engine.resident_count() > 0 {
                         // The checkpoint moves the payments of earlier levels to the history.
                         self.call_for_checkpoint();
                     }
@@ -369,7 +369,7 @@ impl Shard {
 }
 
 fn not_leader(waiter: Waiter, leader: u8) -> Reply {
-    let mut reply = Reply::refusal(waiter, Code::NotLeader, 0);
-    reply.body.hint(leader);
+    let mut reply = Reply::rejection(waiter, Code::NotLeader, 0);
+    reply.body.set_leader_hint(leader);
     reply
 }

@@ -4,7 +4,7 @@
 
 use super::{Person, check_operators, first, is_enforced, listed_operators, unlisted};
 use crate::api::{EnforceRequest, SiteState};
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::engine::settings::{Change, Kind, LISTED_STAFF, Owner, Settings};
 use crate::shared::approvals::{Moment, in_effect, pending};
 use crate::shared::request::{Json, Refusal, Routed};
@@ -41,7 +41,7 @@ pub(crate) async fn enforce(
     };
     let change = |now: &Settings| {
         if entries(now) != entries(&seen) {
-            return Err(Ground::StaffChanged.into());
+            return Err(RejectKind::StaffChanged.into());
         }
         check_operators(&now.with(&[policy()]), [author, operator]).map(|()| vec![policy()])
     };

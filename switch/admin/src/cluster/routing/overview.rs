@@ -7,7 +7,7 @@ use crate::api::{
 use crate::cluster::live::{Approvals, RECENT_S};
 use crate::config::RouteSection;
 use crate::engine::ALL_FAIL;
-use crate::engine::routing::{Candidate, Choice, Passed};
+use crate::engine::routing::{Candidate, Choice, SkipReason};
 use crate::shared::Site;
 use crate::shared::request::{Routed, json, wait};
 use axum::extract::State;
@@ -53,8 +53,8 @@ fn combine(
     let index = |at: usize| (at + 1 < rules.len()).then_some(at);
     let rules = rules.iter().enumerate().map(|(at, it)| {
         let obstacle = |channel| match usable.contains(&(at, channel)) {
-            true => failure_rate(channel, &all).map(|it| Passed::Unhealthy(it, None)),
-            false => Some(Passed::NoAccount),
+            true => failure_rate(channel, &all).map(|it| SkipReason::Unhealthy(it, None)),
+            false => Some(SkipReason::NoAccount),
         };
         rule(index(at), it, obstacle, &mut channels)
     });
@@ -128,7 +128,7 @@ fn failure_rate(number: u16, all: &[&Figures]) -> Option<u8> {
 fn rule(
     index: Option<usize>,
     of: &RouteSection,
-    obstacle: impl Fn(u16) -> Option<Passed>,
+    obstacle: impl Fn(u16) -> Option<SkipReason>,
     all: &mut [ChannelOverview],
 ) -> RuleOverview {
     let candidates = of.channels.iter().enumerate().map(|(place, &channel)| {
@@ -138,11 +138,12 @@ fn rule(
         Candidate {
             channel,
             weight,
-            passed: if is_open { obstacle(channel) } else { Some(Passed::Down) },
+            skip_reason: if is_open { obstacle(channel) } else { Some(SkipReason::Down) },
         }
     });
     let choice = Choice::new(index, candidates);
-    let is_open = |it: &&Candidate| matches!(it.passed, None | Some(Passed::Unhealthy(..)));
+    let is_open =
+        |it: &&Candidate| matches!(it.skip_reason, None | Some(SkipReason::Unhealthy(..)));
     let open: Vec<_> = choice.candidates().iter().filter(is_open).collect();
     if let [last] = open[..] {
         all.iter_mut().filter(|it| it.number == last.channel).for_each(|it| it.last_of.push(index));
@@ -151,9 +152,9 @@ fn rule(
         number: it.channel,
         weight: it.weight,
         share: choice.share(it),
-        why: match it.passed {
-            Some(Passed::NoAccount) => Some("unusable".to_owned()),
-            Some(Passed::Unhealthy(..)) => Some("unhealthy".to_owned()),
+        why: match it.skip_reason {
+            Some(SkipReason::NoAccount) => Some("unusable".to_owned()),
+            Some(SkipReason::Unhealthy(..)) => Some("unhealthy".to_owned()),
             _ => None,
         },
     };

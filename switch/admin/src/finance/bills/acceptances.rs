@@ -6,7 +6,7 @@ use crate::api::{AcceptBillRequest, AcceptedDay, BillAcceptance, BillId, BillSta
 use crate::auth::session::now_ms;
 use crate::engine::record::EDIT_ITEMS_MAX;
 use crate::engine::settings::{ACCEPTANCE_BYTES_MAX, Change, Kind, Owner, Setting, Settings};
-use crate::engine::{Ground, Rejection};
+use crate::engine::{RejectKind, Rejection};
 use crate::shared::request::{Json, Query, Refusal, Routed, json};
 use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
@@ -60,7 +60,9 @@ fn changes(settings: &Settings, new: &AcceptedDay) -> Result<Vec<Change>, Reject
     let change = encode(new);
     if let Some(known) = settings.get(Kind::Acceptance, change.setting().name).and_then(decode) {
         let by = known.accepted.by;
-        return Err(Ground::BillResolved.because(format!("{by} has already accepted {}", new.day)));
+        return Err(
+            RejectKind::BillResolved.because(format!("{by} has already accepted {}", new.day))
+        );
     }
     let mut bytes = settings.acceptance_bytes() + change.setting().bytes();
     let mut changes = vec![change];
@@ -97,7 +99,7 @@ pub(crate) async fn accept(
     Json(request): Json<AcceptBillRequest>,
 ) -> Routed {
     let note = parse_note(&request.note)
-        .map_err(|why| Ground::BillInvalid.because(format!("note: {why}")))?;
+        .map_err(|why| RejectKind::BillInvalid.because(format!("note: {why}")))?;
     let request = AcceptBillRequest { note, ..request };
     let BillId { service, account, day, .. } = &request.id;
     let done = format!("accepted {day} of {service} account {account}");
@@ -125,7 +127,7 @@ async fn commit(
     // A day that was accepted at an earlier level may be accepted again, which replicates it.
     if matches!(result.state, BillState::Matched | BillState::Unfinished) {
         let why = format!("nothing to accept: {day} has no differences and is not overdue");
-        return Err(Ground::BillResolved.because(why).into());
+        return Err(RejectKind::BillResolved.because(why).into());
     }
     let accepted = BillAcceptance { at_ms: now_ms(), by: person.to_string(), note };
     let new = AcceptedDay { service, account, day, fingerprint, accepted };

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::api::{BillDay, BillId, LINES_MAX, SiteState};
 use crate::control::ControlError;
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::finance::books::no_books;
 use crate::shared::request::{Query, Refusal, Routed, json, read_body_within};
 use crate::shared::{Context, Site};
@@ -65,7 +65,7 @@ async fn check_reconciles_here(site: &Arc<Context>, id: &BillId) -> Result<(), B
     let (all, sites) = (of_all_sites(site, search).await?, site.control.status().sites);
     if let Some(holder) = all.days.iter().find(is_same).map(|it| it.id.site) {
         let why = format!("site {holder} reconciles {account}: upload the bill there");
-        return Err(Ground::BillInvalid.because(why).into());
+        return Err(RejectKind::BillInvalid.because(why).into());
     }
     let is_witness = |id| sites.iter().any(|it| it.site == id && it.state == SiteState::Witness);
     match all.silent.iter().find(|it| !is_witness(it.site)) {

@@ -6,7 +6,7 @@
 use super::{AccountChange, effect, owner_of, requested_token, token_change};
 use crate::api::{AccountProposal, AccountRequest, Done, LINES_MAX, RejectAccountRequest};
 use crate::auth::session::now_ms;
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::engine::settings::{Change, Edit, Kind, Owner, Setting, Settings};
 use crate::shared::approvals::{Moment, PROPOSAL_LIFE, pending_text};
 use crate::shared::lists::collect;
@@ -126,7 +126,7 @@ impl<'a> Slot<'a> {
     }
 
     fn setting(&self, proposal: &Proposal) -> Result<Change, Refusal> {
-        let value = serde_json::to_string(proposal).map_err(|_| Ground::Internal)?;
+        let value = serde_json::to_string(proposal).map_err(|_| RejectKind::Internal)?;
         Ok(Change::set(Kind::AccountProposal, self.service.as_str(), &value, &proposal.token))
     }
 
@@ -143,10 +143,10 @@ impl<'a> Slot<'a> {
         let mut all = unlogged(self.site);
         let known = all.get(&self.owner).cloned().unwrap_or_default();
         if Proposal::find(&known, self.service) != self.unlogged {
-            return Err(Ground::Conflict.into());
+            return Err(RejectKind::Conflict.into());
         }
         if all.len() >= LINES_MAX && !change.removes() {
-            return Err(Ground::SettingsFull.because("too many proposals: reject some").into());
+            return Err(RejectKind::SettingsFull.because("too many proposals: reject some").into());
         }
         match known.with(&[change]) {
             changed if changed.is_empty() => all.remove(&self.owner),
@@ -173,7 +173,7 @@ impl<'a> Slot<'a> {
         };
         match self.commit(operator, self.edit(vec![self.setting(&proposal)?])).await {
             Ok(()) => self.change_unlogged(self.removal()).map(|()| true),
-            Err(refusal) if refusal.is(Ground::Level) => {
+            Err(refusal) if refusal.is(RejectKind::Level) => {
                 let proposal = Proposal { term: Some(now.term(self.owner)), ..proposal };
                 self.change_unlogged(self.setting(&proposal)?).map(|()| false)
             }
@@ -213,7 +213,7 @@ pub(crate) async fn propose(
         // The retry of an approval finds its account in effect.
         return match change.keeps_account() {
             true => Ok(change.respond(&change.describe(), false)),
-            false => Err(Ground::ProposalGone.into()),
+            false => Err(RejectKind::ProposalGone.into()),
         };
     }
     change.check_set()?;
@@ -245,9 +245,9 @@ pub(crate) async fn reject(
     let slot = Slot::read(&site, owner, service).await?;
     let current = wait(site.control.own_account(owner, service)).await?;
     let done = match slot.proposal() {
-        Some(it) if *it.account != *account => return Err(Ground::ProposalDiffers.into()),
+        Some(it) if *it.account != *account => return Err(RejectKind::ProposalDiffers.into()),
         Some(it) => format!("rejected {}'s proposal of {account:?}", it.operator),
-        None if current == account => return Err(Ground::AlreadyApproved.into()),
+        None if current == account => return Err(RejectKind::AlreadyApproved.into()),
         None => format!("no {service} account is proposed"),
     };
     slot.end(operator, slot.edit(Vec::new())).await?;

@@ -1,7 +1,7 @@
 //! Records that keys are proven, deletes expired proposals, and encrypts keys again.
 
 use super::{Account, snapshot, time_left};
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::engine::keys::{KeyStore, Slot, Version};
 use crate::engine::settings::{Edit, Owner, RewrappedKeys};
 use crate::metrics::ChannelMetrics;
@@ -76,7 +76,7 @@ impl Account<'_> {
             moves.push((Slot::Proposed, None));
         }
         match self.commit(ShortText::new(AUTHOR).unwrap_or_default(), self.edit(&moves)).await {
-            Err(refusal) if !refusal.is(Ground::Conflict) => Err(refusal),
+            Err(refusal) if !refusal.is(RejectKind::Conflict) => Err(refusal),
             _ => Ok(Self::read(self.site, self.kind, self.id.as_str())),
         }
     }
@@ -99,7 +99,7 @@ pub(crate) async fn rewrap(site: &Context, operator: ShortText) -> Result<bool, 
                 ..account.edit(&[(slot, Some(Version { wrapped, ..old }))])
             };
             match account.commit(operator, edit).await {
-                Err(refusal) if !refusal.is(Ground::Conflict) => return Err(refusal),
+                Err(refusal) if !refusal.is(RejectKind::Conflict) => return Err(refusal),
                 _ => began = began.or(Some(Instant::now())),
             }
         }

@@ -4,7 +4,7 @@
 //! is derived from the key-encryption key, the request and the time of issue.
 
 use super::{Plan, conflict, reused, revoked};
-use crate::engine::Ground;
+use crate::engine::RejectKind;
 use crate::engine::settings::stores::{self, Command, Error, Store};
 use crate::engine::settings::{Change, Kind, Settings};
 use crate::secret::Kek;
@@ -46,7 +46,7 @@ impl Stores<'_> {
             Store { name, created_ms: known.map_or(issued_ms, |it| it.created_ms), issued_ms };
         let secret = self.secrets(store, replaces).into_iter().next();
         let secret = secret.ok_or_else(|| {
-            conflict(Ground::Internal, "this site has no key-encryption key: check keys.kek")
+            conflict(RejectKind::Internal, "this site has no key-encryption key: check keys.kek")
         })?;
         let command = match replaces {
             None => Command::Create { name, hash: secret.hash() },
@@ -73,7 +73,8 @@ impl Stores<'_> {
 
     /// The first response, if the same request recently issued the current URL.
     fn replay(&self, store: Store<'_>, replaces: Option<u64>) -> Option<Value> {
-        let opens = |secret: &StoreSecret| stores::opened_by(self.seen, &secret.hash()).is_some();
+        let opens =
+            |secret: &StoreSecret| stores::find_by_secret(self.seen, &secret.hash()).is_some();
         let secret = self.secrets(store, replaces).into_iter().find(opens)?;
         (self.now_ms < store.issued_ms + REPLAY_MS).then(|| self.with_url(store, &secret))
     }

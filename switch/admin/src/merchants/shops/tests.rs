@@ -34,7 +34,7 @@ fn a_merchant_leaves_room_for_staff_and_can_always_revoke() {
     let mut seen = Settings::default();
     let last = (0..256).find_map(|at| {
         let (code, changes) = create_code(&seen, &at.to_string(), &terms).unwrap();
-        assert!(seen.room() >= RESERVED_BYTES);
+        assert!(seen.free_bytes() >= RESERVED_BYTES);
         let is_rejected = check_room(&seen, &changes).is_err();
         seen = seen.with(&changes);
         is_rejected.then_some(code)

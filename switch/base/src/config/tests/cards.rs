@@ -38,7 +38,7 @@ fn an_entry_states_its_hosts_contract() {
         let cards = channel.cards().unwrap();
         assert_eq!((channel.fence_on_cancel, cards.refunds, cards.period), expected);
         assert_eq!((channel.reply_timeout_us, channel.queryable), (30_000_000, false));
-        assert_eq!(format!("{:?}", config.routing().takes[1].currencies), "[EUR]");
+        assert_eq!(format!("{:?}", config.routing().filters[1].currencies), "[EUR]");
         let vault = &config.channels[1].cards.as_ref().unwrap().vault;
         assert_eq!(vault.key, Path::new("/etc/payswitch/vault.key"));
     }

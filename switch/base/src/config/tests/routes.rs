@@ -23,7 +23,7 @@ const NATIVE: &str = "kind = \"native\"";
 fn a_channel_has_its_products_wallet_and_prefixes_unless_the_file_names_others() {
     let text = good() + CODES;
     let routes = parse(&text).unwrap().routing();
-    let (rule, takes) = (&routes.rules[0], &routes.takes);
+    let (rule, takes) = (&routes.rules[0], &routes.filters);
     assert_eq!((&rule.scenes[..], &rule.weights[..]), (&[Scene::Pos][..], &[1, 0][..]));
     assert_eq!((takes[0].wallet, takes[1].wallet.unwrap().as_str()), (None, "wechatpay"));
     assert_eq!(takes[1].payer_prefixes, ["10", "11", "12", "13", "14", "15"]);
@@ -31,7 +31,7 @@ fn a_channel_has_its_products_wallet_and_prefixes_unless_the_file_names_others()
     let text = text
         .replace(PRODUCT, &format!("{PRODUCT}\nwallet = \"\"\npayer_prefixes = []"))
         .replace(NATIVE, &format!("{NATIVE}\ndetails = true\nwallet = \"ecny\""));
-    let takes = parse(&text).unwrap().routing().takes;
+    let takes = parse(&text).unwrap().routing().filters;
     assert_eq!((takes[0].wallet.unwrap().as_str(), takes[1].wallet), ("ecny", None));
     assert!(takes[1].payer_prefixes.is_empty());
 }
@@ -77,7 +77,7 @@ fn rules_make_the_default_route_optional() {
     for default in ["", "default_route = []"] {
         let fresh = parse(&text.replace("default_route = [1]", default)).unwrap();
         let reloaded = parse(&text).unwrap().with_routes_of(&fresh).unwrap();
-        assert!(reloaded.routing().otherwise.channels.is_empty());
+        assert!(reloaded.routing().default_route.channels.is_empty());
     }
 }
 
@@ -86,7 +86,7 @@ fn only_native_channels_are_simulated_and_only_for_listed_merchants() {
     let listed = "merchants = [\"drill-1\"]";
     let text = (good() + CODES + listed).replace(NATIVE, &format!("{NATIVE}\nsimulated = true"));
     let text = text.replace("default_route = [1]", "default_route = []");
-    assert!(parse(&text).unwrap().routing().takes[0].is_simulated);
+    assert!(parse(&text).unwrap().routing().filters[0].is_simulated);
     for (old, new, expected) in [
         (listed, "", "routes[0].channels: 1; allowed: a simulated"),
         ("default_route = []", "default_route = [1]", "default_route: 1; allowed: a simulated"),

@@ -442,7 +442,7 @@ fn a_refund_waits_for_a_key_change() {
         let call = ServiceCall { again, ..call(kind::REFUND) };
         let reply = signed(&CODE, &call, &refusal("40002", "isv.invalid-signature"));
         let evidence = reply.evidence(&call);
-        assert!(matches!(evidence, switch_contract::Evidence::TurnedAway { advice: Some(_) }));
+        assert!(matches!(evidence, switch_contract::Evidence::RetryLater { advice: Some(_) }));
     }
 }
 

@@ -12,7 +12,7 @@ const TABLES: &str = include_str!("../../../../../docs/cards/authorise.toml");
 fn of_authorisation(operation: Operation, kind: u8, again: bool) -> Send {
     let mut send = send(operation, 101, again);
     send.request.kind = kind;
-    Arc::make_mut(send.service.as_mut().unwrap()).card.as_mut().unwrap().authorised = Some(2_000);
+    Arc::make_mut(send.provider.as_mut().unwrap()).card.as_mut().unwrap().authorised = Some(2_000);
     send
 }
 
@@ -59,10 +59,10 @@ fn only_an_approved_capture_is_a_success() {
     let approval = heard(Charge, kind::AUTHORISE, false, "00");
     assert!(matches!(approval, Evidence::Authorised { amount: 1_250, .. }));
     let booked = heard(Refund, kind::CAPTURE, false, "00");
-    assert!(matches!(booked, Evidence::Answered { status: ChannelStatus::Success, .. }));
+    assert!(matches!(booked, Evidence::Response { status: ChannelStatus::Success, .. }));
     assert!(matches!(heard(Refund, kind::CAPTURE, true, "94"), Evidence::Duplicate));
     let void = heard(Reverse, kind::REVERSE, false, "00");
-    assert!(matches!(void, Evidence::Answered { status: ChannelStatus::NotFound, .. }));
+    assert!(matches!(void, Evidence::Response { status: ChannelStatus::NotFound, .. }));
 }
 
 #[test]

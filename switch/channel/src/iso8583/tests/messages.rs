@@ -63,7 +63,7 @@ fn only_advices_are_repeated_and_only_their_type_differs() {
 fn scene_and_vault_set_only_the_fields_that_the_profile_gives_them() {
     let (acquirer, mut purchase) = (acquirer(ASCII), send(Charge, 1, false));
     let (_, plain) = write(&acquirer, &purchase, CARD).unwrap();
-    Arc::make_mut(purchase.service.as_mut().unwrap()).scene = Scene::Recurring;
+    Arc::make_mut(purchase.provider.as_mut().unwrap()).scene = Scene::Recurring;
     let card = CARD.replace('}', r#", "fields": {"4": "1", "48": "3DS"}}"#);
     let (_, mut other) = write(&acquirer, &purchase, &card).unwrap();
     other.retain(|number, value| plain.get(number) != Some(value));
@@ -101,7 +101,7 @@ fn heard(
     changes: &[(u8, &str)],
 ) -> Option<(ChannelStatus, u16, i64, String)> {
     match evidence(ASCII, send, mti, changes)? {
-        Evidence::Answered { status, detail, amount, channel_ref, .. } => {
+        Evidence::Response { status, detail, amount, channel_ref, .. } => {
             Some((status, detail, amount, channel_ref.to_string()))
         }
         Evidence::Inconclusive { code } => Some((Unavailable, 0, 0, code.to_string())),
@@ -163,7 +163,7 @@ fn the_profile_decides_what_ends_a_repeat() {
     ] {
         for code in codes.split(' ') {
             let result = match evidence(profile, &send(operation, 1, true), mti, &[(39, code)]) {
-                Some(Evidence::Answered { status, amount, .. }) => Some((status, amount)),
+                Some(Evidence::Response { status, amount, .. }) => Some((status, amount)),
                 Some(Evidence::Duplicate) => None,
                 other => panic!("{mti} with {code}: {other:?}"),
             };
@@ -175,7 +175,7 @@ fn the_profile_decides_what_ends_a_repeat() {
 #[test]
 fn a_duplicate_proves_nothing_at_a_host_that_confirms_unmatched_reversals() {
     let response = |code| evidence(ASCII, &send(Reverse, 1, true), 430, &[(39, code)]);
-    assert!(matches!(response("00"), Some(Evidence::Answered { status: Reversed, .. })));
+    assert!(matches!(response("00"), Some(Evidence::Response { status: Reversed, .. })));
     assert!(matches!(response("94"), Some(Evidence::Inconclusive { .. })));
 }
 

@@ -327,7 +327,7 @@ fn a_refund_that_is_refused_for_now_is_turned_away_also_when_it_is_a_repeat() {
     ] {
         for again in [false, true] {
             let heard = evidence(kind::REFUND, again, &refusal);
-            assert!(matches!(heard, Evidence::TurnedAway { .. }), "{}: {heard:?}", refusal.body);
+            assert!(matches!(heard, Evidence::RetryLater { .. }), "{}: {heard:?}", refusal.body);
             assert_eq!(
                 heard.advice().map(|it| it.contains("top it up")),
                 needs_money.then_some(true)
@@ -336,7 +336,7 @@ fn a_refund_that_is_refused_for_now_is_turned_away_also_when_it_is_a_repeat() {
         let heard = evidence(kind::QUERY_REFUND, true, &refusal);
         assert!(match refusal.body.contains("SOMETHING_NEW") {
             true => matches!(heard, Evidence::Inconclusive { .. }),
-            false => matches!(heard, Evidence::Answered { status: ChannelStatus::Unavailable, .. }),
+            false => matches!(heard, Evidence::Response { status: ChannelStatus::Unavailable, .. }),
         });
     }
 }
@@ -359,7 +359,7 @@ fn a_charge_that_has_failed_needs_a_reversal_and_one_that_is_refused_needs_none(
     }
     let refused = |status, body| evidence(kind::CHARGE, false, &Recorded::signed(status, body));
     let heard = refused(403, r#"{"code":"NOT_ENOUGH"}"#);
-    assert!(matches!(heard, Evidence::Answered { status: ChannelStatus::Declined, .. }));
+    assert!(matches!(heard, Evidence::Response { status: ChannelStatus::Declined, .. }));
     assert!(matches!(refused(429, r#"{"code":"RATELIMIT_EXCEEDED"}"#), Evidence::NotSentYet(_)));
 }
 

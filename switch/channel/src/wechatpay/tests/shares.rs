@@ -111,7 +111,7 @@ fn an_unsettled_payment_or_a_rejected_key_delays_a_follow_up() {
         let reply = Recorded::signed(status, &body.to_string())
             .heard(|heard| adapter(&CODE).answer(&call, heard, NOW, &[0; 16]));
         match reply.evidence(&call) {
-            switch_contract::Evidence::TurnedAway { .. } => assert!(waits, "{body}"),
+            switch_contract::Evidence::RetryLater { .. } => assert!(waits, "{body}"),
             _ => assert_eq!((waits, reply.status), (false, Declined), "{body}"),
         }
     }

@@ -210,7 +210,7 @@ fn only_signed_responses_have_a_detail() {
     ] {
         let text = format!("result_code=SUCCESS {text}");
         let it = reply(asked(kind), &body(&text)).evidence(&asked(kind));
-        assert!(matches!(it, Evidence::Answered { detail, .. } if detail == expected), "{text}");
+        assert!(matches!(it, Evidence::Response { detail, .. } if detail == expected), "{text}");
         assert_eq!(reply(asked(kind), &failure(&format!("x {text}"))).detail, 0, "{text}");
     }
 }

@@ -1,19 +1,19 @@
-//! Restores a checkpoint. Every length, number and reference is checked, so that only a complete
-//! and unaltered checkpoint becomes a state.
+//! Restores a checkpoint. Every length, value and reference is validated, so that only a complete
+//! and unaltered checkpoint is accepted.
 
-use super::{CHUNK_BYTES_MAX, HEADER_LEN, Kind, MAGIC, SUMMED_LEN, sum_of};
+use super::{CHUNK_BYTES_MAX, HASHED_LEN, HEADER_LEN, Kind, MAGIC, chunk_hash};
 use crate::collections::NIL;
-use crate::merchant::{Merchant, Suspension, Temporary};
+use crate::merchant::{Merchant, Suspension, TemporaryLimits};
 use crate::order::{
     Attempt, AttemptState, CancelCause, Class, EarlierAttempt, FollowUp, FollowUpKind,
-    FollowUpLive, Live, Order, PayFlags, Purchase, kept_reason,
+    FollowUpLive, Live, Order, PayFlags, Purchase, stored_reason,
 };
-use crate::record::{Body, read_channel_name, read_limits, read_merchant, read_own_limits};
+use crate::record::{Body, read_channel_name, read_extra_limits, read_limits, read_merchant};
 use crate::settings::Settings;
-use crate::state::merchants::daily::{Daily, DailySum, Sum, Sums};
+use crate::state::merchants::daily::{DailySum, DailyTotals, Sum, Sums};
 use crate::state::orders::context::ContextFlags;
 use crate::state::{
-    AccountTexts, Accounts, Entry, Gcra, IDS_END, Ids, Replicated, State, Stored, Tombstone,
+    AccountNames, Accounts, Entry, Gcra, IDS_END, Ids, Replicated, State, Stored, Tombstone,
     Traces, UndeliveredEvent, Usage, oldest_held,
 };
 use crate::{ChannelNames, Drains, Engine, EngineConfig, Level, Namespace};
@@ -24,16 +24,16 @@ use protocol::money::Currency;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Transaction ids have fifteen digits for the sequence.
+/// Transaction IDs have fifteen digits for the payment's sequence.
 const PAYMENTS_MAX: u64 = 1_000_000_000_000_000;
 
-/// Why a checkpoint is refused. Nothing of it is used.
+/// Why a checkpoint is rejected. No part of a rejected checkpoint is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// A chunk without a header, or whose length differs from it.
+    /// A chunk has no valid header, or its length differs from that in the header.
     #[error("checkpoint chunk {chunk} is truncated, too long or malformed")]
     Chunk {
-        /// Chunk, counted from 0.
+        /// The chunk's index, from 0.
         chunk: u32,
     },
     /// A version that this program does not know.
@@ -42,22 +42,22 @@ pub enum RestoreError {
     /// A chunk of another shard, or with another log index than the earlier chunks.
     #[error("chunk {chunk} belongs to another checkpoint")]
     Foreign {
-        /// Chunk.
+        /// The chunk's index.
         chunk: u32,
     },
-    /// Its sum does not follow from the chunks before.
+    /// A chunk's index or hash does not continue the chain of the earlier chunks.
     #[error("checkpoint chunk {chunk} is corrupt or out of order")]
     Altered {
-        /// Chunk.
+        /// The chunk's index.
         chunk: u32,
     },
     /// An invalid item.
     #[error("checkpoint chunk {chunk} contains an unreadable entry")]
     Item {
-        /// Chunk.
+        /// The chunk's index.
         chunk: u32,
     },
-    /// The end came too early, or never.
+    /// The end chunk is missing, or came before all payments and merchants.
     #[error("the checkpoint is incomplete")]
     Incomplete,
 }
@@ -75,18 +75,18 @@ pub struct Restore {
     config: EngineConfig,
     state: Replicated,
     stage: Stage,
-    number: u32,
-    sum: [u8; 32],
+    index: u32,
+    hash: [u8; 32],
     merchants: u32,
-    /// The head's count of payments begun. Up to level 3 the checkpoint holds all of them.
+    /// The number of payments ever begun. Up to level 3 the checkpoint holds all of them.
     payments: u64,
-    /// The payments that the checkpoint holds, from level 4 on.
+    /// The sequences of the payments that the checkpoint holds, from level 4 on.
     open: BTreeSet<u64>,
 }
 
 /// The namespace in a checkpoint's first chunk, for readers that have no configuration.
 pub fn checkpoint_namespace(first_chunk: &[u8]) -> Option<Namespace> {
-    /// The length of a head at level 1.
+    /// The length in bytes of the head item at format level 1.
     const FIXED_LEN: usize = 44;
     let level = Level::known(Body(first_chunk.strip_prefix(&MAGIC)?).u16()?)?;
     if !level.has_namespace() {
@@ -96,23 +96,23 @@ pub fn checkpoint_namespace(first_chunk: &[u8]) -> Option<Namespace> {
 }
 
 impl Restore {
-    /// Nothing restored yet.
+    /// Creates an empty state that expects the first chunk.
     pub fn new(config: EngineConfig) -> Self {
         let (state, stage, open) = (Replicated::new(&config), Stage::Head, BTreeSet::new());
-        Self { config, state, stage, number: 0, sum: [0; 32], merchants: 0, payments: 0, open }
+        Self { config, state, stage, index: 0, hash: [0; 32], merchants: 0, payments: 0, open }
     }
 
-    /// Takes the next chunk.
+    /// Validates and loads the next chunk.
     ///
     /// # Errors
     /// [`RestoreError`]; all later calls fail too.
     pub fn chunk(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
-        let taken = self.take(chunk);
-        match taken {
-            Ok(()) => self.number += 1,
+        let result = self.load_chunk(chunk);
+        match result {
+            Ok(()) => self.index += 1,
             Err(_) => self.stage = Stage::Failed,
         }
-        taken
+        result
     }
 
     /// The shard being restored.
@@ -120,7 +120,7 @@ impl Restore {
         self.config.shard
     }
 
-    /// Whether the last chunk was taken.
+    /// Whether the last chunk has been loaded.
     pub fn is_complete(&self) -> bool {
         self.stage == Stage::Ended
     }
@@ -128,23 +128,23 @@ impl Restore {
     /// The restored engine.
     ///
     /// # Errors
-    /// [`RestoreError::Incomplete`] unless the last chunk was taken.
+    /// [`RestoreError::Incomplete`] unless the last chunk has been loaded.
     pub fn finish(self) -> Result<Engine, RestoreError> {
         self.is_complete().then_some(()).ok_or(RestoreError::Incomplete)?;
-        let stored = match self.state.level.forgets() {
+        let stored = match self.state.level.evicts() {
             true => Stored::all_but(self.open, self.payments + 1),
-            false => Stored::nothing(),
+            false => Stored::empty(),
         };
         let mut engine = Engine::with_state(self.config, State::new(self.state, stored));
-        engine.look_at_channels();
+        engine.recheck_channels();
         Ok(engine)
     }
 
-    fn take(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
-        let number = self.number;
+    fn load_chunk(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
+        let index = self.index;
         let (header, body) =
-            chunk.split_first_chunk::<HEADER_LEN>().ok_or(RestoreError::Chunk { chunk: number })?;
-        let mut fields = Body(&header[..SUMMED_LEN]);
+            chunk.split_first_chunk::<HEADER_LEN>().ok_or(RestoreError::Chunk { chunk: index })?;
+        let mut fields = Body(&header[..HASHED_LEN]);
         let read = (|| {
             let magic = fields.array::<4>()?;
             let version = fields.u16()?;
@@ -156,57 +156,57 @@ impl Restore {
                 .then_some((version, kind, zero, shard, zeros, nth, applied, bytes, items))
         })();
         let Some((version, kind, zero, shard, zeros, nth, applied, bytes, items)) = read else {
-            return Err(RestoreError::Chunk { chunk: number });
+            return Err(RestoreError::Chunk { chunk: index });
         };
         let level = Level::known(version).ok_or(RestoreError::Version(version))?;
         if bytes as usize != body.len() || chunk.len() > CHUNK_BYTES_MAX || zero != 0 || zeros != 0
         {
-            return Err(RestoreError::Chunk { chunk: number });
+            return Err(RestoreError::Chunk { chunk: index });
         }
         let first = self.stage == Stage::Head;
         let follows = (level, applied) == (self.state.level, self.state.applied);
         if shard != self.config.shard || !first && !follows {
-            return Err(RestoreError::Foreign { chunk: number });
+            return Err(RestoreError::Foreign { chunk: index });
         }
-        let sum = sum_of(&self.sum, chunk);
-        if nth != number || sum != header[SUMMED_LEN..] {
-            return Err(RestoreError::Altered { chunk: number });
+        let hash = chunk_hash(&self.hash, chunk);
+        if nth != index || hash != header[HASHED_LEN..] {
+            return Err(RestoreError::Altered { chunk: index });
         }
-        (self.sum, self.state.applied, self.state.level) = (sum, applied, level);
+        (self.hash, self.state.applied, self.state.level) = (hash, applied, level);
         self.state.last_suspension = applied;
-        self.items(kind, items, body)
+        self.read_items(kind, items, body)
     }
 
-    fn items(&mut self, kind: u8, items: u32, body: &[u8]) -> Result<(), RestoreError> {
-        let bad = RestoreError::Item { chunk: self.number };
+    fn read_items(&mut self, kind: u8, items: u32, body: &[u8]) -> Result<(), RestoreError> {
+        let bad = RestoreError::Item { chunk: self.index };
         let mut b = Body(body);
-        let known = |of: Kind| kind == of as u8;
+        let is_kind = |of: Kind| kind == of as u8;
         let mut each = |this: &mut Self, read: fn(&mut Self, &mut Body<'_>) -> Option<()>| {
             (0..items).try_for_each(|_| read(this, &mut b)).ok_or(bad)
         };
         match self.stage {
-            Stage::Head if known(Kind::Head) && items == 1 => {
-                each(self, Self::head)?;
+            Stage::Head if is_kind(Kind::Head) && items == 1 => {
+                each(self, Self::read_head)?;
                 self.stage = Stage::Items;
             }
-            Stage::Items if known(Kind::Window) && self.state.level >= Level::WINDOWS => {
+            Stage::Items if is_kind(Kind::Window) && self.state.level >= Level::WINDOWS => {
                 each(self, |this, b| this.state.read_window(b))?
             }
-            Stage::Items if known(Kind::Keys) && self.state.level >= Level::PROVIDER_KEYS => {
+            Stage::Items if is_kind(Kind::Keys) && self.state.level >= Level::PROVIDER_KEYS => {
                 each(self, |this, b| this.state.keys.read_account(b))?
             }
-            Stage::Items if known(Kind::Merchants) => each(self, Self::merchant)?,
-            Stage::Items if known(Kind::Shut) => each(self, Self::shut)?,
-            Stage::Items if known(Kind::Payments) => each(self, Self::payment)?,
-            Stage::Items if known(Kind::GivenUp) => each(self, Self::given_up)?,
-            Stage::Items if known(Kind::End) && items == 0 => {
+            Stage::Items if is_kind(Kind::Merchants) => each(self, Self::merchant)?,
+            Stage::Items if is_kind(Kind::Tombstones) => each(self, Self::tombstone)?,
+            Stage::Items if is_kind(Kind::Payments) => each(self, Self::payment)?,
+            Stage::Items if is_kind(Kind::GivenUp) => each(self, Self::given_up)?,
+            Stage::Items if is_kind(Kind::End) && items == 0 => {
                 let merchants = self.state.merchants.entries().len();
                 if self.state.orders.committed - 1 != self.payments
                     || merchants != self.merchants as usize
                 {
                     return Err(RestoreError::Incomplete);
                 }
-                self.state.outbox.restored();
+                self.state.outbox.finish_restore();
                 self.stage = Stage::Ended;
             }
             _ => return Err(bad),
@@ -214,7 +214,7 @@ impl Restore {
         if b.0.is_empty() { Ok(()) } else { Err(bad) }
     }
 
-    fn head(&mut self, b: &mut Body<'_>) -> Option<()> {
+    fn read_head(&mut self, b: &mut Body<'_>) -> Option<()> {
         self.payments = b.u64().filter(|payments| *payments < PAYMENTS_MAX)?;
         self.merchants = b.u32()?;
         let counters = &mut self.state.counters;
@@ -241,8 +241,8 @@ impl Restore {
             }
             self.state.names = Arc::new(names);
         }
-        if self.state.level.names_accounts() {
-            self.state.accounts_of_all = read_accounts(b)?;
+        if self.state.level.has_accounts() {
+            self.state.default_accounts = read_accounts(b)?;
         }
         if self.state.level.survives_restores() {
             self.state.ids = Ids::read(b)?;
@@ -253,20 +253,20 @@ impl Restore {
         if self.state.level.dates_unlisted_losses() {
             Arc::make_mut(&mut self.state.restore).unlisted_from_ms = b.u64()?;
         }
-        if self.state.level.takes_cards() {
+        if self.state.level.has_cards() {
             self.state.traces = Traces::read(self.state.level, b)?;
         }
         if self.state.level.has_settings() {
             self.state.settings = Settings::read(b)?;
         }
-        if self.state.level.forgets() {
+        if self.state.level.evicts() {
             self.state.orders.begin_at(self.payments + 1);
         }
         Some(())
     }
 
     fn merchant(&mut self, b: &mut Body<'_>) -> Option<()> {
-        let by_currency = self.state.level.tells_currencies_apart();
+        let by_currency = self.state.level.has_currency_limits();
         let mut merchant = read_merchant(b)?;
         if by_currency {
             read_temporary(b, &mut merchant)?;
@@ -276,19 +276,19 @@ impl Restore {
             }
         } else if b.flag()? {
             let limits = std::mem::replace(&mut merchant.limits, read_limits(b)?);
-            merchant.temporary.push(Temporary { until_ms: b.u64()?, limits });
+            merchant.temporary.push(TemporaryLimits { until_ms: b.u64()?, limits });
         }
         let applied = Usage {
             pay: Gcra { tat_ns: b.u64()? },
             refund: Gcra { tat_ns: b.u64()? },
             daily: if by_currency {
-                Daily::ByCurrency(read_sums(b)?)
+                DailyTotals::ByCurrency(read_sums(b)?)
             } else {
-                Daily::OfAll(DailySum { day: b.u64()?, sum: b.i64()? })
+                DailyTotals::Combined(DailySum { day: b.u64()?, sum: b.i64()? })
             },
         };
         let mut entry = Entry::restored(merchant, applied);
-        if self.state.level.names_accounts() {
+        if self.state.level.has_accounts() {
             entry.accounts = read_accounts(b)?;
         }
         if self.state.level.has_settings() {
@@ -297,23 +297,23 @@ impl Restore {
         self.state.merchants.add(entry)
     }
 
-    fn shut(&mut self, b: &mut Body<'_>) -> Option<()> {
+    fn tombstone(&mut self, b: &mut Body<'_>) -> Option<()> {
         let digest = b.array()?;
-        let number = Tombstone {
+        let tombstone = Tombstone {
             merchant: b.u32()?,
             signed_ms: b.u64()?,
             since_ms: b.u64()?,
             until_ms: b.u64()?,
         };
-        let sound = (number.merchant as usize) < self.state.merchants.entries().len()
+        let valid = (tombstone.merchant as usize) < self.state.merchants.entries().len()
             && self.state.tombstones.last().is_none_or(|last| *last < digest)
-            && self.state.orders.held() == 0;
-        sound.then(|| self.state.tombstones.put(digest, number))
+            && self.state.orders.resident_count() == 0;
+        valid.then(|| self.state.tombstones.put(digest, tombstone))
     }
 
     fn payment(&mut self, b: &mut Body<'_>) -> Option<()> {
         let level = self.state.level;
-        if level.forgets() {
+        if level.evicts() {
             let sequence = b.u64()?;
             let follows = self.open.last().is_none_or(|last| *last < sequence);
             (follows && (1..=self.payments).contains(&sequence)).then_some(())?;
@@ -332,10 +332,10 @@ impl Restore {
         let order = self.state.orders.committed(payment)?;
         let refunds = self.state.committed_refunds(payment);
         let event = read_event(b, payment, order, &refunds, self.state.level)?;
-        let sound = self.state.level.lists_given_up_events()
-            && (1..=order.events).contains(&event.number)
+        let valid = self.state.level.lists_given_up_events()
+            && (1..=order.events).contains(&event.ordinal)
             && self.state.outbox.restore_given_up(event);
-        sound.then_some(())
+        valid.then_some(())
     }
 }
 
@@ -349,13 +349,13 @@ impl Replicated {
     ) -> Option<()> {
         let mut order = read_order(b, level)?;
         let marker = if order.is_marker() { Some(read_marker(b, level)?) } else { None };
-        let known = self.merchants.entries().len();
-        let sound = (order.merchant as usize) < known
+        let merchant_count = self.merchants.entries().len();
+        let valid = (order.merchant as usize) < merchant_count
             && order.amount > 0
             && order.refunded >= 0
             && order.reserved >= 0;
         let (orders, accounts) = (&mut self.orders, &mut self.accounts);
-        if !sound || orders.find(&order.digest, order.merchant, &order.out_trade_no).is_some() {
+        if !valid || orders.find(&order.digest, order.merchant, &order.out_trade_no).is_some() {
             return None;
         }
         let attempts = b.u8().filter(|count| *count > 0)?;
@@ -371,7 +371,7 @@ impl Replicated {
         if let Some(offer) = offer {
             self.offers.insert(sequence, offer);
         }
-        if order.refunded.checked_add(order.reserved)? > order.counted() {
+        if order.refunded.checked_add(order.reserved)? > order.effective_amount() {
             return None;
         }
         let events = order.events;
@@ -382,7 +382,7 @@ impl Replicated {
         let has_traces = purchase.is_some();
         orders.purchases.extend(purchase.map(|purchase| (sequence, purchase)));
         orders.read_context(b, sequence)?;
-        let mut places = Vec::new();
+        let mut slots = Vec::new();
         for _ in 0..b.u16()? {
             let mut refund = read_refund(b, sequence, level)?;
             if has_traces {
@@ -392,15 +392,15 @@ impl Replicated {
                 return None;
             }
             // Ordinals end at 255, and the count of the merchant's refunds is an ordinal too.
-            if places.len() >= usize::from(u8::MAX) {
+            if slots.len() >= usize::from(u8::MAX) {
                 return None;
             }
-            places.push(orders.add_refund(refund));
+            slots.push(orders.add_refund(refund));
         }
-        orders.settle_busy(sequence);
+        orders.update_busy(sequence);
         for _ in 0..b.u16()? {
-            let event = read_event(b, sequence, &orders[sequence], &places, level)?;
-            if !(oldest_held(events)..=events).contains(&event.number)
+            let event = read_event(b, sequence, &orders[sequence], &slots, level)?;
+            if !(oldest_held(events)..=events).contains(&event.ordinal)
                 || !self.outbox.restore(event)
             {
                 return None;
@@ -411,11 +411,11 @@ impl Replicated {
 }
 
 fn read_temporary(b: &mut Body<'_>, merchant: &mut Merchant) -> Option<()> {
-    read_own_limits(b, &mut merchant.limits)?;
+    read_extra_limits(b, &mut merchant.limits)?;
     for _ in 0..b.u8()? {
         let (until_ms, mut limits) = (b.u64()?, read_limits(b)?);
-        read_own_limits(b, &mut limits)?;
-        merchant.temporary.push(Temporary { until_ms, limits });
+        read_extra_limits(b, &mut limits)?;
+        merchant.temporary.push(TemporaryLimits { until_ms, limits });
     }
     Some(())
 }
@@ -485,7 +485,7 @@ fn read_attempt(
     b: &mut Body<'_>,
     ordinal: u8,
     level: Level,
-    accounts: &mut AccountTexts,
+    accounts: &mut AccountNames,
 ) -> Option<(Attempt, Option<Arc<Offer>>, Option<Purchase>)> {
     let (state, class) = (AttemptState::from_wire(b.u8()?)?, Class::from_wire(b.u8()?)?);
     let flags = b.u8()?;
@@ -503,14 +503,14 @@ fn read_attempt(
         channel_ref: b.short()?,
         ordinal,
     };
-    if level.dates_attempts() {
+    if level.has_attempt_times() {
         (attempt.began_ms, attempt.charged) = (b.u64()?, b.i64()?);
         let account = b.account()?;
-        (account.is_empty() || level.names_accounts()).then_some(())?;
-        attempt.account = accounts.place(account);
+        (account.is_empty() || level.has_accounts()).then_some(())?;
+        attempt.account = accounts.intern(account);
     }
     let offer = if flags & 4 != 0 && level.keeps_offers() { Some(b.offer()?) } else { None };
-    let purchase = match flags & 16 != 0 && level.takes_cards() {
+    let purchase = match flags & 16 != 0 && level.has_cards() {
         true => Some(Purchase { trace: b.trace()?, token: b.token()?.into() }),
         false => None,
     };
@@ -542,13 +542,13 @@ fn read_refund(b: &mut Body<'_>, sequence: u64, level: Level) -> Option<FollowUp
         proposed: false,
         live: FollowUpLive::NONE,
     };
-    if level.keeps_what_moved() {
+    if level.keeps_moved_amount() {
         let byte = b.u8()?;
         refund.is_restored = level.marks_restored_follow_ups() && byte >> 7 == 1;
         refund.class = Class::from_wire(byte ^ u8::from(refund.is_restored) << 7)?;
     }
     if level.keeps_texts() {
-        refund.reason_text = kept_reason(b.reason_text()?);
+        refund.reason_text = stored_reason(b.reason_text()?);
     }
     if refund.kind == FollowUpKind::Share {
         refund.receiver = Some(b.receiver()?.into());
@@ -569,9 +569,9 @@ fn read_event(
         nth => Some(*refunds.get(usize::from(nth) - 1)?),
     };
     let (state, refund_state) = (OrderState::from_wire(b.u8()?)?, RefundState::from_wire(b.u8()?)?);
-    let (about, told) = ((payment, number), (state, reason));
+    let (key, outcome) = ((payment, number), (state, reason));
     let mut event =
-        UndeliveredEvent::new(about, order.merchant, told, refund, refund_state, since_ms);
+        UndeliveredEvent::new(key, order.merchant, outcome, refund, refund_state, since_ms);
     event.is_checkout = order.flags.has(PayFlags::CHECKOUT);
     if level.survives_restores() {
         event.alias = b.u64().filter(|alias| *alias < IDS_END)?;

@@ -4,9 +4,10 @@ use crate::Level;
 use crate::merchant::{Merchant, Suspension};
 use crate::order::{Attempt, FollowUp, Purchase};
 use crate::record::{
-    put_text, put_u16, put_u64, write_channel_name, write_limits, write_merchant, write_own_limits,
+    put_text, put_u16, put_u64, write_channel_name, write_extra_limits, write_limits,
+    write_merchant,
 };
-use crate::state::merchants::daily::{Daily, Sum};
+use crate::state::merchants::daily::{DailyTotals, Sum};
 use crate::state::{Accounts, Entry, Replicated, Tombstone, UndeliveredEvent};
 use protocol::message::Offer;
 use protocol::money::Currency;
@@ -38,8 +39,8 @@ impl Replicated {
                 write_channel_name(b, name);
             }
         }
-        if self.level.names_accounts() {
-            accounts(b, &self.accounts_of_all);
+        if self.level.has_accounts() {
+            accounts(b, &self.default_accounts);
         }
         if self.level.survives_restores() {
             self.ids.encode(b);
@@ -50,7 +51,7 @@ impl Replicated {
         if self.level.dates_unlisted_losses() {
             put_u64(b, self.restore.unlisted_from_ms);
         }
-        if self.level.takes_cards() {
+        if self.level.has_cards() {
             self.traces.encode(self.level, b);
         }
         if self.level.has_settings() {
@@ -67,7 +68,7 @@ impl Replicated {
 
     /// As [`Self::encode_payment`], for a payment whose events are all delivered, or will be by the
     /// time these bytes are read.
-    pub(crate) fn encode_settled(&self, b: &mut Vec<u8>, sequence: u64) {
+    pub(crate) fn encode_final(&self, b: &mut Vec<u8>, sequence: u64) {
         self.encode_without_events(b, sequence);
         put_u16(b, 0);
     }
@@ -137,7 +138,7 @@ impl Replicated {
         put_u16(b, attempt.channel);
         put_u16(b, attempt.reason.wire());
         put_text(b, attempt.channel_ref.as_bytes());
-        if self.level.dates_attempts() {
+        if self.level.has_attempt_times() {
             put_u64(b, attempt.began_ms);
             put_u64(b, attempt.charged as u64);
             put_text(b, self.accounts.text(attempt.account).as_bytes());
@@ -151,13 +152,13 @@ impl Replicated {
         }
     }
 
-    /// Oldest first.
+    /// Encodes a payment's committed refunds, oldest first.
     fn encode_refunds(&self, b: &mut Vec<u8>, sequence: u64) {
-        let places = self.committed_refunds(sequence);
-        put_u16(b, places.len() as u16);
-        for place in places {
-            if let Some(known) = self.orders.refunds.get(place) {
-                self.encode_refund(b, known);
+        let slots = self.committed_refunds(sequence);
+        put_u16(b, slots.len() as u16);
+        for slot in slots {
+            if let Some(refund) = self.orders.refunds.get(slot) {
+                self.encode_refund(b, refund);
             }
         }
     }
@@ -175,7 +176,7 @@ impl Replicated {
         ]);
         put_text(b, refund.out_refund_no.as_bytes());
         put_text(b, refund.channel_ref.as_bytes());
-        if self.level.keeps_what_moved() {
+        if self.level.keeps_moved_amount() {
             b.push(refund.class as u8 | u8::from(refund.is_restored) << 7);
         }
         if self.level.keeps_texts() {
@@ -208,9 +209,9 @@ impl Replicated {
     fn encode_event(&self, b: &mut Vec<u8>, event: &UndeliveredEvent) {
         // A slab index is local to this replica, so encode the refund's position in its payment.
         let nth = event.refund.and_then(|refund| {
-            self.committed_refunds(event.payment).iter().position(|place| *place == refund)
+            self.committed_refunds(event.payment).iter().position(|slot| *slot == refund)
         });
-        b.extend_from_slice(&event.number.to_le_bytes());
+        b.extend_from_slice(&event.ordinal.to_le_bytes());
         put_u64(b, event.since_ms);
         put_u16(b, event.reason.wire());
         put_u16(b, nth.map_or(0, |nth| nth as u16 + 1));
@@ -226,9 +227,9 @@ impl Replicated {
     /// Slab indexes of the payment's committed refunds, oldest first.
     pub(super) fn committed_refunds(&self, sequence: u64) -> Vec<u32> {
         let refunds = self.orders.refunds_of(sequence).filter(|(_, refund)| !refund.proposed);
-        let mut places: Vec<u32> = refunds.map(|(place, _)| place).collect();
-        places.reverse();
-        places
+        let mut slots: Vec<u32> = refunds.map(|(slot, _)| slot).collect();
+        slots.reverse();
+        slots
     }
 }
 
@@ -243,13 +244,13 @@ fn accounts(b: &mut Vec<u8>, accounts: &Accounts) {
 pub(crate) fn merchant(b: &mut Vec<u8>, entry: &Entry, level: Level) {
     let (merchant, used) = (&entry.merchant, &entry.applied);
     match &used.daily {
-        Daily::OfAll(sum) => {
-            released_limits(b, merchant);
+        DailyTotals::Combined(sum) => {
+            level1_limits(b, merchant);
             for value in [used.pay.tat_ns, used.refund.tat_ns, sum.day, sum.sum as u64] {
                 put_u64(b, value);
             }
         }
-        Daily::ByCurrency(sums) => {
+        DailyTotals::ByCurrency(sums) => {
             limits(b, merchant);
             suspension(b, merchant.suspended.as_deref());
             put_u64(b, used.pay.tat_ns);
@@ -257,7 +258,7 @@ pub(crate) fn merchant(b: &mut Vec<u8>, entry: &Entry, level: Level) {
             daily_sums(b, &sums.0);
         }
     }
-    if level.names_accounts() {
+    if level.has_accounts() {
         accounts(b, &entry.accounts);
     }
     if level.has_settings() {
@@ -265,8 +266,8 @@ pub(crate) fn merchant(b: &mut Vec<u8>, entry: &Entry, level: Level) {
     }
 }
 
-/// Level 1: a merchant with its current limits and, if those are temporary, the permanent ones.
-fn released_limits(b: &mut Vec<u8>, merchant: &Merchant) {
+/// Encodes a merchant at level 1: its current limits and, if temporary, the permanent ones.
+fn level1_limits(b: &mut Vec<u8>, merchant: &Merchant) {
     let temporary = merchant.temporary.first();
     write_merchant(b, merchant, temporary.map_or(&merchant.limits, |temporary| &temporary.limits));
     b.push(u8::from(temporary.is_some()));
@@ -278,12 +279,12 @@ fn released_limits(b: &mut Vec<u8>, merchant: &Merchant) {
 
 fn limits(b: &mut Vec<u8>, merchant: &Merchant) {
     write_merchant(b, merchant, &merchant.limits);
-    write_own_limits(b, &merchant.limits);
+    write_extra_limits(b, &merchant.limits);
     b.push(merchant.temporary.len() as u8);
     for temporary in &merchant.temporary {
         put_u64(b, temporary.until_ms);
         write_limits(b, &temporary.limits);
-        write_own_limits(b, &temporary.limits);
+        write_extra_limits(b, &temporary.limits);
     }
 }
 
@@ -306,10 +307,10 @@ fn daily_sums(b: &mut Vec<u8>, sums: &[Sum]) {
     }
 }
 
-pub(crate) fn shut(b: &mut Vec<u8>, digest: &[u8; 16], number: &Tombstone) {
+pub(crate) fn tombstone(b: &mut Vec<u8>, digest: &[u8; 16], entry: &Tombstone) {
     b.extend_from_slice(digest);
-    b.extend_from_slice(&number.merchant.to_le_bytes());
-    for value in [number.signed_ms, number.since_ms, number.until_ms] {
+    b.extend_from_slice(&entry.merchant.to_le_bytes());
+    for value in [entry.signed_ms, entry.since_ms, entry.until_ms] {
         put_u64(b, value);
     }
 }

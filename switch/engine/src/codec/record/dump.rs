@@ -1,19 +1,19 @@
-//! Records as JSON for dumps and time lines. Tests check that the payer's content never appears.
+//! Formats log records as JSON, for dumps and timelines. Payer details never appear.
 
 use super::{
     Begin, Decision, Members, Money, Outcome, Record, RefundStart, SettingsPut, Stamped, members,
 };
 use crate::merchant::{Amounts, Limits, LimitsChange};
 use crate::order::{AttemptState, Class};
-use crate::text::Harmless;
+use crate::text::Printable;
 use crate::{Namespace, RestoreRecord, RestoreStep};
 use protocol::code::{OrderState, RefundState};
 use protocol::id::MchId;
 use std::fmt::Write;
 
 impl Stamped<'_> {
-    /// Appends the record as one JSON object for dumps and time lines. Payer
-    /// token, content, the text of an offer and key material never appear.
+    /// Appends the record as one JSON object for dumps and timelines. Payer token, content, the
+    /// text of an offer and key material never appear.
     pub fn to_json(&self, out: &mut String) {
         self.to_json_in(Namespace::NONE, out);
     }
@@ -61,10 +61,10 @@ impl Stamped<'_> {
             Record::Doubt { attempt, .. } | Record::TradeEnd { attempt, .. } => {
                 write!(out, ",\"attempt\":{attempt}")
             }
-            Record::Delivered { event_id, taken } => {
+            Record::Delivered { event_id, acked: taken } => {
                 write!(out, ",\"event_id\":{event_id},\"taken\":{taken}")
             }
-            Record::SentAgain { event_id, operator } => {
+            Record::Resent { event_id, operator } => {
                 write!(
                     out,
                     ",\"event_id\":{event_id},\"operator\":\"{}\"",
@@ -169,7 +169,7 @@ impl Stamped<'_> {
             Record::Level(level, new) => write!(out, ",\"level\":{level},\"namespace\":\"{new}\""),
             Record::Restore(r) => write_restore_json(r, out),
             Record::FirstId(first) => write!(out, ",\"first_id\":{first}"),
-            Record::Shut(r) => write!(
+            Record::Tombstone(r) => write!(
                 out,
                 ",\"mch_id\":\"{}\",\"out_trade_no\":\"{}\",\"signed_ms\":{},\"until_ms\":{}",
                 r.mch_id, r.out_trade_no, r.signed_ms, r.until_ms
@@ -205,11 +205,11 @@ fn write_account(account: &str, out: &mut String) -> std::fmt::Result {
 }
 
 fn write_refund_json(r: &RefundStart<'_>, out: &mut String) -> std::fmt::Result {
-    // A refund of our own has no number of the merchant's.
-    let number = if r.kind.takes_next_ordinal() { r.out_refund_no.as_str() } else { "" };
+    // A refund that payswitch starts by itself has no refund ID from the merchant.
+    let refund_id = if r.kind.takes_next_ordinal() { r.out_refund_no.as_str() } else { "" };
     write!(
         out,
-        ",\"ordinal\":{},\"for\":\"{}\",\"attempt\":{},\"amount\":{},\"out_refund_no\":\"{number}\"",
+        ",\"ordinal\":{},\"for\":\"{}\",\"attempt\":{},\"amount\":{},\"out_refund_no\":\"{refund_id}\"",
         r.ordinal,
         r.kind.name(),
         r.attempt,
@@ -248,15 +248,15 @@ fn write_decision_json(r: &Decision, out: &mut String) -> std::fmt::Result {
         Escaped(r.second.as_str()),
         Escaped(r.note.as_str())
     )?;
-    let Some(Money { said, moved, give_back }) = r.money else { return Ok(()) };
+    let Some(Money { reported, moved, refund_payer }) = r.money else { return Ok(()) };
     let second_note = Escaped(r.second_note.as_str());
     write!(
         out,
-        ",\"said\":{said},\"moved\":{moved},\"give_back\":{give_back},\"second_note\":\"{second_note}\""
+        ",\"said\":{reported},\"moved\":{moved},\"give_back\":{refund_payer},\"second_note\":\"{second_note}\""
     )
 }
 
-/// A creation has all fields of a P record. Secrets are left out.
+/// A record that creates a merchant has all fields of a P record. Secrets are left out.
 fn write_settings_json(r: &SettingsPut, out: &mut String) -> std::fmt::Result {
     let (operator, second) = (Escaped(r.operator.as_str()), Escaped(r.second.as_str()));
     let mch_id = r.mch_id.as_ref().map_or("*", MchId::as_str);
@@ -311,7 +311,7 @@ fn write_marker_json(r: &Begin<'_>, out: &mut String) -> std::fmt::Result {
 }
 
 fn write_begin_json(r: &Begin<'_>, namespace: Namespace, out: &mut String) -> std::fmt::Result {
-    let account = r.service.as_ref().map_or("", |service| service.account);
+    let account = r.provider.as_ref().map_or("", |data| data.account);
     let digest = namespace.provider_digest(&r.digest, !account.is_empty());
     write!(
         out,
@@ -331,18 +331,18 @@ fn write_begin_json(r: &Begin<'_>, namespace: Namespace, out: &mut String) -> st
     )?;
     write_account(account, out)?;
     r.flags.names().try_for_each(|name| write!(out, ",\"{name}\":true"))?;
-    if r.behind_cancel { out.write_str(",\"behind_cancel\":true") } else { Ok(()) }
+    if r.after_cancel { out.write_str(",\"behind_cancel\":true") } else { Ok(()) }
 }
 
 fn write_outcome_json(r: &Outcome, out: &mut String) -> std::fmt::Result {
-    let over = matches!(r.attempt_state, AttemptState::Declined | AttemptState::Void);
+    let ended = matches!(r.attempt_state, AttemptState::Declined | AttemptState::Void);
     write!(
         out,
         ",\"attempt\":{},\"class\":\"{}\",\"ending\":\"{}\",\"goes_on\":{},\"order_state\":\"{}\",\"reason\":\"{}\",\"amount\":{},\"channel_ref\":\"{}\"",
         r.attempt,
         r.class.name(),
         attempt_ending(r),
-        over && r.order_state == OrderState::Processing,
+        ended && r.order_state == OrderState::Processing,
         r.order_state.name(),
         r.reason.name(),
         r.amount,
@@ -374,17 +374,17 @@ fn refund_ending(state: RefundState) -> &'static str {
     }
 }
 
-/// A text inside JSON quotes.
+/// Displays a text escaped for a JSON string.
 struct Escaped<'a>(&'a str);
 
 impl std::fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut rest = self.0;
         while let Some(at) = rest.find(['"', '\\']) {
-            write!(f, "{}\\{}", Harmless(&rest[..at]), &rest[at..=at])?;
+            write!(f, "{}\\{}", Printable(&rest[..at]), &rest[at..=at])?;
             rest = &rest[at + 1..];
         }
-        Harmless(rest).fmt(f)
+        Printable(rest).fmt(f)
     }
 }
 
@@ -405,11 +405,11 @@ impl std::fmt::Display for LimitsJson<'_> {
             l.single_max,
             l.second_signature_from
         )?;
-        if l.is_plain() {
+        if l.fits_level_1() {
             return Ok(());
         }
         write!(f, ",\"utc_offset_min\":{},\"own\":{{", l.utc_offset_min)?;
-        for (at, (currency, amounts)) in l.own.iter().enumerate() {
+        for (at, (currency, amounts)) in l.overrides.iter().enumerate() {
             let comma = if at == 0 { "" } else { "," };
             write!(f, "{comma}\"{currency}\":{{")?;
             Fields::new(f).amounts(amounts)?;
@@ -438,7 +438,7 @@ impl std::fmt::Display for ChangeJson<'_> {
     }
 }
 
-/// The fields of a JSON object that have a value.
+/// A writer of JSON object fields that skips those without a value.
 struct Fields<'a, 'b> {
     out: &'a mut std::fmt::Formatter<'b>,
     comma: &'static str,

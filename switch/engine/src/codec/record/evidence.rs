@@ -8,12 +8,12 @@ use protocol::money::Currency;
 
 const LOST: u8 = 0;
 const NOT_SENT: u8 = 1;
-const ANSWERED: u8 = 2;
+const RESPONDED: u8 = 2;
 const AUTHORISED: u8 = 3;
 const INCONCLUSIVE: u8 = 4;
 const OFFERED: u8 = 5;
 const NEEDS_REVERSAL: u8 = 6;
-const TURNED_AWAY: u8 = 7;
+const REJECTED: u8 = 7;
 const DUPLICATE: u8 = 8;
 const REFUNDED_TOTAL: u8 = 16;
 
@@ -27,7 +27,7 @@ pub fn write_evidence(b: &mut Vec<u8>, evidence: &Evidence) {
         Evidence::NotSent
         | Evidence::NotSentYet(_)
         | Evidence::Throttled { by_provider: false } => b.push(NOT_SENT),
-        Evidence::Answered {
+        Evidence::Response {
             status,
             detail,
             charge_no,
@@ -36,7 +36,7 @@ pub fn write_evidence(b: &mut Vec<u8>, evidence: &Evidence) {
             channel_ref,
             discount,
         } => {
-            b.extend([ANSWERED, status.wire()]);
+            b.extend([RESPONDED, status.wire()]);
             put_u16(b, detail);
             write_charge(b, (charge_no, amount, currency, channel_ref));
             b.extend(discount.map_or(u32::MAX, Discount::minor).to_le_bytes());
@@ -58,7 +58,7 @@ pub fn write_evidence(b: &mut Vec<u8>, evidence: &Evidence) {
             b.push(NEEDS_REVERSAL);
             put_u16(b, detail);
         }
-        Evidence::TurnedAway { .. } | Evidence::Throttled { .. } => b.push(TURNED_AWAY),
+        Evidence::RetryLater { .. } | Evidence::Throttled { .. } => b.push(REJECTED),
         Evidence::Duplicate => b.push(DUPLICATE),
         Evidence::RefundedTotal { charge_no, total } => {
             b.push(REFUNDED_TOTAL);
@@ -74,11 +74,11 @@ pub fn read_evidence(bytes: &[u8]) -> Option<Evidence> {
     Some(match b.u8()? {
         LOST => Evidence::Lost,
         NOT_SENT => Evidence::NotSent,
-        ANSWERED => {
+        RESPONDED => {
             let (status, detail) = (ChannelStatus::from_wire(b.u8()?)?, b.u16()?);
             let (charge_no, amount, currency, channel_ref) = read_charge(b)?;
             let discount = Discount::new(b.u32()?);
-            Evidence::Answered {
+            Evidence::Response {
                 status,
                 detail,
                 charge_no,
@@ -97,7 +97,7 @@ pub fn read_evidence(bytes: &[u8]) -> Option<Evidence> {
             Evidence::Offered { charge_no: ChannelNo::parse(b.text()?).ok()?, offer: b.offer()? }
         }
         NEEDS_REVERSAL => Evidence::NeedsReversal { detail: b.u16()? },
-        TURNED_AWAY => Evidence::TurnedAway { advice: None },
+        REJECTED => Evidence::RetryLater { advice: None },
         DUPLICATE => Evidence::Duplicate,
         REFUNDED_TOTAL => Evidence::RefundedTotal {
             charge_no: ChannelNo::parse(b.text()?).ok()?,
@@ -133,7 +133,7 @@ mod tests {
         for evidence in [
             Evidence::Lost,
             Evidence::NotSent,
-            Evidence::Answered {
+            Evidence::Response {
                 status,
                 detail,
                 charge_no,
@@ -146,7 +146,7 @@ mod tests {
             Evidence::Inconclusive { code: channel_ref },
             Evidence::Offered { charge_no, offer },
             Evidence::NeedsReversal { detail },
-            Evidence::TurnedAway { advice: None },
+            Evidence::RetryLater { advice: None },
             Evidence::Duplicate,
             Evidence::RefundedTotal { charge_no, total: amount },
         ] {

@@ -1,18 +1,17 @@
-//! The log records of a shard (docs/internals/state-machine.md, C2) and their bytes.
+//! The log records of a shard (docs/internals/state-machine.md, C2) and their encoding.
 //!
-//! A block is a wall stamp (u64, Unix microseconds) and a sequence of records:
+//! A block is one Raft entry: a timestamp (u64, Unix microseconds) and a sequence of records:
 //!
 //! | offset | field | type |
 //! |---|---|---|
 //! | 0 | kind | u8 |
 //! | 1 | flags | u8 |
 //! | 2 | body length | u16 |
-//! | 4 | microseconds since the block's stamp | u32 |
+//! | 4 | microseconds since the block's timestamp | u32 |
 //! | 8 | body | |
 //!
-//! Everything is little endian; texts carry a length byte. Knows nothing of
-//! the state they change. Tested by round trips over random records, by
-//! truncation at every byte and by random bytes.
+//! Integers are little endian, and texts begin with a length byte. A record's kind is an ASCII
+//! letter, by which comments name it ("record B"). "Level" means the format level.
 
 mod dump;
 mod evidence;
@@ -23,14 +22,15 @@ mod write;
 
 pub use evidence::{read_evidence, write_evidence};
 pub(crate) use read::{
-    Body, Sequences, read_channel_name, read_limits, read_merchant, read_own_limits,
+    Body, Sequences, read_channel_name, read_extra_limits, read_limits, read_merchant,
 };
 pub use read::{Records, is_members};
 pub use settings::{EDIT_ITEMS_MAX, SettingsPut};
 pub use staff::{PastEvent, StaffRecord};
 pub use write::{append, split_off};
 pub(crate) use write::{
-    put_text, put_u16, put_u64, write_channel_name, write_limits, write_merchant, write_own_limits,
+    put_text, put_u16, put_u64, write_channel_name, write_extra_limits, write_limits,
+    write_merchant,
 };
 
 use crate::config::TraceRange;
@@ -45,17 +45,16 @@ use protocol::message::Offer;
 use protocol::money::{Amount, Currency};
 use std::sync::Arc;
 
-/// A committed block that cannot be read. The replica must stop: the log said
-/// it was whole.
+/// Why a committed block cannot be decoded. The log held it intact, so the replica must stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// The block ends inside its stamp, a header or a body.
+    /// The block ends inside its timestamp, a header or a body.
     #[error("the log block is truncated inside the record at offset {offset}")]
     Truncated {
         /// Offset of the record in the block.
         offset: usize,
     },
-    /// No such kind.
+    /// The record's kind is unknown.
     #[error("unknown record kind {kind} at offset {offset}")]
     UnknownKind {
         /// Offset of the record in the block.
@@ -63,7 +62,7 @@ pub enum DecodeError {
         /// Kind found.
         kind: u8,
     },
-    /// A field is outside its table or range, or the body has bytes left over.
+    /// A field has an unknown or out-of-range value, or the body has bytes left over.
     #[error("record of kind {kind} at offset {offset} has an invalid body")]
     InvalidBody {
         /// Offset of the record in the block.
@@ -73,32 +72,32 @@ pub enum DecodeError {
     },
 }
 
-/// B: an order accepted and its first attempt started.
+/// Record B: an order was accepted, and its first attempt starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Begin<'a> {
-    /// Payment sequence.
+    /// The payment's sequence number in its shard.
     pub sequence: u64,
-    /// Ordinal of the attempt: 1, unless the payment is adopted.
+    /// The attempt's ordinal: 1, unless the payment was lost in a restore and is now adopted.
     pub ordinal: u8,
     /// Merchant.
     pub mch_id: MchId,
-    /// The merchant's number.
+    /// The order ID.
     pub out_trade_no: OutTradeNo,
-    /// Order digest.
+    /// The hash of the merchant ID and order ID, by which payments are indexed.
     pub digest: [u8; 16],
-    /// Content fingerprint.
+    /// The hash of the request's immutable content, which a retry must match.
     pub fingerprint: [u8; 16],
     /// Amount.
     pub amount: Amount,
     /// Currency.
     pub currency: Currency,
-    /// Method.
+    /// How the payer pays.
     pub method: Method,
-    /// Scene.
+    /// Where the payer pays.
     pub scene: Scene,
     /// Channel of the first attempt.
     pub channel: u16,
-    /// Gateway that brought it.
+    /// The gateway that sent the request.
     pub gateway: u16,
     /// Expiry, Unix milliseconds.
     pub time_expire_ms: u64,
@@ -106,26 +105,27 @@ pub struct Begin<'a> {
     pub payer_hash: u64,
     /// Hash of the device id.
     pub device_hash: u64,
-    /// Outcome events wanted.
+    /// Whether the payment's outcomes produce events.
     pub notify: bool,
-    /// A second signature was given.
+    /// Whether the request had a valid second signature.
     pub second_signature: bool,
-    /// Its number was shut for an earlier pay, but this pay was signed after the cancel.
-    pub behind_cancel: bool,
-    /// The numbers of the attempt's refunds follow from the merchant's. From level 5 on.
+    /// Whether the order ID had a tombstone, but this request was signed after that cancel.
+    pub after_cancel: bool,
+    /// Whether the refund IDs sent to the provider derive from the merchant's. From level 5 on.
     pub hashed_refunds: bool,
-    /// What sets it apart from an ordinary payment. From level 8 on.
+    /// Marks special payments, such as authorisations. From level 8 on.
     pub flags: PayFlags,
-    /// Set where a payment service may charge it, or a risk rule needs the address. From level 3 on.
-    pub service: Option<ForService<'a>>,
-    /// Remaining content, opaque.
+    /// Set if a provider may charge the payment, or a risk rule needs the payer's IP address. From
+    /// level 3 on.
+    pub provider: Option<ProviderData<'a>>,
+    /// The request's remaining fields, still encoded.
     pub content: &'a [u8],
 }
 
-/// The data that a payment service needs about a payment.
+/// The data that a provider needs about a payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ForService<'a> {
-    /// The account that the first attempt charges; empty: its channel has no accounts.
+pub struct ProviderData<'a> {
+    /// The account that the first attempt charges, or empty if its channel has no accounts.
     pub account: &'a str,
     /// The payer's address, IPv4 mapped into IPv6; all zero when unknown.
     pub client_ip: [u8; 16],
@@ -133,16 +133,16 @@ pub struct ForService<'a> {
     pub trace: Option<u32>,
 }
 
-/// A: a further attempt started.
+/// Record A: a further attempt starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NextAttempt<'a> {
     /// Payment sequence.
     pub sequence: u64,
     /// Ordinal of the attempt.
     pub ordinal: u8,
-    /// Its channel.
+    /// The attempt's channel.
     pub channel: u16,
-    /// The account that it charges; empty: the channel has no accounts. From level 3 on.
+    /// The account to charge, or empty if the channel has no accounts. From level 3 on.
     pub account: &'a str,
     /// As [`Begin::hashed_refunds`].
     pub hashed_refunds: bool,
@@ -150,62 +150,62 @@ pub struct NextAttempt<'a> {
     pub purchase: Option<(u32, &'a str)>,
 }
 
-/// E or Y: evidence, and the resulting states of attempt and order.
+/// Record E or Y: a channel's response, and the resulting states of attempt and order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     /// Payment sequence.
     pub sequence: u64,
-    /// Attempt.
+    /// The attempt's ordinal.
     pub attempt: u8,
-    /// Whether it ends a reversal (Y).
+    /// Whether this is the result of a reversal (record Y).
     pub cancel_result: bool,
-    /// Class of the evidence.
+    /// The classification of the response.
     pub class: Class,
     /// The attempt's state from now on.
     pub attempt_state: AttemptState,
     /// The order's state from now on.
     pub order_state: OrderState,
-    /// Why.
+    /// The reason for the new state.
     pub reason: Reason,
-    /// Amount the channel named, minor units.
+    /// The amount that the channel reported, in minor units.
     pub amount: i64,
-    /// The channel's own number.
+    /// The provider's transaction ID or result code.
     pub channel_ref: ShortText,
     /// The offer that the payer must act on. From level 3 on.
     pub offer: Option<Arc<Offer>>,
-    /// Of a success, if the provider reported it. From level 9 on.
+    /// The discount on a successful charge, if the provider reported it. From level 9 on.
     pub discount: Option<Discount>,
 }
 
-/// X: a cancel started.
+/// Record X: a cancellation starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CancelStart {
     /// Payment sequence.
     pub sequence: u64,
-    /// Attempt.
+    /// The attempt's ordinal.
     pub attempt: u8,
     /// The cause of the cancel.
     pub cause: CancelCause,
-    /// The attempt is being reversed from now on; else only the cancel is recorded.
+    /// Whether the attempt's reversal starts. Otherwise only the cancel is recorded.
     pub reversing: bool,
-    /// It counts in the merchant's refund rate.
+    /// Whether the cancel counts towards the merchant's refund rate limit.
     pub counted: bool,
 }
 
-/// Z: a number was cancelled before its payment came.
+/// Record Z: an order ID is blocked, because it was cancelled before its payment arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shut {
+pub struct TombstonePut {
     /// Merchant.
     pub mch_id: MchId,
-    /// The merchant's number.
+    /// The order ID.
     pub out_trade_no: OutTradeNo,
-    /// When the cancel was signed, Unix milliseconds; 0: it was not.
+    /// When the cancel was signed, in Unix milliseconds, or 0 if it counts as unsigned.
     pub signed_ms: u64,
-    /// When the number is free again, Unix milliseconds.
+    /// When the order ID is free again, in Unix milliseconds.
     pub until_ms: u64,
 }
 
-/// F: a refund accepted, its amount reserved.
+/// Record F: a refund, capture or share was accepted. A refund's amount is now reserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefundStart<'a> {
     /// Payment sequence.
@@ -214,32 +214,32 @@ pub struct RefundStart<'a> {
     pub ordinal: u8,
     /// The refund's purpose.
     pub kind: FollowUpKind,
-    /// Attempt whose money goes back.
+    /// The ordinal of the attempt whose charge is refunded.
     pub attempt: u8,
     /// Amount.
     pub amount: Amount,
-    /// The merchant's number, or the channel number of a refund of our own.
+    /// The merchant's refund ID or, if payswitch started the refund, the ID that it sends.
     pub out_refund_no: OutRefundNo,
-    /// It counts in the merchant's refund rate.
+    /// Whether the refund counts towards the merchant's refund rate limit.
     pub counted: bool,
-    /// The channel's number of the refund, if it follows from the merchant's; for readers of the
-    /// log. From level 5 on.
+    /// The refund ID sent to the channel, if it derives from the merchant's. It is stored for
+    /// readers of the log, from level 5 on.
     pub refund_no: Option<ChannelNo>,
     /// The merchant's reason, as written; may be empty. From level 6 on.
     pub reason_text: &'a str,
     /// The receiver of a share; empty for every other kind.
     pub receiver: &'a str,
-    /// At a card channel: its number and the trace number. From level 7 on.
+    /// The channel ID and trace number, at a card channel. From level 7 on.
     pub trace: Option<(u16, u32)>,
-    /// Set if staff requested it. From level 8 on.
+    /// Set if staff requested the refund. From level 8 on.
     pub by: Option<RefundedBy<'a>>,
     /// A copy of the payment, for replicas that do not have it in memory; empty if the payment was
     /// open. From level 4 on.
     pub state: &'a [u8],
 }
 
-/// Who requested a refund. It names the payment too, because the change history is written where
-/// the payment may have left memory.
+/// The member of staff who requested a refund. The payment is identified too, because it may have
+/// left memory when the change history is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefundedBy<'a> {
     /// The member of staff.
@@ -264,7 +264,7 @@ pub struct Confirmation<'a> {
 }
 
 impl<'a> Confirmation<'a> {
-    /// Its flag in record F.
+    /// The flag in record F that announces these fields.
     const FLAG: u8 = 1 << 6;
 
     fn read(b: &mut Body<'a>) -> Option<Self> {
@@ -274,7 +274,7 @@ impl<'a> Confirmation<'a> {
 }
 
 impl<'a> RefundedBy<'a> {
-    /// Its flag in record F.
+    /// The flag in record F that announces these fields.
     const FLAG: u8 = 1 << 7;
 
     fn flags(&self) -> u8 {
@@ -304,41 +304,41 @@ impl<'a> RefundedBy<'a> {
     }
 }
 
-/// G: a refund's result.
+/// Record G: a refund's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefundOutcome {
     /// Payment sequence.
     pub sequence: u64,
     /// Ordinal of the refund.
     pub ordinal: u8,
-    /// Class of the evidence.
+    /// The classification of the response.
     pub class: Class,
     /// The refund's state from now on.
     pub state: RefundState,
-    /// Why.
+    /// The reason for the new state.
     pub reason: Reason,
-    /// The channel's own number.
+    /// The provider's transaction ID or result code.
     pub channel_ref: ShortText,
 }
 
-/// M: an operator's decision.
+/// Record M: the operators' decision on a MANUAL attempt or refund.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decision {
     /// Payment sequence.
     pub sequence: u64,
     /// Attempt or refund ordinal.
     pub ordinal: u8,
-    /// It is about a refund.
+    /// Whether the decision is about a refund rather than an attempt.
     pub refund: bool,
-    /// The money moved.
+    /// Whether the money moved.
     pub success: bool,
     /// Operator.
     pub operator: ShortText,
     /// Second operator; empty only in old logs, where not every decision needed two.
     pub second: ShortText,
-    /// Evidence in their words.
+    /// The first operator's evidence.
     pub note: Note,
-    /// The money, from level 2 on.
+    /// The amounts, from level 2 on.
     pub money: Option<Money>,
     /// The second operator's evidence, from level 2 on.
     pub second_note: Note,
@@ -347,24 +347,24 @@ pub struct Decision {
 /// The amounts of a decision, as reported and as decided; minor units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Money {
-    /// The amount that the channel reported; 0: none, or unknown.
-    pub said: i64,
-    /// The amount that moved according to the operators; 0: nothing.
+    /// The amount that the channel reported, or 0 if there is none or it is unknown.
+    pub reported: i64,
+    /// The amount that moved according to the operators, which may be 0.
     pub moved: i64,
-    /// It goes back, and the payment is closed.
-    pub give_back: bool,
+    /// Whether that amount is refunded and the payment closed.
+    pub refund_payer: bool,
 }
 
-/// A merchant created or replaced.
+/// Record P: a merchant is created or replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MerchantPut {
     /// Operator.
     pub operator: ShortText,
-    /// The record.
+    /// The merchant's new entry.
     pub merchant: Merchant,
 }
 
-/// A merchant's complete new limits. Level 1.
+/// Record L at level 1: a merchant's complete new limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitsPut {
     /// Operator.
@@ -373,11 +373,11 @@ pub struct LimitsPut {
     pub mch_id: MchId,
     /// New limits.
     pub limits: Limits,
-    /// When the previous ones come back, Unix milliseconds; 0: never.
+    /// When the previous limits return, in Unix milliseconds, or 0 for never.
     pub until_ms: u64,
 }
 
-/// A change to some of a merchant's limits. From level 2 on.
+/// Record L from level 2 on: a change to some of a merchant's limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LimitsEdit {
     /// Operator.
@@ -386,88 +386,88 @@ pub struct LimitsEdit {
     pub mch_id: MchId,
     /// The changes.
     pub change: LimitsChange,
-    /// When the change ends, Unix milliseconds; 0: never.
+    /// When the change ends, in Unix milliseconds, or 0 for never.
     pub until_ms: u64,
 }
 
-/// H: a merchant is suspended or resumed. From level 2 on.
+/// Record H: a merchant is suspended or resumed. From level 2 on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suspend {
     /// Operator.
     pub operator: ShortText,
     /// Merchant.
     pub mch_id: MchId,
-    /// Why.
+    /// The operator's reason.
     pub note: Note,
-    /// It makes no new payments from now on.
+    /// Whether the merchant is barred from new payments.
     pub suspended: bool,
 }
 
-/// W: a merchant's account at a kind of payment service. From level 3 on.
+/// Record W: sets a merchant's account at a kind of provider. From level 3 on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccountPut {
     /// Operator.
     pub operator: ShortText,
-    /// The merchant; `None`: all that have none of their own.
+    /// The merchant, or `None` to set the default account.
     pub mch_id: Option<MchId>,
-    /// Kind of the service.
+    /// The kind of provider.
     pub kind: ShortText,
-    /// The account; empty: none.
+    /// The account, or empty to remove it.
     pub account: Box<str>,
 }
 
-/// Whether a site may lead shards. Only in the log of shard 0, valid for all.
+/// Record S: whether a site may lead shards. Shard 0 logs it for all shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SiteDrain {
     /// Operator.
     pub operator: ShortText,
     /// Site, from 1 and below 64.
     pub site: u8,
-    /// It shall not lead from now on.
+    /// Whether the site is barred from leading.
     pub drained: bool,
 }
 
-/// D: whether a channel gets new charges. Only in the log of shard 0, valid for all. From level 6 on.
+/// Record D: whether a channel gets new charges. Shard 0 logs it for all. From level 6 on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChannelDrain {
     /// Operator.
     pub operator: ShortText,
     /// Channel, from 1.
     pub channel: u16,
-    /// It gets none from now on.
+    /// Whether the channel is barred from new charges.
     pub drained: bool,
 }
 
-/// d: schedules or cancels maintenance windows. Only in the log of shard 0. From level 11 on.
+/// Record d: schedules or cancels maintenance windows. Only in shard 0, from level 11 on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChannelMaintenance {
     /// Operator.
     pub operator: ShortText,
     /// Channel, from 1.
     pub channel: u16,
-    /// `false` cancels them.
+    /// `true` schedules the windows, and `false` cancels them.
     pub scheduled: bool,
     /// The windows.
     pub periods: Vec<Period>,
 }
 
-/// An operator asked to add a site to the cluster, or to remove it. Only in the log of shard 0; the
-/// changes themselves are [`Members`] records.
+/// Record J: an operator's request to add a site to the cluster, or to remove it. Only in the log
+/// of shard 0; the changes themselves are [`Members`] records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SiteMember {
     /// Operator.
     pub operator: ShortText,
     /// Site, from 1 and below 64.
     pub site: u8,
-    /// It shall be a member.
+    /// `true` adds the site, and `false` removes it.
     pub member: bool,
 }
 
-/// C: a change of the sites that hold the shard. Alone in its block, which is
-/// an entry of consensus and means nothing to payments.
+/// Record C: a change of the shard's Raft membership. It is alone in its block, and does not affect
+/// payments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Members<'a> {
-    /// The operator who asked for it; empty: the replicas themselves, ending a change.
+    /// The requesting operator, or empty if the replicas are completing a change themselves.
     pub operator: ShortText,
     /// Made by `recover --force-quorum`, without a majority.
     pub forced: bool,
@@ -480,14 +480,14 @@ pub struct Members<'a> {
 
 /// A site's new role in a [`Members`] record.
 pub mod members {
-    /// It votes.
+    /// The site is a voter.
     pub const VOTER: u8 = 0;
-    /// It is no longer a member.
+    /// The site is no longer a member.
     pub const REMOVED: u8 = 1;
-    /// It gets the log and has no vote.
+    /// The site receives the log but has no vote.
     pub const LEARNER: u8 = 2;
 
-    /// The name in dumps.
+    /// Returns the role's name in dumps.
     pub fn name(kind: u8) -> &'static str {
         match kind {
             VOTER => "voter",
@@ -497,29 +497,29 @@ pub mod members {
     }
 }
 
-/// K: the service name of a channel number.
+/// Record K: binds a channel ID to a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChannelNamed {
-    /// The operator who renamed it; empty: the leader logged the name by itself.
+    /// The operator who renamed the channel, or empty if the leader logged the name by itself.
     pub operator: ShortText,
-    /// The number and the name.
+    /// The channel's ID and name.
     pub name: ChannelName,
 }
 
-/// One record.
+/// A log record. Each variant's comment begins with the letter that encodes its kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record<'a> {
-    /// B, first attempt.
+    /// B: a new payment and its first attempt.
     Begin(Begin<'a>),
-    /// B, further attempt.
+    /// A: a further attempt.
     NextAttempt(NextAttempt<'a>),
-    /// E and Y.
+    /// E or Y: the outcome of an attempt or of its reversal.
     Outcome(Outcome),
-    /// X.
+    /// X: the start of a cancellation.
     CancelStart(CancelStart),
-    /// F.
+    /// F: the start of a refund or other follow-up.
     RefundStart(RefundStart<'a>),
-    /// G.
+    /// G: the outcome of a follow-up.
     RefundOutcome(RefundOutcome),
     /// U: an attempt is in doubt.
     Doubt {
@@ -539,43 +539,43 @@ pub enum Record<'a> {
     Delivered {
         /// Event.
         event_id: u64,
-        /// Acknowledged by a subscriber.
-        taken: bool,
+        /// Whether a subscriber acknowledged the event.
+        acked: bool,
     },
     /// R: an event that was given up is sent again.
-    SentAgain {
+    Resent {
         /// Event.
         event_id: u64,
-        /// The operator who asked for it; empty in all but the last record of a command.
+        /// The requesting operator; empty in all but the last record of a command.
         operator: ShortText,
     },
-    /// a.
+    /// a: staff closed a payment or resent its event.
     Staff(StaffRecord<'a>),
-    /// M.
+    /// M: the operators' decision.
     Decision(Box<Decision>),
-    /// Merchant record.
+    /// P: a merchant's entry.
     MerchantPut(Box<MerchantPut>),
-    /// Limits record.
+    /// L: a merchant's complete limits.
     LimitsPut(LimitsPut),
-    /// Limits record that holds only the changes.
+    /// L: changes to a merchant's limits.
     LimitsEdit(LimitsEdit),
-    /// H.
+    /// H: a merchant is suspended or resumed.
     Suspend(Suspend),
-    /// W.
+    /// W: a merchant's account.
     AccountPut(AccountPut),
-    /// O.
+    /// O: changes to settings and accounts.
     SettingsPut(Box<SettingsPut>),
-    /// Site record.
+    /// S: a site is drained or undrained.
     SiteDrain(SiteDrain),
-    /// Membership request.
+    /// J: a request to change the membership.
     SiteMember(SiteMember),
-    /// C.
+    /// C: a change of the membership.
     Members(Members<'a>),
-    /// K.
+    /// K: a channel's name.
     ChannelNamed(ChannelNamed),
-    /// D.
+    /// D: a channel is drained or undrained.
     ChannelDrain(ChannelDrain),
-    /// d.
+    /// d: a channel's maintenance windows.
     ChannelMaintenance(ChannelMaintenance),
     /// T: later records take their trace numbers from another range. From level 8 on.
     TraceRange {
@@ -584,15 +584,15 @@ pub enum Record<'a> {
         /// Its new range.
         range: TraceRange,
     },
-    /// V: the rules of this level hold from here on. Alone in its block. From level 9 on, a new
-    /// log's may bring a namespace.
+    /// V: this format level applies from here on. The record is alone in its block. From level 9
+    /// on, it may set the namespace of a new log.
     Level(u16, Namespace),
-    /// Z.
-    Shut(Shut),
-    /// I: a part of the log may be lost, so the ids of later payments and events count from this
-    /// number. From level 5 on.
+    /// Z: a blocked order ID.
+    Tombstone(TombstonePut),
+    /// I: a part of the log may be lost, so the IDs of later payments and events count from this
+    /// value. From level 5 on.
     FirstId(u64),
-    /// Q. From level 9 on.
+    /// Q: a step of a restore. From level 9 on.
     Restore(RestoreRecord),
 }
 
@@ -619,7 +619,7 @@ mod kind {
     pub(super) const DOUBT: u8 = b'U';
     pub(super) const TRADE_END: u8 = b'e';
     pub(super) const DELIVERED: u8 = b'N';
-    pub(super) const SENT_AGAIN: u8 = b'R';
+    pub(super) const RESENT: u8 = b'R';
     pub(super) const STAFF: u8 = b'a';
     pub(super) const DECISION: u8 = b'M';
     pub(super) const MERCHANT_PUT: u8 = b'P';
@@ -632,7 +632,7 @@ mod kind {
     pub(super) const MEMBERS: u8 = b'C';
     pub(super) const LEVEL: u8 = b'V';
     pub(super) const TRACE_RANGE: u8 = b'T';
-    pub(super) const SHUT: u8 = b'Z';
+    pub(super) const TOMBSTONE: u8 = b'Z';
     pub(super) const RESTORE: u8 = b'Q';
     pub(super) const FIRST_ID: u8 = b'I';
     pub(super) const CHANNEL_NAMED: u8 = b'K';
@@ -640,22 +640,22 @@ mod kind {
     pub(super) const CHANNEL_MAINTENANCE: u8 = b'd';
 }
 
-/// Most sites of a cluster, plus one: a bit each in a word.
+/// The exclusive upper bound of site IDs, so that a set of sites fits into a `u64`.
 pub const SITES_END: u8 = 64;
 
-/// Most keys of a merchant.
+/// The maximum number of keys per merchant.
 pub const KEYS_MAX: usize = 2;
-/// Longest key material, bytes.
+/// The maximum length of key material, in bytes.
 pub const KEY_MATERIAL_MAX: usize = 128;
-/// Most gateway names, and most address ranges, of a merchant.
+/// The maximum number of gateway names, and of address ranges, per merchant.
 pub const RANGES_MAX: usize = 16;
 
 impl Record<'_> {
-    /// The channel and the trace number that it takes there.
+    /// Returns the channel and the trace number that this record allocates, if any.
     #[inline]
     pub fn trace(&self) -> Option<(u16, u32)> {
         match self {
-            Self::Begin(r) => Some((r.channel, r.service.as_ref()?.trace?)),
+            Self::Begin(r) => Some((r.channel, r.provider.as_ref()?.trace?)),
             Self::NextAttempt(r) => Some((r.channel, r.purchase?.0)),
             Self::RefundStart(r) => r.trace,
             _ => None,
@@ -667,7 +667,7 @@ impl Record<'_> {
         append(block, wall_us, self);
     }
 
-    /// The record's name in dumps and time lines.
+    /// The record's name in dumps and timelines.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Begin(r) if r.is_marker() && r.time_expire_ms == 0 => "link_closed",
@@ -677,7 +677,7 @@ impl Record<'_> {
             Self::Outcome(r) if r.class == Class::Noted => "noted",
             Self::Outcome(r) if r.attempt_state == AttemptState::Awaiting => "awaiting",
             Self::Outcome(r) if r.class == Class::RouteEnded => "route_end",
-            // The attempt was MANUAL, and the channel answers again.
+            // The attempt was MANUAL, and the channel responds again.
             Self::Outcome(r)
                 if matches!(r.attempt_state, AttemptState::Unknown | AttemptState::Reversing) =>
             {
@@ -691,7 +691,7 @@ impl Record<'_> {
             Self::Doubt { .. } => "doubt",
             Self::TradeEnd { .. } => "trade_end",
             Self::Delivered { .. } => "delivered",
-            Self::SentAgain { .. } => "sent_again",
+            Self::Resent { .. } => "sent_again",
             Self::Staff(r) if r.event.is_some() => "staff_resend",
             Self::Staff(_) => "staff_close",
             Self::Decision(_) => "decided",
@@ -711,7 +711,7 @@ impl Record<'_> {
             Self::ChannelMaintenance(_) => "channel_maintenance",
             Self::TraceRange { .. } => "trace_range",
             Self::Level(..) => "level",
-            Self::Shut(_) => "shut",
+            Self::Tombstone(_) => "shut",
             Self::FirstId(_) => "ids",
             Self::Restore(_) => "restore",
         }
@@ -729,7 +729,7 @@ impl Record<'_> {
             Self::Staff(r) => Some(r.sequence),
             Self::Decision(r) => Some(r.sequence),
             Self::Doubt { sequence, .. } | Self::TradeEnd { sequence, .. } => Some(*sequence),
-            Self::Delivered { event_id, .. } | Self::SentAgain { event_id, .. } => {
+            Self::Delivered { event_id, .. } | Self::Resent { event_id, .. } => {
                 Some(crate::state::outbox::event_payment(*event_id))
             }
             Self::MerchantPut(_)
@@ -748,7 +748,7 @@ impl Record<'_> {
             | Self::Level(..)
             | Self::FirstId(_)
             | Self::Restore(_)
-            | Self::Shut(_) => None,
+            | Self::Tombstone(_) => None,
         }
     }
 }

@@ -1,12 +1,11 @@
-//! Decodes the records of a block, checking every length and number. Tested by round trips, by
-//! truncation at every byte and by random bytes.
+//! Decodes the records of a log block, and validates every length and value.
 
 use super::{
     AccountPut, Begin, CancelStart, ChannelDrain, ChannelMaintenance, ChannelNamed, Confirmation,
-    Decision, DecodeError, ForService, HEADER_LEN, KEY_MATERIAL_MAX, KEYS_MAX, LimitsEdit,
-    LimitsPut, Members, MerchantPut, Money, NextAttempt, Outcome, RANGES_MAX, Record,
-    RefundOutcome, RefundStart, RefundedBy, SITES_END, STAMP_LEN, SettingsPut, Shut, SiteDrain,
-    SiteMember, Stamped, Suspend, kind, members,
+    Decision, DecodeError, HEADER_LEN, KEY_MATERIAL_MAX, KEYS_MAX, LimitsEdit, LimitsPut, Members,
+    MerchantPut, Money, NextAttempt, Outcome, ProviderData, RANGES_MAX, Record, RefundOutcome,
+    RefundStart, RefundedBy, SITES_END, STAMP_LEN, SettingsPut, SiteDrain, SiteMember, Stamped,
+    Suspend, TombstonePut, kind, members,
 };
 use crate::config::TraceRange;
 use crate::input::Discount;
@@ -30,23 +29,23 @@ use std::sync::Arc;
 pub struct Records<'a> {
     block: &'a [u8],
     stamp: u64,
-    at: usize,
+    offset: usize,
 }
 
 impl<'a> Records<'a> {
     /// Reads a block; an empty block holds no record.
     ///
     /// # Errors
-    /// [`DecodeError::Truncated`] when it is shorter than its stamp.
+    /// [`DecodeError::Truncated`] if the block is shorter than its timestamp.
     pub fn new(block: &'a [u8]) -> Result<Self, DecodeError> {
         if block.is_empty() {
-            return Ok(Self { block, stamp: 0, at: 0 });
+            return Ok(Self { block, stamp: 0, offset: 0 });
         }
         let stamp = block.first_chunk().ok_or(DecodeError::Truncated { offset: 0 })?;
-        Ok(Self { block, stamp: u64::from_le_bytes(*stamp), at: STAMP_LEN })
+        Ok(Self { block, stamp: u64::from_le_bytes(*stamp), offset: STAMP_LEN })
     }
 
-    /// The block's wall stamp, Unix microseconds.
+    /// Returns the block's timestamp, in Unix microseconds.
     pub fn stamp(&self) -> u64 {
         self.stamp
     }
@@ -54,17 +53,17 @@ impl<'a> Records<'a> {
     /// The next record, with its body unread.
     #[inline]
     pub(crate) fn next_raw(&mut self) -> Result<Option<Raw<'a>>, DecodeError> {
-        if self.at >= self.block.len() {
+        if self.offset >= self.block.len() {
             return Ok(None);
         }
-        let offset = self.at;
+        let offset = self.offset;
         let truncated = DecodeError::Truncated { offset };
         let rest = self.block.get(offset..).ok_or(truncated)?;
         let (header, body) = rest.split_first_chunk::<HEADER_LEN>().ok_or(truncated)?;
         let [kind, flags, l0, l1, d0, d1, d2, d3] = *header;
         let length = usize::from(u16::from_le_bytes([l0, l1]));
         let body = body.get(..length).ok_or(truncated)?;
-        self.at = offset + HEADER_LEN + length;
+        self.offset = offset + HEADER_LEN + length;
         let at_us = self.stamp.saturating_add(u32::from_le_bytes([d0, d1, d2, d3]).into());
         Ok(Some(Raw { at_us, offset, kind, flags, body }))
     }
@@ -77,7 +76,7 @@ impl<'a> Records<'a> {
 
 /// A record's header and the bytes of its body.
 pub(crate) struct Raw<'a> {
-    /// Stamp, Unix microseconds.
+    /// The record's time, in Unix microseconds.
     pub(crate) at_us: u64,
     offset: usize,
     kind: u8,
@@ -91,7 +90,7 @@ impl<'a> Raw<'a> {
     #[inline]
     pub(crate) fn record(&self) -> Option<Record<'a>> {
         let (flags, body) = (self.flags, Body(self.body));
-        // An unknown flag is a record of a later version: refuse rather than guess.
+        // An unknown flag comes from a later version, so reject the record rather than guess.
         match self.kind {
             kind if flags & !known_flags(kind) != 0 => None,
             kind::BEGIN => read_begin(flags, body),
@@ -121,7 +120,7 @@ impl<'a> Sequences<'a> {
 }
 
 impl<'a> Iterator for Sequences<'a> {
-    /// With the digest, if the record begins the payment.
+    /// The sequence and, if the record begins a payment, its order digest.
     type Item = (u64, Option<&'a [u8; 16]>);
 
     #[inline]
@@ -142,14 +141,13 @@ impl<'a> Iterator for Records<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         let read = self.read();
         if read.is_err() {
-            self.at = self.block.len();
+            self.offset = self.block.len();
         }
         read.transpose()
     }
 }
 
-/// Whether a block holds a change of members instead of records of payments,
-/// without reading it.
+/// Whether a block holds a membership change. Only its first record's kind is read.
 pub fn is_members(block: &[u8]) -> bool {
     block.get(STAMP_LEN) == Some(&kind::MEMBERS)
 }
@@ -251,7 +249,7 @@ impl<'a> Body<'a> {
         str::from_utf8(self.text()?).ok().filter(|text| !text.is_empty())
     }
 
-    /// The name of an account at a payment service; may be empty.
+    /// Reads the name of an account at a provider, which may be empty.
     pub(crate) fn account(&mut self) -> Option<&'a str> {
         let text = self.text().filter(|text| is_account(text))?;
         std::str::from_utf8(text).ok()
@@ -266,7 +264,7 @@ impl<'a> Body<'a> {
         str::from_utf8(self.text()?).ok()
     }
 
-    /// An offer, encoded as the same part as in replies.
+    /// Reads an offer, which has the same encoding as in responses.
     pub(crate) fn offer(&mut self) -> Option<Arc<Offer>> {
         let [_, l0, l1] = *self.0.first_chunk()?;
         let length = 3 + usize::from(u16::from_le_bytes([l0, l1]));
@@ -369,8 +367,8 @@ fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
         kind::FIRST_ID => Record::FirstId(b.u64().filter(|first| *first < IDS_END)?),
         kind::TRADE_END => Record::TradeEnd { sequence: b.u64()?, attempt: b.u8()? },
         kind::DOUBT => Record::Doubt { sequence: b.u64()?, attempt: b.u8()? },
-        kind::DELIVERED => Record::Delivered { event_id: b.u64()?, taken: flags & 1 != 0 },
-        kind::SENT_AGAIN => Record::SentAgain { event_id: b.u64()?, operator: b.short()? },
+        kind::DELIVERED => Record::Delivered { event_id: b.u64()?, acked: flags & 1 != 0 },
+        kind::RESENT => Record::Resent { event_id: b.u64()?, operator: b.short()? },
         kind::STAFF => Record::Staff(super::StaffRecord::read(&mut b, flags)?),
         kind::DECISION => Record::Decision(Box::new(Decision {
             sequence: b.u64()?,
@@ -386,7 +384,7 @@ fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
         kind::MERCHANT_PUT => {
             let (operator, mut merchant) = (b.short()?, read_merchant(&mut b)?);
             if flags & 1 != 0 {
-                read_own_limits(&mut b, &mut merchant.limits)?;
+                read_extra_limits(&mut b, &mut merchant.limits)?;
             }
             Record::MerchantPut(Box::new(MerchantPut { operator, merchant }))
         }
@@ -449,7 +447,7 @@ fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
             periods: (0..b.u8()?).map(|_| b.u64().zip(b.u64())).collect::<Option<_>>()?,
         }),
         kind::LEVEL => Record::Level(b.u16()?, read_namespace(flags, &mut b)?),
-        kind::SHUT => Record::Shut(Shut {
+        kind::TOMBSTONE => Record::Tombstone(TombstonePut {
             mch_id: b.mch_id()?,
             out_trade_no: OutTradeNo::parse(b.text()?).ok()?,
             signed_ms: b.u64()?,
@@ -460,13 +458,13 @@ fn read_other<'a>(kind: u8, flags: u8, mut b: Body<'a>) -> Option<Record<'a>> {
     b.done(record)
 }
 
-/// The money of a decision; `Some(None)`: it names none.
+/// Reads the amounts of a decision. Returns `Some(None)` if the record has none.
 fn read_money(flags: u8, b: &mut Body<'_>) -> Option<Option<Money>> {
-    let give_back = flags & 8 != 0;
+    let refund_payer = flags & 8 != 0;
     if flags & 4 == 0 {
-        return (!give_back).then_some(None);
+        return (!refund_payer).then_some(None);
     }
-    Some(Some(Money { said: b.i64()?, moved: b.i64()?, give_back }))
+    Some(Some(Money { reported: b.i64()?, moved: b.i64()?, refund_payer }))
 }
 
 pub(crate) fn read_channel_name(b: &mut Body<'_>) -> Option<ChannelName> {
@@ -499,8 +497,8 @@ fn read_members<'a>(flags: u8, mut b: Body<'a>) -> Option<Members<'a>> {
     let count = usize::from(b.u8()?);
     let (changes, rest) = b.0.as_chunks::<2>();
     let legal = |[kind, site]: &[u8; 2]| *kind <= members::LEARNER && (1..SITES_END).contains(site);
-    let whole = rest.is_empty() && changes.len() == count && changes.iter().all(legal);
-    whole.then_some(Members { operator, forced: flags & 1 != 0, transition, changes })
+    let valid = rest.is_empty() && changes.len() == count && changes.iter().all(legal);
+    valid.then_some(Members { operator, forced: flags & 1 != 0, transition, changes })
 }
 
 fn read_outcome(cancel_result: bool, flags: u8, mut b: Body<'_>) -> Option<Record<'_>> {
@@ -544,10 +542,10 @@ fn read_begin(flags: u8, mut b: Body<'_>) -> Option<Record<'_>> {
         out_trade_no: OutTradeNo::parse(b.text()?).ok()?,
         notify: flags & 1 != 0,
         second_signature: flags & 2 != 0,
-        behind_cancel: flags & 4 != 0,
+        after_cancel: flags & 4 != 0,
         hashed_refunds: flags & 16 != 0,
-        service: if flags & 8 != 0 {
-            Some(ForService {
+        provider: if flags & 8 != 0 {
+            Some(ProviderData {
                 account: b.account()?,
                 client_ip: b.array()?,
                 trace: if flags & 32 != 0 { Some(b.trace()?) } else { None },
@@ -586,9 +584,9 @@ pub(crate) fn read_limits(b: &mut Body<'_>) -> Option<Limits> {
 }
 
 /// Reads the UTC offset and per-currency amounts, which [`read_limits`] leaves out.
-pub(crate) fn read_own_limits(b: &mut Body<'_>, limits: &mut Limits) -> Option<()> {
+pub(crate) fn read_extra_limits(b: &mut Body<'_>, limits: &mut Limits) -> Option<()> {
     limits.utc_offset_min = b.u16()? as i16;
-    limits.own =
+    limits.overrides =
         read_list(b, CURRENCIES_MAX, |b| Some((Currency::new(b.array()?)?, read_amounts(b)?)))?;
     Some(())
 }

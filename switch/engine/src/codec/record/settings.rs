@@ -1,23 +1,23 @@
-//! Record O and its bytes.
+//! The log record that changes settings and accounts (kind `O`), and its encoding.
 
 use super::read::{read_keys, read_list};
 use super::write::write_keys;
-use super::{Body, put_text, read_merchant, read_own_limits, write_merchant, write_own_limits};
+use super::{Body, put_text, read_extra_limits, read_merchant, write_extra_limits, write_merchant};
 use crate::merchant::{Merchant, MerchantKey};
 use crate::settings::Change;
 use protocol::id::{MchId, ShortText};
 
-/// Most accounts, and most changes, in one record.
+/// The maximum number of accounts, and of changes, in one record.
 pub const EDIT_ITEMS_MAX: usize = 32;
 
-/// O: changes to settings and accounts, which may also create their merchant. From level 8 on.
+/// Changes to settings and accounts, which may also create the merchant. From format level 8.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingsPut {
     /// Operator.
     pub operator: ShortText,
-    /// Second operator; empty: none.
+    /// The second operator, or empty if there is none.
     pub second: ShortText,
-    /// The merchant; `None`: the shard's settings and default accounts.
+    /// The merchant, or `None` for the shard's settings and default accounts.
     pub mch_id: Option<MchId>,
     /// The entry of a new merchant.
     pub entry: Option<Merchant>,
@@ -37,7 +37,7 @@ impl SettingsPut {
         match &self.entry {
             Some(entry) => {
                 write_merchant(b, entry, &entry.limits);
-                write_own_limits(b, &entry.limits);
+                write_extra_limits(b, &entry.limits);
             }
             None => put_text(b, self.mch_id.as_ref().map_or(b"", MchId::as_bytes)),
         }
@@ -58,7 +58,7 @@ impl SettingsPut {
         let (operator, second) = (b.short()?, b.short()?);
         let (mch_id, entry) = if flags & 1 != 0 {
             let mut entry = read_merchant(b)?;
-            read_own_limits(b, &mut entry.limits)?;
+            read_extra_limits(b, &mut entry.limits)?;
             (Some(entry.mch_id), Some(entry))
         } else {
             let text = Some(b.text()?).filter(|text| !text.is_empty());

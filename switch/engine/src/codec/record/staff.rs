@@ -1,9 +1,10 @@
-//! Record a: a member of staff has closed a payment or resent its event. From level 9 on.
+//! The log record (kind `a`) for staff who close a payment or resend its event. From level 9 on.
 
 use super::{Body, put_text, put_u64};
 use protocol::id::{MchId, OutTradeNo, ShortText};
 
-/// It names the payment too, because the change history is written where that may have left memory.
+/// A staff action. It repeats the payment's IDs, because the payment may have left memory when the
+/// change history is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StaffRecord<'a> {
     /// Payment sequence.
@@ -14,7 +15,7 @@ pub struct StaffRecord<'a> {
     pub mch_id: MchId,
     /// The order ID.
     pub out_trade_no: OutTradeNo,
-    /// `None`: the record changes nothing, and only says who requested the next X record.
+    /// The event to resend, or `None` if the record only says who requested the next cancel.
     pub event: Option<PastEvent>,
     /// As [`super::RefundStart::state`].
     pub state: &'a [u8],
@@ -23,16 +24,16 @@ pub struct StaffRecord<'a> {
 /// What is needed, besides its payment, to rebuild an event that has left the outbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PastEvent {
-    /// Its sequence within the payment, from 1.
+    /// The event's position among its payment's events, from 1.
     pub number: u32,
-    /// The ordinal of its refund; 0: it is about the payment.
+    /// The ordinal of the event's refund, or 0 if the event is about the payment.
     pub refund: u8,
     /// The payment's refunded total at the time.
     pub refunded: i64,
 }
 
 impl<'a> StaffRecord<'a> {
-    /// Returns the record's flags.
+    /// Writes the body, and returns the record's flags.
     pub(super) fn write(&self, b: &mut Vec<u8>) -> u8 {
         put_u64(b, self.sequence);
         for text in [self.operator.as_bytes(), self.mch_id.as_bytes(), self.out_trade_no.as_bytes()]

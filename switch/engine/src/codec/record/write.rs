@@ -1,4 +1,4 @@
-//! Encodes records into a block. Tested together with decoding.
+//! Encodes records into a log block.
 
 use super::{Begin, HEADER_LEN, Record, RefundStart, STAMP_LEN, kind};
 use crate::ChannelName;
@@ -27,23 +27,23 @@ pub fn append(block: &mut Vec<u8>, wall_us: u64, record: &Record<'_>) {
 }
 
 /// Moves the records of an open block that reach beyond `max` bytes into the empty `rest`, as a
-/// block with the same stamp. Applying both in order equals applying the original. At least one
+/// block with the same timestamp. Applying both in order equals applying the original. At least one
 /// record stays, regardless of its size. Returns how many stay.
 pub fn split_off(block: &mut Vec<u8>, max: usize, rest: &mut Vec<u8>) -> u32 {
-    let (mut at, mut stays) = (STAMP_LEN, 0);
+    let (mut at, mut kept) = (STAMP_LEN, 0);
     while let Some(&[_, _, l0, l1]) = block.get(at..).and_then(|tail| tail.first_chunk()) {
         let end = at + HEADER_LEN + usize::from(u16::from_le_bytes([l0, l1]));
-        if stays > 0 && end > max {
+        if kept > 0 && end > max {
             break;
         }
-        (at, stays) = (end, stays + 1);
+        (at, kept) = (end, kept + 1);
     }
     if at < block.len() {
         rest.extend_from_slice(&block[..STAMP_LEN]);
         rest.extend_from_slice(&block[at..]);
         block.truncate(at);
     }
-    stays
+    kept
 }
 
 fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
@@ -53,8 +53,8 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
             let flags = [
                 r.notify,
                 r.second_signature,
-                r.behind_cancel,
-                r.service.is_some(),
+                r.after_cancel,
+                r.provider.is_some(),
                 r.hashed_refunds,
                 record.trace().is_some(),
                 r.flags != PayFlags::NONE,
@@ -106,17 +106,17 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
         }
         Record::RefundStart(r) => {
             write_refund(b, r);
-            let shares = !r.receiver.is_empty();
-            let (brings, says_why) = (!r.state.is_empty(), !r.reason_text.is_empty());
+            let is_share = !r.receiver.is_empty();
+            let (has_state, has_reason) = (!r.state.is_empty(), !r.reason_text.is_empty());
             (
                 kind::REFUND_START,
                 bits([
                     r.counted,
-                    brings,
+                    has_state,
                     r.refund_no.is_some(),
-                    says_why,
+                    has_reason,
                     r.trace.is_some(),
-                    shares,
+                    is_share,
                 ]) | r.by.map_or(0, |by| by.flags()),
             )
         }
@@ -137,14 +137,14 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
             b.push(*attempt);
             (kind::TRADE_END, 0)
         }
-        Record::Delivered { event_id, taken } => {
+        Record::Delivered { event_id, acked: taken } => {
             put_u64(b, *event_id);
             (kind::DELIVERED, u8::from(*taken))
         }
-        Record::SentAgain { event_id, operator } => {
+        Record::Resent { event_id, operator } => {
             put_u64(b, *event_id);
             put_text(b, operator.as_bytes());
-            (kind::SENT_AGAIN, 0)
+            (kind::RESENT, 0)
         }
         Record::Staff(r) => (kind::STAFF, r.write(b)),
         Record::Decision(r) => {
@@ -155,19 +155,19 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
             }
             let mut flags = u8::from(r.success) | u8::from(r.refund) << 1;
             if let Some(money) = &r.money {
-                put_u64(b, money.said as u64);
+                put_u64(b, money.reported as u64);
                 put_u64(b, money.moved as u64);
                 put_text(b, r.second_note.as_bytes());
-                flags |= 1 << 2 | u8::from(money.give_back) << 3;
+                flags |= 1 << 2 | u8::from(money.refund_payer) << 3;
             }
             (kind::DECISION, flags)
         }
         Record::MerchantPut(r) => {
             put_text(b, r.operator.as_bytes());
             write_merchant(b, &r.merchant, &r.merchant.limits);
-            let is_plain = r.merchant.limits.is_plain();
+            let is_plain = r.merchant.limits.fits_level_1();
             if !is_plain {
-                write_own_limits(b, &r.merchant.limits);
+                write_extra_limits(b, &r.merchant.limits);
             }
             (kind::MERCHANT_PUT, u8::from(!is_plain))
         }
@@ -245,12 +245,12 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
             }
             (kind::LEVEL, u8::from(namespace.is_set()))
         }
-        Record::Shut(r) => {
+        Record::Tombstone(r) => {
             put_text(b, r.mch_id.as_bytes());
             put_text(b, r.out_trade_no.as_bytes());
             put_u64(b, r.signed_ms);
             put_u64(b, r.until_ms);
-            (kind::SHUT, 0)
+            (kind::TOMBSTONE, 0)
         }
         Record::Restore(r) => {
             r.write(b);
@@ -263,7 +263,7 @@ fn write_body(b: &mut Vec<u8>, record: &Record<'_>) -> (u8, u8) {
     }
 }
 
-/// Flags as bits, the first one lowest.
+/// Packs flags into a byte, with the first flag in the lowest bit.
 fn bits<const N: usize>(flags: [bool; N]) -> u8 {
     flags.iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(*flag))
 }
@@ -306,10 +306,10 @@ fn write_begin(b: &mut Vec<u8>, r: &Begin<'_>) {
     b.extend_from_slice(&[r.method.wire(), r.scene.wire()]);
     put_text(b, r.mch_id.as_bytes());
     put_text(b, r.out_trade_no.as_bytes());
-    if let Some(service) = &r.service {
-        put_text(b, service.account.as_bytes());
-        b.extend_from_slice(&service.client_ip);
-        if let Some(trace) = service.trace {
+    if let Some(data) = &r.provider {
+        put_text(b, data.account.as_bytes());
+        b.extend_from_slice(&data.client_ip);
+        if let Some(trace) = data.trace {
             b.extend_from_slice(&trace.to_le_bytes());
         }
     }
@@ -340,10 +340,10 @@ pub(crate) fn write_limits(b: &mut Vec<u8>, limits: &Limits) {
 }
 
 /// Writes the UTC offset and per-currency amounts, which [`write_limits`] leaves out.
-pub(crate) fn write_own_limits(b: &mut Vec<u8>, limits: &Limits) {
+pub(crate) fn write_extra_limits(b: &mut Vec<u8>, limits: &Limits) {
     put_u16(b, limits.utc_offset_min as u16);
-    b.push(limits.own.len() as u8);
-    for (currency, amounts) in &limits.own {
+    b.push(limits.overrides.len() as u8);
+    for (currency, amounts) in &limits.overrides {
         b.extend_from_slice(&currency.bytes());
         write_amounts(b, amounts);
     }

@@ -1,12 +1,12 @@
 //! Cancellation: close, reverse and expiry (docs/internals/state-machine.md, C10).
 //!
 //! A cancel is durable before the leader sends anything for it. It never changes an outcome that
-//! was already reported: a paid order is refunded under a separate number, and stays PAID. This
-//! folder owns the proposed cancels and tombstones.
+//! was already reported: a paid order is refunded under a separate ID, and stays PAID. This folder
+//! owns the proposed cancels and tombstones.
 
 pub(crate) mod tombstones;
 
-use super::{Owner, Postponed, Refused, TOO_MANY_ASK};
+use super::{CANNOT_WAIT, Owner, Postponed, Rejected};
 use crate::collections::NIL;
 use crate::input::{Now, OrderInput};
 use crate::order::{AttemptState, CancelCause, FollowUpKind};
@@ -19,8 +19,12 @@ use protocol::message::{Checkout, kind};
 impl Engine {
     /// Handles a close or a reverse.
     pub(crate) fn cancel(&mut self, input: &OrderInput, now: Now, out: &mut Outputs) {
-        if let Err(refused) = self.try_cancel(input, now, out) {
-            out.replies.push(self.refusal(&input.origin, (&input.order, &input.digest), refused));
+        if let Err(rejected) = self.try_cancel(input, now, out) {
+            out.replies.push(self.rejection_reply(
+                &input.origin,
+                (&input.order, &input.digest),
+                rejected,
+            ));
         }
     }
 
@@ -29,7 +33,7 @@ impl Engine {
         input: &OrderInput,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), Rejected> {
         let merchant = self.merchant_of(&input.origin)?;
         if input.origin.is_payer() {
             return self.abandon(merchant, input, now, out);
@@ -38,51 +42,51 @@ impl Engine {
             if input.origin.checkout.is_some_and(|it| it.time_ms == Checkout::FOREVER) {
                 return self.close_link(merchant, input, now, out);
             }
-            return self.shut_number(merchant, input, now, out);
+            return self.block_order_id(merchant, input, now, out);
         };
         self.require_try(&input.origin, sequence)?;
         let (waiter, owner) = (input.origin.waiter, Owner::Order(sequence));
         let order = &self.state.orders[sequence];
         if order.state == OrderState::Paid && waiter.kind == kind::REVERSE {
             let started = self.reverse_paid(sequence, Some(input), now, out);
-            if started.is_err_and(|refused| self.rests_on_proposal(sequence, refused)) {
+            if started.is_err_and(|rejected| self.depends_on_proposal(sequence, rejected)) {
                 self.leader.postponed.push(Postponed::Reverse(*input));
                 return Ok(());
             }
             return started;
         }
-        let again = order.cancel_wish() == CancelCause::Merchant;
+        let replayed = order.effective_cancel() == CancelCause::Merchant;
         if order.state.is_final() {
             let code = if order.state == OrderState::Paid { Code::OrderPaid } else { Code::Ok };
-            let body = self.order_body(sequence, code, again);
+            let body = self.order_body(sequence, code, replayed);
             out.replies.push(Reply { waiter, body });
             return Ok(());
         }
         self.check_cancellable(sequence)?;
-        let first = !self.goes_back(order, order.cancel_wish());
-        // A reversal asks for the refund of a paid order, but a close must never cause one.
+        let first = !self.must_refund(order, order.effective_cancel());
+        // A reverse requests the refund of a paid order, but a close must never cause one.
         if first && waiter.kind == kind::CLOSE && self.may_hide_payment(sequence) {
             return Err(Code::OrderNotFinal.into());
         }
-        // If a proposed outcome ends the order, there is nothing to cancel: the caller is told that
+        // If a proposed outcome ends the order, there is nothing to cancel: the caller gets that
         // outcome.
-        let settling = order.live.settling;
+        let finalizing = order.live.finalizing;
         let durable = self.is_durable(owner) && self.cancel_is_durable(sequence);
         if !durable && !self.may_wait(owner) {
-            return Err(TOO_MANY_ASK);
+            return Err(CANNOT_WAIT);
         }
-        let waits = self.attach(owner, waiter, input.origin.wait_us, again, now);
-        if first && !settling {
+        let waits = self.attach(owner, waiter, input.origin.wait_us, replayed, now);
+        if first && !finalizing {
             self.start_cancel(sequence, CancelCause::Merchant, now, out);
         }
         if !waits {
-            let body = self.order_body(sequence, Code::Ok, again);
+            let body = self.order_body(sequence, Code::Ok, replayed);
             out.replies.push(Reply { waiter, body });
         }
         Ok(())
     }
 
-    /// A capture that may still succeed excludes a void.
+    /// Rejects a void while a capture may still succeed.
     pub(super) fn check_cancellable(&self, sequence: u64) -> Result<(), Code> {
         if self.is_capturing(sequence) && !self.mutated(Mutation::VoidIgnoresCapture)
             || self.void_may_hide_capture(sequence)
@@ -95,11 +99,11 @@ impl Engine {
     /// Whether the order's cancel or final state is committed, so that a crash cannot lose it.
     pub(super) fn cancel_is_durable(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
-        self.goes_back(order, order.cancel) || order.state.is_final()
+        self.must_refund(order, order.cancel) || order.state.is_final()
     }
 
-    /// Takes one operation of the rate that refunds and reversals of paid orders share.
-    pub(super) fn take_refund_rate(&mut self, merchant: u32, now: Now) -> Result<(), Refused> {
+    /// Counts a request towards the rate limit that refunds and reversals of paid orders share.
+    pub(super) fn take_refund_rate(&mut self, merchant: u32, now: Now) -> Result<(), Rejected> {
         let entry = self.state.admission(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
         if let Err(retry) =
@@ -111,7 +115,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Proposes the cancel record of an order that is not final. No rate limits that: it happens
+    /// Proposes the cancel record of an order that is not final. No rate limit applies: it happens
     /// once for each admitted payment, and a rejection would let its payer be charged.
     pub(super) fn start_cancel(
         &mut self,
@@ -121,15 +125,15 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let order = &self.state.orders[sequence];
-        let known = order.cancel_wish();
+        let current = order.effective_cancel();
         // A merchant's cancel does not wait for a proposed outcome: it follows it in the log.
         let waits = order.live.ending && cause != CancelCause::Merchant;
-        let outranks = cause == CancelCause::Merchant && !self.goes_back(order, known);
-        let repeats = known.is_cancel() && cause.is_cancel() && !outranks;
-        // The switch's own wish must not take the place of a proposed cancel. The attempt is looked
-        // at again when that one is applied.
+        let outranks = cause == CancelCause::Merchant && !self.must_refund(order, current);
+        let repeats = current.is_cancel() && cause.is_cancel() && !outranks;
+        // The switch's own reversal must not replace a proposed cancel. The attempt is checked
+        // again when that cancel is applied.
         let yields = cause == CancelCause::GaveUp && order.live.cancelling != CancelCause::None;
-        if repeats || waits || yields || order.live.settling {
+        if repeats || waits || yields || order.live.finalizing {
             return;
         }
         let open = matches!(
@@ -138,7 +142,8 @@ impl Engine {
         );
         let reversible = self.channel(order.attempt.channel).is_some_and(|c| c.reversible);
         // No reversal is needed for an attempt that is only proposed (the cancel stops its send),
-        // for one without an offer (it ends with its answer), or if a proposed cancel reverses it.
+        // for one without an offer (it ends with its response), or if a proposed cancel reverses
+        // it.
         let ends = order.live.starting
             || self.leader.retries.is_waiting(sequence)
             || self.lacks_offer(sequence);
@@ -152,24 +157,24 @@ impl Engine {
         self.propose(now, &Record::CancelStart(record), out);
     }
 
-    /// Reverses a paid order: a full refund with its own number.
+    /// Reverses a paid order by a full refund with its own ID.
     fn reverse_paid(
         &mut self,
         sequence: u64,
         input: Option<&OrderInput>,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), Rejected> {
         let order = &self.state.orders[sequence];
         let reversal = self.refunds_of(sequence).find(|(_, r)| r.kind == FollowUpKind::Reversal);
-        if let Some((place, refund)) = reversal {
+        if let Some((slot, refund)) = reversal {
             let running = refund.state == RefundState::Processing;
             if let Some(input) = input {
                 let origin = &input.origin;
-                let owner = Owner::Refund(place);
+                let owner = Owner::Refund(slot);
                 if !running || !self.attach(owner, origin.waiter, origin.wait_us, true, now) {
                     if !self.is_durable(owner) {
-                        return Err(TOO_MANY_ASK);
+                        return Err(CANNOT_WAIT);
                     }
                     let body = self.order_body(sequence, Code::Ok, true);
                     out.replies.push(Reply { waiter: origin.waiter, body });
@@ -178,38 +183,39 @@ impl Engine {
             return Ok(());
         }
         if order.refunds != NIL && !self.mutated(Mutation::CancelIgnoresRefunds) {
-            let merchants = self
+            let has_refund = self
                 .refunds_of(sequence)
                 .any(|(_, r)| r.kind.has_refund_id() || r.kind == FollowUpKind::Share);
-            if merchants {
+            if has_refund {
                 return Err(Code::HasRefund.into());
             }
         }
         if now.wall_us > order.finished_ms * 1000 + self.config.reverse_window_us {
             return Err(Code::WindowClosed.into());
         }
-        let (attempt, amount, merchant) = (order.attempt.ordinal, order.counted(), order.merchant);
+        let (attempt, amount, merchant) =
+            (order.attempt.ordinal, order.effective_amount(), order.merchant);
         if let Some(input) = input
-            && self.is_settling(sequence)
+            && self.is_finalizing(sequence)
         {
             self.leader.postponed.push(Postponed::Reverse(*input));
             return Ok(());
         }
-        self.judge_channel(sequence, now)?;
+        self.check_refund_channel(sequence, now)?;
         if input.is_some() {
             self.take_refund_rate(merchant, now)?;
         }
-        let what = (sequence, FollowUpKind::Reversal, attempt, amount);
-        let place = self.propose_refund((None, ""), what, None, input.is_some(), now, out)?;
+        let spec = (sequence, FollowUpKind::Reversal, attempt, amount);
+        let slot = self.propose_refund((None, ""), spec, None, input.is_some(), now, out)?;
         if let Some(input) = input {
             let origin = &input.origin;
-            self.attach(Owner::Refund(place), origin.waiter, origin.wait_us, false, now);
+            self.attach(Owner::Refund(slot), origin.waiter, origin.wait_us, false, now);
         }
         Ok(())
     }
 
-    /// Answers the requests that wait for the order, once it is final, WAIT_PAYER or MANUAL.
-    pub(crate) fn answer_settled(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+    /// Responds to the requests that wait for the order, once it is final, WAIT_PAYER or MANUAL.
+    pub(crate) fn reply_to_waiters(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let state = self.state.orders[sequence].state;
         if state == OrderState::Processing {
             return;
@@ -219,9 +225,9 @@ impl Engine {
         // durable.
         let keep_cancels = state == OrderState::WaitPayer || !self.cancel_is_durable(sequence);
         let mut list = self.take_waiters(owner);
-        while let Some(wait) = self.next_of_list(&mut list, |w| keep_cancels && w.is_cancel()) {
+        while let Some(wait) = self.next_waiter(&mut list, |w| keep_cancels && w.is_cancel()) {
             if state == OrderState::Paid && wait.waiter.kind == kind::REVERSE {
-                self.reverse_settled(sequence, wait, now, out);
+                self.resume_reverse(sequence, wait, now, out);
                 continue;
             }
             let paid_close = state == OrderState::Paid && wait.waiter.kind == kind::CLOSE;
@@ -232,41 +238,41 @@ impl Engine {
     }
 
     /// Handles a reverse that was waiting when the order became paid.
-    pub(super) fn reverse_settled(
+    pub(super) fn resume_reverse(
         &mut self,
         sequence: u64,
         wait: super::waiter::Wait,
         now: Now,
         out: &mut Outputs,
     ) {
-        if self.is_settling(sequence) {
-            self.leader.postponed.push(Postponed::Waited(sequence, wait));
+        if self.is_finalizing(sequence) {
+            self.leader.postponed.push(Postponed::WaitingReverse(sequence, wait));
             return;
         }
         let started = self.reverse_paid(sequence, None, now, out);
-        if started.is_err_and(|refused| self.rests_on_proposal(sequence, refused)) {
-            self.leader.postponed.push(Postponed::Waited(sequence, wait));
+        if started.is_err_and(|rejected| self.depends_on_proposal(sequence, rejected)) {
+            self.leader.postponed.push(Postponed::WaitingReverse(sequence, wait));
             return;
         }
         let reversal = self
             .refunds_of(sequence)
             .find(|(_, r)| r.kind == FollowUpKind::Reversal && r.state == RefundState::Processing)
-            .map(|(place, _)| Owner::Refund(place));
-        let answer = match (started, reversal) {
+            .map(|(slot, _)| Owner::Refund(slot));
+        let result = match (started, reversal) {
             (Ok(()), Some(owner)) => {
-                // A request whose wait has expired is answered as soon as the refund is durable.
+                // A request whose wait has expired gets its response once the refund is durable.
                 let waits = match wait.overdue {
-                    true => self.hold(owner, wait.waiter, false, now),
+                    true => self.wait_for_commit(owner, wait.waiter, false, now),
                     false => self.attach(owner, wait.waiter, 0, false, now),
                 };
                 if waits {
                     return;
                 }
-                if self.is_durable(owner) { Ok(()) } else { Err(TOO_MANY_ASK) }
+                if self.is_durable(owner) { Ok(()) } else { Err(CANNOT_WAIT) }
             }
             (started, _) => started,
         };
-        let Refused(code, retry_ms) = answer.err().unwrap_or(Code::Ok.into());
+        let Rejected(code, retry_ms) = result.err().unwrap_or(Code::Ok.into());
         let mut body = self.order_body(sequence, code, wait.replayed);
         body.retry_after(retry_ms);
         out.replies.push(Reply { waiter: wait.waiter, body });
@@ -274,15 +280,16 @@ impl Engine {
 
     /// Starts the cancel for a close or reverse that arrived while an outcome was proposed, if that
     /// outcome left the order open.
-    pub(super) fn cancel_if_asked(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+    pub(super) fn cancel_if_requested(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let order = &self.state.orders[sequence];
-        let undecided = !order.state.is_final() && !self.goes_back(order, order.cancel_wish());
+        let undecided =
+            !order.state.is_final() && !self.must_refund(order, order.effective_cancel());
         if undecided && self.has_waiter(order.live.waiters, &[kind::CLOSE, kind::REVERSE]) {
             self.start_cancel(sequence, CancelCause::Merchant, now, out);
         }
     }
 
-    pub(crate) fn follow_cancel(
+    pub(crate) fn after_cancel(
         &mut self,
         sequence: u64,
         reverses: bool,
@@ -290,18 +297,18 @@ impl Engine {
         out: &mut Outputs,
     ) {
         if self.state.orders[sequence].state == OrderState::Manual {
-            self.answer_settled(sequence, now, out);
+            self.reply_to_waiters(sequence, now, out);
         }
         if self.state.orders[sequence].live.ending {
             return;
         }
         if reverses {
             let case = self.restart_case(sequence, now.mono_us, now);
-            self.was_never_sent(case);
+            self.mark_never_sent(case);
             self.start_now(case, now, out);
         } else {
             self.advance(sequence, now, out);
-            self.look_again(sequence, now);
+            self.wake_case(sequence, now);
         }
     }
 }

@@ -1,17 +1,17 @@
-//! Markers: the B records of payment links (docs/internals/state-machine.md, C22).
+//! Markers: the log records of payment links (docs/internals/state-machine.md, C22).
 //!
-//! A marker occupies an order ID but is no payment. It is final at once, and moves to the history
-//! like one. Under a link's ID it holds the terms; under a try's ID it closes the link.
-//! Tested in `tests/rules/providers/offers/checkout/links.rs`.
+//! A marker is a `Begin` record that occupies an order ID but is not a payment. It is final at
+//! once, and moves to the history. Under a link's ID it holds the link's terms. Under the ID of a
+//! try, which is one of the payments behind a link, it closes the link.
 
 use crate::input::{Input, Now, OrderInput, Origin, PayInput, Waiter};
 use crate::leader::staff::action::PendingAction;
-use crate::leader::{Postponed, Refused, named};
+use crate::leader::{Postponed, Rejected, named_order};
 use crate::order::{Order, PayFlags};
-use crate::output::{Fields, NotDone, Outputs, Reply};
+use crate::output::{AdminError, Fields, Outputs, Reply};
 use crate::payer::{PayerDetails, encode_fields};
 use crate::record::Begin;
-use crate::{Engine, Ground};
+use crate::{Engine, RejectKind};
 use protocol::channel::order_digest;
 use protocol::code::{Code, Method, OrderState, Reason, Scene};
 use protocol::id::{MchId, OutTradeNo, ShortText};
@@ -19,12 +19,12 @@ use protocol::message::{Checkout, LinkTerms, LinkValidity, Marker, OrderRef, Tag
 use protocol::money::{Amount, Currency};
 
 /// How long a try that a restore has lost may stay payable without its provider knowing it: its
-/// three minutes, and the payer's grace (C16).
+/// three minutes, and the payer's grace period (C16).
 pub(crate) const LOST_TRY_MS: u64 = 300_000;
 
 /// A request that gets its response from a committed marker.
 pub(crate) enum Requester {
-    /// A LINK with the marker's terms.
+    /// A LINK request whose terms match the marker's.
     Creator {
         waiter: Waiter,
         replayed: bool,
@@ -38,9 +38,9 @@ impl Requester {
     pub(crate) fn redirect(self, out: &mut Outputs) {
         match self {
             Self::Creator { waiter, .. } | Self::Other(waiter) => {
-                out.replies.push(Reply::refusal(waiter, Code::NotLeader, 0));
+                out.replies.push(Reply::rejection(waiter, Code::NotLeader, 0));
             }
-            Self::Staff(ticket) => out.admin.push((ticket, Err(NotDone::Moved))),
+            Self::Staff(ticket) => out.admin.push((ticket, Err(AdminError::NotLeader))),
         }
     }
 }
@@ -49,10 +49,10 @@ impl Requester {
 pub(super) struct NewMarker<'a> {
     pub(super) id: OutTradeNo,
     pub(super) money: (Amount, Currency),
-    /// 0: it closes a link.
+    /// The link's expiry in Unix milliseconds, or 0 if the marker closes a link.
     pub(super) expire_ms: u64,
     pub(super) tags: Tags<'a>,
-    /// Empty unless staff create it.
+    /// The member of staff who creates the marker, or empty.
     pub(super) operator: ShortText,
 }
 
@@ -68,7 +68,7 @@ impl Order {
 }
 
 impl Begin<'_> {
-    /// Whether it records or closes a payment link, and starts no payment.
+    /// Whether this record creates or closes a payment link, and starts no payment.
     #[inline]
     pub fn is_marker(&self) -> bool {
         self.flags.has(PayFlags::MARKER)
@@ -89,7 +89,7 @@ pub(crate) fn tags_of(content: &[u8]) -> Tags<'_> {
     details(content).map(|it| it.tags).unwrap_or_default()
 }
 
-pub(crate) fn encoded(tags: Tags<'_>) -> Box<[u8]> {
+pub(crate) fn encode_tags(tags: Tags<'_>) -> Box<[u8]> {
     [&[tags.count], tags.encoded].concat().into()
 }
 
@@ -100,7 +100,7 @@ impl Engine {
         if self.state.orders.markers.is_empty() {
             return false;
         }
-        let Some((origin, (order, digest))) = input.origin().zip(named(input)) else {
+        let Some((origin, (order, digest))) = input.origin().zip(named_order(input)) else {
             return false;
         };
         let found = self.merchant_of(origin).and_then(|it| self.find_order(it, &order, &digest));
@@ -112,7 +112,7 @@ impl Engine {
                 self.report_marker(sequence, Requester::Other(origin.waiter), out);
             }
             OrderRef::TransactionId(_) => {
-                out.replies.push(Reply::refusal(origin.waiter, Code::OrderNotFound, 0));
+                out.replies.push(Reply::rejection(origin.waiter, Code::OrderNotFound, 0));
             }
         }
         true
@@ -128,7 +128,7 @@ impl Engine {
                 return out.admin.push((ticket, Ok(marker.created_ms.to_string())));
             }
             Requester::Creator { waiter, replayed } => {
-                let mut reply = Reply::refusal(waiter, Code::Ok, 0);
+                let mut reply = Reply::rejection(waiter, Code::Ok, 0);
                 if let Fields::Order(fields) = &mut reply.body.fields {
                     fields.replayed = replayed;
                 }
@@ -139,7 +139,7 @@ impl Engine {
                 (reply, Marker::Link(terms))
             }
             Requester::Other(waiter) if marker.is_link() => {
-                let reply = Reply::refusal(waiter, Code::IdempotencyConflict, 0);
+                let reply = Reply::rejection(waiter, Code::IdempotencyConflict, 0);
                 (reply, Marker::Link(self.link_terms(sequence)))
             }
             Requester::Other(waiter) => (closed_reply(marker, waiter), Marker::Closed),
@@ -148,8 +148,8 @@ impl Engine {
         out.replies.push(reply);
     }
 
-    /// Adds the link that a query for the profile names. Unlike other queries, that one asks no
-    /// provider after a restore.
+    /// Adds the terms of the link that a profile query names. Unlike other queries, a profile query
+    /// never goes to a provider after a restore.
     pub(crate) fn with_link(&self, mut reply: Reply, query: &OrderInput) -> Reply {
         let merchant = self.merchant_of(&query.origin);
         let found = merchant.and_then(|it| self.find_order(it, &query.order, &query.digest));
@@ -185,8 +185,8 @@ impl Engine {
         if self.now.wall_us / 1000 >= end_ms { end } else { LinkValidity::Valid }
     }
 
-    /// Checks a try against its link. The HTTP server has done that too, with the history, but may
-    /// have missed a marker that is still in memory.
+    /// Checks a try against its link. The HTTP API server has done that too, with the history, but
+    /// may have missed a marker that is still in memory.
     pub(crate) fn check_terms(
         &self,
         merchant: u32,
@@ -194,29 +194,34 @@ impl Engine {
         checkout: &Checkout,
     ) -> Result<(), Code> {
         let [id @ .., b'*', _] = pay.out_trade_no.as_bytes() else { return Ok(()) };
-        let link =
-            self.in_memory((merchant, &pay.origin.mch_id), id).map(|it| &self.state.orders[it]);
-        let holds = link.filter(|it| it.is_link()).is_none_or(|link| {
+        let link = self
+            .find_in_memory((merchant, &pay.origin.mch_id), id)
+            .map(|it| &self.state.orders[it]);
+        let valid = link.filter(|it| it.is_link()).is_none_or(|link| {
             link.created_ms == checkout.time_ms
                 && (link.amount, link.currency) == (pay.amount.minor(), pay.currency)
                 && link.time_expire_ms >= pay.time_expire_ms
         });
-        if holds { Ok(()) } else { Err(Code::Expired) }
+        if valid { Ok(()) } else { Err(Code::Expired) }
     }
 
-    pub(crate) fn in_memory(&self, (merchant, mch_id): (u32, &MchId), id: &[u8]) -> Option<u64> {
+    pub(crate) fn find_in_memory(
+        &self,
+        (merchant, mch_id): (u32, &MchId),
+        id: &[u8],
+    ) -> Option<u64> {
         let id = OutTradeNo::parse(id).ok()?;
         self.state.orders.find(&order_digest(mch_id, &id), merchant, &id)
     }
 
-    /// Closes a link at its first free try. It takes no rate, because a link is closed only once.
+    /// Closes a link at its first unused try. No rate limit applies, as a link closes only once.
     pub(crate) fn close_link(
         &mut self,
         merchant: u32,
         close: &OrderInput,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), Rejected> {
         let OrderRef::OutTradeNo(id) = close.order else { return Err(Code::OrderNotFound.into()) };
         let owner = (merchant, &close.origin);
         let sequence = self.propose_link_end(owner, (id, ShortText::EMPTY), now, out)?;
@@ -224,11 +229,11 @@ impl Engine {
         Ok(())
     }
 
-    /// Staff's requests cause no probes, so they must not close a link that may have lost tries.
-    pub(crate) fn check_closable_link(&self, found: Option<u64>) -> Result<(), Ground> {
+    /// Rejects a close by staff if a restore may have lost tries: staff cause no probes for them.
+    pub(crate) fn check_closable_link(&self, found: Option<u64>) -> Result<(), RejectKind> {
         match found.map(|it| &self.state.orders[it]).filter(|it| it.is_link()) {
-            None => Err(Ground::NoLink),
-            Some(link) if link.created_ms < self.restored_ms() => Err(Ground::LinkRestored),
+            None => Err(RejectKind::NoLink),
+            Some(link) if link.created_ms < self.restored_ms() => Err(RejectKind::LinkRestored),
             Some(_) => Ok(()),
         }
     }
@@ -240,13 +245,13 @@ impl Engine {
         &PendingAction { request, operator, ticket, .. }: &PendingAction,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), NotDone> {
+    ) -> Result<(), AdminError> {
         let sequence = match found.map(|it| (it, &self.state.orders[it])) {
             Some((sequence, it)) if it.is_marker() && !it.is_link() => sequence,
             Some((_, it)) if it.flags.has(PayFlags::CHECKOUT) => {
-                return Err(Ground::TryExists.into());
+                return Err(RejectKind::TryExists.into());
             }
-            Some(_) => return Err(Ground::IdInUse.into()),
+            Some(_) => return Err(RejectKind::IdInUse.into()),
             None => {
                 let owner = (merchant, &Origin::of_staff(request.mch_id));
                 self.propose_link_end(owner, (request.out_trade_no, operator), now, out)?
@@ -262,18 +267,18 @@ impl Engine {
         (id, operator): (OutTradeNo, ShortText),
         now: Now,
         out: &mut Outputs,
-    ) -> Result<u64, Refused> {
+    ) -> Result<u64, Rejected> {
         // A lost try that is paid later could not be adopted under a marker.
         if self.state.restore.since_ms().is_some_and(|it| now.wall_us / 1000 < it + LOST_TRY_MS) {
-            return Err(Refused(Code::ChannelUnavailable, 10_000));
+            return Err(Rejected(Code::ChannelUnavailable, 10_000));
         }
-        self.check_room_for_marker()?;
+        self.check_marker_space()?;
         let money = Amount::new(1).zip(Currency::new(*b"XXX")).ok_or(Code::Internal)?;
         let marker = NewMarker { id, money, expire_ms: 0, tags: Tags::default(), operator };
         Ok(self.propose_marker(owner, &marker, now, out))
     }
 
-    pub(super) fn check_room_for_marker(&self) -> Result<(), Code> {
+    pub(super) fn check_marker_space(&self) -> Result<(), Code> {
         if !self.state.level.records_links() {
             return Err(Code::NoRoute);
         }
@@ -312,18 +317,18 @@ impl Engine {
             flags: PayFlags::MARKER,
             second_signature: false,
             hashed_refunds: false,
-            behind_cancel: false,
-            service: None,
+            after_cancel: false,
+            provider: None,
             content: &content,
         };
         let sequence = begin.sequence;
-        self.state.propose_link(&begin, merchant, encoded(marker.tags));
+        self.state.propose_link(&begin, merchant, encode_tags(marker.tags));
         self.propose_begin(begin, now, out);
         sequence
     }
 }
 
-/// What a closed link's free try reports: the same as an ID that is blocked (C10).
+/// Builds the response for a closed link's unused try, as for a blocked order ID (C10).
 fn closed_reply(marker: &Order, waiter: Waiter) -> Reply {
     let code = match waiter.kind {
         kind::LINK => Code::IdempotencyConflict,
@@ -331,7 +336,7 @@ fn closed_reply(marker: &Order, waiter: Waiter) -> Reply {
         kind::QUERY_REFUND | kind::QUERY_SHARE => Code::RefundNotFound,
         _ => Code::Ok,
     };
-    let mut reply = Reply::refusal(waiter, code, 0);
+    let mut reply = Reply::rejection(waiter, code, 0);
     if let (Fields::Order(fields), Code::Ok) = (&mut reply.body.fields, code) {
         (fields.state, fields.reason) = (OrderState::Closed, Reason::Cancelled);
         fields.finished_at_ms = marker.finished_ms;

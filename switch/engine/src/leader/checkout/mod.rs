@@ -1,13 +1,14 @@
-//! Requests of the hosted checkout (docs/internals/state-machine.md, C22).
+//! Handles requests of the hosted checkout (docs/internals/state-machine.md, C22). A try is one of
+//! the payments behind a payment link or a collection code ("code").
 //!
-//! Anybody can cause them, so they take nothing from the merchant's API rates and never lead to a
-//! refund. This folder owns [`PayerUsage`]. Tested in `tests/rules/providers/offers/checkout.rs`.
+//! Anybody can cause these requests, so they do not count towards the merchant's API rate limits
+//! and never lead to a refund.
 
 pub(crate) mod create_link;
 pub(crate) mod links;
 mod scans;
 
-use super::{Owner, Refused, TOO_MANY_ASK};
+use super::{CANNOT_WAIT, Owner, Rejected};
 use crate::Engine;
 use crate::input::{Now, OrderInput, Origin, PayInput};
 use crate::order::{CancelCause, Order, PayFlags};
@@ -20,19 +21,19 @@ use protocol::message::{Checkout, CheckoutRole, CodeTerms, Profile, Tags, Wallet
 use protocol::money::Currency;
 use std::collections::BTreeMap;
 
-/// The longest life of a payment link.
+/// The maximum lifetime of a payment link.
 pub const LINK_LIFE_MAX_MS: u64 = 24 * 3_600_000;
-/// How much younger a try counts in its channel's queue, for each other open one of its kind.
-const YIELD_US: u64 = 10_000_000;
+/// How far a try moves back in its channel's queue, for each other open try of its kind.
+const PENALTY_US: u64 = 10_000_000;
 
 /// What payers have used of each merchant's limits. Only the leader holds it.
 #[derive(Default)]
 pub(crate) struct PayerUsage {
-    /// By merchant, and whether it is the rate of codes.
+    /// The rate limiters, by merchant and by kind (`true` for codes, `false` for links).
     rates: BTreeMap<(u32, bool), Gcra>,
     /// The number of open tries, by the same key.
     open: BTreeMap<(u32, bool), u32>,
-    /// By merchant.
+    /// The open payments of collection codes, by merchant.
     scans: BTreeMap<u32, scans::Scans>,
 }
 
@@ -57,7 +58,7 @@ impl PayerUsage {
         }
     }
 
-    /// Returns the merchant's code payments, if this is one.
+    /// Adds `sign` to the open tries. For a collection code, returns the merchant's scans.
     #[inline]
     fn count(&mut self, order: &Order, sign: i32) -> Option<&mut scans::Scans> {
         if !order.flags.has(PayFlags::CHECKOUT) {
@@ -73,14 +74,14 @@ impl PayerUsage {
         self.open.get(&(merchant, is_code)).copied().unwrap_or(0)
     }
 
-    /// How far a payment moves back in its channel's queue. The oldest case goes first, so a flood
+    /// How far a payment moves back in its channel's queue. The oldest is queried first, so a flood
     /// of unpaid tries would otherwise take the whole budget from every newer payment.
-    pub(crate) fn yield_us(&self, order: &Order) -> u64 {
+    pub(crate) fn penalty_us(&self, order: &Order) -> u64 {
         if !order.flags.has(PayFlags::CHECKOUT) {
             return 0;
         }
         let open = self.open_tries(order.merchant, order.flags.has(PayFlags::CODE));
-        u64::from(open.saturating_sub(1)) * YIELD_US
+        u64::from(open.saturating_sub(1)) * PENALTY_US
     }
 }
 
@@ -93,7 +94,7 @@ impl Origin {
 }
 
 impl Order {
-    /// The reason in responses. The page must tell a try that is closing from one that is starting.
+    /// Returns the reason to report, by which the page tells a closing try from a starting one.
     #[inline]
     pub(crate) fn reported_reason(&self) -> Reason {
         let is_open = matches!(self.state, OrderState::Processing | OrderState::WaitPayer);
@@ -105,8 +106,7 @@ impl Order {
 }
 
 impl Engine {
-    /// Admits a new try.
-    pub(super) fn check_link(
+    pub(super) fn admit_try(
         &mut self,
         merchant: u32,
         pay: &PayInput<'_>,
@@ -120,7 +120,7 @@ impl Engine {
         }
     }
 
-    /// Checks that the link and code of a new payment are still valid.
+    /// Checks that the link and collection code of a new payment are still valid.
     fn check_validity(
         &self,
         merchant: u32,
@@ -141,7 +141,7 @@ impl Engine {
         if pay.currency != terms.currency || !(terms.min..=terms.max).contains(&amount) {
             return Err(Code::InvalidAmount);
         }
-        // An older HTTP server omits them, and money that is to be shared would not be frozen.
+        // An older API server omits the code's tags, so money to be shared would not be frozen.
         let sent = PayerDetails::read(pay.method, pay.scene, pay.client_ip, pay.content);
         let is_sent = |(name, value): (&str, &str)| {
             sent.is_some_and(|sent| sent.tags.texts().any(|tag| tag.0 == name && tag.1 == value))
@@ -149,14 +149,14 @@ impl Engine {
         if tags.pairs().all(is_sent) { Ok(()) } else { Err(Code::InvalidField) }
     }
 
-    /// Counts a new payment in the daily cap, and in the rate of the API, of links or of codes.
+    /// Counts a new payment towards the daily cap, and the rate limit of the API, links or codes.
     #[inline]
     pub(super) fn take_pay_rate(
         &mut self,
         merchant: u32,
         pay: &PayInput<'_>,
         now: Now,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), Rejected> {
         match self.pay_rate(merchant, pay, now) {
             Ok((rate, per_minute, burst)) => rate.take(now.wall_us, per_minute, burst),
             Err(retry) => return Err(self.rate_limited(merchant, "pay_per_minute", retry, now)),
@@ -167,8 +167,8 @@ impl Engine {
         Ok(())
     }
 
-    /// The rate that a new payment counts towards, with its limit and burst, if that has room.
-    /// Otherwise the delay for a retry.
+    /// Returns the rate limiter for a new payment, with its rate and burst. If the limit is
+    /// reached, fails with the retry delay in milliseconds.
     #[inline]
     pub(crate) fn pay_rate(
         &mut self,
@@ -193,17 +193,17 @@ impl Engine {
     }
 
     /// Keeps the checkout from reading or closing other payments.
-    pub(super) fn require_try(&self, origin: &Origin, sequence: u64) -> Result<u64, Refused> {
+    pub(super) fn require_try(&self, origin: &Origin, sequence: u64) -> Result<u64, Rejected> {
         // The request that led to an adoption need not have come from the checkout.
         let tries = PayFlags::CHECKOUT | PayFlags::ADOPTED;
         if origin.checkout.is_none() || self.state.orders[sequence].flags.has(tries) {
             return Ok(sequence);
         }
         let is_durable = self.is_durable(Owner::Order(sequence));
-        Err(if is_durable { Code::IdempotencyConflict.into() } else { TOO_MANY_ASK })
+        Err(if is_durable { Code::IdempotencyConflict.into() } else { CANNOT_WAIT })
     }
 
-    /// A payer's close: the try expires early, so a late success makes it PAID.
+    /// Handles a payer's close: the try expires early, so a late success makes it PAID.
     ///
     /// The response promises nothing and never waits, because a waiting close counts as the
     /// merchant's. The page repeats the request until it takes effect.
@@ -213,11 +213,11 @@ impl Engine {
         close: &OrderInput,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), Rejected> {
         let sequence = self.find_order(merchant, &close.order, &close.digest)?;
         self.require_try(&close.origin, sequence)?;
         self.expire_early(sequence, now, out);
-        out.replies.push(Reply::refusal(close.origin.waiter, Code::Ok, 0));
+        out.replies.push(Reply::rejection(close.origin.waiter, Code::Ok, 0));
         Ok(())
     }
 
@@ -227,8 +227,8 @@ impl Engine {
         }
     }
 
-    /// Without a recorded offer, an expired payment is refunded. After a restore, an expiry would
-    /// count as proof that the lost log had no failover.
+    /// Whether a try may expire early. Without a recorded offer, its payment would be refunded.
+    /// After a restore, an expiry would count as proof that the lost log had no failover.
     fn may_expire_early(&self, sequence: u64) -> bool {
         self.state.orders[sequence].state == OrderState::WaitPayer
             && self.state.offers.contains_key(&sequence)
@@ -241,24 +241,24 @@ impl Engine {
         query: &OrderInput,
         (checkout, currency): (&Checkout, Currency),
         now: Now,
-    ) -> Result<Reply, Refused> {
-        let place = self.take_query_rate(&query.origin, query.prepaid, now)?;
-        let merchant = &self.state.merchants.at(place).merchant;
-        let code = self.valid_code(place, checkout, now);
+    ) -> Result<Reply, Rejected> {
+        let index = self.take_query_rate(&query.origin, query.prepaid, now)?;
+        let merchant = &self.state.merchants.at(index).merchant;
+        let code = self.valid_code(index, checkout, now);
         let wallets = match &code {
-            Some(code) => self.wallets_of_code(place, code),
-            None => self.wallet_routes(place, currency),
+            Some(code) => self.wallets_of_code(index, code),
+            None => self.wallet_routes(index, currency),
         };
         let page_apps =
-            self.page_apps(place, code.as_ref().map_or(currency, |it| it.terms.currency));
+            self.page_apps(index, code.as_ref().map_or(currency, |it| it.terms.currency));
         let (code, tags) = code.map(|it| (it.terms, it.tags)).unzip();
-        let mut reply = Reply::refusal(query.origin.waiter, Code::Ok, 0);
+        let mut reply = Reply::rejection(query.origin.waiter, Code::Ok, 0);
         let parts = reply.body.rare.get_or_insert_default();
         parts.without_h5 = merchant.settings.without_h5();
         parts.page_apps = page_apps;
         parts.profile = Some(Profile {
             name: merchant.name().unwrap_or_default().to_owned(),
-            is_active: merchant.status_now().pays(),
+            is_active: merchant.status_now().allows_payments(),
             restored_ms: self.restored_ms(),
             wallets,
             code,
@@ -271,8 +271,8 @@ impl Engine {
         self.state.ids.restored_us().map_or(0, |us| us / 1000)
     }
 
-    /// Leaves out the wallets that the code's tags exclude. If that is all of them they stay, so
-    /// that a try logs the reason.
+    /// Returns a collection code's wallets, without those that its tags exclude. If the tags
+    /// exclude all, all are returned, so that a try logs the reason.
     fn wallets_of_code(&self, merchant: u32, code: &codes::Code) -> Vec<WalletRoute> {
         let CodeTerms { currency, min, max, .. } = code.terms;
         let (mut routes, mut buffer) = (self.wallet_routes(merchant, currency), Vec::new());

@@ -1,13 +1,13 @@
-//! Bounds on open code payments, which anybody can start and leave unpaid.
+//! Limits on scans: open payments of collection codes, which anybody can start and leave unpaid.
 //!
-//! They count towards the daily cap until their wallets have closed them, because each may still be
-//! paid. An amount that a payer chose never takes all that is free, and a payment of the merchant's
-//! own displaces the scans that block it.
+//! Scans count towards the daily cap until their wallets have closed them, because each may still
+//! be paid. An amount that a payer chose never takes the whole rest of the cap, and the merchant's
+//! own payments displace (close) the scans that block them.
 
 use crate::input::{Now, PayInput};
-use crate::leader::Refused;
+use crate::leader::Rejected;
 use crate::order::{Order, PayFlags};
-use crate::routing::Wish;
+use crate::routing::RoutingInput;
 use crate::state::until_tomorrow_ms;
 use crate::{Engine, Outputs};
 use protocol::code::{Code, OrderState};
@@ -17,21 +17,21 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 
-/// Of one merchant. Each is queried until it ends, which counts towards the wallet's rate limits.
+/// The most open scans per merchant. Each is polled, which uses the wallet's rate limits.
 const OPEN_MAX: usize = 512;
-const OPEN_OF_NETWORK_MAX: usize = OPEN_MAX / 2;
-/// Long enough for a cashier to retry by hand.
+const OPEN_PER_NETWORK_MAX: usize = OPEN_MAX / 2;
+/// How long a [`Reservation`] lasts: long enough for a cashier to retry by hand.
 const RESERVED_US: u64 = 60_000_000;
 const DAY_MS: u64 = 86_400_000;
 const HELD_RETRY_MS: u32 = 2_000;
 
-/// One merchant's open code payments, including proposed ones.
+/// One merchant's open scans, including proposed ones.
 #[derive(Default)]
 pub(super) struct Scans {
-    /// By order digest.
+    /// The scans, by order digest.
     open: BTreeMap<[u8; 16], Scan>,
     reservation: Option<Reservation>,
-    /// That of the newest payment.
+    /// The payer's network in the newest scan.
     last_network: Option<u128>,
 }
 
@@ -41,20 +41,20 @@ struct Scan {
     is_displaced: bool,
     amount: i64,
     currency: Currency,
-    /// Unknown after a failover.
+    /// The payer's network, which is unknown after a change of leader.
     network: Option<u128>,
 }
 
-/// Keeps new scans from taking the room that was made for a payment, before its retry.
+/// Keeps new scans from taking the part of the cap that was freed for a payment's retry.
 #[derive(Clone, Copy)]
 struct Reservation {
     currency: Currency,
-    /// What that payment leaves for scans. Once it is accepted, the cap implies this bound.
+    /// The amount that the payment leaves for scans. Once it is accepted, the cap enforces this.
     held_max: i64,
     until_us: u64,
 }
 
-/// An IPv4 address, or an IPv6 /64.
+/// Returns a payer's network: an IPv4 address, or an IPv6 /64.
 fn network(address: [u8; 16]) -> Option<u128> {
     let address = Some(Ipv6Addr::from(address)).filter(|it| !it.is_unspecified())?;
     let host_bits = if address.to_ipv4_mapped().is_some() { 0 } else { 64 };
@@ -74,8 +74,8 @@ impl Scans {
         self.last_network = scan.network;
     }
 
-    /// The part of the merchant's burst that this payer must leave. One address may send more than
-    /// the merchant's rate, and would otherwise take each unit as it becomes free.
+    /// The part of the merchant's burst that this payer must leave to others. One address may send
+    /// more than the merchant's rate, and would otherwise take each token as it becomes free.
     pub(super) fn spare(&self, address: [u8; 16], burst: u32) -> u32 {
         let repeats = self.last_network.is_some() && self.last_network == network(address);
         if repeats { burst / 4 } else { 0 }
@@ -87,22 +87,22 @@ impl Scans {
 
     fn is_full_for(&self, address: [u8; 16]) -> bool {
         let count = |from| self.open.values().filter(|it| it.network == Some(from)).count();
-        self.open.len() >= OPEN_MAX || network(address).map_or(0, count) >= OPEN_OF_NETWORK_MAX
+        self.open.len() >= OPEN_MAX || network(address).map_or(0, count) >= OPEN_PER_NETWORK_MAX
     }
 
     fn takes_reserved(&self, pay: &PayInput<'_>, now: Now) -> bool {
-        let staying = || self.held(|it| it.currency == pay.currency && !it.is_displaced);
+        let staying = || self.total(|it| it.currency == pay.currency && !it.is_displaced);
         (self.reservation.filter(|it| it.currency == pay.currency && now.mono_us < it.until_us))
             .is_some_and(|it| pay.amount.minor() > it.held_max - staying())
     }
 
-    fn held(&self, counts: impl Fn(&&Scan) -> bool) -> i64 {
+    fn total(&self, counts: impl Fn(&&Scan) -> bool) -> i64 {
         self.open.values().filter(counts).map(|it| it.amount).fold(0, i64::saturating_add)
     }
 }
 
 impl Engine {
-    /// Admits a code payment that fits under the daily cap.
+    /// Admits a scan if it fits under the daily cap.
     pub(super) fn admit_scan(
         &mut self,
         merchant: u32,
@@ -112,10 +112,10 @@ impl Engine {
         if self.scans(merchant).is_full_for(pay.client_ip) {
             return Err(Code::RateLimited);
         }
-        let Some((free, remainder)) = self.room_under_cap(merchant, pay.currency, now) else {
+        let Some((free, remainder)) = self.remaining_cap(merchant, pay.currency, now) else {
             return Ok(());
         };
-        match self.room_needed(merchant, pay, now) {
+        match self.cap_needed(merchant, pay, now) {
             needed if needed > remainder => Err(Code::DailyCapExceeded),
             needed if needed > free => Err(Code::RateLimited),
             _ if self.scans(merchant).takes_reserved(pay, now) => Err(Code::RateLimited),
@@ -123,8 +123,8 @@ impl Engine {
         }
     }
 
-    /// An amount that the payer chose takes at most nine tenths of the room, rounded up.
-    fn room_needed(&self, merchant: u32, pay: &PayInput<'_>, now: Now) -> i64 {
+    /// Returns how much of the cap must be free: a payer's own amount may take 90 %, rounded up.
+    fn cap_needed(&self, merchant: u32, pay: &PayInput<'_>, now: Now) -> i64 {
         let checkout = pay.origin.checkout.filter(|_| pay.flags.has(PayFlags::CODE));
         let code = checkout.and_then(|it| self.valid_code(merchant, &it, now));
         let (amount, is_chosen) =
@@ -132,19 +132,19 @@ impl Engine {
         if is_chosen { amount.saturating_add((amount - 1) / 9) } else { amount }
     }
 
-    /// Prepares an early retry if a payment exceeds the cap only because of open code payments.
+    /// Prepares an early retry if a payment exceeds the cap only because of open scans.
     #[cold]
     pub(crate) fn retry_after_scans(
         &mut self,
-        (merchant, refused): (u32, Refused),
+        (merchant, rejected): (u32, Rejected),
         pay: &PayInput<'_>,
         now: Now,
         out: &mut Outputs,
-    ) -> Refused {
-        let is_capped = refused.0 == Code::DailyCapExceeded;
-        let capped = is_capped.then(|| self.room_under_cap(merchant, pay.currency, now));
-        let Some((free, remainder)) = capped.flatten() else { return refused };
-        // A void link must have no effect.
+    ) -> Rejected {
+        let is_capped = rejected.0 == Code::DailyCapExceeded;
+        let capped = is_capped.then(|| self.remaining_cap(merchant, pay.currency, now));
+        let Some((free, remainder)) = capped.flatten() else { return rejected };
+        // An invalid payment link must have no effect.
         if let Some(checkout) = &pay.origin.checkout
             && let Err(code) = (self.check_terms(merchant, pay, checkout))
                 .and_then(|()| self.check_validity(merchant, pay, checkout, now))
@@ -153,18 +153,18 @@ impl Engine {
         }
         // A new leader has yet to find all scans.
         let knows_all = self.leader.untouched.is_empty();
-        if knows_all && self.room_needed(merchant, pay, now) > remainder {
-            return refused;
+        if knows_all && self.cap_needed(merchant, pay, now) > remainder {
+            return rejected;
         }
         // No payer is interrupted for a payment that would be rejected anyway.
         if knows_all
             && !pay.flags.has(PayFlags::CODE)
             && self.pay_rate(merchant, pay, now).is_ok()
-            && self.first_choice(merchant, &Wish::of(pay)).is_taken()
+            && self.first_choice(merchant, &RoutingInput::of(pay)).has_channel()
         {
             self.displace_scans(merchant, pay, (free, remainder), now, out);
         }
-        Refused(if pay.origin.is_payer() { Code::RateLimited } else { refused.0 }, HELD_RETRY_MS)
+        Rejected(if pay.origin.is_payer() { Code::RateLimited } else { rejected.0 }, HELD_RETRY_MS)
     }
 
     /// Closes enough scans for a payment to fit, or none.
@@ -178,16 +178,16 @@ impl Engine {
     ) {
         let (amount, currency) = (pay.amount.minor(), pay.currency);
         let all = self.closable_scans(merchant, currency, now);
-        // The others may take minutes to end.
+        // Prefer the scans that can be closed now, because the others may take minutes to end.
         let quick = Vec::from_iter(all.iter().copied().filter(|it| {
             let channel = self.state.orders[*it].attempt.channel;
-            self.is_up(channel) && !self.offers_stand(channel)
+            self.is_up(channel) && !self.is_irrevocable(channel)
         }));
         let enough = [&quick, &all].into_iter().find_map(|scans| {
-            let mut room = free;
+            let mut available = free;
             let last = scans.iter().position(|it| {
-                room += self.state.orders[*it].amount;
-                room >= amount
+                available += self.state.orders[*it].amount;
+                available >= amount
             })?;
             Some(&scans[..=last])
         });
@@ -208,7 +208,7 @@ impl Engine {
         let limits = self.state.merchants.at(merchant).merchant.limits_at(now_ms);
         let tomorrow_ms = now_ms + u64::from(until_tomorrow_ms(now.wall_us, limits));
         let is_closing =
-            |it: &Order| it.cancel_wish().is_cancel() && it.state != OrderState::Manual;
+            |it: &Order| it.effective_cancel().is_cancel() && it.state != OrderState::Manual;
         let scans = self.leader.payer_usage.scans.get(&merchant);
         let mut found: Vec<_> = (scans.into_iter().flat_map(|it| &it.open))
             .filter_map(|(digest, scan)| orders.find(digest, merchant, &scan.out_trade_no))
@@ -220,19 +220,14 @@ impl Engine {
         found
     }
 
-    /// What is free, and the remainder: what would be free without scans. `None`: there is no cap.
-    fn room_under_cap(
-        &mut self,
-        merchant: u32,
-        currency: Currency,
-        now: Now,
-    ) -> Option<(i64, i64)> {
+    /// Returns the unused part of the daily cap, if there is one, with and without the scans.
+    fn remaining_cap(&mut self, merchant: u32, currency: Currency, now: Now) -> Option<(i64, i64)> {
         let entry = self.state.admission(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
         let cap = Some(limits.bounds(currency).daily_cap).filter(|cap| *cap > 0)?;
         let used = entry.admitted.daily.used(now.wall_us, currency, limits);
-        let held = self.scans(merchant).held(|it| it.currency == currency);
-        // `used` lacks those that began before midnight.
+        let held = self.scans(merchant).total(|it| it.currency == currency);
+        // `used` excludes the scans that began before midnight.
         Some((cap - used, cap - (used - held).max(0)))
     }
 

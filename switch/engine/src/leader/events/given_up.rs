@@ -6,7 +6,7 @@ use super::PER_CALL;
 use crate::output::{Alarm, AlarmKind, Outputs};
 use crate::record::Record;
 use crate::state::UndeliveredEvent;
-use crate::{Engine, Ground, Now, Rejection};
+use crate::{Engine, Now, RejectKind, Rejection};
 use protocol::id::{MchId, ShortText};
 
 /// After this long without a given-up event, a merchant's next one raises the alarm again.
@@ -17,41 +17,41 @@ const WARNING_PAUSE_MS: u64 = 60_000;
 /// A selection of the events that were given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GivenUpEvents {
-    /// The one with this id.
+    /// The event with this ID.
     One(u64),
-    /// All of a merchant.
+    /// All events of a merchant.
     Of(MchId),
-    /// All of a shard.
+    /// All events of a shard.
     All(u16),
 }
 
 impl Engine {
     /// Gives up the oldest events of the merchant with the most, until the outbox is within bounds.
-    pub(super) fn make_room(&mut self, now: Now, out: &mut Outputs) {
+    pub(super) fn trim_outbox(&mut self, now: Now, out: &mut Outputs) {
         for _ in 0..PER_CALL {
             if !self.state.outbox.is_over_full() {
                 return;
             }
-            let Some(place) = self.state.outbox.shares.oldest_of_most() else { return };
-            self.give_up_event(place, now, out);
+            let Some(slot) = self.state.outbox.queues.oldest_of_longest() else { return };
+            self.give_up_event(slot, now, out);
         }
     }
 
-    pub(super) fn give_up_event(&mut self, place: u32, now: Now, out: &mut Outputs) {
-        let Some(event) = self.state.outbox.events.get(place).copied() else { return };
-        self.state.mark_leaving(place);
+    pub(super) fn give_up_event(&mut self, slot: u32, now: Now, out: &mut Outputs) {
+        let Some(event) = self.state.outbox.events.get(slot).copied() else { return };
+        self.state.mark_removing(slot);
         let event_id = self.state.outbox.id(&event);
-        self.propose(now, &Record::Delivered { event_id, taken: false }, out);
+        self.propose(now, &Record::Delivered { event_id, acked: false }, out);
         self.warn_given_up(&event, now, out);
     }
 
     /// Raises an alarm when a merchant's events begin to be given up, not for each event.
     fn warn_given_up(&mut self, event: &UndeliveredEvent, now: Now, out: &mut Outputs) {
         let now_ms = now.wall_us / 1000;
-        let last_ms = &mut self.state.share_mut(event.merchant).given_up_ms;
+        let last_ms = &mut self.state.event_queue_mut(event.merchant).given_up_ms;
         if now_ms.saturating_sub(*last_ms) >= QUIET_MS {
             if now_ms.saturating_sub(self.delivery.warned_ms) < WARNING_PAUSE_MS {
-                // Many merchants at once: this merchant's next event raises its alarm.
+                // Another alarm was just raised, so leave this one to the merchant's next event.
                 return;
             }
             self.delivery.warned_ms = now_ms;
@@ -61,9 +61,9 @@ impl Engine {
         *last_ms = now_ms;
     }
 
-    /// Proposes to send given-up events again, and retries waiting ones at once. `Ok(None)`: the
-    /// answer comes with the last record.
-    pub(crate) fn send_again(
+    /// Proposes to resend given-up events, and retries waiting ones at once. Returns `Ok(None)` if
+    /// the response follows when the last record commits.
+    pub(crate) fn resend_events(
         &mut self,
         which: GivenUpEvents,
         (operator, ticket): (ShortText, u64),
@@ -73,7 +73,7 @@ impl Engine {
         self.state.level.require(2)?;
         let merchant = match which {
             GivenUpEvents::Of(mch_id) => {
-                Some(self.state.merchants.find(&mch_id).ok_or(Ground::NoMerchant)?)
+                Some(self.state.merchants.find(&mch_id).ok_or(RejectKind::NoMerchant)?)
             }
             GivenUpEvents::One(_) | GivenUpEvents::All(_) => None,
         };
@@ -82,17 +82,17 @@ impl Engine {
             GivenUpEvents::Of(_) | GivenUpEvents::All(_) => self.retry_waiting(merchant),
         };
         let wanted = |event: &&UndeliveredEvent| match which {
-            GivenUpEvents::One(event_id) => self.state.outbox.shown_id(event) == event_id,
+            GivenUpEvents::One(event_id) => self.state.outbox.external_id(event) == event_id,
             GivenUpEvents::Of(_) => Some(event.merchant) == merchant,
             GivenUpEvents::All(_) => true,
         };
         let ids =
             self.state.outbox.given_up().filter(wanted).map(|event| self.state.outbox.id(event));
         let mut ids: Vec<u64> = ids.collect();
-        // Newest first: the oldest is proposed first.
+        // `ids` is newest first, so the oldest event is proposed first.
         while let Some(event_id) = ids.pop() {
             let operator = if ids.is_empty() { operator } else { ShortText::EMPTY };
-            self.propose(now, &Record::SentAgain { event_id, operator }, out);
+            self.propose(now, &Record::Resent { event_id, operator }, out);
             if ids.is_empty() {
                 self.leader.tickets.push_back(ticket);
                 return Ok(None);
@@ -103,7 +103,7 @@ impl Engine {
                 "shard {}: retrying {waiting} queued events now",
                 self.config.shard
             ))),
-            GivenUpEvents::One(_) => Err(Ground::NoEvent.because(
+            GivenUpEvents::One(_) => Err(RejectKind::NoEvent.because(
                 "no undelivered event has this ID; to resend a delivered one, use `payswitch \
                  admin payment resend`",
             )),

@@ -1,4 +1,4 @@
-//! Event delivery, at least once. It owns [`Delivery`], and the schedule in the outbox.
+//! Delivers the outbox's events at least once. To "offer" an event is to send it to a subscriber.
 //!
 //! A merchant's event goes to the gateway that acknowledged its last one, then to the others in
 //! turn. The pause before the next offer depends only on the event's age, so that a new leader
@@ -23,8 +23,8 @@ use crate::input::{Now, Waiter};
 use crate::order::PayFlags;
 use crate::output::{EventParts, Outputs};
 use crate::record::Record;
-use crate::state::outbox::schedule::PAUSES;
-use crate::state::outbox::shares::Share;
+use crate::state::outbox::queues::EventQueue;
+use crate::state::outbox::schedule::BACKOFF_STEPS;
 use crate::state::{Outbox, Stage, UndeliveredEvent};
 use receivers::Receivers;
 use std::collections::VecDeque;
@@ -32,46 +32,46 @@ use subscribers::{Subscribers, Subscription};
 use webhooks::{Attempts, Audience};
 
 const FIRST_PAUSE_S: u64 = 15;
-const LAST_PAUSE_S: u64 = 30 * 60;
-/// How long after its creation an event is offered.
+const PAUSE_MAX_S: u64 = 30 * 60;
+/// For how long after its creation an event is retried.
 const LIFE_MS: u64 = 24 * 3_600_000;
-/// Most events that one call offers, scans or gives up, each counted separately: a backlog must not
-/// stall the shard.
+/// The maximum number of events that one call offers, scans or gives up, each counted separately. A
+/// backlog must not stall the shard.
 pub(super) const PER_CALL: usize = 1024;
-/// The rest after a large batch of a backlog, microseconds. The site needs that time to pause a
+/// The cooldown after a large batch of a backlog, microseconds. The site needs that time to pause a
 /// subscription whose stream is full.
-const REST_US: u64 = 20_000;
-/// In a batch, so many bytes of tags count as one more event.
+const COOLDOWN_US: u64 = 20_000;
+/// The number of tag bytes that count as one more event in a batch.
 const TAG_BYTES_PER_EVENT: usize = 128;
 
 /// This site's subscribers, and the leader's progress in serving them.
 #[derive(Default)]
 pub(crate) struct Delivery {
-    /// By [`Audience`]. They outlast a leadership.
+    /// The subscribers, by [`Audience`]. They are kept across changes of leader.
     pub(crate) subscribers: [Subscribers; 2],
-    /// Created and not offered yet.
+    /// The outbox slots of the events that have not been offered yet.
     pub(crate) fresh: VecDeque<u32>,
     /// Counts the changes to subscriptions and to merchants' allowed gateways.
-    edition: u32,
-    /// The rescan after such a change, by [`Audience`]: it rests while those subscribers are paused.
+    epoch: u32,
+    /// The rescans after such a change, by [`Audience`]. Each waits while its audience is paused.
     scans: [Scan; 2],
-    /// The rescan retries every event that was last offered before this `edition`.
-    retried_in: u32,
+    /// The rescan retries every event that was last offered before this `epoch`.
+    retry_epoch: u32,
     attempts: Attempts,
-    /// No backlog is offered until then, monotonic microseconds.
-    rests_until_us: u64,
+    /// The time before which no backlog is offered, in monotonic microseconds.
+    resume_at_us: u64,
     /// When the leader last warned of events that it gives up, Unix milliseconds.
     warned_ms: u64,
-    /// Events of the operator's command that is being applied.
-    pub(crate) sent_again: u32,
+    /// The number of events resent by the operator's command that is being applied.
+    pub(crate) resent: u32,
 }
 
 /// A rescan of all events.
 #[derive(Default)]
 pub(super) struct Scan {
-    /// Its position in the slab.
+    /// The current slot in the outbox's slab.
     at: u32,
-    /// The slab's size when it began.
+    /// The slab's size when the rescan began.
     end: u32,
     /// The slots left to scan.
     left: u32,
@@ -80,19 +80,19 @@ pub(super) struct Scan {
 /// Where an event goes next.
 enum Choice {
     To(u16, Subscription),
-    /// All its subscribers are behind.
+    /// All eligible subscribers are still reading earlier events.
     Later,
     Nobody,
 }
 
-/// Handles one event of a backlog; `None`: there is none.
+/// A function that handles one event of a backlog, or returns `None` if none is left.
 type Step = fn(&mut Engine, Now, &mut Outputs) -> Option<()>;
 
-/// The pause of an event that is offered at this age. Offers at 0, 15, 45, 105 s and so on
-/// have pauses of 15, 30, 60, 120 s.
+/// Returns the back-off step and the pause in microseconds for an event of this age. Offers at 0,
+/// 15, 45 and 105 s have pauses of 15, 30, 60 and 120 s, and so on.
 fn pause(age_ms: u64) -> (u8, u64) {
-    let doubled = (age_ms / 1000 / FIRST_PAUSE_S + 1).ilog2().min(PAUSES as u32 - 1);
-    let seconds = (FIRST_PAUSE_S << doubled).min(LAST_PAUSE_S);
+    let doubled = (age_ms / 1000 / FIRST_PAUSE_S + 1).ilog2().min(BACKOFF_STEPS as u32 - 1);
+    let seconds = (FIRST_PAUSE_S << doubled).min(PAUSE_MAX_S);
     (doubled as u8, seconds * 1_000_000)
 }
 
@@ -107,7 +107,7 @@ fn weight(parts: &EventParts) -> usize {
 
 impl Delivery {
     pub(crate) fn new() -> Self {
-        Self { edition: 1, ..Self::default() }
+        Self { epoch: 1, ..Self::default() }
     }
 
     /// The index of a rescan that can make progress.
@@ -117,7 +117,7 @@ impl Delivery {
     }
 
     /// The next slab index of a rescan.
-    fn next_look(&mut self) -> Option<u32> {
+    fn next_slot(&mut self) -> Option<u32> {
         let open = self.open_scan()?;
         let scan = &mut self.scans[open];
         scan.left -= 1;
@@ -129,17 +129,17 @@ impl Delivery {
 }
 
 impl Engine {
-    /// When the leader has something to do.
+    /// Returns when event delivery next has work, in monotonic microseconds.
     pub(super) fn events_due(&self) -> Option<u64> {
         let (outbox, delivery) = (&self.state.outbox, &self.delivery);
         if !delivery.fresh.is_empty() || outbox.is_over_full() {
             return Some(0);
         }
         if delivery.open_scan().is_some() {
-            return Some(delivery.rests_until_us);
+            return Some(delivery.resume_at_us);
         }
         let rows = outbox.offered.iter().filter_map(|row| outbox.events.get(row.first));
-        rows.map(|event| event.due_us.max(delivery.rests_until_us)).min()
+        rows.map(|event| event.due_us.max(delivery.resume_at_us)).min()
     }
 
     /// Ends every subscription of a connection. Its unacknowledged events go to other subscribers.
@@ -149,8 +149,8 @@ impl Engine {
 
     /// As [`Self::unsubscribe_all`], for one subscription.
     pub(crate) fn unsubscribe(&mut self, connection: u64, stream: u32) {
-        let itself = (connection, stream);
-        self.rescan_if(|all| all.remove(|s| (s.waiter.connection, s.waiter.stream) == itself));
+        let target = (connection, stream);
+        self.rescan_if(|all| all.remove(|s| (s.waiter.connection, s.waiter.stream) == target));
     }
 
     /// Pauses or resumes a subscription. Its acknowledgements count in both states.
@@ -170,11 +170,11 @@ impl Engine {
 
     /// Starts the rescan of each audience for which `change` returns `true`.
     fn rescan_if(&mut self, change: impl Fn(&mut Subscribers) -> bool) {
-        let Delivery { subscribers, scans, edition, .. } = &mut self.delivery;
+        let Delivery { subscribers, scans, epoch, .. } = &mut self.delivery;
         for (subscribers, scan) in subscribers.iter_mut().zip(scans) {
             if change(subscribers) {
-                *edition += 1;
-                scan.end = self.state.outbox.events.places();
+                *epoch += 1;
+                scan.end = self.state.outbox.events.slot_count();
                 scan.left = scan.end;
             }
         }
@@ -182,40 +182,42 @@ impl Engine {
 
     /// Ends the pauses of a merchant's waiting events, or of all. Returns their number.
     fn retry_waiting(&mut self, merchant: Option<u32>) -> usize {
-        let shares = &self.state.outbox.shares;
+        let shares = &self.state.outbox.queues;
         let count = merchant.map_or(shares.total(), |it| shares.count(it) as usize);
         if count > 0 {
             self.rescan_events();
             match merchant {
-                Some(merchant) => self.state.share_mut(merchant).retried_in = self.delivery.edition,
-                None => self.delivery.retried_in = self.delivery.edition,
+                Some(merchant) => {
+                    self.state.event_queue_mut(merchant).retry_epoch = self.delivery.epoch
+                }
+                None => self.delivery.retry_epoch = self.delivery.epoch,
             }
         }
         count
     }
 
-    /// Ends the pause of one event. `None`: no event with this ID waits.
+    /// Ends the pause of one event. Returns `None` if no event with this ID waits.
     fn retry_one(&mut self, shown_id: u64) -> Option<()> {
         let outbox = &self.state.outbox;
-        let place = *outbox.places.get(&outbox.logged_id(shown_id)?)?;
-        matches!(outbox.events.get(place)?.stage, Stage::Idle | Stage::Offered { .. }).then(|| {
-            self.end_pause(place);
-            self.delivery.fresh.push_back(place);
+        let slot = *outbox.slots.get(&outbox.logged_id(shown_id)?)?;
+        matches!(outbox.events.get(slot)?.stage, Stage::Idle | Stage::Offered { .. }).then(|| {
+            self.end_pause(slot);
+            self.delivery.fresh.push_back(slot);
         })
     }
 
-    /// An operator's retry must not use up the last of `event_tries_max`.
-    fn end_pause(&mut self, place: u32) {
-        self.state.mark_idle(place);
-        self.state.reset_offers(place);
+    /// Also resets the delivery count, so an operator's retry cannot exhaust `event_tries_max`.
+    fn end_pause(&mut self, slot: u32) {
+        self.state.mark_idle(slot);
+        self.state.reset_offers(slot);
     }
 
     /// Resets the delivery state on step-down.
-    pub(super) fn forget_offers(&mut self) {
+    pub(super) fn reset_delivery(&mut self) {
         self.state.reset_schedule();
         self.delivery.fresh.clear();
         self.delivery.scans.iter_mut().for_each(|scan| scan.left = 0);
-        (self.delivery.attempts, self.delivery.sent_again) = Default::default();
+        (self.delivery.attempts, self.delivery.resent) = Default::default();
     }
 
     /// Adds a subscription, on leaders and followers alike. It belongs to this site's connection,
@@ -231,7 +233,7 @@ impl Engine {
         let subscribers = &mut self.delivery.subscribers[audience as usize];
         if subscribers.add(waiter, gateway) && self.term.is_some() {
             self.rescan_events();
-            self.deliver_backlog(now, out, Self::look_over);
+            self.deliver_backlog(now, out, Self::rescan_next);
         }
     }
 
@@ -256,19 +258,20 @@ impl Engine {
         gateways.any(|gateway| receivers.include(gateway))
     }
 
-    /// The waiting events that no subscriber may receive. Only the leader's subscribers count.
+    /// Counts the waiting events that no subscriber may receive. Only the leader's subscribers
+    /// count.
     pub(crate) fn events_unsubscribed(&self) -> u64 {
         if self.term.is_none() {
             return 0;
         }
         let unsubscribed =
-            self.state.outbox.shares.counts().filter(|&(merchant, is_checkout, count)| {
+            self.state.outbox.queues.counts().filter(|&(merchant, is_checkout, count)| {
                 count > 0 && !self.has_subscriber(merchant, is_checkout)
             });
         unsubscribed.map(|(.., count)| u64::from(count)).sum()
     }
 
-    /// Handles an acknowledgement. Event ids can be guessed, so it counts only from a subscriber
+    /// Handles an acknowledgement. Event IDs can be guessed, so it counts only from a subscriber
     /// that may receive the event, and only after this leader offered it. Others are ignored: a
     /// subscriber with a new stream, or one that got the event from the previous leader, receives
     /// it again. A late acknowledgement takes the event off the given-up list.
@@ -282,8 +285,8 @@ impl Engine {
         if self.term.is_none() {
             return;
         }
-        let Some(&place) = self.state.outbox.places.get(&event_id) else { return };
-        let Some(event) = self.state.outbox.events.get(place) else { return };
+        let Some(&slot) = self.state.outbox.slots.get(&event_id) else { return };
+        let Some(event) = self.state.outbox.events.get(slot) else { return };
         let merchant = &self.state.merchants.at(event.merchant).merchant;
         let subscribers = &self.delivery.subscribers[Audience::of(merchant) as usize];
         let gateway = subscribers.gateway_on(waiter, event.gateway);
@@ -291,136 +294,137 @@ impl Engine {
         let gateway = gateway.filter(|gateway| event.offers > 0 && receivers.include(*gateway));
         let Some(gateway) = gateway else { return };
         let (merchant, is_opt_in) = (event.merchant, receivers.is_opt_in);
-        self.state.share_mut(merchant).takers[usize::from(is_opt_in)] = Some(gateway);
+        self.state.event_queue_mut(merchant).last_gateways[usize::from(is_opt_in)] = Some(gateway);
         // A second acknowledgement must not propose another record.
-        self.state.reset_offers(place);
-        self.state.mark_leaving(place);
-        self.propose(now, &Record::Delivered { event_id, taken: true }, out);
+        self.state.reset_offers(slot);
+        self.state.mark_removing(slot);
+        self.propose(now, &Record::Delivered { event_id, acked: true }, out);
     }
 
     /// Offers new events, within the budget of one call.
     pub(super) fn deliver_new(&mut self, now: Now, out: &mut Outputs) {
         for _ in 0..PER_CALL {
-            let Some(place) = self.delivery.fresh.pop_front() else { break };
-            self.offer(place, false, now, out);
+            let Some(slot) = self.delivery.fresh.pop_front() else { break };
+            self.offer(slot, false, now, out);
         }
-        self.make_room(now, out);
+        self.trim_outbox(now, out);
     }
 
     /// Offers again the events that were not acknowledged in time.
     pub(super) fn deliver_due(&mut self, now: Now, out: &mut Outputs) {
         self.deliver_new(now, out);
         self.deliver_backlog(now, out, Self::repeat_due);
-        self.deliver_backlog(now, out, Self::look_over);
+        self.deliver_backlog(now, out, Self::rescan_next);
     }
 
-    /// Takes steps until one finds no work or the batch is full, unless the outbox rests.
+    /// Runs `step` until it finds no work or the batch is full, except during a cooldown.
     fn deliver_backlog(&mut self, now: Now, out: &mut Outputs, step: Step) {
-        if now.mono_us < self.delivery.rests_until_us {
+        if now.mono_us < self.delivery.resume_at_us {
             return;
         }
-        let (mut offered, most) = (0, self.config.event_batch_max);
+        let (mut offered, max) = (0, self.config.event_batch_max);
         for _ in 0..PER_CALL {
             let before = out.events.len();
-            if offered >= most || step(self, now, out).is_none() {
+            if offered >= max || step(self, now, out).is_none() {
                 break;
             }
             offered += out.events.get(before).map_or(0, |(.., parts)| weight(parts));
         }
-        if offered > most / 8 {
-            self.delivery.rests_until_us = now.mono_us + REST_US;
+        if offered > max / 8 {
+            self.delivery.resume_at_us = now.mono_us + COOLDOWN_US;
         }
     }
 
     fn repeat_due(&mut self, now: Now, out: &mut Outputs) -> Option<()> {
         let Outbox { events, offered, .. } = &self.state.outbox;
-        let is_due = |place: &u32| events.get(*place).is_some_and(|it| it.due_us <= now.mono_us);
-        let place = offered.iter().map(|row| row.first).find(is_due)?;
-        self.state.mark_idle(place);
-        self.offer(place, true, now, out);
+        let is_due = |slot: &u32| events.get(*slot).is_some_and(|it| it.due_us <= now.mono_us);
+        let slot = offered.iter().map(|row| row.first).find(is_due)?;
+        self.state.mark_idle(slot);
+        self.offer(slot, true, now, out);
         Some(())
     }
 
     /// Continues the rescan: offers an event that had no eligible subscriber, or lost its own.
-    fn look_over(&mut self, now: Now, out: &mut Outputs) -> Option<()> {
-        let place = self.delivery.next_look()?;
-        if let Some(event) = self.state.outbox.events.get(place).copied() {
+    fn rescan_next(&mut self, now: Now, out: &mut Outputs) -> Option<()> {
+        let slot = self.delivery.next_slot()?;
+        if let Some(event) = self.state.outbox.events.get(slot).copied() {
             if matches!(event.stage, Stage::Offered { .. }) {
                 let subscribers =
                     &self.delivery.subscribers[self.audience(event.merchant) as usize];
-                let retried_in = self.state.share_mut(event.merchant).retried_in;
-                if event.offered_in < retried_in.max(self.delivery.retried_in) {
-                    self.end_pause(place);
-                } else if !subscribers.lasts(event.gateway, event.subscription) {
-                    self.state.mark_idle(place);
+                let retried_in = self.state.event_queue_mut(event.merchant).retry_epoch;
+                if event.offer_epoch < retried_in.max(self.delivery.retry_epoch) {
+                    self.end_pause(slot);
+                } else if !subscribers.exists(event.gateway, event.subscription) {
+                    self.state.mark_idle(slot);
                 }
             }
-            self.offer(place, false, now, out);
+            self.offer(slot, false, now, out);
         }
         Some(())
     }
 
-    /// Offers an idle event. `again`: its pause is over.
-    fn offer(&mut self, place: u32, again: bool, now: Now, out: &mut Outputs) {
-        let Some(event) = self.state.outbox.events.get(place).copied() else { return };
+    /// Offers an idle event. `is_retry` means that its pause has ended.
+    fn offer(&mut self, slot: u32, is_retry: bool, now: Now, out: &mut Outputs) {
+        let Some(event) = self.state.outbox.events.get(slot).copied() else { return };
         if event.stage != Stage::Idle {
             return;
         }
         let (gateway, subscription) = match self.choose_subscriber(&event, now) {
             Choice::To(gateway, subscription) => (gateway, subscription),
-            Choice::Later => return self.schedule_retry(place, 0, now),
+            Choice::Later => return self.schedule_retry(slot, 0, now),
             Choice::Nobody => return,
         };
         let age_ms = age_ms(&event, now);
-        let spent = match self.config.event_tries_max {
-            0 => again && age_ms >= LIFE_MS,
+        let exhausted = match self.config.event_tries_max {
+            0 => is_retry && age_ms >= LIFE_MS,
             max => event.offers >= max,
         };
-        if spent {
-            return self.give_up_event(place, now, out);
+        if exhausted {
+            return self.give_up_event(slot, now, out);
         }
-        let parts = self.parts_of(&event, self.audience(event.merchant));
+        let parts = self.event_parts(&event, self.audience(event.merchant));
         out.events.push((subscription.waiter, self.event_of(&event), parts));
         let to = (gateway, subscription.serial);
-        self.state.mark_offered(place, to, self.delivery.edition, now.mono_us);
-        self.schedule_retry(place, age_ms, now);
+        self.state.mark_offered(slot, to, self.delivery.epoch, now.mono_us);
+        self.schedule_retry(slot, age_ms, now);
     }
 
-    fn schedule_retry(&mut self, place: u32, age_ms: u64, now: Now) {
+    fn schedule_retry(&mut self, slot: u32, age_ms: u64, now: Now) {
         let (pause, pause_us) = match self.config.event_retry_us {
             0 => pause(age_ms),
             retry_us => (0, retry_us),
         };
-        self.state.schedule_retry(place, (pause, now.mono_us + pause_us));
+        self.state.schedule_retry(slot, (pause, now.mono_us + pause_us));
     }
 
     /// Chooses first the gateway that acknowledged the merchant's last event, then the next gateway
     /// on each retry.
     fn choose_subscriber(&mut self, event: &UndeliveredEvent, now: Now) -> Choice {
-        let Share { deserted_in, takers, .. } = *self.state.share_mut(event.merchant);
-        if deserted_in == self.delivery.edition {
+        let EventQueue { unserved_epoch: deserted_in, last_gateways: takers, .. } =
+            *self.state.event_queue_mut(event.merchant);
+        if deserted_in == self.delivery.epoch {
             return Choice::Nobody;
         }
         let merchant = &self.state.merchants.at(event.merchant).merchant;
         let subscribers = &mut self.delivery.subscribers[Audience::of(merchant) as usize];
         let receivers = Receivers::of(merchant, &self.config, event.is_checkout);
         let first = match (event.offers, takers[usize::from(receivers.is_opt_in)]) {
-            (0, Some(taker)) => usize::from(taker),
+            (0, Some(last)) => usize::from(last),
             (0, None) => subscribers.turn,
             _ => usize::from(event.gateway) + 1,
         };
-        let may_have = |gateway| receivers.include(gateway);
-        let is_held = event.offers > 0 && subscribers.lasts(event.gateway, event.subscription);
+        let eligible = |gateway| receivers.include(gateway);
+        let is_held = event.offers > 0 && subscribers.exists(event.gateway, event.subscription);
         let is_ready = |it: &Subscription| !is_held || !it.is_behind(event.offered_us, now.mono_us);
-        if let Some((gateway, subscription)) = subscribers.choose(first, may_have, is_ready) {
+        if let Some((gateway, subscription)) = subscribers.choose(first, eligible, is_ready) {
             return Choice::To(gateway, subscription);
         }
-        if is_held && subscribers.choose(first, may_have, |_| true).is_some() {
+        if is_held && subscribers.choose(first, eligible, |_| true).is_some() {
             return Choice::Later;
         }
         // The merchant's other events may still have a subscriber.
         if !receivers.is_opt_in {
-            self.state.share_mut(event.merchant).deserted_in = self.delivery.edition;
+            self.state.event_queue_mut(event.merchant).unserved_epoch = self.delivery.epoch;
         }
         Choice::Nobody
     }

@@ -9,7 +9,7 @@ use crate::merchant::Merchant;
 pub(super) struct Receivers<'a> {
     merchant: &'a Merchant,
     config: &'a EngineConfig,
-    /// Only gateways with `checkout_events` count. The others expect only their own orders.
+    /// Whether only gateways with `checkout_events` count. Others expect only their own orders.
     pub(super) is_opt_in: bool,
 }
 
@@ -22,8 +22,8 @@ impl<'a> Receivers<'a> {
         Self { is_opt_in, ..all }
     }
 
-    /// A gateway must be allowed to act for the merchant. Any HTTP API server may deliver to a
-    /// stored webhook.
+    /// Whether a gateway may receive the events: it must be allowed to act for the merchant. Any
+    /// HTTP API server may deliver to a stored webhook.
     pub(super) fn include(self, gateway: u16) -> bool {
         let name = self.config.gateways.get(usize::from(gateway).wrapping_sub(1));
         let serves = self.merchant.gateways.is_empty()

@@ -1,32 +1,32 @@
-//! Rebuilds an event that has left the outbox, for staff to resend. Tested in
-//! `tests/events/resend.rs`.
+//! Rebuilds an event that has left the outbox, so that staff can resend it.
 //!
 //! Merchants detect duplicates by the event's ID, so an ID must never come with other content.
 
 use crate::order::{FollowUp, FollowUpKind};
 use crate::record::PastEvent;
 use crate::state::event_id;
-use crate::{Engine, Ground};
+use crate::{Engine, RejectKind};
 use protocol::code::RefundState;
 use protocol::id::OutRefundNo;
 
 impl Engine {
-    /// The event about a payment, or about one of its refunds.
+    /// Rebuilds the event about a payment, or about one of its refunds.
     pub(crate) fn past_event(
         &self,
         sequence: u64,
         refund: Option<OutRefundNo>,
-    ) -> Result<PastEvent, Ground> {
+    ) -> Result<PastEvent, RejectKind> {
         if self.state.orders[sequence].events == 0 {
-            return Err(Ground::NoEvent);
+            return Err(RejectKind::NoEvent);
         }
         let Some(id) = refund else { return Ok(PastEvent { number: 1, refund: 0, refunded: 0 }) };
-        let reported = self.refunds_with_events(sequence).ok_or(Ground::EventAmbiguous)?;
-        let at = reported.iter().position(|it| it.out_refund_no == id).ok_or(Ground::NoEvent)?;
+        let reported = self.refunds_with_events(sequence).ok_or(RejectKind::EventAmbiguous)?;
+        let at =
+            reported.iter().position(|it| it.out_refund_no == id).ok_or(RejectKind::NoEvent)?;
         let FollowUp { finished_ms, ordinal, .. } = *reported[at];
         // The state does not keep the order of refunds that ended in one millisecond.
         if self.ended_refunds(sequence).filter(|it| it.finished_ms == finished_ms).count() > 1 {
-            return Err(Ground::EventAmbiguous);
+            return Err(RejectKind::EventAmbiguous);
         }
         let counted = self
             .ended_refunds(sequence)
@@ -35,8 +35,8 @@ impl Engine {
         Ok(PastEvent { number: at as u32 + 2, refund: ordinal, refunded })
     }
 
-    /// The refunds of the payment's second and later events. `None`: only some external refunds had
-    /// an event, because the merchant's option changed between them.
+    /// Returns the refunds behind the payment's second and later events, or `None` if only some
+    /// external refunds had an event, because the merchant's option changed between them.
     pub(crate) fn refunds_with_events(&self, sequence: u64) -> Option<Vec<&FollowUp>> {
         let count = self.state.orders[sequence].events.saturating_sub(1) as usize;
         let mut refunds: Vec<_> = self.ended_refunds(sequence).collect();
@@ -59,7 +59,7 @@ impl Engine {
     /// The ID that merchants see, if the outbox has this event.
     pub(crate) fn held_event_id(&self, sequence: u64, number: u32) -> Option<u64> {
         let outbox = &self.state.outbox;
-        let place = outbox.places.get(&event_id(outbox.prefix, sequence, number))?;
-        outbox.events.get(*place).map(|event| outbox.shown_id(event))
+        let slot = outbox.slots.get(&event_id(outbox.prefix, sequence, number))?;
+        outbox.events.get(*slot).map(|event| outbox.external_id(event))
     }
 }

@@ -1,30 +1,30 @@
 //! This site's event subscriptions, by gateway, served round-robin. Subscriptions belong to this
-//! site's connections, whichever site leads. Tested through the engine.
+//! site's connections, whichever site leads.
 
 use crate::input::Waiter;
 
-/// Most subscriptions of a shard.
+/// The maximum number of subscriptions per shard.
 const SUBSCRIPTIONS_MAX: usize = 1024;
 /// A subscriber that reports no lag for this long has caught up, or is stuck.
 const LAG_VALID_US: u64 = 10_000_000;
-/// Allows for the queues between engine and stream, and for concurrent handlers.
+/// A margin on the lag, for the queues between engine and stream and for concurrent handlers.
 const LAG_SLACK_US: u64 = 1_000_000;
 
 #[derive(Clone, Copy)]
 pub(super) struct Subscription {
     pub(super) waiter: Waiter,
-    /// Unique within this site; later subscriptions have higher numbers.
+    /// An ID that is unique within this site, and higher for later subscriptions.
     pub(super) serial: u32,
-    /// Its stream has more unwritten events than it should buffer.
+    /// Whether the stream has more unwritten events than it should buffer.
     paused: bool,
-    /// It has not read the events that were offered from this time on.
+    /// The subscriber has not yet read the events that were sent from this time on.
     unread_from_us: u64,
-    /// Until when that is assumed.
+    /// The time until which `unread_from_us` is assumed to hold.
     lags_until_us: u64,
 }
 
 impl Subscription {
-    /// Whether it is still working through events from before this offer.
+    /// Whether the subscriber has yet to read an event that was sent at `offered_us`.
     pub(super) fn is_behind(&self, offered_us: u64, now_us: u64) -> bool {
         now_us < self.lags_until_us && self.unread_from_us <= offered_us
     }
@@ -44,22 +44,22 @@ struct Gateway {
 
 impl Gateway {
     fn is_open(&self) -> bool {
-        self.subscriptions.iter().any(|known| !known.paused)
+        self.subscriptions.iter().any(|sub| !sub.paused)
     }
 }
 
 #[derive(Default)]
 pub(crate) struct Subscribers {
-    /// By the gateway's number.
+    /// The subscriptions, by gateway ID.
     gateways: Vec<Gateway>,
     count: usize,
     serial: u32,
-    /// The gateway that is asked first when none is preferred.
+    /// The gateway that is tried first when none is preferred.
     pub(super) turn: usize,
 }
 
 impl Subscribers {
-    /// Whether any subscription takes events.
+    /// Whether there is a subscription that is not paused.
     pub(super) fn any_open(&self) -> bool {
         self.gateways.iter().any(Gateway::is_open)
     }
@@ -67,27 +67,27 @@ impl Subscribers {
     /// The gateways that have a subscription, paused or not.
     pub(super) fn gateways(&self) -> impl Iterator<Item = u16> + '_ {
         let all = (0..).zip(&self.gateways);
-        all.filter(|(_, gateway)| !gateway.subscriptions.is_empty()).map(|(number, _)| number)
+        all.filter(|(_, gateway)| !gateway.subscriptions.is_empty()).map(|(id, _)| id)
     }
 
-    /// `false` when there is no such subscription.
+    /// Returns `false` if there is no such subscription.
     pub(super) fn set_paused(&mut self, connection: u64, stream: u32, paused: bool) -> bool {
         let mut all = self.gateways.iter_mut().flat_map(|gateway| &mut gateway.subscriptions);
         let found = all.find(|it| (it.waiter.connection, it.waiter.stream) == (connection, stream));
-        found.map(|known| known.paused = paused).is_some()
+        found.map(|sub| sub.paused = paused).is_some()
     }
 
     pub(super) fn set_lag(&mut self, waiter: &Waiter, lag_us: u64, now_us: u64) {
         let mut all = self.gateways.iter_mut().flat_map(|gateway| &mut gateway.subscriptions);
-        if let Some(known) = all.find(|it| it.is_on(waiter)) {
-            known.unread_from_us = now_us.saturating_sub(lag_us + LAG_SLACK_US);
-            known.lags_until_us = now_us + LAG_VALID_US;
+        if let Some(sub) = all.find(|it| it.is_on(waiter)) {
+            sub.unread_from_us = now_us.saturating_sub(lag_us + LAG_SLACK_US);
+            sub.lags_until_us = now_us + LAG_VALID_US;
         }
     }
 
-    /// `false` when there are too many.
+    /// Adds a subscription. Returns `false` if there are too many.
     pub(super) fn add(&mut self, waiter: Waiter, gateway: u16) -> bool {
-        self.remove(|known| known.is_on(&waiter));
+        self.remove(|sub| sub.is_on(&waiter));
         if self.count >= SUBSCRIPTIONS_MAX {
             return false;
         }
@@ -108,12 +108,12 @@ impl Subscribers {
         true
     }
 
-    /// Ends all subscriptions that `ended` names; `false` when there is none.
+    /// Removes the subscriptions that match `ended`. Returns whether there were any.
     pub(super) fn remove(&mut self, ended: impl Fn(&Subscription) -> bool) -> bool {
         let all = self.count;
         for Gateway { subscriptions, .. } in &mut self.gateways {
             let before = subscriptions.len();
-            subscriptions.retain(|known| !ended(known));
+            subscriptions.retain(|sub| !ended(sub));
             self.count -= before - subscriptions.len();
         }
         self.count < all
@@ -124,13 +124,13 @@ impl Subscribers {
     pub(super) fn choose(
         &mut self,
         first: usize,
-        may_have: impl Fn(u16) -> bool,
+        eligible: impl Fn(u16) -> bool,
         is_ready: impl Fn(&Subscription) -> bool,
     ) -> Option<(u16, Subscription)> {
         let count = self.gateways.len();
-        let takes = |known: &Subscription| !known.paused && is_ready(known);
+        let takes = |sub: &Subscription| !sub.paused && is_ready(sub);
         let at = (0..count).map(|step| (first + step) % count).find(|at| {
-            self.gateways[*at].subscriptions.iter().any(takes) && may_have(*at as u16)
+            self.gateways[*at].subscriptions.iter().any(takes) && eligible(*at as u16)
         })?;
         self.turn = at + 1;
         let Gateway { subscriptions, turn } = &mut self.gateways[at];
@@ -139,15 +139,15 @@ impl Subscribers {
         Some((at as u16, subscriptions[*turn]))
     }
 
-    /// Whether a gateway's subscription has not ended.
-    pub(super) fn lasts(&self, gateway: u16, serial: u32) -> bool {
+    /// Whether a gateway's subscription still exists.
+    pub(super) fn exists(&self, gateway: u16, serial: u32) -> bool {
         let gateway = self.gateways.get(usize::from(gateway));
         gateway.is_some_and(|Gateway { subscriptions, .. }| {
-            subscriptions.binary_search_by_key(&serial, |known| known.serial).is_ok()
+            subscriptions.binary_search_by_key(&serial, |sub| sub.serial).is_ok()
         })
     }
 
-    /// The gateway that subscribed on this stream. `first`: the one that most likely did.
+    /// Returns the gateway that subscribed on this stream. `first` is the likeliest candidate.
     pub(super) fn gateway_on(&self, waiter: &Waiter, first: u16) -> Option<u16> {
         let here = |at: &usize| {
             let gateway = self.gateways.get(*at);

@@ -1,13 +1,13 @@
-//! Stored webhooks: who receives their events, and the recent delivery attempts.
+//! Webhooks that are stored in merchants' settings: who delivers to them, and recent attempts.
 //!
-//! Attempts are volatile state of the leader. Tested in `tests/events/webhooks.rs`.
+//! The delivery attempts are kept only in the leader's memory.
 
 use super::PER_CALL;
 use crate::Engine;
 use crate::collections::FoldHasher;
 use crate::merchant::Merchant;
 use crate::settings::Kind;
-use crate::state::outbox::row;
+use crate::state::outbox::list;
 use crate::state::{Stage, UndeliveredEvent};
 use protocol::id::{MchId, OutTradeNo};
 use protocol::message::{DeliveryAttempt, DeliveryCause};
@@ -15,7 +15,7 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasherDefault;
 
 /// The most attempts kept for one merchant.
-const OF_MERCHANT_MAX: usize = 20;
+const PER_MERCHANT_MAX: usize = 20;
 
 /// The subscribers that receive a merchant's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,24 +43,24 @@ pub struct WebhookAttempt {
     pub out_trade_no: OutTradeNo,
     /// What the HTTP API server reported.
     pub report: DeliveryAttempt,
-    /// Why it failed, if the result leaves that open.
+    /// Why the attempt failed, if the report's result does not say.
     pub cause: Option<DeliveryCause>,
 }
 
 /// The delivery of a merchant's events, as the leader sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WebhookState {
-    /// Undelivered events that are still retried.
+    /// The number of undelivered events that are still retried.
     pub waiting: u32,
     /// The next retry, Unix milliseconds.
     pub next_retry_ms: Option<u64>,
-    /// Newest first.
+    /// The recent attempts, newest first.
     pub attempts: Vec<WebhookAttempt>,
 }
 
 #[derive(Default)]
 pub(super) struct Attempts {
-    /// Newest first, and never empty.
+    /// Each merchant's attempts, newest first. No list is empty.
     by_merchant: HashMap<u32, VecDeque<WebhookAttempt>, BuildHasherDefault<FoldHasher>>,
     /// The same merchants, in the order in which they are evicted.
     merchants: VecDeque<u32>,
@@ -73,15 +73,15 @@ impl Attempts {
         if own.is_empty() {
             self.merchants.push_back(merchant);
         }
-        self.total += usize::from(own.len() < OF_MERCHANT_MAX);
-        own.truncate(OF_MERCHANT_MAX - 1);
+        self.total += usize::from(own.len() < PER_MERCHANT_MAX);
+        own.truncate(PER_MERCHANT_MAX - 1);
         own.push_front(attempt);
         if self.total > total_max {
             self.evict();
         }
     }
 
-    /// The merchants take turns to lose their oldest attempt.
+    /// Drops one merchant's oldest attempt, choosing the merchants round-robin.
     fn evict(&mut self) {
         let Some(merchant) = self.merchants.pop_front() else { return };
         let Some(mut own) = self.by_merchant.remove(&merchant) else { return };
@@ -103,11 +103,11 @@ impl Engine {
         Audience::of(&self.state.merchants.at(merchant).merchant)
     }
 
-    /// Waiting events go to the new endpoint or audience without their pause.
+    /// Retries a merchant's waiting events at once, because their endpoint or audience is new.
     pub(crate) fn webhook_changed(&mut self, mch_id: &MchId) {
         let Some(merchant) = self.state.merchants.find(mch_id) else { return };
         if self.term.is_some() {
-            self.state.share_mut(merchant).deserted_in = 0;
+            self.state.event_queue_mut(merchant).unserved_epoch = 0;
             self.retry_waiting(Some(merchant));
         }
     }
@@ -119,9 +119,8 @@ impl Engine {
         cause: Option<DeliveryCause>,
     ) {
         let outbox = &self.state.outbox;
-        let place =
-            outbox.logged_id(report.event_id).and_then(|id| outbox.places.get(&id).copied());
-        if let Some(event) = place.and_then(|place| outbox.events.get(place).copied())
+        let slot = outbox.logged_id(report.event_id).and_then(|id| outbox.slots.get(&id).copied());
+        if let Some(event) = slot.and_then(|slot| outbox.events.get(slot).copied())
             && self.term.is_some()
         {
             let out_trade_no = self.state.orders[event.payment].out_trade_no;
@@ -136,15 +135,15 @@ impl Engine {
         matches!(event.stage, Stage::Offered { .. }).then_some(wall_us / 1000)
     }
 
-    /// The delivery of a merchant's events; `None`: there is no such merchant.
+    /// Returns the delivery state of a merchant's events, or `None` for an unknown merchant.
     pub fn webhook_state(&self, mch_id: &MchId) -> Option<WebhookState> {
         let (merchant, outbox) = (self.state.merchants.find(mch_id)?, &self.state.outbox);
         // A backlog must not stall the shard, and the newest events have the shortest pauses.
-        let newest = outbox.events.get(outbox.shares.newest(merchant));
-        let events = std::iter::successors(newest, |event| outbox.events.get(row::older(event)));
+        let newest = outbox.events.get(outbox.queues.newest(merchant));
+        let events = std::iter::successors(newest, |event| outbox.events.get(list::older(event)));
         let attempts = self.delivery.attempts.by_merchant.get(&merchant);
         Some(WebhookState {
-            waiting: outbox.shares.count(merchant),
+            waiting: outbox.queues.count(merchant),
             next_retry_ms: events.take(PER_CALL).filter_map(|it| self.next_retry_ms(it)).min(),
             attempts: attempts.into_iter().flatten().copied().collect(),
         })

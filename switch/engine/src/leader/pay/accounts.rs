@@ -1,38 +1,36 @@
-//! Merchants' accounts at payment services, and the payer details that those services need.
+//! Merchants' accounts at providers, and the payer details that providers need.
 //!
 //! Each channel uses one set of accounts, in which a merchant has at most one. A set's default
 //! account covers the merchants that have none of that kind in any set. An attempt keeps the account
 //! that was current when it started, and every later request about it goes there.
 //!
 //! The log holds the payer details only for people and risk rules. The leader that accepted the
-//! payment keeps them in memory until the payment ends, and sends them to a service once. Another
-//! leader can query or reverse a charge at that service, but starts none there.
-//!
-//! Tested in `tests/rules/providers/services.rs`.
+//! payment keeps them in memory until the payment ends, and sends them to a provider once. Another
+//! leader can query or reverse a charge at that provider, but starts none there.
 
-use crate::config::{ChannelConfig, ServiceConfig};
+use crate::config::{ChannelConfig, ProviderConfig};
 use crate::input::{Now, Operation, PayInput};
 use crate::order::{FollowUp, PayFlags};
-use crate::output::{CardRequest, Payer, ServiceRequest};
+use crate::output::{CardRequest, Payer, ProviderRequest};
 use crate::payer::is_in_person;
-use crate::record::{AccountPut, Begin, ForService};
+use crate::record::{AccountPut, Begin, ProviderData};
 use crate::settings::Kind;
 use crate::state::Accounts;
-use crate::{ACCOUNT_MAX, Engine, Ground, Rejection, is_account};
+use crate::{ACCOUNT_MAX, Engine, RejectKind, Rejection, is_account};
 use protocol::code::Method;
 use protocol::id::{MchId, ShortText};
 use protocol::money::Amount;
 use std::sync::Arc;
 
 impl Engine {
-    /// The account for a new charge over this channel; empty if the channel needs none. `None`: the
-    /// merchant cannot use the channel.
+    /// Returns the account for a new charge on this channel, which is empty if the channel needs
+    /// none. Returns `None` if the merchant cannot use the channel.
     #[inline]
-    pub(crate) fn account(&self, merchant: u32, number: u16) -> Option<&Arc<str>> {
+    pub(crate) fn account(&self, merchant: u32, channel_id: u16) -> Option<&Arc<str>> {
         self.account_among(
             &self.state.merchants.at(merchant).accounts,
-            &self.state.accounts_of_all,
-            number,
+            &self.state.default_accounts,
+            channel_id,
         )
     }
 
@@ -42,31 +40,32 @@ impl Engine {
         &'a self,
         own: &'a Accounts,
         defaults: &'a Accounts,
-        number: u16,
+        channel_id: u16,
     ) -> Option<&'a Arc<str>> {
-        let contract = self.contract(number);
-        let Some(service) = &contract.service else {
-            let is_offered = !contract.details || self.state.level.names_accounts();
+        let contract = self.contract(channel_id);
+        let Some(provider) = &contract.provider else {
+            let is_offered = !contract.details || self.state.level.has_accounts();
             return is_offered.then(|| self.state.accounts.text(0));
         };
-        let account = own.of(&service.set).or_else(|| {
-            let default = defaults.of(&service.set)?;
-            (!contract.rules.needs_own_account && !own.has_kind_of(&service.set)).then_some(default)
+        let account = own.of(&provider.set).or_else(|| {
+            let default = defaults.of(&provider.set)?;
+            (!contract.rules.needs_own_account && !own.has_kind_of(&provider.set))
+                .then_some(default)
         });
-        account.filter(|account| match &service.cards {
-            Some(cards) => self.state.level.takes_cards() && cards.charges(account),
-            None => self.state.level.names_accounts(),
+        account.filter(|account| match &provider.cards {
+            Some(cards) => self.state.level.has_cards() && cards.charges(account),
+            None => self.state.level.has_accounts(),
         })
     }
 
-    /// The channel's payment service settings; `None` for a native channel.
-    pub(crate) fn service(&self, number: u16) -> Option<&ServiceConfig> {
-        self.contract(number).service.as_ref()
+    /// Returns the channel's provider settings, or `None` for a native channel.
+    pub(crate) fn provider(&self, channel_id: u16) -> Option<&ProviderConfig> {
+        self.contract(channel_id).provider.as_ref()
     }
 
-    /// The account and client address for the B record, if the payment may be charged at a payment
-    /// service, on its first channel or a later one, or if a risk rule needs the address.
-    pub(super) fn for_service(
+    /// The account and client address for the B record, if the payment may be charged at a
+    /// provider, on its first channel or a later one, or if a risk rule needs the address.
+    pub(super) fn provider_data(
         &self,
         merchant: u32,
         channel: u16,
@@ -74,15 +73,15 @@ impl Engine {
     ) -> Option<(Arc<str>, [u8; 16])> {
         let has_rule = self.site.routes.logs_addresses && is_in_person(pay.scene)
             || self.site.routes.logs_card_addresses && pay.method == Method::Card;
-        let is_watched = has_rule && pay.client_ip != [0; 16] && self.state.level.names_accounts();
-        (is_watched || self.may_tell_payer(merchant)).then_some(())?;
+        let is_watched = has_rule && pay.client_ip != [0; 16] && self.state.level.has_accounts();
+        (is_watched || self.may_need_payer(merchant)).then_some(())?;
         Some((Arc::clone(self.account(merchant, channel)?), pay.client_ip))
     }
 
     /// Whether a channel that the merchant can use takes payer details.
-    fn may_tell_payer(&self, merchant: u32) -> bool {
+    fn may_need_payer(&self, merchant: u32) -> bool {
         let serves = |channel: &ChannelConfig| {
-            channel.hears_payer() && self.account(merchant, channel.number).is_some()
+            channel.needs_payer() && self.account(merchant, channel.id).is_some()
         };
         self.config.channels.iter().any(serves)
     }
@@ -95,9 +94,9 @@ impl Engine {
             return;
         }
         let may_continue = || self.site.ended.is_none() && self.cards(begin.channel).is_none();
-        if let Some(ForService { account, client_ip, .. }) = begin.service
+        if let Some(ProviderData { account, client_ip, .. }) = begin.provider
             && (self.term.is_some() || may_continue())
-            && (!account.is_empty() || self.may_tell_payer(merchant))
+            && (!account.is_empty() || self.may_need_payer(merchant))
         {
             let payer =
                 Payer { client_ip, content: unlogged.unwrap_or_else(|| begin.content.into()) };
@@ -107,30 +106,30 @@ impl Engine {
 
     /// The extra data for a request about an attempt; `None` if the channel needs none.
     #[inline]
-    pub(crate) fn ask_service(
+    pub(crate) fn request_data(
         &self,
         channel: u16,
         sequence: u64,
         operation: Operation,
         ordinal: u8,
-    ) -> Option<Arc<ServiceRequest>> {
-        self.contract(channel).hears_payer().then_some(())?;
-        self.service_request(sequence, operation, ordinal)
+    ) -> Option<Arc<ProviderRequest>> {
+        self.contract(channel).needs_payer().then_some(())?;
+        self.provider_request(sequence, operation, ordinal)
     }
 
-    fn service_request(
+    fn provider_request(
         &self,
         sequence: u64,
         operation: Operation,
         ordinal: u8,
-    ) -> Option<Arc<ServiceRequest>> {
+    ) -> Option<Arc<ProviderRequest>> {
         let (order, attempt) =
             (&self.state.orders[sequence], self.state.orders.attempt(sequence, ordinal)?);
         let payer = self.site.payers.get(&sequence).filter(|_| operation == Operation::Charge);
         let charged = if attempt.charged > 0 { attempt.charged } else { order.amount };
         let card = self.card_request(sequence, ordinal);
         let reverses_purchase = card.is_some() && operation == Operation::Reverse;
-        Some(Arc::new(ServiceRequest {
+        Some(Arc::new(ProviderRequest {
             account: Arc::clone(self.state.accounts.text(attempt.account)),
             grant: self.grant(order.merchant, self.state.accounts.text(attempt.account)),
             total: Amount::new(charged)?,
@@ -150,53 +149,53 @@ impl Engine {
         }))
     }
 
-    /// Looked up for each request, because a new authorisation invalidates the previous one.
+    /// Looks up an account's Alipay token for each request, as a new one invalidates the last.
     pub(crate) fn grant(&self, merchant: u32, account: &str) -> Option<Arc<[u8]>> {
         let settings = &self.state.merchants.at(merchant).merchant.settings;
         settings.get(Kind::AlipayToken, account).map(|it| it.secret.into())
     }
 
-    /// As [`Self::ask_service`], about a refund. `again`: it may have been sent before.
-    pub(crate) fn ask_service_refund(
+    /// As [`Self::request_data`], for a refund. `again` means that it may have been sent before.
+    pub(crate) fn refund_request_data(
         &self,
         channel: u16,
         refund: &FollowUp,
         again: bool,
-    ) -> Option<Arc<ServiceRequest>> {
-        let asked =
-            self.ask_service(channel, refund.sequence, Operation::QueryRefund, refund.attempt)?;
+    ) -> Option<Arc<ProviderRequest>> {
+        let base =
+            self.request_data(channel, refund.sequence, Operation::QueryRefund, refund.attempt)?;
         let (begun_ms, reason) = (refund.created_ms, refund.reason_text.clone());
-        let card = asked.card.clone().zip(refund.trace);
+        let card = base.card.clone().zip(refund.trace);
         let card = card.map(|(card, trace)| CardRequest { trace, ..card });
-        Some(Arc::new(ServiceRequest {
+        Some(Arc::new(ProviderRequest {
             begun_ms,
             again,
             reason,
             receiver: refund.receiver.clone(),
             card,
-            ..ServiceRequest::clone(&asked)
+            ..ProviderRequest::clone(&base)
         }))
     }
 
     /// The time of the first query about a charge that the channel is still processing.
-    pub(crate) fn first_question_us(&self, channel: u16, now: Now) -> u64 {
+    pub(crate) fn first_query_us(&self, channel: u16, now: Now) -> u64 {
         let contract = self.contract(channel);
         let pause = contract.rules.first_query_waits.then_some(contract.first_query_after_us);
         now.mono_us.saturating_add(pause.unwrap_or_default())
     }
 
     /// Validates a command that sets a merchant's account or the default account.
-    pub(crate) fn judge_account(&self, put: &AccountPut) -> Result<(), Rejection> {
+    pub(crate) fn check_account(&self, put: &AccountPut) -> Result<(), Rejection> {
         self.state.level.require(3)?;
         if put.kind.as_str().contains(':') {
             self.state.level.check_account_sets()?;
         }
         if put.kind.is_empty() || !is_account(put.account.as_bytes()) {
-            return Err(Ground::Invalid
+            return Err(RejectKind::Invalid
                 .because(format!("an account has at most {ACCOUNT_MAX} printable characters")));
         }
         if put.mch_id.as_ref().is_some_and(|mch_id| self.state.merchants.find(mch_id).is_none()) {
-            return Err(Ground::NoMerchant.into());
+            return Err(RejectKind::NoMerchant.into());
         }
         Ok(())
     }
@@ -210,13 +209,13 @@ impl Engine {
     ) -> Result<(), Rejection> {
         let default = self.state.assigned(None, set).filter(|_| !account.is_empty());
         let current = self.state.assigned(owner, set).or(default);
-        let mut open = self.window().channels.keys().filter_map(|it| self.service(*it));
+        let mut open = self.restore_window().channels.keys().filter_map(|it| self.provider(*it));
         let is_searched = open.any(|it| it.kind.as_str() == crate::kind_of_set(set.as_str()));
         if !is_searched || current.is_none_or(|it| **it == *account) {
             return Ok(());
         }
         self.state.level.require(12).map_err(|remedy| {
-            Ground::Level.because(format!("the account has an open restore window: {remedy}"))
+            RejectKind::Level.because(format!("the account has an open restore window: {remedy}"))
         })
     }
 }

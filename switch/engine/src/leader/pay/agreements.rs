@@ -1,4 +1,4 @@
-//! Keeps agreement numbers out of the log, because they can be charged again.
+//! Keeps the agreement numbers of recurring payments out of the log, as they allow new charges.
 //!
 //! Only the leader that accepted a payment sends its first charge, and no other request needs the
 //! number. So it is left out rather than encrypted. The fingerprint still covers it.
@@ -24,13 +24,13 @@ impl Engine {
             self.propose(now, &Record::Begin(begin), out);
             return;
         }
-        if begin.service.is_some() {
+        if begin.provider.is_some() {
             self.leader.unlogged.contents.insert(begin.sequence, begin.content.into());
         }
         let mut content = std::mem::take(&mut self.leader.unlogged.buffer);
         content.clear();
         encode_without_token(begin.content, &mut content);
-        // An unsalted hash would let one search find all numbers.
+        // Omit the payer hash too: it is unsalted, so one search would find all numbers.
         self.propose(now, &Record::Begin(Begin { content: &content, payer_hash: 0, ..begin }), out);
         self.leader.unlogged.buffer = content;
     }

@@ -9,20 +9,19 @@ use crate::{Engine, Mutation, Now, Outputs};
 use protocol::code::{OrderState, Reason};
 
 impl Engine {
-    /// The newest attempt is durable: send it, hold it back, or void it. Nothing was handed to any
-    /// transport yet.
+    /// Sends, delays or voids the newest attempt, which is now durable but has not been sent.
     pub(crate) fn start_attempt(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let order = &self.state.orders[sequence];
-        let (number, ordinal) = (order.attempt.channel, order.attempt.ordinal);
-        let unwanted = order.cancel_wish().is_cancel() || order.expired(now.wall_us);
-        let up = self.is_up(number);
+        let (channel_id, ordinal) = (order.attempt.channel, order.attempt.ordinal);
+        let unwanted = order.effective_cancel().is_cancel() || order.expired(now.wall_us);
+        let up = self.is_up(channel_id);
         if !up && self.plan_retry(sequence, Obstacle::Connection, now) {
             return;
         }
         let is_lost = self.may_have_been_paid(sequence);
         if unwanted || !up || is_lost {
             self.set_charge_in_flight(sequence, false);
-            self.release_in_flight(number);
+            self.release_in_flight(channel_id);
             if is_lost {
                 return self.resume_lost_attempt(sequence, now, out);
             }
@@ -30,8 +29,8 @@ impl Engine {
             return self.conclude(sequence, AttemptState::Void, &statement, now, out);
         }
         let is_repeat = ordinal == 2
-            && self.state.orders.attempt(sequence, 1).is_some_and(|it| it.channel == number);
-        if let Some(channel) = self.live_channel(number).filter(|_| !is_repeat) {
+            && self.state.orders.attempt(sequence, 1).is_some_and(|it| it.channel == channel_id);
+        if let Some(channel) = self.live_channel(channel_id).filter(|_| !is_repeat) {
             channel.retry_budget.earn();
         }
         if self.leader.lacks_lease && self.plan_retry(sequence, Obstacle::Lease, now) {
@@ -47,16 +46,16 @@ impl Engine {
     #[inline]
     pub(super) fn await_reply(&mut self, sequence: u64, now: Now) -> u64 {
         let attempt = &self.state.orders[sequence].attempt;
-        let (number, ordinal) = (attempt.channel, attempt.ordinal);
-        let overdue_us = now.mono_us + self.contract(number).overdue_us();
-        if let Some(channel) = self.live_channel(number) {
+        let (channel_id, ordinal) = (attempt.channel, attempt.ordinal);
+        let overdue_us = now.mono_us + self.contract(channel_id).overdue_us();
+        if let Some(channel) = self.live_channel(channel_id) {
             channel.replies.push(overdue_us, (sequence, ordinal));
         }
         overdue_us
     }
 
-    /// The leader's steps after an outcome of the newest attempt.
-    pub(crate) fn follow_outcome(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+    /// Continues a payment after an outcome of its newest attempt has committed.
+    pub(crate) fn after_outcome(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         if !self.leader.uncommitted.is_empty() {
             self.leader.uncommitted.remove(&sequence);
         }
@@ -66,36 +65,35 @@ impl Engine {
             AttemptState::Awaiting => self.await_payer(sequence, now, out),
             AttemptState::Manual => {
                 let case = self.restart_case(sequence, now.mono_us, now);
-                self.ask_on_slowly(case, now);
+                self.query_slowly(case, now);
             }
             _ if state.is_definitive() => self.close_case(case),
-            // The channel answers again.
+            // The channel responds again.
             _ => {
                 let case = self.restart_case(sequence, now.mono_us, now);
                 self.start_now(case, now, out);
             }
         }
         if self.state.orders[sequence].live.in_flight && state.is_definitive() {
-            // Settled by another path while the first send was unanswered.
+            // The attempt was resolved by other means while its first request was outstanding.
             let channel = self.state.orders[sequence].attempt.channel;
             self.set_charge_in_flight(sequence, false);
             self.release_in_flight(channel);
         }
-        self.answer_settled(sequence, now, out);
+        self.reply_to_waiters(sequence, now, out);
         self.deliver_new(now, out);
         if self.state.orders[sequence].state == OrderState::Processing {
             // The outcome may be an operators' decision that cancels the payment.
-            self.answer_overdue(Owner::Order(sequence), out);
+            self.reply_overdue(Owner::Order(sequence), out);
             self.advance(sequence, now, out);
         }
-        self.cancel_if_asked(sequence, now, out);
+        self.cancel_if_requested(sequence, now, out);
         if !self.leader.interrupted.is_empty() {
             self.leader.interrupted.remove(&sequence);
         }
     }
 
-    /// An order between attempts, or cancelled with money standing: the next
-    /// record it needs.
+    /// Proposes the next record of an order that is between attempts, or cancelled but charged.
     pub(crate) fn advance(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let order = &self.state.orders[sequence];
         if order.live.ending || order.live.starting || order.state != OrderState::Processing {
@@ -104,12 +102,12 @@ impl Engine {
         let ordinal = order.attempt.ordinal;
         match order.attempt.state {
             AttemptState::Succeeded => {
-                let amount = order.counted();
+                let amount = order.effective_amount();
                 let started =
                     self.refunds_of(sequence).any(|(_, r)| r.kind == FollowUpKind::Reversal);
                 if !started {
                     let kind = FollowUpKind::Reversal;
-                    self.start_refund_of_our_own(sequence, kind, ordinal, amount, now, out);
+                    self.start_auto_refund(sequence, kind, ordinal, amount, now, out);
                 }
             }
             AttemptState::Declined | AttemptState::Void => self.next_or_end(sequence, now, out),
@@ -117,7 +115,7 @@ impl Engine {
         }
     }
 
-    /// Proposes the next attempt; its channel's room is taken from now on.
+    /// Proposes the next attempt, which counts as in flight at its channel from now on.
     pub(crate) fn start_next(&mut self, sequence: u64, channel: u16, now: Now, out: &mut Outputs) {
         let ordinal = self.state.orders[sequence].attempt.ordinal + 1;
         if self.check_next_attempt(sequence, ordinal, out).is_err() {
@@ -136,7 +134,7 @@ impl Engine {
         let merchant = self.state.orders[sequence].merchant;
         let account = match is_sent {
             true => self.account(merchant, channel),
-            false => self.lost_accounts(merchant, channel).next(),
+            false => self.possible_accounts(merchant, channel).next(),
         };
         let account = account.map_or("", |account| &**account);
         let hashed_refunds = self.hashes_refunds(channel);
@@ -146,27 +144,27 @@ impl Engine {
 
     fn next_or_end(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let order = &self.state.orders[sequence];
-        let (attempt, wish) = (order.attempt, order.cancel_wish());
+        let (attempt, cancel) = (order.attempt, order.effective_cancel());
         let expired = order.expired(now.wall_us);
         // A lost attempt may have started before the expiry.
-        let goes_on = !wish.is_cancel() && (!expired || self.may_have_been_paid(sequence));
-        if goes_on && let Some(channel) = self.next_channel(sequence, now) {
+        let may_retry = !cancel.is_cancel() && (!expired || self.may_have_been_paid(sequence));
+        if may_retry && let Some(channel) = self.next_channel(sequence, now) {
             return self.start_next(sequence, channel, now, out);
         }
-        let (order_state, reason) = if wish.is_cancel() {
-            (OrderState::Closed, wish.reason())
+        let (order_state, reason) = if cancel.is_cancel() {
+            (OrderState::Closed, cancel.reason())
         } else if expired && attempt.state == AttemptState::Void {
             (OrderState::Closed, Reason::Expired)
         } else if attempt.class != Class::Declined {
             (OrderState::Failed, Reason::NotSent)
         } else if attempt.reason == Reason::None {
-            // Its record has no reason, because another attempt was expected.
+            // The decline's record has no reason, because another attempt was expected.
             (OrderState::Failed, Reason::ChannelDeclined)
         } else {
             (OrderState::Failed, attempt.reason)
         };
         let live = self.state.live_mut(sequence);
-        (live.ending, live.settling) = (true, true);
+        (live.ending, live.finalizing) = (true, true);
         let record = Outcome {
             sequence,
             attempt: attempt.ordinal,

@@ -1,13 +1,13 @@
 //! Authorisations: payments that only reserve their amount (docs/internals/state-machine.md, C20).
 //!
 //! An authorised attempt is AWAITING, so close, reverse and expiry void it like any unpaid attempt.
-//! `leader/refund/capture.rs` takes the money. Tested in `tests/rules/follow_ups/captures.rs`.
+//! `leader/refund/capture.rs` takes the money.
 
 use crate::config::ChannelConfig;
 use crate::input::Evidence;
 use crate::leader::Statement;
 use crate::order::{AttemptState, Class, Order, PayFlags};
-use crate::routing::{Passed, Wish};
+use crate::routing::{RoutingInput, SkipReason};
 use crate::{Engine, Mutation};
 use protocol::code::{OrderState, Reason};
 
@@ -25,29 +25,29 @@ impl Order {
 }
 
 impl Engine {
-    /// Authorisations stay in memory for days, and must not crowd out other payments.
+    /// Whether authorisations fill their quota. They stay for days, and must not crowd out others.
     pub(super) fn is_full_of_authorisations(&self) -> bool {
-        self.leader.authorisations.len() as u64 >= self.held_max() / 4
+        self.leader.authorisations.len() as u64 >= self.resident_max() / 4
     }
 
     /// Checks that a channel keeps an amount reserved until the payment expires.
     pub(crate) fn can_authorise(
         &self,
         channel: &ChannelConfig,
-        wish: &Wish<'_>,
-    ) -> Result<(), Passed> {
-        let needed_us = wish.time_expire_ms.saturating_mul(1000).saturating_sub(self.now.wall_us);
+        input: &RoutingInput<'_>,
+    ) -> Result<(), SkipReason> {
+        let needed_us = input.time_expire_ms.saturating_mul(1000).saturating_sub(self.now.wall_us);
         match channel.authorise_max_us {
-            0 => Err(Passed::Unsupported("the channel does not offer manual capture")),
-            max_us if needed_us > max_us => Err(Passed::Unfit("time_expire")),
+            0 => Err(SkipReason::Unsupported("the channel does not offer manual capture")),
+            max_us if needed_us > max_us => Err(SkipReason::Unfit("time_expire")),
             _ => Ok(()),
         }
     }
 
-    /// Reinterprets a statement that was classified as if it were about a charge. A reserved amount
-    /// must never count as taken, or it would be refunded.
+    /// Reinterprets a response that was classified as if it were about a charge. A reserved amount
+    /// must never count as charged, or it would be refunded.
     #[cold]
-    pub(crate) fn about_authorisation(
+    pub(crate) fn classify_authorisation(
         &self,
         order: &Order,
         evidence: &Evidence,
@@ -77,7 +77,7 @@ impl Engine {
             && !self.case_is_known(self.state.orders[sequence].live.case)
     }
 
-    /// Whether a restored card authorisation has yet to reach operators. A void must wait: the host
+    /// Whether a restored card authorisation has yet to become MANUAL. A void must wait: the host
     /// may respond "not found" because a lost capture has taken the money.
     pub(crate) fn void_may_hide_capture(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];

@@ -1,9 +1,9 @@
-//! New payments: duplicates, merchant, limits, route; then the BEGIN record and its attempts.
-//! This folder proposes orders, and takes from the merchants' limits and the channels' capacity.
+//! Admits new payments: checks for duplicates, checks the merchant and its limits, chooses a
+//! channel, and proposes the BEGIN record. The submodules run the payment's attempts.
 //!
-//! A refusal writes no record and leaves the number free. The checks run in a fixed order: the
+//! A rejection writes no record and leaves the order ID free. The checks run in a fixed order: the
 //! duplicate check first (a known payment's outcome must not depend on limits), the rate limit last
-//! (a refused request uses no rate).
+//! (a rejected request must not count towards it).
 
 mod accounts;
 pub(crate) mod agreements;
@@ -14,17 +14,17 @@ mod conflict;
 pub(crate) mod offers;
 pub(crate) mod retries;
 
-use super::{BUSY_RETRY_MS, Owner, Refused, TOO_MANY_ASK};
+use super::{BUSY_RETRY_MS, CANNOT_WAIT, Owner, Rejected};
 use crate::capacity::FULL_RETRY_MS;
 use crate::input::{Now, PayInput};
-use crate::leader::cancel::tombstones::{Asker, CancelBefore};
+use crate::leader::cancel::tombstones::{Caller, CancelBefore};
 use crate::leader::checkout::links::Requester;
 use crate::merchant::MerchantStatus;
 use crate::order::PayFlags;
 use crate::output::{Outputs, Reply, ReplyBody};
 use crate::payer::PayerDetails;
-use crate::record::{Begin, ForService};
-use crate::routing::{Choice, Passed, Wish};
+use crate::record::{Begin, ProviderData};
+use crate::routing::{Choice, RoutingInput, SkipReason};
 use crate::state::until_tomorrow_ms;
 use crate::{Engine, Mutation};
 use protocol::code::{Code, OrderState};
@@ -32,14 +32,14 @@ use protocol::message::RouteWallets;
 use protocol::money::Currency;
 use std::collections::BTreeSet;
 
-/// The refusal of a pay, with the field at fault and the reason.
-pub(crate) struct NotTaken(
-    pub(crate) Refused,
+/// The rejection of a pay request, with the field at fault and an explanation.
+pub(crate) struct PayError(
+    pub(crate) Rejected,
     pub(crate) Option<&'static str>,
     pub(crate) Option<String>,
 );
 
-impl NotTaken {
+impl PayError {
     pub(crate) fn invalid(field: &'static str) -> Self {
         Self(Code::InvalidField.into(), Some(field), None)
     }
@@ -49,15 +49,15 @@ impl NotTaken {
     }
 }
 
-impl<T: Into<Refused>> From<T> for NotTaken {
-    fn from(refused: T) -> Self {
-        Self(refused.into(), None, None)
+impl<T: Into<Rejected>> From<T> for PayError {
+    fn from(rejected: T) -> Self {
+        Self(rejected.into(), None, None)
     }
 }
 
 impl Engine {
     pub(crate) fn pay(&mut self, pay: &PayInput<'_>, now: Now, out: &mut Outputs) {
-        // API callers may use the tag for their own purposes. On a link or code it always freezes.
+        // API callers may use the sharing tag as a mere label. At the checkout it always counts.
         if pay.flags.has(PayFlags::SHARING)
             && !pay.flags.has(PayFlags::CHECKOUT)
             && !self.has_sharing_channel()
@@ -65,14 +65,14 @@ impl Engine {
             let flags = pay.flags.without(PayFlags::SHARING);
             return self.pay(&PayInput { flags, ..*pay }, now, out);
         }
-        if let Err(NotTaken(refused, field, detail)) = self.try_pay(pay, now, out) {
-            let mut reply = refused.reply(pay.origin.waiter);
-            reply.body.blame(field, detail);
+        if let Err(PayError(rejected, field, detail)) = self.try_pay(pay, now, out) {
+            let mut reply = rejected.reply(pay.origin.waiter);
+            reply.body.set_cause(field, detail);
             out.replies.push(reply);
         }
     }
 
-    fn try_pay(&mut self, pay: &PayInput<'_>, now: Now, out: &mut Outputs) -> Result<(), NotTaken> {
+    fn try_pay(&mut self, pay: &PayInput<'_>, now: Now, out: &mut Outputs) -> Result<(), PayError> {
         if pay.flags.has(PayFlags::MARKER) {
             return self.create_link(pay, now, out);
         }
@@ -82,42 +82,42 @@ impl Engine {
                 self.report_marker(sequence, Requester::Other(pay.origin.waiter), out);
                 return Ok(());
             }
-            return Ok(self.pay_again(sequence, pay, now, out)?);
+            return Ok(self.replay_pay(sequence, pay, now, out)?);
         }
         let before = self.cancel_before(pay, now);
         if before == CancelBefore::OfThis {
-            let number = (&pay.digest, &pay.out_trade_no);
-            return Ok(self.tell_shut(number, Asker::of_pay(pay), now, out)?);
+            let order = (&pay.digest, &pay.out_trade_no);
+            return Ok(self.reply_already_closed(order, Caller::of_pay(pay), now, out)?);
         }
-        // After the duplicate check: a payment that was accepted stays accepted on a retry.
+        // These follow the duplicate check, so an accepted payment stays accepted on a retry.
         if pay.forbidden_token {
-            return Err(NotTaken::invalid("payer_token"));
+            return Err(PayError::invalid("payer_token"));
         }
         if pay.forbidden_tags {
-            return Err(NotTaken::invalid("tags").because("a tag contains a card number"));
+            return Err(PayError::invalid("tags").because("a tag contains a card number"));
         }
         if self.lacks_level_for(pay) {
             return Err(
-                NotTaken::invalid("tags").because(format!("a tag {}", ReplyBody::LONG_TEXT))
+                PayError::invalid("tags").because(format!("a tag {}", ReplyBody::LONG_TEXT))
             );
         }
         if pay.flags != PayFlags::NONE && !self.state.level.has_pay_flags() {
             let why =
                 "this kind of payment needs a higher format level (`payswitch admin level raise`)";
-            return Err(NotTaken::from(Code::NoRoute).because(why));
+            return Err(PayError::from(Code::NoRoute).because(why));
         }
-        self.judge_expiry(pay, now)?;
-        // After the duplicate check too: an accepted payment in an unknown currency is reported.
+        self.check_expiry(pay, now)?;
+        // This too follows the duplicate check, so an accepted payment is still reported.
         if pay.currency.exponent().is_none() {
-            return Err(NotTaken::invalid("currency"));
+            return Err(PayError::invalid("currency"));
         }
         let money = (pay.amount.minor(), pay.currency);
-        self.judge_merchant(merchant, money, pay.second_signature, now)
-            .inspect_err(|refused| self.note_amount_limit(merchant, refused.0, now))
-            .map_err(|refused| self.retry_after_scans((merchant, refused), pay, now, out))?;
+        self.check_merchant(merchant, money, pay.second_signature, now)
+            .inspect_err(|rejected| self.note_amount_limit(merchant, rejected.0, now))
+            .map_err(|rejected| self.retry_after_scans((merchant, rejected), pay, now, out))?;
         if let Some(checkout) = &pay.origin.checkout {
             self.check_terms(merchant, pay, checkout)?;
-            self.check_link(merchant, pay, checkout, now)
+            self.admit_try(merchant, pay, checkout, now)
                 .inspect_err(|code| self.note_amount_limit(merchant, *code, now))?;
         }
         if self.is_full() || pay.flags.has(PayFlags::AUTHORISE) && self.is_full_of_authorisations()
@@ -126,10 +126,10 @@ impl Engine {
         }
         self.require_lease()?;
         self.require_counts(pay)?;
-        let mut choice = self.first_choice(merchant, &Wish::of(pay));
+        let mut choice = self.first_choice(merchant, &RoutingInput::of(pay));
         let trial = self.offer_trial(&mut choice, merchant, &pay.digest);
         self.skip_full_channels(&mut choice, merchant, pay);
-        let Some(channel) = self.take_choice(&choice, merchant, &pay.digest) else {
+        let Some(channel) = self.pick_channel(&choice, merchant, &pay.digest) else {
             out.replies.push(self.no_channel(&choice, pay));
             return Ok(());
         };
@@ -142,15 +142,15 @@ impl Engine {
 
     /// The rejection of a payment that no channel takes.
     fn no_channel(&self, choice: &Choice, pay: &PayInput<'_>) -> Reply {
-        let (code, field) = choice.refusal();
-        let refused = match code {
-            _ if choice.lacks_capacity() => Refused(code, FULL_RETRY_MS),
-            Code::ChannelUnavailable => Refused(code, self.route_retry_ms(choice)),
+        let (code, field) = choice.rejection();
+        let rejected = match code {
+            _ if choice.lacks_capacity() => Rejected(code, FULL_RETRY_MS),
+            Code::ChannelUnavailable => Rejected(code, self.route_retry_ms(choice)),
             _ => code.into(),
         };
-        let mut reply = refused.reply(pay.origin.waiter);
+        let mut reply = rejected.reply(pay.origin.waiter);
         reply.body.unavailable = choice.unavailable();
-        reply.body.blame(field, self.rejection_detail(choice, &Wish::of(pay)));
+        reply.body.set_cause(field, self.rejection_detail(choice, &RoutingInput::of(pay)));
         if choice.is_unwanted() {
             let wallets = choice.candidates().iter().filter_map(|it| self.wallet(it.channel));
             let wallets = Some(RouteWallets(Vec::from_iter(BTreeSet::from_iter(wallets))));
@@ -159,21 +159,21 @@ impl Engine {
         reply
     }
 
-    /// When the route's earliest channel may be available. A drain has no known end.
+    /// Returns the delay until a channel of the route may be available. Drains have no known end.
     fn route_retry_ms(&self, choice: &Choice) -> u32 {
-        let ends = |why: Passed| why != Passed::Drained && why.unavailable().is_some();
-        let channels = choice.candidates().iter().filter(|it| it.passed.is_some_and(ends));
+        let ends = |why: SkipReason| why != SkipReason::Drained && why.unavailable().is_some();
+        let channels = choice.candidates().iter().filter(|it| it.skip_reason.is_some_and(ends));
         channels.map(|it| self.retry_ms(it.channel)).min().unwrap_or(BUSY_RETRY_MS)
     }
 
-    /// Handles a pay whose number already has a payment.
-    fn pay_again(
+    /// Handles a pay request whose order ID already has a payment.
+    fn replay_pay(
         &mut self,
         sequence: u64,
         pay: &PayInput<'_>,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), Rejected> {
         let order = &self.state.orders[sequence];
         let running = order.state == OrderState::Processing;
         let owner = Owner::Order(sequence);
@@ -187,7 +187,7 @@ impl Engine {
         if !is_same {
             // Never reveal a payment that a crash could still lose.
             if !self.is_durable(owner) {
-                return Err(TOO_MANY_ASK);
+                return Err(CANNOT_WAIT);
             }
             out.replies.push(self.conflict(sequence, pay, now));
             return Ok(());
@@ -197,38 +197,38 @@ impl Engine {
             return Ok(());
         }
         if !self.is_durable(owner) {
-            return Err(TOO_MANY_ASK);
+            return Err(CANNOT_WAIT);
         }
         let body = self.order_body(sequence, Code::Ok, true);
         out.replies.push(Reply { waiter: pay.origin.waiter, body });
         Ok(())
     }
 
-    /// Whether a tag has the long form while a site may still read the log that knows no such form.
+    /// Whether a tag needs the long text encoding, which the format level does not allow yet.
     fn lacks_level_for(&self, pay: &PayInput<'_>) -> bool {
         let details = || PayerDetails::read(pay.method, pay.scene, pay.client_ip, pay.content);
         !self.state.level.keeps_texts() && details().is_some_and(|details| !details.tags.is_plain())
     }
 
-    fn judge_expiry(&self, pay: &PayInput<'_>, now: Now) -> Result<(), NotTaken> {
+    fn check_expiry(&self, pay: &PayInput<'_>, now: Now) -> Result<(), PayError> {
         let expire_us = pay.time_expire_ms.saturating_mul(1000);
         if expire_us <= self.without_lag(now).wall_us {
             return Err(Code::Expired.into());
         }
         if expire_us - now.wall_us > self.config.expire_max_us {
-            return Err(NotTaken::invalid("time_expire"));
+            return Err(PayError::invalid("time_expire"));
         }
         Ok(())
     }
 
     #[inline]
-    pub(super) fn judge_merchant(
+    pub(super) fn check_merchant(
         &mut self,
         merchant: u32,
         (amount, currency): (i64, Currency),
         has_second_signature: bool,
         now: Now,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), Rejected> {
         let entry = self.state.admission(merchant);
         let limits = entry.merchant.limits_at(now.wall_us / 1000);
         let bounds = limits.bounds(currency);
@@ -251,7 +251,7 @@ impl Engine {
         if !entry.admitted.daily.fits(now.wall_us, money, bounds.daily_cap, limits) {
             let wait_ms = until_tomorrow_ms(now.wall_us, limits);
             let retry_ms = entry.merchant.retry_ms(wait_ms, now.wall_us / 1000);
-            return Err(Refused(Code::DailyCapExceeded, retry_ms));
+            return Err(Rejected(Code::DailyCapExceeded, retry_ms));
         }
         Ok(())
     }
@@ -264,7 +264,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        let service = self.for_service(merchant, channel, pay);
+        let provider = self.provider_data(merchant, channel, pay);
         let trace = self.take_trace(channel, self.state.orders.len(), now, out);
         let begin = Begin {
             sequence: self.state.orders.len(),
@@ -286,8 +286,8 @@ impl Engine {
             flags: pay.flags,
             second_signature: pay.second_signature,
             hashed_refunds: self.hashes_refunds(channel),
-            behind_cancel: before == CancelBefore::OfEarlier,
-            service: service.as_ref().map(|(account, client_ip)| ForService {
+            after_cancel: before == CancelBefore::OfEarlier,
+            provider: provider.as_ref().map(|(account, client_ip)| ProviderData {
                 account,
                 client_ip: *client_ip,
                 trace,

@@ -1,18 +1,17 @@
 //! Retries of a charge that provably was not sent (docs/internals/state-machine.md, C3).
 //!
-//! A send yields at most one proof, and a proof allows at most one send, so only one copy can ever
-//! reach the provider. The charge counts as in flight while it waits. Tested in
-//! `tests/rules/providers/retries.rs`.
+//! Each send yields at most one proof that it did not leave, and each proof allows at most one
+//! retry, so only one copy can ever reach the provider. A waiting charge counts as in flight.
 
 use crate::collections::{Heap, NIL};
 use crate::input::{Evidence, Now, Obstacle, Operation, OperationId};
-use crate::leader::Asked;
+use crate::leader::AttemptOp;
 use crate::order::Attempt;
 use crate::{Engine, Outputs};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The pause before each retry. Together they usually outlast the second that quotas count.
+/// The pause before each retry. Together they usually outlast a provider's one-second quota.
 const PAUSES_US: [Range<u64>; 2] = [100_000..500_000, 500_000..1_500_000];
 /// How long a charge waits for its site's lease or its channel's connection, and how often it checks.
 const WAIT_US: u64 = 5_000_000;
@@ -49,9 +48,9 @@ enum Stage {
 #[derive(Clone, Copy)]
 struct Retry {
     stage: Stage,
-    /// Not counting the waits for a lease or connection.
+    /// The number of retries, not counting the waits for a lease or connection.
     count: usize,
-    wait_by_us: Option<u64>,
+    deadline_us: Option<u64>,
 }
 
 /// The charges in flight that have been held back, by payment.
@@ -75,9 +74,9 @@ impl Retries {
         self.open.keys().copied().filter(|sequence| self.is_waiting(*sequence))
     }
 
-    /// No lease or connection could return while this site was stalled.
+    /// Extends the waits by a stall of this site, in which no lease or connection could return.
     pub(crate) fn extend_waits(&mut self, stall_us: u64) {
-        let ends = self.open.values_mut().filter_map(|it| it.wait_by_us.as_mut());
+        let ends = self.open.values_mut().filter_map(|it| it.deadline_us.as_mut());
         ends.for_each(|by_us| *by_us += stall_us);
     }
 
@@ -111,13 +110,13 @@ impl Engine {
         if is_proof && self.plan_retry(id.sequence, obstacle, now) {
             return;
         }
-        // An overdue order ends like one whose offer is lost. An overdue barcode is in doubt.
+        // An overdue offer is treated as lost. An overdue barcode payment is in doubt.
         let is_overdue = is_proof && self.state.orders[id.sequence].live.is_slow;
         let lacks_offer = self.lacks_offer(id.sequence);
         if is_overdue && lacks_offer {
             self.note_lost_offer(id.sequence);
         }
-        self.charge_evidence(id, Asked::Charge, &Evidence::NotSent, now, out);
+        self.charge_evidence(id, AttemptOp::Charge, &Evidence::NotSent, now, out);
         if is_overdue && !lacks_offer && self.admit_retry(id.sequence) {
             self.send_from_doubt(id.sequence, now, out);
         }
@@ -134,9 +133,9 @@ impl Engine {
             return false;
         }
         let known = self.leader.retries.open.get(&sequence);
-        let (mut count, mut wait_by_us) = known.map_or((0, None), |it| (it.count, it.wait_by_us));
+        let (mut count, mut deadline_us) = known.map_or((0, None), |it| (it.count, it.deadline_us));
         let pause_us = if obstacle == Obstacle::Lease || is_down {
-            let by_us = *wait_by_us.get_or_insert(self.latest_us(now) + WAIT_US);
+            let by_us = *deadline_us.get_or_insert(self.latest_us(now) + WAIT_US);
             (now.mono_us < by_us).then_some(CHECK_US)
         } else {
             count += 1;
@@ -144,7 +143,7 @@ impl Engine {
             pause.map(|range| self.state.orders[sequence].jitter(range.clone(), now))
         };
         let Some(until_us) = pause_us.map(|pause_us| now.mono_us + pause_us) else { return false };
-        let retry = Retry { stage: Stage::Waiting { until_us }, count, wait_by_us };
+        let retry = Retry { stage: Stage::Waiting { until_us }, count, deadline_us };
         self.leader.retries.open.insert(sequence, retry);
         self.leader.retries.due.push(until_us, sequence);
         true
@@ -171,14 +170,14 @@ impl Engine {
     /// Whether the newest attempt may be charged, given proof that it never was.
     pub(crate) fn may_send_unsent(&self, sequence: u64, now: Now) -> bool {
         let order = &self.state.orders[sequence];
-        let (number, channel) = (order.attempt.channel, self.contract(order.attempt.channel));
+        let (id, channel) = (order.attempt.channel, self.contract(order.attempt.channel));
         let is_ending = order.live.ending || order.live.reversing || order.attempt.reversal_started;
-        !(is_ending || order.cancel_wish().is_cancel() || order.expired(now.wall_us))
-            && self.channel(number).is_some()
-            && !self.is_drained(number)
+        !(is_ending || order.effective_cancel().is_cancel() || order.expired(now.wall_us))
+            && self.channel(id).is_some()
+            && !self.is_drained(id)
             && channel.cards().is_none()
             && !self.may_have_been_paid(sequence)
-            && (!channel.hears_payer() || self.site.payers.contains_key(&sequence))
+            && (!channel.needs_payer() || self.site.payers.contains_key(&sequence))
     }
 
     pub(crate) fn send_due_retries(&mut self, now: Now, out: &mut Outputs) {

@@ -1,10 +1,10 @@
 //! The capture of an authorisation (docs/internals/state-machine.md, C20).
 //!
-//! It is a follow-up, so `leader/refund/` sends and resolves it. A capture and a void exclude each
-//! other: the first proposal wins. Tested in `tests/rules/follow_ups/captures.rs`.
+//! A capture is a follow-up (an operation on an existing charge), and is sent and resolved like a
+//! refund. A capture and a void exclude each other: the first proposal wins.
 
 use crate::input::{CaptureInput, Now};
-use crate::leader::{Owner, Postponed, Refused, TOO_MANY_ASK};
+use crate::leader::{CANNOT_WAIT, Owner, Postponed, Rejected};
 use crate::merchant::MerchantStatus;
 use crate::order::{AttemptState, CancelCause, FollowUp, FollowUpKind};
 use crate::record::RefundedBy;
@@ -13,9 +13,10 @@ use protocol::code::{Code, OrderState, Reason, RefundState};
 
 impl Engine {
     pub(crate) fn capture(&mut self, input: &CaptureInput, now: Now, out: &mut Outputs) {
-        if let Err(refused) = self.try_capture(input, now, out) {
-            let mut reply = self.refusal(&input.origin, (&input.order, &input.digest), refused);
-            if refused.0 == Code::InvalidField {
+        if let Err(rejected) = self.try_capture(input, now, out) {
+            let mut reply =
+                self.rejection_reply(&input.origin, (&input.order, &input.digest), rejected);
+            if rejected.0 == Code::InvalidField {
                 reply.body.field_at_fault = Some("capture");
             }
             out.replies.push(reply);
@@ -27,28 +28,28 @@ impl Engine {
         input: &CaptureInput,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), Rejected> {
         let merchant = self.merchant_of(&input.origin)?;
         let found = self.find_order(merchant, &input.order, &input.digest);
-        let sequence = self.or_shut(found, &input.digest, Code::NotPaid, now)?;
-        let order = self.state.orders.committed(sequence).ok_or(TOO_MANY_ASK)?;
+        let sequence = self.or_closed(found, &input.digest, Code::NotPaid, now)?;
+        let order = self.state.orders.committed(sequence).ok_or(CANNOT_WAIT)?;
         let is_voiding = order.live.cancelling != CancelCause::None
             && !self.mutated(Mutation::CaptureIgnoresVoid);
         let known = self.capture_of(sequence).filter(|_| !self.mutated(Mutation::CapturesTwice));
-        if let Some((place, capture)) = known {
+        if let Some((slot, capture)) = known {
             let same = (capture.amount, order.currency) == (input.amount.minor(), input.currency);
-            return self.retry_follow_up(place, same, &input.origin, now, out);
+            return self.retry_follow_up(slot, same, &input.origin, now, out);
         }
         if order.live.ending || is_voiding {
             self.leader.postponed.push(Postponed::Capture(*input));
             return Ok(());
         }
-        let place = self.start_capture(sequence, input, None, now, out)?;
-        self.attach(Owner::Refund(place), input.origin.waiter, input.origin.wait_us, false, now);
+        let slot = self.start_capture(sequence, input, None, now, out)?;
+        self.attach(Owner::Refund(slot), input.origin.waiter, input.origin.wait_us, false, now);
         Ok(())
     }
 
-    /// Validates and proposes the first capture. No outcome or void may be proposed.
+    /// Validates and proposes the first capture. No outcome or void may be awaiting its commit.
     pub(crate) fn start_capture(
         &mut self,
         sequence: u64,
@@ -56,15 +57,15 @@ impl Engine {
         by: Option<RefundedBy<'_>>,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<u32, Refused> {
+    ) -> Result<u32, Rejected> {
         self.check_capturable(sequence, input, now)?;
-        self.judge_channel(sequence, now)?;
+        self.check_refund_channel(sequence, now)?;
         let attempt = self.state.orders[sequence].attempt.ordinal;
         let capture = (sequence, FollowUpKind::Capture, attempt, input.amount.minor());
-        let place = self.propose_refund((by, ""), capture, None, false, now, out)?;
-        // Without its case the attempt cannot expire.
+        let slot = self.propose_refund((by, ""), capture, None, false, now, out)?;
+        // Closing the attempt's case stops its timers, so that it cannot expire.
         self.close_case(self.state.orders[sequence].live.case);
-        Ok(place)
+        Ok(slot)
     }
 
     fn check_capturable(&self, sequence: u64, input: &CaptureInput, now: Now) -> Result<(), Code> {
@@ -98,7 +99,7 @@ impl Engine {
         self.refunds_of(sequence).find(|(_, it)| it.kind == FollowUpKind::Capture)
     }
 
-    /// The amount of a capture that only operators have declared failed. It may be booked.
+    /// The amount of a capture that only operators have declared failed, so it may have succeeded.
     pub(crate) fn unconfirmed_capture(&self, sequence: u64) -> Option<i64> {
         let (_, capture) = self.capture_of(sequence)?;
         ((capture.state, capture.reason) == (RefundState::Failed, Reason::Operator))
@@ -111,11 +112,11 @@ impl Engine {
         self.capture_of(sequence).is_some_and(|(_, capture)| capture.is_open())
     }
 
-    /// The leader's steps after an outcome of the capture.
-    pub(super) fn follow_capture(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+    /// Continues a payment after its capture's outcome has committed.
+    pub(super) fn after_capture(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         match self.state.orders[sequence].attempt.state {
             AttemptState::Succeeded => self.count_end(sequence),
-            AttemptState::Reversing => self.follow_cancel(sequence, true, now, out),
+            AttemptState::Reversing => self.after_cancel(sequence, true, now, out),
             _ => {}
         }
     }

@@ -1,5 +1,5 @@
-//! External refunds: money that went back without a request in this log
-//! (docs/internals/state-machine.md, C9). Tested in `tests/rules/follow_ups/external.rs`.
+//! External refunds: money that was returned to the payer without a request in this log
+//! (docs/internals/state-machine.md, C9).
 //!
 //! Callbacks, responses, bills and operators share no ID for such a refund. Each states a total, and
 //! only the increase is recorded, so they may repeat and overtake each other.
@@ -10,14 +10,14 @@ use crate::output::{AlarmKind, Outputs, raise};
 use crate::record::{Confirmation, RefundedBy};
 use crate::settings::{Change, Edit, Kind};
 use crate::text::Note;
-use crate::{EXTERNAL_REFUND_EVENTS, Engine, Ground, Now, Rejection};
+use crate::{EXTERNAL_REFUND_EVENTS, Engine, Now, RejectKind, Rejection};
 use protocol::channel::order_digest;
 use protocol::code::{OrderState, RefundState};
 use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText};
 use protocol::message::RefundOrigin;
 use protocol::money::Amount;
 
-/// What a source states about a payment.
+/// An external refund of a payment, as its source reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExternalRefund {
     /// The total of the refunds that were made at the provider.
@@ -30,18 +30,18 @@ pub enum ExternalRefund {
 
 /// The operators' request to record an external refund.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Returned {
+pub struct ExternalRefundInput {
     /// The merchant.
     pub mch_id: MchId,
     /// The payment.
     pub out_trade_no: OutTradeNo,
-    /// What went back.
+    /// The refund to record.
     pub refund: ExternalRefund,
-    /// The second operator, and the notes of both. `None`: only describe the effect.
+    /// The second operator and the notes of both, or `None` to only describe the effect.
     pub confirmation: Option<(ShortText, [Note; 2])>,
 }
 
-/// A valid record, before it is proposed.
+/// An external refund that is validated but not yet proposed.
 pub(crate) struct Plan {
     sequence: u64,
     kind: FollowUpKind,
@@ -67,7 +67,7 @@ impl Engine {
         }
     }
 
-    /// A total that is older than one of our refunds understates the rest, and never overstates it.
+    /// Records the external part of a provider's total. A stale total can only understate it.
     pub(crate) fn record_refunded_total(
         &mut self,
         sequence: u64,
@@ -79,7 +79,7 @@ impl Engine {
         let Some(recorded) = self.recorded_total(sequence, attempt).filter(|it| *it < total) else {
             return;
         };
-        if self.has_open_refund(sequence) || self.is_settling(sequence) {
+        if self.has_open_refund(sequence) || self.is_finalizing(sequence) {
             let waiting = self.leader.refunded_totals.entry(sequence).or_default();
             *waiting = total.max(*waiting);
             return;
@@ -100,12 +100,12 @@ impl Engine {
     /// Retries a waiting total after the block that has changed one of the payment's follow-ups.
     pub(crate) fn resume_refunded_total(&mut self, sequence: u64) {
         if let Some(total) = self.leader.refunded_totals.remove(&sequence) {
-            // First, so that it limits the refunds that wait too.
+            // The total goes first, so that it also limits the postponed refunds.
             self.leader.postponed.insert(0, Postponed::RefundedTotal(sequence, total));
         }
     }
 
-    /// How much of the provider's total is committed; `None`: the charge takes no external refund.
+    /// The committed part of the provider's total, or `None` if no external refund can apply.
     pub(crate) fn recorded_total(&self, sequence: u64, attempt: u8) -> Option<i64> {
         let order = &self.state.orders[sequence];
         let counts = order.attempt.ordinal == attempt
@@ -114,30 +114,30 @@ impl Engine {
             .then(|| order.refunded - self.external_total(sequence, RefundOrigin::Chargeback))
     }
 
-    /// The merchant's retry of a lost refund would count it a second time.
+    /// Whether a restore may have lost refunds, which a merchant's retry would then count twice.
     fn may_have_lost_refunds(&self, sequence: u64) -> bool {
         self.may_lack_refunds(sequence) || self.has_unlisted_losses()
     }
 
-    /// `Ok(None)`: the response comes with the record's commit.
-    pub(crate) fn returned(
+    /// Handles the operators' request. `Ok(None)` means that the response follows the commit.
+    pub(crate) fn external_refund(
         &mut self,
-        request: &Returned,
+        request: &ExternalRefundInput,
         (operator, ticket): (ShortText, u64),
         now: Now,
         out: &mut Outputs,
     ) -> Result<Option<String>, Rejection> {
-        let Returned { mch_id, out_trade_no, refund, confirmation } = request;
-        let merchant = self.state.merchants.find(mch_id).ok_or(Ground::NoMerchant)?;
+        let ExternalRefundInput { mch_id, out_trade_no, refund, confirmation } = request;
+        let merchant = self.state.merchants.find(mch_id).ok_or(RejectKind::NoMerchant)?;
         let found =
             self.state.orders.find(&order_digest(mch_id, out_trade_no), merchant, out_trade_no);
         let found = found.filter(|it| !self.state.orders[*it].is_marker());
-        let plan = self.plan_external(found.ok_or(Ground::NoPayment)?, *refund)?;
+        let plan = self.plan_external(found.ok_or(RejectKind::NoPayment)?, *refund)?;
         let Some((second, notes)) = confirmation else {
             return Ok(Some(self.describe_external(&plan) + &self.overlap_warning(&plan)));
         };
         if second.is_empty() || *second == operator {
-            return Err(Ground::SecondOperator.into());
+            return Err(RejectKind::SecondOperator.into());
         }
         let notes = notes.each_ref().map(Note::as_str);
         let by = RefundedBy {
@@ -161,9 +161,8 @@ impl Engine {
         self.state.level.require(9)?;
         let order = &self.state.orders[sequence];
         if order.state != OrderState::Paid {
-            return Err(
-                Ground::NotPaid.because(format!("the payment is {}, not PAID", order.state.name()))
-            );
+            return Err(RejectKind::NotPaid
+                .because(format!("the payment is {}, not PAID", order.state.name())));
         }
         let (origin, id, increase) = match refund {
             ExternalRefund::Provider(total) => {
@@ -172,20 +171,20 @@ impl Engine {
             ExternalRefund::Chargeback(total) => {
                 self.increase(sequence, RefundOrigin::Chargeback, total)?
             }
-            ExternalRefund::Lost(..) if !self.state.ids.have_moved() => {
-                return Err(Ground::NotRestored.into());
+            ExternalRefund::Lost(..) if !self.state.ids.has_lost_log() => {
+                return Err(RejectKind::NotRestored.into());
             }
             ExternalRefund::Lost(id, amount) => (RefundOrigin::Lost, id, amount.minor()),
         };
         let kind = FollowUpKind::External(origin);
-        let left = order.counted() - order.refunded - order.reserved - order.reserving;
+        let left = order.effective_amount() - order.refunded - order.reserved - order.reserving;
         let obstacles = [
-            (self.is_settling(sequence), Ground::Busy),
-            (self.collides(sequence, kind, &id), Ground::RefundExists),
-            (left <= 0, Ground::FullyRefunded),
+            (self.is_finalizing(sequence), RejectKind::Busy),
+            (self.collides(sequence, kind, &id), RejectKind::RefundExists),
+            (left <= 0, RejectKind::FullyRefunded),
             // A capped amount would make the merchant's retry a conflict.
-            (origin == RefundOrigin::Lost && increase > left, Ground::ExceedsPaid),
-            (order.refund_count + 1 >= REVERSAL_ORDINAL, Ground::TooMany),
+            (origin == RefundOrigin::Lost && increase > left, RejectKind::ExceedsPaid),
+            (order.refund_count + 1 >= REVERSAL_ORDINAL, RejectKind::TooMany),
         ];
         if let Some((_, why)) = obstacles.into_iter().find(|(applies, _)| *applies) {
             return Err(why.into());
@@ -205,15 +204,17 @@ impl Engine {
             (&self.state.orders[sequence], self.external_total(sequence, origin));
         let money = |minor| order.currency.display(minor);
         if total.minor() <= recorded {
-            return Err(Ground::AlreadyRecorded
+            return Err(RejectKind::AlreadyRecorded
                 .because(format!("a total of {} is already recorded", money(recorded))));
         }
-        if total.minor() > order.counted() {
-            return Err(Ground::ExceedsPaid
-                .because(format!("the total exceeds the {} paid", money(order.counted()))));
+        if total.minor() > order.effective_amount() {
+            return Err(RejectKind::ExceedsPaid.because(format!(
+                "the total exceeds the {} paid",
+                money(order.effective_amount())
+            )));
         }
         if self.has_open_refund(sequence) {
-            return Err(Ground::OpenRefund.into());
+            return Err(RejectKind::OpenRefund.into());
         }
         let id = format!("external-{}-{}", self.transaction_id(sequence), order.refund_count + 1);
         let id = OutRefundNo::parse(id.as_bytes()).expect("at most 31 letters, digits and hyphens");
@@ -223,7 +224,7 @@ impl Engine {
     fn describe_external(&self, plan: &Plan) -> String {
         let order = &self.state.orders[plan.sequence];
         let [amount, refunded, paid, excess] =
-            [plan.amount, order.refunded + plan.amount, order.counted(), plan.excess]
+            [plan.amount, order.refunded + plan.amount, order.effective_amount(), plan.excess]
                 .map(|minor| order.currency.display(minor));
         let effect = format!("record {amount}, so that {refunded} of {paid} is refunded");
         match plan.excess {
@@ -254,13 +255,13 @@ impl Engine {
         by: Option<RefundedBy<'_>>,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), Ground> {
+    ) -> Result<(), RejectKind> {
         let attempt = self.state.orders[plan.sequence].attempt.ordinal;
-        let what = (plan.sequence, plan.kind, attempt, plan.amount);
-        let place = self.propose_refund((by, ""), what, Some((plan.id, "")), false, now, out);
-        let place = place.map_err(|_| Ground::Internal)?;
+        let spec = (plan.sequence, plan.kind, attempt, plan.amount);
+        let slot = self.propose_refund((by, ""), spec, Some((plan.id, "")), false, now, out);
+        let slot = slot.map_err(|_| RejectKind::Internal)?;
         // Later follow-ups must wait: their record's copy of the payment would erase this one.
-        self.mark_ending(place, None);
+        self.mark_ending(slot, None);
         if plan.excess > 0 {
             raise(out, AlarmKind::Unverified, plan.sequence, attempt);
         }
@@ -276,7 +277,7 @@ impl Engine {
         self.refunds_of(sequence).any(|(_, it)| it.kind.reduces_payment() && it.is_open())
     }
 
-    /// Below level 9 nobody can opt in, and merchants are created without the option.
+    /// Gates the option for external refund events. Below level 9, new merchants go without it.
     pub(crate) fn gate_external_events(&self, edit: &mut Edit) -> Result<(), Rejection> {
         let is_option = |it: &Change| {
             (it.setting().kind, it.setting().name) == (Kind::Policy, EXTERNAL_REFUND_EVENTS)

@@ -1,13 +1,13 @@
 //! Profit sharing (docs/internals/state-machine.md, C21).
 //!
-//! Shares and finishes are follow-ups, so `leader/refund/` sends and resolves them. The provider
-//! moves the money, and they change neither a payment's state nor its refundable amount. Tested in
-//! `tests/rules/follow_ups/shares.rs`.
+//! A share pays part of a frozen payment to another receiver, and a finish unfreezes the rest. Both
+//! are follow-ups, which are sent and resolved like refunds. The provider moves the money, and they
+//! change neither a payment's state nor its refundable amount.
 
 use crate::config::{FINISHES_MIN, REFUNDS_MAX_WITH_SHARING, SHARES_MAX};
 use crate::input::{Now, ShareInput};
-use crate::leader::pay::NotTaken;
-use crate::leader::{Owner, Postponed, Refused};
+use crate::leader::pay::PayError;
+use crate::leader::{Owner, Postponed, Rejected};
 use crate::merchant::MerchantStatus;
 use crate::order::{AttemptState, FollowUp, FollowUpKind, PayFlags, REVERSAL_ORDINAL};
 use crate::record::RefundedBy;
@@ -31,7 +31,7 @@ impl ShareInput {
 }
 
 impl Engine {
-    /// Without such a channel the tag is only a label, as it was in earlier releases.
+    /// Whether any channel can share. If not, the sharing tag is only a label, as it used to be.
     #[cold]
     pub(crate) fn has_sharing_channel(&self) -> bool {
         self.config.channels.iter().any(|channel| channel.sharing)
@@ -44,15 +44,15 @@ impl Engine {
             || self.state.merchants.at(merchant).merchant.settings.shares_at_alipay()
     }
 
-    /// Whether a trade that this channel has found may be frozen. No query says so, and another
-    /// product's channel may have charged it.
+    /// Whether a trade that this channel has found may be frozen. Queries do not report that, and
+    /// another product's channel may have charged it.
     pub(crate) fn may_be_frozen_at(&self, channel: u16) -> bool {
         let mut sharing = self.config.channels.iter().filter(|it| it.sharing);
-        sharing.any(|it| self.provider_kind(it.number) == self.provider_kind(channel))
+        sharing.any(|it| self.provider_kind(it.id) == self.provider_kind(channel))
     }
 
     fn provider_kind(&self, channel: u16) -> Option<&str> {
-        Some(self.channel(channel)?.service.as_ref()?.kind.as_str())
+        Some(self.channel(channel)?.provider.as_ref()?.kind.as_str())
     }
 
     /// Whether only the rejection of a follow-up's sole copy proves that it has failed.
@@ -61,26 +61,26 @@ impl Engine {
             && self.contract(self.state.orders[sequence].attempt.channel).rules.may_miss_shares
     }
 
-    /// Whether a restore may have lost an earlier copy of such a share. The merchant can retry it
-    /// long after the window has closed.
+    /// Whether a restore may have lost an earlier copy of a share that queries can miss. The
+    /// merchant can retry the share long after the restore window has closed.
     pub(super) fn may_repeat_lost_share(&self, share: &FollowUp) -> bool {
         self.may_miss_share(share.sequence, share.kind)
             && (self.has_lost_records(share.sequence)
                 || self.may_lack_shares(share.sequence)
-                || self.window().is_open(self.state.orders[share.sequence].attempt.channel))
+                || self.restore_window().is_open(self.state.orders[share.sequence].attempt.channel))
     }
 
-    /// Whether a share is only queried. It may have failed in a lost log, and its merchant may then
-    /// have paid the receiver under another ID.
+    /// Whether a share was open at a restore, and so is only queried. It may have failed in the
+    /// lost log, and its merchant may then have paid the receiver under another ID.
     pub(crate) fn is_restored_share(&self, it: &FollowUp) -> bool {
         it.kind == FollowUpKind::Share && self.state.was_open_at_restore(it)
     }
 
-    /// Whether a lost log may have shared this payment. No list has shares, and Alipay cannot deny
-    /// one, so only the merchant's retry finds out.
+    /// Whether a restore may have lost shares of this payment. Imported lists have no shares, and
+    /// Alipay cannot rule one out, so only the merchant's retry finds out.
     pub(super) fn may_lack_shares(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
-        // Without a window, the retry of a lost payment looks new until all of those have expired.
+        // Without a restore window, retries of lost payments look new until all have expired.
         let may_be_retry = self.has_unlisted_losses()
             && order.created_ms < self.restored_ms() + self.config.expire_max_us / 1000;
         // A payment that is reversed after the restore may have been paid and shared before it.
@@ -92,9 +92,10 @@ impl Engine {
     }
 
     pub(crate) fn share(&mut self, input: &ShareInput, now: Now, out: &mut Outputs) {
-        if let Err(NotTaken(refused, field, _)) = self.try_share(input, now, out) {
-            let mut reply = self.refusal(&input.origin, (&input.order, &input.digest), refused);
-            if refused.0 == Code::InvalidField {
+        if let Err(PayError(rejected, field, _)) = self.try_share(input, now, out) {
+            let mut reply =
+                self.rejection_reply(&input.origin, (&input.order, &input.digest), rejected);
+            if rejected.0 == Code::InvalidField {
                 reply.body.field_at_fault = field.or(Some(Share::TAG.0));
             }
             out.replies.push(reply);
@@ -106,19 +107,19 @@ impl Engine {
         input: &ShareInput,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), NotTaken> {
+    ) -> Result<(), PayError> {
         let origin = &input.origin;
         let merchant = self.merchant_of(origin)?;
         let found = self.find_order(merchant, &input.order, &input.digest);
-        let sequence = self.or_shut(found, &input.digest, Code::NotPaid, now)?;
+        let sequence = self.or_closed(found, &input.digest, Code::NotPaid, now)?;
         let known = self.find_share(sequence, &input.out_share_no);
-        if let Some((place, known)) = known.filter(|_| !self.mutated(Mutation::SharesTwice)) {
+        if let Some((slot, known)) = known.filter(|_| !self.mutated(Mutation::SharesTwice)) {
             let is_same = input.is_retry_of(known, self.state.orders[sequence].currency);
-            return Ok(self.retry_follow_up(place, is_same, origin, now, out)?);
+            return Ok(self.retry_follow_up(slot, is_same, origin, now, out)?);
         }
-        let checked = self.check_sharing(sequence, input).map_err(Refused::from);
-        if self.is_settling(sequence)
-            || checked.is_err_and(|refused| self.rests_on_proposal(sequence, refused))
+        let checked = self.check_sharing(sequence, input).map_err(Rejected::from);
+        if self.is_finalizing(sequence)
+            || checked.is_err_and(|rejected| self.depends_on_proposal(sequence, rejected))
         {
             self.leader.postponed.push(Postponed::Share(input.clone()));
             return Ok(());
@@ -127,10 +128,10 @@ impl Engine {
         let provider = self.provider_kind(self.state.orders[sequence].attempt.channel);
         let receiver = input.payout.as_ref().and_then(|(.., to)| Receiver::parse(to.as_bytes()));
         if receiver.zip(provider).is_some_and(|(to, provider)| to.provider() != provider) {
-            return Err(NotTaken::invalid("receiver"));
+            return Err(PayError::invalid("receiver"));
         }
-        let place = self.start_share(sequence, input, None, now, out)?;
-        self.attach(Owner::Refund(place), origin.waiter, origin.wait_us, false, now);
+        let slot = self.start_share(sequence, input, None, now, out)?;
+        self.attach(Owner::Refund(slot), origin.waiter, origin.wait_us, false, now);
         Ok(())
     }
 
@@ -142,19 +143,19 @@ impl Engine {
         by: Option<RefundedBy<'_>>,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<u32, Refused> {
-        self.judge_channel(sequence, now)?;
+    ) -> Result<u32, Rejected> {
+        self.check_refund_channel(sequence, now)?;
         self.admit_in_window(sequence, now)?;
         self.admit_follow_up(sequence)?;
         self.take_refund_rate(self.state.orders[sequence].merchant, now)?;
         let order = &self.state.orders[sequence];
         // Record F needs an amount. Only the provider knows how much a finish unfreezes.
         let payout = input.payout.as_ref().map(|(amount, _, to)| (amount.minor(), &**to));
-        let (minor, receiver) = payout.unwrap_or((order.counted(), ""));
-        let what = (sequence, input.kind(), order.attempt.ordinal, minor);
+        let (minor, receiver) = payout.unwrap_or((order.effective_amount(), ""));
+        let spec = (sequence, input.kind(), order.attempt.ordinal, minor);
         let description = text::decode(input.description.as_bytes());
         let named = Some((input.out_share_no, &*description));
-        self.propose_refund((by, receiver), what, named, true, now, out)
+        self.propose_refund((by, receiver), spec, named, true, now, out)
     }
 
     pub(crate) fn check_sharing(&self, sequence: u64, input: &ShareInput) -> Result<(), Code> {
@@ -185,7 +186,7 @@ impl Engine {
         ])?;
         match input.payout {
             Some((amount, currency, _)) => self.check_payout(sequence, amount, currency),
-            // A refund may need the frozen rest, so neither it nor a suspension blocks a finish.
+            // A refund may need the frozen rest, so no refund or suspension blocks a finish.
             None if all(FollowUpKind::Share).any(FollowUp::is_open) => Err(Code::OrderNotFinal),
             None => Ok(()),
         }
@@ -230,7 +231,7 @@ impl Engine {
                 Code::MerchantNotActive,
             ),
             (live(FollowUpKind::Reversal).next().is_some(), Code::OrderCancelling),
-            (taken + amount.minor() > order.counted(), Code::RefundExceedsPaid),
+            (taken + amount.minor() > order.effective_amount(), Code::RefundExceedsPaid),
         ])
     }
 

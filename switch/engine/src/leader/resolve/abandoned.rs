@@ -1,9 +1,10 @@
-//! Closes trades that can be paid although their offer was never shown
-//! (docs/internals/state-machine.md, C16). Alipay lists a mini program's trade in its payer's bills.
+//! Closes abandoned trades: provider orders that can be paid although their offer was never shown
+//! (docs/internals/state-machine.md, C16). Alipay lists a mini program's trade in its payer's
+//! bills.
 //!
 //! Each round sends a close and a query, until the trade is closed, absent, expired or being
 //! refunded. Until a record says so, the attempt is VOID with the class `Pending`, which keeps its
-//! payment open for every leader. Tested in `tests/rules/providers/offers/abandoned.rs`.
+//! payment open for every leader.
 
 use crate::Engine;
 use crate::collections::Heap;
@@ -29,18 +30,18 @@ pub(crate) struct Abandoned {
 }
 
 struct Trade {
-    /// When this leader took it over.
+    /// The time at which this leader began to close the trade.
     since_us: u64,
-    /// The last round at which it was payable, or its channel in maintenance.
-    excused_us: u64,
-    /// The record of its end is proposed.
+    /// The time of the last round in which the trade was payable, or its channel in maintenance.
+    doubt_from_us: u64,
+    /// Whether the record that ends the trade is proposed.
     is_ending: bool,
 }
 
 impl Abandoned {
     pub(crate) fn add(&mut self, key: Key, now: Now) {
         let since_us = now.mono_us;
-        self.trades.insert(key, Trade { since_us, excused_us: since_us, is_ending: false });
+        self.trades.insert(key, Trade { since_us, doubt_from_us: since_us, is_ending: false });
         self.due.push(since_us + PAUSE_MIN_US, key);
     }
 
@@ -56,7 +57,7 @@ impl Abandoned {
         self.trades.range((sequence, 0)..=(sequence, u8::MAX)).map(|(_, trade)| trade)
     }
 
-    pub(crate) fn is_about(&self, sequence: u64) -> bool {
+    pub(crate) fn has_payment(&self, sequence: u64) -> bool {
         self.of(sequence).next().is_some()
     }
 
@@ -67,9 +68,9 @@ impl Abandoned {
 
 impl Engine {
     /// Whether the newest attempt may be payable without its offer. A QR order names no payer.
-    pub(crate) fn is_payable_unseen(&self, sequence: u64) -> bool {
+    pub(crate) fn is_payable_unshown(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
-        order.method == Method::Wallet && self.offers_stand(order.attempt.channel)
+        order.method == Method::Wallet && self.is_irrevocable(order.attempt.channel)
     }
 
     pub(crate) fn has_abandoned_at(&self, channel: u16) -> bool {
@@ -84,21 +85,22 @@ impl Engine {
             let Some(&Attempt { channel, .. }) = self.state.orders.attempt(key.0, key.1) else {
                 continue;
             };
-            let is_excused = !self.trade_has_expired(key, now) || self.is_in_maintenance(channel);
+            let may_wait = !self.trade_has_expired(key, now) || self.is_in_maintenance(channel);
             let Some(trade) = self.leader.abandoned.trades.get_mut(&key).filter(|it| !it.is_ending)
             else {
                 continue;
             };
-            if is_excused {
-                trade.excused_us = now.mono_us;
+            if may_wait {
+                trade.doubt_from_us = now.mono_us;
             }
-            let (age_us, doubt_us) = (now.mono_us - trade.since_us, now.mono_us - trade.excused_us);
+            let (age_us, doubt_us) =
+                (now.mono_us - trade.since_us, now.mono_us - trade.doubt_from_us);
             if doubt_us > self.contract(channel).manual_after_us.max(2 * PAUSE_MAX_US) {
                 raise(out, AlarmKind::Unverified, key.0, key.1);
                 self.end_trade(key, now, out);
                 continue;
             }
-            let may_send = self.has_room(channel)
+            let may_send = self.has_capacity(channel)
                 && self.live_channel(channel).is_some_and(|it| it.budget.take(now.mono_us));
             let mut pause_us = PAUSE_MIN_US;
             if may_send {
@@ -117,20 +119,20 @@ impl Engine {
             false => Phase::Open,
         };
         let before = out.sends.len();
-        self.send_in(Phase::Open, channel, key, Operation::Reverse, out);
-        self.send_in(phase, channel, key, Operation::Query, out);
+        self.send_in_phase(Phase::Open, channel, key, Operation::Reverse, out);
+        self.send_in_phase(phase, channel, key, Operation::Query, out);
         out.sends[before..].iter_mut().for_each(|send| send.priority = Priority::Bulk);
     }
 
-    /// Whether the payer's time is over, with the margin of [`Self::payable_until_us`].
+    /// Whether the payer's deadline has passed, with the margin of [`Self::payable_until_us`].
     fn trade_has_expired(&self, (sequence, ordinal): Key, now: Now) -> bool {
         let channel = self.state.orders.attempt(sequence, ordinal).map_or(0, |it| it.channel);
         let margin_us = 2 * self.contract(channel).max_msg_life_us;
         self.state.orders[sequence].expired(now.wall_us.saturating_sub(margin_us))
     }
 
-    /// Ends the rounds if a statement about a definitive attempt allows it.
-    pub(crate) fn follow_trade(
+    /// Ends the rounds if a response about the already ended attempt shows the trade is over.
+    pub(crate) fn end_trade_if_over(
         &mut self,
         key: Key,
         statement: &Statement,
@@ -138,13 +140,13 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let is_over = match (statement.class, statement.phase) {
-            // A mismatch has raised its alarm.
+            // A mismatch has already raised an alarm.
             (Class::Reversed | Class::Integrity, _) => true,
             (Class::NotFound | Class::Declined, Phase::Quiet) => !statement.needs_reversal,
             (Class::NotFound | Class::Declined | Class::Pending, Phase::Ended) => {
                 self.trade_has_expired(key, now)
             }
-            _ => self.is_compensated(key),
+            _ => self.has_orphan_refund(key),
         };
         if is_over {
             self.end_trade(key, now, out);
@@ -154,7 +156,7 @@ impl Engine {
     fn end_trade(&mut self, key @ (sequence, attempt): Key, now: Now, out: &mut Outputs) {
         let Some(trade) = self.leader.abandoned.trades.get_mut(&key) else { return };
         if !self.state.orders.attempt(sequence, attempt).is_some_and(Attempt::is_abandoned) {
-            // Its format level could not record it.
+            // The format level was too low to log the trade as abandoned.
             self.leader.abandoned.remove(key);
         } else if !std::mem::replace(&mut trade.is_ending, true) {
             self.propose(now, &Record::TradeEnd { sequence, attempt }, out);

@@ -1,7 +1,8 @@
-//! One channel's bulk work that waits for its turn.
+//! A channel's queue of bulk work: routine polls and follow-ups (such as refunds) that can wait.
 //!
-//! Each merchant has a lane for each kind of work, and lanes take turns. A provider that throttles a
-//! lane slows only that one. A link that cannot keep up shrinks the window, which all lanes share.
+//! Each merchant has a lane for each kind of work, and lanes are served round-robin. A provider
+//! that throttles a lane slows only that one. If the channel's link cannot keep up, it shrinks the
+//! window: the limit on bulk requests in flight, which all lanes share.
 
 use crate::collections::Heap;
 use crate::config::ChannelConfig;
@@ -12,12 +13,13 @@ const SECOND_US: u64 = 1_000_000;
 const GAP_US: (u64, u64) = (10_000, SECOND_US);
 /// A lane that has been idle for this long forgets its gap.
 const IDLE_US: u64 = 60 * SECOND_US;
-/// The responses that widen the window by one. One dropped request takes that back.
+/// The number of responses that widen the window by one. A dropped request narrows it by one.
 const GROWTH: u64 = 32;
 /// The follow-ups that a merchant may have in flight before further ones are bulk work.
-const FEW: u32 = 4;
+const DIRECT_MAX: u32 = 4;
 
-/// Providers have separate quotas for follow-ups and queries. Strangers can flood links and codes.
+/// A lane's kind of work. Providers have separate quotas for follow-ups and queries, and anybody
+/// can flood payment links and collection codes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Work {
     Offers,
@@ -30,25 +32,25 @@ pub(super) enum Work {
 /// A merchant's index, and its kind of work.
 pub(super) type LaneId = (u32, Work);
 
-/// Since when a case has been due, and its index.
+/// The time at which a case (an open attempt or refund) became due, and the case's index.
 pub(super) type Entry = (u64, u32);
 
 #[derive(Default)]
 struct Lane {
     waiting: BTreeSet<Entry>,
     in_flight: u32,
-    has_turn: bool,
-    /// The least time between two requests, and when the next one may leave.
+    scheduled: bool,
+    /// The minimum time between two requests, and the time at which the next may be sent.
     gap_us: u64,
     next_us: u64,
-    /// Until when the gap does not grow, and until when it does not shrink.
+    /// The earliest times at which the gap may grow and shrink again.
     grows_us: u64,
     shrinks_us: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct Backlog {
-    /// Only those that have work or a gap.
+    /// The lanes that have work or a gap.
     lanes: BTreeMap<LaneId, Lane>,
     turns: Heap<LaneId>,
     /// The cases in all lanes, and the throttled ones that will return to theirs.
@@ -65,7 +67,7 @@ impl Backlog {
     pub(crate) fn new(channel: &ChannelConfig) -> Self {
         let max = channel.bulk_in_flight_max.min(channel.in_flight_max / 4).max(1);
         // All shards share an adapter's connections and signing threads.
-        let first = if channel.service.is_some() { max.div_ceil(16) } else { max };
+        let first = if channel.provider.is_some() { max.div_ceil(16) } else { max };
         Self { window: u64::from(first) * GROWTH, max, ..Self::default() }
     }
 
@@ -73,17 +75,17 @@ impl Backlog {
         self.due.len()
     }
 
-    /// Since when the oldest case has been due.
+    /// Returns the time at which the oldest case became due.
     pub(crate) fn oldest_us(&self) -> Option<u64> {
         self.due.first().map(|(since_us, _)| *since_us)
     }
 
-    /// When [`Self::pop`] is worth calling.
+    /// Returns the time from which [`Self::pop`] may yield a case.
     pub(crate) fn next_due(&self) -> Option<u64> {
-        self.turns.first().filter(|_| self.has_room()).map(|(due_us, _)| due_us)
+        self.turns.first().filter(|_| self.has_space()).map(|(due_us, _)| due_us)
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_space(&self) -> bool {
         u64::from(self.bulk) < self.window / GROWTH
     }
 
@@ -95,18 +97,19 @@ impl Backlog {
         self.lanes.get(&id).is_none_or(|lane| lane.waiting.is_empty() && lane.gap_us == 0)
     }
 
-    /// Whether a follow-up is among its merchant's first few, after `more` others.
+    /// Whether a follow-up is among its merchant's first [`DIRECT_MAX`], counting `more` ahead of
+    /// it.
     pub(super) fn is_among_first(&self, id: LaneId, more: u32) -> bool {
         let in_flight = self.lanes.get(&id).map_or(0, |lane| lane.in_flight);
-        self.is_clear(id) && in_flight + more < FEW.min(self.max)
+        self.is_clear(id) && in_flight + more < DIRECT_MAX.min(self.max)
     }
 
     /// Whether a bulk request would overtake nothing.
     pub(super) fn is_free(&self, id: LaneId) -> bool {
-        self.has_room() && self.turns.first().is_none() && self.is_clear(id)
+        self.has_space() && self.turns.first().is_none() && self.is_clear(id)
     }
 
-    /// Whether the channel takes a follow-up that cannot wait, after `more` others.
+    /// Whether the channel accepts a follow-up that cannot wait, counting `more` ahead of it.
     pub(super) fn takes_direct(&self, more: u32) -> bool {
         self.direct + more < self.max
     }
@@ -118,7 +121,7 @@ impl Backlog {
             lane.gap_us = 0;
         }
         lane.waiting.insert(entry);
-        if !std::mem::replace(&mut lane.has_turn, true) {
+        if !std::mem::replace(&mut lane.scheduled, true) {
             self.turns.push(lane.next_us.max(now_us), id);
         }
     }
@@ -135,16 +138,16 @@ impl Backlog {
         }
     }
 
-    /// The oldest case of the lane whose turn it is. `None`: that lane has become empty.
+    /// Removes the oldest case of the next lane. Returns `None` if that lane has become empty.
     pub(super) fn pop(&mut self, now_us: u64) -> Option<u32> {
         let id = self.turns.pop_due(now_us)?;
         let lane = self.lanes.get_mut(&id)?;
         let entry = lane.waiting.pop_first();
-        (lane.next_us, lane.has_turn) = (now_us + lane.gap_us, !lane.waiting.is_empty());
-        if lane.has_turn {
+        (lane.next_us, lane.scheduled) = (now_us + lane.gap_us, !lane.waiting.is_empty());
+        if lane.scheduled {
             self.turns.push(lane.next_us, id);
         }
-        self.tidy(id);
+        self.remove_if_idle(id);
         entry.map(|(_, case)| case)
     }
 
@@ -156,22 +159,25 @@ impl Backlog {
     pub(super) fn end(&mut self, id: LaneId, is_bulk: bool) {
         *(if is_bulk { &mut self.bulk } else { &mut self.direct }) -= 1;
         self.lanes.entry(id).and_modify(|lane| lane.in_flight -= 1);
-        self.tidy(id);
+        self.remove_if_idle(id);
     }
 
-    fn tidy(&mut self, id: LaneId) {
-        if self.lanes.get(&id).is_some_and(|it| !it.has_turn && it.in_flight == 0 && it.gap_us == 0)
+    fn remove_if_idle(&mut self, id: LaneId) {
+        if self
+            .lanes
+            .get(&id)
+            .is_some_and(|it| !it.scheduled && it.in_flight == 0 && it.gap_us == 0)
         {
             self.lanes.remove(&id);
         }
     }
 
-    /// The link has dropped a request.
+    /// Narrows the window, because the channel's link has dropped a request.
     pub(super) fn shrink(&mut self) {
         self.window = (self.window - GROWTH).max(GROWTH);
     }
 
-    /// The provider has throttled a request. Quotas count seconds, so the rate halves once in each.
+    /// Halves a throttled lane's rate, at most once a second, because quotas are per second.
     pub(super) fn slow_down(&mut self, id: LaneId, now_us: u64) {
         if let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.grows_us <= now_us) {
             lane.gap_us = (2 * lane.gap_us).clamp(GAP_US.0, GAP_US.1);
@@ -180,10 +186,10 @@ impl Backlog {
         }
     }
 
-    /// The provider has served a request.
+    /// Raises the window and the lane's rate, because the provider has served a request.
     pub(super) fn speed_up(&mut self, id: LaneId, now_us: u64) {
-        // A window that holds nothing back has not been tested.
-        if !self.has_room() {
+        // Only a full window grows, because any other has not been tested.
+        if !self.has_space() {
             self.window = (self.window + 1).min(u64::from(self.max) * GROWTH);
         }
         if let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.shrinks_us <= now_us) {

@@ -1,39 +1,39 @@
-//! Which requests are bulk work, and what their wait means (docs/internals/state-machine.md, C26).
+//! Decides which requests are bulk work, and may wait (docs/internals/state-machine.md, C26).
 //!
-//! The wait is ours and says nothing about the provider, so a case's clock stands still meanwhile.
-//! Tested in `tests/rules/resolve/bulk.rs`.
+//! A case is the leader's work on one open attempt or refund, and its deadlines count on its own
+//! clock. A wait in our backlog says nothing about the provider, so it pauses that clock.
 
 use super::backlog::{Backlog, LaneId, Work};
 use super::{Case, Subject};
 use crate::Engine;
 use crate::config::ChannelConfig;
 use crate::input::{Evidence, Now, Operation, OperationId};
-use crate::leader::{Refused, is_answer};
+use crate::leader::{Rejected, is_response};
 use crate::order::{AttemptState, CancelCause, FollowUpKind, PayFlags};
 use crate::output::{Outputs, Priority};
 use protocol::code::{Code, RefundState};
 
-const FULL: Refused = Refused(Code::ChannelUnavailable, 1_000);
-/// A lane adapts to a quota in seconds. So many throttled requests in a row are about the order.
+const FULL: Rejected = Rejected(Code::ChannelUnavailable, 1_000);
+/// After this many throttled requests in a row, the order is to blame: lanes adapt in seconds.
 const THROTTLED_MAX: u8 = 12;
 
-/// A case's part in its channel's backlog.
+/// A case's state in its channel's backlog.
 #[derive(Default)]
 pub(super) struct Bulk {
-    /// Since when its request has been due, unless that is in flight.
+    /// The time at which the case's request became due, unless the request is in flight.
     due_us: Option<u64>,
-    /// The lane in which it waits.
+    /// The lane in which the case waits.
     pub(super) lane: Option<LaneId>,
-    /// Since when its clock has stood still.
+    /// The time at which the case's clock was paused.
     paused_us: Option<u64>,
-    /// The start of its clock, moved on by earlier waits.
+    /// The start of the case's clock, advanced by its earlier waits.
     clock_us: u64,
     slot: Option<Slot>,
-    /// Its requests that the provider has throttled since its last response.
+    /// The number of requests that the provider has throttled since its last real response.
     throttled: u8,
 }
 
-/// A request's lane, whether it leaves as bulk work, and since when it has been due.
+/// A request's lane, whether it is sent as bulk work, and the time at which it became due.
 pub(super) type Turn = (Option<LaneId>, bool, u64);
 
 /// A lane's request in flight.
@@ -44,22 +44,22 @@ struct Slot {
     due_us: u64,
 }
 
-/// A new leader assumes that all follow-ups were sent. Unless a query can refute that, a backlog of
-/// them could become MANUAL.
+/// Whether follow-ups may wait in the backlog. A new leader assumes that all were sent, so they
+/// could become MANUAL unless a query can refute that.
 fn follow_ups_may_wait(channel: &ChannelConfig) -> bool {
     channel.queryable && !channel.rules.may_miss_refunds
 }
 
 impl Engine {
-    /// The lane of a case's next request; `None`: it is not routine work.
+    /// Returns the lane of a case's next request, or `None` if it is not routine work.
     pub(super) fn lane_of(&self, case: u32, now: Now) -> Option<LaneId> {
         let open = self.leader.resolver.cases.get(case)?;
         let channel = self.channel(open.channel)?;
         let order = match open.subject {
             Subject::Attempt(_) if !channel.rules.offers || open.extra => return None,
             Subject::Attempt(sequence) => &self.state.orders[sequence],
-            Subject::Refund(place) => {
-                let it = self.state.orders.refunds.get(place)?;
+            Subject::Refund(slot) => {
+                let it = self.state.orders.refunds.get(slot)?;
                 let executes = open.resend && it.state != RefundState::Manual || !channel.queryable;
                 let work = if executes { Work::FollowUps } else { Work::FollowUpQueries };
                 let is_routine = it.kind == FollowUpKind::Merchant || it.kind.is_sharing();
@@ -102,17 +102,17 @@ impl Engine {
         Some((open, &mut channel.backlog))
     }
 
-    /// Rejects a merchant's refund or share that could neither leave nor wait.
-    pub(crate) fn admit_follow_up(&self, sequence: u64) -> Result<(), Refused> {
+    /// Rejects a merchant's refund or share that could be neither sent nor queued.
+    pub(crate) fn admit_follow_up(&self, sequence: u64) -> Result<(), Rejected> {
         let key = |it: u64| (self.state.orders[it].attempt.channel, self.state.orders[it].merchant);
-        let (number, merchant) = key(sequence);
-        let (channel, lane) = (self.contract(number), (merchant, Work::FollowUps));
-        let Some(backlog) = self.backlog(number) else { return Ok(()) };
+        let (channel_id, merchant) = key(sequence);
+        let (channel, lane) = (self.contract(channel_id), (merchant, Work::FollowUps));
+        let Some(backlog) = self.backlog(channel_id) else { return Ok(()) };
         let proposed = &self.state.orders.proposed_refunds;
         let fits = if follow_ups_may_wait(channel) {
             backlog.waiting_in(lane) < channel.in_flight_max as usize
         } else {
-            let keys = || proposed.iter().map(|(it, _)| key(*it)).filter(|it| it.0 == number);
+            let keys = || proposed.iter().map(|(it, _)| key(*it)).filter(|it| it.0 == channel_id);
             backlog.takes_direct(proposed.len() as u32)
                 || backlog.takes_direct(keys().count() as u32)
                 || backlog.is_among_first(lane, keys().filter(|it| it.1 == merchant).count() as u32)
@@ -120,15 +120,15 @@ impl Engine {
         if fits { Ok(()) } else { Err(FULL) }
     }
 
-    /// Whether a case's request would leave as bulk work; `None`: it must queue.
+    /// Returns whether a case's request would be sent as bulk work, or `None` if it must queue.
     pub(super) fn starts_as_bulk(&self, case: u32, channel: u16, now: Now) -> Option<bool> {
-        let backlog = self.backlog(channel).filter(|_| self.has_room(channel))?;
+        let backlog = self.backlog(channel).filter(|_| self.has_capacity(channel))?;
         match self.waiting_lane(case, now) {
             None => Some(false),
             Some(lane @ (_, Work::FollowUps)) if backlog.is_among_first(lane, 0) => Some(false),
-            // Behind queries they would share their budget, which a native channel's rate may exceed.
-            Some((_, Work::FollowUps)) if self.contract(channel).service.is_none() => {
-                backlog.has_room().then_some(true)
+            // In the queue they would share the query budget, which a native channel may exceed.
+            Some((_, Work::FollowUps)) if self.contract(channel).provider.is_none() => {
+                backlog.has_space().then_some(true)
             }
             Some(lane) => backlog.is_free(lane).then_some(true),
         }
@@ -141,7 +141,7 @@ impl Engine {
         backlog.push(lane, (*bulk.due_us.get_or_insert(now.mono_us), case), now.mono_us);
     }
 
-    /// Takes a case out of the backlog, and restarts its clock. Returns since when it was due.
+    /// Takes a case out of the backlog, and restarts its clock. Returns when it became due.
     pub(super) fn end_wait(&mut self, case: u32, now: Now) -> Option<u64> {
         let open = self.leader.resolver.cases.get(case)?;
         let (due_us, clock_us) = (open.bulk.due_us?, self.clock_us(open, now));
@@ -164,15 +164,15 @@ impl Engine {
         }
     }
 
-    /// Whether a case's clock stands still. It runs while the channel is down.
+    /// Whether a case's clock is paused. It runs while the channel is down.
     pub(super) fn is_paused(&self, open: &Case) -> bool {
         open.bulk.paused_us.is_some() && self.is_up(open.channel)
     }
 
-    /// A channel's outage ends. The clocks in its backlog have run meanwhile, and keep that time.
-    pub(super) fn resume_waits(&mut self, number: u16, now: Now) {
-        let Some(down_us) = self.live_channel(number).map(|it| it.outage.start) else { return };
-        for case in self.cases_of(number, |open| open.bulk.paused_us.is_some()) {
+    /// Pauses the backlog's clocks again after a channel's outage, whose time still counts.
+    pub(super) fn resume_waits(&mut self, channel_id: u16, now: Now) {
+        let Some(down_us) = self.live_channel(channel_id).map(|it| it.outage.start) else { return };
+        for case in self.cases_of(channel_id, |open| open.bulk.paused_us.is_some()) {
             if let Some(Case { bulk, .. }) = self.leader.resolver.cases.get_mut(case) {
                 let waited_us = bulk.paused_us.map_or(0, |it| down_us.saturating_sub(it));
                 bulk.paused_us = Some(now.mono_us.saturating_sub(waited_us));
@@ -180,7 +180,7 @@ impl Engine {
         }
     }
 
-    /// The start of a case's clock, moved on by its time in the backlog.
+    /// The start of a case's clock, advanced by its time in the backlog.
     pub(super) fn after_waits(&self, open: &Case, start_us: u64, now: Now) -> u64 {
         let start_us = start_us.max(open.bulk.clock_us);
         let Some(paused_us) = open.bulk.paused_us else { return start_us };
@@ -195,7 +195,8 @@ impl Engine {
     pub(super) fn take_slot(&mut self, case: u32, (lane, is_bulk, due_us): Turn) -> Priority {
         let open = self.leader.resolver.cases.get(case);
         let is_normal = open.is_some_and(|open| {
-            open.asked == Some(Operation::Charge) || open.extra && self.unpaid_offer(open).is_some()
+            open.pending == Some(Operation::Charge)
+                || open.extra && self.unpaid_offer(open).is_some()
         });
         let (Some(lane), Some((open, backlog))) = (lane, self.with_backlog(case)) else {
             return if is_normal { Priority::Normal } else { Priority::Urgent };
@@ -207,7 +208,7 @@ impl Engine {
         if is_bulk { Priority::Bulk } else { Priority::Normal }
     }
 
-    /// A case's request is no longer in flight.
+    /// Frees the capacity of a case's request that is no longer in flight.
     pub(super) fn release_request(&mut self, case: u32, channel: u16) {
         self.release_in_flight(channel);
         self.release_slot(case);
@@ -221,7 +222,7 @@ impl Engine {
         slot.is_bulk
     }
 
-    /// Adapts the backlog's pace to a response. Returns whether nothing else follows from it.
+    /// Adapts the backlog's pace to a response. Returns whether that fully handles it.
     pub(crate) fn pace(
         &mut self,
         id: OperationId,
@@ -230,20 +231,20 @@ impl Engine {
         out: &mut Outputs,
     ) -> bool {
         let case = self.case_of(id);
-        let found = self.with_backlog(case).filter(|(open, _)| open.asked == Some(id.operation));
-        let mut is_hopeless = false;
+        let found = self.with_backlog(case).filter(|(open, _)| open.pending == Some(id.operation));
+        let mut is_stuck = false;
         let slot = found.and_then(|(open, backlog)| {
             let slot = open.bulk.slot?;
             match evidence {
                 Evidence::Throttled { by_provider: false } => backlog.shrink(),
                 Evidence::Throttled { .. } if open.bulk.throttled == THROTTLED_MAX => {
-                    is_hopeless = true
+                    is_stuck = true
                 }
                 Evidence::Throttled { .. } => {
                     open.bulk.throttled += 1;
                     backlog.slow_down(slot.lane, now.mono_us);
                 }
-                _ if is_answer(evidence) => {
+                _ if is_response(evidence) => {
                     open.bulk.throttled = 0;
                     backlog.speed_up(slot.lane, now.mono_us);
                 }
@@ -253,12 +254,12 @@ impl Engine {
         });
         let Evidence::Throttled { by_provider } = *evidence else { return false };
         if by_provider && id.operation == Operation::Refund {
-            self.refund_evidence(id, &Evidence::TurnedAway { advice: None }, now, out);
-        } else if is_hopeless {
-            // Its clock must run, so that it reaches an operator.
-            self.evidence(id, &Evidence::Lost, now, out);
+            self.refund_evidence(id, &Evidence::RetryLater { advice: None }, now, out);
+        } else if is_stuck {
+            // The case's clock must run, so that it reaches an operator.
+            self.on_evidence(id, &Evidence::Lost, now, out);
         } else if let Some(slot) = slot.filter(|slot| slot.is_bulk) {
-            self.wait_again(case, slot.due_us, now);
+            self.requeue(case, slot.due_us, now);
             self.park_unsent_share(case, now, out);
         }
         true
@@ -274,25 +275,25 @@ impl Engine {
         case.unwrap_or(crate::collections::NIL)
     }
 
-    /// Takes back a request that was not executed. Its wait goes on, at first outside its lane, so
-    /// that an order which is always throttled blocks no other.
-    fn wait_again(&mut self, case: u32, due_us: u64, now: Now) {
+    /// Requeues a request that was not executed. At first it waits outside its lane, so that an
+    /// order which is always throttled blocks no other.
+    fn requeue(&mut self, case: u32, due_us: u64, now: Now) {
         let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
         let pause_us = 2 * self.contract(channel).overdue_us();
         // A late response may have queued it while its request was in flight.
         self.leave_backlog(case);
         let Some((open, backlog)) = self.with_backlog(case) else { return };
-        match open.asked.take() {
+        match open.pending.take() {
             Some(Operation::Refund) => (open.resend, open.sent) = (true, open.repeated),
-            Some(Operation::Reverse) => (open.ask_charge, open.reversal_left) = (false, false),
-            Some(Operation::Query) => open.ask_charge = open.has_reversed,
+            Some(Operation::Reverse) => (open.query_next, open.reversal_sent) = (false, false),
+            Some(Operation::Query) => open.query_next = open.has_reversed,
             _ => {}
         }
-        if open.unheard_us == open.asked_us {
-            open.unheard_us = 0;
+        if open.unacked_us == open.sent_us {
+            open.unacked_us = 0;
         }
-        (open.bulk.due_us, open.bulk.paused_us) = (Some(due_us), Some(open.asked_us));
-        (open.plan_us, open.rests_until_us) = (now.mono_us + pause_us, 0);
+        (open.bulk.due_us, open.bulk.paused_us) = (Some(due_us), Some(open.sent_us));
+        (open.plan_us, open.skip_until_us) = (now.mono_us + pause_us, 0);
         backlog.keep((due_us, case));
         self.release_request(case, channel);
         self.schedule_next(case, now);

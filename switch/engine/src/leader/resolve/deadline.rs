@@ -1,5 +1,5 @@
-//! Deadlines of open attempts and refunds (docs/internals/state-machine.md, C10 and C11): alarms,
-//! reversals that the switch starts itself, and escalation to operators.
+//! Deadlines of cases, which are open attempts and refunds (docs/internals/state-machine.md, C10
+//! and C11): alarms, reversals that the switch starts itself, and escalation to operators.
 //!
 //! Once a reversal is due, the leader queries the channel before it reverses: a payer who paid in
 //! time has paid, however late the switch learns of it.
@@ -31,8 +31,8 @@ impl Engine {
                 let order = &self.state.orders[sequence];
                 (sequence, order.attempt.channel, self.doubt_start_us(order)?)
             }
-            Subject::Refund(place) => {
-                let it = self.state.orders.refunds.get(place)?;
+            Subject::Refund(slot) => {
+                let it = self.state.orders.refunds.get(slot)?;
                 let channel = self.state.orders.attempt(it.sequence, it.attempt)?.channel;
                 (it.sequence, channel, (!it.is_parked()).then_some(it.created_ms * 1000)?)
             }
@@ -41,17 +41,17 @@ impl Engine {
         let max_us = match (subject, state) {
             _ if self.has_lost_records(sequence) => 0,
             (Subject::Attempt(_), AttemptState::Started | AttemptState::Unknown) => u64::MAX,
-            // The others may only have waited for their turn, so they get the time for a request.
+            // The others may only have been queued, so leave them time for one request.
             _ => channel.in_doubt_alarm_us.saturating_sub(channel.overdue_us()),
         };
         Some(max_us.min(now.wall_us.saturating_sub(start_us) / 1000 * 1000))
     }
 
-    /// When the newest attempt's doubt began, Unix microseconds. The state does not date a
-    /// reversal, which therefore counts from when it was due at the latest.
+    /// Returns when the newest attempt came into doubt, in Unix microseconds. The state has no time
+    /// for a reversal, which therefore counts from the latest time at which it was due.
     fn doubt_start_us(&self, order: &Order) -> Option<u64> {
         let began_us = match order.attempt.began_ms {
-            // Level 1 dates only the payment.
+            // Format level 1 stores only the payment's start time.
             0 => (order.attempt.ordinal == 1).then_some(order.created_ms * 1000),
             began_ms => Some(began_ms * 1000),
         };
@@ -60,7 +60,7 @@ impl Engine {
         match order.attempt.state {
             AttemptState::Started | AttemptState::Unknown => began_us,
             AttemptState::Reversing if order.attempt.class != Class::Pending => {
-                let due_us = began_us.zip(patience_us(channel)).map(|(at, after)| at + after);
+                let due_us = began_us.zip(doubt_max_us(channel)).map(|(at, after)| at + after);
                 Some(due_us.map_or(end_us, |it| it.min(end_us)))
             }
             AttemptState::Awaiting | AttemptState::Reversing => Some(end_us),
@@ -75,18 +75,17 @@ impl Engine {
         self.leader.resolver.schedule(case, due_us);
     }
 
-    /// As [`Self::schedule_next`], for a case that cannot ask at the moment.
+    /// As [`Self::schedule_next`], for a case that cannot send a request now.
     pub(super) fn schedule_deadline(&mut self, case: u32, now: Now) {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let due_us = self.next_deadline(open, now);
         self.leader.resolver.schedule(case, due_us);
     }
 
-    /// The time of a case's next deadline.
     fn next_deadline(&self, open: &Case, now: Now) -> u64 {
         let channel = self.contract(open.channel);
         if self.is_paused(open) {
-            // Its clock will run again if the channel goes down, and its alarm's if it falls silent.
+            // The clock resumes if the channel goes down, and the alarm's if it stops responding.
             return now.mono_us + channel.in_doubt_alarm_us.max(1_000_000);
         }
         let window_us = self.window_due_us(open, now);
@@ -96,16 +95,15 @@ impl Engine {
         let clock_us = self.clock_us(open, now);
         let after = |delay_us: u64| clock_us.saturating_add(delay_us);
         let alarm_us = after(open.remaining_us(channel.in_doubt_alarm_us));
-        let mut moments = [after(channel.manual_after_us), alarm_us, 0, 0, 0];
+        let mut times = [after(channel.manual_after_us), alarm_us, 0, 0, 0];
         if channel.reverse_after_us > 0 {
-            moments[2] = after(open.remaining_us(channel.reverse_after_us));
+            times[2] = after(open.remaining_us(channel.reverse_after_us));
         }
         if let Subject::Attempt(sequence) = open.subject {
-            moments[3] = self.expiry_mono(sequence, now);
-            moments[4] = self.payable_until_mono(sequence, now);
+            times[3] = self.expiry_mono(sequence, now);
+            times[4] = self.payable_until_mono(sequence, now);
         }
-        let later =
-            moments.into_iter().chain(window_us).filter(|&moment| moment > now.mono_us).min();
+        let later = times.into_iter().chain(window_us).filter(|&time| time > now.mono_us).min();
         later.unwrap_or(now.mono_us + channel.manual_after_us.max(60_000_000))
     }
 
@@ -135,9 +133,9 @@ impl Engine {
         })
     }
 
-    /// Since when a case is in doubt. An attempt that awaits its payer is not in doubt while the
-    /// payer has time. A pending refund is not in doubt while the channel answers, nor is one that
-    /// was turned away before its repeat.
+    /// Returns when a case came into doubt. An attempt is not in doubt while its payer has time. A
+    /// pending refund is not in doubt while the channel responds, nor is a temporarily rejected one
+    /// before its retry.
     fn start_us(&self, open: &Case, now: Now) -> u64 {
         let start_us = match open.subject {
             Subject::Attempt(sequence)
@@ -145,9 +143,9 @@ impl Engine {
             {
                 open.since_us.max(self.payable_until_mono(sequence, now))
             }
-            Subject::Refund(_) if open.known => match open.unheard_us {
+            Subject::Refund(_) if open.known => match open.unacked_us {
                 0 => u64::MAX,
-                unheard_us => unheard_us,
+                since_us => since_us,
             },
             _ => open.since_us.max(open.repeat_us),
         };
@@ -164,57 +162,57 @@ impl Engine {
         now.mono_us.saturating_add(expire_us).saturating_sub(now.wall_us)
     }
 
-    /// The end of the payer's time on the monotonic clock.
+    /// The payer's deadline on the monotonic clock.
     fn payable_until_mono(&self, sequence: u64, now: Now) -> u64 {
         let until_us = self.payable_until_us(&self.state.orders[sequence]);
         now.mono_us.saturating_add(until_us).saturating_sub(now.wall_us)
     }
 
     /// Whether a case needs a request now, regardless of its plan: a query after `time_expire`,
-    /// after the end of a standing offer and before a reversal, or the close of a standing offer.
-    pub(super) fn owes_question(&self, case: u32, now: Now) -> bool {
+    /// after an irrevocable offer expires and before a reversal, or the close of such an offer.
+    pub(super) fn needs_request(&self, case: u32, now: Now) -> bool {
         let Some(open) = self.leader.resolver.cases.get(case) else { return false };
         let Subject::Attempt(sequence) = open.subject else { return false };
         let order = &self.state.orders[sequence];
         let ends_us = [self.expiry_mono(sequence, now), self.payable_until_mono(sequence, now)];
         let awaiting = order.attempt.state == AttemptState::Awaiting;
-        let unasked = |from_us: u64| from_us <= now.mono_us && open.asked_us < from_us;
-        (awaiting && ends_us.into_iter().any(unasked))
+        let unqueried = |from_us: u64| from_us <= now.mono_us && open.sent_us < from_us;
+        (awaiting && ends_us.into_iter().any(unqueried))
             || (self.wants_close(order) && !open.has_reversed)
-            || self.undo(sequence, open, now).is_some_and(|undo| unasked(undo.from_us))
+            || self.due_reversal(sequence, open, now).is_some_and(|due| unqueried(due.from_us))
     }
 
     /// Whether a query that is sent now is the last one before a reversal.
-    pub(super) fn silence_would_reverse(&self, case: u32, now: Now) -> bool {
+    pub(super) fn is_last_query(&self, case: u32, now: Now) -> bool {
         self.leader.resolver.cases.get(case).is_some_and(|open| {
-            matches!(open.subject, Subject::Attempt(it) if self.undo(it, open, now).is_some())
+            matches!(open.subject, Subject::Attempt(it) if self.due_reversal(it, open, now).is_some())
         })
     }
 
-    /// Acts on the deadlines that a case has passed. `true`: it may go on querying.
-    pub(crate) fn judge(&mut self, case: u32, now: Now, out: &mut Outputs) -> bool {
-        self.follow_maintenance(case, now, out);
+    /// Acts on the deadlines that a case has passed. Returns `false` if there is no such case.
+    pub(crate) fn run_deadlines(&mut self, case: u32, now: Now, out: &mut Outputs) -> bool {
+        self.track_maintenance(case, now, out);
         let Some(open) = self.leader.resolver.cases.get(case) else { return false };
         let alarm = self.is_alarm_due(open, now);
-        let spent = self.age_us(open, now) >= self.contract(open.channel).manual_after_us;
+        let escalate = self.age_us(open, now) >= self.contract(open.channel).manual_after_us;
         match open.subject {
-            Subject::Refund(place) => self.judge_refund(case, place, (alarm, spent), now, out),
+            Subject::Refund(slot) => self.refund_deadlines(case, slot, (alarm, escalate), now, out),
             Subject::Attempt(sequence) => {
-                self.judge_attempt(case, sequence, (alarm, spent), now, out);
+                self.attempt_deadlines(case, sequence, (alarm, escalate), now, out);
             }
         }
         true
     }
 
-    fn judge_refund(
+    fn refund_deadlines(
         &mut self,
         case: u32,
-        place: u32,
-        (alarm, spent): (bool, bool),
+        slot: u32,
+        (alarm, escalate): (bool, bool),
         now: Now,
         out: &mut Outputs,
     ) {
-        let Some(refund) = self.state.orders.refunds.get(place) else { return };
+        let Some(refund) = self.state.orders.refunds.get(slot) else { return };
         if refund.live.ending || refund.state != RefundState::Processing {
             return;
         }
@@ -222,17 +220,17 @@ impl Engine {
         if alarm {
             self.alarm_case(case, sequence, ordinal, out);
         }
-        if spent || self.refund_is_spent(case) || self.trial_has_failed(case) {
+        if escalate || self.refund_is_unsendable(case) || self.trial_has_failed(case) {
             let statement = Statement::plain(self.class_in_manual(case), Reason::BudgetSpent);
-            self.conclude_refund(place, RefundState::Manual, &statement, now, out);
+            self.conclude_refund(slot, RefundState::Manual, &statement, now, out);
         }
     }
 
-    fn judge_attempt(
+    fn attempt_deadlines(
         &mut self,
         case: u32,
         sequence: u64,
-        (alarm, spent): (bool, bool),
+        (alarm, escalate): (bool, bool),
         now: Now,
         out: &mut Outputs,
     ) {
@@ -248,18 +246,18 @@ impl Engine {
         }
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         // A reversal comes before escalation: an attempt that can be reversed needs no operator.
-        match self.undo(sequence, open, now) {
-            Some(undo) if undo.is_postponed => {}
-            Some(undo) if undo.may_start => self.start_cancel(sequence, undo.cause, now, out),
-            _ if spent && !waits_for_payer || self.is_unknowable(sequence) => {
+        match self.due_reversal(sequence, open, now) {
+            Some(due) if due.is_postponed => {}
+            Some(due) if due.may_start => self.start_cancel(sequence, due.cause, now, out),
+            _ if escalate && !waits_for_payer || self.is_unknowable(sequence) => {
                 self.give_up(sequence, now, out);
             }
             _ => {}
         }
     }
 
-    /// Why and since when an attempt should be reversed; `None`: not yet.
-    fn undo(&self, sequence: u64, open: &Case, now: Now) -> Option<Undo> {
+    /// Returns why and since when an attempt should be reversed, or `None` if that is not due.
+    fn due_reversal(&self, sequence: u64, open: &Case, now: Now) -> Option<DueReversal> {
         let order = &self.state.orders[sequence];
         let channel = self.channel(open.channel).filter(|channel| channel.reversible)?;
         let awaiting = match order.attempt.state {
@@ -269,17 +267,16 @@ impl Engine {
         };
         if order.cancel.is_cancel() {
             let cause = CancelCause::GaveUp;
-            return Some(Undo { cause, from_us: 0, may_start: true, is_postponed: false });
+            return Some(DueReversal { cause, from_us: 0, may_start: true, is_postponed: false });
         }
         // After a restore, only what the provider still shows as unpaid may expire.
-        let is_unpaid = open.took == 0 && self.suspects_failover(sequence).is_none();
+        let is_unpaid = open.charged == 0 && self.suspects_failover(sequence).is_none();
         if self.may_have_been_paid(sequence) && !(awaiting && channel.queryable && is_unpaid) {
             return None;
         }
-        let patience_us =
-            patience_us(channel).filter(|_| !awaiting).map(|it| open.remaining_us(it));
-        // This is never before the case began, nor 0, so it takes a query by this leader.
-        let gave_up_us = patience_us.map(|after_us| open.since_us.saturating_add(after_us).max(1));
+        let delay_us = doubt_max_us(channel).filter(|_| !awaiting).map(|it| open.remaining_us(it));
+        // This time is never 0 or before the case began, so this leader must query first.
+        let gave_up_us = delay_us.map(|after_us| open.since_us.saturating_add(after_us).max(1));
         let gave_up_us = gave_up_us.filter(|from_us| *from_us <= now.mono_us);
         let expired_us = self.expiry_mono(sequence, now).max(1);
         let expired = expired_us <= now.mono_us;
@@ -288,14 +285,14 @@ impl Engine {
             (false, Some(from_us)) => from_us,
             (false, None) => return None,
         };
-        // Only an answer tells whether the payer paid in time. An unanswered query is enough only
-        // if the switch may give up waiting.
-        let told = open.heard_us >= from_us || !channel.queryable;
+        // Only a response shows whether the payer paid in time. A query that timed out is enough
+        // only if the switch may give up waiting.
+        let checked = open.acked_us >= from_us || !channel.queryable;
         let gives_up = gave_up_us.is_some() && open.silent_us >= from_us;
-        let cause = if expired && told { CancelCause::Expired } else { CancelCause::GaveUp };
+        let cause = if expired && checked { CancelCause::Expired } else { CancelCause::GaveUp };
         let is_postponed =
-            !told && gave_up_us.is_some() && self.may_be_isolated(open, from_us, now);
-        Some(Undo { cause, from_us, may_start: told || gives_up, is_postponed })
+            !checked && gave_up_us.is_some() && self.may_be_isolated(open, from_us, now);
+        Some(DueReversal { cause, from_us, may_start: checked || gives_up, is_postponed })
     }
 
     fn alarm_case(&mut self, case: u32, sequence: u64, ordinal: u8, out: &mut Outputs) {
@@ -305,12 +302,12 @@ impl Engine {
         raise(out, AlarmKind::InDoubtTooLong, sequence, ordinal);
     }
 
-    /// The budget is spent: an operator decides, never a guess.
+    /// Makes an unresolved attempt MANUAL: operators decide, because the switch never guesses.
     pub(crate) fn give_up(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let mut statement = Statement::plain(Class::BudgetSpent, Reason::BudgetSpent);
         let case = self.leader.resolver.cases.get(self.state.orders[sequence].live.case);
-        if self.state.level.keeps_what_moved() {
-            statement.amount = case.map_or(0, |open| open.took);
+        if self.state.level.keeps_moved_amount() {
+            statement.amount = case.map_or(0, |open| open.charged);
         }
         let to = if self.mutated(Mutation::GiveUpIsFailed) {
             AttemptState::Declined
@@ -321,8 +318,8 @@ impl Engine {
     }
 }
 
-/// For how long a charge may be in doubt before its reversal; `None`: until it expires.
-fn patience_us(channel: &ChannelConfig) -> Option<u64> {
+/// Returns how long a charge may be in doubt before its reversal, or `None` for until expiry.
+fn doubt_max_us(channel: &ChannelConfig) -> Option<u64> {
     match channel.reverse_after_us {
         _ if !channel.queryable => Some(0),
         0 => None,
@@ -331,12 +328,12 @@ fn patience_us(channel: &ChannelConfig) -> Option<u64> {
 }
 
 /// A reversal that a deadline calls for.
-struct Undo {
+struct DueReversal {
     cause: CancelCause,
-    /// The channel must be queried at or after this time, monotonic microseconds; 0: no need.
+    /// The monotonic time from which the channel must be queried, or 0 if no query is needed.
     from_us: u64,
-    /// That query was made, so the reversal may start.
+    /// Whether that query was made, so that the reversal may start.
     may_start: bool,
-    /// It waits for the channel's response, because another city may report the charge as paid.
+    /// Whether the reversal needs a response, because another city may report the charge as paid.
     is_postponed: bool,
 }

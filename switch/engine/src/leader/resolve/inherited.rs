@@ -1,7 +1,7 @@
-//! Requests whose response is due at a former leader (docs/internals/state-machine.md, C7).
+//! Inherited requests, whose responses go to a former leader (docs/internals/state-machine.md, C7).
 //!
-//! The new leader treats them as in flight instead of in doubt. That only delays its queries and
-//! reversals, so an outdated list is harmless. Tested in `tests/rules/failover/handovers.rs`.
+//! The former leader lists them and forwards the responses, so the new one treats them as in flight
+//! instead of in doubt. That only delays queries and reversals, so an outdated list is harmless.
 
 use super::{Copies, Subject};
 use crate::collections::NIL;
@@ -13,16 +13,16 @@ use protocol::code::RefundState;
 /// How long the proof that a charge was not sent is offered to a successor.
 const PROOF_US: u64 = 5_000_000;
 
-/// The only copy of a charge or follow-up, which has no result in the log yet.
+/// A charge or follow-up (such as a refund) that was never repeated and has no logged result.
 #[derive(Clone, Copy, Debug)]
 pub struct FirstSend {
     /// The request.
     pub operation: OperationId,
-    /// Its channel.
+    /// The channel's ID.
     pub channel: u16,
-    /// When it times out, monotonic microseconds.
+    /// The time at which the request times out, in monotonic microseconds.
     pub due_us: u64,
-    /// `false`: it still waits for its channel.
+    /// Whether the request was sent. Otherwise it still waits for its channel.
     pub is_sent: bool,
 }
 
@@ -32,7 +32,7 @@ pub(super) enum FirstCopy {
     MaybeSent,
     /// This leader found the attempt STARTED, and has sent no copy.
     WithPredecessor,
-    /// Provably nobody has sent one.
+    /// There is proof that no leader has sent the charge.
     Unsent,
 }
 
@@ -41,7 +41,8 @@ impl Engine {
     pub fn first_sends(&self, now: Now) -> Vec<FirstSend> {
         let charges = (1..).zip(&self.site.channels).flat_map(|(channel, live)| {
             let grace_us = self.contract(channel).reply_grace_us;
-            let timely = live.replies.iter().filter(|&(due_us, it)| self.is_timed_by(due_us, it));
+            let timely =
+                live.replies.iter().filter(|&(due_us, it)| self.is_live_timeout(due_us, it));
             let all = timely
                 .map(move |(due_us, it)| (due_us + grace_us, it))
                 .chain(live.slow_replies.iter());
@@ -63,7 +64,7 @@ impl Engine {
             .collect()
     }
 
-    /// An acquirer cannot be queried, so a successor could only reverse the purchase.
+    /// Keeps a card purchase's response for a successor, which could otherwise only reverse it.
     #[inline]
     pub(crate) fn keep_until_committed(&mut self, sequence: u64, response: &Evidence) {
         let orders = &self.state.orders;
@@ -72,10 +73,10 @@ impl Engine {
         }
     }
 
-    /// The same for the response that is ending a card refund or capture.
+    /// Keeps the response that is ending a card refund or capture, for a successor.
     pub(crate) fn keep_follow_up_response(&mut self, case: u32, response: &Evidence) {
-        if self.follow_up_in(case).is_some_and(|(open, it)| {
-            matches!(it.live.becomes, Some(RefundState::Success | RefundState::Failed))
+        if self.case_follow_up(case).is_some_and(|(open, it)| {
+            matches!(it.live.next_state, Some(RefundState::Success | RefundState::Failed))
                 && self.cards(open.channel).is_some()
         }) {
             self.leader.resolver.uncommitted.insert(case, response.clone());
@@ -89,7 +90,7 @@ impl Engine {
             purchases.map(move |(it, response)| (self.unsent_charge(*it, now), response));
         let follow_ups =
             self.leader.resolver.uncommitted.iter().filter_map(move |(case, response)| {
-                Some((self.unsent_follow_up(self.follow_up_in(*case)?.1, now), response))
+                Some((self.unsent_follow_up(self.case_follow_up(*case)?.1, now), response))
             });
         purchases.chain(follow_ups).map(|(send, response)| {
             let due_us = send.due_us + self.contract(send.channel).reply_timeout_us;
@@ -114,7 +115,7 @@ impl Engine {
         FirstSend { operation, ..self.unsent_charge(it.sequence, now) }
     }
 
-    /// An attempt that this site proposed has committed after its term, which so never sent it.
+    /// Notes an attempt that committed after this site's term as leader, and so was never sent.
     #[cold]
     pub(crate) fn note_unsent(&mut self, sequence: u64, now: Now) {
         if !self.may_have_been_paid(sequence) {
@@ -122,26 +123,26 @@ impl Engine {
         }
     }
 
-    /// The same for a card refund or capture.
+    /// As [`Self::note_unsent`], for a card refund or capture.
     #[cold]
-    pub(crate) fn note_unsent_follow_up(&mut self, place: u32, now: Now) {
-        if let Some(it) = self.state.orders.refunds.get(place).filter(|it| it.trace.is_some()) {
+    pub(crate) fn note_unsent_follow_up(&mut self, slot: u32, now: Now) {
+        if let Some(it) = self.state.orders.refunds.get(slot).filter(|it| it.trace.is_some()) {
             self.site.unsent.push(self.unsent_follow_up(it, now));
         }
     }
 
-    /// The requests of this site's last term that have committed since its end and the last call.
+    /// Takes the requests that this site proposed, but that committed only after its term.
     pub fn take_unsent(&mut self) -> Vec<FirstSend> {
         std::mem::take(&mut self.site.unsent)
     }
 
     fn first_follow_up(&self, case: u32, now: Now) -> Option<FirstSend> {
         let open = self.leader.resolver.cases.get(case)?;
-        let Subject::Refund(place) = open.subject else { return None };
-        let (follow_up, channel) = (self.state.orders.refunds.get(place)?, open.channel);
-        let due_us = match open.asked {
+        let Subject::Refund(slot) = open.subject else { return None };
+        let (follow_up, channel) = (self.state.orders.refunds.get(slot)?, open.channel);
+        let due_us = match open.pending {
             Some(Operation::Refund) if !open.repeated => open.due_us,
-            // Other providers can be asked whether it arrived.
+            // Only cards need this, because other providers can be queried.
             None if !open.sent && self.cards(channel).is_some() => {
                 now.mono_us + self.contract(channel).reply_timeout_us
             }
@@ -188,7 +189,7 @@ impl Engine {
                 .is_some_and(|it| (it.ordinal, it.state) == (id.ordinal, AttemptState::Unknown))
     }
 
-    /// Call it just before [`crate::Input::Lead`]. Each of these requests must later get an
+    /// Sets the inherited requests, just before [`crate::Input::Lead`]. Each must later get an
     /// [`crate::Input::Forwarded`], if only with [`Evidence::Lost`].
     pub fn expect_responses(&mut self, requests: impl Iterator<Item = OperationId>) {
         self.leader.inherited = requests.map(OperationId::pack).collect();
@@ -206,7 +207,7 @@ impl Engine {
         self.leader.inherited.iter().copied().map(OperationId::unpack)
     }
 
-    /// Whether a former leader may still forward an approval that would stand.
+    /// Whether a former leader may still forward an approval that would not be reversed.
     fn may_be_approved(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
         self.is_recent_card_request(order.attempt.channel, order.attempt.began_ms)
@@ -217,8 +218,9 @@ impl Engine {
     /// Whether a former leader may still report the first copy of a card refund or capture. One
     /// that cannot be repeated loses nothing by waiting, however old it is.
     fn may_be_reported(&self, case: u32) -> bool {
-        self.follow_up_in(case).is_some_and(|(open, it)| {
-            (self.is_recent_card_request(open.channel, it.created_ms) || self.refund_is_spent(case))
+        self.case_follow_up(case).is_some_and(|(open, it)| {
+            (self.is_recent_card_request(open.channel, it.created_ms)
+                || self.refund_is_unsendable(case))
                 && it.state == RefundState::Processing
                 && !it.is_parked()
                 && !self.state.was_open_at_restore(it)
@@ -243,9 +245,9 @@ impl Engine {
         is_expected
     }
 
-    /// The same for the new case of a follow-up.
-    pub(super) fn inherit_follow_up(&mut self, place: u32, now: Now) {
-        let Some(it) = self.state.orders.refunds.get(place) else { return };
+    /// As [`Self::inherit_charge`], for the new case of a follow-up.
+    pub(super) fn inherit_follow_up(&mut self, slot: u32, now: Now) {
+        let Some(it) = self.state.orders.refunds.get(slot) else { return };
         let (case, id) =
             (it.live.case, self.first_send_id(it.sequence, Operation::Refund, it.ordinal));
         let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
@@ -255,8 +257,8 @@ impl Engine {
         if self.count_inherited(id, channel)
             && let Some(open) = self.leader.resolver.cases.get_mut(case)
         {
-            (open.asked, open.is_inherited) = (Some(Operation::Refund), true);
-            (open.asked_us, open.unheard_us) = (now.mono_us, now.mono_us);
+            (open.pending, open.is_inherited) = (Some(Operation::Refund), true);
+            (open.sent_us, open.unacked_us) = (now.mono_us, now.mono_us);
             let due_us = now.mono_us + self.contract(channel).reply_timeout_us;
             self.leader.resolver.schedule(case, due_us);
         }
@@ -313,18 +315,18 @@ impl Engine {
             }
         }
         let evidence = match is_unsent {
-            // The cause does not travel. If it lasts, this site will meet it too.
+            // The cause is not forwarded. If it persists, this site will meet it too.
             true if is_only_copy => &Obstacle::Lease.evidence(id),
             true => &Evidence::Lost,
             false => evidence,
         };
-        self.evidence(id, evidence, now, out);
+        self.on_evidence(id, evidence, now, out);
         if is_unsent && is_only_copy {
             self.start_now(case, now, out);
         }
     }
 
-    /// A predecessor that had stalled reports only after its charges are in doubt here.
+    /// Sends a charge in doubt that a stalled predecessor has only now reported as unsent.
     fn send_after_late_proof(&mut self, id: OperationId, now: Now, out: &mut Outputs) {
         let Some(order) = self.state.orders.committed(id.sequence) else { return };
         let open = self.leader.resolver.cases.get(order.live.case);
@@ -347,13 +349,13 @@ impl Engine {
             if let Some(open) = self.leader.resolver.cases.get_mut(case) {
                 open.first_copy = FirstCopy::Unsent;
             }
-            self.ask(case, false, now, out);
+            self.send_next(case, false, now, out);
         }
     }
 
     pub(crate) fn is_charge_outstanding(&self, sequence: u64) -> bool {
         let live = &self.state.orders[sequence].live;
         let open = self.leader.resolver.cases.get(live.case);
-        live.in_flight || open.is_some_and(|it| it.asked == Some(Operation::Charge))
+        live.in_flight || open.is_some_and(|it| it.pending == Some(Operation::Charge))
     }
 }

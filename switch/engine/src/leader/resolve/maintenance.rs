@@ -1,26 +1,26 @@
-//! Follow-ups during a maintenance window (docs/internals/state-machine.md, C11).
+//! Follow-ups (refunds, captures and shares) during a provider's maintenance window
+//! (docs/internals/state-machine.md, C11).
 //!
-//! The window stops the clock of a capture, and of a follow-up that the provider has not processed.
-//! An acquirer may no longer recognise a late repeat of any other refund, and pay it twice.
+//! The window pauses the deadline clock of a capture, and of a follow-up that the provider has not
+//! processed. An acquirer may not recognise a late retry of any other refund, and pay it twice.
 //!
 //! A new leader must know which card refunds are unprocessed, so they are parked (`parking.rs`).
-//! Tested in `tests/rules/follow_ups/captures/maintenance.rs`.
 
 use super::{Case, Subject};
 use crate::input::{Evidence, Now};
-use crate::leader::{BUSY_RETRY_MS, Refused};
+use crate::leader::{BUSY_RETRY_MS, Rejected};
 use crate::order::{Class, FollowUp, FollowUpKind};
 use crate::{Engine, LinkHealth, Outputs};
 use protocol::code::{Code, RefundState};
 
 /// "Issuer or switch inoperative" in the two editions of ISO 8583.
 const INOPERATIVE: [&str; 2] = ["91", "907"];
-/// Windows can be added and cancelled at any time, so cases and callers look again this often.
+/// How often cases and callers recheck, because windows can be added or cancelled at any time.
 const RECHECK_MS: u32 = 60_000;
-/// The longest pause of a parked refund. Each retry costs two records.
+/// The longest pause between retries of a parked refund. Each retry costs two log records.
 const PARKED_MAX_US: u64 = 600_000_000;
-/// Fewer failed follow-ups in a row may be due to their issuers, so others are soon accepted again.
-const OUTAGE_MIN: u32 = 3;
+/// Consecutive failed follow-ups that make an outage. Fewer may be due to the cards' issuers.
+const OUTAGE_FAILURES: u32 = 3;
 /// An outage ends this long after its last failure, because no retry may be left to see a recovery.
 const OUTAGE_US: u64 = 6 * PARKED_MAX_US;
 
@@ -30,15 +30,15 @@ pub(super) struct Outage {
     /// The start of the channel's silence, which identifies the outage.
     since_us: Option<u64>,
     count: u32,
-    newest_us: u64,
+    last_failed_us: u64,
 }
 
-/// What became of a follow-up's copies.
+/// What is known about the requests ("copies") that were made for one follow-up.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Copies {
-    /// Each was unsent, or found the acquirer inoperative.
+    /// Every copy was either not sent, or found the acquirer inoperative.
     Unprocessed,
-    /// The same, except for the newest, which has no response yet.
+    /// As `Unprocessed`, except that the newest copy has no response yet.
     InFlight,
     #[default]
     MaybeBooked,
@@ -47,34 +47,34 @@ pub(super) enum Copies {
 #[derive(Default)]
 pub(super) struct Window {
     pub(super) copies: Copies,
-    /// The start of the case's clock, moved on by windows.
+    /// The time from which the case's deadlines count. Each window moves it forward.
     pub(super) clock_us: u64,
     checked_us: u64,
-    /// The clock stood still at that check.
+    /// Whether the clock was paused at `checked_us`.
     pub(super) stops_clock: bool,
-    /// It has counted for an [`Outage`].
+    /// Whether the follow-up has been counted in an [`Outage`].
     has_failed: bool,
 }
 
 impl Window {
-    pub(super) fn copy_is_sent(&mut self) {
+    pub(super) fn on_copy_sent(&mut self) {
         let is_only = self.copies == Copies::Unprocessed;
         self.copies = if is_only { Copies::InFlight } else { Copies::MaybeBooked };
     }
 }
 
 impl Engine {
-    /// When a caller should retry at an unavailable channel, milliseconds.
+    /// Returns how long a caller should wait before it retries at an unavailable channel.
     pub(crate) fn retry_ms(&self, channel: u16) -> u32 {
         self.maintenance_left_ms(channel).clamp(BUSY_RETRY_MS.into(), RECHECK_MS.into()) as u32
     }
 
     /// Rejects a refund or share that would fail. Captures and reversals have deadlines, which the
     /// window may outlast, so they are accepted.
-    pub(crate) fn admit_in_window(&self, sequence: u64, now: Now) -> Result<(), Refused> {
+    pub(crate) fn admit_in_window(&self, sequence: u64, now: Now) -> Result<(), Rejected> {
         let channel = self.state.orders[sequence].attempt.channel;
         match self.fails_in_window(channel, now) {
-            true => Err(Refused(Code::ChannelUnavailable, self.retry_ms(channel))),
+            true => Err(Rejected(Code::ChannelUnavailable, self.retry_ms(channel))),
             false => Ok(()),
         }
     }
@@ -87,29 +87,31 @@ impl Engine {
             live.health != LinkHealth::default()
                 || outage.is_some_and(|it| {
                     let recheck_us = u64::from(RECHECK_MS) * 1000;
-                    let lasts_us = if it.count >= OUTAGE_MIN { OUTAGE_US } else { recheck_us };
-                    it.since_us == live.silent_us && now.mono_us < it.newest_us + lasts_us
+                    let lasts_us = if it.count >= OUTAGE_FAILURES { OUTAGE_US } else { recheck_us };
+                    it.since_us == live.silent_us && now.mono_us < it.last_failed_us + lasts_us
                 })
         }
     }
 
     pub(super) fn count_window_failure(&mut self, case: u32, now: Now) {
-        let channel = self.follow_up_in(case).map(|(open, _)| open.channel);
+        let channel = self.case_follow_up(case).map(|(open, _)| open.channel);
         let Some(channel) = channel.filter(|it| self.is_in_maintenance(*it)) else { return };
-        self.channel_is_silent(channel, now);
+        self.mark_channel_silent(channel, now);
         let since_us = self.live_channel(channel).and_then(|it| it.silent_us);
         let open = self.leader.resolver.cases.get_mut(case);
         let is_first = open.is_some_and(|it| !std::mem::replace(&mut it.window.has_failed, true));
         let outage = self.leader.resolver.outages.entry(channel).or_default();
         let count = if outage.since_us == since_us { outage.count } else { 0 };
-        if is_first || count >= OUTAGE_MIN {
-            *outage =
-                Outage { since_us, count: count + u32::from(is_first), newest_us: now.mono_us };
+        if is_first || count >= OUTAGE_FAILURES {
+            *outage = Outage {
+                since_us,
+                count: count + u32::from(is_first),
+                last_failed_us: now.mono_us,
+            };
         }
     }
 
-    /// Notes the result of a follow-up's copy.
-    pub(crate) fn copy_has_ended(&mut self, case: u32, evidence: &Evidence) {
+    pub(crate) fn on_copy_result(&mut self, case: u32, evidence: &Evidence) {
         let open = self.leader.resolver.cases.get_mut(case);
         let Some(open) = open.filter(|it| it.window.copies == Copies::InFlight) else { return };
         open.window.copies = match evidence {
@@ -122,36 +124,36 @@ impl Engine {
     }
 
     /// The case's follow-up, if a window would stop its clock.
-    fn outlasts_windows(&self, open: &Case) -> Option<&FollowUp> {
-        let Subject::Refund(place) = open.subject else { return None };
-        let it = self.state.orders.refunds.get(place)?;
+    fn pausable_follow_up(&self, open: &Case) -> Option<&FollowUp> {
+        let Subject::Refund(slot) = open.subject else { return None };
+        let it = self.state.orders.refunds.get(slot)?;
         let is_safe = open.window.copies == Copies::Unprocessed || self.is_timely_capture(it);
         (is_safe && it.state == RefundState::Processing).then_some(it)
     }
 
-    /// When [`Self::follow_maintenance`] is due.
+    /// When [`Self::track_maintenance`] is due.
     pub(super) fn window_due_us(&self, open: &Case, now: Now) -> Option<u64> {
-        self.outlasts_windows(open)?;
+        self.pausable_follow_up(open)?;
         let ms = if open.window.stops_clock { self.retry_ms(open.channel) } else { RECHECK_MS };
         Some(now.mono_us + u64::from(ms) * 1000)
     }
 
-    /// Stops a follow-up's clock during a window, parks it, and retries it at the end.
-    pub(crate) fn follow_maintenance(&mut self, case: u32, now: Now, out: &mut Outputs) {
-        let Some((open, it)) = self.follow_up_in(case) else { return };
-        let outlasts = self.outlasts_windows(open).is_some();
-        let stops_clock = outlasts && self.is_in_maintenance(open.channel);
+    /// Pauses a follow-up's clock during a window, parks it, and retries it when the window ends.
+    pub(crate) fn track_maintenance(&mut self, case: u32, now: Now, out: &mut Outputs) {
+        let Some((open, it)) = self.case_follow_up(case) else { return };
+        let is_pausable = self.pausable_follow_up(open).is_some();
+        let stops_clock = is_pausable && self.is_in_maintenance(open.channel);
         let parks = stops_clock
             && self.state.level.parks_refunds()
             && self.cards(open.channel).is_some()
             && it.kind != FollowUpKind::Capture
-            && !(it.is_parked() || it.live.ending || self.refund_is_spent(case));
+            && !(it.is_parked() || it.live.ending || self.refund_is_unsendable(case));
         let clock_us = self.clock_us(open, now);
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
-        let has_ended = outlasts && open.window.stops_clock && !stops_clock;
+        let has_ended = is_pausable && open.window.stops_clock && !stops_clock;
         if stops_clock || has_ended {
-            let stood_us = now.mono_us.saturating_sub(open.window.checked_us);
-            open.window.clock_us = clock_us.saturating_add(stood_us).min(now.mono_us);
+            let paused_us = now.mono_us.saturating_sub(open.window.checked_us);
+            open.window.clock_us = clock_us.saturating_add(paused_us).min(now.mono_us);
         }
         if has_ended {
             (open.step, open.plan_us) = (0, now.mono_us);
@@ -165,7 +167,7 @@ impl Engine {
     /// The pause of a parked refund, which grows with its age.
     pub(super) fn parked_pause_us(&self, open: &Case, now: Now) -> u64 {
         let parked =
-            self.outlasts_windows(open).filter(|it| open.window.stops_clock && it.is_parked());
+            self.pausable_follow_up(open).filter(|it| open.window.stops_clock && it.is_parked());
         parked.map_or(0, |it| now.wall_us.saturating_sub(it.created_ms * 1000).min(PARKED_MAX_US))
     }
 }

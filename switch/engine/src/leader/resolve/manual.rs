@@ -1,32 +1,32 @@
-//! When an operation rests in MANUAL, and when it leaves (docs/internals/state-machine.md, C11).
+//! When an operation stays in MANUAL, and when it leaves (docs/internals/state-machine.md, C11).
 //!
-//! What an outage has made MANUAL resumes afterwards. What fails at a working provider must rest,
-//! or operators could never decide it. Tested in `tests/rules/resolve/endings.rs`.
+//! An operation that became MANUAL in an outage resumes afterwards. One that fails at a working
+//! provider must stay MANUAL, or operators could never decide it.
 
 use super::{Case, Subject};
 use crate::input::{Now, Operation};
-use crate::leader::{Asked, Facts, Statement, Step};
+use crate::leader::{AttemptOp, Facts, Statement, Step};
 use crate::order::{AttemptState, Class, FollowUp, FollowUpKind};
 use crate::{Engine, Outputs};
 use protocol::code::{Reason, RefundState};
 
-/// The copies of a follow-up that test whether a provider without queries has recovered.
+/// How often a reopened follow-up is sent to test whether a provider without queries has recovered.
 const TRIAL_COPIES: u16 = 4;
 
 /// A reason to believe that an outage is over, weakest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Recovery {
-    /// The link is up again, or this leader is new.
+    /// The channel's link is up again, or this leader is new.
     Connected,
     /// The provider has responded to another request.
     Responded,
-    /// An operator says so.
+    /// An operator has declared the outage over.
     Declared,
 }
 
 impl Recovery {
     /// A flapping link must not use up the reopenings that a real recovery needs.
-    fn justifies(self, reopened: u32) -> bool {
+    fn allows_reopening(self, reopened: u32) -> bool {
         match self {
             Self::Connected => reopened < 2,
             Self::Responded => reopened < 4,
@@ -36,29 +36,29 @@ impl Recovery {
 }
 
 impl Case {
-    /// A reversal leaves that can take effect for `life_us`. Decisions wait meanwhile, so a much
-    /// longer pause follows.
-    pub(super) fn reverses_in_manual(&mut self, life_us: u64, now: Now) {
-        (self.lands_by_us, self.resend) = (Some(now.mono_us + life_us), false);
+    /// Notes a reversal sent in MANUAL, which can take effect for `life_us`. Operators cannot
+    /// decide meanwhile, so a much longer pause follows.
+    pub(super) fn on_manual_reversal(&mut self, life_us: u64, now: Now) {
+        (self.effect_by_us, self.resend) = (Some(now.mono_us + life_us), false);
         self.repeat_us = now.mono_us + 10 * life_us;
         self.unverified = self.unverified.saturating_add(1);
     }
 
-    /// The pending request has got its response, or has timed out.
+    /// Clears and returns the pending request, after its response or timeout.
     pub(super) fn end_request(&mut self) -> Option<Operation> {
-        self.lands_by_us.take_if(|by_us| self.asked_us >= *by_us);
-        self.asked.take()
+        self.effect_by_us.take_if(|by_us| self.sent_us >= *by_us);
+        self.pending.take()
     }
 }
 
 impl Engine {
-    pub(super) fn follow_up_in(&self, case: u32) -> Option<(&Case, &FollowUp)> {
+    pub(super) fn case_follow_up(&self, case: u32) -> Option<(&Case, &FollowUp)> {
         let open = self.leader.resolver.cases.get(case)?;
-        let Subject::Refund(place) = open.subject else { return None };
-        Some((open, self.state.orders.refunds.get(place)?))
+        let Subject::Refund(slot) = open.subject else { return None };
+        Some((open, self.state.orders.refunds.get(slot)?))
     }
 
-    /// Whether it is a capture whose repeats the provider still recognises.
+    /// Whether the follow-up is a capture whose retries the provider still recognises.
     pub(super) fn is_timely_capture(&self, follow_up: &FollowUp) -> bool {
         let order = &self.state.orders[follow_up.sequence];
         let life_us = self.contract(order.attempt.channel).authorise_max_us;
@@ -66,27 +66,27 @@ impl Engine {
             && self.now.wall_us < order.created_ms * 1000 + life_us
     }
 
-    /// Whether only another copy can resolve a follow-up, and is safe even after a long time.
+    /// Whether only resending can resolve a follow-up, and is safe even after a long time.
     fn resumes_by_resending(&self, case: u32) -> bool {
-        let Some((open, follow_up)) = self.follow_up_in(case) else { return false };
+        let Some((open, follow_up)) = self.case_follow_up(case) else { return false };
         let Some(channel) = self.channel(open.channel) else { return false };
         let is_safe = match follow_up.kind {
             FollowUpKind::Capture => self.is_timely_capture(follow_up),
-            // Nothing limits a card refund that the acquirer no longer recognises as a repeat.
+            // The acquirer may no longer recognise a card refund as a retry, and pay it twice.
             _ => channel.cards().is_none(),
         };
         is_safe
             && !channel.queryable
             && self.state.level.resumes_without_queries()
-            && !self.refund_is_spent(case)
-            // Operators may have decided it in the lost log.
+            && !self.refund_is_unsendable(case)
+            // Operators may have decided it in the records that a restore lost.
             && !self.has_lost_records(follow_up.sequence)
     }
 
     /// The class of the record that makes a follow-up MANUAL. It tells every leader what reopens it.
     pub(super) fn class_in_manual(&self, case: u32) -> Class {
         let stays_missing = |open: &Case| open.missed > 1 && self.is_up(open.channel);
-        if self.state.level.keeps_what_moved() && self.case_is_known(case) {
+        if self.state.level.keeps_moved_amount() && self.case_is_known(case) {
             Class::Pending
         } else if self.leader.resolver.cases.get(case).is_some_and(stays_missing) {
             Class::NotFound
@@ -97,15 +97,15 @@ impl Engine {
         }
     }
 
-    /// A request about a follow-up got an error or no response.
-    pub(crate) fn follow_up_is_unanswered(&mut self, case: u32, is_query: bool, now: Now) {
+    /// Notes that a request about a follow-up got an error or no response.
+    pub(crate) fn on_follow_up_error(&mut self, case: u32, is_query: bool, now: Now) {
         let awaits_recovery = self.resumes_by_resending(case);
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         if is_query {
             open.missed = 0;
         } else if awaits_recovery {
             let channel = open.channel;
-            self.channel_is_silent(channel, now);
+            self.mark_channel_silent(channel, now);
         }
         self.count_window_failure(case, now);
     }
@@ -113,8 +113,8 @@ impl Engine {
     /// Proposes to reopen a MANUAL follow-up that cannot be queried. It is resent only after that
     /// commit, so no copy races a decision.
     pub(super) fn resume_follow_up(&mut self, case: u32, now: Now, out: &mut Outputs) {
-        let Some((open, it)) = self.follow_up_in(case) else { return };
-        let (Subject::Refund(place), Some(recovery)) = (open.subject, open.recovery) else {
+        let Some((open, it)) = self.case_follow_up(case) else { return };
+        let (Subject::Refund(slot), Some(recovery)) = (open.subject, open.recovery) else {
             return;
         };
         let waits = (it.state, it.reason) == (RefundState::Manual, Reason::BudgetSpent)
@@ -123,16 +123,16 @@ impl Engine {
             return;
         }
         let (class, channel) = (it.class, open.channel);
-        if recovery.justifies(open.reopened) {
+        if recovery.allows_reopening(open.reopened) {
             let statement = Statement::plain(class, Reason::None);
-            self.conclude_refund(place, RefundState::Processing, &statement, now, out);
+            self.conclude_refund(slot, RefundState::Processing, &statement, now, out);
         } else if recovery == Recovery::Connected {
             // The outage lasts until a response.
-            self.channel_is_silent(channel, now);
+            self.mark_channel_silent(channel, now);
         }
     }
 
-    /// Whether a follow-up was reopened in vain.
+    /// Whether a reopened follow-up has used up its retries without a result.
     pub(super) fn trial_has_failed(&self, case: u32) -> bool {
         self.leader.resolver.cases.get(case).is_some_and(|open| {
             let is_trial = open.reopened > 0
@@ -142,8 +142,8 @@ impl Engine {
         })
     }
 
-    /// A suffix for a decision's outlook that changes with each reopening. Two operators agree only
-    /// if they saw the same outlook, so a reopening voids the first one's decision.
+    /// Returns a suffix for a decision's preview that changes with each reopening. Two operators
+    /// agree only if they saw the same preview, so a reopening voids the first one's decision.
     pub(crate) fn review_label(&self, case: u32) -> String {
         let reopened = self.leader.resolver.cases.get(case).map_or(0, |open| open.reopened);
         match reopened > 0 || self.resumes_by_resending(case) || self.awaits_trial(case) {
@@ -154,11 +154,11 @@ impl Engine {
 
     /// Handles a response about a reversal that has no effect although the provider responds. Its
     /// attempt stays MANUAL, and the reversal is retried between queries. Returns whether this
-    /// replaces the table's `step`.
-    pub(crate) fn keeps_reversing(
+    /// replaces the transition table's `step`.
+    pub(crate) fn handle_stalled_reversal(
         &mut self,
         sequence: u64,
-        (asked, statement): (Asked, &Statement),
+        (request, statement): (AttemptOp, &Statement),
         step: Step,
         facts: &Facts,
         now: Now,
@@ -167,33 +167,34 @@ impl Engine {
         let (order, class) = (&self.state.orders[sequence], statement.class);
         let (case, is_manual) = (order.live.case, order.attempt.state == AttemptState::Manual);
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return false };
-        if asked == Asked::Query && class == Class::Success && open.lands_by_us.is_none() {
+        if request == AttemptOp::Query && class == Class::Success && open.effect_by_us.is_none() {
             open.unverified = 0;
         }
         let is_due = now.mono_us >= open.repeat_us;
         // Queries about an unpaid barcode may stay inconclusive until it is reversed.
-        let is_unclear = (asked, class, order.attempt.charged) == (Asked::Query, Class::Silent, 0);
-        if is_manual && is_unclear && facts.reopens && facts.settled_by_state {
+        let is_unclear =
+            (request, class, order.attempt.charged) == (AttemptOp::Query, Class::Silent, 0);
+        if is_manual && is_unclear && facts.reopens && facts.final_by_state {
             open.resend |= open.recovery.is_some() && is_due;
         }
         if !is_manual || !open.is_stalled {
             open.is_stalled |= step == Step::Reopen || !is_manual && class != Class::Silent;
             return false;
         }
-        if asked == Asked::Reverse && matches!(class, Class::Declined | Class::Success) {
-            open.refused = open.refused.saturating_add(1);
+        if request == AttemptOp::Reverse && matches!(class, Class::Declined | Class::Success) {
+            open.rejected = open.rejected.saturating_add(1);
         }
-        if step != Step::Reopen || class == Class::Success && facts.reversal_refused {
+        if step != Step::Reopen || class == Class::Success && facts.reversal_rejected {
             return false;
         }
-        open.resend = asked == Asked::Query && is_due;
-        self.keep_word(sequence, statement, now, out);
+        open.resend = request == AttemptOp::Query && is_due;
+        self.record_manual_result(sequence, statement, now, out);
         self.next_step(case, now);
         true
     }
 
     /// Whether a reversal may yet undo, or has undone, the charge without a query having shown it.
-    pub(crate) fn reversal_may_land(&self, sequence: u64) -> bool {
+    pub(crate) fn reversal_may_apply(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
         let Some(open) = self.leader.resolver.cases.get(order.live.case) else { return false };
         let channel = self.contract(open.channel);
@@ -208,12 +209,12 @@ impl Engine {
             && !channel.rules.offers
             && order.attempt.reversal_started
             && !has_failed
-            && self.now.mono_us < open.left_us.max(open.reversed_us).saturating_add(life_us);
+            && self.now.mono_us < open.departed_us.max(open.reversed_us).saturating_add(life_us);
         let is_awaited = |by_us| self.now.mono_us < by_us || self.is_up(open.channel);
-        may_be_in_transit || open.lands_by_us.is_some_and(is_awaited)
+        may_be_in_transit || open.effect_by_us.is_some_and(is_awaited)
     }
 
-    /// As [`Self::review_label`], for a finding that a charge stands. A retry may have outdated it.
+    /// As [`Self::review_label`], but warns that a retried reversal may have undone the charge.
     pub(crate) fn reversal_warning(&self, sequence: u64) -> String {
         let open = self.leader.resolver.cases.get(self.state.orders[sequence].live.case);
         match open.map_or(0, |open| open.unverified) {

@@ -1,18 +1,17 @@
-//! Trials of follow-ups that are MANUAL because they stayed missing
-//! (docs/internals/state-machine.md, C11).
+//! Trials: single resends of MANUAL follow-ups (such as refunds) that the provider's queries never
+//! found (docs/internals/state-machine.md, C11).
 //!
-//! Queries worked all along, so only another copy can tell an outage of one endpoint from a request
-//! that always fails. Trials are rare and short, because operators cannot decide meanwhile. Tested
-//! in `tests/rules/resolve/missing.rs`.
+//! Queries worked all along, so only a resend can distinguish an outage of one endpoint from a
+//! request that always fails. Trials are rare and short, because operators cannot decide meanwhile.
 
 use super::{Case, Recovery};
 use crate::order::{Class, FollowUp};
 use crate::{Engine, Now};
 use protocol::code::{Reason, RefundState};
 
-/// The rest before the first trial, if the endpoint has worked since. It doubles with each trial.
-const REST_MIN_US: u64 = 3_600_000_000;
-const REST_MAX_US: u64 = 24 * REST_MIN_US;
+/// The delay before the first trial, if the endpoint has worked since. It doubles with each trial.
+const DELAY_MIN_US: u64 = 3_600_000_000;
+const DELAY_MAX_US: u64 = 24 * DELAY_MIN_US;
 
 /// A channel, and the kind of request that executes a follow-up.
 pub(super) type Endpoint = (u16, u8);
@@ -22,15 +21,15 @@ fn endpoint(open: &Case, follow_up: &FollowUp) -> Endpoint {
 }
 
 impl Engine {
-    pub(crate) fn follow_up_has_succeeded(&mut self, case: u32, now: Now) {
-        if let Some(endpoint) = self.follow_up_in(case).map(|(open, it)| endpoint(open, it)) {
+    pub(crate) fn on_follow_up_success(&mut self, case: u32, now: Now) {
+        if let Some(endpoint) = self.case_follow_up(case).map(|(open, it)| endpoint(open, it)) {
             self.leader.resolver.succeeded_us.insert(endpoint, now.mono_us);
         }
     }
 
-    /// The last copy has not left this site, so the next query cannot find it. If no copy has,
-    /// nothing is in doubt, and the next one needs neither a query nor a longer pause.
-    pub(crate) fn excuse_miss(&mut self, case: u32) {
+    /// Discounts the next "not found", because the last request never left this site. If none has
+    /// left, nothing is in doubt, and the retry needs neither a query nor a longer pause.
+    pub(crate) fn discount_miss(&mut self, case: u32) {
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.missed = open.missed.saturating_sub(1);
             if !open.sent {
@@ -39,43 +38,44 @@ impl Engine {
         }
     }
 
-    /// Whether queries find a follow-up or may yet do so, and no copy of it is due.
+    /// Whether queries find a follow-up or may yet do so, and no resend is due.
     pub(crate) fn may_be_found(&self, case: u32) -> bool {
-        self.follow_up_in(case).is_some_and(|(open, it)| {
+        self.case_follow_up(case).is_some_and(|(open, it)| {
             self.contract(open.channel).queryable
                 && (open.missed, open.resend) == (0, false)
                 && (it.state == RefundState::Processing || it.class == Class::Pending)
         })
     }
 
-    /// Whether a follow-up rests as missing, and another copy is safe.
+    /// Whether a follow-up is MANUAL because queries did not find it, and a resend is safe.
     pub(super) fn awaits_trial(&self, case: u32) -> bool {
-        self.follow_up_in(case).is_some_and(|(open, it)| {
+        self.case_follow_up(case).is_some_and(|(open, it)| {
             (it.state, it.reason) == (RefundState::Manual, Reason::BudgetSpent)
                 && it.class == Class::NotFound
                 && self.state.level.reopens()
                 && self.contract(open.channel).queryable
                 && !self.contract(open.channel).rules.may_miss_refunds
-                // Operators may have decided it in the lost log.
+                // Operators may have decided it in the records that a restore lost.
                 && !self.has_lost_records(it.sequence)
         })
     }
 
-    fn rest_us(&self, open: &Case, follow_up: &FollowUp) -> u64 {
+    fn trial_delay_us(&self, open: &Case, follow_up: &FollowUp) -> u64 {
         let succeeded_us = self.leader.resolver.succeeded_us.get(&endpoint(open, follow_up));
         if open.recovery == Some(Recovery::Declared) {
             0
         } else if succeeded_us.is_some_and(|it| *it > open.since_us) {
-            REST_MIN_US.saturating_mul(2_u64.saturating_pow(open.reopened)).min(REST_MAX_US)
+            DELAY_MIN_US.saturating_mul(2_u64.saturating_pow(open.reopened)).min(DELAY_MAX_US)
         } else {
-            REST_MAX_US
+            DELAY_MAX_US
         }
     }
 
     /// Starts a trial if one is due. The caller then proposes the record that reopens the follow-up.
     pub(crate) fn start_trial(&mut self, case: u32, now: Now) -> bool {
-        let due_us =
-            self.follow_up_in(case).map(|(open, it)| open.since_us + self.rest_us(open, it));
+        let due_us = self
+            .case_follow_up(case)
+            .map(|(open, it)| open.since_us + self.trial_delay_us(open, it));
         let starts = self.awaits_trial(case) && due_us.is_some_and(|it| it <= now.mono_us);
         if starts && let Some(open) = self.leader.resolver.cases.get_mut(case) {
             (open.is_on_trial, open.missed) = (true, 0);
@@ -83,19 +83,18 @@ impl Engine {
         starts
     }
 
-    /// Whether a query has missed a copy that no other may follow: a trial's only one, or that of
-    /// a restored share.
+    /// Whether a query did not find a request that must not be resent: a trial or a restored share.
     pub(crate) fn last_copy_is_missing(&self, case: u32) -> bool {
-        self.follow_up_in(case).is_some_and(|(open, it)| {
+        self.case_follow_up(case).is_some_and(|(open, it)| {
             open.missed > 1 && (open.is_on_trial || self.is_restored_share(it))
         })
     }
 
-    /// Whether that query was so late that the copy can no longer contradict a decision.
+    /// As [`Self::last_copy_is_missing`], and the request can no longer reach the provider.
     pub(super) fn last_copy_is_lost(&self, case: u32) -> bool {
         let is_late = |open: &Case| {
             let life_us = self.contract(open.channel).max_msg_life_us;
-            open.asked.is_none() && open.heard_us >= open.left_us.saturating_add(life_us)
+            open.pending.is_none() && open.acked_us >= open.departed_us.saturating_add(life_us)
         };
         self.last_copy_is_missing(case) && self.leader.resolver.cases.get(case).is_some_and(is_late)
     }

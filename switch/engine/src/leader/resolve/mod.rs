@@ -1,18 +1,16 @@
-//! Queries channels about open attempts and refunds (docs/internals/state-machine.md, C11).
+//! The resolver, which drives open operations to an outcome (docs/internals/state-machine.md, C11).
 //!
-//! A case is the volatile work on one open attempt or refund. Its moments live in
-//! a heap; when a case wants to ask it queues at its channel, oldest doubt first,
-//! and asks when the channel is up, has room, and the budget allows. Routine work queues in the
-//! channel's backlog instead. Deadlines are in `deadline.rs`. This folder owns the cases, which
-//! end with their leader.
+//! A *case* is the leader's in-memory state for one open attempt or follow-up (such as a refund).
+//! Its *plan* is the channel's schedule of queries. A due case queues at its channel, oldest first,
+//! and sends its request when the channel is up and has capacity and budget. Routine work queues in
+//! the channel's backlog instead. Deadlines are in `deadline.rs`.
 
 mod abandoned;
-mod ask;
 mod backlog;
 mod bulk;
-mod codes;
 mod deadline;
-mod held_up;
+mod delayed_refunds;
+mod dispatch;
 mod inherited;
 mod isolation;
 mod last_query;
@@ -21,8 +19,9 @@ mod manual;
 mod missing;
 mod parking;
 mod polls;
-mod quiet;
+mod quiet_period;
 mod repeats;
+mod result_codes;
 mod silence;
 mod spacing;
 mod throttled;
@@ -34,7 +33,7 @@ pub use inherited::FirstSend;
 pub(crate) use manual::Recovery;
 
 use super::decline_reason;
-use super::refund::REFUSAL_HOLDS_US;
+use super::refund::REJECTION_WAIT_US;
 use crate::collections::{Heap, NIL, Slab};
 use crate::config::ChannelConfig;
 use crate::input::{Evidence, Now, Operation, OperationId, Phase};
@@ -46,127 +45,126 @@ use maintenance::Copies;
 use protocol::channel::ChannelStatus;
 use protocol::code::{OrderState, Reason, RefundState};
 use protocol::id::ShortText;
-use quiet::Quiet;
+use quiet_period::QuietPeriod;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The attempt or refund of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
-    /// The newest attempt of a payment.
+    /// The newest attempt of the payment with this sequence.
     Attempt(u64),
-    /// A refund, by its place.
+    /// The follow-up in this slot of the refund table.
     Refund(u32),
 }
 
 pub(crate) struct Case {
     pub(crate) subject: Subject,
     pub(crate) channel: u16,
-    /// Since when in doubt.
+    /// The time since which the subject is in doubt.
     pub(crate) since_us: u64,
     /// The subject's age at `since_us`, if that counts towards its reversal and alarm. It is kept
     /// apart, because the subject may be older than this process's monotonic clock.
     prior_age_us: u64,
-    /// When it is looked at next.
+    /// When the case's timer fires next.
     pub(crate) due_us: u64,
-    /// When the plan asks next.
+    /// When the query plan sends its next request.
     pub(crate) plan_us: u64,
-    /// The operation without answer.
-    pub(crate) asked: Option<Operation>,
-    /// When the newest question was sent; 0: none.
-    pub(crate) asked_us: u64,
-    /// When the oldest question without answer was sent; 0: all have theirs.
-    pub(crate) unheard_us: u64,
-    /// The newest moment of a question that is known to be answered.
-    pub(crate) heard_us: u64,
-    /// The newest moment of a question that timed out.
+    /// The request that awaits its response.
+    pub(crate) pending: Option<Operation>,
+    /// When the newest request was sent, or 0 if none was.
+    pub(crate) sent_us: u64,
+    /// When the oldest request without a response was sent, or 0 if there is none.
+    pub(crate) unacked_us: u64,
+    /// The send time of the newest request that is known to have got a response.
+    pub(crate) acked_us: u64,
+    /// The send time of the newest request that timed out.
     pub(crate) silent_us: u64,
     /// Queries in a row that got no response, although other requests did.
     ignored: u8,
-    /// When a wallet last reported that the charge has no outcome yet; 0: never.
+    /// When a wallet last reported that the charge has no outcome yet, or 0 if it never did.
     unconfirmed_us: u64,
-    quiet: Quiet,
+    quiet: QuietPeriod,
     queries: last_query::Queries,
-    /// The latest time at which the charge or refund can have left, unless it is in flight.
-    left_us: u64,
-    /// The provider's code that the caller is shown; may be empty.
+    /// The latest time at which the charge or refund can have been sent, unless it is in flight.
+    departed_us: u64,
+    /// The provider's result code that the caller is shown. It may be empty.
     code: ShortText,
-    /// Names its newest timer.
+    /// The ID of the case's current timer.
     timer: u64,
-    /// Place in the plan.
+    /// The position in the query plan.
     step: u16,
-    /// The channel has said that it has the charge, or works on the refund.
+    /// Whether the provider has reported that it has the charge, or is processing the refund.
     pub(crate) known: bool,
-    /// The amount that the channel last reported as charged during the reversal; 0: none.
-    pub(crate) took: i64,
-    /// The provider had the charge before any leader sent a reversal.
+    /// The amount that the provider last reported as charged during the reversal, or 0.
+    pub(crate) charged: i64,
+    /// Whether the provider had the charge before any leader sent a reversal.
     has_arrived: bool,
-    /// Reversals refused.
-    refused: u8,
-    /// Reversals without answer: they may be carried out yet.
+    /// The number of reversals that the provider has rejected.
+    rejected: u8,
+    /// The number of reversals without a response, which may still be executed.
     reversals: u8,
-    /// Why the charge has failed, if the channel has asked for its reversal.
+    /// Why the charge has failed, if the provider requires its reversal.
     failure: Option<Reason>,
-    /// How often the channel has asked for that again after a reversal.
+    /// How often the provider has reported that failure again after a reversal.
     failed_again: u8,
-    /// Reversals since the provider last said that one needs no retry, if it says so.
+    /// Reversals since the provider last reported that no retry ("recall") is needed, if it does.
     recalls: u8,
-    /// This leader has sent a reversal or a close.
+    /// Whether this leader has sent a reversal or a close.
     pub(crate) has_reversed: bool,
-    /// When it sent the last of them; 0: never.
+    /// When this leader last sent a reversal or a close, or 0 if it never did.
     reversed_us: u64,
-    /// The last of them may have reached the channel, and no failure was heard since.
-    reversal_left: bool,
-    /// The next operation is the charge or refund itself, or a MANUAL attempt's reversal.
+    /// Whether the last reversal or close may have arrived, with no failure reported since.
+    reversal_sent: bool,
+    /// Whether the next request is the charge or refund itself, or a MANUAL attempt's reversal.
     resend: bool,
-    /// The refund or reversal may have been sent already.
+    /// Whether the refund or reversal may have been sent already.
     sent: bool,
-    /// It may have been sent more than once, or by another leader.
+    /// Whether the refund or reversal may have been sent more than once, or by another leader.
     repeated: bool,
-    /// Its latest request is a former leader's.
+    /// Whether a former leader sent the latest request.
     is_inherited: bool,
-    /// A card channel has said that the purchase is reversed.
+    /// Whether a card channel has reported the purchase as reversed.
     undone: bool,
     /// A card channel has found nothing to reverse, and has not responded to the charge since.
     is_unmatched: bool,
-    /// When a refund that may have been sent before was refused, and why.
-    refusal: Option<(u64, Reason)>,
-    /// How many times in a row the service has turned the refund away.
-    turned_away: u8,
+    /// When and why the provider rejected a refund that may have been sent before.
+    rejection: Option<(u64, Reason)>,
+    /// How many times in a row the provider has temporarily rejected the refund.
+    soft_rejects: u8,
     /// How many queries in a row did not find the refund.
     missed: u8,
     /// How often this leader has reopened the follow-up.
     reopened: u32,
-    /// The follow-up was reopened although it stayed missing.
+    /// Whether the follow-up was reopened for one resend, although queries never found it.
     is_on_trial: bool,
     /// The best sign of a recovery since the follow-up or reversal was last sent.
     recovery: Option<Recovery>,
     /// The provider responds, but the reversal has had no effect.
     is_stalled: bool,
     /// Until when a reversal that was sent in MANUAL can take effect. A later query clears it.
-    lands_by_us: Option<u64>,
-    /// How many such reversals were sent since a query last showed that the charge stands.
+    effect_by_us: Option<u64>,
+    /// The number of reversals sent in MANUAL since a query last showed the charge as paid.
     unverified: u32,
-    /// When the refund that was last turned away or went missing is repeated, or a MANUAL
-    /// attempt's reversal; 0: none was.
+    /// When to resend a rejected or missing refund, or a MANUAL attempt's reversal; 0 if unset.
     pub(crate) repeat_us: u64,
-    /// The next operation is a query although a reversal is under way.
-    ask_charge: bool,
-    /// The next question is an extra one: it takes no step of the plan.
+    /// Whether the next request is a query, although a reversal is in progress.
+    query_next: bool,
+    /// Whether the next query is an extra one, which does not advance the plan.
     extra: bool,
     pub(crate) alarmed: bool,
-    /// It waits in its channel's `ready` queue, or in a lane of its backlog.
+    /// Whether the case waits in its channel's `ready` queue, or in a lane of its backlog.
     queued: bool,
     bulk: bulk::Bulk,
     window: maintenance::Window,
-    /// The proposed G record parks or unparks the follow-up.
+    /// Whether a record that parks or unparks the follow-up is proposed.
     is_parking: bool,
     backoff: throttled::Backoff,
     first_copy: FirstCopy,
     /// Until when polls are skipped while callbacks work.
-    rests_until_us: u64,
-    /// Until when none is skipped, because a caller has asked for the order.
+    skip_until_us: u64,
+    /// Until when no poll is skipped, because a caller has queried the order.
     wanted_until_us: u64,
-    /// Its payer has an offer, and still has time. Nothing is in doubt.
+    /// Whether the payer has an offer and still has time to pay, so that nothing is in doubt.
     is_unpaid: bool,
 }
 
@@ -181,38 +179,37 @@ pub(crate) struct Resolver {
     /// The acquirers' responses to follow-ups whose outcome is only proposed, by case.
     pub(crate) uncommitted: BTreeMap<u32, Evidence>,
     /// The cases of authorisations that only wait for their expiry.
-    resting: BTreeSet<u32>,
+    idle: BTreeSet<u32>,
     /// When a follow-up last succeeded.
     succeeded_us: BTreeMap<missing::Endpoint, u64>,
-    /// By channel.
+    /// The outages during maintenance windows, by channel ID.
     outages: BTreeMap<u16, maintenance::Outage>,
-    callbacks: BTreeMap<crate::Target, polls::Callbacks>,
+    callbacks: BTreeMap<crate::Target, polls::CallbackScore>,
     /// When the provider last throttled a query about a charge in doubt.
     throttled_us: BTreeMap<crate::Target, u64>,
-    /// The cases that are merely unpaid.
+    /// The number of cases that only wait for their payer.
     pub(crate) unpaid: u64,
 }
 
-/// Refused reversals after which the success or failure that the channel still reports is taken as
-/// standing.
-const REFUSALS_MAX: u8 = 3;
-/// How often the pause between recalled reversals doubles.
+/// After this many rejected reversals, the success or failure that is still reported is final.
+const REJECTIONS_MAX: u8 = 3;
+/// How often the pause doubles between reversals that the provider wants retried.
 const RECALL_DOUBLINGS: u8 = 3;
-/// Timers of no use that a sweep is not worth.
+/// The number of stale timers that is not worth a sweep.
 const STALE_TIMERS: usize = 64;
-/// Where pauses grow they double up to this.
+/// The limit for pauses that double.
 const PAUSE_MAX_US: u64 = 3_600_000_000;
 
 impl Case {
     /// Whether its next request is neither in flight nor queued as urgent.
-    fn can_hurry(&self) -> bool {
-        self.asked.is_none() && (!self.queued || self.bulk.lane.is_some())
+    fn can_expedite(&self) -> bool {
+        self.pending.is_none() && (!self.queued || self.bulk.lane.is_some())
     }
 }
 
 impl Resolver {
     pub(crate) fn count(&self) -> u32 {
-        self.cases.used() - self.resting.len() as u32
+        self.cases.used() - self.idle.len() as u32
     }
 
     pub(crate) fn has_case_at(&self, channel: u16) -> bool {
@@ -223,7 +220,7 @@ impl Resolver {
         self.due.first().map(|(due, _)| due)
     }
 
-    /// Since when a case is open, monotonic microseconds.
+    /// Returns the monotonic time since which a case is open.
     pub(crate) fn since_us(&self, case: u32) -> Option<u64> {
         self.cases.get(case).map(|open| open.since_us)
     }
@@ -237,7 +234,7 @@ impl Resolver {
         self.sweep();
     }
 
-    /// Drops timers that were replaced or whose case is closed, once they are the most. Such a
+    /// Drops timers that were replaced or whose case is closed, once they are the majority. Such a
     /// timer may be set for `time_expire`, a week ahead.
     fn sweep(&mut self) {
         if self.due.len() > 2 * self.cases.used() as usize + STALE_TIMERS {
@@ -252,19 +249,19 @@ impl Resolver {
 impl Engine {
     /// Opens a case, or finds the open one.
     fn open_case(&mut self, subject: Subject, due_us: u64, now: Now) -> u32 {
-        let (known, channel) = match subject {
+        let (existing, channel) = match subject {
             Subject::Attempt(sequence) => {
                 let order = &self.state.orders[sequence];
                 (order.live.case, order.attempt.channel)
             }
-            Subject::Refund(place) => {
-                let Some(refund) = self.state.orders.refunds.get(place) else { return NIL };
+            Subject::Refund(slot) => {
+                let Some(refund) = self.state.orders.refunds.get(slot) else { return NIL };
                 let attempt = self.state.orders.attempt(refund.sequence, refund.attempt);
                 (refund.live.case, attempt.map_or(0, |attempt| attempt.channel))
             }
         };
-        if known != NIL {
-            return known;
+        if existing != NIL {
+            return existing;
         }
         *self.leader.resolver.per_channel.entry(channel).or_default() += 1;
         let prior_age_us = self.logged_age_us(subject, now).unwrap_or(0);
@@ -275,47 +272,47 @@ impl Engine {
             prior_age_us,
             due_us,
             plan_us: due_us,
-            asked: None,
-            asked_us: 0,
-            unheard_us: 0,
-            heard_us: 0,
+            pending: None,
+            sent_us: 0,
+            unacked_us: 0,
+            acked_us: 0,
             silent_us: 0,
             ignored: 0,
             unconfirmed_us: 0,
-            quiet: Quiet::since(now),
+            quiet: QuietPeriod::since(now),
             queries: last_query::Queries::default(),
-            left_us: now.mono_us,
+            departed_us: now.mono_us,
             code: ShortText::EMPTY,
             timer: 0,
             step: 0,
             known: false,
-            took: 0,
+            charged: 0,
             has_arrived: false,
-            refused: 0,
+            rejected: 0,
             reversals: 0,
             failure: None,
             failed_again: 0,
             recalls: 0,
             has_reversed: false,
             reversed_us: 0,
-            reversal_left: false,
+            reversal_sent: false,
             resend: false,
             sent: true,
             repeated: true,
             is_inherited: false,
             undone: false,
             is_unmatched: false,
-            refusal: None,
-            turned_away: 0,
+            rejection: None,
+            soft_rejects: 0,
             missed: 0,
             reopened: 0,
             is_on_trial: false,
             recovery: Some(Recovery::Connected),
             is_stalled: false,
-            lands_by_us: None,
+            effect_by_us: None,
             unverified: 0,
             repeat_us: 0,
-            ask_charge: false,
+            query_next: false,
             extra: false,
             alarmed: false,
             queued: false,
@@ -324,7 +321,7 @@ impl Engine {
             is_parking: false,
             backoff: throttled::Backoff::default(),
             first_copy: FirstCopy::MaybeSent,
-            rests_until_us: 0,
+            skip_until_us: 0,
             wanted_until_us: 0,
             is_unpaid: false,
         });
@@ -336,8 +333,8 @@ impl Engine {
     fn link_case(&mut self, subject: Subject, case: u32) {
         match subject {
             Subject::Attempt(sequence) => self.state.live_mut(sequence).case = case,
-            Subject::Refund(place) => {
-                if let Some(live) = self.state.follow_up_live_mut(place) {
+            Subject::Refund(slot) => {
+                if let Some(live) = self.state.follow_up_live_mut(slot) {
                     live.case = case;
                 }
             }
@@ -347,7 +344,7 @@ impl Engine {
     /// Closes a case; its queue entries go stale.
     pub(super) fn close_case(&mut self, case: u32) {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
-        if open.asked.is_some() {
+        if open.pending.is_some() {
             self.release_request(case, open.channel);
         }
         self.leave_backlog(case);
@@ -355,31 +352,31 @@ impl Engine {
         self.leader.resolver.per_channel.entry(closed.channel).and_modify(|count| *count -= 1);
         self.leader.resolver.unpaid -= u64::from(closed.is_unpaid);
         self.link_case(closed.subject, NIL);
-        self.leader.resolver.resting.remove(&case);
+        self.leader.resolver.idle.remove(&case);
         self.leader.resolver.advice.remove(&case);
         self.leader.resolver.uncommitted.remove(&case);
         self.leader.resolver.sweep();
     }
 
-    /// Ends the case's operation; `answered`: the channel said something about it.
-    pub(super) fn case_answered(&mut self, case: u32, id: OperationId, answered: bool) {
+    /// Ends the case's pending request, with or without a response from the provider.
+    pub(super) fn end_case_request(&mut self, case: u32, id: OperationId, responded: bool) {
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         let operation = id.operation;
-        if answered {
-            open.quiet.answered(id.phase);
+        if responded {
+            open.quiet.on_response(id.phase);
         }
         if operation == Operation::Reverse {
-            open.reversals = open.reversals.saturating_sub(u8::from(answered));
+            open.reversals = open.reversals.saturating_sub(u8::from(responded));
         } else if open.awaits_last_query(operation) {
-            open.unheard_us = open.asked_us;
+            open.unacked_us = open.sent_us;
             return;
-        } else if answered && !open.queries.is_excused {
-            // It may be the answer to the oldest question that is still without one.
-            open.heard_us = open.heard_us.max(std::mem::take(&mut open.unheard_us));
+        } else if responded && !open.queries.must_repeat {
+            // The response may belong to the oldest outstanding request.
+            open.acked_us = open.acked_us.max(std::mem::take(&mut open.unacked_us));
         }
-        if open.asked == Some(operation) {
-            if !answered && !open.backoff.excuses_silence() && !open.queries.is_excused {
-                open.silent_us = open.asked_us;
+        if open.pending == Some(operation) {
+            if !responded && !open.backoff.is_only_throttled() && !open.queries.must_repeat {
+                open.silent_us = open.sent_us;
             }
             open.end_request();
             let channel = open.channel;
@@ -387,9 +384,9 @@ impl Engine {
         }
     }
 
-    /// Whether an answer to a request of this phase was given when the charge could no longer
-    /// arrive, and whether the reversal was refused for good. A reversal without answer may be
-    /// carried out yet, and makes a success that was said before it worthless.
+    /// Returns whether a response in this phase dates from after the charge could last arrive, and
+    /// whether the reversal is rejected for good. An outstanding reversal may still be executed, so
+    /// a success that was reported before it proves nothing.
     pub(super) fn case_facts(
         &self,
         case: u32,
@@ -398,45 +395,44 @@ impl Engine {
         now: Now,
     ) -> (bool, bool) {
         let Some(open) = self.leader.resolver.cases.get(case) else { return (false, false) };
-        let over = open.quiet.is_proof(phase, channel.max_msg_life_us, now);
-        (over, open.refused >= REFUSALS_MAX && open.asked != Some(Operation::Reverse))
+        let is_conclusive = open.quiet.is_conclusive(phase, channel.max_msg_life_us, now);
+        (is_conclusive, open.rejected >= REJECTIONS_MAX && open.pending != Some(Operation::Reverse))
     }
 
-    /// Whether an answer to a reversal may have been given before a later one was
-    /// sent.
+    /// Whether a reversal is outstanding, so that a response may belong to an earlier one.
     pub(super) fn reversal_is_open(&self, case: u32) -> bool {
         self.leader.resolver.cases.get(case).is_some_and(|open| open.reversals > 0)
     }
 
-    /// The channel has said that it has the charge, or works on the refund.
-    pub(super) fn case_known(&mut self, case: u32) {
+    /// Notes that the provider has the charge, or is processing the refund.
+    pub(super) fn mark_case_known(&mut self, case: u32) {
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.known = true;
         }
     }
 
-    /// The channel has said that the charge stands, or (0) that it does not.
-    pub(super) fn case_took(&mut self, case: u32, amount: i64) {
+    /// Notes the amount that the provider reports as charged, or 0 if the charge is undone.
+    pub(super) fn set_case_charged(&mut self, case: u32, amount: i64) {
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
-            open.took = amount;
+            open.charged = amount;
         }
     }
 
-    /// The channel has said that the charge has failed, and asks for its reversal.
-    pub(super) fn case_failed(&mut self, case: u32, reason: Reason) {
+    /// Notes that the charge has failed, and that the provider requires its reversal.
+    pub(super) fn set_case_failure(&mut self, case: u32, reason: Reason) {
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.failure = Some(reason);
-            let is_after_reversal = std::mem::take(&mut open.reversal_left);
+            let is_after_reversal = std::mem::take(&mut open.reversal_sent);
             open.failed_again = open.failed_again.saturating_add(is_after_reversal.into());
         }
     }
 
-    /// The last reversal or close has not left this site, so it does not count.
-    pub(super) fn reversal_was_not_sent(&mut self, case: u32) {
+    /// Discounts the last reversal or close, which never left this site.
+    pub(super) fn on_reversal_unsent(&mut self, case: u32) {
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
-            open.reversal_left = false;
+            open.reversal_sent = false;
             // In MANUAL, each sign of a recovery allows only one retry.
-            if open.lands_by_us.is_some() {
+            if open.effect_by_us.is_some() {
                 open.recovery.get_or_insert(Recovery::Connected);
             }
         }
@@ -448,26 +444,31 @@ impl Engine {
         if self.wants_close(order)
             && let Some(open) = self.leader.resolver.cases.get_mut(order.live.case)
         {
-            open.reversal_left = false;
+            open.reversal_sent = false;
         }
     }
 
-    /// The reason that [`Self::case_failed`] has noted.
     pub(super) fn case_failure(&self, case: u32) -> Option<Reason> {
         self.leader.resolver.cases.get(case)?.failure
     }
 
-    /// Whether a failed charge has stayed as it is after so many reversals that its decline counts.
-    pub(super) fn reversals_were_in_vain(&self, case: u32) -> bool {
-        self.leader.resolver.cases.get(case).is_some_and(|open| open.failed_again >= REFUSALS_MAX)
+    /// Whether a failed charge is unchanged after enough reversals for its decline to be final.
+    pub(super) fn reversals_exhausted(&self, case: u32) -> bool {
+        self.leader.resolver.cases.get(case).is_some_and(|open| open.failed_again >= REJECTIONS_MAX)
     }
 
     pub(super) fn case_is_known(&self, case: u32) -> bool {
         self.leader.resolver.cases.get(case).is_some_and(|open| open.known)
     }
 
-    /// The attempt is in doubt from now on; first question after `first_us`.
-    pub(super) fn doubt(&mut self, sequence: u64, first_us: u64, now: Now, out: &mut Outputs) {
+    /// Marks the attempt as in doubt, and schedules its first query for `first_us`.
+    pub(super) fn mark_in_doubt(
+        &mut self,
+        sequence: u64,
+        first_us: u64,
+        now: Now,
+        out: &mut Outputs,
+    ) {
         let attempt = &self.state.orders[sequence].attempt;
         let (state, ordinal) = (attempt.state, attempt.ordinal);
         self.open_case(Subject::Attempt(sequence), first_us, now);
@@ -476,20 +477,20 @@ impl Engine {
         }
     }
 
-    /// The answer settled nothing: applies the deadlines, then plans the next question.
-    pub(super) fn go_on(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+    /// Applies the deadlines after an inconclusive response, then schedules the next request.
+    pub(super) fn continue_case(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let case = self.state.orders[sequence].live.case;
-        self.judge(case, now, out);
+        self.run_deadlines(case, now, out);
         self.next_step(case, now);
     }
 
-    /// Plans the next question. An extra question leaves the plan alone.
+    /// Schedules the next request. An extra query does not advance the plan.
     pub(super) fn next_step(&mut self, case: u32, now: Now) {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
-        if open.asked.is_some() || open.queued {
+        if open.pending.is_some() || open.queued {
             return;
         }
-        let owed = self.owes_question(case, now);
+        let owed = self.needs_request(case, now);
         let delay =
             if owed { 0 } else { self.pause(open, now).max(self.parked_pause_us(open, now)) };
         self.end_wait(case, now);
@@ -505,7 +506,7 @@ impl Engine {
         self.schedule_next(case, now);
     }
 
-    /// How long the plan waits before its next question.
+    /// Returns how long the plan waits before its next request, in microseconds.
     fn pause(&self, open: &Case, now: Now) -> u64 {
         let channel = self.channel(open.channel);
         let (payer, grows) = match open.subject {
@@ -514,26 +515,26 @@ impl Engine {
                 let is_manual = order.attempt.state == AttemptState::Manual;
                 (self.payer_may_act(order, now), is_manual || self.outcome_awaits_list(sequence))
             }
-            // A channel may work on a refund for days. A service's own plan allows for that.
-            Subject::Refund(place) => {
-                let refund = self.state.orders.refunds.get(place);
+            // A refund may take days. A provider's own refund plan allows for that.
+            Subject::Refund(slot) => {
+                let refund = self.state.orders.refunds.get(slot);
                 let manual = refund.is_some_and(|refund| refund.state == RefundState::Manual);
                 let has_own_plan = !self.contract(open.channel).refund_plan_us.is_empty();
                 (false, manual || open.known && !has_own_plan)
             }
         };
         let refund = matches!(open.subject, Subject::Refund(_));
-        let refused_until = open.refusal.map(|(since_us, _)| since_us + REFUSAL_HOLDS_US);
-        let held_until = open.resend.then_some(open.repeat_us).or(refused_until);
+        let rejected_until = open.rejection.map(|(since_us, _)| since_us + REJECTION_WAIT_US);
+        let held_until = open.resend.then_some(open.repeat_us).or(rejected_until);
         if let Some(until_us) = held_until.filter(|until_us| *until_us > now.mono_us) {
             return until_us - now.mono_us;
         }
-        if let Some(by_us) = open.lands_by_us {
+        if let Some(by_us) = open.effect_by_us {
             return by_us.saturating_sub(now.mono_us).max(1000);
         }
         let plan = match channel {
             // An accepted reversal proves nothing; only the state of the charge does.
-            Some(it) if open.ask_charge && it.takes_turns() && !open.repeats_query() => {
+            Some(it) if open.query_next && it.queries_reversals() && !open.repeats_query() => {
                 return 1000;
             }
             Some(channel) if refund && !channel.refund_plan_us.is_empty() => {
@@ -554,7 +555,7 @@ impl Engine {
         doubled.min(PAUSE_MAX_US.max(delay))
     }
 
-    /// The channel never had the charge: charge again under the same number.
+    /// Resends a charge that the provider never received, under the same charge ID.
     pub(super) fn resend(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let case = self.state.orders[sequence].live.case;
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
@@ -563,30 +564,30 @@ impl Engine {
         self.start_now(case, now, out);
     }
 
-    /// The reversal was refused: the next operation queries the charge.
-    pub(super) fn ask_charge(&mut self, sequence: u64, now: Now) {
+    /// Counts a rejected reversal, and makes the next request a query about the charge.
+    pub(super) fn on_reversal_rejected(&mut self, sequence: u64, now: Now) {
         let case = self.state.orders[sequence].live.case;
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
-            open.refused = open.refused.saturating_add(1);
-            open.ask_charge = true;
+            open.rejected = open.rejected.saturating_add(1);
+            open.query_next = true;
         }
         self.next_step(case, now);
     }
 
-    /// A case that fell due while its cancel was only proposed had nothing to ask,
-    /// and would not be looked at before the next moment of its deadlines.
-    pub(super) fn look_again(&mut self, sequence: u64, now: Now) {
+    /// Makes a case due now. If it fell due while its cancellation was only proposed, it had
+    /// nothing to send, and would otherwise sleep until its next deadline.
+    pub(super) fn wake_case(&mut self, sequence: u64, now: Now) {
         let case = self.state.orders[sequence].live.case;
-        if self.leader.resolver.cases.get(case).is_some_and(Case::can_hurry) {
+        if self.leader.resolver.cases.get(case).is_some_and(Case::can_expedite) {
             self.leader.resolver.schedule(case, now.mono_us);
         }
     }
 
-    /// Asks one extra question at once, within the budget.
-    pub(super) fn ask_soon(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
+    /// Sends one extra query at once, within the budget.
+    pub(super) fn query_soon(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let case = self.state.orders[sequence].live.case;
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
-        if open.can_hurry() {
+        if open.can_expedite() {
             open.extra = true;
             let channel = open.channel;
             self.queue(case, now);
@@ -594,109 +595,107 @@ impl Engine {
         }
     }
 
-    /// The newest attempt waits for the payer, is being reversed or is in front of
-    /// an operator: a case with a fresh clock.
+    /// Opens or restarts the case of an attempt that has become AWAITING, REVERSING or MANUAL.
     pub(super) fn restart_case(&mut self, sequence: u64, due_us: u64, now: Now) -> u32 {
         let case = self.open_case(Subject::Attempt(sequence), due_us, now);
-        self.update_resting(case, now);
+        self.update_idle(case, now);
         self.count_unpaid(case, now);
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             (open.since_us, open.step, open.plan_us) = (now.mono_us, 0, due_us);
-            (open.alarmed, open.resend, open.ask_charge) = (false, false, false);
+            (open.alarmed, open.resend, open.query_next) = (false, false, false);
             open.prior_age_us = 0;
         }
         self.schedule_next(case, now);
         case
     }
 
-    /// Notes whether the case is of an authorisation that awaits its capture, and returns that.
-    fn update_resting(&mut self, case: u32, now: Now) -> bool {
+    /// Records and returns whether the case is an authorisation that only awaits its capture.
+    fn update_idle(&mut self, case: u32, now: Now) -> bool {
         let subject = self.leader.resolver.cases.get(case).map(|open| open.subject);
-        let rests =
+        let is_idle =
             matches!(subject, Some(Subject::Attempt(it)) if self.awaits_capture(it, now.wall_us));
-        let resting = &mut self.leader.resolver.resting;
-        if rests {
-            resting.insert(case);
+        let idle = &mut self.leader.resolver.idle;
+        if is_idle {
+            idle.insert(case);
         } else {
-            resting.remove(&case);
+            idle.remove(&case);
         }
-        rests
+        is_idle
     }
 
-    /// The newest attempt waits for its payer, by a plan of its own.
+    /// Starts the polling plan for an attempt that waits for its payer.
     pub(super) fn await_payer(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let case = self.restart_case(sequence, now.mono_us, now);
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let pause_us = self.pause(open, now);
         // Most payers are done by then, and their callbacks make the first poll unnecessary.
-        let rest_us = (pause_us + pause_us / 2).min(self.contract(open.channel).slow_poll_us);
+        let skip_us = (pause_us + pause_us / 2).min(self.contract(open.channel).slow_poll_us);
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             (open.step, open.plan_us) = (1, now.mono_us.saturating_add(pause_us));
-            open.rests_until_us = now.mono_us + rest_us;
+            open.skip_until_us = now.mono_us + skip_us;
         }
-        self.judge(case, now, out);
+        self.run_deadlines(case, now, out);
         self.schedule_next(case, now);
     }
 
-    /// Works a case at once, or queues it when its channel is down or full.
-    /// First sends do not count in the resolver's budget.
+    /// Sends a case's request at once, or queues it when its channel is down or full. First sends
+    /// do not count in the resolver's budget.
     pub(crate) fn start_now(&mut self, case: u32, now: Now, out: &mut Outputs) {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         match self.starts_as_bulk(case, open.channel, now) {
-            Some(is_bulk) => self.ask(case, is_bulk, now, out),
+            Some(is_bulk) => self.send_next(case, is_bulk, now, out),
             None => self.queue(case, now),
         }
     }
 
-    /// A refund's case; `resend` when its first send is still to be made.
+    /// Opens a refund's case. `resend` is set if the refund has yet to be sent.
     pub(crate) fn open_refund_case(
         &mut self,
-        place: u32,
+        slot: u32,
         resend: bool,
         due_us: u64,
         now: Now,
     ) -> u32 {
-        let case = self.open_case(Subject::Refund(place), due_us, now);
+        let case = self.open_case(Subject::Refund(slot), due_us, now);
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             open.resend = resend;
         }
         case
     }
 
-    /// The refund or reversal that this case is about was not sent yet.
-    pub(crate) fn was_never_sent(&mut self, case: u32) {
+    /// Notes that the case's refund or reversal has not been sent yet.
+    pub(crate) fn mark_never_sent(&mut self, case: u32) {
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             (open.sent, open.window.copies) = (false, Copies::Unprocessed);
         }
     }
 
-    /// Notes that a payment service refused a refund that may have been sent before. That says
-    /// nothing about the earlier request.
-    pub(super) fn hear_refusal(&mut self, case: u32, evidence: &Evidence, now: Now) {
+    /// Notes that a provider rejected a refund that may have been sent before. That proves nothing
+    /// about the earlier request.
+    pub(super) fn note_refund_rejection(&mut self, case: u32, evidence: &Evidence, now: Now) {
         let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
-        if !self.contract(channel).rules.refused_repeat_counts {
+        if !self.contract(channel).rules.rejected_repeat_counts {
             return;
         }
-        if let Evidence::Answered {
+        if let Evidence::Response {
             status: ChannelStatus::Unavailable, detail, channel_ref, ..
         } = evidence
             && *detail != 0
             && let Some(open) = self.leader.resolver.cases.get_mut(case)
         {
-            open.refusal.get_or_insert((now.mono_us, decline_reason(*detail)));
+            open.rejection.get_or_insert((now.mono_us, decline_reason(*detail)));
             open.code = *channel_ref;
             open.resend = false;
             self.leader.resolver.advice.remove(&case);
         }
     }
 
-    /// The refusal that [`Self::hear_refusal`] has noted.
-    pub(super) fn heard_refusal(&self, case: u32) -> Option<(u64, Reason)> {
-        self.leader.resolver.cases.get(case).and_then(|open| open.refusal)
+    pub(super) fn case_rejection(&self, case: u32) -> Option<(u64, Reason)> {
+        self.leader.resolver.cases.get(case).and_then(|open| open.rejection)
     }
 
-    /// The case waits for an operator: questions continue, with growing pauses.
-    pub(super) fn ask_on_slowly(&mut self, case: u32, now: Now) {
+    /// Keeps querying a MANUAL case, with growing pauses.
+    pub(super) fn query_slowly(&mut self, case: u32, now: Now) {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let steps = self.channel(open.channel).map_or(1, |channel| channel.query_plan_us.len());
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
@@ -706,9 +705,9 @@ impl Engine {
         self.next_step(case, now);
     }
 
-    /// A refund is open again after it was in front of an operator.
-    pub(super) fn restart_refund(&mut self, place: u32, now: Now, out: &mut Outputs) {
-        let case = self.open_refund_case(place, false, now.mono_us, now);
+    /// Restarts the case of a refund that has left MANUAL.
+    pub(super) fn restart_refund(&mut self, slot: u32, now: Now, out: &mut Outputs) {
+        let case = self.open_refund_case(slot, false, now.mono_us, now);
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
             (open.since_us, open.step, open.alarmed) = (now.mono_us, 0, false);
             open.reopened = open.reopened.saturating_add(1);
@@ -716,8 +715,8 @@ impl Engine {
         self.start_now(case, now, out);
     }
 
-    /// After a change of leadership every open thing is in doubt (docs/internals/state-machine.md,
-    /// C7), unless its response will be forwarded: ask first, never send blindly.
+    /// Resumes a payment at a new leader (docs/internals/state-machine.md, C7). Each open operation
+    /// is in doubt unless its response will be forwarded, so it is queried before any resend.
     pub(super) fn take_over(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let order = &self.state.orders[sequence];
         if !order.state.is_final() {
@@ -749,12 +748,12 @@ impl Engine {
         let open: Vec<u32> = self
             .refunds_of(sequence)
             .filter(|(_, refund)| refund.is_open() && !refund.proposed)
-            .map(|(place, _)| place)
+            .map(|(slot, _)| slot)
             .collect();
-        for place in open {
-            let case = self.open_refund_case(place, false, now.mono_us, now);
+        for slot in open {
+            let case = self.open_refund_case(slot, false, now.mono_us, now);
             self.inherit_parked(case);
-            self.inherit_follow_up(place, now);
+            self.inherit_follow_up(slot, now);
         }
     }
 
@@ -765,9 +764,9 @@ impl Engine {
         }
         match self.inherit_charge(sequence) {
             true => {}
-            false if lacks_offer => self.hear_nothing(sequence, now, out),
+            false if lacks_offer => self.apply_no_response(sequence, now, out),
             false => {
-                self.doubt(sequence, now.mono_us, now, out);
+                self.mark_in_doubt(sequence, now.mono_us, now, out);
                 let case = self.state.orders[sequence].live.case;
                 if let Some(open) = self.leader.resolver.cases.get_mut(case) {
                     open.first_copy = FirstCopy::WithPredecessor;

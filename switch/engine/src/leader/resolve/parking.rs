@@ -1,10 +1,9 @@
 //! The log's proof that a provider has not processed a follow-up (docs/internals/state-machine.md,
 //! C11 and C21).
 //!
-//! An open follow-up of class `NotSent` is *parked*: no copy leaves until a G record has unparked it.
-//! A card refund is parked during a maintenance window. A share is parked from its F record on, so
-//! that every leader can trust the rejection of its first copy. Tested in
-//! `tests/rules/follow_ups/captures/maintenance.rs` and `tests/rules/follow_ups/shares/parked.rs`.
+//! An open follow-up of class `NotSent` is *parked*: it is not sent until a refund state record (G)
+//! has unparked it. A card refund is parked during a maintenance window. A share is parked from its
+//! first record (F) on, so that every leader can trust the rejection of its first request.
 
 use super::bulk::Turn;
 use super::{Copies, Subject};
@@ -20,12 +19,12 @@ impl FollowUp {
 }
 
 impl Engine {
-    /// Parks a share or finish again if it must wait after all, and no copy can be executed.
+    /// Parks a share or finish again if it must wait after all, and no request can still execute.
     pub(crate) fn park_unsent_share(&mut self, case: u32, now: Now, out: &mut Outputs) {
-        let waits = self.follow_up_in(case).is_some_and(|(open, it)| {
+        let waits = self.case_follow_up(case).is_some_and(|(open, it)| {
             it.kind.is_sharing()
                 && it.state == RefundState::Processing
-                && !(open.sent || open.asked.is_some() || it.is_parked() || it.live.ending)
+                && !(open.sent || open.pending.is_some() || it.is_parked() || it.live.ending)
         });
         if waits && self.state.level.parks_shares() {
             self.propose_parking(case, Class::NotSent, now, out);
@@ -34,10 +33,10 @@ impl Engine {
 
     /// Starts to send a parked follow-up. Returns whether the case has one.
     pub(super) fn unpark(&mut self, case: u32, turn: Turn, now: Now, out: &mut Outputs) -> bool {
-        let Some((open, _)) = self.follow_up_in(case).filter(|(_, it)| it.is_parked()) else {
+        let Some((open, _)) = self.case_follow_up(case).filter(|(_, it)| it.is_parked()) else {
             return false;
         };
-        // A copy without a response would start the clock.
+        // A request without a response would start the deadline clock.
         if open.window.stops_clock
             && self.site.channels[usize::from(open.channel) - 1].health.is_silent
         {
@@ -52,17 +51,17 @@ impl Engine {
 
     pub(super) fn propose_parking(&mut self, case: u32, class: Class, now: Now, out: &mut Outputs) {
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
-        let Subject::Refund(place) = open.subject else { return };
+        let Subject::Refund(slot) = open.subject else { return };
         open.is_parking = true;
         let statement = Statement::plain(class, Reason::None);
-        self.conclude_refund(place, RefundState::Processing, &statement, now, out);
+        self.conclude_refund(slot, RefundState::Processing, &statement, now, out);
     }
 
-    /// Continues after a G record, if it has parked or unparked the follow-up. Returns whether so.
-    pub(crate) fn follow_parking(&mut self, case: u32, now: Now, out: &mut Outputs) -> bool {
+    /// Continues the case if a committed record has parked or unparked it. Returns whether one has.
+    pub(crate) fn on_parking_commit(&mut self, case: u32, now: Now, out: &mut Outputs) -> bool {
         let open = self.leader.resolver.cases.get_mut(case);
         let was_parking = open.is_some_and(|it| std::mem::take(&mut it.is_parking));
-        match self.follow_up_in(case).filter(|_| was_parking) {
+        match self.case_follow_up(case).filter(|_| was_parking) {
             Some((open, it)) if !it.is_parked() => self.send_unparked(case, open.channel, now, out),
             Some((_, it)) if it.kind.is_sharing() => self.schedule_next(case, now),
             Some(_) => self.next_step(case, now),
@@ -73,20 +72,20 @@ impl Engine {
 
     fn send_unparked(&mut self, case: u32, channel: u16, now: Now, out: &mut Outputs) {
         let is_bulk = self.release_slot(case);
-        match self.has_room(channel) {
-            true => self.ask(case, is_bulk, now, out),
+        match self.has_capacity(channel) {
+            true => self.send_next(case, is_bulk, now, out),
             false => self.queue(case, now),
         }
         self.park_unsent_share(case, now, out);
     }
 
-    /// Tells a new leader's case what a parked follow-up's record proves.
+    /// Initialises a new leader's case from the record of a parked follow-up.
     pub(super) fn inherit_parked(&mut self, case: u32) {
-        let Some((_, it)) = self.follow_up_in(case).filter(|(_, it)| it.is_parked()) else {
+        let Some((_, it)) = self.case_follow_up(case).filter(|(_, it)| it.is_parked()) else {
             return;
         };
         let (code, is_sharing) = (it.channel_ref, it.kind.is_sharing());
-        // A lost log may have unparked it.
+        // The records that a restore lost may have unparked it.
         if !self.state.was_open_at_restore(it)
             && let Some(open) = self.leader.resolver.cases.get_mut(case)
         {

@@ -1,7 +1,7 @@
 //! When unpaid offers are polled (docs/internals/state-machine.md, C27).
 //!
-//! A case keeps the timer of its plan, and skips polls while callbacks work. So the plan applies
-//! again as soon as they fail, or a caller asks. Tested in `tests/rules/resolve/polls.rs`.
+//! An offer keeps its polling schedule ("plan"), but skips polls while the account's callbacks
+//! work. So the plan applies again as soon as callbacks fail, or a caller queries the order.
 
 use super::{Case, Subject};
 use crate::collections::NIL;
@@ -10,27 +10,27 @@ use crate::order::{AttemptState, Order};
 use crate::{Engine, Target, signer};
 use protocol::channel::ChannelStatus;
 
-/// How long a callback proves anything.
+/// How long one callback counts as proof that the account's callbacks work.
 const PROOF_US: u64 = 1_800_000_000;
-/// How long a request shows that somebody waits for the order. Some shops ask once a minute.
+/// How long a query shows that somebody waits for the order. Some shops query once a minute.
 const WANTED_US: u64 = 120_000_000;
 const SCORE_MAX: i8 = 6;
-/// What a missing callback costs after one of the first polls, which may merely have overtaken it.
-const EARLY_MISS: i8 = 3;
-/// Polls of this many orders are no burst.
-const FEW: u32 = 8;
+/// The penalty if an early poll finds the payment first. It may merely have overtaken the callback.
+const EARLY_MISS_PENALTY: i8 = 3;
+/// The most orders that may be polled at once without being spread out.
+const BURST_MAX: u32 = 8;
 
-/// The record of one account's callbacks.
+/// How reliable one account's callbacks have been.
 #[derive(Default)]
-pub(super) struct Callbacks {
-    /// Positive while they work.
+pub(super) struct CallbackScore {
+    /// Positive while callbacks work.
     score: i8,
     last_us: u64,
 }
 
-/// The time from `now_us` to an order's next moment in a series with this period. Every leader
-/// finds the same moments, so that repeated handovers cannot postpone them.
-fn until_turn(order: &Order, period_us: u64, now_us: u64) -> u64 {
+/// Returns the time from `now_us` to an order's next poll at this period. Every leader computes the
+/// same times, so that repeated handovers cannot postpone them.
+fn until_next_poll(order: &Order, period_us: u64, now_us: u64) -> u64 {
     let [a, b, c, d, e, f, ..] = order.digest;
     let (phase, period_us) = (u64::from_le_bytes([a, b, c, d, e, f, 0, 0]), period_us.max(1));
     (phase % period_us + period_us - now_us % period_us) % period_us
@@ -44,7 +44,7 @@ impl Engine {
 
     #[inline]
     fn is_unpaid_offer(&self, order: &Order) -> bool {
-        order.attempt.state == AttemptState::Awaiting && self.brings_offers(order.attempt.channel)
+        order.attempt.state == AttemptState::Awaiting && self.has_offers(order.attempt.channel)
     }
 
     /// Brings the count of unpaid orders up to date for a case.
@@ -72,7 +72,7 @@ impl Engine {
         now: Now,
     ) {
         let order = &self.state.orders[sequence];
-        let is_paid = matches!(evidence, Evidence::Answered { status: ChannelStatus::Success, .. });
+        let is_paid = matches!(evidence, Evidence::Response { status: ChannelStatus::Success, .. });
         if !self.is_unpaid_offer(order) || !is_paid || order.live.ending {
             return;
         }
@@ -86,7 +86,7 @@ impl Engine {
             Operation::Charge => 1,
             // A caller refreshes just when the payer has paid.
             _ if open.extra => return,
-            _ if is_early => -EARLY_MISS,
+            _ if is_early => -EARLY_MISS_PENALTY,
             _ => -2 * SCORE_MAX,
         };
         let record = self.leader.resolver.callbacks.entry(account).or_default();
@@ -96,7 +96,7 @@ impl Engine {
         }
     }
 
-    /// Keeps an order on its plan for a while, because a caller would notice a lost callback.
+    /// Stops skipping an order's polls for a while, because a lost callback would delay its caller.
     pub(crate) fn keep_polling(&mut self, sequence: u64, now: Now) {
         if let Some(open) =
             self.leader.resolver.cases.get_mut(self.state.orders[sequence].live.case)
@@ -105,60 +105,61 @@ impl Engine {
         }
     }
 
-    /// Whether the next request about an offer is no poll, but its close or the query after that.
+    /// Whether the next request about an offer is its close or the query after that, not a poll.
     pub(super) fn is_closing(&self, order: &Order, open: &Case) -> bool {
-        self.wants_close(order) && (!open.reversal_left || open.ask_charge)
+        self.wants_close(order) && (!open.reversal_sent || open.query_next)
     }
 
     /// Postpones a poll that callbacks make unnecessary. Returns whether it did.
     pub(super) fn skip_poll(&mut self, case: u32, now: Now) -> bool {
         let Some(open) = self.leader.resolver.cases.get(case) else { return false };
-        let rests = now.mono_us < open.rests_until_us && !open.queued && open.unheard_us == 0;
-        let Some(order) = self.unpaid_offer(open).filter(|_| rests) else { return false };
+        let may_skip = now.mono_us < open.skip_until_us && !open.queued && open.unacked_us == 0;
+        let Some(order) = self.unpaid_offer(open).filter(|_| may_skip) else { return false };
         let record = self.leader.resolver.callbacks.get(&self.account_of(order));
-        let work = record.is_some_and(|it| it.score > 0 && now.mono_us < it.last_us + PROOF_US);
+        let is_reliable =
+            record.is_some_and(|it| it.score > 0 && now.mono_us < it.last_us + PROOF_US);
         let is_wanted = order.live.waiters != NIL || now.mono_us < open.wanted_until_us;
-        if !work || is_wanted || self.is_closing(order, open) || order.expired(now.wall_us) {
+        if !is_reliable || is_wanted || self.is_closing(order, open) || order.expired(now.wall_us) {
             return false;
         }
         let next_us = now.mono_us.saturating_add(self.pause(open, now));
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
-            open.plan_us = next_us.min(open.rests_until_us);
+            open.plan_us = next_us.min(open.skip_until_us);
         }
         true
     }
 
     /// Sets the time until which polls may be skipped, once the plan has reached its last step.
-    pub(super) fn poll_is_sent(&mut self, case: u32, now: Now) {
+    pub(super) fn on_poll_sent(&mut self, case: u32, now: Now) {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         let channel = self.contract(open.channel);
         let is_slow = usize::from(open.step) >= channel.payer_plan_us.len();
         let until_us = now.mono_us + if is_slow { channel.slow_poll_us } else { 0 };
-        // A later turn stays, because it keeps a new leader's polls apart.
+        // A later time is kept, because it spreads out a new leader's polls.
         if let Some(open) = self.leader.resolver.cases.get_mut(case)
-            && (open.rests_until_us <= now.mono_us || !is_slow)
+            && (open.skip_until_us <= now.mono_us || !is_slow)
         {
-            open.rests_until_us = until_us;
+            open.skip_until_us = until_us;
         }
     }
 
     /// Whether an order's poll is routine, and would be part of a burst if all were due at once.
-    pub(super) fn keeps_its_turn(&self, sequence: u64, now: Now) -> bool {
+    pub(super) fn is_poll_spread(&self, sequence: u64, now: Now) -> bool {
         let order = &self.state.orders[sequence];
-        let few = FEW.min(self.contract(order.attempt.channel).bulk_in_flight_max);
+        let burst = BURST_MAX.min(self.contract(order.attempt.channel).bulk_in_flight_max);
         self.is_unpaid_offer(order)
             && !order.cancel.is_cancel()
             && !order.expired(now.wall_us)
             && !self.may_have_been_paid(sequence)
-            && self.state.orders.busy.count() > u64::from(few)
+            && self.state.orders.busy.count() > u64::from(burst)
     }
 
-    /// Opens a new leader's case for an unpaid offer, due at its turn within one interval of its
-    /// plan. Returns `false` if it should be queried at once.
+    /// Opens a new leader's case for an unpaid offer, due at the order's own offset within one
+    /// interval of its plan. Returns `false` if it should be queried at once.
     pub(super) fn resume_polls(&mut self, sequence: u64, now: Now) -> bool {
         let order = &self.state.orders[sequence];
         let channel = self.contract(order.attempt.channel);
-        if !self.keeps_its_turn(sequence, now) {
+        if !self.is_poll_spread(sequence, now) {
             return false;
         }
         let (plan, mut done) = (&channel.payer_plan_us, 0);
@@ -169,17 +170,17 @@ impl Engine {
         let Some(&interval_us) = plan.get(done).or(plan.last()) else { return false };
         let wait_us = match done {
             0 => (poll_us + interval_us - now.wall_us).min(interval_us),
-            _ => until_turn(order, interval_us, now.wall_us),
+            _ => until_next_poll(order, interval_us, now.wall_us),
         };
-        let rest_us = match done == plan.len() {
-            true => until_turn(order, channel.slow_poll_us, now.wall_us),
+        let skip_us = match done == plan.len() {
+            true => until_next_poll(order, channel.slow_poll_us, now.wall_us),
             false => 0,
         };
         let left_us = order.time_expire_ms.saturating_mul(1000).saturating_sub(now.wall_us);
         let due_us = now.mono_us + wait_us.min(left_us);
         let case = self.open_case(Subject::Attempt(sequence), due_us, now);
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
-            (open.step, open.rests_until_us) = (done as u16 + 1, now.mono_us + rest_us);
+            (open.step, open.skip_until_us) = (done as u16 + 1, now.mono_us + skip_us);
         }
         self.count_unpaid(case, now);
         true

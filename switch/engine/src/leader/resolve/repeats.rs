@@ -1,13 +1,12 @@
 //! Reversals and refunds at a card channel, which are repeated because nothing can be queried
 //! (docs/internals/state-machine.md, C19).
 //!
-//! None of this is in the log: a new leader assumes that each was sent. Tested in
-//! `tests/rules/providers/cards.rs`.
+//! None of this is in the log: a new leader assumes that each was sent.
 
 use super::Subject;
 use crate::Engine;
 use crate::config::CardRefunds;
-use crate::leader::{Asked, Statement};
+use crate::leader::{AttemptOp, Statement};
 use crate::order::{Class, FollowUpKind};
 
 impl Engine {
@@ -16,24 +15,24 @@ impl Engine {
         self.leader.resolver.cases.get(case).is_some_and(|open| !open.repeated)
     }
 
-    pub(crate) fn awaits_first_answer(&self, case: u32) -> bool {
+    pub(crate) fn awaits_first_response(&self, case: u32) -> bool {
         let open = self.leader.resolver.cases.get(case);
-        open.is_some_and(|open| open.asked.is_some() && !open.repeated)
+        open.is_some_and(|open| open.pending.is_some() && !open.repeated)
     }
 
-    /// A reversal or refund has not left this site. If it was the only one, the next is no repeat.
-    pub(crate) fn copy_was_not_sent(&mut self, case: u32) {
+    /// Notes an unsent reversal or refund. If it was the only one, the next is not a repeat.
+    pub(crate) fn on_copy_unsent(&mut self, case: u32) {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
         if !open.repeated && self.cards(open.channel).is_some() {
-            self.was_never_sent(case);
+            self.mark_never_sent(case);
         }
     }
 
-    /// Whether the contract forbids sending this refund, or sending it again.
-    pub(super) fn refund_is_spent(&self, case: u32) -> bool {
+    /// Whether the channel's contract forbids sending this refund, or sending it again.
+    pub(super) fn refund_is_unsendable(&self, case: u32) -> bool {
         let Some(open) = self.leader.resolver.cases.get(case) else { return false };
-        let Subject::Refund(place) = open.subject else { return false };
-        let Some(follow_up) = self.state.orders.refunds.get(place) else { return false };
+        let Subject::Refund(slot) = open.subject else { return false };
+        let Some(follow_up) = self.state.orders.refunds.get(slot) else { return false };
         self.cards(open.channel).is_some_and(|cards| match cards.refunds {
             _ if follow_up.trace.is_none() => true,
             // A capture is always an advice.
@@ -44,26 +43,26 @@ impl Engine {
         })
     }
 
-    /// Whether a statement is a host's partial approval, which settles nothing but has moved money.
-    pub(crate) fn approves_part(
+    /// Whether a response is a partial approval, which is not final but has moved money.
+    pub(crate) fn is_partial_approval(
         &self,
         (sequence, ordinal): (u64, u8),
-        asked: Asked,
+        request: AttemptOp,
         statement: &Statement,
     ) -> bool {
-        (asked, statement.class) == (Asked::Charge, Class::Silent)
+        (request, statement.class) == (AttemptOp::Charge, Class::Silent)
             && statement.amount > 0
             && self.state.orders.purchase(sequence, ordinal).is_some()
     }
 
-    /// Whether the host has confirmed a reversal, so that "duplicate" repeats that confirmation.
-    /// An approval in between may be of a purchase that the reversal had overtaken.
+    /// Whether the acquirer has confirmed a reversal, so that "duplicate" repeats that
+    /// confirmation. An approval in between may be of a purchase that the reversal had overtaken.
     pub(crate) fn stays_reversed(&self, case: u32) -> bool {
-        self.leader.resolver.cases.get(case).is_some_and(|open| open.undone && open.took == 0)
+        self.leader.resolver.cases.get(case).is_some_and(|open| open.undone && open.charged == 0)
     }
 
-    /// Whether nothing can reach the host after a void: the only copy of the authorisation has its
-    /// approval code, and no capture is unaccounted for.
+    /// Whether nothing can reach the acquirer after a void: the only copy of the authorisation has
+    /// its approval code, and no capture is unaccounted for.
     pub(crate) fn void_is_last(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
         order.is_authorisation()
@@ -72,15 +71,15 @@ impl Engine {
             && self.unconfirmed_capture(sequence).is_none()
     }
 
-    /// The class under which the table takes a statement about a purchase.
+    /// Classifies an acquirer's response about a purchase for the transition table.
     ///
-    /// "No such purchase" confirms a reversal, unless the host has approved it and never said that
-    /// it is undone, or may have booked a capture. Then the reversal does not find money that has
-    /// moved.
-    pub(crate) fn class_at_host(
+    /// "No such purchase" confirms a reversal, unless the acquirer has approved it and never
+    /// reported it as undone, or may have booked a capture. Then the reversal has missed money that
+    /// has moved.
+    pub(crate) fn classify_card_response(
         &mut self,
         sequence: u64,
-        asked: Asked,
+        request: AttemptOp,
         statement: &Statement,
     ) -> Class {
         let (order, class) = (&self.state.orders[sequence], statement.class);
@@ -89,17 +88,20 @@ impl Engine {
         open.undone |= class == Class::Reversed;
         // A void may have overtaken the authorisation that is approved now.
         open.undone &= class != Class::Pending;
-        let stands =
-            may_be_captured || !open.undone && (open.took > 0 || order.attempt.charged > 0);
+        let is_charged =
+            may_be_captured || !open.undone && (open.charged > 0 || order.attempt.charged > 0);
         // Where unmatched reversals are confirmed too, every confirmed void is "not found".
         open.is_unmatched =
-            asked == Asked::Reverse && (open.is_unmatched || class == Class::NotFound);
-        let is_voided = (open.undone || open.is_unmatched) && order.is_authorisation() && !stands;
-        match (asked, class) {
-            // Hosts reject the repeat of a void with all kinds of codes.
-            (Asked::Reverse, Class::Silent) if is_voided && statement.has_code => Class::Reversed,
-            (Asked::Reverse, Class::NotFound) if stands => Class::Silent,
-            (Asked::Reverse, Class::NotFound) => Class::Reversed,
+            request == AttemptOp::Reverse && (open.is_unmatched || class == Class::NotFound);
+        let is_voided =
+            (open.undone || open.is_unmatched) && order.is_authorisation() && !is_charged;
+        match (request, class) {
+            // Acquirers reject the repeat of a void with all kinds of codes.
+            (AttemptOp::Reverse, Class::Silent) if is_voided && statement.has_code => {
+                Class::Reversed
+            }
+            (AttemptOp::Reverse, Class::NotFound) if is_charged => Class::Silent,
+            (AttemptOp::Reverse, Class::NotFound) => Class::Reversed,
             _ => class,
         }
     }

@@ -1,7 +1,7 @@
 //! The pauses that providers demand before a reversal or share, and between a payment's follow-ups.
 //!
-//! A request may wait for its commit and in the link's queue, so a pause counts from its response
-//! or timeout, or from a failover. Tested in `tests/rules/providers/spacing.rs`.
+//! A request may wait for its commit and in the channel's send queue, so a pause counts from its
+//! response or timeout, or from a failover.
 
 use super::{Case, Subject};
 use crate::Engine;
@@ -9,17 +9,17 @@ use crate::input::{Now, Operation};
 use crate::order::FollowUp;
 
 impl Engine {
-    /// The case's charge or refund is no longer in flight.
-    pub(crate) fn request_has_left(&mut self, case: u32, now: Now) {
+    /// Notes that the case's charge or refund is no longer in flight.
+    pub(crate) fn mark_departed(&mut self, case: u32, now: Now) {
         if let Some(open) = self.leader.resolver.cases.get_mut(case) {
-            open.left_us = now.mono_us;
+            open.departed_us = now.mono_us;
         }
     }
 
     /// Whether the charge is too recent to be reversed.
     pub(super) fn reverses_too_soon(&self, sequence: u64, open: &Case, now: Now) -> bool {
         let in_flight = self.state.orders[sequence].live.in_flight;
-        let age_us = if in_flight { 0 } else { now.mono_us.saturating_sub(open.left_us) };
+        let age_us = if in_flight { 0 } else { now.mono_us.saturating_sub(open.departed_us) };
         age_us < self.contract(open.channel).rules.reverse_not_before_us
     }
 
@@ -39,11 +39,11 @@ impl Engine {
         true
     }
 
-    /// The provider rejects shares until it has frozen the money.
+    /// Returns the wait before a share, which the provider rejects until it has frozen the money.
     fn share_wait_us(&self, case: u32, now: Now) -> Option<u64> {
         let open = self.leader.resolver.cases.get(case)?;
-        let Subject::Refund(place) = open.subject else { return None };
-        let share = self.state.orders.refunds.get(place).filter(|it| it.kind.is_sharing())?;
+        let Subject::Refund(slot) = open.subject else { return None };
+        let share = self.state.orders.refunds.get(slot).filter(|it| it.kind.is_sharing())?;
         let age_us =
             now.wall_us.saturating_sub(self.state.orders[share.sequence].finished_ms * 1000);
         self.contract(open.channel).share_after_us.checked_sub(age_us)
@@ -51,27 +51,27 @@ impl Engine {
 
     fn refund_wait_us(&self, case: u32, now: Now) -> Option<u64> {
         let open = self.leader.resolver.cases.get(case)?;
-        let Subject::Refund(place) = open.subject else { return None };
+        let Subject::Refund(slot) = open.subject else { return None };
         let (own, rules) =
-            (self.state.orders.refunds.get(place)?, &self.contract(open.channel).rules);
+            (self.state.orders.refunds.get(slot)?, &self.contract(open.channel).rules);
         let group = |it: &FollowUp| (it.kind.is_refund(), it.kind.is_sharing());
         let spacing_us =
             if own.kind.is_sharing() { rules.share_spacing_us } else { rules.refund_spacing_us };
         let all = self.refunds_of(own.sequence);
-        let others = all.filter(|(other, it)| *other != place && group(it) == group(own));
+        let others = all.filter(|(other, it)| *other != slot && group(it) == group(own));
         spacing_us.checked_sub(others.filter_map(|(_, it)| self.since_sent_us(it, now)).min()?)
     }
 
-    /// The least time since a refund was last sent; `None` if it never was.
+    /// Returns a lower bound on the time since a refund was last sent, or `None` if it never was.
     fn since_sent_us(&self, refund: &FollowUp, now: Now) -> Option<u64> {
         if !refund.is_open() {
             return Some(now.wall_us.saturating_sub((refund.finished_ms + 1) * 1000));
         }
         let open = self.leader.resolver.cases.get(refund.live.case)?;
-        // One that is being unparked is about to leave.
-        if open.asked == Some(Operation::Refund) || open.is_parking && refund.is_parked() {
+        // A refund that is being unparked is about to be sent.
+        if open.pending == Some(Operation::Refund) || open.is_parking && refund.is_parked() {
             return Some(0);
         }
-        open.sent.then(|| now.mono_us.saturating_sub(open.left_us))
+        open.sent.then(|| now.mono_us.saturating_sub(open.departed_us))
     }
 }

@@ -1,5 +1,5 @@
-//! Keeps queries about charges in doubt from using up a quota that they share with new charges
-//! (docs/internals/state-machine.md, C11). Tested in `tests/rules/resolve/throttled.rs`.
+//! Keeps queries about charges in doubt from using up a provider's rate limit ("quota"), which they
+//! share with new charges (docs/internals/state-machine.md, C11).
 
 use super::Subject;
 use crate::Engine;
@@ -12,12 +12,12 @@ const PAUSE_US: u64 = 4 * SECOND_US;
 const PAUSE_MAX_US: u64 = 40 * SECOND_US;
 /// Throttled queries are spread this far apart, or a burst of them would return as a burst.
 const SPACING_US: u64 = 700_000;
-/// How long a quota counts as scarce: about as long as the doubts of one outage last.
+/// How long a quota counts as scarce: about as long as one outage's charges stay in doubt.
 const SCARCE_US: u64 = 120 * SECOND_US;
-/// So many queries at once do no harm.
+/// The number of simultaneous queries that does no harm.
 const BURST_MAX: u64 = 8;
-/// After more throttled queries in a row, a charge is reversed like one at a silent provider.
-const EXCUSED_MAX: u8 = 5;
+/// The most consecutive throttled queries that do not count as timeouts, which lead to a reversal.
+const THROTTLED_MAX: u8 = 5;
 
 #[derive(Default)]
 pub(super) struct Backoff {
@@ -31,18 +31,18 @@ pub(super) struct Backoff {
 
 impl Backoff {
     /// Whether the last query was merely throttled. Reversing on that would undo paid barcodes.
-    pub(super) fn excuses_silence(&self) -> bool {
-        (1..=EXCUSED_MAX).contains(&self.throttled)
+    pub(super) fn is_only_throttled(&self) -> bool {
+        (1..=THROTTLED_MAX).contains(&self.throttled)
     }
 
-    pub(super) fn request_is_sent(&mut self) {
+    pub(super) fn on_request_sent(&mut self) {
         self.until_us = None;
     }
 }
 
 impl Engine {
-    /// Whether a new leader, which queries all doubts at once, would exhaust a scarce quota. This
-    /// outlasts their longer pauses, because a takeover also restarts their wait for a proof.
+    /// Whether a new leader, which queries all charges in doubt at once, would exhaust a quota.
+    /// This outlasts the backoff, because a new leader also restarts the wait for proof of absence.
     pub fn rations_queries(&self, now_us: u64) -> bool {
         let resolver = &self.leader.resolver;
         u64::from(resolver.count()) > resolver.unpaid + BURST_MAX
@@ -61,7 +61,7 @@ impl Engine {
         match *evidence {
             _ if id.operation == Operation::Charge => *backoff = Backoff::default(),
             _ if id.operation != Operation::Query => {}
-            Evidence::Answered {
+            Evidence::Response {
                 status: ChannelStatus::Unavailable,
                 detail: Evidence::THROTTLED,
                 ..
@@ -70,15 +70,15 @@ impl Engine {
                 let account = self.account_of(&self.state.orders[id.sequence]);
                 self.leader.resolver.throttled_us.insert(account, now.mono_us);
             }
-            Evidence::Answered { status, .. } => {
+            Evidence::Response { status, .. } => {
                 (backoff.throttled, backoff.is_absent) = (0, status == ChannelStatus::NotFound);
             }
             _ => backoff.throttled = 0,
         }
     }
 
-    /// Postpones a request that is due, once. Returns whether it must still wait. `is_owed`: a
-    /// deadline calls for it.
+    /// Postpones a request that is due, once. Returns whether it must still wait. `is_owed` means
+    /// that a deadline requires the request.
     pub(super) fn back_off(&mut self, case: u32, is_owed: bool, now: Now) -> bool {
         let Some(pause_us) = self.extra_pause_us(case, is_owed, now) else { return false };
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return false };
@@ -93,7 +93,7 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let throttled_us = resolver.throttled_us.get(&self.account_of(order))?;
         // The backlog paces the polls of offers.
-        if now.mono_us > throttled_us + SCARCE_US || self.brings_offers(open.channel) {
+        if now.mono_us > throttled_us + SCARCE_US || self.has_offers(open.channel) {
             return None;
         }
         let cases = u64::from(*resolver.per_channel.get(&open.channel)?);
@@ -104,9 +104,9 @@ impl Engine {
             throttled @ 1.. if !is_owed => 1 << (throttled - 1).min(8),
             _ => return None,
         };
-        let most_us = (steps * PAUSE_US).min(PAUSE_MAX_US);
+        let max_us = (steps * PAUSE_US).min(PAUSE_MAX_US);
         // A payer may be confirming a charge that the provider knows.
         let spread_us = if open.known || open.unconfirmed_us > 0 { 0 } else { cases * SPACING_US };
-        Some(order.jitter(most_us / 2..spread_us.clamp(most_us, PAUSE_MAX_US), now))
+        Some(order.jitter(max_us / 2..spread_us.clamp(max_us, PAUSE_MAX_US), now))
     }
 }

@@ -1,5 +1,5 @@
-//! Reversals of barcodes without a fence (docs/internals/state-machine.md, C16). Only the leader
-//! knows these facts, and losing them merely delays the outcome.
+//! Barcode reversals without a fence: the provider may still charge a reversed ID
+//! (docs/internals/state-machine.md, C16). Losing this leader-only state merely delays the outcome.
 
 use crate::Engine;
 use crate::input::Evidence;
@@ -11,8 +11,8 @@ impl Engine {
         let is_found = matches!(
             *evidence,
             Evidence::NeedsReversal { .. }
-                | Evidence::Answered { status: ChannelStatus::Success, .. }
-                | Evidence::Answered { detail: Evidence::FOUND, .. }
+                | Evidence::Response { status: ChannelStatus::Success, .. }
+                | Evidence::Response { detail: Evidence::FOUND, .. }
         );
         let order = &self.state.orders[sequence];
         let Some(open) = self.leader.resolver.cases.get_mut(order.live.case) else { return };
@@ -21,12 +21,12 @@ impl Engine {
         open.has_arrived |= is_found && !may_be_reversed;
     }
 
-    /// Counts a reversal as tried once the provider says that it needs no retry.
+    /// Counts a reversal as tried once the provider reports that it needs no retry.
     pub(crate) fn note_recall(&mut self, case: u32, evidence: &Evidence) {
-        if matches!(*evidence, Evidence::Answered { detail: Evidence::NO_RECALL, .. })
+        if matches!(*evidence, Evidence::Response { detail: Evidence::NO_RECALL, .. })
             && let Some(open) = self.leader.resolver.cases.get_mut(case)
         {
-            open.reversal_left |= std::mem::take(&mut open.recalls) > 0;
+            open.reversal_sent |= std::mem::take(&mut open.recalls) > 0;
         }
     }
 

@@ -1,9 +1,8 @@
-//! Statements that come while another outcome of their attempt or refund is proposed. They are
-//! heard again after its commit, because they may contradict it (docs/internals/state-machine.md,
+//! Responses that arrive while another outcome of their attempt or refund is proposed. They are
+//! processed after its commit, because they may contradict it (docs/internals/state-machine.md,
 //! C8).
 //!
-//! Volatile state of the leader. Tested in `tests/rules/resolve/late.rs` and
-//! `tests/rules/failover/step_downs.rs`.
+//! Only the leader's memory holds them.
 
 use crate::Engine;
 use crate::input::{Evidence, Now, OperationId};
@@ -11,19 +10,18 @@ use crate::order::{AttemptState, Class};
 use crate::output::{AlarmKind, Outputs, raise};
 use protocol::code::RefundState;
 
-/// Most statements that wait.
 const DEFERRED_MAX: usize = 4096;
 
-/// A statement that waits for a commit.
+/// A response that waits for a commit.
 pub(crate) struct Deferred {
     operation: OperationId,
     evidence: Evidence,
-    /// The proposed outcome may be definitive, so no other leader would ask again.
+    /// Whether the proposed outcome may be final, so that no other leader would query again.
     is_last_chance: bool,
 }
 
 impl Engine {
-    /// Defers a statement about the newest attempt, unless it adds nothing to the proposed outcome.
+    /// Defers a response about the newest attempt, unless it adds nothing to the proposed outcome.
     pub(super) fn defer(
         &mut self,
         operation: OperationId,
@@ -32,49 +30,54 @@ impl Engine {
         out: &mut Outputs,
     ) {
         use AttemptState as S;
-        let becomes = self.state.orders[operation.sequence].live.becomes;
+        let becomes = self.state.orders[operation.sequence].live.next_state;
         let is_last_chance = becomes.is_none_or(S::is_definitive);
-        let is_news = match (class, becomes) {
+        let is_relevant = match (class, becomes) {
             (Class::Success | Class::Pending, Some(S::Succeeded)) => false,
             (Class::Declined | Class::Reversed, Some(S::Declined | S::Void)) => false,
             (Class::Success | Class::Integrity, _) => true,
             (Class::Declined | Class::Reversed | Class::Pending, _) => is_last_chance,
             _ => false,
         };
-        if is_news {
+        if is_relevant {
             // A successor would not learn of the contradiction, so it must reverse the purchase.
             self.leader.uncommitted.remove(&operation.sequence);
-            self.keep(Deferred { operation, evidence: evidence.clone(), is_last_chance }, out);
+            self.push_deferred(
+                Deferred { operation, evidence: evidence.clone(), is_last_chance },
+                out,
+            );
         }
     }
 
-    /// As [`Self::defer`], about a refund.
-    pub(crate) fn defer_about_refund(
+    pub(crate) fn defer_refund_response(
         &mut self,
-        place: u32,
+        slot: u32,
         operation: OperationId,
         evidence: &Evidence,
         class: Class,
         out: &mut Outputs,
     ) {
-        let Some(refund) = self.state.orders.refunds.get(place) else { return };
-        let (becomes, case) = (refund.live.becomes, refund.live.case);
+        let Some(refund) = self.state.orders.refunds.get(slot) else { return };
+        let (becomes, case) = (refund.live.next_state, refund.live.case);
         let is_last_chance =
             !matches!(becomes, Some(RefundState::Processing | RefundState::Manual));
-        let is_news = match class {
+        let is_relevant = match class {
             Class::Success => becomes != Some(RefundState::Success),
             Class::Declined => becomes != Some(RefundState::Failed),
-            // It forbids a reopening.
+            // A "duplicate" response forbids a reopening.
             _ if matches!(evidence, Evidence::Duplicate) => !is_last_chance,
             _ => class == Class::Integrity,
         };
-        if is_news {
+        if is_relevant {
             self.leader.resolver.uncommitted.remove(&case);
-            self.keep(Deferred { operation, evidence: evidence.clone(), is_last_chance }, out);
+            self.push_deferred(
+                Deferred { operation, evidence: evidence.clone(), is_last_chance },
+                out,
+            );
         }
     }
 
-    fn keep(&mut self, deferred: Deferred, out: &mut Outputs) {
+    fn push_deferred(&mut self, deferred: Deferred, out: &mut Outputs) {
         if self.leader.deferred.len() < DEFERRED_MAX {
             self.leader.deferred.push(deferred);
         } else {
@@ -82,15 +85,15 @@ impl Engine {
         }
     }
 
-    /// Processes the deferred statements again; those with a proposed outcome stay deferred.
-    pub(crate) fn hear_deferred(&mut self, now: Now, out: &mut Outputs) {
+    /// Processes the deferred responses again; those with a proposed outcome stay deferred.
+    pub(crate) fn replay_deferred(&mut self, now: Now, out: &mut Outputs) {
         for Deferred { operation, evidence, .. } in std::mem::take(&mut self.leader.deferred) {
-            self.evidence(operation, &evidence, now, out);
+            self.on_evidence(operation, &evidence, now, out);
         }
     }
 
-    /// Drops the deferred statements on step-down.
-    pub(crate) fn give_up_deferred(&mut self, out: &mut Outputs) {
+    /// Drops the deferred responses on step-down.
+    pub(crate) fn drop_deferred(&mut self, out: &mut Outputs) {
         self.leader.deferred.drain(..).for_each(|deferred| deferred.give_up(out));
     }
 }

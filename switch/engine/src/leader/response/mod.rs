@@ -1,8 +1,8 @@
-//! Channel statements: what they prove, and the record that follows.
+//! Providers' responses: what they prove, and the log record that follows.
 //!
-//! A statement is first compared with what was asked (number, amount,
-//! currency), then the transition table decides, then the outcome is proposed.
-//! This folder owns only the responses that wait for a commit or for a query.
+//! A response is first compared with its request (charge ID, amount, currency). Then the transition
+//! table picks the next step, and the outcome is proposed. This module stores only the responses
+//! that wait for a commit or for a query.
 
 pub(crate) mod deferred;
 pub(crate) mod late;
@@ -18,9 +18,9 @@ use protocol::code::{OrderState, Reason};
 use protocol::id::ShortText;
 use protocol::message::Offer;
 use std::sync::Arc;
-use transitions::{Asked, Facts, Step, step};
+use transitions::{AttemptOp, Facts, Step, step};
 
-/// A channel's statement after comparison with the request.
+/// A provider's response, classified by comparison with its request.
 pub(crate) struct Statement {
     pub(crate) class: Class,
     pub(crate) reason: Reason,
@@ -29,11 +29,11 @@ pub(crate) struct Statement {
     pub(crate) channel_ref: ShortText,
     /// The offer that the payer must act on.
     pub(crate) offer: Option<Arc<Offer>>,
-    /// When its question was sent.
+    /// The attempt's phase when the request was sent.
     pub(crate) phase: Phase,
-    /// With a decline: the channel asks for a reversal.
+    /// Whether the provider requires the declined charge to be reversed.
     pub(crate) needs_reversal: bool,
-    /// `channel_ref` is a code that proves nothing.
+    /// Whether `channel_ref` holds an inconclusive result code.
     pub(crate) has_code: bool,
     /// The charge was paid, and then refunded in full.
     pub(crate) is_refunded: bool,
@@ -63,7 +63,7 @@ impl Statement {
 }
 
 impl Engine {
-    pub(crate) fn evidence(
+    pub(crate) fn on_evidence(
         &mut self,
         operation: OperationId,
         evidence: &Evidence,
@@ -71,7 +71,7 @@ impl Engine {
         out: &mut Outputs,
     ) {
         if self.term.is_none() {
-            return self.overhear(operation, evidence, out);
+            return self.on_follower_response(operation, evidence, out);
         }
         if operation.shard != self.config.shard
             || self.state.orders.payment(operation.sequence).is_none()
@@ -87,9 +87,11 @@ impl Engine {
         }
         match operation.operation {
             Operation::Charge => self.charge_response(operation, evidence, now, out),
-            Operation::Query => self.charge_evidence(operation, Asked::Query, evidence, now, out),
+            Operation::Query => {
+                self.charge_evidence(operation, AttemptOp::Query, evidence, now, out)
+            }
             Operation::Reverse => {
-                self.charge_evidence(operation, Asked::Reverse, evidence, now, out);
+                self.charge_evidence(operation, AttemptOp::Reverse, evidence, now, out);
             }
             Operation::Refund | Operation::QueryRefund => {
                 self.refund_evidence(operation, evidence, now, out);
@@ -105,20 +107,20 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        self.rate_response(id, evidence);
+        self.score_response(id, evidence);
         match *evidence {
             Evidence::NotSentYet(obstacle) => self.retry_or_end(id, obstacle, now, out),
             Evidence::Lost if self.mutated(Mutation::LostChargeIsRetried) => {
                 self.retry_or_end(id, Obstacle::Lease, now, out);
             }
-            _ => self.charge_evidence(id, Asked::Charge, evidence, now, out),
+            _ => self.charge_evidence(id, AttemptOp::Charge, evidence, now, out),
         }
     }
 
     pub(super) fn charge_evidence(
         &mut self,
         operation: OperationId,
-        asked: Asked,
+        request: AttemptOp,
         evidence: &Evidence,
         now: Now,
         out: &mut Outputs,
@@ -130,29 +132,32 @@ impl Engine {
         }
         // Other leaders may have sent copies of an inherited charge.
         let is_inherited = self.take_inherited(operation);
-        let first_life = newest && self.answered(operation, evidence, now) && !is_inherited;
+        let is_first_send = newest && self.end_in_flight(operation, evidence, now) && !is_inherited;
         if !matches!(evidence, Evidence::Lost | Evidence::NotSent) {
             self.leader.interrupted.remove(&sequence);
         }
-        let Some(statement) = self.compare(operation, evidence, first_life, out) else { return };
+        let Some(statement) = self.classify_response(operation, evidence, is_first_send, out)
+        else {
+            return;
+        };
         let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else {
             self.site.unmatched += 1;
             return;
         };
         if attempt.state.is_definitive() {
-            self.late((sequence, ordinal), asked, &statement, now, out);
-            return self.follow_trade((sequence, ordinal), &statement, now, out);
+            self.on_late_response((sequence, ordinal), request, &statement, now, out);
+            return self.end_trade_if_over((sequence, ordinal), &statement, now, out);
         }
         if self.is_capturing(sequence) {
             return;
         }
         if self.state.orders[sequence].live.ending {
-            let is_partial = self.approves_part((sequence, ordinal), asked, &statement);
+            let is_partial = self.is_partial_approval((sequence, ordinal), request, &statement);
             let class = if is_partial { Class::Integrity } else { statement.class };
             return self.defer(operation, evidence, class, out);
         }
-        self.decide(sequence, asked, &statement, now, out);
-        if asked == Asked::Charge {
+        self.apply_response(sequence, request, &statement, now, out);
+        if request == AttemptOp::Charge {
             self.keep_until_committed(sequence, evidence);
         }
         // Only now is the case sure to exist.
@@ -162,9 +167,8 @@ impl Engine {
         self.note_unconfirmed(case, operation.operation, evidence);
     }
 
-    /// Marks an operation in flight as answered. Returns whether it is the charge's first send,
-    /// within its time-out.
-    fn answered(&mut self, operation: OperationId, evidence: &Evidence, now: Now) -> bool {
+    /// Ends an operation in flight. Returns whether it is the charge's first send, not timed out.
+    fn end_in_flight(&mut self, operation: OperationId, evidence: &Evidence, now: Now) -> bool {
         let order = &self.state.orders[operation.sequence];
         let (channel, case) = (order.attempt.channel, order.live.case);
         let first = operation.operation == Operation::Charge && order.live.in_flight;
@@ -178,34 +182,34 @@ impl Engine {
         }
         if first {
             self.set_charge_in_flight(operation.sequence, false);
-            self.request_has_left(case, now);
+            self.mark_departed(case, now);
             self.release_in_flight(channel);
         } else {
-            self.case_answered(case, operation, is_answer(evidence));
+            self.end_case_request(case, operation, is_response(evidence));
         }
         if operation.operation == Operation::Reverse && matches!(evidence, Evidence::NotSent) {
-            self.reversal_was_not_sent(case);
-            self.copy_was_not_sent(case);
+            self.on_reversal_unsent(case);
+            self.on_copy_unsent(case);
         }
-        if is_answer(evidence) {
-            self.channel_answers(channel, now);
+        if is_response(evidence) {
+            self.on_channel_response(channel, now);
         }
         first
     }
 
-    /// Compares a statement with the request; `None` if it is about something else.
-    fn compare(
+    /// Classifies a response by comparing it with its request.
+    fn classify_response(
         &mut self,
         operation: OperationId,
         evidence: &Evidence,
-        first_life: bool,
+        is_first_send: bool,
         out: &mut Outputs,
     ) -> Option<Statement> {
         let order = &self.state.orders[operation.sequence];
         let mut offer = None;
         let (status, detail, charge_no, amount, currency, channel_ref) = match evidence {
             // "Not sent" is proof only for the first send: else an earlier one may be in transit.
-            Evidence::NotSent if first_life => {
+            Evidence::NotSent if is_first_send => {
                 return Some(Statement::plain(Class::NotSent, Reason::NotSent));
             }
             Evidence::Duplicate if self.stays_reversed(order.live.case) => {
@@ -218,11 +222,11 @@ impl Engine {
             | Evidence::RefundedTotal { .. }
             | Evidence::Lost
             | Evidence::Throttled { .. }
-            | Evidence::TurnedAway { .. }
+            | Evidence::RetryLater { .. }
             | Evidence::Stuck { .. } => {
                 return Some(Statement::plain(Class::Silent, Reason::None));
             }
-            Evidence::Answered {
+            Evidence::Response {
                 status, detail, charge_no, amount, currency, channel_ref, ..
             } => (*status, *detail, charge_no, *amount, *currency, *channel_ref),
             Evidence::Authorised { charge_no, amount, currency, channel_ref } => {
@@ -248,24 +252,24 @@ impl Engine {
                     ..declined
                 });
             }
-            Evidence::Offered { charge_no, offer: brought } => {
-                offer = self.state.level.keeps_offers().then(|| Arc::clone(brought));
+            Evidence::Offered { charge_no, offer: received } => {
+                offer = self.state.level.keeps_offers().then(|| Arc::clone(received));
                 (ChannelStatus::Pending, 0, charge_no, 0, order.currency, ShortText::EMPTY)
             }
         };
-        let number_fits =
-            *charge_no == self.state.orders.charge_number(operation.sequence, operation.ordinal);
+        let id_matches =
+            *charge_no == self.state.orders.charge_id(operation.sequence, operation.ordinal);
         // Operators may have decided a different amount for the newest attempt.
         let newest = operation.ordinal == order.attempt.ordinal;
-        let expected = if newest { order.counted() } else { order.amount };
-        let money_fits = amount == expected && currency == order.currency;
+        let expected = if newest { order.effective_amount() } else { order.amount };
+        let money_matches = amount == expected && currency == order.currency;
         // An amount for another charge or in another currency is not this payment's.
-        let names_it = number_fits && currency == order.currency;
-        let amount = if names_it || !self.state.level.keeps_what_moved() { amount } else { 0 };
+        let is_ours = id_matches && currency == order.currency;
+        let amount = if is_ours || !self.state.level.keeps_moved_amount() { amount } else { 0 };
         let (class, reason) = match status {
-            ChannelStatus::Success if number_fits && money_fits => (Class::Success, Reason::None),
+            ChannelStatus::Success if id_matches && money_matches => (Class::Success, Reason::None),
             ChannelStatus::Success => (Class::Integrity, Reason::Integrity),
-            _ if !number_fits => {
+            _ if !id_matches => {
                 raise(out, AlarmKind::Integrity, operation.sequence, operation.ordinal);
                 (Class::Silent, Reason::None)
             }
@@ -294,12 +298,12 @@ impl Engine {
             channel_ref,
             offer,
             is_revoked: class == Class::Reversed && detail == Evidence::REVOKED,
-            is_unconfirmed: class == Class::Silent && number_fits && detail == Evidence::FOUND,
+            is_unconfirmed: class == Class::Silent && id_matches && detail == Evidence::FOUND,
             phase: operation.phase,
             ..plain
         };
         if order.is_authorisation() {
-            return Some(self.about_authorisation(order, evidence, statement));
+            return Some(self.classify_authorisation(order, evidence, statement));
         }
         Some(statement)
     }
@@ -310,17 +314,17 @@ impl Engine {
     fn may_have_undone(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
         order.attempt.state.is_definitive()
-            || self.goes_back(order, order.cancel_wish())
+            || self.must_refund(order, order.effective_cancel())
             // Closing an offer refunds nothing.
-            || !self.brings_offers(order.attempt.channel)
+            || !self.has_offers(order.attempt.channel)
                 && (order.attempt.reversal_started || self.has_lost_records(sequence))
     }
 
-    /// Looks up a statement about the open newest attempt in the table, and takes the step.
-    pub(super) fn decide(
+    /// Looks up a response about the open attempt in the transition table, and takes the step.
+    pub(super) fn apply_response(
         &mut self,
         sequence: u64,
-        asked: Asked,
+        request: AttemptOp,
         statement: &Statement,
         now: Now,
         out: &mut Outputs,
@@ -336,16 +340,18 @@ impl Engine {
             };
         }
         if self.state.restore.since_ms().is_some() {
-            self.note_finding(sequence, asked, statement);
+            self.note_finding(sequence, request, statement);
         }
-        if (asked, statement.class) == (Asked::Query, Class::Pending) {
+        if (request, statement.class) == (AttemptOp::Query, Class::Pending) {
             self.allow_another_close(sequence);
         }
         match statement.class {
-            Class::Pending => self.case_known(case),
-            Class::Success | Class::Integrity => self.case_took(case, statement.amount),
-            Class::Reversed => self.case_took(case, 0),
-            Class::Declined if statement.needs_reversal => self.case_failed(case, statement.reason),
+            Class::Pending => self.mark_case_known(case),
+            Class::Success | Class::Integrity => self.set_case_charged(case, statement.amount),
+            Class::Reversed => self.set_case_charged(case, 0),
+            Class::Declined if statement.needs_reversal => {
+                self.set_case_failure(case, statement.reason)
+            }
             _ => {}
         }
         if self.state.restore.since_ms().is_some()
@@ -356,13 +362,13 @@ impl Engine {
         }
         let is_purchase = self.state.orders.purchases.contains_key(&sequence);
         let class = match is_purchase {
-            true => self.class_at_host(sequence, asked, statement),
+            true => self.classify_card_response(sequence, request, statement),
             false => statement.class,
         };
         let order = &self.state.orders[sequence];
         let state = self.state_with_proposals(order);
         let facts = self.facts(sequence, statement, now);
-        let sound = match step(state, asked, class, &facts) {
+        let next = match step(state, request, class, &facts) {
             // The query has overtaken the charge.
             Step::Resend | Step::Fence
                 if class == Class::NotFound && self.is_charge_outstanding(sequence) =>
@@ -372,14 +378,14 @@ impl Engine {
             step => step,
         };
         if facts.reversal_started
-            && self.keeps_reversing(sequence, (asked, statement), sound, &facts, now, out)
+            && self.handle_stalled_reversal(sequence, (request, statement), next, &facts, now, out)
         {
             return;
         }
-        if sound == Step::Doubt && self.may_repeat_lost_order(sequence, statement) {
-            return self.doubt(sequence, now.mono_us, now, out);
+        if next == Step::Doubt && self.may_repeat_lost_order(sequence, statement) {
+            return self.mark_in_doubt(sequence, now.mono_us, now, out);
         }
-        if self.stays_unseen(sequence, sound, statement, facts.wanted)
+        if self.ends_unshown(sequence, next, statement, facts.wanted)
             || self.is_unpaid_repeat(sequence, state, class)
         {
             if class != Class::Pending && !statement.has_code && facts.wanted {
@@ -389,25 +395,27 @@ impl Engine {
             let unseen = if statement.has_code { statement } else { &unseen };
             return self.conclude(sequence, AttemptState::Void, unseen, now, out);
         }
-        match self.weaken(sound, state, asked, statement) {
+        match self.mutate_step(next, state, request, statement) {
             Step::To(to)
                 if self.may_have_failed_over(sequence, to, statement.class, now)
                     && !self.can_query_lost_attempt(sequence) =>
             {
-                let is_sought = self.seeks_failover(sequence, now, out);
+                let is_probing = self.probe_failover(sequence, now, out);
                 match state {
-                    AttemptState::Manual => self.keep_word(sequence, statement, now, out),
-                    _ if is_sought => self.go_on(sequence, now, out),
+                    AttemptState::Manual => {
+                        self.record_manual_result(sequence, statement, now, out)
+                    }
+                    _ if is_probing => self.continue_case(sequence, now, out),
                     _ => self.give_up(sequence, now, out),
                 }
             }
             Step::To(to) => self.conclude(sequence, to, statement, now, out),
             Step::Doubt => {
                 let first_us =
-                    self.first_question_us(self.state.orders[sequence].attempt.channel, now);
-                self.doubt(sequence, first_us, now, out);
+                    self.first_query_us(self.state.orders[sequence].attempt.channel, now);
+                self.mark_in_doubt(sequence, first_us, now, out);
             }
-            Step::Wait => self.go_on(sequence, now, out),
+            Step::Wait => self.continue_case(sequence, now, out),
             Step::Alarm => {
                 raise(
                     out,
@@ -415,11 +423,11 @@ impl Engine {
                     sequence,
                     self.state.orders[sequence].attempt.ordinal,
                 );
-                self.go_on(sequence, now, out);
+                self.continue_case(sequence, now, out);
             }
             Step::Resend => self.resend(sequence, now, out),
             Step::Fence => self.start_cancel(sequence, CancelCause::GaveUp, now, out),
-            Step::AskCharge => self.ask_charge(sequence, now),
+            Step::QueryCharge => self.on_reversal_rejected(sequence, now),
             Step::Reopen => {
                 let to = match statement.class {
                     _ if self.state.orders[sequence].attempt.reversal_started => {
@@ -431,9 +439,9 @@ impl Engine {
                 self.conclude(sequence, to, statement, now, out);
             }
             Step::Ignore => {
-                self.keep_word(sequence, statement, now, out);
+                self.record_manual_result(sequence, statement, now, out);
                 // Wallets limit queries, and the response timer would start the next one.
-                if self.contract(self.state.orders[sequence].attempt.channel).takes_turns() {
+                if self.contract(self.state.orders[sequence].attempt.channel).queries_reversals() {
                     self.next_step(case, now);
                 }
             }
@@ -441,34 +449,34 @@ impl Engine {
                 debug_assert!(false, "only definitive attempts are contradicted");
             }
         }
-        // A partial approval settles nothing, but has moved money. Its case may be new.
+        // A partial approval is not final, but has moved money. Its case may be new.
         if is_purchase && class == Class::Silent && statement.amount > 0 {
-            self.case_took(self.state.orders[sequence].live.case, statement.amount);
+            self.set_case_charged(self.state.orders[sequence].live.case, statement.amount);
         }
     }
 
-    fn weaken(
+    fn mutate_step(
         &self,
-        sound: Step,
+        next: Step,
         state: AttemptState,
-        asked: Asked,
+        request: AttemptOp,
         statement: &Statement,
     ) -> Step {
-        let silent_charge = asked == Asked::Charge && statement.class == Class::Silent;
+        let silent_charge = request == AttemptOp::Charge && statement.class == Class::Silent;
         if self.mutated(Mutation::TimeoutIsDecline)
             && silent_charge
             && state == AttemptState::Started
         {
             return Step::To(AttemptState::Declined);
         }
-        let absent = statement.class == Class::NotFound && asked == Asked::Query;
+        let absent = statement.class == Class::NotFound && request == AttemptOp::Query;
         if self.mutated(Mutation::NotFoundIsFinal) && absent && state != AttemptState::Reversing {
             return Step::To(AttemptState::Void);
         }
-        sound
+        next
     }
 
-    /// The newest attempt's state as it will stand once proposals are applied.
+    /// The newest attempt's state as it will be once proposals are applied.
     fn state_with_proposals(&self, order: &Order) -> AttemptState {
         let state = order.attempt.state;
         let open = !state.is_definitive() && state != AttemptState::Manual;
@@ -486,8 +494,8 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let Some(channel) = self.channel(order.attempt.channel) else { return Facts::default() };
         let (case, phase) = (order.live.case, statement.phase);
-        let (lifetime_over, reversal_refused) = self.case_facts(case, phase, channel, now);
-        let outlasted_reversals = channel.rules.hides_refused_reversals
+        let (lifetime_over, reversal_rejected) = self.case_facts(case, phase, channel, now);
+        let outlasted_reversals = channel.rules.hides_rejected_reversals
             && statement.class == Class::Success
             && order.attempt.charged > 0;
         let mut facts = Facts {
@@ -496,28 +504,28 @@ impl Engine {
             fences: channel.fence_on_cancel
                 || self.void_is_last(sequence)
                 || statement.is_revoked && self.charge_came_first(sequence),
-            wanted: !order.cancel_wish().is_cancel() && !order.expired(now.wall_us),
+            wanted: !order.effective_cancel().is_cancel() && !order.expired(now.wall_us),
             lifetime_over,
             known: self.case_is_known(case),
-            // The service closes only unpaid orders, so a success is final.
-            reversal_refused: reversal_refused || self.brings_offers(channel.number),
+            // The provider closes only unpaid orders, so a success is final.
+            reversal_rejected: reversal_rejected || self.has_offers(channel.id),
             reversal_open: self.reversal_is_open(case),
             reopens: self.state.level.reopens()
                 && order.attempt.class == Class::BudgetSpent
                 && !outlasted_reversals,
             reversal_started: order.attempt.reversal_started,
             void_by_reversal: false,
-            settled_by_state: channel.rules.settled_by_state,
+            final_by_state: channel.rules.final_by_state,
             needs_reversal: statement.needs_reversal
                 && channel.reversible
                 && !self.lacks_offer(sequence)
-                // The payer may try a shown order again until the service has closed it.
-                && (self.brings_offers(channel.number) || !self.reversals_were_in_vain(case)),
+                // The payer may try a shown order again until the provider has closed it.
+                && (self.has_offers(channel.id) || !self.reversals_exhausted(case)),
         };
         if self.may_have_been_paid(sequence) {
             facts = facts.after_restore(statement.class);
         }
-        if self.offers_stand(channel.number) { self.facts_of_offer(facts, phase) } else { facts }
+        if self.is_irrevocable(channel.id) { self.facts_of_offer(facts, phase) } else { facts }
     }
 
     /// Proposes the attempt's new state and what it means for the order.
@@ -529,12 +537,12 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        self.rate_result(sequence, to);
+        self.score_result(sequence, to);
         let order = &self.state.orders[sequence];
         let (order_state, reason) = self.order_after(sequence, to, statement, now);
         let is_abandoned = (to, statement.class) == (AttemptState::Void, Class::Silent)
             && self.state.level.keeps_abandoned_trades()
-            && self.is_payable_unseen(sequence);
+            && self.is_payable_unshown(sequence);
         let outcome = Outcome {
             sequence,
             attempt: order.attempt.ordinal,
@@ -556,18 +564,18 @@ impl Engine {
             _ => {}
         }
         let live = self.state.live_mut(sequence);
-        (live.ending, live.settling, live.becomes) = (true, order_state.is_final(), Some(to));
+        (live.ending, live.finalizing, live.next_state) = (true, order_state.is_final(), Some(to));
         self.propose(now, &Record::Outcome(outcome), out);
-        let over = matches!(to, AttemptState::Declined | AttemptState::Void);
-        if over
+        let ended_unpaid = matches!(to, AttemptState::Declined | AttemptState::Void);
+        if ended_unpaid
             && order_state == OrderState::Processing
             && let Some(channel) = self.next_channel(sequence, now)
         {
-            // The next attempt follows its proof in the same block, which saves one commit.
+            // The next attempt is in the same log block as this outcome, which saves one commit.
             self.start_next(sequence, channel, now, out);
         }
-        if self.mutated(Mutation::AnswerBeforeCommitted) {
-            self.answer_uncommitted(sequence, (order_state, reason), now, out);
+        if self.mutated(Mutation::ResponseBeforeCommitted) {
+            self.reply_uncommitted(sequence, (order_state, reason), now, out);
         }
     }
 
@@ -580,12 +588,12 @@ impl Engine {
         now: Now,
     ) -> (OrderState, Reason) {
         let order = &self.state.orders[sequence];
-        let wish = order.cancel_wish();
+        let cancel = order.effective_cancel();
         match to {
             AttemptState::Awaiting => (OrderState::WaitPayer, Reason::None),
             AttemptState::Manual => (OrderState::Manual, statement.reason),
             // The order is cancelled but was charged: the refund comes first.
-            AttemptState::Succeeded if self.goes_back(order, wish) => {
+            AttemptState::Succeeded if self.must_refund(order, cancel) => {
                 (OrderState::Processing, Reason::None)
             }
             AttemptState::Succeeded => (OrderState::Paid, Reason::None),
@@ -593,7 +601,7 @@ impl Engine {
                 if self.mutated(Mutation::GiveUpIsFailed) && statement.class == Class::BudgetSpent {
                     return (OrderState::Failed, Reason::BudgetSpent);
                 }
-                self.order_without_money(sequence, to, statement, wish, now)
+                self.order_after_unpaid(sequence, to, statement, cancel, now)
             }
             AttemptState::Started | AttemptState::Unknown | AttemptState::Reversing => {
                 (OrderState::Processing, Reason::None)
@@ -601,16 +609,16 @@ impl Engine {
         }
     }
 
-    fn order_without_money(
+    fn order_after_unpaid(
         &self,
         sequence: u64,
         to: AttemptState,
         statement: &Statement,
-        wish: CancelCause,
+        cancel: CancelCause,
         now: Now,
     ) -> (OrderState, Reason) {
-        if wish.is_cancel() {
-            return (OrderState::Closed, wish.reason());
+        if cancel.is_cancel() {
+            return (OrderState::Closed, cancel.reason());
         }
         if let Some((_, declined)) = self.capture_of(sequence) {
             return (OrderState::Failed, declined.reason);
@@ -624,11 +632,11 @@ impl Engine {
         let failure = self.case_failure(self.state.orders[sequence].live.case);
         let failure =
             failure.or(self.failure_code(sequence, statement).map(|_| Reason::ChannelDeclined));
-        let cascades = match to {
+        let fails_over = match to {
             AttemptState::Void => failure.is_none_or(may_cascade),
             _ => may_cascade(statement.reason),
         };
-        if cascades && !expired && self.has_next_channel(sequence) {
+        if fails_over && !expired && self.has_next_channel(sequence) {
             return (OrderState::Processing, Reason::None);
         }
         match to {
@@ -636,7 +644,7 @@ impl Engine {
             AttemptState::Void if failure.is_none() && self.is_adopted(sequence) => {
                 (OrderState::Closed, Reason::Cancelled)
             }
-            // Declined while it was being reversed.
+            // The charge was declined while it was being reversed.
             AttemptState::Void if statement.class == Class::Declined => {
                 (OrderState::Failed, statement.reason)
             }
@@ -646,10 +654,10 @@ impl Engine {
     }
 }
 
-/// Whether the channel answered, even if only that it has no result yet.
-pub(crate) fn is_answer(evidence: &Evidence) -> bool {
+/// Whether the provider responded, even if only that it has no result yet.
+pub(crate) fn is_response(evidence: &Evidence) -> bool {
     match evidence {
-        Evidence::Answered { status, .. } => *status != ChannelStatus::Unavailable,
+        Evidence::Response { status, .. } => *status != ChannelStatus::Unavailable,
         Evidence::Inconclusive { .. }
         | Evidence::NotSent
         | Evidence::NotSentYet(_)
@@ -658,7 +666,7 @@ pub(crate) fn is_answer(evidence: &Evidence) -> bool {
     }
 }
 
-/// A decline's reason; an unknown class is a plain decline.
+/// Decodes a decline's reason. An unknown value is a plain decline.
 pub(crate) fn decline_reason(detail: u16) -> Reason {
     match Reason::from_wire(detail) {
         Some(

@@ -1,16 +1,17 @@
-//! Adoption: a B record for a charge that the lost log has made. It is never sent.
+//! Adoption: recreates a payment whose charge exists at the provider, but whose log records a
+//! restore has lost. The charge is never sent again.
 
 use super::UNAVAILABLE;
 use super::links::flags_by_id;
 use super::probe::Probe;
-use super::screen::Request;
+use super::screen::HeldRequest;
 use super::verdict::{Found, State};
 use crate::Engine;
 use crate::input::{Input, Now, PayInput};
 use crate::leader::{Postponed, Statement};
 use crate::order::{AttemptState, CancelCause, Class, Order, PayFlags};
 use crate::output::{AlarmKind, Outputs, raise};
-use crate::record::{Begin, ForService};
+use crate::record::{Begin, ProviderData};
 use crate::state::restore::Digest;
 use protocol::code::Reason;
 use protocol::money::Amount;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 const NO_CONTENT: &[u8] = &[0; 4];
 
 impl Begin<'_> {
-    /// Whether it was adopted without its request, so that its tags are unknown.
+    /// Whether the payment was adopted without its request, so that its tags are unknown.
     pub fn has_lost_content(&self) -> bool {
         self.flags.has(PayFlags::ADOPTED) && self.content == NO_CONTENT
     }
@@ -29,13 +30,13 @@ impl Begin<'_> {
 impl Engine {
     /// Proposes the payment. Expiry and limits do not apply to money that has already moved.
     pub(super) fn adopt(&mut self, mut probe: Probe, found: Found, now: Now, out: &mut Outputs) {
-        let account = self.asked_account(probe.merchant, found.at).map(Arc::clone);
+        let account = self.probed_account(probe.merchant, found.at).map(Arc::clone);
         let is_possible = !self.is_full() && self.channel(found.at.channel).is_some();
         let Some(account) = account.filter(|_| is_possible) else {
             return probe.reject(UNAVAILABLE, out);
         };
-        let mut begin = self.adoption(&probe, &found, &account, now);
-        if let Some(Input::Pay(pay)) = probe.request.as_ref().map(Request::input) {
+        let mut begin = self.adoption_record(&probe, &found, &account, now);
+        if let Some(Input::Pay(pay)) = probe.request.as_ref().map(HeldRequest::input) {
             begin = match pay.flags.has(PayFlags::MARKER) {
                 true => Begin { flags: begin.flags.without(PayFlags::LINK), ..begin },
                 false => with_request(begin, &pay, found.state),
@@ -58,12 +59,18 @@ impl Engine {
         self.leader.probes.open.insert(probe.digest, probe);
     }
 
-    /// The record as far as the provider and the configuration tell.
-    fn adoption<'a>(&self, probe: &Probe, found: &Found, account: &'a str, now: Now) -> Begin<'a> {
+    /// Builds the `Begin` record from the provider's response and the configuration.
+    fn adoption_record<'a>(
+        &self,
+        probe: &Probe,
+        found: &Found,
+        account: &'a str,
+        now: Now,
+    ) -> Begin<'a> {
         let (channel, origin) = (found.at.channel, probe.request.as_ref().map(|it| it.origin));
         let (contract, (method, scene, currency)) =
             (self.contract(channel), self.typical_payment(channel));
-        // Only a link's closed try can stay without an amount.
+        // Only a payment link's closed try can stay without an amount.
         let (amount, currency) =
             found.money.unwrap_or((Amount::new(1).expect("positive"), currency));
         let is_authorised = found.state == State::Authorised;
@@ -73,7 +80,7 @@ impl Engine {
             (is_authorised, PayFlags::AUTHORISE),
             (self.may_be_frozen_at(channel), PayFlags::SHARING),
             (checkout.is_some(), if is_code { PayFlags::CODE } else { PayFlags::LINK }),
-            // Its event must name the link, as if the checkout had asked.
+            // Its event must name the payment link, as if the checkout had sent the request.
             (probe.is_claim, flags_by_id(&probe.out_trade_no)),
         ];
         let flags = flags.into_iter().filter(|(is_set, _)| *is_set);
@@ -98,11 +105,11 @@ impl Engine {
             device_hash: 0,
             notify: self.has_audience(probe.merchant),
             second_signature: false,
-            behind_cancel: false,
+            after_cancel: false,
             hashed_refunds: self.hashes_refunds(channel)
                 && !self.state.restore.has_sequential_refunds,
             flags: flags.fold(PayFlags::ADOPTED, |all, (_, flag)| all | flag),
-            service: (!account.is_empty()).then_some(ForService {
+            provider: (!account.is_empty()).then_some(ProviderData {
                 account,
                 client_ip: [0; 16],
                 trace: None,
@@ -116,7 +123,7 @@ impl Engine {
         let Order { digest, amount: charged, .. } = self.state.orders[sequence];
         self.leader.postponed.push(Postponed::Adopted(sequence, digest));
         let found = self.leader.probes.open.get(&digest).and_then(|probe| probe.adopted);
-        let Some(found) = found else { return self.doubt(sequence, 0, now, out) };
+        let Some(found) = found else { return self.mark_in_doubt(sequence, 0, now, out) };
         let (to, class, reason, amount) = match (found.state, found.decline) {
             (State::Paid, _) => (AttemptState::Succeeded, Class::Success, Reason::None, charged),
             (State::PaidTwice, _) => {
@@ -125,7 +132,7 @@ impl Engine {
             (State::Listed, _) => (AttemptState::Manual, Class::Silent, Reason::BudgetSpent, 0),
             (State::Closed, Some(reason)) => (AttemptState::Declined, Class::Declined, reason, 0),
             (State::Closed, None) => (AttemptState::Void, Class::Reversed, Reason::Cancelled, 0),
-            _ => return self.doubt(sequence, 0, now, out),
+            _ => return self.mark_in_doubt(sequence, 0, now, out),
         };
         if to == AttemptState::Manual {
             raise(out, AlarmKind::Manual, sequence, found.at.ordinal);
@@ -161,19 +168,20 @@ impl Engine {
                 _ if self.is_unqueryable(attempt.channel) => true,
                 _ if flags.has(PayFlags::AMBIGUOUS) && *cancel != CancelCause::Operators => true,
                 _ => {
-                    let mut listed = self.window().charges(self.state.orders[sequence].digest);
+                    let mut listed =
+                        self.restore_window().charges(self.state.orders[sequence].digest);
                     class == Class::NotFound && listed.next().is_some()
                 }
             }
     }
 
-    /// Whether a pay repeats an adopted payment, which has no fingerprint.
+    /// Whether a pay request is a retry of an adopted payment, which has no fingerprint.
     pub(crate) fn repeats_adopted(&self, sequence: u64, pay: &PayInput<'_>) -> bool {
         let order = &self.state.orders[sequence];
         let is_captured = pay.flags.has(PayFlags::AUTHORISE) && !order.is_authorisation();
         let amount = pay.amount.minor();
-        // Only a list has given its amount, which may be mistyped. After a conflict, the merchant
-        // would charge again under a new ID.
+        // The amount comes only from an imported list, and may be mistyped. After a conflict, the
+        // merchant would charge again under a new ID.
         let is_unconfirmed = order.attempt.state == AttemptState::Manual
             && order.attempt.charged == 0
             && self.is_unqueryable(order.attempt.channel);
@@ -183,7 +191,7 @@ impl Engine {
     }
 }
 
-/// Adds what a retry of the pay tells. The provider's amount counts wherever money has moved.
+/// Adds the details of a retried pay request. The provider's amount counts if money has moved.
 fn with_request<'a>(mut begin: Begin<'a>, pay: &PayInput<'a>, state: State) -> Begin<'a> {
     if state < State::Authorised {
         (begin.amount, begin.currency) = (pay.amount, pay.currency);

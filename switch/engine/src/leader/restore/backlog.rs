@@ -1,12 +1,12 @@
-//! Limits the unanswered probe queries at one channel. Every retry starts a new probe, so without a
-//! limit, a slow provider would only ever answer queries whose probes have timed out.
+//! Limits the outstanding queries of restore probes at one channel. Every retry starts a new probe,
+//! so without a limit, a slow provider would only respond to queries whose probes have timed out.
 
 use std::collections::BTreeMap;
 
 const LIMIT_MIN: usize = 8;
 const LIMIT_INITIAL: usize = 32;
 
-/// Whether a merchant that holds `own` of the `used` places may take another. Alone it can reach
+/// Whether a merchant that holds `own` of the `used` slots may take another. Alone it can reach
 /// `limit`, and half as much again is reserved for the others.
 pub(super) fn is_within_share(used: usize, own: usize, limit: usize) -> bool {
     2 * used + own.min(used) < 3 * limit
@@ -17,7 +17,7 @@ pub(super) struct Backlog {
     limit: usize,
     /// A probe's timeout.
     timeout_us: u64,
-    /// When each query was queued, and its merchant, by ascending ID. It outlasts the probe.
+    /// When each query was queued, and its merchant, by query ID. An entry outlasts its probe.
     queued_us: BTreeMap<u64, (u64, u32)>,
     /// The number of these queries, by merchant.
     counts: BTreeMap<u32, usize>,
@@ -37,7 +37,7 @@ impl Backlog {
         self.counts.get(&merchant).copied().unwrap_or_default()
     }
 
-    pub(super) fn has_room(&self, merchant: u32) -> bool {
+    pub(super) fn has_capacity(&self, merchant: u32) -> bool {
         is_within_share(self.queued_us.len(), self.count_of(merchant), self.limit)
     }
 
@@ -74,7 +74,7 @@ mod tests {
     /// Fills the backlog at time 0. Returns how many queries fit.
     fn fill(backlog: &mut Backlog) -> u64 {
         let mut count = 0;
-        while backlog.has_room(0) {
+        while backlog.has_capacity(0) {
             backlog.add(count, 0, 0);
             count += 1;
         }
@@ -90,7 +90,7 @@ mod tests {
         }
         fill(&mut backlog);
         backlog.expire(2_000);
-        assert!(!backlog.has_room(0), "the provider still has them");
+        assert!(!backlog.has_capacity(0), "the provider still has them");
         backlog.expire(4_000);
         assert_eq!(fill(&mut backlog), 8);
     }

@@ -1,9 +1,9 @@
-//! Checks that a list is its channel's, and covers the lost period at every account. Any other list
-//! would pass for "nothing was lost".
+//! Checks that a transaction list imported after a restore belongs to its channel, and covers the
+//! lost period at every account. Any other list would pass for "nothing was lost".
 
 use crate::settings::Kind;
 use crate::state::restore::for_accounts;
-use crate::{Engine, Ground, Rejection, RestoreStep, is_account, signer};
+use crate::{Engine, RejectKind, Rejection, RestoreStep, is_account, signer};
 use protocol::id::{MchId, ShortText};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct ListPeriod {
     /// A wallet's kind, or `channel N`.
     pub provider: String,
-    /// One of [`Engine::list_accounts`], or an [`exact_account`]; empty: all.
+    /// One of [`Engine::list_accounts`], or an [`exact_account`]. Empty means all accounts.
     pub account: String,
     /// Its start, Unix milliseconds.
     pub from_ms: u64,
@@ -30,7 +30,7 @@ impl Engine {
     pub fn wallet_kind(&self, channel: u16) -> Option<ShortText> {
         let config = self.config.channels.get(usize::from(channel).wrapping_sub(1))?;
         // These kinds are protocols, which many providers share.
-        let wallet = config.service.as_ref().filter(|it| it.cards.is_none())?;
+        let wallet = config.provider.as_ref().filter(|it| it.cards.is_none())?;
         Some(wallet.kind).filter(|kind| kind.as_str() != "http")
     }
 
@@ -41,13 +41,13 @@ impl Engine {
     /// lost log may have assigned others.
     pub fn list_accounts(&self, channel: u16) -> BTreeSet<(String, Option<MchId>)> {
         let mut all = BTreeSet::new();
-        if self.service(channel).is_none() {
+        if self.provider(channel).is_none() {
             return all;
         }
         let mut signers = self.known_signers(channel);
         let has_sellers = self.has_sellers(channel);
-        for (place, entry) in (0..).zip(self.state.merchants.entries()) {
-            let accounts = || self.lost_accounts(place, channel).map(|it| &**it);
+        for (index, entry) in (0..).zip(self.state.merchants.entries()) {
+            let accounts = || self.possible_accounts(index, channel).map(|it| &**it);
             signers.extend(accounts().map(signer));
             let tokens = entry.merchant.settings.of(Kind::AlipayToken).filter(|_| has_sellers);
             let assigned = accounts().filter(|it| has_sellers && it.contains('/'));
@@ -71,7 +71,7 @@ impl Engine {
 
     /// Whether the channel is finished, or its imports cover the account up to this time.
     pub(super) fn has_list(&self, channel: u16, account: &str, until_ms: u64) -> bool {
-        let (window, signer) = (self.window(), signer(account));
+        let (window, signer) = (self.restore_window(), signer(account));
         let holder = if self.has_sellers(channel) { account } else { signer.as_str() };
         window.channels.get(&channel).is_none_or(|open| {
             let covers = |name: &str| window.covered_ms(channel, name) >= Some(until_ms);
@@ -96,7 +96,7 @@ impl Engine {
         let is_named = periods.iter().any(is_own);
         let fits = |it: &ListPeriod| is_own(it) || is_named && it.provider.starts_with("channel ");
         if let Some(ListPeriod { provider, .. }) = periods.iter().find(|it| !fits(it)) {
-            return Err(Ground::Invalid.because(format!(
+            return Err(RejectKind::Invalid.because(format!(
                 "the list is for provider `{provider}`, but this channel needs `{expected}`"
             )));
         }
@@ -116,7 +116,7 @@ impl Engine {
         let Some(start_ms) = window.covered_ms(channel, "") else { return Ok((Vec::new(), 0)) };
         // payswitch does not know the accounts behind a native channel.
         let is_native = self.is_configured(channel)
-            && self.config.channels[usize::from(channel) - 1].service.is_none();
+            && self.config.channels[usize::from(channel) - 1].provider.is_none();
         let (mut common, mut named) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for period in periods {
             match is_native || period.account.is_empty() {
@@ -124,37 +124,37 @@ impl Engine {
                 false => named.entry(period.account.as_str()).or_default().push(period),
             }
         }
-        let reach = |account: &str| {
+        let covered_to = |account: &str| {
             let mut own = [&common[..], named.get(account).map_or(&[], Vec::as_slice)].concat();
             own.sort_unstable_by_key(|it| it.from_ms);
             let known_ms = window.covered_ms(channel, account).unwrap_or(start_ms);
             own.iter().fold(known_ms, |ms, it| if it.from_ms <= ms { ms.max(it.to_ms) } else { ms })
         };
-        let mut reached: Vec<_> = accounts.iter().map(|it| (it.as_str(), reach(it))).collect();
+        let mut reached: Vec<_> = accounts.iter().map(|it| (it.as_str(), covered_to(it))).collect();
         for &part in named.keys().filter(|it| self.is_part_of_bill(channel, it)) {
             let holder = signer(part);
             let is_queried = !self.is_unqueryable(channel)
                 && is_account(part.as_bytes())
                 && accounts.iter().any(|it| it == holder.as_str());
             // A part that ends before the restore replaces no query, and would pass for a gap.
-            if is_queried && reach(part) > reach(holder.as_str()).max(window.since_ms) {
+            if is_queried && covered_to(part) > covered_to(holder.as_str()).max(window.since_ms) {
                 // Earlier versions would ignore the period, and look for a bill of that name.
                 self.state.level.require(13)?;
-                reached.push((part, reach(part)));
+                reached.push((part, covered_to(part)));
             }
         }
         if !self.state.level.tracks_lists() {
-            let covered_ms = reached.iter().map(|it| it.1).min().unwrap_or_else(|| reach(""));
+            let covered_ms = reached.iter().map(|it| it.1).min().unwrap_or_else(|| covered_to(""));
             let goal_ms = reached.iter().map(|it| it.1).max().unwrap_or(0).min(window.since_ms);
             let behind: Vec<_> =
                 reached.iter().filter(|it| it.1 < goal_ms).map(|it| it.0).collect();
             return if behind.is_empty() {
                 Ok((Vec::new(), covered_ms))
             } else {
-                Err(lacks(&behind))
+                Err(missing_periods(&behind))
             };
         }
-        let is_news = |(account, ms): &(&str, u64)| {
+        let is_progress = |(account, ms): &(&str, u64)| {
             let known_ms = window.accounts.get(&channel).and_then(|it| it.get(*account));
             known_ms.map_or(!named.is_empty(), |known_ms| known_ms < ms)
         };
@@ -163,13 +163,13 @@ impl Engine {
             covered_ms,
         };
         // An account that becomes known later must not inherit the others' progress.
-        Ok((reached.into_iter().filter(is_news).map(step).collect(), reach("")))
+        Ok((reached.into_iter().filter(is_progress).map(step).collect(), covered_to("")))
     }
 }
 
-/// Level 9 cannot remember that only some accounts are covered.
-fn lacks(accounts: &[&str]) -> Rejection {
-    Ground::Level.because(format!(
+/// Rejects a partial list. Format level 9 cannot record that only some accounts are covered.
+fn missing_periods(accounts: &[&str]) -> Rejection {
+    RejectKind::Level.because(format!(
         "the list lacks periods{}. Below format level 10, one file must cover all accounts: add \
          them, or run `payswitch admin level raise`",
         for_accounts(accounts)

@@ -1,5 +1,5 @@
-//! Payments that the restore found open, and whose last known attempt has ended unpaid. Probes
-//! spare operators those that the lost log has not charged elsewhere.
+//! Payments that a restore found open, and whose last known attempt ended unpaid. The lost records
+//! may have failed over to another channel. If probes rule that out, no operator has to decide.
 
 use super::probe::Probe;
 use super::verdict::{State, UNKNOWN, Verdict};
@@ -7,9 +7,9 @@ use crate::routing::ATTEMPTS_MAX;
 use crate::{Engine, Now, Outputs};
 
 impl Engine {
-    /// Whether probes may yet rule out a lost failover. Starts them.
+    /// Starts probes for a lost failover. Returns whether they may yet rule it out.
     #[cold]
-    pub(crate) fn seeks_failover(&mut self, sequence: u64, now: Now, out: &mut Outputs) -> bool {
+    pub(crate) fn probe_failover(&mut self, sequence: u64, now: Now, out: &mut Outputs) -> bool {
         if self.state.restore.since_ms() != self.state.ids.restored_us().map(|us| us / 1000)
             || self.leader.probes.failovers.entry(sequence).or_default().is_some()
         {
@@ -20,14 +20,14 @@ impl Engine {
         probe.failover_of = Some(sequence);
         match self.verdict(&probe, None, now) {
             Verdict::Failover(_, true) => return false,
-            _ if probes.is_about(&probe.digest) => {}
-            verdict => self.follow_verdict(probe, verdict, now, out),
+            _ if probes.has_order(&probe.digest) => {}
+            verdict => self.apply_verdict(probe, verdict, now, out),
         }
         true
     }
 
-    /// Whether a lost failover is possible, once one was sought. An expiry or cancellation during
-    /// the search must not pass for proof against it.
+    /// Whether a lost failover is possible, once probing has begun. An expiry or cancellation
+    /// during the search must not pass for proof against it.
     pub(crate) fn suspects_failover(&self, sequence: u64) -> Option<bool> {
         self.leader.probes.failovers.get(&sequence).map(|result| result.unwrap_or(true))
     }
@@ -39,15 +39,15 @@ impl Engine {
         now: Now,
     ) -> Result<Verdict, Verdict> {
         let (order, untried) = (&self.state.orders[sequence], self.untried_channels(sequence));
-        let own = self.state.orders.charge_number(sequence, order.attempt.ordinal);
+        let own = self.state.orders.charge_id(sequence, order.attempt.ordinal);
         let lacks_list = |&channel: &u16| {
-            let mut accounts = self.lost_accounts(order.merchant, channel);
+            let mut accounts = self.possible_accounts(order.merchant, channel);
             // After a release, the list may never come.
-            let is_released = self.window().is_open(channel) && !self.awaits_list(channel);
+            let is_released = self.restore_window().is_open(channel) && !self.awaits_list(channel);
             self.is_unqueryable(channel) && is_released
-                || accounts.any(|it| self.unassigned((channel, it), now).next().is_some())
+                || accounts.any(|it| self.unassigned_entries((channel, it), now).next().is_some())
         };
-        let is_listed = self.window().charges(order.digest).any(|(channel, it)| {
+        let is_listed = self.restore_window().charges(order.digest).any(|(channel, it)| {
             self.provider_of(channel) != self.provider_of(order.attempt.channel)
                 || it.id != own.into()
         });
@@ -55,13 +55,10 @@ impl Engine {
             return Ok(Verdict::Failover(sequence, true));
         }
         let ordinals = (order.attempt.ordinal + 1..=ATTEMPTS_MAX).take(untried.len());
-        let questions =
-            untried.iter().filter(|it| !self.is_unqueryable(**it)).flat_map(|&channel| {
-                ordinals
-                    .clone()
-                    .flat_map(move |it| self.ask_accounts(order.merchant, (channel, it)))
-            });
-        let results = probe.results(&questions.collect::<Vec<_>>())?;
+        let queries = untried.iter().filter(|it| !self.is_unqueryable(**it)).flat_map(|&channel| {
+            ordinals.clone().flat_map(move |it| self.account_queries(order.merchant, (channel, it)))
+        });
+        let results = probe.results(&queries.collect::<Vec<_>>())?;
         if results.iter().any(|it| it.state > State::Closed) {
             return Ok(Verdict::Failover(sequence, true));
         }

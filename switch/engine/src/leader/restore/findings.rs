@@ -1,9 +1,9 @@
 //! What providers have reported about payments that the restore found open.
 //!
-//! The lost log may have reported such a payment as PAID. Until a provider rules that out, it is
-//! neither shown as waiting for its payer nor closed, because closing it would refund it.
+//! The lost records may have reported such a payment as PAID. Until a provider rules that out, it
+//! is neither shown as waiting for its payer nor closed, because closing it would refund it.
 
-use crate::leader::{Asked, Statement};
+use crate::leader::{AttemptOp, Statement};
 use crate::order::Class;
 use crate::{Engine, Now};
 use protocol::code::OrderState;
@@ -11,26 +11,31 @@ use protocol::code::OrderState;
 /// The state of an attempt at its provider. A stale response cannot lower it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Finding {
-    /// It is still open, so the lost log has made no later attempt.
+    /// The attempt is still open, so the lost records hold no later one.
     Unpaid,
-    /// It has ended unpaid. A later attempt may be paid.
+    /// The attempt has ended unpaid. A later one may be paid.
     Ended,
-    /// It is paid. The lost log may have refunded it.
+    /// The attempt is paid. The lost records may hold a refund.
     Paid,
 }
 
 impl Engine {
     /// Notes a response about a payment's open attempt.
     #[cold]
-    pub(crate) fn note_finding(&mut self, sequence: u64, asked: Asked, statement: &Statement) {
-        if !self.has_lost_records(sequence) || asked == Asked::Reverse {
+    pub(crate) fn note_finding(
+        &mut self,
+        sequence: u64,
+        request: AttemptOp,
+        statement: &Statement,
+    ) {
+        if !self.has_lost_records(sequence) || request == AttemptOp::Reverse {
             return;
         }
         let class = if statement.is_unconfirmed { Class::Pending } else { statement.class };
         let attempt = &self.state.orders[sequence].attempt;
         // An attempt without a recorded offer may have been abandoned while its order stayed open.
         let is_last = self.state.offers.contains_key(&sequence)
-            || class == Class::Pending && !self.brings_offers(attempt.channel)
+            || class == Class::Pending && !self.has_offers(attempt.channel)
             || self.untried_channels(sequence).is_empty();
         let finding = match class {
             Class::Success | Class::Integrity => Finding::Paid,
@@ -58,7 +63,7 @@ impl Engine {
                 || self.finding(sequence) != Some(Finding::Unpaid))
     }
 
-    /// Whether the provider has settled the attempt, but the payment's outcome needs a list.
+    /// Whether the attempt is final at the provider, but the outcome needs an imported list.
     pub(crate) fn outcome_awaits_list(&self, sequence: u64) -> bool {
         let awaits = |channel| self.is_unqueryable(channel) && self.awaits_list(channel);
         match self.finding(sequence) {
@@ -68,13 +73,13 @@ impl Engine {
         }
     }
 
-    /// Until when a payment has waited for a list, monotonic microseconds. That is no time in doubt.
+    /// Returns the monotonic time until which a payment waited for a list, and was not in doubt.
     #[inline]
     pub(crate) fn list_wait_end_us(&self, sequence: u64, now: Now) -> u64 {
         if self.finding(sequence) <= Some(Finding::Unpaid) {
             return 0;
         }
-        let listed_us = self.window().listed_ms * 1000;
+        let listed_us = self.restore_window().listed_ms * 1000;
         match self.outcome_awaits_list(sequence) {
             true => now.mono_us,
             false => now.mono_us.saturating_sub(now.wall_us.saturating_sub(listed_us)),
@@ -89,7 +94,7 @@ impl Engine {
             let case = self.state.orders.get(sequence).map(|order| order.live.case);
             if let Some(open) = case.and_then(|it| self.leader.resolver.cases.get_mut(it)) {
                 open.plan_us = now.mono_us;
-                self.look_again(sequence, now);
+                self.wake_case(sequence, now);
             }
         }
     }

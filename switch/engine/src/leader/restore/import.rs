@@ -1,9 +1,10 @@
-//! Validates the entries of an import. One that could never match must not pass for imported.
+//! Validates the lost charges and refunds that operators import after a restore. An entry that
+//! could never match a payment must not count as imported.
 
 use super::commands::ordinal_of;
 use crate::order::AttemptState;
 use crate::state::restore::{Digest, LostEntry, are_twins};
-use crate::{Engine, Ground, Rejection, RestoreStep, is_account};
+use crate::{Engine, RejectKind, Rejection, RestoreStep, is_account};
 use protocol::code::{Method, OrderState};
 use protocol::id::MchId;
 use protocol::money::Amount;
@@ -14,7 +15,7 @@ pub const IMPORT_BATCH_MAX: usize = 1_000;
 pub const LOST_MAX: usize = 1 << 20;
 
 impl Engine {
-    /// The steps for all entries of a batch.
+    /// Validates a batch of entries, and returns the restore steps that record them.
     pub(crate) fn entry_steps(
         &self,
         channel: u16,
@@ -26,7 +27,7 @@ impl Engine {
         for entry in &mut entries {
             entry.order = self
                 .check_entry(channel, entry)
-                .map_err(|why| Ground::Invalid.because(format!("{}: {why}", entry.id)))?;
+                .map_err(|why| RejectKind::Invalid.because(format!("{}: {why}", entry.id)))?;
             // A corrected order ID makes another key.
             let earlier = window.guard_orders(channel, entry).map(Some);
             let removal = |order| LostEntry { order, amount: 0, ..LostEntry::clone(entry) };
@@ -39,7 +40,7 @@ impl Engine {
             |it: &&LostEntry| it.amount > 0 && !window.lost.contains_key(&it.key(channel, 0));
         if entries.iter().filter(is_new).count() > LOST_MAX.saturating_sub(window.count_at(channel))
         {
-            return Err(Ground::Invalid.because(format!(
+            return Err(RejectKind::Invalid.because(format!(
                 "channel {channel} is limited to {LOST_MAX} entries \
                  (docs/reference/restore-window.md#longer-lists)"
             )));
@@ -54,18 +55,18 @@ impl Engine {
     /// There was no restore, or there is no such channel.
     pub fn check_import(&self, channel: u16) -> Result<(), Rejection> {
         self.state.restore.since_ms().ok_or_else(|| {
-            Ground::NotRestored.because("this cluster was not restored with a hold")
+            RejectKind::NotRestored.because("this cluster was not restored with a hold")
         })?;
         if !self.is_configured(channel) && !self.state.restore.is_open(channel) {
-            return Err(Ground::NoChannel.because(format!("there is no channel {channel}")));
+            return Err(RejectKind::NoChannel.because(format!("there is no channel {channel}")));
         }
         Ok(())
     }
 
-    /// Returns the entry's order.
+    /// Validates an entry, and returns its order's digest if that is known.
     ///
     /// # Errors
-    /// What is wrong with the entry by itself.
+    /// The entry is invalid in itself.
     pub fn check_entry(
         &self,
         channel: u16,
@@ -111,7 +112,7 @@ impl Engine {
             let is_twin = are_twins(it.id.as_str(), it.source(), entry.source());
             it.id == entry.id && it.amount != entry.amount && !is_twin
         };
-        self.window().charges(order).any(|(_, it)| differs(it)).then_some(order)
+        self.restore_window().charges(order).any(|(_, it)| differs(it)).then_some(order)
     }
 
     /// Compares a charge with its order's adopted payment, if that is in memory.
@@ -129,15 +130,15 @@ impl Engine {
             OrderState::Manual => "Correct the row, or first decide the payment with --amount",
             _ => return Ok(()),
         };
-        let adopted = payment.currency.display(payment.counted());
-        Err(Ground::Invalid
+        let adopted = payment.currency.display(payment.effective_amount());
+        Err(RejectKind::Invalid
             .because(format!("amount: its order was adopted with {adopted}. {advice}")))
     }
 
     /// Whether a payment was requested, captured or decided with this amount.
     pub(super) fn has_amount(&self, sequence: u64, amount: i64) -> bool {
         let payment = &self.state.orders[sequence];
-        payment.amount == amount || payment.counted() == amount
+        payment.amount == amount || payment.effective_amount() == amount
     }
 
     /// Whether a card row of this amount is the payment's own charge. An adopted payment has taken
@@ -147,16 +148,16 @@ impl Engine {
             return self.has_amount(sequence, amount);
         }
         let payment = &self.state.orders[sequence];
-        payment.attempt.state == AttemptState::Succeeded && payment.counted() == amount
+        payment.attempt.state == AttemptState::Succeeded && payment.effective_amount() == amount
     }
 
-    /// A payment explains only one card charge. Any other row with its order ID is mistyped, or
-    /// has charged it twice.
+    /// Whether an order has several listed charges. A payment explains only one: any other row is
+    /// mistyped, or is a double charge.
     pub(super) fn has_several_charges(&self, channel: u16, order: Digest) -> bool {
-        self.window().charges(order).filter(|(at, _)| *at == channel).nth(1).is_some()
+        self.restore_window().charges(order).filter(|(at, _)| *at == channel).nth(1).is_some()
     }
 
-    /// Whether it is a card channel, whose entries people relate to accounts and orders.
+    /// Whether this is a card channel, whose entries staff must match to accounts and orders.
     pub fn is_card_channel(&self, channel: u16) -> bool {
         self.cards(channel).is_some()
     }
@@ -166,13 +167,13 @@ impl Engine {
         let terminals = self.cards(channel).into_iter().flat_map(|it| &it.terminals);
         let merchants = 0..self.state.merchants.entries().len() as u32;
         let accounts =
-            merchants.flat_map(|place| self.lost_accounts(place, channel)).map(|it| &**it);
+            merchants.flat_map(|index| self.possible_accounts(index, channel)).map(|it| &**it);
         terminals.map(|it| it.trim_end_matches('*')).chain(accounts).map(str::to_owned).collect()
     }
 
     /// Checks a card entry's order in its merchant's shard, with that payment in memory. An entry
-    /// whose payment the log lacks comes back as a [guard](LostEntry::guard). `has_charge`: the
-    /// same batch has a charge of the order.
+    /// whose payment the log lacks is returned as a [guard](LostEntry::guard). `has_charge` means
+    /// that the same batch has a charge of the order.
     ///
     /// # Errors
     /// The entry could never match.
@@ -182,31 +183,31 @@ impl Engine {
         mut entry: LostEntry,
         has_charge: bool,
     ) -> Result<LostEntry, Rejection> {
-        let rejected = |ground: Ground, why: &str| {
-            ground.because(format!("{why}. Correct mch and out_trade_no, or empty both"))
+        let rejected = |kind: RejectKind, why: &str| {
+            kind.because(format!("{why}. Correct mch and out_trade_no, or empty both"))
         };
         let merchant = self.state.merchants.find(mch_id);
         let merchant =
-            merchant.ok_or_else(|| rejected(Ground::NoMerchant, "mch: no such merchant"))?;
+            merchant.ok_or_else(|| rejected(RejectKind::NoMerchant, "mch: no such merchant"))?;
         let Some(order) = entry.order else { return Ok(entry) };
         let logged = self.view_by_digest(&order).filter(|it| it.method == Method::Card);
         let mut channels = self.config.channels.iter().filter(|it| it.cards().is_some());
         if logged.is_none()
-            && !channels.any(|it| self.lost_accounts(merchant, it.number).next().is_some())
+            && !channels.any(|it| self.possible_accounts(merchant, it.id).next().is_some())
         {
-            return Err(rejected(Ground::NoMerchant, "mch: the merchant has no card account"));
+            return Err(rejected(RejectKind::NoMerchant, "mch: the merchant has no card account"));
         }
-        let is_listed = has_charge || self.window().charges(order).next().is_some();
+        let is_listed = has_charge || self.restore_window().charges(order).next().is_some();
         if entry.is_refund && logged.is_none() && !is_listed {
             let why = "out_trade_no: neither the log nor the list has this card payment";
-            return Err(rejected(Ground::NoPayment, why));
+            return Err(rejected(RejectKind::NoPayment, why));
         }
         if !entry.is_refund {
             self.check_adopted_amount(order, entry.amount)?;
         }
         entry.account = "".into();
         // Importing a row again must not let the payment that it has created confirm it.
-        let is_guard = self.window().charges(order).any(|(_, it)| !it.account.is_empty());
+        let is_guard = self.restore_window().charges(order).any(|(_, it)| !it.account.is_empty());
         let is_unproven = |sequence| is_guard || !self.has_amount(sequence, entry.amount);
         if logged.is_none_or(|it| !entry.is_refund && is_unproven(it.sequence)) {
             entry.guard(mch_id);
@@ -214,15 +215,15 @@ impl Engine {
         Ok(entry)
     }
 
-    /// A merchant's guarding charges or refunds that no payment has claimed: all, or those of one
-    /// amount.
+    /// Returns a merchant's [guards](LostEntry::guard) that no payment has claimed, optionally only
+    /// those of one amount.
     pub(super) fn unclaimed_guards(
         &self,
         (merchant, channel, is_refund): (u32, u16, bool),
         amount: Option<i64>,
     ) -> impl Iterator<Item = &LostEntry> {
         let mch_id = self.state.merchants.at(merchant).merchant.mch_id;
-        self.window().guards((mch_id, channel, is_refund), amount).filter(move |entry| {
+        self.restore_window().guards((mch_id, channel, is_refund), amount).filter(move |entry| {
             let order = entry.order.unwrap_or_default();
             if !is_refund && self.has_several_charges(channel, order) {
                 return true;

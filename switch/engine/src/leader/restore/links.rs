@@ -1,6 +1,6 @@
 //! Payment links after a restore: those that are provably new, and those that the log has lost.
 
-use super::probe::{Probe, Question, Topic};
+use super::probe::{Probe, ProbeQuery, Topic};
 use super::verdict::{State, UNKNOWN, Verdict};
 use crate::Engine;
 use crate::input::{Input, Origin};
@@ -12,17 +12,17 @@ use protocol::code::Code;
 use protocol::id::OutTradeNo;
 use protocol::message::CheckoutRole;
 
-/// The length of a scan's link ID.
+/// The length of the link ID that a scan of a collection code gets.
 const SCAN_ID_LENGTH: usize = 25;
 
-/// The end of the link ID of every scan after this restore. A server learns it only from the
-/// restored cluster, so it dates a scan without any clock.
+/// Returns the suffix of every scan's link ID after this restore. An HTTP API server learns it only
+/// from the restored cluster, so it dates a scan without any clock.
 pub fn restore_stamp(restored_ms: u64) -> String {
     const BASE32: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     (0..8).map(|at| char::from(BASE32[(restored_ms >> (5 * at)) as usize % 32])).collect()
 }
 
-/// The link of the try `ID*N`, and N as a character.
+/// Splits a try's order ID, `LINK*N`, into the link ID and the ASCII digit N.
 pub(crate) fn split_try(id: &OutTradeNo) -> Option<(&[u8], u8)> {
     let [link @ .., b'*', ordinal @ b'1'..=b'9'] = id.as_bytes() else { return None };
     Some((link, *ordinal))
@@ -47,12 +47,12 @@ impl Engine {
         };
         // Only our own server sends this role, and it takes the ID from a sealed URL.
         if checkout.role == CheckoutRole::Code {
-            // They differ if the restore's clock was behind that of an earlier one.
+            // The two times differ if this restore's clock was behind an earlier restore's.
             let restored_ms = self.restored_ms();
             return restored_ms == self.state.restore.since_ms
                 && link.ends_with(restore_stamp(restored_ms).as_bytes());
         }
-        self.in_memory((probe.merchant, &origin.mch_id), link).is_some_and(|sequence| {
+        self.find_in_memory((probe.merchant, &origin.mch_id), link).is_some_and(|sequence| {
             let marker = &self.state.orders[sequence];
             marker.is_link()
                 && marker.gateway == Origin::of_staff(origin.mch_id).gateway
@@ -60,7 +60,7 @@ impl Engine {
         })
     }
 
-    /// The digests of a link's tries, from the one with this last character on.
+    /// Returns the digests of a link's tries, starting at the ASCII digit `first`.
     pub(super) fn tries_from(&self, merchant: u32, link: &[u8], first: u8) -> Vec<Digest> {
         let mch_id = &self.state.merchants.at(merchant).merchant.mch_id;
         let id = |ordinal: u8| OutTradeNo::parse(&[link, &[b'*', ordinal][..]].concat()).ok();
@@ -82,24 +82,24 @@ impl Engine {
         let conflict = Verdict::Reject(Code::IdempotencyConflict.into());
         let tries = self.tries_from(probe.merchant, probe.out_trade_no.as_bytes(), b'1');
         let is_known = |digest: &Digest| {
-            self.window().charges(*digest).next().is_some()
+            self.restore_window().charges(*digest).next().is_some()
                 || self.view_by_digest(digest).is_some_and(|it| self.is_adopted(it.sequence))
         };
         if self.state.tombstones.lost_links.contains(&probe.digest) || tries.iter().any(is_known) {
             return Ok(conflict);
         }
         let channels = self.possible_channels(probe.merchant, None, true);
-        let charges = self.charge_questions(probe, &channels);
-        // As far as a query for the link looks: a provider may not know an unscanned first try.
-        let questions = tries.iter().take(2).flat_map(|digest| {
-            charges.iter().map(move |it| Question { topic: Topic::NextTry(*digest), ..*it })
+        let charges = self.charge_queries(probe, &channels);
+        // Like a link's query, check two tries: a provider may not know an unscanned first one.
+        let queries = tries.iter().take(2).flat_map(|digest| {
+            charges.iter().map(move |it| ProbeQuery { topic: Topic::NextTry(*digest), ..*it })
         });
-        let questions: Vec<_> = questions.collect();
+        let queries: Vec<_> = queries.collect();
         // From level 10, a try that is paid later is refunded instead.
         let may_be_paid = !self.state.level.claims_lost_charges()
             && probe.began_us < (self.state.restore.since_ms + LOST_TRY_MS) * 1000
-            && questions.iter().any(|it| self.offers_stand(it.channel));
-        Ok(match probe.results(&questions)?.iter().map(|it| it.state).max() {
+            && queries.iter().any(|it| self.is_irrevocable(it.channel));
+        Ok(match probe.results(&queries)?.iter().map(|it| it.state).max() {
             None | Some(State::Absent) if !may_be_paid => Verdict::Proceed,
             None | Some(State::Absent | State::Unknown) => UNKNOWN,
             Some(_) => conflict,

@@ -1,10 +1,11 @@
 //! Requests after a restore, when providers know more than the log
-//! (docs/internals/state-machine.md, C18 and C23). It owns the probes, and proposes what they find.
+//! (docs/internals/state-machine.md, C18 and C23). The *lost log* is the records that the backup
+//! lacks. The *list* holds their charges and refunds, from imports and callbacks. A channel's
+//! *window* lasts until operators finish its restore.
 //!
 //! `screen` holds a request back, `probe` queries the providers, `verdict` interprets the results,
-//! and `adopt` records a lost charge. `claims` starts probes that no request does, and `links`
-//! and `findings` have the rules for the checkout and for open payments. Tested in `tests/rules/restore/window.rs` and
-//! `testing/model/restore.rs`.
+//! and `adopt` records a lost charge. `claims` starts probes without a request, and `links` and
+//! `findings` have the rules for the checkout and for open payments.
 
 mod adopt;
 mod backlog;
@@ -13,7 +14,7 @@ pub(crate) mod commands;
 pub(crate) mod coverage;
 mod failovers;
 mod findings;
-mod former;
+mod former_accounts;
 pub(crate) mod import;
 pub(crate) mod links;
 mod open_payments;
@@ -23,18 +24,18 @@ mod reversals;
 pub(crate) mod screen;
 mod verdict;
 
-use super::Refused;
+use super::Rejected;
 use crate::order::PayFlags;
 use crate::{ChannelName, Engine, LostEntry, Now};
 use protocol::code::Code;
 
 /// The response while an outcome cannot be known.
-const UNAVAILABLE: Refused = Refused(Code::ChannelUnavailable, 1_000);
+const UNAVAILABLE: Rejected = Rejected(Code::ChannelUnavailable, 1_000);
 
 impl Engine {
     #[inline]
     pub(crate) fn awaits_resume(&self) -> bool {
-        self.state.restore.since_ms != 0 && self.window().is_held
+        self.state.restore.since_ms != 0 && self.restore_window().is_held
     }
 
     #[inline]
@@ -45,7 +46,7 @@ impl Engine {
     /// Whether a lost part of the log may have had records of this payment.
     #[inline]
     pub(super) fn has_lost_records(&self, sequence: u64) -> bool {
-        self.state.ids.have_moved()
+        self.state.ids.has_lost_log()
             && (self.state.ids.predates_restore(sequence) || self.is_adopted(sequence))
     }
 
@@ -60,18 +61,19 @@ impl Engine {
         // Up to version 0.5.0, `undrain` could end the hold within a window.
         let is_undrained =
             self.contract(channel).rules.held_after_restore && !self.is_held(channel);
-        self.window().channels.get(&channel).is_some_and(|it| !it.is_released) && !is_undrained
+        self.restore_window().channels.get(&channel).is_some_and(|it| !it.is_released)
+            && !is_undrained
     }
 
     /// Why the channel's window makes this leader reject new payments, if it does.
     pub(crate) fn blocking_cause(&self, channel: u16) -> Option<&'static str> {
-        if self.term.is_none() || !self.window().is_open(channel) {
+        if self.term.is_none() || !self.restore_window().is_open(channel) {
             return None;
         }
         if !self.is_unqueryable(channel) {
             return (!self.is_up(channel)).then_some("is down");
         }
-        let mut routes = self.site.routes.rules.iter().chain([&self.site.routes.otherwise]);
+        let mut routes = self.site.routes.rules.iter().chain([&self.site.routes.default_route]);
         let counts =
             self.channel(channel).is_none() || routes.any(|it| it.channels.contains(&channel));
         (counts && self.awaits_list(channel)).then_some("cannot be queried")
@@ -80,10 +82,10 @@ impl Engine {
     /// The response to `restore resume`.
     pub(crate) fn describe_resume(&self) -> String {
         let blocking = self.config.channels.iter().filter_map(|it| {
-            let (number, cause) = (it.number, self.blocking_cause(it.number)?);
+            let (id, cause) = (it.id, self.blocking_cause(it.id)?);
             let (name, _) = ChannelName::split(&it.name);
             Some(format!(
-                "Unfinished channel {number} ({name}) {cause}, and blocks every payment that it \
+                "Unfinished channel {id} ({name}) {cause}, and blocks every payment that it \
                  could have taken. "
             ))
         });
@@ -99,7 +101,7 @@ impl Engine {
     /// Whether a lost order can still be unlisted, payable or retried. Retries may have waited for
     /// the list.
     pub fn expects_lost_orders(&self, now: Now) -> bool {
-        let window = self.window();
+        let window = self.restore_window();
         let age_us = now.wall_us.saturating_sub(window.listed_ms * 1000);
         self.state.restore.since_ms != 0
             && (!window.channels.is_empty() || age_us < self.config.expire_max_us)
@@ -111,13 +113,13 @@ impl Engine {
     }
 
     /// The entries that name no order, and could be this account's. A refund request never expires.
-    fn unassigned<'a>(
+    fn unassigned_entries<'a>(
         &'a self,
         (channel, account): (u16, &'a str),
         now: Now,
     ) -> impl Iterator<Item = &'a LostEntry> {
         let (counts, is_recent) = (self.is_unqueryable(channel), self.expects_lost_orders(now));
-        let entries = self.window().entries(None).take_while(move |_| counts);
+        let entries = self.restore_window().entries(None).take_while(move |_| counts);
         entries
             .filter(move |(at, entry)| *at == channel && account.starts_with(&*entry.account))
             .map(|(_, entry)| entry)
@@ -130,7 +132,7 @@ impl Engine {
         self.state.restore.since_ms()?;
         let mut channels = self.config.channels.iter();
         let has_offers = channels
-            .any(|it| it.rules.offers && self.lost_accounts(merchant, it.number).next().is_some());
+            .any(|it| it.rules.offers && self.possible_accounts(merchant, it.id).next().is_some());
         has_offers.then(|| self.lost_orders_end_us() / 1000)
     }
 }

@@ -2,8 +2,7 @@
 //!
 //! The lost end of the log may have reported such a payment as PAID, by its last known attempt or
 //! by a later one. So the leader only queries it, and leaves what it cannot prove to operators.
-//! These are rules of the leader alone, and need no format level. Tested in
-//! `tests/rules/restore/restored.rs` and `testing/model/restore.rs`.
+//! Only the leader applies these rules, so they need no format level.
 
 use crate::leader::{Facts, Statement};
 use crate::order::{AttemptState, CancelCause, Class};
@@ -23,10 +22,10 @@ impl Engine {
     /// first charge fails if the lost log has refunded a part.
     pub(crate) fn may_repeat_lost_order(&self, sequence: u64, statement: &Statement) -> bool {
         let is_rejection = statement.class == Class::Silent && !statement.channel_ref.is_empty();
-        self.state.ids.have_moved() && is_rejection && self.lacks_offer(sequence)
+        self.state.ids.has_lost_log() && is_rejection && self.lacks_offer(sequence)
     }
 
-    /// Whether that query has found no payment, so that the attempt ends like any without an offer.
+    /// Whether the query after such a rejection found no payment, so that the attempt can end.
     pub(crate) fn is_unpaid_repeat(
         &self,
         sequence: u64,
@@ -35,9 +34,9 @@ impl Engine {
     ) -> bool {
         state == AttemptState::Unknown
             && matches!(class, Class::Pending | Class::NotFound)
-            && self.state.ids.have_moved()
+            && self.state.ids.has_lost_log()
             && !self.has_lost_records(sequence)
-            && self.brings_offers(self.state.orders[sequence].attempt.channel)
+            && self.has_offers(self.state.orders[sequence].attempt.channel)
             && !self.state.offers.contains_key(&sequence)
     }
 
@@ -49,8 +48,8 @@ impl Engine {
             && self.channel(attempt.channel).is_some_and(|channel| !channel.queryable)
     }
 
-    /// Whether the lost log may have charged on another channel after this attempt ended as `to`.
-    /// A decline's reason proves nothing: the charge may have got another one than the query.
+    /// Whether the lost log may have charged on another channel after this attempt ended as `to`. A
+    /// decline's reason proves nothing: the charge and the query may have got different ones.
     pub(crate) fn may_have_failed_over(
         &self,
         sequence: u64,
@@ -71,12 +70,12 @@ impl Engine {
         let order = &self.state.orders[sequence];
         // An attempt without an offer may have been abandoned while its order stayed open.
         let is_unseen =
-            self.brings_offers(order.attempt.channel) && !self.state.offers.contains_key(&sequence);
+            self.has_offers(order.attempt.channel) && !self.state.offers.contains_key(&sequence);
         // "Closed" does not say since when, and an order that is closed early fails over.
         let stayed_open = class == Class::NotFound || self.case_is_known(order.live.case);
-        match order.cancel_wish() {
+        match order.effective_cancel() {
             CancelCause::Operators => true,
-            // It may be newer than the restore, and then has not prevented a failover.
+            // The cancellation may be newer than the restore, and then prevented no failover.
             CancelCause::Merchant => {
                 stayed_open
                     && self.state.offers.contains_key(&sequence)
@@ -92,11 +91,11 @@ impl Engine {
         }
     }
 
-    /// Whether a query can replace the operators, because a lost failover had only one place to go.
-    /// Otherwise every abandoned offer on a route with two wallets would need a decision.
+    /// Whether a query can replace the operators, because a lost failover had only one possible
+    /// channel. Otherwise every abandoned offer on a route with two wallets would need a decision.
     pub(crate) fn can_query_lost_attempt(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
-        !order.cancel_wish().is_cancel()
+        !order.effective_cancel().is_cancel()
             && order.attempt.state != AttemptState::Manual
             && matches!(self.untried_channels(sequence)[..], [only]
                 if self.finds_lost_order(sequence, only))
@@ -110,26 +109,26 @@ impl Engine {
     }
 
     /// Whether the lost log may have made the second attempt at the first one's channel instead,
-    /// because that may have ended without an offer.
+    /// because the first may have ended without an offer.
     fn may_hide_retry(&self, sequence: u64) -> bool {
         let second = &self.state.orders[sequence].attempt;
         self.state.level.retries_lost_offers()
             && second.ordinal == 2
             && self.state.orders.attempt(sequence, 1).is_some_and(|first| {
                 first.channel != second.channel
-                    && self.brings_offers(first.channel)
+                    && self.has_offers(first.channel)
                     && !matches!(first.class, Class::Reversed | Class::NotFound)
             })
     }
 
-    /// Takes up a new attempt without sending it. It stands for one that the lost log may have made.
+    /// Resumes a new attempt without sending it. It represents one that the lost log may have made.
     pub(crate) fn resume_lost_attempt(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let channel = self.state.orders[sequence].attempt.channel;
         if self.finds_lost_order(sequence, channel)
             && self.untried_channels(sequence).is_empty()
             && !self.may_hide_retry(sequence)
         {
-            return self.doubt(sequence, 0, now, out);
+            return self.mark_in_doubt(sequence, 0, now, out);
         }
         raise(out, AlarmKind::Manual, sequence, self.state.orders[sequence].attempt.ordinal);
         // Its channel and time are guesses. Under this class, "not found" does not resolve it.

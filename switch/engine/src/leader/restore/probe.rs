@@ -1,17 +1,17 @@
-//! Probes: queries about orders and refunds that the log lacks. They write nothing, and end with
-//! their leader.
+//! Probes: queries to providers about orders and refunds that a restore may have lost. They write
+//! no record, and end when their leader steps down.
 
 use super::UNAVAILABLE;
 use super::backlog::{Backlog, is_within_share};
 use super::findings::Finding;
-use super::screen::Request;
+use super::screen::HeldRequest;
 use super::verdict::{Found, State, Verdict};
 use crate::Engine;
 use crate::collections::Budget;
 use crate::input::{Evidence, Input, Now, Operation, OperationId, Phase};
-use crate::leader::Refused;
+use crate::leader::Rejected;
 use crate::order::CancelCause;
-use crate::output::{Outputs, Send, ServiceRequest};
+use crate::output::{Outputs, ProviderRequest, Send};
 use crate::state::restore::Digest;
 use protocol::channel::{ChannelRequest, charge_number, kind};
 use protocol::code::Code;
@@ -20,20 +20,20 @@ use protocol::money::Amount;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Marks an operation of the window. No attempt or follow-up has it.
-pub(super) const ORDINAL: u8 = 127;
-/// Marks a sequence that names no payment.
+/// The ordinal that marks probes and callbacks about lost charges. No attempt or follow-up has it.
+pub(super) const PROBE_ORDINAL: u8 = 127;
+/// The bit that marks a sequence as belonging to no payment.
 pub(super) const NO_PAYMENT: u64 = 1 << 43;
 /// The most probes of one merchant in a shard.
 const PROBES_MAX: usize = 4_096;
-/// How often cancelled order IDs are compared with the list.
+/// How often cancelled order IDs are compared with the list of lost charges.
 const SWEEP_US: u64 = 5_000_000;
 
 /// One request of a probe.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Question {
+pub(super) struct ProbeQuery {
     pub(super) channel: u16,
-    /// Its place among [`Engine::lost_accounts`]. A known payment uses its attempt's account.
+    /// An index into [`Engine::possible_accounts`]. A known payment uses its attempt's account.
     pub(super) account: u16,
     pub(super) ordinal: u8,
     pub(super) topic: Topic,
@@ -44,9 +44,9 @@ pub(super) enum Topic {
     Charge,
     /// Closes an unpaid order.
     Close,
-    /// The charge again, after that.
+    /// Queries the charge again after the close.
     Recheck,
-    /// The charge of another try of a link.
+    /// Queries the charge of another try of a payment link.
     NextTry(Digest),
     Refund(ChannelNo),
 }
@@ -59,20 +59,20 @@ pub(super) struct Probe {
     pub(super) known: Option<u64>,
     /// The payment, if only its later attempts are unknown.
     pub(super) failover_of: Option<u64>,
-    /// `None`: the leader asks by itself.
-    pub(super) request: Option<Request>,
-    /// Only the provider's data has named the order.
+    /// The request that started the probe, or `None` if the leader did.
+    pub(super) request: Option<HeldRequest>,
+    /// Whether the order ID comes only from the provider's data.
     pub(super) is_claim: bool,
     /// Later requests for the order. Each is screened by itself afterwards.
-    pub(super) waiting: Vec<Request>,
+    pub(super) waiting: Vec<HeldRequest>,
     /// The charge whose adoption is being committed.
     pub(super) adopted: Option<Found>,
-    /// Unix microseconds. A result is only as recent as its question.
+    /// The start, in Unix microseconds. A result is only as recent as its query.
     pub(super) began_us: u64,
-    results: BTreeMap<Question, Found>,
-    /// The account of each question, when it was asked.
-    pub(super) accounts: Vec<(Question, Option<Arc<str>>)>,
-    /// The IDs of the questions without a result.
+    results: BTreeMap<ProbeQuery, Found>,
+    /// The account that each query used.
+    pub(super) accounts: Vec<(ProbeQuery, Option<Arc<str>>)>,
+    /// The IDs of the queries without a result.
     pending: Vec<u64>,
     due_us: Option<u64>,
 }
@@ -102,20 +102,20 @@ impl Probe {
         }
     }
 
-    /// The results of these questions, or else the verdict that asks the missing ones.
-    pub(super) fn results(&self, questions: &[Question]) -> Result<Vec<Found>, Verdict> {
-        let all: Option<_> = questions.iter().map(|it| self.results.get(it).copied()).collect();
-        let missing = questions.iter().filter(|it| !self.results.contains_key(it));
-        all.ok_or_else(|| Verdict::Ask(missing.copied().collect()))
+    /// Returns the results of these queries, or else a verdict that sends the missing ones.
+    pub(super) fn results(&self, queries: &[ProbeQuery]) -> Result<Vec<Found>, Verdict> {
+        let all: Option<_> = queries.iter().map(|it| self.results.get(it).copied()).collect();
+        let missing = queries.iter().filter(|it| !self.results.contains_key(it));
+        all.ok_or_else(|| Verdict::Query(missing.copied().collect()))
     }
 
-    pub(super) fn result(&self, question: Question) -> Result<Found, Verdict> {
-        self.results.get(&question).copied().ok_or_else(|| Verdict::Ask(vec![question]))
+    pub(super) fn result(&self, query: ProbeQuery) -> Result<Found, Verdict> {
+        self.results.get(&query).copied().ok_or_else(|| Verdict::Query(vec![query]))
     }
 
-    pub(super) fn reject(self, refused: Refused, out: &mut Outputs) {
+    pub(super) fn reject(self, rejection: Rejected, out: &mut Outputs) {
         let requests = self.request.iter().chain(&self.waiting);
-        out.replies.extend(requests.map(|it| refused.reply(it.origin.waiter)));
+        out.replies.extend(requests.map(|it| rejection.reply(it.origin.waiter)));
     }
 }
 
@@ -124,30 +124,30 @@ impl Probe {
 pub(crate) struct Probes {
     pub(super) open: BTreeMap<Digest, Probe>,
     deadlines: BTreeSet<(u64, Digest)>,
-    pending: BTreeMap<u64, (Digest, Question, ChannelNo)>,
-    /// By channel. The budget is their own, so that probes and open payments cannot starve each
-    /// other.
+    pending: BTreeMap<u64, (Digest, ProbeQuery, ChannelNo)>,
+    /// Unsent queries, by channel. Their separate budget keeps probes and open payments from
+    /// starving each other.
     queues: BTreeMap<u16, (Budget, VecDeque<Send>)>,
-    /// By channel.
+    /// Outstanding queries, by channel.
     backlogs: BTreeMap<u16, Backlog>,
     /// Open payments that the lost log has not refunded.
     pub(super) unreversed: BTreeSet<u64>,
     /// Open payments whose charge the lost log has refunded as an orphan.
     pub(super) orphans: BTreeSet<u64>,
-    /// Whether a lost attempt may be paid, by open payment; `None`: it is being sought.
+    /// Whether a lost attempt may be paid, by open payment; `None` while it is being probed.
     pub(super) failovers: BTreeMap<u64, Option<bool>>,
-    /// By open payment and attempt.
+    /// What providers have reported, by payment sequence and attempt ordinal.
     pub(super) findings: BTreeMap<(u64, u8), Finding>,
     /// The former accounts whose latest probe has failed, by channel, with that probe's merchant.
     pub(super) failing: BTreeMap<(u16, Arc<str>), u32>,
-    asked: u32,
+    next_id: u32,
     sweep_us: u64,
     /// Cancelled or claimed orders that were found unpaid, with their list version at that time.
     pub(crate) swept: BTreeSet<(Digest, usize)>,
 }
 
 impl Probes {
-    pub(crate) fn is_about(&self, digest: &Digest) -> bool {
+    pub(crate) fn has_order(&self, digest: &Digest) -> bool {
         self.open.contains_key(digest)
     }
 
@@ -189,26 +189,26 @@ impl Engine {
             self.leader.probes.sweep_us = now.mono_us + SWEEP_US;
             self.sweep_cancelled(now, out);
         }
-        self.send_questions(now, out);
+        self.send_probe_queries(now, out);
     }
 
     fn has_sweep(&self) -> bool {
-        !self.state.tombstones.since_restore.is_empty() && !self.window().lost.is_empty()
+        !self.state.tombstones.since_restore.is_empty() && !self.restore_window().lost.is_empty()
     }
 
     /// Rises when a charge of the order is listed, and when an import confirms a callback.
     pub(super) fn list_version(&self, order: Digest) -> usize {
-        self.window().charges(order).map(|(_, it)| 1 + usize::from(it.is_imported)).sum()
+        self.restore_window().charges(order).map(|(_, it)| 1 + usize::from(it.is_imported)).sum()
     }
 
-    /// No request will come for an order that was reported CLOSED, so its late charge is sought.
+    /// Probes for late charges of orders that were reported CLOSED, as no request will do so.
     fn sweep_cancelled(&mut self, now: Now, out: &mut Outputs) {
         let probes = &self.leader.probes;
         let due = self.state.tombstones.since_restore.iter().filter_map(|(digest, no)| {
             let listed = Some(self.list_version(*digest)).filter(|version| *version > 0)?;
             let merchant = self.state.tombstones.find(digest, now)?.merchant;
             let is_done = probes.swept.contains(&(*digest, listed))
-                || probes.is_about(digest)
+                || probes.has_order(digest)
                 || self.state.orders.find(digest, merchant, no).is_some();
             (!is_done).then(|| Probe::new(merchant, (*digest, *no), None, now))
         });
@@ -217,18 +217,24 @@ impl Engine {
         }
     }
 
-    pub(super) fn hear_probe(&mut self, id: u64, evidence: &Evidence, now: Now, out: &mut Outputs) {
+    pub(super) fn on_probe_response(
+        &mut self,
+        id: u64,
+        evidence: &Evidence,
+        now: Now,
+        out: &mut Outputs,
+    ) {
         let probes = &mut self.leader.probes;
         probes.backlogs.values_mut().for_each(|backlog| backlog.remove(id, now.mono_us));
-        let Some((digest, question, charge_no)) = probes.pending.remove(&id) else { return };
+        let Some((digest, query, charge_no)) = probes.pending.remove(&id) else { return };
         let Some(probe) = self.leader.probes.open.get(&digest) else { return };
-        let mut found = Found::of(question, charge_no, evidence);
-        if found.state == State::Unknown && self.list_replaces_query(probe, question) {
-            found = Found { relies_on_list: true, ..Found::new(question, State::Absent) };
+        let mut found = Found::of(query, charge_no, evidence);
+        if found.state == State::Unknown && self.list_replaces_query(probe, query) {
+            found = Found { relies_on_list: true, ..Found::new(query, State::Absent) };
         }
         let probes = &mut self.leader.probes;
         let Some(probe) = probes.open.get_mut(&digest) else { return };
-        probe.results.insert(question, found);
+        probe.results.insert(query, found);
         probe.pending.retain(|other| *other != id);
         if probe.pending.is_empty()
             && let Some(probe) = probes.remove(&digest)
@@ -238,61 +244,61 @@ impl Engine {
         }
     }
 
-    /// A former account may reject queries for ever. Its list decides instead, if that has the order
-    /// or reaches the last moment at which it could be paid.
-    fn list_replaces_query(&self, probe: &Probe, question: Question) -> bool {
-        let (channel, since_ms) = (question.channel, self.window().since_ms);
+    /// Whether the imported list decides instead, because a former account may reject all queries.
+    /// The list must have the order, or reach the last time at which it could be paid.
+    fn list_replaces_query(&self, probe: &Probe, query: ProbeQuery) -> bool {
+        let (channel, since_ms) = (query.channel, self.restore_window().since_ms);
         let quiet_ms = since_ms + self.contract(channel).max_msg_life_us / 1000;
-        let until_ms = match probe.request.as_ref().map(Request::input) {
+        let until_ms = match probe.request.as_ref().map(HeldRequest::input) {
             _ if self.list_version(probe.digest) > 0 => since_ms,
-            _ if !self.brings_offers(channel) => quiet_ms,
+            _ if !self.has_offers(channel) => quiet_ms,
             Some(Input::Pay(pay)) => {
                 pay.time_expire_ms.min(self.lost_orders_end_ms()).max(quiet_ms)
             }
             _ => self.lost_orders_end_ms(),
         };
-        matches!(question.topic, Topic::Charge | Topic::NextTry(_))
-            && self.asked_account(probe.merchant, question).is_some_and(|account| {
+        matches!(query.topic, Topic::Charge | Topic::NextTry(_))
+            && self.probed_account(probe.merchant, query).is_some_and(|account| {
                 self.account(probe.merchant, channel) != Some(account)
                     && self.has_list(channel, account, until_ms)
             })
     }
 
-    pub(super) fn asked_account(&self, merchant: u32, question: Question) -> Option<&Arc<str>> {
-        self.lost_accounts(merchant, question.channel).nth(question.account.into())
+    pub(super) fn probed_account(&self, merchant: u32, query: ProbeQuery) -> Option<&Arc<str>> {
+        self.possible_accounts(merchant, query.channel).nth(query.account.into())
     }
 
-    /// The questions about an attempt, one for each account. Without any, its result is unknown.
-    pub(super) fn ask_accounts(
+    /// Returns an attempt's queries, one per account. Without an account, its result is unknown.
+    pub(super) fn account_queries(
         &self,
         merchant: u32,
         (channel, ordinal): (u16, u8),
-    ) -> impl Iterator<Item = Question> {
-        let places = (0..=u16::MAX).take(self.lost_accounts(merchant, channel).count().max(1));
-        places.map(move |account| Question { channel, account, ordinal, topic: Topic::Charge })
+    ) -> impl Iterator<Item = ProbeQuery> {
+        let indexes = (0..=u16::MAX).take(self.possible_accounts(merchant, channel).count().max(1));
+        indexes.map(move |account| ProbeQuery { channel, account, ordinal, topic: Topic::Charge })
     }
 
     pub(super) fn advance_probe(&mut self, mut probe: Probe, now: Now, out: &mut Outputs) {
-        // An assignment changes the accounts' places.
+        // Assigning an account changes the accounts' indexes.
         if probe
             .accounts
             .iter()
-            .any(|(at, it)| self.asked_account(probe.merchant, *at) != it.as_ref())
+            .any(|(at, it)| self.probed_account(probe.merchant, *at) != it.as_ref())
         {
             probe.results.clear();
             probe.accounts.clear();
         }
-        let input = probe.request.as_ref().map(Request::input);
+        let input = probe.request.as_ref().map(HeldRequest::input);
         // These responses skip the read barrier, so only the lease rules out a newer leader.
         let verdict = match self.require_lease() {
             Ok(()) => self.verdict(&probe, input.as_ref(), now),
             Err(code) => Verdict::Reject(code.into()),
         };
         drop(input);
-        self.follow_verdict(probe, verdict, now, out);
+        self.apply_verdict(probe, verdict, now, out);
     }
 
-    pub(super) fn follow_verdict(
+    pub(super) fn apply_verdict(
         &mut self,
         probe: Probe,
         verdict: Verdict,
@@ -300,7 +306,7 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let result = match verdict {
-            Verdict::Ask(questions) => return self.ask_providers(probe, &questions, now, out),
+            Verdict::Query(queries) => return self.queue_probe_queries(probe, &queries, now, out),
             Verdict::Adopt(found) => return self.adopt(probe, found, now, out),
             Verdict::RecordRefund(sequence, refund) => {
                 self.record_lost_refund(sequence, refund, now, out)
@@ -311,20 +317,22 @@ impl Engine {
             }
             Verdict::Orphan(sequence) => {
                 self.leader.probes.orphans.insert(sequence);
-                self.ask_soon(sequence, now, out);
+                self.query_soon(sequence, now, out);
                 return self.screen_again(probe.waiting, now, out);
             }
             Verdict::Failover(sequence, may_be_paid) => {
                 self.leader.probes.failovers.insert(sequence, Some(may_be_paid));
-                self.ask_soon(sequence, now, out);
+                self.query_soon(sequence, now, out);
                 return self.screen_again(probe.waiting, now, out);
             }
-            Verdict::Reject(refused) => Err(refused),
+            Verdict::Reject(rejection) => Err(rejection),
             Verdict::Proceed => Ok(()),
         };
         match (&probe.request, result) {
             (Some(request), Ok(())) => self.execute(request, now, out),
-            (Some(request), Err(refused)) => out.replies.push(refused.reply(request.origin.waiter)),
+            (Some(request), Err(rejection)) => {
+                out.replies.push(rejection.reply(request.origin.waiter))
+            }
             (None, Ok(())) => self.note_nothing_found(&probe, now, out),
             (None, Err(_)) => {}
         }
@@ -334,85 +342,85 @@ impl Engine {
     fn note_nothing_found(&mut self, probe: &Probe, now: Now, out: &mut Outputs) {
         if let Some(sequence) = probe.known {
             self.leader.probes.unreversed.insert(sequence);
-            self.ask_soon(sequence, now, out);
+            self.query_soon(sequence, now, out);
         } else {
             let listed = self.list_version(probe.digest);
             self.leader.probes.swept.insert((probe.digest, listed));
         }
     }
 
-    pub(super) fn screen_again(&mut self, requests: Vec<Request>, now: Now, out: &mut Outputs) {
+    pub(super) fn screen_again(&mut self, requests: Vec<HeldRequest>, now: Now, out: &mut Outputs) {
         for request in requests {
             if let Err(code) = self.require_lease() {
-                out.replies.push(Refused::from(code).reply(request.origin.waiter));
-            } else if !self.screen(&request.input(), now, out) {
+                out.replies.push(Rejected::from(code).reply(request.origin.waiter));
+            } else if !self.screen_input(&request.input(), now, out) {
                 self.execute(&request, now, out);
             }
         }
     }
 
     #[inline(never)]
-    fn execute(&mut self, request: &Request, now: Now, out: &mut Outputs) {
-        let taken = self.take(request.input(), now, out);
-        debug_assert!(taken.is_ok(), "only a block can fail");
+    fn execute(&mut self, request: &HeldRequest, now: Now, out: &mut Outputs) {
+        let result = self.dispatch(request.input(), now, out);
+        debug_assert!(result.is_ok(), "only a block can fail");
     }
 
-    fn ask_providers(
+    fn queue_probe_queries(
         &mut self,
         mut probe: Probe,
-        questions: &[Question],
+        queries: &[ProbeQuery],
         now: Now,
         out: &mut Outputs,
     ) {
         self.leader.probes.backlogs.values_mut().for_each(|backlog| backlog.expire(now.mono_us));
-        if probe.due_us.is_none() && !self.has_room_for_probe(probe.merchant, questions) {
+        if probe.due_us.is_none() && !self.has_probe_capacity(probe.merchant, queries) {
             return probe.reject(UNAVAILABLE, out);
         }
         let due_us = *probe.due_us.get_or_insert(now.mono_us + self.config.sync_wait_us);
-        for &question in questions {
-            probe.accounts.push((question, self.asked_account(probe.merchant, question).cloned()));
-            let Some(send) = self.probe_request(&probe, question, now) else {
-                probe.results.insert(question, Found::new(question, State::Unknown));
+        for &query in queries {
+            probe.accounts.push((query, self.probed_account(probe.merchant, query).cloned()));
+            let Some(send) = self.probe_request(&probe, query, now) else {
+                probe.results.insert(query, Found::new(query, State::Unknown));
                 continue;
             };
-            let per_second = self.contract(question.channel).resolver_per_second;
+            let per_second = self.contract(query.channel).resolver_per_second;
             let (probes, id) = (&mut self.leader.probes, send.operation.sequence);
-            probes.asked = probes.asked.wrapping_add(1);
-            probes.pending.insert(id, (probe.digest, question, send.request.charge_no));
+            probes.next_id = probes.next_id.wrapping_add(1);
+            probes.pending.insert(id, (probe.digest, query, send.request.charge_no));
             probe.pending.push(id);
             let empty = Backlog::new(self.config.sync_wait_us);
-            probes.backlogs.entry(question.channel).or_insert(empty).add(
+            probes.backlogs.entry(query.channel).or_insert(empty).add(
                 id,
                 probe.merchant,
                 now.mono_us,
             );
             let new = || (Budget::new(per_second), VecDeque::new());
-            probes.queues.entry(question.channel).or_insert_with(new).1.push_back(send);
+            probes.queues.entry(query.channel).or_insert_with(new).1.push_back(send);
         }
         if probe.pending.is_empty() {
             return self.advance_probe(probe, now, out);
         }
         self.leader.probes.deadlines.insert((due_us, probe.digest));
         self.leader.probes.open.insert(probe.digest, probe);
-        self.send_questions(now, out);
+        self.send_probe_queries(now, out);
     }
 
     /// With more than a second of backlog, probes would time out after using their budget.
-    fn has_room_for_probe(&self, merchant: u32, questions: &[Question]) -> bool {
+    fn has_probe_capacity(&self, merchant: u32, queries: &[ProbeQuery]) -> bool {
         let probes = &self.leader.probes;
-        let has_room = |it: &Question| {
+        let has_capacity = |it: &ProbeQuery| {
             let max = self.contract(it.channel).resolver_per_second as usize;
             let queued = probes.queues.get(&it.channel).map_or(0, |(_, queue)| queue.len());
             probes.backlogs.get(&it.channel).is_none_or(|backlog| {
-                backlog.has_room(merchant)
+                backlog.has_capacity(merchant)
                     && is_within_share(queued, backlog.count_of(merchant), max)
             })
         };
         let own = probes.backlogs.values().map(|it| it.count_of(merchant)).sum();
-        is_within_share(probes.open.len(), own, PROBES_MAX) && questions.iter().all(has_room)
+        is_within_share(probes.open.len(), own, PROBES_MAX) && queries.iter().all(has_capacity)
     }
 
-    fn send_questions(&mut self, now: Now, out: &mut Outputs) {
+    fn send_probe_queries(&mut self, now: Now, out: &mut Outputs) {
         let Probes { queues, pending, .. } = &mut self.leader.probes;
         for (budget, queue) in queues.values_mut() {
             while let Some(send) = queue.front() {
@@ -427,12 +435,12 @@ impl Engine {
 
     /// The digest in an order's IDs at a channel.
     pub(super) fn digest_at(&self, channel: u16, order: &Digest) -> Digest {
-        self.namespace().provider_digest(order, self.service(channel).is_some())
+        self.namespace().provider_digest(order, self.provider(channel).is_some())
     }
 
-    /// `None`: the channel cannot be asked now.
-    fn probe_request(&self, probe: &Probe, question: Question, now: Now) -> Option<Send> {
-        let Question { channel, ordinal, topic, .. } = question;
+    /// Builds a query's request, or returns `None` if the channel cannot be queried now.
+    fn probe_request(&self, probe: &Probe, query: ProbeQuery, now: Now) -> Option<Send> {
+        let ProbeQuery { channel, ordinal, topic, .. } = query;
         self.is_up(channel).then_some(())?;
         let (operation, kind, refund_no) = match topic {
             Topic::Close => (Operation::Reverse, kind::REVERSE, None),
@@ -443,7 +451,7 @@ impl Engine {
         let charge_no = charge_number(&self.digest_at(channel, &order), ordinal);
         // The term keeps a response to an earlier leadership from passing for a new one.
         let sequence =
-            NO_PAYMENT | (self.term? & 0x7ff) << 32 | u64::from(self.leader.probes.asked);
+            NO_PAYMENT | (self.term? & 0x7ff) << 32 | u64::from(self.leader.probes.next_id);
         let (amount, (.., currency)) = (Amount::new(1)?, self.typical_payment(channel));
         let (shard, phase) = (self.config.shard, Phase::Open);
         Some(Send {
@@ -451,7 +459,7 @@ impl Engine {
             term: 0,
             since_us: 0,
             priority: crate::output::Priority::Normal,
-            operation: OperationId { shard, sequence, operation, ordinal: ORDINAL, phase },
+            operation: OperationId { shard, sequence, operation, ordinal: PROBE_ORDINAL, phase },
             request: ChannelRequest {
                 kind,
                 charge_no,
@@ -460,10 +468,10 @@ impl Engine {
                 currency,
                 time_expire_ms: 0,
             },
-            service: match probe.known {
-                Some(sequence) => self.ask_service(channel, sequence, operation, ordinal),
-                None if !self.contract(channel).hears_payer() => None,
-                None => Some(Arc::new(self.probe_details(probe, question, amount, now)?)),
+            provider: match probe.known {
+                Some(sequence) => self.request_data(channel, sequence, operation, ordinal),
+                None if !self.contract(channel).needs_payer() => None,
+                None => Some(Arc::new(self.probe_details(probe, query, amount, now)?)),
             },
         })
     }
@@ -471,13 +479,13 @@ impl Engine {
     fn probe_details(
         &self,
         probe: &Probe,
-        question: Question,
+        query: ProbeQuery,
         total: Amount,
         now: Now,
-    ) -> Option<ServiceRequest> {
-        let account = self.asked_account(probe.merchant, question)?;
-        let (method, scene, _) = self.typical_payment(question.channel);
-        Some(ServiceRequest {
+    ) -> Option<ProviderRequest> {
+        let account = self.probed_account(probe.merchant, query)?;
+        let (method, scene, _) = self.typical_payment(query.channel);
+        Some(ProviderRequest {
             account: Arc::clone(account),
             grant: self.grant(probe.merchant, account),
             total,

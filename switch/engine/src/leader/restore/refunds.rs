@@ -1,13 +1,13 @@
-//! Refunds that the lost log may have made. None is denied before the provider or the list was
-//! consulted, and none is sent where the provider would pay it again.
+//! Refunds whose records a restore may have lost. None is reported as unknown before the provider
+//! or the imported list was consulted, and none is sent where the provider would pay it again.
 
 use super::UNAVAILABLE;
-use super::probe::{Probe, Question, Topic};
+use super::probe::{Probe, ProbeQuery, Topic};
 use super::screen::refund_id;
 use super::verdict::{State, UNKNOWN, Verdict};
-use crate::leader::{Refused, Statement};
+use crate::leader::{Rejected, Statement};
 use crate::order::{Class, FollowUp, FollowUpKind};
-use crate::{Engine, ExternalRefund, Ground, Input, LostEntry, Now, Outputs, Rejection};
+use crate::{Engine, ExternalRefund, Input, LostEntry, Now, Outputs, RejectKind, Rejection};
 use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::id::{ChannelNo, OutRefundNo};
 use protocol::message::RefundOrigin;
@@ -32,26 +32,26 @@ impl Engine {
         }
         let (channel, is_query) = (order.attempt.channel, matches!(input, Input::QueryRefund(_)));
         let record = |amount| Verdict::RecordRefund(sequence, ExternalRefund::Lost(no, amount));
-        let unless = |is_unknown| if is_unknown { UNKNOWN } else { Verdict::Proceed };
+        let proceed_unless = |is_unknown| if is_unknown { UNKNOWN } else { Verdict::Proceed };
         let Some(id) = self.stable_refund_id(sequence, &no) else {
             let is_listed = is_query && self.lost_refunds(sequence, now).next().is_some();
-            return Ok(unless(is_listed || self.awaits_list(channel)));
+            return Ok(proceed_unless(is_listed || self.awaits_list(channel)));
         };
         let listed = self.lost_refunds(sequence, now).find(|it| it.id == id.into());
         if self.is_unqueryable(channel) {
             let amount = listed.and_then(|it| Amount::new(it.amount));
-            return Ok(amount.map_or(unless(self.awaits_list(channel)), record));
+            return Ok(amount.map_or(proceed_unless(self.awaits_list(channel)), record));
         }
-        if listed.is_none() && !self.window().is_open(channel) {
+        if listed.is_none() && !self.restore_window().is_open(channel) {
             return Ok(Verdict::Proceed);
         }
         let ordinal = order.attempt.ordinal;
         let found =
-            probe.result(Question { channel, account: 0, ordinal, topic: Topic::Refund(id) })?;
+            probe.result(ProbeQuery { channel, account: 0, ordinal, topic: Topic::Refund(id) })?;
         match (found.state, found.money) {
             (State::Paid, Some((amount, _))) => Ok(record(amount)),
             (State::Unknown, _) => Ok(UNKNOWN),
-            // The provider executes one ID once.
+            // The provider executes each refund ID only once.
             _ if !is_query => Ok(Verdict::Proceed),
             (State::Open, _) => Ok(UNKNOWN),
             _ => self.require_quiet(probe, channel, None).map(|()| Verdict::Proceed),
@@ -64,14 +64,14 @@ impl Engine {
             |it: &LostEntry| it.is_refund && self.refund_with_id(sequence, it).is_none();
         self.has_lost_records(sequence)
             || self
-                .window()
+                .restore_window()
                 .entries(Some(self.state.orders[sequence].digest))
                 .any(|(_, it)| is_unknown(it))
     }
 
-    /// The ID that the lost log would have sent too.
+    /// Returns the refund's ID at the provider, if the lost log would have sent the same one.
     fn stable_refund_id(&self, sequence: u64, no: &OutRefundNo) -> Option<ChannelNo> {
-        let id = self.state.orders.hashed_number(sequence, FollowUpKind::Merchant, no);
+        let id = self.state.orders.hashed_id(sequence, FollowUpKind::Merchant, no);
         id.filter(|_| self.cards(self.state.orders[sequence].attempt.channel).is_none())
     }
 
@@ -79,9 +79,9 @@ impl Engine {
     fn lost_refunds(&self, sequence: u64, now: Now) -> impl Iterator<Item = &LostEntry> {
         let order = &self.state.orders[sequence];
         let account = (order.attempt.channel, &**self.state.accounts.text(order.attempt.account));
-        let own = self.window().entries(Some(order.digest)).map(|(_, entry)| entry);
+        let own = self.restore_window().entries(Some(order.digest)).map(|(_, entry)| entry);
         let guards = self.unclaimed_guards((order.merchant, order.attempt.channel, true), None);
-        own.chain(self.unassigned(account, now)).chain(guards).filter(move |entry| {
+        own.chain(self.unassigned_entries(account, now)).chain(guards).filter(move |entry| {
             let is_saved =
                 |it: &FollowUp| !it.is_open() && it.created_ms < self.state.restore.since_ms;
             entry.is_refund && !self.refund_with_id(sequence, entry).is_some_and(is_saved)
@@ -90,7 +90,7 @@ impl Engine {
 
     fn refund_with_id(&self, sequence: u64, entry: &LostEntry) -> Option<&FollowUp> {
         let mut refunds = self.refunds_of(sequence).map(|(_, it)| it);
-        refunds.find(|it| entry.id == self.state.orders.refund_number(it).into())
+        refunds.find(|it| entry.id == self.state.orders.refund_id(it).into())
     }
 
     pub(super) fn record_lost_refund(
@@ -99,11 +99,11 @@ impl Engine {
         refund: ExternalRefund,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), Rejected> {
         match self.plan_external(sequence, refund) {
             Ok(plan) => self.propose_external(&plan, None, now, out).map_err(|_| UNAVAILABLE),
             // The provider will decline the refund that has reserved its amount.
-            Err(_) if self.is_settling(sequence) || self.has_open_refund(sequence) => {
+            Err(_) if self.is_finalizing(sequence) || self.has_open_refund(sequence) => {
                 Err(UNAVAILABLE)
             }
             // It is recorded under another ID, so the usual rules reject it.
@@ -112,14 +112,14 @@ impl Engine {
     }
 
     /// Resolves a refund by the list. Returns `true` if nothing may be sent about it.
-    pub(crate) fn settle_by_list(&mut self, place: u32, now: Now, out: &mut Outputs) -> bool {
+    pub(crate) fn resolve_by_list(&mut self, slot: u32, now: Now, out: &mut Outputs) -> bool {
         let refund =
-            self.state.restore.since_ms().and_then(|_| self.state.orders.refunds.get(place));
+            self.state.restore.since_ms().and_then(|_| self.state.orders.refunds.get(slot));
         let refund = refund.filter(|it| it.is_open() && !it.live.ending);
         let Some(refund) = refund else { return false };
         let Some((state, statement)) = self.listed_outcome(refund, now) else { return false };
         if state != refund.state {
-            self.conclude_refund(place, state, &statement, now, out);
+            self.conclude_refund(slot, state, &statement, now, out);
         }
         true
     }
@@ -129,13 +129,13 @@ impl Engine {
         (refund.kind.is_refund() && self.has_lost_records(sequence)).then_some(())?;
         let attempt = self.state.orders.attempt(sequence, refund.attempt)?;
         let is_card = self.cards(attempt.channel).is_some();
-        // A MANUAL one may be unsent since an earlier restore.
+        // A MANUAL refund may have been unsent since an earlier restore.
         let reuses_id = refund.kind == FollowUpKind::Merchant
             && !attempt.hashed_refunds
             && (refund.created_ms >= self.state.restore.since_ms
                 || refund.state == RefundState::Manual);
         let (id, mut listed) =
-            (self.state.orders.refund_number(refund), self.lost_refunds(sequence, now));
+            (self.state.orders.refund_id(refund), self.lost_refunds(sequence, now));
         let manual = (RefundState::Manual, Statement::plain(Class::Silent, Reason::BudgetSpent));
         if is_card || reuses_id {
             // An adopted purchase has neither the trace number nor the token that a refund needs.
@@ -145,7 +145,7 @@ impl Engine {
             return (is_unsendable || may_match || is_in_doubt).then_some(manual);
         }
         // A list also has pending refunds, which can still fail. Only a query tells them apart, but
-        // that of a retry cannot see the lost original.
+        // a retry's query cannot see the lost original.
         if self.state.was_open_at_restore(refund) && self.may_be_found(refund.live.case) {
             return None;
         }
@@ -166,7 +166,7 @@ impl Engine {
         let earlier = self.refunds_of(refund.sequence).map(|(_, it)| it).filter(counts);
         let mut amounts: Vec<_> = earlier.map(|it| it.amount).collect();
         let order = &self.state.orders[refund.sequence];
-        let own = self.window().entries(Some(order.digest));
+        let own = self.restore_window().entries(Some(order.digest));
         own.filter(|(channel, it)| it.is_refund && *channel == order.attempt.channel).any(
             |(_, it)| {
                 let matched = amounts.iter().position(|amount| *amount == it.amount);
@@ -175,7 +175,7 @@ impl Engine {
         )
     }
 
-    /// Staff choose a new ID each time, so no provider recognises their repeat of a lost refund.
+    /// Rejects a staff refund that may repeat a lost one under a new ID, and so be paid twice.
     pub(crate) fn check_lost_refunds(
         &self,
         sequence: u64,
@@ -187,7 +187,7 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let channel = order.attempt.channel;
         if self.awaits_resume() || self.awaits_list(channel) {
-            return Err(Ground::LostRefunds.because(format!(
+            return Err(RejectKind::LostRefunds.because(format!(
                 "a restore may have lost refunds of this payment: retry after `payswitch admin \
                  restore finish {channel}`"
             )));
@@ -204,7 +204,7 @@ impl Engine {
         if unrecorded <= 0 || lost.iter().any(|it| it.id == id.into()) {
             return Ok(());
         }
-        Err(Ground::LostRefunds.because(format!(
+        Err(RejectKind::LostRefunds.because(format!(
             "a restore has lost refunds of {}: first record them with `payswitch admin returned`",
             order.currency.display(unrecorded)
         )))

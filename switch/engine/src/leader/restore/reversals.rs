@@ -1,18 +1,18 @@
-//! Payments that the restore found open, and that the lost log has since cancelled and refunded.
-//! Most providers still report their charge as a success.
+//! Payments that a restore found open, and that the lost records had cancelled and refunded. Most
+//! providers still report their charge as a success.
 
-use super::probe::{Probe, Question, Topic};
+use super::probe::{Probe, ProbeQuery, Topic};
 use super::verdict::{State, UNKNOWN, Verdict};
 use crate::order::{CancelCause, FollowUpKind};
 use crate::{Engine, Now, Outputs};
 
 impl Engine {
-    /// Whether a success must not count yet. Starts the search for its refund.
+    /// Whether a success must wait for a probe for its lost refund. Starts that probe.
     #[cold]
     pub(crate) fn may_hide_reversal(&mut self, sequence: u64, now: Now, out: &mut Outputs) -> bool {
         let (order, probes) = (&self.state.orders[sequence], &self.leader.probes);
         if !self.state.ids.predates_restore(sequence)
-            || self.goes_back(order, order.cancel_wish())
+            || self.must_refund(order, order.effective_cancel())
             || probes.unreversed.contains(&sequence)
         {
             return false;
@@ -21,8 +21,8 @@ impl Engine {
             Probe::new(order.merchant, (order.digest, order.out_trade_no), Some(sequence), now);
         match self.verdict(&probe, None, now) {
             Verdict::Proceed => return false,
-            _ if probes.is_about(&probe.digest) => {}
-            verdict => self.follow_verdict(probe, verdict, now, out),
+            _ if probes.has_order(&probe.digest) => {}
+            verdict => self.apply_verdict(probe, verdict, now, out),
         }
         true
     }
@@ -58,15 +58,16 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let (channel, ordinal) = (order.attempt.channel, order.attempt.ordinal);
         let digest = self.state.orders.provider_digest(sequence, ordinal);
-        let id = kind.number(&digest, kind.ordinal(0, 0, ordinal));
-        let is_listed = self.window().entries(Some(order.digest)).any(|(_, it)| it.id == id.into());
+        let id = kind.provider_id(&digest, kind.ordinal(0, 0, ordinal));
+        let is_listed =
+            self.restore_window().entries(Some(order.digest)).any(|(_, it)| it.id == id.into());
         let state = match self.is_unqueryable(channel) {
             _ if order.state.is_final() => State::Absent,
             true if is_listed => State::Paid,
             true if self.awaits_list(channel) => State::Unknown,
-            false if is_listed || self.window().is_open(channel) => {
+            false if is_listed || self.restore_window().is_open(channel) => {
                 let topic = Topic::Refund(id);
-                probe.result(Question { channel, account: 0, ordinal, topic })?.state
+                probe.result(ProbeQuery { channel, account: 0, ordinal, topic })?.state
             }
             _ => State::Absent,
         };

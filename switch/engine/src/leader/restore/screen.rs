@@ -1,23 +1,23 @@
-//! Screens the requests of a restored shard before the usual rules see them.
+//! Intercepts a restored shard's requests, in case they concern records that the restore lost.
 
 use super::UNAVAILABLE;
-use super::probe::{ORDINAL, Probe};
+use super::probe::{PROBE_ORDINAL, Probe};
 use super::verdict::Verdict;
 use crate::input::{Input, Now, Operation, OrderInput, Origin, PayInput, QueryRefundInput};
-use crate::leader::{Refused, TOO_MANY_ASK};
+use crate::leader::{CANNOT_WAIT, Rejected};
 use crate::state::restore::Digest;
 use crate::{Engine, Mutation, Outputs};
 use protocol::id::OutRefundNo;
 use protocol::message::{OrderRef, kind};
 
-/// A request that outlives its batch.
-pub(super) struct Request {
+/// An owned copy of a request that waits for a probe.
+pub(super) struct HeldRequest {
     pub(super) origin: Origin,
     input: Input<'static>,
     content: Box<[u8]>,
 }
 
-impl Request {
+impl HeldRequest {
     fn of(input: &Input<'_>) -> Option<Self> {
         let content = if let Input::Pay(pay) = input { pay.content.into() } else { Box::default() };
         let copy = match input {
@@ -43,7 +43,7 @@ impl Request {
 }
 
 /// The payment that a request names.
-pub(crate) fn named(input: &Input<'_>) -> Option<(OrderRef, Digest)> {
+pub(crate) fn named_order(input: &Input<'_>) -> Option<(OrderRef, Digest)> {
     Some(match input {
         Input::Pay(pay) => (OrderRef::OutTradeNo(pay.out_trade_no), pay.digest),
         Input::Query(of) if of.origin.checkout.is_some_and(|it| it.profile.is_some()) => {
@@ -70,25 +70,25 @@ pub(super) fn refund_id(input: &Input<'_>) -> Option<OutRefundNo> {
 }
 
 impl Engine {
-    /// Returns whether the window has consumed the input.
+    /// Applies the restore's rules to an input. Returns whether they have consumed it.
     #[cold]
-    pub(crate) fn screen(&mut self, input: &Input<'_>, now: Now, out: &mut Outputs) -> bool {
+    pub(crate) fn screen_input(&mut self, input: &Input<'_>, now: Now, out: &mut Outputs) -> bool {
         if let Input::Evidence { operation: id, evidence } = input
-            && id.ordinal == ORDINAL
+            && id.ordinal == PROBE_ORDINAL
             && self.term.is_some()
         {
             match id.operation {
-                Operation::Charge => self.hear_lost_callback(id.sequence, evidence, now, out),
-                _ => self.hear_probe(id.sequence, evidence, now, out),
+                Operation::Charge => self.on_lost_callback(id.sequence, evidence, now, out),
+                _ => self.on_probe_response(id.sequence, evidence, now, out),
             }
             return true;
         }
-        let Some((origin, named)) = input.origin().zip(named(input)) else { return false };
+        let Some((origin, named)) = input.origin().zip(named_order(input)) else { return false };
         if self.mutated(Mutation::AbsentIsUnpaid) {
             return false;
         }
-        self.try_screen((input, origin), named, now, out).unwrap_or_else(|refused| {
-            out.replies.push(refused.reply(origin.waiter));
+        self.try_screen((input, origin), named, now, out).unwrap_or_else(|rejection| {
+            out.replies.push(rejection.reply(origin.waiter));
             true
         })
     }
@@ -99,7 +99,7 @@ impl Engine {
         (order, digest): (OrderRef, Digest),
         now: Now,
         out: &mut Outputs,
-    ) -> Result<bool, Refused> {
+    ) -> Result<bool, Rejected> {
         let merchant = self.merchant_of(origin)?;
         let known = self.find_order(merchant, &order, &digest).ok();
         let (only_reads, has_other_rate) = match input {
@@ -120,28 +120,28 @@ impl Engine {
                 return if is_lost { Err(UNAVAILABLE) } else { Ok(false) };
             }
         };
-        if self.leader.probes.is_about(&digest) {
+        if self.leader.probes.has_order(&digest) {
             self.take_query_rate(origin, has_other_rate, now)?;
-            return self.wait_behind(&digest, input).map(|()| true);
+            return self.wait_for_probe(&digest, input).map(|()| true);
         }
         let mut probe = Probe::new(merchant, (digest, out_trade_no), known, now);
         match self.verdict(&probe, Some(input), now) {
             Verdict::Proceed => Ok(false),
-            Verdict::Reject(refused) => Err(refused),
+            Verdict::Reject(rejection) => Err(rejection),
             verdict => {
                 self.take_query_rate(origin, has_other_rate, now)?;
-                probe.request = Request::of(input);
-                self.follow_verdict(probe, verdict, now, out);
+                probe.request = HeldRequest::of(input);
+                self.apply_verdict(probe, verdict, now, out);
                 Ok(true)
             }
         }
     }
 
-    /// Requests keep their order, so that a cancellation cannot overtake its payment.
-    fn wait_behind(&mut self, digest: &Digest, input: &Input<'_>) -> Result<(), Refused> {
+    /// Queues a request behind a probe, so that a cancellation cannot overtake its payment.
+    fn wait_for_probe(&mut self, digest: &Digest, input: &Input<'_>) -> Result<(), Rejected> {
         let max = usize::from(self.config.waiters_per_order_max);
         let probe = self.leader.probes.open.get_mut(digest).filter(|it| it.waiting.len() < max);
-        probe.ok_or(TOO_MANY_ASK)?.waiting.extend(Request::of(input));
+        probe.ok_or(CANNOT_WAIT)?.waiting.extend(HeldRequest::of(input));
         Ok(())
     }
 }

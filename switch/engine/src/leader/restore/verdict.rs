@@ -1,15 +1,16 @@
-//! What the providers and the list say about an unknown order.
+//! Decides what to do about an order that a restore may have lost, from the results of provider
+//! queries (a *probe*) and from the *list* of lost charges.
 //!
-//! A verdict changes nothing. It is computed anew whenever a probe has all its results, and
-//! `Err` is a verdict that is reached early.
+//! A verdict has no side effects, and is recomputed whenever a probe has all its results. `Err`
+//! holds a verdict that is reached early.
 
 use super::UNAVAILABLE;
 use super::commands::ordinal_of;
 use super::links::split_try;
-use super::probe::{Probe, Question, Topic};
+use super::probe::{Probe, ProbeQuery, Topic};
 use super::screen::refund_id;
 use crate::input::{Discount, Evidence, Input, Now, PayInput};
-use crate::leader::{Refused, decline_reason};
+use crate::leader::{Rejected, decline_reason};
 use crate::order::{FollowUpKind, PayFlags};
 use crate::routing::ATTEMPTS_MAX;
 use crate::state::restore::{Digest, LostEntry};
@@ -22,7 +23,7 @@ use std::collections::BTreeSet;
 
 /// The next step for a request.
 pub(super) enum Verdict {
-    Ask(Vec<Question>),
+    Query(Vec<ProbeQuery>),
     Adopt(Found),
     RecordRefund(u64, ExternalRefund),
     /// Repeat the lost cancellation of this payment.
@@ -33,7 +34,7 @@ pub(super) enum Verdict {
     Failover(u64, bool),
     /// The usual rules apply.
     Proceed,
-    Reject(Refused),
+    Reject(Rejected),
 }
 
 pub(super) const UNKNOWN: Verdict = Verdict::Reject(UNAVAILABLE);
@@ -49,29 +50,29 @@ pub(super) enum State {
     Failed,
     Open,
     Authorised,
-    /// Only the list knows it.
+    /// Known only from the list.
     Listed,
     Paid,
-    /// Paid, beside another charge.
+    /// Paid, as is another charge of the same order.
     PaidTwice,
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct Found {
-    pub(super) at: Question,
+    pub(super) at: ProbeQuery,
     pub(super) state: State,
     pub(super) money: Option<(Amount, Currency)>,
     pub(super) discount: Option<Discount>,
     pub(super) reference: ShortText,
     pub(super) decline: Option<Reason>,
-    /// Its state takes more than a query of this charge.
+    /// Whether one query of this charge is not enough to establish its state.
     pub(super) is_ambiguous: bool,
     /// The query has failed, so the charge is absent only if the list lacks it.
     pub(super) relies_on_list: bool,
 }
 
 impl Found {
-    pub(super) fn new(at: Question, state: State) -> Self {
+    pub(super) fn new(at: ProbeQuery, state: State) -> Self {
         Self {
             at,
             state,
@@ -84,10 +85,10 @@ impl Found {
         }
     }
 
-    pub(super) fn of(at: Question, asked: ChannelNo, evidence: &Evidence) -> Self {
+    pub(super) fn of(at: ProbeQuery, expected: ChannelNo, evidence: &Evidence) -> Self {
         let mut decline = None;
         let (state, charge_no, amount, currency, reference) = match *evidence {
-            Evidence::Answered {
+            Evidence::Response {
                 status, detail, charge_no, amount, currency, channel_ref, ..
             } => {
                 decline = (status == ChannelStatus::Declined).then(|| decline_reason(detail));
@@ -108,17 +109,17 @@ impl Found {
             _ => return Self::new(at, State::Unknown),
         };
         let money = Amount::new(amount).map(|amount| (amount, currency));
-        if charge_no != asked || state >= State::Authorised && money.is_none() {
+        if charge_no != expected || state >= State::Authorised && money.is_none() {
             return Self::new(at, State::Unknown);
         }
         let is_ambiguous = state == State::Closed
-            && matches!(evidence, Evidence::Answered { detail: Evidence::WAS_PAID, .. });
+            && matches!(evidence, Evidence::Response { detail: Evidence::WAS_PAID, .. });
         let discount = evidence.discount();
         Self { money, discount, reference, decline, is_ambiguous, ..Self::new(at, state) }
     }
 
-    fn ask(&self, topic: Topic) -> Question {
-        Question { topic, ..self.at }
+    fn query(&self, topic: Topic) -> ProbeQuery {
+        ProbeQuery { topic, ..self.at }
     }
 }
 
@@ -145,7 +146,7 @@ impl Engine {
         now: Now,
     ) -> Result<Verdict, Verdict> {
         let (pay, is_try) = kind_of_order(input);
-        let window = self.window();
+        let window = self.restore_window();
         let has_charge = window.charges(probe.digest).next().is_some();
         if !has_charge && input.and_then(Input::origin).is_some_and(|it| self.is_new_try(probe, it))
         {
@@ -156,8 +157,8 @@ impl Engine {
             return Ok(Verdict::Proceed);
         }
         let channels = self.possible_channels(probe.merchant, pay, is_try);
-        let questions = self.charge_questions(probe, &channels);
-        let best = self.best_charge(probe, &questions, input)?;
+        let queries = self.charge_queries(probe, &channels);
+        let best = self.best_charge(probe, &queries, input)?;
         if let Some(found) = best.filter(|it| it.state >= State::Authorised) {
             if found.state == State::Listed && self.awaits_account(probe, found.at.channel) {
                 return Err(UNKNOWN);
@@ -172,15 +173,15 @@ impl Engine {
             let not_final = Verdict::Reject(Code::OrderNotFinal.into());
             return Ok(if pay.is_some() { Verdict::Adopt(open) } else { not_final });
         }
-        // A link reaches its next try only past a recorded one.
+        // A payment link moves to its next try only after the previous one is recorded.
         let closed = match best {
-            None if is_try && pay.is_none() => self.later_try(probe, &questions)?,
+            None if is_try && pay.is_none() => self.later_try(probe, &queries)?,
             _ => best.filter(|_| is_try || pay.is_some()),
         };
         let starts = pay.is_some_and(|pay| pay.time_expire_ms > now.wall_us / 1000);
         if closed.is_some() || !starts {
             let expiry_ms = pay.filter(|_| best.is_none()).map(|pay| pay.time_expire_ms);
-            questions.iter().try_for_each(|it| self.require_quiet(probe, it.channel, expiry_ms))?;
+            queries.iter().try_for_each(|it| self.require_quiet(probe, it.channel, expiry_ms))?;
         }
         Ok(closed.map_or(Verdict::Proceed, Verdict::Adopt))
     }
@@ -188,7 +189,8 @@ impl Engine {
     /// Whether a listed charge's account is still unknown. An adopted payment would keep the wrong
     /// one, and could never be refunded.
     fn awaits_account(&self, probe: &Probe, channel: u16) -> bool {
-        let mut listed = self.window().charges(probe.digest).filter(|(at, _)| *at == channel);
+        let mut listed =
+            self.restore_window().charges(probe.digest).filter(|(at, _)| *at == channel);
         if self.is_unqueryable(channel) {
             return !self.is_card_channel(channel)
                 && self.had_several_accounts(probe.merchant, channel)
@@ -198,24 +200,24 @@ impl Engine {
             && listed.any(|(_, it)| self.has_account_of(probe.merchant, channel, it) != Some(true))
     }
 
-    /// `None`: the merchant has had no account at the channel.
+    /// Whether the entry's account is the merchant's, or `None` if it has had none at the channel.
     fn has_account_of(&self, merchant: u32, channel: u16, entry: &LostEntry) -> Option<bool> {
-        // It is empty at a disabled channel, which could have any account.
-        let accounts = self.lost_accounts(merchant, channel);
+        // The account is empty at a disabled channel, which could have any.
+        let accounts = self.possible_accounts(merchant, channel);
         accounts.map(|it| it.is_empty() || it.starts_with(&*entry.account)).max()
     }
 
-    /// A listed charge, at the account that it names. Of several, one whose query has failed comes
-    /// first, and one that has denied the charge last.
-    fn listed(
+    /// A listed charge, at the account that it names. Of several accounts, one whose query has
+    /// failed comes first, and one that has denied the charge last.
+    fn listed_charge(
         &self,
         merchant: u32,
         (channel, entry): (u16, &LostEntry),
         misses: &[Found],
     ) -> Found {
         let ordinal = ordinal_of(entry.id.as_bytes()).unwrap_or(1);
-        let at = self.ask_accounts(merchant, (channel, ordinal)).min_by_key(|at| {
-            let account = self.asked_account(merchant, *at);
+        let at = self.account_queries(merchant, (channel, ordinal)).min_by_key(|at| {
+            let account = self.probed_account(merchant, *at);
             let is_named = account.is_some_and(|it| it.starts_with(&*entry.account));
             let miss = misses.iter().find(|it| it.at == *at);
             (!is_named, !miss.is_some_and(|it| it.relies_on_list), miss.is_some())
@@ -227,11 +229,11 @@ impl Engine {
         }
     }
 
-    /// Every ID under which the lost log can have charged the order.
-    pub(super) fn charge_questions(&self, probe: &Probe, channels: &[u16]) -> Vec<Question> {
-        let retries = usize::from(channels.iter().any(|it| self.brings_offers(*it)));
+    /// Returns a query for every ID under which the lost log can have charged the order.
+    pub(super) fn charge_queries(&self, probe: &Probe, channels: &[u16]) -> Vec<ProbeQuery> {
+        let retries = usize::from(channels.iter().any(|it| self.has_offers(*it)));
         let mut attempts = BTreeSet::new();
-        for &channel in channels.iter().filter(|it| self.window().is_open(**it)) {
+        for &channel in channels.iter().filter(|it| self.restore_window().is_open(**it)) {
             let precedes = |it: &&u16| **it != channel && self.contract(**it).rules.may_fail_over;
             let count = 1 + retries + channels.iter().filter(precedes).count();
             attempts.extend((1..=ATTEMPTS_MAX).take(count).map(|ordinal| (channel, ordinal)));
@@ -239,19 +241,19 @@ impl Engine {
         let listed = self.listed_charges(probe.merchant, probe.digest);
         attempts.extend(listed.map(|(at, it)| (at, ordinal_of(it.id.as_bytes()).unwrap_or(1))));
         attempts.retain(|(channel, _)| !self.is_unqueryable(*channel));
-        attempts.into_iter().flat_map(|it| self.ask_accounts(probe.merchant, it)).collect()
+        attempts.into_iter().flat_map(|it| self.account_queries(probe.merchant, it)).collect()
     }
 
-    /// An order's listed charges. A wallet's list is imported into the channels of all its sets, so
-    /// each charge counts only where the merchant's account fits it best.
+    /// An order's listed charges. A wallet's list is imported into the channels of all its account
+    /// sets, so each charge counts only where the merchant's account fits it best.
     fn listed_charges(
         &self,
         merchant: u32,
         order: Digest,
     ) -> impl Iterator<Item = (u16, &LostEntry)> {
         let fit = move |channel, entry: &LostEntry| self.has_account_of(merchant, channel, entry);
-        self.window().charges(order).filter(move |&(channel, entry)| {
-            let mut copies = self.window().charges(order).filter(|(at, it)| {
+        self.restore_window().charges(order).filter(move |&(channel, entry)| {
+            let mut copies = self.restore_window().charges(order).filter(|(at, it)| {
                 (it.id, it.is_imported) == (entry.id, true)
                     && self.wallet_kind(*at).is_some_and(|it| Some(it) == self.wallet_kind(channel))
             });
@@ -263,14 +265,14 @@ impl Engine {
     fn best_charge(
         &self,
         probe: &Probe,
-        questions: &[Question],
+        queries: &[ProbeQuery],
         input: Option<&Input<'_>>,
     ) -> Result<Option<Found>, Verdict> {
         let (mut charges, others): (Vec<_>, Vec<_>) =
-            probe.results(questions)?.into_iter().partition(|it| it.state >= State::Closed);
-        // An attempt has one channel, so finding it excuses the others. But a failure at one
+            probe.results(queries)?.into_iter().partition(|it| it.state >= State::Closed);
+        // An attempt has one channel, so finding it rules out the others. But a failure at one
         // account may be the retry of a charge at another.
-        let account = |it: &Found| self.asked_account(probe.merchant, it.at);
+        let account = |it: &Found| self.probed_account(probe.merchant, it.at);
         let is_missing = |it: &Found| {
             let has_others = self.had_several_accounts(probe.merchant, it.at.channel);
             let mut same = charges.iter().filter(|found| found.at.ordinal == it.at.ordinal);
@@ -282,9 +284,12 @@ impl Engine {
             return Err(UNKNOWN);
         }
         let listed = self.listed_charges(probe.merchant, probe.digest).filter_map(|(at, entry)| {
-            let found = self.listed(probe.merchant, (at, entry), &others);
+            let found = self.listed_charge(probe.merchant, (at, entry), &others);
             let counts = match entry.is_imported {
-                true => is_missing(&found) || self.window().twins(entry).any(|it| it.is_imported),
+                true => {
+                    is_missing(&found)
+                        || self.restore_window().twins(entry).any(|it| it.is_imported)
+                }
                 // A callback may be about somebody else's account, so a query outranks it.
                 false => is_missing(&found) && others.iter().any(|it| it.relies_on_list),
             };
@@ -293,10 +298,10 @@ impl Engine {
         let listed = Vec::from_iter(listed);
         // Two products of one provider report the same charge.
         let identity = |it: &Found| (it.at.ordinal, it.state, it.reference);
-        charges.sort_by_key(|it| (identity(it), !self.brings_offers(it.at.channel)));
+        charges.sort_by_key(|it| (identity(it), !self.has_offers(it.at.channel)));
         charges.dedup_by_key(|it| identity(it));
         for charge in &mut charges {
-            *charge = self.examine(probe, *charge, input)?;
+            *charge = self.examine_charge(probe, *charge, input)?;
         }
         charges.extend(listed);
         let is_repeated = charges.iter().filter(|it| it.state >= State::Listed).count() > 1;
@@ -309,8 +314,8 @@ impl Engine {
         }))
     }
 
-    /// Looks behind a charge's reported state.
-    fn examine(
+    /// Refines a charge's reported state by querying its refunds, or by closing it on request.
+    fn examine_charge(
         &self,
         probe: &Probe,
         mut charge: Found,
@@ -322,21 +327,21 @@ impl Engine {
             matches!(input, Some(Input::Close(of) | Input::Reverse(of)) if !of.origin.is_payer());
         // Elsewhere a delayed reversal could undo a charge that has since been reported as paid.
         let is_closable = charge.state == State::Failed
-            || charge.state == State::Open && self.brings_offers(channel);
+            || charge.state == State::Open && self.has_offers(channel);
         if cancels && is_closable {
-            probe.result(charge.ask(Topic::Close))?;
-            charge = probe.result(charge.ask(Topic::Recheck))?;
+            probe.result(charge.query(Topic::Close))?;
+            charge = probe.result(charge.query(Topic::Recheck))?;
         }
         let is_refunded = |ids: &[ChannelNo]| {
-            let questions: Vec<_> = ids.iter().map(|id| charge.ask(Topic::Refund(*id))).collect();
-            let refunds = probe.results(&questions)?;
+            let queries: Vec<_> = ids.iter().map(|id| charge.query(Topic::Refund(*id))).collect();
+            let refunds = probe.results(&queries)?;
             match refunds.iter().any(|it| matches!(it.state, State::Unknown | State::Open)) {
                 true => Err(UNKNOWN),
                 false => Ok(refunds.iter().any(|it| it.state == State::Paid)),
             }
         };
         let own = [FollowUpKind::Reversal, FollowUpKind::Orphan]
-            .map(|kind| kind.number(&digest, kind.ordinal(0, 0, charge.at.ordinal)));
+            .map(|kind| kind.provider_id(&digest, kind.ordinal(0, 0, charge.at.ordinal)));
         let is_refundable = self.hashes_refunds(channel)
             && charge.money.is_some()
             && !self.state.tombstones.since_restore.contains_key(&probe.digest);
@@ -365,10 +370,10 @@ impl Engine {
         input: Option<&Input<'_>>,
     ) -> Result<State, Verdict> {
         let is_merchants = |it: &LostEntry| it.is_refund && it.id.as_bytes().get(26) == Some(&b'R');
-        if self.window().entries(Some(probe.digest)).any(|(_, it)| is_merchants(it)) {
+        if self.restore_window().entries(Some(probe.digest)).any(|(_, it)| is_merchants(it)) {
             return Ok(State::Paid);
         }
-        // A reversal only asks that the payer has the money back, which is true either way.
+        // A reversal only requires that the payer has the money back, which holds in both cases.
         if matches!(input, Some(Input::Reverse(_))) {
             return Ok(State::Closed);
         }
@@ -377,7 +382,7 @@ impl Engine {
         let mut channels =
             self.possible_channels(probe.merchant, pay, is_try).into_iter().chain([channel]);
         if channels
-            .all(|it| self.brings_offers(it) || self.wallet_kind(it) != self.wallet_kind(channel))
+            .all(|it| self.has_offers(it) || self.wallet_kind(it) != self.wallet_kind(channel))
         {
             return Ok(State::Paid);
         }
@@ -395,36 +400,40 @@ impl Engine {
             if self.awaits_list(channel) {
                 return Err(UNKNOWN);
             }
-            let accounts = self.lost_accounts(probe.merchant, channel);
-            let entries = accounts.flat_map(|it| self.unassigned((channel, it), now));
+            let accounts = self.possible_accounts(probe.merchant, channel);
+            let entries = accounts.flat_map(|it| self.unassigned_entries((channel, it), now));
             let mut charges = entries.filter(|it| !it.is_refund);
             // Only the amount counts, because people type the currency too.
             let fits = |it: &&LostEntry| pay.is_none_or(|pay| pay.amount.minor() == it.amount);
             let guard = || {
                 self.expects_lost_orders(now).then_some(())?;
                 let amount = pay.map(|pay| pay.amount.minor());
-                // A dismissed charge is settled, but a retry would still repeat it.
+                // A dismissed charge has been dealt with, but a retry would still repeat it.
                 self.unclaimed_guards((probe.merchant, channel, false), amount).find(|it| {
-                    pay.is_some() || !self.window().dismissed.contains_key(&(channel, it.id))
+                    pay.is_some()
+                        || !self.restore_window().dismissed.contains_key(&(channel, it.id))
                 })
             };
             if let Some(entry) = charges.find(fits).or_else(guard) {
                 let Some(pay) = pay else { return Err(UNKNOWN) };
                 let money = Some((pay.amount, pay.currency));
-                let listed = self.listed(probe.merchant, (channel, entry), &[]);
+                let listed = self.listed_charge(probe.merchant, (channel, entry), &[]);
                 return Err(Verdict::Adopt(Found { money, ..listed }));
             }
         }
         Ok(())
     }
 
-    /// Whether an unqueryable channel may have charged it at an account whose assignment is lost.
+    /// Whether an unqueryable channel may have charged the order at an account whose assignment is
+    /// lost.
     fn suspects_lost_account(&self, merchant: u32, pay: &PayInput<'_>, now: Now) -> bool {
         self.unassigned_channels(merchant, pay).filter(|it| self.is_unqueryable(*it)).any(
             |channel| {
                 let amount = pay.amount.minor();
-                let mut charges =
-                    self.window().entries(None).filter(|(at, it)| *at == channel && !it.is_refund);
+                let mut charges = self
+                    .restore_window()
+                    .entries(None)
+                    .filter(|(at, it)| *at == channel && !it.is_refund);
                 let is_listed = charges.any(|(_, it)| it.amount == amount)
                     || self
                         .unclaimed_guards((merchant, channel, false), Some(amount))
@@ -436,15 +445,15 @@ impl Engine {
     }
 
     /// A closed charge for a try that no provider knows, if its link has a later one.
-    fn later_try(&self, probe: &Probe, questions: &[Question]) -> Result<Option<Found>, Verdict> {
+    fn later_try(&self, probe: &Probe, queries: &[ProbeQuery]) -> Result<Option<Found>, Verdict> {
         let Some((link, ordinal)) = split_try(&probe.out_trade_no) else { return Ok(None) };
         let later = self.tries_from(probe.merchant, link, ordinal + 1);
         let Some(&next) = later.first() else { return Ok(None) };
-        let questions: Vec<_> =
-            questions.iter().map(|it| Question { topic: Topic::NextTry(next), ..*it }).collect();
+        let queries: Vec<_> =
+            queries.iter().map(|it| ProbeQuery { topic: Topic::NextTry(next), ..*it }).collect();
         let listed = later.iter().flat_map(|digest| self.listed_charges(probe.merchant, *digest));
-        let listed = listed.map(|it| self.listed(probe.merchant, it, &[]));
-        match probe.results(&questions)?.into_iter().chain(listed).max_by_key(|it| it.state) {
+        let listed = listed.map(|it| self.listed_charge(probe.merchant, it, &[]));
+        match probe.results(&queries)?.into_iter().chain(listed).max_by_key(|it| it.state) {
             None | Some(Found { state: State::Absent, .. }) => Ok(None),
             Some(Found { state: State::Unknown, .. }) => Err(UNKNOWN),
             Some(Found { at, money, .. }) => {
@@ -453,8 +462,8 @@ impl Engine {
         }
     }
 
-    /// "Not found" counts only when no request of the lost log can arrive any more, and when a
-    /// standing offer with this expiry has ended.
+    /// "Not found" counts only when no request of the lost log can arrive any more, and when an
+    /// irrevocable offer with this expiry has ended.
     pub(super) fn require_quiet(
         &self,
         probe: &Probe,
@@ -462,7 +471,7 @@ impl Engine {
         expiry_ms: Option<u64>,
     ) -> Result<(), Verdict> {
         let life_us = self.contract(channel).max_msg_life_us;
-        let offer_us = expiry_ms.filter(|_| self.offers_stand(channel));
+        let offer_us = expiry_ms.filter(|_| self.is_irrevocable(channel));
         let offer_us = offer_us.map_or(0, |ms| ms * 1000 + 2 * life_us);
         let quiet_us = offer_us.max(self.state.restore.since_ms * 1000 + life_us);
         if probe.began_us >= quiet_us { Ok(()) } else { Err(UNKNOWN) }

@@ -1,14 +1,13 @@
 //! What staff do to a payment on its merchant's behalf (docs/internals/state-machine.md, C25).
 //!
-//! Each action passes the checks of the merchant's own request, and is one from then on. Tested by
-//! the tests named `staff_*`.
+//! Each action passes the same checks as the merchant's own request, and is then treated as one.
 
 use crate::input::{CaptureInput, Now, Origin, ShareInput, Waiter};
-use crate::leader::{Postponed, Refused};
+use crate::leader::{Postponed, Rejected};
 use crate::order::{CancelCause, FollowUpKind};
 use crate::record::{Record, RefundedBy, StaffRecord};
 use crate::text::WireReason;
-use crate::{Engine, GivenUpEvents, Ground, NotDone, Outputs, Rejection};
+use crate::{AdminError, Engine, GivenUpEvents, Outputs, RejectKind, Rejection};
 use protocol::channel::order_digest;
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
@@ -37,14 +36,14 @@ pub enum Action {
     Finish,
     /// Resend an event, even if it was delivered.
     Resend {
-        /// `None`: the event about the payment.
+        /// The refund whose event is resent, or `None` for the payment's event.
         refund: Option<OutRefundNo>,
-        /// After a restore, a delivered event can only get a new ID.
+        /// Whether the event may get a new ID, as a delivered one must after a restore.
         allows_new_id: bool,
     },
-    /// Check that the ID is that of a link that can be closed.
+    /// Check that the ID belongs to a payment link that can be closed.
     CheckLink,
-    /// Close a link at this try. [`Ground::TryExists`]: close that, and go on to the next.
+    /// Close a payment link at this try. On [`RejectKind::TryExists`], close the try and use the next.
     CloseLink,
 }
 
@@ -73,7 +72,7 @@ impl Origin {
 }
 
 impl PendingAction {
-    fn names(&self) -> (Origin, OrderRef, [u8; 16]) {
+    fn order_key(&self) -> (Origin, OrderRef, [u8; 16]) {
         let StaffAction { mch_id, out_trade_no, .. } = self.request;
         let digest = order_digest(&mch_id, &out_trade_no);
         (Origin::of_staff(mch_id), OrderRef::OutTradeNo(out_trade_no), digest)
@@ -96,7 +95,7 @@ impl PendingAction {
 }
 
 impl Engine {
-    /// Decides and responds only from committed state.
+    /// Runs a staff action. It is decided, and responded to, only from committed state.
     pub(crate) fn staff_action(&mut self, mut pending: PendingAction, now: Now, out: &mut Outputs) {
         match self.try_staff_action(&mut pending, now, out) {
             Ok(Step::Respond(done)) => out.admin.push((pending.ticket, Ok(done))),
@@ -111,8 +110,8 @@ impl Engine {
         pending: &mut PendingAction,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<Step, NotDone> {
-        let (origin, order, digest) = pending.names();
+    ) -> Result<Step, AdminError> {
+        let (origin, order, digest) = pending.order_key();
         let merchant = self.merchant_of(&origin)?;
         let found = self.find_order(merchant, &order, &digest).ok();
         if found.is_some_and(|sequence| self.has_proposal(sequence)) {
@@ -121,11 +120,11 @@ impl Engine {
         if let Some(done) = pending.accepted.take() {
             return Ok(Step::Respond(done));
         }
-        if self.awaits_resume() || self.leader.probes.is_about(&digest) {
-            return Err(Ground::OnHold.into());
+        if self.awaits_resume() || self.leader.probes.has_order(&digest) {
+            return Err(RejectKind::OnHold.into());
         }
         let payment =
-            found.filter(|it| !self.state.orders[*it].is_marker()).ok_or(Ground::NoPayment);
+            found.filter(|it| !self.state.orders[*it].is_marker()).ok_or(RejectKind::NoPayment);
         match pending.request.action {
             Action::Close => self.staff_close(payment?, pending, now, out),
             Action::Capture(amount, currency) => {
@@ -163,26 +162,26 @@ impl Engine {
         pending: &PendingAction,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<Step, NotDone> {
+    ) -> Result<Step, AdminError> {
         let state = self.state.orders[sequence].state;
         if state == OrderState::Paid {
-            return Err(Ground::AlreadyPaid.into());
+            return Err(RejectKind::AlreadyPaid.into());
         }
         if state.is_final() {
             return Ok(Step::Respond(format!("the payment is {}", state.name())));
         }
-        self.check_cancellable(sequence).map_err(Refused::from)?;
+        self.check_cancellable(sequence).map_err(Rejected::from)?;
         if self.cancel_is_durable(sequence) {
             return Ok(Step::Respond("the payment is being closed".into()));
         }
         // One operator could otherwise turn the two operators' "moved" into a refund.
         if state == OrderState::Manual {
-            return Err(Ground::NeedsDecision.into());
+            return Err(RejectKind::NeedsDecision.into());
         }
         if self.may_hide_payment(sequence) {
-            return Err(Ground::NotFinal.into());
+            return Err(RejectKind::NotFinal.into());
         }
-        // It comes first, because a block can be split and lose its end.
+        // This record comes first, because a block can be split and lose its end.
         self.propose(now, &Record::Staff(pending.record(sequence)), out);
         self.start_cancel(sequence, CancelCause::Merchant, now, out);
         Ok(Step::Wait)
@@ -195,24 +194,24 @@ impl Engine {
         pending: &mut PendingAction,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<Step, NotDone> {
+    ) -> Result<Step, AdminError> {
         let (amount, currency) = (input.amount.minor(), self.state.orders[sequence].currency);
         let capture = format!("the capture of {}", currency.display(amount));
         if let Some((_, known)) = self.capture_of(sequence) {
             return match known.state {
-                RefundState::Failed => Err(Ground::CaptureFailed.into()),
+                RefundState::Failed => Err(RejectKind::CaptureFailed.into()),
                 _ if (known.amount, currency) != (amount, input.currency) => {
-                    Err(Ground::CaptureDiffers.into())
+                    Err(RejectKind::CaptureDiffers.into())
                 }
                 state => Ok(accepted_earlier(&capture, state)),
             };
         }
         let started = self.start_capture(sequence, input, Some(pending.author(currency)), now, out);
-        started.map_err(|refused| match refused.0 {
-            Code::InvalidField => NotDone::from(Ground::NotAuthorisation),
-            Code::InvalidAmount => Ground::ExceedsAuthorised.into(),
-            Code::WindowClosed => Ground::Expired.into(),
-            _ => refused.into(),
+        started.map_err(|rejection| match rejection.0 {
+            Code::InvalidField => AdminError::from(RejectKind::NotAuthorisation),
+            Code::InvalidAmount => RejectKind::ExceedsAuthorised.into(),
+            Code::WindowClosed => RejectKind::Expired.into(),
+            _ => rejection.into(),
         })?;
         pending.accepted = Some(format!("{capture} is accepted"));
         Ok(Step::Wait)
@@ -224,19 +223,19 @@ impl Engine {
         pending: &mut PendingAction,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<Step, NotDone> {
+    ) -> Result<Step, AdminError> {
         let states = self.follow_ups(sequence, FollowUpKind::Finish).map(|it| it.state);
         let states: Vec<_> = states.collect();
         if let Some(state) = states.iter().find(|it| **it != RefundState::Failed) {
             return Ok(accepted_earlier("the request to finish sharing", *state));
         }
         let id = format!("staff-finish-{}", states.len() + 1);
-        let out_share_no = OutRefundNo::parse(id.as_bytes()).map_err(|_| Ground::Internal)?;
-        let ((origin, order, digest), description) = (pending.names(), WireReason::EMPTY);
+        let out_share_no = OutRefundNo::parse(id.as_bytes()).map_err(|_| RejectKind::Internal)?;
+        let ((origin, order, digest), description) = (pending.order_key(), WireReason::EMPTY);
         let input = ShareInput { origin, order, digest, out_share_no, payout: None, description };
         self.check_sharing(sequence, &input).map_err(|code| match code {
-            Code::InvalidField => NotDone::from(Ground::NotFrozen),
-            code => Refused::from(code).into(),
+            Code::InvalidField => AdminError::from(RejectKind::NotFrozen),
+            code => Rejected::from(code).into(),
         })?;
         let author = pending.author(self.state.orders[sequence].currency);
         self.start_share(sequence, &input, Some(author), now, out)?;
@@ -255,13 +254,13 @@ impl Engine {
         let event = self.past_event(sequence, refund)?;
         if let Some(id) = self.held_event_id(sequence, event.number) {
             let sender = (pending.operator, pending.ticket);
-            let done = self.send_again(GivenUpEvents::One(id), sender, now, out)?;
+            let done = self.resend_events(GivenUpEvents::One(id), sender, now, out)?;
             return Ok(done.map_or(Step::Queued, Step::Respond));
         }
-        if self.state.ids.have_moved() && !allows_new_id {
-            return Err(Ground::EventIdLost.into());
+        if self.state.ids.has_lost_log() && !allows_new_id {
+            return Err(RejectKind::EventIdLost.into());
         }
-        let state = &self.brought_along(sequence);
+        let state = &self.copy_for_record(sequence);
         let record = StaffRecord { event: Some(event), state, ..pending.record(sequence) };
         self.leader.tickets.push_back(pending.ticket);
         self.propose(now, &Record::Staff(record), out);

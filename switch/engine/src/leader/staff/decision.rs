@@ -1,16 +1,16 @@
 //! Operators' decisions about MANUAL attempts and refunds (docs/internals/state-machine.md, C5):
-//! each is checked against the channel's last statement, then applied.
+//! each is checked against the provider's last response, then applied.
 //!
-//! The leader refuses a decision that would lose money, says what to do instead, and queries the
-//! channel once more. The answer may settle the case, or make the decision acceptable.
+//! The leader rejects a decision that would lose money, says what to do instead, and queries the
+//! provider once more. The response may resolve the case, or make the decision acceptable.
 
-use crate::input::{Now, Operation, Word};
+use crate::input::{Now, Operation, Ruling};
 use crate::leader::Statement;
 use crate::leader::resolve::Subject;
 use crate::order::{Attempt, AttemptState, CancelCause, Class, FollowUp, FollowUpKind};
 use crate::output::{AlarmKind, Outputs, raise};
 use crate::record::{Decision, Money, Outcome, Record, RefundOutcome};
-use crate::{Engine, Ground, Level, Rejection};
+use crate::{Engine, Level, RejectKind, Rejection};
 use protocol::code::{OrderState, Reason, RefundState};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo};
 use protocol::money::{Amount, Currency};
@@ -19,17 +19,17 @@ const NOTHING_CAPTURED: &str = "this is an authorisation that was never captured
     moved: have the provider release the amount, and decide --not-moved";
 
 impl Attempt {
-    /// Whether the channel reported a charge, of any amount, that has not been undone.
-    fn stands(&self) -> bool {
+    /// Whether the provider reported a charge, of any amount, that has not been undone.
+    fn is_charged(&self) -> bool {
         self.class == Class::Integrity || self.charged > 0
     }
 }
 
 impl FollowUp {
-    /// The class of the channel's last statement. Level 1 keeps only a reason.
-    fn last_word(&self) -> Class {
-        let other_money = self.class == Class::Silent && self.reason == Reason::Integrity;
-        if other_money { Class::Integrity } else { self.class }
+    /// The class of the provider's last response. Format level 1 stores only a reason.
+    fn last_class(&self) -> Class {
+        let is_mismatch = self.class == Class::Silent && self.reason == Reason::Integrity;
+        if is_mismatch { Class::Integrity } else { self.class }
     }
 }
 
@@ -40,14 +40,14 @@ impl Engine {
         &self,
         (mch_id, out_trade_no, out_refund_no): (&MchId, &OutTradeNo, Option<&OutRefundNo>),
     ) -> Result<Subject, Rejection> {
-        let merchant = self.state.merchants.find(mch_id).ok_or(Ground::NoMerchant)?;
+        let merchant = self.state.merchants.find(mch_id).ok_or(RejectKind::NoMerchant)?;
         let digest = protocol::channel::order_digest(mch_id, out_trade_no);
         let sequence = self
             .state
             .orders
             .find(&digest, merchant, out_trade_no)
             .filter(|&sequence| self.state.orders.payment(sequence).is_some())
-            .ok_or(Ground::NoPayment)?;
+            .ok_or(RejectKind::NoPayment)?;
         let order = &self.state.orders[sequence];
         let wanted = |refund: &FollowUp| match out_refund_no {
             Some(no) => refund.out_refund_no == *no,
@@ -56,10 +56,10 @@ impl Engine {
         };
         let refund = self
             .refunds_of(sequence)
-            .filter(|(_, refund)| self.is_for_operators(refund) && !refund.live.ending)
+            .filter(|(_, refund)| self.is_decidable(refund) && !refund.live.ending)
             .find(|(_, refund)| wanted(refund));
-        if let Some((place, _)) = refund {
-            return Ok(Subject::Refund(place));
+        if let Some((slot, _)) = refund {
+            return Ok(Subject::Refund(slot));
         }
         let decidable = out_refund_no.is_none()
             && order.attempt.state == AttemptState::Manual
@@ -71,18 +71,19 @@ impl Engine {
                 Some((_, refund)) => ("refund", refund.state.name()),
                 None => ("payment", order.state.name()),
             };
-            Ground::NothingToDecide.because(format!("no decision is needed: the {what} is {state}"))
+            RejectKind::NothingToDecide
+                .because(format!("no decision is needed: the {what} is {state}"))
         })
     }
 
-    fn is_for_operators(&self, refund: &FollowUp) -> bool {
+    fn is_decidable(&self, refund: &FollowUp) -> bool {
         refund.state == RefundState::Manual
             || self.is_on_hold(refund)
             || self.leader.resolver.is_always_rejected(refund.live.case)
     }
 
-    /// A lost part of the log may have paid a refund under another time or trace number. No query
-    /// finds that, and the channel's release would send it again.
+    /// Whether an open refund's channel is held after a restore. The lost records may have paid it
+    /// under another time or trace number. No query finds that, and a release would resend it.
     fn is_on_hold(&self, refund: &FollowUp) -> bool {
         let attempt = self.state.orders.attempt(refund.sequence, refund.attempt);
         let is_held = attempt.is_some_and(|attempt| self.is_held(attempt.channel));
@@ -94,117 +95,128 @@ impl Engine {
         match subject {
             Subject::Attempt(sequence) => {
                 let live = self.state.live_mut(sequence);
-                (live.ending, live.settling) = (true, true);
+                (live.ending, live.finalizing) = (true, true);
                 (sequence, self.state.orders[sequence].attempt.ordinal)
             }
-            Subject::Refund(place) => {
-                self.mark_ending(place, None);
-                self.state.orders.refunds.get(place).map_or((0, 0), |it| (it.sequence, it.ordinal))
+            Subject::Refund(slot) => {
+                self.mark_ending(slot, None);
+                self.state.orders.refunds.get(slot).map_or((0, 0), |it| (it.sequence, it.ordinal))
             }
         }
     }
 
     /// Checks a decision against the known facts and returns its amounts; `None` before level 2.
-    pub(crate) fn weigh(
+    pub(crate) fn check_decision(
         &self,
         subject: Subject,
-        word: Word,
+        choice: Ruling,
         out: &mut Outputs,
     ) -> Result<Option<Money>, Rejection> {
-        let weighed = match subject {
+        let checked = match subject {
             Subject::Attempt(sequence)
-                if word != Word::NotMoved && self.is_uncaptured(sequence) =>
+                if choice != Ruling::NotMoved && self.is_uncaptured(sequence) =>
             {
-                Err(Ground::NotCaptured.because(NOTHING_CAPTURED))
+                Err(RejectKind::NotCaptured.because(NOTHING_CAPTURED))
             }
             Subject::Attempt(sequence)
-                if word != Word::NotMoved && self.reversal_may_land(sequence) =>
+                if choice != Ruling::NotMoved && self.reversal_may_apply(sequence) =>
             {
-                Err(Ground::ReversalInFlight.into())
+                Err(RejectKind::ReversalInFlight.into())
             }
             Subject::Attempt(sequence) => {
                 let order = &self.state.orders[sequence];
-                let asked = self.unconfirmed_capture(sequence).unwrap_or(order.amount);
-                weigh_charge(&order.attempt, (asked, order.currency), word, self.state.level)
+                let requested = self.unconfirmed_capture(sequence).unwrap_or(order.amount);
+                check_charge_decision(
+                    &order.attempt,
+                    (requested, order.currency),
+                    choice,
+                    self.state.level,
+                )
             }
-            Subject::Refund(place) => match self.state.orders.refunds.get(place) {
-                Some(refund) => weigh_refund(refund, word, self.is_on_hold(refund)),
-                None => Err(Ground::NothingToDecide.into()),
+            Subject::Refund(slot) => match self.state.orders.refunds.get(slot) {
+                Some(refund) => check_refund_decision(refund, choice, self.is_on_hold(refund)),
+                None => Err(RejectKind::NothingToDecide.into()),
             },
         };
-        if weighed.is_err() && word == Word::NotMoved {
-            self.ask_for_operators(subject, out);
+        if checked.is_err() && choice == Ruling::NotMoved {
+            self.query_for_decision(subject, out);
         }
-        let keeps = self.state.level.keeps_what_moved();
-        weighed.map(|money| keeps.then_some(money))
+        let keeps = self.state.level.keeps_moved_amount();
+        checked.map(|money| keeps.then_some(money))
     }
 
-    /// Whether it is an authorisation for which nothing suggests a capture.
+    /// Whether the payment is an authorisation for which nothing suggests a capture.
     fn is_uncaptured(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
         order.is_authorisation()
-            && !order.attempt.stands()
+            && !order.attempt.is_charged()
             && !self.may_have_been_paid(sequence)
             && self.unconfirmed_capture(sequence).is_none()
     }
 
     /// Describes the effect that a decision would have, for the operators.
-    pub(crate) fn outlook(&self, subject: Subject, word: Word, money: Option<Money>) -> String {
+    pub(crate) fn preview_decision(
+        &self,
+        subject: Subject,
+        choice: Ruling,
+        money: Option<Money>,
+    ) -> String {
         match subject {
-            Subject::Attempt(sequence) if word != Word::NotMoved => {
-                self.charge_outlook(sequence, word, money) + &self.reversal_warning(sequence)
+            Subject::Attempt(sequence) if choice != Ruling::NotMoved => {
+                self.charge_preview(sequence, choice, money) + &self.reversal_warning(sequence)
             }
-            Subject::Attempt(sequence) => self.charge_outlook(sequence, word, money),
-            Subject::Refund(place) => {
-                let follow_up = self.state.orders.refunds.get(place);
+            Subject::Attempt(sequence) => self.charge_preview(sequence, choice, money),
+            Subject::Refund(slot) => {
+                let follow_up = self.state.orders.refunds.get(slot);
                 let label = follow_up.map(|it| self.review_label(it.live.case)).unwrap_or_default();
-                refund_outlook(follow_up, word) + &label
+                refund_preview(follow_up, choice) + &label
             }
         }
     }
 
-    fn charge_outlook(&self, sequence: u64, word: Word, money: Option<Money>) -> String {
+    fn charge_preview(&self, sequence: u64, choice: Ruling, money: Option<Money>) -> String {
         let order = &self.state.orders[sequence];
         let moved = money.map_or(order.amount, |money| money.moved);
-        let [moved, asked] = [moved, order.amount].map(|minor| order.currency.display(minor));
-        let goes_back = self.state.cancel_undoes(sequence) || matches!(word, Word::GiveBack(_));
+        let [moved, requested] = [moved, order.amount].map(|minor| order.currency.display(minor));
+        let is_refunded =
+            self.state.cancel_reverses(sequence) || matches!(choice, Ruling::Refund(_));
         let unpaid = if order.cancel.is_cancel() { "CLOSED" } else { "FAILED" };
-        match (word, goes_back) {
-            (Word::NotMoved, _) if order.is_authorisation() => format!(
+        match (choice, is_refunded) {
+            (Ruling::NotMoved, _) if order.is_authorisation() => format!(
                 "the payment becomes {unpaid} without a void: have the provider release the amount"
             ),
-            (Word::NotMoved, _) => format!("the payment becomes {unpaid}"),
+            (Ruling::NotMoved, _) => format!("the payment becomes {unpaid}"),
             (_, true) => format!("{moved} is refunded, then the payment becomes CLOSED"),
-            (_, false) => format!("the payment becomes PAID for {moved} (requested: {asked})"),
+            (_, false) => format!("the payment becomes PAID for {moved} (requested: {requested})"),
         }
     }
 
     /// Sends one query about a MANUAL attempt or refund. This must not move money, so a channel
     /// without queries is sent nothing.
-    fn ask_for_operators(&self, subject: Subject, out: &mut Outputs) {
+    fn query_for_decision(&self, subject: Subject, out: &mut Outputs) {
         let (sequence, ordinal) = match subject {
             Subject::Attempt(sequence) => (sequence, self.state.orders[sequence].attempt.ordinal),
-            Subject::Refund(place) => match self.state.orders.refunds.get(place) {
+            Subject::Refund(slot) => match self.state.orders.refunds.get(slot) {
                 Some(refund) => (refund.sequence, refund.attempt),
                 None => return,
             },
         };
         let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else { return };
-        let number = attempt.channel;
-        if !self.channel(number).is_some_and(|c| c.queryable) || !self.has_room(number) {
+        let channel_id = attempt.channel;
+        if !self.channel(channel_id).is_some_and(|c| c.queryable) || !self.has_capacity(channel_id)
+        {
             return;
         }
         match subject {
-            Subject::Attempt(_) => self.send(number, sequence, Operation::Query, ordinal, out),
-            Subject::Refund(place) => {
-                self.send_refund(number, place, Operation::QueryRefund, true, out);
+            Subject::Attempt(_) => self.send(channel_id, sequence, Operation::Query, ordinal, out),
+            Subject::Refund(slot) => {
+                self.send_refund(channel_id, slot, Operation::QueryRefund, true, out);
             }
         }
     }
 
-    /// Records a statement that does not settle a MANUAL attempt, because operators base their
-    /// decision on it.
-    pub(crate) fn keep_word(
+    /// Logs a response that leaves an attempt MANUAL, because operators base their decision on it.
+    pub(crate) fn record_manual_result(
         &mut self,
         sequence: u64,
         statement: &Statement,
@@ -218,13 +230,14 @@ impl Engine {
             Class::Reversed => 0,
             _ => return,
         };
-        // Keep the class `BudgetSpent`, so that a later answer can still reopen the attempt.
+        // Keep the class `BudgetSpent`, so that a later response can still reopen the attempt.
         let class = match (known.class, statement.class) {
             (Class::BudgetSpent, Class::Success | Class::Reversed) => Class::BudgetSpent,
             (_, class) => class,
         };
-        let is_news = (known.class, known.charged) != (class, charged);
-        if !self.state.level.keeps_what_moved() || known.state != AttemptState::Manual || !is_news {
+        let is_new = (known.class, known.charged) != (class, charged);
+        if !self.state.level.keeps_moved_amount() || known.state != AttemptState::Manual || !is_new
+        {
             return;
         }
         let integrity = statement.class == Class::Integrity;
@@ -248,17 +261,17 @@ impl Engine {
         self.propose(now, &Record::Outcome(outcome), out);
     }
 
-    /// As [`Self::keep_word`], for a refund.
-    pub(crate) fn keep_refund_word(
+    /// As [`Self::record_manual_result`], for a refund.
+    pub(crate) fn record_manual_refund(
         &mut self,
-        place: u32,
+        slot: u32,
         statement: &Statement,
         now: Now,
         out: &mut Outputs,
     ) {
-        let Some(refund) = self.state.orders.refunds.get(place) else { return };
-        let says = !matches!(statement.class, Class::Silent | Class::Success);
-        if !self.state.level.keeps_what_moved() || !says || refund.class == statement.class {
+        let Some(refund) = self.state.orders.refunds.get(slot) else { return };
+        let is_useful = !matches!(statement.class, Class::Silent | Class::Success);
+        if !self.state.level.keeps_moved_amount() || !is_useful || refund.class == statement.class {
             return;
         }
         let no_reason = statement.reason == Reason::None;
@@ -276,137 +289,146 @@ impl Engine {
         if statement.class == Class::Integrity {
             raise(out, AlarmKind::Integrity, record.sequence, record.ordinal);
         }
-        self.mark_ending(place, None);
+        self.mark_ending(slot, None);
         self.propose(now, &Record::RefundOutcome(record), out);
     }
 
     /// Whether a decline of this refund goes to operators: the payer would stay charged, and no
     /// merchant would request the refund again.
-    pub(crate) fn is_ours_to_end(&self, sequence: u64, kind: FollowUpKind) -> bool {
+    pub(crate) fn decline_is_manual(&self, sequence: u64, kind: FollowUpKind) -> bool {
         let order = &self.state.orders[sequence];
-        let given_back = order.cancel == CancelCause::Operators && !order.state.is_final();
-        kind == FollowUpKind::Orphan || kind == FollowUpKind::Reversal && given_back
+        let by_operators = order.cancel == CancelCause::Operators && !order.state.is_final();
+        kind == FollowUpKind::Orphan || kind == FollowUpKind::Reversal && by_operators
     }
 
-    /// As [`Self::outlook`], from the decision's record.
-    pub(crate) fn decided(&self, decision: &Decision) -> String {
-        let word = match (decision.success, decision.money) {
-            (false, _) => Word::NotMoved,
-            (true, Some(Money { give_back: true, .. })) => Word::GiveBack(None),
-            (true, _) => Word::Moved(None),
+    /// As [`Self::preview_decision`], from the decision's record.
+    pub(crate) fn describe_decision(&self, decision: &Decision) -> String {
+        let choice = match (decision.success, decision.money) {
+            (false, _) => Ruling::NotMoved,
+            (true, Some(Money { refund_payer: true, .. })) => Ruling::Refund(None),
+            (true, _) => Ruling::Moved(None),
         };
         match decision.refund {
             true => {
                 let mut all = self.refunds_of(decision.sequence).map(|(_, it)| it);
-                refund_outlook(all.find(|it| it.ordinal == decision.ordinal), word)
+                refund_preview(all.find(|it| it.ordinal == decision.ordinal), choice)
             }
-            false => self.charge_outlook(decision.sequence, word, decision.money),
+            false => self.charge_preview(decision.sequence, choice, decision.money),
         }
     }
 }
 
-fn refund_outlook(follow_up: Option<&FollowUp>, word: Word) -> String {
-    match (follow_up.map_or(FollowUpKind::Merchant, |it| it.kind), word) {
-        (FollowUpKind::Capture, Word::NotMoved) => {
+fn refund_preview(follow_up: Option<&FollowUp>, choice: Ruling) -> String {
+    match (follow_up.map_or(FollowUpKind::Merchant, |it| it.kind), choice) {
+        (FollowUpKind::Capture, Ruling::NotMoved) => {
             "the authorisation is voided, then the payment becomes FAILED".into()
         }
         (FollowUpKind::Capture, _) => "the payment becomes PAID for the captured amount".into(),
-        (kind, Word::NotMoved) => format!("the {} becomes FAILED", kind.word()),
-        (kind, _) => format!("the {} becomes SUCCESS", kind.word()),
+        (kind, Ruling::NotMoved) => format!("the {} becomes FAILED", kind.label()),
+        (kind, _) => format!("the {} becomes SUCCESS", kind.label()),
     }
 }
 
-/// `asked`: amount and currency of the payment.
-fn weigh_charge(
+fn check_charge_decision(
     attempt: &Attempt,
-    (asked, currency): (i64, Currency),
-    word: Word,
+    (requested, currency): (i64, Currency),
+    choice: Ruling,
     level: Level,
 ) -> Result<Money, Rejection> {
-    let said = attempt.charged;
-    let (amount, give_back) = match word {
-        Word::NotMoved if attempt.stands() => {
-            let took = match said {
+    let reported = attempt.charged;
+    let (amount, give_back) = match choice {
+        Ruling::NotMoved if attempt.is_charged() => {
+            let charged = match reported {
                 0 => "money".to_owned(),
-                said => {
-                    format!("{} (requested: {})", currency.display(said), currency.display(asked))
+                reported => {
+                    format!(
+                        "{} (requested: {})",
+                        currency.display(reported),
+                        currency.display(requested)
+                    )
                 }
             };
-            let instead = match level.keeps_what_moved() {
+            let instead = match level.keeps_moved_amount() {
                 true => "use --give-back to refund it, or --moved to keep it",
                 false => "have the provider reverse it, or use --moved to keep the money",
             };
-            return Err(Ground::ChargeReported.because(format!(
-                "the provider reports that it took {took}, and has not reversed that: \
+            return Err(RejectKind::ChargeReported.because(format!(
+                "the provider reports that it took {charged}, and has not reversed that: \
                  {instead}. It is being queried again, so check the payment in a moment"
             )));
         }
-        Word::NotMoved => return Ok(Money { said, moved: 0, give_back: false }),
-        Word::Moved(amount) => (amount, false),
-        Word::GiveBack(amount) => (amount, true),
+        Ruling::NotMoved => return Ok(Money { reported, moved: 0, refund_payer: false }),
+        Ruling::Moved(amount) => (amount, false),
+        Ruling::Refund(amount) => (amount, true),
     };
-    if !level.keeps_what_moved() {
+    if !level.keeps_moved_amount() {
         if amount.is_some() || give_back {
             level.require(2)?;
         }
-        return Ok(Money { said, moved: asked, give_back });
+        return Ok(Money { reported, moved: requested, refund_payer: give_back });
     }
-    let moved = match (amount, said) {
+    let moved = match (amount, reported) {
         (Some(amount), _) => amount.minor(),
-        // The channel named another currency or charge, or the log did not keep the amount.
+        // The provider reported another currency or charge, or the log did not keep the amount.
         (None, 0) if attempt.class == Class::Integrity => {
-            return Err(Ground::AmountRequired.because(format!(
+            return Err(RejectKind::AmountRequired.because(format!(
                 "the provider charged an unknown amount of {currency}: look it up there, and \
                  specify it with --amount, in minor units. If it charged another currency, have \
                  the provider reverse the charge"
             )));
         }
-        (None, 0) => asked,
-        // No refund could carry it.
-        (None, said) if Amount::new(said).is_none() => {
-            return Err(Ground::AmountRequired.because(format!(
+        (None, 0) => requested,
+        // No refund could have this amount.
+        (None, reported) if Amount::new(reported).is_none() => {
+            return Err(RejectKind::AmountRequired.because(format!(
                 "the provider reports an impossible amount of {}: look up the real amount \
                  there, and specify it with --amount, in minor units",
-                currency.display(said)
+                currency.display(reported)
             )));
         }
-        (None, said) => said,
+        (None, reported) => reported,
     };
-    Ok(Money { said, moved, give_back })
+    Ok(Money { reported, moved, refund_payer: give_back })
 }
 
-fn weigh_refund(refund: &FollowUp, word: Word, is_held: bool) -> Result<Money, Rejection> {
-    let (said, give_back, noun) = (0, false, refund.kind.word());
-    match (word, refund.last_word()) {
-        (Word::Moved(None), _) => Ok(Money { said, moved: refund.amount, give_back }),
-        (Word::Moved(Some(_)) | Word::GiveBack(_), _) if !refund.kind.is_refund() => {
-            Err(Ground::Invalid
+fn check_refund_decision(
+    refund: &FollowUp,
+    choice: Ruling,
+    is_held: bool,
+) -> Result<Money, Rejection> {
+    let (reported, give_back, noun) = (0, false, refund.kind.label());
+    match (choice, refund.last_class()) {
+        (Ruling::Moved(None), _) => {
+            Ok(Money { reported, moved: refund.amount, refund_payer: give_back })
+        }
+        (Ruling::Moved(Some(_)) | Ruling::Refund(_), _) if !refund.kind.is_refund() => {
+            Err(RejectKind::Invalid
                 .because(format!("a {noun} takes only --moved or --not-moved, without an amount")))
         }
-        (Word::NotMoved, Class::Pending | Class::Integrity) if !refund.kind.is_refund() => {
-            Err(Ground::RefundReported.because(format!(
+        (Ruling::NotMoved, Class::Pending | Class::Integrity) if !refund.kind.is_refund() => {
+            Err(RejectKind::RefundReported.because(format!(
                 "the provider reports this {noun} as pending or done; it is queried again"
             )))
         }
-        (Word::Moved(Some(_)) | Word::GiveBack(_), _) => Err(Ground::Invalid.because(
+        (Ruling::Moved(Some(_)) | Ruling::Refund(_), _) => Err(RejectKind::Invalid.because(
             "--amount and --give-back do not apply to a refund: use --moved if it \
                  succeeded, or --not-moved if it failed",
         )),
-        (Word::NotMoved, _) if is_held => Err(Ground::NothingToDecide.because(format!(
+        (Ruling::NotMoved, _) if is_held => Err(RejectKind::NothingToDecide.because(format!(
             "a {noun} that has moved no money needs no decision: it continues when its channel is \
              released"
         ))),
-        (Word::NotMoved, last @ (Class::Pending | Class::Integrity)) => {
+        (Ruling::NotMoved, last @ (Class::Pending | Class::Integrity)) => {
             let last = match last {
                 Class::Pending => "is processing this refund",
                 _ => "has paid out money for this refund",
             };
-            Err(Ground::RefundReported.because(format!(
+            Err(RejectKind::RefundReported.because(format!(
                 "the provider reports that it {last}, so a new refund could pay twice. Use \
                  --moved once it has succeeded, or have the provider decline it. It is being \
                  queried again, so check the refund in a moment"
             )))
         }
-        (Word::NotMoved, _) => Ok(Money { said, moved: 0, give_back }),
+        (Ruling::NotMoved, _) => Ok(Money { reported, moved: 0, refund_payer: give_back }),
     }
 }

@@ -1,5 +1,5 @@
-//! Operator commands: the leader validates them, proposes their records, and answers on commit. The
-//! caller has already authenticated the operator. This folder owns the commands that wait.
+//! Operator commands: the leader validates them, proposes their records, and responds on commit.
+//! The caller has already authenticated the operator. A *ticket* identifies a waiting command.
 
 pub(crate) mod action;
 mod decision;
@@ -8,27 +8,27 @@ pub(crate) mod refund;
 mod settings;
 
 use super::resolve::{Recovery, Subject};
-use crate::input::{AccountOf, AdminCommand, AdminInput, Now, Word};
+use crate::input::{AccountOf, AdminCommand, AdminInput, Now, Ruling};
 use crate::merchant::{CURRENCIES_MAX, Limits, Merchant};
 use crate::record::{
     AccountPut, ChannelDrain, ChannelMaintenance, ChannelNamed, Decision, LimitsEdit, LimitsPut,
     MerchantPut, Record, SITES_END, SiteDrain, SiteMember, Suspend,
 };
-use crate::{Engine, Ground, NotDone, Outputs, Rejection, RestoreRecord, RestoreStep};
+use crate::{AdminError, Engine, Outputs, RejectKind, Rejection, RestoreRecord, RestoreStep};
 use action::PendingAction;
-use refund::Pending;
+use refund::PendingRefund;
 
 impl Engine {
     pub(crate) fn admin(&mut self, admin: AdminInput, now: Now, out: &mut Outputs) {
         let ticket = admin.ticket;
         if self.term.is_none() {
-            out.admin.push((ticket, Err(NotDone::Moved)));
-        } else if let Some(answer) = self.try_admin(admin, now, out).transpose() {
-            out.admin.push((ticket, answer.map_err(NotDone::Refused)));
+            out.admin.push((ticket, Err(AdminError::NotLeader)));
+        } else if let Some(response) = self.try_admin(admin, now, out).transpose() {
+            out.admin.push((ticket, response.map_err(AdminError::Rejected)));
         }
     }
 
-    /// `Ok(None)`: the answer comes with the record's commit.
+    /// Runs a command. `Ok(None)` defers the response until its record commits.
     fn try_admin(
         &mut self,
         admin: AdminInput,
@@ -46,42 +46,42 @@ impl Engine {
                 return Ok(None);
             }
             AdminCommand::SuspendMerchant { mch_id, note, suspended } => {
-                let wish = Suspend { operator, mch_id, note, suspended };
-                return self.suspend(wish, admin.ticket, now, out);
+                let update = Suspend { operator, mch_id, note, suspended };
+                return self.suspend(update, admin.ticket, now, out);
             }
             AdminCommand::FreezeMerchant { mch_id, note, read } => {
-                self.judge_freeze(read)?;
-                let wish = Suspend { operator, mch_id, note, suspended: true };
-                return self.suspend(wish, admin.ticket, now, out);
+                self.check_freeze(read)?;
+                let update = Suspend { operator, mch_id, note, suspended: true };
+                return self.suspend(update, admin.ticket, now, out);
             }
-            AdminCommand::PutAccount { whose, kind, account } => {
+            AdminCommand::PutAccount { owner: whose, kind, account } => {
                 let mch_id = match whose {
                     AccountOf::Merchant(mch_id) => Some(mch_id),
                     AccountOf::Others(_) => None,
                 };
                 let put = AccountPut { operator, mch_id, kind, account };
-                self.judge_account(&put)?;
+                self.check_account(&put)?;
                 self.check_replacement(mch_id, &kind, &put.account)?;
                 Record::AccountPut(put)
             }
             AdminCommand::ChangeLimits { mch_id, change, until_ms } => {
                 let edit = LimitsEdit { operator, mch_id, change, until_ms };
-                let changed = self.judge_change(&edit, now)?;
-                if !self.state.level.tells_currencies_apart() {
+                let changed = self.check_limits_edit(&edit, now)?;
+                if !self.state.level.has_currency_limits() {
                     return self.put_whole_limits(admin.ticket, &edit, &changed, now, out);
                 }
                 Record::LimitsEdit(edit)
             }
             AdminCommand::SetDrained { site, drained, others } => {
                 if !(1..SITES_END).contains(&site) {
-                    return Err(Ground::NoSite.into());
+                    return Err(RejectKind::NoSite.into());
                 }
                 if (self.state.drained >> site & 1 == 1) == drained {
                     let is = if drained { "is drained already" } else { "is not drained" };
                     return Ok(Some(format!("site {site} {is}")));
                 }
                 if drained && others & !self.state.drained & !self.leader.draining == 0 {
-                    return Err(Ground::LastSite.because(format!(
+                    return Err(RejectKind::LastSite.because(format!(
                         "site {site} is the last one that may lead: no shard would have a leader. \
                          First undrain another site, switch back, or add one"
                     )));
@@ -91,27 +91,27 @@ impl Engine {
             }
             AdminCommand::SetMember { site, member } => {
                 if !(1..SITES_END).contains(&site) {
-                    return Err(Ground::NoSite.into());
+                    return Err(RejectKind::NoSite.into());
                 }
                 Record::SiteMember(SiteMember { operator, site, member })
             }
-            AdminCommand::SendEventsAgain(which) => {
-                return self.send_again(which, (operator, admin.ticket), now, out);
+            AdminCommand::ResendEvents(which) => {
+                return self.resend_events(which, (operator, admin.ticket), now, out);
             }
-            AdminCommand::AskChannel { channel } => {
-                let asked = self.ask_all(channel, Recovery::Declared, now);
-                self.work_due(now, out);
-                return Ok(Some(asked.to_string()));
+            AdminCommand::QueryChannel { channel } => {
+                let count = self.query_all_cases(channel, Recovery::Declared, now);
+                self.run_due(now, out);
+                return Ok(Some(count.to_string()));
             }
             AdminCommand::RenameChannel { channel, name } => {
                 let name = self.rename_channel(channel, name)?;
                 Record::ChannelNamed(ChannelNamed { operator, name })
             }
             AdminCommand::DrainChannel { channel, drained } => {
-                let wish = ChannelDrain { operator, channel, drained };
-                self.judge_channel_drain(&wish)?;
-                self.end_restore_drain(&wish, now, out)?;
-                Record::ChannelDrain(wish)
+                let update = ChannelDrain { operator, channel, drained };
+                self.check_channel_drain(&update)?;
+                self.end_restore_drain(&update, now, out)?;
+                Record::ChannelDrain(update)
             }
             AdminCommand::PlanMaintenance { channel, scheduled, periods } => {
                 let change = ChannelMaintenance { operator, channel, scheduled, periods };
@@ -134,7 +134,7 @@ impl Engine {
             }
             AdminCommand::DismissCharge { channel, id } => {
                 self.state.level.require(10)?;
-                self.state.restore.since_ms().ok_or(Ground::NotRestored)?;
+                self.state.restore.since_ms().ok_or(RejectKind::NotRestored)?;
                 let step = RestoreStep::Dismissed(id);
                 Record::Restore(RestoreRecord { operator, channel, step })
             }
@@ -149,7 +149,7 @@ impl Engine {
                 let periods = self.own_periods(channel, periods)?;
                 let coverage = is_complete.then(|| self.coverage(channel, &periods, &accounts));
                 let (mut steps, covered_ms) = coverage.transpose()?.unwrap_or_default();
-                let names = names.into_iter().filter_map(|it| self.name_step(channel, it));
+                let names = names.into_iter().filter_map(|it| self.order_id_step(channel, it));
                 steps.splice(..0, self.entry_steps(channel, entries)?.into_iter().chain(names));
                 for step in steps {
                     let record = Record::Restore(RestoreRecord { operator, channel, step });
@@ -167,8 +167,8 @@ impl Engine {
                 self.finish_window((operator, channel), now, out)?;
                 Record::Restore(RestoreRecord { operator, channel, step: RestoreStep::Finish })
             }
-            AdminCommand::Returned(request) => {
-                return self.returned(&request, (operator, admin.ticket), now, out);
+            AdminCommand::ExternalRefund(request) => {
+                return self.external_refund(&request, (operator, admin.ticket), now, out);
             }
             AdminCommand::CreateLink(link) => {
                 self.create_staff_link(&link, (operator, admin.ticket), now, out)?;
@@ -178,7 +178,7 @@ impl Engine {
                 self.state.level.check_staff_refunds()?;
                 let ticket = admin.ticket;
                 self.staff_refund(
-                    Pending { refund, operator, ticket, has_proposed: false },
+                    PendingRefund { refund, operator, ticket, has_proposed: false },
                     now,
                     out,
                 );
@@ -194,26 +194,39 @@ impl Engine {
                 );
                 return Ok(None);
             }
-            AdminCommand::Weigh { mch_id, out_trade_no, out_refund_no, word, note } => {
-                self.state.level.judge_note(&note)?;
+            AdminCommand::PreviewDecision {
+                mch_id,
+                out_trade_no,
+                out_refund_no,
+                ruling: choice,
+                note,
+            } => {
+                self.state.level.check_note(&note)?;
                 let about = (&mch_id, &out_trade_no, out_refund_no.as_ref());
                 let subject = self.find_undecided(about)?;
-                let money = self.weigh(subject, word, out)?;
-                return Ok(Some(self.outlook(subject, word, money)));
+                let money = self.check_decision(subject, choice, out)?;
+                return Ok(Some(self.preview_decision(subject, choice, money)));
             }
-            AdminCommand::Decide { mch_id, out_trade_no, out_refund_no, word, second, notes } => {
-                notes.iter().try_for_each(|note| self.state.level.judge_note(note))?;
+            AdminCommand::Decide {
+                mch_id,
+                out_trade_no,
+                out_refund_no,
+                ruling: choice,
+                second,
+                notes,
+            } => {
+                notes.iter().try_for_each(|note| self.state.level.check_note(note))?;
                 let about = (&mch_id, &out_trade_no, out_refund_no.as_ref());
                 let subject = self.find_undecided(about)?;
                 // "Not moved" is a decision about money too: it frees a reservation, or reports
-                // FAILED to a merchant who then pays under another number.
+                // FAILED to a merchant who then pays under another order ID.
                 if second.is_empty() || second == operator {
-                    return Err(Ground::SecondOperator.into());
+                    return Err(RejectKind::SecondOperator.into());
                 }
-                let money = self.weigh(subject, word, out)?;
+                let money = self.check_decision(subject, choice, out)?;
                 let (sequence, ordinal) = self.mark_decided(subject);
                 let refund = matches!(subject, Subject::Refund(_));
-                let success = word != Word::NotMoved;
+                let success = choice != Ruling::NotMoved;
                 let [note, second_note] = *notes;
                 Record::Decision(Box::new(Decision {
                     sequence,
@@ -234,27 +247,29 @@ impl Engine {
     }
 
     /// Validates a change of limits; returns the merchant with only this change applied.
-    fn judge_change(&self, edit: &LimitsEdit, now: Now) -> Result<Merchant, Rejection> {
-        let place = self.state.merchants.find(&edit.mch_id).ok_or(Ground::NoMerchant)?;
+    fn check_limits_edit(&self, edit: &LimitsEdit, now: Now) -> Result<Merchant, Rejection> {
+        let index = self.state.merchants.find(&edit.mch_id).ok_or(RejectKind::NoMerchant)?;
         let now_ms = now.wall_us / 1000;
         if edit.until_ms != 0 && edit.until_ms <= now_ms {
-            return Err(Ground::Invalid.because("the end time of the temporary limits has passed"));
+            return Err(
+                RejectKind::Invalid.because("the end time of the temporary limits has passed")
+            );
         }
         if edit.until_ms != 0 && edit.change.utc_offset_min.is_some() {
-            return Err(Ground::Invalid.because("utc_offset cannot be changed temporarily"));
+            return Err(RejectKind::Invalid.because("utc_offset cannot be changed temporarily"));
         }
-        let merchant = &self.state.merchants.at(place).merchant;
+        let merchant = &self.state.merchants.at(index).merchant;
         let changed = merchant.with_limits(&edit.change, edit.until_ms, now_ms)?;
         check_limits(changed.limits_at(now_ms))?;
         Ok(changed)
     }
 
-    fn judge_level(&self, limits: &Limits) -> Result<(), Rejection> {
-        if limits.is_plain() {
+    fn check_limits_level(&self, limits: &Limits) -> Result<(), Rejection> {
+        if limits.fits_level_1() {
             return Ok(());
         }
         let why = |why: Rejection| {
-            Ground::Level.because(format!("per-currency limits and utc_offset: {why}"))
+            RejectKind::Level.because(format!("per-currency limits and utc_offset: {why}"))
         };
         self.state.level.require(2).map_err(why)
     }
@@ -270,7 +285,7 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<Option<String>, Rejection> {
         let limits = changed.limits_at(now.wall_us / 1000);
-        self.judge_level(limits)?;
+        self.check_limits_level(limits)?;
         let mut puts = vec![(limits, edit.until_ms)];
         if edit.until_ms == 0 {
             let temporary = changed.temporary.iter().map(|t| (&t.limits, t.until_ms));
@@ -278,7 +293,7 @@ impl Engine {
         }
         for (limits, until_ms) in puts {
             let (operator, mch_id, limits) = (edit.operator, edit.mch_id, limits.clone());
-            // Each record pops one ticket. No caller waits for the second answer.
+            // Each record pops one ticket. No caller waits for the second response.
             self.leader.tickets.push_back(ticket);
             let put = LimitsPut { operator, mch_id, limits, until_ms };
             self.propose(now, &Record::LimitsPut(put), out);
@@ -286,39 +301,41 @@ impl Engine {
         Ok(None)
     }
 
-    /// Tells the longest-waiting operator what the applied record has changed.
-    pub(crate) fn answer_ticket(
+    /// Responds to the oldest waiting command with what the applied record has changed.
+    pub(crate) fn complete_ticket(
         &mut self,
         leads: bool,
         out: &mut Outputs,
         changed: impl FnOnce() -> String,
     ) {
-        self.answer_ticket_with(leads, out, || Ok(changed()));
+        self.complete_ticket_with(leads, out, || Ok(changed()));
     }
 
-    /// As [`Self::answer_ticket`], for a record that may have changed nothing.
-    pub(crate) fn answer_ticket_with(
+    /// As [`Self::complete_ticket`], for a record that may have changed nothing.
+    pub(crate) fn complete_ticket_with(
         &mut self,
         leads: bool,
         out: &mut Outputs,
-        answer: impl FnOnce() -> Result<String, Rejection>,
+        response: impl FnOnce() -> Result<String, Rejection>,
     ) {
         if leads && let Some(ticket) = self.leader.tickets.pop_front() {
-            out.admin.push((ticket, answer().map_err(NotDone::Refused)));
+            out.admin.push((ticket, response().map_err(AdminError::Rejected)));
         }
     }
 }
 
 pub(crate) fn check_limits(limits: &Limits) -> Result<(), Rejection> {
-    let own = limits.own.iter().flat_map(|(_, own)| {
+    let own = limits.overrides.iter().flat_map(|(_, own)| {
         [own.daily_cap, own.single_max, own.second_signature_from].into_iter().flatten()
     });
     let general = [limits.daily_cap, limits.single_max, limits.second_signature_from];
     if general.into_iter().chain(own).any(|amount| amount < 0) {
-        return Err(Ground::Invalid.because("amount limits must not be negative"));
+        return Err(RejectKind::Invalid.because("amount limits must not be negative"));
     }
-    if limits.own.len() > CURRENCIES_MAX || !limits.own.is_sorted_by(|(a, _), (b, _)| a < b) {
-        return Err(Ground::Invalid
+    if limits.overrides.len() > CURRENCIES_MAX
+        || !limits.overrides.is_sorted_by(|(a, _), (b, _)| a < b)
+    {
+        return Err(RejectKind::Invalid
             .because(format!("at most {CURRENCIES_MAX} currencies, each once and in order")));
     }
     Ok(())

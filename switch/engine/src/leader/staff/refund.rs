@@ -1,12 +1,12 @@
-//! Refunds by staff (docs/internals/state-machine.md, C9). They pass the checks of a merchant's
-//! refund, and are one from then on. Tested in `tests/rules/follow_ups/staff_refunds.rs`.
+//! Refunds by staff (docs/internals/state-machine.md, C9). They pass the same checks as a
+//! merchant's refund, and are then treated as one.
 
 use crate::input::{Now, Origin, RefundInput};
-use crate::leader::{Postponed, Refused};
+use crate::leader::{Postponed, Rejected};
 use crate::order::{FollowUp, FollowUpKind};
 use crate::record::RefundedBy;
 use crate::text::WireReason;
-use crate::{Engine, Ground, NotDone, Outputs};
+use crate::{AdminError, Engine, Outputs, RejectKind};
 use protocol::channel::order_digest;
 use protocol::code::{Code, Method, RefundState};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText};
@@ -19,17 +19,17 @@ use protocol::text;
 pub struct StaffRefund {
     /// The merchant.
     pub mch_id: MchId,
-    /// The payment.
+    /// The payment's order ID.
     pub out_trade_no: OutTradeNo,
     /// The refund ID, which makes retries safe.
     pub out_refund_no: OutRefundNo,
-    /// Amount.
+    /// The amount to refund.
     pub amount: Amount,
-    /// Currency.
+    /// The currency of the amount.
     pub currency: Currency,
-    /// Why; may be empty.
+    /// The reason for the refund, which may be empty.
     pub reason: WireReason,
-    /// The reason contains a card number.
+    /// Whether the reason contains a card number.
     pub card_like_reason: bool,
     /// The refunded and reserved sum that the sender saw. Two clerks who handle one complaint use
     /// different refund IDs, so only this stops the second.
@@ -37,11 +37,11 @@ pub struct StaffRefund {
 }
 
 /// A request that has no response yet.
-pub(crate) struct Pending {
+pub(crate) struct PendingRefund {
     pub(crate) refund: Box<StaffRefund>,
     pub(crate) operator: ShortText,
     pub(crate) ticket: u64,
-    /// This request, and no earlier copy, has proposed the record.
+    /// Whether this request, rather than an earlier duplicate, has proposed the record.
     pub(crate) has_proposed: bool,
 }
 
@@ -63,7 +63,7 @@ impl StaffRefund {
 
 impl Engine {
     /// Responds only from committed state. Until then the request is retried after each commit.
-    pub(crate) fn staff_refund(&mut self, mut request: Pending, now: Now, out: &mut Outputs) {
+    pub(crate) fn staff_refund(&mut self, mut request: PendingRefund, now: Now, out: &mut Outputs) {
         match self.try_staff_refund(&mut request, now, out).transpose() {
             Some(response) => out.admin.push((request.ticket, response)),
             None => self.leader.postponed.push(Postponed::StaffRefund(request)),
@@ -72,10 +72,10 @@ impl Engine {
 
     fn try_staff_refund(
         &mut self,
-        request: &mut Pending,
+        request: &mut PendingRefund,
         now: Now,
         out: &mut Outputs,
-    ) -> Result<Option<String>, NotDone> {
+    ) -> Result<Option<String>, AdminError> {
         let (refund, operator) = (*request.refund, request.operator);
         let input = refund.input();
         let merchant = self.merchant_of(&input.origin).map_err(rejection)?;
@@ -84,15 +84,15 @@ impl Engine {
             return Err(rejection(Code::OrderNotFound.into()));
         }
         let is_changing = self.refunds_of(sequence).any(|(_, other)| other.proposed);
-        if is_changing || self.is_settling(sequence) {
+        if is_changing || self.is_finalizing(sequence) {
             return Ok(None);
         }
-        let place = self.find_refund(sequence, &refund.out_refund_no);
-        if let Some(known) = place.and_then(|place| self.state.orders.refunds.get(place)) {
+        let slot = self.find_refund(sequence, &refund.out_refund_no);
+        if let Some(known) = slot.and_then(|slot| self.state.orders.refunds.get(slot)) {
             return report(request, known, self.state.orders[sequence].currency).map(Some);
         }
         self.check_staff_refund(sequence, &refund)?;
-        self.judge_refundable(sequence, &input, now, out).map_err(rejection)?;
+        self.check_refundable(sequence, &input, now, out).map_err(rejection)?;
         self.take_refund_rate(merchant, now).map_err(rejection)?;
         let by = RefundedBy {
             operator: operator.as_str(),
@@ -110,13 +110,13 @@ impl Engine {
         Ok(None)
     }
 
-    fn check_staff_refund(&self, sequence: u64, refund: &StaffRefund) -> Result<(), NotDone> {
+    fn check_staff_refund(&self, sequence: u64, refund: &StaffRefund) -> Result<(), AdminError> {
         self.check_lost_refunds(sequence, &refund.out_refund_no)?;
         let order = &self.state.orders[sequence];
         let taken = order.refunded + order.reserved;
         if taken != refund.seen {
             let taken = order.currency.display(taken);
-            let changed = Ground::RefundsChanged;
+            let changed = RejectKind::RefundsChanged;
             let why =
                 format!("{}: {taken} is already refunded or being refunded", changed.message());
             return Err(changed.because(why).into());
@@ -129,14 +129,18 @@ impl Engine {
 }
 
 /// The response to a request whose refund ID is committed.
-fn report(request: &Pending, known: &FollowUp, currency: Currency) -> Result<String, NotDone> {
+fn report(
+    request: &PendingRefund,
+    known: &FollowUp,
+    currency: Currency,
+) -> Result<String, AdminError> {
     if (known.amount, currency) != (request.refund.amount.minor(), request.refund.currency) {
         return Err(rejection(Code::IdempotencyConflict.into()));
     }
     let refund = format!("refund {} of {}", known.out_refund_no, currency.display(known.amount));
     match known.state {
-        RefundState::Failed => Err(NotDone::Refused(
-            Ground::RefundFailed
+        RefundState::Failed => Err(AdminError::Rejected(
+            RejectKind::RefundFailed
                 .because(format!("{refund} has failed: a new attempt needs a new ID")),
         )),
         _ if request.has_proposed => Ok(format!("{refund} is accepted")),
@@ -144,10 +148,10 @@ fn report(request: &Pending, known: &FollowUp, currency: Currency) -> Result<Str
     }
 }
 
-fn rejection(refused: Refused) -> NotDone {
-    match refused.0 {
-        code @ Code::WindowClosed => Ground::TooOld.with_code(code).into(),
-        code @ Code::InvalidField => Ground::CardNumber.with_code(code).into(),
-        _ => refused.into(),
+fn rejection(rejected: Rejected) -> AdminError {
+    match rejected.0 {
+        code @ Code::WindowClosed => RejectKind::TooOld.with_code(code).into(),
+        code @ Code::InvalidField => RejectKind::CardNumber.with_code(code).into(),
+        _ => rejected.into(),
     }
 }

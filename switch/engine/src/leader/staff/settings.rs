@@ -1,4 +1,4 @@
-//! Validates and proposes O records.
+//! Validates edits of a merchant's or the cluster's settings, and proposes their records (O).
 //!
 //! One record holds a new merchant's entry, accounts and settings, because blocks can be split
 //! between records. A merchant without its accounts would be paid into the default account.
@@ -8,7 +8,7 @@ use crate::keys::{ACCOUNTS_MAX, account_of};
 use crate::merchant::{Merchant, MerchantKey};
 use crate::record::{AccountPut, Record, SettingsPut};
 use crate::settings::{Edit, Kind, Owner, RewrappedKeys};
-use crate::{Engine, Ground, Level, Now, Outputs, Rejection};
+use crate::{Engine, Level, Now, Outputs, RejectKind, Rejection};
 use protocol::id::ShortText;
 
 impl Engine {
@@ -46,7 +46,7 @@ impl Engine {
             if edit.entry.is_none() {
                 self.check_replacement(edit.owner.mch_id(), &kind, &account)?;
             }
-            self.judge_account(&AccountPut { operator, mch_id: None, kind, account })?;
+            self.check_account(&AccountPut { operator, mch_id: None, kind, account })?;
         }
         let has_keys = edit.changes.iter().any(|it| it.setting().kind == Kind::ProviderKeys);
         match &edit.entry {
@@ -74,13 +74,13 @@ impl Engine {
 
     fn check_creation(&self, owner: Owner, entry: &Merchant) -> Result<(), Rejection> {
         if owner != Owner::Merchant(entry.mch_id) {
-            return Err(Ground::Invalid.because("the entry belongs to another merchant"));
+            return Err(RejectKind::Invalid.because("the entry belongs to another merchant"));
         }
-        match self.judge_entry(entry, Existing::Kept)? {
+        match self.check_merchant_entry(entry, Existing::Kept)? {
             Effect::Created => Ok(()),
-            _ if self.merchant(&entry.mch_id).is_some() => Err(Ground::MerchantExists.into()),
+            _ if self.merchant(&entry.mch_id).is_some() => Err(RejectKind::MerchantExists.into()),
             // A failover can still lose the other creation.
-            _ => Err(Ground::Conflict.into()),
+            _ => Err(RejectKind::Conflict.into()),
         }
     }
 
@@ -91,12 +91,12 @@ impl Engine {
             accounts.next().flatten().filter(|first| accounts.all(|it| it == Some(*first)));
         let is_of_cluster = edit.owner == Owner::CLUSTER && edit.entry.is_none();
         let slots =
-            self.state.keys.slots(account.filter(|_| is_of_cluster).ok_or(Ground::Invalid)?);
+            self.state.keys.slots(account.filter(|_| is_of_cluster).ok_or(RejectKind::Invalid)?);
         if slots != edit.seen || self.leader.edits.contains(&None) {
-            return Err(Ground::Conflict.into());
+            return Err(RejectKind::Conflict.into());
         }
         if slots.is_empty() && self.state.keys.is_full() {
-            return Err(Ground::SettingsFull
+            return Err(RejectKind::SettingsFull
                 .because(format!("at most {ACCOUNTS_MAX} accounts can have stored keys")));
         }
         Ok(())
@@ -105,31 +105,31 @@ impl Engine {
     fn check_rewrap(&self, owner: Owner, keys: &RewrappedKeys) -> Result<(), Rejection> {
         self.state.level.check_key_rotation()?;
         let merchant =
-            owner.mch_id().and_then(|id| self.merchant(&id)).ok_or(Ground::NoMerchant)?;
+            owner.mch_id().and_then(|id| self.merchant(&id)).ok_or(RejectKind::NoMerchant)?;
         let mut proposed = self.leader.entries.iter();
         if merchant.keys != keys.seen || proposed.any(|it| it.merchant.mch_id == merchant.mch_id) {
-            return Err(Ground::Conflict.into());
+            return Err(RejectKind::Conflict.into());
         }
         let shape = |key: &MerchantKey| (key.key_id, key.kind, key.material.len());
         let is_same = keys.seen.iter().map(shape).eq(keys.new.iter().map(shape));
         if is_same {
             Ok(())
         } else {
-            Err(Ground::Invalid
+            Err(RejectKind::Invalid
                 .because("re-encryption (rewrap) must not add, remove or change keys"))
         }
     }
 
     /// Only the leader checks conditions, so every record in the log has taken effect.
     fn check_conditions(&self, edit: &Edit) -> Result<(), Rejection> {
-        let settings = self.settings(edit.owner).ok_or(Ground::NoMerchant)?;
+        let settings = self.settings(edit.owner).ok_or(RejectKind::NoMerchant)?;
         if *settings != edit.seen || self.leader.edits.contains(&edit.owner.mch_id()) {
-            return Err(Ground::Conflict.into());
+            return Err(RejectKind::Conflict.into());
         }
         if let Some((kind, seen)) = &edit.seen_account
             && self.own_account(edit.owner, kind).unwrap_or_default() != &**seen
         {
-            return Err(Ground::AccountChanged
+            return Err(RejectKind::AccountChanged
                 .because(format!("somebody else has changed the account at {kind}")));
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! One circuit breaker: when it opens, tries its channel, and closes.
+//! One circuit breaker. While open, it lets occasional payments through as *trials*. A charge is
+//! *blamed* if the provider rejects its account, and *bad* if it is blamed or fails technically.
 
 use super::report::Report;
 use super::window::Window;
@@ -6,30 +7,30 @@ use super::{Outcome, Owner, Payment, Verdict};
 
 /// The bad charges in a row that open a breaker.
 const OPEN_IN_A_ROW: u32 = 5;
-/// One in eight of the window, which lies well between a normal 2% and a harmful 20%.
+/// The bad charges among the last 64 that open a breaker: between a normal 2% and a harmful 20%.
 const OPEN_IN_WINDOW: u32 = 8;
 /// The blamed charges in a row that open a signer's or channel's breaker. Blocked shops among
 /// healthy ones rarely make such a run.
 const OPEN_BLAMED_IN_A_ROW: u32 = 8;
-/// A channel that fails 20% of its charges rarely passes 20 in a row.
+/// The good charges in a row that close a breaker. A channel that fails 20% rarely passes 20.
 const CLOSE_IN_A_ROW: u8 = 20;
 /// The payments between trials, which thus cost at most 5%. A bad trial doubles it.
 const TRIAL_GAP: u8 = 20;
-/// A new breaker's earlier charges were good, so one unlucky run must not rank it as dead.
+/// The good charges that a new breaker assumes, so that one unlucky run does not rank it as dead.
 const ASSUMED_SERVED: u32 = 5;
 /// The outcomes that show a channel's present state. Older ones are dropped when a breaker opens.
 const RECENT_OUTCOMES: u32 = 20;
-/// A channel that loses so many charges does not get the excess of a full one.
+/// A channel that loses this percentage of charges gets no overflow from a full one.
 pub(crate) const HOPELESS_PERCENT: u8 = 90;
-/// 100 is reserved for what probes confirm.
+/// The highest loss percentage. 100 is reserved for outages that probes confirm.
 const LOST_PERCENT_MAX: u8 = 99;
 
 /// The state of an open breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trip {
-    /// Whose charges it counts.
+    /// Whose charges the breaker counts.
     pub owner: Owner,
-    /// The provider rejects the account. Otherwise charges fail or are slow.
+    /// Whether the provider rejects the account. Otherwise charges fail or are slow.
     pub is_blamed: bool,
     /// The good charges in a row that it still needs to close.
     pub good_needed: u8,
@@ -39,17 +40,17 @@ pub struct Trip {
 
 #[derive(Default)]
 pub(super) struct Breaker {
-    /// `None`: it is closed.
+    /// The open state, or `None` if the breaker is closed.
     pub(super) trip: Option<Trip>,
-    /// Until then, a trial awaits its response.
+    /// Until when the current trial awaits its response.
     trial_until_us: u64,
-    /// These stay when the breaker closes, so that a relapse opens it sooner.
+    /// The recent bad charges. They are kept on closing, so that a relapse reopens it sooner.
     bad: Window,
     blamed_in_a_row: u32,
     lost: Window,
-    /// Counts its charges. It starts at the channel's count, which no predecessor has exceeded.
+    /// A charge counter. It starts at the channel's count, which no earlier breaker has exceeded.
     pub(super) position: u64,
-    /// The wider breaker's positions at which this one's failures leave that window.
+    /// The wider breaker's positions at which failures passed on from here leave its window.
     spread_until: [u64; Owner::Signer.spread_max()],
     pub(super) report: Report,
 }
@@ -139,9 +140,9 @@ impl Breaker {
         self.trip.iter_mut().for_each(|it| it.trial_in = 0);
     }
 
-    /// Follows a wider breaker that has closed. The fault may also be this one's own, so its next
+    /// Reacts to the closing of a wider breaker. The fault may also be this one's own, so its next
     /// charge decides.
-    pub(super) fn follow_recovery(&mut self) {
+    pub(super) fn on_wider_closed(&mut self) {
         if let Some(trip) = self.trip.as_mut().filter(|it| !it.is_blamed) {
             (trip.good_needed, trip.trial_in, self.report) = (1, 0, Report::default());
         }
@@ -158,7 +159,7 @@ impl Breaker {
 
     pub(super) fn record_outcome(&mut self, outcome: Outcome) {
         match outcome {
-            Outcome::Found => self.lost.undo_newest_hit(),
+            Outcome::Recovered => self.lost.undo_newest_hit(),
             Outcome::Served | Outcome::Lost => self.lost.push(outcome == Outcome::Lost),
         }
     }

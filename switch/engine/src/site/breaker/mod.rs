@@ -1,8 +1,9 @@
 //! A channel's circuit breakers at one site. They count charges, so the rate of sales is irrelevant.
 //!
-//! A merchant, its signer and the channel each have a breaker. The narrowest open one decides about
-//! a payment, and hides its charge from the wider ones. While it is open, the channel gets only
-//! trials, and payments without a better channel (docs/providers/routing.md#health).
+//! A merchant, its signer (the account whose keys sign its requests) and the channel each have a
+//! breaker. The narrowest open one decides about a payment, and hides its charge from the wider
+//! ones. While it is open, the channel gets only trial payments, and those without a better channel
+//! (docs/providers/routing.md#health).
 
 mod circuit;
 mod report;
@@ -17,11 +18,11 @@ use std::collections::BTreeMap;
 use window::Window;
 
 const BREAKERS_MAX: usize = 4_096;
-/// A link that is down for less than this may only be losing most of its probes.
+/// The shortest outage. A channel that is down for less may only be losing most of its probes.
 const OUTAGE_MIN_US: u64 = 3_000_000;
-/// The charges or payments that stand for the channel's present traffic.
+/// The number of charges or payments that represent the channel's current traffic.
 const RECENT_TRAFFIC: u32 = 32;
-/// With so many successes in that traffic, a merchant's failures are not the site's fault.
+/// With this many recent successes, a merchant's failures are not the site's fault.
 const OTHERS_SUCCEED_MIN: u32 = 5;
 
 /// What a charge says about its channel.
@@ -72,14 +73,14 @@ impl Owner {
 pub(super) enum Outcome {
     Served,
     Lost,
-    /// It was counted as lost, but has succeeded.
-    Found,
+    /// The charge was counted as lost, but has succeeded after all.
+    Recovered,
 }
 
-/// What an admitted payment does about a channel whose breaker is open.
+/// How an admitted payment treats a channel whose breaker is open.
 #[derive(Clone, Copy)]
 pub(super) enum Payment {
-    /// It would take another channel anyway.
+    /// The payment would take another channel anyway.
     Ignores,
     Avoids,
     Trial {
@@ -119,10 +120,10 @@ impl Scope {
     }
 }
 
-/// Times are monotonic microseconds.
+/// All breakers of one channel. Times are monotonic microseconds.
 #[derive(Default)]
 pub(super) struct Breakers {
-    /// Only those that remember a bad charge. The widest come first.
+    /// The breakers that remember a bad charge, widest first.
     all: BTreeMap<Scope, Breaker>,
     /// The charges that were good, and had no open breaker.
     normal: Window,
@@ -130,14 +131,14 @@ pub(super) struct Breakers {
     affected: Window,
     charges: u64,
     down_since_us: Option<u64>,
-    /// The channel's count of undrains at the last [`Self::follow_drain`].
+    /// The channel's count of undrains at the last [`Self::sync_drain`].
     undrains: u64,
 }
 
 impl Breakers {
-    /// Whether good charges need not be counted.
+    /// Whether no breaker remembers a bad charge, so that good ones need not be counted.
     #[inline]
-    pub(super) fn is_calm(&self) -> bool {
+    pub(super) fn is_clean(&self) -> bool {
         self.all.is_empty()
     }
 
@@ -165,7 +166,7 @@ impl Breakers {
     }
 
     fn count_charge(&mut self, verdict: Verdict, is_open: bool) {
-        if self.is_calm() {
+        if self.is_clean() {
             (self.normal, self.affected) = Default::default();
         }
         self.charges += 1;
@@ -190,7 +191,7 @@ impl Breakers {
         }
         if has_recovered && scope.owner() != Owner::Merchant {
             let within = self.all.iter_mut().filter(|it| it.0.and_wider().any(|it| it == scope));
-            within.for_each(|(_, it)| it.follow_recovery());
+            within.for_each(|(_, it)| it.on_wider_closed());
         }
     }
 
@@ -217,7 +218,8 @@ impl Breakers {
         breakers.find(|(_, it)| it.trip.is_some())
     }
 
-    /// The deciding breaker and its percentage of lost charges; `None`: the channel is healthy.
+    /// The deciding breaker and its percentage of lost charges, or `None` if the channel is
+    /// healthy.
     pub(super) fn trip(&self, source: Scope) -> Option<(Trip, u8)> {
         self.deciding(source).and_then(|(_, it)| Some((it.trip?, it.lost_percent())))
     }
@@ -255,8 +257,8 @@ impl Breakers {
     }
 
     /// Closes all breakers after an undrain. They also stay closed during a drain, so that the
-    /// first payment after a maintenance window finds them so.
-    pub(super) fn follow_drain(&mut self, is_drained: bool, undrains: u64) {
+    /// first payment after a maintenance window finds them closed.
+    pub(super) fn sync_drain(&mut self, is_drained: bool, undrains: u64) {
         if std::mem::replace(&mut self.undrains, undrains) != undrains || is_drained {
             self.all.clear();
         }
@@ -269,8 +271,8 @@ impl Breakers {
             self.all.clear();
         }
         if self.all.len() > BREAKERS_MAX {
-            let mut room = 0..BREAKERS_MAX / 2;
-            self.all.retain(|_, it| it.trip.is_some() && room.next().is_some());
+            let mut slots = 0..BREAKERS_MAX / 2;
+            self.all.retain(|_, it| it.trip.is_some() && slots.next().is_some());
         }
         self.all.values_mut().for_each(|it| it.report.age(now_us));
     }

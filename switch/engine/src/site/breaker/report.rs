@@ -14,14 +14,14 @@ const MERCHANT_FAILURES_IN_A_ROW: u32 = 6;
 const MERCHANT_FAILURES_MIN: u32 = 8;
 /// A lower failure rate is not worth a change of leader.
 const SERIOUS_PERCENT: u8 = 20;
-/// How long a report outlasts its last failure or diverted payment. Each recurrence takes the next
-/// time, and a recovery the first, because a busy channel also recovers by chance.
+/// How long a report outlasts its last failure or diverted payment. Each recurrence moves to the
+/// next lifetime. A recovery uses the first, because a busy channel also recovers by chance.
 const LIFETIMES_S: [u64; 4] = [2, 30, 120, 600];
 
 #[derive(Default)]
 pub(super) struct Report {
     failed: Window,
-    /// 0: there is no report.
+    /// The failure rate, or 0 if there is no report.
     percent: u8,
     costs_sales: bool,
     renewed_us: u64,

@@ -1,18 +1,18 @@
-//! Who has used something in about the last second, and what a fair share of it is.
+//! Tracks each merchant's requests in about the last second, and computes fair shares of a limit.
 
 use crate::collections::FoldHasher;
 use protocol::id::MchId;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault};
 
-/// Counts shrink to [`KEPT`] this often, microseconds.
+/// Counts are multiplied by [`DECAY`] at this interval.
 const AGING_US: u64 = 200_000;
-const KEPT: f32 = 0.8;
-/// On average, a count holds so many seconds of a steady rate.
+const DECAY: f32 = 0.8;
+/// On average, a count equals this many seconds of a steady rate.
 const MEMORY_S: f32 = 0.9;
 /// A merchant is forgotten below this count: about a second after a single request.
 const COUNT_MIN: f32 = 0.25;
-/// Further merchants count as new ones at each request.
+/// The most merchants that are tracked. Any others count as new at each request.
 const MERCHANTS_MAX: usize = 16_384;
 /// The fair share is computed anew when demand has grown by this factor.
 const GROWTH: f32 = 1.125;
@@ -20,9 +20,9 @@ const GROWTH: f32 = 1.125;
 /// A merchant's recent requests.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
-    /// All of them.
-    pub asked: f32,
-    /// Those that were admitted.
+    /// All requests, admitted or not.
+    pub requested: f32,
+    /// The requests that were admitted.
     pub admitted: f32,
 }
 
@@ -32,27 +32,27 @@ pub struct FairShares<S = BuildHasherDefault<FoldHasher>> {
     by_merchant: HashMap<MchId, Usage, S>,
     total: Usage,
     /// The requests of the busiest merchant.
-    most: f32,
+    max_requested: f32,
     aged_us: u64,
     /// The last result of [`Self::fair_share`], with its capacity and the demand at that time.
-    known: Option<(f32, f32, f32)>,
+    cached: Option<(f32, f32, f32)>,
 }
 
 impl<S: BuildHasher> FairShares<S> {
     /// Counts a request. Returns its merchant's usage, which includes it.
-    pub fn ask(&mut self, merchant: &MchId, now_us: u64) -> Usage {
+    pub fn record(&mut self, merchant: &MchId, now_us: u64) -> Usage {
         self.age(now_us);
-        self.total.asked += 1.0;
+        self.total.requested += 1.0;
         if self.by_merchant.len() >= MERCHANTS_MAX && !self.by_merchant.contains_key(merchant) {
-            return Usage { asked: 1.0, admitted: 0.0 };
+            return Usage { requested: 1.0, admitted: 0.0 };
         }
         let usage = self.by_merchant.entry(*merchant).or_default();
-        usage.asked += 1.0;
-        self.most = self.most.max(usage.asked);
+        usage.requested += 1.0;
+        self.max_requested = self.max_requested.max(usage.requested);
         *usage
     }
 
-    /// Counts a request of [`Self::ask`] as admitted.
+    /// Counts a request of [`Self::record`] as admitted.
     pub fn admit(&mut self, merchant: &MchId) {
         self.total.admitted += 1.0;
         if let Some(usage) = self.by_merchant.get_mut(merchant) {
@@ -62,18 +62,18 @@ impl<S: BuildHasher> FairShares<S> {
 
     /// Whether a merchant has little more than this one request, while another has many.
     pub(super) fn is_occasional(&self, usage: Usage) -> bool {
-        usage.asked < 2.0 && self.most >= 8.0
+        usage.requested < 2.0 && self.max_requested >= 8.0
     }
 
     /// Whether more requests are rejected than by chance.
-    pub(super) fn is_short(&self) -> bool {
-        self.total.asked - self.total.admitted >= (self.total.asked / 20.0).max(4.0)
+    pub(super) fn is_overloaded(&self) -> bool {
+        self.total.requested - self.total.admitted >= (self.total.requested / 20.0).max(4.0)
     }
 
     /// Requests per second.
     pub fn demand(&mut self, now_us: u64) -> f32 {
         self.age(now_us);
-        self.total.asked / MEMORY_S
+        self.total.requested / MEMORY_S
     }
 
     /// Admitted requests per second, as of the last request.
@@ -85,16 +85,16 @@ impl<S: BuildHasher> FairShares<S> {
     /// the whole, because a flood looks like any other traffic when it begins.
     pub fn fair_share(&mut self, per_second: f32) -> f32 {
         let is_close = |a: f32, b: f32| a <= b * GROWTH && b <= a * GROWTH;
-        if let Some((share, capacity, asked)) = self.known
+        if let Some((share, capacity, requested)) = self.cached
             && is_close(capacity, per_second)
-            && is_close(asked, self.total.asked)
+            && is_close(requested, self.total.requested)
         {
             return share;
         }
         let whole = per_second * MEMORY_S;
         let share =
-            fair_level(whole, self.by_merchant.values().map(|it| it.asked)).min(whole / 2.0);
-        self.known = Some((share, per_second, self.total.asked));
+            fair_level(whole, self.by_merchant.values().map(|it| it.requested)).min(whole / 2.0);
+        self.cached = Some((share, per_second, self.total.requested));
         share
     }
 
@@ -103,9 +103,9 @@ impl<S: BuildHasher> FairShares<S> {
         self.age(now_us);
         let rate = |count: f32| (count / MEMORY_S).round() as u32;
         let mut busiest: Vec<(MchId, u32, u32)> = Vec::new();
-        for (merchant, usage) in self.by_merchant.iter().filter(|(_, it)| rate(it.asked) > 0) {
-            let at = busiest.partition_point(|it| it.1 >= rate(usage.asked));
-            busiest.insert(at, (*merchant, rate(usage.asked), rate(usage.admitted)));
+        for (merchant, usage) in self.by_merchant.iter().filter(|(_, it)| rate(it.requested) > 0) {
+            let at = busiest.partition_point(|it| it.1 >= rate(usage.requested));
+            busiest.insert(at, (*merchant, rate(usage.requested), rate(usage.admitted)));
             busiest.truncate(count);
         }
         busiest
@@ -117,15 +117,15 @@ impl<S: BuildHasher> FairShares<S> {
             return;
         }
         self.aged_us += steps * AGING_US;
-        let kept = KEPT.powi(steps.min(1_000) as i32);
+        let decay = DECAY.powi(steps.min(1_000) as i32);
         let shrink = |usage: &mut Usage| {
-            (usage.asked, usage.admitted) = (usage.asked * kept, usage.admitted * kept);
-            usage.asked >= COUNT_MIN
+            (usage.requested, usage.admitted) = (usage.requested * decay, usage.admitted * decay);
+            usage.requested >= COUNT_MIN
         };
         shrink(&mut self.total);
-        self.most *= kept;
+        self.max_requested *= decay;
         self.by_merchant.retain(|_, usage| shrink(usage));
-        self.known = None;
+        self.cached = None;
     }
 }
 

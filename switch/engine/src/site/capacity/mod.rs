@@ -1,8 +1,8 @@
 //! Admission of new payments by what their channel can carry (docs/providers/capacity.md).
 //!
 //! A site has one [`Capacity`] for all of its shards. The worker lends it to an engine for each pay
-//! request. It is the leader's decision alone, and applies only to new payments: whatever is in the
-//! log must be able to end.
+//! request. Admission is the leader's decision alone, and applies only to new payments: whatever is
+//! in the log must be able to end.
 
 mod fair_shares;
 mod quota;
@@ -20,7 +20,7 @@ use super::breaker::Breakers;
 use super::routing::Choice;
 use crate::Engine;
 use crate::input::{Now, PayInput};
-use crate::order::Rated;
+use crate::order::HealthRating;
 use protocol::id::MchId;
 use quota::Quota;
 use rate::Rate;
@@ -33,25 +33,25 @@ const FULL_US: u64 = 10_000_000;
 /// The retry delay of a payment that no channel can carry, milliseconds. It is longer than for a
 /// channel that is down, because retries add to the traffic. The checkout tells the two apart by it.
 pub const FULL_RETRY_MS: u32 = 500;
-/// The merchants and accounts that a [`ChannelLoad`] names.
-const NAMED_MAX: usize = 5;
+/// The most merchants or accounts that a [`ChannelLoad`] lists.
+const LISTED_MAX: usize = 5;
 /// The part of a fair share that is guaranteed. The rest repays what the guarantee has borrowed.
 const GUARANTEED: f32 = 0.9;
-/// The part of a rate's reserve that is open to merchants who ask for more than their share.
+/// The part of a rate's reserve that is open to merchants who request more than their share.
 const FLOOD_RESERVE: f32 = 0.25;
 
 /// What limits a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bottleneck {
-    /// Its connections, at the provider's current response time.
+    /// The channel's connections, at the provider's current response time.
     Connections,
-    /// The site's time for signatures.
+    /// The throughput of the site's signer threads.
     Signing,
     /// The provider's quota for an account.
     Quota,
-    /// `charges_per_second`.
+    /// The configured `charges_per_second`.
     Rate,
-    /// The requests that a provider which queues can have open.
+    /// The number of open requests, at a provider that queues them.
     Provider,
 }
 
@@ -65,12 +65,12 @@ impl Bottleneck {
     }
 }
 
-/// What a link can carry now.
+/// What a channel's link (its connection to the provider) can carry now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkCapacity {
     /// With more charges in flight, a new one would wait too long.
     pub charges_max: u32,
-    /// Its throughput when it is full.
+    /// The link's throughput when it is full.
     pub per_second: u32,
     /// If the provider is the limit, the requests that it completes per second for this site.
     pub provider_rate: Option<u32>,
@@ -85,9 +85,9 @@ impl LinkCapacity {
 /// What a link has learnt about its channel.
 #[derive(Clone, Debug)]
 pub enum LinkReport {
-    /// Its capacity has changed.
+    /// The link's capacity has changed.
     Capacity(LinkCapacity),
-    /// It no longer has a limit.
+    /// The link no longer has a limit.
     Unlimited,
     /// The provider has throttled a charge.
     Throttled(Throttled),
@@ -100,26 +100,27 @@ pub struct ChannelLoad {
     pub bottleneck: Bottleneck,
     /// How much of that limit is in use.
     pub percent: u32,
-    /// It has recently rejected more than a few payments, or let them wait for too long.
+    /// Whether the channel has recently rejected more than a few payments, or delayed them too
+    /// long.
     pub is_full: bool,
     /// If the provider is the bottleneck, the requests that it completes per second for this site.
     pub provider_rate: Option<u32>,
-    /// Payments that it has rejected since the start, by [`Bottleneck`].
+    /// Payments that the channel has rejected since the start, by [`Bottleneck`].
     pub rejected: [u64; Bottleneck::NAMES.len()],
     /// The busiest accounts that have a learnt quota, with that quota per second.
     pub quotas: Vec<(Arc<str>, u32)>,
-    /// Some accounts whose quota is suspended.
+    /// Some of the accounts whose learnt quota is not enforced at present.
     pub suspended_quotas: Vec<Arc<str>>,
     /// The busiest merchants, with their payments per second: requested, and admitted.
     pub merchants: Vec<(MchId, u32, u32)>,
 }
 
-/// A site's account of its channels' capacity and health.
+/// A site's view of its channels' capacity and health.
 #[derive(Default)]
 pub struct Capacity {
-    /// By channel number - 1.
+    /// Indexed by channel ID - 1.
     channels: Vec<Limits>,
-    /// Boxed, because the account moves for each input. `None`: no channel signs.
+    /// `None` if no channel signs. Boxed, because this struct is moved for each input.
     signing: Option<Box<Signing>>,
     pub(super) breakers: Vec<Breakers>,
     /// No channel had a limit at the last count, so the engines' later attempts can be days old.
@@ -141,7 +142,7 @@ struct Limits {
 }
 
 impl Capacity {
-    /// So many channels, without limits.
+    /// Creates the state for this many channels, without limits.
     pub fn new(channels: usize) -> Self {
         Self {
             channels: (0..channels).map(|_| Limits::default()).collect(),
@@ -150,11 +151,11 @@ impl Capacity {
         }
     }
 
-    fn channel(&mut self, number: u16) -> Option<&mut Limits> {
-        self.channels.get_mut(usize::from(number).checked_sub(1)?)
+    fn channel(&mut self, channel_id: u16) -> Option<&mut Limits> {
+        self.channels.get_mut(usize::from(channel_id).checked_sub(1)?)
     }
 
-    /// Takes a link's report.
+    /// Applies a link's report.
     pub fn report(&mut self, channel: u16, report: &LinkReport, now: Now) {
         let Some(limits) = self.channel(channel) else { return };
         match report {
@@ -191,12 +192,12 @@ impl Capacity {
         }
     }
 
-    /// The new payments per second that have recently asked for a channel, admitted or not.
+    /// The new payments per second that have recently requested a channel, admitted or not.
     pub fn demand(&mut self, channel: u16, now: Now) -> f32 {
         self.channel(channel).map_or(0.0, |limits| limits.shares.demand(now.mono_us))
     }
 
-    /// Takes each channel's use of the signing threads, for the next [`Self::count`].
+    /// Sets each channel's use of the signer threads, for the next [`Self::count`].
     pub fn set_signing(&mut self, links: impl Iterator<Item = Option<LinkSigning>>) {
         self.channels.iter_mut().zip(links).for_each(|(limits, link)| limits.signing = link);
     }
@@ -208,7 +209,7 @@ impl Capacity {
         }
     }
 
-    /// Counts the charges of all the site's engines anew.
+    /// Recounts the charges in flight in all of the site's engines.
     pub fn count<'a>(&mut self, engines: impl Iterator<Item = &'a mut Engine>, now: Now) {
         let is_unlimited = !self.channels.iter().any(Limits::applies);
         let is_stale = std::mem::replace(&mut self.was_unlimited, is_unlimited);
@@ -231,8 +232,8 @@ impl Capacity {
         self.count_backlog(inherited, now.mono_us);
     }
 
-    /// A charge in flight that its link does not have is committing or awaits a retry, unless it is
-    /// `inherited` from another site.
+    /// Updates the signing backlog. A charge in flight that its link does not have is committing or
+    /// awaits a retry, unless it is `inherited` from another site.
     fn count_backlog(&mut self, inherited: u32, now_us: u64) {
         let links = self.channels.iter().filter_map(|it| Some((it.in_flight, it.signing?)));
         let Some((_, LinkSigning { per_second, .. })) = links.clone().next() else { return };
@@ -262,38 +263,45 @@ impl Limits {
 
     /// Counts a request, and returns the limit that its charge would exceed.
     fn rejects(&mut self, merchant: &MchId, account: &str, now_us: u64) -> Option<Bottleneck> {
-        self.reached(merchant, account, now_us).map(|limit| self.reject(limit, now_us))
+        self.reached_limit(merchant, account, now_us).map(|limit| self.reject(limit, now_us))
     }
 
     fn reject(&mut self, bottleneck: Bottleneck, now_us: u64) -> Bottleneck {
         self.rejected[bottleneck as usize] += 1;
-        if self.shares.is_short() {
+        if self.shares.is_overloaded() {
             self.last_full = Some((bottleneck, now_us));
         }
         bottleneck
     }
 
-    /// A merchant below its fair share may exceed each limit a little. The others then wait until
-    /// that is repaid.
-    fn reached(&mut self, merchant: &MchId, account: &str, now_us: u64) -> Option<Bottleneck> {
-        let usage = self.shares.ask(merchant, now_us);
+    /// Returns the limit that a request has reached. A merchant below its fair share may exceed
+    /// each limit a little, and the others then wait until that is repaid.
+    fn reached_limit(
+        &mut self,
+        merchant: &MchId,
+        account: &str,
+        now_us: u64,
+    ) -> Option<Bottleneck> {
+        let usage = self.shares.record(merchant, now_us);
         let reserve = |shares: &mut FairShares, per_second| {
-            if shares.is_occasional(usage) || is_owed(shares, usage.asked - 1.0, per_second) {
+            if shares.is_occasional(usage)
+                || is_guaranteed(shares, usage.requested - 1.0, per_second)
+            {
                 1.0
-            } else if is_owed(shares, usage.admitted, per_second) {
+            } else if is_guaranteed(shares, usage.admitted, per_second) {
                 FLOOD_RESERVE
             } else {
                 0.0
             }
         };
         if let Some(quota) = self.quotas.get_mut(account) {
-            quota.ask(merchant, now_us);
-            if !quota.rate.has_room(now_us, |it| reserve(&mut quota.shares, it)) {
+            quota.record(merchant, now_us);
+            if !quota.rate.allows(now_us, |it| reserve(&mut quota.shares, it)) {
                 return Some(Bottleneck::Quota);
             }
         }
         if let Some(rate) = &mut self.rate
-            && !rate.has_room(now_us, |it| reserve(&mut self.shares, it))
+            && !rate.allows(now_us, |it| reserve(&mut self.shares, it))
         {
             return Some(Bottleneck::Rate);
         }
@@ -301,7 +309,8 @@ impl Limits {
         // The link carries less than it estimates, so the shares must shrink.
         let is_overfull = self.in_flight - full.charges_max > full.per_second / 2;
         let admitted = usage.admitted * if is_overfull { 3.0 } else { 1.0 };
-        (!is_owed(&mut self.shares, admitted, full.per_second as f32)).then_some(full.bottleneck())
+        (!is_guaranteed(&mut self.shares, admitted, full.per_second as f32))
+            .then_some(full.bottleneck())
     }
 
     fn take(&mut self, merchant: &MchId, account: &str, now_us: u64) {
@@ -340,15 +349,15 @@ impl Limits {
             percent: (closest.1.min(1.0) * 100.0) as u32,
             is_full: full.is_some(),
             rejected: self.rejected,
-            quotas: quotas.into_iter().take(NAMED_MAX).map(|it| (it.1, it.2)).collect(),
-            suspended_quotas: suspended.take(NAMED_MAX).map(|it| Arc::clone(it.0)).collect(),
-            merchants: self.shares.busiest(NAMED_MAX, now_us),
+            quotas: quotas.into_iter().take(LISTED_MAX).map(|it| (it.1, it.2)).collect(),
+            suspended_quotas: suspended.take(LISTED_MAX).map(|it| Arc::clone(it.0)).collect(),
+            merchants: self.shares.busiest(LISTED_MAX, now_us),
         })
     }
 }
 
 /// Whether one more payment is within a merchant's guaranteed share.
-fn is_owed(shares: &mut FairShares, admitted: f32, per_second: f32) -> bool {
+fn is_guaranteed(shares: &mut FairShares, admitted: f32, per_second: f32) -> bool {
     admitted + 1.0 <= GUARANTEED * shares.fair_share(per_second)
 }
 
@@ -398,8 +407,8 @@ impl Engine {
         });
     }
 
-    /// Whether the signing queue was long during an overdue charge's time, while the link in this
-    /// place got all responses in time.
+    /// Whether the signing queue was long during an overdue charge's time, while the link at this
+    /// index got all responses in time.
     pub(crate) fn is_overdue_from_queueing(&self, at: usize, now: Now) -> bool {
         let Capacity { channels, signing: Some(signing), .. } = &self.site.capacity else {
             return false;
@@ -408,7 +417,7 @@ impl Engine {
         signing.long_us > sent_us && channels[at].signing.is_some_and(|it| it.overdue_us <= sent_us)
     }
 
-    /// `None`: the channel has no limits.
+    /// Runs `work` on a channel's limits, or returns `None` if it has none.
     #[inline]
     fn with_limits<T>(
         &mut self,
@@ -430,12 +439,13 @@ impl Engine {
     /// Sets whether the charge of a payment's newest attempt awaits its response.
     #[inline]
     pub(crate) fn set_charge_in_flight(&mut self, sequence: u64, in_flight: bool) {
-        let (live, number) = self.state.find_live_mut(sequence).expect("the payment is in memory");
+        let (live, channel_id) =
+            self.state.find_live_mut(sequence).expect("the payment is in memory");
         let was = std::mem::replace(&mut live.in_flight, in_flight);
         live.is_slow = false;
-        live.rated = if in_flight { Rated::Fine } else { live.rated };
+        live.rating = if in_flight { HealthRating::Fine } else { live.rating };
         self.leader.retries.forget(sequence);
-        if let Some(channel) = self.live_channel(number) {
+        if let Some(channel) = self.live_channel(channel_id) {
             channel.charges = (channel.charges + u32::from(in_flight)).saturating_sub(was.into());
         }
     }

@@ -1,57 +1,57 @@
 //! An account's quota at its provider, learnt from throttled charges.
 //!
-//! The rate starts just below what the provider has accepted, and then rises much as in TCP CUBIC:
-//! slowly near the known quota, because each probe beyond it may fail a payment, and ever faster
+//! The rate starts just below what the provider has accepted, and then rises (a *probe*) as in TCP
+//! CUBIC: slowly near the known quota, because exceeding it may fail a payment, and ever faster
 //! once that quota no longer holds.
 //!
 //! A quota throttles charges in runs, when the rate reaches it. A provider that sheds requests at
-//! random throttles isolated ones at any rate. No limit helps against that, so it is suspended.
+//! random throttles isolated ones at any rate. No limit helps against that, so ours is suspended.
 
 use super::fair_shares::FairShares;
 use super::rate::Rate;
 use super::throttling::Throttled;
 use protocol::id::MchId;
 
-/// The rate right after a throttled charge: a part of the quota, plus charges per second, because
-/// [`Rate`] admits only whole ones.
-const USED: (f32, f32) = (0.93, 1.0);
-/// What a probe adds to that, in the same units.
-const PROBED: (f32, f32) = (0.05, 0.5);
+/// The rate right after a throttled charge: (fraction of the quota, extra charges per second). The
+/// extra is needed because [`Rate`] admits only whole charges.
+const BASE_RATE: (f32, f32) = (0.93, 1.0);
+/// What a full probe adds to [`BASE_RATE`], in the same units.
+const PROBE_GAIN: (f32, f32) = (0.05, 0.5);
 /// The duration of a probe: after a first guess, and once the quota is confirmed.
 const PROBE_US: (u64, u64) = (3_000_000, 6_500_000);
-/// It lasts so many response times longer, or the rate would run away before a response arrives.
+/// The response times added to a probe, or the rate would overshoot before a response arrives.
 const PROBE_LATENCIES: u64 = 5;
 /// The rate rises with this power of a probe's progress.
 const STEEPNESS: i32 = 8;
 /// Up to this part of a probe, the rate has hardly risen.
 const PLATEAU: f32 = 0.8;
-/// The quota is dropped after so many probe durations, when the rate is over ten times as high.
+/// The quota is dropped after this many probe durations, when the rate is over ten times as high.
 const PROBES_MAX: f32 = 2.0;
-/// Some charges must go on, or nobody would notice that the provider has recovered.
+/// The lowest quota per second. Some charges must be sent to detect the provider's recovery.
 const QUOTA_MIN: f32 = 2.0;
-/// Throttled charges with less time between them have one cause, microseconds.
+/// Throttled charges that are closer together than this are one episode, with one cause.
 const EPISODE_US: u64 = 1_000_000;
 /// A quota is confirmed if it is at least this part of the rate at which it was hit, and this
 /// many charges per second. A provider that accepts none leaves it near [`QUOTA_MIN`].
 const CONFIRMED: (f32, f32) = (0.5, 2.5);
 /// How far an unreliable measurement moves the estimate.
 const DAMPING: f32 = 0.25;
-/// The provider's window stays full for about this long after the rate has fallen, microseconds.
-const SETTLE_US: u64 = 500_000;
-/// The doubt about a proven quota.
+/// The provider's window stays full for about this long after the rate has fallen.
+const COOLDOWN_US: u64 = 500_000;
+/// The lowest `doubt`, in throttled charges. A quota with this score counts as proven.
 const DOUBT_MIN: f32 = -4.0;
-/// A suspended quota is then forgotten, because it could hide a mild overload, microseconds.
+/// How long a suspended quota is kept. It is then dropped, because it could hide a mild overload.
 const SUSPENDED_US: u64 = 60_000_000;
-/// The excess that each charge pays off, and that an isolated throttled one adds; one in a run adds
-/// 1. They balance at 30 % of random shedding.
+/// What each charge subtracts from `excess`, and what an isolated throttled one adds. A throttled
+/// charge in a run adds 1. They balance at 30 % of random shedding.
 const EXCESS: (f32, f32) = (0.18, 0.4);
-/// The excess that ends a suspension: a base, and a factor for the root of the rate, because chance
-/// produces larger clusters at a higher rate.
+/// The excess that ends a suspension: a base, and a factor for the square root of the rate, because
+/// chance produces larger clusters at a higher rate.
 const EXCESS_MAX: (f32, f32) = (3.0, 0.4);
-/// The doubt that begins one: a base, and a factor for the root of the rate that is held back. The
-/// more charges a wrong suspension would fail, the more evidence it needs.
+/// The `doubt` that starts a suspension: a base, and a factor for the square root of the rejected
+/// rate. The more charges a wrong suspension would fail, the more evidence it needs.
 const DOUBT_MAX: (f32, f32) = (1.0, 0.8);
-/// That rate counts up to this multiple of the quota, because a low limit yields little evidence.
+/// The rejected rate counts up to this multiple of the quota, as a low limit gives little evidence.
 const HELD_BACK_MAX: f32 = 3.0;
 const UNLIMITED: f32 = 1e9;
 
@@ -60,15 +60,16 @@ pub(super) struct Quota {
     /// The merchants that share the account.
     pub(super) shares: FairShares,
     per_second: f32,
-    /// The last throttled charge that counted.
+    /// When the last throttled charge was counted.
     throttled_us: u64,
     latency_us: u64,
     /// The rate at which the last episode began.
-    hit_at: f32,
-    /// Isolated throttled charges on the plateau, less the probes that have hit the quota.
+    hit_rate: f32,
+    /// The evidence for random shedding: isolated throttled charges on the plateau, less the probes
+    /// that have hit the quota.
     doubt: f32,
-    /// Charges that left earlier say nothing about the current limit.
-    settled_us: u64,
+    /// Charges that were sent before this time say nothing about the current limit.
+    stable_us: u64,
     /// While the limit is suspended: the throttling that shedding does not explain (a CUSUM test).
     excess: Option<f32>,
 }
@@ -77,14 +78,14 @@ impl Quota {
     pub(super) fn new(first: &Throttled, now_us: u64) -> Self {
         let per_second = (first.accepted as f32).max(QUOTA_MIN);
         Self {
-            rate: Rate::spent(per_second * USED.0, now_us),
+            rate: Rate::spent(per_second * BASE_RATE.0, now_us),
             shares: FairShares::default(),
             per_second,
             throttled_us: now_us,
             latency_us: first.latency_us,
-            hit_at: f32::INFINITY,
+            hit_rate: f32::INFINITY,
             doubt: 0.0,
-            settled_us: now_us + SETTLE_US,
+            stable_us: now_us + COOLDOWN_US,
             excess: None,
         }
     }
@@ -101,8 +102,9 @@ impl Quota {
         }
         let sent_us = now_us.saturating_sub(charge.latency_us);
         if self.progress(sent_us) > PLATEAU {
-            (self.doubt, self.settled_us) = ((self.doubt - 1.0).max(DOUBT_MIN), now_us + SETTLE_US);
-        } else if charge.is_isolated && sent_us > self.settled_us {
+            (self.doubt, self.stable_us) =
+                ((self.doubt - 1.0).max(DOUBT_MIN), now_us + COOLDOWN_US);
+        } else if charge.is_isolated && sent_us > self.stable_us {
             self.doubt += 1.0;
             self.excess = (self.doubt > self.doubt_max(now_us)).then_some(0.0);
         }
@@ -119,9 +121,9 @@ impl Quota {
     fn estimate(&mut self, charge: &Throttled, now_us: u64) {
         let begins_episode = now_us >= self.throttled_us + EPISODE_US;
         if begins_episode {
-            self.hit_at = self.allowed(now_us);
+            self.hit_rate = self.allowed(now_us);
         }
-        let change = (charge.accepted as f32).min(self.hit_at).max(QUOTA_MIN) - self.per_second;
+        let change = (charge.accepted as f32).min(self.hit_rate).max(QUOTA_MIN) - self.per_second;
         // Within an episode, throttled charges count as accepted until their responses arrive.
         let is_reliable =
             if change > 0.0 { begins_episode } else { charge.is_heavy && self.doubt < 0.0 };
@@ -130,8 +132,8 @@ impl Quota {
     }
 
     /// Counts a request, and brings the rate up to date for it.
-    pub(super) fn ask(&mut self, merchant: &MchId, now_us: u64) {
-        self.shares.ask(merchant, now_us);
+    pub(super) fn record(&mut self, merchant: &MchId, now_us: u64) {
+        self.shares.record(merchant, now_us);
         self.rate.set(self.allowed(now_us), now_us);
     }
 
@@ -153,7 +155,8 @@ impl Quota {
     }
 
     fn allowed(&self, now_us: u64) -> f32 {
-        let [used, probed] = [USED, PROBED].map(|(part, plus)| self.per_second * part + plus);
+        let [used, probed] =
+            [BASE_RATE, PROBE_GAIN].map(|(part, plus)| self.per_second * part + plus);
         if self.is_suspended() {
             UNLIMITED
         } else {
@@ -164,7 +167,7 @@ impl Quota {
     /// The time since the last throttled charge, in probe durations. A first or a deep drop may be a
     /// fault of the provider, which can end at any moment.
     fn progress(&self, now_us: u64) -> f32 {
-        let is_confirmed = self.per_second >= (CONFIRMED.0 * self.hit_at).max(CONFIRMED.1);
+        let is_confirmed = self.per_second >= (CONFIRMED.0 * self.hit_rate).max(CONFIRMED.1);
         let probe_us =
             if is_confirmed { PROBE_US.1 } else { PROBE_US.0 } + PROBE_LATENCIES * self.latency_us;
         now_us.saturating_sub(self.throttled_us) as f32 / probe_us as f32

@@ -1,11 +1,11 @@
 //! A limit on charges per second, which can change at any time.
 //!
-//! Providers count either with a bucket or with a window, so this keeps to both. A merchant's own
+//! Providers count either with a bucket or with a window, so this enforces both. A merchant's own
 //! limit (`state/merchants/limit.rs`) is exact and replicated instead, and has a fixed rate.
 
 const SLOTS: usize = 10;
 const SLOT_US: u64 = 100_000;
-/// The burst for everybody, in seconds of the rate, and in charges at least.
+/// The burst that any merchant may use: (seconds of the rate, minimum number of charges).
 const BURST: (f32, f32) = (0.25, 2.0);
 /// What merchants below their fair share may borrow beyond the limit, in seconds of the rate.
 const RESERVE_S: f32 = 0.5;
@@ -13,9 +13,9 @@ const RESERVE_S: f32 = 0.5;
 #[derive(Default)]
 pub(super) struct Rate {
     per_second: f32,
-    /// Only the window applies.
+    /// Whether only the window applies, and not the bucket.
     pub(super) allows_bursts: bool,
-    /// Charges that the rate has not paid off yet.
+    /// The level of the leaky bucket, in charges.
     debt: f32,
     /// The charges of the last second.
     window: [u32; SLOTS],
@@ -45,7 +45,7 @@ impl Rate {
 
     /// Whether a charge fits. At the limit, `reserve` gets the rate, and returns the part of the
     /// reserve that the charge may use.
-    pub(super) fn has_room(&mut self, now_us: u64, reserve: impl FnOnce(f32) -> f32) -> bool {
+    pub(super) fn allows(&mut self, now_us: u64, reserve: impl FnOnce(f32) -> f32) -> bool {
         self.advance(now_us);
         let over_burst = self.debt + 1.0 - (self.per_second * BURST.0).max(BURST.1);
         let excess = over_burst.max(self.last_second() + 1.0 - self.per_second.max(1.0));
@@ -80,6 +80,6 @@ impl Rate {
     }
 }
 
-fn slot(number: u64) -> usize {
-    (number % SLOTS as u64) as usize
+fn slot(tick: u64) -> usize {
+    (tick % SLOTS as u64) as usize
 }

@@ -1,4 +1,4 @@
-//! The site's limit on work for the signing threads, which all HTTPS channels share.
+//! The site's limit on work for the signer threads, which all HTTPS channels share.
 //!
 //! The *backlog* is the requests at those threads, plus the admitted charges that have yet to reach
 //! their link. A payment is admitted if the threads, at their measured speed, clear the backlog
@@ -8,10 +8,10 @@
 //! one payment, so merchants with few requests also have a common reserve of half the speed.
 
 use super::rate::Rate;
-use super::{FairShares, is_owed};
+use super::{FairShares, is_guaranteed};
 use protocol::id::MchId;
 
-/// A backlog of more seconds than this is long.
+/// The target backlog, in seconds of work. A greater one is *long*.
 const TARGET_S: f32 = 0.25;
 const BURST_S: f32 = 1.0;
 /// A backlog that stays long for this time is standing, until it stays short for twice that.
@@ -19,14 +19,14 @@ const INTERVAL_US: u64 = 400_000;
 /// With a lower limit, the threads would idle while the admitted charges commit.
 const LIMIT_MIN: f32 = 4.0;
 /// A merchant with fewer recent requests may use the reserve.
-const FEW: f32 = 2.5;
+const FEW_REQUESTS: f32 = 2.5;
 
-/// A link's use of the signing threads.
+/// A channel's use of the signer threads.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LinkSigning {
-    /// The charges that it has received and not finished.
+    /// The charges that the channel's link has received and not finished.
     pub charges: u32,
-    /// Its requests at the threads, except bulk work.
+    /// The link's requests at the threads, except bulk work.
     pub waiting: u32,
     /// The threads' speed, for all links together.
     pub per_second: u32,
@@ -74,19 +74,19 @@ impl Signing {
 
     /// Counts a request, and returns whether its charge fits.
     pub(super) fn admits(&mut self, merchant: &MchId, now_us: u64) -> bool {
-        let (own, usage) = (self.shares.ask(merchant, now_us), self.usage());
+        let (own, usage) = (self.shares.record(merchant, now_us), self.usage());
         // Other requests take up to two thirds of the signatures, so an excess shrinks the shares.
         usage < 1.0
-            || is_owed(&mut self.shares, own.admitted, self.per_second / usage.min(3.0))
-            || own.asked < FEW && self.take_reserve(now_us)
+            || is_guaranteed(&mut self.shares, own.admitted, self.per_second / usage.min(3.0))
+            || own.requested < FEW_REQUESTS && self.take_reserve(now_us)
     }
 
     fn take_reserve(&mut self, now_us: u64) -> bool {
         self.reserve.allows_bursts = true;
         self.reserve.set((self.per_second / 2.0).max(LIMIT_MIN), now_us);
-        let has_room = self.reserve.has_room(now_us, |_| 0.0);
-        self.reserve.take(has_room.into(), now_us);
-        has_room
+        let fits = self.reserve.allows(now_us, |_| 0.0);
+        self.reserve.take(fits.into(), now_us);
+        fits
     }
 
     pub(super) fn take(&mut self, merchant: &MchId) {
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn small_merchants_lose_nothing_even_when_a_flood_begins() {
+    fn a_starting_flood_does_not_affect_small_merchants() {
         for small in [&[10, 5, 1][..], &[1; 40]] {
             let counts = Site::default().run(20_000, &[&[2_000], small].concat());
             assert!(counts[1..].iter().all(|it| it[1] == 0), "{counts:?}");
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_second_of_work_is_admitted_at_any_pace_two_seconds_after_an_overload() {
+    fn a_half_second_burst_is_admitted_soon_after_an_overload() {
         for ms in [1, 10, 100, 250, 400] {
             let mut site = Site::default();
             site.run(5_000, &[2_000]);

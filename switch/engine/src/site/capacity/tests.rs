@@ -1,4 +1,4 @@
-//! The limits against seeded random arrivals, in virtual time.
+//! Tests the limits against seeded random arrivals, in virtual time.
 
 use super::*;
 use std::collections::VecDeque;
@@ -12,10 +12,10 @@ struct Site {
     /// The provider's quota for the account `a`, in a sliding second, and what it has accepted.
     quota: usize,
     accepted: VecDeque<u64>,
-    /// Of a thousand charges, it throttles so many whatever their rate.
+    /// How many charges in a thousand the provider throttles at random.
     sporadic: u64,
     throttling: Throttling,
-    /// How long its responses take, and when the throttled charges without one were sent.
+    /// The provider's latency, and the send times of throttled charges that await a response.
     latency_us: u64,
     throttled: VecDeque<u64>,
 }
@@ -28,8 +28,8 @@ struct Counts {
     failed: u32,
 }
 
-fn merchant(number: usize) -> MchId {
-    MchId::parse(format!("m{number}").as_bytes()).unwrap()
+fn merchant(index: usize) -> MchId {
+    MchId::parse(format!("m{index}").as_bytes()).unwrap()
 }
 
 impl Site {
@@ -104,7 +104,7 @@ impl Site {
 }
 
 #[test]
-fn a_configured_rate_is_used_and_kept_and_small_merchants_notice_nothing() {
+fn a_configured_rate_is_enforced_without_affecting_small_merchants() {
     for seed in 0..20 {
         let mut site = Site::new(seed, 115);
         site.capacity.set_rate(1, 100.0, false, site.now);
@@ -190,9 +190,9 @@ fn occasional_payers_get_nearly_all_of_a_rate_that_a_flood_exceeds() {
     site.capacity.set_rate(1, 30.0, false, site.now);
     for step in 1..60_000 {
         site.now.mono_us += MS;
-        for (per_second, number, counts) in [(200, 0, &mut flood), (22, step, &mut others)] {
+        for (per_second, index, counts) in [(200, 0, &mut flood), (22, step, &mut others)] {
             if site.chance(per_second) {
-                site.pay(&merchant(number), "a", counts);
+                site.pay(&merchant(index), "a", counts);
             }
         }
     }
@@ -213,7 +213,7 @@ fn a_few_rejections_do_not_make_a_channel_full() {
 }
 
 #[test]
-fn sporadic_throttling_is_no_quota() {
+fn sporadic_throttling_is_not_a_quota() {
     let mut site = Site::new(0, usize::MAX);
     site.run(5, &[("a", 500)]);
     site.sporadic = 5;
@@ -241,7 +241,7 @@ fn two_adjacent_throttled_charges_do_not_replace_the_estimate() {
 }
 
 #[test]
-fn random_shedding_is_no_quota() {
+fn random_shedding_is_not_a_quota() {
     for (per_second, sporadic) in [(5, 200), (15, 100), (15, 200), (40, 30), (200, 200)] {
         let mut rejected = 0;
         for seed in 0..10 {
@@ -271,9 +271,9 @@ fn three_sites_share_a_quota_and_protect_a_small_merchant() {
         for site in &mut sites {
             site.now.mono_us += MS;
             site.accepted = accepted;
-            for (per_second, number, counts) in [(30, 0, &mut flood), (1, 1, &mut small)] {
+            for (per_second, index, counts) in [(30, 0, &mut flood), (1, 1, &mut small)] {
                 if site.chance(per_second) {
-                    site.pay(&merchant(number), "a", counts);
+                    site.pay(&merchant(index), "a", counts);
                 }
             }
             site.report_throttling();
@@ -336,9 +336,9 @@ fn many_small_merchants_cannot_overfill_a_link() {
         link: Some(LinkCapacity { charges_max: 72, per_second: 24, provider_rate: None }),
         ..Limits::default()
     };
-    for number in 0..40_000 {
-        if limits.rejects(&merchant(number), "a", MS).is_none() {
-            limits.take(&merchant(number), "a", MS);
+    for index in 0..40_000 {
+        if limits.rejects(&merchant(index), "a", MS).is_none() {
+            limits.take(&merchant(index), "a", MS);
         }
     }
     assert_eq!(limits.in_flight, 72);
@@ -358,7 +358,7 @@ fn the_fair_level_leaves_unused_shares_to_the_others() {
 fn a_rate_allows_a_burst_of_a_quarter_second_unless_it_was_just_learnt() {
     let burst = |mut rate: Rate, now_us| {
         let mut admitted = 0;
-        while rate.has_room(now_us, |_| 0.0) {
+        while rate.allows(now_us, |_| 0.0) {
             rate.take(1, now_us);
             admitted += 1;
         }
@@ -386,7 +386,7 @@ fn an_overfull_link_guarantees_a_third_of_the_fair_share() {
 fn two_floods_have_half_of_the_capacity_each() {
     let mut shares: FairShares = FairShares::default();
     for request in 0..1_000 {
-        shares.ask(&merchant(request % 2), MS);
+        shares.record(&merchant(request % 2), MS);
     }
     assert_eq!(shares.fair_share(100.0), 45.0);
 }
@@ -394,8 +394,8 @@ fn two_floods_have_half_of_the_capacity_each() {
 #[test]
 fn a_merchant_is_occasional_only_with_its_first_request_beside_a_flood() {
     let mut shares: FairShares = FairShares::default();
-    let mut is_occasional = |number| {
-        let usage = shares.ask(&merchant(number), MS);
+    let mut is_occasional = |index| {
+        let usage = shares.record(&merchant(index), MS);
         shares.is_occasional(usage)
     };
     assert!((0..8).all(|_| !is_occasional(0)));

@@ -1,26 +1,26 @@
-//! What a provider has accepted before it throttled a charge. Each link keeps one, and reports
-//! to admission, which learns quotas from it.
+//! Measures how many charges a provider accepted before it throttled one. Each channel's link
+//! reports this to admission control, which learns the accounts' quotas from it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 const SECOND_US: u64 = 1_000_000;
-/// Throttling is heavy if, within one of these times, it hits this many charges and one in so many.
+/// Thresholds for heavy throttling: (period, minimum throttled charges, at least one in N).
 const HEAVY: [(u64, usize, usize); 3] = [(SECOND_US, 5, 6), (RECENT_US, 7, 6), (RECENT_US, 16, 50)];
 const RECENT_US: u64 = 5 * SECOND_US;
-/// It covers [`RECENT_US`] before a charge whose response is late.
+/// How long send times are kept. This covers [`RECENT_US`] before a charge with a late response.
 const KEPT_US: u64 = 2 * RECENT_US;
 
 /// A charge that the provider has throttled.
 #[derive(Clone, Debug)]
 pub struct Throttled {
-    /// Its account, including any sub-merchant.
+    /// The charge's account, including any sub-merchant.
     pub account: Arc<str>,
     /// The account's charges that the provider has accepted in the second before it.
     pub accepted: u32,
-    /// The account's charges that have left since the previous report.
+    /// The account's charges that were sent since the previous report.
     pub newly_sent: u32,
-    /// So many others were throttled that the account may have reached a quota.
+    /// Whether enough charges were throttled that the account may have reached a quota.
     pub is_heavy: bool,
     /// Neither the charge before it nor the one after it is known to be throttled.
     pub is_isolated: bool,
@@ -28,7 +28,7 @@ pub struct Throttled {
     pub latency_us: u64,
 }
 
-/// When recent charges left, by account.
+/// The send times of recent charges, by account.
 #[derive(Default)]
 pub struct Throttling(BTreeMap<Arc<str>, Charges>);
 
@@ -41,14 +41,14 @@ struct Charges {
 }
 
 impl Throttling {
-    /// Counts a charge that leaves.
+    /// Counts a charge that is being sent.
     pub fn sent(&mut self, account: &Arc<str>, now_us: u64) {
         let charges = self.0.entry(Arc::clone(account)).or_default();
         charges.sent_us.push_back(now_us);
         charges.newly_sent = charges.newly_sent.saturating_add(1);
     }
 
-    /// Counts by the time of sending, because rejections come faster than other responses.
+    /// Counts a throttled charge by its send time, as rejections come faster than other responses.
     pub fn throttled(
         &mut self,
         account: &Arc<str>,
@@ -85,7 +85,7 @@ impl Throttling {
         })
     }
 
-    /// Call it a few times a second.
+    /// Drops old send times. Call it a few times a second.
     pub fn forget_old(&mut self, now_us: u64) {
         self.0.retain(|_, charges| {
             for times in [&mut charges.sent_us, &mut charges.throttled_us] {

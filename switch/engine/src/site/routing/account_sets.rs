@@ -1,7 +1,8 @@
-//! Routing among a merchant's accounts of one kind. Tested in `tests/rules/requests/routes.rs`.
+//! Routing among a merchant's accounts at one kind of provider. Each channel uses one *set* of
+//! them.
 
 use super::table::RouteRule;
-use super::{Passed, Seeker};
+use super::{RoutingContext, SkipReason};
 use crate::Engine;
 use crate::order::PayFlags;
 use protocol::code::Method;
@@ -13,23 +14,23 @@ type ChannelAccount<'a> = (&'a ShortText, u16, &'a str);
 impl Engine {
     /// Checks that the payer's openid or agreement is valid at this account.
     ///
-    /// Unless the tag `appid` says otherwise, it was issued for the merchant's first account: that
-    /// of the unnamed set, or else of the lowest channel ID. Routes and health must not affect
-    /// this, because they change just when the second account is needed.
+    /// Unless the tag `appid` says otherwise, the token was issued for the merchant's first
+    /// account: that of the unnamed set, or else of the lowest channel ID. Routes and health must
+    /// not affect this, because they change just when the second account is needed.
     #[inline]
-    pub(super) fn knows_payer(
+    pub(super) fn check_payer_account(
         &self,
         channel: u16,
         account: &str,
-        seeker: &Seeker<'_>,
-    ) -> Result<(), Passed> {
+        seeker: &RoutingContext<'_>,
+    ) -> Result<(), SkipReason> {
         let payer = seeker.payer.as_ref();
         let Some(payer) =
             payer.filter(|it| it.method == Method::Wallet && !it.payer_token.is_empty())
         else {
             return Ok(());
         };
-        let Some(own) = self.service(channel) else { return Ok(()) };
+        let Some(own) = self.provider(channel) else { return Ok(()) };
         let is_agreement = self.contract(channel).rules.needs_own_account;
         let accounts = self.wallet_accounts(own.kind, is_agreement, seeker);
         let first = first_of(own.kind, accounts.clone());
@@ -40,10 +41,12 @@ impl Engine {
         let is_valid = match (appid(channel, account), payer.encoded_tag("appid"), first) {
             (_, _, Some((_, _, first))) if is_agreement => first == account,
             (None, ..) | (_, None, None) => true,
-            (Some(id), None, Some((_, at, first))) => appid(at, first).ok_or(Passed::Down)? == id,
-            // The request is sound, so the page must not tell the payer that the link is void.
-            (Some(id), Some(tag), _) if seeker.wish.flags.has(PayFlags::CHECKOUT) => {
-                return if id.as_bytes() == tag { Ok(()) } else { Err(Passed::NoAccount) };
+            (Some(id), None, Some((_, at, first))) => {
+                appid(at, first).ok_or(SkipReason::Down)? == id
+            }
+            // The request is valid, so the page must not tell the payer that the link is void.
+            (Some(id), Some(tag), _) if seeker.input.flags.has(PayFlags::CHECKOUT) => {
+                return if id.as_bytes() == tag { Ok(()) } else { Err(SkipReason::NoAccount) };
             }
             (Some(id), Some(tag), _) => {
                 let is_tagged = |id: ShortText| id.as_bytes() == tag;
@@ -53,11 +56,15 @@ impl Engine {
                 is_tagged(id) || own.set == own.kind && !others.any(is_tagged)
             }
         };
-        if is_valid { Ok(()) } else { Err(Passed::Unfit("payer_token")) }
+        if is_valid { Ok(()) } else { Err(SkipReason::Unfit("payer_token")) }
     }
 
     /// The account that takes the merchant's recurring charges at a kind of provider.
-    pub(super) fn agreement_account(&self, kind: ShortText, seeker: &Seeker<'_>) -> Option<&str> {
+    pub(super) fn agreement_account(
+        &self,
+        kind: ShortText,
+        seeker: &RoutingContext<'_>,
+    ) -> Option<&str> {
         first_of(kind, self.wallet_accounts(kind, true, seeker)).map(|(.., account)| account)
     }
 
@@ -66,22 +73,22 @@ impl Engine {
         &'a self,
         kind: ShortText,
         is_agreement: bool,
-        seeker: &Seeker<'_>,
+        seeker: &RoutingContext<'_>,
     ) -> impl Iterator<Item = ChannelAccount<'a>> + Clone + use<'a> {
-        let (merchant, currency) = (seeker.merchant, seeker.wish.currency);
+        let (merchant, currency) = (seeker.merchant, seeker.input.currency);
         self.config.channels.iter().filter_map(move |it| {
-            let service = it.service.as_ref().filter(|service| service.kind == kind)?;
+            let provider = it.provider.as_ref().filter(|provider| provider.kind == kind)?;
             let is_alike = it.rules.needs_own_account == is_agreement
-                && self.site.routes.takes(it.number)?.accepts(Method::Wallet, currency);
-            let account = self.account(merchant, it.number).filter(|_| is_alike)?;
-            Some((&service.set, it.number, &**account))
+                && self.site.routes.filter(it.id)?.accepts(Method::Wallet, currency);
+            let account = self.account(merchant, it.id).filter(|_| is_alike)?;
+            Some((&provider.set, it.id, &**account))
         })
     }
 
     /// The channels that can take some payment of their rule in this shard, each after the rule's
     /// index. The default route comes last. It may walk over all merchants.
     pub fn usable_routes(&self) -> Vec<(usize, u16)> {
-        let rules = self.site.routes.rules.iter().chain([&self.site.routes.otherwise]);
+        let rules = self.site.routes.rules.iter().chain([&self.site.routes.default_route]);
         let usable = rules.enumerate().flat_map(|(at, rule)| {
             let channels = rule.channels.iter().filter(move |it| self.is_usable(rule, **it));
             channels.map(move |it| (at, *it))
@@ -92,10 +99,10 @@ impl Engine {
     fn is_usable(&self, rule: &RouteRule, channel: u16) -> bool {
         let merchants = &self.state.merchants;
         let has_account = |merchant| self.account(merchant, channel).is_some();
-        self.site.routes.takes(channel).is_none_or(|it| {
+        self.site.routes.filter(channel).is_none_or(|it| {
             overlap(it.methods, &rule.methods) && overlap(&it.currencies, &rule.currencies)
         }) && match &rule.merchants[..] {
-            _ if self.service(channel).is_none() => true,
+            _ if self.provider(channel).is_none() => true,
             [] => (0..merchants.entries().len() as u32).any(has_account),
             listed => listed.iter().filter_map(|it| merchants.find(it)).any(has_account),
         }
@@ -109,7 +116,7 @@ fn first_of<'a>(
     accounts.min_by_key(|(set, ..)| **set != kind)
 }
 
-/// An empty list allows everything.
+/// Whether two lists have a value in common. An empty list allows everything.
 fn overlap<T: PartialEq>(a: &[T], b: &[T]) -> bool {
     a.is_empty() || b.is_empty() || a.iter().any(|it| b.contains(it))
 }

@@ -1,6 +1,6 @@
-//! Tells a merchant why no channel can ever take a payment. Tested in `tests/it/http_fields.rs`.
+//! Explains to a merchant why no channel can ever take a payment.
 
-use super::{Candidate, Choice, Passed, Wish};
+use super::{Candidate, Choice, RoutingInput, SkipReason};
 use crate::Engine;
 use crate::payer::{PayerDetails, UNKNOWN_TAG, split_fault};
 use crate::record::put_text;
@@ -9,17 +9,21 @@ use protocol::message::Tags;
 use std::collections::BTreeSet;
 
 impl Engine {
-    /// `None`: the rejection's code and field say it all.
-    pub(crate) fn rejection_detail(&self, choice: &Choice, wish: &Wish<'_>) -> Option<String> {
-        match choice.refusal() {
+    /// Returns a rejection's explanation, or `None` if its code and field are enough.
+    pub(crate) fn rejection_detail(
+        &self,
+        choice: &Choice,
+        input: &RoutingInput<'_>,
+    ) -> Option<String> {
+        match choice.rejection() {
             (Code::NoRoute, None) => self.no_route_detail(choice),
             (Code::InvalidField, _) => {
                 let (channel, fault) =
-                    choice.candidates().iter().find_map(|it| match it.passed {
-                        Some(Passed::Unfit(fault)) => Some((it.channel, fault)),
+                    choice.candidates().iter().find_map(|it| match it.skip_reason {
+                        Some(SkipReason::Unfit(fault)) => Some((it.channel, fault)),
                         _ => None,
                     })?;
-                let unknown = (fault == UNKNOWN_TAG).then(|| self.unknown_tag(channel, wish));
+                let unknown = (fault == UNKNOWN_TAG).then(|| self.unknown_tag(channel, input));
                 unknown.flatten().or_else(|| split_fault(fault).1.map(str::to_owned))
             }
             _ => None,
@@ -32,13 +36,15 @@ impl Engine {
             return Some("no routing rule matches this payment".to_owned());
         }
         let cause = |it: &Candidate| {
-            let (distance, why) = match it.passed? {
-                Passed::NoAccount => (0, "the merchant has no account for this payment"),
-                Passed::NoV2Key => {
+            let (distance, why) = match it.skip_reason? {
+                SkipReason::NoAccount => (0, "the merchant has no account for this payment"),
+                SkipReason::NoV2Key => {
                     (0, "the account has no API v2 key (`api_v2_key`), which barcodes need")
                 }
-                Passed::Unsupported(why) => (1, why),
-                Passed::OtherPayer => (2, "`payer_token` is not a payment code of this provider"),
+                SkipReason::Unsupported(why) => (1, why),
+                SkipReason::OtherPayer => {
+                    (2, "`payer_token` is not a payment code of this provider")
+                }
                 _ => return None,
             };
             let wallet = self.wallet(it.channel).map(|it| format!("{it}: ")).unwrap_or_default();
@@ -49,10 +55,10 @@ impl Engine {
         Some(Vec::from_iter(causes.iter().filter(|it| it.0 == least).map(|it| &*it.1)).join("; "))
     }
 
-    /// A channel's check allocates nothing, so it cannot name the tag. Each is checked alone here.
-    fn unknown_tag(&self, channel: u16, wish: &Wish<'_>) -> Option<String> {
-        let (fits, (ip, content)) = (self.site.routes.takes(channel)?.fits?, wish.payer?);
-        let payer = PayerDetails::read(wish.method, wish.scene, ip, content)?;
+    /// Finds the unknown tag by checking each alone. A channel's check cannot allocate to name it.
+    fn unknown_tag(&self, channel: u16, input: &RoutingInput<'_>) -> Option<String> {
+        let (fits, (ip, content)) = (self.site.routes.filter(channel)?.payer_check?, input.payer?);
+        let payer = PayerDetails::read(input.method, input.scene, ip, content)?;
         let (name, _) = payer.tags.pairs().find(|(name, value)| {
             let mut encoded = Vec::new();
             put_text(&mut encoded, name);

@@ -11,7 +11,7 @@ impl Engine {
     /// The wallet of a channel that the checkout may use. Any other channel might charge at once,
     /// or undo a payment that its payer abandons.
     pub(super) fn checkout_wallet(&self, channel: u16) -> Option<ShortText> {
-        self.wallet(channel).filter(|_| self.brings_offers(channel))
+        self.wallet(channel).filter(|_| self.has_offers(channel))
     }
 
     /// The wallets through which the merchant can be paid some amount.
@@ -29,8 +29,8 @@ impl Engine {
         routes
     }
 
-    /// The applications in which the merchant can be paid inside WeChat. `None`: a channel of that
-    /// wallet may accept any, because it is a bridge or this site does not know its keys.
+    /// The applications in which the merchant can be paid inside WeChat. `None` if a channel of
+    /// that wallet may accept any, because it is a bridge or this site does not know its keys.
     pub(crate) fn page_apps(&self, merchant: u32, currency: Currency) -> Option<PageApps> {
         let may_exchange = self.state.level.check_service_accounts().is_ok();
         let (mut all, mut listed, mut unlisted) = (PageApps::default(), None, Vec::new());
@@ -58,13 +58,13 @@ impl Engine {
         currency: Currency,
     ) -> impl Iterator<Item = (u16, &str, WalletRoute)> {
         self.reachable_channels(merchant, method, currency).into_iter().filter_map(move |channel| {
-            self.site.routes.takes(channel).filter(|it| it.accepts(method, currency))?;
+            self.site.routes.filter(channel).filter(|it| it.accepts(method, currency))?;
             let wallet = self.checkout_wallet(channel)?;
             let account: &str = self.account(merchant, channel)?;
             // A wallet that is slow or fails some charges may be the only one that a payer has.
             let is_up = matches!(
-                self.serves(channel, merchant, account),
-                Ok(()) | Err(super::Passed::Unhealthy(..crate::ALL_FAIL, _))
+                self.check_available(channel, merchant, account),
+                Ok(()) | Err(super::SkipReason::Unhealthy(..crate::ALL_FAIL, _))
             );
             Some((channel, account, WalletRoute { wallet, method, is_up }))
         })
@@ -79,7 +79,7 @@ impl Engine {
         };
         let mut channels = Vec::new();
         let routes = &self.site.routes;
-        for rule in routes.rules.iter().chain([&routes.otherwise]).filter(matches) {
+        for rule in routes.rules.iter().chain([&routes.default_route]).filter(matches) {
             channels.extend_from_slice(&rule.channels);
             if rule.amount_min <= 1 && rule.amount_max == 0 {
                 break;

@@ -1,4 +1,4 @@
-//! The channels of a route with what speaks against each, and the pick among them.
+//! The channels of a payment's route, the reasons to skip them, and the pick among the rest.
 
 use super::table::ROUTE_MAX;
 use crate::capacity::Bottleneck;
@@ -7,47 +7,47 @@ use crate::site::breaker::{HOPELESS_PERCENT, Trip};
 use protocol::code::Code;
 use protocol::message::Unavailable;
 
-/// Why a payment passes over a channel of its route.
+/// Why routing skips a channel of a payment's route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Passed {
-    /// The payment had an attempt there.
+pub enum SkipReason {
+    /// The payment has already had an attempt at this channel.
     Tried,
-    /// The tag `wallets` does not allow its wallet.
+    /// The payment's `wallets` tag excludes the channel's wallet.
     Unwanted,
-    /// The payer's token begins otherwise than those that it takes.
+    /// The payer's token has none of the prefixes that the channel accepts.
     OtherPayer,
-    /// The payment keeps to another wallet.
+    /// The payment is bound to another wallet.
     OtherWallet,
-    /// The merchant has no account there.
+    /// The merchant has no account at the channel.
     NoAccount,
-    /// It needs the payer's details, which this leader lacks.
+    /// The channel needs the payer's details, which this leader lacks.
     PayerUnknown,
-    /// It cannot take a field of the payment; see [`split_fault`].
+    /// The channel cannot accept a field of the payment. [`split_fault`] parses the text.
     Unfit(&'static str),
-    /// Operators have drained it.
+    /// Operators have drained the channel.
     Drained,
-    /// Only a maintenance window drains it. It is counted as [`Self::Drained`].
+    /// Only a maintenance window drains the channel. Counted as [`Self::Drained`].
     Maintenance,
-    /// Its link, provider or vault is down, or the service has not confirmed the account's keys.
+    /// The channel's link, provider or vault is down, or the account's keys are unconfirmed.
     Down,
-    /// Too many of its requests are without an answer.
+    /// The channel has too many requests in flight.
     Full,
-    /// This percentage of its charges is lost. It is chosen only if no better channel is left.
-    /// Without a breaker, all of its addresses fail.
+    /// The channel fails this percentage of its charges, and is chosen only if no better one is
+    /// left. Holds the open breaker, or `None` if all of the channel's addresses fail.
     Unhealthy(u8, Option<Trip>),
-    /// The shard has used its trace numbers for purchases in this period.
+    /// The shard has used up this period's trace numbers for card purchases.
     NoTrace,
-    /// The shard is about to change its leader, who would reverse an open purchase.
+    /// A handover is imminent, and the new leader would reverse an open card purchase.
     Handover,
-    /// It does not offer the operation, such as an authorisation. The text is for the merchant.
+    /// The channel lacks the operation, such as authorisation. The text is for the merchant.
     Unsupported(&'static str),
-    /// Only the account's API v2 key is missing. It is counted as [`Self::Unsupported`].
+    /// Only the account's WeChat Pay API v2 key is missing. Counted as [`Self::Unsupported`].
     NoV2Key,
-    /// It cannot carry another new payment of this merchant.
+    /// The channel has no capacity for another new payment of this merchant.
     Capacity(Bottleneck),
 }
 
-impl Passed {
+impl SkipReason {
     /// The reasons' names in metrics and for operators.
     pub const NAMES: [&'static str; 15] = [
         "tried",
@@ -80,7 +80,7 @@ impl Passed {
         if let Self::Unhealthy(_, trip) = self { trip } else { None }
     }
 
-    /// What the caller is told, if the channel could take the payment later.
+    /// The cause to report to the caller, if the channel could take the payment later.
     pub(crate) fn unavailable(self) -> Option<Unavailable> {
         Some(match self {
             Self::Down => Unavailable::Down,
@@ -97,7 +97,7 @@ impl Passed {
         })
     }
 
-    /// Its index in [`Self::NAMES`].
+    /// The reason's index in [`Self::NAMES`].
     pub fn index(self) -> usize {
         match self {
             Self::Tried => 0,
@@ -119,34 +119,35 @@ impl Passed {
     }
 }
 
-/// One channel of a route, as one payment finds it.
+/// A channel of a route, evaluated for one payment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its number.
+    /// The channel ID.
     pub channel: u16,
-    /// Its weight in the rule.
+    /// The channel's weight in the routing rule.
     pub weight: u16,
-    /// What speaks against it.
-    pub passed: Option<Passed>,
+    /// Why the channel is skipped, or `None` if it is eligible.
+    pub skip_reason: Option<SkipReason>,
 }
 
-/// A route as one payment finds it.
+/// A route whose channels have been evaluated for one payment.
 #[derive(Clone, Copy, Debug)]
 pub struct Choice {
-    /// The index of the rule; `None`: the default route.
+    /// The index of the matching rule, or `None` for the default route.
     pub rule: Option<usize>,
     candidates: [Candidate; ROUTE_MAX],
     len: usize,
-    /// An unhealthy channel whose trial is due. The payment may try it if the others are full.
-    pub(crate) excess_trial: Option<u16>,
+    /// An unhealthy channel that is due for a trial charge, used if the others are full.
+    pub(crate) overflow_trial: Option<u16>,
 }
 
 impl Choice {
-    /// A rule's channels, each already judged.
+    /// Collects the evaluated channels of a rule.
     pub fn new(rule: Option<usize>, route: impl Iterator<Item = Candidate>) -> Self {
-        let mut choice = Self { rule, candidates: Default::default(), len: 0, excess_trial: None };
-        for (place, candidate) in choice.candidates.iter_mut().zip(route) {
-            *place = candidate;
+        let mut choice =
+            Self { rule, candidates: Default::default(), len: 0, overflow_trial: None };
+        for (slot, candidate) in choice.candidates.iter_mut().zip(route) {
+            *slot = candidate;
             choice.len += 1;
         }
         choice
@@ -158,126 +159,135 @@ impl Choice {
     }
 
     fn healthy(&self) -> impl Iterator<Item = &Candidate> {
-        self.candidates().iter().filter(|candidate| candidate.passed.is_none())
+        self.candidates().iter().filter(|candidate| candidate.skip_reason.is_none())
     }
 
-    /// The sum of the weights that share the payments.
-    fn weight(&self) -> u64 {
+    fn total_weight(&self) -> u64 {
         self.healthy().map(|candidate| u64::from(candidate.weight)).sum()
     }
 
-    /// The channel that gets all payments where no weights share them.
+    /// The channel that gets all payments if no healthy channel has a weight.
     fn first(&self) -> Option<u16> {
-        // The excess of a full channel is better rejected than nearly certain to fail.
-        let has_hope = |&(channel, percent): &(u16, u8)| {
-            percent < HOPELESS_PERCENT || !self.lacks_capacity() || self.is_excess_trial(channel)
+        // Rejecting a full channel's overflow beats sending it to near-certain failure.
+        let is_viable = |&(channel, percent): &(u16, u8)| {
+            percent < HOPELESS_PERCENT || !self.lacks_capacity() || self.is_overflow_trial(channel)
         };
-        let last = || Some(self.unhealthy().filter(has_hope).min_by_key(|it| it.1)?.0);
-        self.healthy().next().map(|candidate| candidate.channel).or_else(last)
+        let last_resort = || Some(self.unhealthy().filter(is_viable).min_by_key(|it| it.1)?.0);
+        self.healthy().next().map(|candidate| candidate.channel).or_else(last_resort)
     }
 
-    pub(crate) fn is_excess_trial(&self, channel: u16) -> bool {
-        self.excess_trial == Some(channel) && self.lacks_capacity()
+    pub(crate) fn is_overflow_trial(&self, channel: u16) -> bool {
+        self.overflow_trial == Some(channel) && self.lacks_capacity()
     }
 
     /// The unhealthy channels, with their failure rates.
     pub(crate) fn unhealthy(&self) -> impl Iterator<Item = (u16, u8)> {
-        self.candidates().iter().filter_map(|it| match it.passed {
-            Some(Passed::Unhealthy(percent, _)) => Some((it.channel, percent)),
+        self.candidates().iter().filter_map(|it| match it.skip_reason {
+            Some(SkipReason::Unhealthy(percent, _)) => Some((it.channel, percent)),
             _ => None,
         })
     }
 
     /// The choice as it would be if a channel were healthy.
-    pub(crate) fn trusting(mut self, channel: u16) -> Self {
+    pub(crate) fn assuming_healthy(mut self, channel: u16) -> Self {
         self.candidates
             .iter_mut()
             .filter(|it| it.channel == channel)
-            .for_each(|it| it.passed = None);
+            .for_each(|it| it.skip_reason = None);
         self
     }
 
-    /// Whether only its health keeps the payment from a channel.
+    /// Whether the payment would go to `channel` if only that channel were healthy.
     pub(crate) fn avoids(&self, channel: u16, digest: &[u8; 16]) -> bool {
-        self.pick(digest) != Some(channel) && self.trusting(channel).pick(digest) == Some(channel)
+        self.pick(digest) != Some(channel)
+            && self.assuming_healthy(channel).pick(digest) == Some(channel)
     }
 
     /// Whether any channel takes the payment.
-    pub fn is_taken(&self) -> bool {
+    pub fn has_channel(&self) -> bool {
         self.first().is_some()
     }
 
-    /// The channel for the payment of this order digest.
+    /// Picks a channel by weight, using the order digest in place of a random number.
     pub(crate) fn pick(&self, digest: &[u8; 16]) -> Option<u16> {
-        let Some(mut lot) = (u128::from_be_bytes(*digest) as u64).checked_rem(self.weight()) else {
+        let Some(mut offset) =
+            (u128::from_be_bytes(*digest) as u64).checked_rem(self.total_weight())
+        else {
             return self.first();
         };
-        self.healthy().find_map(|candidate| match lot.checked_sub(candidate.weight.into()) {
+        self.healthy().find_map(|candidate| match offset.checked_sub(candidate.weight.into()) {
             Some(rest) => {
-                lot = rest;
+                offset = rest;
                 None
             }
             None => Some(candidate.channel),
         })
     }
 
-    /// Takes a channel out of the choice, because it cannot carry the payment.
+    /// Excludes a channel that has no capacity for the payment.
     pub(crate) fn skip_full(&mut self, channel: u16, limit: Bottleneck) {
         for candidate in self.candidates.iter_mut().filter(|it| it.channel == channel) {
-            candidate.passed = Some(Passed::Capacity(limit));
+            candidate.skip_reason = Some(SkipReason::Capacity(limit));
         }
     }
 
     pub(crate) fn lacks_capacity(&self) -> bool {
-        self.reasons().any(|it| matches!(it, Passed::Capacity(_)))
+        self.reasons().any(|it| matches!(it, SkipReason::Capacity(_)))
     }
 
     /// The picked channel, and those that a site without faults might have picked instead.
-    pub(crate) fn wanted(&self, picked: Option<u16>) -> impl Iterator<Item = u16> {
+    pub(crate) fn preferred(&self, picked: Option<u16>) -> impl Iterator<Item = u16> {
         let all = self.candidates().iter().enumerate();
-        let served = all.clone().find(|(_, it)| Some(it.channel) == picked && it.passed.is_none());
-        all.filter_map(move |(place, it)| {
+        let served =
+            all.clone().find(|(_, it)| Some(it.channel) == picked && it.skip_reason.is_none());
+        all.filter_map(move |(index, it)| {
             let has_fault = matches!(
-                it.passed,
-                Some(Passed::Down | Passed::Full | Passed::Capacity(_) | Passed::Unhealthy(..))
+                it.skip_reason,
+                Some(
+                    SkipReason::Down
+                        | SkipReason::Full
+                        | SkipReason::Capacity(_)
+                        | SkipReason::Unhealthy(..)
+                )
             );
             let is_preferred =
-                it.weight > 0 || served.is_none_or(|(at, by)| by.weight == 0 && place < at);
+                it.weight > 0 || served.is_none_or(|(at, by)| by.weight == 0 && index < at);
             (Some(it.channel) == picked || has_fault && is_preferred).then_some(it.channel)
         })
     }
 
-    /// The part of such payments that a channel gets, from 0 to 1.
+    /// The fraction of such payments that a channel gets, from 0 to 1.
     pub fn share(&self, candidate: &Candidate) -> f64 {
-        match self.weight() {
+        match self.total_weight() {
             0 => f64::from(self.first() == Some(candidate.channel)),
-            _ if candidate.passed.is_some() => 0.0,
+            _ if candidate.skip_reason.is_some() => 0.0,
             all => f64::from(candidate.weight) / all as f64,
         }
     }
 
-    fn reasons(&self) -> impl Iterator<Item = Passed> {
-        self.candidates().iter().filter_map(|candidate| candidate.passed)
+    fn reasons(&self) -> impl Iterator<Item = SkipReason> {
+        self.candidates().iter().filter_map(|candidate| candidate.skip_reason)
     }
 
-    /// Why no channel takes the payment now. A full channel goes first, because it serves others.
+    /// Why no channel takes the payment now. Capacity ranks first, as that channel still works.
     pub(crate) fn unavailable(&self) -> Option<Unavailable> {
-        let full = self.reasons().filter(|it| matches!(it, Passed::Capacity(_)));
-        full.chain(self.reasons()).find_map(Passed::unavailable)
+        let full = self.reasons().filter(|it| matches!(it, SkipReason::Capacity(_)));
+        full.chain(self.reasons()).find_map(SkipReason::unavailable)
     }
 
     /// Whether the tag `wallets` excludes every channel.
     pub(crate) fn is_unwanted(&self) -> bool {
-        self.len > 0 && self.candidates().iter().all(|it| it.passed == Some(Passed::Unwanted))
+        self.len > 0
+            && self.candidates().iter().all(|it| it.skip_reason == Some(SkipReason::Unwanted))
     }
 
-    /// The code and the field at fault with which a pay is refused that no channel takes. A channel
-    /// that could take it later goes first: nobody shall be told to repair a sound request.
-    pub fn refusal(&self) -> (Code, Option<&'static str>) {
-        let field = self.reasons().find_map(Passed::field);
+    /// The result code and the field at fault for a payment that no channel takes. A temporary
+    /// cause takes precedence, so that the caller is never told to correct a valid request.
+    pub fn rejection(&self) -> (Code, Option<&'static str>) {
+        let field = self.reasons().find_map(SkipReason::field);
         if self.unavailable().is_some() {
             (Code::ChannelUnavailable, None)
-        } else if self.reasons().any(|it| it == Passed::NoV2Key) {
+        } else if self.reasons().any(|it| it == SkipReason::NoV2Key) {
             (Code::NoRoute, None)
         } else if field.is_some() {
             (Code::InvalidField, field)

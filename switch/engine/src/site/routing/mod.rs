@@ -1,26 +1,25 @@
-//! Which channel a payment goes to, first and next (docs/providers/routing.md).
+//! Chooses the channel for each attempt of a payment (docs/providers/routing.md).
 //!
-//! The first rule that matches names the channels. Each is judged by itself, and the order digest
-//! picks among those that are left. Nothing here is random or allocates. Tested in
-//! `tests/rules/requests/routes.rs`.
+//! The first matching rule lists the channels. Each is checked independently, and the order digest
+//! picks among the eligible ones. Nothing here is random or allocates.
 
 mod account_sets;
+pub(crate) mod agreement;
 mod cause;
 mod checkout;
 mod choice;
 mod lost;
 mod retry;
-pub(crate) mod signing;
 mod skips;
 mod table;
 mod wallets;
 
 pub use super::breaker::{Owner as BreakerOwner, Trip};
-pub use choice::{Candidate, Choice, Passed};
-pub use signing::SIGN_TAG_PREFIX;
+pub use agreement::SIGN_TAG_PREFIX;
+pub use choice::{Candidate, Choice, SkipReason};
 pub(crate) use skips::RecentSkips;
 pub use skips::Skip;
-pub use table::{Fits, ROUTE_MAX, RouteRule, Routes, Takes};
+pub use table::{ChannelFilter, PayerCheck, ROUTE_MAX, RouteRule, Routes};
 pub use wallets::WALLETS_TAG;
 
 use crate::Engine;
@@ -32,29 +31,29 @@ use protocol::id::{MchId, ShortText};
 use protocol::money::Currency;
 use wallets::Wallets;
 
-/// Most attempts of one order. Reconciliation looks for no more.
+/// The maximum number of attempts per order. Reconciliation searches no further.
 pub(crate) const ATTEMPTS_MAX: u8 = 8;
 
-/// What routing reads of a payment.
+/// The fields of a payment that routing depends on.
 #[derive(Clone, Copy)]
-pub struct Wish<'a> {
+pub struct RoutingInput<'a> {
     /// How the payer pays.
     pub method: Method,
     /// Where the payer pays.
     pub scene: Scene,
     /// Currency.
     pub currency: Currency,
-    /// Minor units.
+    /// The amount, in minor units.
     pub amount: i64,
-    /// The payer's address and the payment's content; `None`: this leader does not know them.
+    /// The payer's IP address and the payment's encoded content, if this leader knows them.
     pub payer: Option<([u8; 16], &'a [u8])>,
-    /// What sets it apart from an ordinary payment.
+    /// The flags of special payments, such as authorisations.
     pub flags: PayFlags,
-    /// Its expiry, Unix milliseconds; 0: unknown.
+    /// The payment's expiry in Unix milliseconds, or 0 if it is unknown.
     pub time_expire_ms: u64,
 }
 
-impl<'a> Wish<'a> {
+impl<'a> RoutingInput<'a> {
     #[inline]
     pub(crate) fn of(pay: &PayInput<'a>) -> Self {
         Self {
@@ -69,57 +68,57 @@ impl<'a> Wish<'a> {
     }
 }
 
-/// A payment on its way along its route.
-struct Seeker<'a> {
-    wish: &'a Wish<'a>,
+/// The data against which each channel of a payment's route is checked.
+struct RoutingContext<'a> {
+    input: &'a RoutingInput<'a>,
     merchant: u32,
-    /// Read only where a channel of the route looks at it.
+    /// The payer's details, parsed only if a channel of the route needs them.
     payer: Option<PayerDetails<'a>>,
     wallets: Wallets<'a>,
 }
 
 impl Engine {
-    /// Where a new payment would go now; `None`: there is no such merchant.
-    pub fn route(&self, mch_id: &MchId, wish: &Wish<'_>) -> Option<Choice> {
-        let payer = wish
+    /// Returns the route that a new payment would get now, or `None` for an unknown merchant.
+    pub fn route(&self, mch_id: &MchId, input: &RoutingInput<'_>) -> Option<Choice> {
+        let payer = input
             .payer
-            .and_then(|(ip, content)| PayerDetails::read(wish.method, wish.scene, ip, content));
+            .and_then(|(ip, content)| PayerDetails::read(input.method, input.scene, ip, content));
         let tagged =
             payer.filter(|_| self.has_sharing_channel()).map(|it| PayFlags::of_tags(it.tags));
-        let wish = &Wish { flags: wish.flags | tagged.unwrap_or_default(), ..*wish };
-        Some(self.first_choice(self.state.merchants.find(mch_id)?, wish))
+        let input = &RoutingInput { flags: input.flags | tagged.unwrap_or_default(), ..*input };
+        Some(self.first_choice(self.state.merchants.find(mch_id)?, input))
     }
 
-    /// Whose app the payer needs at a channel.
+    /// The wallet app that the payer needs at a channel.
     pub fn wallet(&self, channel: u16) -> Option<ShortText> {
-        // Under a number that means another service in the log, the name would be a wrong one.
+        // If the log binds this channel ID to another provider, the name would be wrong.
         self.channel(channel).and(self.site.routes.wallet(channel)).copied()
     }
 
     /// The route of a new payment.
     #[inline]
-    pub(crate) fn first_choice(&self, merchant: u32, wish: &Wish<'_>) -> Choice {
-        self.choose(merchant, wish, std::iter::empty())
+    pub(crate) fn first_choice(&self, merchant: u32, input: &RoutingInput<'_>) -> Choice {
+        self.choose(merchant, input, std::iter::empty())
     }
 
-    /// The route of a payment's next attempt; `None`: it gets none.
+    /// The route of a payment's next attempt, or `None` if it may not fail over.
     fn next_choice(&self, sequence: u64) -> Option<Choice> {
         let order = &self.state.orders[sequence];
-        // A purchase is the last attempt also where this site has no contract of its channel.
-        let may_go_on = self.contract(order.attempt.channel).rules.may_fail_over
+        // A card purchase is the last attempt, even if this site lacks its channel's contract.
+        let may_fail_over = self.contract(order.attempt.channel).rules.may_fail_over
             && !order.is_authorisation()
             && !self.is_adopted(sequence)
             && self.state.orders.purchase(sequence, order.attempt.ordinal).is_none();
-        (may_go_on && order.attempt.ordinal < ATTEMPTS_MAX).then_some(())?;
-        let wish = self.wish_of(sequence);
+        (may_fail_over && order.attempt.ordinal < ATTEMPTS_MAX).then_some(())?;
+        let input = self.routing_input(sequence);
         let attempts =
             (1..=order.attempt.ordinal).filter_map(|at| self.state.orders.attempt(sequence, at));
-        Some(self.choose(order.merchant, &wish, attempts.map(|attempt| attempt.channel)))
+        Some(self.choose(order.merchant, &input, attempts.map(|attempt| attempt.channel)))
     }
 
-    fn wish_of(&self, sequence: u64) -> Wish<'_> {
+    fn routing_input(&self, sequence: u64) -> RoutingInput<'_> {
         let order = &self.state.orders[sequence];
-        Wish {
+        RoutingInput {
             method: order.method,
             scene: order.scene,
             currency: order.currency,
@@ -134,7 +133,7 @@ impl Engine {
     pub(crate) fn has_next_channel(&self, sequence: u64) -> bool {
         !self.may_have_been_paid(sequence)
             && (self.retry_channel(sequence).is_some()
-                || self.next_choice(sequence).is_some_and(|choice| choice.is_taken()))
+                || self.next_choice(sequence).is_some_and(|choice| choice.has_channel()))
     }
 
     /// The channels to which a lost log could have failed over, with those of today's route first.
@@ -150,17 +149,17 @@ impl Engine {
         };
         let fits =
             |channel| {
-                self.lost_accounts(order.merchant, channel).next().is_some()
-                    && self.site.routes.takes(channel).is_none_or(|it| {
+                self.possible_accounts(order.merchant, channel).next().is_some()
+                    && self.site.routes.filter(channel).is_none_or(|it| {
                         !it.is_simulated && it.accepts(order.method, order.currency)
                     })
             };
-        let all = self.config.channels.iter().map(|channel| channel.number);
-        let mut left: Vec<u16> = all.filter(|it| !is_tried(*it) && fits(*it)).collect();
-        left.extend(self.is_retriable(sequence).then_some(order.attempt.channel));
+        let all = self.config.channels.iter().map(|channel| channel.id);
+        let mut untried: Vec<u16> = all.filter(|it| !is_tried(*it) && fits(*it)).collect();
+        untried.extend(self.is_retriable(sequence).then_some(order.attempt.channel));
         let route = choice.candidates();
-        left.sort_by_key(|channel| route.iter().take_while(|it| it.channel != *channel).count());
-        left
+        untried.sort_by_key(|channel| route.iter().take_while(|it| it.channel != *channel).count());
+        untried
     }
 
     /// The channel for the payment's next attempt.
@@ -172,14 +171,14 @@ impl Engine {
         let Some(choice) = self.next_choice(sequence) else { return same };
         let order = &self.state.orders[sequence];
         let (merchant, digest, ordinal) = (order.merchant, order.digest, order.attempt.ordinal + 1);
-        let channel = same.or_else(|| self.take_choice(&choice, merchant, &digest))?;
+        let channel = same.or_else(|| self.pick_channel(&choice, merchant, &digest))?;
         self.site.skips.record((&digest, ordinal), &choice, channel, now);
         Some(channel)
     }
 
-    /// Picks the payment's channel, and counts the others that were passed over.
+    /// Picks the payment's channel, and counts the skipped ones in the metrics.
     #[inline]
-    pub(crate) fn take_choice(
+    pub(crate) fn pick_channel(
         &mut self,
         choice: &Choice,
         merchant: u32,
@@ -188,49 +187,54 @@ impl Engine {
         let picked = choice.pick(digest);
         self.count_charge((merchant, digest), choice, picked);
         for candidate in choice.candidates() {
-            if let Some(passed) = candidate.passed.filter(|_| picked != Some(candidate.channel))
+            if let Some(reason) =
+                candidate.skip_reason.filter(|_| picked != Some(candidate.channel))
                 && let Some(channel) = self.live_channel(candidate.channel)
             {
-                channel.passed[passed.index()] += 1;
+                channel.skipped[reason.index()] += 1;
             }
         }
         picked
     }
 
-    /// How often each channel was passed over since the last call, by [`Passed::NAMES`].
-    pub fn take_passed(&mut self) -> impl Iterator<Item = (u16, [u64; Passed::NAMES.len()])> {
-        (1..).zip(self.site.channels.iter_mut().map(|channel| std::mem::take(&mut channel.passed)))
+    /// How often each channel was skipped since the last call, by [`SkipReason::NAMES`].
+    pub fn take_skip_counts(
+        &mut self,
+    ) -> impl Iterator<Item = (u16, [u64; SkipReason::NAMES.len()])> {
+        (1..).zip(self.site.channels.iter_mut().map(|channel| std::mem::take(&mut channel.skipped)))
     }
 
-    /// Judges each channel of a payment's route. `tried` are the channels of its attempts.
+    /// Evaluates each channel of a payment's route. `tried` are the channels of past attempts.
     fn choose(
         &self,
         merchant: u32,
-        wish: &Wish<'_>,
+        input: &RoutingInput<'_>,
         tried: impl Iterator<Item = u16> + Clone,
     ) -> Choice {
         let routes = &*self.site.routes;
-        let (at, rule) = routes.rule(wish, &self.state.merchants.at(merchant).merchant.mch_id);
-        let mut seeker = Seeker { wish, merchant, payer: None, wallets: Wallets::default() };
-        if rule.channels.iter().filter_map(|it| routes.takes(*it)).any(Takes::looks_at_payer)
-            && let Some((client_ip, content)) = wish.payer
-            && let Some(payer) = PayerDetails::read(wish.method, wish.scene, client_ip, content)
+        let (at, rule) = routes.rule(input, &self.state.merchants.at(merchant).merchant.mch_id);
+        let mut context =
+            RoutingContext { input, merchant, payer: None, wallets: Wallets::default() };
+        if rule.channels.iter().filter_map(|it| routes.filter(*it)).any(ChannelFilter::needs_payer)
+            && let Some((client_ip, content)) = input.payer
+            && let Some(payer) = PayerDetails::read(input.method, input.scene, client_ip, content)
         {
             let used = tried.clone().find_map(|channel| routes.wallet(channel));
-            (seeker.payer, seeker.wallets) =
+            (context.payer, context.wallets) =
                 (Some(payer), Wallets::of(&payer, (routes, rule), used));
         }
-        let may_sign = self.may_sign(&seeker, tried.clone().next());
-        let signs = |channel| if may_sign { self.signs(channel, &seeker) } else { Ok(()) };
-        let candidates = rule.channels.iter().enumerate().map(|(place, &channel)| Candidate {
+        let may_sign = self.may_sign_agreement(&context, tried.clone().next());
+        let signs =
+            |channel| if may_sign { self.check_agreement(channel, &context) } else { Ok(()) };
+        let candidates = rule.channels.iter().enumerate().map(|(index, &channel)| Candidate {
             channel,
-            weight: rule.weights.get(place).copied().unwrap_or(0),
-            passed: match tried.clone().any(|tried| tried == channel) {
-                true => Some(Passed::Tried),
+            weight: rule.weights.get(index).copied().unwrap_or(0),
+            skip_reason: match tried.clone().any(|tried| tried == channel) {
+                true => Some(SkipReason::Tried),
                 false => signs(channel)
-                    .and_then(|()| self.suits(channel, &seeker))
-                    .and_then(|it| self.knows_payer(channel, it, &seeker).map(|()| it))
-                    .and_then(|it| self.serves(channel, merchant, it))
+                    .and_then(|()| self.check_eligible(channel, &context))
+                    .and_then(|it| self.check_payer_account(channel, it, &context).map(|()| it))
+                    .and_then(|it| self.check_available(channel, merchant, it))
                     .err(),
             },
         });
@@ -238,76 +242,88 @@ impl Engine {
     }
 
     /// Checks that a channel can take the payment at all, and returns the account to charge.
-    fn suits(&self, channel: u16, seeker: &Seeker<'_>) -> Result<&str, Passed> {
-        let contract = self.channel(channel).ok_or(Passed::Down)?;
-        if seeker.wish.flags.has(PayFlags::AUTHORISE) {
-            self.can_authorise(contract, seeker.wish)?;
+    fn check_eligible(
+        &self,
+        channel: u16,
+        context: &RoutingContext<'_>,
+    ) -> Result<&str, SkipReason> {
+        let contract = self.channel(channel).ok_or(SkipReason::Down)?;
+        if context.input.flags.has(PayFlags::AUTHORISE) {
+            self.can_authorise(contract, context.input)?;
         }
-        if seeker.wish.flags.has(PayFlags::SHARING)
-            && !(contract.sharing && self.shares_at(seeker.merchant, channel))
+        if context.input.flags.has(PayFlags::SHARING)
+            && !(contract.sharing && self.shares_at(context.merchant, channel))
         {
-            return Err(Passed::Unsupported(match contract.sharing {
+            return Err(SkipReason::Unsupported(match contract.sharing {
                 true => "profit sharing needs a receiver there (`payswitch admin receiver add`)",
                 false => "the channel does not enable profit sharing",
             }));
         }
-        if seeker.wish.flags.has(PayFlags::CHECKOUT) {
+        if context.input.flags.has(PayFlags::CHECKOUT) {
             self.checkout_wallet(channel)
-                .ok_or(Passed::Unsupported("the channel does not serve the checkout"))?;
+                .ok_or(SkipReason::Unsupported("the channel does not serve the checkout"))?;
         }
-        let (takes, payer) = (self.site.routes.takes(channel), seeker.payer.as_ref());
-        if let Some(takes) = takes {
-            let wallet = takes.wallet.as_ref();
-            if wallet.is_some_and(|wallet| !seeker.wallets.is_wanted(wallet)) {
-                return Err(Passed::Unwanted);
+        let (filter, payer) = (self.site.routes.filter(channel), context.payer.as_ref());
+        if let Some(filter) = filter {
+            let wallet = filter.wallet.as_ref();
+            if wallet.is_some_and(|wallet| !context.wallets.is_allowed(wallet)) {
+                return Err(SkipReason::Unwanted);
             }
-            if payer.is_some_and(|payer| takes.is_foreign(payer.payer_token)) {
-                return Err(Passed::OtherPayer);
+            if payer.is_some_and(|payer| filter.is_foreign(payer.payer_token)) {
+                return Err(SkipReason::OtherPayer);
             }
-            if wallet.is_some_and(|wallet| seeker.wallets.keeps_from(wallet)) {
-                return Err(Passed::OtherWallet);
+            if wallet.is_some_and(|wallet| context.wallets.is_bound_to_other(wallet)) {
+                return Err(SkipReason::OtherWallet);
             }
         }
-        let account = self.account(seeker.merchant, channel).ok_or(Passed::NoAccount)?;
-        if contract.hears_payer() && seeker.wish.payer.is_none() {
-            return Err(Passed::PayerUnknown);
+        let account = self.account(context.merchant, channel).ok_or(SkipReason::NoAccount)?;
+        if contract.needs_payer() && context.input.payer.is_none() {
+            return Err(SkipReason::PayerUnknown);
         }
-        takes.map_or(Ok(()), |takes| takes.fit(seeker.wish, payer)).map_err(Passed::Unfit)?;
+        filter
+            .map_or(Ok(()), |filter| filter.check(context.input, payer))
+            .map_err(SkipReason::Unfit)?;
         let signers = &self.site.channels[usize::from(channel) - 1].signers;
         if signers.is_unsupported(account) {
-            return Err(Passed::NoV2Key);
+            return Err(SkipReason::NoV2Key);
         }
-        match payer.map_or(Ok(()), |payer| signers.fits(account, payer)) {
+        match payer.map_or(Ok(()), |payer| signers.check_payer(account, payer)) {
             Ok(()) => Ok(account),
-            // The account lacks the checkout's appid, which is no fault of the payer's link.
+            // The account lacks the checkout's appid, which is no fault of the payment link.
             Err(fault)
-                if split_fault(fault).0 == "tags" && seeker.wish.flags.has(PayFlags::CHECKOUT) =>
+                if split_fault(fault).0 == "tags"
+                    && context.input.flags.has(PayFlags::CHECKOUT) =>
             {
-                Err(Passed::NoAccount)
+                Err(SkipReason::NoAccount)
             }
-            Err(field) => Err(Passed::Unfit(field)),
+            Err(field) => Err(SkipReason::Unfit(field)),
         }
     }
 
-    /// Checks that a channel that [suits](Self::suits) takes a charge of this account now.
-    fn serves(&self, number: u16, merchant: u32, account: &str) -> Result<(), Passed> {
-        let channel = &self.site.channels[usize::from(number) - 1];
-        let is_down = !channel.up && !self.is_reconnecting(number);
-        if self.is_drained_indefinitely(number) {
-            Err(Passed::Drained)
-        } else if self.is_in_maintenance(number) {
-            Err(Passed::Maintenance)
+    /// Checks that an [eligible](Self::suits) channel can charge this account now.
+    fn check_available(
+        &self,
+        channel_id: u16,
+        merchant: u32,
+        account: &str,
+    ) -> Result<(), SkipReason> {
+        let channel = &self.site.channels[usize::from(channel_id) - 1];
+        let is_down = !channel.up && !self.is_reconnecting(channel_id);
+        if self.is_drained_indefinitely(channel_id) {
+            Err(SkipReason::Drained)
+        } else if self.is_in_maintenance(channel_id) {
+            Err(SkipReason::Maintenance)
         } else if is_down || channel.health.is_down || channel.signers.is_unconfirmed(account) {
-            Err(Passed::Down)
-        } else if !self.has_room_soon(number) {
-            Err(Passed::Full)
-        } else if let Some(passed) = self.refuses_purchase(number) {
-            Err(passed)
+            Err(SkipReason::Down)
+        } else if !self.has_capacity_soon(channel_id) {
+            Err(SkipReason::Full)
+        } else if let Some(reason) = self.card_skip_reason(channel_id) {
+            Err(reason)
         } else if !channel.reached || !channel.up {
-            Err(Passed::Unhealthy(crate::ALL_FAIL, None))
+            Err(SkipReason::Unhealthy(crate::ALL_FAIL, None))
         } else {
-            self.trip(number, merchant, account)
-                .map_or(Ok(()), |(trip, percent)| Err(Passed::Unhealthy(percent, Some(trip))))
+            self.trip(channel_id, merchant, account)
+                .map_or(Ok(()), |(trip, percent)| Err(SkipReason::Unhealthy(percent, Some(trip))))
         }
     }
 }

@@ -1,9 +1,9 @@
 //! A second attempt at the same channel, for an order whose offer was lost.
 //!
 //! Nobody has seen the first offer, so nobody can pay it. Only first attempts are retried, which
-//! limits the IDs that a lost log can have used. Tested in `tests/rules/failover/handovers.rs`.
+//! limits the charge IDs that records lost in a restore can have used.
 
-use super::{Candidate, Passed};
+use super::{Candidate, SkipReason};
 use crate::Engine;
 
 impl Engine {
@@ -13,7 +13,7 @@ impl Engine {
         self.state.level.retries_lost_offers()
             && order.attempt.ordinal == 1
             && !order.is_authorisation()
-            && self.brings_offers(order.attempt.channel)
+            && self.has_offers(order.attempt.channel)
             && !self.state.offers.contains_key(&sequence)
     }
 
@@ -34,7 +34,7 @@ impl Engine {
         (self.leader.interrupted.contains(&sequence) && self.is_retriable(sequence))
             .then_some(())?;
         let same = self.same_channel(sequence)?;
-        (same.passed.is_none() || self.others_are_worse(sequence)).then_some(same.channel)
+        (same.skip_reason.is_none() || self.others_are_worse(sequence)).then_some(same.channel)
     }
 
     /// Whether a next attempt is possible, and at least as promising as a retry.
@@ -42,11 +42,11 @@ impl Engine {
         self.has_next_channel(sequence) && !self.others_are_worse(sequence)
     }
 
-    /// Whether the newest attempt's channel takes charges, and loses fewer than any that is left.
+    /// Whether the newest attempt's channel is usable, and fails less than any untried one.
     fn others_are_worse(&self, sequence: u64) -> bool {
-        let rank = |it: &Candidate| match it.passed {
+        let rank = |it: &Candidate| match it.skip_reason {
             None => Some(0),
-            Some(Passed::Unhealthy(percent, _)) => Some(1 + percent),
+            Some(SkipReason::Unhealthy(percent, _)) => Some(1 + percent),
             Some(_) => None,
         };
         let Some(own) = self.same_channel(sequence).as_ref().and_then(rank) else { return false };
@@ -56,7 +56,7 @@ impl Engine {
 
     fn same_channel(&self, sequence: u64) -> Option<Candidate> {
         let order = &self.state.orders[sequence];
-        let choice = self.choose(order.merchant, &self.wish_of(sequence), std::iter::empty());
+        let choice = self.choose(order.merchant, &self.routing_input(sequence), std::iter::empty());
         choice.candidates().iter().find(|it| it.channel == order.attempt.channel).copied()
     }
 }

@@ -2,12 +2,12 @@
 //!
 //! Only the site that routed an attempt knows them, because they are not in the log.
 
-use super::{Choice, Passed, Trip};
+use super::{Choice, SkipReason, Trip};
 use crate::{AttemptView, Engine, Now};
 use std::collections::VecDeque;
 
 /// The length of each of a shard's two queues. Together they take 320 KiB.
-const KEPT: usize = 8_192;
+const QUEUE_LEN: usize = 8_192;
 
 /// A channel that an attempt has skipped.
 #[derive(Clone, Copy, Debug)]
@@ -15,8 +15,8 @@ pub struct Skip {
     attempt: u64,
     /// Channel ID.
     pub channel: u16,
-    /// An index into [`Passed::NAMES`].
-    pub why: u8,
+    /// An index into [`SkipReason::NAMES`].
+    pub reason: u8,
     /// The field or limit at fault, or `maintenance`.
     pub detail: Option<&'static str>,
     /// The breaker that was open.
@@ -26,11 +26,11 @@ pub struct Skip {
 #[derive(Default)]
 pub(crate) struct RecentSkips {
     skips: VecDeque<Skip>,
-    /// Attempts that skipped nothing. They are kept apart so that they displace no reasons.
+    /// Attempts that skipped nothing. They have their own queue so that they evict no skips.
     direct: VecDeque<u64>,
 }
 
-/// The time tells a committed attempt from one that a deposed leader has only proposed.
+/// The time distinguishes a committed attempt from a deposed leader's proposal.
 fn attempt_key(digest: &[u8; 16], ordinal: u8, began_ms: u64) -> u64 {
     u128::from_le_bytes(*digest) as u64 ^ (began_ms << 8 | u64::from(ordinal))
 }
@@ -46,24 +46,24 @@ impl RecentSkips {
         now: Now,
     ) {
         if self.direct.capacity() == 0 {
-            self.direct.reserve_exact(KEPT);
-            self.skips.reserve_exact(KEPT);
+            self.direct.reserve_exact(QUEUE_LEN);
+            self.skips.reserve_exact(QUEUE_LEN);
         }
         let attempt = attempt_key(digest, ordinal, now.wall_us / 1000);
         let mut is_direct = true;
         for it in choice.candidates().iter().filter(|it| it.channel != picked) {
-            let (passed, detail) = match it.passed {
-                None | Some(Passed::Tried) => continue,
-                Some(passed @ Passed::Capacity(limit)) => (passed, Some(limit.name())),
-                Some(passed @ Passed::Maintenance) => (passed, Some("maintenance")),
-                Some(passed) => (passed, passed.field()),
+            let (reason, detail) = match it.skip_reason {
+                None | Some(SkipReason::Tried) => continue,
+                Some(reason @ SkipReason::Capacity(limit)) => (reason, Some(limit.name())),
+                Some(reason @ SkipReason::Maintenance) => (reason, Some("maintenance")),
+                Some(reason) => (reason, reason.field()),
             };
-            let (why, trip) = (passed.index() as u8, passed.trip());
-            self.push(Skip { attempt, channel: it.channel, why, detail, trip });
+            let (index, trip) = (reason.index() as u8, reason.trip());
+            self.push(Skip { attempt, channel: it.channel, reason: index, detail, trip });
             is_direct = false;
         }
         if is_direct {
-            if self.direct.len() == KEPT {
+            if self.direct.len() == QUEUE_LEN {
                 self.direct.pop_front();
             }
             self.direct.push_back(attempt);
@@ -71,8 +71,8 @@ impl RecentSkips {
     }
 
     fn push(&mut self, skip: Skip) {
-        if self.skips.len() == KEPT {
-            // A part of an attempt's list would pass for all of it.
+        if self.skips.len() == QUEUE_LEN {
+            // Drop all of an attempt's skips, because a partial list would look complete.
             let oldest = self.skips[0].attempt;
             while self.skips.pop_front_if(|it| it.attempt == oldest).is_some() {}
         }
@@ -86,7 +86,7 @@ impl RecentSkips {
 }
 
 impl Engine {
-    /// The channels that an attempt of this order has skipped; `None`: this site does not know.
+    /// The channels that an attempt skipped, or `None` if this site does not know.
     pub fn skips(&self, digest: &[u8; 16], attempt: &AttemptView) -> Option<Vec<Skip>> {
         self.site.skips.find(attempt_key(digest, attempt.ordinal, attempt.began_ms))
     }
@@ -99,9 +99,10 @@ mod tests {
 
     #[test]
     fn old_attempts_are_forgotten_whole_and_memory_is_constant() {
-        let (mut recent, attempts) = (RecentSkips::default(), 2 * KEPT as u64);
-        for (ordinal, passed) in [(1, Some(Passed::Down)), (2, None)] {
-            let route = (1..=4).map(|channel| Candidate { channel, weight: 0, passed });
+        let (mut recent, attempts) = (RecentSkips::default(), 2 * QUEUE_LEN as u64);
+        for (ordinal, reason) in [(1, Some(SkipReason::Down)), (2, None)] {
+            let route =
+                (1..=4).map(|channel| Candidate { channel, weight: 0, skip_reason: reason });
             let choice = Choice::new(None, route);
             for ms in 0..attempts {
                 let now = Now { mono_us: 0, wall_us: ms * 1000 };
@@ -109,7 +110,7 @@ mod tests {
             }
         }
         let count = |ordinal, ms| Some(recent.find(attempt_key(&[7; 16], ordinal, ms))?.len());
-        for (ordinal, kept, skips) in [(1, KEPT / 3, 3), (2, KEPT, 0)] {
+        for (ordinal, kept, skips) in [(1, QUEUE_LEN / 3, 3), (2, QUEUE_LEN, 0)] {
             let oldest = attempts - kept as u64;
             assert_eq!((count(ordinal, oldest - 1), count(ordinal, oldest)), (None, Some(skips)));
         }

@@ -9,7 +9,7 @@ use protocol::id::{MchId, ShortText};
 use protocol::money::Currency;
 use std::collections::BTreeSet;
 
-/// Most channels of one route.
+/// The maximum number of channels in a route.
 pub const ROUTE_MAX: usize = 8;
 
 /// The routing table. SIGHUP replaces it whole.
@@ -18,12 +18,12 @@ pub struct Routes {
     /// The rules in order. The first that matches decides.
     pub rules: Vec<RouteRule>,
     /// The route of payments that no rule matches.
-    pub otherwise: RouteRule,
-    /// What each channel takes, indexed by number - 1. A channel without an entry takes everything.
-    pub takes: Vec<Takes>,
-    /// The log keeps the addresses of payers in person for a risk rule, whatever their route.
+    pub default_route: RouteRule,
+    /// Each channel's filter, at channel ID - 1. A channel without one accepts everything.
+    pub filters: Vec<ChannelFilter>,
+    /// Whether in-person payers' IP addresses are logged on every route, for a risk rule.
     pub logs_addresses: bool,
-    /// Likewise for payers with cards.
+    /// Whether card payers' IP addresses are logged likewise.
     pub logs_card_addresses: bool,
 }
 
@@ -36,66 +36,66 @@ pub struct RouteRule {
     pub scenes: Vec<Scene>,
     /// Currencies.
     pub currencies: Vec<Currency>,
-    /// Smallest amount, minor units.
+    /// The smallest amount, in minor units.
     pub amount_min: i64,
-    /// Largest amount, minor units; 0: no bound.
+    /// The largest amount in minor units, or 0 for no limit.
     pub amount_max: i64,
     /// Merchants.
     pub merchants: Vec<MchId>,
     /// Channels in order of preference, at most [`ROUTE_MAX`].
     pub channels: Vec<u16>,
-    /// The channels' shares, in their order; 0: a stand-by. Empty: their order decides.
+    /// The weight of each channel, with 0 for a standby. If empty, the channels' order decides.
     pub weights: Vec<u16>,
-    /// The callers show the payer which wallet a QR code is for, so any wallet may serve.
+    /// Whether any wallet may serve, because callers show which wallet a QR code is for.
     pub any_wallet: bool,
 }
 
-/// A product's check of a payer's details. The error is the field at fault.
-pub type Fits = fn(&PayerDetails<'_>) -> Result<(), &'static str>;
+/// A provider product's check of a payer's details. The error is the field at fault.
+pub type PayerCheck = fn(&PayerDetails<'_>) -> Result<(), &'static str>;
 
 /// The payments that a channel can take. An empty list allows everything.
 #[derive(Clone, Debug, Default)]
-pub struct Takes {
-    /// Whose app the payer needs.
+pub struct ChannelFilter {
+    /// The wallet app that the payer needs.
     pub wallet: Option<ShortText>,
-    /// How the payer's token begins.
+    /// The accepted prefixes of the payer's token.
     pub payer_prefixes: Vec<String>,
     /// Methods.
     pub methods: &'static [Method],
     /// Currencies.
     pub currencies: Vec<Currency>,
-    /// What else its product demands.
-    pub fits: Option<Fits>,
-    /// It moves no money.
+    /// Any further check that the channel's product requires.
+    pub payer_check: Option<PayerCheck>,
+    /// Whether the channel is simulated, and so moves no money.
     pub is_simulated: bool,
 }
 
 impl Routes {
     /// A table whose channels take everything.
     pub fn new(rules: Vec<RouteRule>, default_route: Vec<u16>) -> Self {
-        let otherwise = RouteRule { channels: default_route, ..RouteRule::default() };
+        let rule = RouteRule { channels: default_route, ..RouteRule::default() };
         Self {
             rules,
-            otherwise,
-            takes: Vec::new(),
+            default_route: rule,
+            filters: Vec::new(),
             logs_addresses: false,
             logs_card_addresses: false,
         }
     }
 
-    /// What a channel takes; `None`: everything.
-    pub(super) fn takes(&self, channel: u16) -> Option<&Takes> {
-        self.takes.get(usize::from(channel).wrapping_sub(1))
+    /// The channel's filter, or `None` if it accepts everything.
+    pub(super) fn filter(&self, channel: u16) -> Option<&ChannelFilter> {
+        self.filters.get(usize::from(channel).wrapping_sub(1))
     }
 
-    /// Whose app the payer needs at a channel.
+    /// The wallet app that the payer needs at a channel.
     pub(crate) fn wallet(&self, channel: u16) -> Option<&ShortText> {
-        self.takes(channel)?.wallet.as_ref()
+        self.filter(channel)?.wallet.as_ref()
     }
 
     /// Whether a rule or the default route names a channel.
-    pub(crate) fn names(&self, channel: u16) -> bool {
-        self.rules.iter().chain([&self.otherwise]).any(|rule| rule.channels.contains(&channel))
+    pub(crate) fn uses_channel(&self, channel: u16) -> bool {
+        self.rules.iter().chain([&self.default_route]).any(|rule| rule.channels.contains(&channel))
     }
 
     /// The wallets and methods for which some rule has channels, but none that is available.
@@ -105,10 +105,11 @@ impl Routes {
     ) -> BTreeSet<(Option<ShortText>, &'static str)> {
         let mut unserved = BTreeSet::new();
         for &method in Method::ALL {
-            let rules = self.rules.iter().chain([&self.otherwise]);
+            let rules = self.rules.iter().chain([&self.default_route]);
             for rule in rules.filter(|it| allows(&it.methods, &method)) {
-                let takes = |it: &u16| self.takes(*it).is_none_or(|it| allows(it.methods, &method));
-                let channels = rule.channels.iter().copied().filter(takes);
+                let accepts =
+                    |it: &u16| self.filter(*it).is_none_or(|it| allows(it.methods, &method));
+                let channels = rule.channels.iter().copied().filter(accepts);
                 let is_bound = !(rule.any_wallet && method == Method::QrCode);
                 for wallet in channels.clone().map(|it| self.wallet(it)) {
                     let differs = |it| self.wallet(it).zip(wallet).is_some_and(|(a, b)| a != b);
@@ -127,11 +128,11 @@ impl Routes {
     /// The rule for a payment, with its index unless it is the default route.
     pub(super) fn rule(
         &self,
-        wish: &super::Wish<'_>,
+        input: &super::RoutingInput<'_>,
         mch_id: &MchId,
     ) -> (Option<usize>, &RouteRule) {
-        let at = self.rules.iter().position(|rule| rule.matches(wish, mch_id));
-        (at, at.map_or(&self.otherwise, |at| &self.rules[at]))
+        let at = self.rules.iter().position(|rule| rule.matches(input, mch_id));
+        (at, at.map_or(&self.default_route, |at| &self.rules[at]))
     }
 }
 
@@ -144,28 +145,27 @@ impl RouteRule {
             && self.amount_max == 0
     }
 
-    fn matches(&self, wish: &super::Wish<'_>, mch_id: &MchId) -> bool {
-        allows(&self.methods, &wish.method)
-            && allows(&self.scenes, &wish.scene)
-            && allows(&self.currencies, &wish.currency)
+    fn matches(&self, input: &super::RoutingInput<'_>, mch_id: &MchId) -> bool {
+        allows(&self.methods, &input.method)
+            && allows(&self.scenes, &input.scene)
+            && allows(&self.currencies, &input.currency)
             && allows(&self.merchants, mch_id)
-            && wish.amount >= self.amount_min
-            && (self.amount_max == 0 || wish.amount <= self.amount_max)
+            && input.amount >= self.amount_min
+            && (self.amount_max == 0 || input.amount <= self.amount_max)
     }
 }
 
-impl Takes {
+impl ChannelFilter {
     /// Whether the channel takes such payments from any payer at all.
     pub(super) fn accepts(&self, method: Method, currency: Currency) -> bool {
         allows(self.methods, &method) && allows(&self.currencies, &currency)
     }
 
-    /// Whether it matters to the channel who pays.
-    pub(super) fn looks_at_payer(&self) -> bool {
-        self.wallet.is_some() || !self.payer_prefixes.is_empty() || self.fits.is_some()
+    pub(super) fn needs_payer(&self) -> bool {
+        self.wallet.is_some() || !self.payer_prefixes.is_empty() || self.payer_check.is_some()
     }
 
-    /// Whether the token is of somebody else's payer. A missing one is [unfit](Self::fit).
+    /// Whether the token lacks an accepted prefix. An empty token is left to [`Self::check`].
     pub(super) fn is_foreign(&self, token: &str) -> bool {
         let prefixes = &self.payer_prefixes;
         !prefixes.is_empty()
@@ -173,23 +173,23 @@ impl Takes {
             && !prefixes.iter().any(|it| token.starts_with(it))
     }
 
-    /// Checks that the channel can charge this. The error is the field at fault.
-    pub(super) fn fit(
+    /// Checks that the channel can charge this payment. The error is the field at fault.
+    pub(super) fn check(
         &self,
-        wish: &super::Wish<'_>,
+        input: &super::RoutingInput<'_>,
         payer: Option<&PayerDetails<'_>>,
     ) -> Result<(), &'static str> {
-        if !allows(&self.currencies, &wish.currency) {
+        if !allows(&self.currencies, &input.currency) {
             return Err("currency");
         }
-        if !allows(self.methods, &wish.method) {
+        if !allows(self.methods, &input.method) {
             return Err("method");
         }
         let has_token = payer.is_some_and(|payer| !payer.payer_token.is_empty());
         if !has_token && !self.payer_prefixes.is_empty() {
             return Err("payer_token");
         }
-        self.fits.map_or(Ok(()), |fits| fits(payer.ok_or("payer_token")?))
+        self.payer_check.map_or(Ok(()), |check| check(payer.ok_or("payer_token")?))
     }
 }
 
@@ -205,12 +205,12 @@ mod tests {
     fn a_wallet_is_unserved_only_if_no_other_channel_may_take_its_payments() {
         let unserved = |any_wallet, down: &[u16]| {
             let rule = RouteRule { channels: vec![1, 2, 3], any_wallet, ..RouteRule::default() };
-            let takes = [b"a", b"a", b"b"].map(|it| Takes {
+            let filters = [b"a", b"a", b"b"].map(|it| ChannelFilter {
                 wallet: ShortText::new(it),
                 methods: &[Method::QrCode],
-                ..Takes::default()
+                ..ChannelFilter::default()
             });
-            let routes = Routes { takes: takes.into(), ..Routes::new(vec![rule], vec![1]) };
+            let routes = Routes { filters: filters.into(), ..Routes::new(vec![rule], vec![1]) };
             Vec::from_iter(routes.unserved(|it| !down.contains(&it)))
         };
         assert_eq!(unserved(false, &[1, 2]), [(ShortText::new(b"a"), "QR_CODE")]);

@@ -9,16 +9,16 @@ use protocol::id::ShortText;
 /// excludes one.
 pub const WALLETS_TAG: &str = "wallets";
 
-/// The wallets that are open to one payment.
+/// The wallets that one payment may use.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Wallets<'a> {
     tag: Option<&'a str>,
-    /// The only wallet that it may use.
-    kept: Option<&'a ShortText>,
+    /// The only wallet that the payment may use, if it is bound to one.
+    bound: Option<&'a ShortText>,
 }
 
 impl<'a> Wallets<'a> {
-    /// `used` is the wallet of an earlier attempt. It goes before the route's order, which a reload
+    /// `used` is the wallet of an earlier attempt. It overrides the route's order, which a reload
     /// may have changed since.
     pub(super) fn of(
         payer: &PayerDetails<'a>,
@@ -28,41 +28,40 @@ impl<'a> Wallets<'a> {
         let (tag, token) = (payer.encoded_tag(WALLETS_TAG), payer.payer_token);
         // Tags are UTF-8. If one were not, it would name no wallet.
         let tag = tag.map(|tag| str::from_utf8(tag).unwrap_or("?"));
-        let keeps = match payer.method {
-            // The terms choose the wallet.
-            _ if super::signing::has_terms(payer.tags) => false,
+        let is_bound = match payer.method {
+            // An agreement's terms determine the wallet.
+            _ if super::agreement::has_terms(payer.tags) => false,
             Method::Micropay => true,
-            // A token names the payer at one wallet, and the caller needs each wallet's SDK.
+            // A token identifies the payer at one wallet, and the caller needs each wallet's SDK.
             Method::Wallet => tag.is_none() || !token.is_empty(),
             Method::QrCode => tag.is_none() && !rule.any_wallet,
             Method::Card | Method::Bank => false,
         };
         let first = || {
-            // Accounts and health have no say: the caller cannot know them.
-            let takes = rule.channels.iter().filter_map(|channel| routes.takes(*channel));
+            // Accounts and health are ignored, because the caller cannot know them.
+            let filters = rule.channels.iter().filter_map(|channel| routes.filter(*channel));
             let mut wallets =
-                takes.filter(|it| !it.is_foreign(token)).filter_map(|it| it.wallet.as_ref());
-            // No tag makes a code another wallet's.
+                filters.filter(|it| !it.is_foreign(token)).filter_map(|it| it.wallet.as_ref());
+            // A barcode belongs to one wallet, whatever the tag says.
             wallets.find(|wallet| payer.method == Method::Micropay || tag_allows(tag, wallet))
         };
-        Self { tag, kept: if keeps { used.or_else(first) } else { None } }
+        Self { tag, bound: if is_bound { used.or_else(first) } else { None } }
     }
 
     /// Whether the caller's tag allows the wallet.
-    pub(super) fn is_wanted(&self, wallet: &ShortText) -> bool {
+    pub(super) fn is_allowed(&self, wallet: &ShortText) -> bool {
         tag_allows(self.tag, wallet)
     }
 
-    /// Whether the payment keeps to another wallet than this.
-    pub(super) fn keeps_from(&self, wallet: &ShortText) -> bool {
-        self.kept.is_some_and(|kept| kept != wallet)
+    pub(super) fn is_bound_to_other(&self, wallet: &ShortText) -> bool {
+        self.bound.is_some_and(|kept| kept != wallet)
     }
 }
 
 fn tag_allows(tag: Option<&str>, wallet: &ShortText) -> bool {
     let names = tag.unwrap_or_default().split(',').map(str::trim).filter(|name| !name.is_empty());
-    let is_it = |name: &str| name.eq_ignore_ascii_case(wallet.as_str());
-    let is_excluded = names.clone().filter_map(|name| name.strip_prefix('-')).any(is_it);
+    let matches = |name: &str| name.eq_ignore_ascii_case(wallet.as_str());
+    let is_excluded = names.clone().filter_map(|name| name.strip_prefix('-')).any(matches);
     let mut allowed = names.filter(|name| !name.starts_with('-')).peekable();
-    !is_excluded && (allowed.peek().is_none() || allowed.any(is_it))
+    !is_excluded && (allowed.peek().is_none() || allowed.any(matches))
 }

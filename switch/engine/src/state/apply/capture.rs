@@ -1,16 +1,16 @@
-//! What the records of a capture do to its payment.
+//! Applies the records of a capture to its payment.
 
-use super::{Applied, ApplyError, At};
+use super::{Applied, ApplyError, Stamp};
 use crate::order::{AttemptState, Class};
 use crate::record::{RefundOutcome, RefundStart};
 use crate::{Engine, Mutation};
 use protocol::code::{OrderState, Reason, RefundState};
 
 impl Engine {
-    pub(super) fn begin_capture(&mut self, start: &RefundStart<'_>, at: At) -> Applied {
+    pub(super) fn begin_capture(&mut self, start: &RefundStart<'_>, at: Stamp) -> Applied {
         let (sequence, order) = (start.sequence, &self.state.inner.orders[start.sequence]);
-        let fits = order.is_authorised() && start.amount.minor() <= order.amount;
-        if !fits && !self.is_mutated() {
+        let is_valid = order.is_authorised() && start.amount.minor() <= order.amount;
+        if !is_valid && !self.is_mutated() {
             return Err(ApplyError::Impossible { sequence });
         }
         self.set_order_state(sequence, OrderState::Processing, Reason::None, at);
@@ -23,7 +23,12 @@ impl Engine {
             && !self.mutated(Mutation::VoidIgnoresCapture)
     }
 
-    pub(super) fn settle_capture(&mut self, outcome: &RefundOutcome, amount: i64, at: At) {
+    pub(super) fn apply_capture_outcome(
+        &mut self,
+        outcome: &RefundOutcome,
+        amount: i64,
+        at: Stamp,
+    ) {
         let RefundOutcome { sequence, reason, .. } = *outcome;
         let counts_all = self.mutated(Mutation::UncapturedRestCounts);
         let attempt = &mut self.state.inner.orders[sequence].attempt;

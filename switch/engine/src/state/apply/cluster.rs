@@ -1,6 +1,6 @@
 //! Applies the records about sites, channels and restores.
 
-use super::At;
+use super::Stamp;
 use crate::leader::resolve::Recovery;
 use crate::record::{ChannelDrain, ChannelMaintenance, ChannelNamed, Members, SiteDrain, members};
 use crate::{Engine, LostEntry, Now, Outputs, RECOVERY, RestoreRecord, RestoreStep};
@@ -10,8 +10,8 @@ use std::sync::Arc;
 const EXPIRE_MAX_MS: u64 = 168 * 3_600_000;
 
 impl Engine {
-    /// Consensus has carried the change out. Any later change clears a site's mark, because a
-    /// cluster that was restored from a backup reuses site IDs.
+    /// Tracks which sites were forced out; consensus has already made the change. Any later change
+    /// clears a site's mark, because a restored cluster reuses site IDs.
     pub(super) fn apply_members(&mut self, change: &Members<'_>) {
         if !self.state.level.remembers_forced_removals() {
             return;
@@ -28,7 +28,7 @@ impl Engine {
         let bit = 1 << site;
         self.state.inner.drained = self.state.drained & !bit | u64::from(drained) << site;
         self.leader.draining &= !bit;
-        self.answer_ticket(leads, out, || match drained {
+        self.complete_ticket(leads, out, || match drained {
             true => format!("site {site} is drained: it leads no shard until it is undrained"),
             false => format!("site {site} may lead again"),
         });
@@ -41,25 +41,30 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        let number = named.name.channel;
-        let was_usable = self.channel(number).is_some();
+        let channel_id = named.name.channel;
+        let was_usable = self.channel(channel_id).is_some();
         Arc::make_mut(&mut self.state.inner.names).put(named.name);
-        if leads && let Some(live) = self.live_channel(number) {
-            live.naming = false;
+        if leads && let Some(live) = self.live_channel(channel_id) {
+            live.name_proposed = false;
         }
         self.compare_channels(now, out);
-        if leads && !was_usable && self.channel(number).is_some() {
-            self.ask_all(number, Recovery::Declared, now);
-            self.work_due(now, out);
+        if leads && !was_usable && self.channel(channel_id).is_some() {
+            self.query_all_cases(channel_id, Recovery::Declared, now);
+            self.run_due(now, out);
         }
         if !named.operator.is_empty() {
-            self.answer_ticket(leads, out, || {
-                format!("channel {number} is renamed to {}", named.name.name)
+            self.complete_ticket(leads, out, || {
+                format!("channel {channel_id} is renamed to {}", named.name.name)
             });
         }
     }
 
-    pub(super) fn apply_channel_drain(&mut self, drain: &ChannelDrain, at: At, out: &mut Outputs) {
+    pub(super) fn apply_channel_drain(
+        &mut self,
+        drain: &ChannelDrain,
+        at: Stamp,
+        out: &mut Outputs,
+    ) {
         let ChannelDrain { channel, drained, .. } = *drain;
         let (awaited_release, level) = (self.awaits_release(), self.state.level);
         let all = Arc::make_mut(&mut self.state.inner.drains);
@@ -71,7 +76,7 @@ impl Engine {
         let awaits_release = self.awaits_release();
         let is_held = self.state.drains.by(RECOVERY).any(|held| held == channel);
         let has_window = self.state.restore.is_open(channel);
-        self.answer_ticket(at.leads, out, || {
+        self.complete_ticket(at.leads, out, || {
             let state = match (was_drained, drained) {
                 (false, true) => "is drained: it gets no new charges until it is undrained",
                 (true, true) if is_held && level.separates_drains() => {
@@ -100,20 +105,20 @@ impl Engine {
     pub(super) fn apply_maintenance(
         &mut self,
         change: &ChannelMaintenance,
-        at: At,
+        at: Stamp,
         out: &mut Outputs,
     ) {
         let (all, channel) = (Arc::make_mut(&mut self.state.inner.drains), change.channel);
         all.maintenance.apply(change, at.us / 1000);
         let count = all.maintenance.of(channel, at.us / 1000).count();
         let drain = all.of(channel).map(|it| format!("; it also stays drained by {}", it.operator));
-        self.answer_ticket(at.leads, out, || {
+        self.complete_ticket(at.leads, out, || {
             let (plural, drain) = (if count == 1 { "" } else { "s" }, drain.unwrap_or_default());
             format!("channel {channel} has {count} maintenance window{plural}{drain}")
         });
     }
 
-    pub(super) fn apply_restore(&mut self, record: &RestoreRecord, at: At, out: &mut Outputs) {
+    pub(super) fn apply_restore(&mut self, record: &RestoreRecord, at: Stamp, out: &mut Outputs) {
         let (at_ms, follows_unlisted) = (at.us / 1000, self.has_unlisted_losses());
         let tracks_lists = self.state.level.tracks_lists();
         let keeps_accounts = self.state.level.keeps_former_accounts();
@@ -121,7 +126,7 @@ impl Engine {
         let covers_earlier = follows_unlisted && self.state.level.keeps_accounts_without_window();
         let dates_losses = self.state.level.dates_unlisted_losses();
         let (window, channel) = (Arc::make_mut(&mut self.state.inner.restore), record.channel);
-        let done = match &record.step {
+        let message = match &record.step {
             &RestoreStep::Open { lost_from_ms, has_sequential_refunds } => {
                 if window.channels.is_empty() && at_ms > window.listed_ms + EXPIRE_MAX_MS {
                     window.expire_amounts(tracks_lists);
@@ -130,8 +135,8 @@ impl Engine {
                 if keeps_accounts && (is_first || at_ms < window.earliest_ms) {
                     window.earliest_ms = at_ms;
                 }
-                let lists_them = dates_losses && lost_from_ms <= window.unlisted_from_ms;
-                window.follows_unlisted = follows_unlisted && !lists_them;
+                let covers_unlisted = dates_losses && lost_from_ms <= window.unlisted_from_ms;
+                window.follows_unlisted = follows_unlisted && !covers_unlisted;
                 window.has_sequential_refunds |= has_sequential_refunds;
                 (1..=channel).for_each(|channel| window.open(channel, lost_from_ms));
                 (window.since_ms, window.is_held) = (at_ms, true);
@@ -183,6 +188,6 @@ impl Engine {
         if record.step == RestoreStep::Finish {
             self.query_after_finish(channel);
         }
-        self.answer_ticket(at.leads, out, || done);
+        self.complete_ticket(at.leads, out, || message);
     }
 }

@@ -1,6 +1,6 @@
 //! Applies operators' decisions about MANUAL attempts and refunds.
 
-use super::{Applied, At};
+use super::{Applied, Stamp};
 use crate::order::{AttemptState, CancelCause, Class};
 use crate::record::{Decision, Outcome, RefundOutcome};
 use crate::state::Replicated;
@@ -11,11 +11,11 @@ impl Engine {
     pub(super) fn apply_decision(
         &mut self,
         decision: &Decision,
-        at: At,
+        at: Stamp,
         now: Now,
         out: &mut Outputs,
     ) -> Applied {
-        let does = if at.leads { self.decided(decision) } else { String::new() };
+        let effect = if at.leads { self.describe_decision(decision) } else { String::new() };
         if decision.refund {
             let success = decision.success;
             let outcome = RefundOutcome {
@@ -30,26 +30,29 @@ impl Engine {
         } else {
             self.apply_charge_decision(decision, at, now, out)?;
         }
-        self.answer_ticket(at.leads, out, || format!("decided: {does}"));
+        self.complete_ticket(at.leads, out, || format!("decided: {effect}"));
         Ok(())
     }
 
     fn apply_charge_decision(
         &mut self,
         decision: &Decision,
-        at: At,
+        at: Stamp,
         now: Now,
         out: &mut Outputs,
     ) -> Applied {
         let (sequence, money) = (decision.sequence, decision.money);
         let order = self.state.inner.committed_mut(sequence, decision.ordinal)?;
-        let waits = order.attempt.state == AttemptState::Manual;
-        if waits && money.is_some_and(|it| it.give_back) && !self.state.cancel_undoes(sequence) {
+        let is_manual = order.attempt.state == AttemptState::Manual;
+        if is_manual
+            && money.is_some_and(|it| it.refund_payer)
+            && !self.state.cancel_reverses(sequence)
+        {
             self.state.inner.orders[sequence].cancel = CancelCause::Operators;
         }
         let order = &self.state.inner.orders[sequence];
         let (attempt_state, order_state) = match decision.success {
-            true if self.state.cancel_undoes(sequence) => {
+            true if self.state.cancel_reverses(sequence) => {
                 (AttemptState::Succeeded, OrderState::Processing)
             }
             true => (AttemptState::Succeeded, OrderState::Paid),
@@ -70,7 +73,7 @@ impl Engine {
             discount: None,
         };
         let digest = order.digest;
-        if waits && decision.success && self.state.restore.claimed.contains_key(&digest) {
+        if is_manual && decision.success && self.state.restore.claimed.contains_key(&digest) {
             let window = std::sync::Arc::make_mut(&mut self.state.inner.restore);
             window.claimed.insert(digest, outcome.amount);
         }
@@ -79,9 +82,9 @@ impl Engine {
 }
 
 impl Replicated {
-    /// Whether the payment's cancel gives back a charge that operators confirm. This is
-    /// [`Self::goes_back`] by the log alone, because the sites' configurations may differ.
-    pub(crate) fn cancel_undoes(&self, sequence: u64) -> bool {
+    /// Whether the payment's cancel reverses a charge that operators confirm. Unlike
+    /// [`Self::must_refund`], this reads only the log, because sites' configurations may differ.
+    pub(crate) fn cancel_reverses(&self, sequence: u64) -> bool {
         match self.orders[sequence].cancel {
             CancelCause::Expired if self.level.pays_expired_orders() => {
                 !self.offers.contains_key(&sequence)

@@ -1,6 +1,6 @@
 //! Creates events, and applies the records that acknowledge, give up or resend them.
 
-use super::{Applied, ApplyError, At};
+use super::{Applied, ApplyError, Stamp};
 use crate::order::PayFlags;
 use crate::record::StaffRecord;
 use crate::state::{Replicated, Stage, UndeliveredEvent};
@@ -16,25 +16,25 @@ impl Engine {
             return;
         }
         order.events += 1;
-        let (number, refunded) = (order.events, order.refunded);
-        self.add_event((sequence, number), refund, refunded, at_ms);
+        let (ordinal, refunded) = (order.events, order.refunded);
+        self.add_event((sequence, ordinal), refund, refunded, at_ms);
     }
 
     #[inline]
     fn add_event(&mut self, id: (u64, u32), refund: Option<u32>, refunded: i64, at_ms: u64) {
-        let about = refund.and_then(|place| self.state.inner.orders.refunds.get(place));
+        let follow_up = refund.and_then(|slot| self.state.inner.orders.refunds.get(slot));
         let order = &self.state.inner.orders[id.0];
-        let told = (order.state, about.map_or(order.reason, |refund| refund.reason));
-        let refund_state = about.map_or(RefundState::None, |refund| refund.state);
-        let event = UndeliveredEvent::new(id, order.merchant, told, refund, refund_state, at_ms);
-        let place = self.state.inner.outbox.add(UndeliveredEvent {
+        let status = (order.state, follow_up.map_or(order.reason, |refund| refund.reason));
+        let refund_state = follow_up.map_or(RefundState::None, |refund| refund.state);
+        let event = UndeliveredEvent::new(id, order.merchant, status, refund, refund_state, at_ms);
+        let slot = self.state.inner.outbox.add(UndeliveredEvent {
             alias: self.state.inner.ids.take_alias(),
             refunded: self.state.level.keeps_context().then_some(refunded),
             is_checkout: order.flags.has(PayFlags::CHECKOUT),
             ..event
         });
         if self.term.is_some() {
-            self.delivery.fresh.push_back(place);
+            self.delivery.fresh.push_back(slot);
         }
     }
 
@@ -43,32 +43,32 @@ impl Engine {
         &mut self,
         event_id: u64,
         operator: &ShortText,
-        at: At,
+        at: Stamp,
         out: &mut Outputs,
     ) {
         let (outbox, at_ms, leads) = (&mut self.state.inner.outbox, at.us / 1000, at.leads);
-        let place = outbox.places.get(&event_id).copied();
-        let event = place.and_then(|place| Some((place, *outbox.events.get(place)?)));
+        let slot = outbox.slots.get(&event_id).copied();
+        let event = slot.and_then(|slot| Some((slot, *outbox.events.get(slot)?)));
         match event {
-            Some((place, event)) if event.stage == Stage::GivenUp => {
-                outbox.remove(place);
-                let told = (event.state, event.reason);
+            Some((slot, event)) if event.stage == Stage::GivenUp => {
+                outbox.remove(slot);
+                let status = (event.state, event.reason);
                 let (refund, refund_state) = (event.refund, event.refund_state);
-                let about = (event.payment, event.number);
-                let again =
-                    UndeliveredEvent::new(about, event.merchant, told, refund, refund_state, at_ms);
+                let id = (event.payment, event.ordinal);
+                let resent =
+                    UndeliveredEvent::new(id, event.merchant, status, refund, refund_state, at_ms);
                 let UndeliveredEvent { alias, refunded, is_checkout, .. } = event;
-                let place = outbox.add(UndeliveredEvent { alias, refunded, is_checkout, ..again });
+                let slot = outbox.add(UndeliveredEvent { alias, refunded, is_checkout, ..resent });
                 if leads {
-                    self.delivery.sent_again += 1;
-                    self.delivery.fresh.push_back(place);
+                    self.delivery.resent += 1;
+                    self.delivery.fresh.push_back(slot);
                 }
             }
             _ => self.state.inner.counters.ignored_records += 1,
         }
         // The last record of a command names the operator.
         if leads && !operator.is_empty() {
-            let count = std::mem::take(&mut self.delivery.sent_again);
+            let count = std::mem::take(&mut self.delivery.resent);
             if let Some(ticket) = self.leader.tickets.pop_front() {
                 let shard = self.config.shard;
                 out.admin.push((ticket, Ok(format!("shard {shard}: {count} resent"))));
@@ -79,11 +79,11 @@ impl Engine {
     pub(super) fn apply_resend(
         &mut self,
         record: &StaffRecord<'_>,
-        at: At,
+        at: Stamp,
         out: &mut Outputs,
     ) -> Applied {
         let (sequence, Some(event)) = (record.sequence, record.event) else { return Ok(()) };
-        let is_ready = self.make_ready(sequence, record.state);
+        let is_ready = self.load_for_record(sequence, record.state);
         if !is_ready.ok_or(ApplyError::Impossible { sequence })?
             || self.held_event_id(sequence, event.number).is_some()
         {
@@ -96,25 +96,25 @@ impl Engine {
             };
             self.add_event((sequence, event.number), refund, event.refunded, at.us / 1000);
         }
-        self.answer_ticket(at.leads, out, || "the event is queued for delivery".into());
+        self.complete_ticket(at.leads, out, || "the event is queued for delivery".into());
         Ok(())
     }
 }
 
 impl Replicated {
     /// Applies the record that an event was acknowledged or given up.
-    pub(super) fn apply_delivered(&mut self, event_id: u64, taken: bool, at: At) {
+    pub(super) fn apply_delivered(&mut self, event_id: u64, acknowledged: bool, at: Stamp) {
         let outbox = &mut self.outbox;
-        let Some(&place) = outbox.places.get(&event_id) else { return };
-        let listed = outbox.events.get(place).is_some_and(|event| event.stage == Stage::GivenUp);
-        if taken {
-            outbox.remove(place);
+        let Some(&slot) = outbox.slots.get(&event_id) else { return };
+        let listed = outbox.events.get(slot).is_some_and(|event| event.stage == Stage::GivenUp);
+        if acknowledged {
+            outbox.remove(slot);
         } else if !listed {
             outbox.given_up_total += 1;
             if self.level.lists_given_up_events() {
-                outbox.list(place, at.us / 1000);
+                outbox.give_up(slot, at.us / 1000);
             } else {
-                outbox.remove(place);
+                outbox.remove(slot);
             }
         }
     }

@@ -1,71 +1,86 @@
 //! Applies the records about merchants' entries, limits, accounts and settings.
 
-use super::{Applied, At};
-use crate::leader::staff::merchants::kept;
-use crate::merchant::{MerchantStatus, Suspension, replaces};
+use super::{Applied, Stamp};
+use crate::leader::staff::merchants::kept_message;
+use crate::merchant::{MerchantStatus, Suspension, replaces_freeze};
 use crate::record::{AccountPut, LimitsEdit, LimitsPut, MerchantPut, SettingsPut, Suspend};
 use crate::settings::Kind;
 use crate::{Engine, Outputs};
 use protocol::id::{MchId, ShortText};
 
 impl Engine {
-    pub(super) fn apply_account(&mut self, put: &AccountPut, at: At, out: &mut Outputs) -> Applied {
+    pub(super) fn apply_account(
+        &mut self,
+        put: &AccountPut,
+        at: Stamp,
+        out: &mut Outputs,
+    ) -> Applied {
         self.remember_account(put.mch_id, put.kind);
         let accounts = match &put.mch_id {
             Some(mch_id) => {
-                let place = self.state.merchant_place(mch_id)?;
-                &mut self.state.inner.merchants.at_mut(place).accounts
+                let index = self.state.merchant_index(mch_id)?;
+                &mut self.state.inner.merchants.at_mut(index).accounts
             }
-            None => &mut self.state.inner.accounts_of_all,
+            None => &mut self.state.inner.default_accounts,
         };
         accounts.put(put.kind, &put.account);
-        if let Some(place) = put.mch_id.and_then(|mch_id| self.state.merchants.find(&mch_id)) {
-            self.state.inner.merchants.reindex(place);
+        if let Some(index) = put.mch_id.and_then(|mch_id| self.state.merchants.find(&mch_id)) {
+            self.state.inner.merchants.reindex(index);
         }
-        self.site.channels.iter_mut().for_each(|channel| channel.signers.needs(&put.account));
-        self.answer_ticket(at.leads, out, || {
-            let whose = match put.mch_id {
+        self.site.channels.iter_mut().for_each(|channel| channel.signers.mark_needed(&put.account));
+        self.complete_ticket(at.leads, out, || {
+            let owner = match put.mch_id {
                 Some(mch_id) => format!("merchant {mch_id}"),
                 None => "merchants without an account of their own".to_owned(),
             };
             match put.account.is_empty() {
-                true => format!("{} has no account for {whose}", put.kind),
-                false => format!("{} uses account {} for {whose}", put.kind, put.account),
+                true => format!("{} has no account for {owner}", put.kind),
+                false => format!("{} uses account {} for {owner}", put.kind, put.account),
             }
         });
         Ok(())
     }
 
-    pub(super) fn apply_limits(&mut self, edit: &LimitsEdit, at: At, out: &mut Outputs) -> Applied {
-        let place = self.state.merchant_place(&edit.mch_id)?;
-        let merchant = &mut self.state.inner.merchants.at_mut(place).merchant;
-        let At { us, leads, .. } = at;
+    pub(super) fn apply_limits(
+        &mut self,
+        edit: &LimitsEdit,
+        at: Stamp,
+        out: &mut Outputs,
+    ) -> Applied {
+        let index = self.state.merchant_index(&edit.mch_id)?;
+        let merchant = &mut self.state.inner.merchants.at_mut(index).merchant;
+        let Stamp { us, leads, .. } = at;
         match merchant.with_limits(&edit.change, edit.until_ms, us / 1000) {
             Ok(changed) => {
                 let before = std::mem::replace(merchant, changed);
                 let after = merchant.clone();
-                self.answer_ticket(leads, out, || {
-                    after.limits_changed(&before, edit.until_ms, us / 1000)
+                self.complete_ticket(leads, out, || {
+                    after.describe_limit_change(&before, edit.until_ms, us / 1000)
                 });
                 out.merchants.push(after);
             }
             // A concurrent change was applied first, and this one no longer fits.
             Err(reason) => {
                 self.state.inner.counters.ignored_records += 1;
-                self.answer_ticket_with(leads, out, || Err(reason));
+                self.complete_ticket_with(leads, out, || Err(reason));
             }
         }
         Ok(())
     }
 
-    pub(super) fn replace_limits(&mut self, put: &LimitsPut, at: At, out: &mut Outputs) -> Applied {
-        let place = self.state.merchant_place(&put.mch_id)?;
-        let merchant = &mut self.state.inner.merchants.at_mut(place).merchant;
+    pub(super) fn replace_limits(
+        &mut self,
+        put: &LimitsPut,
+        at: Stamp,
+        out: &mut Outputs,
+    ) -> Applied {
+        let index = self.state.merchant_index(&put.mch_id)?;
+        let merchant = &mut self.state.inner.merchants.at_mut(index).merchant;
         let before = merchant.clone();
         merchant.put_limits(put.limits.clone(), put.until_ms);
         let after = merchant.clone();
-        self.answer_ticket(at.leads, out, || {
-            after.limits_changed(&before, put.until_ms, at.us / 1000)
+        self.complete_ticket(at.leads, out, || {
+            after.describe_limit_change(&before, put.until_ms, at.us / 1000)
         });
         out.merchants.push(after);
         Ok(())
@@ -74,7 +89,7 @@ impl Engine {
     pub(super) fn apply_settings(
         &mut self,
         put: &SettingsPut,
-        at: At,
+        at: Stamp,
         out: &mut Outputs,
     ) -> Applied {
         if at.leads {
@@ -84,10 +99,10 @@ impl Engine {
             Some(merchant) => {
                 let entry = MerchantPut { operator: put.operator, merchant };
                 self.apply_merchant_put(&entry, at.leads, out);
-                // It is reported below, with its settings.
+                // The merchant is reported below, with its settings.
                 out.merchants.pop();
             }
-            None => self.answer_ticket(at.leads, out, || "settings changed".into()),
+            None => self.complete_ticket(at.leads, out, || "settings changed".into()),
         }
         if let Some(mch_id) = &put.mch_id
             && put.changes.iter().any(|change| change.setting().kind == Kind::Webhook)
@@ -99,8 +114,8 @@ impl Engine {
         }
         let accounts = match &put.mch_id {
             Some(mch_id) => {
-                let place = self.state.merchant_place(mch_id)?;
-                let entry = self.state.inner.merchants.at_mut(place);
+                let index = self.state.merchant_index(mch_id)?;
+                let entry = self.state.inner.merchants.at_mut(index);
                 entry.merchant.settings = entry.merchant.settings.with(&put.changes);
                 if let Some(keys) = &put.rewrapped_keys {
                     entry.merchant.keys.clone_from(keys);
@@ -112,23 +127,23 @@ impl Engine {
                 if !self.state.inner.keys.apply(&put.changes) {
                     self.state.inner.settings = self.state.inner.settings.with(&put.changes);
                 }
-                &mut self.state.inner.accounts_of_all
+                &mut self.state.inner.default_accounts
             }
         };
         for (kind, account) in &put.accounts {
             accounts.put(*kind, account);
-            self.site.channels.iter_mut().for_each(|channel| channel.signers.needs(account));
+            self.site.channels.iter_mut().for_each(|channel| channel.signers.mark_needed(account));
         }
-        if let Some(place) = put.mch_id.and_then(|mch_id| self.state.merchants.find(&mch_id)) {
-            self.state.inner.merchants.reindex(place);
+        if let Some(index) = put.mch_id.and_then(|mch_id| self.state.merchants.find(&mch_id)) {
+            self.state.inner.merchants.reindex(index);
         }
         Ok(())
     }
 
-    /// Precedes a change of this account.
+    /// Call before an account changes: records lost in a restore may have charged the old one.
     fn remember_account(&mut self, owner: Option<MchId>, set: ShortText) {
         let is_kept =
-            self.state.ids.have_moved() && self.state.level.keeps_accounts_without_window();
+            self.state.ids.has_lost_log() && self.state.level.keeps_accounts_without_window();
         let recovered_ms = is_kept.then(|| self.restored_ms());
         let Some(restored_ms) = self.state.restore.since_ms().or(recovered_ms) else { return };
         self.leader.probes.swept.clear();
@@ -141,8 +156,8 @@ impl Engine {
     pub(super) fn apply_merchant_put(&mut self, put: &MerchantPut, leads: bool, out: &mut Outputs) {
         let mch_id = put.merchant.mch_id;
         let before = self.state.inner.merchants.find(&mch_id);
-        let before = before.map(|place| &self.state.inner.merchants.at(place).merchant);
-        let answer = match before {
+        let before = before.map(|index| &self.state.inner.merchants.at(index).merchant);
+        let outcome = match before {
             None => "created",
             Some(before) if before.suspended.is_some() => "replaced; it stays suspended",
             Some(_) => "replaced",
@@ -152,31 +167,36 @@ impl Engine {
         }
         let merchant = self.state.inner.merchants.put(put.merchant.clone(), self.state.level);
         out.merchants.push(merchant.clone());
-        self.need_keys_of_all();
+        self.need_default_keys();
         let proposed = self.leader.entries.pop_front();
         let remarks = proposed.as_ref().map_or("", |entry| &entry.remarks);
-        self.answer_ticket(leads, out, || format!("merchant {mch_id} {answer}{remarks}"));
+        self.complete_ticket(leads, out, || format!("merchant {mch_id} {outcome}{remarks}"));
         for _ in 0..proposed.map_or(0, |entry| entry.kept) {
-            self.answer_ticket(leads, out, || kept(&mch_id));
+            self.complete_ticket(leads, out, || kept_message(&mch_id));
         }
     }
 
-    pub(super) fn apply_suspend(&mut self, wish: &Suspend, at: At, out: &mut Outputs) -> Applied {
-        let place = self.state.merchant_place(&wish.mch_id)?;
+    pub(super) fn apply_suspend(
+        &mut self,
+        record: &Suspend,
+        at: Stamp,
+        out: &mut Outputs,
+    ) -> Applied {
+        let index = self.state.merchant_index(&record.mch_id)?;
         self.state.inner.last_suspension = self.state.inner.applied + 1;
         self.leader.suspensions = self.leader.suspensions.saturating_sub(at.leads.into());
-        let merchant = &mut self.state.inner.merchants.at_mut(place).merchant;
-        let Suspend { operator, mch_id, note, suspended } = *wish;
+        let merchant = &mut self.state.inner.merchants.at_mut(index).merchant;
+        let Suspend { operator, mch_id, note, suspended } = *record;
         if suspended {
             let suspension = Suspension { operator, note, since_ms: at.us / 1000 };
-            merchant.suspended.take_if(|by| replaces(self.state.inner.level, wish, by));
+            merchant.suspended.take_if(|by| replaces_freeze(self.state.inner.level, record, by));
             merchant.suspended.get_or_insert_with(|| Box::new(suspension));
-        } else if merchant.suspended.take().is_none() && !merchant.status.pays() {
+        } else if merchant.suspended.take().is_none() && !merchant.status.allows_payments() {
             // The entry's own status blocked payments.
             merchant.status = MerchantStatus::Active;
         }
-        let (pays, status) = (merchant.status.pays(), merchant.status.name());
-        self.answer_ticket(at.leads, out, || match (suspended, pays) {
+        let (pays, status) = (merchant.status.allows_payments(), merchant.status.name());
+        self.complete_ticket(at.leads, out, || match (suspended, pays) {
             (true, _) => format!(
                 "merchant {mch_id} is suspended: new payments are rejected; queries, refunds and \
                  closes still work"

@@ -1,9 +1,9 @@
-//! Committed records change the state, in the same way on every replica.
+//! Applies committed records to the state, identically on every replica.
 //!
-//! A record that no longer fits (its attempt became definitive meanwhile) is
-//! ignored and counted, by rules that every replica shares. A record that
-//! no rule allows is an error: the replica must stop. The leader sends, answers
-//! and proposes the next record after the change, and only for blocks of its own term.
+//! A stale record (its attempt became definitive meanwhile) is ignored and counted, by rules that
+//! every replica shares. A record that no rule allows is an error: the replica must stop. After
+//! applying a record, the leader sends requests, responds and proposes the next record, but only
+//! for blocks of its own term.
 
 mod capture;
 mod cluster;
@@ -26,7 +26,7 @@ pub enum ApplyError {
     /// The block cannot be read.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// The block's index does not follow.
+    /// The block's index is not the next one.
     #[error("log block out of sequence: block {found} follows block {last}")]
     BlockGap {
         /// Last index applied.
@@ -37,17 +37,17 @@ pub enum ApplyError {
     /// A BEGIN record is not the next payment.
     #[error("log record out of sequence: expected payment {expected}, found {found}")]
     SequenceGap {
-        /// Next payment by the state.
+        /// The payment sequence that the state expects next.
         expected: u64,
-        /// Payment of the record.
+        /// The payment sequence in the record.
         found: u64,
     },
-    /// A BEGIN record differs from the proposal in its place, or repeats a key.
+    /// A BEGIN record differs from the proposal with its sequence, or reuses an order ID.
     #[error(
         "the log record of payment {sequence} differs from the proposed one, or reuses an order ID"
     )]
     KeyMismatch {
-        /// Payment.
+        /// The payment's sequence.
         sequence: u64,
     },
     /// A record names a payment, attempt or refund that does not exist.
@@ -56,15 +56,15 @@ pub enum ApplyError {
          ordinal {ordinal})"
     )]
     UnknownPayment {
-        /// Payment.
+        /// The payment's sequence.
         sequence: u64,
-        /// Attempt or refund ordinal; 0: the payment itself.
+        /// The ordinal of the attempt or refund, or 0 for the payment itself.
         ordinal: u8,
     },
     /// A record names a merchant that does not exist.
     #[error("a log record refers to an unknown merchant")]
     UnknownMerchant,
-    /// The log goes on by rules that this program does not know.
+    /// The log has moved to a format level that this version does not know.
     #[error(
         "the log is at format level {0}, and this version of payswitch reads levels up to {newest}: \
          start a later one", newest = Level::NEWEST.number()
@@ -73,28 +73,28 @@ pub enum ApplyError {
     /// A record demands a transition that no rule allows.
     #[error("a log record would put payment {sequence} into an invalid state")]
     Impossible {
-        /// Payment.
+        /// The payment's sequence.
         sequence: u64,
     },
 }
 
-/// An order is prefetched so many records ahead.
-const WARM_FAR: usize = 12;
-/// As [`WARM_FAR`], for the order's waiters.
-const WARM_NEAR: usize = 6;
+/// How many records ahead an order is prefetched into the CPU cache.
+const PREFETCH_FAR: usize = 12;
+/// How many records ahead an order's waiting requests are prefetched.
+const PREFETCH_NEAR: usize = 6;
 
 type Applied = Result<(), ApplyError>;
 
 type Observer<'a> = &'a mut dyn FnMut(&Engine, &Record<'_>, u64);
 
-/// Where a record is applied.
+/// The timestamp of the record being applied, and this replica's role for its block.
 #[derive(Clone, Copy)]
-struct At {
-    /// Stamp, Unix microseconds.
+struct Stamp {
+    /// The record's timestamp, in Unix microseconds.
     us: u64,
-    /// This replica leads in the block's term.
+    /// Whether this replica leads in the block's term.
     leads: bool,
-    /// This replica proposed the block, and has stepped down since.
+    /// Whether this replica proposed the block, and has stepped down since.
     has_led: bool,
 }
 
@@ -102,7 +102,7 @@ impl Engine {
     /// Applies a committed block.
     ///
     /// # Errors
-    /// [`ApplyError`]: see there.
+    /// Any [`ApplyError`], after which the replica must stop.
     pub fn apply(
         &mut self,
         index: u64,
@@ -114,11 +114,11 @@ impl Engine {
         self.apply_observed((index, term, block), now, out, None)
     }
 
-    /// As [`Self::apply`]. The observer sees each record and its stamp before it is applied, and so
-    /// need not parse the block again.
+    /// As [`Self::apply`]. The observer sees each record and its timestamp before it is applied,
+    /// and so need not parse the block again.
     ///
     /// # Errors
-    /// [`ApplyError`]: see there.
+    /// Any [`ApplyError`], after which the replica must stop.
     pub fn apply_observed(
         &mut self,
         (index, term, block): (u64, u64, &[u8]),
@@ -132,59 +132,64 @@ impl Engine {
         let leads = self.term == Some(term);
         let has_led = self.term.is_none() && self.site.last_term == Some(term);
         let (mut far, mut near) = (Sequences::new(block), Sequences::new(block));
-        far.by_ref().take(WARM_FAR).for_each(|next| self.warm_record(next, leads));
-        near.by_ref().take(WARM_NEAR).for_each(drop);
+        far.by_ref().take(PREFETCH_FAR).for_each(|next| self.prefetch_record(next, leads));
+        near.by_ref().take(PREFETCH_NEAR).for_each(drop);
         let mut records = Records::new(block)?;
         while let Some(raw) = records.next_raw()? {
-            // By reference: a record is too large to be moved for nothing.
+            // Borrow the record, because it is too large to move cheaply.
             let Some(record) = &raw.record() else { return Err(raw.error().into()) };
-            // The cache misses of the records to come overlap with the work on
-            // this one: first their order, then its waiters.
-            far.next().into_iter().for_each(|next| self.warm_record(next, leads));
+            // Overlap later records' cache misses with this work: first orders, then waiters.
+            far.next().into_iter().for_each(|next| self.prefetch_record(next, leads));
             if leads && let Some((sequence, _)) = near.next() {
-                self.warm_waiter(sequence);
+                self.prefetch_waiter(sequence);
             }
             if let Some(observer) = &mut observer {
                 observer(self, record, raw.at_us);
             }
-            self.apply_one(record, At { us: raw.at_us, leads, has_led }, now, out)?;
+            self.apply_record(record, Stamp { us: raw.at_us, leads, has_led }, now, out)?;
         }
         self.state.inner.applied = index;
         if leads {
-            self.hear_deferred(now, out);
-            self.hear_postponed(now, out);
+            self.replay_deferred(now, out);
+            self.retry_postponed(now, out);
             self.trim_replies();
             self.leader.waiters.trim();
         } else {
-            self.follow_overheard(out);
+            self.recheck_late_successes(out);
         }
         Ok(())
     }
 
-    /// A leader has entered a new payment when it proposed it. A follower is about to look it up.
+    /// A leader indexed a new payment when proposing it; a follower is about to look it up.
     #[inline]
-    fn warm_record(&mut self, (sequence, digest): (u64, Option<&[u8; 16]>), leads: bool) {
+    fn prefetch_record(&mut self, (sequence, digest): (u64, Option<&[u8; 16]>), leads: bool) {
         match digest {
-            Some(digest) if !leads => self.state.inner.orders.warm_new(sequence, digest),
-            _ => self.state.inner.orders.warm(sequence),
+            Some(digest) if !leads => self.state.inner.orders.prefetch_new(sequence, digest),
+            _ => self.state.inner.orders.prefetch(sequence),
         }
     }
 
-    fn apply_one(&mut self, record: &Record<'_>, at: At, now: Now, out: &mut Outputs) -> Applied {
+    fn apply_record(
+        &mut self,
+        record: &Record<'_>,
+        at: Stamp,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Applied {
         self.preserve(record);
-        self.state.inner.tombstones.forget(at.us);
-        // Also of a record that is ignored: its leader has gone on to the next number.
+        self.state.inner.tombstones.expire(at.us);
+        // An ignored record also uses up its trace number, because its leader has moved on.
         if let Some((channel, _)) = record.trace() {
             self.state.inner.traces.take(channel, self.state.level, at.us);
         }
-        if self.state.comes_too_late(record) {
+        if self.state.is_about_evicted(record) {
             self.state.inner.counters.ignored_records += 1;
             return Ok(());
         }
         match record {
             Record::Begin(begin) => self.apply_begin(begin, at, now, out)?,
             // A note for operators only: the payment may have left memory at any site.
-            Record::Outcome(it) if self.state.level.forgets() && it.class == Class::Noted => {}
+            Record::Outcome(it) if self.state.level.evicts() && it.class == Class::Noted => {}
             Record::Outcome(outcome) => self.apply_outcome(outcome, at, now, out)?,
             Record::NextAttempt(next) => self.apply_next_attempt(next, at, now, out)?,
             Record::CancelStart(cancel) => self.apply_cancel(cancel, at, now, out)?,
@@ -197,10 +202,10 @@ impl Engine {
                 self.state.inner.apply_trade_end(sequence, attempt)?;
                 self.leader.abandoned.remove((sequence, attempt));
             }
-            &Record::Delivered { event_id, taken } => {
+            &Record::Delivered { event_id, acked: taken } => {
                 self.state.inner.apply_delivered(event_id, taken, at)
             }
-            Record::SentAgain { event_id, operator } => {
+            Record::Resent { event_id, operator } => {
                 self.apply_sent_again(*event_id, operator, at, out)
             }
             Record::Staff(record) => self.apply_resend(record, at, out)?,
@@ -208,14 +213,16 @@ impl Engine {
             Record::MerchantPut(put) => self.apply_merchant_put(put, at.leads, out),
             Record::LimitsPut(put) => self.replace_limits(put, at, out)?,
             Record::LimitsEdit(edit) => self.apply_limits(edit, at, out)?,
-            Record::Suspend(wish) => self.apply_suspend(wish, at, out)?,
+            Record::Suspend(suspend) => self.apply_suspend(suspend, at, out)?,
             Record::AccountPut(put) => self.apply_account(put, at, out)?,
             Record::SettingsPut(put) => self.apply_settings(put, at, out)?,
             Record::SiteDrain(drain) => self.apply_drain(drain, at.leads, out),
             Record::SiteMember(SiteMember { site, member, .. }) => {
-                // It only records the operator's request; the changes are entries of their own.
+                // This only records the operator's request. The changes are separate entries.
                 let what = if *member { "a member" } else { "a non-member" };
-                self.answer_ticket(at.leads, out, || format!("noted: site {site} becomes {what}"));
+                self.complete_ticket(at.leads, out, || {
+                    format!("noted: site {site} becomes {what}")
+                });
             }
             Record::Members(change) => self.apply_members(change),
             Record::ChannelNamed(named) => self.apply_channel_named(named, at.leads, now, out),
@@ -235,7 +242,7 @@ impl Engine {
                     self.mark_restored(|_, _| true);
                 }
             }
-            Record::Shut(shut) => self.apply_shut(shut, at, out)?,
+            Record::Tombstone(closed) => self.apply_tombstone(closed, at, out)?,
         }
         Ok(())
     }
@@ -245,15 +252,15 @@ impl Engine {
             self.state.inner.counters.ignored_records += 1;
             return;
         }
-        // A checkpoint under way has the format of the lower level: it starts again.
+        // A checkpoint in progress has the lower level's format, so it must start again.
         (self.state.freeze, self.state.inner.merchants.frozen) = (None, None);
-        if level.tells_currencies_apart() && !self.state.level.tells_currencies_apart() {
+        if level.has_currency_limits() && !self.state.level.has_currency_limits() {
             self.state.inner.merchants.split_sums();
         }
         if level.has_namespace() && self.accepts_namespace() {
             self.state.inner.orders.namespace = namespace;
         }
-        if level.marks_restored_follow_ups() && self.state.ids.have_moved() {
+        if level.marks_restored_follow_ups() && self.state.ids.has_lost_log() {
             self.mark_restored(Replicated::was_open_at_restore);
         }
         self.state.inner.level = level;
@@ -264,7 +271,7 @@ impl Engine {
 }
 
 impl Replicated {
-    fn merchant_place(&self, mch_id: &MchId) -> Result<u32, ApplyError> {
+    fn merchant_index(&self, mch_id: &MchId) -> Result<u32, ApplyError> {
         self.merchants.find(mch_id).ok_or(ApplyError::UnknownMerchant)
     }
 

@@ -1,8 +1,8 @@
 //! Applies the records of a payment: its beginning, its attempts, their outcomes, its cancel.
 
-use super::{Applied, ApplyError, At};
+use super::{Applied, ApplyError, Stamp};
 use crate::leader::Owner;
-use crate::leader::checkout::links::{encoded, tags_of};
+use crate::leader::checkout::links::{encode_tags, tags_of};
 use crate::leader::restore::links::split_try;
 use crate::order::{
     Attempt, AttemptState, CancelCause, Class, EarlierAttempt, PayFlags, Purchase, new_attempt,
@@ -10,8 +10,8 @@ use crate::order::{
 };
 use crate::output::{Outputs, Stage};
 use crate::payer::token_of;
-use crate::record::{Begin, CancelStart, NextAttempt, Outcome, Shut};
-use crate::site::routing::signing::asks_to_sign;
+use crate::record::{Begin, CancelStart, NextAttempt, Outcome, TombstonePut};
+use crate::site::routing::agreement::requests_agreement;
 use crate::state::{Replicated, Tombstone};
 use crate::{Engine, Mutation, Now};
 use protocol::channel::order_digest;
@@ -19,12 +19,12 @@ use protocol::code::{Method, OrderState, Reason};
 use protocol::id::OutTradeNo;
 use std::sync::Arc;
 
-/// One payment in so many is timed.
-const TIMED: u64 = 16;
+/// Stage latencies are sampled once in this number of payments.
+const SAMPLE_INTERVAL: u64 = 16;
 
-/// Notes how long ago the record that is durable now was proposed.
-fn time_stage(stage: Stage, sequence: u64, at: At, now: Now, out: &mut Outputs) {
-    if sequence.is_multiple_of(TIMED) {
+/// Samples the time from a record's proposal until it is durable.
+fn time_stage(stage: Stage, sequence: u64, at: Stamp, now: Now, out: &mut Outputs) {
+    if sequence.is_multiple_of(SAMPLE_INTERVAL) {
         out.stages.push((stage, now.wall_us.saturating_sub(at.us)));
     }
 }
@@ -33,7 +33,7 @@ impl Engine {
     pub(super) fn apply_begin(
         &mut self,
         begin: &Begin<'_>,
-        at: At,
+        at: Stamp,
         now: Now,
         out: &mut Outputs,
     ) -> Applied {
@@ -49,7 +49,7 @@ impl Engine {
             // The digest covers the merchant: no need to look it up again.
             merchant = proposed.merchant;
         } else {
-            merchant = self.state.merchant_place(&begin.mch_id)?;
+            merchant = self.state.merchant_index(&begin.mch_id)?;
             if self.state.orders.find(&begin.digest, merchant, &begin.out_trade_no).is_some() {
                 return Err(ApplyError::KeyMismatch { sequence });
             }
@@ -67,16 +67,16 @@ impl Engine {
             Arc::make_mut(&mut self.state.inner.restore).claimed.insert(begin.digest, 0);
         }
         let account =
-            begin.service.map_or(0, |service| self.state.inner.accounts.place(service.account));
+            begin.provider.map_or(0, |provider| self.state.inner.accounts.intern(provider.account));
         let began_ms = self.state.began_ms(at);
         let attempt = &mut self.state.inner.orders[sequence].attempt;
         (attempt.began_ms, attempt.account) = (began_ms, account);
-        if let Some(trace) = begin.service.and_then(|service| service.trace) {
+        if let Some(trace) = begin.provider.and_then(|provider| provider.trace) {
             let token = token_of(begin.content).into();
             self.state.inner.orders.purchases.insert(sequence, Purchase { trace, token });
         }
-        // A cancellation under another scene than the tags' would end no agreement.
-        let signs = || self.state.level.signs_agreements() && asks_to_sign(begin.content);
+        // Keep an agreement's tags: cancelling it works only under the scene that they name.
+        let signs = || self.state.level.signs_agreements() && requests_agreement(begin.content);
         if begin.notify && self.state.level.keeps_context() || signs() {
             self.state.inner.orders.keep_labels(begin);
         }
@@ -104,7 +104,7 @@ impl Engine {
             out.begun += 1;
             time_stage(Stage::Begin, sequence, at, now, out);
             if std::mem::take(&mut self.state.inner.orders[sequence].live.overdue) {
-                self.answer_overdue(Owner::Order(sequence), out);
+                self.reply_overdue(Owner::Order(sequence), out);
             }
             self.start_attempt(sequence, now, out);
         } else if at.has_led {
@@ -116,18 +116,18 @@ impl Engine {
     pub(super) fn apply_next_attempt(
         &mut self,
         next: &NextAttempt<'_>,
-        at: At,
+        at: Stamp,
         now: Now,
         out: &mut Outputs,
     ) -> Applied {
         let order = self.state.inner.committed_mut(next.sequence, 0)?;
         let before = order.attempt;
-        let over = matches!(before.state, AttemptState::Declined | AttemptState::Void);
-        let fits = over
+        let has_ended = matches!(before.state, AttemptState::Declined | AttemptState::Void);
+        let is_valid = has_ended
             && order.state == OrderState::Processing
             && !order.cancel.is_cancel()
             && next.ordinal == before.ordinal + 1;
-        if !fits {
+        if !is_valid {
             self.state.inner.counters.ignored_records += 1;
             if at.leads {
                 self.state.inner.orders[next.sequence].live.starting = false;
@@ -138,11 +138,11 @@ impl Engine {
         }
         let rest = order.earlier;
         let (account, began_ms) =
-            (self.state.inner.accounts.place(next.account), self.state.began_ms(at));
-        let place =
+            (self.state.inner.accounts.intern(next.account), self.state.began_ms(at));
+        let slot =
             self.state.inner.orders.earlier.insert(EarlierAttempt { attempt: before, next: rest });
         let order = &mut self.state.inner.orders[next.sequence];
-        order.earlier = place;
+        order.earlier = slot;
         let (hashed_refunds, started) =
             (next.hashed_refunds, new_attempt(next.ordinal, next.channel));
         order.attempt = Attempt { account, began_ms, hashed_refunds, ..started };
@@ -164,7 +164,7 @@ impl Engine {
     pub(super) fn apply_outcome(
         &mut self,
         outcome: &Outcome,
-        at: At,
+        at: Stamp,
         now: Now,
         out: &mut Outputs,
     ) -> Applied {
@@ -202,24 +202,24 @@ impl Engine {
         self.set_order_state(sequence, outcome.order_state, outcome.reason, at);
         if at.leads && changes_attempt {
             self.count_end(sequence);
-            self.close_unseen(sequence, now, out);
+            self.close_unshown(sequence, now, out);
         }
         if at.leads {
             time_stage(Stage::End, sequence, at, now, out);
             let live = &mut self.state.inner.orders[sequence].live;
-            (live.ending, live.settling, live.becomes) = (false, false, None);
-            self.follow_outcome(sequence, now, out);
+            (live.ending, live.finalizing, live.next_state) = (false, false, None);
+            self.after_outcome(sequence, now, out);
         }
         Ok(())
     }
 
-    /// The order's state; final ones get their time and their event.
+    /// Sets the order's state. A final state also sets the end time and creates the event.
     pub(super) fn set_order_state(
         &mut self,
         sequence: u64,
         state: OrderState,
         reason: Reason,
-        at: At,
+        at: Stamp,
     ) {
         let order = &mut self.state.inner.orders[sequence];
         if order.state.is_final() {
@@ -228,7 +228,7 @@ impl Engine {
         (order.state, order.reason) = (state, reason);
         if state.is_final() {
             order.finished_ms = at.us / 1000;
-            // Strangers could displace a merchant's real events with unpaid tries.
+            // Unpaid checkout tries get no event, or strangers could displace real events.
             let has_event = state == OrderState::Paid || !order.flags.has(PayFlags::CHECKOUT);
             if at.leads {
                 self.leader.payer_usage.ended(order);
@@ -237,9 +237,9 @@ impl Engine {
                 self.leader.authorisations.remove(&sequence);
             }
             if state != OrderState::Paid {
-                self.state.inner.give_back_cap(sequence, at);
+                self.state.inner.release_cap(sequence, at);
             }
-            self.state.inner.orders.settle_busy(sequence);
+            self.state.inner.orders.update_busy(sequence);
             if !self.site.payers.is_empty() {
                 self.site.payers.remove(&sequence);
             }
@@ -254,7 +254,7 @@ impl Engine {
     pub(super) fn apply_cancel(
         &mut self,
         cancel: &CancelStart,
-        at: At,
+        at: Stamp,
         now: Now,
         out: &mut Outputs,
     ) -> Applied {
@@ -289,43 +289,48 @@ impl Engine {
             order.state = OrderState::Processing;
         }
         // A final payment may have left memory at some sites, so no site counts its cancel.
-        if cancel.counted && !(is_final && self.state.level.forgets()) {
+        if cancel.counted && !(is_final && self.state.level.evicts()) {
             self.state.inner.count_refund_rate(merchant, at);
         }
         if is_final || cancel.reversing && !reverses {
             self.state.inner.counters.ignored_records += 1;
         }
         if at.leads && !is_final {
-            // The cancel is durable, so overdue callers may be told that it is under way.
-            self.answer_overdue(Owner::Order(sequence), out);
-            self.follow_cancel(sequence, reverses, now, out);
+            // The cancel is durable, so overdue callers may be told that it is in progress.
+            self.reply_overdue(Owner::Order(sequence), out);
+            self.after_cancel(sequence, reverses, now, out);
         }
         Ok(())
     }
 
-    pub(super) fn apply_shut(&mut self, shut: &Shut, at: At, out: &mut Outputs) -> Applied {
-        let merchant = self.state.merchant_place(&shut.mch_id)?;
-        let digest = order_digest(&shut.mch_id, &shut.out_trade_no);
-        let (signed_ms, until_ms) = (shut.signed_ms, shut.until_ms);
-        let number = Tombstone { merchant, signed_ms, since_ms: at.us / 1000, until_ms };
-        self.state.inner.tombstones.put(digest, number);
+    pub(super) fn apply_tombstone(
+        &mut self,
+        record: &TombstonePut,
+        at: Stamp,
+        out: &mut Outputs,
+    ) -> Applied {
+        let merchant = self.state.merchant_index(&record.mch_id)?;
+        let digest = order_digest(&record.mch_id, &record.out_trade_no);
+        let (signed_ms, until_ms) = (record.signed_ms, record.until_ms);
+        let tombstone = Tombstone { merchant, signed_ms, since_ms: at.us / 1000, until_ms };
+        self.state.inner.tombstones.put(digest, tombstone);
         if self.state.inner.restore.since_ms().is_some() {
-            self.state.inner.tombstones.since_restore.insert(digest, shut.out_trade_no);
+            self.state.inner.tombstones.since_restore.insert(digest, record.out_trade_no);
         }
-        if !self.state.level.shuts_without_refund_rate() {
+        if !self.state.level.tombstones_skip_refund_rate() {
             self.state.inner.count_refund_rate(merchant, at);
         }
         if at.leads {
-            self.answer_shut(&digest, out);
+            self.after_tombstone(&digest, out);
         }
         Ok(())
     }
 }
 
 impl Replicated {
-    /// When an attempt that starts now began, as the level keeps it.
-    fn began_ms(&self, at: At) -> u64 {
-        if self.level.dates_attempts() { at.us / 1000 } else { 0 }
+    /// The start time to store for a new attempt, or 0 if the format level stores none.
+    fn began_ms(&self, at: Stamp) -> u64 {
+        if self.level.has_attempt_times() { at.us / 1000 } else { 0 }
     }
 
     fn set_attempt(&mut self, outcome: &Outcome) -> Applied {
@@ -351,7 +356,7 @@ impl Replicated {
         attempt.class = outcome.class;
         attempt.reason = outcome.reason;
         attempt.channel_ref = outcome.channel_ref;
-        if self.level.keeps_what_moved() {
+        if self.level.keeps_moved_amount() {
             let known =
                 matches!(outcome.attempt_state, AttemptState::Succeeded | AttemptState::Manual);
             attempt.charged = if known { outcome.amount } else { 0 };
@@ -362,21 +367,21 @@ impl Replicated {
         Ok(())
     }
 
-    /// Counts a record in the rate that refunds and cancels share.
-    pub(super) fn count_refund_rate(&mut self, merchant: u32, at: At) {
+    /// Counts a record against the rate limit that refunds and cancels share.
+    pub(super) fn count_refund_rate(&mut self, merchant: u32, at: Stamp) {
         let entry = self.merchants.at_mut(merchant);
         let limits = entry.merchant.limits_at(at.us / 1000);
         entry.applied.refund.take(at.us, limits.refund_per_minute, limits.burst);
     }
 
-    /// The payment moved no money: its part of the day on which it was accepted is free.
-    fn give_back_cap(&mut self, sequence: u64, at: At) {
+    /// Releases an unpaid payment's amount from the daily cap of the day it was accepted.
+    fn release_cap(&mut self, sequence: u64, at: Stamp) {
         let order = &self.orders[sequence];
         let (created_ms, money) = (order.created_ms, (order.amount, order.currency));
         let entry = self.merchants.at_mut(order.merchant);
-        entry.applied.daily.give_back(created_ms, money, self.level);
+        entry.applied.daily.release(created_ms, money, self.level);
         if at.leads {
-            entry.admitted.daily.give_back(created_ms, money, self.level);
+            entry.admitted.daily.release(created_ms, money, self.level);
         }
     }
 
@@ -396,30 +401,29 @@ impl Replicated {
             Some(attempt) => attempt.class = Class::Silent,
             None => self.counters.ignored_records += 1,
         }
-        self.orders.settle_busy(sequence);
+        self.orders.update_busy(sequence);
         Ok(())
     }
 
-    /// Completes the application of a marker's B record.
+    /// Finishes applying the BEGIN record of a marker, which stands for a payment link.
     #[cold]
     fn apply_marker(&mut self, begin: &Begin<'_>) {
         let marker = &mut self.orders[begin.sequence];
         (marker.state, marker.finished_ms) = (OrderState::Closed, marker.created_ms);
         marker.attempt.state = AttemptState::Void;
-        self.orders.put_marker(begin.sequence, encoded(tags_of(begin.content)));
+        self.orders.put_marker(begin.sequence, encode_tags(tags_of(begin.content)));
         self.orders.committed += 1;
         self.counters.markers += 1;
         self.tombstones.since_restore.remove(&begin.digest);
     }
 
-    /// Drops the payment's offer.
     fn forget_offer(&mut self, sequence: u64) {
         if !self.offers.is_empty() {
             self.offers.remove(&sequence);
         }
     }
 
-    /// Completes the application of an adoption's B record.
+    /// Finishes applying the BEGIN record that adopts a charge lost in a restore.
     #[cold]
     fn apply_adoption(&mut self, begin: &Begin<'_>, mut is_cancelled: bool) {
         let sequence = begin.sequence;
@@ -428,7 +432,7 @@ impl Replicated {
         if let Some(link) = link.filter(|_| self.level.claims_lost_charges()) {
             let digest = order_digest(&begin.mch_id, &link);
             self.tombstones.lost_links.insert(digest);
-            // The merchant has been told that the link's ID is CLOSED.
+            // The merchant has been told that the payment link's ID is CLOSED.
             is_cancelled |= self.tombstones.since_restore.contains_key(&digest);
         }
         // Ordinals have no gaps. Nothing else is known of the earlier attempts.

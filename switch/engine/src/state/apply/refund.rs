@@ -1,6 +1,6 @@
 //! Applies the records of a refund: its start reserves the amount, its outcome releases it.
 
-use super::{Applied, ApplyError, At};
+use super::{Applied, ApplyError, Stamp};
 use crate::leader::Owner;
 use crate::order::{CancelCause, Class, FollowUp, FollowUpKind, refund_of};
 use crate::record::{RefundOutcome, RefundStart};
@@ -13,13 +13,16 @@ impl Engine {
     pub(super) fn apply_refund(
         &mut self,
         start: &RefundStart<'_>,
-        at: At,
+        at: Stamp,
         now: Now,
         out: &mut Outputs,
     ) -> Applied {
         let (sequence, ordinal) = (start.sequence, start.ordinal);
         debug_assert!(!self.leader.untouched.has(sequence));
-        if !self.make_ready(sequence, start.state).ok_or(ApplyError::Impossible { sequence })? {
+        if !self
+            .load_for_record(sequence, start.state)
+            .ok_or(ApplyError::Impossible { sequence })?
+        {
             self.state.inner.counters.ignored_records += 1;
             return Ok(());
         }
@@ -29,13 +32,13 @@ impl Engine {
             return Err(ApplyError::UnknownPayment { sequence, ordinal: start.attempt });
         }
         let proposed = match self.state.inner.orders.proposed_refunds.front() {
-            Some(&(of, place)) if at.leads => {
-                let refund = self.state.inner.orders.refunds.get(place);
-                if of != sequence || refund.is_none_or(|refund| refund.ordinal != ordinal) {
+            Some(&(payment, slot)) if at.leads => {
+                let refund = self.state.inner.orders.refunds.get(slot);
+                if payment != sequence || refund.is_none_or(|refund| refund.ordinal != ordinal) {
                     return Err(ApplyError::KeyMismatch { sequence });
                 }
                 self.state.inner.orders.proposed_refunds.pop_front();
-                Some(place)
+                Some(slot)
             }
             _ => None,
         };
@@ -46,7 +49,7 @@ impl Engine {
         let order = &mut self.state.inner.orders[sequence];
         let merchant = order.merchant;
         if start.kind.reduces_payment() {
-            if order.refunded + order.reserved + amount > order.counted()
+            if order.refunded + order.reserved + amount > order.effective_amount()
                 && !self.mutated(Mutation::CancelIgnoresRefunds)
             {
                 return Err(ApplyError::Impossible { sequence });
@@ -60,11 +63,11 @@ impl Engine {
         if start.counted {
             self.state.inner.count_refund_rate(merchant, at);
         }
-        let place = match proposed {
-            Some(place) => place,
+        let slot = match proposed {
+            Some(slot) => slot,
             None => self.state.inner.orders.add_refund(refund_of(start)),
         };
-        if let Some(refund) = self.state.inner.orders.refunds.get_mut(place) {
+        if let Some(refund) = self.state.inner.orders.refunds.get_mut(slot) {
             (refund.proposed, refund.created_ms) = (false, at.us / 1000);
             if start.kind.is_sharing() && self.state.inner.level.parks_shares() {
                 refund.class = Class::NotSent;
@@ -76,26 +79,26 @@ impl Engine {
         }
         self.need_keys_of(sequence, start.attempt);
         if at.leads {
-            self.answer_overdue(Owner::Refund(place), out);
+            self.reply_overdue(Owner::Refund(slot), out);
             let attempt = self.state.orders.attempt(sequence, start.attempt);
             let channel = attempt.and_then(|attempt| self.channel(attempt.channel));
             let timeout = channel.map_or(0, |channel| channel.reply_timeout_us);
-            let case = self.open_refund_case(place, true, now.mono_us + timeout, now);
-            self.was_never_sent(case);
+            let case = self.open_refund_case(slot, true, now.mono_us + timeout, now);
+            self.mark_never_sent(case);
             self.start_now(case, now, out);
         } else if at.has_led {
-            self.note_unsent_follow_up(place, now);
+            self.note_unsent_follow_up(slot, now);
         }
         Ok(())
     }
 
-    /// Marks open follow-ups whose later records a restore may have lost.
+    /// Marks the open follow-ups (such as refunds) whose later records a restore may have lost.
     pub(super) fn mark_restored(&mut self, applies: fn(&Replicated, &FollowUp) -> bool) {
         let state = &self.state.inner;
         let all = state.orders.busy.ones().flat_map(|it| state.orders.refunds_of(it));
         let open = all.filter(|(_, it)| it.is_open() && !it.proposed && applies(state, it));
-        for place in Vec::from_iter(open.map(|(place, _)| place)) {
-            if let Some(it) = self.state.inner.orders.refunds.get_mut(place) {
+        for slot in Vec::from_iter(open.map(|(slot, _)| slot)) {
+            if let Some(it) = self.state.inner.orders.refunds.get_mut(slot) {
                 it.is_restored = true;
                 if it.kind.is_sharing() && it.is_parked() {
                     it.class = Class::Silent;
@@ -108,13 +111,13 @@ impl Engine {
     fn apply_external(
         &mut self,
         start: &RefundStart<'_>,
-        at: At,
+        at: Stamp,
         now: Now,
         out: &mut Outputs,
     ) -> Applied {
         if let Some(by) = start.by {
             let amount = by.currency.display(start.amount.minor());
-            self.answer_ticket(at.leads, out, || {
+            self.complete_ticket(at.leads, out, || {
                 format!("recorded {amount} as refund {}", start.out_refund_no)
             });
         }
@@ -132,33 +135,33 @@ impl Engine {
     pub(super) fn apply_refund_outcome(
         &mut self,
         outcome: &RefundOutcome,
-        at: At,
+        at: Stamp,
         now: Now,
         out: &mut Outputs,
     ) -> Applied {
         let (sequence, ordinal) = (outcome.sequence, outcome.ordinal);
         debug_assert!(!self.leader.untouched.has(sequence));
         self.state.inner.committed_mut(sequence, ordinal)?;
-        let place = self.state.committed_refund(sequence, ordinal)?;
-        self.settle_refund(place, outcome, at);
+        let slot = self.state.committed_refund(sequence, ordinal)?;
+        self.update_refund(slot, outcome, at);
         if at.leads {
-            self.follow_refund(sequence, place, now, out);
+            self.after_refund(sequence, slot, now, out);
             self.resume_refunded_total(sequence);
         }
         Ok(())
     }
 
-    fn settle_refund(&mut self, place: u32, outcome: &RefundOutcome, at: At) {
-        let keeps = !self.mutated(Mutation::DoubtDropsReservation);
-        let Some(refund) = self.state.inner.orders.refunds.get_mut(place) else { return };
-        (refund.live.ending, refund.live.becomes) = (false, None);
+    fn update_refund(&mut self, slot: u32, outcome: &RefundOutcome, at: Stamp) {
+        let keeps_reserve = !self.mutated(Mutation::DoubtDropsReservation);
+        let Some(refund) = self.state.inner.orders.refunds.get_mut(slot) else { return };
+        (refund.live.ending, refund.live.next_state) = (false, None);
         if !refund.is_open() {
             self.state.inner.counters.ignored_records += 1;
             return;
         }
         let was_manual = refund.state == RefundState::Manual;
         (refund.state, refund.reason) = (outcome.state, outcome.reason);
-        if self.state.inner.level.keeps_what_moved() {
+        if self.state.inner.level.keeps_moved_amount() {
             refund.class = outcome.class;
         }
         refund.channel_ref = outcome.channel_ref;
@@ -175,7 +178,8 @@ impl Engine {
         self.state.inner.counters.manual_refunds -= u64::from(was_manual && !is_manual);
         let order = &mut self.state.inner.orders[sequence];
         if kind.reduces_payment() {
-            let released = is_final && (keeps || !was_manual) || is_manual && !keeps;
+            let released =
+                is_final && (keeps_reserve || !was_manual) || is_manual && !keeps_reserve;
             order.reserved -= if released { amount } else { 0 };
             order.refunded += if state == RefundState::Success { amount } else { 0 };
         }
@@ -186,20 +190,20 @@ impl Engine {
             && order.state == OrderState::Paid
             && self.state.wants_event(sequence, kind)
         {
-            self.create_event(sequence, Some(place), at.us / 1000);
+            self.create_event(sequence, Some(slot), at.us / 1000);
         }
         if kind == FollowUpKind::Reversal && undecided {
             let (order_state, reason) = Self::order_after_reversal(cancel, state, reason);
             self.set_order_state(sequence, order_state, reason, at);
         }
         if kind == FollowUpKind::Capture {
-            self.settle_capture(outcome, amount, at);
+            self.apply_capture_outcome(outcome, amount, at);
         }
-        self.state.inner.orders.settle_busy(sequence);
+        self.state.inner.orders.update_busy(sequence);
     }
 
     /// The state of an unfinished order after an outcome of its reversal: the cancel is done,
-    /// refused, or left to operators.
+    /// rejected, or left to operators.
     fn order_after_reversal(
         cancel: CancelCause,
         state: RefundState,
@@ -218,8 +222,8 @@ impl Engine {
 }
 
 impl Replicated {
-    /// Whether a lost log may have sent or ended this open follow-up. Below level 13, only its time
-    /// can tell.
+    /// Whether records lost in a restore may have sent or ended this open follow-up. Below format
+    /// level 13, this is inferred from its creation time.
     pub(crate) fn was_open_at_restore(&self, it: &FollowUp) -> bool {
         match self.level.marks_restored_follow_ups() {
             true => it.is_restored,
@@ -234,7 +238,7 @@ impl Replicated {
         self.orders
             .refunds_of(sequence)
             .find(|(_, refund)| refund.ordinal == ordinal && !refund.proposed)
-            .map(|(place, _)| place)
+            .map(|(slot, _)| slot)
             .ok_or(ApplyError::UnknownPayment { sequence, ordinal })
     }
 

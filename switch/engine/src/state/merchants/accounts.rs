@@ -20,7 +20,7 @@ pub fn kind_of_set(set: &str) -> &str {
 /// A provider's kind, and who gets the money there.
 pub(crate) type Payee<'a> = (&'a str, &'a str);
 
-/// A card terminal under any category, or a wallet's seller under any partner or application.
+/// The payee: a card terminal in any category, or a wallet's seller under any partner or app.
 pub(crate) fn payee<'a>(set: &'a ShortText, account: &'a str) -> Payee<'a> {
     let kind = kind_of_set(set.as_str());
     let id = match kind {
@@ -43,22 +43,22 @@ impl Accounts {
         self.0.iter().find(|(known, _)| known == kind).map(|(_, account)| account)
     }
 
-    /// Whether it has an account in any set of this set's kind.
+    /// Whether there is an account in any set of this set's kind.
     pub(crate) fn has_kind_of(&self, set: &ShortText) -> bool {
         self.0.iter().any(|(own, _)| kind_of_set(own.as_str()) == kind_of_set(set.as_str()))
     }
 
-    pub(crate) fn pays(&self, wanted: Payee<'_>) -> bool {
+    pub(crate) fn has_payee(&self, wanted: Payee<'_>) -> bool {
         self.0.iter().any(|(set, account)| payee(set, account) == wanted)
     }
 
     /// Appends an account; `false` if it is empty or its kind is out of order.
     pub(crate) fn push(&mut self, kind: ShortText, account: &str) -> bool {
-        let follows = self.0.last().is_none_or(|(last, _)| *last < kind) && !account.is_empty();
-        if follows {
+        let is_in_order = self.0.last().is_none_or(|(last, _)| *last < kind) && !account.is_empty();
+        if is_in_order {
             self.0.push((kind, account.into()));
         }
-        follows
+        is_in_order
     }
 
     /// Sets an account; an empty text removes it.
@@ -75,31 +75,31 @@ impl Accounts {
 
 /// The interned account names that attempts refer to. An index is valid only in this replica's
 /// memory.
-pub(crate) struct AccountTexts {
+pub(crate) struct AccountNames {
     texts: Vec<Arc<str>>,
-    places: HashMap<Arc<str>, u32>,
+    indexes: HashMap<Arc<str>, u32>,
 }
 
-impl AccountTexts {
+impl AccountNames {
     pub(crate) fn new() -> Self {
-        // Index 0: no account.
-        Self { texts: vec!["".into()], places: HashMap::new() }
+        // Index 0 means no account.
+        Self { texts: vec!["".into()], indexes: HashMap::new() }
     }
 
-    pub(crate) fn text(&self, place: u32) -> &Arc<str> {
-        &self.texts[place as usize]
+    pub(crate) fn text(&self, index: u32) -> &Arc<str> {
+        &self.texts[index as usize]
     }
 
-    pub(crate) fn place(&mut self, text: &str) -> u32 {
+    pub(crate) fn intern(&mut self, text: &str) -> u32 {
         if text.is_empty() {
             return 0;
         }
-        if let Some(place) = self.places.get(text) {
-            return *place;
+        if let Some(index) = self.indexes.get(text) {
+            return *index;
         }
-        let (place, text) = (self.texts.len() as u32, Arc::<str>::from(text));
+        let (index, text) = (self.texts.len() as u32, Arc::<str>::from(text));
         self.texts.push(Arc::clone(&text));
-        self.places.insert(text, place);
-        place
+        self.indexes.insert(text, index);
+        index
     }
 }

@@ -1,13 +1,12 @@
 //! Daily totals of a merchant's accepted payments, for the daily cap.
 //!
-//! From level 2 on there is a sum for each day and currency, and a payment that ends unpaid is
-//! subtracted again. Sums are keyed by the day of their payments' stamps. So a clock that goes back
-//! over midnight, as at a takeover, finds the previous day's sum unchanged.
+//! From format level 2 on there is a sum for each day and currency, and a payment that ends unpaid
+//! is subtracted again. Sums are keyed by the day of their payments' timestamps. So a clock that
+//! goes back over midnight, as at a change of leader, finds the previous day's sum unchanged.
 //!
 //! The current time is trusted. A sum whose day begins more than an hour from now came from a wrong
 //! clock, and counts for today. It also counts for its own day once that comes, because the current
 //! clock may be the wrong one, and a cap must not be spent twice. This module reads no clock.
-//! Tested here against a plain model, and through the engine.
 
 #[cfg(test)]
 mod tests;
@@ -22,30 +21,30 @@ const HOUR_MS: u64 = 3_600_000;
 /// Sums kept for a currency: today, yesterday, and two for wrong clocks.
 const SUMS_MAX: usize = 4;
 
-/// When the day began, Unix milliseconds.
-fn day_of(at_ms: u64, utc_offset_min: i16) -> u64 {
-    let ahead = i64::from(utc_offset_min) * 60_000;
-    let local = at_ms.saturating_add_signed(ahead);
-    (local - local % DAY_MS).saturating_add_signed(-ahead)
+/// The start of the local day that contains `at_ms`, in Unix milliseconds.
+fn day_start(at_ms: u64, utc_offset_min: i16) -> u64 {
+    let offset_ms = i64::from(utc_offset_min) * 60_000;
+    let local = at_ms.saturating_add_signed(offset_ms);
+    (local - local % DAY_MS).saturating_add_signed(-offset_ms)
 }
 
 /// Milliseconds until the merchant's next day.
 pub(crate) fn until_tomorrow_ms(wall_us: u64, limits: &Limits) -> u32 {
     let now_ms = wall_us / 1000;
-    (day_of(now_ms, limits.utc_offset_min) + DAY_MS).saturating_sub(now_ms) as u32
+    (day_start(now_ms, limits.utc_offset_min) + DAY_MS).saturating_sub(now_ms) as u32
 }
 
-/// The sums by the rules of the shard's level.
+/// A merchant's daily totals, in the form that the shard's format level requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Daily {
-    /// Level 1.
-    OfAll(DailySum),
+pub(crate) enum DailyTotals {
+    /// One total for all currencies, at level 1.
+    Combined(DailySum),
     /// From level 2 on.
     ByCurrency(Sums),
 }
 
-impl Daily {
-    /// Whether `amount` fits under `cap` (0: no cap).
+impl DailyTotals {
+    /// Whether `amount` fits under `cap`. A cap of 0 means no limit.
     pub(crate) fn fits(
         &mut self,
         wall_us: u64,
@@ -56,60 +55,60 @@ impl Daily {
         cap == 0 || self.used(wall_us, currency, limits).saturating_add(amount) <= cap
     }
 
-    /// What counts towards today's cap.
+    /// The amount that counts towards today's cap.
     pub(crate) fn used(&mut self, wall_us: u64, currency: Currency, limits: &Limits) -> i64 {
         match self {
-            Self::OfAll(sum) => sum.on(wall_us).1,
+            Self::Combined(sum) => sum.on(wall_us).1,
             Self::ByCurrency(sums) => {
-                let today = sums.settle(wall_us / 1000, limits.utc_offset_min);
+                let today = sums.realign(wall_us / 1000, limits.utc_offset_min);
                 sums.on(today, currency)
             }
         }
     }
 
     /// Today's sum in each currency that has one or has limits of its own, as [`Self::fits`] counts
-    /// it. `None`: a level 1 sum, which counts for every currency.
+    /// it. `None` marks a level 1 sum, which counts for every currency.
     pub(crate) fn today(&self, wall_us: u64, limits: &Limits) -> Vec<(Option<Currency>, i64)> {
         let mut sums = match self {
-            Self::OfAll(sum) => return vec![(None, sum.on(wall_us).1)],
+            Self::Combined(sum) => return vec![(None, sum.on(wall_us).1)],
             Self::ByCurrency(sums) => sums.clone(),
         };
-        let today = sums.settle(wall_us / 1000, limits.utc_offset_min);
+        let today = sums.realign(wall_us / 1000, limits.utc_offset_min);
         let counted = sums.0.iter().filter(|sum| sum.day == today);
-        let own = limits.own.iter().map(|(currency, _)| Some(*currency));
+        let own = limits.overrides.iter().map(|(currency, _)| Some(*currency));
         let mut currencies: Vec<_> = counted.clone().map(|sum| sum.currency).chain(own).collect();
         currencies.sort_by_key(|currency| currency.map(Currency::bytes));
         currencies.dedup();
-        let of_all = counted.filter(|sum| sum.currency.is_none()).map(|sum| sum.sum);
-        let of_all = of_all.fold(0, i64::saturating_add);
-        let used = |currency: Option<Currency>| currency.map_or(of_all, |it| sums.on(today, it));
+        let combined = counted.filter(|sum| sum.currency.is_none()).map(|sum| sum.sum);
+        let combined = combined.fold(0, i64::saturating_add);
+        let used = |currency: Option<Currency>| currency.map_or(combined, |it| sums.on(today, it));
         currencies.into_iter().map(|currency| (currency, used(currency))).collect()
     }
 
     /// Adds an accepted payment.
     pub(crate) fn add(&mut self, wall_us: u64, money: (i64, Currency), limits: &Limits) {
         match self {
-            Self::OfAll(sum) => sum.add(wall_us, money.0),
+            Self::Combined(sum) => sum.add(wall_us, money.0),
             Self::ByCurrency(sums) => sums.add(wall_us / 1000, money, limits.utc_offset_min),
         }
     }
 
     /// Subtracts a payment that was accepted at `created_ms` and ended unpaid.
-    pub(crate) fn give_back(&mut self, created_ms: u64, money: (i64, Currency), level: Level) {
+    pub(crate) fn release(&mut self, created_ms: u64, money: (i64, Currency), level: Level) {
         let Self::ByCurrency(sums) = self else { return };
         if level.frees_caps_where_counted() {
-            sums.give_back(created_ms, money);
+            sums.release(created_ms, money);
         } else {
-            sums.give_back_by_stamp(created_ms, money);
+            sums.release_by_stamp(created_ms, money);
         }
     }
 
     /// Converts to sums by currency. The old sum's currencies are unknown, so it counts for each.
     pub(crate) fn split(&mut self) {
-        if let Self::OfAll(DailySum { day, sum }) = *self {
+        if let Self::Combined(DailySum { day, sum }) = *self {
             let day = day.saturating_mul(DAY_MS);
-            let of_all = Sum { stamped: day, day, currency: None, sum };
-            let sums = if sum == 0 { Vec::new() } else { vec![of_all] };
+            let combined = Sum { stamped: day, day, currency: None, sum };
+            let sums = if sum == 0 { Vec::new() } else { vec![combined] };
             *self = Self::ByCurrency(Sums(sums.into()));
         }
     }
@@ -123,8 +122,7 @@ pub(crate) struct DailySum {
 }
 
 impl DailySum {
-    /// The day that counts, and its sum: a clock that goes back over midnight
-    /// does not give a day's cap a second time.
+    /// The day that counts, and its sum. A clock that falls back over midnight resets no cap.
     fn on(&self, wall_us: u64) -> (u64, i64) {
         let day = wall_us / 1000 / DAY_MS;
         if day > self.day { (day, 0) } else { (self.day, self.sum) }
@@ -144,7 +142,7 @@ pub(crate) struct Sum {
     /// Start of the day that they count for. It differs from `stamped` if the clock was wrong or
     /// the merchant's UTC offset changed.
     pub(crate) day: u64,
-    /// `None`: a level 1 sum, which counts for every currency.
+    /// The currency, or `None` for a level 1 sum, which counts for every currency.
     pub(crate) currency: Option<Currency>,
     pub(crate) sum: i64,
 }
@@ -154,7 +152,7 @@ impl Sum {
         self.currency.is_none_or(|own| own == currency)
     }
 
-    /// Whether a payment with this stamp can be part of the sum.
+    /// Whether a payment with this timestamp can be part of the sum.
     fn spans(&self, at_ms: u64) -> bool {
         at_ms.checked_sub(self.stamped).is_some_and(|since| since < DAY_MS)
     }
@@ -177,8 +175,8 @@ impl Sums {
     /// Returns today, and moves to today every sum whose day is neither over nor about to begin: a
     /// wrong clock counted it, or the merchant's UTC offset has changed. A sum stamped today always
     /// counts for today, even if a wrong clock moved it in between.
-    fn settle(&mut self, now_ms: u64, utc_offset_min: i16) -> u64 {
-        let today = day_of(now_ms, utc_offset_min);
+    fn realign(&mut self, now_ms: u64, utc_offset_min: i16) -> u64 {
+        let today = day_start(now_ms, utc_offset_min);
         for sum in &mut self.0 {
             let begins_soon = sum.day > now_ms && sum.day - now_ms <= HOUR_MS;
             if sum.stamped == today || !sum.is_over(now_ms) && !begins_soon {
@@ -189,10 +187,10 @@ impl Sums {
     }
 
     fn add(&mut self, at_ms: u64, (amount, currency): (i64, Currency), utc_offset_min: i16) {
-        let today = self.settle(at_ms, utc_offset_min);
-        let is_its =
+        let today = self.realign(at_ms, utc_offset_min);
+        let matches =
             |sum: &&mut Sum| (sum.stamped, sum.day, sum.currency) == (today, today, Some(currency));
-        if let Some(sum) = self.0.iter_mut().find(is_its) {
+        if let Some(sum) = self.0.iter_mut().find(matches) {
             sum.sum = sum.sum.saturating_add(amount);
             return;
         }
@@ -208,11 +206,11 @@ impl Sums {
 
     /// Subtracts a payment from the day that counted it.
     ///
-    /// After a change of the UTC offset several sums span its stamp. Those that were over at that
-    /// time did not count it, unless its clock was wrong. The oldest of the others counts for the
-    /// same day as the payment's own sum, because [`Self::settle`] moved them together. Within that
-    /// day only the total matters.
-    fn give_back(&mut self, created_ms: u64, (amount, currency): (i64, Currency)) {
+    /// After a change of the UTC offset several sums span its timestamp. Those that were over at
+    /// that time did not count it, unless its clock was wrong. The oldest of the others counts for
+    /// the same day as the payment's own sum, because [`Self::realign`] moved them together. Within
+    /// that day only the total matters.
+    fn release(&mut self, created_ms: u64, (amount, currency): (i64, Currency)) {
         let spanning = self.0.iter().filter(|sum| sum.covers(currency) && sum.spans(created_ms));
         let oldest = spanning.min_by_key(|sum| sum.is_over(created_ms));
         let Some(day) = oldest.map(|sum| sum.day) else { return };
@@ -220,8 +218,8 @@ impl Sums {
         self.subtract(left, currency, |sum| sum.day == day);
     }
 
-    /// The rule before level 5: the oldest sum that spans the stamp is taken for the payment's.
-    fn give_back_by_stamp(&mut self, created_ms: u64, (amount, currency): (i64, Currency)) {
+    /// The rule before level 5: subtracts from the oldest sum that spans the timestamp.
+    fn release_by_stamp(&mut self, created_ms: u64, (amount, currency): (i64, Currency)) {
         self.subtract(amount, currency, |sum| sum.spans(created_ms));
     }
 

@@ -1,7 +1,6 @@
 //! The merchants of the shard and their usage of their limits.
 //!
-//! Records and replicated usage change only by applied records; the volatile
-//! usage is the leader's. Tested through the engine's limit tests.
+//! Only applied records change entries and replicated usage. Other usage is the leader's own.
 
 use super::accounts::{Accounts, Payee, payee};
 use super::frozen::FrozenMerchants;
@@ -17,15 +16,15 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 pub(crate) struct Entry {
     pub(crate) merchant: Merchant,
-    /// Its accounts at payment services.
+    /// The merchant's accounts at providers.
     pub(crate) accounts: Accounts,
     /// Usage as updated by applied records.
     pub(crate) applied: Usage,
-    /// Volatile: usage as updated at admission on the leader.
+    /// Usage as updated when the leader admits a request. Not replicated.
     pub(crate) admitted: Usage,
-    /// Volatile.
+    /// The rate limiter for queries. Not replicated.
     pub(crate) query: Gcra,
-    /// Volatile.
+    /// The periods in which limits have rejected requests. Not replicated.
     pub(crate) hits: Hits,
 }
 
@@ -43,7 +42,7 @@ pub(crate) struct Directory {
     entries: Vec<Entry>,
     /// The entries that have a proposed account. Derived from their settings.
     pub(crate) with_proposals: BTreeSet<u32>,
-    /// The hashes of accounts, with the entries that have or had them.
+    /// An index of (payee hash, entry index), for entries that have or had such an account.
     by_account: BTreeSet<(u32, u32)>,
     /// Present while a checkpoint writes the merchants.
     pub(crate) frozen: Option<FrozenMerchants>,
@@ -55,60 +54,60 @@ impl Directory {
         self.by_id.get(mch_id).copied()
     }
 
-    pub(crate) fn at(&self, place: u32) -> &Entry {
-        &self.entries[place as usize]
+    pub(crate) fn at(&self, index: u32) -> &Entry {
+        &self.entries[index as usize]
     }
 
-    pub(crate) fn id_at(&self, place: u32) -> Option<MchId> {
-        self.entries.get(place as usize).map(|it| it.merchant.mch_id)
+    pub(crate) fn id_at(&self, index: u32) -> Option<MchId> {
+        self.entries.get(index as usize).map(|it| it.merchant.mch_id)
     }
 
-    pub(crate) fn at_mut(&mut self, place: u32) -> &mut Entry {
-        let entry = &mut self.entries[place as usize];
+    pub(crate) fn at_mut(&mut self, index: u32) -> &mut Entry {
+        let entry = &mut self.entries[index as usize];
         if let Some(frozen) = &mut self.frozen {
-            frozen.preserve(place, entry);
+            frozen.preserve(index, entry);
         }
         entry
     }
 
     /// Creates or replaces a merchant. Its usage, accounts, settings and suspension are kept.
     pub(crate) fn put(&mut self, merchant: Merchant, level: Level) -> &Merchant {
-        let place = match self.find(&merchant.mch_id) {
-            Some(place) => {
-                let known = &mut self.at_mut(place).merchant;
+        let index = match self.find(&merchant.mch_id) {
+            Some(index) => {
+                let known = &mut self.at_mut(index).merchant;
                 let suspended = known.suspended.take();
                 let settings = std::mem::take(&mut known.settings);
                 *known = Merchant { suspended, settings, ..merchant };
-                place
+                index
             }
             None => {
-                let place = self.entries.len() as u32;
-                self.by_id.insert(merchant.mch_id, place);
-                self.entries.push(Entry::restored(merchant, Usage::none(level)));
-                place
+                let index = self.entries.len() as u32;
+                self.by_id.insert(merchant.mch_id, index);
+                self.entries.push(Entry::restored(merchant, Usage::zero(level)));
+                index
             }
         };
-        &self.at(place).merchant
+        &self.at(index).merchant
     }
 
     /// Must follow each change of an entry's settings or accounts.
-    pub(crate) fn reindex(&mut self, place: u32) {
-        let accounts = self.entries[place as usize].accounts.iter();
-        self.by_account.extend(accounts.map(|(set, it)| (hash_of(payee(set, it)), place)));
-        if self.at(place).merchant.settings.of(Kind::AccountProposal).next().is_some() {
-            self.with_proposals.insert(place);
+    pub(crate) fn reindex(&mut self, index: u32) {
+        let accounts = self.entries[index as usize].accounts.iter();
+        self.by_account.extend(accounts.map(|(set, it)| (hash_of(payee(set, it)), index)));
+        if self.at(index).merchant.settings.of(Kind::AccountProposal).next().is_some() {
+            self.with_proposals.insert(index);
         } else {
-            self.with_proposals.remove(&place);
+            self.with_proposals.remove(&index);
         }
     }
 
     /// A superset of the entries that have an account of this payee.
-    pub(crate) fn may_hold(&self, payee: Payee<'_>) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn by_payee(&self, payee: Payee<'_>) -> impl Iterator<Item = &Entry> {
         let hash = hash_of(payee);
-        self.by_account.range((hash, 0)..=(hash, u32::MAX)).map(|(_, place)| self.at(*place))
+        self.by_account.range((hash, 0)..=(hash, u32::MAX)).map(|(_, index)| self.at(*index))
     }
 
-    pub(crate) fn forget_admitted(&mut self) {
+    pub(crate) fn reset_admitted(&mut self) {
         for entry in &mut self.entries {
             entry.admitted.clone_from(&entry.applied);
         }
@@ -129,12 +128,12 @@ impl Directory {
 
     /// Adds an entry of a checkpoint; `None` when the merchant is there already.
     pub(crate) fn add(&mut self, entry: Entry) -> Option<()> {
-        let place = u32::try_from(self.entries.len()).ok()?;
-        if self.by_id.insert(entry.merchant.mch_id, place).is_some() {
+        let index = u32::try_from(self.entries.len()).ok()?;
+        if self.by_id.insert(entry.merchant.mch_id, index).is_some() {
             return None;
         }
         self.entries.push(entry);
-        self.reindex(place);
+        self.reindex(index);
         Some(())
     }
 }

@@ -1,18 +1,18 @@
-//! Accounts that were replaced or removed after a restore. The lost log may have charged them.
-//! From format level 12 on.
+//! Accounts that were replaced or removed after a restore. Records that the restore has lost may
+//! have charged them. Needs format level 12.
 //!
-//! Only shard 0 knows when the windows are finished, so a shard keeps them all, and readers skip
-//! those of earlier restores.
+//! Only shard 0 knows when the restore windows are finished, so each shard keeps all former
+//! accounts, and readers skip those of earlier restores.
 
 use protocol::id::{MchId, ShortText};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A set, and an account in it. A merchant's empty account stands for the set's default.
+/// An account set's name and an account. A merchant's empty account means the set's default.
 pub(crate) type Assignment = (ShortText, Arc<str>);
 
-/// By merchant; `None`: the default accounts. Each has the time of the restore after which it
-/// ended, Unix milliseconds.
+/// Former accounts by merchant, with `None` for the default accounts. Each has the time of the
+/// restore after which it ended, in Unix milliseconds.
 #[derive(Default)]
 pub(crate) struct FormerAccounts(BTreeMap<Option<MchId>, BTreeMap<Assignment, u64>>);
 
@@ -21,7 +21,7 @@ impl FormerAccounts {
         self.0.entry(owner).or_default().insert(ended, restored_ms);
     }
 
-    /// Those that ended after the restore at this time, or a later one.
+    /// The assignments that ended after the restore at `restored_ms`, or after a later one.
     pub(crate) fn since(
         &self,
         owner: Option<MchId>,

@@ -6,24 +6,24 @@ use crate::codec::checkpoint::encode;
 use std::collections::HashMap;
 use std::ops::Range;
 
-/// It lives in the directory, so that no change of an entry can bypass it.
+/// The unwritten merchants. The directory owns this, so no change of an entry can bypass it.
 pub(crate) struct FrozenMerchants {
     level: Level,
     unwritten: Range<u32>,
     /// The bytes of entries that changed before their turn.
-    kept: HashMap<u32, Vec<u8>>,
+    saved: HashMap<u32, Vec<u8>>,
 }
 
 impl FrozenMerchants {
     pub(crate) fn new(entries: &[Entry], level: Level) -> Self {
-        Self { level, unwritten: 0..entries.len() as u32, kept: HashMap::new() }
+        Self { level, unwritten: 0..entries.len() as u32, saved: HashMap::new() }
     }
 
     /// Saves an entry that is about to change, if the checkpoint still needs it.
     #[cold]
-    pub(crate) fn preserve(&mut self, place: u32, entry: &Entry) {
-        if self.unwritten.contains(&place) {
-            self.kept.entry(place).or_insert_with(|| {
+    pub(crate) fn preserve(&mut self, index: u32, entry: &Entry) {
+        if self.unwritten.contains(&index) {
+            self.saved.entry(index).or_insert_with(|| {
                 let mut bytes = Vec::with_capacity(512);
                 encode::merchant(&mut bytes, entry, self.level);
                 bytes
@@ -37,10 +37,10 @@ impl FrozenMerchants {
 
     /// Appends the next entry as it was when the checkpoint began.
     pub(crate) fn write_next(&mut self, entries: &[Entry], bytes: &mut Vec<u8>) {
-        let Some(place) = self.unwritten.next() else { return };
-        match self.kept.remove(&place) {
-            Some(kept) => bytes.extend(kept),
-            None => encode::merchant(bytes, &entries[place as usize], self.level),
+        let Some(index) = self.unwritten.next() else { return };
+        match self.saved.remove(&index) {
+            Some(saved) => bytes.extend(saved),
+            None => encode::merchant(bytes, &entries[index as usize], self.level),
         }
     }
 }

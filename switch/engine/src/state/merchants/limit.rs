@@ -1,16 +1,16 @@
 //! Exact integer rate limits (GCRA), and a merchant's usage of all its limits.
 //!
 //! Each merchant has two copies of this state. Applying a record updates the replicated copy, with
-//! the record's stamp. Admission updates the leader's volatile copy. Both see the same stamps, so a
-//! new leader, which starts from the replicated copy, continues exactly where the log ends. This
-//! module reads no clock. Tested beside the code.
+//! the record's timestamp. Admission updates the leader's volatile copy. Both see the same
+//! timestamps, so a new leader, which starts from the replicated copy, continues exactly where the
+//! log ends. This module reads no clock.
 
-use super::daily::{Daily, DailySum};
+use super::daily::{DailySum, DailyTotals};
 use super::merchant::Limits;
 use crate::Level;
 use protocol::money::Currency;
 
-/// An operator may lift a rate of 0 at any time.
+/// The retry delay for a rate of 0, which an operator may lift at any time.
 const FORBIDDEN_RETRY_MS: u32 = 60_000;
 
 /// A rate limiter: the theoretical arrival time of the next operation, Unix
@@ -27,10 +27,10 @@ fn interval_ns(per_minute: u32) -> Option<u64> {
 }
 
 impl Gcra {
-    /// Whether an operation fits now, without taking it.
+    /// Checks whether an operation is allowed now, without counting it.
     ///
     /// # Errors
-    /// Milliseconds after which it fits.
+    /// The milliseconds to wait until it is allowed.
     pub(crate) fn check(&self, wall_us: u64, per_minute: u32, burst: u32) -> Result<(), u32> {
         self.check_leaving(0, wall_us, per_minute, burst)
     }
@@ -59,7 +59,7 @@ impl Gcra {
         }
     }
 
-    /// Takes one operation that fitted.
+    /// Counts one operation that was allowed.
     pub(crate) fn take(&mut self, wall_us: u64, per_minute: u32, burst: u32) {
         let interval = interval_ns(per_minute).unwrap_or(0);
         let now_ns = wall_us.saturating_mul(1000);
@@ -73,20 +73,20 @@ impl Gcra {
 pub(crate) struct Usage {
     pub(crate) pay: Gcra,
     pub(crate) refund: Gcra,
-    pub(crate) daily: Daily,
+    pub(crate) daily: DailyTotals,
 }
 
 impl Usage {
     /// Zero usage, in the form that the level requires.
-    pub(crate) fn none(level: Level) -> Self {
-        let mut daily = Daily::OfAll(DailySum::default());
-        if level.tells_currencies_apart() {
+    pub(crate) fn zero(level: Level) -> Self {
+        let mut daily = DailyTotals::Combined(DailySum::default());
+        if level.has_currency_limits() {
             daily.split();
         }
         Self { pay: Gcra::default(), refund: Gcra::default(), daily }
     }
 
-    /// Takes one accepted pay.
+    /// Counts one accepted payment.
     pub(crate) fn take_pay(&mut self, wall_us: u64, money: (i64, Currency), limits: &Limits) {
         self.pay.take(wall_us, limits.pay_per_minute, limits.burst);
         self.daily.add(wall_us, money, limits);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_goes_back_shuts_nobody_out_and_gives_no_second_burst() {
+    fn a_clock_set_back_causes_no_lockout_and_no_second_burst() {
         let (mut limiter, later) = (Gcra::default(), 1_700_003_600_000_000);
         for _ in 0..5 {
             limiter.check(later, 60, 5).expect("inside the burst");

@@ -4,7 +4,7 @@
 use crate::record::Suspend;
 use crate::settings::{Kind, Settings};
 use crate::text::Note;
-use crate::{Ground, Level, Rejection};
+use crate::{Level, RejectKind, Rejection};
 use protocol::id::{MchId, ShortText};
 use protocol::money::Currency;
 
@@ -12,24 +12,23 @@ use protocol::money::Currency;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum MerchantStatus {
-    /// Everything.
+    /// All operations.
     Active = 1,
-    /// Pays up to the limited profile's bounds (single-payment limit halved by
-    /// policy); refunds, queries, closes as usual.
+    /// All operations, but the limit for a single payment is halved.
     Limited = 2,
-    /// No pay; refunds, queries, closes stay possible.
+    /// No new payments. Refunds, queries and closes still work.
     Suspended = 3,
-    /// No pay until an operator wakes it; refunds, queries, closes stay possible.
+    /// No new payments until an operator activates it. Refunds, queries and closes still work.
     Dormant = 4,
 }
 
 impl MerchantStatus {
     /// Whether new payments are possible.
-    pub fn pays(self) -> bool {
+    pub fn allows_payments(self) -> bool {
         matches!(self, Self::Active | Self::Limited)
     }
 
-    /// Its name in files and answers.
+    /// The status's name in files and responses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Active => "active",
@@ -43,15 +42,15 @@ impl MerchantStatus {
 /// An operator's suspension of a merchant: no new payments, regardless of the entry's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suspension {
-    /// The operator who suspended it.
+    /// The operator who suspended the merchant.
     pub operator: ShortText,
-    /// Why: a ticket or file number.
+    /// The reason, such as a ticket number.
     pub note: Note,
-    /// Since when, Unix milliseconds.
+    /// The start of the suspension, in Unix milliseconds.
     pub since_ms: u64,
 }
 
-/// How a key signs.
+/// A key's signature algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum KeyKind {
@@ -67,7 +66,7 @@ pub enum KeyKind {
 pub struct MerchantKey {
     /// Key id on the wire; never 0.
     pub key_id: u32,
-    /// Kind.
+    /// The signature algorithm.
     pub kind: KeyKind,
     /// Wrapped secret or public key, at most 128 bytes.
     pub material: Vec<u8>,
@@ -78,39 +77,39 @@ pub struct MerchantKey {
 pub struct AddressRange {
     /// Address.
     pub address: [u8; 16],
-    /// Bits, 0-128.
+    /// The prefix length in bits, from 0 to 128.
     pub prefix_len: u8,
 }
 
 /// Rates and caps. A zero rate forbids the operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Pays per minute.
+    /// Payments per minute.
     pub pay_per_minute: u32,
     /// Queries (and refund queries) per minute.
     pub query_per_minute: u32,
     /// Refunds, shares and reversals of paid payments per minute.
     pub refund_per_minute: u32,
-    /// Burst: how many operations may come at once before the rate bites.
+    /// How many operations may arrive at once before the rate applies.
     pub burst: u32,
-    /// Cap on a day's accepted pays, per currency, minor units; 0: no cap.
+    /// The cap on a day's accepted payments per currency, in minor units, or 0 for no cap.
     pub daily_cap: i64,
-    /// Largest single payment, minor units; 0: no bound.
+    /// The largest single payment in minor units, or 0 for no limit.
     pub single_max: i64,
-    /// From this amount on a second signature is demanded; 0: never.
+    /// The amount from which a second signature is required, or 0 for never.
     pub second_signature_from: i64,
-    /// Currencies with amounts of their own, in order, at most [`CURRENCIES_MAX`].
-    pub own: Vec<(Currency, Amounts)>,
+    /// Overrides of the amount limits, sorted by currency. At most [`CURRENCIES_MAX`].
+    pub overrides: Vec<(Currency, Amounts)>,
     /// The merchant's offset from UTC in minutes, which sets the start of its day.
     pub utc_offset_min: i16,
 }
 
-/// Most currencies with amounts of their own.
+/// The maximum number of currencies with their own amount limits.
 pub const CURRENCIES_MAX: usize = 16;
-/// Most distinct end times of a merchant's temporary limits.
+/// The maximum number of distinct end times among a merchant's temporary limits.
 pub const TEMPORARY_MAX: usize = 8;
 
-/// Optional amount limits, minor units; 0: no bound.
+/// Optional amount limits in minor units, where 0 means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amounts {
     /// As [`Limits::daily_cap`].
@@ -121,7 +120,7 @@ pub struct Amounts {
     pub second_signature_from: Option<i64>,
 }
 
-/// The amount limits in force for one currency, minor units; 0: no bound.
+/// The amount limits in force for one currency, in minor units, where 0 means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bounds {
     pub(crate) daily_cap: i64,
@@ -130,10 +129,10 @@ pub(crate) struct Bounds {
 }
 
 impl Limits {
-    /// The amounts for a currency: each of its own overrides the general one.
+    /// The amount limits for a currency, with its overrides applied.
     #[inline]
     pub(crate) fn bounds(&self, currency: Currency) -> Bounds {
-        let own = self.own.iter().find(|(of, _)| *of == currency);
+        let own = self.overrides.iter().find(|(of, _)| *of == currency);
         let own = own.map_or(Amounts::default(), |(_, amounts)| *amounts);
         Bounds {
             daily_cap: own.daily_cap.unwrap_or(self.daily_cap),
@@ -142,8 +141,7 @@ impl Limits {
         }
     }
 
-    /// Every limit by its name, for people. Amounts that hold for each currency by itself
-    /// are in minor units.
+    /// Every limit's name and value, for display. General amount limits are in minor units.
     pub fn rows(&self) -> Vec<(String, String)> {
         let general = |amount| match amount {
             0 => "none".to_owned(),
@@ -159,7 +157,7 @@ impl Limits {
             ("second_signature_from".to_owned(), general(self.second_signature_from)),
             ("utc_offset".to_owned(), offset_text(self.utc_offset_min)),
         ];
-        for (currency, own) in &self.own {
+        for (currency, own) in &self.overrides {
             let own = [
                 ("daily_cap", own.daily_cap),
                 ("single_max", own.single_max),
@@ -191,9 +189,9 @@ impl Limits {
         rows.filter(|(_, old, new)| old != new).collect()
     }
 
-    /// Whether the released version's format (level 1) can hold these limits.
-    pub(crate) fn is_plain(&self) -> bool {
-        self.own.is_empty() && self.utc_offset_min == 0
+    /// Whether format level 1 can hold these limits.
+    pub(crate) fn fits_level_1(&self) -> bool {
+        self.overrides.is_empty() && self.utc_offset_min == 0
     }
 }
 
@@ -212,7 +210,7 @@ pub struct LimitsChange {
     pub amounts: Amounts,
     /// The currency that `amounts` are for.
     pub currency: Option<Currency>,
-    /// Clear the currency's own amounts first.
+    /// Whether to clear the currency's overrides first.
     pub forget: bool,
     /// As [`Limits::utc_offset_min`].
     pub utc_offset_min: Option<i16>,
@@ -231,9 +229,9 @@ impl LimitsChange {
             set(&mut limits.second_signature_from, self.amounts.second_signature_from);
             return;
         };
-        let place = limits.own.partition_point(|(of, _)| *of < currency);
-        let known = limits.own.get(place).is_some_and(|(of, _)| *of == currency);
-        let before = if known { limits.own.remove(place).1 } else { Amounts::default() };
+        let index = limits.overrides.partition_point(|(of, _)| *of < currency);
+        let known = limits.overrides.get(index).is_some_and(|(of, _)| *of == currency);
+        let before = if known { limits.overrides.remove(index).1 } else { Amounts::default() };
         let before = if self.forget { Amounts::default() } else { before };
         let amounts = Amounts {
             daily_cap: self.amounts.daily_cap.or(before.daily_cap),
@@ -244,12 +242,12 @@ impl LimitsChange {
                 .or(before.second_signature_from),
         };
         if amounts != Amounts::default() {
-            limits.own.insert(place, (currency, amounts));
+            limits.overrides.insert(index, (currency, amounts));
         }
     }
 }
 
-/// Minutes ahead of UTC as `+08:00`.
+/// Formats a UTC offset in minutes, for example as `+08:00`.
 pub fn offset_text(minutes: i16) -> String {
     let (sign, ahead) = (if minutes < 0 { '-' } else { '+' }, minutes.unsigned_abs());
     format!("{sign}{:02}:{:02}", ahead / 60, ahead % 60)
@@ -261,9 +259,9 @@ fn set<T>(value: &mut T, change: Option<T>) {
     }
 }
 
-/// Limits that end by themselves.
+/// Limits that expire automatically.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Temporary {
+pub struct TemporaryLimits {
     /// When they end, Unix milliseconds.
     pub until_ms: u64,
     /// The limits in force from the end of the previous set until `until_ms`.
@@ -273,20 +271,20 @@ pub struct Temporary {
 /// A merchant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Merchant {
-    /// Id.
+    /// The merchant ID.
     pub mch_id: MchId,
-    /// Status.
+    /// The configured status, without regard to a suspension.
     pub status: MerchantStatus,
     /// At most two live keys.
     pub keys: Vec<MerchantKey>,
-    /// Names of the gateways that may act for it; empty: every gateway. At most 16.
+    /// The gateways that may act for the merchant, at most 16. If empty, all may.
     pub gateways: Vec<ShortText>,
-    /// Ranges its gateways may come from; empty: everywhere. At most 16.
+    /// The address ranges that its gateways may connect from, at most 16. If empty, any.
     pub addresses: Vec<AddressRange>,
     /// The permanent limits.
     pub limits: Limits,
     /// Temporary limits, earliest end first. Empty in a new record.
-    pub temporary: Vec<Temporary>,
+    pub temporary: Vec<TemporaryLimits>,
     /// Its suspension. `None` in a new record: it is inherited from the replaced entry.
     pub suspended: Option<Box<Suspension>>,
     /// Its name, tokens, webhook and other settings. A new entry keeps them.
@@ -304,14 +302,14 @@ impl Merchant {
         if self.suspended.is_some() { MerchantStatus::Suspended } else { self.status }
     }
 
-    /// The limits in force at a moment.
+    /// The limits in force at a Unix time.
     #[inline]
     pub fn limits_at(&self, wall_ms: u64) -> &Limits {
         let temporary = self.temporary.iter().find(|temporary| wall_ms < temporary.until_ms);
         temporary.map_or(&self.limits, |temporary| &temporary.limits)
     }
 
-    /// Shortens the wait that a limit asks for, if temporary limits end sooner.
+    /// Shortens a limit's retry delay if temporary limits end sooner.
     pub(crate) fn retry_ms(&self, wait_ms: u32, wall_ms: u64) -> u32 {
         let next = self.temporary.iter().find(|temporary| wall_ms < temporary.until_ms);
         next.map_or(wait_ms, |it| (it.until_ms - wall_ms).min(wait_ms.into()) as u32)
@@ -319,7 +317,7 @@ impl Merchant {
 
     /// Describes how the limits differ from `before`: the permanent limits for a permanent change,
     /// the limits in force for a temporary one.
-    pub(crate) fn limits_changed(&self, before: &Self, until_ms: u64, at_ms: u64) -> String {
+    pub(crate) fn describe_limit_change(&self, before: &Self, until_ms: u64, at_ms: u64) -> String {
         let changed = match until_ms {
             0 => self.limits.changed(&before.limits),
             _ => self.limits_at(at_ms).changed(before.limits_at(at_ms)),
@@ -338,13 +336,13 @@ impl Merchant {
         self.temporary.clear();
         match until_ms {
             0 => self.limits = limits,
-            _ => self.temporary.push(Temporary { until_ms, limits }),
+            _ => self.temporary.push(TemporaryLimits { until_ms, limits }),
         }
     }
 
-    /// The merchant with a change that holds from now until `until_ms` (0: permanently). Every
-    /// limit is a function of time: a change affects only the limits that it names, and only while
-    /// it lasts.
+    /// The merchant with a change that holds from now until `until_ms` (or permanently, if that is
+    /// 0). Every limit is a function of time: a change affects only the limits that it names, and
+    /// only while it lasts.
     ///
     /// # Errors
     /// There would be too many end times, or too many currencies.
@@ -364,7 +362,7 @@ impl Merchant {
         let ends = temporary.get(end).is_some_and(|temporary| temporary.until_ms == until_ms);
         if until_ms != 0 && !ends {
             let limits = temporary.get(end).map_or(&changed.limits, |next| &next.limits).clone();
-            temporary.insert(end, Temporary { until_ms, limits });
+            temporary.insert(end, TemporaryLimits { until_ms, limits });
         }
         if until_ms == 0 {
             change.apply(&mut changed.limits);
@@ -372,31 +370,33 @@ impl Merchant {
         let lasts = temporary.len().min(end + 1);
         temporary[..lasts].iter_mut().for_each(|temporary| change.apply(&mut temporary.limits));
         if temporary.len() > TEMPORARY_MAX {
-            return Err(Ground::TooManyLimits
+            return Err(RejectKind::TooManyLimits
                 .because(format!("temporary limits can have at most {TEMPORARY_MAX} end times")));
         }
-        let many = |limits: &Limits| limits.own.len() > CURRENCIES_MAX;
-        if many(&changed.limits) || temporary.iter().any(|temporary| many(&temporary.limits)) {
-            return Err(Ground::TooManyLimits.because(format!(
+        let too_many = |limits: &Limits| limits.overrides.len() > CURRENCIES_MAX;
+        if too_many(&changed.limits)
+            || temporary.iter().any(|temporary| too_many(&temporary.limits))
+        {
+            return Err(RejectKind::TooManyLimits.because(format!(
                 "at most {CURRENCIES_MAX} currencies can have their own limits"
             )));
         }
         Ok(changed)
     }
 
-    /// Whether it gets events for refunds whose IDs it has never seen.
+    /// Whether the merchant gets events for refunds whose IDs it has never seen.
     pub fn wants_external_events(&self) -> bool {
         self.settings.get(Kind::Policy, EXTERNAL_REFUND_EVENTS).is_some()
     }
 }
 
-/// The name of a merchant's [`Kind::Policy`] setting that turns their events on.
+/// The name of the [`Kind::Policy`] setting that enables events for external refunds.
 pub const EXTERNAL_REFUND_EVENTS: &str = "external_refund_events";
-/// The operator that the risk rules' freezes name.
+/// The operator name under which risk rules freeze a merchant.
 pub const RISK_OPERATOR: &str = "risk.watcher";
 
 /// Whether a person's suspension replaces a rule's freeze.
-pub(crate) fn replaces(level: Level, new: &Suspend, old: &Suspension) -> bool {
+pub(crate) fn replaces_freeze(level: Level, new: &Suspend, old: &Suspension) -> bool {
     level.replaces_freezes()
         && old.operator.as_str() == RISK_OPERATOR
         && new.operator != old.operator

@@ -1,7 +1,6 @@
 //! A payment's tags and discount, kept for its events (docs/internals/state-machine.md, C24).
 //!
-//! Both live beside the payments, so that only those that have them take more space. Tested in
-//! `tests/events/context.rs`.
+//! Both are stored apart from the payments, so that payments without them take no extra space.
 
 use super::Orders;
 use super::order::{Order, PayFlags};
@@ -14,22 +13,22 @@ use protocol::message::Tags;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The tags that the checkout adds to a try, except `store`. Changing them needs a format level.
+/// The tags that the checkout adds to payments, except `store`. Changing them needs a format level.
 pub const CHECKOUT_TAGS: [&[u8]; 5] = [b"appid", b"checkout", b"code", b"subject", b"wallets"];
-/// The memory of a payment without tags.
+/// The memory that a payment without tags takes.
 pub(crate) const PAYMENT_BYTES: usize = 300;
 /// The memory of a map entry and its allocation.
 pub(crate) const ENTRY_BYTES: usize = 64;
 
-/// What is known of a payment's context. Four bits, all clear below level 9.
+/// What is known of a payment's tags and discount. Four bits, all clear below format level 9.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct ContextFlags(u8);
 
 impl ContextFlags {
-    /// It is known to have no tags.
+    /// The payment is known to have no tags.
     const UNTAGGED: u8 = 1;
     const TAGGED: u8 = 2;
-    /// It is known to have no discount.
+    /// The payment is known to have no discount.
     const FULL_PRICE: u8 = 4;
     const DISCOUNTED: u8 = 8;
 
@@ -47,7 +46,7 @@ impl ContextFlags {
     }
 }
 
-/// A payment's code ID as a text, followed by its tags in their wire form.
+/// A payment's collection code ID as a string, followed by its tags in their wire form.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Labels(Option<Arc<[u8]>>);
 
@@ -67,7 +66,7 @@ impl Labels {
         Some((code_id, Tags { count: b.u8()?, encoded: b.0 }))
     }
 
-    /// Returns whether there are any.
+    /// Encodes a payment's labels, and returns whether it has any.
     fn write(payer: &PayerDetails<'_>, flags: PayFlags, b: &mut Vec<u8>) -> bool {
         // Any caller can send a tag `code`, but only the checkout can set the flag.
         let code_id = flags.has(PayFlags::CODE).then(|| payer.encoded_tag("code")).flatten();
@@ -85,7 +84,7 @@ impl Labels {
     }
 }
 
-/// By sequence. A hash map of this size would stall the shard whenever it grows.
+/// Labels and discounts by payment sequence. A hash map would stall the shard as it grows.
 #[derive(Default)]
 pub(crate) struct Contexts {
     labels: BTreeMap<u64, Arc<[u8]>>,
@@ -119,7 +118,7 @@ impl Contexts {
 }
 
 impl Order {
-    /// The link of which it is a try.
+    /// The ID of the payment link that this payment belongs to.
     pub(crate) fn link_id(&self) -> Option<ShortText> {
         let id = self.flags.has(PayFlags::LINK).then(|| self.out_trade_no.as_bytes())?;
         let [link_id @ .., b'*', _] = id else { return None };
@@ -152,7 +151,7 @@ impl Orders {
         }
     }
 
-    /// `None`: unknown.
+    /// Returns `None` if the labels are unknown.
     pub(crate) fn labels(&self, sequence: u64) -> Option<Labels> {
         let flags = self[sequence].context;
         match flags.has(ContextFlags::TAGGED) {
@@ -161,7 +160,7 @@ impl Orders {
         }
     }
 
-    /// `None`: unknown.
+    /// Returns `None` if the discount is unknown.
     #[inline]
     pub(crate) fn discount(&self, sequence: u64) -> Option<Discount> {
         let flags = self[sequence].context;
@@ -172,10 +171,10 @@ impl Orders {
     }
 
     pub(crate) fn payer_amount(&self, sequence: u64) -> Option<i64> {
-        Some(self.discount(sequence)?.payer_amount(self[sequence].counted()))
+        Some(self.discount(sequence)?.payer_amount(self[sequence].effective_amount()))
     }
 
-    /// Appends what the payment's flags announce.
+    /// Appends the labels and the discount, if the payment has them.
     pub(crate) fn encode_context(&self, b: &mut Vec<u8>, sequence: u64) {
         let flags = self[sequence].context;
         if flags.has(ContextFlags::TAGGED) {

@@ -1,18 +1,18 @@
-//! The kinds of follow-ups: operations on an existing charge, in records F and G.
+//! The kinds of *follow-ups*: operations on an existing charge, such as refunds and captures.
 //!
 //! Each is durable before it is sent, is retried under one ID, is never reversed, and goes to
 //! operators if necessary. `leader/refund/` has that mechanism. Every match here is exhaustive, so
-//! that a new kind cannot pass for a refund.
+//! that a new kind cannot be mistaken for a refund.
 
 use protocol::channel::{NumberKind, charge_number, kind, refund_number};
 use protocol::id::ChannelNo;
 use protocol::message::RefundOrigin;
 
-/// Ordinal of the reversal; the merchant's refunds stay below.
+/// The ordinal of the reversal. The merchant's refunds have lower ones.
 pub(crate) const REVERSAL_ORDINAL: u8 = 100;
 /// Ordinal of the only capture.
 const CAPTURE_ORDINAL: u8 = 101;
-/// Orphan refunds follow: this plus the attempt.
+/// The ordinal of an orphan refund is this plus the attempt's ordinal.
 const ORPHAN_ORDINAL: u8 = 110;
 /// Marks the byte of an external refund, whose low bits are its origin.
 const EXTERNAL: u8 = 0x10;
@@ -32,7 +32,7 @@ pub enum FollowUpKind {
     Share,
     /// Unfreezes what has not been shared. From level 8 on.
     Finish,
-    /// Records money that has already gone back, so it is never sent. From level 9 on.
+    /// Records a refund made outside the switch, so it is never sent. From level 9 on.
     External(RefundOrigin),
 }
 
@@ -50,7 +50,7 @@ impl FollowUpKind {
         Self::External(RefundOrigin::Lost),
     ];
 
-    /// Its byte in records and checkpoints.
+    /// The kind's byte in records and checkpoints.
     pub fn wire(self) -> u8 {
         match self {
             Self::Merchant => 1,
@@ -83,7 +83,7 @@ impl FollowUpKind {
         Self::ALL.into_iter().find(|kind| kind.wire() == raw)
     }
 
-    /// Name as logs and JSON print it.
+    /// The kind's name in logs and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Merchant => "MERCHANT",
@@ -96,8 +96,8 @@ impl FollowUpKind {
         }
     }
 
-    /// The noun and verb for it in sentences.
-    pub fn word(self) -> &'static str {
+    /// The kind's name in messages, usable as a noun or verb.
+    pub fn label(self) -> &'static str {
         match self {
             Self::Merchant | Self::External(_) | Self::Reversal | Self::Orphan => "refund",
             Self::Capture => "capture",
@@ -140,7 +140,7 @@ impl FollowUpKind {
         }
     }
 
-    /// Its ordinal, after `named` others with an ID, which include the `foreign` ones.
+    /// A new follow-up's ordinal. `named` counts earlier ones with an ID, including `foreign`.
     pub(crate) fn ordinal(self, named: u8, foreign: u8, attempt: u8) -> u8 {
         match self {
             // These count down, or a refund that is retried after a restore could get another ID.
@@ -152,8 +152,8 @@ impl FollowUpKind {
         }
     }
 
-    /// Its ID at the provider, unless that is hashed.
-    pub(crate) fn number(self, digest: &[u8; 16], ordinal: u8) -> ChannelNo {
+    /// The follow-up's ID at the provider, unless hashed IDs are used.
+    pub(crate) fn provider_id(self, digest: &[u8; 16], ordinal: u8) -> ChannelNo {
         let letter = match self {
             Self::Merchant | Self::External(_) | Self::Share | Self::Finish => NumberKind::Refund,
             Self::Reversal => NumberKind::Reversal,

@@ -1,18 +1,17 @@
-//! The key index: order digest to payment sequence.
+//! The index from order digest to payment sequence.
 //!
 //! Open addressing in 32 sub-tables chosen by the first digest byte, so that growing one moves 1/32
 //! of the keys and never stalls the shard. The tables fill at the same rate and would all grow
 //! within the same second, so each grows at its own load factor. An entry holds 64 bits of the
-//! digest; the caller compares the whole key on a hit. Tested beside the code against a standard
-//! map.
+//! digest; the caller compares the whole key on a hit.
 
 use crate::prefetch::prefetch;
 
-/// One entry; `place` is the sequence + 1, zero when the entry is free.
+/// One entry. `value` is the sequence + 1, or 0 if the entry is free.
 #[derive(Clone, Copy, Default)]
 struct Entry {
     hash: u64,
-    place: u64,
+    value: u64,
 }
 
 struct Table {
@@ -22,24 +21,23 @@ struct Table {
     used_max: usize,
 }
 
-/// See the module.
 pub(crate) struct Index {
     tables: Vec<Table>,
 }
 
-/// Few enough that the heads of all shards stay in the cache.
+/// The number of sub-tables: few enough that all shards' table headers stay in the cache.
 const TABLES: usize = 32;
 const FIRST_LEN: usize = 64;
 /// The load factor at which the first table grows; the last grows at twice that. The others lie
 /// between, evenly spaced on a log scale, so that growth is spread over the whole time from one
 /// doubling to the next. Probes are longest at the upper end: 13 entries at 0.8.
-const FIRST_SHARE: f64 = 0.4;
+const FIRST_LOAD_FACTOR: f64 = 0.4;
 
 impl Index {
     pub(crate) fn new() -> Self {
-        let table = |number: usize| {
-            let share = FIRST_SHARE * 2_f64.powf(number as f64 / TABLES as f64);
-            let used_max = (share * FIRST_LEN as f64) as usize;
+        let table = |index: usize| {
+            let load = FIRST_LOAD_FACTOR * 2_f64.powf(index as f64 / TABLES as f64);
+            let used_max = (load * FIRST_LEN as f64) as usize;
             Table { entries: vec![Entry::default(); FIRST_LEN], used: 0, used_max }
         };
         Self { tables: (0..TABLES).map(table).collect() }
@@ -52,25 +50,25 @@ impl Index {
 
     /// Prefetches the memory that [`Self::find`] will read for this digest.
     #[inline]
-    pub(crate) fn warm(&self, digest: &[u8; 16]) {
+    pub(crate) fn prefetch(&self, digest: &[u8; 16]) {
         let Some(table) = self.tables.get(table_of(digest)) else { return };
         let mask = table.entries.len() - 1;
         prefetch(&table.entries[hash_of(digest) as usize & mask]);
     }
 
-    /// The first sequence under this digest for which `is_it` holds.
+    /// The first sequence under this digest for which `matches` holds.
     #[inline]
-    pub(crate) fn find(&self, digest: &[u8; 16], is_it: impl Fn(u64) -> bool) -> Option<u64> {
+    pub(crate) fn find(&self, digest: &[u8; 16], matches: impl Fn(u64) -> bool) -> Option<u64> {
         let (table, hash) = (self.tables.get(table_of(digest))?, hash_of(digest));
         let mask = table.entries.len() - 1;
         let mut at = hash as usize & mask;
         loop {
             let entry = table.entries[at];
-            if entry.place == 0 {
+            if entry.value == 0 {
                 return None;
             }
-            if entry.hash == hash && is_it(entry.place - 1) {
-                return Some(entry.place - 1);
+            if entry.hash == hash && matches(entry.value - 1) {
+                return Some(entry.value - 1);
             }
             at = (at + 1) & mask;
         }
@@ -81,18 +79,17 @@ impl Index {
         if table.used == table.used_max {
             table.grow();
         }
-        table.place(Entry { hash: hash_of(digest), place: sequence + 1 });
+        table.insert(Entry { hash: hash_of(digest), value: sequence + 1 });
         table.used += 1;
     }
 
-    /// Takes a key out again.
     pub(crate) fn remove(&mut self, digest: &[u8; 16], sequence: u64) {
         let Some(table) = self.tables.get_mut(table_of(digest)) else { return };
         let hash = hash_of(digest);
         let mask = table.entries.len() - 1;
         let mut at = hash as usize & mask;
-        while table.entries[at].place != sequence + 1 {
-            if table.entries[at].place == 0 {
+        while table.entries[at].value != sequence + 1 {
+            if table.entries[at].value == 0 {
                 return;
             }
             at = (at + 1) & mask;
@@ -106,7 +103,7 @@ impl Index {
             loop {
                 next = (next + 1) & mask;
                 let entry = table.entries[next];
-                if entry.place == 0 {
+                if entry.value == 0 {
                     return;
                 }
                 let home = entry.hash as usize & mask;
@@ -121,10 +118,10 @@ impl Index {
 }
 
 impl Table {
-    fn place(&mut self, entry: Entry) {
+    fn insert(&mut self, entry: Entry) {
         let mask = self.entries.len() - 1;
         let mut at = entry.hash as usize & mask;
-        while self.entries[at].place != 0 {
+        while self.entries[at].value != 0 {
             at = (at + 1) & mask;
         }
         self.entries[at] = entry;
@@ -134,8 +131,8 @@ impl Table {
         let len = self.entries.len() * 2;
         self.used_max *= 2;
         let old = std::mem::replace(&mut self.entries, vec![Entry::default(); len]);
-        for entry in old.into_iter().filter(|e| e.place != 0) {
-            self.place(entry);
+        for entry in old.into_iter().filter(|e| e.value != 0) {
+            self.insert(entry);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The payments in memory, with their attempts and follow-ups.
 //!
-//! A payment's slot is its sequence, so that a transaction id or an operation id leads to it
-//! without a look-up.
+//! A payment's *sequence* is its position in the shard, and also its slot here, so a transaction ID
+//! or an operation ID leads to it without a look-up.
 
 pub(crate) mod context;
 mod follow_up;
@@ -25,25 +25,24 @@ pub(crate) struct Orders {
     /// Payments from `floor` on.
     slots: Chunked<Order>,
     floor: u64,
-    /// Payments before `floor`: open ones, and settled ones that a request has recalled.
+    /// Payments before `floor`: open ones, and final ones that a request has reloaded.
     older: HashMap<u64, Box<Order>, BuildHasherDefault<FoldHasher>>,
     pub(crate) index: Index,
     pub(crate) namespace: Namespace,
-    /// The next sequence whose B record is to be applied; slots from here on
-    /// are proposals.
+    /// The sequence of the next BEGIN record to apply. Slots from here on are proposals.
     pub(crate) committed: u64,
     /// Orders that are not final, or have an open refund or an abandoned trade.
     pub(crate) busy: Bitmap,
-    /// The encoded tags of every marker in memory, including proposed ones. A hash map would
-    /// stall the shard whenever it grows.
+    /// The encoded tags of every payment link's marker in memory, including proposed ones. A hash
+    /// map would stall the shard whenever it grows.
     pub(crate) markers: BTreeMap<u64, Box<[u8]>>,
     marker_bytes: usize,
     pub(crate) earlier: Slab<EarlierAttempt>,
     pub(crate) refunds: Slab<FollowUp>,
-    /// Those whose F record is only proposed, as payment and slab index, in log order.
+    /// The uncommitted follow-ups, as payment sequence and slab index, in log order.
     pub(crate) proposed_refunds: VecDeque<(u64, u32)>,
     pub(crate) contexts: Contexts,
-    /// Of the payments whose last attempt is at a card channel.
+    /// The trace number and token of each payment whose last attempt is at a card channel.
     pub(crate) purchases: HashMap<u64, Purchase, BuildHasherDefault<FoldHasher>>,
 }
 
@@ -51,7 +50,7 @@ impl Orders {
     pub(crate) fn new() -> Self {
         let mut slots = Chunked::new();
         // Sequences begin at 1: 0 means "none" in dumps and reports.
-        slots.push(Order::nothing());
+        slots.push(Order::placeholder());
         Self {
             slots,
             floor: 0,
@@ -70,7 +69,7 @@ impl Orders {
         }
     }
 
-    /// Payments `1..next` have begun, and none of them is in memory.
+    /// Starts at sequence `next`, with all earlier payments evicted.
     pub(crate) fn begin_at(&mut self, next: u64) {
         self.slots = Chunked::begin_at(next);
         (self.floor, self.committed) = (next, next);
@@ -81,28 +80,27 @@ impl Orders {
         self.slots.len()
     }
 
-    /// Payments in memory.
-    pub(crate) fn held(&self) -> u64 {
+    /// The number of payments in memory.
+    pub(crate) fn resident_count(&self) -> u64 {
         // Slot 0 holds no payment.
         self.slots.len() - self.floor.max(1) + self.older.len() as u64
     }
 
-    /// Payments in memory, plus as many as would fit into the memory of their tags.
+    /// The memory in use, in units of one payment, including that of tags.
     #[inline]
     pub(crate) fn load(&self) -> u64 {
         let marker_bytes = self.marker_bytes + self.markers.len() * ENTRY_BYTES;
-        self.held() + self.contexts.load() + (marker_bytes / PAYMENT_BYTES) as u64
+        self.resident_count() + self.contexts.load() + (marker_bytes / PAYMENT_BYTES) as u64
     }
 
     /// The first sequence in the slots. Earlier payments are in memory only if they are open or
-    /// were recalled.
+    /// were reloaded.
     pub(crate) fn floor(&self) -> u64 {
         self.floor
     }
 
-    /// Whether the payment has begun, and has left memory.
     #[inline]
-    pub(crate) fn has_left(&self, sequence: u64) -> bool {
+    pub(crate) fn is_evicted(&self, sequence: u64) -> bool {
         (1..self.floor).contains(&sequence) && !self.older.contains_key(&sequence)
     }
 
@@ -113,14 +111,15 @@ impl Orders {
         const AHEAD: u64 = 16;
         if sequence.is_multiple_of(AHEAD) {
             let soon = (sequence..sequence + AHEAD).filter_map(|soon| self.slots.get(soon));
-            soon.for_each(|order| self.index.warm(&order.digest));
-            (sequence + AHEAD..sequence + 2 * AHEAD).for_each(|later| self.warm(later));
+            soon.for_each(|order| self.index.prefetch(&order.digest));
+            (sequence + AHEAD..sequence + 2 * AHEAD).for_each(|later| self.prefetch(later));
         }
         if let Some(slot) = self.slots.get_mut(sequence).filter(|_| sequence > 0) {
             if stays {
-                self.older.insert(sequence, Box::new(std::mem::replace(slot, Order::nothing())));
+                self.older
+                    .insert(sequence, Box::new(std::mem::replace(slot, Order::placeholder())));
             } else {
-                self.forget(sequence);
+                self.free_parts(sequence);
             }
         }
         self.floor += 1;
@@ -131,7 +130,7 @@ impl Orders {
     /// sequence.
     pub(crate) fn put(&mut self, sequence: u64, order: Order) {
         self.index.insert(&order.digest, sequence);
-        if self.has_left(sequence) {
+        if self.is_evicted(sequence) {
             self.older.insert(sequence, Box::new(order));
         } else if sequence < self.slots.len() {
             self[sequence] = order;
@@ -143,11 +142,11 @@ impl Orders {
 
     /// Clears a payment's slot for [`Self::put`].
     pub(crate) fn vacate(&mut self, sequence: u64) {
-        self.forget(sequence);
+        self.free_parts(sequence);
         self.older.remove(&sequence);
     }
 
-    /// An older payment leaves memory.
+    /// Evicts a payment below the floor.
     pub(crate) fn drop_older(&mut self, sequence: u64) {
         if self.older.contains_key(&sequence) {
             self.vacate(sequence);
@@ -155,7 +154,7 @@ impl Orders {
     }
 
     /// Frees a payment's index entry, purchase, earlier attempts and refunds.
-    fn forget(&mut self, sequence: u64) {
+    fn free_parts(&mut self, sequence: u64) {
         let Order { digest, earlier, refunds, context, .. } = self[sequence];
         self.contexts.forget(sequence, context);
         if self[sequence].is_marker() {
@@ -191,7 +190,6 @@ impl Orders {
         sequence
     }
 
-    /// Takes the newest proposal out again.
     pub(crate) fn pop_proposed(&mut self) -> Option<Order> {
         if self.slots.len() == self.committed {
             return None;
@@ -213,7 +211,7 @@ impl Orders {
     /// Prefetches an order: it spans four cache lines that were last touched a channel's round trip
     /// ago.
     #[inline]
-    pub(crate) fn warm(&self, sequence: u64) {
+    pub(crate) fn prefetch(&self, sequence: u64) {
         if let Some(order) = self.slots.get(sequence) {
             prefetch(order);
         }
@@ -221,9 +219,9 @@ impl Orders {
 
     /// Prefetches the index entry and the slot of a payment that is about to begin.
     #[inline]
-    pub(crate) fn warm_new(&mut self, sequence: u64, digest: &[u8; 16]) {
-        self.index.warm(digest);
-        self.slots.warm_spare(sequence);
+    pub(crate) fn prefetch_new(&mut self, sequence: u64, digest: &[u8; 16]) {
+        self.index.prefetch(digest);
+        self.slots.prefetch_spare(sequence);
     }
 
     #[inline]
@@ -253,7 +251,7 @@ impl Orders {
         self.older.get_mut(&sequence).map(|order| &mut **order)
     }
 
-    /// The order, if its B record is applied.
+    /// The order, if its BEGIN record is applied.
     pub(crate) fn committed(&self, sequence: u64) -> Option<&Order> {
         if (1..self.committed).contains(&sequence) { self.get(sequence) } else { None }
     }
@@ -280,13 +278,12 @@ impl Orders {
         None
     }
 
-    /// What attempt `ordinal` keeps, if it is at a card channel.
+    /// The trace number and token of attempt `ordinal`, if it is at a card channel.
     #[inline]
     pub(crate) fn purchase(&self, sequence: u64, ordinal: u8) -> Option<&Purchase> {
         self.purchases.get(&sequence).filter(|_| self[sequence].attempt.ordinal == ordinal)
     }
 
-    /// As [`Orders::attempt`], to change it.
     pub(crate) fn attempt_mut(&mut self, sequence: u64, ordinal: u8) -> Option<&mut Attempt> {
         let order = self.get(sequence)?;
         let mut at = order.earlier;
@@ -307,9 +304,9 @@ impl Orders {
     pub(crate) fn refunds_of(&self, sequence: u64) -> impl Iterator<Item = (u32, &FollowUp)> {
         let mut at = self.get(sequence).map_or(NIL, |order| order.refunds);
         std::iter::from_fn(move || {
-            let (place, refund) = (at, self.refunds.get(at)?);
+            let (slot, refund) = (at, self.refunds.get(at)?);
             at = refund.next;
-            Some((place, refund))
+            Some((slot, refund))
         })
     }
 
@@ -318,11 +315,11 @@ impl Orders {
         let sequence = refund.sequence;
         refund.next = self[sequence].refunds;
         let kind = refund.kind;
-        let place = self.refunds.insert(refund);
+        let slot = self.refunds.insert(refund);
         let order = &mut self[sequence];
-        order.refunds = place;
+        order.refunds = slot;
         order.refund_count += u8::from(kind.takes_next_ordinal());
-        place
+        slot
     }
 
     /// The order's [abandoned](Attempt::is_abandoned) attempts.
@@ -335,8 +332,8 @@ impl Orders {
         all.filter(|it| it.is_abandoned())
     }
 
-    /// Brings the busy bit in line with the order and its refunds.
-    pub(crate) fn settle_busy(&mut self, sequence: u64) {
+    /// Recomputes the payment's busy bit from the order and its refunds.
+    pub(crate) fn update_busy(&mut self, sequence: u64) {
         let order = &self[sequence];
         let busy = !order.state.is_final()
             || self.abandoned(sequence).next().is_some()
@@ -347,17 +344,17 @@ impl Orders {
         self.busy.put(sequence, busy);
     }
 
-    /// The channel's number of a refund.
-    pub(crate) fn refund_number(&self, refund: &FollowUp) -> ChannelNo {
+    /// The ID under which a follow-up is sent to its provider.
+    pub(crate) fn refund_id(&self, refund: &FollowUp) -> ChannelNo {
         let digest = &self.provider_digest(refund.sequence, refund.attempt);
-        let by_ordinal = || refund.kind.number(digest, refund.ordinal);
-        self.hashed_number(refund.sequence, refund.kind, &refund.out_refund_no)
+        let by_ordinal = || refund.kind.provider_id(digest, refund.ordinal);
+        self.hashed_id(refund.sequence, refund.kind, &refund.out_refund_no)
             .unwrap_or_else(by_ordinal)
     }
 
-    /// The provider's ID of a follow-up, if it follows from the merchant's ID. Such follow-ups are
-    /// of the newest attempt, and that has succeeded.
-    pub(crate) fn hashed_number(
+    /// A follow-up's ID at the provider, if it derives from the merchant's ID. Such follow-ups
+    /// belong to the newest attempt, which has succeeded.
+    pub(crate) fn hashed_id(
         &self,
         sequence: u64,
         kind: FollowUpKind,

@@ -1,7 +1,7 @@
-//! The records of payments, attempts and refunds.
+//! The in-memory form of payments, their attempts, and their follow-ups, such as refunds.
 //!
-//! An order is one fixed-size record. Fields under `live` are the leader's view of what is
-//! proposed or under way: they are volatile, never hashed and never decide how a record is applied.
+//! An order is one fixed-size struct. Fields under `live` are the leader's view of what is proposed
+//! or in progress: they are volatile, never hashed and never decide how a record is applied.
 
 pub use super::follow_up::FollowUpKind;
 pub(crate) use super::follow_up::REVERSAL_ORDINAL;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum AttemptState {
-    /// Durable; may have been sent.
+    /// The attempt is durable, and its charge may have been sent.
     Started = 1,
     /// The payer must act.
     Awaiting = 2,
@@ -27,11 +27,11 @@ pub enum AttemptState {
     Succeeded = 3,
     /// Declined. Definitive.
     Declined = 4,
-    /// Proven not to stand and never to stand. Definitive.
+    /// Proven to leave no charge, now or later. Definitive.
     Void = 5,
     /// In doubt: the outcome is not known here.
     Unknown = 6,
-    /// Being undone.
+    /// The charge is being reversed.
     Reversing = 7,
     /// Waits for operators to decide.
     Manual = 8,
@@ -50,7 +50,7 @@ impl AttemptState {
         Self::Manual,
     ];
 
-    /// Whether the state is never left.
+    /// Whether the state never changes again.
     pub fn is_definitive(self) -> bool {
         matches!(self, Self::Succeeded | Self::Declined | Self::Void)
     }
@@ -60,7 +60,7 @@ impl AttemptState {
         Self::ALL.into_iter().find(|state| *state as u8 == raw)
     }
 
-    /// Name as logs and JSON print it.
+    /// The state's name in logs and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Started => "STARTED",
@@ -75,31 +75,32 @@ impl AttemptState {
     }
 }
 
-/// The classification of a channel statement, or of its absence.
+/// The classification of a provider's response, or of its absence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Class {
-    /// Money moved, amount and currency as asked.
+    /// Money moved, in the requested amount and currency.
     Success = 1,
-    /// Declined for good.
+    /// Declined permanently.
     Declined = 2,
-    /// The payer must act, or the channel works on it.
+    /// The payer must act, or the provider is still processing.
     Pending = 3,
-    /// No such number.
+    /// The provider does not know the ID.
     NotFound = 4,
-    /// Reversed; the number is fenced.
+    /// Reversed. The ID is fenced against a late charge.
     Reversed = 5,
-    /// Says nothing about money: busy, broken, lost, timed out.
+    /// Inconclusive about money: the provider was busy, or the response invalid, lost or late.
     Silent = 6,
     /// Proof that nothing was handed to the transport.
     NotSent = 7,
-    /// Money moved, but amount, currency or number differ.
+    /// Money moved, but the amount, currency or ID differs from the request.
     Integrity = 8,
-    /// No definite answer within the budget.
+    /// No definitive response arrived within the time budget.
     BudgetSpent = 9,
-    /// No statement: the route is over, and the order ends with its attempts as they are.
+    /// Not a response: the route has no channel left, and the order ends with its attempts
+    /// unchanged.
     RouteEnded = 10,
-    /// Contradicts a definitive state: noted, nothing changes.
+    /// The response contradicts a definitive state. It is logged, and changes nothing.
     Noted = 11,
 }
 
@@ -124,7 +125,7 @@ impl Class {
         Self::ALL.into_iter().find(|class| *class as u8 == raw)
     }
 
-    /// Name as logs and JSON print it.
+    /// The class's name in logs and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Success => "SUCCESS",
@@ -154,7 +155,7 @@ pub enum CancelCause {
     Expired = 2,
     /// The resolver gave up waiting for this attempt; the order itself is not cancelled.
     GaveUp = 3,
-    /// Operators decided to give the money back. Never appears in an X record.
+    /// Operators decided to refund the money. Never appears in a `CancelStart` record.
     Operators = 4,
 }
 
@@ -166,7 +167,7 @@ impl CancelCause {
             .find(|cause| *cause as u8 == raw)
     }
 
-    /// Name as logs and JSON print it.
+    /// The cause's name in logs and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -192,34 +193,34 @@ impl CancelCause {
     }
 }
 
-/// One attempt.
+/// One charge of a payment at one channel.
 #[derive(Clone, Copy)]
 pub(crate) struct Attempt {
-    /// Index of the charged account; 0: the channel has no accounts.
+    /// The index of the charged account, or 0 if the channel has no accounts.
     pub(crate) account: u32,
-    /// Unix milliseconds; 0: begun before the log kept it.
+    /// The start in Unix milliseconds, or 0 if the format level did not store it.
     pub(crate) began_ms: u64,
-    /// The amount charged, minor units; 0: nothing, or ended before the log kept it. While MANUAL:
-    /// the amount that the channel reports.
+    /// The amount charged in minor units, or 0 if there is none or the format level did not store
+    /// it. While MANUAL, it is the amount that the provider reports.
     pub(crate) charged: i64,
     pub(crate) channel_ref: ShortText,
     pub(crate) channel: u16,
     pub(crate) reason: Reason,
     pub(crate) ordinal: u8,
     pub(crate) state: AttemptState,
-    /// The class of the deciding statement; distinguishes a reversal from a "not found".
+    /// The class of the deciding response; distinguishes a reversal from a "not found".
     pub(crate) class: Class,
-    /// A contradiction was logged.
+    /// Whether a contradicting response was logged.
     pub(crate) noted: bool,
-    /// A reversal was started: its request may stay in transit for long.
+    /// Whether a reversal was started. Its request may stay in transit for a long time.
     pub(crate) reversal_started: bool,
-    /// The numbers of its refunds follow from the merchant's. The form never changes, or a lost
-    /// refund that is sent again would get another number.
+    /// Whether refund IDs at the provider derive from the merchant's. This never changes, or a lost
+    /// refund that is sent again would get another ID.
     pub(crate) hashed_refunds: bool,
 }
 
 impl Attempt {
-    /// Whether it has ended, but its trade may still be payable. From level 12 on.
+    /// Whether the attempt has ended, but may still be payable at the provider. From level 12.
     pub(crate) fn is_abandoned(&self) -> bool {
         (self.state, self.class) == (AttemptState::Void, Class::Pending)
     }
@@ -234,35 +235,35 @@ pub(crate) struct EarlierAttempt {
 /// The leader's volatile view of an order.
 #[derive(Clone, Copy)]
 pub(crate) struct Live {
-    /// First waiter.
+    /// The head of the list of requests that wait for a response.
     pub(crate) waiters: u32,
-    /// Open case of the newest attempt.
+    /// The newest attempt's open case: the resolver's task of finding its outcome.
     pub(crate) case: u32,
     pub(crate) waiter_count: u8,
-    /// Cancel that is proposed.
+    /// The cause of a proposed cancel.
     pub(crate) cancelling: CancelCause,
-    /// A proposed cancel reverses the newest attempt.
+    /// Whether a proposed cancel reverses the newest attempt.
     pub(crate) reversing: bool,
-    /// A waiter is to be answered as soon as BEGIN is durable.
+    /// Whether a waiter must get its response as soon as BEGIN is durable.
     pub(crate) overdue: bool,
-    /// An outcome is proposed.
+    /// Whether an outcome is proposed.
     pub(crate) ending: bool,
-    /// That outcome ends the order.
-    pub(crate) settling: bool,
-    /// The attempt's state in that outcome, unless operators have decided it.
-    pub(crate) becomes: Option<AttemptState>,
-    /// A next attempt is proposed.
+    /// Whether the proposed outcome makes the order final.
+    pub(crate) finalizing: bool,
+    /// The attempt's state in the proposed outcome, unless operators have decided it.
+    pub(crate) next_state: Option<AttemptState>,
+    /// Whether a next attempt is proposed.
     pub(crate) starting: bool,
-    /// The charge is without answer and inside its time-out.
+    /// Whether the charge awaits its response and has not timed out.
     pub(crate) in_flight: bool,
-    /// That charge is overdue, but its response would still be used.
+    /// Whether the charge is overdue, but its response would still be used.
     pub(crate) is_slow: bool,
-    pub(crate) rated: Rated,
+    pub(crate) rating: HealthRating,
 }
 
 /// How a charge has counted against its channel's health so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rated {
+pub(crate) enum HealthRating {
     Fine,
     Overdue,
     Lost,
@@ -277,35 +278,34 @@ impl Live {
         reversing: false,
         overdue: false,
         ending: false,
-        settling: false,
-        becomes: None,
+        finalizing: false,
+        next_state: None,
         starting: false,
         in_flight: false,
         is_slow: false,
-        rated: Rated::Fine,
+        rating: HealthRating::Fine,
     };
 }
 
-/// One payment.
 pub(crate) struct Order {
     pub(crate) digest: [u8; 16],
     pub(crate) fingerprint: [u8; 16],
-    /// The amount requested. [`Order::counted`] is the effective amount.
+    /// The amount requested. [`Order::effective_amount`] is the effective amount.
     pub(crate) amount: i64,
     pub(crate) refunded: i64,
     pub(crate) reserved: i64,
-    /// Volatile: reserved by refunds that are proposed.
+    /// The amount reserved by uncommitted refunds. Not replicated.
     pub(crate) reserving: i64,
     pub(crate) time_expire_ms: u64,
     pub(crate) created_ms: u64,
     pub(crate) finished_ms: u64,
     /// Merchant's index in the directory.
     pub(crate) merchant: u32,
-    /// First of the earlier attempts, newest first.
+    /// The head of the list of earlier attempts, newest first.
     pub(crate) earlier: u32,
-    /// First refund, newest first.
+    /// The head of the list of follow-ups, newest first.
     pub(crate) refunds: u32,
-    /// Events created.
+    /// The number of events created.
     pub(crate) events: u32,
     pub(crate) gateway: u16,
     pub(crate) reason: Reason,
@@ -318,21 +318,21 @@ pub(crate) struct Order {
     pub(crate) notify: bool,
     pub(crate) flags: PayFlags,
     pub(crate) context: ContextFlags,
-    /// Follow-ups to which the merchant gave an ID.
+    /// The number of follow-ups to which the merchant gave an ID.
     pub(crate) refund_count: u8,
     pub(crate) attempt: Attempt,
     pub(crate) live: Live,
 }
 
 impl Order {
-    /// A time in a range that is not empty. It differs between payments, and between calls.
+    /// A pseudo-random time in a non-empty range. It differs between payments and calls.
     pub(crate) fn jitter(&self, range: std::ops::Range<u64>, now: crate::Now) -> u64 {
         let mixed = (u128::from_le_bytes(self.digest) as u64).wrapping_mul(now.mono_us | 1);
         range.start + (mixed >> 16) % (range.end - range.start)
     }
 
     /// The placeholder for slot 0, which no payment uses.
-    pub(crate) fn nothing() -> Self {
+    pub(crate) fn placeholder() -> Self {
         let text = |raw: &[u8]| OutTradeNo::parse(raw);
         let Ok(out_trade_no) = text(b"-") else { unreachable!("a valid number") };
         let Some(currency) = Currency::new(*b"XXX") else { unreachable!("three letters") };
@@ -370,7 +370,7 @@ impl Order {
     /// The effective amount: the amount charged if operators decided a different one, else the
     /// amount requested. Refunds never exceed it.
     #[inline]
-    pub(crate) fn counted(&self) -> i64 {
+    pub(crate) fn effective_amount(&self) -> i64 {
         let charged = self.attempt.charged;
         if self.attempt.state == AttemptState::Succeeded && charged > 0 {
             charged
@@ -381,11 +381,11 @@ impl Order {
 
     /// The effective amount, if it differs from the amount requested.
     pub(crate) fn other_amount(&self) -> Option<i64> {
-        Some(self.counted()).filter(|counted| *counted != self.amount)
+        Some(self.effective_amount()).filter(|amount| *amount != self.amount)
     }
 
     /// The cancel cause as it will be once all proposals are applied.
-    pub(crate) fn cancel_wish(&self) -> CancelCause {
+    pub(crate) fn effective_cancel(&self) -> CancelCause {
         let outranked = self.live.cancelling == CancelCause::Merchant;
         if self.cancel.is_cancel() && !outranked { self.cancel } else { self.live.cancelling }
     }
@@ -404,7 +404,7 @@ pub(crate) struct FollowUp {
     pub(crate) out_refund_no: OutRefundNo,
     /// The merchant's reason, as written; from level 6 on.
     pub(crate) reason_text: Option<Arc<str>>,
-    /// Who is paid; set exactly for a share.
+    /// The receiver of a share. Other kinds have none.
     pub(crate) receiver: Option<Arc<str>>,
     /// Its trace number, at a card channel.
     pub(crate) trace: Option<u32>,
@@ -412,39 +412,39 @@ pub(crate) struct FollowUp {
     pub(crate) reason: Reason,
     pub(crate) kind: FollowUpKind,
     pub(crate) state: RefundState,
-    /// The class of the channel's last statement, from level 2 on.
+    /// The class of the provider's last response, from level 2 on.
     pub(crate) class: Class,
     pub(crate) ordinal: u8,
-    /// Ordinal of the attempt whose money goes back.
+    /// The ordinal of the attempt whose charge this acts on.
     pub(crate) attempt: u8,
-    /// A restore has found it open, from level 13 on.
+    /// Whether it was open at a restore. From level 13 on.
     pub(crate) is_restored: bool,
     pub(crate) next: u32,
-    /// Volatile: not committed yet.
+    /// Whether it is not committed yet. Not replicated.
     pub(crate) proposed: bool,
     pub(crate) live: FollowUpLive,
 }
 
 /// The leader's volatile view of a follow-up.
 pub(crate) struct FollowUpLive {
-    /// An outcome is proposed.
+    /// Whether an outcome is proposed.
     pub(crate) ending: bool,
-    /// Its state in that outcome, unless operators have decided it.
-    pub(crate) becomes: Option<RefundState>,
-    /// Open case.
+    /// The state in the proposed outcome, unless operators have decided it.
+    pub(crate) next_state: Option<RefundState>,
+    /// The resolver's open case.
     pub(crate) case: u32,
-    /// First waiter.
+    /// The head of the list of requests that wait for a response.
     pub(crate) waiters: u32,
     pub(crate) waiter_count: u8,
 }
 
 impl FollowUpLive {
     pub(crate) const NONE: Self =
-        Self { ending: false, becomes: None, case: NIL, waiters: NIL, waiter_count: 0 };
+        Self { ending: false, next_state: None, case: NIL, waiters: NIL, waiter_count: 0 };
 }
 
 impl FollowUp {
-    /// Its amount in responses and books. That in a finish's record is a placeholder.
+    /// The amount for responses and books. A finish reports 0, as its amount is a placeholder.
     pub(crate) fn reported_amount(&self) -> i64 {
         if self.kind == FollowUpKind::Finish { 0 } else { self.amount }
     }
@@ -487,7 +487,6 @@ pub(crate) fn order_of(begin: &Begin<'_>, merchant: u32) -> Order {
     }
 }
 
-/// An attempt that just started.
 pub(crate) fn new_attempt(ordinal: u8, channel: u16) -> Attempt {
     Attempt {
         account: 0,
@@ -505,19 +504,18 @@ pub(crate) fn new_attempt(ordinal: u8, channel: u16) -> Attempt {
     }
 }
 
-/// What a payment keeps of its attempt at a card channel, which is always its last.
+/// The data of a payment's attempt at a card channel, which is always its last attempt.
 pub(crate) struct Purchase {
     pub(crate) trace: u32,
     /// The vault's token.
     pub(crate) token: Arc<str>,
 }
 
-/// A reason as a refund keeps it: an empty one takes no memory.
-pub(crate) fn kept_reason(text: &str) -> Option<Arc<str>> {
+/// Converts a refund's reason for storage, so that an empty one takes no memory.
+pub(crate) fn stored_reason(text: &str) -> Option<Arc<str>> {
     (!text.is_empty()).then(|| text.into())
 }
 
-/// Builds a refund from its record.
 pub(crate) fn refund_of(record: &RefundStart<'_>) -> FollowUp {
     FollowUp {
         sequence: record.sequence,
@@ -525,7 +523,7 @@ pub(crate) fn refund_of(record: &RefundStart<'_>) -> FollowUp {
         created_ms: 0,
         finished_ms: 0,
         out_refund_no: record.out_refund_no,
-        reason_text: kept_reason(record.reason_text),
+        reason_text: stored_reason(record.reason_text),
         receiver: (record.kind == FollowUpKind::Share).then(|| record.receiver.into()),
         trace: record.trace.map(|(_, trace)| trace),
         channel_ref: ShortText::EMPTY,

@@ -1,8 +1,8 @@
-//! The flags that set a payment apart from an ordinary one: the second flag byte of record B.
+//! The flags of special payments, stored in the second flag byte of the BEGIN record.
 
 use protocol::message::{Checkout, CheckoutRole, Share, Tags};
 
-/// A set of flags, fixed when the payment begins. Empty below level 8.
+/// A set of flags, fixed when the payment begins. Empty below format level 8.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PayFlags(u8);
 
@@ -13,15 +13,15 @@ impl PayFlags {
     pub const AUTHORISE: Self = Self(1);
     /// The provider freezes the money for profit sharing.
     pub const SHARING: Self = Self(2);
-    /// It pays a payment link.
+    /// The payment belongs to a payment link.
     pub const LINK: Self = Self(4);
-    /// It was started from a collection code.
+    /// The payment was started from a collection code.
     pub const CODE: Self = Self(8);
-    /// A restore has lost its records, and a provider or the list knew it. From level 9 on.
+    /// Lost in a restore, and recreated from a provider's response or list. From level 9 on.
     pub const ADOPTED: Self = Self(16);
-    /// It is adopted, and a query of its charge alone would give a wrong outcome.
+    /// The payment is adopted, and a query of its charge alone would give a wrong outcome.
     pub const AMBIGUOUS: Self = Self(32);
-    /// It is no payment, but records or closes a payment link. From level 9 on.
+    /// Not a payment: the entry records or closes a payment link. From level 9 on.
     pub const MARKER: Self = Self(64);
     /// Either source of the hosted checkout, for [`Self::has`].
     pub const CHECKOUT: Self = Self(Self::LINK.0 | Self::CODE.0);
@@ -37,7 +37,7 @@ impl PayFlags {
         if tags.pairs().any(|it| it == tag) { Self::SHARING } else { Self::NONE }
     }
 
-    /// The flag of a pay request with this part.
+    /// The flag for a pay request with this checkout part.
     #[inline]
     pub fn of_checkout(checkout: Option<Checkout>) -> Self {
         match checkout.map(|it| it.role) {

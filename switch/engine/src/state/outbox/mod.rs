@@ -1,15 +1,16 @@
-//! The outcome events that no gateway has acknowledged, waiting or given up. `leader/events/`
-//! delivers them, and can change them only through `schedule.rs`. Tested in `tests/events.rs`.
+//! The outbox: events about outcomes that no gateway has acknowledged. Each is waiting, or its
+//! delivery was given up. `leader/events/` delivers them, and can change them only through
+//! `schedule.rs`. To *offer* an event is to send it to a subscriber.
 
-pub(crate) mod row;
+pub(crate) mod list;
+pub(crate) mod queues;
 pub(crate) mod schedule;
-pub(crate) mod shares;
 
 use crate::collections::{FoldHasher, Slab};
+use list::{BY_STAGE, EventList, ListNode};
 use protocol::code::{OrderState, Reason, RefundState};
-use row::{BY_TURN, Link, Row};
-use schedule::PAUSES;
-use shares::Shares;
+use queues::EventQueues;
+use schedule::BACKOFF_STEPS;
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
 
@@ -19,10 +20,10 @@ use std::hash::BuildHasherDefault;
 pub(crate) enum Stage {
     /// Not offered to any subscriber at present.
     Idle,
-    /// Offered, and queued for a retry with the other events that have the same pause.
+    /// Offered, and queued for a retry with the other events at the same backoff step.
     Offered { pause: u8 },
-    /// Its removal is proposed.
-    Leaving,
+    /// The event's removal is proposed.
+    Removing,
     /// Not acknowledged in time. Operators may send it again.
     GivenUp,
 }
@@ -31,42 +32,42 @@ pub(crate) enum Stage {
 #[derive(Clone, Copy)]
 pub(crate) struct UndeliveredEvent {
     pub(crate) payment: u64,
-    /// Sequence within the payment.
-    pub(crate) number: u32,
-    /// Since when it waits, or is given up, Unix milliseconds.
+    /// The event's position among its payment's events, from 1.
+    pub(crate) ordinal: u32,
+    /// When the event began to wait or was given up, in Unix milliseconds.
     pub(crate) since_ms: u64,
     pub(crate) state: OrderState,
     pub(crate) reason: Reason,
     /// The refund's slab index, if the event is about a refund.
     pub(crate) refund: Option<u32>,
     pub(crate) refund_state: RefundState,
-    /// Stands for payment and number in the id that gateways see; 0: nothing does.
+    /// After a restore, replaces payment and ordinal in the ID that gateways see. Otherwise 0.
     pub(crate) alias: u64,
-    /// The payment's refunded total at its creation. From level 9 on.
+    /// The payment's refunded total when the event was created. From level 9 on.
     pub(crate) refunded: Option<i64>,
-    /// Its payment is a try of a link or code.
+    /// Whether the payment came from a payment link or collection code.
     pub(crate) is_checkout: bool,
     pub(crate) merchant: u32,
-    pub(crate) by_age: Link,
-    pub(crate) by_turn: Link,
+    pub(crate) by_age: ListNode,
+    pub(crate) by_stage: ListNode,
     pub(crate) stage: Stage,
-    /// Volatile: how often this leader offered it.
+    /// How often this leader has offered the event. This and all later fields are unreplicated.
     pub(crate) offers: u8,
-    /// Volatile: gateway and subscription that it was offered to last.
+    /// The gateway and subscription to which the event was last offered.
     pub(crate) gateway: u16,
     pub(crate) subscription: u32,
-    /// Volatile: the outbox's `edition` at that offer.
-    pub(crate) offered_in: u32,
-    /// Volatile: the time of that offer, monotonic microseconds.
+    /// The subscription epoch when the event was last offered.
+    pub(crate) offer_epoch: u32,
+    /// When the event was last offered, in monotonic microseconds.
     pub(crate) offered_us: u64,
-    /// Volatile: when it is offered again, monotonic microseconds.
+    /// When to offer the event again, in monotonic microseconds.
     pub(crate) due_us: u64,
 }
 
 impl UndeliveredEvent {
-    /// A new idle event, identified by its payment and its number within that payment.
+    /// A new idle event, identified by its payment and its ordinal within that payment.
     pub(crate) fn new(
-        (payment, number): (u64, u32),
+        (payment, ordinal): (u64, u32),
         merchant: u32,
         (state, reason): (OrderState, Reason),
         refund: Option<u32>,
@@ -75,7 +76,7 @@ impl UndeliveredEvent {
     ) -> Self {
         Self {
             payment,
-            number,
+            ordinal,
             since_ms,
             state,
             reason,
@@ -85,13 +86,13 @@ impl UndeliveredEvent {
             refunded: None,
             is_checkout: false,
             merchant,
-            by_age: Link::NONE,
-            by_turn: Link::NONE,
+            by_age: ListNode::NONE,
+            by_stage: ListNode::NONE,
             stage: Stage::Idle,
             offers: 0,
             gateway: 0,
             subscription: 0,
-            offered_in: 0,
+            offer_epoch: 0,
             offered_us: 0,
             due_us: 0,
         }
@@ -99,23 +100,23 @@ impl UndeliveredEvent {
 }
 
 pub(crate) struct Outbox {
-    /// Names cell and shard in the ids of events.
+    /// Identifies the cell and shard in event IDs.
     pub(crate) prefix: u16,
-    /// Most events that may wait; above it the leader gives up the oldest.
+    /// The most events that may wait. Above this, the leader gives up the oldest.
     max: usize,
     pub(crate) events: Slab<UndeliveredEvent>,
-    pub(crate) places: HashMap<u64, u32, BuildHasherDefault<FoldHasher>>,
-    /// The ids in the log of the events that have an alias, by the id that gateways see.
+    pub(crate) slots: HashMap<u64, u32, BuildHasherDefault<FoldHasher>>,
+    /// Maps the external ID of each event that has an alias to its ID in the log.
     aliases: HashMap<u64, u64, BuildHasherDefault<FoldHasher>>,
-    /// The events that wait.
-    pub(crate) shares: Shares,
+    /// The waiting events, by merchant.
+    pub(crate) queues: EventQueues,
     /// The events that were given up, oldest first.
-    given_up: Row,
+    given_up: EventList,
     pub(crate) given_up_count: usize,
-    /// Events ever given up, from the level on that lists them.
+    /// The number of events given up since the format level last rose.
     pub(crate) given_up_total: u64,
-    /// Offered events, one list for each pause, each in order of due time.
-    pub(crate) offered: [Row; PAUSES],
+    /// Offered events, in one list for each backoff step, each sorted by due time.
+    pub(crate) offered: [EventList; BACKOFF_STEPS],
 }
 
 impl Outbox {
@@ -124,128 +125,127 @@ impl Outbox {
             prefix,
             max,
             events: Slab::default(),
-            places: HashMap::default(),
+            slots: HashMap::default(),
             aliases: HashMap::default(),
-            shares: Shares::default(),
-            given_up: Row::EMPTY,
+            queues: EventQueues::default(),
+            given_up: EventList::EMPTY,
             given_up_count: 0,
             given_up_total: 0,
-            offered: [Row::EMPTY; PAUSES],
+            offered: [EventList::EMPTY; BACKOFF_STEPS],
         }
     }
 
-    /// Events that wait, or whose removal is only proposed.
+    /// The number of events that wait, or whose removal is only proposed.
     pub(crate) fn len(&self) -> usize {
-        self.places.len() - self.given_up_count
+        self.slots.len() - self.given_up_count
     }
 
     pub(crate) fn is_over_full(&self) -> bool {
-        self.shares.total() > self.max
+        self.queues.total() > self.max
     }
 
-    /// Since when the oldest event waits, Unix milliseconds.
+    /// When the oldest event began to wait, in Unix milliseconds.
     pub(crate) fn oldest_ms(&self) -> Option<u64> {
-        let events = self.shares.oldest().filter_map(|place| self.events.get(place));
+        let events = self.queues.oldest().filter_map(|slot| self.events.get(slot));
         events.map(|event| event.since_ms).min()
     }
 
     /// The event's id in the log.
     pub(crate) fn id(&self, event: &UndeliveredEvent) -> u64 {
-        event_id(self.prefix, event.payment, event.number)
+        event_id(self.prefix, event.payment, event.ordinal)
     }
 
-    /// The event's id for gateways and operators. No event of a payment has the number 0.
-    pub(crate) fn shown_id(&self, event: &UndeliveredEvent) -> u64 {
+    /// The event's ID for gateways and operators. Aliases use ordinal 0, which no event has.
+    pub(crate) fn external_id(&self, event: &UndeliveredEvent) -> u64 {
         if event.alias == 0 { self.id(event) } else { event_id(self.prefix, event.alias, 0) }
     }
 
-    /// The log's id of the event that gateways know by `shown`. The log's id of an event with an
-    /// alias may be the one that a lost event had.
-    pub(crate) fn logged_id(&self, shown: u64) -> Option<u64> {
+    /// Converts an external ID to the ID in the log. An aliased event does not match its own log
+    /// ID, which a lost event may have had.
+    pub(crate) fn logged_id(&self, external: u64) -> Option<u64> {
         if self.aliases.is_empty() {
-            return Some(shown);
+            return Some(external);
         }
-        let id = self.aliases.get(&shown).copied().unwrap_or(shown);
-        let event = self.events.get(*self.places.get(&id)?)?;
-        (self.shown_id(event) == shown).then_some(id)
+        let id = self.aliases.get(&external).copied().unwrap_or(external);
+        let event = self.events.get(*self.slots.get(&id)?)?;
+        (self.external_id(event) == external).then_some(id)
     }
 
     /// Adds a new event and returns its slab index.
     pub(crate) fn add(&mut self, event: UndeliveredEvent) -> u32 {
-        let place = self.events.insert(event);
-        self.shares.add(&mut self.events, place);
+        let slot = self.events.insert(event);
+        self.queues.add(&mut self.events, slot);
         self.note_alias(&event);
         // Ids repeat after 1024 events of one payment.
-        if let Some(before) = self.places.insert(self.id(&event), place) {
-            self.take_out(before);
+        if let Some(before) = self.slots.insert(self.id(&event), slot) {
+            self.unlink(before);
             self.events.remove(before);
         }
-        place
+        slot
     }
 
     fn note_alias(&mut self, event: &UndeliveredEvent) {
         if event.alias > 0 {
-            self.aliases.insert(self.shown_id(event), self.id(event));
+            self.aliases.insert(self.external_id(event), self.id(event));
         }
     }
 
-    /// Forgets an event.
-    pub(crate) fn remove(&mut self, place: u32) {
-        self.take_out(place);
-        if let Some(event) = self.events.remove(place) {
-            self.places.remove(&self.id(&event));
+    pub(crate) fn remove(&mut self, slot: u32) {
+        self.unlink(slot);
+        if let Some(event) = self.events.remove(slot) {
+            self.slots.remove(&self.id(&event));
             if event.alias > 0 {
-                self.aliases.remove(&self.shown_id(&event));
+                self.aliases.remove(&self.external_id(&event));
             }
         }
     }
 
     /// Unlinks an event from the lists of its stage.
-    fn take_out(&mut self, place: u32) {
-        let Some(stage) = self.events.get(place).map(|event| event.stage) else { return };
+    fn unlink(&mut self, slot: u32) {
+        let Some(stage) = self.events.get(slot).map(|event| event.stage) else { return };
         match stage {
             Stage::Idle => {}
             Stage::Offered { pause } => {
-                self.offered[usize::from(pause)].remove(&mut self.events, place, BY_TURN);
+                self.offered[usize::from(pause)].remove(&mut self.events, slot, BY_STAGE);
             }
-            Stage::Leaving => return,
+            Stage::Removing => return,
             Stage::GivenUp => {
-                self.given_up.remove(&mut self.events, place, BY_TURN);
+                self.given_up.remove(&mut self.events, slot, BY_STAGE);
                 self.given_up_count -= 1;
                 return;
             }
         }
-        self.shares.remove(&mut self.events, place);
+        self.queues.remove(&mut self.events, slot);
     }
 
-    /// The waiting events of a payment, oldest first. `events`: how many it ever had.
+    /// A payment's waiting events, oldest first. `events` is how many it has ever had.
     pub(crate) fn waiting(
         &self,
         sequence: u64,
         events: u32,
     ) -> impl Iterator<Item = &UndeliveredEvent> {
-        let last = if self.places.is_empty() { 0 } else { events };
-        (oldest_held(events)..=last).filter_map(move |number| {
-            let place = *self.places.get(&event_id(self.prefix, sequence, number))?;
-            let event = self.events.get(place)?;
-            let itself = event.payment == sequence && event.number == number;
-            (itself && event.stage != Stage::GivenUp).then_some(event)
+        let last = if self.slots.is_empty() { 0 } else { events };
+        (oldest_held(events)..=last).filter_map(move |ordinal| {
+            let slot = *self.slots.get(&event_id(self.prefix, sequence, ordinal))?;
+            let event = self.events.get(slot)?;
+            let matches = event.payment == sequence && event.ordinal == ordinal;
+            (matches && event.stage != Stage::GivenUp).then_some(event)
         })
     }
 
-    /// Whether a payment has a waiting or given-up event. `events`: how many it ever had.
+    /// Whether a payment has a waiting or given-up event. `events` is how many it ever had.
     pub(crate) fn has_events(&self, sequence: u64, events: u32) -> bool {
-        let last = if self.places.is_empty() { 0 } else { events };
-        (oldest_held(events)..=last).any(|number| {
-            let place = self.places.get(&event_id(self.prefix, sequence, number));
-            let event = place.and_then(|place| self.events.get(*place));
-            event.is_some_and(|event| event.payment == sequence && event.number == number)
+        let last = if self.slots.is_empty() { 0 } else { events };
+        (oldest_held(events)..=last).any(|ordinal| {
+            let slot = self.slots.get(&event_id(self.prefix, sequence, ordinal));
+            let event = slot.and_then(|slot| self.events.get(*slot));
+            event.is_some_and(|event| event.payment == sequence && event.ordinal == ordinal)
         })
     }
 
-    /// Takes a waiting event of a checkpoint; `false` when its id is taken.
+    /// Restores a waiting event from a checkpoint. Returns `false` if its ID is taken.
     pub(crate) fn restore(&mut self, event: UndeliveredEvent) -> bool {
-        let free = !self.places.contains_key(&self.id(&event));
+        let free = !self.slots.contains_key(&self.id(&event));
         if free {
             self.add(event);
         }
@@ -253,16 +253,15 @@ impl Outbox {
     }
 
     /// Sorts each merchant's events by age after a restore: checkpoints hold them by payment.
-    pub(crate) fn restored(&mut self) {
-        let key = |place: &u32| self.events.get(*place).map(|event| (event.since_ms, *place));
-        let waits = |place: &u32| {
-            self.events.get(*place).is_some_and(|event| event.stage != Stage::GivenUp)
-        };
-        let mut places: Vec<u32> = self.events.indexes().filter(waits).collect();
-        places.sort_unstable_by_key(key);
-        self.shares = Shares::default();
-        for place in places {
-            self.shares.add(&mut self.events, place);
+    pub(crate) fn finish_restore(&mut self) {
+        let key = |slot: &u32| self.events.get(*slot).map(|event| (event.since_ms, *slot));
+        let waits =
+            |slot: &u32| self.events.get(*slot).is_some_and(|event| event.stage != Stage::GivenUp);
+        let mut slots: Vec<u32> = self.events.indexes().filter(waits).collect();
+        slots.sort_unstable_by_key(key);
+        self.queues = EventQueues::default();
+        for slot in slots {
+            self.queues.add(&mut self.events, slot);
         }
     }
 
@@ -271,23 +270,23 @@ impl Outbox {
         let mut at = self.given_up.last;
         std::iter::from_fn(move || {
             let event = self.events.get(at)?;
-            at = row::before(event);
+            at = list::prev_given_up(event);
             Some(event)
         })
     }
 
-    /// The payment whose event leaves the list next.
+    /// The payment whose event is the next to leave the given-up list.
     pub(crate) fn oldest_given_up(&self) -> Option<u64> {
         self.events.get(self.given_up.first).map(|event| event.payment)
     }
 
-    /// Puts an event at the end of the list.
-    pub(super) fn list(&mut self, place: u32, at_ms: u64) {
-        self.take_out(place);
-        if let Some(event) = self.events.get_mut(place) {
+    /// Moves an event to the end of the given-up list.
+    pub(super) fn give_up(&mut self, slot: u32, at_ms: u64) {
+        self.unlink(slot);
+        if let Some(event) = self.events.get_mut(slot) {
             (event.stage, event.since_ms) = (Stage::GivenUp, at_ms);
         }
-        self.given_up.push(&mut self.events, place, BY_TURN);
+        self.given_up.push(&mut self.events, slot, BY_STAGE);
         self.given_up_count += 1;
         if self.given_up_count > GIVEN_UP_MAX {
             self.remove(self.given_up.first);
@@ -299,8 +298,8 @@ impl Outbox {
         if self.given_up_count == GIVEN_UP_MAX || !self.restore(event) {
             return false;
         }
-        if let Some(&place) = self.places.get(&self.id(&event)) {
-            self.list(place, event.since_ms);
+        if let Some(&slot) = self.slots.get(&self.id(&event)) {
+            self.give_up(slot, event.since_ms);
         }
         true
     }
@@ -311,12 +310,12 @@ pub(crate) fn event_prefix(event_id: u64) -> u16 {
     (event_id >> 54) as u16
 }
 
-/// Prefix 10 bits, number within the payment 10, payment sequence 44.
-pub(crate) fn event_id(prefix: u16, sequence: u64, number: u32) -> u64 {
-    u64::from(prefix) << 54 | u64::from(number & 1023) << 44 | sequence
+/// Packs an event ID: 10 bits of prefix, 10 of ordinal, and 44 of payment sequence.
+pub(crate) fn event_id(prefix: u16, sequence: u64, ordinal: u32) -> u64 {
+    u64::from(prefix) << 54 | u64::from(ordinal & 1023) << 44 | sequence
 }
 
-/// The lowest event number that may still be held for a payment with `events` events. Ids repeat
+/// The lowest event ordinal that may still be held for a payment with `events` events. Ids repeat
 /// after 1024, and the later event replaces the earlier.
 pub(crate) fn oldest_held(events: u32) -> u32 {
     events.saturating_sub(1023).max(1)
@@ -327,5 +326,5 @@ pub(crate) fn event_payment(event_id: u64) -> u64 {
     event_id & ((1 << 44) - 1)
 }
 
-/// Most events that the list holds; the oldest leave it.
+/// The capacity of the given-up list, beyond which the oldest events are dropped.
 pub const GIVEN_UP_MAX: usize = 10_000;

@@ -1,8 +1,9 @@
-//! The setting of a collection code.
+//! How a collection code is stored as a merchant's setting.
 //!
-//! Its secret is the code's 128 random bits. They are not wrapped, because they are printed for the
-//! public. Its value is `[request=ID ][tags=NAME=VALUE&... ]TERMS`, or `[request=ID ]revoked_ms=TIME`
-//! once the merchant has revoked it. Below level 9 it is only the terms.
+//! The setting's secret is the code's 128 random bits. They are not encrypted, because they are
+//! printed for the public. Its value is `[request=ID ][tags=NAME=VALUE&... ]TERMS`, or
+//! `[request=ID ]revoked_ms=TIME` once the merchant has revoked it. Below format level 9 it is only
+//! the terms.
 
 use super::{Change, Kind, Setting};
 use protocol::message::{CodeTags, CodeTerms};
@@ -13,16 +14,16 @@ use protocol::text;
 pub struct Code {
     /// The secret part of its URL.
     pub bits: [u8; 16],
-    /// What it accepts.
+    /// The terms on which the code accepts payments.
     pub terms: CodeTerms,
-    /// What its payments carry.
+    /// The tags that its payments get.
     pub tags: CodeTags,
     /// Identifies the merchant's request that created it, without spaces; may be empty.
     pub request: String,
 }
 
 impl Code {
-    /// `None`: it is revoked.
+    /// Parses a code's setting, or returns `None` if the code is revoked.
     pub fn read(setting: Setting<'_>) -> Option<Self> {
         let (request, rest) = split(setting.value, "request=");
         let (tags, terms) = split(rest, "tags=");
@@ -36,12 +37,12 @@ impl Code {
         })
     }
 
-    /// The name of its setting, and its payments' tag `code`.
+    /// The code's ID: the name of its setting, and the value of its payments' `code` tag.
     pub fn id(&self) -> String {
         CodeTerms::id(&self.bits)
     }
 
-    /// Adds or replaces it.
+    /// The change that adds or replaces the code.
     pub fn save(&self) -> Change {
         let pairs = self.tags.pairs().map(|(name, value)| [name, value].map(escape).join("="));
         let tags = field("tags=", &Vec::from_iter(pairs).join("&"));
@@ -49,19 +50,19 @@ impl Code {
         Change::set(Kind::Code, &self.id(), &value, &self.bits)
     }
 
-    /// Leaves only what recognises retries of its creation and revocation.
+    /// The change that revokes the code, keeping only enough to recognise retried requests.
     pub fn revoke(&self, now_ms: u64) -> Change {
         let value = format!("{}revoked_ms={now_ms}", field("request=", &self.request));
         Change::set(Kind::Code, &self.id(), &value, b"")
     }
 }
 
-/// [`Code::request`], also of a revoked code.
+/// Reads [`Code::request`] from a setting, even if the code is revoked.
 pub fn request_of(setting: Setting<'_>) -> &str {
     split(setting.value, "request=").0
 }
 
-/// When a code ends or was revoked.
+/// When a code expires or was revoked.
 pub fn end_ms(setting: Setting<'_>) -> Option<u64> {
     match split(setting.value, "request=").1.strip_prefix("revoked_ms=") {
         Some(time) => time.parse().ok(),

@@ -3,7 +3,7 @@
 use super::{BYTES_MAX, Change, Owner, Settings};
 use crate::merchant::{Merchant, MerchantKey};
 use crate::record::EDIT_ITEMS_MAX;
-use crate::{Ground, Rejection};
+use crate::{RejectKind, Rejection};
 use protocol::id::ShortText;
 
 /// The most bytes in one record's changes.
@@ -14,13 +14,13 @@ const CHANGES_BYTES_MAX: usize = 24 << 10;
 pub struct Edit {
     /// Whose settings and accounts change.
     pub owner: Owner,
-    /// The second operator; empty: none.
+    /// The second operator who approves the edit, or empty if there is none.
     pub second: ShortText,
-    /// Creates the owner with this entry.
+    /// The entry with which to create the merchant, if it is new.
     pub entry: Option<Merchant>,
-    /// The owner must still have exactly these settings. For provider keys: the account's slots.
+    /// The owner must still have exactly these settings. For keys, they are the account's slots.
     pub seen: Settings,
-    /// The owner must still have this account at this provider; empty: none of its own.
+    /// The owner must still have this account at this provider, or none if it is empty.
     pub seen_account: Option<(ShortText, Box<str>)>,
     /// New accounts, by provider. An empty one is removed.
     pub accounts: Vec<(ShortText, Box<str>)>,
@@ -61,12 +61,12 @@ impl Edit {
             || self.changes.iter().any(|change| change.name.len() > usize::from(u8::MAX))
             || bytes.sum::<usize>() > CHANGES_BYTES_MAX
         {
-            return Err(Ground::SettingsFull.into());
+            return Err(RejectKind::SettingsFull.into());
         }
         let after = self.seen.with(&self.changes);
         let exempt = after.acceptance_bytes().min(super::ACCEPTANCE_BYTES_MAX);
         if after.0.len() - exempt > BYTES_MAX {
-            return Err(Ground::SettingsFull.because(format!(
+            return Err(RejectKind::SettingsFull.because(format!(
                 "the settings would exceed {} KiB: remove some",
                 BYTES_MAX >> 10
             )));

@@ -3,7 +3,7 @@
 use super::{Change, Kind, Settings};
 use protocol::message::WithoutH5;
 
-/// The setting's name is this and the wallet. It exists while H5 is off.
+/// The setting's name is this prefix plus the wallet. It exists while H5 is off.
 const PREFIX: &str = "h5.";
 
 impl Change {

@@ -1,7 +1,6 @@
 //! Settings: named values of a merchant, or of the cluster. From format level 8 on.
 //!
-//! The engine interprets only those about events. Only an O record changes settings, so replacing a
-//! merchant's entry keeps them. Tested in `tests/settings.rs`.
+//! Only a `SettingsPut` record changes settings, so replacing a merchant's entry keeps them.
 
 pub mod codes;
 mod edit;
@@ -19,14 +18,14 @@ use std::sync::Arc;
 
 /// The most bytes of one owner's settings. They must fit into a checkpoint's chunk.
 const BYTES_MAX: usize = 128 << 10;
-/// The cluster's acceptances have this much in addition, so that they never crowd out staff.
+/// Extra space for accepted reconciliation days, so that they never crowd out staff entries.
 pub const ACCEPTANCE_BYTES_MAX: usize = 96 << 10;
 
 /// The cluster's policy that rejects unlisted staff names. From level 9, because earlier
 /// versions would admit them.
 pub const LISTED_STAFF: &str = "listed_staff";
 
-/// Whose settings they are.
+/// The owner of a set of settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Owner {
     /// One merchant.
@@ -47,7 +46,7 @@ impl Owner {
         }
     }
 
-    /// The merchant, if it is one.
+    /// The merchant's ID, if the owner is a merchant.
     pub fn mch_id(self) -> Option<MchId> {
         match self {
             Self::Merchant(mch_id) => Some(mch_id),
@@ -111,7 +110,7 @@ impl Kind {
         })
     }
 
-    /// Its name in dumps.
+    /// The kind's name in dumps.
     pub fn name(self) -> &'static str {
         match self {
             Self::Name => "name",
@@ -134,13 +133,13 @@ impl Kind {
 /// One setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Setting<'a> {
-    /// What it is for.
+    /// What the setting is for.
     pub kind: Kind,
-    /// Distinguishes it from others of its kind; may be empty.
+    /// The name, unique within the kind. It may be empty.
     pub name: &'a str,
-    /// Appears in dumps and in the change history.
+    /// The public value, which appears in dumps and in the change history.
     pub value: &'a str,
-    /// Appears in neither. The log stores it as given, so it must be wrapped or hashed.
+    /// The hidden value. The log stores it as given, so it must be encrypted or hashed.
     pub secret: &'a [u8],
 }
 
@@ -202,7 +201,7 @@ impl Change {
         Self { removes: true, ..Self::set(kind, name, "", b"") }
     }
 
-    /// The new setting. That of a removal has only a kind and a name.
+    /// The new setting. For a removal, only the kind and name are set.
     pub fn setting(&self) -> Setting<'_> {
         Setting { kind: self.kind, name: &self.name, value: &self.value, secret: &self.secret }
     }
@@ -247,11 +246,11 @@ impl Settings {
     }
 
     /// How many bytes may be added.
-    pub fn room(&self) -> usize {
+    pub fn free_bytes(&self) -> usize {
         BYTES_MAX.saturating_sub(self.0.len() - self.acceptance_bytes())
     }
 
-    /// What counts towards [`ACCEPTANCE_BYTES_MAX`].
+    /// The bytes that count towards [`ACCEPTANCE_BYTES_MAX`].
     pub fn acceptance_bytes(&self) -> usize {
         self.of(Kind::Acceptance).map(|it| it.bytes()).sum()
     }

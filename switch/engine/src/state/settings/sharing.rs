@@ -1,11 +1,11 @@
-//! Whether a merchant shares payments at Alipay. From level 12.
+//! Whether a merchant uses profit sharing at Alipay. From format level 12.
 //!
-//! Channels serve all merchants. One that has receivers only at WeChat Pay must not have its money
-//! frozen at Alipay, where it could not share it.
+//! Channels serve all merchants. A merchant that has receivers only at WeChat Pay must not have its
+//! money frozen at Alipay, where it could not share it.
 
 use super::{Change, Kind, Settings};
 
-/// The setting exists while the merchant shares there.
+/// The setting exists while the merchant uses profit sharing at Alipay.
 const NAME: &str = "alipay-sharing";
 /// The kind of Alipay's accounts, and the name of a request about its receivers.
 pub(crate) const ALIPAY: &str = "alipay";

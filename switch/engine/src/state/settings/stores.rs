@@ -3,7 +3,7 @@
 //! A store's name is the value of its payments' tag `store`. Its setting holds the secret's SHA-256.
 
 use super::{Change, Kind, Setting, Settings};
-use crate::text::Harmless;
+use crate::text::Printable;
 use protocol::text;
 use protocol::text::TAG_VALUE_MAX;
 use std::fmt;
@@ -17,7 +17,7 @@ const NAME_CHARS_MAX: usize = 64;
 pub struct Store<'a> {
     /// The value of its payments' tag `store`.
     pub name: &'a str,
-    /// Unix milliseconds.
+    /// When the store was created, in Unix milliseconds.
     pub created_ms: u64,
     /// When its current secret was issued.
     pub issued_ms: u64,
@@ -28,21 +28,21 @@ pub struct Store<'a> {
 pub enum Command<'a> {
     /// Adds a store. A retry with the same hash succeeds.
     Create {
-        /// The store.
+        /// The store's name.
         name: &'a str,
         /// The SHA-256 of its secret.
         hash: [u8; 32],
     },
     /// Replaces a store's secret.
     Reset {
-        /// The store.
+        /// The store's name.
         name: &'a str,
         /// The SHA-256 of the new secret.
         hash: [u8; 32],
     },
-    /// Removes a store. Its codes and payments are unaffected.
+    /// Removes a store. Its collection codes and payments are unaffected.
     Remove {
-        /// The store.
+        /// The store's name.
         name: &'a str,
     },
 }
@@ -50,7 +50,7 @@ pub enum Command<'a> {
 /// Why a [`Command`] was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// The name cannot be a code's label.
+    /// The name is not valid as a collection code's label.
     InvalidName,
     /// The name is taken.
     Exists,
@@ -91,7 +91,7 @@ impl<'a> Store<'a> {
 }
 
 impl Command<'_> {
-    /// The changes that carry it out.
+    /// The changes to the settings that execute the command.
     ///
     /// # Errors
     /// [`Error`].
@@ -117,7 +117,7 @@ impl Command<'_> {
 fn is_valid(name: &str) -> bool {
     (1..=NAME_CHARS_MAX).contains(&name.chars().count())
         && name.trim() == name
-        && Harmless(name).to_string() == name
+        && Printable(name).to_string() == name
         && text::encode(name, TAG_VALUE_MAX).is_some()
 }
 
@@ -127,7 +127,7 @@ pub fn list(settings: &Settings) -> impl Iterator<Item = Store<'_>> {
 }
 
 /// The name of the store whose secret has this hash.
-pub fn opened_by<'a>(settings: &'a Settings, hash: &[u8; 32]) -> Option<&'a str> {
+pub fn find_by_secret<'a>(settings: &'a Settings, hash: &[u8; 32]) -> Option<&'a str> {
     let found =
         settings.fields_of(Kind::Store).find(|(_, [.., secret])| *secret == hash.as_slice());
     Some(Setting::decode(found?)?.name)
@@ -152,21 +152,21 @@ mod tests {
         }
         assert_eq!(run(&mut settings, Command::Create { name, hash: new }, 4), Err(Error::Exists));
         run(&mut settings, Command::Reset { name, hash: new }, 5).unwrap();
-        assert_eq!([old, new].map(|hash| opened_by(&settings, &hash)), [None, Some(name)]);
+        assert_eq!([old, new].map(|hash| find_by_secret(&settings, &hash)), [None, Some(name)]);
         assert_eq!(Vec::from_iter(list(&settings)), [Store { name, created_ms: 2, issued_ms: 5 }]);
         run(&mut settings, Command::Remove { name }, 6).unwrap();
         assert!(settings.is_empty());
     }
 
     #[test]
-    fn names_and_their_number_are_bounded() {
+    fn names_and_the_store_count_are_bounded() {
         let mut settings = Settings::default();
         let mut create =
             |name: &str| run(&mut settings, Command::Create { name, hash: [0; 32] }, 0);
         for name in ["", " a", "a\nb", &"a".repeat(65), &"店".repeat(43)] {
             assert_eq!(create(name), Err(Error::InvalidName), "{name}");
         }
-        (0..STORES_MAX).for_each(|number| create(&number.to_string()).unwrap());
+        (0..STORES_MAX).for_each(|index| create(&index.to_string()).unwrap());
         assert_eq!(create("more"), Err(Error::TooMany));
     }
 }

@@ -1,57 +1,58 @@
-//! The log: blocks commit after a delay, leaders change, and the format level rises.
+//! The model's log: blocks commit after a delay, leaders change, and the format level rises.
 
 use super::{Event, Model, Outage};
 use crate::input::{AdminCommand, AdminInput, Input, Now};
 use crate::record::{Record, Records};
 use crate::testing::driver::short;
-use crate::{Done, Engine, Level, Namespace, Outputs};
+use crate::{AdminResult, Engine, Level, Namespace, Outputs};
 
 impl Model {
     pub(super) fn propose(&mut self) {
-        if !self.world.out.block.is_empty() && (self.sealed.is_empty() || self.random.percent(70)) {
-            self.sealed.push_back(self.world.propose());
+        if !self.world.out.block.is_empty() && (self.proposed.is_empty() || self.random.percent(70))
+        {
+            self.proposed.push_back(self.world.propose());
         }
-        if !self.sealed.is_empty() && !std::mem::replace(&mut self.is_commit_planned, true) {
+        if !self.proposed.is_empty() && !std::mem::replace(&mut self.is_commit_planned, true) {
             let bound_us = if self.happens("slow commit", 10) { 500_000 } else { 20_000 };
             self.plan_within(bound_us, Event::Commit);
         }
     }
 
     pub(super) fn commit(&mut self) {
-        let Some(block) = self.sealed.pop_front() else { return };
+        let Some(block) = self.proposed.pop_front() else { return };
         self.append(&block);
         let (index, term) = (self.world.log.len() as u64, self.world.term);
-        self.world.give(Input::Committed { index, term, block: &block });
+        self.world.feed(Input::Committed { index, term, block: &block });
         // Alarms name their payments by sequence, and responses must be checked against this block.
         self.take_outputs();
         if let Some(replicas) = &mut self.replicas {
-            replicas.compare(&mut self.world, &self.shadow);
+            replicas.compare(&mut self.world, &self.follower);
         } else if self.happens("eviction", 4) {
-            self.world.forget();
+            self.world.evict();
         }
     }
 
     fn commit_all(&mut self) {
         self.take_outputs();
-        while !self.sealed.is_empty() {
+        while !self.proposed.is_empty() {
             self.commit();
         }
     }
 
     /// Submits an operator's command, which commits like any other record.
     pub(super) fn submit(&mut self, command: AdminCommand) {
-        self.world.give(Input::Admin(AdminInput { ticket: 2, operator: short("anna"), command }));
+        self.world.feed(Input::Admin(AdminInput { ticket: 2, operator: short("anna"), command }));
     }
 
     /// Commits an operator's command at once.
-    pub(super) fn command(&mut self, command: AdminCommand) -> Done {
+    pub(super) fn command(&mut self, command: AdminCommand) -> AdminResult {
         self.commit_all();
         self.submit(command);
         self.commit_all();
         self.world.out.admin.pop().expect("a response").1
     }
 
-    /// The record of a level is alone in its block, as the worker proposes it.
+    /// The level record gets its own block, as it does when the worker proposes it.
     pub(super) fn raise_level(&mut self) {
         if self.world.engine.level() < Level::NEWEST {
             self.commit_all();
@@ -65,9 +66,9 @@ impl Model {
     fn append(&mut self, block: &[u8]) {
         self.world.log.push(block.to_vec());
         let (index, out) = (self.world.log.len() as u64, &mut Outputs::default());
-        self.shadow.apply(index, 0, block, Now::default(), out).expect("a sound block");
+        self.follower.apply(index, 0, block, Now::default(), out).expect("a sound block");
         if let Some(replicas) = &mut self.replicas {
-            replicas.follow(index, block, &self.shadow);
+            replicas.follow(index, block, &self.follower);
         }
         for stamped in Records::new(block).expect("a stamp").map(|it| it.expect("a record")) {
             let sequence = match &stamped.record {
@@ -90,7 +91,7 @@ impl Model {
             if let Record::Begin(begin) = &stamped.record {
                 self.check_begin(sale, begin);
             }
-            self.follow_payment(sale, self.shadow.view(sequence).expect("it is committed"));
+            self.update_payment(sale, self.follower.view(sequence).expect("it is committed"));
         }
     }
 
@@ -98,8 +99,8 @@ impl Model {
         self.trace(format_args!("the leader changes"));
         self.interrupt_requests();
         // Some of the proposed blocks may have reached a majority.
-        let survivors = self.random.between(0, self.sealed.len() as u64) as usize;
-        for block in std::mem::take(&mut self.sealed).iter().take(survivors) {
+        let survivors = self.random.between(0, self.proposed.len() as u64) as usize;
+        for block in std::mem::take(&mut self.proposed).iter().take(survivors) {
             self.append(block);
         }
         self.interrupt_requests();
@@ -108,8 +109,8 @@ impl Model {
         let salt = deposed.salt.get();
         world.engine.mutation = deposed.mutation;
         let replicas = self.replicas.as_mut();
-        let successor =
-            replicas.and_then(|it| it.restart(deposed, &world.log, &mut world.store, &self.shadow));
+        let successor = replicas
+            .and_then(|it| it.restart(deposed, &world.log, &mut world.store, &self.follower));
         world.engine = successor.unwrap_or_else(|| world.replay(world.log.len()));
         world.engine.salt.set(salt);
         // This shard stands in for shard 0.
@@ -119,12 +120,12 @@ impl Model {
         self.connect();
     }
 
-    /// Tells a new leader about its links and its subscriber.
+    /// Reports to a new leader which channels are down, and subscribes to its events.
     pub(super) fn connect(&mut self) {
         self.leads_since_us = self.now();
         for (outage, channel) in self.outages.into_iter().zip(1..) {
             if outage == Some(Outage::LinkDown) {
-                self.world.give(Input::ChannelUp { channel, up: false });
+                self.world.feed(Input::ChannelUp { channel, up: false });
             }
         }
         self.subscribe();

@@ -22,7 +22,7 @@ mod restore;
 mod shape;
 mod shop;
 
-pub use shape::{Business, Product, Shape, Trouble};
+pub use shape::{Business, FailureMode, Product, Shape};
 
 use super::Random;
 use super::driver::{RESTORABLE, SECOND, START_WALL, World};
@@ -34,20 +34,20 @@ use crate::input::{Evidence, Input, OperationId};
 use crate::output::Send;
 use crate::{Engine, Level, Mutation};
 use network::Outage;
-use shop::{Ask, Sale};
+use shop::{Call, Sale};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Sales begin within this time from the start of a run.
-const RUSH_US: u64 = 120 * SECOND;
+/// Sales (the model's orders) begin within this time from the start of a run.
+const SALES_US: u64 = 120 * SECOND;
 /// Messages are lost and delayed for this long, from the start and again from a restore.
 const FAULTS_US: u64 = 300 * SECOND;
 const HOUR: u64 = 3_600 * SECOND;
 
-/// Sales are named by their index, and channels by their ID.
+/// A scheduled event. A `usize` is a sale's index, and a `u16` is a channel ID.
 enum Event {
-    Request(usize, Ask),
+    Request(usize, Call),
     Arrival(usize, Send),
-    /// A provider's response to a request of this term.
+    /// A provider's response, with the Raft term in which its request was sent.
     Response(u64, OperationId, Evidence),
     AtProvider(usize, Send, Later),
     Commit,
@@ -69,15 +69,15 @@ struct Model {
     mix: Mix,
     random: Random,
     /// Future events, by their time and the order in which they were planned.
-    agenda: BTreeMap<(u64, u64), Box<Event>>,
+    events: BTreeMap<(u64, u64), Box<Event>>,
     planned: u64,
     world: World,
     /// A follower of the committed log.
-    shadow: Engine,
+    follower: Engine,
     /// Comparing replicas at each block costs more than all the rest, so few seeds do it.
     replicas: Option<Replicas>,
     /// Proposed blocks that are not committed yet.
-    sealed: VecDeque<Vec<u8>>,
+    proposed: VecDeque<Vec<u8>>,
     is_commit_planned: bool,
     leads_since_us: u64,
     providers: Channels,
@@ -85,7 +85,7 @@ struct Model {
     faults_until_us: u64,
     sales: Vec<Sale>,
     /// The requests without a response, by correlation ID, and when they were signed.
-    requests: BTreeMap<u64, (usize, Ask, u64)>,
+    requests: BTreeMap<u64, (usize, Call, u64)>,
     /// How often the merchant's accounts have changed.
     account: u8,
     stage: restore::Stage,
@@ -97,25 +97,29 @@ impl Model {
         let mut random = Random::new(seed);
         let mut world = World::at_level(shape.level, shape.config(mix, &mut random), mutation);
         operators::onboard(&mut world, shape.business);
-        let shadow = world.replay(world.log.len());
+        let follower = world.replay(world.log.len());
         let mut providers = Channels::new(2, mix);
-        providers.expects_restore = shape.trouble.restores();
+        providers.expects_restore = shape.failure.restores();
         // Each new leader repeats a refund for `manual_after_us`, and may come after a restore.
         providers.repeat_memory_ms = (world.config.channels[0].manual_after_us + 2 * HOUR) / 1000;
         Self {
             shape,
             mix,
-            agenda: BTreeMap::new(),
+            events: BTreeMap::new(),
             planned: 0,
             replicas: (mutation.is_none() && random.percent(3))
-                .then(|| Replicas::new(seed, &shadow)),
-            shadow,
-            sealed: VecDeque::new(),
+                .then(|| Replicas::new(seed, &follower)),
+            follower,
+            proposed: VecDeque::new(),
             is_commit_planned: false,
             leads_since_us: 0,
             providers,
             outages: [None; 2],
-            faults_until_us: if shape.trouble == Trouble::OnlyFailovers { 0 } else { FAULTS_US },
+            faults_until_us: if shape.failure == FailureMode::OnlyFailovers {
+                0
+            } else {
+                FAULTS_US
+            },
             sales: Vec::new(),
             requests: BTreeMap::new(),
             account: 0,
@@ -130,8 +134,8 @@ impl Model {
         self.world.now.mono_us
     }
 
-    fn channel(&self, number: u16) -> &ChannelConfig {
-        &self.world.config.channels[usize::from(number) - 1]
+    fn channel(&self, id: u16) -> &ChannelConfig {
+        &self.world.config.channels[usize::from(id) - 1]
     }
 
     fn happens(&mut self, name: &str, usual_percent: u64) -> bool {
@@ -140,7 +144,7 @@ impl Model {
 
     fn plan(&mut self, after_us: u64, event: Event) {
         self.planned += 1;
-        self.agenda.insert((self.now() + after_us, self.planned), Box::new(event));
+        self.events.insert((self.now() + after_us, self.planned), Box::new(event));
     }
 
     fn plan_within(&mut self, bound_us: u64, event: Event) {
@@ -148,7 +152,7 @@ impl Model {
         self.plan(after_us, event);
     }
 
-    /// A delay that is often tiny, because races need those, and often long.
+    /// A random delay that is often tiny, to provoke races, and often long.
     fn any_delay(&mut self, bound_us: u64) -> u64 {
         let divisor = *self.random.pick(&[1, 1, 4, 30, 2_000]);
         self.random.below(bound_us / divisor)
@@ -162,12 +166,12 @@ impl Model {
 
     fn plan_faults(&mut self) {
         // Only one response reveals a late charge, so the leader that gets it must not crash.
-        let is_honest = !self.shape.trouble.breaks_contract();
-        let span_us = if is_honest { 2 * RUSH_US } else { 55 * SECOND };
+        let is_honest = !self.shape.failure.breaks_contract();
+        let span_us = if is_honest { 2 * SALES_US } else { 55 * SECOND };
         for _ in 0..self.mix.weight("leader change").div_ceil(25) {
             self.plan_within(span_us, Event::LeaderChange);
         }
-        let has_outages = is_honest && self.shape.trouble != Trouble::OnlyFailovers;
+        let has_outages = is_honest && self.shape.failure != FailureMode::OnlyFailovers;
         for channel in (1..=2).filter(|_| has_outages) {
             for (name, event) in [
                 ("link down", Event::Outage(channel, Outage::LinkDown)),
@@ -187,13 +191,13 @@ impl Model {
         self.subscribe();
         (0..sales).for_each(|_| self.add_sale());
         self.plan_faults();
-        self.plan_within(2 * RUSH_US, Event::LevelRise);
-        if self.shape.trouble == Trouble::Flapping {
+        self.plan_within(2 * SALES_US, Event::LevelRise);
+        if self.shape.failure == FailureMode::Flapping {
             let period_us = self.random.between(10 * SECOND, 40 * SECOND);
             (1..FAULTS_US / period_us)
                 .for_each(|at| self.plan(at * period_us, Event::LeaderChange));
-        } else if self.shape.trouble.restores() {
-            self.plan_within(2 * RUSH_US, Event::Disaster);
+        } else if self.shape.failure.restores() {
+            self.plan_within(2 * SALES_US, Event::Disaster);
         }
         let mut steps = 0..2_000_000;
         while self.step() {
@@ -204,9 +208,9 @@ impl Model {
 
     /// Runs the next event or timer. Returns `false` when nothing is left to do.
     fn step(&mut self) -> bool {
-        let planned = self.agenda.first_key_value().map(|((at_us, _), _)| *at_us);
-        let is_idle = self.shadow.state.orders.busy.count() == 0
-            && self.shadow.state.outbox.oldest_ms().is_none()
+        let planned = self.events.first_key_value().map(|((at_us, _), _)| *at_us);
+        let is_idle = self.follower.state.orders.busy.count() == 0
+            && self.follower.state.outbox.oldest_ms().is_none()
             && self.now() > self.faults_until_us + 900 * SECOND;
         let ticks = self.stage != restore::Stage::Destroyed && !(is_idle && planned.is_none());
         let due = self.world.engine.next_due().filter(|_| ticks).map(|it| it.max(self.now() + 1));
@@ -215,9 +219,9 @@ impl Model {
         };
         self.check_progress(at_us);
         self.world.jump(at_us);
-        match self.agenda.first_entry().filter(|it| it.key().0 == at_us).map(|it| it.remove()) {
+        match self.events.first_entry().filter(|it| it.key().0 == at_us).map(|it| it.remove()) {
             Some(event) => self.handle(*event),
-            None => self.world.give(Input::Tick),
+            None => self.world.feed(Input::Tick),
         }
         self.take_outputs();
         true
@@ -230,7 +234,7 @@ impl Model {
             Event::Recovery(channel) => self.end_outage(channel),
             Event::Restore => self.restore(),
             _ if self.stage == restore::Stage::Destroyed => {}
-            Event::Request(sale, ask) => self.request(sale, ask),
+            Event::Request(sale, call) => self.request(sale, call),
             Event::Response(term, operation, evidence) => self.respond(term, operation, evidence),
             Event::Commit => {
                 self.is_commit_planned = false;
@@ -241,7 +245,7 @@ impl Model {
             Event::Outage(channel, outage) => self.begin_outage(channel, outage),
             Event::LinkLost(channel) => {
                 self.interrupt_requests();
-                self.world.give(Input::LinkLost { channel });
+                self.world.feed(Input::LinkLost { channel });
             }
             Event::AccountChange => {
                 self.account += 1;
@@ -275,7 +279,7 @@ impl Model {
 
 /// Runs a seed, and returns the number of its payments. Panics at a violation.
 pub fn run_seed(seed: u64, shape: Shape, mutation: Option<Mutation>, is_traced: bool) -> u64 {
-    let mut model = Model { is_traced, ..Model::new(seed, shape, Mix::drawn(seed), mutation) };
+    let mut model = Model { is_traced, ..Model::new(seed, shape, Mix::from_seed(seed), mutation) };
     model.trace(format_args!("{:?}", model.world.config.channels));
     model.world.now.wall_us += RESTORABLE;
     model.run(12);
@@ -285,19 +289,19 @@ pub fn run_seed(seed: u64, shape: Shape, mutation: Option<Mutation>, is_traced: 
 /// The log of a run that begins a minute before a UTC midnight, and the money that the channels
 /// hold at its end. `orders` is the contract of WeChat Pay's QR orders.
 pub fn history(seed: u64, orders: &Contract) -> (Vec<Vec<u8>>, i64) {
-    let trouble = if seed % 3 == 2 { Trouble::LateCharges } else { Trouble::Ordinary };
+    let failure = if seed % 3 == 2 { FailureMode::LateCharges } else { FailureMode::Ordinary };
     let wallet =
         (seed % 6 == 3).then_some(Product { kind: "wechatpay", name: "order", contract: *orders });
     let shape = Shape {
         products: [wallet, None],
         business: Business::Sales,
-        trouble,
-        is_impatient: seed % 5 == 4,
+        failure,
+        escalates_early: seed % 5 == 4,
         level: if seed % 4 == 2 { Level::FIRST } else { Level::NEWEST },
     };
     let mut model = Model::new(seed, shape, Mix::EVEN, None);
     model.world.now.wall_us = START_WALL.next_multiple_of(24 * HOUR) - 60 * SECOND;
     model.run(6);
-    let standing = model.providers.charges("").map(Charge::standing).sum();
-    (model.world.log, standing)
+    let net = model.providers.charges("").map(Charge::net_amount).sum();
+    (model.world.log, net)
 }

@@ -3,7 +3,7 @@
 
 use super::Model;
 use super::operators::needs_operators;
-use super::shop::{Ask, REFUNDS, SHARES};
+use super::shop::{Call, REFUNDS, SHARES};
 use crate::OrderView;
 use crate::input::Operation;
 use crate::order::{AttemptState, FollowUpKind};
@@ -14,7 +14,7 @@ use protocol::code::{OrderState, Reason, RefundState};
 
 impl Model {
     pub(super) fn sale_of(&self, sequence: u64) -> usize {
-        let id = self.shadow.state.orders[sequence].out_trade_no;
+        let id = self.follower.state.orders[sequence].out_trade_no;
         self.sales.iter().position(|it| it.order_id == id.as_str()).expect("a known order")
     }
 
@@ -22,14 +22,14 @@ impl Model {
         self.providers.charges(&self.sales[sale].prefix)
     }
 
-    /// The charges that stand, apart from those that the switch can only refund afterwards.
+    /// Counts the charges in effect, except those that the switch can only refund afterwards.
     pub(super) fn effective_charges(&self, sale: usize) -> u32 {
         let it = &self.sales[sale];
         let is_stray =
-            |id: &str| self.shape.trouble.breaks_contract() || it.strays.iter().any(|it| it == id);
+            |id: &str| self.shape.failure.breaks_contract() || it.strays.iter().any(|it| it == id);
         let entries = self.providers.entries(&it.prefix);
         entries
-            .filter(|(_, id, it)| it.standing() > 0 && !is_stray(id))
+            .filter(|(_, id, it)| it.net_amount() > 0 && !is_stray(id))
             .map(|it| it.2.charged)
             .sum()
     }
@@ -44,11 +44,11 @@ impl Model {
         let mut attempts = self.sales[sale].view.iter().flat_map(|it| &it.attempts);
         attempts.any(|it| {
             (it.channel, it.charge_no) == (send.channel, send.request.charge_no)
-                && send.service.as_ref().is_none_or(|sent| sent.charge_begun_ms == it.began_ms)
+                && send.provider.as_ref().is_none_or(|sent| sent.charge_begun_ms == it.began_ms)
         })
     }
 
-    /// A request that can move money follows its record.
+    /// Checks that a request that can move money was logged before it was sent.
     pub(super) fn check_logged(&self, sale: usize, send: &Send) {
         let mut follow_ups = self.sales[sale].view.iter().flat_map(|it| &it.refunds);
         match (send.operation.operation, send.request.refund_no) {
@@ -69,7 +69,7 @@ impl Model {
         assert!(alarm.kind != AlarmKind::InvariantViolated, "7-8: {alarm:?}");
         let sale = self.sale_of(alarm.sequence);
         self.trace(format_args!("#{sale} alarm {:?}", alarm.kind));
-        let (is_honest, is_restored) = (!self.shape.trouble.breaks_contract(), self.is_restored());
+        let (is_honest, is_restored) = (!self.shape.failure.breaks_contract(), self.is_restored());
         let it = &mut self.sales[sale];
         match alarm.kind {
             AlarmKind::Conflict => {
@@ -84,8 +84,8 @@ impl Model {
         }
     }
 
-    /// A record has changed a payment.
-    pub(super) fn follow_payment(&mut self, sale: usize, view: OrderView) {
+    /// Checks and stores a payment's new state after a record has changed it.
+    pub(super) fn update_payment(&mut self, sale: usize, view: OrderView) {
         let before = self.sales[sale].view.take();
         if let Some(before) = &before {
             let stays = !before.state.is_final() || before.state == view.state;
@@ -119,7 +119,7 @@ impl Model {
             && self.effective_charges(sale) > 0
     }
 
-    /// The invariants that hold at every moment.
+    /// Checks the invariants that must hold at all times.
     pub(super) fn check_money(&self, sale: usize) {
         let it = &self.sales[sale];
         if it.is_exempt {
@@ -150,30 +150,31 @@ impl Model {
         let paid = self.charges(sale).flat_map(|it| it.refunds.values());
         let paid = Vec::from_iter(paid.filter(|it| it.1 == ChannelStatus::Success).map(|it| it.0));
         for id in REFUNDS.into_iter().chain(SHARES) {
-            let (count, told) =
+            let (count, reported) =
                 (paid.iter().filter(|it| **it == id).count(), it.follow_ups.get(&id));
-            let expected = told.map_or(count.min(1), |it| usize::from(*it == RefundState::Success));
+            let expected =
+                reported.map_or(count.min(1), |it| usize::from(*it == RefundState::Success));
             assert_eq!(
                 count, expected,
-                "9: payouts of follow-up {id} of #{sale}, which is {told:?}"
+                "9: payouts of follow-up {id} of #{sale}, which is {reported:?}"
             );
         }
-        // Only the provider can count refunds that the log has lost and nobody has asked about.
+        // Only the provider can count refunds that the log has lost and nobody has queried.
         if !it.has_lost_follow_ups {
-            let fits = self.charges(sale).all(|it| it.given_back() <= it.taken());
+            let fits = self.charges(sale).all(|it| it.refunded() <= it.taken());
             assert!(fits, "8: #{sale} has refunded more than it took");
             it.view.iter().for_each(|view| shares::check(sale, view, &self.providers, &it.prefix));
         }
     }
 
-    /// In the end everything is final, and the log agrees with the ledgers.
+    /// Checks that everything ends final, and that the log agrees with the ledgers.
     pub(super) fn check_end(&mut self) {
         for sale in 0..self.sales.len() {
             if let Some(view) = &self.sales[sale].view {
-                let is_open = self.shadow.unfinished().any(|it| it == view.sequence);
+                let is_open = self.follower.unfinished().any(|it| it == view.sequence);
                 assert!(!is_open, "16-18: #{sale} stays open: {view:?}");
                 self.check_totals(sale, view);
-                self.request(sale, Ask::Query);
+                self.request(sale, Call::Query);
                 self.take_outputs();
             }
         }
@@ -189,7 +190,11 @@ impl Model {
             in_flight,
         ];
         assert_eq!(left, [0; 7], "16-18: {stats:?}");
-        assert_eq!(self.world.engine.state_hash(), self.shadow.state_hash(), "15: replicas differ");
+        assert_eq!(
+            self.world.engine.state_hash(),
+            self.follower.state_hash(),
+            "15: replicas differ"
+        );
     }
 
     fn check_totals(&self, sale: usize, view: &OrderView) {
@@ -197,11 +202,11 @@ impl Model {
         if it.is_exempt {
             return;
         }
-        let standing: i64 = self.charges(sale).map(Charge::standing).sum();
-        let taken = self.shadow.state.orders[view.sequence].counted();
+        let net: i64 = self.charges(sale).map(Charge::net_amount).sum();
+        let taken = self.follower.state.orders[view.sequence].effective_amount();
         let expected = if view.state == OrderState::Paid { taken - view.refunded } else { 0 };
-        let agrees = standing == expected || it.has_lost_follow_ups && standing < expected;
-        assert!(agrees, "20: the providers hold {standing} for #{sale}: {view:?}");
+        let agrees = net == expected || it.has_lost_follow_ups && net < expected;
+        assert!(agrees, "20: the providers hold {net} for #{sale}: {view:?}");
         let has_offer =
             view.attempts.last().is_some_and(|it| self.channel(it.channel).rules.offers);
         let is_refunded = view.refunds.iter().any(|it| it.kind == FollowUpKind::Reversal);

@@ -1,10 +1,10 @@
-//! The path to the providers, which loses, delays, duplicates and reorders; outages; and payers.
+//! Models outages, payers, and a network that loses, delays, duplicates and reorders messages.
 
-use super::{Business, Event, HOUR, Model, Trouble};
+use super::{Business, Event, FailureMode, HOUR, Model};
 use crate::input::{AdminCommand, Discount, Evidence, Input, Obstacle, Operation, OperationId};
 use crate::output::{Priority, Send};
 use crate::testing::driver::{SECOND, short, success};
-use crate::testing::providers::{Acted, Later, Said, Terms};
+use crate::testing::providers::{Handled, Later, ProviderSetup, SimReply};
 use protocol::channel::ChannelStatus;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,7 +13,7 @@ pub(super) enum Outage {
     LinkDown,
     /// Requests vanish.
     Silence,
-    /// A window is scheduled, in which the provider responds with an error, such as code 91.
+    /// A scheduled window in which the provider responds with an error, such as code 91.
     Maintenance,
 }
 
@@ -26,7 +26,7 @@ impl Model {
         if self.outage(channel).is_some() {
             return;
         }
-        // Hours of queries are expensive, and an acquirer gets none.
+        // Hours of queries are slow to simulate, but an acquirer gets no queries.
         let is_cheap = outage == Outage::LinkDown || self.channel(channel).cards().is_some();
         let is_long = self.random.percent(if is_cheap { 25 } else { 1 });
         let length_us = SECOND + self.random.below(if is_long { 6 * HOUR } else { 150 * SECOND });
@@ -36,7 +36,7 @@ impl Model {
         (0..self.sales.len()).for_each(|sale| self.disturb(sale, length_us));
         let now_ms = self.world.now.wall_us / 1000;
         match outage {
-            Outage::LinkDown => self.world.give(Input::ChannelUp { channel, up: false }),
+            Outage::LinkDown => self.world.feed(Input::ChannelUp { channel, up: false }),
             Outage::Silence => {}
             Outage::Maintenance => {
                 let periods = vec![(now_ms, now_ms + length_us / 1000)];
@@ -47,12 +47,12 @@ impl Model {
 
     pub(super) fn end_outage(&mut self, channel: u16) {
         if self.outages[usize::from(channel) - 1].take() == Some(Outage::LinkDown) {
-            self.world.give(Input::ChannelUp { channel, up: true });
+            self.world.feed(Input::ChannelUp { channel, up: true });
         }
     }
 
     /// Draws whether a fault hits one of a sale's messages.
-    fn hits(&mut self, sale: usize, fault: &str, usual_percent: u64) -> bool {
+    fn has_fault(&mut self, sale: usize, fault: &str, usual_percent: u64) -> bool {
         let hits = self.now() < self.faults_until_us && self.happens(fault, usual_percent);
         if hits {
             self.trace(format_args!("#{sale} fault: {fault}"));
@@ -61,9 +61,9 @@ impl Model {
         hits
     }
 
-    /// The time that a message takes. Only a request's is bounded by the contract.
+    /// A message's transit time. The contract bounds it only for requests.
     fn transit_us(&mut self, sale: usize, fault: &str, bound_us: u64) -> u64 {
-        if !self.hits(sale, fault, 20) {
+        if !self.has_fault(sale, fault, 20) {
             return self.random.between(1_000, 50_000);
         }
         let delay_us = self.random.below(bound_us);
@@ -73,10 +73,10 @@ impl Model {
 
     pub(super) fn transmit(&mut self, send: Send) {
         let id = send.request.charge_no;
-        // After a restore, the engine also asks whether an order ID was a payment link's.
+        // After a restore, the engine also queries whether an order ID was a payment link's.
         let Some(sale) = self.sales.iter().position(|it| id.as_str().starts_with(&it.prefix))
         else {
-            let absent = Said::Status(ChannelStatus::NotFound).evidence(&send.request, 0);
+            let absent = SimReply::Status(ChannelStatus::NotFound).evidence(&send.request, 0);
             return self.plan(1_000, Event::Response(send.term, send.operation, absent));
         };
         self.trace(format_args!("#{sale} sends {}", describe(&send)));
@@ -85,37 +85,40 @@ impl Model {
         let (channel, is_charge) =
             (self.channel(send.channel), send.operation.operation == Operation::Charge);
         // A transport repeats nothing that its provider could execute twice, or reject only once.
-        let may_repeat = channel.service.is_none() && (!is_charge || channel.idempotent_pay);
-        let is_overdue = is_charge && self.shape.trouble.breaks_contract();
+        let may_repeat = channel.provider.is_none() && (!is_charge || channel.idempotent_pay);
+        let is_overdue = is_charge && self.shape.failure.breaks_contract();
         let life_us = if is_overdue { 400 * SECOND } else { channel.max_msg_life_us - SECOND };
         if let Some(evidence) = self.obstacle(sale, &send) {
             let after_us =
                 if is_charge { self.transit_us(sale, "slow link", 30 * SECOND) } else { 1_000 };
             return self.plan(after_us, Event::Response(send.term, send.operation, evidence));
         }
-        if self.hits(sale, "broken connection", 4) {
+        if self.has_fault(sale, "broken connection", 4) {
             self.plan(1_000, Event::Response(send.term, send.operation, Evidence::Lost));
         }
-        let copies = 1 + u8::from(may_repeat && self.hits(sale, "duplicate request", 5));
-        for _ in u8::from(self.hits(sale, "lost request", 10))..copies {
+        let copies = 1 + u8::from(may_repeat && self.has_fault(sale, "duplicate request", 5));
+        for _ in u8::from(self.has_fault(sale, "lost request", 10))..copies {
             let after_us = self.transit_us(sale, "late request", life_us);
             self.plan(after_us, Event::Arrival(sale, send.clone()));
         }
-        if self.hits(sale, "crash after a request", 1) && !self.shape.trouble.breaks_contract() {
+        if self.has_fault(sale, "crash after a request", 1) && !self.shape.failure.breaks_contract()
+        {
             self.plan_within(100_000, Event::LeaderChange);
         }
     }
 
     /// The proof that a request was not executed, if it meets an obstacle.
     fn obstacle(&mut self, sale: usize, send: &Send) -> Option<Evidence> {
-        if self.outage(send.channel) == Some(Outage::LinkDown) || self.hits(sale, "not sent", 4) {
+        if self.outage(send.channel) == Some(Outage::LinkDown)
+            || self.has_fault(sale, "not sent", 4)
+        {
             Some(Evidence::NotSent)
-        } else if self.hits(sale, "not sent yet", 10) {
+        } else if self.has_fault(sale, "not sent yet", 10) {
             let obstacle =
                 self.random.pick(&[Obstacle::Busy, Obstacle::Connection, Obstacle::Lease]);
             Some(obstacle.evidence(send.operation))
-        } else if send.priority == Priority::Bulk && self.hits(sale, "throttled", 15) {
-            let is_wallet = send.service.as_ref().is_some_and(|it| it.card.is_none());
+        } else if send.priority == Priority::Bulk && self.has_fault(sale, "throttled", 15) {
+            let is_wallet = send.provider.as_ref().is_some_and(|it| it.card.is_none());
             Some(Evidence::Throttled { by_provider: is_wallet && self.random.percent(50) })
         } else {
             None
@@ -128,16 +131,16 @@ impl Model {
             Some(Outage::Silence) => return,
             Some(Outage::Maintenance) if is_card => Evidence::Inconclusive { code: short("91") },
             Some(Outage::Maintenance) => {
-                Said::Status(ChannelStatus::Unavailable).evidence(&send.request, 0)
+                SimReply::Status(ChannelStatus::Unavailable).evidence(&send.request, 0)
             }
             _ => self.execute(sale, &send),
         };
         self.trace(format_args!("#{sale} provider {}: {evidence:?}", describe(&send)));
         self.check_money(sale);
         // Nothing else would reveal a charge that arrives after its message life.
-        let may_be_lost = !self.shape.trouble.breaks_contract();
-        let copies = 1 + u8::from(self.hits(sale, "duplicate response", 5));
-        for _ in u8::from(may_be_lost && self.hits(sale, "lost response", 12))..copies {
+        let may_be_lost = !self.shape.failure.breaks_contract();
+        let copies = 1 + u8::from(self.has_fault(sale, "duplicate response", 5));
+        for _ in u8::from(may_be_lost && self.has_fault(sale, "lost response", 12))..copies {
             let after_us = self.transit_us(sale, "late response", 55 * SECOND);
             self.plan(after_us, Event::Response(send.term, send.operation, evidence.clone()));
         }
@@ -147,21 +150,21 @@ impl Model {
         if send.operation.operation == Operation::Reverse
             && let Some(status) = self.ignore_reversal(send)
         {
-            return Said::Status(status).evidence(&send.request, 0);
+            return SimReply::Status(status).evidence(&send.request, 0);
         }
         let at = usize::from(send.channel) - 1;
-        let terms = Terms {
+        let setup = ProviderSetup {
             channel: &self.world.config.channels[at],
             defers_outcomes: self.shape.products[at].is_some_and(|it| it.contract.defers_outcomes),
             authorises: self.shape.business == Business::Authorisations,
             shares: self.shape.business == Business::Sharing,
             approves_parts: true,
         };
-        let faults = self.now() < self.faults_until_us && !self.shape.trouble.breaks_contract();
-        let Acted { mut evidence, later, has_failed } = self.providers.act(
+        let faults = self.now() < self.faults_until_us && !self.shape.failure.breaks_contract();
+        let Handled { mut evidence, later, has_failed } = self.providers.handle(
             send,
             self.world.now.wall_us / 1000,
-            terms,
+            setup,
             faults,
             &mut self.random,
         );
@@ -175,7 +178,7 @@ impl Model {
         match &mut evidence {
             Evidence::Offered { .. } => self.note_offer(sale, send),
             Evidence::Authorised { channel_ref, .. } => *channel_ref = short("ref"),
-            Evidence::Answered {
+            Evidence::Response {
                 status: ChannelStatus::Success,
                 amount,
                 channel_ref,
@@ -195,12 +198,12 @@ impl Model {
         let id = self.providers.charge_id(self.channel(send.channel), send);
         let has_queries = self.channel(send.channel).queryable;
         let charge = self.providers.charge(send.channel, &id);
-        // Without queries, reversals go on while operators decide, so they have the provider stop them.
+        // Without queries, reversals continue during a decision, so operators have them blocked.
         if charge.confirmed && !has_queries {
             return Some(ChannelStatus::Unavailable);
         }
-        let lies = self.shape.trouble == Trouble::FalseReversals && self.random.percent(60);
-        (lies && charge.standing() > 0).then(|| {
+        let lies = self.shape.failure == FailureMode::FalseReversals && self.random.percent(60);
+        (lies && charge.net_amount() > 0).then(|| {
             let operation = OperationId { operation: Operation::Charge, ..send.operation };
             let callback = success(send, send.request.amount.minor());
             let after_us = self.random.between(200 * SECOND, 400 * SECOND);
@@ -211,13 +214,13 @@ impl Model {
 
     /// A response to an earlier term arrives only if the same site leads again.
     pub(super) fn respond(&mut self, term: u64, operation: OperationId, evidence: Evidence) {
-        let is_same_site = term % 2 == self.world.term % 2 || self.shape.trouble.breaks_contract();
+        let is_same_site = term % 2 == self.world.term % 2 || self.shape.failure.breaks_contract();
         if is_same_site && !self.is_lost_term(term) {
-            if self.is_traced && self.shadow.names(operation.sequence).is_some() {
+            if self.is_traced && self.follower.order_key(operation.sequence).is_some() {
                 let sale = self.sale_of(operation.sequence);
                 self.trace(format_args!("#{sale} receives {:?} {evidence:?}", operation.operation));
             }
-            self.world.give(Input::Evidence { operation, evidence });
+            self.world.feed(Input::Evidence { operation, evidence });
         }
     }
 
@@ -244,14 +247,14 @@ impl Model {
     }
 
     /// The shop shows an offer to its payer, who may open it, pay it or leave.
-    pub(super) fn show(&mut self, sale: usize, offer: &str) {
+    pub(super) fn show_offer(&mut self, sale: usize, offer: &str) {
         let unseen = &mut self.sales[sale].unseen;
         let Some(at) = unseen.iter().rposition(|it| it.request.charge_no.as_str() == offer) else {
             return;
         };
         let send = unseen.remove(at);
         let id = self.providers.charge_id(self.channel(send.channel), &send);
-        self.providers.show(send.channel, &id);
+        self.providers.show_offer(send.channel, &id);
         for (later, omission) in [(Later::PayerOpens, "never open"), (Later::Payer, "never pay")] {
             if !self.happens(omission, 40) {
                 let after_us = self.any_delay(self.payable_us(&send));
@@ -273,7 +276,7 @@ impl Model {
                     self.note_paid_offer(sale, send, id);
                 }
             }
-            Later::Notice => self.send_callback(sale, send),
+            Later::Callback => self.send_callback(sale, send),
             Later::PayerOpens => {
                 // No callback reports this, and polls are slow while callbacks work (C27).
                 self.sales[sale].clocks.opened_us = self.now() + self.channel(channel).slow_poll_us;

@@ -1,8 +1,8 @@
-//! Operators: they change accounts, and decide cases by the providers' ledgers at any moment.
+//! The model's operators, who change accounts and decide MANUAL cases by providers' ledgers.
 
 use super::{Business, Event, Model};
 use crate::config::EngineConfig;
-use crate::input::{AccountOf, AdminCommand, Word};
+use crate::input::{AccountOf, AdminCommand, Ruling};
 use crate::order::{AttemptState, FollowUpKind};
 use crate::settings::{Change, Edit, Owner};
 use crate::testing::driver::{SECOND, World, mch, note, short};
@@ -27,10 +27,14 @@ pub(super) fn onboard(world: &mut World, business: Business) {
 }
 
 fn assignments(config: &EngineConfig, account: u8) -> Vec<AdminCommand> {
-    let kinds = config.channels.iter().filter_map(|it| Some(it.service.as_ref()?.kind));
+    let kinds = config.channels.iter().filter_map(|it| Some(it.provider.as_ref()?.kind));
     let (whose, account) = (AccountOf::Merchant(mch()), format!("account-{account}"));
     kinds
-        .map(|kind| AdminCommand::PutAccount { whose, kind, account: account.as_str().into() })
+        .map(|kind| AdminCommand::PutAccount {
+            owner: whose,
+            kind,
+            account: account.as_str().into(),
+        })
         .collect()
 }
 
@@ -57,16 +61,16 @@ impl Model {
         let Some(view) = self.sales[sale].view.clone().filter(needs_operators) else { return };
         self.disturb(sale, 0);
         if let Some(attempt) = view.attempts.last().filter(|it| it.state == AttemptState::Manual) {
-            let word = self.examine_charge(sale, &view, attempt);
-            self.submit_decision(sale, &view, None, word);
+            let decision = self.examine_charge(sale, &view, attempt);
+            self.submit_decision(sale, &view, None, decision);
         }
         for it in view.refunds.iter().filter(|it| it.state == RefundState::Manual) {
-            let word = if self.examine_follow_up(sale, &view, it) {
-                Word::Moved(None)
+            let decision = if self.examine_follow_up(sale, &view, it) {
+                Ruling::Moved(None)
             } else {
-                Word::NotMoved
+                Ruling::NotMoved
             };
-            self.submit_decision(sale, &view, Some(it.out_refund_no), word);
+            self.submit_decision(sale, &view, Some(it.out_refund_no), decision);
         }
         self.call_operators(sale);
     }
@@ -76,7 +80,7 @@ impl Model {
         sale: usize,
         view: &OrderView,
         out_refund_no: Option<OutRefundNo>,
-        word: Word,
+        decision: Ruling,
     ) {
         let (mch_id, out_trade_no) = (view.mch_id, view.out_trade_no);
         let (second, notes) = (short("ben"), Box::new([note("ledger"); 2]));
@@ -85,12 +89,12 @@ impl Model {
             mch_id,
             out_trade_no,
             out_refund_no,
-            word,
+            ruling: decision,
             second,
             notes,
         });
         self.trace(format_args!(
-            "#{sale} decision {out_refund_no:?} {word} {:?}",
+            "#{sale} decision {out_refund_no:?} {decision} {:?}",
             self.world.out.admin
         ));
     }
@@ -108,11 +112,11 @@ impl Model {
     }
 
     /// Operators look the charge up, and have the provider block it if it is unpaid.
-    fn examine_charge(&mut self, sale: usize, view: &OrderView, attempt: &AttemptView) -> Word {
+    fn examine_charge(&mut self, sale: usize, view: &OrderView, attempt: &AttemptView) -> Ruling {
         let id = self.ledger_id(attempt);
         let is_paid = self.providers.decide_charge(attempt.channel, &id);
         if self.is_restored() {
-            // What a lost log did elsewhere is settled at the providers (docs/operate/backup.md).
+            // Operators resolve the lost log's other effects by hand (docs/operate/backup.md).
             let it = &mut self.sales[sale];
             it.is_exempt |= self.providers.entries(&it.prefix).any(|(at, other, charge)| {
                 (at, other) != (attempt.channel, &*id)
@@ -123,16 +127,16 @@ impl Model {
         let taken = self.providers.charge(attempt.channel, &id).amount;
         let amount = Amount::new(taken).filter(|_| taken != view.amount);
         if !is_paid {
-            Word::NotMoved
+            Ruling::NotMoved
         } else if !self.sales[sale].was_paid && (amount.is_some() || self.happens("give back", 20))
         {
-            Word::GiveBack(amount)
+            Ruling::Refund(amount)
         } else {
-            Word::Moved(amount)
+            Ruling::Moved(amount)
         }
     }
 
-    /// The same for a follow-up. Returns whether it has moved money.
+    /// Operators look a follow-up up at the provider. Returns whether it has moved money.
     fn examine_follow_up(&mut self, sale: usize, view: &OrderView, it: &RefundView) -> bool {
         let attempt = &view.attempts[usize::from(it.attempt) - 1];
         let (channel, charge) = (attempt.channel, self.ledger_id(attempt));
@@ -160,7 +164,7 @@ impl Model {
             }
         }
         // No merchant would request this refund again, so operators have the provider make it.
-        if !is_paid && self.shadow.is_ours_to_end(view.sequence, it.kind) {
+        if !is_paid && self.follower.decline_is_manual(view.sequence, it.kind) {
             entry.refunds.insert(id, (it.amount, ChannelStatus::Success));
             return true;
         }

@@ -16,12 +16,12 @@ const PERIOD_US: u64 = 10 * SECOND;
 /// The time for a few commits, and for requests that wait for their channel's budget.
 const SLACK_US: u64 = 8 * SECOND;
 
-/// What has happened to a sale, on the monotonic clock.
+/// The times of a sale's latest events, in monotonic microseconds.
 #[derive(Default)]
 pub(super) struct Clocks {
     /// When its latest request or record was made.
     pub(super) active_us: u64,
-    /// When its latest fault has ended, or will; 0: it had none.
+    /// When its latest fault ends or ended, or 0 if it had none.
     disturbed_us: u64,
     /// When its latest record was made.
     pub(super) recorded_us: u64,
@@ -29,7 +29,7 @@ pub(super) struct Clocks {
     pub(super) opened_us: u64,
     /// When its trade was first found open although it is cancelled or abandoned.
     unwanted_us: Option<u64>,
-    /// The ordinals about whose doubt operators were told.
+    /// The ordinals for which an in-doubt or MANUAL alarm was raised.
     pub(super) alarms: Vec<u8>,
 }
 
@@ -39,7 +39,7 @@ impl Model {
         clocks.disturbed_us = clocks.disturbed_us.max(until_us);
     }
 
-    /// A lost leader or link disturbs the sales that may have a request or record in flight.
+    /// A leader change or lost connection disturbs the sales that may have work in flight.
     pub(super) fn interrupt_requests(&mut self) {
         for sale in 0..self.sales.len() {
             if self.now() < self.sales[sale].clocks.active_us + 2 * SECOND {
@@ -53,8 +53,8 @@ impl Model {
         let is_certain = self.sales[sale].clocks.disturbed_us == 0
             && self.shape.level == Level::NEWEST
             && !self.is_restored();
-        // A payer can take longer than an impatient switch waits.
-        let is_manual = !self.shape.is_impatient
+        // A payer can take longer than the shortened wait before MANUAL.
+        let is_manual = !self.shape.escalates_early
             && view.attempts.iter().any(|it| it.state == AttemptState::Manual)
             || view
                 .refunds
@@ -68,12 +68,12 @@ impl Model {
 
     /// Checks the open payments before the clock jumps to `at_us`.
     pub(super) fn check_progress(&mut self, at_us: u64) {
-        let is_busy = !self.sealed.is_empty() || self.world.engine.is_walking();
+        let is_busy = !self.proposed.is_empty() || self.world.engine.is_changing_role();
         if at_us / PERIOD_US == self.now() / PERIOD_US || is_busy || self.stage == Stage::Destroyed
         {
             return;
         }
-        for sequence in Vec::from_iter(self.shadow.unfinished()) {
+        for sequence in Vec::from_iter(self.follower.unfinished()) {
             let sale = self.sale_of(sequence);
             self.check_timers(sale, sequence);
             if !self.is_restored() {
@@ -88,7 +88,7 @@ impl Model {
         }
     }
 
-    /// Every open case has a timer, or waits for operators.
+    /// Checks that every unresolved attempt or follow-up has a timer, or waits for operators.
     fn check_timers(&self, sale: usize, sequence: u64) {
         use AttemptState::{Awaiting, Reversing, Unknown};
         let engine = &self.world.engine;
@@ -107,7 +107,7 @@ impl Model {
     /// The alarm and the reversal of a charge in doubt count from its start, whoever leads.
     fn check_deadlines(&self, sale: usize, attempt: &AttemptView, at_us: u64) {
         let (channel, clocks) = (self.channel(attempt.channel), &self.sales[sale].clocks);
-        // Level 1 does not date attempts.
+        // Format level 1 stores no start time for attempts.
         if attempt.began_ms == 0
             || attempt.state != AttemptState::Unknown
             || at_us < self.leads_since_us + SLACK_US
@@ -123,22 +123,22 @@ impl Model {
         let due_us = clocks.disturbed_us.max(began_us + channel.reverse_after_us);
         // An attempt that returns from MANUAL gets a new clock.
         let reverses =
-            channel.reversible && channel.reverse_after_us > 0 && !self.shape.is_impatient;
+            channel.reversible && channel.reverse_after_us > 0 && !self.shape.escalates_early;
         assert!(!(reverses && is_past(due_us)), "C11: the reversal of #{sale} is overdue");
     }
 
-    /// An attempt that outlasts its payer's time raises its alarm, whoever leads.
+    /// An attempt that stays open past its expiry raises its alarm, whoever leads.
     fn check_expiry_alarm(&self, sale: usize, sequence: u64, at_us: u64) {
-        let (order, clocks) = (&self.shadow.state.orders[sequence], &self.sales[sale].clocks);
+        let (order, clocks) = (&self.follower.state.orders[sequence], &self.sales[sale].clocks);
         let channel = self.channel(order.attempt.channel);
-        // A wait as bulk work stops the clock, and has its own alarm (C26).
+        // Waiting in the bulk queue stops the clock, and has its own alarm (C26).
         let may_wait = channel.bulk_in_flight_max == 1 || self.mix.weight("throttled") > 0;
         let is_open =
             matches!(order.attempt.state, AttemptState::Awaiting | AttemptState::Reversing);
-        if may_wait || !is_open || self.shadow.is_capturing(sequence) {
+        if may_wait || !is_open || self.follower.is_capturing(sequence) {
             return;
         }
-        let end_us = self.now() + self.shadow.payable_until_us(order) - self.world.now.wall_us;
+        let end_us = self.now() + self.follower.payable_until_us(order) - self.world.now.wall_us;
         let due_us = end_us.max(clocks.recorded_us) + channel.in_doubt_alarm_us;
         let due_us = due_us.max(self.leads_since_us + channel.overdue_us());
         let is_early = at_us < due_us + channel.reply_timeout_us + SLACK_US;
@@ -146,10 +146,11 @@ impl Model {
         assert!(is_early || has_alarm, "C11: #{sale} has expired, and its alarm is overdue");
     }
 
-    /// A trade that nobody wants stops being payable once its provider works.
+    /// A cancelled or abandoned trade stops being payable once its provider works.
     fn check_closes(&mut self, sale: usize, at_us: u64) {
         let Some(view) = &self.sales[sale].view else { return };
-        let is_cancelled = self.shadow.state.orders[view.sequence].cancel == CancelCause::Merchant;
+        let is_cancelled =
+            self.follower.state.orders[view.sequence].cancel == CancelCause::Merchant;
         let open = view.attempts.iter().find(|attempt| {
             let channel = self.channel(attempt.channel);
             let is_unwanted = match attempt.state {

@@ -1,8 +1,8 @@
-//! A disaster loses the end of the log, while the providers keep their ledgers (C18 and C23).
+//! Models a disaster that loses the log's end, while providers keep their ledgers (C18, C23).
 
 use super::operators::needs_operators;
 use super::shop::SHARES;
-use super::{Event, FAULTS_US, HOUR, Model, RUSH_US, Trouble};
+use super::{Event, FAULTS_US, FailureMode, HOUR, Model, SALES_US};
 use crate::LostEntry;
 use crate::input::AdminCommand;
 use crate::testing::driver::{Store, full_import, lost, mch, no, short};
@@ -35,7 +35,7 @@ impl Model {
         }
     }
 
-    /// Cuts the log after any record.
+    /// Truncates the log after a random record.
     pub(super) fn destroy(&mut self) {
         let Stage::Intact { first_backup } = self.stage else { return };
         let setup = Vec::from_iter(self.world.log.drain(..first_backup));
@@ -44,10 +44,10 @@ impl Model {
         let lost_max = records.min(*self.random.pick(&[5, 20, records]));
         self.world.log.truncate((records - self.random.between(0, lost_max)) as usize);
         self.world.log.splice(..0, setup);
-        self.shadow = self.world.replay(self.world.log.len());
+        self.follower = self.world.replay(self.world.log.len());
         (self.stage, self.replicas, self.is_commit_planned) = (Stage::Destroyed, None, false);
-        self.sealed.clear();
-        self.agenda.retain(|_, it| !matches!(**it, Event::Request(..) | Event::AccountChange));
+        self.proposed.clear();
+        self.events.retain(|_, it| !matches!(**it, Event::Request(..) | Event::AccountChange));
         (0..self.sales.len()).for_each(|sale| self.lose_records(sale));
         // Requests of the lost log are not in transit any more when the sites return.
         let life_us = self.channel(1).max_msg_life_us.max(self.channel(2).max_msg_life_us);
@@ -55,16 +55,16 @@ impl Model {
         self.plan(downtime_us, Event::Restore);
     }
 
-    /// Keeps of a sale's outcomes what must still be true: money that has moved, and failed shares.
+    /// Forgets a sale's outcomes, except those that must still hold: moved money and failed shares.
     fn lose_records(&mut self, sale: usize) {
         let it = &mut self.sales[sale];
-        let saved = self.shadow.order_view(&mch(), &no(&it.order_id));
-        let order = saved.as_ref().map(|it| &self.shadow.state.orders[it.sequence]);
-        // A cancellation or reversal that the backup has goes on, whatever became of it.
+        let saved = self.follower.order_view(&mch(), &no(&it.order_id));
+        let order = saved.as_ref().map(|it| &self.follower.state.orders[it.sequence]);
+        // A cancellation or reversal in the backup continues, whatever its lost outcome was.
         let is_undone =
             order.is_some_and(|it| it.cancel.is_cancel() || it.attempt.reversal_started);
         it.was_paid = it.view.as_ref().is_some_and(|it| it.state == OrderState::Paid) && !is_undone;
-        it.is_exempt |= self.shape.trouble == Trouble::BareRestore
+        it.is_exempt |= self.shape.failure == FailureMode::BareRestore
             && order.is_none_or(|it| it.state.is_final());
         it.follow_ups.retain(|id, state| *state == RefundState::Success || SHARES.contains(id));
         it.has_lost_follow_ups = it.view.as_ref().is_some_and(|it| !it.refunds.is_empty());
@@ -75,35 +75,36 @@ impl Model {
     pub(super) fn restore(&mut self) {
         self.trace(format_args!("the cluster is restored"));
         self.world.store = Store::default();
-        if self.shape.trouble == Trouble::BareRestore {
+        if self.shape.failure == FailureMode::BareRestore {
             self.world.restore_at(self.world.log.len());
             self.world.engine.site.shard0.newest_restore = self.world.engine.newest_restore();
         } else {
             self.world.restore_with_hold(self.world.log.len());
-            let hold_us = self.any_delay(RUSH_US);
+            let hold_us = self.any_delay(SALES_US);
             self.plan(hold_us, Event::Resume);
             for sale in 0..self.sales.len() {
                 // Cards need the next period's trace numbers.
-                let pause_us = *self.random.pick(&[2 * RUSH_US, HOUR]);
+                let pause_us = *self.random.pick(&[2 * SALES_US, HOUR]);
                 self.plan_requests(sale, 0);
                 self.plan_requests(sale, pause_us);
             }
         }
         self.stage = Stage::Restored { first_term: self.world.term };
-        self.shadow = self.world.replay(self.world.log.len());
+        self.follower = self.world.replay(self.world.log.len());
         self.faults_until_us = self.now() + FAULTS_US;
         for sale in 0..self.sales.len() {
-            self.sales[sale].view = self.shadow.order_view(&mch(), &no(&self.sales[sale].order_id));
+            self.sales[sale].view =
+                self.follower.order_view(&mch(), &no(&self.sales[sale].order_id));
             if self.sales[sale].view.as_ref().is_some_and(needs_operators) {
                 self.call_operators(sale);
             }
         }
         self.connect();
         // Without a window, only level 13 keeps former accounts (docs/operate/upgrade.md).
-        if self.shape.trouble == Trouble::BareRestore && self.mix.weight("account change") > 0 {
+        if self.shape.failure == FailureMode::BareRestore && self.mix.weight("account change") > 0 {
             self.raise_level();
         }
-        // The manual has operators repeat the lost assignments first.
+        // As the manual requires, operators first repeat the lost account assignments.
         (0..=self.account).for_each(|account| self.assign_accounts(account));
         self.plan_faults();
     }
@@ -111,7 +112,7 @@ impl Model {
     pub(super) fn resume(&mut self) {
         self.trace(format_args!("operators resume"));
         self.command(AdminCommand::ReleaseChannels { keep_held: true }).expect("it is on hold");
-        (1..=2).for_each(|channel| self.plan_within(3 * RUSH_US, Event::Import(channel)));
+        (1..=2).for_each(|channel| self.plan_within(3 * SALES_US, Event::Import(channel)));
     }
 
     /// Whether a refund is pending that the log lacks, and that no query can find.
@@ -131,9 +132,9 @@ impl Model {
 
     /// Imports what the provider's portal shows as paid or pending, and finishes the channel.
     pub(super) fn import(&mut self, channel: u16) {
-        // The manual has operators wait for its outcome, because its entry counts as a success.
+        // Operators must await such a refund's outcome, because a listed one counts as a success.
         if self.has_hidden_refund(channel) {
-            return self.plan(RUSH_US, Event::Import(channel));
+            return self.plan(SALES_US, Event::Import(channel));
         }
         self.trace(format_args!("operators finish channel {channel}"));
         let is_listed = |it| matches!(it, ChannelStatus::Success | ChannelStatus::Pending);

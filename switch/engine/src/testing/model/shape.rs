@@ -1,4 +1,4 @@
-//! What a seed decides before its run: the products, their timers, and the kind of trouble.
+//! What a seed decides before its run: the products, their timers, and the failure scenario.
 
 use crate::Level;
 use crate::config::{
@@ -23,9 +23,9 @@ impl std::fmt::Debug for Product {
     }
 }
 
-/// The worst that happens in a run, beside the faults of its mix.
+/// The major failure of a run, in addition to the faults that its mix enables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum FailureMode {
     Ordinary,
     /// Only leaders change, so no other fault excuses a delay or a MANUAL case.
     OnlyFailovers,
@@ -33,11 +33,11 @@ pub enum Trouble {
     Flapping,
     /// The end of the log is lost, and a restore window opens.
     Restore,
-    /// The same without a window. Only the payments that are open in the backup are protected.
+    /// A restore without a window. Only the payments that are open in the backup are protected.
     BareRestore,
     /// The channels break their contract: a charge can arrive after its message life.
     LateCharges,
-    /// They also confirm reversals that they do not carry out.
+    /// The channels charge late, and also confirm reversals that they do not execute.
     FalseReversals,
 }
 
@@ -53,18 +53,18 @@ pub struct Shape {
     /// The products of both channels. `None` is a native channel.
     pub products: [Option<Product>; 2],
     pub business: Business,
-    pub trouble: Trouble,
-    /// Cases become MANUAL after a minute instead of two hours.
-    pub is_impatient: bool,
+    pub failure: FailureMode,
+    /// Whether payments in doubt become MANUAL after a minute instead of two hours.
+    pub escalates_early: bool,
     /// The format level at which the log begins.
     pub level: Level,
 }
 
 impl Shape {
-    pub fn drawn(seed: u64, all: &[Product]) -> Self {
-        use Trouble::*;
+    pub fn from_seed(seed: u64, all: &[Product]) -> Self {
+        use FailureMode::*;
         let random = &mut Random::new(seed).fork();
-        let trouble = match random.below(20) {
+        let failure = match random.below(20) {
             0..=6 => Ordinary,
             7..=8 => OnlyFailovers,
             9..=11 => Flapping,
@@ -78,13 +78,13 @@ impl Shape {
             let kind = *random.pick(&["native", "wechatpay", "alipay", "unionpay", "http", CARDS]);
             let fits = |it: &&Product| it.kind == kind && other.is_none_or(|it| it.kind != kind);
             let fitting = Vec::from_iter(all.iter().filter(fits));
-            (!fitting.is_empty() && !trouble.breaks_contract()).then(|| **random.pick(&fitting))
+            (!fitting.is_empty() && !failure.breaks_contract()).then(|| **random.pick(&fitting))
         };
         let first = draw(None);
         let products = [first, draw(first)];
         let business = match first.map(|it| it.kind) {
             Some("wechatpay" | "alipay") if random.percent(40) => Business::Sharing,
-            None | Some(CARDS) if matches!(trouble, Ordinary | Flapping) && random.percent(25) => {
+            None | Some(CARDS) if matches!(failure, Ordinary | Flapping) && random.percent(25) => {
                 Business::Authorisations
             }
             _ => Business::Sales,
@@ -92,7 +92,7 @@ impl Shape {
         let is_plain = products.iter().all(Option::is_none) && business == Business::Sales;
         let oldest = if is_plain { Level::FIRST } else { Level::PROVIDER_KEYS };
         let level = if random.percent(25) { oldest } else { Level::NEWEST };
-        Self { products, business, trouble, is_impatient: random.percent(30), level }
+        Self { products, business, failure, escalates_early: random.percent(30), level }
     }
 
     pub(super) fn flags(&self) -> PayFlags {
@@ -104,7 +104,7 @@ impl Shape {
     }
 
     pub(super) fn config(&self, mix: Mix, random: &mut Random) -> EngineConfig {
-        let mut config = config(Vec::from_iter((1..=2).map(|number| self.channel(number, random))));
+        let mut config = config(Vec::from_iter((1..=2).map(|id| self.channel(id, random))));
         let first = &mut config.channels[0];
         match self.business {
             Business::Sales => {}
@@ -114,7 +114,7 @@ impl Shape {
             }
         }
         if mix.happens(random, "little capacity", 40) {
-            config.takeover_slice = 1;
+            config.leader_change_batch = 1;
             for channel in &mut config.channels {
                 (channel.bulk_in_flight_max, channel.slow_poll_us) = (1, 120 * SECOND);
                 channel.resolver_per_second = 5;
@@ -123,24 +123,24 @@ impl Shape {
         EngineConfig { sync_wait_us: 3 * SECOND, event_tries_max: 200, ..config }
     }
 
-    fn channel(&self, number: u16, random: &mut Random) -> ChannelConfig {
-        let mut channel = native(number, random);
-        if let Some(product) = self.products[usize::from(number) - 1] {
+    fn channel(&self, id: u16, random: &mut Random) -> ChannelConfig {
+        let mut channel = native(id, random);
+        if let Some(product) = self.products[usize::from(id) - 1] {
             channel = with_defaults(product, channel, random);
         }
-        if self.trouble.breaks_contract() {
+        if self.failure.breaks_contract() {
             (channel.reversible, channel.queryable) =
-                (self.trouble == Trouble::FalseReversals, true);
+                (self.failure == FailureMode::FalseReversals, true);
             (channel.idempotent_pay, channel.fence_on_cancel) = (false, true);
         }
-        if self.is_impatient {
+        if self.escalates_early {
             channel.manual_after_us = channel.in_doubt_alarm_us;
         }
         channel
     }
 }
 
-impl Trouble {
+impl FailureMode {
     pub(super) fn breaks_contract(self) -> bool {
         matches!(self, Self::LateCharges | Self::FalseReversals)
     }
@@ -152,13 +152,13 @@ impl Trouble {
 
 const CARDS: &str = "iso8583";
 
-fn native(number: u16, random: &mut Random) -> ChannelConfig {
-    let mut channel = channel(number);
+fn native(id: u16, random: &mut Random) -> ChannelConfig {
+    let mut channel = channel(id);
     channel.reversible = random.percent(70);
     channel.queryable = random.percent(80) || !channel.reversible;
     channel.idempotent_pay = random.percent(60);
     channel.fence_on_cancel = random.percent(70);
-    channel.rules.hashed_refund_numbers = random.percent(50);
+    channel.rules.hashed_refund_ids = random.percent(50);
     channel.reverse_after_us = random.below(2) * 30 * SECOND;
     channel.query_plan_us = [1, 2, 4, 8, 15, 30, 60, 300].map(|it| it * SECOND).into();
     channel

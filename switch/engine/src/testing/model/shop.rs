@@ -1,7 +1,7 @@
-//! The shop: it sends requests at any moment, and believes every response.
+//! The model's merchant, which sends requests at random times and trusts every response.
 
 use super::progress::Clocks;
-use super::{Business, Event, Model, RUSH_US};
+use super::{Business, Event, Model, SALES_US};
 use crate::OrderView;
 use crate::input::{CaptureInput, Input, PayInput, QueryRefundInput, ShareInput, Waiter};
 use crate::output::{Fields, Reply, Send};
@@ -19,7 +19,7 @@ pub(super) const REFUNDS: [i64; 3] = [31, 42, 53];
 pub(super) const SHARES: [i64; 3] = [11, 17, 28];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ask {
+pub(super) enum Call {
     Pay(i64),
     Query,
     Close,
@@ -36,29 +36,29 @@ pub(super) enum Ask {
 #[derive(Default)]
 pub(super) struct Sale {
     pub(super) order_id: String,
-    /// The common beginning of its IDs at the providers.
+    /// The common prefix of the sale's IDs at the providers.
     pub(super) prefix: String,
     pub(super) expires_ms: u64,
-    /// Its payment in the committed log.
+    /// The payment in the committed log.
     pub(super) view: Option<OrderView>,
-    /// The final state that the shop was told.
+    /// The final state that was reported to the shop.
     pub(super) outcome: Option<OrderState>,
-    /// The same of its refunds and shares.
+    /// The final states that were reported for its refunds and shares.
     pub(super) follow_ups: BTreeMap<i64, RefundState>,
-    /// When the newest cancellation was signed that was confirmed before the payment arrived.
+    /// The signing time of the newest cancellation confirmed before the payment arrived.
     pub(super) blocked_ms: Option<u64>,
     pub(super) events: BTreeSet<u32>,
     /// The charges whose offers no payer has seen yet.
     pub(super) unseen: Vec<Send>,
     /// The ledgers' IDs of charges that the switch could not prevent, and must refund.
     pub(super) strays: Vec<String>,
-    /// The shop has asked to undo the payment.
+    /// Whether the shop has requested a reversal.
     pub(super) is_reversed: bool,
-    /// It was PAID in the part of the log that a restore has lost.
+    /// Whether it was PAID in the part of the log that a restore has lost.
     pub(super) was_paid: bool,
-    /// The providers have refunds or shares that the log may lack.
+    /// Whether the providers have refunds or shares that the log may lack.
     pub(super) has_lost_follow_ups: bool,
-    /// The manual leaves its money to operators, so the model does not check it.
+    /// Whether the model skips its money checks, because the manual leaves it to operators.
     pub(super) is_exempt: bool,
     pub(super) clocks: Clocks,
 }
@@ -66,11 +66,11 @@ pub(super) struct Sale {
 impl Model {
     pub(super) fn subscribe(&mut self) {
         let waiter = Waiter { connection: 1, stream: 9, kind: kind::SUBSCRIBE, correlation: 0 };
-        self.world.give(Input::Subscribe { waiter, gateway: 1 });
+        self.world.feed(Input::Subscribe { waiter, gateway: 1 });
     }
 
     pub(super) fn add_sale(&mut self) {
-        let (sale, start_us) = (self.sales.len(), self.random.below(RUSH_US));
+        let (sale, start_us) = (self.sales.len(), self.random.below(SALES_US));
         let order_id = format!("order-{sale}");
         let life_us = *self.random.pick(&[20, 120, 450]) * SECOND;
         self.sales.push(Sale {
@@ -79,74 +79,74 @@ impl Model {
             expires_ms: (self.world.now.wall_us + start_us + life_us) / 1000,
             ..Sale::default()
         });
-        let delay_us = if self.happens("late payment", 10) { self.any_delay(RUSH_US) } else { 0 };
-        self.plan(start_us + delay_us, Event::Request(sale, Ask::Pay(100)));
+        let delay_us = if self.happens("late payment", 10) { self.any_delay(SALES_US) } else { 0 };
+        self.plan(start_us + delay_us, Event::Request(sale, Call::Pay(100)));
         self.plan_requests(sale, start_us);
     }
 
     pub(super) fn plan_requests(&mut self, sale: usize, from_us: u64) {
         for _ in 0..self.random.between(1, 7) {
-            let (ask, after_us) = (self.draw_request(), self.any_delay(RUSH_US));
-            self.plan(from_us + after_us, Event::Request(sale, ask));
+            let (call, after_us) = (self.draw_request(), self.any_delay(SALES_US));
+            self.plan(from_us + after_us, Event::Request(sale, call));
         }
     }
 
-    fn draw_request(&mut self) -> Ask {
+    fn draw_request(&mut self) -> Call {
         let (refund, share) = (*self.random.pick(&REFUNDS), *self.random.pick(&SHARES));
         // A restore loses the fingerprint that tells two requests with one order ID apart.
-        let conflicts = !self.shape.trouble.restores() && self.random.percent(10);
+        let conflicts = !self.shape.failure.restores() && self.random.percent(10);
         let choices: &[_] = match self.shape.business {
             Business::Sharing if self.random.percent(70) => &[
-                ("share", Ask::Share(share)),
-                ("small share", Ask::Share(SHARES[0])),
-                ("query share", Ask::QueryShare(share)),
-                ("finish", Ask::Finish(share)),
+                ("share", Call::Share(share)),
+                ("small share", Call::Share(SHARES[0])),
+                ("query share", Call::QueryShare(share)),
+                ("finish", Call::Finish(share)),
             ],
             Business::Authorisations if self.random.percent(50) => {
-                &[("capture", Ask::Capture(100)), ("partial capture", Ask::Capture(60))]
+                &[("capture", Call::Capture(100)), ("partial capture", Call::Capture(60))]
             }
             _ => &[
-                ("retry", Ask::Pay(if conflicts { 999 } else { 100 })),
-                ("query", Ask::Query),
-                ("close", Ask::Close),
-                ("reverse", Ask::Reverse),
-                ("refund", Ask::Refund(refund)),
-                ("small refund", Ask::Refund(REFUNDS[0])),
-                ("query refund", Ask::QueryRefund(refund)),
+                ("retry", Call::Pay(if conflicts { 999 } else { 100 })),
+                ("query", Call::Query),
+                ("close", Call::Close),
+                ("reverse", Call::Reverse),
+                ("refund", Call::Refund(refund)),
+                ("small refund", Call::Refund(REFUNDS[0])),
+                ("query refund", Call::QueryRefund(refund)),
             ],
         };
-        self.mix.pick(&mut self.random, choices).unwrap_or(Ask::Query)
+        self.mix.pick(&mut self.random, choices).unwrap_or(Call::Query)
     }
 
-    pub(super) fn request(&mut self, sale: usize, ask: Ask) {
-        self.trace(format_args!("#{sale} requests {ask:?}"));
+    pub(super) fn request(&mut self, sale: usize, call: Call) {
+        self.trace(format_args!("#{sale} requests {call:?}"));
         let signs = self.mix.weight("signatures") > 0;
         self.world.signed_ms = if signs { self.world.now.wall_us / 1000 } else { 0 };
-        self.sales[sale].is_reversed |= ask == Ask::Reverse;
+        self.sales[sale].is_reversed |= call == Call::Reverse;
         let id = &self.sales[sale].order_id.clone();
-        let correlation = match ask {
-            Ask::Pay(minor) => self.pay(sale, minor),
-            Ask::Close => self.world.close(id),
-            Ask::Reverse => self.world.reverse(id),
-            Ask::Refund(minor) => self.world.refund(id, &minor.to_string(), minor),
-            Ask::QueryRefund(minor) => self.world.ask_refund(id, &minor.to_string()),
+        let correlation = match call {
+            Call::Pay(minor) => self.pay(sale, minor),
+            Call::Close => self.world.close(id),
+            Call::Reverse => self.world.reverse(id),
+            Call::Refund(minor) => self.world.refund(id, &minor.to_string(), minor),
+            Call::QueryRefund(minor) => self.world.send_refund_query(id, &minor.to_string()),
             _ => {
-                let input = self.input(id, ask);
+                let input = self.input(id, call);
                 let correlation = input.origin().expect("a request").waiter.correlation;
-                self.world.give(input);
+                self.world.feed(input);
                 correlation
             }
         };
-        // A shop that repeats a failed share after a restore asks for another try.
-        if let Ask::Share(minor) = ask
+        // Repeating a failed share after a restore requests a new try.
+        if let Call::Share(minor) = call
             && self.is_restored()
         {
             self.sales[sale].follow_ups.retain(|id, it| (*id, *it) != (minor, RefundState::Failed));
         }
-        self.requests.insert(correlation, (sale, ask, self.world.signed_ms));
+        self.requests.insert(correlation, (sale, call, self.world.signed_ms));
     }
 
-    fn input(&mut self, id: &str, ask: Ask) -> Input<'static> {
+    fn input(&mut self, id: &str, call: Call) -> Input<'static> {
         let mut query = self.world.order_input(id, kind::QUERY);
         let (mut origin, order, digest) = (query.origin, query.order, query.digest);
         let amount = |minor| Amount::new(minor).expect("positive");
@@ -163,8 +163,8 @@ impl Model {
                 description,
             }))
         };
-        match ask {
-            Ask::Share(minor) => {
+        match call {
+            Call::Share(minor) => {
                 let is_alipay = self.channel(1).rules.may_miss_shares;
                 let receiver = if is_alipay {
                     "ALIPAY_USER_ID:20880000000001"
@@ -173,8 +173,8 @@ impl Model {
                 };
                 share(minor, Some((amount(minor), cny(), format!("{receiver}{minor}").into())))
             }
-            Ask::Finish(id) => share(1_000 + id, None),
-            Ask::QueryShare(id) => {
+            Call::Finish(id) => share(1_000 + id, None),
+            Call::QueryShare(id) => {
                 origin.waiter.kind = kind::QUERY_SHARE;
                 let (out_refund_no, prepaid, watch, known_state) = (name(id), false, false, None);
                 Input::QueryRefund(QueryRefundInput {
@@ -187,7 +187,7 @@ impl Model {
                     known_state,
                 })
             }
-            Ask::Capture(minor) => {
+            Call::Capture(minor) => {
                 origin.waiter.kind = kind::CAPTURE;
                 let (amount, currency) = (amount(minor), cny());
                 Input::Capture(CaptureInput { origin, order, digest, amount, currency })
@@ -204,7 +204,7 @@ impl Model {
     fn pay(&mut self, sale: usize, minor: i64) -> u64 {
         let pay = self.world.pay_input(&self.sales[sale].order_id, minor);
         let signed_ms = pay.signed_ms.saturating_sub(self.random.below(60_000));
-        self.world.give(Input::Pay(PayInput {
+        self.world.feed(Input::Pay(PayInput {
             method: if sale.is_multiple_of(2) { Method::Wallet } else { Method::QrCode },
             time_expire_ms: self.sales[sale].expires_ms,
             flags: self.shape.flags(),
@@ -219,7 +219,7 @@ impl Model {
     /// Once a cancellation was confirmed, no payment that was signed before it may begin.
     pub(super) fn check_begin(&self, sale: usize, begin: &Begin<'_>) {
         let is_blocked = self.sales[sale].blocked_ms.is_some_and(|it| begin.device_hash <= it);
-        let is_adopted = self.shadow.is_adopted(begin.sequence);
+        let is_adopted = self.follower.is_adopted(begin.sequence);
         assert!(!is_blocked || is_adopted, "3: #{sale} begins behind its cancellation");
     }
 
@@ -228,23 +228,23 @@ impl Model {
             let sale = self.sales.iter_mut().find(|it| it.order_id == event.out_trade_no.as_str());
             sale.expect("a known order").events.insert(event.sequence);
             if !self.happens("lost event", 20) {
-                self.world.give(Input::EventAck { event_id: event.event_id, waiter });
+                self.world.feed(Input::EventAck { event_id: event.event_id, waiter });
             }
         }
     }
 
     pub(super) fn check_response(&mut self, reply: &Reply) {
         let request = self.requests.remove(&reply.waiter.correlation);
-        let (sale, ask, signed_ms) = request.expect("C4: a request gets one response");
+        let (sale, call, signed_ms) = request.expect("C4: a request gets one response");
         if let Some(offer) = &reply.body.offer {
-            self.show(sale, &offer.text);
+            self.show_offer(sale, &offer.text);
         }
         if self.sales[sale].is_exempt {
             return;
         }
         match &reply.body.fields {
             Fields::Order(body) => {
-                self.trace(format_args!("#{sale} {ask:?} gets {:?} {:?}", body.code, body.state));
+                self.trace(format_args!("#{sale} {call:?} gets {:?} {:?}", body.code, body.state));
                 let waits = body.state == OrderState::WaitPayer && body.reason != Reason::Expired;
                 let needs_offer = waits && self.channel(body.channel).rules.offers;
                 let fits = needs_offer == reply.body.offer.is_some() || self.is_restored();
@@ -252,12 +252,12 @@ impl Model {
                     fits,
                     "C16: #{sale} must have an offer exactly while it waits for its payer"
                 );
-                let cancels = matches!(ask, Ask::Close | Ask::Reverse);
+                let cancels = matches!(call, Call::Close | Call::Reverse);
                 self.note_outcome(sale, body, cancels.then_some(signed_ms));
             }
             Fields::Refund(body) => {
-                self.trace(format_args!("#{sale} {ask:?} gets {:?} {:?}", body.code, body.state));
-                self.note_follow_up(sale, ask, body);
+                self.trace(format_args!("#{sale} {call:?} gets {:?} {:?}", body.code, body.state));
+                self.note_follow_up(sale, call, body);
             }
         }
         if matches!(reply.code(), Code::OrderNotFound | Code::Expired | Code::NotPaid) {
@@ -267,12 +267,12 @@ impl Model {
         let is_rejected =
             !reply.code().may_have_acted() && reply.code() != Code::IdempotencyConflict;
         if is_rejected && !self.is_restored() {
-            let has_moved = match ask {
-                Ask::Pay(_) => self.effective_charges(sale) > 0,
-                Ask::Refund(id) | Ask::Share(id) => self.payouts(sale, id) > 0,
+            let has_moved = match call {
+                Call::Pay(_) => self.effective_charges(sale) > 0,
+                Call::Refund(id) | Call::Share(id) => self.payouts(sale, id) > 0,
                 _ => false,
             };
-            assert!(!has_moved, "27: {ask:?} of #{sale} gets {:?} but is paid", reply.code());
+            assert!(!has_moved, "27: {call:?} of #{sale} gets {:?} but is paid", reply.code());
         }
         self.check_money(sale);
     }
@@ -280,13 +280,13 @@ impl Model {
     /// Invariants 4 and 6. `cancelled_ms` is when the request was signed, if it is a cancellation.
     fn note_outcome(&mut self, sale: usize, body: &OrderReply, cancelled_ms: Option<u64>) {
         let it = &mut self.sales[sale];
-        let (durable, is_named) =
+        let (durable, has_id) =
             (it.view.as_ref().map(|it| it.state), body.transaction_id.is_some());
-        assert!(!is_named || durable.is_some(), "6: #{sale} is reported before it is durable");
+        assert!(!has_id || durable.is_some(), "6: #{sale} is reported before it is durable");
         if !matches!(body.code, Code::Ok | Code::OrderPaid) || !body.state.is_final() {
             return;
         }
-        if !is_named {
+        if !has_id {
             assert_eq!(
                 (durable, body.state),
                 (None, OrderState::Closed),
@@ -307,16 +307,17 @@ impl Model {
         );
     }
 
-    fn note_follow_up(&mut self, sale: usize, ask: Ask, body: &RefundReply) {
-        let (Ask::Refund(id) | Ask::QueryRefund(id) | Ask::Share(id) | Ask::QueryShare(id)) = ask
+    fn note_follow_up(&mut self, sale: usize, call: Call, body: &RefundReply) {
+        let (Call::Refund(id) | Call::QueryRefund(id) | Call::Share(id) | Call::QueryShare(id)) =
+            call
         else {
             return;
         };
         if body.code == Code::RefundNotFound {
-            assert_eq!(self.payouts(sale, id), 0, "27: {ask:?} of #{sale} is denied but paid");
+            assert_eq!(self.payouts(sale, id), 0, "27: {call:?} of #{sale} is denied but paid");
         } else if matches!(body.state, RefundState::Success | RefundState::Failed) {
             let first = *self.sales[sale].follow_ups.entry(id).or_insert(body.state);
-            assert_eq!(first, body.state, "4: {ask:?} of #{sale} has two outcomes");
+            assert_eq!(first, body.state, "4: {call:?} of #{sale} has two outcomes");
         }
     }
 }

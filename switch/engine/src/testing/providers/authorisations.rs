@@ -1,13 +1,13 @@
-//! A provider that authorises, captures and voids. It asserts invariants 28 and 29 on what arrives,
-//! although a real one would only decline.
+//! A simulated provider that authorises, captures and voids. It asserts invariants 28 and 29 on
+//! what arrives, although a real one would only decline.
 
 use protocol::channel::ChannelStatus::{self, Declined, NotFound, Pending, Success};
 use protocol::channel::kind;
 
-use super::{Charge, Request, Said};
+use super::{Charge, Request, SimReply};
 use crate::config::ChannelConfig;
 
-/// What a ledger entry keeps of an authorisation. Its charge is `Pending` until the capture.
+/// The authorisation state of a ledger entry, whose charge is `Pending` until the capture.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Authorisation {
     expires_ms: u64,
@@ -18,36 +18,36 @@ pub(super) struct Authorisation {
     has_void: bool,
 }
 
-/// The provider acts on a request; `None` if it is about a refund.
-pub(super) fn act(
+/// Handles a request, or returns `None` if it is about a refund.
+pub(super) fn handle(
     channel: &ChannelConfig,
     charge: &mut Charge,
     request: &mut Request,
-) -> Option<Said> {
-    let (asked, number) = (request.send.request.kind, request.send.request.charge_no);
-    let is_query = matches!(asked, kind::QUERY | kind::QUERY_CAPTURE);
-    assert!(channel.queryable || !is_query, "C19: {number} is queried");
-    Some(match asked {
+) -> Option<SimReply> {
+    let (operation, id) = (request.send.request.kind, request.send.request.charge_no);
+    let is_query = matches!(operation, kind::QUERY | kind::QUERY_CAPTURE);
+    assert!(channel.queryable || !is_query, "C19: {id} is queried");
+    Some(match operation {
         kind::AUTHORISE => authorise(channel, charge, request),
         kind::QUERY => state(charge),
-        kind::CAPTURE => Said::Status(capture(channel, charge, request)),
-        kind::QUERY_CAPTURE => Said::Status(charge.authorisation.capture.unwrap_or(NotFound)),
+        kind::CAPTURE => SimReply::Status(capture(channel, charge, request)),
+        kind::QUERY_CAPTURE => SimReply::Status(charge.authorisation.capture.unwrap_or(NotFound)),
         kind::REVERSE => {
-            assert!(charge.charged == 0, "29: {number} is voided after its capture");
+            assert!(charge.charged == 0, "29: {id} is voided after its capture");
             charge.authorisation.has_void = true;
             let status = charge.reverse(channel.fence_on_cancel);
             let is_unknown_to_host = channel.cards().is_some() && charge.amount == 0;
-            Said::Status(if is_unknown_to_host { NotFound } else { status })
+            SimReply::Status(if is_unknown_to_host { NotFound } else { status })
         }
         kind::REFUND | kind::QUERY_REFUND => {
-            assert!(charge.charged > 0, "8: {number} is refunded without a capture");
+            assert!(charge.charged > 0, "8: {id} is refunded without a capture");
             return None;
         }
-        _ => panic!("C20: the authorisation {number} is sent as {asked:#x}"),
+        _ => panic!("C20: the authorisation {id} is sent as {operation:#x}"),
     })
 }
 
-fn authorise(channel: &ChannelConfig, charge: &mut Charge, request: &mut Request) -> Said {
+fn authorise(channel: &ChannelConfig, charge: &mut Charge, request: &mut Request) -> SimReply {
     let sent = &request.send.request;
     let is_retry = std::mem::replace(&mut charge.authorisation.expires_ms, sent.time_expire_ms) > 0;
     assert!(channel.idempotent_pay || !is_retry, "C20: {} is sent twice", sent.charge_no);
@@ -59,28 +59,28 @@ fn authorise(channel: &ChannelConfig, charge: &mut Charge, request: &mut Request
     }
     let is_partial = charge.state == Some(Pending) && charge.amount < request.minor();
     match channel.cards().is_some() && is_partial && request.random.percent(50) {
-        true => Said::Partial(charge.amount),
+        true => SimReply::Partial(charge.amount),
         false => state(charge),
     }
 }
 
-fn state(charge: &Charge) -> Said {
+fn state(charge: &Charge) -> SimReply {
     match charge.state.unwrap_or(NotFound) {
-        Pending => Said::Authorised(charge.amount),
-        Success => Said::Captured(charge.amount),
-        status => Said::Status(status),
+        Pending => SimReply::Authorised(charge.amount),
+        Success => SimReply::Captured(charge.amount),
+        status => SimReply::Status(status),
     }
 }
 
 fn capture(channel: &ChannelConfig, charge: &mut Charge, request: &mut Request) -> ChannelStatus {
-    let (number, known) = (request.send.request.charge_no, &mut charge.authorisation);
-    let card = request.send.service.as_ref().and_then(|service| service.card.as_ref());
+    let (id, known) = (request.send.request.charge_no, &mut charge.authorisation);
+    let card = request.send.provider.as_ref().and_then(|provider| provider.card.as_ref());
     let this = (request.minor(), card.map(|card| card.trace));
-    assert!(*known.requested.get_or_insert(this) == this, "28: {number} is captured twice");
+    assert!(*known.requested.get_or_insert(this) == this, "28: {id} is captured twice");
     let is_declined = known.capture == Some(Declined);
-    assert!(!known.has_void || is_declined, "29: {number} is captured after its void");
+    assert!(!known.has_void || is_declined, "29: {id} is captured after its void");
     let (is_host, declines) = (channel.cards().is_some(), request.does("decline a capture", 15));
-    // A host's decline leaves no trace, and may also meet the retry of what is booked.
+    // An acquirer records no decline, and may also decline the retry of a booked capture.
     if is_host && declines {
         return Declined;
     }
@@ -88,7 +88,7 @@ fn capture(channel: &ChannelConfig, charge: &mut Charge, request: &mut Request) 
         return result;
     }
     let is_reserved = charge.state == Some(Pending) && request.minor() <= charge.amount;
-    assert!(is_reserved, "28: {number} captures what is not reserved");
+    assert!(is_reserved, "28: {id} captures what is not reserved");
     if declines || !is_host && request.wall_ms >= known.expires_ms {
         return *known.capture.insert(Declined);
     }

@@ -1,13 +1,13 @@
-//! Honest providers with a ledger, for the engine's model and the cluster simulation.
+//! Simulated honest providers with ledgers, for the engine's model and the cluster simulation.
 //!
 //! They act on every request that arrives, even a repeated or late one. They pay out any refund,
 //! also of a charge that they have reversed, so only the switch keeps a payer from being repaid
-//! twice. Native channels are here, wallets in `service`, and acquirers in `host`.
+//! twice. Native channels are here, wallets in `wallet`, and acquirers in `host`.
 
 mod authorisations;
 mod host;
-mod service;
 pub mod shares;
+mod wallet;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -28,26 +28,26 @@ use crate::input::{Evidence, Operation};
 use crate::order::FollowUpKind;
 use crate::output::Send;
 
-/// A channel's ledger entry for one charge number.
+/// A channel's ledger entry for one charge ID.
 #[derive(Clone, Debug, Default)]
 pub struct Charge {
     pub state: Option<ChannelStatus>,
     pub amount: i64,
-    /// Money movements; more than one is a double charge.
+    /// How often the money was taken. More than once is a double charge.
     pub charged: u32,
     pub refunds: BTreeMap<String, (i64, ChannelStatus)>,
-    /// At a payment service: the account that all requests name, and when the charge arrived.
+    /// At a wallet, the account that all requests name, and when the charge arrived.
     pub account: Option<Arc<str>>,
     pub began_ms: u64,
-    /// When the charge and each refund began, by number, as their first request has said.
+    /// When the charge and each refund began, by ID, according to their first request.
     pub times_ms: BTreeMap<String, u64>,
-    /// An offer that cannot be withdrawn works, although the service knows no order yet.
+    /// Whether an irrevocable offer is payable, although the provider knows no order yet.
     pub offered: bool,
-    /// A payer has seen its offer.
+    /// Whether a payer has seen the offer.
     pub shown: bool,
-    /// An operator had the number blocked, so later requests are refused.
+    /// Whether an operator had the ID blocked, so that later requests are rejected.
     blocked: bool,
-    /// An operator has found the charge paid, so an acquirer rejects later reversals.
+    /// Whether an operator found the charge paid, so that an acquirer rejects later reversals.
     pub confirmed: bool,
     authorisation: Authorisation,
     /// The entries of `refunds` that are shares or finishes, with their receivers.
@@ -55,8 +55,8 @@ pub struct Charge {
 }
 
 impl Charge {
-    /// Whether the number can never be charged.
-    fn is_shut(&self, fences: bool) -> bool {
+    /// Whether the ID can never be charged.
+    fn is_blocked(&self, fences: bool) -> bool {
         self.blocked || fences && self.state == Some(ChannelStatus::Reversed)
     }
 
@@ -69,7 +69,7 @@ impl Charge {
         self.shown && self.waits_for_payer()
     }
 
-    /// Takes the money, declines, or asks the payer.
+    /// Takes the money, declines, or waits for the payer.
     fn take(&mut self, request: &mut Request) {
         let status = if request.has_expired() || request.does("decline", 20) {
             ChannelStatus::Declined
@@ -84,7 +84,7 @@ impl Charge {
         self.state = Some(status);
     }
 
-    /// Undoes the charge unless it has refunds. `fences`: also one that has not arrived yet.
+    /// Undoes the charge unless it has refunds. With `fences`, also blocks one yet to arrive.
     fn reverse(&mut self, fences: bool) -> ChannelStatus {
         if !self.refunds.is_empty() {
             return ChannelStatus::Declined;
@@ -114,15 +114,15 @@ impl Charge {
         self.amount * i64::from(self.charged)
     }
 
-    pub fn given_back(&self) -> i64 {
+    pub fn refunded(&self) -> i64 {
         let refunds = self.refunds.iter().filter(|(id, _)| !self.shares.contains_key(*id));
         refunds.filter(|(_, it)| it.1 == ChannelStatus::Success).map(|(_, it)| it.0).sum()
     }
 
-    /// Money that stands charged.
-    pub fn standing(&self) -> i64 {
+    /// The amount that remains charged after refunds.
+    pub fn net_amount(&self) -> i64 {
         match self.state {
-            Some(ChannelStatus::Success) => self.taken() - self.given_back(),
+            Some(ChannelStatus::Success) => self.taken() - self.refunded(),
             _ => 0,
         }
     }
@@ -130,22 +130,22 @@ impl Charge {
 
 /// How a channel's provider is set up.
 #[derive(Clone, Copy)]
-pub struct Terms<'a> {
+pub struct ProviderSetup<'a> {
     pub channel: &'a ChannelConfig,
     /// See [`crate::config::Contract::defers_outcomes`].
     pub defers_outcomes: bool,
-    /// Every payment is an authorisation.
+    /// Whether every payment is an authorisation.
     pub authorises: bool,
-    /// Every payment is frozen for profit sharing.
+    /// Whether every payment is frozen for profit sharing.
     pub shares: bool,
-    /// An acquirer may approve only a part of a purchase.
+    /// Whether an acquirer may approve only a part of a purchase.
     pub approves_parts: bool,
 }
 
 /// A request as it arrives.
 struct Request<'a> {
     send: &'a Send,
-    /// The channel's time.
+    /// The provider's clock.
     wall_ms: u64,
     /// `None` if the provider approves everything.
     mix: Option<Mix>,
@@ -154,9 +154,9 @@ struct Request<'a> {
     refund_id: Option<String>,
     /// See [`Channels::expects_restore`].
     may_repeat_id: bool,
-    /// What the request sets off.
+    /// The event that the request triggers later.
     later: Option<Later>,
-    /// See [`Acted::has_failed`].
+    /// See [`Handled::has_failed`].
     has_failed: bool,
 }
 
@@ -166,7 +166,7 @@ impl Request<'_> {
         self.mix.is_some_and(|mix| mix.happens(self.random, behaviour, usual_percent))
     }
 
-    /// The same for a behaviour that keeps the switch from making progress.
+    /// As [`Self::does`], for a behaviour that keeps the switch from making progress.
     fn fails(&mut self, behaviour: &str, usual_percent: u64) -> bool {
         let fails = self.does(behaviour, usual_percent);
         self.has_failed |= fails;
@@ -186,33 +186,33 @@ impl Request<'_> {
     }
 }
 
-/// Something that happens at a channel without a request.
+/// An event that happens at a provider some time after a request.
 #[derive(Debug)]
 pub enum Later {
-    /// The service tells that a charge has succeeded, which it had only accepted.
-    Notice,
-    /// The payer confirms the charge, or refuses it.
+    /// The provider reports the success of a charge that it had only accepted.
+    Callback,
+    /// The payer confirms the charge, or rejects it.
     Payer,
-    /// The payer opens an offer that cannot be withdrawn, and the service learns of the order.
+    /// The payer opens an irrevocable offer, and the provider learns of the order.
     PayerOpens,
-    /// Such an offer stops working.
+    /// An irrevocable offer expires.
     OfferEnds,
-    /// The refund with this number ends.
+    /// The refund with this ID ends.
     Refund(String),
 }
 
-/// A channel's answer.
-pub enum Said {
+/// A simulated provider's response.
+pub enum SimReply {
     Status(ChannelStatus),
     /// The payer can pay through this offer.
     Offer(Offer),
-    /// The refusal of a repeated request, which says nothing about the earlier one.
-    RefusedAgain,
+    /// The rejection of a repeated request, which says nothing about the earlier one.
+    RejectedAgain,
     /// The charge has failed, and is to be reversed.
     NeedsReversal,
-    /// The refund is not taken for now; perhaps a person must act.
-    TurnedAway(Option<&'static str>),
-    /// The refund is taken, and a person must act.
+    /// The refund is not accepted for now. Any text is advice for operators.
+    RetryLater(Option<&'static str>),
+    /// The refund is accepted, and a person must act.
     Stuck,
     /// Only this much of a purchase is approved.
     Partial(i64),
@@ -222,8 +222,8 @@ pub enum Said {
     Captured(i64),
 }
 
-impl Said {
-    /// The answer as the engine gets it. `detail` is the reason, if it is a refusal.
+impl SimReply {
+    /// Converts the response to the engine's input. `detail` is the reason for a rejection.
     pub fn evidence(self, request: &ChannelRequest, detail: u16) -> Evidence {
         let charge_no = request.charge_no;
         let amount = match self {
@@ -234,7 +234,7 @@ impl Said {
         let (status, detail) = match self {
             Self::Offer(offer) => return Evidence::Offered { charge_no, offer: Arc::new(offer) },
             Self::NeedsReversal => return Evidence::NeedsReversal { detail },
-            Self::TurnedAway(advice) => return Evidence::TurnedAway { advice },
+            Self::RetryLater(advice) => return Evidence::RetryLater { advice },
             Self::Stuck => {
                 return Evidence::Stuck { advice: "help", channel_ref: ShortText::EMPTY };
             }
@@ -244,11 +244,11 @@ impl Said {
             }
             Self::Captured(_) => (ChannelStatus::Success, 0),
             Self::Partial(_) => (ChannelStatus::Unavailable, 0),
-            Self::RefusedAgain => (ChannelStatus::Unavailable, detail),
+            Self::RejectedAgain => (ChannelStatus::Unavailable, detail),
             Self::Status(ChannelStatus::Declined) => (ChannelStatus::Declined, detail),
             Self::Status(status) => (status, 0),
         };
-        Evidence::Answered {
+        Evidence::Response {
             status,
             detail,
             charge_no,
@@ -261,24 +261,24 @@ impl Said {
 }
 
 /// The outcome of a request.
-pub struct Acted {
+pub struct Handled {
     pub evidence: Evidence,
     /// What follows, and after how many microseconds.
     pub later: Option<(u64, Later)>,
-    /// The provider has not served the request, or has hidden its result.
+    /// Whether the provider has not served the request, or has hidden its result.
     pub has_failed: bool,
 }
 
-/// All channels.
+/// The simulated providers of all channels.
 pub struct Channels {
-    /// By channel number - 1.
+    /// Indexed by channel ID - 1.
     ledgers: Vec<BTreeMap<String, Charge>>,
     journal: host::Journal,
-    /// No charge is declined or left to the payer.
+    /// Whether every charge is approved, and none is declined or left to the payer.
     pub approves: bool,
     /// The weights of the providers' behaviours.
     mix: Mix,
-    /// A restored log may send an ID again, with another account or time.
+    /// Whether a restored log may send an ID again, with another account or time.
     pub expects_restore: bool,
     /// For how long an acquirer recognises the repeat of a refund.
     pub repeat_memory_ms: u64,
@@ -296,12 +296,12 @@ impl Channels {
         }
     }
 
-    /// Every charge whose number begins with `prefix`.
+    /// Every charge whose ID begins with `prefix`.
     pub fn charges<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Charge> {
         self.entries(prefix).map(|(.., charge)| charge)
     }
 
-    /// The same, each with its channel and its ID in that ledger.
+    /// As [`Self::charges`], each with its channel and its ID in that ledger.
     pub fn entries<'a>(
         &'a self,
         prefix: &'a str,
@@ -322,7 +322,7 @@ impl Channels {
         account: &str,
         at_ms: u64,
     ) -> String {
-        match self.expects_restore && channel.service.is_some() {
+        match self.expects_restore && channel.provider.is_some() {
             true if channel.rules.held_after_restore => format!("{sent} {account} {at_ms}"),
             true => format!("{sent} {account}"),
             false => sent.as_str().to_owned(),
@@ -332,14 +332,14 @@ impl Channels {
     /// The ledger's ID of the charge that a request is about.
     pub fn charge_id(&self, channel: &ChannelConfig, send: &Send) -> String {
         let sent = send.request.charge_no;
-        let Some(named) = &send.service else { return sent.as_str().to_owned() };
+        let Some(details) = &send.provider else { return sent.as_str().to_owned() };
         // A refund names its charge by the provider's ID, which an adopted payment has too.
         let mut paid = self.entries(sent.as_str()).filter(|(at, _, it)| {
-            *at == send.channel && it.charged > 0 && it.account.as_ref() == Some(&named.account)
+            *at == send.channel && it.charged > 0 && it.account.as_ref() == Some(&details.account)
         });
         match send.request.refund_no.and_then(|_| paid.next()) {
             Some((_, id, _)) => id.to_owned(),
-            None => self.id(channel, sent, &named.account, named.charge_begun_ms),
+            None => self.id(channel, sent, &details.account, details.charge_begun_ms),
         }
     }
 
@@ -348,26 +348,26 @@ impl Channels {
         self.ledgers[usize::from(channel) - 1].values().any(|charge| charge.taken() > 0)
     }
 
-    pub fn charge(&mut self, channel: u16, number: &str) -> &mut Charge {
-        self.ledgers[usize::from(channel) - 1].entry(number.to_owned()).or_default()
+    pub fn charge(&mut self, channel: u16, id: &str) -> &mut Charge {
+        self.ledgers[usize::from(channel) - 1].entry(id.to_owned()).or_default()
     }
 
-    /// A channel acts on a request.
-    pub fn act(
+    /// Handles a request at its channel's provider.
+    pub fn handle(
         &mut self,
         send: &Send,
         wall_ms: u64,
-        terms: Terms,
+        setup: ProviderSetup,
         faults: bool,
         random: &mut Random,
-    ) -> Acted {
-        let (channel, memory_ms) = (terms.channel, self.repeat_memory_ms);
+    ) -> Handled {
+        let (channel, memory_ms) = (setup.channel, self.repeat_memory_ms);
         let is_host = channel.cards().is_some();
         // A capture has no ID of its own, so invariant 28 checks its trace number.
         if is_host && send.request.kind != kind::CAPTURE && !self.expects_restore {
             self.journal.note(send);
         }
-        let begun_ms = send.service.as_ref().map_or(0, |it| it.begun_ms);
+        let begun_ms = send.provider.as_ref().map_or(0, |it| it.begun_ms);
         let mut request = Request {
             send,
             wall_ms,
@@ -380,7 +380,7 @@ impl Channels {
         };
         let is_busy = faults && self.mix.happens(request.random, "act but respond busy", 5);
         let charge = self.charge(send.channel, &self.charge_id(channel, send));
-        let special = match terms {
+        let special = match setup {
             // Only the provider can count the refunds that a restore has lost.
             _ if request.may_repeat_id && !is_host && charge.is_exceeded_by(&request) => {
                 charge
@@ -389,31 +389,33 @@ impl Channels {
                 None
             }
 
-            Terms { shares: true, .. } => shares::act(channel, charge, &mut request),
-            Terms { authorises: true, .. } => authorisations::act(channel, charge, &mut request),
+            ProviderSetup { shares: true, .. } => shares::handle(channel, charge, &mut request),
+            ProviderSetup { authorises: true, .. } => {
+                authorisations::handle(channel, charge, &mut request)
+            }
             _ => None,
         };
-        let said = special.unwrap_or_else(|| match channel.service {
-            _ if is_host => host::act(terms, memory_ms, charge, &mut request),
-            Some(_) => service::act(terms, charge, &mut request),
-            None => Said::Status(native(channel, charge, &mut request)),
+        let reply = special.unwrap_or_else(|| match channel.provider {
+            _ if is_host => host::handle(setup, memory_ms, charge, &mut request),
+            Some(_) => wallet::handle(setup, charge, &mut request),
+            None => SimReply::Status(native(channel, charge, &mut request)),
         });
-        let said = if is_busy { Said::Status(ChannelStatus::Unavailable) } else { said };
+        let reply = if is_busy { SimReply::Status(ChannelStatus::Unavailable) } else { reply };
         let detail = if request.does("blame the payer", 10) { 1 } else { 4 };
-        let mut evidence = said.evidence(&send.request, detail);
+        let mut evidence = reply.evidence(&send.request, detail);
         // A probe after a restore does not know the amount.
-        if let Evidence::Answered { status: ChannelStatus::Success, amount, .. } = &mut evidence {
+        if let Evidence::Response { status: ChannelStatus::Success, amount, .. } = &mut evidence {
             let refund = request.refund_id.and_then(|id| charge.refunds.get(&id));
             *amount = refund.map_or(charge.amount, |it| it.0);
         }
         let later = request.later.map(|later| (request.random.below(3 * SECOND), later));
-        Acted { evidence, later, has_failed: request.has_failed || is_busy }
+        Handled { evidence, later, has_failed: request.has_failed || is_busy }
     }
 
-    /// An operator's inquiry about a charge: returns whether money moved. If not, the number is
-    /// blocked permanently.
-    pub fn decide_charge(&mut self, channel: u16, number: &str) -> bool {
-        let charge = self.charge(channel, number);
+    /// An operator's inquiry about a charge: returns whether money moved. If not, the ID is blocked
+    /// permanently.
+    pub fn decide_charge(&mut self, channel: u16, id: &str) -> bool {
+        let charge = self.charge(channel, id);
         let success = charge.charged == 1;
         charge.confirmed = success;
         if !success {
@@ -423,35 +425,35 @@ impl Channels {
         success
     }
 
-    /// The same about a capture.
-    pub fn decide_capture(&mut self, channel: u16, number: &str) -> bool {
-        let result = &mut self.charge(channel, number).authorisation.capture;
+    /// As [`Self::decide_charge`], for a capture.
+    pub fn decide_capture(&mut self, channel: u16, id: &str) -> bool {
+        let result = &mut self.charge(channel, id).authorisation.capture;
         *result.get_or_insert(ChannelStatus::Declined) == ChannelStatus::Success
     }
 
-    /// The same about a refund.
+    /// As [`Self::decide_charge`], for a refund.
     pub fn decide_refund(&mut self, channel: u16, charge: &str, refund: &str, amount: i64) -> bool {
-        // Operators wait for a refund that the service is working on.
+        // Operators wait for a refund that the provider is working on.
         self.end_refund(channel, charge, refund, true);
         let refund = self.charge(channel, charge).refunds.entry(refund.to_owned());
         refund.or_insert((amount, ChannelStatus::Declined)).1 == ChannelStatus::Success
     }
 
-    /// A payer gets the offer of a charge.
-    pub fn show(&mut self, channel: u16, number: &str) {
-        self.charge(channel, number).shown = true;
+    /// Records that a payer has seen the offer of a charge.
+    pub fn show_offer(&mut self, channel: u16, id: &str) {
+        self.charge(channel, id).shown = true;
     }
 
-    pub fn payer_opens(&mut self, channel: u16, number: &str) {
-        let charge = self.charge(channel, number);
+    pub fn payer_opens(&mut self, channel: u16, id: &str) {
+        let charge = self.charge(channel, id);
         if charge.waits_for_payer() {
             charge.state = Some(ChannelStatus::Pending);
         }
     }
 
-    /// The service closes an order that was opened and not paid, or `forgets` it.
-    pub fn end_offer(&mut self, channel: u16, number: &str, forgets: bool) {
-        let charge = self.charge(channel, number);
+    /// The provider closes an order that was opened and not paid, or `forgets` it.
+    pub fn end_offer(&mut self, channel: u16, id: &str, forgets: bool) {
+        let charge = self.charge(channel, id);
         charge.offered = false;
         if charge.waits_for_payer() {
             charge.state = (!forgets).then_some(ChannelStatus::Reversed);
@@ -459,8 +461,8 @@ impl Channels {
     }
 
     /// The payer of a pending charge pays or does not. Returns whether money moved.
-    pub fn payer_acts(&mut self, channel: u16, number: &str, pays: bool) -> bool {
-        let charge = self.charge(channel, number);
+    pub fn payer_acts(&mut self, channel: u16, id: &str, pays: bool) -> bool {
+        let charge = self.charge(channel, id);
         let waits = charge.waits_for_payer();
         if waits {
             charge.charged = u32::from(pays);
@@ -469,7 +471,7 @@ impl Channels {
         waits && pays
     }
 
-    /// A refund that the service is working on is paid out or is not.
+    /// Ends a pending refund, with success if `pays`.
     pub fn end_refund(&mut self, channel: u16, charge: &str, refund: &str, pays: bool) {
         let refund = self.charge(channel, charge).refunds.get_mut(refund);
         if let Some((_, status @ ChannelStatus::Pending)) = refund {
@@ -486,7 +488,7 @@ fn native(contract: &ChannelConfig, charge: &mut Charge, request: &mut Request) 
     match request.send.operation.operation {
         Operation::Charge => {
             let again = charge.state.is_some() && contract.idempotent_pay;
-            if !again && !charge.is_shut(contract.fence_on_cancel) {
+            if !again && !charge.is_blocked(contract.fence_on_cancel) {
                 charge.take(request);
             }
             charge.state.unwrap_or(ChannelStatus::Unavailable)
@@ -501,7 +503,7 @@ fn native(contract: &ChannelConfig, charge: &mut Charge, request: &mut Request) 
     }
 }
 
-/// Invariants 8 and 10 of a payment in the log.
+/// Checks invariants 8 and 10 of a payment in the log.
 pub fn check_follow_ups(key: usize, view: &OrderView) {
     let live = view.refunds.iter().filter(|it| it.state != RefundState::Failed);
     let held: i64 = live.filter(|it| it.kind.reduces_payment()).map(|it| it.amount).sum();

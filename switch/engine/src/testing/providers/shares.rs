@@ -1,10 +1,10 @@
-//! Profit sharing, and its invariants 30 and 31. The provider pays every share under a new ID, so
-//! only the switch can uphold them. Each share of a payment has its own receiver.
+//! Simulated profit sharing, and its invariants 30 and 31. The provider pays every share under a
+//! new ID, so only the switch can uphold them. Each share of a payment has its own receiver.
 
 use protocol::channel::{ChannelStatus, kind};
 use protocol::code::RefundState;
 
-use super::{Channels, Charge, Request, Said};
+use super::{Channels, Charge, Request, SimReply};
 use crate::OrderView;
 use crate::config::ChannelConfig;
 use crate::order::FollowUpKind;
@@ -12,27 +12,27 @@ use crate::order::FollowUpKind;
 /// Alipay's default limit on the part of a payment that can be shared.
 const CAP_PERCENT: i64 = 30;
 
-/// The provider acts on a request. Returns `None` if it treats it like any charge or refund.
-pub(super) fn act(
+/// Handles a request, or returns `None` to have it treated like any charge or refund.
+pub(super) fn handle(
     channel: &ChannelConfig,
     charge: &mut Charge,
     request: &mut Request,
-) -> Option<Said> {
+) -> Option<SimReply> {
     let send = request.send;
-    let is_frozen = send.channel == 1 && send.service.as_ref().is_some_and(|it| it.freezes);
+    let is_frozen = send.channel == 1 && send.provider.as_ref().is_some_and(|it| it.freezes);
     let may_be_probe = request.may_repeat_id && send.request.kind != kind::CHARGE;
     assert!(is_frozen || may_be_probe, "C21: the money is not frozen");
-    let (asked, is_alipay) = (send.service.as_ref()?, channel.rules.may_miss_shares);
+    let (details, is_alipay) = (send.provider.as_ref()?, channel.rules.may_miss_shares);
     let has_failed = send.request.refund_no.is_some()
         && charge.refund_status(request) == ChannelStatus::Declined;
     match send.request.kind {
         kind::SHARE | kind::FINISH => {
             assert!(charge.charged == 1, "31: {} shares what is not paid", request.refund_no());
-            charge.shares.insert(request.refund_no(), asked.receiver.clone());
-            let rejection = if asked.again {
-                Said::RefusedAgain
+            charge.shares.insert(request.refund_no(), details.receiver.clone());
+            let rejection = if details.again {
+                SimReply::RejectedAgain
             } else {
-                Said::Status(ChannelStatus::Declined)
+                SimReply::Status(ChannelStatus::Declined)
             };
             (is_alipay && (has_failed || alipay_rejects(charge, request))).then_some(rejection)
         }
@@ -41,7 +41,7 @@ pub(super) fn act(
             if is_alipay && (has_failed || request.does("miss a share", 20)) =>
         {
             request.has_failed = true;
-            Some(Said::Status(ChannelStatus::NotFound))
+            Some(SimReply::Status(ChannelStatus::NotFound))
         }
         _ => None,
     }

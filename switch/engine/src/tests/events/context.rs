@@ -1,11 +1,11 @@
-//! What events say about their payment, and who gets those of the checkout (C24).
+//! Tests of the payment details in events, and of who receives the checkout's events (C24).
 
 use super::*;
 use crate::input::{Discount, Evidence, PayInput};
 use crate::level::Level;
 use crate::order::{Order, PayFlags};
 use crate::output::{Reply, Send};
-use crate::routing::{Routes, Takes};
+use crate::routing::{ChannelFilter, Routes};
 use crate::testing::replicas::chunks;
 use protocol::code::{Code, Scene};
 use protocol::message::{EventContext, OrderReply, Parts, PayerAmount};
@@ -16,23 +16,23 @@ const CART: &[(&str, &str)] = &[("cart", "7"), ("store", "东门")];
 const PAYER: &str = "oExample01";
 
 fn at_level(level: u16) -> World {
-    World::at_level(Level::known(level).unwrap(), shipped(), None)
+    World::at_level(Level::known(level).unwrap(), default_config(), None)
 }
 
 fn subscribe(world: &mut World, gateway: u16) {
-    world.give(Input::Subscribe { waiter: on(gateway.into()), gateway });
-    world.pass(SECOND);
+    world.feed(Input::Subscribe { waiter: subscriber(gateway.into()), gateway });
+    world.advance(SECOND);
 }
 
 fn start(world: &mut World, pay: PayInput<'_>, tags: &[(&str, &str)]) -> Send {
-    world.give(Input::Pay(PayInput { content: &content(PAYER, PAYER, tags), ..pay }));
-    world.settle();
+    world.feed(Input::Pay(PayInput { content: &content(PAYER, PAYER, tags), ..pay }));
+    world.run_until_idle();
     world.sent(Operation::Charge)
 }
 
 fn succeed(world: &mut World, charge: &Send, payer_amount: i64) {
     let mut evidence = success(charge, 100);
-    if let Evidence::Answered { discount, .. } = &mut evidence {
+    if let Evidence::Response { discount, .. } = &mut evidence {
         *discount = Discount::between(100, payer_amount);
     }
     world.evidence(charge.operation, evidence);
@@ -46,9 +46,9 @@ fn pay(world: &mut World, id: &str, tags: &[(&str, &str)], payer_amount: i64) {
 
 fn refund(world: &mut World, id: &str, amount: i64, status: ChannelStatus) {
     world.refund("a", id, amount);
-    world.settle();
+    world.run_until_idle();
     let send = world.sent(Operation::Refund);
-    world.answer(&send, status);
+    world.respond(&send, status);
 }
 
 fn describe(context: EventContext<'_>) -> String {
@@ -76,33 +76,33 @@ fn received(world: &mut World) -> Vec<String> {
     read
 }
 
-/// A site that has only a checkpoint and the history takes over.
+/// Fails over to a site that has only a checkpoint and the history.
 fn restart(world: &mut World) {
     world.assert_follower_agrees();
-    world.forget();
+    world.evict();
     world.engine = Engine::restore(world.config.clone(), chunks(&world.engine)).unwrap();
     world.out.events.clear();
     world.term += 1;
     world.lead();
-    world.settle();
+    world.run_until_idle();
 }
 
 #[test]
-fn every_redelivery_has_the_context_of_its_own_moment() {
+fn every_redelivery_has_the_original_context() {
     let interruptions: [fn(&mut World); 4] = [
         |world| world.hand_over(false),
         |world| world.crash_at(world.log.len()),
         restart,
         |world| {
             subscribe(world, 1);
-            world.pass(25 * HOUR);
+            world.advance(25 * HOUR);
             restart(world);
             assert_eq!(given_up(&world.engine).len(), 4);
             send_again(world, GivenUpEvents::All(3)).unwrap();
         },
     ];
     for interrupt in interruptions {
-        let world = &mut as_shipped();
+        let world = &mut default_world();
         pay(world, "a", CART, 80);
         refund(world, "r1", 30, ChannelStatus::Success);
         refund(world, "r2", 5, ChannelStatus::Declined);
@@ -117,7 +117,7 @@ fn every_redelivery_has_the_context_of_its_own_moment() {
 #[test]
 fn the_history_and_a_refunds_record_bring_the_context_back() {
     for payer_amount in [0, 80, 100] {
-        let world = &mut as_shipped();
+        let world = &mut default_world();
         subscribe(world, 1);
         pay(world, "a", CART, payer_amount);
         acknowledge(world);
@@ -126,8 +126,8 @@ fn the_history_and_a_refunds_record_bring_the_context_back() {
         let mut follower = Engine::restore(world.config.clone(), chunks(&world.engine)).unwrap();
         let known = world.log.len();
 
-        let (asked, mut body) = (world.ask_order("a"), Vec::new());
-        world.take_reply(asked).unwrap().encode(&mut body);
+        let (request, mut body) = (world.send_query("a"), Vec::new());
+        world.take_reply(request).unwrap().encode(&mut body);
         let (reply, parts) = OrderReply::decode_with_parts(&body).unwrap();
         assert_eq!((reply.amount, PayerAmount::of(parts)), (100, Some(PayerAmount(payer_amount))));
 
@@ -165,23 +165,26 @@ fn level_8_keeps_nothing_and_its_payments_never_claim_to_have_no_tags() {
 
 #[test]
 fn a_failed_recurring_charge_has_its_tags_but_no_agreement() {
-    let world = &mut as_shipped();
+    let world = &mut default_world();
     let recurring = PayInput { scene: Scene::Recurring, ..world.pay_input("a", 100) };
     let charge = start(world, recurring, CART);
-    world.answer(&charge, ChannelStatus::Declined);
+    world.respond(&charge, ChannelStatus::Declined);
     assert!(!String::from_utf8_lossy(&chunks(&world.engine).concat()).contains(PAYER));
     subscribe(world, 1);
     assert_eq!(received(world), ["[cart=7 store=东门], refunded 0"]);
 }
 
-/// Gateway 2 has opted in.
+/// Returns a world in which gateway 2 has opted in to the checkout's events.
 fn with_checkout() -> World {
-    let mut config = shipped();
+    let mut config = default_config();
     config.checkout_gateways = vec![2];
     config.channels[0].rules.offers = true;
     let mut world = World::with(config);
-    let takes = vec![Takes { wallet: Some(short("alipay")), ..Takes::default() }];
-    world.give(Input::Routes(Arc::new(Routes { takes, ..Routes::new(Vec::new(), vec![1]) })));
+    let takes = vec![ChannelFilter { wallet: Some(short("alipay")), ..ChannelFilter::default() }];
+    world.feed(Input::Routes(Arc::new(Routes {
+        filters: takes,
+        ..Routes::new(Vec::new(), vec![1])
+    })));
     world
 }
 
@@ -216,50 +219,50 @@ fn checkout_events_wait_for_a_gateway_that_has_opted_in() {
 
     subscribe(world, 2);
     let event_id = world.out.events[0].1.event_id;
-    world.give(Input::EventAck { event_id, waiter: on(1) });
-    world.pass(20 * SECOND);
-    assert_eq!(heard(world), [(2, "try*1".to_owned()), (2, "try*1".to_owned())]);
-    world.give(Input::EventAck { event_id, waiter: on(2) });
+    world.feed(Input::EventAck { event_id, waiter: subscriber(1) });
+    world.advance(20 * SECOND);
+    assert_eq!(take_events(world), [(2, "try*1".to_owned()), (2, "try*1".to_owned())]);
+    world.feed(Input::EventAck { event_id, waiter: subscriber(2) });
     pay(world, "next", &[], 100);
-    assert_eq!(heard(world), [(1, "next".to_owned())]);
+    assert_eq!(take_events(world), [(1, "next".to_owned())]);
 }
 
 #[test]
 fn an_opt_in_changes_nothing_for_other_merchants() {
     let world = &mut with_checkout();
     world.put_merchant(Merchant { gateways: vec![short("gw-1")], ..merchant() });
-    world.settle();
+    world.run_until_idle();
     subscribe(world, 1);
     subscribe(world, 2);
     pay_try(world, "silent*1", PayFlags::LINK, false);
     pay_try(world, "webhook*1", PayFlags::LINK, true);
-    assert_eq!(heard(world), [(1, "webhook*1".to_owned())]);
+    assert_eq!(take_events(world), [(1, "webhook*1".to_owned())]);
 }
 
 #[test]
 fn large_tags_fill_the_shard_and_batches_sooner_until_a_checkpoint_frees_them() {
-    let config = crate::EngineConfig { orders_max: 100, event_batch_max: 50, ..shipped() };
+    let config = crate::EngineConfig { orders_max: 100, event_batch_max: 50, ..default_config() };
     let (world, value) = (&mut World::with(config), "v".repeat(128));
     let names = Vec::from_iter((0..12).map(|at| format!("{at:032}")));
     let tags = Vec::from_iter(names.iter().map(|name| (name.as_str(), value.as_str())));
     (0..13).for_each(|id| pay(world, &id.to_string(), &tags, 100));
-    let asked = world.pay("over", 100);
-    assert_eq!(world.order_reply(asked).unwrap().code, Code::CapacityReached);
+    let request = world.pay("over", 100);
+    assert_eq!(world.order_reply(request).unwrap().code, Code::CapacityReached);
     assert!(world.engine.has_many_unstored());
-    world.forget();
+    world.evict();
     assert!(world.engine.is_crowded());
 
-    world.give(Input::Subscribe { waiter: on(1), gateway: 1 });
+    world.feed(Input::Subscribe { waiter: subscriber(1), gateway: 1 });
     assert_eq!(world.out.events.len(), 4);
-    world.pass(SECOND);
+    world.advance(SECOND);
     assert_eq!(delivered(world).len(), 13);
-    world.forget();
-    world.pass(SECOND);
-    world.forget();
-    assert_eq!((world.engine.stats().held, world.engine.held_max()), (0, 100));
+    world.evict();
+    world.advance(SECOND);
+    world.evict();
+    assert_eq!((world.engine.stats().held, world.engine.resident_max()), (0, 100));
 }
 
-/// `tests/alloc/` counts their allocations.
+/// `tests/alloc/` counts the allocations of such payments.
 #[test]
 fn payments_without_tags_or_events_take_as_many_bytes_as_at_level_8() {
     for (tags, notify) in [(&[][..], false), (&[][..], true), (CART, false)] {
@@ -271,7 +274,7 @@ fn payments_without_tags_or_events_take_as_many_bytes_as_at_level_8() {
                 let charge = start(world, pay, tags);
                 succeed(world, &charge, 100);
             }
-            let (records, row) = (world.log[before..].concat(), world.engine.brought_along(1));
+            let (records, row) = (world.log[before..].concat(), world.engine.copy_for_record(1));
             (records.len(), row.len(), world.engine.stats().held)
         });
         assert_eq!(new, old);

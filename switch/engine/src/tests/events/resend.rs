@@ -1,7 +1,7 @@
-//! Staff resend events that were delivered (C25).
+//! Tests of staff resending events that were already delivered (C25).
 
 use super::*;
-use crate::{Action, Ground, Level};
+use crate::{Action, Level, RejectKind};
 use protocol::id::OutRefundNo;
 
 fn resend(refund: Option<&str>) -> Action {
@@ -11,7 +11,7 @@ fn resend(refund: Option<&str>) -> Action {
 
 /// Acknowledges the new events, and returns all that the merchant sees of them.
 fn receive(world: &mut World) -> Vec<String> {
-    world.pass(SECOND / 100);
+    world.advance(SECOND / 100);
     let events = world.out.events.iter().map(|(_, event, parts)| format!("{event:?} {parts:?}"));
     let events = events.collect();
     acknowledge(world);
@@ -19,15 +19,15 @@ fn receive(world: &mut World) -> Vec<String> {
 }
 
 fn paid() -> World {
-    let mut world = as_shipped();
-    world.give(Input::Subscribe { waiter: on(9), gateway: 1 });
+    let mut world = default_world();
+    world.feed(Input::Subscribe { waiter: subscriber(9), gateway: 1 });
     world.paid("a", 100);
     world
 }
 
 fn start_refund(world: &mut World, id: &str) -> crate::output::Send {
     world.refund("a", id, 10);
-    world.settle();
+    world.run_until_idle();
     world.sent(Operation::Refund)
 }
 
@@ -37,21 +37,21 @@ fn staff_resend_the_same_event_from_memory_and_from_the_history() {
     let mut originals = vec![(None, receive(&mut world))];
     let sends = ["r1", "r2"].map(|id| (id, start_refund(&mut world, id)));
     for (id, send) in sends.iter().rev() {
-        world.answer(send, ChannelStatus::Success);
+        world.respond(send, ChannelStatus::Success);
         originals.push((Some(*id), receive(&mut world)));
     }
     for is_evicted in [false, true] {
         for (refund, original) in &originals {
             if is_evicted {
-                world.forget();
+                world.evict();
             }
-            // A double click.
+            // The second request is a double click.
             world.request_action("a", resend(*refund));
             assert_eq!(world.act("a", resend(*refund)), Ok(()));
             assert_eq!((original.len(), &receive(&mut world)), (1, original));
         }
     }
-    assert_eq!(world.act("a", resend(Some("r3"))), Err(Ground::NoEvent));
+    assert_eq!(world.act("a", resend(Some("r3"))), Err(RejectKind::NoEvent));
 }
 
 #[test]
@@ -60,16 +60,16 @@ fn staff_resend_reaches_a_replica_that_has_evicted_the_payment() {
     let original = receive(&mut world);
     world.request_action("a", resend(None));
     let block = world.propose();
-    world.give(Input::StepDown);
-    world.forget();
-    assert_eq!(world.engine.held(), 0);
+    world.feed(Input::StepDown);
+    world.evict();
+    assert_eq!(world.engine.resident_count(), 0);
     world.apply(&block);
-    world.forget();
-    assert_eq!(world.engine.held(), 1, "the event needs its payment");
+    world.evict();
+    assert_eq!(world.engine.resident_count(), 1, "the event needs its payment");
     world.assert_follower_agrees();
     world.term += 1;
     world.lead();
-    world.give(Input::Subscribe { waiter: on(9), gateway: 1 });
+    world.feed(Input::Subscribe { waiter: subscriber(9), gateway: 1 });
     assert_eq!(receive(&mut world), original);
 }
 
@@ -77,19 +77,19 @@ fn staff_resend_reaches_a_replica_that_has_evicted_the_payment() {
 fn staff_resend_never_guesses_an_id() {
     let mut world = paid();
     for send in ["r1", "r2"].map(|id| start_refund(&mut world, id)) {
-        world.answer(&send, ChannelStatus::Success);
+        world.respond(&send, ChannelStatus::Success);
     }
     receive(&mut world);
-    assert_eq!(world.act("a", resend(Some("r1"))), Err(Ground::EventAmbiguous));
+    assert_eq!(world.act("a", resend(Some("r1"))), Err(RejectKind::EventAmbiguous));
     world.restore_at(world.log.len());
-    assert_eq!(world.act("a", resend(None)), Err(Ground::EventIdLost));
+    assert_eq!(world.act("a", resend(None)), Err(RejectKind::EventIdLost));
     assert_eq!(world.act("a", Action::Resend { refund: None, allows_new_id: true }), Ok(()));
     assert_eq!(world.engine.stats().outbox, 1);
 }
 
 #[test]
 fn staff_actions_need_level_9() {
-    let mut world = World::at_level(Level::known(8).unwrap(), shipped(), None);
+    let mut world = World::at_level(Level::known(8).unwrap(), default_config(), None);
     world.paid("a", 100);
-    assert_eq!(world.act("a", resend(None)), Err(Ground::Level));
+    assert_eq!(world.act("a", resend(None)), Err(RejectKind::Level));
 }

@@ -1,20 +1,20 @@
-//! Stored webhooks, and retries on request.
+//! Tests of delivery to stored webhooks, and of manual retries.
 
 use super::*;
 use crate::settings::{Change, Edit, Kind, Owner};
 use protocol::message::{DeliveryAttempt, DeliveryResult};
 
 const GATEWAY: u64 = 1;
-const FRONT: u64 = 2;
+const API_SERVER: u64 = 2;
 
 fn change(world: &mut World, change: Change) {
     let owner = Owner::Merchant(merchant().mch_id);
     let edit = Edit::new(owner, world.engine.settings(owner).unwrap().clone(), vec![change]);
     let (operator, command) = (short("anna"), AdminCommand::EditSettings(Box::new(edit)));
-    world.give(Input::Admin(AdminInput { ticket: 78, operator, command }));
-    world.settle();
+    world.feed(Input::Admin(AdminInput { ticket: 78, operator, command }));
+    world.run_until_idle();
     assert!(world.out.admin.pop().unwrap().1.is_ok());
-    world.pass(SECOND);
+    world.advance(SECOND);
 }
 
 fn set_webhook(world: &mut World) {
@@ -22,41 +22,44 @@ fn set_webhook(world: &mut World) {
 }
 
 fn subscribed() -> World {
-    let mut world = as_shipped();
-    world.give(Input::Subscribe { waiter: on(GATEWAY), gateway: 1 });
-    world.give(Input::SubscribeWebhooks { waiter: on(FRONT), gateway: 1 });
+    let mut world = default_world();
+    world.feed(Input::Subscribe { waiter: subscriber(GATEWAY), gateway: 1 });
+    world.feed(Input::SubscribeWebhooks { waiter: subscriber(API_SERVER), gateway: 1 });
     world
 }
 
 #[test]
-fn waiting_events_follow_the_webhook_and_only_its_audience_acknowledges() {
+fn waiting_events_follow_the_webhook_and_only_their_recipient_acknowledges() {
     let mut world = subscribed();
     world.paid("a", 500);
     let (to, event, parts) = world.out.events.remove(0);
-    assert_eq!((to, parts.needs_endpoint), (on(GATEWAY), false));
+    assert_eq!((to, parts.needs_endpoint), (subscriber(GATEWAY), false));
     set_webhook(&mut world);
     assert!(world.out.events[0].2.needs_endpoint);
-    assert_eq!(heard(&mut world), [(FRONT, "a".to_owned())]);
-    world.give(Input::EventAck { event_id: event.event_id, waiter: on(GATEWAY) });
-    world.pass(MINUTE);
-    assert_eq!(heard(&mut world), [(FRONT, "a".to_owned()), (FRONT, "a".to_owned())]);
+    assert_eq!(take_events(&mut world), [(API_SERVER, "a".to_owned())]);
+    world.feed(Input::EventAck { event_id: event.event_id, waiter: subscriber(GATEWAY) });
+    world.advance(MINUTE);
+    assert_eq!(
+        take_events(&mut world),
+        [(API_SERVER, "a".to_owned()), (API_SERVER, "a".to_owned())]
+    );
     change(&mut world, Change::remove(Kind::Webhook, ""));
-    assert_eq!(heard(&mut world), [(GATEWAY, "a".to_owned())]);
+    assert_eq!(take_events(&mut world), [(GATEWAY, "a".to_owned())]);
 }
 
 #[test]
-fn every_payment_has_an_event_which_waits_for_a_front() {
-    let mut world = as_shipped();
-    world.give(Input::Subscribe { waiter: on(GATEWAY), gateway: 1 });
+fn every_payment_has_an_event_which_waits_for_an_api_server() {
+    let mut world = default_world();
+    world.feed(Input::Subscribe { waiter: subscriber(GATEWAY), gateway: 1 });
     set_webhook(&mut world);
     let mut pay = world.pay_input("a", 100);
     pay.notify = false;
-    world.give(Input::Pay(pay));
-    world.settle();
+    world.feed(Input::Pay(pay));
+    world.run_until_idle();
     let charge = world.sent(Operation::Charge);
-    world.answer(&charge, ChannelStatus::Success);
+    world.respond(&charge, ChannelStatus::Success);
     assert_eq!((world.out.events.len(), world.engine.stats().events_unsubscribed), (0, 1));
-    world.give(Input::SubscribeWebhooks { waiter: on(FRONT), gateway: 2 });
+    world.feed(Input::SubscribeWebhooks { waiter: subscriber(API_SERVER), gateway: 2 });
     assert_eq!(delivered(&mut world), ["a"]);
     assert_eq!(world.engine.stats().outbox, 0);
     world.assert_follower_agrees();
@@ -70,7 +73,7 @@ fn a_failed_attempt_is_shown_and_its_event_can_be_retried_at_once() {
     let (event, result) = (world.out.events.remove(0).1, DeliveryResult::Rejected);
     let event_id = event.event_id;
     let report = DeliveryAttempt { event_id, at_ms: 1, duration_ms: 2, status: 500, result };
-    world.give(Input::WebhookAttempt(report, None));
+    world.feed(Input::WebhookAttempt(report, None));
     let state = world.engine.webhook_state(&mch_id).unwrap();
     assert_eq!((state.waiting, state.attempts[0].report), (1, report));
     assert_eq!((state.next_retry_ms.unwrap() - event.at_ms) / 1_000, 15);
@@ -79,9 +82,9 @@ fn a_failed_attempt_is_shown_and_its_event_can_be_retried_at_once() {
             send_again(&mut world, which),
             Ok("shard 3: retrying 1 queued events now".into())
         );
-        world.pass(SECOND);
-        assert_eq!(heard(&mut world), [(FRONT, "a".to_owned())], "{which:?}");
+        world.advance(SECOND);
+        assert_eq!(take_events(&mut world), [(API_SERVER, "a".to_owned())], "{which:?}");
     }
-    world.give(Input::StepDown);
+    world.feed(Input::StepDown);
     assert!(world.engine.webhook_state(&mch_id).unwrap().attempts.is_empty());
 }

@@ -1,4 +1,4 @@
-//! The rules of docs/internals/state-machine.md, one check each; C3 and so on are their numbers.
+//! Tests of the rules in docs/internals/state-machine.md, which numbers them C1, C2 and so on.
 
 mod failover;
 mod follow_ups;
@@ -13,7 +13,7 @@ use crate::input::{Evidence, Operation};
 use crate::output::{AlarmKind, Send};
 use follow_ups::{captures, shares, staff_refunds};
 use protocol::code::Code;
-use providers::{cards, offers, services};
+use providers::{adapters, cards, offers};
 use resolve::polls;
 
 fn world_of(change: impl Fn(&mut ChannelConfig)) -> World {
@@ -22,23 +22,23 @@ fn world_of(change: impl Fn(&mut ChannelConfig)) -> World {
     World::with(config(channels))
 }
 
-/// An order whose charge stays without answer until it is in doubt.
-fn in_doubt(world: &mut World, number: &str) -> (u64, Send) {
-    let asked = world.pay(number, 100);
-    world.settle();
+/// Starts a payment, and withholds the response to its charge until it is in doubt.
+fn in_doubt(world: &mut World, order_id: &str) -> (u64, Send) {
+    let request = world.pay(order_id, 100);
+    world.run_until_idle();
     let send = world.sent(Operation::Charge);
     world.evidence(send.operation, Evidence::Lost);
-    (asked, send)
+    (request, send)
 }
 
 fn has_alarm(world: &World, kind: AlarmKind) -> bool {
     world.out.alarms.iter().any(|alarm| alarm.kind == kind)
 }
 
-/// The code of the answer to a refund; one that is taken has none yet.
-fn refund_code(world: &mut World, number: &str, refund: &str, minor: i64) -> Code {
-    let asked = world.refund(number, refund, minor);
-    world.refund_reply(asked).map_or(Code::Ok, |reply| reply.code)
+/// Requests a refund. Returns the result code, or `Ok` if it was accepted and has no reply yet.
+fn refund_code(world: &mut World, order_id: &str, refund: &str, minor: i64) -> Code {
+    let request = world.refund(order_id, refund, minor);
+    world.refund_reply(request).map_or(Code::Ok, |reply| reply.code)
 }
 
 /// Takes the requests that were sent.

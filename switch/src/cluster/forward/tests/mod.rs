@@ -18,7 +18,7 @@ fn raw(kind: u8, body: &[u8]) -> Request<'_> {
 /// Appends a leader's answer to a forwarded request.
 fn put_answer(waiter: Waiter, code: Code, packet: &mut Vec<u8>) {
     let start = Answer::begin(waiter.correlation, waiter.kind | kind::REPLY, packet);
-    Reply::refusal(waiter, code, 0).body.encode(packet);
+    Reply::rejection(waiter, code, 0).body.encode(packet);
     Answer::end(start, packet);
 }
 
@@ -59,7 +59,7 @@ fn what_a_payment_service_tells_goes_to_the_leader() {
             ordinal: 1,
             phase: crate::engine::input::Phase::Open,
         };
-        let evidence = Evidence::Answered {
+        let evidence = Evidence::Response {
             status: ChannelStatus::Success,
             detail: 0,
             charge_no: charge_number(&[7; 16], 1),
@@ -660,7 +660,9 @@ fn a_request_that_a_released_leader_does_not_know_has_no_route() {
         (kind::SHARE, Code::WindowClosed, Code::WindowClosed),
     ] {
         let mut body = Vec::new();
-        Reply::refusal(Waiter { kind: form, ..Waiter::default() }, code, 0).body.encode(&mut body);
+        Reply::rejection(Waiter { kind: form, ..Waiter::default() }, code, 0)
+            .body
+            .encode(&mut body);
         let Ok((read, _)) = read_answer(kind::SHARE, &body) else { panic!("{code:?}") };
         assert!(matches!(read.fields, Fields::Refund(it) if it.code == expected), "{code:?}");
         for kind in [kind::AUTHORISE, kind::CAPTURE].into_iter().filter(|_| form == kind::PAY) {

@@ -119,7 +119,7 @@ impl Worker {
                 _ if leads => Code::Ok,
                 _ => Code::NotLeader,
             };
-            let mut reply = Reply::refusal(waiter, code, 0);
+            let mut reply = Reply::rejection(waiter, code, 0);
             // Parts behind the fields must pass unchanged.
             reply.body.moved = Some(Moved(cluster_view.site().into()));
             match &mut reply.body.fields {

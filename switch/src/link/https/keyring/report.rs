@@ -3,7 +3,7 @@
 use super::{Account, Keyring, Phase, Source, State, Version};
 use crate::channel::wechatpay::page_apps;
 use crate::channel::{AccountCertificate, Adapter, Unproven};
-use crate::engine::Verdicts;
+use crate::engine::KeyVerdicts;
 use crate::link::https::sources::Fault;
 use crate::metrics::service::{KeyStatus, LinkKeys, ServiceState};
 use protocol::id::ShortText;
@@ -21,7 +21,7 @@ const PLATFORM_CERTIFICATE: &str = "the provider's platform certificate";
 pub(in crate::link::https) struct Published {
     pub adapter: Arc<dyn Adapter>,
     /// `None`: stored keys are still being read.
-    pub verdicts: Option<Arc<Verdicts>>,
+    pub verdicts: Option<Arc<KeyVerdicts>>,
     pub accounts: u32,
     pub proven: BTreeSet<ShortText>,
     pub rotating: Vec<ShortText>,
@@ -90,16 +90,16 @@ impl Keyring {
         proven.map(|(id, _)| *id).collect()
     }
 
-    fn verdicts(&self, adapter: &Arc<dyn Adapter>) -> Verdicts {
+    fn verdicts(&self, adapter: &Arc<dyn Adapter>) -> KeyVerdicts {
         let [fits, apps, pages] = [adapter; 3].map(Arc::clone);
         let confirmed = self.proven();
         let open = &self.select(|it| it.fault().is_none()) - &confirmed;
-        Verdicts {
+        KeyVerdicts {
             confirmed,
-            open,
+            unchecked: open,
             rejected: self.select(|it| it.in_use.as_ref().and_then(Version::problem).is_some()),
             unsupported: self.select(|it| it.fault() == Some(&Fault::NoV2Key)),
-            fits: Some(Arc::new(move |account, payer| fits.fits(account, payer))),
+            payer_check: Some(Arc::new(move |account, payer| fits.fits(account, payer))),
             appid: Some(Arc::new(move |account, payer| apps.appid(account, payer))),
             page_apps: Some(Arc::new(move |account| page_apps(&*pages, account))),
         }

@@ -185,7 +185,9 @@ fn keys_that_the_log_has_replaced_stay_only_while_they_work() {
     rig.keyring.suspect(signer("a"), rig.now);
     rig.pass(0);
     let verdicts = rig.keyring.publish(&rig.state).verdicts.unwrap();
-    assert!(verdicts.open.contains(&signer("a")) && verdicts.unsupported.contains(&signer("b")));
+    assert!(
+        verdicts.unchecked.contains(&signer("a")) && verdicts.unsupported.contains(&signer("b"))
+    );
     assert!(verdicts.rejected.is_empty() && rig.state.accounts_out().is_empty());
 }
 
@@ -216,7 +218,7 @@ fn after_a_restart_the_proof_in_the_log_counts_once_any_account_works() {
         keyring.judge(probe.0, &probe.1, verdict, now);
         let Published { verdicts, proven, .. } = keyring.publish(&state);
         let verdicts = verdicts.unwrap();
-        assert_eq!((&verdicts.confirmed, &verdicts.open), (&ids(confirmed), &ids(open)));
+        assert_eq!((&verdicts.confirmed, &verdicts.unchecked), (&ids(confirmed), &ids(open)));
         assert_eq!(proven, verdicts.confirmed);
     }
 }

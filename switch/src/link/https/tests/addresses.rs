@@ -15,7 +15,7 @@ pub(super) async fn two(connections: u16) -> (Played, Played, World) {
 
 pub(super) async fn is_paid(world: &mut World) -> bool {
     world.ask(Operation::Charge, ANSWERS);
-    matches!(world.heard().await.1, Evidence::Answered { status: ChannelStatus::Success, .. })
+    matches!(world.heard().await.1, Evidence::Response { status: ChannelStatus::Success, .. })
 }
 
 #[test]

@@ -15,7 +15,7 @@ async fn requests_share_a_warm_connection_while_new_ones_hang() {
     for _ in 0..3 {
         (0..10).for_each(|_| world.ask(Operation::Charge, ANSWERS));
         for _ in 0..10 {
-            assert!(matches!(world.heard().await.1, Evidence::Answered { .. }));
+            assert!(matches!(world.heard().await.1, Evidence::Response { .. }));
         }
     }
     assert!(played.connections.load(Ordering::Relaxed) < before + 10, "attempts are shared too");
@@ -41,7 +41,7 @@ async fn time_in_our_queues_counts_against_neither_address_nor_channel() {
     }
     drop(closed);
     assert!(world.link.send(&send, SendBy::after(Duration::from_secs(60))));
-    assert!(matches!(world.heard().await.1, Evidence::Answered { .. }));
+    assert!(matches!(world.heard().await.1, Evidence::Response { .. }));
     world.state.contact.set_idle_interval(600_000_000);
     let later_us = crate::clock::mono_us() + 60_000_000;
     assert!(!world.state.contact.watch(later_us), "leader placement sees a timely response");
@@ -88,7 +88,7 @@ async fn an_orphaned_attempt_fails_no_later_request() {
     world.ask(Operation::Charge, ANSWERS);
     tokio::time::sleep(Duration::from_secs(1)).await;
     drop(closed);
-    assert!(matches!(world.heard().await.1, Evidence::Answered { .. }));
+    assert!(matches!(world.heard().await.1, Evidence::Response { .. }));
 }
 
 #[tokio::test]

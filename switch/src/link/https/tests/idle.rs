@@ -48,7 +48,7 @@ fn an_overdue_response_does_not_count_for_leader_placement() {
         world.state.contact.responded(crate::clock::mono_us());
         world.ask(Operation::Query, ANSWERS);
         let (_, evidence) = world.heard().await;
-        assert!(matches!(evidence, Evidence::Answered { .. }), "{evidence:?}");
+        assert!(matches!(evidence, Evidence::Response { .. }), "{evidence:?}");
         assert!(world.state.contact.watch(crate::clock::mono_us() + 60_000_000));
     });
 }

@@ -237,7 +237,7 @@ fn keys_that_wait_for_the_service_are_not_replaced_by_unchecked_ones() {
         let (old, new) = (keys(&["a"], ENDS), keys(&["a"], REDIRECTS));
         let probed = Arc::clone(&old.probed);
         let mut world = World::of(old, &played);
-        assert_eq!(world.verdicts().await.open.len(), 1);
+        assert_eq!(world.verdicts().await.unchecked.len(), 1);
         let before = played.connections.load(Ordering::Relaxed);
         world.link.replace(changed(new));
         let connections = || played.connections.load(Ordering::Relaxed);
@@ -286,7 +286,7 @@ fn only_an_account_that_needs_fetched_keys_waits_for_them() {
         for (has_public_key, expected) in [(true, (1, 0)), (false, (0, 1))] {
             let keys = Keys { fetched: Some(ERRS), has_public_key, ..*keys(&["a"], ANSWERS) };
             let verdicts = World::of(Box::new(keys), &played).verdicts().await;
-            assert_eq!((verdicts.confirmed.len(), verdicts.open.len()), expected);
+            assert_eq!((verdicts.confirmed.len(), verdicts.unchecked.len()), expected);
         }
     });
 }
@@ -304,8 +304,8 @@ async fn a_rotation_loses_only_the_request_in_flight_and_does_not_blame_the_prov
     for is_first in [true, false, false] {
         world.ask(Operation::Charge, ANSWERS);
         match world.heard().await.1 {
-            Evidence::Answered { status: ChannelStatus::Success, .. } => {}
-            Evidence::Answered { detail: Evidence::ACCOUNT_BLAMED, .. } if is_first => {}
+            Evidence::Response { status: ChannelStatus::Success, .. } => {}
+            Evidence::Response { detail: Evidence::ACCOUNT_BLAMED, .. } if is_first => {}
             other => panic!("{other:?}"),
         }
     }

@@ -127,7 +127,7 @@ async fn nothing_is_signed_or_verified_on_the_thread_of_a_link() {
     let mut world = watched.link(&played, 8_192).await;
     for operation in [Operation::Charge, Operation::Query] {
         world.ask(operation, ANSWERS);
-        assert!(matches!(world.heard().await, (ANSWERS, Evidence::Answered { .. })));
+        assert!(matches!(world.heard().await, (ANSWERS, Evidence::Response { .. })));
     }
     assert_eq!(world.link.hear(Vec::new(), GENUINE.into()).await, Some(Ok(genuine())));
     // An address that has failed is probed, too.
@@ -156,7 +156,7 @@ async fn a_request_whose_time_ends_at_the_pool_is_reported_at_once_and_never_lea
     }
     watched.is_stuck.store(false, Ordering::Relaxed);
     world.ask(Operation::Charge, ANSWERS);
-    assert!(matches!(world.heard().await, (ANSWERS, Evidence::Answered { .. })));
+    assert!(matches!(world.heard().await, (ANSWERS, Evidence::Response { .. })));
     assert_eq!(watched.count("request"), 3, "the third was never signed");
     assert_eq!(played.connections.load(Ordering::Relaxed), before + 1);
 }

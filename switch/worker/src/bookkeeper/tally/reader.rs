@@ -139,7 +139,7 @@ impl<'a> Reader<'a> {
             it.gateways.is_empty() || it.gateways.iter().any(|name| name.as_str() == gateway)
         })?;
         let hash: [u8; 32] = hex::decode(&query.hash)?.try_into().ok()?;
-        let store = stores::opened_by(&merchant.settings, &hash)?;
+        let store = stores::find_by_secret(&merchant.settings, &hash)?;
         let offset_min = merchant.limits.utc_offset_min;
         let now = Moment { block: ledger.base.index, now_ms, offset_min };
         let Some((tally, load)) = ledger.tallies.open(mch_id, store, now) else {

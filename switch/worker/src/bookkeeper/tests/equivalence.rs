@@ -16,7 +16,7 @@ fn a_ledger_has_the_state_and_the_lines_of_a_full_engine_after_every_block() {
             full.apply(index, 1, bytes, Now::default(), &mut Outputs::default()).unwrap();
             let block = Block { index, term: 1, previous: None, chain: [0; 32], bytes };
             ledger.apply(&block, &mut applied).unwrap();
-            let all = (1..full.next_sequence()).flat_map(|sequence| full.lines(sequence));
+            let all = (1..full.next_sequence()).flat_map(|sequence| full.book_records(sequence));
             let new = all.filter(|line| line.state.is_final() && seen.insert(line.key()));
             assert_eq!(sorted(money(&applied.lines)), sorted(new.collect()), "seed {seed}");
             if index % (1 + seed % 5) == 0 {
@@ -24,7 +24,7 @@ fn a_ledger_has_the_state_and_the_lines_of_a_full_engine_after_every_block() {
             }
             assert_eq!(ledger.engine.state_hash(), full.state_hash(), "seed {seed}, block {index}");
         }
-        evicted += ledger.engine.left();
+        evicted += ledger.engine.evicted_count();
     }
     assert!(evicted > 0);
 }

@@ -76,7 +76,7 @@ fn a_merchant_that_its_entry_shuts_counts_as_suspended() {
         (MerchantStatus::Dormant, true),
     ] {
         let engine = paid_with_status(status);
-        let line = engine.line(engine.next_sequence() - 1, 0).unwrap();
+        let line = engine.book_record(engine.next_sequence() - 1, 0).unwrap();
         assert_eq!(payment(&engine, &line, Source::default()).unwrap().is_suspended, expected);
     }
 }

@@ -18,7 +18,7 @@ use crate::clock;
 use crate::config::Config;
 use crate::engine::payer::encode_fields;
 use crate::engine::record::{Begin, Record, Records};
-use crate::engine::{Engine, Now, Outputs, Slice, digest_of, rows, testing};
+use crate::engine::{CheckpointProgress, Engine, Now, Outputs, digest_of, rows, testing};
 use crate::init::testing::Cluster;
 use crate::metrics::Metrics;
 use crate::queues::books::{Block, Blocks, Mark, Position};
@@ -153,7 +153,7 @@ impl Scene {
         self.engine.begin_checkpoint(&mut |chunk| writer.chunk(chunk).unwrap());
         let slice =
             self.engine.checkpoint_slice(u64::MAX, &mut |chunk| writer.chunk(chunk).unwrap());
-        assert!(matches!(slice, Slice::Done { .. }));
+        assert!(matches!(slice, CheckpointProgress::Done { .. }));
         let settled = self.engine.checkpoint_rows();
         let row = |(sequence, state)| Row {
             sequence,

@@ -24,7 +24,7 @@ use super::jobs::{JobQueue, NotTaken, Runner};
 use super::rows::Rows;
 use super::shard::Shard;
 use crate::clock;
-use crate::engine::{Level, Now, Slice};
+use crate::engine::{CheckpointProgress, Level, Now};
 use crate::metrics::Metrics;
 use crate::queues::exchange::Exchange;
 use crate::replica::Base;
@@ -330,7 +330,10 @@ impl<D: Disk> Checkpointer<D> {
         let is_due = self.due_us().is_some_and(|due| due <= now.mono_us);
         let Some(active) = &mut self.active else { return };
         if is_due {
-            let payments: u64 = shards.iter().map(|it| it.engine.held() + it.engine.left()).sum();
+            let payments: u64 = shards
+                .iter()
+                .map(|it| it.engine.resident_count() + it.engine.evicted_count())
+                .sum();
             let new = payments.saturating_sub(std::mem::replace(&mut self.payments, payments));
             let Some(shard) = shards.get_mut(active.at) else { return };
             if shard.engine.level() != active.level {
@@ -373,7 +376,8 @@ impl<D: Disk> Checkpointer<D> {
     /// Whether a snapshot, the log or a shard that is short of memory waits for the thread.
     fn is_awaited(&self, shards: &[Shard], appended: u64) -> bool {
         // Stored payments may fill half of a shard.
-        let is_filling = |shard: &Shard| shard.engine.held() > shard.engine.held_max() / 8 * 5;
+        let is_filling =
+            |shard: &Shard| shard.engine.resident_count() > shard.engine.resident_max() / 8 * 5;
         self.active.as_ref().is_some_and(|active| {
             self.is_urgent(shards, appended)
                 || active.delays_snapshot
@@ -509,7 +513,7 @@ impl<D: Disk> Active<D> {
         if !rows.is_empty() {
             waiting.push_back(Job::Rows(rows));
         }
-        if let Slice::Done { .. } = slice {
+        if let CheckpointProgress::Done { .. } = slice {
             self.whole = true;
             waiting.push_back(Job::Commit);
         }
@@ -539,7 +543,7 @@ impl<D: Disk> Writing<D> {
 
     fn begin(&mut self, shard: u16, base: &Base, level: Level) -> Result<(), CheckpointError> {
         self.backlog.begin();
-        self.rows = level.forgets().then(|| Rows::new(&self.history, shard, base.index));
+        self.rows = level.evicts().then(|| Rows::new(&self.history, shard, base.index));
         if let Some((_, _, writer)) = self.current.take() {
             writer.abandon();
         }

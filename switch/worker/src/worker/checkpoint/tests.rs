@@ -172,7 +172,7 @@ fn a_failure_is_counted_and_tried_again_later() {
     scene.run_until("it fails", |metrics| metrics.checkpoint_failures.value() == 1);
     assert!(scene.checkpointer.active.is_none());
     let after = scene.shards[0].engine.checkpoint_slice(1, &mut |_| {});
-    assert_eq!(after, Slice::None, "the engine keeps nothing aside for it");
+    assert_eq!(after, CheckpointProgress::None, "the engine keeps nothing aside for it");
     std::fs::rename(&elsewhere, &dir).unwrap();
     let before_us = scene.now.mono_us;
     scene.run_until("the wait counts as busy", |metrics| metrics.checkpoint_busy_s.value() >= 5);

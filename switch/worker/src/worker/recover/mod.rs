@@ -203,7 +203,7 @@ impl RecoveringShard {
             replica: replica::Recovering::from_base(settings.replica(engine.shard()), base),
             out,
             checkpoint: Last::found(base, bytes),
-            has_settled: engine.left() > 0,
+            has_settled: engine.evicted_count() > 0,
             engine,
             grown: 0,
         }
@@ -211,7 +211,8 @@ impl RecoveringShard {
 
     fn gap(&self, history: &dyn History) -> Option<Gap> {
         let extent = history.extent(self.engine.shard());
-        Gap::of(extent, self.checkpoint.index, self.engine.left()).filter(|_| self.has_settled)
+        Gap::of(extent, self.checkpoint.index, self.engine.evicted_count())
+            .filter(|_| self.has_settled)
     }
 
     fn apply_committed(&mut self) -> Result<(), WorkerError> {

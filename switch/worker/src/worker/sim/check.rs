@@ -409,11 +409,11 @@ impl Checker {
     /// The books of one payment (invariants 1, 2, 3, 8, 9, 10).
     pub(super) fn books(&self, key: usize, channels: &Channels, setup: &Setup) {
         let prefix = &setup.keys[key].prefix;
-        let moved = channels.charges(prefix).filter(|charge| charge.standing() > 0).count();
+        let moved = channels.charges(prefix).filter(|charge| charge.net_amount() > 0).count();
         assert!(moved <= 1, "1: {key} is charged {moved} times");
         let twice = channels.charges(prefix).any(|charge| charge.charged > 1);
         assert!(!twice, "1: {key} is charged twice under one number");
-        let standing: i64 = channels.charges(prefix).map(|charge| charge.standing()).sum();
+        let standing: i64 = channels.charges(prefix).map(|charge| charge.net_amount()).sum();
         let charged = channels.charges(prefix).filter(|charge| charge.charged == 1).count();
         match self.answered.get(&key) {
             Some(OrderState::Failed | OrderState::Closed) => {
@@ -449,7 +449,7 @@ impl Checker {
                 assert_eq!(state, Some(*answered), "6: refund {refund} of {key} is gone");
             }
             let prefix = &setup.keys[key].prefix;
-            let standing: i64 = channels.charges(prefix).map(|charge| charge.standing()).sum();
+            let standing: i64 = channels.charges(prefix).map(|charge| charge.net_amount()).sum();
             let paid = view.state == OrderState::Paid;
             let capture = view.refunds.iter().find(|it| it.kind == FollowUpKind::Capture);
             let is_reserved = |charge: &Charge| charge.state == Some(ChannelStatus::Pending);
@@ -487,7 +487,7 @@ fn check_offers(key: usize, view: &OrderView, channels: &Channels) {
 fn check_refunds(key: usize, view: &OrderView, channels: &Channels, prefix: &str) {
     check_follow_ups(key, view);
     for charge in channels.charges(prefix) {
-        let (back, taken) = (charge.given_back(), charge.taken());
+        let (back, taken) = (charge.refunded(), charge.taken());
         assert!(back <= taken, "8: {key} gave back {back} of a charge that holds {taken}");
         for number in charge.refunds.keys().filter(|id| !charge.shares.contains_key(*id)) {
             let known = view.refunds.iter().any(|r| r.refund_no.as_str() == number);

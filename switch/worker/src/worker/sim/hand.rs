@@ -221,7 +221,7 @@ pub(super) fn paid(sites: &mut Sites, among: &[usize]) -> usize {
         vec![(0, Item::Input(Input::ChannelUp { channel: 1, up: true })), (0, pay)],
     );
     let charge = next(sites, among, |out| out.sends.first().cloned());
-    let evidence = Evidence::Answered {
+    let evidence = Evidence::Response {
         status: ChannelStatus::Success,
         detail: 0,
         charge_no: charge.request.charge_no,

@@ -11,7 +11,7 @@ use crate::config::LevelSettings;
 use crate::engine::config::{CardConfig, CardRefunds, TracePeriod, TraceRange};
 use crate::engine::input::{AccountOf, AdminCommand, AdminInput, Operation};
 use crate::engine::output::{Fields, Send};
-use crate::engine::testing::providers::Said;
+use crate::engine::testing::providers::SimReply;
 use crate::engine::{Input, Level};
 use crate::queues::exchange::Item;
 use crate::worker::snapshot::Capabilities;
@@ -49,7 +49,7 @@ fn purchasing(level: Level) -> (Sites, Send) {
     });
     let kind = sites.setup.kinds().pop_first().unwrap();
     let command =
-        AdminCommand::PutAccount { whose: AccountOf::Others(0), kind, account: "M/T/5411".into() };
+        AdminCommand::PutAccount { owner: AccountOf::Others(0), kind, account: "M/T/5411".into() };
     sites.push(0, sites.records(0, 1));
     give(&mut sites, Item::Input(Input::Admin(AdminInput { ticket: 1, operator: kind, command })));
     sites.push(0, vec![sites.pay(0, 1)]);
@@ -96,7 +96,7 @@ fn an_unanswered_purchase_delays_no_other_and_is_reversed_when_no_response_can_c
         assert!(sites.clock.get() < since_us + 100 * MS);
         assert!(sites.process(0).shared.cluster_view.is_forwarding());
 
-        let evidence = Said::Status(ChannelStatus::Success).evidence(&second.request, 0);
+        let evidence = SimReply::Status(ChannelStatus::Success).evidence(&second.request, 0);
         sites.push(
             1,
             vec![(0, Item::Input(Input::Evidence { operation: second.operation, evidence }))],
@@ -114,7 +114,7 @@ fn an_unanswered_purchase_delays_no_other_and_is_reversed_when_no_response_can_c
 #[test]
 fn the_shard_moves_when_the_purchase_is_paid_and_the_next_pay_follows_it() {
     let (mut sites, purchase) = winding_down();
-    let evidence = Said::Status(ChannelStatus::Success).evidence(&purchase.request, 0);
+    let evidence = SimReply::Status(ChannelStatus::Success).evidence(&purchase.request, 0);
     give(&mut sites, Item::Input(Input::Evidence { operation: purchase.operation, evidence }));
     sites.until(|sites| leads(sites, 1));
     let mut told = Vec::new();
@@ -183,7 +183,7 @@ fn an_approval_stands_if_its_deposed_leader_reports_it_or_its_purchase_in_time()
     for is_approved_first in [true, false] {
         let (mut sites, purchase) = purchasing(Level::NEWEST);
         let approve = |sites: &mut Sites| {
-            let evidence = Said::Status(ChannelStatus::Success).evidence(&purchase.request, 0);
+            let evidence = SimReply::Status(ChannelStatus::Success).evidence(&purchase.request, 0);
             let input = Input::Evidence { operation: purchase.operation, evidence };
             sites.push(0, vec![(0, Item::Input(input))]);
         };

@@ -162,7 +162,7 @@ impl Scene {
         let send = charge(&mut sites, key);
         let mut scene = Self { sites, store, key, send, asked: 1 };
         scene.says(ChannelStatus::Success);
-        scene.checkpoint_until(|engine| engine.stats().orders == 1 && engine.held() == 0);
+        scene.checkpoint_until(|engine| engine.stats().orders == 1 && engine.resident_count() == 0);
         scene
     }
 
@@ -208,7 +208,7 @@ impl Scene {
     /// The channel answers the last request, perhaps again.
     fn says(&mut self, status: ChannelStatus) {
         let Send { operation, request, .. } = &self.send;
-        let evidence = Evidence::Answered {
+        let evidence = Evidence::Response {
             status,
             detail: 0,
             charge_no: request.charge_no,
@@ -268,7 +268,7 @@ fn a_payment_that_cannot_be_read_is_never_taken_for_a_new_one() {
     // A channel's answer is kept until the payment can be read.
     scene.says(ChannelStatus::Declined);
     assert_eq!(scene.answers(), []);
-    let held = |scene: &mut Scene| scene.sites.process(0).worker.shards[0].engine.held();
+    let held = |scene: &mut Scene| scene.sites.process(0).worker.shards[0].engine.resident_count();
     assert_eq!(held(&mut scene), 0);
     scene.store.fails.store(false, Ordering::Relaxed);
     scene.sites.clock.set(scene.sites.clock.get() + 2 * SECOND);
@@ -367,7 +367,7 @@ fn crash_while_storing(step: i64) -> (u64, u64) {
     let mut scene = Scene::new();
     let (keys, store) = (scene.settle_more(), Arc::clone(&scene.store));
     let engine = &scene.sites.process(0).worker.shards[0].engine;
-    let settled = [1, 2, 3, 4].map(|sequence| Some(engine.brought_along(sequence)));
+    let settled = [1, 2, 3, 4].map(|sequence| Some(engine.copy_for_record(sequence)));
     store.fails_at_step.store(step, Ordering::Relaxed);
     scene.checkpoint_until(|_| store.check().is_err());
     let found = (store.keys().len() as u64, store.extent(0).payments);
@@ -376,7 +376,7 @@ fn crash_while_storing(step: i64) -> (u64, u64) {
     scene.sites.restart(0);
     lead(&mut scene.sites);
     scene.pay_again(&keys);
-    scene.checkpoint_until(|engine| engine.held() == 0);
+    scene.checkpoint_until(|engine| engine.resident_count() == 0);
     let stored = [1, 2, 3, 4].map(|sequence| store.state(0, sequence).unwrap());
     assert_eq!(stored, settled, "step {step}");
     scene.pay_again(&keys);

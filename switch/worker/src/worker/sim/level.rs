@@ -7,7 +7,7 @@ use super::setup::SECOND;
 use crate::config::LevelSettings;
 use crate::engine::Input;
 use crate::engine::record::{Record, Records};
-use crate::engine::{Done, Level, Namespace};
+use crate::engine::{AdminResult, Level, Namespace};
 use crate::queues::exchange::Item;
 use crate::replica::{By, Stage};
 
@@ -72,7 +72,7 @@ pub(super) fn with_merchants(sites: &mut Sites) {
 }
 
 /// The first site's answers to operators.
-fn told(sites: &mut Sites) -> Vec<Done> {
+fn told(sites: &mut Sites) -> Vec<AdminResult> {
     let mut all = Vec::new();
     while let Some(out) = sites.process(0).shared.exchange.pop_out() {
         all.extend(out.admin.iter().map(|(_, answer)| answer.clone()));

@@ -5,7 +5,7 @@ use protocol::id::ShortText;
 use super::hand::{Sites, next, paid};
 use super::level::{NEW, lead, with_merchants};
 use crate::engine::Input;
-use crate::engine::input::{AdminCommand, AdminInput, Word};
+use crate::engine::input::{AdminCommand, AdminInput, Ruling};
 use crate::engine::text::Note;
 use crate::init::testing::history;
 use crate::queues::exchange::Item;
@@ -26,15 +26,28 @@ fn operators_are_told_of_a_payment_that_has_left_memory() {
             sites.push(0, records);
             sites.work(0);
             while sites.process(0).shared.exchange.pop_out().is_some() {}
-            sites.process(0).worker.shards[0].engine.held() == 0
+            sites.process(0).worker.shards[0].engine.resident_count() == 0
         });
         let key = &sites.setup.keys[key];
         let (mch_id, out_trade_no, out_refund_no) = (key.mch_id, key.out_trade_no, None);
-        let (word, notes) = (Word::NotMoved, Box::default());
+        let (word, notes) = (Ruling::NotMoved, Box::default());
         let command = if is_second {
-            AdminCommand::Decide { mch_id, out_trade_no, out_refund_no, word, second, notes }
+            AdminCommand::Decide {
+                mch_id,
+                out_trade_no,
+                out_refund_no,
+                ruling: word,
+                second,
+                notes,
+            }
         } else {
-            AdminCommand::Weigh { mch_id, out_trade_no, out_refund_no, word, note: Note::EMPTY }
+            AdminCommand::PreviewDecision {
+                mch_id,
+                out_trade_no,
+                out_refund_no,
+                ruling: word,
+                note: Note::EMPTY,
+            }
         };
         let admin = AdminInput { ticket: 9, operator, command };
         sites.push(0, vec![(0, Item::Input(Input::Admin(admin)))]);

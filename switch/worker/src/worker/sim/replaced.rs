@@ -80,7 +80,7 @@ fn a_site_alone_that_stops_names_what_it_has_not_verified() {
     let says = |status| {
         let (charge_no, currency) = (charge.request.charge_no, charge.request.currency);
         let (detail, amount, channel_ref) = (1, 0, ShortText::EMPTY);
-        let evidence = Evidence::Answered {
+        let evidence = Evidence::Response {
             status,
             detail,
             charge_no,

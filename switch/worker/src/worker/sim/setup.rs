@@ -17,7 +17,7 @@ use crate::engine::config::{
 use crate::engine::merchant::{Limits, Merchant, MerchantStatus};
 use crate::engine::mutation::Mutation;
 use crate::engine::testing::mix::Mix;
-use crate::engine::testing::providers::Terms;
+use crate::engine::testing::providers::ProviderSetup;
 use crate::engine::{EngineConfig, Level};
 use crate::replica::Timing;
 use crate::worker::WorkerSettings;
@@ -251,7 +251,7 @@ impl Setup {
         let patient = random.percent(70);
         let own_us = timing.lease_max_us() + HOLD_US;
         let mut setup = Self {
-            mix: if shape.calm { Mix::EVEN } else { Mix::drawn(random.fork().next()) },
+            mix: if shape.calm { Mix::EVEN } else { Mix::from_seed(random.fork().next()) },
             lasting: shape.lasting,
             sites,
             voters,
@@ -365,7 +365,7 @@ impl Setup {
             self.uncommitted_max = Some(random.between(1, 2));
         }
         for channel in &mut self.channels {
-            channel.rules.hashed_refund_numbers = random.percent(50);
+            channel.rules.hashed_refund_ids = random.percent(50);
         }
         if random.percent(50) && only.is_none() {
             return;
@@ -390,8 +390,8 @@ impl Setup {
         self.products[usize::from(channel) - 1]
     }
 
-    pub(super) fn terms(&self, channel: u16) -> Terms<'_> {
-        Terms {
+    pub(super) fn terms(&self, channel: u16) -> ProviderSetup<'_> {
+        ProviderSetup {
             channel: &self.channels[usize::from(channel) - 1],
             defers_outcomes: self.product(channel).is_some_and(|it| it.contract.defers_outcomes),
             authorises: self.authorises,
@@ -411,7 +411,7 @@ impl Setup {
 
     /// The kinds of payment services at which merchants need an account.
     pub(super) fn kinds(&self) -> BTreeSet<ShortText> {
-        self.channels.iter().filter_map(|channel| Some(channel.service.as_ref()?.kind)).collect()
+        self.channels.iter().filter_map(|channel| Some(channel.provider.as_ref()?.kind)).collect()
     }
 
     /// How long a leader that was replaced may still send: what every program that can succeed it
@@ -463,20 +463,20 @@ impl Setup {
             cell: Default::default(),
             sync_wait_us: 600 * MS,
             orders_max: 100_000,
-            recalled_stays_us: 200 * MS,
+            history_cache_us: 200 * MS,
             compares_rows: true,
             waiters_per_order_max: 4,
             refunds_per_order_max: 5,
             refund_window_us: 86_400 * SECOND,
             reverse_window_us: 86_400 * SECOND,
-            shut_us: 600 * SECOND,
+            tombstone_us: 600 * SECOND,
             expire_max_us: 86_400 * SECOND,
             outbox_max: 1_000,
             event_retry_us: 400 * MS,
             event_tries_max: 250,
             event_batch_max: 1_024,
             webhook_attempts_max: 1_024,
-            takeover_slice: if self.is_tight { 1 } else { 512 },
+            leader_change_batch: if self.is_tight { 1 } else { 512 },
             checkout_gateways: Vec::new(),
             gateways: vec![ShortText::new(b"gw-1").unwrap()],
             channels: self.channels.clone(),
@@ -496,7 +496,7 @@ impl Setup {
             channel_rates: self
                 .channels
                 .iter()
-                .filter_map(|it| Some((it.number, self.rate?)))
+                .filter_map(|it| Some((it.id, self.rate?)))
                 .collect(),
             recent_payments: self.recent_payments,
             sites: u64::from(self.sites),
@@ -546,7 +546,7 @@ pub(super) fn cny() -> Currency {
 fn channel(number: u16, own_us: u64, patient: bool, random: &mut Random) -> ChannelConfig {
     let reversible = random.percent(70);
     ChannelConfig {
-        number,
+        id: number,
         name: format!("channel-{number}"),
         idempotent_pay: random.percent(60),
         queryable: random.percent(90) || !reversible,
@@ -570,7 +570,7 @@ fn channel(number: u16, own_us: u64, patient: bool, random: &mut Random) -> Chan
         resolver_per_second: 50,
         refund_plan_us: Vec::new(),
         rules: Rules::NATIVE,
-        service: None,
+        provider: None,
         details: false,
     }
 }

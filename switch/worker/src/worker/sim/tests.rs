@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use super::cluster::{Cluster, Summary};
 use super::setup::{MS, Shape};
-use crate::engine::testing::search::{number, violation};
+use crate::engine::testing::search::{env_number, violation};
 
 mod busy;
 mod cities;
@@ -47,14 +47,14 @@ fn bounded(full: u64) -> u64 {
 
 /// Runs a seed. Returns its summary, or the violated invariant.
 fn outcome(seed: u64, shape: Shape) -> Result<Summary, String> {
-    let verbose = number("SIM_SEED").is_some();
+    let verbose = env_number("SIM_SEED").is_some();
     violation(|| Cluster::new(seed, shape, verbose).run())
 }
 
 /// Runs `SIM_SEED`, or a [`bounded`] number of seeds.
 fn hold(name: &str, shape: Shape, count: u64) {
     let (sites, shape) = (shape.sites, shape.varied());
-    let seeds = number("SIM_SEED").map_or(0..bounded(count), |seed| seed..seed + 1);
+    let seeds = env_number("SIM_SEED").map_or(0..bounded(count), |seed| seed..seed + 1);
     let (started, mut ran) = (Instant::now(), 0);
     let (mut crashes, mut terms, mut answers, mut virtual_us) = (0, 0, 0, 0);
     let (mut installed, mut raised, mut recalled, mut gaps) = (0, 0, 0, 0);
@@ -162,7 +162,7 @@ fn members_that_change_while_states_travel_hold_under_every_seed() {
 #[test]
 fn all_products_hold_under_every_seed() {
     for (at, product) in crate::channel::products().enumerate() {
-        if number("SIM_PRODUCT").is_none_or(|only| only == at as u64) {
+        if env_number("SIM_PRODUCT").is_none_or(|only| only == at as u64) {
             println!("SIM_PRODUCT={at}: {} {}", product.kind, product.name);
             let shape = Shape { product: Some(at), ..Shape::of(3) };
             hold("all_products_hold_under_every_seed", shape, SEEDS_OF_PRODUCT);
@@ -196,7 +196,7 @@ fn a_site_whose_disk_hangs_does_not_get_its_shards_back() {
     let mut elected = 0;
     for seed in 0..bounded(20) {
         let shape = Shape { calm: true, quiet: true, ..Shape::of(3) };
-        let mut cluster = Cluster::new(seed, shape, number("SIM_SEED").is_some());
+        let mut cluster = Cluster::new(seed, shape, env_number("SIM_SEED").is_some());
         let site = 1 + seed as u8 % 3;
         let times = cluster.elected_while_hanging(site, 3_000 * MS, 15_000 * MS);
         println!("seed {seed}: site {site} was elected {times} times");

@@ -222,11 +222,11 @@ fn whole(
         return Err(format!("it contains the state of a different block, {}", engine.applied()));
     }
     rows.write().map_err(|error| error.to_string())?;
-    let (left, stored) = (engine.left(), history.extent(engine.shard()).payments);
+    let (left, stored) = (engine.evicted_count(), history.extent(engine.shard()).payments);
     if stored < left {
         return Err(format!("received only {stored} of its {left} final payments"));
     }
-    if engine.level().forgets() {
+    if engine.level().evicts() {
         rows.finish().map_err(|error| error.to_string())?;
     }
     Ok(engine)

@@ -157,7 +157,7 @@ impl Transfer {
     ) -> bool {
         let number = self.shard;
         match self.stage {
-            Stage::Counting if history.extent(number).payments >= shard.engine.left() => {
+            Stage::Counting if history.extent(number).payments >= shard.engine.evicted_count() => {
                 info!(shard = number, "shard {number}: the history is complete again");
                 shard.set_gap(None);
                 shard.call_for_checkpoint();

@@ -12,12 +12,12 @@ fn currency(code: &[u8; 3]) -> Currency {
 
 /// The amount counted against the cap at `at_ms`.
 fn used(sums: &mut Sums, at_ms: u64, code: &[u8; 3], offset: i16) -> i64 {
-    let today = sums.settle(at_ms, offset);
+    let today = sums.realign(at_ms, offset);
     sums.on(today, currency(code))
 }
 
 #[test]
-fn at_level_1_a_clock_that_goes_back_over_midnight_gives_no_second_cap() {
+fn at_level_1_a_clock_set_back_over_midnight_resets_no_cap() {
     let (mut sum, midnight) = (DailySum::default(), MIDNIGHT_MS * 1000);
     sum.add(midnight, 70);
     assert_eq!(sum.on(midnight - 1).1, 70);
@@ -53,37 +53,37 @@ fn the_day_begins_at_the_merchants_midnight() {
 }
 
 #[test]
-fn a_day_that_is_moved_takes_along_what_was_spent() {
+fn a_changed_utc_offset_keeps_the_amount_spent() {
     let (mut sums, five) = (Sums::default(), MIDNIGHT_MS + 17 * HOUR_MS);
     sums.add(five - HOUR_MS, (70, currency(b"CNY")), 0);
     assert_eq!(used(&mut sums, five, b"CNY", BEIJING_MIN), 70);
-    sums.give_back(five - HOUR_MS, (70, currency(b"CNY")));
+    sums.release(five - HOUR_MS, (70, currency(b"CNY")));
     assert_eq!(used(&mut sums, five, b"CNY", BEIJING_MIN), 0);
 }
 
 #[test]
-fn a_sum_of_before_the_level_counts_for_each_currency() {
-    let mut daily = Daily::OfAll(DailySum { day: MIDNIGHT_MS / DAY_MS, sum: 50 });
+fn a_level_1_sum_counts_for_each_currency() {
+    let mut daily = DailyTotals::Combined(DailySum { day: MIDNIGHT_MS / DAY_MS, sum: 50 });
     daily.split();
-    let Daily::ByCurrency(mut sums) = daily else { panic!("{daily:?}") };
+    let DailyTotals::ByCurrency(mut sums) = daily else { panic!("{daily:?}") };
     sums.add(MIDNIGHT_MS, (10, currency(b"CNY")), 0);
     let both =
         |sums: &mut Sums| [b"CNY", b"KWD"].map(|code| used(sums, MIDNIGHT_MS + MINUTE_MS, code, 0));
     assert_eq!(both(&mut sums), [60, 50]);
     // 30 of the 50 were yuan. Freeing them must not free the part that dinars may have used.
-    sums.give_back(MIDNIGHT_MS, (30, currency(b"CNY")));
+    sums.release(MIDNIGHT_MS, (30, currency(b"CNY")));
     assert_eq!(both(&mut sums), [30, 30]);
     assert_eq!(used(&mut sums, MIDNIGHT_MS + DAY_MS, b"CNY", 0), 0);
 }
 
-/// A payment of the plain model: when, currency, amount, and whether it still counts.
+/// A payment in the reference model: time, currency, amount, and whether it still counts.
 type Paid = (u64, &'static [u8; 3], i64, bool);
 
-fn plain_sum(paid: &[Paid], at_ms: u64, code: &[u8; 3], offset: i16) -> i64 {
-    let today = day_of(at_ms, offset);
+fn reference_sum(paid: &[Paid], at_ms: u64, code: &[u8; 3], offset: i16) -> i64 {
+    let today = day_start(at_ms, offset);
     let counts = paid
         .iter()
-        .filter(|(at, of, _, counts)| day_of(*at, offset) == today && *of == code && *counts);
+        .filter(|(at, of, _, counts)| day_start(*at, offset) == today && *of == code && *counts);
     counts.map(|(_, _, amount, _)| amount).sum()
 }
 
@@ -91,7 +91,7 @@ proptest! {
     /// However payments are spaced, and while clocks of sites differ by less than an hour, a day's
     /// sum is the total accepted on that day, less the payments that ended unpaid.
     #[test]
-    fn sums_are_those_of_a_plain_list(
+    fn sums_match_the_reference_model(
         offset in -720_i16..=840,
         steps in prop::collection::vec(
             (0_u64..20 * HOUR_MS, 0..HOUR_MS, any::<bool>(), 1_i64..1000, any::<prop::sample::Index>(), 0..3),
@@ -102,25 +102,24 @@ proptest! {
         for (passed, behind, yuan, amount, which, ends) in steps {
             now += passed;
             let (at, code) = (now - behind, if yuan { b"CNY" } else { b"KWD" });
-            prop_assert_eq!(used(&mut sums, at, code, offset), plain_sum(&paid, at, code, offset));
+            prop_assert_eq!(used(&mut sums, at, code, offset), reference_sum(&paid, at, code, offset));
             sums.add(at, (amount, currency(code)), offset);
             paid.push((at, code, amount, true));
             if ends == 0 {
                 let which = which.index(paid.len());
                 let (at, code, amount, counts) = &mut paid[which];
                 if std::mem::take(counts) {
-                    sums.give_back(*at, (*amount, currency(code)));
+                    sums.release(*at, (*amount, currency(code)));
                 }
             }
             prop_assert!(sums.0.len() <= 2 * SUMS_MAX);
-            prop_assert_eq!(used(&mut sums, at, code, offset), plain_sum(&paid, at, code, offset));
+            prop_assert_eq!(used(&mut sums, at, code, offset), reference_sum(&paid, at, code, offset));
         }
     }
 
-    /// Around a change of the UTC offset, a payment that ends unpaid leaves the total that it would
-    /// have left had it been over nothing.
+    /// Across a change of the UTC offset, a payment that ends unpaid counts as an amount of 0.
     #[test]
-    fn what_is_given_back_was_never_counted(
+    fn a_released_amount_leaves_no_trace(
         offsets in [-720_i16..=840, -720_i16..=840],
         change_at in 0_usize..8,
         steps in prop::collection::vec((0..8 * HOUR_MS, 1_i64..1000, any::<bool>()), 1..9),
@@ -138,7 +137,7 @@ proptest! {
             unpaid.reverse();
         }
         for (at, amount) in unpaid {
-            sums.give_back(at, (amount, cny));
+            sums.release(at, (amount, cny));
         }
         let [left, expected] = [sums, without].map(|mut sums| used(&mut sums, now, b"CNY", offset));
         prop_assert_eq!(left, expected);
@@ -148,7 +147,7 @@ proptest! {
     /// right again, for the day of its stamp, and for no other. If it ends unpaid, it is subtracted
     /// from both.
     #[test]
-    fn a_clock_that_was_ahead_for_a_moment_spends_no_day_between(
+    fn a_briefly_fast_clock_uses_no_cap_of_the_days_between(
         hour in 0_u64..24, ahead_h in 1_u64..2000, days in 1_u64..100, ends: bool,
     ) {
         let (mut sums, cny) = (Sums::default(), currency(b"CNY"));
@@ -156,13 +155,13 @@ proptest! {
         let wrong = now + ahead_h * HOUR_MS;
         sums.add(now, (5, cny), 0);
         sums.add(wrong, (60, cny), 0);
-        let begins = day_of(wrong, 0);
-        // Midnight is near: such a difference is forgiven, and the sum is tomorrow's.
+        let begins = day_start(wrong, 0);
+        // Near midnight such a skew is tolerated, and the sum counts for tomorrow.
         let tomorrows = begins > now && begins - now <= HOUR_MS;
         let counted = if tomorrows { 5 } else { 65 };
         prop_assert_eq!(used(&mut sums, now, b"CNY", 0), counted);
         if ends {
-            sums.give_back(wrong, (60, cny));
+            sums.release(wrong, (60, cny));
             prop_assert_eq!(used(&mut sums, now, b"CNY", 0), 5);
         }
         let later = MIDNIGHT_MS + days * DAY_MS + hour * HOUR_MS;

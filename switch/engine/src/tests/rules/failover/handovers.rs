@@ -1,9 +1,10 @@
-//! Requests in flight when the leader changes (C7).
+//! Tests of requests in flight when the leader changes (C7). The old leader lists them for its
+//! successor, and forwards their responses, or proof that they were never sent.
 
+use super::adapters::{next, provider, world_with};
 use super::cards;
 use super::cards::host;
 use super::offers::{orders, qr_code};
-use super::services::{next, service, world_with};
 use super::*;
 use crate::Input;
 use crate::config::CardRefunds;
@@ -11,27 +12,27 @@ use crate::input::Obstacle;
 use protocol::channel::ChannelStatus::{self, Declined, NotFound, Reversed, Success};
 use protocol::code::{OrderState, RefundState};
 
-/// Another site takes over, and expects responses to the old leader's first sends if `is_planned`.
+/// Moves leadership to another site, which gets the old leader's list if `is_planned`.
 fn change_leader(world: &mut World, is_planned: bool) {
     let listed = world.engine.first_sends(world.now);
     world.engine = world.replay(world.log.len());
     for channel in 1..=world.config.channels.len() as u16 {
-        world.give(Input::ChannelUp { channel, up: true });
+        world.feed(Input::ChannelUp { channel, up: true });
     }
     world.engine.expect_responses(listed.iter().map(|it| it.operation).filter(|_| is_planned));
     world.term += 1;
     world.lead();
-    world.settle();
+    world.run_until_idle();
 }
 
 fn forward(world: &mut World, send: &Send, evidence: Evidence, is_only_copy: bool) {
-    world.give(Input::Forwarded { operation: send.operation, evidence, is_only_copy });
-    world.settle();
+    world.feed(Input::Forwarded { operation: send.operation, evidence, is_only_copy });
+    world.run_until_idle();
 }
 
 fn response(send: &Send, wanted: ChannelStatus) -> Evidence {
     let mut evidence = success(send, send.request.amount.minor());
-    if let Evidence::Answered { status, .. } = &mut evidence {
+    if let Evidence::Response { status, .. } = &mut evidence {
         *status = wanted;
     }
     evidence
@@ -56,7 +57,7 @@ fn inherited_refund() -> (World, Send) {
     let mut world = acquirer();
     world.paid("a", 100);
     world.refund("a", "r", 40);
-    world.settle();
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
     change_leader(&mut world, true);
     (world, refund)
@@ -65,8 +66,8 @@ fn inherited_refund() -> (World, Send) {
 #[test]
 fn an_inherited_purchase_is_paid_and_takes_only_one_response() {
     let (mut world, purchase) = inherited_purchase();
-    world.give(Input::LinkLost { channel: 1 });
-    world.pass(SECOND);
+    world.feed(Input::LinkLost { channel: 1 });
+    world.advance(SECOND);
     forward(&mut world, &purchase, response(&purchase, Success), true);
     forward(&mut world, &purchase, response(&purchase, Declined), true);
     assert_eq!(world.view("a").state, OrderState::Paid);
@@ -80,7 +81,7 @@ fn a_close_wins_against_a_forwarded_approval() {
     world.close("a");
     forward(&mut world, &purchase, response(&purchase, Success), true);
     let reversal = next(&mut world, Operation::Reverse);
-    world.answer(&reversal, Reversed);
+    world.respond(&reversal, Reversed);
     assert_eq!(world.view("a").state, OrderState::Closed);
 }
 
@@ -109,10 +110,10 @@ fn an_inherited_card_refund_fails_only_if_its_only_copy_is_declined() {
         (Declined, false, RefundState::Manual),
     ] {
         let (mut world, refund) = inherited_refund();
-        world.give(Input::LinkLost { channel: 1 });
-        world.pass(SECOND);
+        world.feed(Input::LinkLost { channel: 1 });
+        world.advance(SECOND);
         forward(&mut world, &refund, response(&refund, status), is_only_copy);
-        world.pass(60 * SECOND);
+        world.advance(60 * SECOND);
         assert_eq!(world.query_refund("a", "r").state, state);
         world.nothing_sent();
     }
@@ -124,32 +125,32 @@ fn a_forwarded_decline_does_not_fail_a_refund_that_another_leader_has_retried() 
 }
 
 #[test]
-fn nor_does_a_decline_at_its_sender_who_leads_again() {
-    decline_after_retry(|world, first| world.answer(first, Declined));
+fn a_decline_at_a_reelected_sender_does_not_fail_a_retried_refund() {
+    decline_after_retry(|world, first| world.respond(first, Declined));
 }
 
 fn decline_after_retry(decline: fn(&mut World, &Send)) {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     world.paid("a", 100);
     world.refund("a", "r", 40);
-    world.settle();
+    world.run_until_idle();
     let first = next(&mut world, Operation::Refund);
 
-    // The second leader has no list. Its copy succeeds.
+    // The second leader has no list. Its retry of the refund succeeds.
     change_leader(&mut world, false);
     let query = next(&mut world, Operation::QueryRefund);
-    world.answer(&query, NotFound);
+    world.respond(&query, NotFound);
     next(&mut world, Operation::Refund);
 
-    // The first leader's list reaches the third.
-    world.give(Input::StepDown);
+    // The first leader's list reaches the third leader.
+    world.feed(Input::StepDown);
     world.engine.expect_responses([first.operation].into_iter());
     world.term += 1;
     world.lead();
     decline(&mut world, &first);
     assert_eq!(world.query_refund("a", "r").state, RefundState::Processing);
     let query = next(&mut world, Operation::QueryRefund);
-    world.answer(&query, Success);
+    world.respond(&query, Success);
     assert_eq!(world.query_refund("a", "r").state, RefundState::Success);
 }
 
@@ -160,7 +161,7 @@ fn an_unsent_card_refund_is_sent_once_by_the_successor() {
         for _ in 0..2 {
             forward(&mut world, &refund, Evidence::NotSent, is_only_copy);
         }
-        world.pass(60 * SECOND);
+        world.advance(60 * SECOND);
         assert_eq!(world.out.sends.len(), usize::from(is_only_copy));
     }
 }
@@ -185,15 +186,15 @@ fn an_inherited_payment_fails_over_to_a_provider_that_needs_its_payer() {
     let charge = world.charged("a", 100);
     change_leader(&mut world, true);
     forward(&mut world, &charge, response(&charge, Declined), true);
-    assert!(world.sent(Operation::Charge).service.unwrap().payer.is_some());
+    assert!(world.sent(Operation::Charge).provider.unwrap().payer.is_some());
 }
 
-/// The first order is closed, and a second one is placed.
+/// Asserts that the first attempt is closed and a second one starts, and returns its charge.
 fn retry(world: &mut World) -> Send {
     let [close, charge] = std::mem::take(&mut world.out.sends).try_into().ok().unwrap();
     assert_eq!((close.operation.operation, close.operation.ordinal), (Operation::Reverse, 1));
     assert_eq!((charge.channel, charge.request.charge_no), (1, charge_no("a", 2)));
-    assert!(charge.service.as_ref().unwrap().payer.is_some());
+    assert!(charge.provider.as_ref().unwrap().payer.is_some());
     charge
 }
 
@@ -242,7 +243,7 @@ fn a_restore_finds_a_retry_that_only_the_lost_log_had() {
     while !world.view("a").state.is_final() {
         let query = next(&mut world, Operation::Query);
         let is_paid = query.request.charge_no == lost.request.charge_no;
-        world.answer(&query, if is_paid { Success } else { NotFound });
+        world.respond(&query, if is_paid { Success } else { NotFound });
     }
     assert_eq!(world.view("a").state, OrderState::Paid);
 }
@@ -252,8 +253,8 @@ fn a_successor_waits_one_timeout_for_a_card_refund_that_is_still_queued() {
     let mut world = acquirer();
     world.paid("a", 100);
     world.refund("a", "r", 40);
-    world.give(Input::ChannelUp { channel: 1, up: false });
-    world.settle();
+    world.feed(Input::ChannelUp { channel: 1, up: false });
+    world.run_until_idle();
     world.nothing_sent();
     let [queued] = world.engine.first_sends(world.now).try_into().unwrap();
     let timeout_us = world.config.channels[0].reply_timeout_us;
@@ -261,28 +262,28 @@ fn a_successor_waits_one_timeout_for_a_card_refund_that_is_still_queued() {
 }
 
 fn charges_within(world: &mut World, seconds: u64) -> usize {
-    world.pass(seconds * SECOND);
+    world.advance(seconds * SECOND);
     world.out.sends.drain(..).filter(|it| it.operation.operation == Operation::Charge).count()
 }
 
 #[test]
 fn a_predecessors_proof_allows_one_send_whether_it_comes_early_or_late() {
     for (is_planned, is_only_copy) in [(true, true), (false, true), (true, false), (false, false)] {
-        let mut world = world_with(vec![service(1)]);
+        let mut world = world_with(vec![provider(1)]);
         let charge = world.charged("a", 100);
         change_leader(&mut world, is_planned);
         for expected in [usize::from(is_only_copy), 0] {
             forward(&mut world, &charge, Evidence::NotSent, is_only_copy);
             assert_eq!(charges_within(&mut world, 1), expected);
         }
-        world.answer(&charge, Success);
+        world.respond(&charge, Success);
         assert_eq!(world.view("a").state, OrderState::Paid);
     }
 }
 
 #[test]
 fn a_late_proof_charges_no_closed_payment() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     let charge = world.charged("a", 100);
     change_leader(&mut world, false);
     world.close("a");
@@ -292,7 +293,7 @@ fn a_late_proof_charges_no_closed_payment() {
 
 #[test]
 fn a_retry_is_listed_as_unsent_only_while_it_waits() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     let charge = world.charged("a", 100);
     let listed =
         |it: &World| Vec::from_iter(it.engine.first_sends(it.now).iter().map(|it| it.is_sent));
@@ -304,11 +305,11 @@ fn a_retry_is_listed_as_unsent_only_while_it_waits() {
 
 #[test]
 fn only_a_charge_that_commits_after_its_term_is_reported_as_unsent() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     let sent = world.charged("a", 100);
     world.pay("b", 100);
     let block = world.propose();
-    world.give(Input::StepDown);
+    world.feed(Input::StepDown);
     world.apply(&block);
     let unsent = Vec::from_iter(world.engine.take_unsent().iter().map(|it| it.operation.sequence));
     assert_eq!(unsent, [sent.operation.sequence + 1]);
@@ -323,23 +324,23 @@ fn a_query_from_before_a_late_proof_neither_reverses_nor_repeats_the_charge() {
         change_leader(&mut world, false);
         let query = next(&mut world, Operation::Query);
         forward(&mut world, &charge, Evidence::NotSent, true);
-        world.answer(&query, ChannelStatus::NotFound);
+        world.respond(&query, ChannelStatus::NotFound);
         assert_eq!(operations(&mut world), [Operation::Charge], "idempotent: {idempotent_pay}");
-        world.answer(&charge, ChannelStatus::Success);
+        world.respond(&charge, ChannelStatus::Success);
         assert_eq!(world.view("a").state, OrderState::Paid);
     }
 }
 
 #[test]
 fn a_charge_after_a_late_proof_is_not_reversed_within_its_timeout() {
-    let mut world = world_with(vec![ChannelConfig { query_plan_us: vec![SECOND], ..service(1) }]);
+    let mut world = world_with(vec![ChannelConfig { query_plan_us: vec![SECOND], ..provider(1) }]);
     let charge = world.charged("a", 100);
     change_leader(&mut world, false);
     let serve = |world: &mut World, seconds| {
         for _ in 0..seconds {
-            world.pass(SECOND);
+            world.advance(SECOND);
             for query in std::mem::take(&mut world.out.sends) {
-                world.answer(&query, ChannelStatus::NotFound);
+                world.respond(&query, ChannelStatus::NotFound);
             }
         }
     };
@@ -353,10 +354,10 @@ fn a_charge_after_a_late_proof_is_not_reversed_within_its_timeout() {
 
 #[test]
 fn a_late_proof_sends_nothing_without_a_connection() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     let charge = world.charged("a", 100);
     change_leader(&mut world, false);
-    world.give(Input::ChannelUp { channel: 1, up: false });
+    world.feed(Input::ChannelUp { channel: 1, up: false });
     forward(&mut world, &charge, Evidence::NotSent, true);
     assert_eq!(charges_within(&mut world, 1), 0);
 }
@@ -369,18 +370,18 @@ fn only_a_recent_card_purchase_without_a_reversal_waits_for_a_list() {
         ("reversing", Some(Operation::Reverse), OrderState::Processing),
         ("barcode", Some(Operation::Query), OrderState::Processing),
     ] {
-        let mut world = if case == "barcode" { world_with(vec![service(1)]) } else { acquirer() };
+        let mut world = if case == "barcode" { world_with(vec![provider(1)]) } else { acquirer() };
         let charge = world.charged("a", 100);
         if case == "reversing" {
             world.evidence(charge.operation, Evidence::Lost);
             next(&mut world, Operation::Reverse);
         }
-        world.give(Input::StepDown);
-        world.pass(if case == "old" { 10 * SECOND } else { SECOND });
+        world.feed(Input::StepDown);
+        world.advance(if case == "old" { 10 * SECOND } else { SECOND });
         world.engine.await_list();
         world.term += 1;
         world.lead();
-        world.settle();
+        world.run_until_idle();
         assert_eq!(operations(&mut world), Vec::from_iter(sent), "{case}");
         forward(&mut world, &charge, response(&charge, Success), true);
         assert_eq!(world.view("a").state, state, "{case}");
@@ -391,9 +392,9 @@ fn only_a_recent_card_purchase_without_a_reversal_waits_for_a_list() {
 fn an_approval_is_kept_for_a_successor_until_it_commits() {
     let mut world = acquirer();
     let purchase = world.charged("a", 100);
-    world.says(&purchase, Success);
+    world.respond_uncommitted(&purchase, Success);
     assert_eq!(world.engine.uncommitted_responses(world.now).count(), 1);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.engine.uncommitted_responses(world.now).count(), 0);
 }
 
@@ -402,7 +403,7 @@ fn a_decline_is_not_forwarded_once_an_approval_contradicts_it() {
     let mut world = acquirer();
     let purchase = world.charged("a", 100);
     for (status, kept) in [(Declined, 1), (Success, 0)] {
-        world.says(&purchase, status);
+        world.respond_uncommitted(&purchase, status);
         assert_eq!(world.engine.uncommitted_responses(world.now).count(), kept);
     }
 }

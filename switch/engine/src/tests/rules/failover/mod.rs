@@ -1,9 +1,9 @@
-//! Crashes and changes of leader.
+//! Tests of crashes and changes of leader.
 
 mod crashes;
 mod handovers;
 mod slices;
 mod step_downs;
-mod takeovers;
+mod wallets;
 
 use super::*;

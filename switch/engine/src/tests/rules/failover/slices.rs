@@ -1,7 +1,7 @@
-//! A takeover in slices (docs/internals/state-machine.md, C7).
+//! Tests that a new leader takes over open payments in slices, one per step (C7).
 
+use super::adapters::world_with;
 use super::polls::{unpaid, wallet};
-use super::services::world_with;
 use super::*;
 use crate::Action;
 use crate::input::{Input, PayInput};
@@ -12,7 +12,7 @@ use std::time::Instant;
 
 fn with_unpaid(count: usize, slice: usize) -> (World, Send) {
     let mut world = world_with(vec![wallet()]);
-    (world.engine.config.takeover_slice, world.engine.config.orders_max) = (slice, 2_000_000);
+    (world.engine.config.leader_change_batch, world.engine.config.orders_max) = (slice, 2_000_000);
     let last = (0..count).map(|at| unpaid(&mut world, &format!("o{at}"), 1_800)).last();
     (world, last.unwrap())
 }
@@ -24,7 +24,7 @@ fn each_step_takes_over_one_slice() {
     for count in [10, 20, 25] {
         assert_eq!(world.engine.stats().in_doubt, count);
         assert_eq!(world.engine.next_due() == Some(world.now.mono_us), count < 25);
-        world.give(Input::Tick);
+        world.feed(Input::Tick);
     }
 }
 
@@ -34,9 +34,9 @@ fn a_step_down_clears_one_slice_a_step_and_the_rest_before_it_leads_again() {
     let with_case = |it: &World| {
         (1..=35).filter(|at| it.engine.state.orders[*at].live.case != u32::MAX).count()
     };
-    world.give(Input::StepDown);
+    world.feed(Input::StepDown);
     assert_eq!((with_case(&world), world.engine.next_due()), (25, Some(world.now.mono_us)));
-    world.give(Input::Tick);
+    world.feed(Input::Tick);
     assert_eq!(with_case(&world), 15);
     world.term += 1;
     world.lead();
@@ -47,14 +47,14 @@ fn a_step_down_clears_one_slice_a_step_and_the_rest_before_it_leads_again() {
 fn an_input_takes_over_its_payment_first() {
     let (mut world, last) = with_unpaid(25, 1);
     world.hand_over(false);
-    world.answer(&last, Success);
+    world.respond(&last, Success);
     assert_eq!(world.view("o24").state, OrderState::Paid);
     world.close("o23");
-    world.settle();
+    world.run_until_idle();
     world.sent(Operation::Reverse);
     world.act("o22", Action::Close).unwrap();
     world.sent(Operation::Reverse);
-    world.pass(SECOND);
+    world.advance(SECOND);
     assert_eq!(world.engine.stats().in_doubt, 24);
     world.nothing_sent();
 }
@@ -63,7 +63,7 @@ fn an_input_takes_over_its_payment_first() {
 fn a_forwarded_response_is_expected_from_the_start() {
     let (mut world, _) = with_unpaid(25, 1);
     let charge = world.charged("a", 100);
-    world.give(Input::StepDown);
+    world.feed(Input::StepDown);
     world.engine.expect_responses([charge.operation].into_iter());
     world.term += 1;
     world.lead();
@@ -73,12 +73,12 @@ fn a_forwarded_response_is_expected_from_the_start() {
 #[test]
 fn limits_that_count_open_payments_hold_meanwhile() {
     let mut config = config(vec![ChannelConfig { authorise_max_us: 3_600 * SECOND, ..channel(1) }]);
-    (config.orders_max, config.takeover_slice) = (12, 1);
+    (config.orders_max, config.leader_change_batch) = (12, 1);
     let mut world = World::with(config);
     let authorise = |world: &mut World, id: &str| {
         let pay = PayInput { flags: PayFlags::AUTHORISE, ..world.pay_input(id, 100) };
-        world.give(Input::Pay(pay));
-        world.settle();
+        world.feed(Input::Pay(pay));
+        world.run_until_idle();
         world.order_reply(pay.origin.waiter.correlation).map(|reply| reply.code)
     };
     assert_eq!(["a", "b", "c"].map(|id| authorise(&mut world, id)), [None; 3]);
@@ -86,7 +86,7 @@ fn limits_that_count_open_payments_hold_meanwhile() {
     assert_eq!(authorise(&mut world, "d"), Some(Code::NotLeader));
     world.out.sends.clear();
     world.charged("ordinary", 100);
-    world.pass(SECOND / 10);
+    world.advance(SECOND / 10);
     assert_eq!(authorise(&mut world, "d"), Some(Code::CapacityReached));
 }
 
@@ -99,23 +99,23 @@ mod long {
     fn half_a_million_open_orders_change_their_leader() {
         let (mut world, _) = with_unpaid(500_000, 0);
         // Old open orders are kept apart, where a walk over them is slowest.
-        world.forget();
+        world.evict();
         let timed = |world: &mut World, step: &dyn Fn(&mut World)| {
             let start = Instant::now();
             step(world);
             start.elapsed()
         };
         for slice in [512, 512, usize::MAX] {
-            world.engine.config.takeover_slice = slice;
+            world.engine.config.leader_change_batch = slice;
             let list = timed(&mut world, &|it| drop(it.engine.first_sends(it.now)));
-            let step_down = timed(&mut world, &|it| it.give(Input::StepDown));
+            let step_down = timed(&mut world, &|it| it.feed(Input::StepDown));
             while world.engine.next_due().is_some() {
-                world.give(Input::Tick);
+                world.feed(Input::Tick);
             }
             world.term += 1;
             let mut steps = vec![timed(&mut world, &World::lead)];
             while world.engine.stats().in_doubt < 500_000 {
-                steps.push(timed(&mut world, &|it| it.give(Input::Tick)));
+                steps.push(timed(&mut world, &|it| it.feed(Input::Tick)));
             }
             assert_eq!(steps.len(), 500_000_usize.div_ceil(slice));
             let (longest, all) = (steps.iter().max(), steps.iter().sum::<std::time::Duration>());

@@ -1,35 +1,35 @@
-//! Late statements that a leader still works on when it steps down (C8).
+//! Tests of late provider responses that a leader is still processing when it steps down (C8).
 
 use super::*;
 use crate::Input;
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, RefundState};
 
-/// The alarms so far, with their payment and its attempt or refund.
+/// Returns each alarm's kind, payment sequence, and attempt or refund ordinal.
 fn alarms(world: &World) -> Vec<(AlarmKind, u64, u8)> {
     world.out.alarms.iter().map(|alarm| (alarm.kind, alarm.sequence, alarm.ordinal)).collect()
 }
 
 #[test]
-fn a_success_that_crosses_a_decline_outlives_its_leader() {
+fn a_success_that_races_a_decline_outlives_its_leader() {
     let mut world = World::new();
     let charge = world.charged("a", 100);
-    world.says(&charge, ChannelStatus::Declined);
-    world.says(&charge, ChannelStatus::Success);
+    world.respond_uncommitted(&charge, ChannelStatus::Declined);
+    world.respond_uncommitted(&charge, ChannelStatus::Success);
     world.hand_over(true);
     assert_eq!(world.view("a").state, OrderState::Failed);
     assert_eq!(alarms(&world), [(AlarmKind::Unverified, 1, 1)]);
 }
 
 #[test]
-fn a_success_behind_a_reversal_outlives_its_leader() {
+fn a_success_after_a_reversal_outlives_its_leader() {
     let mut world = World::new();
     let charge = world.charged("a", 100);
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     let reverse = world.sent(Operation::Reverse);
-    world.answer(&reverse, ChannelStatus::Reversed);
-    world.answer(&charge, ChannelStatus::Success);
+    world.respond(&reverse, ChannelStatus::Reversed);
+    world.respond(&charge, ChannelStatus::Success);
     world.sent(Operation::Query);
     world.hand_over(false);
     assert_eq!(alarms(&world), [(AlarmKind::Unverified, 1, 1)]);
@@ -39,35 +39,35 @@ fn a_success_behind_a_reversal_outlives_its_leader() {
 fn an_attempt_that_can_still_be_paid_outlives_its_leader() {
     let mut world = World::new();
     let charge = world.charged("a", 100);
-    world.answer(&charge, ChannelStatus::Declined);
-    world.answer(&charge, ChannelStatus::Pending);
-    world.pass(2 * SECOND);
-    let question = world.sent(Operation::Query);
-    world.answer(&question, ChannelStatus::Pending);
+    world.respond(&charge, ChannelStatus::Declined);
+    world.respond(&charge, ChannelStatus::Pending);
+    world.advance(2 * SECOND);
+    let query = world.sent(Operation::Query);
+    world.respond(&query, ChannelStatus::Pending);
     world.hand_over(false);
     assert_eq!(alarms(&world), [(AlarmKind::Unverified, 1, 1)]);
 }
 
 #[test]
-fn an_orphan_whose_refund_is_lost_is_not_left_as_given_back() {
+fn an_orphan_whose_refund_is_lost_does_not_count_as_refunded() {
     let mut world = World::new();
     let charge = world.charged("a", 100);
-    world.answer(&charge, ChannelStatus::Declined);
-    world.says(&charge, ChannelStatus::Success);
+    world.respond(&charge, ChannelStatus::Declined);
+    world.respond_uncommitted(&charge, ChannelStatus::Success);
     world.hand_over(false);
     assert!(world.view("a").refunds.is_empty());
     assert_eq!(alarms(&world).last(), Some(&(AlarmKind::Conflict, 1, 1)));
 }
 
 #[test]
-fn a_refunds_success_that_crosses_its_failure_outlives_its_leader() {
+fn a_refunds_success_that_races_its_failure_outlives_its_leader() {
     let mut world = World::new();
     world.paid("a", 100);
     world.refund("a", "r1", 10);
-    world.settle();
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
-    world.says(&refund, ChannelStatus::Declined);
-    world.says(&refund, ChannelStatus::Success);
+    world.respond_uncommitted(&refund, ChannelStatus::Declined);
+    world.respond_uncommitted(&refund, ChannelStatus::Success);
     world.hand_over(true);
     assert_eq!(alarms(&world), [(AlarmKind::Unverified, 1, 1)]);
 }
@@ -76,21 +76,21 @@ fn a_refunds_success_that_crosses_its_failure_outlives_its_leader() {
 fn a_success_that_reaches_the_former_leader_raises_the_alarm() {
     let mut world = World::new();
     let (open, declined) = (world.charged("a", 100), world.charged("b", 100));
-    world.answer(&declined, ChannelStatus::Declined);
-    world.give(Input::StepDown);
-    world.says(&open, ChannelStatus::Success);
-    world.says(&declined, ChannelStatus::Success);
+    world.respond(&declined, ChannelStatus::Declined);
+    world.feed(Input::StepDown);
+    world.respond_uncommitted(&open, ChannelStatus::Success);
+    world.respond_uncommitted(&declined, ChannelStatus::Success);
     assert_eq!(alarms(&world), [(AlarmKind::Unverified, 2, 1)], "the next leader asks about a");
 }
 
 #[test]
-fn a_step_down_is_silent_about_what_the_next_leader_learns() {
+fn a_step_down_raises_no_alarm_for_what_the_next_leader_learns() {
     let mut world = World::new();
     let (twice, slow) = (world.charged("a", 100), world.charged("b", 100));
-    world.says(&twice, ChannelStatus::Success);
-    world.says(&twice, ChannelStatus::Success);
-    world.says(&slow, ChannelStatus::Pending);
-    world.says(&slow, ChannelStatus::Success);
+    world.respond_uncommitted(&twice, ChannelStatus::Success);
+    world.respond_uncommitted(&twice, ChannelStatus::Success);
+    world.respond_uncommitted(&slow, ChannelStatus::Pending);
+    world.respond_uncommitted(&slow, ChannelStatus::Success);
     world.hand_over(true);
     assert!(!has_alarm(&world, AlarmKind::Unverified));
     assert_eq!(world.sent(Operation::Query).operation.sequence, 2);
@@ -100,10 +100,10 @@ fn a_step_down_is_silent_about_what_the_next_leader_learns() {
 fn a_success_between_a_step_down_and_the_commit_of_a_decline_is_not_forgotten() {
     let mut world = World::new();
     let charge = world.charged("a", 100);
-    world.says(&charge, ChannelStatus::Declined);
+    world.respond_uncommitted(&charge, ChannelStatus::Declined);
     let block = world.propose();
-    world.give(Input::StepDown);
-    world.says(&charge, ChannelStatus::Success);
+    world.feed(Input::StepDown);
+    world.respond_uncommitted(&charge, ChannelStatus::Success);
     world.apply(&block);
     assert_eq!(world.view("a").state, OrderState::Failed);
     assert!(!world.out.alarms.is_empty(), "the payer stays charged, and nobody knows");
@@ -114,12 +114,12 @@ fn a_failed_refunds_success_that_reaches_the_former_leader_raises_the_alarm() {
     let mut world = World::new();
     world.paid("a", 100);
     world.refund("a", "r1", 10);
-    world.settle();
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
-    world.answer(&refund, ChannelStatus::Declined);
+    world.respond(&refund, ChannelStatus::Declined);
     assert_eq!(world.query_refund("a", "r1").state, RefundState::Failed);
-    world.give(Input::StepDown);
-    world.says(&refund, ChannelStatus::Success);
+    world.feed(Input::StepDown);
+    world.respond_uncommitted(&refund, ChannelStatus::Success);
     assert!(!world.out.alarms.is_empty(), "the merchant refunds again, and nobody knows");
 }
 
@@ -129,11 +129,11 @@ fn a_forwarded_request_executes_only_in_its_term() {
     let mut pay = world.pay_input("a", 100);
     pay.origin.term = world.term;
     world.hand_over(false);
-    world.give(crate::Input::Pay(pay));
+    world.feed(crate::Input::Pay(pay));
     assert_eq!(world.order_reply(pay.origin.waiter.correlation).unwrap().code, Code::NotLeader);
     assert!(!world.commit());
     pay.origin.term = world.term;
-    world.give(crate::Input::Pay(pay));
+    world.feed(crate::Input::Pay(pay));
     assert!(world.commit());
 }
 
@@ -141,9 +141,9 @@ fn a_forwarded_request_executes_only_in_its_term() {
 fn a_success_that_does_not_fit_among_the_deferred_responses_raises_an_alarm() {
     let mut world = World::new();
     let charge = world.charged("a", 100);
-    world.says(&charge, ChannelStatus::Declined);
-    (0..4096).for_each(|_| world.says(&charge, ChannelStatus::Success));
+    world.respond_uncommitted(&charge, ChannelStatus::Declined);
+    (0..4096).for_each(|_| world.respond_uncommitted(&charge, ChannelStatus::Success));
     assert_eq!(alarms(&world), []);
-    world.says(&charge, ChannelStatus::Success);
+    world.respond_uncommitted(&charge, ChannelStatus::Success);
     assert_eq!(alarms(&world), [(AlarmKind::Unverified, 1, 1)]);
 }

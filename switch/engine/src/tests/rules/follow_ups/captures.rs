@@ -1,4 +1,4 @@
-//! Authorisations, captures and voids (docs/internals/state-machine.md, C20).
+//! Tests of authorisations, captures and voids (docs/internals/state-machine.md, C20).
 
 mod lists;
 mod maintenance;
@@ -9,7 +9,7 @@ use super::cards::{host, restart_from_checkpoint, world_with};
 use super::*;
 use crate::Level;
 use crate::config::{CardRefunds, EngineConfig};
-use crate::input::{CaptureInput, Input, OrderInput, PayInput, Word};
+use crate::input::{CaptureInput, Input, OrderInput, PayInput, Ruling};
 use crate::leader::resolve::Subject;
 use crate::merchant::{Merchant, MerchantStatus};
 use crate::order::PayFlags;
@@ -28,20 +28,20 @@ fn native() -> World {
     World::with(config(vec![authorising(channel(1)), authorising(channel(2))]))
 }
 
-/// Captures do not depend on refunds.
+/// Returns a world whose acquirer takes no refunds, since captures do not depend on them.
 fn cards() -> World {
     world_with(vec![authorising(host(1, CardRefunds::Off))])
 }
 
-/// Requests 100, for ten minutes.
-fn authorise(world: &mut World, number: &str) -> u64 {
-    let pay = PayInput { flags: PayFlags::AUTHORISE, ..world.pay_input(number, 100) };
-    world.give(Input::Pay(pay));
-    world.settle();
+/// Requests an authorisation of 100 that expires in ten minutes.
+fn authorise(world: &mut World, order_id: &str) -> u64 {
+    let pay = PayInput { flags: PayFlags::AUTHORISE, ..world.pay_input(order_id, 100) };
+    world.feed(Input::Pay(pay));
+    world.run_until_idle();
     pay.origin.waiter.correlation
 }
 
-fn reserves(world: &mut World, send: &Send, amount: i64) {
+fn approve(world: &mut World, send: &Send, amount: i64) {
     let (charge_no, currency, channel_ref) = (send.request.charge_no, cny(), short("A1/R1"));
     world.evidence(
         send.operation,
@@ -50,32 +50,32 @@ fn reserves(world: &mut World, send: &Send, amount: i64) {
 }
 
 fn authorised(mut world: World) -> World {
-    let asked = authorise(&mut world, "a");
+    let request = authorise(&mut world, "a");
     let send = next(&mut world, AUTHORISE);
-    reserves(&mut world, &send, 100);
-    assert_eq!(world.take_reply(asked).unwrap().authorised, Some(Authorised(100)));
+    approve(&mut world, &send, 100);
+    assert_eq!(world.take_reply(request).unwrap().authorised, Some(Authorised(100)));
     world
 }
 
 pub(crate) fn capture(world: &mut World, minor: i64) -> u64 {
     let OrderInput { origin, order, digest, .. } = world.order_input("a", kind::CAPTURE);
     let amount = Amount::new(minor).unwrap();
-    world.give(Input::Capture(CaptureInput { origin, order, digest, amount, currency: cny() }));
+    world.feed(Input::Capture(CaptureInput { origin, order, digest, amount, currency: cny() }));
     origin.waiter.correlation
 }
 
 fn code(world: &mut World, request: impl FnOnce(&mut World) -> u64) -> Code {
-    let asked = request(world);
-    world.order_reply(asked).expect("a response").code
+    let call = request(world);
+    world.order_reply(call).expect("a response").code
 }
 
-/// The next request within a minute, which must be the only one and of this kind.
+/// Waits up to a minute for the next request, which must be the only one and of this kind.
 #[track_caller]
 fn next(world: &mut World, kind: u8) -> Send {
-    world.settle();
+    world.run_until_idle();
     for _ in 0..120 {
         if world.out.sends.is_empty() {
-            world.pass(SECOND / 2);
+            world.advance(SECOND / 2);
         }
     }
     assert_eq!(Vec::from_iter(world.out.sends.iter().map(|it| it.request.kind)), [kind]);
@@ -85,7 +85,7 @@ fn next(world: &mut World, kind: u8) -> Send {
 #[track_caller]
 fn responds(world: &mut World, kind: u8, status: protocol::channel::ChannelStatus) {
     let send = next(world, kind);
-    world.answer(&send, status);
+    world.respond(&send, status);
 }
 
 fn state(world: &World) -> (OrderState, Reason) {
@@ -94,26 +94,27 @@ fn state(world: &World) -> (OrderState, Reason) {
     (view.state, view.reason)
 }
 
-fn is_decided(world: &mut World, word: Word) -> bool {
-    world.decide_as(None, word, "ben");
-    world.settle();
+fn is_decided(world: &mut World, decision: Ruling) -> bool {
+    world.decide_as(None, decision, "ben");
+    world.run_until_idle();
     world.out.admin.pop().unwrap().1.is_ok()
 }
 
 #[test]
-fn a_partial_capture_is_one_line_and_one_event_and_bounds_refunds() {
+fn a_partial_capture_has_one_book_record_and_one_event_and_bounds_refunds() {
     let world = &mut authorised(native());
     assert_eq!(refund_code(world, "a", "r", 1), Code::OrderNotFinal);
     assert_eq!(code(world, |it| capture(it, 101)), Code::InvalidAmount);
-    let asked = capture(world, 60);
+    let request = capture(world, 60);
     world.nothing_sent();
     responds(world, CAPTURE, Success);
-    let reply = world.order_reply(asked).unwrap();
+    let reply = world.order_reply(request).unwrap();
     assert_eq!((reply.state, reply.amount, reply.refunded, reply.refunding), (Paid, 60, 0, 0));
-    let lines = world.engine.lines(1).map(|line| (line.amount, line.moved, line.net));
-    assert_eq!((Vec::from_iter(lines), world.engine.stats().outbox), (vec![(100, 60, 60)], 1));
-    let line = serde_json::to_value(world.engine.line(1, 0)).unwrap();
-    assert_eq!([&line["channel_ref"], &line["capture_ref"]], ["A1/R1", "ref-1"]);
+    let records =
+        world.engine.book_records(1).map(|record| (record.amount, record.moved, record.net));
+    assert_eq!((Vec::from_iter(records), world.engine.stats().outbox), (vec![(100, 60, 60)], 1));
+    let record = serde_json::to_value(world.engine.book_record(1, 0)).unwrap();
+    assert_eq!([&record["channel_ref"], &record["capture_ref"]], ["A1/R1", "ref-1"]);
 
     restart_from_checkpoint(world);
     assert_eq!(code(world, |it| capture(it, 60)), Code::Ok);
@@ -156,18 +157,18 @@ fn authorisations_take_a_quarter_of_memory_and_half_of_the_trace_numbers() {
 }
 
 #[test]
-fn it_is_neither_queried_nor_in_doubt_until_it_expires() {
+fn an_authorisation_is_neither_queried_nor_in_doubt_until_it_expires() {
     let world = &mut authorised(native());
     for _ in 0..2 {
         assert_eq!((world.engine.stats().in_doubt, world.engine.doubt_views(9).len()), (0, 0));
-        world.pass(290 * SECOND);
+        world.advance(290 * SECOND);
         world.nothing_sent();
         restart_from_checkpoint(world);
     }
     let query = next(world, QUERY);
     assert_eq!(code(world, |it| capture(it, 100)), Code::WindowClosed);
     assert_eq!(world.query("a").state, Processing, "nobody may rely on it any more");
-    reserves(world, &query, 100);
+    approve(world, &query, 100);
     responds(world, REVERSE, Reversed);
     assert_eq!((state(world), world.out.alarms.len()), ((Closed, Reason::Expired), 0));
 }
@@ -176,10 +177,10 @@ fn it_is_neither_queried_nor_in_doubt_until_it_expires() {
 fn a_proposed_void_wins_against_a_capture() {
     let world = &mut authorised(cards());
     world.close("a");
-    let asked = capture(world, 100);
-    assert!(world.order_reply(asked).is_none(), "the void could still be lost");
+    let request = capture(world, 100);
+    assert!(world.order_reply(request).is_none(), "the void could still be lost");
     responds(world, REVERSE, NotFound);
-    assert_eq!(world.order_reply(asked).unwrap().code, Code::OrderCancelling);
+    assert_eq!(world.order_reply(request).unwrap().code, Code::OrderCancelling);
     assert_eq!(state(world), (Closed, Reason::Cancelled));
     assert_eq!(code(world, |it| capture(it, 100)), Code::NotPaid);
 }
@@ -190,7 +191,7 @@ fn a_proposed_capture_wins_against_void_and_expiry_across_a_failover() {
     capture(world, 100);
     assert_eq!(code(world, |it| it.close("a")), Code::OrderNotFinal);
     world.hand_over(true);
-    world.pass(700 * SECOND);
+    world.advance(700 * SECOND);
     assert!(world.out.sends.drain(..).all(|it| it.request.kind == QUERY_CAPTURE));
     assert_eq!(code(world, |it| it.reverse("a")), Code::OrderNotFinal);
     responds(world, QUERY_CAPTURE, NotFound);
@@ -216,11 +217,11 @@ fn an_approval_that_its_void_overtakes_needs_no_query_or_alarm() {
     let world = &mut native();
     authorise(world, "a");
     let send = next(world, AUTHORISE);
-    reserves(world, &send, 100);
+    approve(world, &send, 100);
     world.close("a");
     responds(world, REVERSE, Reversed);
-    reserves(world, &send, 100);
-    world.pass(700 * SECOND);
+    approve(world, &send, 100);
+    world.advance(700 * SECOND);
     world.nothing_sent();
     assert_eq!((state(world).0, world.out.alarms.len()), (Closed, 0));
 }
@@ -229,7 +230,7 @@ fn an_approval_that_its_void_overtakes_needs_no_query_or_alarm() {
 fn a_suspended_merchant_cannot_capture() {
     let world = &mut authorised(native());
     world.put_merchant(Merchant { status: MerchantStatus::Suspended, ..merchant() });
-    world.settle();
+    world.run_until_idle();
     assert_eq!(code(world, |it| capture(it, 100)), Code::MerchantNotActive);
 }
 
@@ -239,11 +240,11 @@ fn only_the_requested_amount_authorises_and_a_charge_goes_to_operators() {
     authorise(world, "a");
     responds(world, AUTHORISE, Pending);
     let query = next(world, QUERY);
-    reserves(world, &query, 50);
+    approve(world, &query, 50);
     assert_eq!(code(world, |it| capture(it, 50)), Code::OrderNotFinal);
     responds(world, QUERY, Success);
     assert_eq!(state(world), (Manual, Reason::Integrity));
-    assert!(is_decided(world, Word::GiveBack(None)));
+    assert!(is_decided(world, Ruling::Refund(None)));
     next(world, REFUND);
 }
 
@@ -253,35 +254,35 @@ fn a_late_approval_is_refunded_neither_by_the_switch_nor_by_operators() {
     authorise(world, "a");
     let send = next(world, AUTHORISE);
     next(world, REVERSE);
-    reserves(world, &send, 100);
-    world.pass(300 * SECOND);
+    approve(world, &send, 100);
+    world.advance(300 * SECOND);
     assert_eq!(state(world).0, Manual);
-    assert!(!is_decided(world, Word::Moved(None)) && !is_decided(world, Word::GiveBack(None)));
-    let outlook = world.engine.outlook(Subject::Attempt(1), Word::NotMoved, None);
+    assert!(!is_decided(world, Ruling::Moved(None)) && !is_decided(world, Ruling::Refund(None)));
+    let outlook = world.engine.preview_decision(Subject::Attempt(1), Ruling::NotMoved, None);
     assert!(outlook.contains("have the provider release"), "{outlook}");
-    assert!(is_decided(world, Word::NotMoved));
-    reserves(world, &send, 100);
+    assert!(is_decided(world, Ruling::NotMoved));
+    approve(world, &send, 100);
     assert_eq!((state(world).0, world.view("a").refunds.len()), (Failed, 0));
 }
 
 #[test]
 fn a_card_capture_is_retried_under_one_trace_number_and_then_decided() {
-    for (word, expected) in [(Word::Moved(None), Paid), (Word::NotMoved, Failed)] {
+    for (decision, expected) in [(Ruling::Moved(None), Paid), (Ruling::NotMoved, Failed)] {
         let world = &mut authorised(cards());
         capture(world, 60);
         for again in [false, true] {
-            let service = next(world, CAPTURE).service.unwrap();
-            let card = service.card.as_ref().unwrap();
+            let provider = next(world, CAPTURE).provider.unwrap();
+            let card = provider.card.as_ref().unwrap();
             assert_eq!((card.trace, card.purchase_trace, card.authorised), (9_904, 4, Some(100)));
-            assert_eq!((service.again, service.channel_ref.as_str()), (again, "A1/R1"));
+            assert_eq!((provider.again, provider.channel_ref.as_str()), (again, "A1/R1"));
             restart_from_checkpoint(world);
         }
-        // An earlier copy may be booked.
+        // The acquirer may have booked an earlier copy.
         responds(world, CAPTURE, Declined);
-        world.pass(700 * SECOND);
+        world.advance(700 * SECOND);
         assert!(world.out.sends.drain(..).all(|it| it.request.kind == CAPTURE));
         assert_eq!(state(world).0, Manual);
-        assert!(is_decided(world, word));
+        assert!(is_decided(world, decision));
         if expected == Failed {
             responds(world, REVERSE, Reversed);
         }
@@ -298,9 +299,9 @@ fn after_a_restore_a_capture_waits_until_a_lost_one_is_ruled_out() {
         let query = next(world, QUERY);
         if is_lost {
             world.evidence(query.operation, success(&query, 60));
-            assert!(is_decided(world, Word::Moved(None)));
+            assert!(is_decided(world, Ruling::Moved(None)));
         } else {
-            reserves(world, &query, 100);
+            approve(world, &query, 100);
             capture(world, 60);
             responds(world, CAPTURE, Success);
         }
@@ -313,9 +314,9 @@ fn after_a_restore_a_card_authorisation_goes_to_operators_with_its_approval_code
     let world = &mut authorised(cards());
     world.restore_at(world.log.len());
     assert_eq!(code(world, |it| capture(it, 100)), Code::OrderNotFinal);
-    world.pass(700 * SECOND);
+    world.advance(700 * SECOND);
     world.nothing_sent();
-    assert!(is_decided(world, Word::Moved(Amount::new(60))));
+    assert!(is_decided(world, Ruling::Moved(Amount::new(60))));
     let reply = world.query("a");
     assert_eq!((reply.state, reply.amount, reply.channel_ref.as_str()), (Paid, 60, "A1/R1"));
 }
@@ -329,16 +330,16 @@ fn a_void_after_a_restore_never_closes_a_captured_payment() {
     let void = next(world, REVERSE);
     world.evidence(void.operation, success(&void, 60));
     assert_eq!(state(world), (Manual, Reason::Integrity));
-    assert!(!is_decided(world, Word::NotMoved));
+    assert!(!is_decided(world, Ruling::NotMoved));
     next(world, QUERY);
-    assert!(is_decided(world, Word::Moved(None)));
+    assert!(is_decided(world, Ruling::Moved(None)));
     assert_eq!(next(world, REFUND).request.amount.minor(), 60);
 
     let world = &mut authorised(cards());
     world.restore_at(world.log.len());
     for _ in 0..2 {
         world.close("a");
-        world.pass(700 * SECOND);
+        world.advance(700 * SECOND);
         world.nothing_sent();
         assert_eq!(state(world).0, Manual);
     }
@@ -363,13 +364,13 @@ fn a_success_after_a_void_is_no_orphan() {
     let world = &mut native();
     authorise(world, "a");
     let send = next(world, AUTHORISE);
-    reserves(world, &send, 100);
+    approve(world, &send, 100);
     world.close("a");
     responds(world, REVERSE, Reversed);
-    world.answer(&send, Success);
+    world.respond(&send, Success);
     let query = next(world, QUERY);
-    world.pass(120 * SECOND);
-    world.answer(&query, Success);
+    world.advance(120 * SECOND);
+    world.respond(&query, Success);
     assert_eq!((state(world).0, world.view("a").refunds.len()), (Closed, 0));
     let alarms = Vec::from_iter(world.out.alarms.iter().map(|it| &it.kind));
     assert_eq!(alarms, [&crate::output::AlarmKind::Conflict]);
@@ -380,9 +381,9 @@ fn an_authorisation_expires_if_a_failover_loses_its_capture() {
     let world = &mut authorised(native());
     capture(world, 100);
     world.hand_over(false);
-    world.pass(590 * SECOND);
+    world.advance(590 * SECOND);
     let query = next(world, QUERY);
-    reserves(world, &query, 100);
+    approve(world, &query, 100);
     responds(world, REVERSE, Reversed);
     assert_eq!(state(world), (Closed, Reason::Expired));
 }

@@ -1,10 +1,10 @@
-//! External refunds (C9).
+//! Tests of external refunds: money returned in the provider's own app, or by chargeback (C9).
 
 use super::*;
 use crate::input::{AdminCommand, AdminInput, Input};
 use crate::leader::refund::external::ExternalRefund::{Chargeback, Lost, Provider};
 use crate::settings::{Change, Edit, Kind, Owner};
-use crate::{EXTERNAL_REFUND_EVENTS, ExternalRefund, Level, Returned};
+use crate::{EXTERNAL_REFUND_EVENTS, ExternalRefund, ExternalRefundInput, Level};
 use protocol::channel::ChannelStatus;
 use protocol::code::RefundState;
 use protocol::id::{OutRefundNo, ShortText};
@@ -20,24 +20,25 @@ fn minor(amount: i64) -> Amount {
     Amount::new(amount).unwrap()
 }
 
-/// The provider states its total. Nothing is committed yet.
+/// Lets the provider report its refunded total, and commits nothing.
 fn report(world: &mut World, of: &Send, total: i64) {
     let evidence = Evidence::RefundedTotal { charge_no: of.request.charge_no, total };
-    world.give(Input::Evidence { operation: of.operation, evidence });
+    world.feed(Input::Evidence { operation: of.operation, evidence });
 }
 
 fn command(world: &mut World, command: AdminCommand) -> Result<String, String> {
     let operator = ShortText::new(b"ann").unwrap();
     world.out.admin.clear();
-    world.give(Input::Admin(AdminInput { ticket: 7, operator, command }));
-    world.settle();
+    world.feed(Input::Admin(AdminInput { ticket: 7, operator, command }));
+    world.run_until_idle();
     world.out.admin.pop().unwrap().1.map_err(|why| why.to_string())
 }
 
 fn record(world: &mut World, refund: ExternalRefund) -> Result<String, String> {
     let confirmation = Some((ShortText::new(b"lee").unwrap(), [note("T-1"); 2]));
-    let request = Returned { mch_id: mch(), out_trade_no: no("a"), refund, confirmation };
-    command(world, AdminCommand::Returned(Box::new(request)))
+    let request =
+        ExternalRefundInput { mch_id: mch(), out_trade_no: no("a"), refund, confirmation };
+    command(world, AdminCommand::ExternalRefund(Box::new(request)))
 }
 
 fn opt_in(world: &mut World) -> Result<String, String> {
@@ -46,9 +47,9 @@ fn opt_in(world: &mut World) -> Result<String, String> {
     command(world, AdminCommand::EditSettings(Box::new(edit)))
 }
 
-/// The amounts of the external refunds, once everything is committed.
+/// Commits everything, and returns the amounts of the external refunds.
 fn recorded(world: &mut World) -> Vec<i64> {
-    world.settle();
+    world.run_until_idle();
     world.assert_follower_agrees();
     let refunds = world.view("a").refunds.into_iter();
     refunds.filter(|it| it.kind.origin().is_some()).map(|it| it.amount).collect()
@@ -69,7 +70,7 @@ fn totals_count_once_in_any_order_and_limit_later_refunds() {
     let found = world.query_refund("a", id.as_str());
     assert_eq!((found.state, found.amount, found.refunded), (RefundState::Success, 30, 50));
     world.crash_at(world.log.len());
-    world.pass(60 * SECOND);
+    world.advance(60 * SECOND);
     world.nothing_sent();
     assert!(world.out.alarms.is_empty());
 }
@@ -83,12 +84,12 @@ fn a_total_waits_for_the_open_refund_that_it_may_include() {
     ] {
         let (mut world, _) = paid();
         world.refund("a", "r", 20);
-        world.settle();
+        world.run_until_idle();
         let refund = world.sent(Operation::Refund);
         report(&mut world, &refund, total);
         assert!(record(&mut world, Provider(minor(5))).unwrap_err().contains("open refund"));
         assert!(recorded(&mut world).is_empty());
-        world.answer(&refund, result);
+        world.respond(&refund, result);
         assert_eq!(recorded(&mut world), external);
     }
 }
@@ -98,20 +99,20 @@ fn a_refund_that_races_the_record_of_an_evicted_payment_keeps_both() {
     let mut world = World::new();
     let mut pay = world.pay_input("a", 100);
     pay.notify = false;
-    world.give(Input::Pay(pay));
-    world.settle();
+    world.feed(Input::Pay(pay));
+    world.run_until_idle();
     let charge = world.sent(Operation::Charge);
-    world.answer(&charge, ChannelStatus::Success);
+    world.respond(&charge, ChannelStatus::Success);
     for total in [10, 30] {
-        world.settle();
-        world.forget();
-        world.pass(SECOND);
-        world.forget();
-        assert_eq!(world.engine.left(), 1);
+        world.run_until_idle();
+        world.evict();
+        world.advance(SECOND);
+        world.evict();
+        assert_eq!(world.engine.evicted_count(), 1);
         report(&mut world, &charge, total);
     }
     let [too_much, _] = [("r1", 71), ("r2", 70)].map(|(id, amount)| world.refund("a", id, amount));
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.refund_reply(too_much).unwrap().code, Code::RefundExceedsPaid);
     let replayed = world.replay(world.log.len()).order_view(&mch(), &no("a")).unwrap();
     assert_eq!((replayed.refunded, replayed.reserved), (30, 70));
@@ -160,8 +161,13 @@ fn operators_are_shown_what_the_other_origin_has_recorded() {
     for (first, refund) in [(provider, chargeback), (chargeback, provider)] {
         let (mut world, _) = paid();
         record(&mut world, first).unwrap();
-        let request = Returned { mch_id: mch(), out_trade_no: no("a"), refund, confirmation: None };
-        let shown = command(&mut world, AdminCommand::Returned(Box::new(request))).unwrap();
+        let request = ExternalRefundInput {
+            mch_id: mch(),
+            out_trade_no: no("a"),
+            refund,
+            confirmation: None,
+        };
+        let shown = command(&mut world, AdminCommand::ExternalRefund(Box::new(request))).unwrap();
         assert!(shown.contains("not the 0.10 CNY already recorded"), "{shown}");
     }
 }
@@ -177,7 +183,7 @@ fn a_lost_refund_keeps_its_sequential_id_whenever_an_external_one_is_recorded() 
                     record(&mut world, external).unwrap();
                 }
                 world.refund("a", "r", 20);
-                world.settle();
+                world.run_until_idle();
                 let id = world.sent(Operation::Refund).request.refund_no;
                 world.restore_at(backup);
                 id
@@ -194,9 +200,9 @@ fn external_refunds_and_ours_share_the_ordinals_without_a_collision() {
         record(&mut world, Provider(minor(total))).unwrap();
     }
     world.refund("a", "r", 1);
-    world.settle();
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
-    world.answer(&refund, ChannelStatus::Success);
+    world.respond(&refund, ChannelStatus::Success);
     assert_eq!(refund_code(&mut world, "a", "s", 1), Code::RefundTooMany);
     assert!(record(&mut world, Provider(minor(99))).unwrap_err().contains("too many"));
 }
@@ -227,7 +233,10 @@ fn after_a_restore_a_total_only_alarms_and_a_lost_refund_is_replayed() {
     let response = world.refund_reply(retry).unwrap();
     assert_eq!((response.state, response.replayed), (RefundState::Success, true));
     assert_eq!(world.engine.charge_view(1, 1).unwrap().refunded, Some(30));
-    assert!(world.engine.line(1, 1).unwrap().refund_no.is_some(), "the bill has it under our ID");
+    assert!(
+        world.engine.book_record(1, 1).unwrap().refund_no.is_some(),
+        "the bill has it under our ID"
+    );
     world.nothing_sent();
 }
 
@@ -236,10 +245,10 @@ fn only_a_merchant_that_has_opted_in_gets_the_event() {
     let mut world = World::new();
     let mut pay = world.pay_input("a", 100);
     pay.notify = true;
-    world.give(Input::Pay(pay));
-    world.settle();
+    world.feed(Input::Pay(pay));
+    world.run_until_idle();
     let charge = world.sent(Operation::Charge);
-    world.answer(&charge, ChannelStatus::Success);
+    world.respond(&charge, ChannelStatus::Success);
     record(&mut world, Provider(minor(10))).unwrap();
     assert_eq!(world.engine.stats().outbox, 1);
     opt_in(&mut world).unwrap();
@@ -264,10 +273,10 @@ fn nothing_is_stored_below_level_9() {
 fn a_waiting_total_is_recorded_before_a_waiting_refund_is_admitted() {
     let (mut world, _) = paid();
     world.refund("a", "r", 20);
-    world.settle();
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
     report(&mut world, &refund, 50);
-    world.give(Input::Evidence { operation: refund.operation, evidence: success(&refund, 20) });
+    world.feed(Input::Evidence { operation: refund.operation, evidence: success(&refund, 20) });
     let rest = world.refund("a", "rest", 80);
     assert_eq!(recorded(&mut world), [30]);
     assert_eq!(world.refund_reply(rest).unwrap().code, Code::RefundExceedsPaid);
@@ -278,13 +287,18 @@ fn a_preview_states_the_increase_and_the_excess_and_records_nothing() {
     let (mut world, _) = paid();
     record(&mut world, Provider(minor(10))).unwrap();
     world.refund("a", "r", 20);
-    world.settle();
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
-    world.answer(&refund, ChannelStatus::Success);
+    world.respond(&refund, ChannelStatus::Success);
     for (total, amounts) in [(50, "0.40 0.70 1.00"), (95, "0.70 1.00 1.00 0.15")] {
         let refund = Provider(minor(total));
-        let request = Returned { mch_id: mch(), out_trade_no: no("a"), refund, confirmation: None };
-        let preview = command(&mut world, AdminCommand::Returned(Box::new(request))).unwrap();
+        let request = ExternalRefundInput {
+            mch_id: mch(),
+            out_trade_no: no("a"),
+            refund,
+            confirmation: None,
+        };
+        let preview = command(&mut world, AdminCommand::ExternalRefund(Box::new(request))).unwrap();
         let shown = preview.split([' ', ',']).filter(|word| word.contains('.'));
         assert_eq!(Vec::from_iter(shown).join(" "), amounts, "{preview}");
     }
@@ -292,12 +306,12 @@ fn a_preview_states_the_increase_and_the_excess_and_records_nothing() {
 }
 
 #[test]
-fn a_lost_refund_leaves_room_for_one_that_is_only_proposed() {
+fn a_lost_refund_respects_the_reservation_of_a_proposed_one() {
     let (mut world, _) = paid();
     world.jump(RESTORABLE);
     world.restore_with_hold(world.log.len());
     world.command(AdminCommand::ReleaseChannels { keep_held: true }).unwrap();
-    world.pass(300 * SECOND);
+    world.advance(300 * SECOND);
     world.command(full_import(1, Vec::new())).unwrap();
     world.command(AdminCommand::FinishRestore { channel: 1 }).unwrap();
     world.refund("a", "new", 70);
@@ -312,7 +326,7 @@ fn a_lost_refund_leaves_room_for_one_that_is_only_proposed() {
 fn totals_are_recorded_again_once_a_window_covers_all_recoveries_without_a_hold() {
     use crate::record::Record;
     use crate::{Engine, RestoreRecord, RestoreStep, first_id};
-    // The start of each recovery's lost period; `None`: it ran below level 11.
+    // `earlier` has the start of each recovery's lost period, or `None` if it ran below level 11.
     for (earlier, is_covered) in [
         (&[Some(50)][..], true),
         (&[Some(50), Some(50)], true),
@@ -332,7 +346,7 @@ fn totals_are_recorded_again_once_a_window_covers_all_recoveries_without_a_hold(
             for record in steps.into_iter().map(step).chain([ids]) {
                 record.append(world.now.wall_us, &mut world.out.block);
             }
-            world.settle();
+            world.run_until_idle();
             let mut chunks = Vec::new();
             world.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
             world.engine = Engine::restore(world.config.clone(), chunks).unwrap();

@@ -1,4 +1,4 @@
-//! Refunds (C9).
+//! Tests of refunds (C9).
 
 use super::*;
 use crate::input::{Input, Waiter};
@@ -7,43 +7,43 @@ use protocol::code::{Code, OrderState, Reason, RefundState};
 use protocol::message::kind;
 
 #[test]
-fn c9_refunds_are_refused_by_state_and_sum() {
+fn c9_refunds_are_rejected_by_state_and_sum() {
     let mut world = World::new();
     in_doubt(&mut world, "doubt");
     assert_eq!(refund_code(&mut world, "doubt", "r", 1), Code::OrderNotFinal);
     assert_eq!(world.sent(Operation::Query).operation.sequence, 1, "asked on the fly");
     world.pay("failed", 100);
-    world.settle();
+    world.run_until_idle();
     let send = world.sent(Operation::Charge);
-    world.answer_as(send.operation, &send, ChannelStatus::Declined, 1);
+    world.respond_as(send.operation, &send, ChannelStatus::Declined, 1);
     assert_eq!(refund_code(&mut world, "failed", "r", 1), Code::NotPaid);
     assert_eq!(refund_code(&mut world, "nobody", "r", 1), Code::OrderNotFound);
     world.paid("a", 100);
     assert_eq!(refund_code(&mut world, "a", "r1", 101), Code::RefundExceedsPaid);
     assert_eq!(refund_code(&mut world, "a", "r1", 60), Code::Ok);
     let behind = world.refund("a", "r2", 41);
-    world.settle();
+    world.run_until_idle();
     let reply = world.refund_reply(behind).expect("answered");
     assert_eq!(reply.code, Code::RefundExceedsPaid, "sees the proposal");
     assert_eq!(refund_code(&mut world, "a", "r2", 41), Code::RefundExceedsPaid);
     let send = world.sent(Operation::Refund);
-    world.answer_as(send.operation, &send, ChannelStatus::Declined, 4);
+    world.respond_as(send.operation, &send, ChannelStatus::Declined, 4);
     assert_eq!(refund_code(&mut world, "a", "r2", 100), Code::Ok, "a failed refund releases");
-    world.settle();
+    world.run_until_idle();
     world.assert_follower_agrees();
 }
 
 #[test]
-fn c9_a_refund_number_moves_money_once() {
+fn c9_a_refund_id_moves_money_once() {
     let mut world = World::new();
     world.paid("a", 100);
     let first = world.refund("a", "r1", 40);
     let twin = world.refund("a", "r1", 40);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(refund_code(&mut world, "a", "r1", 41), Code::IdempotencyConflict);
     let send = world.sent(Operation::Refund);
     world.nothing_sent();
-    world.answer(&send, ChannelStatus::Success);
+    world.respond(&send, ChannelStatus::Success);
     assert!(!world.refund_reply(first).expect("answered").replayed);
     assert!(world.refund_reply(twin).expect("answered").replayed);
     let again = world.refund("a", "r1", 40);
@@ -52,12 +52,12 @@ fn c9_a_refund_number_moves_money_once() {
 }
 
 #[test]
-fn c9_a_refund_without_answer_keeps_its_reservation_up_to_the_operator() {
+fn c9_a_refund_without_a_response_stays_reserved_until_operators_decide() {
     let mut world = World::new();
     world.paid("a", 100);
     world.refund("a", "r1", 60);
-    world.settle();
-    world.pass(7300 * SECOND);
+    world.run_until_idle();
+    world.advance(7300 * SECOND);
     let reply = world.query_refund("a", "r1");
     assert_eq!((reply.state, reply.refunding), (RefundState::Manual, 60));
     assert_eq!(refund_code(&mut world, "a", "r2", 41), Code::RefundExceedsPaid);
@@ -72,41 +72,41 @@ fn c9_count_and_window_are_bounded() {
     for at in 0..5 {
         assert_eq!(refund_code(&mut world, "a", &format!("r{at}"), 1), Code::Ok);
     }
-    world.settle();
+    world.run_until_idle();
     assert_eq!(refund_code(&mut world, "a", "r6", 1), Code::RefundTooMany);
     world.paid_late("b");
     assert_eq!(refund_code(&mut world, "b", "r1", 1), Code::WindowClosed);
 }
 
 impl World {
-    /// A paid order whose refund window has passed.
-    fn paid_late(&mut self, number: &str) {
-        self.settle();
+    /// Pays an order and lets its refund window pass.
+    fn paid_late(&mut self, order_id: &str) {
+        self.run_until_idle();
         self.out.sends.clear();
-        self.paid(number, 100);
+        self.paid(order_id, 100);
         self.jump(self.now.mono_us + 366 * 86_400 * SECOND);
     }
 }
 
-/// If the channel refused the refund of a cancelled order, the merchant can refund it like any
+/// If the channel rejected the refund of a cancelled order, the merchant can refund it like any
 /// other paid order.
 #[test]
-fn c9_a_paid_order_whose_cancel_was_refused_is_refunded() {
+fn c9_a_paid_order_whose_cancel_was_rejected_is_refunded() {
     let mut world = world_of(|c| c.reversible = false);
     let charge = world.charged("a", 100);
     world.close("a");
-    world.settle();
-    world.answer(&charge, ChannelStatus::Success);
+    world.run_until_idle();
+    world.respond(&charge, ChannelStatus::Success);
     let reversal = world.sent(Operation::Refund);
     assert_eq!(refund_code(&mut world, "a", "r0", 10), Code::OrderNotFinal, "it may be undone");
-    world.answer_as(reversal.operation, &reversal, ChannelStatus::Declined, 4);
+    world.respond_as(reversal.operation, &reversal, ChannelStatus::Declined, 4);
     assert_eq!(world.view("a").reason, Reason::CancelRefused);
-    let asked = world.refund("a", "r1", 60);
-    world.settle();
+    let request = world.refund("a", "r1", 60);
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
     assert_eq!(&refund.request.refund_no.expect("numbered").as_str()[26..27], "R");
-    world.answer(&refund, ChannelStatus::Success);
-    let reply = world.refund_reply(asked).expect("answered");
+    world.respond(&refund, ChannelStatus::Success);
+    let reply = world.refund_reply(request).expect("answered");
     assert_eq!((reply.code, reply.state, reply.refunded), (Code::Ok, RefundState::Success, 60));
     assert_eq!(refund_code(&mut world, "a", "r2", 41), Code::RefundExceedsPaid);
     // A cancel's key is its order: a repeated cancel reports the first one's outcome.
@@ -114,18 +114,18 @@ fn c9_a_paid_order_whose_cancel_was_refused_is_refunded() {
     let reply = world.order_reply(again).expect("stored");
     assert_eq!((reply.code, reply.replayed, reply.refunded), (Code::Ok, true, 60));
     assert_eq!((reply.state, reply.reason), (OrderState::Paid, Reason::CancelRefused));
-    world.settle();
+    world.run_until_idle();
     world.nothing_sent();
     world.assert_follower_agrees();
 }
 
 #[test]
-fn c9_a_refund_waits_for_a_reversal_in_front_of_an_operator() {
+fn c9_a_refund_waits_for_a_manual_reversal() {
     let mut world = World::new();
     world.paid("a", 100);
     world.reverse("a");
-    world.settle();
-    world.pass(7300 * SECOND);
+    world.run_until_idle();
+    world.advance(7300 * SECOND);
     world.out.sends.clear();
     assert_eq!(world.view("a").refunds[0].state, RefundState::Manual);
     assert_eq!(refund_code(&mut world, "a", "r1", 10), Code::OrderCancelling);
@@ -137,15 +137,15 @@ fn c9_the_refund_that_undoes_a_cancelled_order_has_no_event_of_its_own() {
     for status in [ChannelStatus::Success, ChannelStatus::Declined] {
         let mut world = world_of(|c| c.reversible = false);
         let waiter = Waiter { connection: 1, stream: 1, kind: kind::SUBSCRIBE, correlation: 1 };
-        world.give(Input::Subscribe { waiter, gateway: 1 });
+        world.feed(Input::Subscribe { waiter, gateway: 1 });
         world.pay("a", 100);
-        world.settle();
+        world.run_until_idle();
         let charge = world.sent(Operation::Charge);
         world.close("a");
-        world.settle();
-        world.answer(&charge, ChannelStatus::Success);
+        world.run_until_idle();
+        world.respond(&charge, ChannelStatus::Success);
         let reversal = world.sent(Operation::Refund);
-        world.answer(&reversal, status);
+        world.respond(&reversal, status);
         let events: Vec<_> =
             world.out.events.iter().map(|(_, e, _)| (e.sequence, e.state, e.reason)).collect();
         let ended = match status {
@@ -156,20 +156,20 @@ fn c9_the_refund_that_undoes_a_cancelled_order_has_no_event_of_its_own() {
     }
 }
 
-/// A statement that comes between an outcome's proposal and its commit.
-fn crossing(world: &mut World, send: &Send, first: ChannelStatus, second: ChannelStatus) {
+/// Delivers the `second` response between the proposal and the commit of the `first`.
+fn race(world: &mut World, send: &Send, first: ChannelStatus, second: ChannelStatus) {
     for status in [first, second] {
         let mut evidence = success(send, send.request.amount.minor());
-        if let Evidence::Answered { status: said, .. } = &mut evidence {
-            *said = status;
+        if let Evidence::Response { status: reported, .. } = &mut evidence {
+            *reported = status;
         }
-        world.give(Input::Evidence { operation: send.operation, evidence });
+        world.feed(Input::Evidence { operation: send.operation, evidence });
     }
-    world.settle();
+    world.run_until_idle();
 }
 
 #[test]
-fn c8_a_statement_that_crosses_a_proposed_refund_outcome_is_not_lost() {
+fn c8_a_response_that_races_a_proposed_refund_outcome_is_not_lost() {
     use ChannelStatus::{Declined, Success};
     for (first, second, ends) in
         [(Declined, Success, RefundState::Failed), (Success, Declined, RefundState::Success)]
@@ -177,49 +177,49 @@ fn c8_a_statement_that_crosses_a_proposed_refund_outcome_is_not_lost() {
         let mut world = World::new();
         world.paid("a", 100);
         world.refund("a", "r1", 40);
-        world.settle();
+        world.run_until_idle();
         let refund = world.sent(Operation::Refund);
-        crossing(&mut world, &refund, first, second);
+        race(&mut world, &refund, first, second);
         assert_eq!(world.view("a").refunds[0].state, ends);
         assert!(has_alarm(&world, AlarmKind::Conflict));
     }
 }
 
 #[test]
-fn c8_a_success_that_crosses_an_operators_word_or_a_spent_budget_counts() {
+fn c8_a_success_that_races_a_decision_or_the_manual_record_counts() {
     let mut world = World::new();
     world.paid("a", 100);
     world.refund("a", "r1", 40);
-    world.settle();
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
-    world.pass(7300 * SECOND);
+    world.advance(7300 * SECOND);
     world.out.alarms.clear();
     world.decide(Some("r1"), false, "ben");
-    world.give(Input::Evidence { operation: refund.operation, evidence: success(&refund, 40) });
-    world.settle();
+    world.feed(Input::Evidence { operation: refund.operation, evidence: success(&refund, 40) });
+    world.run_until_idle();
     assert_eq!(world.view("a").refunds[0].state, RefundState::Failed);
     assert!(has_alarm(&world, AlarmKind::Conflict));
-    // An answer still settles a refund whose MANUAL state is only proposed.
+    // A response still finalises a refund whose MANUAL state is only proposed.
     world.refund("a", "r2", 40);
-    world.settle();
+    world.run_until_idle();
     world.out.sends.retain(|send| send.operation.operation == Operation::Refund);
     let refund = world.sent(Operation::Refund);
     world.jump(world.now.mono_us + 7300 * SECOND);
-    world.give(Input::Tick);
-    world.give(Input::Evidence { operation: refund.operation, evidence: success(&refund, 40) });
-    world.settle();
+    world.feed(Input::Tick);
+    world.feed(Input::Evidence { operation: refund.operation, evidence: success(&refund, 40) });
+    world.run_until_idle();
     assert_eq!(world.view("a").refunds[1].state, RefundState::Success);
     world.assert_follower_agrees();
 }
 
 #[test]
-fn c8_other_money_of_a_refund_that_is_final_alarms() {
+fn c8_a_mismatch_for_a_final_refund_raises_an_alarm() {
     let mut world = World::new();
     world.paid("a", 100);
     world.refund("a", "r1", 40);
-    world.settle();
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
-    world.answer(&refund, ChannelStatus::Success);
+    world.respond(&refund, ChannelStatus::Success);
     world.evidence(refund.operation, success(&refund, 41));
     assert!(has_alarm(&world, AlarmKind::Conflict));
     assert_eq!(world.query("a").refunded, 40);

@@ -1,18 +1,19 @@
-//! Profit sharing (docs/internals/state-machine.md, C21).
+//! Tests of profit sharing (C21). The provider freezes a payment's funds, a share pays a part of
+//! them to another receiver, and a finish releases the rest to the merchant.
 
 pub(crate) mod alipay;
 mod parked;
 mod restored;
 
+use super::adapters::{next, provider, world_with};
 use super::cards::restart_from_checkpoint;
-use super::services::{next, service, world_with};
 use super::*;
 use crate::config::FINISHES_MIN;
 use crate::input::{Input, OrderInput, PayInput, ShareInput};
 use crate::merchant::{Merchant, MerchantStatus};
 use crate::order::PayFlags;
 use crate::text::WireReason;
-use crate::{Action, Ground, Level};
+use crate::{Action, Level, RejectKind};
 use books::Kind;
 use protocol::channel::ChannelStatus::{self, Declined, NotFound, Success};
 use protocol::channel::kind::{FINISH, QUERY_SHARE, REFUND, SHARE};
@@ -23,32 +24,32 @@ use protocol::money::Amount;
 
 const STORE: &str = "MERCHANT_ID:86";
 
-fn sharing(number: u16) -> ChannelConfig {
-    ChannelConfig { sharing: true, share_after_us: 60 * SECOND, ..service(number) }
+fn sharing(channel_id: u16) -> ChannelConfig {
+    ChannelConfig { sharing: true, share_after_us: 60 * SECOND, ..provider(channel_id) }
 }
 
 fn pay_tagged(world: &mut World) -> u64 {
     let pay = PayInput { flags: PayFlags::SHARING, ..world.pay_input("a", 100) };
-    world.give(Input::Pay(pay));
-    world.settle();
+    world.feed(Input::Pay(pay));
+    world.run_until_idle();
     pay.origin.waiter.correlation
 }
 
-/// A frozen payment of 100.
+/// Returns a world with a payment of 100 that is frozen for sharing.
 fn frozen() -> World {
-    let mut world = world_with(vec![service(1), sharing(2)]);
+    let mut world = world_with(vec![provider(1), sharing(2)]);
     pay_tagged(&mut world);
     let charge = world.sent(Operation::Charge);
-    assert!(charge.channel == 2 && charge.service.as_ref().unwrap().freezes);
+    assert!(charge.channel == 2 && charge.provider.as_ref().unwrap().freezes);
     assert_eq!(share(&mut world, "s", 1), Code::OrderNotFinal);
-    world.answer(&charge, Success);
+    world.respond(&charge, Success);
     world
 }
 
-/// An amount of 0 finishes.
+/// Requests a share, or a finish if `minor` is 0.
 pub(crate) fn request(world: &mut World, id: &str, minor: i64, receiver: &str) -> u64 {
     let OrderInput { origin, order, digest, .. } = world.order_input("a", kind::SHARE);
-    world.give(Input::Share(Box::new(ShareInput {
+    world.feed(Input::Share(Box::new(ShareInput {
         origin,
         order,
         digest,
@@ -60,37 +61,37 @@ pub(crate) fn request(world: &mut World, id: &str, minor: i64, receiver: &str) -
 }
 
 fn share(world: &mut World, id: &str, minor: i64) -> Code {
-    let asked = request(world, id, minor, STORE);
-    world.settle();
-    world.refund_reply(asked).map_or(Code::Ok, |reply| reply.code)
+    let call = request(world, id, minor, STORE);
+    world.run_until_idle();
+    world.refund_reply(call).map_or(Code::Ok, |reply| reply.code)
 }
 
 #[track_caller]
 fn responds(world: &mut World, kind: u8, status: ChannelStatus) -> Send {
-    world.settle();
+    world.run_until_idle();
     let send =
         next(world, if kind == QUERY_SHARE { Operation::QueryRefund } else { Operation::Refund });
     assert_eq!(send.request.kind, kind);
-    world.answer(&send, status);
+    world.respond(&send, status);
     send
 }
 
 #[test]
-fn a_share_waits_a_minute_and_has_a_line_but_no_event() {
+fn a_share_waits_a_minute_and_has_a_book_record_but_no_event() {
     let world = &mut frozen();
     assert_eq!(share(world, "s", 30), Code::Ok);
-    world.pass(59 * SECOND);
+    world.advance(59 * SECOND);
     world.nothing_sent();
     assert_eq!(share(world, "f", 0), Code::OrderNotFinal);
-    let asked = responds(world, SHARE, Success).service.unwrap();
-    assert_eq!((asked.receiver.as_deref(), asked.again), (Some(STORE), false));
+    let sent = responds(world, SHARE, Success).provider.unwrap();
+    assert_eq!((sent.receiver.as_deref(), sent.again), (Some(STORE), false));
     assert_eq!(share(world, "f", 0), Code::Ok);
     assert_eq!(share(world, "t", 1), Code::OrderNotFinal);
     responds(world, FINISH, Success);
     assert_eq!(share(world, "t", 1), Code::WindowClosed);
-    let lines = world.engine.lines(1).map(|line| (line.kind, line.moved, line.net));
+    let records = world.engine.book_records(1).map(|it| (it.kind, it.moved, it.net));
     let expected = [(Kind::Payment, 100, 100), (Kind::Finish, 0, 0), (Kind::Share, 30, 0)];
-    assert_eq!(Vec::from_iter(lines), expected);
+    assert_eq!(Vec::from_iter(records), expected);
     assert_eq!((world.engine.stats().outbox, world.view("a").refunded), (1, 0));
     assert!(world.out.alarms.is_empty());
     world.assert_follower_agrees();
@@ -104,13 +105,13 @@ fn a_waiting_share_raises_no_alarm_after_a_failover() {
         world.put_account(None, "1900000109").unwrap();
         pay_tagged(world);
         let charge = world.sent(Operation::Charge);
-        world.answer(&charge, Success);
+        world.respond(&charge, Success);
         share(world, "s", 30);
         restart_from_checkpoint(world);
         if level < Level::NEWEST {
             responds(world, QUERY_SHARE, NotFound);
         }
-        world.pass(3_590 * SECOND);
+        world.advance(3_590 * SECOND);
         world.nothing_sent();
         responds(world, SHARE, Success);
         assert!(world.out.alarms.is_empty());
@@ -118,13 +119,13 @@ fn a_waiting_share_raises_no_alarm_after_a_failover() {
 }
 
 #[test]
-fn an_id_names_one_content_also_after_a_restart() {
+fn a_share_id_is_idempotent_also_after_a_restart() {
     let world = &mut frozen();
     share(world, "s", 30);
     next(world, Operation::Refund);
     restart_from_checkpoint(world);
     responds(world, QUERY_SHARE, NotFound);
-    assert_eq!(responds(world, SHARE, Success).service.unwrap().receiver.as_deref(), Some(STORE));
+    assert_eq!(responds(world, SHARE, Success).provider.unwrap().receiver.as_deref(), Some(STORE));
     let retry = request(world, "s", 30, STORE);
     let reply = world.refund_reply(retry).unwrap();
     assert_eq!((reply.state, reply.replayed), (RefundState::Success, true));
@@ -161,7 +162,7 @@ fn shares_fit_beside_refunds_and_never_block_one() {
     request(world, "s", 30, STORE);
     let second = request(world, "t", 21, STORE);
     assert!(world.refund_reply(second).is_none(), "the first may still be lost");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.refund_reply(second).unwrap().code, Code::RefundExceedsPaid);
     responds(world, SHARE, Declined);
     assert_eq!(share(world, "t", 50), Code::Ok);
@@ -177,7 +178,7 @@ fn a_share_and_a_reversal_exclude_each_other() {
     let world = &mut frozen();
     request(world, "s", 1, STORE);
     let reverse = world.reverse("a");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.order_reply(reverse).unwrap().code, Code::HasRefund);
     let world = &mut frozen();
     world.reverse("a");
@@ -185,7 +186,7 @@ fn a_share_and_a_reversal_exclude_each_other() {
 }
 
 #[test]
-fn rejected_shares_and_finishes_leave_room_for_a_finish_and_for_all_refunds() {
+fn rejected_shares_and_finishes_leave_ordinals_for_a_finish_and_all_refunds() {
     let world = &mut frozen();
     let rounds = [(30, 1, SHARE, Declined), (20, 1, SHARE, Success), (44, 0, FINISH, Declined)];
     for (count, minor, kind, status) in rounds {
@@ -206,14 +207,14 @@ fn rejected_shares_and_finishes_leave_room_for_a_finish_and_for_all_refunds() {
 }
 
 #[test]
-fn shares_of_one_payment_leave_three_seconds_apart() {
+fn shares_of_one_payment_are_sent_three_seconds_apart() {
     let world = &mut frozen();
     for id in ["s", "t", "u"] {
         share(world, id, 10);
     }
     for _ in 0..3 {
         responds(world, SHARE, Success);
-        world.pass(3 * SECOND - 1);
+        world.advance(3 * SECOND - 1);
         world.nothing_sent();
     }
     assert!(world.out.alarms.is_empty());
@@ -221,23 +222,23 @@ fn shares_of_one_payment_leave_three_seconds_apart() {
 
 #[test]
 fn the_tag_is_a_label_without_a_sharing_channel_and_needs_its_level_with_one() {
-    let world = &mut world_with(vec![service(1)]);
+    let world = &mut world_with(vec![provider(1)]);
     pay_tagged(world);
     let charge = world.sent(Operation::Charge);
-    assert!(!charge.service.as_ref().unwrap().freezes);
-    world.answer(&charge, Success);
+    assert!(!charge.provider.as_ref().unwrap().freezes);
+    world.respond(&charge, Success);
     let blocks = world.log.len();
     assert_eq!((share(world, "s", 1), world.log.len()), (Code::InvalidField, blocks));
 
     let world = &mut World::at_level(Level::known(7).unwrap(), config(vec![sharing(1)]), None);
     world.out.admin.clear();
     world.put_account(None, "1900000109").unwrap();
-    let asked = pay_tagged(world);
-    assert_eq!(world.order_reply(asked).unwrap().code, Code::NoRoute);
+    let call = pay_tagged(world);
+    assert_eq!(world.order_reply(call).unwrap().code, Code::NoRoute);
 }
 
 #[test]
-fn staff_do_not_take_a_share_for_a_refund() {
+fn a_staff_refund_cannot_reuse_a_shares_id() {
     let world = &mut frozen();
     request(world, "s", 30, STORE);
     assert!(super::staff_refunds::rejection(world, "s", 30, 0).starts_with("IDEMPOTENCY_CONFLICT"));
@@ -260,7 +261,7 @@ fn staff_finish_once_and_again_after_a_failure() {
     assert_eq!(world.act("a", Action::Finish), Ok(()));
     assert_eq!(world.view("a").refunds.len(), 2);
     world.paid("b", 100);
-    assert_eq!(world.act("b", Action::Finish), Err(Ground::NotFrozen));
+    assert_eq!(world.act("b", Action::Finish), Err(RejectKind::NotFrozen));
     world.assert_follower_agrees();
 }
 
@@ -283,9 +284,9 @@ fn operators_cannot_fail_a_share_that_the_provider_reports_as_pending() {
     let world = &mut frozen();
     share(world, "s", 30);
     responds(world, SHARE, ChannelStatus::Pending);
-    world.pass(3 * 3_600 * SECOND);
+    world.advance(3 * 3_600 * SECOND);
     world.decide(Some("s"), false, "ben");
-    world.settle();
+    world.run_until_idle();
     let rejection = world.out.admin.pop().unwrap().1.unwrap_err().to_string();
     assert!(rejection.contains("this share as pending"), "{rejection}");
 }

@@ -1,16 +1,16 @@
-//! Refunds by staff (C9).
+//! Tests of refunds by staff (C9).
 
 use super::*;
 use crate::input::{AdminCommand, AdminInput, Input};
 use crate::record::Records;
 use crate::text::WireReason;
-use crate::{Done, Ground, Level, NotDone, StaffRefund};
+use crate::{AdminError, AdminResult, Level, RejectKind, StaffRefund};
 use protocol::channel::ChannelStatus;
 use protocol::code::Method;
 use protocol::id::{OutRefundNo, ShortText};
 use protocol::money::Amount;
 
-const REFUNDS_CHANGED: &str = Ground::RefundsChanged.message();
+const REFUNDS_CHANGED: &str = RejectKind::RefundsChanged.message();
 
 fn paid_at(level: Level) -> World {
     let mut world = World::at_level(level, config(vec![channel(1), channel(2)]), None);
@@ -35,11 +35,11 @@ fn refund(id: &str, minor: i64, seen: i64) -> StaffRefund {
 pub(crate) fn request(world: &mut World, id: &str, minor: i64, seen: i64) {
     let command = AdminCommand::Refund(Box::new(refund(id, minor, seen)));
     let operator = ShortText::new(b"mei").unwrap();
-    world.give(Input::Admin(AdminInput { ticket: 7, operator, command }));
+    world.feed(Input::Admin(AdminInput { ticket: 7, operator, command }));
 }
 
-fn responses(world: &mut World) -> Vec<Done> {
-    world.settle();
+fn responses(world: &mut World) -> Vec<AdminResult> {
+    world.run_until_idle();
     world.out.admin.drain(..).map(|(_, response)| response).collect()
 }
 
@@ -60,7 +60,7 @@ fn a_double_click_and_a_second_clerk_refund_nothing_more() {
     assert!(first.ends_with("is accepted") && again.contains("accepted earlier"));
     assert!(second.to_string().starts_with(REFUNDS_CHANGED));
     let send = world.sent(Operation::Refund);
-    world.answer(&send, ChannelStatus::Success);
+    world.respond(&send, ChannelStatus::Success);
     assert!(rejection(&mut world, "r2", 30, 0).starts_with(REFUNDS_CHANGED));
     assert!(rejection(&mut world, "r1", 31, 0).starts_with("IDEMPOTENCY_CONFLICT"));
     assert!(rejection(&mut world, "r2", 71, 30).starts_with("REFUND_EXCEEDS_PAID"));
@@ -85,7 +85,7 @@ fn a_retry_after_a_failover_refunds_once() {
         let mut world = paid_at(Level::NEWEST);
         request(&mut world, "r1", 30, 0);
         world.hand_over(kept);
-        assert_eq!(responses(&mut world), [Err(NotDone::Moved)]);
+        assert_eq!(responses(&mut world), [Err(AdminError::NotLeader)]);
         request(&mut world, "r1", 30, 0);
         assert_eq!(responses(&mut world).remove(0).unwrap().contains("earlier"), kept);
         assert_eq!(world.view("a").reserved, 30);
@@ -98,7 +98,7 @@ fn a_retry_of_a_declined_refund_is_no_success() {
     request(&mut world, "r1", 30, 0);
     responses(&mut world);
     let send = world.sent(Operation::Refund);
-    world.answer_as(send.operation, &send, ChannelStatus::Declined, 4);
+    world.respond_as(send.operation, &send, ChannelStatus::Declined, 4);
     assert!(rejection(&mut world, "r1", 30, 0).contains("has failed"));
 }
 
@@ -119,12 +119,12 @@ fn a_card_number_in_the_reason_of_a_card_refund_is_rejected_as_such() {
     let mut world = World::new();
     let mut pay = world.pay_input("a", 100);
     pay.method = Method::Card;
-    world.give(Input::Pay(pay));
-    world.settle();
+    world.feed(Input::Pay(pay));
+    world.run_until_idle();
     let charge = world.sent(Operation::Charge);
-    world.answer(&charge, ChannelStatus::Success);
+    world.respond(&charge, ChannelStatus::Success);
     let refund = StaffRefund { card_like_reason: true, ..refund("r", 30, 0) };
     let why = world.command(AdminCommand::Refund(Box::new(refund))).unwrap_err();
-    assert!(why.ends_with(Ground::CardNumber.message()), "{why}");
+    assert!(why.ends_with(RejectKind::CardNumber.message()), "{why}");
     world.nothing_sent();
 }

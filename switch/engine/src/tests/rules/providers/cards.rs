@@ -1,6 +1,6 @@
-//! Purchases at an acquirer's host (docs/internals/state-machine.md, C19).
+//! Tests of card purchases at an acquirer's host (docs/internals/state-machine.md, C19).
 
-use super::services::next;
+use super::adapters::next;
 use super::*;
 use crate::config::{CardConfig, CardRefunds, TracePeriod, TraceRange};
 use crate::input::{Input, PayInput, RefundInput};
@@ -12,12 +12,12 @@ use protocol::code::{Method, OrderState, RefundState};
 use switch_channel::iso8583::PURCHASE;
 use switch_contract::testing::content;
 
-/// Each shard has 100 trace numbers. The driver's is shard 3.
+/// A shard count that leaves each shard 100 trace numbers. The test driver runs shard 3.
 const SHARDS: u16 = 9_900;
 const TRACES: [u32; 3] = [4, 9_904, 19_804];
 
-pub(crate) fn host(number: u16, refunds: CardRefunds) -> ChannelConfig {
-    let terminals = vec![format!("SHOP/T{number}*")];
+pub(crate) fn host(channel_id: u16, refunds: CardRefunds) -> ChannelConfig {
+    let terminals = vec![format!("SHOP/T{channel_id}*")];
     let cards = CardConfig {
         shards: SHARDS,
         period: TracePeriod::Hour,
@@ -28,11 +28,11 @@ pub(crate) fn host(number: u16, refunds: CardRefunds) -> ChannelConfig {
     let times = ChannelConfig {
         query_plan_us: vec![30 * SECOND],
         manual_after_us: 200 * SECOND + 1,
-        ..channel(number)
+        ..channel(channel_id)
     };
     let mut host = times.for_cards(PURCHASE.kind, &PURCHASE.contract, cards, String::new());
-    // The driver's accounts are of that kind.
-    host.service.as_mut().unwrap().set = short("wechatpay");
+    // The test driver stores all accounts in this set.
+    host.provider.as_mut().unwrap().set = short("wechatpay");
     host
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn world_with(channels: Vec<ChannelConfig>) -> World {
     world
 }
 
-/// A host with a fence, and a native channel behind it.
+/// Routes to a host with a fence (no charge after its reversal), and then to a native channel.
 fn world() -> World {
     world_with(vec![host(1, CardRefunds::Advice), channel(2)])
 }
@@ -51,35 +51,35 @@ fn without_fence() -> World {
     world_with(vec![ChannelConfig { fence_on_cancel: false, ..host(1, CardRefunds::Advice) }])
 }
 
-fn pay_by_token(world: &mut World, number: &str) -> Send {
-    let pay = world.pay_input(number, 100);
-    world.give(Input::Pay(PayInput { content: &content("tok_1", "", &[]), ..pay }));
-    world.settle();
+fn pay_by_token(world: &mut World, order_id: &str) -> Send {
+    let pay = world.pay_input(order_id, 100);
+    world.feed(Input::Pay(PayInput { content: &content("tok_1", "", &[]), ..pay }));
+    world.run_until_idle();
     world.sent(Operation::Charge)
 }
 
-/// Token, trace number, the purchase's trace number, and whether it is a repeat.
-fn named(send: &Send) -> (&str, u32, u32, bool) {
-    let service = send.service.as_ref().unwrap();
-    let card = service.card.as_ref().unwrap();
-    (&card.token, card.trace, card.purchase_trace, service.again)
+/// Returns the token, trace number, purchase's trace number, and whether the request is a repeat.
+fn card_ids(send: &Send) -> (&str, u32, u32, bool) {
+    let provider = send.provider.as_ref().unwrap();
+    let card = provider.card.as_ref().unwrap();
+    (&card.token, card.trace, card.purchase_trace, provider.again)
 }
 
-/// The next leader knows only a checkpoint and the history.
+/// Fails over to a leader that has only a checkpoint and the history.
 pub(crate) fn restart_from_checkpoint(world: &mut World) {
     world.assert_follower_agrees();
-    world.forget();
+    world.evict();
     let mut chunks = Vec::new();
     world.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
     world.engine = Engine::restore(world.config.clone(), chunks).unwrap();
     world.hand_over(false);
 }
 
-/// The first copy of a refund.
+/// Pays and refunds, and returns the refund's first request.
 fn refund(world: &mut World) -> Send {
     world.paid("a", 100);
     world.refund("a", "r", 40);
-    world.settle();
+    world.run_until_idle();
     world.sent(Operation::Refund)
 }
 
@@ -88,31 +88,31 @@ fn refund_state(world: &mut World) -> RefundState {
 }
 
 #[test]
-fn silence_is_reversed_and_the_reversal_repeated_by_the_plan() {
-    for settled_by_state in [false, true] {
+fn a_timeout_is_reversed_and_the_reversal_retried_on_schedule() {
+    for by_state in [false, true] {
         let mut host = host(1, CardRefunds::Advice);
-        // With it, a reversal waits one millisecond for a query that this channel never gets.
-        host.rules.settled_by_state = settled_by_state;
+        // With this rule, a reversal waits 1 ms for a query that this channel never gets.
+        host.rules.final_by_state = by_state;
         let mut world = world_with(vec![host, channel(2)]);
         pay_by_token(&mut world, "a");
         let first = next(&mut world, Operation::Reverse);
-        assert_eq!(named(&first), ("tok_1", 4, 4, false));
-        world.answer(&first, Unavailable);
-        world.pass(29 * SECOND);
+        assert_eq!(card_ids(&first), ("tok_1", 4, 4, false));
+        world.respond(&first, Unavailable);
+        world.advance(29 * SECOND);
         world.nothing_sent();
         let second = next(&mut world, Operation::Reverse);
-        assert_eq!(named(&second), ("tok_1", 4, 4, true));
-        world.answer(&second, Reversed);
+        assert_eq!(card_ids(&second), ("tok_1", 4, 4, true));
+        world.respond(&second, Reversed);
         assert_eq!(world.view("a").state, OrderState::Failed);
         world.nothing_sent();
     }
 }
 
 #[test]
-fn a_refusal_is_tried_nowhere_else() {
+fn a_decline_does_not_fail_over() {
     let mut world = world();
     let purchase = world.charged("a", 100);
-    world.answer(&purchase, Declined);
+    world.respond(&purchase, Declined);
     assert_eq!(world.view("a").state, OrderState::Failed);
     world.nothing_sent();
 }
@@ -122,50 +122,50 @@ fn any_leader_reverses_a_purchase_that_was_a_second_attempt() {
     let mut world = world_with(vec![channel(1), host(2, CardRefunds::Advice)]);
     world.put_account(None, "SHOP/T2/5411").unwrap();
     let first = pay_by_token(&mut world, "a");
-    world.answer(&first, Declined);
-    let begun_ms = world.sent(Operation::Charge).service.unwrap().begun_ms;
+    world.respond(&first, Declined);
+    let begun_ms = world.sent(Operation::Charge).provider.unwrap().begun_ms;
     for again in [false, true] {
-        world.pass(SECOND);
+        world.advance(SECOND);
         restart_from_checkpoint(&mut world);
         let reversal = world.sent(Operation::Reverse);
-        assert_eq!(named(&reversal), ("tok_1", 4, 4, again));
-        assert_eq!(reversal.service.unwrap().begun_ms, begun_ms);
+        assert_eq!(card_ids(&reversal), ("tok_1", 4, 4, again));
+        assert_eq!(reversal.provider.unwrap().begun_ms, begun_ms);
     }
 }
 
 #[test]
-fn a_payment_from_the_history_is_refunded_under_one_number_by_every_leader() {
+fn every_leader_refunds_an_evicted_payment_under_the_same_trace_number() {
     let mut world = world();
     let pay = world.pay_input("a", 100);
-    world.give(Input::Pay(PayInput { content: &content("tok_1", "", &[]), notify: false, ..pay }));
-    world.settle();
+    world.feed(Input::Pay(PayInput { content: &content("tok_1", "", &[]), notify: false, ..pay }));
+    world.run_until_idle();
     let purchase = world.sent(Operation::Charge);
-    world.answer(&purchase, Success);
-    world.forget();
-    assert!(world.engine.held() == 0 && world.engine.state.orders.purchases.is_empty());
+    world.respond(&purchase, Success);
+    world.evict();
+    assert!(world.engine.resident_count() == 0 && world.engine.state.orders.purchases.is_empty());
     world.reverse("a");
-    world.settle();
-    assert_eq!(named(&world.sent(Operation::Refund)), ("tok_1", TRACES[1], 4, false));
+    world.run_until_idle();
+    assert_eq!(card_ids(&world.sent(Operation::Refund)), ("tok_1", TRACES[1], 4, false));
     restart_from_checkpoint(&mut world);
-    assert_eq!(named(&world.sent(Operation::Refund)), ("tok_1", TRACES[1], 4, true));
-    assert_eq!(named(&world.charged("b", 100)).1, TRACES[2]);
+    assert_eq!(card_ids(&world.sent(Operation::Refund)), ("tok_1", TRACES[1], 4, true));
+    assert_eq!(card_ids(&world.charged("b", 100)).1, TRACES[2]);
 }
 
 #[test]
-fn proposals_take_numbers_and_only_lost_ones_are_taken_again() {
+fn only_the_trace_numbers_of_lost_proposals_are_reused() {
     for (kept, trace) in [(true, TRACES[2]), (false, TRACES[0])] {
         let mut world = world();
         world.pay("a", 100);
         world.pay("b", 100);
         world.hand_over(kept);
-        let reversed: Vec<_> = world.out.sends.drain(..).map(|send| named(&send).1).collect();
+        let reversed: Vec<_> = world.out.sends.drain(..).map(|send| card_ids(&send).1).collect();
         assert_eq!(reversed, TRACES[..2 * usize::from(kept)]);
-        assert_eq!(named(&world.charged("c", 100)).1, trace);
+        assert_eq!(card_ids(&world.charged("c", 100)).1, trace);
     }
 }
 
 #[test]
-fn purchases_stop_before_refunds_and_reversals_never() {
+fn trace_numbers_run_out_for_purchases_before_refunds_and_never_for_reversals() {
     let mut world = world();
     (0..89).for_each(|n| assert_eq!(world.paid(&format!("p{n}"), 100).channel, 1));
     let last = world.charged("last", 100);
@@ -174,17 +174,17 @@ fn purchases_stop_before_refunds_and_reversals_never() {
         let expected = if n < 9 { Code::Ok } else { Code::ChannelUnavailable };
         assert_eq!(refund_code(&mut world, &format!("p{n}"), "r", 1), expected);
     }
-    world.settle();
+    world.run_until_idle();
     world.out.sends.clear();
     world.evidence(last.operation, Evidence::Lost);
     next(&mut world, Operation::Reverse);
     world.jump(world.now.mono_us + 3_600 * SECOND);
-    let traces = ["x", "y"].map(|number| named(&world.charged(number, 100)).1);
+    let traces = ["x", "y"].map(|order_id| card_ids(&world.charged(order_id, 100)).1);
     assert_eq!(traces, [980_104, 4]);
 }
 
 #[test]
-fn a_channel_is_passed_over_below_its_level_and_for_the_terminals_of_another() {
+fn a_channel_is_skipped_below_its_level_and_for_another_channels_terminals() {
     let channels = vec![host(1, CardRefunds::Off), host(2, CardRefunds::Off), channel(3)];
     let mut world = World::at_level(Level::known(6).unwrap(), config(channels), None);
     world.put_account(None, "SHOP/T20/5411").unwrap();
@@ -194,14 +194,14 @@ fn a_channel_is_passed_over_below_its_level_and_for_the_terminals_of_another() {
 }
 
 #[test]
-fn without_a_fence_a_reversal_is_repeated_for_two_message_lives() {
+fn without_a_fence_a_reversal_is_repeated_for_two_message_lifetimes() {
     for status in [Reversed, NotFound] {
         let mut world = without_fence();
         let sent_us = world.now.mono_us;
         in_doubt(&mut world, "a");
         while world.view("a").state == OrderState::Processing {
             let reversal = next(&mut world, Operation::Reverse);
-            world.answer(&reversal, status);
+            world.respond(&reversal, status);
         }
         assert!((120..=151).contains(&((world.now.mono_us - sent_us) / SECOND)));
     }
@@ -212,8 +212,8 @@ fn a_late_approval_counts_only_before_the_reversal_is_proposed() {
     for (late_us, state) in [(5_500_000, OrderState::Paid), (6_500_000, OrderState::Processing)] {
         let mut world = world();
         let purchase = world.charged("a", 100);
-        world.pass(late_us);
-        world.answer(&purchase, Success);
+        world.advance(late_us);
+        world.respond(&purchase, Success);
         assert_eq!(world.view("a").state, state);
     }
 }
@@ -225,35 +225,35 @@ fn an_approved_purchase_that_no_reversal_finds_goes_to_operators() {
         let purchase = world.charged("a", 100);
         let mut approval = success(&purchase, 100);
         match &mut approval {
-            Evidence::Answered { status, amount, .. } if is_partial => {
+            Evidence::Response { status, amount, .. } if is_partial => {
                 (*status, *amount) = (Unavailable, 50)
             }
-            _ => world.pass(7 * SECOND),
+            _ => world.advance(7 * SECOND),
         }
         world.evidence(purchase.operation, approval);
         while world.view("a").state == OrderState::Processing {
             let reversal = next(&mut world, Operation::Reverse);
-            world.answer(&reversal, NotFound);
+            world.respond(&reversal, NotFound);
         }
         world.hand_over(false);
         for (status, state) in [(NotFound, OrderState::Manual), (Reversed, OrderState::Failed)] {
             let reversal = next(&mut world, Operation::Reverse);
-            world.answer(&reversal, status);
+            world.respond(&reversal, status);
             assert_eq!(world.view("a").state, state);
         }
     }
 }
 
 #[test]
-fn a_reversal_that_crosses_the_operators_word_raises_an_alarm() {
+fn a_reversal_that_races_the_operators_decision_raises_an_alarm() {
     let mut world = world();
     in_doubt(&mut world, "a");
     let reversal = next(&mut world, Operation::Reverse);
-    world.pass(300 * SECOND);
+    world.advance(300 * SECOND);
     world.decide(None, true, "ben");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.view("a").state, OrderState::Paid);
-    world.answer(&reversal, Reversed);
+    world.respond(&reversal, Reversed);
     assert!(has_alarm(&world, AlarmKind::Conflict));
 }
 
@@ -262,66 +262,66 @@ fn a_host_may_forget_an_approval_that_it_has_reversed() {
     let mut world = without_fence();
     let (_, purchase) = in_doubt(&mut world, "a");
     let first = next(&mut world, Operation::Reverse);
-    world.answer(&first, Reversed);
-    world.answer(&purchase, Success);
+    world.respond(&first, Reversed);
+    world.respond(&purchase, Success);
     while world.view("a").state == OrderState::Processing {
         let reversal = next(&mut world, Operation::Reverse);
-        world.answer(&reversal, NotFound);
+        world.respond(&reversal, NotFound);
     }
     assert_eq!(world.view("a").state, OrderState::Failed);
 }
 
 #[test]
-fn an_approval_behind_its_reversal_is_never_refunded_and_alarms_unless_it_was_undone() {
+fn an_approval_after_its_reversal_is_never_refunded_and_alarms_unless_undone() {
     for (status, alarms) in [(Reversed, false), (NotFound, true)] {
         let mut world = world();
         let (_, purchase) = in_doubt(&mut world, "a");
         let reversal = next(&mut world, Operation::Reverse);
-        world.answer(&reversal, status);
-        world.answer(&purchase, Success);
+        world.respond(&reversal, status);
+        world.respond(&purchase, Success);
         world.nothing_sent();
         assert_eq!(has_alarm(&world, AlarmKind::Unverified), alarms);
     }
 }
 
 #[test]
-fn a_partial_approval_behind_its_reversal_alarms_unless_it_was_undone() {
+fn a_partial_approval_after_its_reversal_alarms_unless_undone() {
     for (status, is_committed) in [(NotFound, true), (NotFound, false), (Reversed, true)] {
         let mut world = world();
         let (_, purchase) = in_doubt(&mut world, "a");
         let reversal = next(&mut world, Operation::Reverse);
-        world.says(&reversal, status);
+        world.respond_uncommitted(&reversal, status);
         if is_committed {
-            world.settle();
+            world.run_until_idle();
         }
         let mut partial = success(&purchase, 50);
-        if let Evidence::Answered { status, .. } = &mut partial {
+        if let Evidence::Response { status, .. } = &mut partial {
             *status = Unavailable;
         }
         world.evidence(purchase.operation, partial);
-        world.settle();
+        world.run_until_idle();
         world.nothing_sent();
         assert_eq!(has_alarm(&world, AlarmKind::Unverified), status == NotFound);
     }
 }
 
 #[test]
-fn a_refusal_ends_a_refund_only_if_no_other_copy_has_left() {
-    for (first_fate, state) in
+fn a_rejection_ends_a_refund_only_if_no_other_copy_was_sent() {
+    for (first_result, state) in
         [(Evidence::NotSent, RefundState::Failed), (Evidence::Lost, RefundState::Processing)]
     {
         let mut world = world();
         let first = refund(&mut world);
-        world.evidence(first.operation, first_fate);
+        world.evidence(first.operation, first_result);
         let second = next(&mut world, Operation::Refund);
-        assert_eq!(named(&second).3, state == RefundState::Processing);
-        world.answer(&second, Declined);
+        assert_eq!(card_ids(&second).3, state == RefundState::Processing);
+        world.respond(&second, Declined);
         assert_eq!(refund_state(&mut world), state);
     }
 }
 
 #[test]
-fn a_refund_request_leaves_once_and_doubt_goes_to_operators() {
+fn a_refund_request_is_sent_once_and_doubt_goes_to_operators() {
     for changes_leader in [false, true] {
         let mut world = world_with(vec![host(1, CardRefunds::Request)]);
         let unsent = refund(&mut world);
@@ -330,12 +330,12 @@ fn a_refund_request_leaves_once_and_doubt_goes_to_operators() {
         if changes_leader {
             world.hand_over(false)
         } else {
-            world.pass(6 * SECOND)
+            world.advance(6 * SECOND)
         }
         assert_eq!(refund_state(&mut world), RefundState::Manual);
-        world.pass(10_000 * SECOND);
+        world.advance(10_000 * SECOND);
         world.nothing_sent();
-        world.answer(&sent, Success);
+        world.respond(&sent, Success);
         assert_eq!(refund_state(&mut world), RefundState::Success);
     }
 }
@@ -345,8 +345,8 @@ fn a_host_without_refunds_gets_none() {
     let mut world = world_with(vec![host(1, CardRefunds::Off)]);
     world.paid("a", 100);
     assert_eq!(refund_code(&mut world, "a", "r", 1), Code::NoRoute);
-    let asked = world.reverse("a");
-    assert_eq!(world.order_reply(asked).unwrap().code, Code::NoRoute);
+    let request = world.reverse("a");
+    assert_eq!(world.order_reply(request).unwrap().code, Code::NoRoute);
 }
 
 #[test]
@@ -359,22 +359,22 @@ fn a_leader_that_winds_down_starts_nothing_and_waits_for_committed_results() {
         assert_eq!(world.charged("b", 100).channel, 2);
         assert_eq!(refund_code(&mut world, "old", "r", 1), Code::ChannelUnavailable);
         assert!(world.engine.awaits_host());
-        world.says(&open, Success);
+        world.respond_uncommitted(&open, Success);
         assert!(world.engine.awaits_host(), "the result could still be lost");
-        world.settle();
+        world.run_until_idle();
         assert!(!world.engine.awaits_host());
     }
 }
 
-/// A restore at the start of an hour, with the channel released at once. "a" was paid before it.
+/// Pays "a", then restores at the start of an hour and releases the channel at once.
 fn restored() -> (World, Send) {
     let mut world = world();
-    // The driver's clock starts before the epoch of ids.
+    // The driver's clock starts before the epoch of transaction IDs.
     world.jump(world.now.mono_us + 100 * 86_400 * SECOND);
     let purchase = world.paid("a", 100);
     let first = first_id(world.now.wall_us / 1000).unwrap();
     Record::FirstId(first).append(world.now.wall_us, &mut world.out.block);
-    world.settle();
+    world.run_until_idle();
     world.engine.site.shard0.newest_restore = first;
     (world, purchase)
 }
@@ -385,29 +385,29 @@ fn no_trace_number_is_taken_in_the_period_of_a_restore() {
     assert_eq!(world.paid("b", 100).channel, 2);
     assert_eq!(refund_code(&mut world, "a", "r", 1), Code::ChannelUnavailable);
     world.jump(world.now.mono_us + 3_600 * SECOND);
-    assert_eq!(named(&world.charged("c", 100)).1, TRACES[1]);
+    assert_eq!(card_ids(&world.charged("c", 100)).1, TRACES[1]);
     assert_eq!(refund_code(&mut world, "a", "r", 1), Code::Ok);
 }
 
 #[test]
-fn a_refund_of_the_switch_goes_to_operators_in_the_period_of_a_restore() {
+fn an_automatic_refund_goes_to_operators_in_the_period_of_a_restore() {
     let (mut world, purchase) = restored();
     let (sequence, kind) = (purchase.operation.sequence, FollowUpKind::Reversal);
-    world.engine.start_refund_of_our_own(sequence, kind, 1, 100, world.now, &mut world.out);
-    world.settle();
-    world.pass(300 * SECOND);
+    world.engine.start_auto_refund(sequence, kind, 1, 100, world.now, &mut world.out);
+    world.run_until_idle();
+    world.advance(300 * SECOND);
     world.nothing_sent();
     assert!(has_alarm(&world, AlarmKind::Manual));
     world.assert_follower_agrees();
 }
 
-/// A leader that starts from a backup, long after the payments in it have expired.
+/// Starts a leader from a backup, long after the payments in it have expired.
 fn take_over_held(world: &mut World) {
     for hold in ChannelDrain::hold(1) {
         Record::ChannelDrain(hold).append(world.now.wall_us, &mut world.out.block);
     }
     Record::FirstId(5_000).append(world.now.wall_us, &mut world.out.block);
-    world.settle();
+    world.run_until_idle();
     world.now.wall_us += 86_400 * SECOND;
     world.hand_over(false);
 }
@@ -418,11 +418,11 @@ fn a_purchase_that_a_restore_finds_open_goes_to_operators_and_is_not_reversed() 
         let mut world = world();
         world.charged("a", 100);
         take_over_held(&mut world);
-        world.pass(SECOND);
+        world.advance(SECOND);
         world.nothing_sent();
         assert_eq!(world.view("a").state, OrderState::Manual);
         world.decide(None, moved, "ben");
-        world.settle();
+        world.run_until_idle();
         assert_eq!(world.view("a").state, state);
         world.nothing_sent();
         world.assert_follower_agrees();
@@ -430,13 +430,13 @@ fn a_purchase_that_a_restore_finds_open_goes_to_operators_and_is_not_reversed() 
 }
 
 #[test]
-fn a_reversal_that_a_restore_finds_on_record_goes_on() {
+fn a_logged_reversal_continues_after_a_restore() {
     let mut world = world();
     in_doubt(&mut world, "a");
     next(&mut world, Operation::Reverse);
     take_over_held(&mut world);
     let reversal = next(&mut world, Operation::Reverse);
-    world.answer(&reversal, Reversed);
+    world.respond(&reversal, Reversed);
     assert!(world.view("a").state.is_final());
 }
 
@@ -446,10 +446,10 @@ fn a_duplicate_refund_is_manual_until_its_approval_arrives() {
     let first = refund(&mut world);
     let retry = next(&mut world, Operation::Refund);
     world.evidence(retry.operation, Evidence::Duplicate);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(refund_state(&mut world), RefundState::Manual);
     assert_eq!(refund_code(&mut world, "a", "rest", 61), Code::RefundExceedsPaid);
-    world.answer(&first, Success);
+    world.respond(&first, Success);
     world.evidence(retry.operation, Evidence::Duplicate);
     assert_eq!(refund_state(&mut world), RefundState::Success);
     assert!(!has_alarm(&world, AlarmKind::Conflict));
@@ -467,14 +467,14 @@ fn a_duplicate_reversal_repeats_only_a_confirmation_that_no_approval_followed() 
         let sent_us = world.now.mono_us;
         let (_, purchase) = in_doubt(&mut world, "a");
         let first = next(&mut world, Operation::Reverse);
-        world.answer(&first, status);
+        world.respond(&first, status);
         if is_approved_later {
-            world.answer(&purchase, Success);
+            world.respond(&purchase, Success);
         }
         while world.view("a").state == OrderState::Processing {
             let retry = next(&mut world, Operation::Reverse);
             world.evidence(retry.operation, Evidence::Duplicate);
-            world.settle();
+            world.run_until_idle();
         }
         assert_eq!(world.view("a").state, state);
         assert!(world.now.mono_us - sent_us >= 120 * SECOND, "the purchase could still arrive");
@@ -486,18 +486,18 @@ fn a_confirmation_that_may_have_overtaken_its_purchase_is_not_enough() {
     let mut world = without_fence();
     in_doubt(&mut world, "a");
     let first = next(&mut world, Operation::Reverse);
-    world.answer(&first, Reversed);
+    world.respond(&first, Reversed);
     while world.view("a").state == OrderState::Processing {
         let retry = next(&mut world, Operation::Reverse);
         world.evidence(retry.operation, Evidence::Inconclusive { code: short("94") });
-        world.settle();
+        world.run_until_idle();
     }
     assert_eq!(world.view("a").state, OrderState::Manual);
 }
 
-/// Sets a range that has ten numbers for each shard.
+/// Sets a range that has ten trace numbers for each shard.
 fn set_range(channel: &mut ChannelConfig, first: u32) {
-    let cards = channel.service.as_mut().unwrap().cards.as_mut().unwrap();
+    let cards = channel.provider.as_mut().unwrap().cards.as_mut().unwrap();
     cards.range = TraceRange::new(first, first + 98_999).unwrap();
 }
 
@@ -507,18 +507,18 @@ fn a_new_range_starts_with_the_next_period_and_recorded_purchases_keep_their_num
     world.paid("a", 100);
     set_range(&mut world.config.channels[0], 495_001);
     restart_from_checkpoint(&mut world);
-    assert_eq!(named(&world.paid("b", 100)).1, TRACES[1]);
+    assert_eq!(card_ids(&world.paid("b", 100)).1, TRACES[1]);
     world.jump(world.now.mono_us + 3_600 * SECOND);
     world.refund("a", "r", 40);
-    world.settle();
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
-    assert_eq!((named(&refund).1, named(&refund).2), (495_000 + TRACES[2], TRACES[0]));
-    world.answer(&refund, Success);
+    assert_eq!((card_ids(&refund).1, card_ids(&refund).2), (495_000 + TRACES[2], TRACES[0]));
+    world.respond(&refund, Success);
 
     set_range(&mut world.config.channels[0], 1);
     restart_from_checkpoint(&mut world);
     for n in 0..8 {
-        assert!((495_001..=594_000).contains(&named(&world.paid(&format!("p{n}"), 100)).1));
+        assert!((495_001..=594_000).contains(&card_ids(&world.paid(&format!("p{n}"), 100)).1));
     }
     assert_eq!(world.charged("over", 100).channel, 2);
 }
@@ -529,14 +529,14 @@ fn a_range_waits_for_its_level_and_a_lost_proposal_is_made_again() {
     set_range(&mut host, 495_001);
     let mut world = World::at_level(Level::known(7).unwrap(), config(vec![host]), None);
     world.put_account(None, "SHOP/T1/5411").unwrap();
-    assert_eq!(named(&world.paid("a", 100)).1, TRACES[0]);
+    assert_eq!(card_ids(&world.paid("a", 100)).1, TRACES[0]);
     world.raise(Level::NEWEST);
     world.jump(world.now.mono_us + 3_600 * SECOND);
     world.pay("lost", 100);
     world.hand_over(false);
-    assert_eq!(named(&world.paid("b", 100)).1, 495_000 + TRACES[1]);
+    assert_eq!(card_ids(&world.paid("b", 100)).1, 495_000 + TRACES[1]);
     world.hand_over(false);
-    assert_eq!(named(&world.paid("c", 100)).1, 495_000 + TRACES[2]);
+    assert_eq!(card_ids(&world.paid("c", 100)).1, 495_000 + TRACES[2]);
 }
 
 #[test]
@@ -544,8 +544,8 @@ fn a_card_number_in_a_text_rejects_only_new_requests_about_card_payments() {
     for method in [Method::Card, Method::Micropay] {
         let mut world = World::new();
         let fault = |world: &mut World, input| {
-            world.give(input);
-            world.settle();
+            world.feed(input);
+            world.run_until_idle();
             world.out.replies.drain(..).find_map(|reply| reply.body.field_at_fault)
         };
         for (forbidden_tags, expected) in [(true, Some("tags")), (false, None), (true, None)] {
@@ -553,7 +553,7 @@ fn a_card_number_in_a_text_rejects_only_new_requests_about_card_payments() {
             assert_eq!(fault(&mut world, Input::Pay(pay)), expected);
         }
         let charge = world.sent(Operation::Charge);
-        world.answer(&charge, Success);
+        world.respond(&charge, Success);
         let rejected = (method == Method::Card).then_some("reason");
         for (card_like_reason, expected) in [(true, rejected), (false, None), (true, None)] {
             let refund = RefundInput { card_like_reason, ..world.refund_input("a", "r", 1, "") };
@@ -563,14 +563,14 @@ fn a_card_number_in_a_text_rejects_only_new_requests_about_card_payments() {
 }
 
 #[test]
-fn a_decline_or_an_error_behind_its_reversal_is_no_partial_approval() {
+fn a_decline_or_an_error_after_its_reversal_is_no_partial_approval() {
     for (late_status, late_amount) in [(Declined, 100), (Unavailable, 0)] {
         let mut world = world();
         let (_, purchase) = in_doubt(&mut world, "a");
         let reversal = next(&mut world, Operation::Reverse);
-        world.answer(&reversal, NotFound);
+        world.respond(&reversal, NotFound);
         let mut late = success(&purchase, late_amount);
-        if let Evidence::Answered { status, .. } = &mut late {
+        if let Evidence::Response { status, .. } = &mut late {
             *status = late_status;
         }
         world.evidence(purchase.operation, late);
@@ -581,7 +581,7 @@ fn a_decline_or_an_error_behind_its_reversal_is_no_partial_approval() {
 
 #[test]
 fn only_a_replica_that_may_send_the_charge_keeps_the_payers_details() {
-    let wallet = services::world_with(vec![services::service(1)]);
+    let wallet = adapters::world_with(vec![adapters::provider(1)]);
     for (mut world, expected) in [(wallet, [1, 1, 0]), (world(), [1, 0, 0])] {
         pay_by_token(&mut world, "a");
         let (follower, mut bookkeeper) = (world.replay(world.log.len()), world.replay(0));

@@ -1,6 +1,6 @@
-//! A provider's code and its retry advice reach the caller.
+//! Tests that a provider's result code and its retry advice reach the caller.
 
-use super::services::{next, service, world_with};
+use super::adapters::{next, provider, world_with};
 use super::*;
 use crate::Level;
 use protocol::channel::ChannelStatus;
@@ -22,7 +22,7 @@ fn assert_shown(world: &mut World, state: OrderState, reason: Reason, code: &str
 
 #[test]
 fn the_code_of_a_charge_outlasts_later_codes_and_the_reversal() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     let charge = world.charged("a", 100);
     inconclusive(&mut world, &charge, "NEW");
     assert_shown(&mut world, OrderState::Processing, Reason::None, "NEW");
@@ -33,22 +33,22 @@ fn the_code_of_a_charge_outlasts_later_codes_and_the_reversal() {
     let reversal = world.sent(Operation::Reverse);
     inconclusive(&mut world, &reversal, "OF_REVERSAL");
     let query = next(&mut world, Operation::Query);
-    world.answer(&query, ChannelStatus::Reversed);
+    world.respond(&query, ChannelStatus::Reversed);
     world.crash_at(world.log.len());
     assert_shown(&mut world, OrderState::Failed, Reason::ChannelDeclined, "NEW");
 }
 
 #[test]
 fn a_success_replaces_the_code() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     let charge = world.charged("a", 100);
     inconclusive(&mut world, &charge, "NEW");
     let query = next(&mut world, Operation::Query);
-    world.answer(&query, ChannelStatus::Success);
+    world.respond(&query, ChannelStatus::Success);
     assert_shown(&mut world, OrderState::Paid, Reason::None, "ref-1");
 
     world.refund("a", "r", 10);
-    world.settle();
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
     inconclusive(&mut world, &refund, "NEW");
     let open = world.query_refund("a", "r");
@@ -61,7 +61,7 @@ fn a_success_replaces_the_code() {
 
 #[test]
 fn an_order_that_gets_no_offer_fails_with_its_code() {
-    let orders = service(1).under_contract("wechatpay", &alipay::ORDER.contract, String::new());
+    let orders = provider(1).under_contract("wechatpay", &alipay::ORDER.contract, String::new());
     let mut world = world_with(vec![orders]);
     let charge = world.charged("a", 100);
     inconclusive(&mut world, &charge, "NEW");
@@ -75,7 +75,7 @@ fn retry_advice_is_stored_from_level_8_and_never_shown_as_part_of_the_code() {
         let level = Level::known(level).unwrap();
         let mut world = World::at_level(level, config(vec![channel(1)]), None);
         let charge = world.charged("a", 100);
-        let declined = Evidence::Answered {
+        let declined = Evidence::Response {
             status: ChannelStatus::Declined,
             detail: 0,
             charge_no: charge.request.charge_no,
@@ -87,27 +87,27 @@ fn retry_advice_is_stored_from_level_8_and_never_shown_as_part_of_the_code() {
         world.evidence(charge.operation, declined);
         world.crash_at(world.log.len());
         assert_shown(&mut world, OrderState::Failed, Reason::ChannelDeclined, "1A");
-        let (asked, mut body) = (world.ask_order("a"), Vec::new());
-        world.take_reply(asked).unwrap().encode(&mut body);
+        let (request, mut body) = (world.send_query("a"), Vec::new());
+        world.take_reply(request).unwrap().encode(&mut body);
         assert_eq!(RetryAdvice::of(OrderReply::decode_with_parts(&body).unwrap().1), expected);
     }
 }
 
 #[test]
-fn a_refund_that_always_gets_an_inconclusive_code_rests_in_manual_and_shows_it() {
+fn a_refund_that_always_gets_an_inconclusive_code_stays_manual_and_shows_it() {
     for was_accepted in [false, true] {
-        let mut world = world_with(vec![service(1)]);
+        let mut world = world_with(vec![provider(1)]);
         world.paid("a", 100);
         world.refund("a", "r", 10);
-        world.settle();
+        world.run_until_idle();
         if was_accepted {
             let first = world.sent(Operation::Refund);
-            world.answer(&first, ChannelStatus::Pending);
+            world.respond(&first, ChannelStatus::Pending);
         }
         for second in 0..12_000 {
             while let Some(send) = world.out.sends.pop() {
                 let mut evidence = success(&send, 0);
-                if let Evidence::Answered { status, channel_ref, .. } = &mut evidence {
+                if let Evidence::Response { status, channel_ref, .. } = &mut evidence {
                     (*status, *channel_ref) = match send.operation.operation {
                         Operation::Refund => (ChannelStatus::Unavailable, short("SETTLE_ERROR")),
                         _ => (ChannelStatus::NotFound, short("NOT_EXIST")),
@@ -118,7 +118,7 @@ fn a_refund_that_always_gets_an_inconclusive_code_rests_in_manual_and_shows_it()
             if second == 11_000 {
                 world.hand_over(false);
             }
-            world.pass(SECOND + 7);
+            world.advance(SECOND + 7);
         }
         let reply = world.query_refund("a", "r");
         assert_eq!(

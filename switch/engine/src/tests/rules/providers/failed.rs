@@ -1,15 +1,14 @@
-//! Charges that have failed at a service which asks for their reversal
-//! (docs/internals/state-machine.md, C16).
+//! Tests of failed charges that the provider requires to be reversed (C16).
 
-use super::services::{next, service, world_with};
+use super::adapters::{next, provider, world_with};
 use super::*;
 use protocol::channel::ChannelStatus;
 use protocol::code::{OrderState, Reason};
 
 const FAILED: Evidence = Evidence::NeedsReversal { detail: Reason::ChannelDeclined as u16 };
 
-/// Plays a service whose charge has failed, and that loses the first `lost` reversals, until the
-/// payment ends. Returns the ages of the charge at its reversals, seconds.
+/// Simulates a provider whose charge has failed, and that loses the first `lost` reversals, until
+/// the payment ends. Returns the charge's age at each reversal, in seconds.
 fn reversals(world: &mut World, lost: usize) -> Vec<u64> {
     let mut ages = Vec::new();
     for _ in 0..600 {
@@ -17,14 +16,14 @@ fn reversals(world: &mut World, lost: usize) -> Vec<u64> {
             let send = world.sent(operation);
             if operation == Operation::Reverse {
                 ages.push((world.now.wall_us / 1000 - world.view("a").created_at_ms) / 1000);
-                world.answer(&send, ChannelStatus::Unavailable);
+                world.respond(&send, ChannelStatus::Unavailable);
             } else if ages.len() > lost {
-                world.answer(&send, ChannelStatus::Reversed);
+                world.respond(&send, ChannelStatus::Reversed);
             } else {
                 world.evidence(send.operation, FAILED);
             }
         }
-        world.pass(SECOND / 10);
+        world.advance(SECOND / 10);
     }
     world.assert_follower_agrees();
     ages
@@ -36,10 +35,10 @@ fn outcome(world: &World) -> (OrderState, Reason) {
 
 #[test]
 fn a_failed_charge_is_reversed_once_and_then_declined() {
-    for in_first_answer in [true, false] {
-        let mut world = world_with(vec![service(1), channel(2)]);
+    for in_first_response in [true, false] {
+        let mut world = world_with(vec![provider(1), channel(2)]);
         let charge = world.charged("a", 100);
-        world.evidence(charge.operation, if in_first_answer { FAILED } else { Evidence::Lost });
+        world.evidence(charge.operation, if in_first_response { FAILED } else { Evidence::Lost });
         assert!(matches!(reversals(&mut world, 0)[..], [15..=20]));
         assert_eq!(outcome(&world), (OrderState::Failed, Reason::ChannelDeclined));
         assert_eq!(world.out.alarms, []);
@@ -48,7 +47,7 @@ fn a_failed_charge_is_reversed_once_and_then_declined() {
 
 #[test]
 fn a_new_leader_sends_the_reversal_of_a_failed_charge() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     let charge = world.charged("a", 100);
     world.evidence(charge.operation, FAILED);
     world.crash_at(world.log.len());
@@ -58,11 +57,11 @@ fn a_new_leader_sends_the_reversal_of_a_failed_charge() {
 
 #[test]
 fn a_cancelled_charge_that_fails_is_reversed_all_the_same() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     let charge = world.charged("a", 100);
-    world.answer(&charge, ChannelStatus::Unavailable);
+    world.respond(&charge, ChannelStatus::Unavailable);
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(reversals(&mut world, 0).len(), 1);
     assert_eq!(outcome(&world), (OrderState::Closed, Reason::Cancelled));
 }
@@ -70,7 +69,7 @@ fn a_cancelled_charge_that_fails_is_reversed_all_the_same() {
 #[test]
 fn a_reversal_without_effect_is_repeated_twice_at_most() {
     for (lost, sent) in [(1, 2), (usize::MAX, 3)] {
-        let mut world = world_with(vec![service(1)]);
+        let mut world = world_with(vec![provider(1)]);
         let charge = world.charged("a", 100);
         world.evidence(charge.operation, FAILED);
         assert_eq!(reversals(&mut world, lost).len(), sent);
@@ -79,10 +78,11 @@ fn a_reversal_without_effect_is_repeated_twice_at_most() {
 }
 
 #[test]
-fn a_failure_that_is_heard_after_a_long_outage_is_reversed() {
-    let mut world = world_with(vec![ChannelConfig { manual_after_us: 100 * SECOND, ..service(1) }]);
+fn a_failure_that_is_reported_after_a_long_outage_is_reversed() {
+    let mut world =
+        world_with(vec![ChannelConfig { manual_after_us: 100 * SECOND, ..provider(1) }]);
     world.charged("a", 100);
-    world.pass(200 * SECOND);
+    world.advance(200 * SECOND);
     assert_eq!(world.view("a").state, OrderState::Manual);
     world.out.sends.clear();
     let query = next(&mut world, Operation::Query);
@@ -93,7 +93,7 @@ fn a_failure_that_is_heard_after_a_long_outage_is_reversed() {
 
 #[test]
 fn a_failure_is_final_at_once_where_nothing_can_be_reversed() {
-    let mut world = world_with(vec![ChannelConfig { reversible: false, ..service(1) }]);
+    let mut world = world_with(vec![ChannelConfig { reversible: false, ..provider(1) }]);
     let charge = world.charged("a", 100);
     world.evidence(charge.operation, FAILED);
     assert_eq!(outcome(&world), (OrderState::Failed, Reason::ChannelDeclined));
@@ -101,8 +101,8 @@ fn a_failure_is_final_at_once_where_nothing_can_be_reversed() {
 }
 
 #[test]
-fn a_reversal_that_never_left_does_not_count() {
-    let mut world = world_with(vec![service(1)]);
+fn an_unsent_reversal_does_not_count() {
+    let mut world = world_with(vec![provider(1)]);
     let charge = world.charged("a", 100);
     world.evidence(charge.operation, FAILED);
     for _ in 0..600 {
@@ -111,7 +111,7 @@ fn a_reversal_that_never_left_does_not_count() {
             let is_reversal = operation == Operation::Reverse;
             world.evidence(send.operation, if is_reversal { Evidence::NotSent } else { FAILED });
         }
-        world.pass(SECOND / 10);
+        world.advance(SECOND / 10);
     }
     assert_eq!(world.view("a").state, OrderState::Processing);
     assert_eq!(reversals(&mut world, 0).len(), 1);

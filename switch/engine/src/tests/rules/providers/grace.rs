@@ -1,7 +1,7 @@
-//! A wallet's responses between 5 and 15 seconds (C11).
+//! Tests of the grace period: a wallet's response is overdue after 5 s, but counts for 15 s (C11).
 
+use super::adapters::{next, provider, world_with};
 use super::offers::{orders, qr_code};
-use super::services::{next, service, world_with};
 use super::*;
 use crate::input::Obstacle;
 use crate::order::AttemptState;
@@ -24,7 +24,7 @@ fn an_offer_is_used_until_the_timeout_and_a_successor_would_wait_as_long() {
         [(4, OrderState::WaitPayer), (14, OrderState::WaitPayer), (15, OrderState::Processing)]
     {
         let (mut world, charge) = charged_at(orders(1));
-        world.pass(seconds * SECOND);
+        world.advance(seconds * SECOND);
         let listed = world.engine.first_sends(world.now)[0];
         assert_eq!(listed.due_us == charge.since_us + 15 * SECOND, state == OrderState::WaitPayer);
         let (charge_no, offer) = (charge.request.charge_no, qr_code("code"));
@@ -35,26 +35,26 @@ fn an_offer_is_used_until_the_timeout_and_a_successor_would_wait_as_long() {
 
 #[test]
 fn a_slow_barcode_is_queried_as_early_as_ever_but_never_resent() {
-    let (mut world, charge) = charged_at(ChannelConfig { idempotent_pay: true, ..service(1) });
+    let (mut world, charge) = charged_at(ChannelConfig { idempotent_pay: true, ..provider(1) });
     let query = next(&mut world, Operation::Query);
     assert_eq!(query.since_us - charge.since_us, (5 + 3) * SECOND);
-    world.answer(&query, ChannelStatus::NotFound);
+    world.respond(&query, ChannelStatus::NotFound);
     next(&mut world, Operation::Query);
-    world.answer(&charge, ChannelStatus::Success);
+    world.respond(&charge, ChannelStatus::Success);
     assert_eq!(world.view("a").state, OrderState::Paid);
     assert_eq!(world.engine.stats().channels[0].in_flight, 0);
 }
 
 #[test]
 fn the_pause_before_a_reversal_counts_from_the_timeout() {
-    let (mut world, charge) = charged_at(service(1));
+    let (mut world, charge) = charged_at(provider(1));
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     let reversal = loop {
-        world.pass(SECOND);
+        world.advance(SECOND);
         match world.out.sends.pop() {
             Some(send) if send.operation.operation == Operation::Reverse => break send,
-            Some(query) => world.answer(&query, ChannelStatus::NotFound),
+            Some(query) => world.respond(&query, ChannelStatus::NotFound),
             None => {}
         }
     };
@@ -63,7 +63,7 @@ fn the_pause_before_a_reversal_counts_from_the_timeout() {
 
 #[test]
 fn a_lost_query_delays_a_paid_barcode_no_longer_than_without_grace() {
-    let [before, after] = [service(1), with_grace(service(1))].map(|channel| {
+    let [before, after] = [provider(1), with_grace(provider(1))].map(|channel| {
         let mut world = world_with(vec![channel]);
         let charge = world.charged("a", 100);
         next(&mut world, Operation::Query);
@@ -76,16 +76,16 @@ fn a_lost_query_delays_a_paid_barcode_no_longer_than_without_grace() {
 fn a_slow_signed_rejection_of_an_order_is_retried() {
     let mut world = world_with(vec![with_grace(orders(1))]);
     let charge = world.charged("a", 100);
-    world.pass(6 * SECOND);
+    world.advance(6 * SECOND);
     world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Busy));
     next(&mut world, Operation::Charge);
 }
 
 #[test]
 fn a_slow_signed_rejection_of_a_barcode_is_retried_once() {
-    let mut world = world_with(vec![with_grace(service(1))]);
+    let mut world = world_with(vec![with_grace(provider(1))]);
     let charge = world.charged("a", 100);
-    world.pass(6 * SECOND);
+    world.advance(6 * SECOND);
     world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Busy));
     world.sent(Operation::Charge);
     world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Busy));
@@ -94,13 +94,13 @@ fn a_slow_signed_rejection_of_a_barcode_is_retried_once() {
 
 #[test]
 fn a_payer_who_enters_a_password_does_not_count_as_absent() {
-    let wallet = ChannelConfig { payer_plan_us: vec![5 * SECOND], ..with_grace(service(1)) };
+    let wallet = ChannelConfig { payer_plan_us: vec![5 * SECOND], ..with_grace(provider(1)) };
     let mut world = world_with(vec![wallet]);
     let charges = Vec::from_iter((0..10).map(|at| world.charged(&format!("p{at}"), 1)));
-    (0..9).for_each(|_| world.pass(SECOND));
+    (0..9).for_each(|_| world.advance(SECOND));
     for query in std::mem::take(&mut world.out.sends) {
         let mut evidence = success(&query, 0);
-        if let Evidence::Answered { status, detail, .. } = &mut evidence {
+        if let Evidence::Response { status, detail, .. } = &mut evidence {
             (*status, *detail) = match query.operation.sequence == charges[9].operation.sequence {
                 true => (ChannelStatus::Unavailable, Evidence::THROTTLED),
                 false => (ChannelStatus::NotFound, 0),
@@ -108,32 +108,32 @@ fn a_payer_who_enters_a_password_does_not_count_as_absent() {
         }
         world.evidence(query.operation, evidence);
     }
-    world.answer(&charges[0], ChannelStatus::Pending);
-    (0..7).for_each(|_| world.pass(SECOND));
+    world.respond(&charges[0], ChannelStatus::Pending);
+    (0..7).for_each(|_| world.advance(SECOND));
     let sequence = charges[0].operation.sequence;
     assert!(world.out.sends.iter().any(|it| it.operation.sequence == sequence));
 }
 
 #[test]
 fn an_absent_slow_charge_is_queried_by_its_plan() {
-    let wallet = ChannelConfig { idempotent_pay: true, ..with_grace(service(1)) };
+    let wallet = ChannelConfig { idempotent_pay: true, ..with_grace(provider(1)) };
     let mut world = world_with(vec![wallet]);
     world.charged("a", 100);
     let query = next(&mut world, Operation::Query);
-    world.answer(&query, ChannelStatus::NotFound);
+    world.respond(&query, ChannelStatus::NotFound);
     world.nothing_sent();
 }
 
-/// Runs a barcode at a wallet whose responses to queries take `delay_s`, until it is paid or a
-/// reversal starts. `status` gets the second in which a query left; `None` loses it.
+/// Runs a barcode payment at a wallet whose responses to queries take `delay_s`, until it is paid
+/// or a reversal starts. `status` gets the second in which a query was sent; `None` loses it.
 fn slow_wallet(
     delay_s: u64,
     status: impl Fn(u64) -> Option<(ChannelStatus, u16)>,
 ) -> (AttemptState, u64) {
-    let (mut world, charge) = charged_at(service(1));
-    world.answer(&charge, ChannelStatus::Unavailable);
+    let (mut world, charge) = charged_at(provider(1));
+    world.respond(&charge, ChannelStatus::Unavailable);
     for second in 1..200 {
-        world.pass(SECOND);
+        world.advance(SECOND);
         while world
             .out
             .sends
@@ -142,7 +142,7 @@ fn slow_wallet(
         {
             let query = world.out.sends.remove(0);
             if let Some((status, detail)) = status((query.since_us - charge.since_us) / SECOND) {
-                world.answer_as(query.operation, &query, status, detail);
+                world.respond_as(query.operation, &query, status, detail);
             }
         }
         match world.view("a").attempts[0].state {
@@ -183,16 +183,16 @@ fn after_a_lost_query_the_last_one_ends_by_its_timeout_unless_it_may_be_throttle
 #[test]
 fn a_throttled_last_query_is_repeated_although_it_has_overtaken_another() {
     for status in [ChannelStatus::Unavailable, ChannelStatus::NotFound] {
-        let (mut world, charge) = charged_at(service(1));
-        world.answer(&charge, ChannelStatus::Unavailable);
+        let (mut world, charge) = charged_at(provider(1));
+        world.respond(&charge, ChannelStatus::Unavailable);
         let mut slow = next(&mut world, Operation::Query);
         while slow.since_us - charge.since_us < 36 * SECOND {
-            world.answer(&slow, status);
+            world.respond(&slow, status);
             slow = next(&mut world, Operation::Query);
         }
         let last = next(&mut world, Operation::Query);
-        world.answer_as(last.operation, &last, ChannelStatus::Unavailable, Evidence::THROTTLED);
-        world.answer(&slow, status);
+        world.respond_as(last.operation, &last, ChannelStatus::Unavailable, Evidence::THROTTLED);
+        world.respond(&slow, status);
         assert_eq!(world.view("a").attempts[0].state, AttemptState::Unknown);
         next(&mut world, Operation::Query);
     }

@@ -1,11 +1,12 @@
-//! Routing by the rate of charges that fail (docs/providers/routing.md).
+//! Tests of the circuit breakers that route around failing channels (docs/providers/routing.md). A
+//! shop is a merchant, and a signer is the provider account whose keys sign its requests.
 
-mod drawn;
 mod grid;
+mod random;
 
-use super::services::{next, service, world_with};
+use super::adapters::{next, provider, world_with};
 use super::*;
-use crate::Verdicts;
+use crate::KeyVerdicts;
 use crate::capacity::{Capacity, LinkCapacity, LinkReport, LinkSigning};
 use crate::input::{Input, Obstacle};
 use crate::merchant::Merchant;
@@ -20,36 +21,36 @@ fn site(channels: Vec<ChannelConfig>) -> World {
     world
 }
 
-/// Two barcode channels with the wallets' default timeouts, and keys for so many signers.
+/// Returns two barcode channels with the wallets' default timeouts, and keys for each signer.
 fn wallets(signers: u64) -> World {
-    let wallet = |number| ChannelConfig {
+    let wallet = |channel_id| ChannelConfig {
         reply_timeout_us: 15 * SECOND,
         reply_grace_us: 10 * SECOND,
         in_flight_max: 10_000,
-        ..service(number)
+        ..provider(channel_id)
     };
     let mut world = site(vec![wallet(1), wallet(2)]);
     for channel in [1, 2] {
         let confirmed = (0..signers).map(|it| short(&it.to_string())).collect();
-        let verdicts = Verdicts { confirmed, ..Verdicts::default() }.into();
-        world.give(Input::ChannelKeys { channel, verdicts });
+        let verdicts = KeyVerdicts { confirmed, ..KeyVerdicts::default() }.into();
+        world.feed(Input::ChannelKeys { channel, verdicts });
     }
     world
 }
 
-/// A new payment's charge. The first one of a shop creates it.
+/// Starts a payment and returns its charge. Creates the shop if it does not exist.
 fn charge_of(world: &mut World, shop: u64, signer: u64) -> Send {
     let mch_id = MchId::parse(format!("m{shop}").as_bytes()).unwrap();
     if world.engine.state.merchants.find(&mch_id).is_none() {
         world.put_merchant(Merchant { mch_id, ..merchant() });
-        world.settle();
+        world.run_until_idle();
         world.put_account(Some(mch_id), &format!("{signer}/{shop}")).unwrap();
     }
     let mut pay = world.pay_input(&format!("p{}", world.log.len()), 1);
     (pay.origin.mch_id, pay.notify) = (mch_id, false);
     pay.digest = order_digest(&mch_id, &pay.out_trade_no);
-    world.give(Input::Pay(pay));
-    world.settle();
+    world.feed(Input::Pay(pay));
+    world.run_until_idle();
     world.sent(Operation::Charge)
 }
 
@@ -59,14 +60,14 @@ const BLOCKED: (ChannelStatus, u16) = (Declined, Evidence::ACCOUNT_BLAMED);
 const NO_MONEY: (ChannelStatus, u16) = (Declined, 0);
 const THROTTLED: (ChannelStatus, u16) = (Unavailable, Evidence::THROTTLED);
 
-/// The shops, ten to a signer, pay in turns. Returns how many charges went to channel 1, which
-/// gives this response.
+/// Makes `count` payments at the shops in turn, with ten shops per signer. Returns how many charges
+/// went to channel 1, which responds with `first`.
 fn pay(world: &mut World, shops: &[u64], count: usize, first: (ChannelStatus, u16)) -> usize {
     let is_at_first = |shop: &u64| {
         world.out.sends.clear();
         let charge = charge_of(world, *shop, shop / 10);
         let (status, detail) = if charge.channel == 1 { first } else { PAID };
-        world.answer_as(charge.operation, &charge, status, detail);
+        world.respond_as(charge.operation, &charge, status, detail);
         charge.channel == 1
     };
     shops.iter().copied().cycle().take(count).filter(is_at_first).count()
@@ -74,19 +75,19 @@ fn pay(world: &mut World, shops: &[u64], count: usize, first: (ChannelStatus, u1
 
 fn lone_wallet() -> World {
     let mut world = wallets(1);
-    world.give(Input::ChannelUp { channel: 2, up: false });
+    world.feed(Input::ChannelUp { channel: 2, up: false });
     world
 }
 
-fn response(send: &Send, said: ChannelStatus, said_detail: u16) -> Option<Evidence> {
+fn response(send: &Send, new_status: ChannelStatus, new_detail: u16) -> Option<Evidence> {
     let mut evidence = success(send, 1);
-    if let Evidence::Answered { status, detail, .. } = &mut evidence {
-        (*status, *detail) = (said, said_detail);
+    if let Evidence::Response { status, detail, .. } = &mut evidence {
+        (*status, *detail) = (new_status, new_detail);
     }
     Some(evidence)
 }
 
-/// Fails so many tenths of each channel's charges.
+/// Returns a provider that fails the given tenths of each channel's charges.
 fn failing(tenths: [u64; 2]) -> impl Fn(&Send) -> Option<Evidence> {
     move |send| match send.operation.sequence * 3 % 10 < tenths[usize::from(send.channel) - 1] {
         true => response(send, Unavailable, Evidence::PROVIDER_ERROR),
@@ -102,7 +103,7 @@ fn with_capacity<T>(world: &mut World, work: impl FnOnce(&mut Capacity, &mut Wor
     result
 }
 
-/// Ages the rates. Returns the highest for the alarm, and how many leader placement sees.
+/// Ages the failure rates. Returns the highest, and how many are reported to leader placement.
 fn age(world: &mut World) -> (u8, usize) {
     with_capacity(world, |capacity, world| {
         let worst = capacity.age_failures(&world.engine, world.now).max().unwrap_or(0);
@@ -115,9 +116,9 @@ fn sell(world: &mut World, provider: impl Fn(&Send) -> Option<Evidence>) -> usiz
     let is_at_first = |_: &u32| {
         let charge = world.charged(&format!("p{}", world.now.mono_us), 1);
         provider(&charge).into_iter().for_each(|it| world.evidence(charge.operation, it));
-        world.pass(SECOND / 10);
+        world.advance(SECOND / 10);
         while let Some(send) = world.out.sends.pop() {
-            world.answer(
+            world.respond(
                 &send,
                 if send.operation.operation == Operation::Query { Declined } else { Success },
             );
@@ -130,7 +131,7 @@ fn sell(world: &mut World, provider: impl Fn(&Send) -> Option<Evidence>) -> usiz
 
 #[test]
 fn traffic_leaves_a_failing_channel_tries_it_rarely_and_returns() {
-    for kind in [channel, service] {
+    for kind in [channel, provider] {
         let world = &mut site(vec![kind(1), kind(2)]);
         assert_eq!(sell(world, failing([0, 0])), 100);
         assert!(sell(world, failing([10, 0])) <= 10);
@@ -144,8 +145,8 @@ fn traffic_leaves_a_failing_channel_tries_it_rarely_and_returns() {
 #[test]
 fn silence_counts_once_it_is_overdue_and_trials_go_one_at_a_time() {
     let slow =
-        ChannelConfig { reply_timeout_us: 15 * SECOND, reply_grace_us: 10 * SECOND, ..service(1) };
-    let world = &mut site(vec![slow, service(2)]);
+        ChannelConfig { reply_timeout_us: 15 * SECOND, reply_grace_us: 10 * SECOND, ..provider(1) };
+    let world = &mut site(vec![slow, provider(2)]);
     let hangs = |send: &Send| response(send, Success, 0).filter(|_| send.channel == 2);
     assert!(sell(world, hangs) < 60);
     assert!(sell(world, hangs) <= 2);
@@ -153,7 +154,7 @@ fn silence_counts_once_it_is_overdue_and_trials_go_one_at_a_time() {
 
 #[test]
 fn the_lower_rate_wins_and_nothing_is_rejected() {
-    let world = &mut site(vec![service(1), service(2)]);
+    let world = &mut site(vec![provider(1), provider(2)]);
     sell(world, failing([10, 3]));
     assert!((2..=3).contains(&sell(world, failing([10, 3]))));
     assert_eq!(age(world).1, 1, "another site may do better at channel 2");
@@ -161,7 +162,7 @@ fn the_lower_rate_wins_and_nothing_is_rejected() {
 
 #[test]
 fn declines_password_prompts_throttling_and_our_own_stalls_move_nothing() {
-    let world = &mut site(vec![service(1), service(2)]);
+    let world = &mut site(vec![provider(1), provider(2)]);
     for status in [Declined, Unavailable] {
         assert_eq!(sell(world, |send| response(send, status, 0)), 100);
     }
@@ -176,16 +177,16 @@ fn a_stall_excuses_missing_responses_but_no_errors() {
     for (fault, expected) in [("timeout", 1), ("short", 1), ("lost", 1), ("error", 2)] {
         let world = &mut site(vec![channel(1), channel(2)]);
         let charges = Vec::from_iter((0..20).map(|at| world.charged(&format!("p{at}"), 1)));
-        world.pass(if fault == "short" { 4 * SECOND } else { 0 });
+        world.advance(if fault == "short" { 4 * SECOND } else { 0 });
         super::stalls::stall(world, if fault == "short" { SECOND } else { 4 * SECOND });
         for charge in &charges {
             match fault {
                 "lost" => world.evidence(charge.operation, Evidence::Lost),
-                "error" => world.answer(charge, Unavailable),
+                "error" => world.respond(charge, Unavailable),
                 _ => {}
             }
         }
-        world.pass(2 * SECOND);
+        world.advance(2 * SECOND);
         world.out.sends.clear();
         assert_eq!(world.charged("next", 1).channel, expected, "{fault}");
     }
@@ -264,11 +265,11 @@ fn failures_outlast_a_quiet_hour_but_no_outage_that_probes_have_seen() {
     for (reached, seconds, at_first) in [(true, 3_600, 0), (false, 2, 0), (false, 3, 1)] {
         let world = &mut wallets(1);
         pay(world, &[0], 5, ERROR);
-        world.give(Input::ChannelReached { channel: 1, reached });
+        world.feed(Input::ChannelReached { channel: 1, reached });
         age(world);
         world.jump(world.now.mono_us + seconds * SECOND);
         age(world);
-        world.give(Input::ChannelReached { channel: 1, reached: true });
+        world.feed(Input::ChannelReached { channel: 1, reached: true });
         assert_eq!(pay(world, &[0], 1, PAID), at_first, "{seconds}");
     }
 }
@@ -281,7 +282,7 @@ fn a_failed_charge_that_turns_out_paid_is_not_lost() {
         assert_eq!(charge.channel, expected);
         world.evidence(charge.operation, Evidence::Lost);
         let query = next(world, Operation::Query);
-        world.answer(&query, if expected == 1 { Declined } else { Success });
+        world.respond(&query, if expected == 1 { Declined } else { Success });
     }
 }
 
@@ -289,12 +290,12 @@ fn a_failed_charge_that_turns_out_paid_is_not_lost() {
 fn a_throttled_charge_or_a_lost_offer_is_retried_rather_than_sent_to_a_worse_channel() {
     for evidence in [Evidence::NotSentYet(Obstacle::Busy), Evidence::Lost] {
         let world = &mut site(vec![offers::orders(1), offers::orders(2)]);
-        world.give(Input::ChannelUp { channel: 1, up: false });
+        world.feed(Input::ChannelUp { channel: 1, up: false });
         for at in 0..5 {
             let charge = world.charged(&format!("p{at}"), 1);
             world.evidence(charge.operation, Evidence::NotSent);
         }
-        world.give(Input::ChannelUp { channel: 1, up: true });
+        world.feed(Input::ChannelUp { channel: 1, up: true });
         let charge = world.charged("a", 1);
         world.evidence(charge.operation, evidence);
         world.out.sends.retain(|it| it.operation.operation == Operation::Charge);
@@ -304,7 +305,7 @@ fn a_throttled_charge_or_a_lost_offer_is_retried_rather_than_sent_to_a_worse_cha
 
 #[test]
 fn a_payment_that_cannot_be_signed_uses_up_no_trial() {
-    let world = &mut site(vec![service(1), service(2)]);
+    let world = &mut site(vec![provider(1), provider(2)]);
     let mut set_backlog_and_pay = |waiting: u32, id: &str| {
         with_capacity(world, |capacity, world| {
             let link = LinkReport::Capacity(LinkCapacity {
@@ -318,7 +319,7 @@ fn a_payment_that_cannot_be_signed_uses_up_no_trial() {
             capacity.count([&mut world.engine].into_iter(), world.now);
         });
         world.pay(id, 1);
-        world.settle();
+        world.run_until_idle();
         let charge = world.out.sends.pop()?;
         world.evidence(charge.operation, failing([10, 0])(&charge)?);
         Some(charge.channel)
@@ -332,7 +333,7 @@ fn a_payment_that_cannot_be_signed_uses_up_no_trial() {
 
 #[test]
 fn a_standby_that_failed_long_ago_is_tried_as_soon_as_it_is_needed() {
-    let world = &mut site(vec![service(1), service(2)]);
+    let world = &mut site(vec![provider(1), provider(2)]);
     for tenths in [[10, 10], [0, 10], [0, 0]] {
         sell(world, failing(tenths));
     }
@@ -385,12 +386,12 @@ fn only_the_blocked_shops_move() {
         let (charge, is_blocked) = (charge_of(world, shop, 0), shop % 4 == 0);
         assert!(is_blocked || charge.channel == 1, "shop {shop} has moved");
         let (status, detail) = if is_blocked && charge.channel == 1 { BLOCKED } else { PAID };
-        world.answer_as(charge.operation, &charge, status, detail);
+        world.respond_as(charge.operation, &charge, status, detail);
     }
 }
 
 #[test]
-fn an_unbroken_run_of_blame_moves_a_signer_until_one_charge_succeeds() {
+fn consecutive_account_errors_move_a_signer_until_one_charge_succeeds() {
     let world = &mut wallets(2);
     assert_eq!(pay(world, &Vec::from_iter(0..9), 27, BLOCKED), 8);
     assert_eq!([19, 9, 9].map(|shop| pay(world, &[shop], 1, PAID)), [1, 0, 1]);
@@ -432,26 +433,26 @@ fn one_payers_five_errors_raise_no_alarm() {
 #[test]
 fn a_hopeless_standby_gets_only_trials_of_a_full_channels_excess() {
     for (fault, count, expected) in [(BLOCKED, 5, 1..=3), (ERROR, 20, 1..=3), (ERROR, 5, 13..=16)] {
-        let world = &mut site(vec![service(1), service(2)]);
-        let mut sell_with_room = |charges_max: u32| {
+        let world = &mut site(vec![provider(1), provider(2)]);
+        let mut sell_with_limit = |charges_max: u32| {
             with_capacity(world, |capacity, world| {
                 let link = LinkCapacity { charges_max, per_second: 0, provider_rate: None };
                 capacity.report(1, &LinkReport::Capacity(link), world.now);
             });
             world.out.sends.clear();
-            let asked = world.pay(&format!("p{}", world.log.len()), 1);
-            world.settle();
+            let request = world.pay(&format!("p{}", world.log.len()), 1);
+            world.run_until_idle();
             let Some(charge) = world.out.sends.pop() else {
-                let reply = world.order_reply(asked).unwrap();
+                let reply = world.order_reply(request).unwrap();
                 assert_eq!(reply.code, protocol::code::Code::ChannelUnavailable);
                 return false;
             };
             let (status, detail) = if charge.channel == 1 { PAID } else { fault };
-            world.answer_as(charge.operation, &charge, status, detail);
+            world.respond_as(charge.operation, &charge, status, detail);
             charge.channel == 2
         };
-        (0..count).for_each(|_| _ = sell_with_room(0));
-        let at_standby = (0..200).filter(|at| sell_with_room(at % 2 * 1_000)).count();
+        (0..count).for_each(|_| _ = sell_with_limit(0));
+        let at_standby = (0..200).filter(|at| sell_with_limit(at % 2 * 1_000)).count();
         assert!(expected.contains(&at_standby), "{at_standby} after {count} of {fault:?}");
     }
 }

@@ -1,5 +1,6 @@
-//! What sets each kind of provider apart.
+//! Tests of the rules that differ between kinds of provider.
 
+pub(super) mod adapters;
 pub(super) mod cards;
 mod channels;
 mod codes;
@@ -9,7 +10,6 @@ mod health;
 pub(super) mod offers;
 mod own_service;
 mod retries;
-pub(super) mod services;
 mod spacing;
 mod stalls;
 mod unfenced;

@@ -1,10 +1,10 @@
-//! Orders with an offer that the payer acts on (docs/internals/state-machine.md, C16).
+//! Tests of orders with an offer: the QR code, link or SDK parameters that the payer needs (C16).
 
 mod abandoned;
 mod checkout;
-mod standing;
+mod irrevocable;
 
-use super::services::{next, service, world_with};
+use super::adapters::{next, provider, world_with};
 use super::*;
 use crate::order::{AttemptState, Class};
 use crate::output::{Fields, ReplyBody};
@@ -15,9 +15,9 @@ use protocol::code::{OrderState, Reason};
 use protocol::message::{Offer, OfferKind};
 use std::sync::Arc;
 
-/// A channel as orders at WeChat Pay are configured.
-pub(crate) fn orders(number: u16) -> ChannelConfig {
-    ChannelConfig { rules: switch_channel::wechatpay::ORDER.contract.rules, ..service(number) }
+/// Returns a channel that is configured like WeChat Pay's orders.
+pub(crate) fn orders(channel_id: u16) -> ChannelConfig {
+    ChannelConfig { rules: switch_channel::wechatpay::ORDER.contract.rules, ..provider(channel_id) }
 }
 
 pub(crate) fn qr_code(text: &str) -> Arc<Offer> {
@@ -25,79 +25,79 @@ pub(crate) fn qr_code(text: &str) -> Arc<Offer> {
     Arc::new(Offer { kind, until_ms, text: text.to_owned() })
 }
 
-/// The service answers a charge with an offer.
+/// Responds to a charge with an offer.
 fn offer(world: &mut World, charge: &Send, text: &str) {
     let (charge_no, offer) = (charge.request.charge_no, qr_code(text));
     world.evidence(charge.operation, Evidence::Offered { charge_no, offer });
 }
 
-/// An order that its payer can pay.
-fn awaiting(world: &mut World, number: &str) -> u64 {
-    let asked = world.pay(number, 100);
-    world.settle();
+/// Starts an order and gives it an offer, so that it awaits its payer.
+fn awaiting(world: &mut World, order_id: &str) -> u64 {
+    let request = world.pay(order_id, 100);
+    world.run_until_idle();
     let charge = world.sent(Operation::Charge);
-    offer(world, &charge, number);
-    asked
+    offer(world, &charge, order_id);
+    request
 }
 
-/// Leaves the order unpaid until the switch closes it. Returns the query times, seconds from now.
+/// Leaves the order unpaid until the switch closes it. Returns the query times in seconds from now.
 fn unpaid(world: &mut World) -> (Vec<u64>, Send) {
-    let (from_us, mut asked) = (world.now.mono_us, Vec::new());
+    let (from_us, mut times) = (world.now.mono_us, Vec::new());
     loop {
-        world.pass(SECOND);
+        world.advance(SECOND);
         let Some(operation) = world.out.sends.first().map(|send| send.operation.operation) else {
             continue;
         };
         let send = world.sent(operation);
         if operation == Operation::Reverse {
-            return (asked, send);
+            return (times, send);
         }
-        asked.push((world.now.mono_us - from_us) / SECOND);
-        world.answer(&send, ChannelStatus::Pending);
+        times.push((world.now.mono_us - from_us) / SECOND);
+        world.respond(&send, ChannelStatus::Pending);
     }
 }
 
-fn told(world: &mut World, asked: u64) -> (OrderState, Option<String>) {
-    let ReplyBody { fields, offer, .. } = world.take_reply(asked).expect("answered");
+fn reply_to(world: &mut World, request: u64) -> (OrderState, Option<String>) {
+    let ReplyBody { fields, offer, .. } = world.take_reply(request).expect("answered");
     let Fields::Order(reply) = fields else { panic!("a refund reply") };
     (reply.state, offer.map(|offer| offer.text.clone()))
 }
 
-fn asked_now(world: &mut World, number: &str) -> (OrderState, Option<String>) {
-    let asked = world.ask_order(number);
-    told(world, asked)
+fn query_offer(world: &mut World, order_id: &str) -> (OrderState, Option<String>) {
+    let request = world.send_query(order_id);
+    reply_to(world, request)
 }
 
 #[test]
-fn an_offer_stands_in_every_reply_until_the_payment_ends() {
+fn an_offer_is_in_every_reply_until_the_payment_ends() {
     let mut world = world_with(vec![orders(1)]);
     let waits = (OrderState::WaitPayer, Some("a".to_owned()));
-    let asked = awaiting(&mut world, "a");
-    assert_eq!(told(&mut world, asked), waits);
-    assert_eq!(asked_now(&mut world, "a"), waits);
+    let request = awaiting(&mut world, "a");
+    assert_eq!(reply_to(&mut world, request), waits);
+    assert_eq!(query_offer(&mut world, "a"), waits);
     let again = world.pay("a", 100);
-    assert_eq!(told(&mut world, again), waits);
+    assert_eq!(reply_to(&mut world, again), waits);
 
-    // Another leader has it from the log, or from a checkpoint.
+    // Another leader has the offer from the log, or from a checkpoint.
     world.crash_at(world.log.len());
-    assert_eq!(asked_now(&mut world, "a"), waits);
+    assert_eq!(query_offer(&mut world, "a"), waits);
     let mut chunks = Vec::new();
     world.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
     world.engine = Engine::restore(world.config.clone(), chunks).expect("sound");
     world.lead();
-    assert_eq!(asked_now(&mut world, "a"), waits);
+    assert_eq!(query_offer(&mut world, "a"), waits);
     world.assert_follower_agrees();
 
     world.out.sends.clear();
-    let question = next(&mut world, Operation::Query);
-    world.answer(&question, ChannelStatus::Success);
-    assert_eq!(asked_now(&mut world, "a"), (OrderState::Paid, None));
+    let query = next(&mut world, Operation::Query);
+    world.respond(&query, ChannelStatus::Success);
+    assert_eq!(query_offer(&mut world, "a"), (OrderState::Paid, None));
     assert!(world.engine.state.offers.is_empty(), "nothing is kept of what is over");
     world.assert_follower_agrees();
 }
 
 #[test]
-fn an_offer_that_has_ended_is_in_no_reply_and_its_payment_can_still_be_paid_or_closed() {
+fn an_expired_offer_is_in_no_reply_but_its_payment_can_be_paid_or_closed() {
     for pays in [true, false] {
         let mut world = world_with(vec![orders(1)]);
         let charge = world.charged("a", 100);
@@ -106,61 +106,60 @@ fn an_offer_that_has_ended_is_in_no_reply_and_its_payment_can_still_be_paid_or_c
         let charge_no = charge.request.charge_no;
         world.evidence(charge.operation, Evidence::Offered { charge_no, offer });
         world.jump(world.now.mono_us + 300 * SECOND - 1);
-        assert_eq!(asked_now(&mut world, "a"), (OrderState::WaitPayer, Some("link".into())));
+        assert_eq!(query_offer(&mut world, "a"), (OrderState::WaitPayer, Some("link".into())));
         assert_eq!(world.query("a").reason, Reason::None);
         world.jump(world.now.mono_us + 1);
-        for asked in [world.ask_order("a"), world.pay("a", 100)] {
-            assert_eq!(told(&mut world, asked), (OrderState::WaitPayer, None));
+        for request in [world.send_query("a"), world.pay("a", 100)] {
+            assert_eq!(reply_to(&mut world, request), (OrderState::WaitPayer, None));
         }
         assert_eq!(world.query("a").reason, Reason::Expired);
 
         if !pays {
             world.close("a");
-            world.settle();
+            world.run_until_idle();
             let close = world.sent(Operation::Reverse);
-            world.answer(&close, ChannelStatus::Unavailable);
+            world.respond(&close, ChannelStatus::Unavailable);
         }
-        let question = next(&mut world, Operation::Query);
-        world
-            .answer(&question, if pays { ChannelStatus::Success } else { ChannelStatus::Reversed });
+        let query = next(&mut world, Operation::Query);
+        world.respond(&query, if pays { ChannelStatus::Success } else { ChannelStatus::Reversed });
         let ended = if pays { OrderState::Paid } else { OrderState::Closed };
         assert_eq!(world.query("a").state, ended);
     }
 }
 
 #[test]
-fn what_nobody_was_shown_ends_with_its_answer_and_is_closed_once() {
-    let answers = [
+fn an_order_without_an_offer_ends_with_its_response_and_is_closed_once() {
+    let responses = [
         Some(ChannelStatus::Pending),
         Some(ChannelStatus::Unavailable),
         Some(ChannelStatus::NotFound),
         None,
     ];
-    for answer in answers {
+    for response in responses {
         let mut world = world_with(vec![orders(1)]);
-        let asked = world.pay("a", 100);
-        world.settle();
+        let request = world.pay("a", 100);
+        world.run_until_idle();
         let first = world.sent(Operation::Charge);
         world.evidence(first.operation, Evidence::Lost);
         world.sent(Operation::Reverse);
         let charge = world.sent(Operation::Charge);
-        match answer {
-            Some(status) => world.answer(&charge, status),
-            None => world.pass(6 * SECOND),
+        match response {
+            Some(status) => world.respond(&charge, status),
+            None => world.advance(6 * SECOND),
         }
-        let reply = world.order_reply(asked).expect("answered");
+        let reply = world.order_reply(request).expect("answered");
         assert_eq!((reply.state, reply.reason), (OrderState::Failed, Reason::NotSent));
         let close = world.sent(Operation::Reverse);
         assert_eq!(close.request.charge_no, charge.request.charge_no);
-        world.answer(&close, ChannelStatus::Unavailable);
-        // The answer comes after all, but its offer is never shown.
+        world.respond(&close, ChannelStatus::Unavailable);
+        // The response arrives after all, but its offer is never shown.
         offer(&mut world, &charge, "late");
-        world.answer(&charge, ChannelStatus::Pending);
-        world.pass(1_000 * SECOND);
+        world.respond(&charge, ChannelStatus::Pending);
+        world.advance(1_000 * SECOND);
         world.nothing_sent();
         assert!(world.engine.state.offers.is_empty());
         // If the payer paid all the same, the charge is refunded.
-        world.answer(&charge, ChannelStatus::Success);
+        world.respond(&charge, ChannelStatus::Success);
         world.sent(Operation::Refund);
         world.assert_follower_agrees();
     }
@@ -169,34 +168,34 @@ fn what_nobody_was_shown_ends_with_its_answer_and_is_closed_once() {
 #[test]
 fn the_next_channel_is_tried_and_has_an_offer_of_its_own() {
     let mut world = world_with(vec![orders(1), orders(2)]);
-    let asked = world.pay("a", 100);
-    world.settle();
+    let request = world.pay("a", 100);
+    world.run_until_idle();
     let first = world.sent(Operation::Charge);
     world.evidence(first.operation, Evidence::Lost);
     assert_eq!(world.sent(Operation::Reverse).channel, 1);
     let second = world.sent(Operation::Charge);
-    let payer = &second.service.as_ref().expect("a service").payer;
+    let payer = &second.provider.as_ref().expect("a service").payer;
     assert_eq!((second.channel, payer.is_some()), (2, true));
     offer(&mut world, &second, "second");
-    assert_eq!(told(&mut world, asked), (OrderState::WaitPayer, Some("second".into())));
+    assert_eq!(reply_to(&mut world, request), (OrderState::WaitPayer, Some("second".into())));
     world.assert_follower_agrees();
 }
 
 /// An offer from one channel is not valid at the next channel.
 #[test]
-fn an_offer_goes_with_its_attempt() {
+fn an_offer_ends_with_its_attempt() {
     let mut world = world_with(vec![orders(1), channel(2)]);
     awaiting(&mut world, "a");
-    let question = next(&mut world, Operation::Query);
-    world.answer(&question, ChannelStatus::Declined);
+    let query = next(&mut world, Operation::Query);
+    world.respond(&query, ChannelStatus::Declined);
     let second = world.sent(Operation::Charge);
-    world.answer(&second, ChannelStatus::Pending);
-    assert_eq!(asked_now(&mut world, "a"), (OrderState::WaitPayer, None));
+    world.respond(&second, ChannelStatus::Pending);
+    assert_eq!(query_offer(&mut world, "a"), (OrderState::WaitPayer, None));
     world.assert_follower_agrees();
 }
 
 #[test]
-fn a_shown_order_that_has_failed_stays_until_its_service_has_closed_it() {
+fn a_shown_order_that_has_failed_stays_until_its_provider_has_closed_it() {
     let mut world = world_with(vec![orders(1), orders(2)]);
     awaiting(&mut world, "a");
     let failed = Evidence::NeedsReversal { detail: Reason::ChannelDeclined.wire() };
@@ -208,13 +207,13 @@ fn a_shown_order_that_has_failed_stays_until_its_service_has_closed_it() {
         world.evidence(close.operation, Evidence::Lost);
     }
     let query = next(&mut world, Operation::Query);
-    world.answer(&query, ChannelStatus::Reversed);
+    world.respond(&query, ChannelStatus::Reversed);
     assert_eq!(world.sent(Operation::Charge).channel, 2);
     world.assert_follower_agrees();
 }
 
 #[test]
-fn a_new_leader_gives_up_what_nobody_was_shown() {
+fn a_new_leader_abandons_an_attempt_whose_offer_was_never_shown() {
     let mut world = world_with(vec![orders(1)]);
     let charge = world.charged("a", 100);
     world.crash_at(world.log.len());
@@ -225,60 +224,60 @@ fn a_new_leader_gives_up_what_nobody_was_shown() {
 }
 
 #[test]
-fn a_payer_is_asked_about_after_10_s_then_every_30_and_at_the_end() {
+fn an_unpaid_order_is_queried_after_10_s_then_every_30_s_and_at_expiry() {
     let mut world = world_with(vec![orders(1)]);
     awaiting(&mut world, "a");
-    let (asked, close) = unpaid(&mut world);
+    let (times, close) = unpaid(&mut world);
     let expected: Vec<u64> = (10..600).step_by(30).chain([600]).collect();
-    assert_eq!(asked, expected);
+    assert_eq!(times, expected);
     // An accepted close proves nothing: only the order's state does.
-    world.answer(&close, ChannelStatus::Unavailable);
-    let question = next(&mut world, Operation::Query);
-    world.answer(&question, ChannelStatus::Reversed);
+    world.respond(&close, ChannelStatus::Unavailable);
+    let query = next(&mut world, Operation::Query);
+    world.respond(&query, ChannelStatus::Reversed);
     let view = world.view("a");
     assert_eq!((view.state, view.reason), (OrderState::Closed, Reason::Expired));
     world.nothing_sent();
 }
 
-/// An order that expired while its payer paid: the close is refused, and a question says why.
+/// Expires an order while its payer pays. The close is rejected; returns the query that follows.
 fn paid_at_the_last_moment(world: &mut World) -> Send {
     awaiting(world, "a");
     let (_, close) = unpaid(world);
-    world.answer(&close, ChannelStatus::Unavailable);
+    world.respond(&close, ChannelStatus::Unavailable);
     next(world, Operation::Query)
 }
 
 #[test]
-fn an_order_that_had_only_expired_is_paid_when_its_charge_stands() {
+fn a_merely_expired_order_is_paid_if_its_charge_succeeded() {
     let mut world = world_with(vec![orders(1)]);
-    let question = paid_at_the_last_moment(&mut world);
-    world.answer(&question, ChannelStatus::Success);
+    let query = paid_at_the_last_moment(&mut world);
+    world.respond(&query, ChannelStatus::Success);
     assert_eq!(world.view("a").state, OrderState::Paid);
     world.nothing_sent();
     world.assert_follower_agrees();
 }
 
 #[test]
-fn a_cancelled_order_gives_back_what_was_paid() {
+fn a_cancelled_order_that_was_paid_is_refunded() {
     for expired in [false, true] {
         let mut world = world_with(vec![orders(1)]);
-        let question = if expired {
-            let question = paid_at_the_last_moment(&mut world);
+        let query = if expired {
+            let query = paid_at_the_last_moment(&mut world);
             world.close("a");
-            world.settle();
-            question
+            world.run_until_idle();
+            query
         } else {
             awaiting(&mut world, "a");
             world.close("a");
-            world.settle();
+            world.run_until_idle();
             let close = world.sent(Operation::Reverse);
-            world.answer(&close, ChannelStatus::Unavailable);
+            world.respond(&close, ChannelStatus::Unavailable);
             next(&mut world, Operation::Query)
         };
-        world.answer(&question, ChannelStatus::Success);
+        world.respond(&query, ChannelStatus::Success);
         assert_eq!(world.view("a").state, OrderState::Processing);
         let refund = next(&mut world, Operation::Refund);
-        world.answer(&refund, ChannelStatus::Success);
+        world.respond(&refund, ChannelStatus::Success);
         let view = world.view("a");
         assert_eq!((view.state, view.reason), (OrderState::Closed, Reason::Cancelled));
         world.assert_follower_agrees();
@@ -286,33 +285,32 @@ fn a_cancelled_order_gives_back_what_was_paid() {
 }
 
 #[test]
-fn a_cancel_that_comes_before_the_offer_keeps_it_from_everybody() {
+fn an_offer_that_arrives_after_a_cancel_is_never_shown() {
     let mut world = world_with(vec![orders(1), orders(2)]);
     let paying = world.pay("a", 100);
-    world.settle();
+    world.run_until_idle();
     let charge = world.sent(Operation::Charge);
     let closing = world.close("a");
-    world.settle();
+    world.run_until_idle();
     world.nothing_sent();
     offer(&mut world, &charge, "unseen");
-    assert_eq!(told(&mut world, paying), (OrderState::Closed, None));
-    assert_eq!(told(&mut world, closing), (OrderState::Closed, None));
+    assert_eq!(reply_to(&mut world, paying), (OrderState::Closed, None));
+    assert_eq!(reply_to(&mut world, closing), (OrderState::Closed, None));
     world.sent(Operation::Reverse);
     world.nothing_sent();
 }
 
-/// An answer that crosses a cancel which is not durable yet.
 #[test]
-fn an_offer_that_crosses_a_cancel_is_not_waited_for_any_more() {
+fn an_offer_that_races_an_uncommitted_cancel_is_no_longer_awaited() {
     let mut world = world_with(vec![orders(1)]);
     world.pay("a", 100);
-    world.settle();
+    world.run_until_idle();
     let charge = world.sent(Operation::Charge);
     world.close("a");
     let (charge_no, offer) = (charge.request.charge_no, qr_code("a"));
     let evidence = Evidence::Offered { charge_no, offer };
-    world.give(Input::Evidence { operation: charge.operation, evidence });
-    world.settle();
+    world.feed(Input::Evidence { operation: charge.operation, evidence });
+    world.run_until_idle();
     assert_eq!(world.view("a").state, OrderState::Closed);
     assert!(world.engine.state.offers.is_empty());
 }
@@ -352,56 +350,59 @@ fn an_offer_has_these_bytes_in_the_log_and_no_text_in_dumps() {
     assert!(line.contains("\"offer\":\"QR_CODE\"") && !line.contains("weixin"), "{line}");
 }
 
-/// A native channel that makes its payer wait brings no offer, and none is stored.
+/// A native channel that makes its payer wait returns no offer, and none is stored.
 #[test]
 fn payments_without_an_offer_are_as_before() {
     let mut world = World::with(config(vec![channel(1)]));
     world.out.admin.clear();
     world.put_account(None, "1900000109").unwrap();
     let charge = world.charged("a", 100);
-    world.answer(&charge, ChannelStatus::Pending);
-    assert_eq!(asked_now(&mut world, "a"), (OrderState::WaitPayer, None));
+    world.respond(&charge, ChannelStatus::Pending);
+    assert_eq!(query_offer(&mut world, "a"), (OrderState::WaitPayer, None));
     assert!(world.engine.state.offers.is_empty());
 }
 
-fn with_details(number: u16) -> ChannelConfig {
-    ChannelConfig { details: true, idempotent_pay: false, ..channel(number) }
+fn with_details(channel_id: u16) -> ChannelConfig {
+    ChannelConfig { details: true, idempotent_pay: false, ..channel(channel_id) }
 }
 
 #[test]
-fn a_native_channel_with_details_hears_once_who_pays_and_may_bring_an_offer() {
+fn a_native_channel_gets_the_payers_details_once_and_may_return_an_offer() {
     let mut world = World::with(config(vec![with_details(1)]));
     let charge = world.charged("a", 100);
-    let asked = charge.service.as_ref().unwrap();
-    assert_eq!((asked.mch_id, &*asked.payer.as_ref().unwrap().2.content), (mch(), &b"content"[..]));
+    let details = charge.provider.as_ref().unwrap();
+    assert_eq!(
+        (details.mch_id, &*details.payer.as_ref().unwrap().2.content),
+        (mch(), &b"content"[..])
+    );
     world.evidence(charge.operation, Evidence::Lost);
-    let question = next(&mut world, Operation::Query);
-    assert!(question.service.as_ref().unwrap().payer.is_none());
-    offer(&mut world, &question, "code");
+    let query = next(&mut world, Operation::Query);
+    assert!(query.provider.as_ref().unwrap().payer.is_none());
+    offer(&mut world, &query, "code");
     world.crash_at(world.log.len());
-    assert_eq!(asked_now(&mut world, "a"), (OrderState::WaitPayer, Some("code".to_owned())));
+    assert_eq!(query_offer(&mut world, "a"), (OrderState::WaitPayer, Some("code".to_owned())));
     world.assert_follower_agrees();
 }
 
 #[test]
 fn below_their_level_details_are_not_sent_and_offers_not_recorded() {
-    let mut world = World::released(config(vec![with_details(1), channel(2)]));
+    let mut world = World::at_level_1(config(vec![with_details(1), channel(2)]));
     let charge = world.charged("a", 100);
     assert_eq!(charge.channel, 2);
     offer(&mut world, &charge, "code");
-    assert_eq!(asked_now(&mut world, "a"), (OrderState::WaitPayer, None));
+    assert_eq!(query_offer(&mut world, "a"), (OrderState::WaitPayer, None));
 }
 
 #[test]
 fn a_cancel_of_an_expired_order_is_recorded_while_its_channel_has_another_name() {
     let mut world = world_with(vec![orders(1)]);
-    let question = paid_at_the_last_moment(&mut world);
+    let query = paid_at_the_last_moment(&mut world);
     super::channels::rename(&mut world, 1, "other").unwrap();
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     super::channels::rename(&mut world, 1, "channel-1").unwrap();
     world.out.sends.clear();
-    world.answer(&question, ChannelStatus::Success);
+    world.respond(&query, ChannelStatus::Success);
     assert_eq!(world.view("a").state, OrderState::Processing);
     world.sent(Operation::Refund);
 }

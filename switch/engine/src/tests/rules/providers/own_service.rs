@@ -1,19 +1,19 @@
-//! The contracts of product `charge` at a service of your own (docs/providers/own-service.md),
-//! where the system tests would have to wait for minutes.
+//! Tests of the contracts of product `charge` in `docs/providers/own-service.md`, in cases for
+//! which the system tests would have to wait for minutes.
 
-use super::services::{next, service, world_with};
+use super::adapters::{next, provider, world_with};
 use super::*;
 use protocol::channel::ChannelStatus;
 use protocol::code::{OrderState, Reason};
 use switch_channel::Product;
 use switch_channel::http::{CHARGE, IRREVERSIBLE_CHARGE};
 
-/// The product's channel, and a native one behind it in the route.
+/// Returns a world that routes to the product's channel, and then to a native one.
 fn world(product: &Product) -> World {
-    let mut own = service(1).under_contract(product.kind, &product.contract, String::new());
+    let mut own = provider(1).under_contract(product.kind, &product.contract, String::new());
     own.max_msg_life_us = product.contract.max_msg_life_ms * 1000;
-    // The driver's accounts are of that kind.
-    own.service = service(1).service;
+    // The test driver stores all accounts in WeChat Pay's set.
+    own.provider = provider(1).provider;
     world_with(vec![own, channel(2)])
 }
 
@@ -24,7 +24,7 @@ fn a_charge_that_cannot_be_reversed_fails_only_when_it_can_no_longer_start() {
     in_doubt(&mut world, "a");
     while world.view("a").state == OrderState::Processing {
         let query = next(&mut world, Operation::Query);
-        world.answer(&query, ChannelStatus::NotFound);
+        world.respond(&query, ChannelStatus::NotFound);
     }
     assert_eq!(
         (world.view("a").state, world.view("a").reason),
@@ -40,36 +40,36 @@ fn a_closed_charge_that_cannot_be_reversed_is_refunded_when_it_arrives_late() {
     let last_us = world.now.mono_us + 75 * SECOND;
     in_doubt(&mut world, "a");
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     while world.now.mono_us < last_us {
         let query = next(&mut world, Operation::Query);
-        world.answer(&query, ChannelStatus::NotFound);
+        world.respond(&query, ChannelStatus::NotFound);
     }
     let query = next(&mut world, Operation::Query);
-    world.answer(&query, ChannelStatus::Success);
+    world.respond(&query, ChannelStatus::Success);
     assert_eq!(world.view("a").state, OrderState::Processing);
     let refund = next(&mut world, Operation::Refund);
     assert_eq!(refund.request.amount.minor(), 100);
-    world.answer(&refund, ChannelStatus::Success);
+    world.respond(&refund, ChannelStatus::Success);
     assert_eq!(world.view("a").state, OrderState::Closed);
 }
 
-/// The adapter passes a `SUCCESS` to a reversal on as a refusal.
+/// The adapter reports a `SUCCESS` response to a reversal as a rejection.
 #[test]
-fn a_charge_stands_when_three_reversals_were_refused() {
+fn a_charge_counts_as_paid_after_three_rejected_reversals() {
     let mut world = world(&CHARGE);
     let gives_up_us = world.now.mono_us + 45 * SECOND;
     in_doubt(&mut world, "a");
     while world.now.mono_us < gives_up_us {
         let query = next(&mut world, Operation::Query);
-        world.answer(&query, ChannelStatus::NotFound);
+        world.respond(&query, ChannelStatus::NotFound);
     }
     for _ in 0..3 {
         assert_eq!(world.view("a").state, OrderState::Processing);
         let reversal = next(&mut world, Operation::Reverse);
-        world.answer(&reversal, ChannelStatus::Declined);
+        world.respond(&reversal, ChannelStatus::Declined);
         let query = next(&mut world, Operation::Query);
-        world.answer(&query, ChannelStatus::Success);
+        world.respond(&query, ChannelStatus::Success);
     }
     assert_eq!(world.view("a").state, OrderState::Paid);
 }

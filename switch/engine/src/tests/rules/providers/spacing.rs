@@ -1,6 +1,6 @@
-//! The pauses that providers demand between requests.
+//! Tests of the pauses that providers demand between requests.
 
-use super::services::{next, service, world_with};
+use super::adapters::{next, provider, world_with};
 use super::*;
 use crate::Input;
 use protocol::channel::ChannelStatus;
@@ -8,49 +8,49 @@ use protocol::message::{Offer, OfferKind};
 use switch_channel::{alipay, unionpay};
 
 #[test]
-fn the_wait_before_a_reversal_counts_from_the_last_moment_of_sending() {
+fn the_wait_before_a_reversal_counts_from_the_latest_possible_send_time() {
     let slow = ChannelConfig {
         reply_timeout_us: 5 * SECOND,
         query_plan_us: vec![SECOND / 10],
-        ..service(1)
+        ..provider(1)
     };
     let mut world = world_with(vec![slow]);
     let charge = world.charged("a", 100);
     world.close("a");
-    world.settle();
-    // The charge waits in the link's queue.
-    world.pass(3 * SECOND);
-    world.answer(&charge, ChannelStatus::Unavailable);
+    world.run_until_idle();
+    // The charge waits in the queue of the channel's link.
+    world.advance(3 * SECOND);
+    world.respond(&charge, ChannelStatus::Unavailable);
     let sent_us = world.now.mono_us;
     while world.now.mono_us < sent_us + 15 * SECOND {
         let query = world.sent(Operation::Query);
-        world.answer(&query, ChannelStatus::Unavailable);
-        world.pass(SECOND / 10);
+        world.respond(&query, ChannelStatus::Unavailable);
+        world.advance(SECOND / 10);
     }
     world.sent(Operation::Reverse);
 }
 
 #[test]
-fn refunds_of_one_alipay_trade_leave_three_seconds_apart() {
-    let channel = service(1).under_contract("wechatpay", &alipay::CODE.contract, String::new());
+fn refunds_of_one_alipay_trade_are_sent_three_seconds_apart() {
+    let channel = provider(1).under_contract("wechatpay", &alipay::CODE.contract, String::new());
     let mut world = world_with(vec![channel]);
     world.paid("a", 100);
     for refund in ["r1", "r2", "r3"] {
         world.refund("a", refund, 10);
     }
-    world.settle();
+    world.run_until_idle();
     let mut refund = world.sent(Operation::Refund);
     for status in [ChannelStatus::Success, ChannelStatus::Unavailable] {
-        world.pass(SECOND / 5);
-        world.answer(&refund, status);
-        world.pass(3 * SECOND - 1);
+        world.advance(SECOND / 5);
+        world.respond(&refund, status);
+        world.advance(3 * SECOND - 1);
         world.nothing_sent();
         refund = next(&mut world, Operation::Refund);
     }
     // Another payment does not wait.
     world.paid("b", 100);
     world.refund("b", "r1", 10);
-    world.settle();
+    world.run_until_idle();
     world.sent(Operation::Refund);
     assert_eq!(world.out.alarms, []);
 }
@@ -59,12 +59,12 @@ fn refunds_of_one_alipay_trade_leave_three_seconds_apart() {
 fn an_unpaid_unionpay_order_is_queried_five_times_in_two_hours() {
     let contract = &unionpay::ORDER.contract;
     let payer_plan_us = contract.payer_plan_ms.iter().map(|ms| ms * 1000).collect();
-    let channel = ChannelConfig { payer_plan_us, ..service(1) };
+    let channel = ChannelConfig { payer_plan_us, ..provider(1) };
     let mut world = world_with(vec![channel.under_contract("wechatpay", contract, String::new())]);
     let mut pay = world.pay_input("a", 100);
     pay.time_expire_ms = world.now.wall_us / 1000 + 3 * 3_600_000;
-    world.give(Input::Pay(pay));
-    world.settle();
+    world.feed(Input::Pay(pay));
+    world.run_until_idle();
     let charge = world.sent(Operation::Charge);
     let offer = Offer { kind: OfferKind::QrCode, until_ms: 0, text: "qr".into() }.into();
     world.evidence(
@@ -73,9 +73,9 @@ fn an_unpaid_unionpay_order_is_queried_five_times_in_two_hours() {
     );
     let mut minutes = Vec::new();
     for minute in 1..=120 {
-        world.pass(60 * SECOND);
+        world.advance(60 * SECOND);
         while let Some(query) = world.out.sends.pop() {
-            world.answer(&query, ChannelStatus::Pending);
+            world.respond(&query, ChannelStatus::Pending);
             minutes.push(minute);
         }
     }
@@ -84,16 +84,16 @@ fn an_unpaid_unionpay_order_is_queried_five_times_in_two_hours() {
 
 #[test]
 fn a_refund_is_not_in_doubt_while_it_waits_for_its_turn() {
-    let channel = service(1).under_contract("wechatpay", &alipay::CODE.contract, String::new());
+    let channel = provider(1).under_contract("wechatpay", &alipay::CODE.contract, String::new());
     let mut world = world_with(vec![ChannelConfig { manual_after_us: 7 * SECOND, ..channel }]);
     world.paid("a", 100);
     for refund in ["r1", "r2", "r3", "r4", "r5"] {
         world.refund("a", refund, 10);
     }
-    world.settle();
+    world.run_until_idle();
     for _ in 0..5 {
         let refund = next(&mut world, Operation::Refund);
-        world.answer(&refund, ChannelStatus::Success);
+        world.respond(&refund, ChannelStatus::Success);
     }
     assert_eq!((world.view("a").refunded, world.out.alarms), (50, vec![]));
 }

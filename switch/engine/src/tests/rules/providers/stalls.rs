@@ -1,6 +1,6 @@
-//! Connections that end, with or without a stall of this site (C3).
+//! Tests of lost channel connections, with or without a stall (a pause) of this site (C3).
 
-use super::services::{next, world_with};
+use super::adapters::{next, world_with};
 use super::*;
 use crate::Input;
 use crate::config::CardRefunds;
@@ -13,23 +13,23 @@ pub(super) fn stall(world: &mut World, length_us: u64) {
     world.engine.note_stall(from_us..world.now.mono_us);
 }
 
-fn set_up(world: &mut World, channel: u16, up: bool) {
-    world.give(Input::ChannelUp { channel, up });
+fn set_link(world: &mut World, channel: u16, up: bool) {
+    world.feed(Input::ChannelUp { channel, up });
 }
 
 fn admits(world: &mut World, id: &str) -> bool {
-    let asked = world.pay(id, 100);
-    let rejection = world.order_reply(asked);
-    world.settle();
+    let request = world.pay(id, 100);
+    let rejection = world.order_reply(request);
+    world.run_until_idle();
     rejection.inspect(|it| assert_eq!(it.code, Code::ChannelUnavailable)).is_none()
 }
 
-/// The connection of channel 1 ends before a payment commits.
+/// Returns a world in which channel 1 loses its connection before a payment commits.
 fn disconnected(channels: Vec<ChannelConfig>) -> World {
     let mut world = world_with(channels);
     world.pay("a", 100);
-    set_up(&mut world, 1, false);
-    world.settle();
+    set_link(&mut world, 1, false);
+    world.run_until_idle();
     world
 }
 
@@ -38,11 +38,11 @@ fn a_charge_waits_five_seconds_for_its_only_channel_not_counting_stalls() {
     for (seconds, sends, state) in [(4, 1, OrderState::Processing), (6, 0, OrderState::Failed)] {
         let world = &mut disconnected(vec![channel(1)]);
         stall(world, 20 * SECOND);
-        world.give(Input::LinkLost { channel: 1 });
-        world.pass(seconds * SECOND);
+        world.feed(Input::LinkLost { channel: 1 });
+        world.advance(seconds * SECOND);
         world.nothing_sent();
-        set_up(world, 1, true);
-        world.pass(SECOND);
+        set_link(world, 1, true);
+        world.advance(SECOND);
         assert_eq!(operations(world), vec![Operation::Charge; sends]);
         assert_eq!(world.view("a").state, state);
     }
@@ -54,8 +54,8 @@ fn a_standby_or_a_close_ends_the_wait() {
 
     let world = &mut disconnected(vec![channel(1)]);
     world.close("a");
-    set_up(world, 1, true);
-    world.pass(SECOND);
+    set_link(world, 1, true);
+    world.advance(SECOND);
     world.nothing_sent();
     assert_eq!(world.view("a").state, OrderState::Closed);
 }
@@ -65,13 +65,13 @@ fn payments_and_refunds_are_accepted_while_a_stalled_site_reconnects() {
     let world = &mut world_with(vec![channel(1), channel(2)]);
     world.paid("paid", 100);
     stall(world, 3 * SECOND);
-    (1..=2).for_each(|channel| set_up(world, channel, false));
+    (1..=2).for_each(|channel| set_link(world, channel, false));
     assert_eq!(refund_code(world, "paid", "r", 40), Code::Ok);
     assert!(admits(world, "a"));
-    world.pass(SECOND);
+    world.advance(SECOND);
     world.nothing_sent();
-    set_up(world, 1, true);
-    world.pass(SECOND);
+    set_link(world, 1, true);
+    world.advance(SECOND);
     assert_eq!(operations(world), [Operation::Refund, Operation::Charge]);
 }
 
@@ -80,7 +80,7 @@ fn a_channel_that_does_not_reconnect_loses_its_payments_to_the_standby() {
     let world = &mut world_with(vec![channel(1), channel(2)]);
     world.pay("a", 100);
     stall(world, 3 * SECOND);
-    set_up(world, 1, false);
+    set_link(world, 1, false);
     assert_eq!(world.charged("b", 100).channel, 2);
     let charge = next(world, Operation::Charge);
     assert_eq!((charge.channel, charge.request.charge_no), (2, charge_no("a", 2)));
@@ -93,13 +93,13 @@ fn a_stall_hides_no_outage() {
             "cards" => cards::world_with(vec![cards::host(1, CardRefunds::Request)]),
             _ => world_with(vec![channel(1)]),
         };
-        set_up(world, 1, case != "down before");
-        world.pass(SECOND);
+        set_link(world, 1, case != "down before");
+        world.advance(SECOND);
         stall(world, if case == "short" { SECOND } else { 3 * SECOND });
-        world.pass(if case == "down long after" { 4 * SECOND } else { 0 });
-        set_up(world, 1, false);
+        world.advance(if case == "down long after" { 4 * SECOND } else { 0 });
+        set_link(world, 1, false);
         match case {
-            "stays down" => world.pass(4 * SECOND),
+            "stays down" => world.advance(4 * SECOND),
             "repeated" => (0..4).for_each(|_| stall(world, 3 * SECOND)),
             _ => {}
         }
@@ -115,7 +115,7 @@ fn retries_after_a_stall_need_no_budget() {
     for charge in &charges {
         world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Connection));
     }
-    world.pass(SECOND);
+    world.advance(SECOND);
     assert_eq!(operations(world), [Operation::Charge; 30]);
 }
 
@@ -133,12 +133,12 @@ fn waits_count_from_the_end_of_a_stall_within_a_turn() {
     let world = &mut world_with(vec![channel(1)]);
     let end_us = world.now.mono_us + 20 * SECOND;
     world.engine.note_stall(world.now.mono_us..end_us);
-    set_up(world, 1, false);
+    set_link(world, 1, false);
     assert!(admits(world, "a"));
     world.jump(end_us);
-    world.pass(SECOND);
+    world.advance(SECOND);
     assert!(admits(world, "b"));
-    set_up(world, 1, true);
-    world.pass(SECOND);
+    set_link(world, 1, true);
+    world.advance(SECOND);
     assert_eq!(operations(world), [Operation::Charge; 2]);
 }

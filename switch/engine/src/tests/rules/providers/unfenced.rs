@@ -1,6 +1,6 @@
-//! Reversals over WeChat Pay's API v2, which has no fence.
+//! Tests of WeChat Pay's API v2, which has no fence: a charge can succeed after its reversal.
 
-use super::services::{service, world_with};
+use super::adapters::{provider, world_with};
 use super::*;
 use protocol::channel::ChannelStatus::{self, Declined, Reversed, Success, Unavailable};
 use protocol::code::OrderState;
@@ -16,12 +16,12 @@ fn charged((status, detail): Response) -> World {
     let times = ChannelConfig {
         max_msg_life_us: 120 * SECOND,
         manual_after_us: 600 * SECOND,
-        ..service(1)
+        ..provider(1)
     };
     let mut world =
         world_with(vec![times.under_contract("wechatpay", &CODE_V2.contract, String::new())]);
     let charge = world.charged("a", 100);
-    world.answer_as(charge.operation, &charge, status, detail);
+    world.respond_as(charge.operation, &charge, status, detail);
     world
 }
 
@@ -29,9 +29,9 @@ fn charged((status, detail): Response) -> World {
 fn play(world: &mut World, seconds: u32, query: Response, reversal: Response) -> u32 {
     let mut reversals = 0;
     for _ in 0..seconds {
-        world.settle();
+        world.run_until_idle();
         // The driver cannot stop exactly at a deadline that makes a query due at once.
-        world.pass(SECOND + 7);
+        world.advance(SECOND + 7);
         for send in std::mem::take(&mut world.out.sends) {
             assert_ne!(send.operation.operation, Operation::Charge);
             let is_reversal = send.operation.operation == Operation::Reverse;
@@ -40,7 +40,7 @@ fn play(world: &mut World, seconds: u32, query: Response, reversal: Response) ->
             if response == PAYERROR {
                 world.evidence(send.operation, Evidence::NeedsReversal { detail: 0 });
             } else {
-                world.answer_as(send.operation, &send, response.0, response.1);
+                world.respond_as(send.operation, &send, response.0, response.1);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! New payments at a channel that is full (docs/providers/capacity.md).
+//! Tests of new payments at a channel that is full (docs/providers/capacity.md).
 
 use super::*;
 use crate::capacity::{Capacity, LinkCapacity, LinkReport, LinkSigning};
@@ -6,7 +6,7 @@ use crate::input::{Evidence, Input, Obstacle};
 use crate::merchant::{Limits, Merchant};
 use protocol::message::Unavailable;
 
-/// Two channels on one route, whose links take so many charges.
+/// Returns a world with two channels on one route, each with a limit on concurrent charges.
 fn world_with(charges_max: [u32; 2]) -> World {
     let mut world = World::with(config(vec![channel(1), channel(2)]));
     let mut capacity = Capacity::new(2);
@@ -18,7 +18,7 @@ fn world_with(charges_max: [u32; 2]) -> World {
     world
 }
 
-/// As the worker does before each batch.
+/// Recounts the capacity in use, as the worker does before each batch.
 fn count(world: &mut World) {
     let mut capacity = Capacity::default();
     world.engine.swap_capacity(&mut capacity);
@@ -33,21 +33,21 @@ fn channels(world: &World) -> Vec<u16> {
 #[test]
 fn the_excess_takes_the_next_channel_and_is_then_rejected_without_a_record() {
     let mut world = world_with([2, 1]);
-    for number in ["a", "b", "c"] {
-        world.pay(number, 100);
+    for order_id in ["a", "b", "c"] {
+        world.pay(order_id, 100);
     }
-    let (logged, asked) = (world.out.block_records, world.pay("d", 100));
-    let reply = world.order_reply(asked).unwrap();
+    let (logged, request) = (world.out.block_records, world.pay("d", 100));
+    let reply = world.order_reply(request).unwrap();
     assert_eq!((reply.code, world.out.block_records), (Code::ChannelUnavailable, logged));
     assert!(reply.retry_after_ms > 0);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(channels(&world), [1, 1, 2]);
 
     let first = world.out.sends.remove(0);
-    world.give(Input::Evidence { operation: first.operation, evidence: success(&first, 100) });
+    world.feed(Input::Evidence { operation: first.operation, evidence: success(&first, 100) });
     count(&mut world);
     world.pay("d", 100);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(channels(&world), [1, 2, 1], "its order ID is still free");
 }
 
@@ -55,18 +55,18 @@ fn the_excess_takes_the_next_channel_and_is_then_rejected_without_a_record() {
 fn retries_later_attempts_and_refunds_are_never_rejected_for_capacity() {
     let mut world = world_with([1, 0]);
     world.pay("a", 100);
-    world.settle();
+    world.run_until_idle();
     let first = world.out.sends.remove(0);
-    world.give(Input::Evidence { operation: first.operation, evidence: Evidence::NotSent });
-    world.settle();
+    world.feed(Input::Evidence { operation: first.operation, evidence: Evidence::NotSent });
+    world.run_until_idle();
     let second = world.out.sends.remove(0);
     assert_eq!(second.channel, 2);
-    world.give(Input::Evidence { operation: second.operation, evidence: success(&second, 100) });
-    world.settle();
-    let asked = world.pay("a", 100);
-    assert_eq!(world.order_reply(asked).unwrap().code, Code::Ok);
+    world.feed(Input::Evidence { operation: second.operation, evidence: success(&second, 100) });
+    world.run_until_idle();
+    let request = world.pay("a", 100);
+    assert_eq!(world.order_reply(request).unwrap().code, Code::Ok);
     world.refund("a", "r", 100);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(channels(&world), [2]);
 }
 
@@ -75,15 +75,15 @@ fn a_timeout_and_a_step_down_free_their_capacity() {
     for steps_down in [false, true] {
         let mut world = world_with([1, 0]);
         world.pay("a", 100);
-        world.settle();
+        world.run_until_idle();
         if steps_down {
             world.hand_over(false)
         } else {
-            world.pass(5 * SECOND)
+            world.advance(5 * SECOND)
         }
         count(&mut world);
-        let asked = world.pay("b", 100);
-        assert!(world.order_reply(asked).is_none(), "it waits for its charge");
+        let request = world.pay("b", 100);
+        assert!(world.order_reply(request).is_none(), "it waits for its charge");
     }
 }
 
@@ -92,11 +92,11 @@ fn what_exceeds_a_merchants_own_limit_is_no_demand() {
     let mut world = world_with([1, 0]);
     let limits = Limits { pay_per_minute: 1, burst: 1, ..limits() };
     world.put_merchant(Merchant { limits, ..merchant() });
-    world.settle();
+    world.run_until_idle();
     world.pay("a", 100);
-    for number in ["b", "c", "d"] {
-        let asked = world.pay(number, 100);
-        assert_eq!(world.order_reply(asked).unwrap().code, Code::RateLimited);
+    for order_id in ["b", "c", "d"] {
+        let request = world.pay(order_id, 100);
+        assert_eq!(world.order_reply(request).unwrap().code, Code::RateLimited);
     }
     let mut capacity = Capacity::default();
     world.engine.swap_capacity(&mut capacity);
@@ -106,19 +106,19 @@ fn what_exceeds_a_merchants_own_limit_is_no_demand() {
 #[test]
 fn the_excess_is_not_sent_to_a_channel_that_fails() {
     let mut world = world_with([1, 100]);
-    world.give(Input::ChannelReached { channel: 2, reached: false });
+    world.feed(Input::ChannelReached { channel: 2, reached: false });
     world.pay("a", 100);
-    let asked = world.pay("b", 100);
-    assert_eq!(world.order_reply(asked).unwrap().code, Code::ChannelUnavailable);
+    let request = world.pay("b", 100);
+    assert_eq!(world.order_reply(request).unwrap().code, Code::ChannelUnavailable);
 }
 
 #[test]
 fn a_rejection_names_a_limit_before_an_outage() {
     let mut world = world_with([0, 0]);
     for (channel, cause) in [(1, Unavailable::Connections), (2, Unavailable::Down)] {
-        world.give(Input::ChannelUp { channel, up: false });
-        let asked = world.pay("a", 100);
-        assert_eq!(world.take_reply(asked).unwrap().unavailable, Some(cause));
+        world.feed(Input::ChannelUp { channel, up: false });
+        let request = world.pay("a", 100);
+        assert_eq!(world.take_reply(request).unwrap().unavailable, Some(cause));
     }
 }
 
@@ -131,12 +131,12 @@ fn attempts_from_before_a_rate_was_added_do_not_use_it() {
     world.engine.swap_capacity(&mut capacity);
     count(&mut world);
     world.pay("a", 100);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(channels(&world), [1]);
 }
 
-/// Links whose threads sign ten times a second, with their charges and their waiting requests.
-fn sign(world: &mut World, links: [Option<(u32, u32)>; 2]) {
+/// Sets each link's charges and requests awaiting a signature, at ten signatures per second.
+fn set_signing(world: &mut World, links: [Option<(u32, u32)>; 2]) {
     let link = |(charges, waiting)| LinkSigning { charges, waiting, per_second: 10, overdue_us: 0 };
     let mut capacity = Capacity::default();
     world.engine.swap_capacity(&mut capacity);
@@ -147,38 +147,38 @@ fn sign(world: &mut World, links: [Option<(u32, u32)>; 2]) {
 
 /// Pays until a payment is rejected. Returns how many were admitted.
 fn fill(world: &mut World, prefix: &str) -> Option<usize> {
-    (0..30).position(|number| {
-        let asked = world.pay(&format!("{prefix}{number}"), 100);
-        world.take_reply(asked).is_some_and(|it| it.code() == Code::ChannelUnavailable)
+    (0..30).position(|index| {
+        let request = world.pay(&format!("{prefix}{index}"), 100);
+        world.take_reply(request).is_some_and(|it| it.code() == Code::ChannelUnavailable)
     })
 }
 
 #[test]
 fn channels_share_the_signing_limit_and_only_unsigned_work_counts() {
     let world = &mut world_with([6, 100]);
-    sign(world, [Some((0, 0)); 2]);
+    set_signing(world, [Some((0, 0)); 2]);
     assert_eq!(fill(world, "a"), Some(10));
-    sign(world, [Some((0, 0)); 2]);
+    set_signing(world, [Some((0, 0)); 2]);
     assert_eq!(fill(world, "b"), Some(0), "the charges are committing");
-    world.settle();
+    world.run_until_idle();
     // The first provider hangs, and three of the second one's charges are not signed yet.
-    sign(world, [Some((6, 0)), Some((4, 3))]);
+    set_signing(world, [Some((6, 0)), Some((4, 3))]);
     assert_eq!(fill(world, "b"), Some(7));
-    sign(world, [Some((6, 50)), None]);
+    set_signing(world, [Some((6, 50)), None]);
     assert_eq!(fill(world, "c"), None, "a channel that signs nothing is exempt");
 }
 
 #[test]
 fn an_unsent_charge_keeps_its_retry_and_counts_against_the_signing_limit() {
     let world = &mut world_with([100, 0]);
-    world.give(Input::ChannelUp { channel: 2, up: false });
+    world.feed(Input::ChannelUp { channel: 2, up: false });
     let charge = world.charged("a", 100);
     world.evidence(charge.operation, Evidence::NotSentYet(Obstacle::Busy));
-    sign(world, [Some((0, 0)); 2]);
+    set_signing(world, [Some((0, 0)); 2]);
     assert_eq!(fill(world, "b"), Some(9));
-    let asked = world.pay("c", 100);
-    assert_eq!(world.take_reply(asked).unwrap().unavailable, Some(Unavailable::Signing));
-    world.pass(SECOND);
+    let request = world.pay("c", 100);
+    assert_eq!(world.take_reply(request).unwrap().unavailable, Some(Unavailable::Signing));
+    world.advance(SECOND);
     assert!(world.out.sends.iter().any(|it| it.operation == charge.operation));
 }
 
@@ -186,12 +186,12 @@ fn an_unsent_charge_keeps_its_retry_and_counts_against_the_signing_limit() {
 fn inherited_charges_need_no_signature() {
     let world = &mut world_with([100, 100]);
     let charge = world.charged("a", 100);
-    world.give(Input::StepDown);
+    world.feed(Input::StepDown);
     world.engine.expect_responses([charge.operation].into_iter());
     world.term += 1;
     world.lead();
-    world.settle();
-    sign(world, [Some((0, 0)); 2]);
+    world.run_until_idle();
+    set_signing(world, [Some((0, 0)); 2]);
     assert_eq!(fill(world, "b"), Some(10));
 }
 
@@ -199,8 +199,8 @@ fn inherited_charges_need_no_signature() {
 fn charges_that_are_overdue_only_from_our_queue_do_not_count_against_their_channel() {
     for (waiting, overdue_us, next) in [(50, 0, 1), (50, u64::MAX, 2), (0, 0, 2)] {
         let (mut world, mut capacity) = (world_with([100, 100]), Capacity::default());
-        (0..20).for_each(|number| drop(world.charged(&format!("a{number}"), 100)));
-        world.pass(SECOND / 10);
+        (0..20).for_each(|index| drop(world.charged(&format!("a{index}"), 100)));
+        world.advance(SECOND / 10);
         world.engine.swap_capacity(&mut capacity);
         for waiting in [waiting, 0] {
             let link = LinkSigning { charges: 20, waiting, per_second: 100, overdue_us };
@@ -208,22 +208,22 @@ fn charges_that_are_overdue_only_from_our_queue_do_not_count_against_their_chann
             capacity.count([&mut world.engine].into_iter(), world.now);
         }
         world.engine.swap_capacity(&mut capacity);
-        world.pass(5 * SECOND);
+        world.advance(5 * SECOND);
         world.out.sends.clear();
         assert_eq!(world.charged("b", 100).channel, next);
     }
 }
 
 #[test]
-fn charges_on_their_way_to_distant_sites_are_no_backlog() {
-    for (round_trip_us, room) in [(0, 4), (400_000, 8)] {
+fn charges_that_are_replicating_to_distant_sites_are_no_backlog() {
+    for (round_trip_us, admitted) in [(0, 4), (400_000, 8)] {
         let (world, mut capacity) = (&mut world_with([100, 100]), Capacity::default());
-        (0..6).for_each(|number| drop(world.charged(&format!("a{number}"), 100)));
-        sign(world, [Some((0, 0)); 2]);
+        (0..6).for_each(|index| drop(world.charged(&format!("a{index}"), 100)));
+        set_signing(world, [Some((0, 0)); 2]);
         world.engine.swap_capacity(&mut capacity);
         capacity.set_round_trip(round_trip_us);
         world.engine.swap_capacity(&mut capacity);
         count(world);
-        assert_eq!(fill(world, "b"), Some(room));
+        assert_eq!(fill(world, "b"), Some(admitted));
     }
 }

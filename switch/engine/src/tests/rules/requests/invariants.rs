@@ -1,4 +1,4 @@
-//! Each test plays a bug, by corrupting the leader's state or by skipping its validation.
+//! Tests of the invariant checks (C13). Each corrupts the leader's state or skips its validation.
 
 use super::*;
 use crate::order::FollowUpKind;
@@ -15,7 +15,7 @@ fn a_refund_beyond_the_charge_is_rejected_although_the_totals_allow_it() {
     let mut world = World::new();
     let sequence = world.paid("a", 100).operation.sequence;
     world.refund("a", "r1", 60);
-    world.settle();
+    world.run_until_idle();
     world.engine.state.corrupt().orders[sequence].reserved = 0;
     assert_eq!(refund_code(&mut world, "a", "r2", 41), Code::Internal);
     assert_stopped(&mut world);
@@ -27,8 +27,8 @@ fn a_reversal_that_would_stop_every_replica_is_rejected() {
     let mut world = World::new();
     let sequence = world.paid("a", 100).operation.sequence;
     world.engine.state.corrupt().orders[sequence].refunded = i64::MAX;
-    let asked = world.reverse("a");
-    assert_eq!(world.order_reply(asked).unwrap().code, Code::Internal);
+    let request = world.reverse("a");
+    assert_eq!(world.order_reply(request).unwrap().code, Code::Internal);
     assert_stopped(&mut world);
 }
 
@@ -43,7 +43,7 @@ fn an_automatic_refund_needs_a_matching_charge() {
         (&open, FollowUpKind::Reversal, 100),
     ] {
         let World { engine, now, out, .. } = &mut world;
-        engine.start_refund_of_our_own(charge.operation.sequence, kind, 1, amount, *now, out);
+        engine.start_auto_refund(charge.operation.sequence, kind, 1, amount, *now, out);
         assert_stopped(&mut world);
     }
 }
@@ -52,7 +52,7 @@ fn an_automatic_refund_needs_a_matching_charge() {
 fn no_attempt_starts_beside_an_open_a_paid_or_a_proposed_one() {
     let mut world = world_of(|_| ());
     let charges = [world.charged("a", 100), world.paid("b", 100), world.charged("c", 100)];
-    world.says(&charges[2], ChannelStatus::Declined);
+    world.respond_uncommitted(&charges[2], ChannelStatus::Declined);
     world.propose();
     for charge in charges {
         world.engine.start_next(charge.operation.sequence, 2, world.now, &mut world.out);

@@ -1,4 +1,4 @@
-//! Maintenance windows (docs/providers/routing.md).
+//! Tests of maintenance windows (docs/providers/routing.md).
 
 use super::*;
 use crate::input::AdminCommand;
@@ -43,7 +43,7 @@ fn windows_start_and_end_across_failovers_and_checkpoints() {
 fn an_idle_shard_follows_the_windows_of_shard_0() {
     let (mut first, mut other) = (world(), world());
     change(&mut first, true, &[(1, 2)]).unwrap();
-    other.engine.heed_drains(&first.engine);
+    other.engine.sync_drains(&first.engine);
     for expected in [false, true, false] {
         other.engine.set_time(other.now);
         assert_eq!(other.engine.is_drained(1), expected);
@@ -58,7 +58,7 @@ fn neither_the_end_nor_a_cancellation_lifts_a_drain_or_a_hold() {
         let mut world = world();
         change(&mut world, true, &[(0, 1), (2, 3)]).unwrap();
         Record::ChannelDrain(drain).append(world.now.wall_us, &mut world.out.block);
-        world.settle();
+        world.run_until_idle();
         assert_eq!([1, 2].map(|hour| channel_at(&mut world, hour)), [2, 2]);
         assert!(change(&mut world, false, &[(2, 3)]).unwrap().contains("drained by"));
         assert_eq!(channel_at(&mut world, 2), 2);
@@ -107,7 +107,7 @@ fn a_skip_names_the_window_unless_the_channel_is_drained_anyway() {
         world.paid(order, 100);
         let digest = protocol::channel::order_digest(&mch(), &no(order));
         let skip = world.engine.skips(&digest, &world.view(order).attempts[0]).unwrap()[0];
-        let why = crate::routing::Passed::NAMES[usize::from(skip.why)];
+        let why = crate::routing::SkipReason::NAMES[usize::from(skip.reason)];
         assert_eq!((skip.channel, why, skip.detail), (1, "drained", detail));
     }
 }
@@ -116,15 +116,15 @@ fn a_skip_names_the_window_unless_the_channel_is_drained_anyway() {
 fn the_retry_delay_follows_the_earliest_channel() {
     let world = &mut world();
     let retry_ms = |world: &mut World| {
-        let asked = world.pay("a", 100);
-        world.order_reply(asked).unwrap().retry_after_ms
+        let request = world.pay("a", 100);
+        world.order_reply(request).unwrap().retry_after_ms
     };
     change(world, true, &[(0, 1), (1, 2), (3, 4)]).unwrap();
-    world.give(crate::Input::ChannelUp { channel: 2, up: false });
+    world.feed(crate::Input::ChannelUp { channel: 2, up: false });
     assert_eq!(retry_ms(world), 200);
     world.command(AdminCommand::DrainChannel { channel: 2, drained: true }).unwrap();
     for (seconds, expected) in [(0, 60_000), (3_593, 60_000), (3_600, 7_000)] {
-        world.pass(seconds * SECOND);
+        world.advance(seconds * SECOND);
         assert_eq!(retry_ms(world), expected);
     }
 }

@@ -1,4 +1,4 @@
-//! Pay, query and cancel requests, and the choice of a channel.
+//! Tests of pay, query and cancel requests, and of the choice of a channel.
 
 mod cancels;
 mod capacity;
@@ -7,7 +7,7 @@ mod invariants;
 mod maintenance;
 mod namespace;
 mod proposals;
-mod refusals;
+mod rejections;
 mod routes;
 mod texts;
 mod tombstones;

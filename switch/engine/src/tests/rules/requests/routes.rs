@@ -1,13 +1,13 @@
-//! Which channel a payment goes to (docs/providers/routing.md).
+//! Tests of how a payment's channel is chosen (docs/providers/routing.md).
 
+use super::adapters::{assign, in_set, next, provider, world_with};
 use super::offers::{orders, qr_code};
-use super::services::{assign, in_set, next, service, world_with};
 use super::*;
 use crate::input::{AdminCommand, AdminInput, Input, PayInput};
 use crate::output::Fields;
 use crate::payer::PayerDetails;
-use crate::routing::{Passed, RouteRule, Routes, Skip, Takes, Wish};
-use crate::{Engine, Level, Verdicts};
+use crate::routing::{ChannelFilter, RouteRule, Routes, RoutingInput, Skip, SkipReason};
+use crate::{Engine, KeyVerdicts, Level};
 use protocol::channel::{ChannelStatus, order_digest};
 use protocol::code::{Method, OrderState, Reason, Scene};
 use protocol::id::OutTradeNo;
@@ -17,9 +17,9 @@ use std::sync::Arc;
 use switch_channel::wechatpay;
 use switch_contract::testing::content;
 
-/// A request, as far as routes care.
+/// The fields of a pay request that affect routing.
 #[derive(Clone, Copy)]
-struct Ask {
+struct Sale {
     method: Method,
     scene: Scene,
     currency: &'static [u8; 3],
@@ -29,7 +29,7 @@ struct Ask {
     terms: &'static [(&'static str, &'static str)],
 }
 
-const QR: Ask = Ask {
+const QR: Sale = Sale {
     method: Method::QrCode,
     scene: Scene::Web,
     currency: b"CNY",
@@ -38,32 +38,37 @@ const QR: Ask = Ask {
     has_address: false,
     terms: &[],
 };
-const PAGE: Ask = Ask { method: Method::Wallet, ..QR };
-const APP: Ask = Ask { scene: Scene::App, ..PAGE };
-const CODE: Ask = Ask { method: Method::Micropay, scene: Scene::Pos, ..QR };
+const PAGE: Sale = Sale { method: Method::Wallet, ..QR };
+const APP: Sale = Sale { scene: Scene::App, ..PAGE };
+const BARCODE: Sale = Sale { method: Method::Micropay, scene: Scene::Pos, ..QR };
 
-/// The first channel, or the refusal with its field.
-type Went = Result<u16, (Code, Option<&'static str>)>;
+/// The ID of the first channel, or the rejection's code with the field at fault.
+type Routed = Result<u16, (Code, Option<&'static str>)>;
 
-const NO_ROUTE: Went = Err((Code::NoRoute, None));
-const UNAVAILABLE: Went = Err((Code::ChannelUnavailable, None));
+const NO_ROUTE: Routed = Err((Code::NoRoute, None));
+const UNAVAILABLE: Routed = Err((Code::ChannelUnavailable, None));
 
-fn invalid(field: &'static str) -> Went {
+fn invalid(field: &'static str) -> Routed {
     Err((Code::InvalidField, Some(field)))
 }
 
-fn wallet(name: &str) -> Takes {
-    Takes { wallet: Some(short(name)), ..Takes::default() }
+fn wallet(name: &str) -> ChannelFilter {
+    ChannelFilter { wallet: Some(short(name)), ..ChannelFilter::default() }
 }
 
-fn codes(name: &str, prefix: &str) -> Takes {
-    Takes { payer_prefixes: vec![prefix.to_owned()], ..wallet(name) }
+fn barcodes(name: &str, prefix: &str) -> ChannelFilter {
+    ChannelFilter { payer_prefixes: vec![prefix.to_owned()], ..wallet(name) }
 }
 
-/// What WeChat Pay's orders take.
-fn strict() -> Takes {
+/// Returns the restrictions of WeChat Pay's orders.
+fn strict() -> ChannelFilter {
     let (methods, fits) = (wechatpay::ORDER.methods, Some(wechatpay::ORDER.fits));
-    Takes { methods, fits, currencies: vec![cny()], ..Takes::default() }
+    ChannelFilter {
+        methods,
+        payer_check: fits,
+        currencies: vec![cny()],
+        ..ChannelFilter::default()
+    }
 }
 
 fn rule(channels: &[u16]) -> RouteRule {
@@ -74,7 +79,7 @@ fn weighted(channels: &[u16], weights: &[u16]) -> RouteRule {
     RouteRule { weights: weights.to_vec(), ..rule(channels) }
 }
 
-/// Orders at two wallets, of which the first has two channels.
+/// Returns a world with order channels at two wallets, of which the first has two channels.
 fn two_wallets(rule: RouteRule) -> World {
     let mut world = world_with(vec![orders(1), orders(2), orders(3)]);
     world.route(vec![rule], vec![wallet("wechatpay"), wallet("alipay"), wallet("wechatpay")]);
@@ -82,33 +87,34 @@ fn two_wallets(rule: RouteRule) -> World {
 }
 
 impl World {
-    fn route(&mut self, rules: Vec<RouteRule>, takes: Vec<Takes>) {
-        let routes = Routes { takes, ..Routes::new(rules, self.config.default_route.clone()) };
-        self.give(Input::Routes(Arc::new(routes)));
+    fn route(&mut self, rules: Vec<RouteRule>, takes: Vec<ChannelFilter>) {
+        let routes =
+            Routes { filters: takes, ..Routes::new(rules, self.config.default_route.clone()) };
+        self.feed(Input::Routes(Arc::new(routes)));
     }
 
-    fn set_up(&mut self, channel: u16, up: bool) {
-        self.give(Input::ChannelUp { channel, up });
+    fn set_link(&mut self, channel: u16, up: bool) {
+        self.feed(Input::ChannelUp { channel, up });
     }
 
     fn set_reached(&mut self, channel: u16, reached: bool) {
-        self.give(Input::ChannelReached { channel, reached });
+        self.feed(Input::ChannelReached { channel, reached });
     }
 
-    /// The payment's first charge, or its refusal.
-    fn first(&mut self, number: &str, ask: Ask) -> Result<Send, (Code, Option<&'static str>)> {
-        let content = content(ask.token, "", &[ask.terms, &[("wallets", ask.wallets)]].concat());
+    /// Starts a payment, and returns its first charge or its rejection.
+    fn start(&mut self, order_id: &str, sale: Sale) -> Result<Send, (Code, Option<&'static str>)> {
+        let content = content(sale.token, "", &[sale.terms, &[("wallets", sale.wallets)]].concat());
         let pay = PayInput {
-            method: ask.method,
-            scene: ask.scene,
-            currency: Currency::new(*ask.currency).unwrap(),
-            client_ip: [u8::from(ask.has_address); 16],
+            method: sale.method,
+            scene: sale.scene,
+            currency: Currency::new(*sale.currency).unwrap(),
+            client_ip: [u8::from(sale.has_address); 16],
             content: &content,
-            ..self.pay_input(number, 100)
+            ..self.pay_input(order_id, 100)
         };
-        self.give(Input::Pay(pay));
+        self.feed(Input::Pay(pay));
         let Some(reply) = self.take_reply(pay.origin.waiter.correlation) else {
-            self.settle();
+            self.run_until_idle();
             return Ok(self.sent(Operation::Charge));
         };
         assert!(self.out.block.is_empty(), "a refusal writes no record");
@@ -116,66 +122,68 @@ impl World {
         Err((fields.code, reply.field_at_fault))
     }
 
-    fn goes(&mut self, ask: Ask) -> Went {
-        self.first(&format!("n{}", self.log.len()), ask).map(|charge| charge.channel)
+    fn routed(&mut self, sale: Sale) -> Routed {
+        self.start(&format!("n{}", self.log.len()), sale).map(|charge| charge.channel)
     }
 
-    /// The channel of the next attempt, after this one could not be sent.
-    fn after(&mut self, charge: &Send) -> Option<Send> {
+    /// Reports this charge as not sent, and returns the next attempt's charge.
+    fn next_charge(&mut self, charge: &Send) -> Option<Send> {
         self.evidence(charge.operation, Evidence::NotSent);
         self.out.sends.pop()
     }
 
-    /// The channels of all attempts, if none can be sent.
-    fn tries(&mut self, ask: Ask) -> Vec<u16> {
-        let first = self.first(&format!("n{}", self.log.len()), ask).ok();
-        std::iter::successors(first, |charge| self.after(charge)).map(|it| it.channel).collect()
+    /// Returns the channels of all attempts, if none can be sent.
+    fn tries(&mut self, sale: Sale) -> Vec<u16> {
+        let first = self.start(&format!("n{}", self.log.len()), sale).ok();
+        std::iter::successors(first, |charge| self.next_charge(charge))
+            .map(|it| it.channel)
+            .collect()
     }
 
-    /// How many of 500 payments each of three channels gets.
+    /// Returns how many of 500 payments each of three channels gets.
     fn spread(&mut self) -> [usize; 3] {
         let mut counts = [0; 3];
         for _ in 0..500 {
-            let charge = self.first(&format!("n{}", self.log.len()), QR).unwrap();
+            let charge = self.start(&format!("n{}", self.log.len()), QR).unwrap();
             counts[usize::from(charge.channel) - 1] += 1;
-            self.answer(&charge, ChannelStatus::Success);
+            self.respond(&charge, ChannelStatus::Success);
         }
         counts
     }
 
     fn drain(&mut self, channel: u16, drained: bool) -> Result<String, String> {
         let command = AdminCommand::DrainChannel { channel, drained };
-        self.give(Input::Admin(AdminInput { ticket: 7, operator: short("anna"), command }));
-        self.settle();
+        self.feed(Input::Admin(AdminInput { ticket: 7, operator: short("anna"), command }));
+        self.run_until_idle();
         self.out.admin.pop().expect("answered").1.map_err(|why| why.to_string())
     }
 
-    fn passed(&mut self) -> Vec<(u16, &'static str, u64)> {
-        let named = |(channel, counts): (u16, [u64; Passed::NAMES.len()])| {
-            Passed::NAMES.into_iter().zip(counts).map(move |(why, n)| (channel, why, n))
+    fn skips(&mut self) -> Vec<(u16, &'static str, u64)> {
+        let named = |(channel, counts): (u16, [u64; SkipReason::NAMES.len()])| {
+            SkipReason::NAMES.into_iter().zip(counts).map(move |(why, n)| (channel, why, n))
         };
-        self.engine.take_passed().flat_map(named).filter(|(_, _, n)| *n > 0).collect()
+        self.engine.take_skip_counts().flat_map(named).filter(|(_, _, n)| *n > 0).collect()
     }
 }
 
 #[test]
-fn what_no_channel_can_take_is_refused_with_its_field_and_leaves_the_number_free() {
+fn an_unroutable_payment_is_rejected_with_its_field_and_leaves_the_order_id_free() {
     let mut world = world_with(vec![orders(1)]);
     world.route(Vec::new(), vec![strict()]);
-    for (ask, field) in [
+    for (sale, field) in [
         (PAGE, "client_ip"),
-        (Ask { currency: b"USD", ..QR }, "currency"),
-        (Ask { method: Method::Card, ..QR }, "method"),
-        (Ask { scene: Scene::Pos, ..PAGE }, "scene"),
+        (Sale { currency: b"USD", ..QR }, "currency"),
+        (Sale { method: Method::Card, ..QR }, "method"),
+        (Sale { scene: Scene::Pos, ..PAGE }, "scene"),
     ] {
-        assert_eq!(world.first("a", ask).map(|it| it.channel), invalid(field));
+        assert_eq!(world.start("a", sale).map(|it| it.channel), invalid(field));
     }
     assert!(world.out.alarms.is_empty());
-    assert!(world.first("a", Ask { has_address: true, ..PAGE }).is_ok());
+    assert!(world.start("a", Sale { has_address: true, ..PAGE }).is_ok());
 }
 
 #[test]
-fn what_the_merchants_account_cannot_take_is_refused_too() {
+fn what_the_merchants_account_cannot_take_is_rejected_too() {
     let mut world = world_with(vec![orders(1)]);
     world.route(Vec::new(), vec![strict()]);
     let fits = |account: &str, payer: &PayerDetails<'_>| match (account, payer.scene) {
@@ -183,64 +191,65 @@ fn what_the_merchants_account_cannot_take_is_refused_too() {
         _ => Ok(()),
     };
     let (confirmed, fits) = ([short("1900000109")].into(), Arc::new(fits));
-    let verdicts = Arc::new(Verdicts { confirmed, fits: Some(fits), ..Verdicts::default() });
-    world.give(Input::ChannelKeys { channel: 1, verdicts });
-    assert_eq!((world.goes(APP), world.goes(QR)), (invalid("tags"), Ok(1)));
+    let verdicts =
+        Arc::new(KeyVerdicts { confirmed, payer_check: Some(fits), ..KeyVerdicts::default() });
+    world.feed(Input::ChannelKeys { channel: 1, verdicts });
+    assert_eq!((world.routed(APP), world.routed(QR)), (invalid("tags"), Ok(1)));
 }
 
 #[test]
-fn a_payment_that_was_taken_is_not_judged_again() {
+fn an_accepted_payment_is_not_validated_again() {
     let mut world = world_with(vec![orders(1)]);
-    let charge = world.first("a", PAGE).unwrap();
-    world.answer(&charge, ChannelStatus::Success);
+    let charge = world.start("a", PAGE).unwrap();
+    world.respond(&charge, ChannelStatus::Success);
     world.route(Vec::new(), vec![strict()]);
-    assert_eq!(world.first("a", PAGE).unwrap_err(), (Code::Ok, None));
+    assert_eq!(world.start("a", PAGE).unwrap_err(), (Code::Ok, None));
 }
 
 #[test]
 fn a_request_is_at_fault_only_if_no_channel_could_take_it_later() {
     let mut world = world_with(vec![orders(1), channel(2)]);
     world.route(Vec::new(), vec![strict()]);
-    assert_eq!(world.goes(PAGE), Ok(2));
-    world.set_up(2, false);
-    assert_eq!(world.goes(PAGE), UNAVAILABLE);
-    // Nor does an outage hide the fault.
+    assert_eq!(world.routed(PAGE), Ok(2));
+    world.set_link(2, false);
+    assert_eq!(world.routed(PAGE), UNAVAILABLE);
+    // An outage does not hide the request's fault.
     world.route(vec![rule(&[1])], vec![strict()]);
-    world.set_up(1, false);
-    assert_eq!((world.goes(PAGE), world.goes(QR)), (invalid("client_ip"), UNAVAILABLE));
+    world.set_link(1, false);
+    assert_eq!((world.routed(PAGE), world.routed(QR)), (invalid("client_ip"), UNAVAILABLE));
     world.put_account(Some(mch()), "").unwrap();
-    assert_eq!(world.goes(PAGE), NO_ROUTE);
+    assert_eq!(world.routed(PAGE), NO_ROUTE);
 }
 
 #[test]
-fn a_later_attempt_passes_over_channels_that_do_not_fit() {
+fn a_later_attempt_skips_channels_that_do_not_fit() {
     let mut world = world_with(vec![channel(1), orders(2), channel(3)]);
-    world.route(Vec::new(), vec![Takes::default(), strict()]);
+    world.route(Vec::new(), vec![ChannelFilter::default(), strict()]);
     assert_eq!(world.tries(QR), [1, 2, 3]);
     assert_eq!(world.tries(PAGE), [1, 3]);
-    assert_eq!(world.tries(Ask { currency: b"USD", ..QR }), [1, 3]);
+    assert_eq!(world.tries(Sale { currency: b"USD", ..QR }), [1, 3]);
 }
 
 #[test]
-fn a_code_goes_to_its_own_wallet_and_only_once() {
-    let mut world = world_with(vec![service(1), service(2), service(3), service(4)]);
+fn a_barcode_goes_to_its_own_wallet_and_only_once() {
+    let mut world = world_with(vec![provider(1), provider(2), provider(3), provider(4)]);
     let takes = [("wechatpay", "13"), ("alipay", "28"), ("other", "13"), ("wechatpay", "1")];
-    world.route(Vec::new(), takes.map(|(name, prefix)| codes(name, prefix)).to_vec());
-    let [wechat, alipay, other] = ["1345", "2845", "6245"].map(|token| Ask { token, ..CODE });
+    world.route(Vec::new(), takes.map(|(name, prefix)| barcodes(name, prefix)).to_vec());
+    let [wechat, alipay, other] = ["1345", "2845", "6245"].map(|token| Sale { token, ..BARCODE });
     assert_eq!((world.tries(wechat), world.tries(alipay)), (vec![1], vec![2]));
-    assert_eq!((world.goes(other), world.goes(CODE)), (NO_ROUTE, invalid("payer_token")));
-    assert_eq!(world.goes(Ask { wallets: "-wechatpay", ..wechat }), NO_ROUTE);
-    world.set_up(1, false);
-    assert_eq!(world.goes(wechat), Ok(4));
-    world.set_up(4, false);
-    assert_eq!((world.goes(wechat), world.goes(alipay)), (UNAVAILABLE, Ok(2)));
+    assert_eq!((world.routed(other), world.routed(BARCODE)), (NO_ROUTE, invalid("payer_token")));
+    assert_eq!(world.routed(Sale { wallets: "-wechatpay", ..wechat }), NO_ROUTE);
+    world.set_link(1, false);
+    assert_eq!(world.routed(wechat), Ok(4));
+    world.set_link(4, false);
+    assert_eq!((world.routed(wechat), world.routed(alipay)), (UNAVAILABLE, Ok(2)));
 }
 
 #[test]
 fn a_rule_can_name_scenes() {
     let mut world = World::with(config(vec![channel(1), channel(2)]));
     world.route(vec![RouteRule { scenes: vec![Scene::App], ..rule(&[2]) }], Vec::new());
-    assert_eq!((world.goes(APP), world.goes(PAGE)), (Ok(2), Ok(1)));
+    assert_eq!((world.routed(APP), world.routed(PAGE)), (Ok(2), Ok(1)));
 }
 
 #[test]
@@ -257,12 +266,12 @@ fn weights_share_the_payments_and_a_stand_by_waits_for_the_others_to_fail() {
     assert_eq!(one.tries(QR)[2..], [3]);
     one.set_reached(1, false);
     assert_eq!(one.spread(), [0, 500, 0]);
-    one.set_up(2, false);
+    one.set_link(2, false);
     assert_eq!(one.spread(), [0, 0, 500]);
 }
 
 #[test]
-fn a_service_that_does_not_answer_is_the_last_choice_until_it_does() {
+fn an_unresponsive_provider_is_the_last_choice_until_it_responds() {
     let mut world = world_with(vec![orders(1), orders(2)]);
     world.set_reached(1, false);
     assert_eq!(world.tries(QR), [2, 1]);
@@ -270,68 +279,68 @@ fn a_service_that_does_not_answer_is_the_last_choice_until_it_does() {
     assert_eq!(world.tries(QR), [1, 2], "nothing is refused for that");
     world.set_reached(2, true);
     world.hand_over(true);
-    assert_eq!(world.goes(QR), Ok(2));
+    assert_eq!(world.routed(QR), Ok(2));
     world.set_reached(1, true);
-    assert_eq!(world.goes(QR), Ok(1));
+    assert_eq!(world.routed(QR), Ok(1));
 }
 
 #[test]
-fn a_qr_order_changes_its_wallet_only_if_its_rule_or_its_tag_says_so() {
+fn a_qr_order_changes_its_wallet_only_if_its_rule_or_tag_allows_it() {
     let mut world = two_wallets(rule(&[1, 2, 3]));
     assert_eq!(world.tries(QR), [1, 3]);
-    assert_eq!(world.tries(Ask { wallets: "alipay, wechatpay", ..QR }), [1, 2, 3]);
-    assert_eq!(world.tries(Ask { wallets: "-unionpay", ..QR }), [1, 2, 3]);
-    world.set_up(1, false);
-    world.set_up(3, false);
-    assert_eq!(world.goes(QR), UNAVAILABLE);
+    assert_eq!(world.tries(Sale { wallets: "alipay, wechatpay", ..QR }), [1, 2, 3]);
+    assert_eq!(world.tries(Sale { wallets: "-unionpay", ..QR }), [1, 2, 3]);
+    world.set_link(1, false);
+    world.set_link(3, false);
+    assert_eq!(world.routed(QR), UNAVAILABLE);
 
     let mut world = two_wallets(RouteRule { any_wallet: true, ..rule(&[1, 2, 3]) });
     assert_eq!(world.tries(QR), [1, 2, 3]);
-    assert_eq!(world.tries(Ask { wallets: "-wechatpay", ..QR }), [2]);
-    assert_eq!(world.tries(Ask { wallets: "wechatpay", ..QR }), [1, 3]);
+    assert_eq!(world.tries(Sale { wallets: "-wechatpay", ..QR }), [2]);
+    assert_eq!(world.tries(Sale { wallets: "wechatpay", ..QR }), [1, 3]);
     for wallets in ["unionpay", "alipay,-alipay", "-alipay,-wechatpay"] {
-        assert_eq!(world.goes(Ask { wallets, ..QR }), invalid("tags"), "{wallets}");
+        assert_eq!(world.routed(Sale { wallets, ..QR }), invalid("tags"), "{wallets}");
     }
 }
 
 #[test]
 fn a_payment_in_an_app_uses_only_the_wallets_that_its_tag_allows() {
     let mut world = two_wallets(RouteRule { any_wallet: true, ..rule(&[1, 2, 3]) });
-    let both = Ask { wallets: "alipay,wechatpay", ..APP };
+    let both = Sale { wallets: "alipay,wechatpay", ..APP };
     assert_eq!((world.tries(APP), world.tries(both)), (vec![1, 3], vec![1, 2, 3]));
-    assert_eq!(world.tries(Ask { token: "openid", ..both }), [1, 3]);
-    assert_eq!(world.tries(Ask { token: "2088", wallets: "alipay", ..APP }), [2]);
+    assert_eq!(world.tries(Sale { token: "openid", ..both }), [1, 3]);
+    assert_eq!(world.tries(Sale { token: "2088", wallets: "alipay", ..APP }), [2]);
 }
 
 #[test]
 fn a_channel_without_a_wallet_ignores_the_tag() {
     let mut world = world_with(vec![channel(1), orders(2), channel(3)]);
-    world.route(Vec::new(), vec![Takes::default(), wallet("wechatpay")]);
+    world.route(Vec::new(), vec![ChannelFilter::default(), wallet("wechatpay")]);
     assert_eq!(world.tries(QR), [1, 2, 3]);
-    assert_eq!(world.tries(Ask { wallets: "alipay", ..QR }), [1, 3]);
+    assert_eq!(world.tries(Sale { wallets: "alipay", ..QR }), [1, 3]);
 }
 
 #[test]
-fn new_routes_do_not_change_the_wallet_of_a_payment_under_way() {
+fn new_routes_do_not_change_the_wallet_of_an_open_payment() {
     let mut world = two_wallets(rule(&[1, 2, 3]));
-    let first = world.first("a", APP).unwrap();
-    let takes = world.engine.site.routes.takes.clone();
+    let first = world.start("a", APP).unwrap();
+    let takes = world.engine.site.routes.filters.clone();
     world.route(vec![rule(&[2, 3])], takes);
-    assert_eq!(world.after(&first).unwrap().channel, 3);
-    assert_eq!(world.goes(APP), Ok(2));
+    assert_eq!(world.next_charge(&first).unwrap().channel, 3);
+    assert_eq!(world.routed(APP), Ok(2));
 }
 
 #[test]
 fn another_wallet_takes_over_only_what_nobody_can_pay() {
     let mut world = two_wallets(RouteRule { any_wallet: true, ..rule(&[1, 2]) });
-    let first = world.first("a", QR).unwrap();
-    world.pass(6 * SECOND);
+    let first = world.start("a", QR).unwrap();
+    world.advance(6 * SECOND);
     assert_eq!(world.sent(Operation::Reverse).channel, first.channel);
     let second = world.sent(Operation::Charge);
     assert_eq!(second.channel, 2);
-    world.answer(&second, ChannelStatus::Success);
+    world.respond(&second, ChannelStatus::Success);
 
-    let shown = world.first("b", QR).unwrap();
+    let shown = world.start("b", QR).unwrap();
     let (charge_no, offer) = (shown.request.charge_no, qr_code("b"));
     world.evidence(shown.operation, Evidence::Offered { charge_no, offer });
     world.set_reached(1, false);
@@ -347,22 +356,22 @@ fn another_wallet_takes_over_only_what_nobody_can_pay() {
 #[test]
 fn a_reply_names_the_wallet_of_its_offer() {
     let mut world = two_wallets(rule(&[2]));
-    let charge = world.first("a", QR).unwrap();
-    let wallet_told = |world: &mut World| {
-        let (asked, mut body) = (world.ask_order("a"), Vec::new());
-        world.take_reply(asked).unwrap().encode(&mut body);
+    let charge = world.start("a", QR).unwrap();
+    let reply_wallet = |world: &mut World| {
+        let (request, mut body) = (world.send_query("a"), Vec::new());
+        world.take_reply(request).unwrap().encode(&mut body);
         OfferWallet::of(OrderReply::decode_with_parts(&body).unwrap().1)
     };
-    assert_eq!(wallet_told(&mut world), None);
+    assert_eq!(reply_wallet(&mut world), None);
     let (charge_no, offer) = (charge.request.charge_no, qr_code("a"));
     world.evidence(charge.operation, Evidence::Offered { charge_no, offer });
-    assert_eq!(wallet_told(&mut world), Some(OfferWallet(short("alipay"))));
-    world.answer(&charge, ChannelStatus::Success);
-    assert_eq!(wallet_told(&mut world), None);
+    assert_eq!(reply_wallet(&mut world), Some(OfferWallet(short("alipay"))));
+    world.respond(&charge, ChannelStatus::Success);
+    assert_eq!(reply_wallet(&mut world), None);
 }
 
 #[test]
-fn a_drained_channel_gets_no_new_charges_and_everything_else() {
+fn a_drained_channel_gets_everything_but_new_charges() {
     let mut world = World::with(config(vec![channel(1), channel(2)]));
     world.paid("paid", 100);
     let (_, open) = in_doubt(&mut world, "open");
@@ -370,23 +379,23 @@ fn a_drained_channel_gets_no_new_charges_and_everything_else() {
     assert_eq!(world.drain(1, true).unwrap(), "channel 1 is drained already");
     let query = next(&mut world, Operation::Query);
     assert_eq!(query.channel, open.channel);
-    world.answer(&query, ChannelStatus::Success);
+    world.respond(&query, ChannelStatus::Success);
     world.refund("paid", "r", 40);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.sent(Operation::Refund).channel, 1);
 
-    let only = world.first("a", QR).unwrap();
-    assert_eq!((only.channel, world.after(&only).is_none()), (2, true));
+    let only = world.start("a", QR).unwrap();
+    assert_eq!((only.channel, world.next_charge(&only).is_none()), (2, true));
     assert_eq!(world.query("a").reason, Reason::NotSent);
     world.drain(2, true).unwrap();
-    assert_eq!(world.goes(QR), UNAVAILABLE);
+    assert_eq!(world.routed(QR), UNAVAILABLE);
     assert_eq!(world.drain(1, false).unwrap(), "channel 1 takes new charges again");
-    assert_eq!(world.goes(QR), Ok(1));
+    assert_eq!(world.routed(QR), Ok(1));
     assert_eq!(world.drain(3, true).unwrap_err(), "there is no channel 3");
 }
 
 #[test]
-fn a_drain_stands_in_the_log_and_in_checkpoints_from_its_level_on() {
+fn a_drain_is_logged_and_checkpointed_from_its_level_on() {
     let channels = || config(vec![channel(1), channel(2)]);
     let mut world = World::at_level(Level::RESTORES, channels(), None);
     assert!(world.drain(1, true).unwrap_err().contains("needs format level 6"));
@@ -399,11 +408,11 @@ fn a_drain_stands_in_the_log_and_in_checkpoints_from_its_level_on() {
     world.engine = Engine::restore(world.config.clone(), chunks).expect("sound");
     world.lead();
     assert_eq!(world.engine.drains().of(1).unwrap().operator, short("anna"));
-    assert_eq!(world.goes(QR), Ok(2));
+    assert_eq!(world.routed(QR), Ok(2));
 
     let mut other = World::with(channels());
-    other.engine.heed_drains(&world.engine);
-    assert_eq!(other.goes(QR), Ok(2), "it holds for every shard");
+    other.engine.sync_drains(&world.engine);
+    assert_eq!(other.routed(QR), Ok(2), "it holds for every shard");
     other.assert_follower_agrees();
 }
 
@@ -412,10 +421,10 @@ fn an_engine_from_a_snapshot_routes_like_the_one_that_it_replaces() {
     let channels = || config((1..=4).map(channel).collect());
     let (mut first, mut world) = (World::with(channels()), World::with(channels()));
     first.drain(2, true).unwrap();
-    world.engine.heed_drains(&first.engine);
+    world.engine.sync_drains(&first.engine);
     world.route(vec![rule(&[2, 3, 4])], Vec::new());
     world.set_reached(3, false);
-    world.give(Input::StepDown);
+    world.feed(Input::StepDown);
     let mut replaced = world.replay(world.log.len());
     std::mem::swap(&mut world.engine, &mut replaced);
     world.engine.inherit(&mut replaced);
@@ -425,9 +434,10 @@ fn an_engine_from_a_snapshot_routes_like_the_one_that_it_replaces() {
 
 #[test]
 fn only_the_site_that_routed_an_attempt_knows_what_it_skipped() {
-    let skipped = |engine: &Engine, number: &str| {
-        let (mch_id, id) = (merchant().mch_id, OutTradeNo::parse(number.as_bytes()).unwrap());
-        let text = |it: &Skip| format!("{} {};", it.channel, Passed::NAMES[usize::from(it.why)]);
+    let skipped = |engine: &Engine, order_id: &str| {
+        let (mch_id, id) = (merchant().mch_id, OutTradeNo::parse(order_id.as_bytes()).unwrap());
+        let text =
+            |it: &Skip| format!("{} {};", it.channel, SkipReason::NAMES[usize::from(it.reason)]);
         let attempts = engine.order_view(&mch_id, &id).unwrap().attempts;
         let skips = attempts.iter().map(|it| engine.skips(&order_digest(&mch_id, &id), it));
         Vec::from_iter(
@@ -435,13 +445,13 @@ fn only_the_site_that_routed_an_attempt_knows_what_it_skipped() {
         )
     };
     let mut world = World::with(config((1..=4).map(channel).collect()));
-    world.first("direct", QR).unwrap();
+    world.start("direct", QR).unwrap();
     world.drain(1, true).unwrap();
-    let first = world.first("a", QR).unwrap();
-    world.set_up(3, false);
-    assert_eq!(world.after(&first).unwrap().channel, 4);
+    let first = world.start("a", QR).unwrap();
+    world.set_link(3, false);
+    assert_eq!(world.next_charge(&first).unwrap().channel, 4);
     world.drain(1, false).unwrap();
-    world.give(Input::StepDown);
+    world.feed(Input::StepDown);
 
     let mut other = world.replay(world.log.len());
     assert_eq!(skipped(&other, "direct"), ["?"]);
@@ -451,13 +461,13 @@ fn only_the_site_that_routed_an_attempt_knows_what_it_skipped() {
 }
 
 #[test]
-fn operators_are_told_the_shares_and_reasons_that_payments_meet() {
+fn operators_see_each_channels_share_and_skip_reason() {
     let mut world = World::with(config((1..=5).map(channel).collect()));
     let unmatched = RouteRule { amount_min: 101, ..rule(&[1]) };
     world.route(vec![unmatched, weighted(&[1, 2, 3, 4, 5], &[5, 5, 3, 1, 0])], Vec::new());
     world.drain(1, true).unwrap();
     world.set_reached(2, false);
-    let wish = Wish {
+    let input = RoutingInput {
         method: QR.method,
         scene: QR.scene,
         currency: cny(),
@@ -466,17 +476,18 @@ fn operators_are_told_the_shares_and_reasons_that_payments_meet() {
         flags: Default::default(),
         time_expire_ms: 0,
     };
-    let choice = world.engine.route(&mch(), &wish).unwrap();
-    let told: Vec<_> = choice.candidates().iter().map(|it| (it.passed, choice.share(it))).collect();
-    let (drained, unhealthy) = (Some(Passed::Drained), Some(Passed::Unhealthy(100, None)));
-    assert_eq!(told, [(drained, 0.0), (unhealthy, 0.0), (None, 0.75), (None, 0.25), (None, 0.0)]);
-    assert_eq!((choice.rule, world.passed()), (Some(1), Vec::new()), "asking counts nothing");
+    let choice = world.engine.route(&mch(), &input).unwrap();
+    let shown: Vec<_> =
+        choice.candidates().iter().map(|it| (it.skip_reason, choice.share(it))).collect();
+    let (drained, unhealthy) = (Some(SkipReason::Drained), Some(SkipReason::Unhealthy(100, None)));
+    assert_eq!(shown, [(drained, 0.0), (unhealthy, 0.0), (None, 0.75), (None, 0.25), (None, 0.0)]);
+    assert_eq!((choice.rule, world.skips()), (Some(1), Vec::new()), "asking counts nothing");
 
-    let first = world.first("a", QR).unwrap();
-    assert_eq!(world.passed(), [(1, "drained", 1), (2, "unhealthy", 1)]);
-    world.after(&first).unwrap();
+    let first = world.start("a", QR).unwrap();
+    assert_eq!(world.skips(), [(1, "drained", 1), (2, "unhealthy", 1)]);
+    world.next_charge(&first).unwrap();
     let tried = (first.channel, "tried", 1);
-    assert_eq!(world.passed(), [(1, "drained", 1), (2, "unhealthy", 1), tried]);
+    assert_eq!(world.skips(), [(1, "drained", 1), (2, "unhealthy", 1), tried]);
 }
 
 #[test]
@@ -484,7 +495,7 @@ fn without_a_default_route_an_unmatched_payment_has_no_route() {
     let mut world = world_with(vec![orders(1)]);
     world.config.default_route.clear();
     world.route(vec![RouteRule { methods: vec![Method::QrCode], ..rule(&[1]) }], Vec::new());
-    assert_eq!([QR, CODE].map(|ask| world.goes(ask)), [Ok(1), NO_ROUTE]);
+    assert_eq!([QR, BARCODE].map(|sale| world.routed(sale)), [Ok(1), NO_ROUTE]);
 }
 
 #[test]
@@ -492,19 +503,19 @@ fn a_channel_has_work_until_its_last_payment_is_final() {
     let mut world = World::with(config(vec![channel(1), channel(2)]));
     let has_work = |world: &World| [0, 1].map(|at| world.engine.stats().channels[at].has_work);
     assert_eq!(has_work(&world), [false, false]);
-    let charge = world.first("a", APP).unwrap();
+    let charge = world.start("a", APP).unwrap();
     assert_eq!(has_work(&world), [true, false]);
     world.evidence(charge.operation, Evidence::Lost);
-    world.set_up(1, false);
+    world.set_link(1, false);
     assert_eq!((world.engine.stats().channels[0].in_flight, has_work(&world)), (0, [true, false]));
-    world.answer(&charge, ChannelStatus::Success);
-    world.settle();
+    world.respond(&charge, ChannelStatus::Success);
+    world.run_until_idle();
     assert_eq!(has_work(&world), [false, false]);
 }
 
 fn set_down(world: &mut World, channel: u16, is_down: bool) {
     let health = crate::LinkHealth { is_down, is_silent: false };
-    world.give(Input::ChannelHealth { channel, health });
+    world.feed(Input::ChannelHealth { channel, health });
 }
 
 fn demand(world: &World) -> Vec<(u16, f64)> {
@@ -514,13 +525,13 @@ fn demand(world: &World) -> Vec<(u16, f64)> {
 #[test]
 fn a_provider_that_is_down_uses_up_no_order_id_and_is_still_queried() {
     let mut world = World::with(config(vec![channel(1)]));
-    let open = world.first("open", QR).unwrap();
+    let open = world.start("open", QR).unwrap();
     set_down(&mut world, 1, true);
-    assert_eq!(world.first("a", QR).map(|it| it.channel), UNAVAILABLE);
+    assert_eq!(world.start("a", QR).map(|it| it.channel), UNAVAILABLE);
     world.evidence(open.operation, Evidence::Lost);
     next(&mut world, Operation::Query);
     set_down(&mut world, 1, false);
-    assert_eq!(world.first("a", QR).map(|it| it.channel), Ok(1));
+    assert_eq!(world.start("a", QR).map(|it| it.channel), Ok(1));
 }
 
 #[test]
@@ -533,9 +544,9 @@ fn demand_counts_standbys_in_use_and_each_rejected_payment_once() {
     set_down(&mut world, 1, true);
     world.pay("b", 100);
     assert_eq!(demand(&world), [(1, 3.0), (2, 1.0)]);
-    world.settle();
+    world.run_until_idle();
     set_down(&mut world, 2, true);
-    (0..9).for_each(|_| assert!(world.first("c", QR).is_err()));
+    (0..9).for_each(|_| assert!(world.start("c", QR).is_err()));
     assert_eq!(demand(&world), [(1, 4.0), (2, 2.0), (3, 1.0)]);
     (0..60).for_each(|_| world.engine.age_demand());
     assert_eq!(demand(&world)[..2], [(1, 2.0), (2, 1.0)]);
@@ -622,26 +633,27 @@ fn an_openid_goes_only_to_accounts_with_its_appid() {
     let appid = |account: &str, _: &PayerDetails<'_>| account.rsplit('/').next().map(short);
     let confirmed = ["1900000109", "2"].map(short).into();
     let verdicts =
-        Arc::new(Verdicts { confirmed, appid: Some(Arc::new(appid)), ..Verdicts::default() });
+        Arc::new(KeyVerdicts { confirmed, appid: Some(Arc::new(appid)), ..KeyVerdicts::default() });
     for channel in [1, 2] {
-        world.give(Input::ChannelKeys { channel, verdicts: Arc::clone(&verdicts) });
+        world.feed(Input::ChannelKeys { channel, verdicts: Arc::clone(&verdicts) });
     }
-    let openid = Ask { token: "openid", ..PAGE };
+    let openid = Sale { token: "openid", ..PAGE };
     assert_eq!(world.tries(openid), [2, 1]);
     assign(&mut world, true, SECOND_SET, "2/20").unwrap();
     assert_eq!((world.tries(openid), world.tries(PAGE)), (vec![1], vec![2, 1]));
     for (tag, expected) in [("19", 1), ("20", 2), ("unrelated", 1)] {
         let content = &content("openid", "", &[("appid", tag)]);
         let pay = PayInput { content, ..world.pay_input("a", 100) };
-        let choice = world.engine.route(&mch(), &Wish::of(&pay)).unwrap();
-        let open = choice.candidates().iter().filter(|it| it.passed.is_none());
+        let choice = world.engine.route(&mch(), &RoutingInput::of(&pay)).unwrap();
+        let open = choice.candidates().iter().filter(|it| it.skip_reason.is_none());
         assert_eq!(Vec::from_iter(open.map(|it| it.channel)), [expected], "{tag}");
-        let wish = Wish { flags: crate::order::PayFlags::CHECKOUT, ..Wish::of(&pay) };
-        let picked = world.engine.route(&mch(), &wish).unwrap().pick(&[0; 16]);
+        let input =
+            RoutingInput { flags: crate::order::PayFlags::CHECKOUT, ..RoutingInput::of(&pay) };
+        let picked = world.engine.route(&mch(), &input).unwrap().pick(&[0; 16]);
         assert_eq!(picked, (tag != "unrelated").then_some(expected), "the checkout's {tag}");
     }
-    world.set_up(1, false);
-    assert_eq!(world.goes(openid), UNAVAILABLE);
+    world.set_link(1, false);
+    assert_eq!(world.routed(openid), UNAVAILABLE);
 }
 
 #[test]
@@ -649,56 +661,60 @@ fn an_account_that_lists_other_appids_does_not_void_the_checkouts_link() {
     let mut world = two_sets(orders);
     let fits = |_: &str, _: &PayerDetails<'_>| Err("tags");
     let confirmed = ["1900000109", "2"].map(short).into();
-    let verdicts =
-        Arc::new(Verdicts { confirmed, fits: Some(Arc::new(fits)), ..Verdicts::default() });
+    let verdicts = Arc::new(KeyVerdicts {
+        confirmed,
+        payer_check: Some(Arc::new(fits)),
+        ..KeyVerdicts::default()
+    });
     for channel in [1, 2] {
-        world.give(Input::ChannelKeys { channel, verdicts: Arc::clone(&verdicts) });
+        world.feed(Input::ChannelKeys { channel, verdicts: Arc::clone(&verdicts) });
     }
     let content = &content("openid", "", &[("appid", "unlisted")]);
     let pay = PayInput { content, ..world.pay_input("a", 100) };
-    let passed = |wish| world.engine.route(&mch(), &wish).unwrap().candidates()[0].passed;
-    assert_eq!(passed(Wish::of(&pay)), Some(Passed::Unfit("tags")));
-    let wish = Wish { flags: crate::order::PayFlags::CHECKOUT, ..Wish::of(&pay) };
-    assert_eq!(passed(wish), Some(Passed::NoAccount));
+    let skip = |input| world.engine.route(&mch(), &input).unwrap().candidates()[0].skip_reason;
+    assert_eq!(skip(RoutingInput::of(&pay)), Some(SkipReason::Unfit("tags")));
+    let input = RoutingInput { flags: crate::order::PayFlags::CHECKOUT, ..RoutingInput::of(&pay) };
+    assert_eq!(skip(input), Some(SkipReason::NoAccount));
 }
 
 #[test]
 fn an_agreement_stays_with_the_first_account() {
     let contract = &switch_channel::alipay::AGREEMENT.contract;
-    let mut world = two_sets(|at| service(at).under_contract("wechatpay", contract, String::new()));
-    let agreement = Ask { token: "agreement", scene: Scene::Recurring, ..PAGE };
-    assert_eq!(world.goes(agreement), Ok(1));
+    let mut world =
+        two_sets(|at| provider(at).under_contract("wechatpay", contract, String::new()));
+    let agreement = Sale { token: "agreement", scene: Scene::Recurring, ..PAGE };
+    assert_eq!(world.routed(agreement), Ok(1));
     assign(&mut world, true, "wechatpay", "").unwrap();
-    assert_eq!(world.goes(agreement), Ok(2));
+    assert_eq!(world.routed(agreement), Ok(2));
 }
 
 #[test]
 fn a_refund_goes_to_the_account_that_a_failover_has_charged() {
     let mut world = two_sets(orders);
     world.route(vec![rule(&[1, 2])], Vec::new());
-    let first = world.first("a", QR).unwrap();
-    let second = world.after(&first).unwrap();
-    world.answer(&second, ChannelStatus::Success);
+    let first = world.start("a", QR).unwrap();
+    let second = world.next_charge(&first).unwrap();
+    world.respond(&second, ChannelStatus::Success);
     assign(&mut world, true, SECOND_SET, "").unwrap();
     world.refund("a", "r", 10);
-    world.settle();
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
-    assert_eq!((refund.channel, &*refund.service.unwrap().account), (2, "2/19"));
+    assert_eq!((refund.channel, &*refund.provider.unwrap().account), (2, "2/19"));
 }
 
-/// Dated on the day on which the tests begin, in Beijing.
+/// The terms of an agreement, dated on the day on which the tests begin in Beijing.
 const TERMS: [(&str, &str); 4] = [
     ("to.alipay.sign_first_date", "2025-11-25"),
     ("to.alipay.sign_max_amount", "3000"),
     ("to.alipay.sign_period", "1M"),
     ("to.alipay.sign_scene", "INDUSTRY|MOBILE"),
 ];
-const SIGNING: Ask = Ask { terms: &TERMS, ..APP };
+const WITH_TERMS: Sale = Sale { terms: &TERMS, ..APP };
 
 /// The route has WeChat Pay, Alipay's second set, two channels of its first, and a native channel.
 fn with_agreements(level: Level) -> World {
     use switch_channel::alipay::{AGREEMENT, ORDER};
-    let alipay = |at, contract| service(at).under_contract("alipay", contract, String::new());
+    let alipay = |at, contract| provider(at).under_contract("alipay", contract, String::new());
     let order = |at| alipay(at, &ORDER.contract);
     let mut channels = vec![orders(1), in_set(order(2), "alipay:b"), order(3), order(4)];
     channels.extend([channel(5), alipay(6, &AGREEMENT.contract)]);
@@ -706,64 +722,64 @@ fn with_agreements(level: Level) -> World {
     for (set, account) in [("wechatpay", "1"), ("alipay:b", "2"), ("alipay", "3")] {
         assign(&mut world, true, set, account).unwrap();
     }
-    let mut takes = vec![Takes { fits: Some(ORDER.fits), ..wallet("alipay") }; 6];
-    (takes[0], takes[4]) = (wallet("wechatpay"), Takes::default());
+    let mut takes = vec![ChannelFilter { payer_check: Some(ORDER.fits), ..wallet("alipay") }; 6];
+    (takes[0], takes[4]) = (wallet("wechatpay"), ChannelFilter::default());
     world.route(vec![rule(&[1, 2, 3, 4, 5])], takes);
     world
 }
 
 #[test]
-fn a_signing_payment_goes_only_to_the_account_of_later_charges() {
+fn a_payment_with_an_agreement_goes_only_to_the_account_of_later_charges() {
     let mut world = with_agreements(Level::NEWEST);
-    assert_eq!(world.tries(Ask { wallets: "alipay", ..APP }), [2, 3, 4, 5]);
-    assert_eq!(world.tries(SIGNING), [3, 4]);
-    assert_eq!(world.goes(Ask { wallets: "wechatpay", ..SIGNING }), NO_ROUTE);
+    assert_eq!(world.tries(Sale { wallets: "alipay", ..APP }), [2, 3, 4, 5]);
+    assert_eq!(world.tries(WITH_TERMS), [3, 4]);
+    assert_eq!(world.routed(Sale { wallets: "wechatpay", ..WITH_TERMS }), NO_ROUTE);
     [3, 4].into_iter().for_each(|channel| set_down(&mut world, channel, true));
-    assert_eq!(world.goes(SIGNING), UNAVAILABLE);
+    assert_eq!(world.routed(WITH_TERMS), UNAVAILABLE);
     for (is_own, set, account) in
         [(true, "alipay", ""), (true, "alipay:b", ""), (false, "alipay", "3")]
     {
         assign(&mut world, is_own, set, account).unwrap();
-        assert_eq!(world.goes(SIGNING), NO_ROUTE, "{set}");
+        assert_eq!(world.routed(WITH_TERMS), NO_ROUTE, "{set}");
     }
-    assert_eq!(World::with(config(vec![channel(1)])).goes(SIGNING), NO_ROUTE);
-    assert_eq!(with_agreements(Level::known(11).unwrap()).goes(SIGNING), NO_ROUTE);
+    assert_eq!(World::with(config(vec![channel(1)])).routed(WITH_TERMS), NO_ROUTE);
+    assert_eq!(with_agreements(Level::known(11).unwrap()).routed(WITH_TERMS), NO_ROUTE);
 }
 
 #[test]
-fn a_leader_without_the_tags_does_not_fail_a_signing_payment_over() {
+fn a_leader_without_the_tags_does_not_fail_over_a_payment_with_an_agreement() {
     let mut world = with_agreements(Level::NEWEST);
-    let charge = world.first("a", SIGNING).unwrap();
+    let charge = world.start("a", WITH_TERMS).unwrap();
     world.engine.site.payers.clear();
     assign(&mut world, true, "alipay", "").unwrap();
-    assert_eq!(world.after(&charge).map(|it| it.channel), None);
+    assert_eq!(world.next_charge(&charge).map(|it| it.channel), None);
 }
 
 #[test]
-fn invalid_signing_terms_are_rejected_by_name_instead_of_failing_over() {
+fn invalid_agreement_terms_are_rejected_by_name_instead_of_failing_over() {
     const PAST: [(&str, &str); 4] = [(TERMS[0].0, "2025-11-24"), TERMS[1], TERMS[2], TERMS[3]];
     let mut world = with_agreements(Level::NEWEST);
-    assert_eq!(world.goes(Ask { terms: &PAST, ..APP }), invalid(TERMS[0].0));
-    assert_eq!(world.goes(Ask { terms: &SIGNING.terms[..3], ..APP }), invalid(TERMS[3].0));
-    assert_eq!(world.goes(Ask { terms: &TERMS, ..PAGE }), invalid("scene"));
-    assert_eq!(world.goes(Ask { terms: &TERMS, ..QR }), invalid("method"));
+    assert_eq!(world.routed(Sale { terms: &PAST, ..APP }), invalid(TERMS[0].0));
+    assert_eq!(world.routed(Sale { terms: &WITH_TERMS.terms[..3], ..APP }), invalid(TERMS[3].0));
+    assert_eq!(world.routed(Sale { terms: &TERMS, ..PAGE }), invalid("scene"));
+    assert_eq!(world.routed(Sale { terms: &TERMS, ..QR }), invalid("method"));
 }
 
 #[test]
-fn every_signing_attempt_is_found_at_its_former_account() {
+fn every_attempt_with_an_agreement_is_found_at_its_former_account() {
     let mut world = with_agreements(Level::NEWEST);
-    let first = world.first("a", SIGNING).unwrap();
-    let second = world.after(&first).unwrap();
+    let first = world.start("a", WITH_TERMS).unwrap();
+    let second = world.next_charge(&first).unwrap();
     assign(&mut world, true, "alipay", "4").unwrap();
     for is_paid in [false, true] {
         let id = OutTradeNo::parse(b"a").unwrap();
-        let found = world.engine.signing_attempts("alipay", &mch(), &id).unwrap();
+        let found = world.engine.agreement_attempts("alipay", &mch(), &id).unwrap();
         assert_eq!(found[0].scene.as_deref(), Some(TERMS[3].1));
         assert_eq!(
             Vec::from_iter(found.iter().map(|it| (it.charge_no, &*it.account, it.is_paid))),
             [(first.request.charge_no, "3", false), (second.request.charge_no, "3", is_paid)]
         );
-        world.answer(&second, ChannelStatus::Success);
-        world.settle();
+        world.respond(&second, ChannelStatus::Success);
+        world.run_until_idle();
     }
 }

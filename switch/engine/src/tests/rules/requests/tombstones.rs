@@ -1,35 +1,34 @@
-//! Cancels that overtake their pay (C10).
+//! Tests of cancels that arrive before their pay request, and so block its order ID (C10).
 
 use super::*;
 use crate::merchant::{Limits, Merchant};
-use crate::{Engine, Input, Level, Slice};
+use crate::{CheckpointProgress, Engine, Input, Level};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, Reason};
 use protocol::id::TransactionId;
 use protocol::message::{OrderRef, kind};
 
-/// The answer to a request, if any.
-fn told(world: &mut World, asked: u64) -> Option<(Code, OrderState)> {
-    world.order_reply(asked).map(|reply| (reply.code, reply.state))
+fn reply_to(world: &mut World, request: u64) -> Option<(Code, OrderState)> {
+    world.order_reply(request).map(|reply| (reply.code, reply.state))
 }
 
 const CLOSED: Option<(Code, OrderState)> = Some((Code::Ok, OrderState::Closed));
 const NOT_FOUND: Option<(Code, OrderState)> = Some((Code::OrderNotFound, OrderState::None));
 
-/// Milliseconds of the world's clock, which callers sign by.
-fn moment(world: &World) -> u64 {
+/// Returns the wall clock in milliseconds, as callers use it in signatures.
+fn clock_ms(world: &World) -> u64 {
     world.now.wall_us / 1000
 }
 
-/// A pay of 100 that was signed then; whether it is taken.
-fn pays(world: &mut World, number: &str, signed_ms: u64) -> bool {
+/// Sends a pay of 100 that was signed at `signed_ms`. Returns whether it is accepted.
+fn pays(world: &mut World, order_id: &str, signed_ms: u64) -> bool {
     world.signed_ms = signed_ms;
-    let asked = world.pay(number, 100);
-    world.settle();
-    match told(world, asked) {
+    let request = world.pay(order_id, 100);
+    world.run_until_idle();
+    match reply_to(world, request) {
         None => true,
-        told => {
-            assert_eq!(told, CLOSED);
+        reply => {
+            assert_eq!(reply, CLOSED);
             world.nothing_sent();
             false
         }
@@ -37,27 +36,27 @@ fn pays(world: &mut World, number: &str, signed_ms: u64) -> bool {
 }
 
 #[test]
-fn c10_a_pay_behind_its_own_reverse_charges_nobody() {
+fn c10_a_pay_after_its_own_reverse_charges_nobody() {
     for kind in [kind::CLOSE, kind::REVERSE] {
         for signed in [false, true] {
             let mut world = World::new();
-            let pay_signed_ms = if signed { moment(&world) } else { 0 };
-            world.pass(SECOND);
-            world.signed_ms = if signed { moment(&world) } else { 0 };
+            let pay_signed_ms = if signed { clock_ms(&world) } else { 0 };
+            world.advance(SECOND);
+            world.signed_ms = if signed { clock_ms(&world) } else { 0 };
             let cancel = world.order_input("a", kind);
-            world.give(if kind == kind::CLOSE {
+            world.feed(if kind == kind::CLOSE {
                 Input::Close(cancel)
             } else {
                 Input::Reverse(cancel)
             });
-            let asked = cancel.origin.waiter.correlation;
-            assert_eq!(told(&mut world, asked), None, "not durable yet");
-            world.settle();
-            let reply = world.order_reply(asked).expect("durable");
+            let request = cancel.origin.waiter.correlation;
+            assert_eq!(reply_to(&mut world, request), None, "not durable yet");
+            world.run_until_idle();
+            let reply = world.order_reply(request).expect("durable");
             assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Closed));
             assert_eq!((reply.reason, reply.transaction_id), (Reason::Cancelled, None));
             assert_eq!((reply.out_trade_no.as_str(), reply.replayed), ("a", false));
-            world.pass(599 * SECOND);
+            world.advance(599 * SECOND);
             assert!(!pays(&mut world, "a", pay_signed_ms));
             assert!(world.out.events.is_empty() && world.engine.stats().orders == 0);
             world.assert_follower_agrees();
@@ -66,16 +65,16 @@ fn c10_a_pay_behind_its_own_reverse_charges_nobody() {
 }
 
 #[test]
-fn c10_a_copy_is_told_what_a_copy_of_a_cancelled_payment_is_told() {
+fn c10_an_overtaken_pay_gets_the_same_reply_as_a_cancelled_one() {
     let mut world = World::new();
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     world.pay("b", 100);
     world.close("b");
-    world.settle();
-    let [overtaken, cancelled] = ["a", "b"].map(|number| {
-        let asked = world.pay(number, 100);
-        world.order_reply(asked).expect("told at once")
+    world.run_until_idle();
+    let [overtaken, cancelled] = ["a", "b"].map(|order_id| {
+        let request = world.pay(order_id, 100);
+        world.order_reply(request).expect("told at once")
     });
     let facts = |reply: protocol::message::OrderReply| {
         (reply.code, reply.state, reply.reason, reply.amount, reply.currency, reply.replayed)
@@ -87,85 +86,85 @@ fn c10_a_copy_is_told_what_a_copy_of_a_cancelled_payment_is_told() {
 fn c10_a_pay_that_comes_while_its_cancel_is_only_proposed_waits_for_it() {
     let mut world = World::new();
     let closing = world.close("a");
-    let asking = world.ask_order("a");
+    let querying = world.send_query("a");
     let paying = world.pay("a", 100);
-    for asked in [closing, asking, paying] {
-        assert_eq!(told(&mut world, asked), None, "a crash could still forget it");
+    for request in [closing, querying, paying] {
+        assert_eq!(reply_to(&mut world, request), None, "a crash could still forget it");
     }
-    world.settle();
-    for asked in [closing, asking, paying] {
-        assert_eq!(told(&mut world, asked), CLOSED);
+    world.run_until_idle();
+    for request in [closing, querying, paying] {
+        assert_eq!(reply_to(&mut world, request), CLOSED);
     }
     world.nothing_sent();
-    // The same when leadership is lost: no request learns of the cancel.
+    // The same holds when leadership is lost: no request learns of the cancel.
     let [closing, paying] = [world.close("b"), world.pay("b", 100)];
-    world.give(Input::StepDown);
-    for asked in [closing, paying] {
-        assert_eq!(told(&mut world, asked), Some((Code::NotLeader, OrderState::None)));
+    world.feed(Input::StepDown);
+    for request in [closing, paying] {
+        assert_eq!(reply_to(&mut world, request), Some((Code::NotLeader, OrderState::None)));
     }
 }
 
 #[test]
-fn c10_a_pay_that_was_signed_behind_the_cancel_is_a_new_payment() {
+fn c10_a_pay_that_was_signed_after_the_cancel_is_a_new_payment() {
     let mut world = World::new();
-    let first_ms = moment(&world);
+    let first_ms = clock_ms(&world);
     world.signed_ms = first_ms + 5;
     world.reverse("a");
-    world.settle();
+    world.run_until_idle();
     assert!(!pays(&mut world, "a", first_ms + 5), "equal: the pay may be the earlier one");
     assert!(!pays(&mut world, "a", 0), "unsigned: nobody knows");
     assert!(pays(&mut world, "a", first_ms + 6));
     let charge = world.sent(Operation::Charge);
-    world.answer(&charge, ChannelStatus::Success);
+    world.respond(&charge, ChannelStatus::Success);
     // The delayed copy finds the payment and starts nothing.
     world.signed_ms = first_ms;
     let copy = world.pay("a", 100);
-    assert_eq!(told(&mut world, copy), Some((Code::Ok, OrderState::Paid)));
+    assert_eq!(reply_to(&mut world, copy), Some((Code::Ok, OrderState::Paid)));
     assert_eq!(world.query("a").state, OrderState::Paid);
     world.nothing_sent();
     world.assert_follower_agrees();
 }
 
 #[test]
-fn c10_a_cancel_without_signature_stops_every_pay_of_its_number() {
+fn c10_an_unsigned_cancel_stops_every_pay_with_its_order_id() {
     let mut world = World::new();
     world.close("a");
-    world.settle();
-    let later_ms = moment(&world) + 60_000;
+    world.run_until_idle();
+    let later_ms = clock_ms(&world) + 60_000;
     assert!(!pays(&mut world, "a", later_ms));
     // A later signed cancel does not reveal which pay the unsigned one was meant for.
     world.signed_ms = later_ms;
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     assert!(!pays(&mut world, "a", later_ms + 1));
 }
 
 fn signed_close(world: &mut World, signed_ms: u64, blocks_order: bool) -> u64 {
     let mut close = world.order_input("a", kind::CLOSE);
     (close.signed_ms, close.blocks_order) = (signed_ms, blocks_order);
-    world.give(Input::Close(close));
+    world.feed(Input::Close(close));
     close.origin.waiter.correlation
 }
 
 #[test]
 fn c10_a_signed_cancel_can_block_later_pays_for_ten_minutes() {
     let mut world = World::new();
-    let slow_ms = moment(&world) - 5_000;
+    let slow_ms = clock_ms(&world) - 5_000;
     for blocks_order in [false, true] {
         signed_close(&mut world, slow_ms, blocks_order);
-        world.settle();
+        world.run_until_idle();
     }
     world.crash_at(world.log.len());
     for _ in 0..2 {
-        world.pass(599 * SECOND);
-        let now_ms = moment(&world);
+        world.advance(599 * SECOND);
+        let now_ms = clock_ms(&world);
         assert!(!pays(&mut world, "a", now_ms));
         // A new cancel renews the block.
         signed_close(&mut world, now_ms, true);
-        world.settle();
+        world.run_until_idle();
     }
-    world.pass(world.config.shut_us);
-    let now_ms = moment(&world);
+    world.advance(world.config.tombstone_us);
+    let now_ms = clock_ms(&world);
     assert!(pays(&mut world, "a", now_ms));
     world.assert_follower_agrees();
 }
@@ -176,13 +175,13 @@ fn c10_replays_of_a_blocking_cancel_take_no_rate_whatever_the_signers_clock() {
         let mut world = World::new();
         let limits = Limits { pay_per_minute: 1, refund_per_minute: 1, burst: 1, ..limits() };
         world.put_merchant(Merchant { limits, ..merchant() });
-        world.settle();
-        let signed_ms = moment(&world).saturating_add_signed(ahead_ms);
+        world.run_until_idle();
+        let signed_ms = clock_ms(&world).saturating_add_signed(ahead_ms);
         for _ in 0..2 {
             let closes = [true, true, false].map(|it| signed_close(&mut world, signed_ms, it));
-            world.settle();
-            assert_eq!(closes.map(|it| told(&mut world, it)), [CLOSED; 3], "{ahead_ms}");
-            world.pass(SECOND);
+            world.run_until_idle();
+            assert_eq!(closes.map(|it| reply_to(&mut world, it)), [CLOSED; 3], "{ahead_ms}");
+            world.advance(SECOND);
         }
     }
 }
@@ -190,12 +189,12 @@ fn c10_replays_of_a_blocking_cancel_take_no_rate_whatever_the_signers_clock() {
 #[test]
 fn c10_a_second_cancel_stops_what_was_signed_since_the_first() {
     let mut world = World::new();
-    let start_ms = moment(&world);
+    let start_ms = clock_ms(&world);
     let cancel = |world: &mut World, signed_ms: u64| {
         world.signed_ms = signed_ms;
-        let asked = world.reverse("a");
-        world.settle();
-        assert_eq!(told(world, asked), CLOSED);
+        let request = world.reverse("a");
+        world.run_until_idle();
+        assert_eq!(reply_to(world, request), CLOSED);
         world.log.len()
     };
     let once = cancel(&mut world, start_ms + 10);
@@ -208,11 +207,11 @@ fn c10_a_second_cancel_stops_what_was_signed_since_the_first() {
 }
 
 #[test]
-fn c10_a_cancel_that_was_answered_survives_a_crash_at_any_moment() {
+fn c10_an_acknowledged_cancel_survives_any_crash() {
     let mut life = World::new();
     life.paid("x", 100);
     life.reverse("a");
-    life.settle();
+    life.run_until_idle();
     let durable = life.log.len();
     life.paid("y", 100);
     let log = life.log.clone();
@@ -223,13 +222,14 @@ fn c10_a_cancel_that_was_answered_survives_a_crash_at_any_moment() {
         world.out.sends.clear();
         assert_eq!(pays(&mut world, "a", 0), blocks < durable, "after block {blocks}");
     }
-    // And in a state that came from a checkpoint, begun before the next records.
+    // The cancel also survives in a checkpoint that began before the next records.
     let (mut chunks, until) = (Vec::new(), life.log.len());
     life.engine.begin_checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
     life.close("b");
-    life.settle();
-    while life.engine.checkpoint_slice(1, &mut |chunk| chunks.push(chunk.to_vec())) == Slice::More {
-    }
+    life.run_until_idle();
+    while life.engine.checkpoint_slice(1, &mut |chunk| chunks.push(chunk.to_vec()))
+        == CheckpointProgress::More
+    {}
     let mut restored = World::with(life.config.clone());
     restored.engine = Engine::restore(life.config.clone(), &chunks).expect("whole");
     restored.log = life.log[..until].to_vec();
@@ -240,43 +240,43 @@ fn c10_a_cancel_that_was_answered_survives_a_crash_at_any_moment() {
 }
 
 #[test]
-fn c10_a_number_is_free_again_when_no_copy_is_accepted_any_more() {
+fn c10_an_order_id_is_free_again_once_no_delayed_pay_can_be_accepted() {
     let mut world = World::new();
     world.close("a");
-    world.settle();
-    world.pass(world.config.shut_us - SECOND);
+    world.run_until_idle();
+    world.advance(world.config.tombstone_us - SECOND);
     assert!(!pays(&mut world, "a", 0));
     assert_eq!(world.query("a").state, OrderState::Closed);
-    world.pass(SECOND);
-    let asked = world.ask_order("a");
-    assert_eq!(told(&mut world, asked), NOT_FOUND);
+    world.advance(SECOND);
+    let request = world.send_query("a");
+    assert_eq!(reply_to(&mut world, request), NOT_FOUND);
     assert!(pays(&mut world, "a", 0));
     assert_eq!(world.engine.state.tombstones.last(), None, "forgotten by the stamp of that record");
     world.assert_follower_agrees();
 }
 
 #[test]
-fn c10_invented_numbers_fill_no_memory() {
+fn c10_invented_order_ids_cannot_fill_memory() {
     let mut world = World::new();
     let all = (0..).map(|nth| world.close(&format!("n{nth}")));
-    let shut = all.take(16_384).count();
-    world.settle();
-    assert_eq!(world.engine.state.tombstones.iter().count(), shut);
-    world.pass(SECOND);
-    let asked = world.close("more");
-    let reply = world.order_reply(asked).expect("at once");
-    let left_ms = (world.config.shut_us / 1000 - 1000) as u32;
+    let blocked = all.take(16_384).count();
+    world.run_until_idle();
+    assert_eq!(world.engine.state.tombstones.iter().count(), blocked);
+    world.advance(SECOND);
+    let request = world.close("more");
+    let reply = world.order_reply(request).expect("at once");
+    let left_ms = (world.config.tombstone_us / 1000 - 1000) as u32;
     assert_eq!((reply.code, reply.retry_after_ms), (Code::RateLimited, left_ms));
-    // Pays still work, and so do cancels of known numbers.
+    // Pays still work, and so do cancels of known order IDs.
     assert!(pays(&mut world, "more", 0));
     let known = world.close("n7");
-    world.settle();
-    assert_eq!(told(&mut world, known), CLOSED);
-    // Nothing was written meanwhile: the refusal ends with the time that it named.
-    world.pass(world.config.shut_us);
-    let asked = world.close("later");
-    world.settle();
-    assert_eq!(told(&mut world, asked), CLOSED);
+    world.run_until_idle();
+    assert_eq!(reply_to(&mut world, known), CLOSED);
+    // The rejections end after the stated delay, although nothing was logged meanwhile.
+    world.advance(world.config.tombstone_us);
+    let request = world.close("later");
+    world.run_until_idle();
+    assert_eq!(reply_to(&mut world, request), CLOSED);
     assert_eq!(world.engine.state.tombstones.iter().count(), 1);
     world.assert_follower_agrees();
 }
@@ -290,49 +290,49 @@ fn c10_cancels_of_unknown_ids_have_their_own_rate() {
         world.paid("paid", 100);
         let limits = Limits { pay_per_minute, refund_per_minute, burst: 2, ..limits() };
         world.put_merchant(Merchant { limits, ..merchant() });
-        world.settle();
+        world.run_until_idle();
         for id in ["a", "b"] {
             let refund = world.refund("paid", id, 1);
             assert_eq!(world.refund_reply(refund).is_none(), refund_per_minute > 0);
-            let asked = world.reverse(id);
-            world.settle();
-            assert_eq!(told(&mut world, asked), CLOSED);
+            let request = world.reverse(id);
+            world.run_until_idle();
+            assert_eq!(reply_to(&mut world, request), CLOSED);
         }
-        let asked = world.reverse("c");
-        let reply = world.order_reply(asked).unwrap();
+        let request = world.reverse("c");
+        let reply = world.order_reply(request).unwrap();
         assert_eq!((reply.code, reply.retry_after_ms), (Code::RateLimited, wait_ms));
         world.assert_follower_agrees();
     }
 }
 
 #[test]
-fn c10_what_has_no_number_of_the_merchants_or_an_old_level_is_not_found() {
+fn c10_an_unknown_order_is_not_found_by_transaction_id_or_at_an_old_level() {
     let mut world = World::new();
     let mut input = world.order_input("a", kind::CLOSE);
     (input.order, input.digest) = (OrderRef::TransactionId(TransactionId::new(3, 9)), [0; 16]);
-    world.give(Input::Close(input));
-    assert_eq!(told(&mut world, input.origin.waiter.correlation), NOT_FOUND);
-    let mut world = World::released(config(vec![channel(1)]));
+    world.feed(Input::Close(input));
+    assert_eq!(reply_to(&mut world, input.origin.waiter.correlation), NOT_FOUND);
+    let mut world = World::at_level_1(config(vec![channel(1)]));
     assert_eq!(world.engine.level(), Level::FIRST);
-    for asked in [world.close("a"), world.reverse("a")] {
-        assert_eq!(told(&mut world, asked), NOT_FOUND);
+    for request in [world.close("a"), world.reverse("a")] {
+        assert_eq!(reply_to(&mut world, request), NOT_FOUND);
     }
     assert!(!world.commit(), "the released version knows no record of it");
     assert!(pays(&mut world, "a", 0));
 }
 
 #[test]
-fn c10_refunds_are_told_what_those_of_a_cancelled_payment_are_told() {
+fn c10_refunds_get_the_same_replies_as_for_a_cancelled_payment() {
     let mut world = World::new();
     let codes = |world: &mut World| {
-        let asked = world.refund("a", "r", 1);
-        (world.refund_reply(asked).expect("at once").code, world.query_refund("a", "r").code)
+        let request = world.refund("a", "r", 1);
+        (world.refund_reply(request).expect("at once").code, world.query_refund("a", "r").code)
     };
     world.close("a");
     assert_eq!(codes(&mut world), (Code::OrderNotFound, Code::OrderNotFound), "not durable yet");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(codes(&mut world), (Code::NotPaid, Code::RefundNotFound));
-    world.pass(3_600 * SECOND);
+    world.advance(3_600 * SECOND);
     assert_eq!(codes(&mut world), (Code::OrderNotFound, Code::OrderNotFound));
 }
 
@@ -344,9 +344,9 @@ fn c10_a_new_leader_counts_no_unknown_id_as_a_refund_from_level_11_on() {
         world.paid("paid", 100);
         let limits = Limits { refund_per_minute: 1, burst: 1, ..limits() };
         world.put_merchant(Merchant { limits, ..merchant() });
-        world.settle();
+        world.run_until_idle();
         world.reverse("unknown");
-        world.settle();
+        world.run_until_idle();
         world.crash_at(world.log.len());
         let refund = world.refund("paid", "r", 1);
         assert_eq!(world.refund_reply(refund).map(|it| it.code), code);

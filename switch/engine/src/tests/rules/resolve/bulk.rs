@@ -1,8 +1,9 @@
-//! Priorities, and the wait of bulk work (docs/internals/state-machine.md, C26).
+//! Tests of request priorities, and of the backlog in which bulk work (polls and batches of
+//! refunds) waits. The window limits the bulk requests in flight (C26).
 
+use super::adapters::{next, provider, world_with};
 use super::offers::orders;
 use super::polls::{unpaid, wallet};
-use super::services::{next, service, world_with};
 use super::*;
 use crate::input::{Input, PayInput, RefundInput};
 use crate::merchant::Merchant;
@@ -17,7 +18,7 @@ use std::mem::take;
 const BY_LINK: Evidence = Evidence::Throttled { by_provider: false };
 const BY_PROVIDER: Evidence = Evidence::Throttled { by_provider: true };
 
-/// The shop requests so many refunds at once, five for each payment. Returns how many were rejected.
+/// Requests `count` refunds at once, five per payment. Returns how many were rejected.
 fn batch(world: &mut World, count: usize) -> usize {
     for at in 0..count.div_ceil(5) {
         world.paid(&format!("p{at}"), 100);
@@ -25,10 +26,10 @@ fn batch(world: &mut World, count: usize) -> usize {
     for at in 0..count {
         world.refund(&format!("p{}", at / 5), &format!("r{at}"), 10);
         if at % 3 == 2 {
-            world.settle();
+            world.run_until_idle();
         }
     }
-    world.settle();
+    world.run_until_idle();
     take(&mut world.out.replies).iter().filter(|it| it.code() == Code::ChannelUnavailable).count()
 }
 
@@ -36,28 +37,28 @@ fn batch(world: &mut World, count: usize) -> usize {
 fn bystander(world: &mut World) -> Send {
     let (mch_id, held) = (MchId::parse(b"other").unwrap(), take(&mut world.out.sends));
     world.put_merchant(Merchant { mch_id, ..merchant() });
-    world.settle();
-    if world.config.channels[0].service.is_some() {
+    world.run_until_idle();
+    if world.config.channels[0].provider.is_some() {
         world.put_account(Some(mch_id), "1900000110").unwrap();
     }
     let digest = order_digest(&mch_id, &no("a"));
     let mut pay = PayInput { digest, ..world.pay_input("a", 100) };
     pay.origin.mch_id = mch_id;
-    world.give(Input::Pay(pay));
-    world.settle();
+    world.feed(Input::Pay(pay));
+    world.run_until_idle();
     let charge = world.sent(Operation::Charge);
-    world.answer(&charge, Success);
+    world.respond(&charge, Success);
     let mut refund = RefundInput { digest, ..world.refund_input("a", "r", 10, "") };
     refund.origin.mch_id = mch_id;
-    world.give(Input::Refund(refund));
-    world.settle();
+    world.feed(Input::Refund(refund));
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
     world.out.sends = held;
     refund
 }
 
-fn narrow(bulk_in_flight_max: u32) -> World {
-    world_with(vec![ChannelConfig { bulk_in_flight_max, in_flight_max: 20_000, ..service(1) }])
+fn with_window(bulk_in_flight_max: u32) -> World {
+    world_with(vec![ChannelConfig { bulk_in_flight_max, in_flight_max: 20_000, ..provider(1) }])
 }
 
 fn priorities(world: &World) -> Vec<Priority> {
@@ -71,46 +72,46 @@ fn refunded(world: &World, count: usize) -> usize {
 
 #[test]
 fn each_request_has_the_priority_of_its_purpose() {
-    let world = &mut world_with(vec![service(1)]);
+    let world = &mut world_with(vec![provider(1)]);
     assert_eq!(in_doubt(world, "a").1.priority, Normal);
     let query = next(world, Operation::Query);
-    world.answer(&query, Pending);
+    world.respond(&query, Pending);
     let confirming = next(world, Operation::Query);
-    world.answer(&confirming, Success);
+    world.respond(&confirming, Success);
     world.reverse("a");
-    world.settle();
+    world.run_until_idle();
     let reversal = world.sent(Operation::Refund);
     assert_eq!([query, confirming, reversal].map(|it| it.priority), [Urgent; 3]);
 
     let world = &mut world_with(vec![orders(1)]);
     unpaid(world, "closed", 600);
     world.close("closed");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(priorities(world), [Urgent]);
 
     let world = &mut world_with(vec![orders(1)]);
     unpaid(world, "expires", 5);
     let last = next(world, Operation::Query);
-    world.answer(&last, Pending);
+    world.respond(&last, Pending);
     assert_eq!([last, next(world, Operation::Reverse)].map(|it| it.priority), [Bulk; 2]);
 
-    let world = &mut narrow(32);
+    let world = &mut with_window(32);
     batch(world, 10);
     assert_eq!(priorities(world), [Normal, Normal, Normal, Normal, Bulk, Bulk]);
 }
 
 #[test]
-fn a_batch_of_refunds_leaves_room_for_others_and_finishes() {
-    let world = &mut narrow(64);
+fn a_batch_of_refunds_leaves_capacity_for_others_and_finishes() {
+    let world = &mut with_window(64);
     assert_eq!(batch(world, 10_000), 0);
     assert_eq!(bystander(world).priority, Normal);
     while !world.out.sends.is_empty() {
         assert!(world.engine.stats().channels[0].in_flight <= 64 + 4 + 1);
         for send in take(&mut world.out.sends) {
-            world.says(&send, Success);
+            world.respond_uncommitted(&send, Success);
         }
-        world.settle();
-        world.pass(SECOND / 3);
+        world.run_until_idle();
+        world.advance(SECOND / 3);
     }
     assert_eq!((refunded(world, 10_000), world.engine.stats().backlog), (10_000, 0));
 }
@@ -121,46 +122,46 @@ fn polls_fill_only_a_quarter_of_a_channel_and_a_close_overtakes_them() {
     for at in 0..50 {
         unpaid(world, &format!("o{at}"), 600);
     }
-    world.pass(11 * SECOND);
+    world.advance(11 * SECOND);
     assert!((1..=2).contains(&take(&mut world.out.sends).len()));
     world.charged("new", 100);
     world.close("o49");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.sent(Operation::Reverse).priority, Urgent);
 }
 
 #[test]
 fn merchants_take_turns() {
-    let world = &mut narrow(1);
+    let world = &mut with_window(1);
     batch(world, 100);
     let other = bystander(world);
-    world.answer(&other, Pending);
-    // Its query waits behind 98 refunds, none of which gets a response.
+    world.respond(&other, Pending);
+    // The other merchant's query waits behind 98 refunds, none of which gets a response.
     for _ in 0..5 {
-        world.pass(5 * SECOND);
+        world.advance(5 * SECOND);
     }
     assert!(world.out.sends.iter().any(|it| it.operation.sequence == other.operation.sequence));
 }
 
 #[test]
-fn no_wait_is_taken_for_the_providers_silence() {
-    let world = &mut narrow(1);
+fn waiting_in_the_backlog_does_not_count_as_the_providers_silence() {
+    let world = &mut with_window(1);
     batch(world, 20);
     let first = world.sent(Operation::Refund);
-    world.answer(&first, Success);
+    world.respond(&first, Success);
     while world.now.mono_us < 3 * 3_600 * SECOND {
         take(&mut world.out.sends).iter().for_each(|it| world.evidence(it.operation, BY_LINK));
-        world.pass(SECOND);
+        world.advance(SECOND);
     }
     let stats = world.engine.stats();
     assert_eq!((stats.manual, stats.backlog_overdue), (0, 1));
     assert!(stats.backlog_age_s > 10_000 && !has_alarm(world, AlarmKind::InDoubtTooLong));
     for _ in 0..40 {
         for send in take(&mut world.out.sends) {
-            assert!(!send.service.as_ref().unwrap().again, "no copy has ever left");
-            world.answer(&send, Success);
+            assert!(!send.provider.as_ref().unwrap().again, "no copy has ever left");
+            world.respond(&send, Success);
         }
-        world.pass(SECOND);
+        world.advance(SECOND);
     }
     assert_eq!((refunded(world, 20), world.engine.stats().backlog_overdue), (20, 0));
     assert!(!has_alarm(world, AlarmKind::InDoubtTooLong));
@@ -172,11 +173,11 @@ fn an_expired_order_outlasts_a_busy_link() {
     unpaid(world, "a", 60);
     while world.now.mono_us < 3 * 3_600 * SECOND {
         take(&mut world.out.sends).iter().for_each(|it| world.evidence(it.operation, BY_LINK));
-        world.pass(SECOND);
+        world.advance(SECOND);
     }
     assert_eq!(world.view("a").state, OrderState::WaitPayer);
     let query = next(world, Operation::Query);
-    world.answer(&query, Success);
+    world.respond(&query, Success);
     assert!(world.view("a").state == OrderState::Paid && world.out.alarms.is_empty());
 }
 
@@ -187,7 +188,7 @@ fn an_order_that_is_always_throttled_reaches_an_operator() {
     unpaid(world, "a", 60);
     while world.now.mono_us < 3 * 3_600 * SECOND {
         take(&mut world.out.sends).iter().for_each(|it| world.evidence(it.operation, BY_PROVIDER));
-        world.pass(SECOND + 1);
+        world.advance(SECOND + 1);
     }
     assert_eq!((world.engine.stats().manual, world.engine.stats().backlog), (1, 0));
 }
@@ -197,36 +198,36 @@ fn a_batch_of_refunds_does_not_wait_for_the_budget_of_queries() {
     let world = &mut world_with(vec![ChannelConfig {
         resolver_per_second: 1,
         bulk_in_flight_max: 16,
-        ..service(1)
+        ..provider(1)
     }]);
     batch(world, 50);
     for _ in 0..50 {
-        take(&mut world.out.sends).iter().for_each(|it| world.answer(it, Success));
-        world.pass(SECOND / 20);
+        take(&mut world.out.sends).iter().for_each(|it| world.respond(it, Success));
+        world.advance(SECOND / 20);
     }
     assert_eq!(refunded(world, 50), 50);
 }
 
 #[test]
 fn the_clock_runs_while_the_channel_is_down() {
-    let world = &mut narrow(1);
+    let world = &mut with_window(1);
     batch(world, 10);
-    world.give(Input::ChannelUp { channel: 1, up: false });
-    world.pass(7_300 * SECOND);
+    world.feed(Input::ChannelUp { channel: 1, up: false });
+    world.advance(7_300 * SECOND);
     assert_eq!(world.engine.stats().manual, 10);
 }
 
 #[test]
 fn a_backlog_survives_its_leader() {
-    let world = &mut narrow(4);
+    let world = &mut with_window(4);
     batch(world, 200);
     world.crash_at(world.log.len());
     for _ in 0..400 {
         for send in take(&mut world.out.sends) {
             let is_refund = send.operation.operation == Operation::Refund;
-            world.answer(&send, if is_refund { Success } else { NotFound });
+            world.respond(&send, if is_refund { Success } else { NotFound });
         }
-        world.pass(SECOND);
+        world.advance(SECOND);
     }
     assert!(refunded(world, 200) == 200 && world.out.alarms.is_empty());
 }
@@ -234,7 +235,7 @@ fn a_backlog_survives_its_leader() {
 #[test]
 fn a_throttled_merchant_uses_most_of_its_quota_and_slows_no_other() {
     const QUOTA: u64 = 33;
-    let world = &mut narrow(128);
+    let world = &mut with_window(128);
     batch(world, 3_000);
     let (start_us, mut throttled, mut done) = (world.now.mono_us, 0, 0);
     while done < 3_000 {
@@ -243,17 +244,17 @@ fn a_throttled_merchant_uses_most_of_its_quota_and_slows_no_other() {
             for send in take(&mut world.out.sends) {
                 if let Some(rest) = left.checked_sub(1) {
                     (left, done) = (rest, done + 1);
-                    world.answer(&send, Success);
+                    world.respond(&send, Success);
                 } else {
                     throttled += 1;
                     world.evidence(send.operation, BY_PROVIDER);
                 }
             }
-            world.pass(SECOND / 20);
+            world.advance(SECOND / 20);
         }
         if (1_000..1_000 + QUOTA - left).contains(&done) {
             let other = bystander(world);
-            world.answer(&other, Success);
+            world.respond(&other, Success);
         }
     }
     // The last throttled refund is repeated after a minute.
@@ -264,7 +265,7 @@ fn a_throttled_merchant_uses_most_of_its_quota_and_slows_no_other() {
 
 #[test]
 fn the_backlog_of_a_merchant_is_bounded() {
-    let world = &mut world_with(vec![ChannelConfig { in_flight_max: 30, ..service(1) }]);
+    let world = &mut world_with(vec![ChannelConfig { in_flight_max: 30, ..provider(1) }]);
     assert!((60..=66).contains(&batch(world, 100)));
     assert_eq!(bystander(world).priority, Normal);
 }
@@ -280,7 +281,7 @@ fn follow_ups_without_queries_are_rejected_instead_of_waiting() {
 /// After a handover, a refund that a query may miss could only become MANUAL.
 #[test]
 fn follow_ups_that_a_query_may_miss_are_rejected_instead_of_waiting() {
-    let mut channel = ChannelConfig { bulk_in_flight_max: 8, ..service(1) };
+    let mut channel = ChannelConfig { bulk_in_flight_max: 8, ..provider(1) };
     channel.rules.may_miss_refunds = true;
     let world = &mut world_with(vec![channel]);
     assert_eq!((batch(world, 100), world.engine.stats().backlog), (92, 0));
@@ -288,31 +289,31 @@ fn follow_ups_that_a_query_may_miss_are_rejected_instead_of_waiting() {
 
 #[test]
 fn a_duplicate_response_leaves_nothing_in_the_backlog() {
-    let world = &mut narrow(1);
+    let world = &mut with_window(1);
     batch(world, 2);
     world.crash_at(world.log.len());
     let mut queries = Vec::new();
     let bulk = loop {
         let Some(send) = world.out.sends.pop() else {
-            world.pass(SECOND / 10);
+            world.advance(SECOND / 10);
             continue;
         };
         match (send.operation.operation, send.priority) {
             (Operation::Refund, Bulk) => break send,
             (Operation::Refund, _) => {}
             _ => {
-                world.answer(&send, NotFound);
+                world.respond(&send, NotFound);
                 queries.push(send);
             }
         }
     };
-    world.pass(SECOND / 10);
+    world.advance(SECOND / 10);
     let query = queries.iter().find(|it| it.operation.ordinal == bulk.operation.ordinal).unwrap();
-    world.answer(query, NotFound);
+    world.respond(query, NotFound);
     world.evidence(bulk.operation, BY_LINK);
     for _ in 0..100 {
-        take(&mut world.out.sends).iter().for_each(|it| world.answer(it, Success));
-        world.pass(SECOND);
+        take(&mut world.out.sends).iter().for_each(|it| world.respond(it, Success));
+        world.advance(SECOND);
     }
     assert_eq!((refunded(world, 2), world.engine.stats().backlog), (2, 0));
 }
@@ -329,7 +330,7 @@ fn new_native_refunds_do_not_wait_behind_a_new_leaders_queries() {
     for at in 0..10 {
         world.out.sends.clear();
         world.refund(&format!("q{at}"), "new", 1);
-        world.settle();
+        world.run_until_idle();
         world.sent(Operation::Refund);
     }
 }
@@ -351,15 +352,15 @@ fn queued_in_flight() -> World {
     batch(&mut world, 1);
     let first = world.sent(Operation::Refund);
     world.evidence(first.operation, Evidence::Lost);
-    world.pass(SECOND);
+    world.advance(SECOND);
     let query = world.sent(Operation::QueryRefund);
     world.refund("p0", "other", 10);
-    world.settle();
+    world.run_until_idle();
     let other = world.sent(Operation::Refund);
-    world.answer(&query, NotFound);
+    world.respond(&query, NotFound);
     assert_eq!(world.sent(Operation::Refund).priority, Bulk);
-    world.answer(&query, NotFound);
-    world.answer(&other, Success);
+    world.respond(&query, NotFound);
+    world.respond(&other, Success);
     world.nothing_sent();
     world
 }
@@ -367,17 +368,17 @@ fn queued_in_flight() -> World {
 #[test]
 fn a_lost_request_frees_the_window_although_a_late_response_has_queued_its_refund() {
     let mut world = queued_in_flight();
-    world.pass(world.config.channels[0].reply_timeout_us);
+    world.advance(world.config.channels[0].reply_timeout_us);
     let last = world.sent(Operation::Refund);
-    world.answer(&last, Success);
+    world.respond(&last, Success);
     assert_eq!(refunded(&world, 1), 2);
 }
 
 #[test]
 fn a_refund_queued_in_flight_reaches_the_operators_while_the_channel_is_down() {
     let mut world = queued_in_flight();
-    world.give(Input::ChannelUp { channel: 1, up: false });
-    world.pass(7_300 * SECOND);
+    world.feed(Input::ChannelUp { channel: 1, up: false });
+    world.advance(7_300 * SECOND);
     assert_eq!(world.engine.stats().manual, 1);
 }
 
@@ -387,9 +388,9 @@ fn a_reversal_queued_behind_a_query_reaches_the_operators_while_the_channel_is_d
     let charge = world.charged("a", 100);
     world.evidence(charge.operation, Evidence::Lost);
     next(&mut world, Operation::Query);
-    world.give(Input::ChannelUp { channel: 1, up: false });
+    world.feed(Input::ChannelUp { channel: 1, up: false });
     world.reverse("a");
-    world.settle();
-    world.pass(7_300 * SECOND);
+    world.run_until_idle();
+    world.advance(7_300 * SECOND);
     assert_eq!(world.engine.stats().manual, 1);
 }

@@ -1,7 +1,8 @@
-//! Deadlines across changes of leader (C11). The reversal is due after 45 s, and the alarm after 60 s.
+//! Tests of deadlines across changes of leader (C11). The reversal is due after 45 s, and the alarm
+//! after 60 s.
 
+use super::adapters::{next, provider, world_with};
 use super::polls::{unpaid, wallet};
-use super::services::{next, service, world_with};
 use super::throttled::{inconclusive, serve};
 use super::*;
 use crate::Input;
@@ -10,7 +11,7 @@ use protocol::channel::ChannelStatus;
 use protocol::code::OrderState;
 
 fn barcode(reversible: bool) -> World {
-    let mut world = world_with(vec![ChannelConfig { reversible, ..service(1) }]);
+    let mut world = world_with(vec![ChannelConfig { reversible, ..provider(1) }]);
     world.charged("a", 100);
     world
 }
@@ -27,7 +28,7 @@ fn is_alarmed(world: &World) -> bool {
     has_alarm(world, AlarmKind::InDoubtTooLong)
 }
 
-/// The age in seconds at which `is_done` first holds, with a new leader every `term_s`.
+/// Returns the age in seconds at which `is_done` first holds, with a new leader every `term_s`.
 fn first_second(mut world: World, term_s: u64, is_done: fn(&World) -> bool) -> Option<u64> {
     (1..150).find(|second| {
         serve(&mut world, 1, unconfirmed);
@@ -58,11 +59,11 @@ fn the_reversal_and_the_alarm_count_from_the_logged_start() {
 #[test]
 fn new_leaders_do_not_postpone_the_alarm_of_an_offer_a_reversal_or_a_refund() {
     for term_s in [1_000, 25] {
-        let [mut offer, mut refund] = [wallet(), service(1)].map(|it| world_with(vec![it]));
+        let [mut offer, mut refund] = [wallet(), provider(1)].map(|it| world_with(vec![it]));
         unpaid(&mut offer, "a", 30);
         refund.paid("a", 100);
         refund.refund("a", "r", 10);
-        refund.settle();
+        refund.run_until_idle();
         let seconds = [offer, barcode(true), refund].map(|it| first_second(it, term_s, is_alarmed));
         assert_eq!(seconds, [90, 105, 60].map(Some), "terms of {term_s} s");
     }
@@ -72,19 +73,19 @@ fn new_leaders_do_not_postpone_the_alarm_of_an_offer_a_reversal_or_a_refund() {
 fn a_refunds_alarm_is_not_skipped_if_it_falls_due_during_a_request() {
     for ending in [None, Some(Evidence::Inconclusive { code: short("96") })] {
         let refund_plan_us = vec![53 * SECOND, 600 * SECOND, 600 * SECOND];
-        let world = &mut world_with(vec![ChannelConfig { refund_plan_us, ..service(1) }]);
+        let world = &mut world_with(vec![ChannelConfig { refund_plan_us, ..provider(1) }]);
         world.paid("a", 100);
         world.refund("a", "r", 10);
-        world.settle();
+        world.run_until_idle();
         world.sent(Operation::Refund);
         let query = next(world, Operation::QueryRefund);
-        world.pass(3 * SECOND);
+        world.advance(3 * SECOND);
         assert!(!is_alarmed(world));
         match ending {
             Some(response) => world.evidence(query.operation, response),
-            None => world.give(Input::LinkLost { channel: 1 }),
+            None => world.feed(Input::LinkLost { channel: 1 }),
         }
-        world.pass(SECOND);
+        world.advance(SECOND);
         assert!(is_alarmed(world));
     }
 }
@@ -98,8 +99,8 @@ fn an_old_offer_or_pending_refund_raises_no_alarm_if_its_provider_responds() {
     world.jump(3_600 * SECOND);
     world.hand_over(false);
     serve(world, 200, |world, send| match send.operation.operation {
-        Operation::Reverse => world.answer(send, ChannelStatus::Reversed),
-        _ => world.answer(send, ChannelStatus::Pending),
+        Operation::Reverse => world.respond(send, ChannelStatus::Reversed),
+        _ => world.respond(send, ChannelStatus::Pending),
     });
     assert!(world.view("b").state == OrderState::Closed && !is_alarmed(world));
 }
@@ -110,7 +111,7 @@ fn a_backlog_does_not_postpone_the_alarms_at_a_silent_provider() {
     for id in 0..50 {
         unpaid(world, &id.to_string(), 30);
     }
-    world.pass(160 * SECOND);
+    world.advance(160 * SECOND);
     assert_eq!(world.out.alarms.len(), 50);
     assert!(is_alarmed(world));
 }
@@ -119,9 +120,9 @@ fn a_backlog_does_not_postpone_the_alarms_at_a_silent_provider() {
 fn the_end_of_an_outage_does_not_turn_it_into_a_wait_in_the_backlog() {
     let mut world = world_with(vec![wallet()]);
     unpaid(&mut world, "a", 30);
-    world.give(Input::ChannelUp { channel: 1, up: false });
-    world.pass(80 * SECOND);
-    world.give(Input::ChannelUp { channel: 1, up: true });
+    world.feed(Input::ChannelUp { channel: 1, up: false });
+    world.advance(80 * SECOND);
+    world.feed(Input::ChannelUp { channel: 1, up: true });
     assert_eq!(first_second(world, 1_000, is_alarmed), Some(10));
 }
 
@@ -130,9 +131,9 @@ fn an_overdue_reversal_waits_for_the_new_leaders_own_query() {
     for status in [ChannelStatus::Success, ChannelStatus::Unavailable] {
         let world = &mut overdue();
         let query = next(world, Operation::Query);
-        world.pass(4 * SECOND);
+        world.advance(4 * SECOND);
         assert!(!is_reversing(world));
-        world.answer(&query, status);
+        world.respond(&query, status);
         let is_paid = status == ChannelStatus::Success;
         assert_eq!(world.view("a").state == OrderState::Paid, is_paid);
         assert_eq!(is_reversing(world), !is_paid);
@@ -140,7 +141,7 @@ fn an_overdue_reversal_waits_for_the_new_leaders_own_query() {
 }
 
 #[test]
-fn a_query_that_never_left_permits_no_reversal() {
+fn an_unsent_query_permits_no_reversal() {
     let world = &mut overdue();
     serve(world, 100, |world, query| world.evidence(query.operation, Evidence::NotSent));
     assert!(!is_reversing(world) && has_alarm(world, AlarmKind::InDoubtTooLong));
@@ -149,19 +150,19 @@ fn a_query_that_never_left_permits_no_reversal() {
 }
 
 #[test]
-fn queries_that_never_leave_do_not_postpone_manual() {
+fn unsent_queries_do_not_postpone_manual() {
     let (world, seconds) =
-        (&mut barcode(true), (service(1).reply_timeout_us + service(1).manual_after_us) / SECOND);
-    world.pass(SECOND / 2);
+        (&mut barcode(true), (provider(1).reply_timeout_us + provider(1).manual_after_us) / SECOND);
+    world.advance(SECOND / 2);
     serve(world, seconds, |world, query| world.evidence(query.operation, Evidence::NotSent));
     assert_eq!(world.view("a").state, OrderState::Manual);
 }
 
 #[test]
-fn manual_and_the_alarm_of_a_restored_payment_count_from_the_takeover() {
+fn manual_and_the_alarm_of_a_restored_payment_count_from_the_leader_change() {
     for is_restored in [false, true] {
         let world = &mut barcode(false);
-        world.jump(2 * service(1).manual_after_us);
+        world.jump(2 * provider(1).manual_after_us);
         let restart = if is_restored { World::restore_at } else { World::crash_at };
         let blocks = world.log.len();
         restart(world, blocks);
@@ -173,12 +174,13 @@ fn manual_and_the_alarm_of_a_restored_payment_count_from_the_takeover() {
 
 #[test]
 fn operators_cannot_keep_a_charge_while_an_earlier_reversal_may_land() {
-    check_decision_waits(service(1).max_msg_life_us, service(1), |_, _| {});
+    check_decision_waits(provider(1).max_msg_life_us, provider(1), |_, _| {});
 }
 
 #[test]
 fn without_a_message_life_a_decision_waits_for_the_reversals_timeout() {
-    let channel = ChannelConfig { max_msg_life_us: 0, reply_timeout_us: 15 * SECOND, ..service(1) };
+    let channel =
+        ChannelConfig { max_msg_life_us: 0, reply_timeout_us: 15 * SECOND, ..provider(1) };
     check_decision_waits(channel.reply_timeout_us, channel, unconfirmed);
 }
 
@@ -187,39 +189,39 @@ fn check_decision_waits(life_us: u64, channel: ChannelConfig, respond: fn(&mut W
     world.charged("a", 100);
     while world.view("a").state != OrderState::Manual {
         serve(world, 1, respond);
-        world.pass(SECOND / 10);
+        world.advance(SECOND / 10);
     }
     for (pause_us, expected) in [(0, OrderState::Manual), (life_us, OrderState::Paid)] {
-        world.pass(pause_us);
+        world.advance(pause_us);
         world.decide(None, true, "ben");
-        world.settle();
+        world.run_until_idle();
         assert_eq!(world.view("a").state, expected);
     }
 }
 
 #[test]
 fn operators_cannot_refund_a_mismatched_charge_while_a_reversal_may_land() {
-    let channel = ChannelConfig { manual_after_us: 100 * SECOND, ..service(1) };
+    let channel = ChannelConfig { manual_after_us: 100 * SECOND, ..provider(1) };
     let (life_us, world) = (channel.max_msg_life_us, &mut world_with(vec![channel]));
     let charge = world.charged("a", 100);
     while world.view("a").state != OrderState::Manual {
-        world.pass(SECOND);
+        world.advance(SECOND);
     }
     world.evidence(charge.operation, success(&charge, 99));
     for (pause_us, refunds) in [(0, 0), (life_us, 1)] {
-        world.pass(pause_us);
-        world.decide_as(None, crate::input::Word::GiveBack(None), "ben");
-        world.settle();
+        world.advance(pause_us);
+        world.decide_as(None, crate::input::Ruling::Refund(None), "ben");
+        world.run_until_idle();
         assert_eq!(world.view("a").refunds.len(), refunds);
     }
 }
 
 #[test]
 fn an_early_decision_about_a_refund_names_the_refunds_state() {
-    let world = &mut world_with(vec![service(1)]);
+    let world = &mut world_with(vec![provider(1)]);
     world.paid("a", 100);
     world.refund("a", "r", 10);
-    world.settle();
+    world.run_until_idle();
     world.decide(Some("r"), false, "ben");
     let error = world.out.admin.pop().unwrap().1.unwrap_err().to_string();
     assert!(error.contains("the refund is PROCESSING"), "{error}");

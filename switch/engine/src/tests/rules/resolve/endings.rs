@@ -1,15 +1,15 @@
-//! Every operation ends, under every contract (docs/internals/state-machine.md, C11).
+//! Tests that every operation ends, under every provider's contract (C11).
 //!
-//! A provider has one fault for a day. The operation must then be final, or rest where operators
-//! can decide it. After the recovery it must be final, unless only people can resolve it.
-//! Operators decide by the provider's books, and every outcome must agree with those.
+//! A provider has one fault for a day. The operation must then be final, or wait where operators
+//! can decide it. After the recovery it must be final, unless only people can resolve it. Operators
+//! decide by the provider's ledger, and every outcome must agree with it.
 
+use super::adapters::provider;
 use super::cards::{host, world_with};
-use super::services::service;
 use super::*;
 use crate::Progress;
 use crate::config::CardRefunds;
-use crate::input::{Input, PayInput, Word};
+use crate::input::{Input, PayInput, Ruling};
 use crate::order::PayFlags;
 use protocol::channel::ChannelStatus::{
     self, Declined, NotFound, Pending, Reversed, Success, Unavailable,
@@ -64,7 +64,7 @@ enum Response {
     NotSent,
     UnknownCode,
     Duplicate,
-    TurnedAway,
+    RetryLater,
     NeedsReversal,
     Mismatch,
     Status(ChannelStatus),
@@ -76,9 +76,9 @@ use Response::{Down, Duplicate, Mismatch, Silence, Status, UnknownCode};
 type Fault = (Response, Response);
 
 fn faults() -> impl Iterator<Item = Fault> {
-    use Response::{Lost, NeedsReversal, NotSent, TurnedAway};
+    use Response::{Lost, NeedsReversal, NotSent, RetryLater};
     let uniform =
-        [Down, Silence, Lost, NotSent, UnknownCode, Duplicate, TurnedAway, NeedsReversal, Mismatch];
+        [Down, Silence, Lost, NotSent, UnknownCode, Duplicate, RetryLater, NeedsReversal, Mismatch];
     let uniform = uniform.into_iter().chain(ChannelStatus::ALL.iter().copied().map(Status));
     let only_queries_work = [Silence, UnknownCode, Status(Unavailable)]
         .into_iter()
@@ -94,7 +94,7 @@ fn contracts() -> Vec<ChannelConfig> {
             name: format!("{} {}", it.kind, it.name),
             sharing: it.kind == "wechatpay",
             authorise_max_us: validity(authorises),
-            ..service(1).under_contract("wechatpay", &it.contract, String::new())
+            ..provider(1).under_contract("wechatpay", &it.contract, String::new())
         }
     });
     let cards = [CardRefunds::Advice, CardRefunds::Request].map(|refunds| ChannelConfig {
@@ -119,31 +119,31 @@ struct Run {
     world: World,
     channel: ChannelConfig,
     task: Task,
-    /// What the recovered provider reports about the charge and about the follow-up.
-    books: [ChannelStatus; 2],
+    /// What the recovered provider reports about the charge and its follow-up, such as a refund.
+    ledger: [ChannelStatus; 2],
     /// The charges that have succeeded. A handover can cause a second attempt.
     charges: Vec<ChannelNo>,
     /// The amounts of the follow-ups that the provider has accepted, by their IDs.
     accepted: Vec<(Option<ChannelNo>, i64)>,
-    /// The provider executes charges and follow-ups whose responses say nothing.
+    /// Whether the provider executes charges and follow-ups whose responses are inconclusive.
     executes_silently: bool,
     was_manual: bool,
     reopened: u32,
 }
 
 impl Run {
-    /// The operation's first request has no response yet.
+    /// Starts the operation, and leaves its first request without a response.
     fn start(channel: ChannelConfig, task: Task, executes_silently: bool) -> Self {
         let mut world = world_with(vec![channel.clone()]);
         world.put_account(Some(mch()), "SHOP/T1/5411").unwrap();
         let pay = PayInput { flags: task.flags(), ..world.pay_input("a", 100) };
-        world.give(Input::Pay(pay));
-        world.settle();
+        world.feed(Input::Pay(pay));
+        world.run_until_idle();
         let mut run = Self {
             world,
             channel,
             task,
-            books: [NotFound; 2],
+            ledger: [NotFound; 2],
             charges: Vec::new(),
             accepted: Vec::new(),
             executes_silently,
@@ -169,12 +169,12 @@ impl Run {
             Task::Share => shares::request(world, "r", 30, "MERCHANT_ID:86"),
             Task::Finish => shares::request(world, "r", 0, ""),
         };
-        world.settle();
+        world.run_until_idle();
         assert!(run.is_open(), "{task:?} is rejected at {}", run.channel.name);
         run
     }
 
-    /// What the provider's books say after a request, if that changes them.
+    /// Returns the new status in the provider's ledger, if this request changes it.
     fn effect(&self, operation: Operation, response: Response) -> Option<ChannelStatus> {
         // Nobody can pay an offer that was never shown.
         let moves_money = operation == Operation::Refund
@@ -194,7 +194,7 @@ impl Run {
         let is_follow_up = matches!(operation, Operation::Refund | Operation::QueryRefund);
         let authorises = !is_follow_up && self.task.flags() == PayFlags::AUTHORISE;
         if let Some(status) = self.effect(operation, response) {
-            self.books[usize::from(is_follow_up)] = if authorises { Success } else { status };
+            self.ledger[usize::from(is_follow_up)] = if authorises { Success } else { status };
             let entry = (send.request.refund_no, amount);
             if is_follow_up && !self.accepted.contains(&entry) {
                 self.accepted.push(entry);
@@ -206,8 +206,8 @@ impl Run {
             Down | Silence => return,
             Response::Lost => Evidence::Lost,
             Response::NotSent => Evidence::NotSent,
-            Response::TurnedAway if operation == Operation::Refund => {
-                Evidence::TurnedAway { advice: None }
+            Response::RetryLater if operation == Operation::Refund => {
+                Evidence::RetryLater { advice: None }
             }
             Duplicate if self.channel.cards().is_some() => Evidence::Duplicate,
             Response::NeedsReversal if !is_follow_up => Evidence::NeedsReversal { detail: 0 },
@@ -219,17 +219,17 @@ impl Run {
                 let offer = Offer { kind: OfferKind::QrCode, until_ms: 0, text: "qr".into() };
                 Evidence::Offered { charge_no, offer: offer.into() }
             }
-            Status(status) => return self.world.answer(send, status),
+            Status(status) => return self.world.respond(send, status),
             _ => Evidence::Inconclusive { code: short("NEW") },
         };
         self.world.evidence(send.operation, evidence);
     }
 
     fn recovered_response(&mut self, operation: Operation) -> ChannelStatus {
-        let ([charge, follow_up], reverses) = (&mut self.books, self.channel.reversible);
+        let ([charge, follow_up], reverses) = (&mut self.ledger, self.channel.reversible);
         let is_paid_order = *charge == Success && self.channel.rules.offers;
-        let has_lapsed = *charge == Pending && !reverses;
-        if has_lapsed || operation == Operation::Reverse && reverses && !is_paid_order {
+        let has_expired = *charge == Pending && !reverses;
+        if has_expired || operation == Operation::Reverse && reverses && !is_paid_order {
             *charge = Reversed;
         }
         match operation {
@@ -254,8 +254,8 @@ impl Run {
             let due_us = self.world.engine.next_due().filter(|it| *it < end_us && self.is_open());
             let Some(due_us) = due_us else { return self.world.jump(end_us) };
             self.world.jump(due_us.max(self.world.now.mono_us + 1_000));
-            self.world.give(Input::Tick);
-            self.world.settle();
+            self.world.feed(Input::Tick);
+            self.world.run_until_idle();
             self.observe();
         }
     }
@@ -277,7 +277,7 @@ impl Run {
     fn hand_over(&mut self) {
         let world = &mut self.world;
         let in_flight = world.engine.first_sends(world.now);
-        world.give(Input::StepDown);
+        world.feed(Input::StepDown);
         world.term += 1;
         world.out.sends.clear();
         world.engine.expect_responses(in_flight.iter().map(|it| it.operation));
@@ -286,23 +286,25 @@ impl Run {
             let lost = (&Evidence::Lost, true);
             world.engine.forwarded(it.operation, lost, world.now, &mut world.out);
         }
-        world.settle();
+        world.run_until_idle();
     }
 
     fn accepts_a_decision(&self) -> bool {
         let engine = &self.world.engine;
         let id = engine.refunds_of(1).find(|it| it.1.is_open()).map(|it| it.1.out_refund_no);
         engine.find_undecided((&mch(), &no("a"), id.as_ref())).is_ok_and(|subject| {
-            let is_accepted = |word| engine.weigh(subject, word, &mut Default::default()).is_ok();
-            is_accepted(Word::NotMoved) || is_accepted(Word::Moved(None))
+            let is_accepted = |decision| {
+                engine.check_decision(subject, decision, &mut Default::default()).is_ok()
+            };
+            is_accepted(Ruling::NotMoved) || is_accepted(Ruling::Moved(None))
         })
     }
 
     fn is_charged(&self) -> bool {
-        self.books[0] == Success && self.task.flags() != PayFlags::AUTHORISE
+        self.ledger[0] == Success && self.task.flags() != PayFlags::AUTHORISE
     }
 
-    /// Commits the decision that the provider's books call for. Returns whether it was accepted.
+    /// Commits the decision that the provider's ledger calls for. Returns whether it was accepted.
     fn decide(&mut self, fault: Fault) -> bool {
         let orders = &self.world.engine.state.orders;
         let id = orders.refunds_of(1).find(|it| it.1.is_open()).map(|it| it.1.out_refund_no);
@@ -310,12 +312,12 @@ impl Run {
         self.world.out.admin.clear();
         let id = id.as_ref().map(|it| it.as_str());
         self.world.decide(id, has_moved || fault.0 == Mismatch, "ben");
-        self.world.settle();
+        self.world.run_until_idle();
         self.world.out.admin.pop().unwrap().1.is_ok()
     }
 
     /// Compares the successful follow-ups, and what the payer has paid in the end.
-    fn agrees_with_books(&self) -> bool {
+    fn agrees_with_ledger(&self) -> bool {
         let (orders, accepted) = (&self.world.engine.state.orders, self.accepted.iter());
         let moved: i64 = accepted.map(|it| it.1).sum();
         let charged = if self.is_charged() { 100 * self.charges.len() as i64 } else { 0 };
@@ -326,8 +328,11 @@ impl Run {
         };
         let succeeded = orders.refunds_of(1).filter(|it| it.1.state == RefundState::Success);
         let order = &orders[1];
-        let net =
-            if order.state == OrderState::Paid { order.counted() - order.refunded } else { 0 };
+        let net = if order.state == OrderState::Paid {
+            order.effective_amount() - order.refunded
+        } else {
+            0
+        };
         (succeeded.map(|it| it.1.amount).sum::<i64>(), net) == (moved, paid)
     }
 
@@ -346,7 +351,7 @@ impl Run {
                 channel.rules.may_miss_refunds && querying == Status(NotFound)
             }
             true => matches!(executing, Status(Declined | NotFound | Reversed)),
-            false if channel.rules.hides_refused_reversals => querying == Status(Success),
+            false if channel.rules.hides_rejected_reversals => querying == Status(Success),
             false => !channel.queryable && !channel.reversible,
         }
     }
@@ -355,7 +360,7 @@ impl Run {
         if hands_over {
             self.hand_over();
         }
-        self.world.give(Input::ChannelUp { channel: 1, up: fault.0 != Down });
+        self.world.feed(Input::ChannelUp { channel: 1, up: fault.0 != Down });
         self.pass(3 * HOUR, Some(fault));
     }
 
@@ -368,7 +373,7 @@ impl Run {
         self.check_recovery(fault)
     }
 
-    fn check_rest(mut self, fault: Fault) -> Result<(), &'static str> {
+    fn check_decidable(mut self, fault: Fault) -> Result<(), &'static str> {
         // The first response to a query may look like the end of an outage.
         let allowed = self.reopened.min(u32::from(fault.0 != fault.1));
         self.pass(21 * HOUR, Some(fault));
@@ -390,11 +395,11 @@ impl Run {
 
     fn check_recovery(mut self, fault: Fault) -> Result<(), &'static str> {
         if fault.0 == Down {
-            self.world.give(Input::ChannelUp { channel: 1, up: true });
+            self.world.feed(Input::ChannelUp { channel: 1, up: true });
         } else if !self.channel.queryable {
             // Only other traffic shows the recovery.
             let other = self.world.charged("b", 100);
-            self.world.answer(&other, Declined);
+            self.world.respond(&other, Declined);
         }
         self.pass(4 * HOUR, None);
         if self.is_open() && !self.needs_people(fault) {
@@ -407,8 +412,8 @@ impl Run {
         if self.is_open() {
             return Err("a decision does not end it");
         }
-        // A provider that reports wrong amounts contradicts its own books.
-        if fault.0 != Mismatch && !self.agrees_with_books() {
+        // A provider that reports wrong amounts contradicts its own ledger.
+        if fault.0 != Mismatch && !self.agrees_with_ledger() {
             return Err("the outcome differs from the provider's books");
         }
         Ok(())
@@ -438,7 +443,7 @@ fn every_operation_ends(seed: u64) {
                 };
                 let run = start();
                 let decided = if run.was_manual { start().check_decision(fault) } else { Ok(()) };
-                for (how, result) in [("decided", decided), ("left", run.check_rest(fault))] {
+                for (how, result) in [("decided", decided), ("left", run.check_decidable(fault))] {
                     if let Err(why) = result {
                         failures
                             .push(format!("{}, {task:?}, {fault:?}, {how}: {why}", contract.name));
@@ -451,7 +456,7 @@ fn every_operation_ends(seed: u64) {
 }
 
 #[test]
-fn every_operation_ends_or_rests_and_resumes_after_a_day_of_any_fault() {
+fn every_operation_ends_or_waits_and_resumes_after_a_day_of_any_fault() {
     every_operation_ends(0);
 }
 

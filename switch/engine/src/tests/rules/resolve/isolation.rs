@@ -1,13 +1,13 @@
-//! Reversals while a member is unreachable (C10).
+//! Tests that reversals wait while a site is unreachable and the channel does not respond (C11).
 
-use super::services::{service, world_with};
+use super::adapters::{provider, world_with};
 use super::throttled::{inconclusive, serve};
 use super::*;
 use protocol::channel::ChannelStatus;
 use protocol::code::OrderState;
 
 fn barcode_in_doubt(lacks_member: bool) -> World {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     world.engine.set_lacks_member(lacks_member, world.now);
     in_doubt(&mut world, "a");
     world
@@ -18,16 +18,16 @@ fn reverses_in_silence(world: &mut World, seconds: u64) -> bool {
 }
 
 #[test]
-fn a_silent_channel_is_queried_afresh_before_a_reversal_however_long_it_was_away() {
+fn a_silent_channel_is_queried_again_before_a_reversal_after_any_outage() {
     assert!(reverses_in_silence(&mut barcode_in_doubt(false), 100));
-    for seconds in [100, 2 * service(1).manual_after_us / SECOND] {
+    for seconds in [100, 2 * provider(1).manual_after_us / SECOND] {
         // Wallets' adapters report a payer who has not confirmed as `Unavailable`.
         for status in [ChannelStatus::Success, ChannelStatus::Unavailable, ChannelStatus::NotFound]
         {
             let world = &mut barcode_in_doubt(true);
             assert!(!reverses_in_silence(world, seconds));
             assert_eq!(world.view("a").state, OrderState::Processing);
-            let requests = serve(world, 100, |world, send| world.answer(send, status));
+            let requests = serve(world, 100, |world, send| world.respond(send, status));
             let state = world.view("a").state;
             let is_undone = requests.contains(&Operation::Reverse)
                 || matches!(state, OrderState::Failed | OrderState::Closed);
@@ -59,8 +59,8 @@ fn one_silent_barcode_is_reversed_while_another_shard_gets_responses() {
     for every_s in [1, 20] {
         let (world, other) = (&mut barcode_in_doubt(true), &mut barcode_in_doubt(true));
         assert!((0..160 / every_s).any(|_| {
-            other.engine.channel_answers(1, world.now);
-            world.engine.share_responses(&mut other.engine);
+            other.engine.on_channel_response(1, world.now);
+            world.engine.sync_response_times(&mut other.engine);
             reverses_in_silence(world, every_s)
         }));
     }
@@ -75,15 +75,15 @@ fn the_errors_of_a_bridge_in_the_same_city_count_as_silence() {
 }
 
 #[test]
-fn queries_that_never_left_do_not_show_that_the_lines_work() {
+fn unsent_queries_do_not_show_that_the_provider_is_reachable() {
     let world = &mut barcode_in_doubt(true);
     serve(world, 100, |world, query| {
         world.evidence(query.operation, Evidence::NotSent);
         world.jump(world.now.mono_us + 1);
-        world.engine.channel_answers(1, world.now);
+        world.engine.on_channel_response(1, world.now);
     });
-    super::services::next(world, Operation::Query);
-    world.pass(SECOND);
-    world.engine.channel_answers(1, world.now);
+    super::adapters::next(world, Operation::Query);
+    world.advance(SECOND);
+    world.engine.on_channel_response(1, world.now);
     assert!(!reverses_in_silence(world, 100));
 }

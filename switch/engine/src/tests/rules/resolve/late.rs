@@ -1,4 +1,4 @@
-//! Late statements (C8).
+//! Tests of late responses from providers (C8).
 
 use super::*;
 use crate::input::{Input, OperationId};
@@ -7,11 +7,11 @@ use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, Reason, RefundState};
 
 #[test]
-fn c8_late_success_settles_doubt() {
+fn c8_late_success_resolves_doubt() {
     let mut world = World::new();
-    let (asked, send) = in_doubt(&mut world, "a");
-    world.answer(&send, ChannelStatus::Success);
-    assert_eq!(world.order_reply(asked).expect("answered").state, OrderState::Paid);
+    let (request, send) = in_doubt(&mut world, "a");
+    world.respond(&send, ChannelStatus::Success);
+    assert_eq!(world.order_reply(request).expect("answered").state, OrderState::Paid);
     assert_eq!(world.engine.stats().in_doubt, 0);
 }
 
@@ -20,34 +20,34 @@ fn c8_late_success_while_reversing_does_not_stop_the_reversal() {
     let mut world = World::new();
     let send = world.charged("a", 100);
     let closing = world.close("a");
-    world.settle();
+    world.run_until_idle();
     let reverse = world.sent(Operation::Reverse);
-    world.answer(&send, ChannelStatus::Success);
+    world.respond(&send, ChannelStatus::Success);
     assert_eq!(world.view("a").attempts[0].state, AttemptState::Reversing);
-    world.answer(&reverse, ChannelStatus::Reversed);
+    world.respond(&reverse, ChannelStatus::Reversed);
     let reply = world.order_reply(closing).expect("answered");
     assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Closed));
     // The late success is verified by one query and changes nothing.
-    world.answer(&send, ChannelStatus::Success);
+    world.respond(&send, ChannelStatus::Success);
     world.sent(Operation::Query);
-    world.answer(&send, ChannelStatus::Success);
+    world.respond(&send, ChannelStatus::Success);
     world.nothing_sent();
     assert_eq!(world.view("a").state, OrderState::Closed);
 }
 
 #[test]
-fn c8_an_orphan_success_is_given_back_once_and_the_outcome_stays() {
+fn c8_an_orphan_charge_is_refunded_once_and_the_outcome_stays() {
     let mut world = World::new();
     let send = world.charged("a", 100);
-    world.answer_as(send.operation, &send, ChannelStatus::Declined, 1);
-    world.answer(&send, ChannelStatus::Success);
-    world.answer(&send, ChannelStatus::Success);
+    world.respond_as(send.operation, &send, ChannelStatus::Declined, 1);
+    world.respond(&send, ChannelStatus::Success);
+    world.respond(&send, ChannelStatus::Success);
     assert!(has_alarm(&world, AlarmKind::OrphanSuccess));
     let refund = world.sent(Operation::Refund);
     world.nothing_sent();
-    let number = refund.request.refund_no.expect("numbered");
-    assert_eq!(&number.as_str()[26..27], "X");
-    world.answer(&refund, ChannelStatus::Success);
+    let refund_id = refund.request.refund_no.expect("numbered");
+    assert_eq!(&refund_id.as_str()[26..27], "X");
+    world.respond(&refund, ChannelStatus::Success);
     let view = world.view("a");
     assert_eq!((view.state, view.refunded), (OrderState::Failed, 0));
     assert_eq!(
@@ -59,25 +59,25 @@ fn c8_an_orphan_success_is_given_back_once_and_the_outcome_stays() {
 }
 
 #[test]
-fn c8_a_success_that_crosses_a_proposed_decline_is_not_lost() {
+fn c8_a_success_that_races_a_proposed_decline_is_not_lost() {
     let mut world = World::new();
     let send = world.charged("a", 100);
     let mut declined = success(&send, 0);
-    if let Evidence::Answered { status, .. } = &mut declined {
+    if let Evidence::Response { status, .. } = &mut declined {
         *status = ChannelStatus::Declined;
     }
-    world.give(Input::Evidence { operation: send.operation, evidence: declined });
-    world.give(Input::Evidence { operation: send.operation, evidence: success(&send, 100) });
-    world.settle();
+    world.feed(Input::Evidence { operation: send.operation, evidence: declined });
+    world.feed(Input::Evidence { operation: send.operation, evidence: success(&send, 100) });
+    world.run_until_idle();
     assert_eq!(world.sent(Operation::Refund).request.amount.minor(), 100);
 }
 
 #[test]
-fn c8_a_contradicted_success_alarms_and_is_asked_once() {
+fn c8_a_contradicted_success_alarms_and_is_queried_once() {
     let mut world = World::new();
     let send = world.paid("a", 100);
-    world.answer_as(send.operation, &send, ChannelStatus::Declined, 1);
-    world.answer_as(send.operation, &send, ChannelStatus::Declined, 1);
+    world.respond_as(send.operation, &send, ChannelStatus::Declined, 1);
+    world.respond_as(send.operation, &send, ChannelStatus::Declined, 1);
     assert!(has_alarm(&world, AlarmKind::Conflict));
     world.sent(Operation::Query);
     world.nothing_sent();
@@ -86,7 +86,7 @@ fn c8_a_contradicted_success_alarms_and_is_asked_once() {
 }
 
 #[test]
-fn c8_a_statement_about_nothing_is_counted() {
+fn c8_a_response_about_an_unknown_payment_is_counted() {
     let mut world = World::new();
     let send = world.paid("a", 100);
     let nobody = OperationId { sequence: 77, ..send.operation };
@@ -98,45 +98,45 @@ fn c8_a_statement_about_nothing_is_counted() {
     assert_eq!(world.engine.stats().unmatched, 3);
 }
 
-/// A closed order whose charge was reversed, and the charge's request.
+/// Closes an order and confirms its reversal. Returns the charge's request.
 fn reversed(world: &mut World) -> Send {
     let send = world.charged("a", 100);
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     let reverse = world.sent(Operation::Reverse);
-    world.answer(&reverse, ChannelStatus::Reversed);
+    world.respond(&reverse, ChannelStatus::Reversed);
     assert_eq!(world.view("a").state, OrderState::Closed);
     send
 }
 
 #[test]
-fn c8_a_charge_that_stands_although_it_was_reversed_is_given_back_once() {
+fn c8_a_charge_that_survives_its_reversal_is_refunded_once() {
     let mut world = World::new();
     let send = reversed(&mut world);
-    world.answer(&send, ChannelStatus::Success);
+    world.respond(&send, ChannelStatus::Success);
     let query = world.sent(Operation::Query);
     assert!(!has_alarm(&world, AlarmKind::Conflict), "expected residue");
-    // The channel may not have told all its servers yet.
-    world.answer(&query, ChannelStatus::Success);
+    // The reversal may not have reached all of the provider's servers yet.
+    world.respond(&query, ChannelStatus::Success);
     assert!(has_alarm(&world, AlarmKind::Conflict), "but it is no residue of the charge");
     let noted = world.log.len();
-    world.answer(&query, ChannelStatus::Success);
+    world.respond(&query, ChannelStatus::Success);
     world.nothing_sent();
     assert_eq!(world.log.len(), noted, "put on record once");
-    world.pass(121 * SECOND);
+    world.advance(121 * SECOND);
     let query = world.sent(Operation::Query);
-    world.answer(&query, ChannelStatus::Success);
+    world.respond(&query, ChannelStatus::Success);
     assert!(has_alarm(&world, AlarmKind::OrphanSuccess));
     let refund = world.sent(Operation::Refund);
     assert_eq!(&refund.request.refund_no.expect("numbered").as_str()[26..27], "X");
-    world.answer(&query, ChannelStatus::Success);
-    world.answer(&refund, ChannelStatus::Success);
-    world.pass(600 * SECOND);
+    world.respond(&query, ChannelStatus::Success);
+    world.respond(&refund, ChannelStatus::Success);
+    world.advance(600 * SECOND);
     world.nothing_sent();
     let view = world.view("a");
     assert_eq!((view.state, view.refunded), (OrderState::Closed, 0));
-    let given_back: Vec<_> = view.refunds.iter().map(|r| (r.kind, r.state)).collect();
-    assert_eq!(given_back, [(FollowUpKind::Orphan, RefundState::Success)]);
+    let refunds: Vec<_> = view.refunds.iter().map(|r| (r.kind, r.state)).collect();
+    assert_eq!(refunds, [(FollowUpKind::Orphan, RefundState::Success)]);
     assert_eq!(world.engine.stats().open, 0);
     world.assert_follower_agrees();
 }
@@ -145,11 +145,11 @@ fn c8_a_charge_that_stands_although_it_was_reversed_is_given_back_once() {
 fn c8_a_slow_response_to_the_first_query_refunds_nothing() {
     let mut world = World::new();
     let send = reversed(&mut world);
-    world.answer(&send, ChannelStatus::Success);
+    world.respond(&send, ChannelStatus::Success);
     let early = world.sent(Operation::Query);
-    // The query and its response each take most of a message life. Meanwhile, the reversal lands.
-    world.pass(110 * SECOND);
-    world.answer(&early, ChannelStatus::Success);
+    // The query and its response each take most of `max_msg_life_us`, while the reversal lands.
+    world.advance(110 * SECOND);
+    world.respond(&early, ChannelStatus::Success);
     assert!(world.view("a").refunds.is_empty());
 }
 
@@ -157,11 +157,11 @@ fn c8_a_slow_response_to_the_first_query_refunds_nothing() {
 fn c8_the_queries_do_not_end_before_a_success_can_be_believed() {
     let mut world = world_of(|channel| channel.query_plan_us = vec![5 * SECOND]);
     let send = reversed(&mut world);
-    world.answer(&send, ChannelStatus::Pending);
+    world.respond(&send, ChannelStatus::Pending);
     for _ in 0..130 {
-        world.pass(SECOND);
+        world.advance(SECOND);
         for request in std::mem::take(&mut world.out.sends) {
-            world.answer(&request, ChannelStatus::Success);
+            world.respond(&request, ChannelStatus::Success);
         }
     }
     assert!(has_alarm(&world, AlarmKind::OrphanSuccess));
@@ -169,115 +169,115 @@ fn c8_the_queries_do_not_end_before_a_success_can_be_believed() {
 }
 
 #[test]
-fn c8_a_reversed_charge_that_the_channel_revoked_is_asked_about_once() {
+fn c8_a_reversed_charge_that_the_channel_revoked_is_queried_once() {
     let mut world = World::new();
     let send = reversed(&mut world);
-    world.answer(&send, ChannelStatus::Success);
+    world.respond(&send, ChannelStatus::Success);
     let query = world.sent(Operation::Query);
-    world.answer(&query, ChannelStatus::Reversed);
-    world.pass(600 * SECOND);
-    world.answer(&send, ChannelStatus::Success);
+    world.respond(&query, ChannelStatus::Reversed);
+    world.advance(600 * SECOND);
+    world.respond(&send, ChannelStatus::Success);
     world.nothing_sent();
     assert!(world.out.alarms.is_empty());
     assert!(world.view("a").refunds.is_empty());
 }
 
 #[test]
-fn c8_an_old_answer_to_a_query_gives_nothing_back() {
+fn c8_a_stale_response_to_a_query_refunds_nothing() {
     let mut world = World::new();
     let (_, send) = in_doubt(&mut world, "a");
-    world.pass(SECOND);
+    world.advance(SECOND);
     let old = world.sent(Operation::Query);
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     let reverse = world.sent(Operation::Reverse);
-    world.answer(&reverse, ChannelStatus::Reversed);
-    world.answer(&old, ChannelStatus::Success);
-    world.answer(&send, ChannelStatus::Success);
+    world.respond(&reverse, ChannelStatus::Reversed);
+    world.respond(&old, ChannelStatus::Success);
+    world.respond(&send, ChannelStatus::Success);
     assert_eq!(world.out.alarms, []);
     let query = world.sent(Operation::Query);
     world.nothing_sent();
-    world.answer(&query, ChannelStatus::Reversed);
-    world.pass(600 * SECOND);
+    world.respond(&query, ChannelStatus::Reversed);
+    world.advance(600 * SECOND);
     world.nothing_sent();
     assert!(world.view("a").refunds.is_empty());
     world.assert_follower_agrees();
 }
 
 #[test]
-fn c8_a_question_that_stays_without_answer_is_asked_again_and_ends_in_an_alarm() {
+fn c8_a_query_without_a_response_is_retried_and_ends_in_an_alarm() {
     let mut world = World::new();
     let send = reversed(&mut world);
-    world.answer(&send, ChannelStatus::Success);
+    world.respond(&send, ChannelStatus::Success);
     world.sent(Operation::Query);
-    world.give(Input::ChannelUp { channel: 1, up: false });
-    world.pass(600 * SECOND);
+    world.feed(Input::ChannelUp { channel: 1, up: false });
+    world.advance(600 * SECOND);
     world.nothing_sent();
-    world.give(Input::ChannelUp { channel: 1, up: true });
-    world.pass(60 * SECOND);
-    let asked = std::mem::take(&mut world.out.sends);
-    assert!((2..20).contains(&asked.len()), "asked {} times", asked.len());
-    assert!(asked.iter().all(|send| send.operation.operation == Operation::Query));
+    world.feed(Input::ChannelUp { channel: 1, up: true });
+    world.advance(60 * SECOND);
+    let queries = std::mem::take(&mut world.out.sends);
+    assert!((2..20).contains(&queries.len()), "asked {} times", queries.len());
+    assert!(queries.iter().all(|send| send.operation.operation == Operation::Query));
     assert!(has_alarm(&world, AlarmKind::Unverified));
-    world.pass(600 * SECOND);
+    world.advance(600 * SECOND);
     world.nothing_sent();
-    // The last answer still counts.
-    world.answer(&asked[0], ChannelStatus::Success);
+    // A response still counts after the alarm.
+    world.respond(&queries[0], ChannelStatus::Success);
     world.sent(Operation::Refund);
 }
 
 #[test]
-fn c8_a_question_about_one_attempt_does_not_silence_another() {
+fn c8_a_query_about_one_attempt_does_not_suppress_another() {
     let mut world = world_of(|c| c.idempotent_pay = false);
     let (_, first) = in_doubt(&mut world, "a");
-    world.pass(SECOND);
+    world.advance(SECOND);
     let query = world.sent(Operation::Query);
-    world.answer(&query, ChannelStatus::NotFound);
+    world.respond(&query, ChannelStatus::NotFound);
     let reverse = world.sent(Operation::Reverse);
-    world.answer(&reverse, ChannelStatus::Reversed);
+    world.respond(&reverse, ChannelStatus::Reversed);
     let second = world.sent(Operation::Charge);
-    world.answer(&second, ChannelStatus::Success);
-    world.answer(&first, ChannelStatus::Success);
+    world.respond(&second, ChannelStatus::Success);
+    world.respond(&first, ChannelStatus::Success);
     assert_eq!(world.sent(Operation::Query).operation.ordinal, 1);
     assert!(world.out.alarms.is_empty());
-    world.answer_as(second.operation, &second, ChannelStatus::Declined, 1);
+    world.respond_as(second.operation, &second, ChannelStatus::Declined, 1);
     assert!(has_alarm(&world, AlarmKind::Conflict));
     assert_eq!(world.sent(Operation::Query).operation.ordinal, 2);
     world.assert_follower_agrees();
 }
 
 #[test]
-fn c8_a_leader_that_comes_back_asks_anew() {
+fn c8_a_reelected_leader_queries_again() {
     let mut world = World::new();
     let send = reversed(&mut world);
     for _ in 0..2 {
-        world.answer(&send, ChannelStatus::Success);
+        world.respond(&send, ChannelStatus::Success);
         world.sent(Operation::Query);
-        world.give(Input::StepDown);
+        world.feed(Input::StepDown);
         world.lead();
     }
 }
 
 #[test]
-fn c8_an_orphan_that_the_channel_does_not_take_back_is_put_in_front_of_an_operator() {
+fn c8_an_orphan_whose_refund_is_declined_goes_to_operators() {
     let mut world = World::new();
     let send = world.charged("a", 100);
-    world.answer_as(send.operation, &send, ChannelStatus::Declined, 1);
-    world.answer(&send, ChannelStatus::Success);
+    world.respond_as(send.operation, &send, ChannelStatus::Declined, 1);
+    world.respond(&send, ChannelStatus::Success);
     let refund = world.sent(Operation::Refund);
-    world.answer_as(refund.operation, &refund, ChannelStatus::Declined, 4);
+    world.respond_as(refund.operation, &refund, ChannelStatus::Declined, 4);
     assert!(has_alarm(&world, AlarmKind::Manual));
     let state = |world: &World| world.view("a").refunds[0].state;
     assert_eq!(state(&world), RefundState::Manual);
     assert_eq!((world.engine.stats().manual, world.engine.stats().open), (1, 1));
     let blocks = world.log.len();
-    world.answer_as(refund.operation, &refund, ChannelStatus::Declined, 4);
+    world.respond_as(refund.operation, &refund, ChannelStatus::Declined, 4);
     assert_eq!(world.log.len(), blocks, "says nothing new");
-    // A takeover keeps it, and it is no merchant's reservation.
+    // The refund survives a failover, and does not count as reserved by the merchant.
     world.crash_at(blocks);
     assert_eq!(state(&world), RefundState::Manual);
     assert_eq!(world.query("a").refunding, 0);
-    world.answer(&refund, ChannelStatus::Success);
+    world.respond(&refund, ChannelStatus::Success);
     assert_eq!(state(&world), RefundState::Success);
     assert_eq!(world.view("a").state, OrderState::Failed);
     assert_eq!((world.engine.stats().manual, world.engine.stats().open), (0, 0));
@@ -285,25 +285,25 @@ fn c8_an_orphan_that_the_channel_does_not_take_back_is_put_in_front_of_an_operat
 }
 
 #[test]
-fn c3_other_money_while_reversing_alarms_and_the_reversal_goes_on() {
+fn c3_a_mismatch_while_reversing_alarms_and_the_reversal_continues() {
     let mut world = World::new();
     let send = world.charged("a", 100);
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     let reverse = world.sent(Operation::Reverse);
     world.evidence(send.operation, success(&send, 99));
     assert!(has_alarm(&world, AlarmKind::Integrity));
     assert_eq!(world.view("a").attempts[0].state, AttemptState::Reversing);
-    world.answer(&reverse, ChannelStatus::Reversed);
+    world.respond(&reverse, ChannelStatus::Reversed);
     assert_eq!(world.view("a").state, OrderState::Closed);
 }
 
 #[test]
-fn c3_other_money_that_the_channel_does_not_reverse_goes_to_an_operator() {
+fn c3_a_mismatched_charge_that_is_not_reversed_goes_to_operators() {
     let mut world = World::new();
     world.charged("a", 100);
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     let reverse = world.sent(Operation::Reverse);
     world.evidence(reverse.operation, success(&reverse, 99));
     let view = world.view("a");
@@ -314,27 +314,27 @@ fn c3_other_money_that_the_channel_does_not_reverse_goes_to_an_operator() {
 }
 
 #[test]
-fn an_orphan_in_front_of_an_operator_is_shown_with_its_own_channel() {
+fn a_manual_orphan_is_shown_with_its_own_channel() {
     let mut world = world_of(|_| ());
     let first = world.charged("a", 100);
-    world.answer_as(first.operation, &first, ChannelStatus::Declined, 4);
+    world.respond_as(first.operation, &first, ChannelStatus::Declined, 4);
     let second = world.sent(Operation::Charge);
-    world.answer(&second, ChannelStatus::Success);
-    world.answer(&first, ChannelStatus::Success);
+    world.respond(&second, ChannelStatus::Success);
+    world.respond(&first, ChannelStatus::Success);
     let refund = world.sent(Operation::Refund);
     assert_eq!((second.channel, refund.channel), (2, 1));
-    world.answer_as(refund.operation, &refund, ChannelStatus::Declined, 4);
+    world.respond_as(refund.operation, &refund, ChannelStatus::Declined, 4);
     let doubts = world.engine.doubt_views(10);
     let shown: Vec<_> = doubts.iter().map(|doubt| (doubt.state, doubt.channel)).collect();
     assert_eq!(shown, [(RefundState::Manual.name(), 1)]);
 }
 
 #[test]
-fn c8_a_decline_that_crosses_a_proposed_success_is_a_conflict() {
+fn c8_a_decline_that_races_a_proposed_success_is_a_conflict() {
     let mut world = World::new();
     let charge = world.charged("a", 100);
-    world.give(Input::Evidence { operation: charge.operation, evidence: success(&charge, 100) });
-    world.answer(&charge, ChannelStatus::Declined);
+    world.feed(Input::Evidence { operation: charge.operation, evidence: success(&charge, 100) });
+    world.respond(&charge, ChannelStatus::Declined);
     assert_eq!(world.view("a").state, OrderState::Paid);
     assert!(has_alarm(&world, AlarmKind::Conflict));
     world.sent(Operation::Query);
@@ -344,13 +344,13 @@ fn c8_a_decline_that_crosses_a_proposed_success_is_a_conflict() {
 fn c8_an_orphan_that_a_leader_can_no_longer_refund_raises_an_alarm() {
     let mut world = world_of(|_| {});
     let first = world.charged("a", 100);
-    world.answer(&first, ChannelStatus::Declined);
+    world.respond(&first, ChannelStatus::Declined);
     let second = world.sent(Operation::Charge);
     for charge in [second, first] {
         let evidence = success(&charge, 100);
-        world.give(Input::Evidence { operation: charge.operation, evidence });
+        world.feed(Input::Evidence { operation: charge.operation, evidence });
     }
     assert!(world.out.alarms.is_empty(), "its refund waits for the outcome's commit");
-    world.give(Input::StepDown);
+    world.feed(Input::StepDown);
     assert!(has_alarm(&world, AlarmKind::Conflict));
 }

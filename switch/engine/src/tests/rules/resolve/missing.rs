@@ -1,8 +1,8 @@
-//! Follow-ups that rest in MANUAL because their requests fail and queries do not find them (C11).
+//! Tests of refunds that stay MANUAL because their requests fail and no query finds them (C11).
 
-use super::services::{service, world_with};
+use super::adapters::{provider, world_with};
 use super::*;
-use crate::input::{Input, Word};
+use crate::input::{Input, Ruling};
 use protocol::channel::ChannelStatus::{NotFound, Success, Unavailable};
 use protocol::code::RefundState::{self, Failed, Manual, Processing};
 
@@ -15,13 +15,13 @@ fn state(world: &World) -> RefundState {
 fn next_request(world: &mut World) -> Send {
     while world.out.sends.is_empty() {
         world.jump(world.engine.next_due().unwrap().max(world.now.mono_us + 1_000));
-        world.give(Input::Tick);
-        world.settle();
+        world.feed(Input::Tick);
+        world.run_until_idle();
     }
     world.out.sends.remove(0)
 }
 
-/// Fails every copy until the refund is in state `to`. Returns the time taken and the copies.
+/// Fails every retry until the refund is in state `to`. Returns the microseconds and the retries.
 fn fail_until(world: &mut World, to: RefundState) -> (u64, u32) {
     let (start_us, mut copies) = (world.now.mono_us, 0);
     while state(world) != to {
@@ -30,41 +30,41 @@ fn fail_until(world: &mut World, to: RefundState) -> (u64, u32) {
         let is_copy = send.operation.operation == Operation::Refund;
         assert!(!is_copy || state(world) == Processing);
         copies += u32::from(is_copy);
-        world.answer(&send, if is_copy { Unavailable } else { NotFound });
+        world.respond(&send, if is_copy { Unavailable } else { NotFound });
     }
     (world.now.mono_us - start_us, copies)
 }
 
-fn resting() -> World {
-    let mut world = world_with(vec![service(1)]);
+fn manual_refund() -> World {
+    let mut world = world_with(vec![provider(1)]);
     world.paid("a", 100);
     world.refund("a", "r", 40);
-    world.settle();
+    world.run_until_idle();
     fail_until(&mut world, Manual);
     world
 }
 
 #[test]
-fn it_is_retried_daily_and_rests_only_once_the_copy_cannot_arrive() {
-    let world = &mut resting();
+fn a_missing_refund_is_retried_daily_and_manual_once_the_retry_cannot_arrive() {
+    let world = &mut manual_refund();
     for _ in 0..3 {
         assert_eq!(fail_until(world, Processing).0 / HOUR, 24);
         let (trial_us, copies) = fail_until(world, Manual);
-        assert!((service(1).max_msg_life_us..HOUR / 6).contains(&trial_us), "{trial_us}");
+        assert!((provider(1).max_msg_life_us..HOUR / 6).contains(&trial_us), "{trial_us}");
         assert_eq!(copies, 1);
     }
 }
 
 #[test]
 fn other_refunds_that_succeed_bring_the_retry_forward_less_and_less() {
-    let world = &mut resting();
+    let world = &mut manual_refund();
     for (other, hours) in [("b", 1), ("c", 2), ("d", 4), ("e", 8), ("f", 16), ("g", 24)] {
-        world.pass(SECOND);
+        world.advance(SECOND);
         world.paid(other, 100);
         world.refund(other, "r", 40);
-        world.settle();
+        world.run_until_idle();
         let refund = world.sent(Operation::Refund);
-        world.answer(&refund, Success);
+        world.respond(&refund, Success);
         assert_eq!(fail_until(world, Processing).0 / HOUR, hours);
         fail_until(world, Manual);
     }
@@ -73,16 +73,16 @@ fn other_refunds_that_succeed_bring_the_retry_forward_less_and_less() {
 #[test]
 fn of_a_retry_and_a_decision_the_first_proposal_wins() {
     for expected in [Failed, Processing] {
-        let world = &mut resting();
+        let world = &mut manual_refund();
         world.jump(world.now.mono_us + 25 * HOUR);
         let query = next_request(world);
         if expected == Failed {
             world.decide(Some("r"), false, "ben");
         }
-        world.says(&query, NotFound);
+        world.respond_uncommitted(&query, NotFound);
         world.decide(Some("r"), false, "ben");
         world.nothing_sent();
-        world.settle();
+        world.run_until_idle();
         assert_eq!((state(world), world.out.sends.is_empty()), (expected, expected == Failed));
     }
 }
@@ -93,9 +93,9 @@ fn a_retry_voids_the_first_operators_decision_even_after_a_failover() {
     let outlook = |world: &World| {
         let id = world.view("a").refunds[0].out_refund_no;
         let subject = world.engine.find_undecided((&mch(), &no("a"), Some(&id))).unwrap();
-        world.engine.outlook(subject, Word::NotMoved, None)
+        world.engine.preview_decision(subject, Ruling::NotMoved, None)
     };
-    let world = &mut resting();
+    let world = &mut manual_refund();
     let first = outlook(world);
     fail_until(world, Processing);
     fail_until(world, Manual);

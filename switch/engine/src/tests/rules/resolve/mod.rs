@@ -1,4 +1,4 @@
-//! Operations without a clear response: queries, late responses and decisions.
+//! Tests of operations without a clear response: queries, late responses and decisions.
 
 mod bulk;
 mod deadlines;

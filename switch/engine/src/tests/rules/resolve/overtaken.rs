@@ -1,4 +1,4 @@
-//! An answer is as old as its question (C3, C8): honest channels whose answers overtake each other.
+//! Tests of responses that arrive out of order. Each is only as recent as its request (C3, C8).
 
 use super::*;
 use crate::input::{OperationId, Phase};
@@ -6,9 +6,9 @@ use crate::order::AttemptState;
 use protocol::channel::ChannelStatus;
 use protocol::code::OrderState;
 
-/// The requests of so many seconds, none of them answered.
+/// Lets `seconds` pass without responding, and returns the requests that were sent.
 fn sent_within(world: &mut World, seconds: u64) -> Vec<Send> {
-    world.pass(seconds * SECOND);
+    world.advance(seconds * SECOND);
     std::mem::take(&mut world.out.sends)
 }
 
@@ -17,23 +17,23 @@ fn state(world: &World) -> AttemptState {
 }
 
 #[test]
-fn queries_from_before_the_reversal_give_nothing_back() {
+fn queries_from_before_the_reversal_refund_nothing() {
     for verified_first in [false, true] {
         let mut world = World::new();
         in_doubt(&mut world, "a");
         let old = sent_within(&mut world, 8);
         world.close("a");
-        world.settle();
+        world.run_until_idle();
         let reverse = world.sent(Operation::Reverse);
-        world.answer(&reverse, ChannelStatus::Reversed);
-        world.answer(&old[0], ChannelStatus::Success);
+        world.respond(&reverse, ChannelStatus::Reversed);
+        world.respond(&old[0], ChannelStatus::Success);
         let verifying = world.sent(Operation::Query);
         if verified_first {
-            world.answer(&verifying, ChannelStatus::Reversed);
+            world.respond(&verifying, ChannelStatus::Reversed);
         }
         sent_within(&mut world, 61);
-        world.answer(&old[1], ChannelStatus::Success);
-        world.answer(&verifying, ChannelStatus::Reversed);
+        world.respond(&old[1], ChannelStatus::Success);
+        world.respond(&verifying, ChannelStatus::Reversed);
         assert!(sent_within(&mut world, 600).is_empty());
         assert!(world.view("a").refunds.is_empty());
         assert_eq!(world.out.alarms, []);
@@ -44,24 +44,24 @@ fn queries_from_before_the_reversal_give_nothing_back() {
 fn a_pending_that_a_decline_has_overtaken_costs_one_query() {
     let mut world = World::new();
     let charge = world.charged("a", 100);
-    world.answer(&charge, ChannelStatus::Declined);
-    world.answer(&charge, ChannelStatus::Pending);
-    world.pass(SECOND);
+    world.respond(&charge, ChannelStatus::Declined);
+    world.respond(&charge, ChannelStatus::Pending);
+    world.advance(SECOND);
     let query = world.sent(Operation::Query);
-    world.answer(&query, ChannelStatus::Declined);
+    world.respond(&query, ChannelStatus::Declined);
     assert!(sent_within(&mut world, 600).is_empty());
     assert_eq!(world.out.alarms, []);
 }
 
-/// The query overtook the charge, and its answer came when the charge had long been made.
+/// The query overtook the charge, and its response arrived long after the charge had succeeded.
 #[test]
 fn an_old_not_found_starts_no_second_charge() {
     let mut world = world_of(|c| (c.idempotent_pay, c.reversible) = (false, false));
     in_doubt(&mut world, "a");
     let queries = sent_within(&mut world, 130);
-    world.answer(&queries[0], ChannelStatus::NotFound);
+    world.respond(&queries[0], ChannelStatus::NotFound);
     assert_eq!(state(&world), AttemptState::Unknown);
-    world.answer(queries.last().unwrap(), ChannelStatus::Success);
+    world.respond(queries.last().unwrap(), ChannelStatus::Success);
     assert_eq!((world.view("a").state, world.view("a").attempts.len()), (OrderState::Paid, 1));
 }
 
@@ -70,11 +70,11 @@ fn an_old_reversed_of_a_channel_without_fence_ends_nothing() {
     let mut world = world_of(|c| c.fence_on_cancel = false);
     world.charged("a", 100);
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     let reversals = sent_within(&mut world, 130);
-    world.answer(&reversals[0], ChannelStatus::Reversed);
+    world.respond(&reversals[0], ChannelStatus::Reversed);
     assert_eq!(state(&world), AttemptState::Reversing);
-    world.answer(reversals.last().unwrap(), ChannelStatus::Reversed);
+    world.respond(reversals.last().unwrap(), ChannelStatus::Reversed);
     assert_eq!(world.view("a").state, OrderState::Closed);
 }
 
@@ -84,11 +84,11 @@ fn a_not_found_from_before_a_repeated_charge_proves_nothing() {
     in_doubt(&mut world, "a");
     let queries = sent_within(&mut world, 90);
     let [.., old, last] = &queries[..] else { panic!("{queries:?}") };
-    world.answer(last, ChannelStatus::NotFound);
+    world.respond(last, ChannelStatus::NotFound);
     let again = world.sent(Operation::Charge);
     world.evidence(again.operation, Evidence::Lost);
     sent_within(&mut world, 600);
-    world.answer(old, ChannelStatus::NotFound);
+    world.respond(old, ChannelStatus::NotFound);
     assert_eq!(state(&world), AttemptState::Unknown);
 }
 
@@ -101,36 +101,36 @@ fn every_correlation_id_names_one_operation() {
     }
 }
 
-/// Whether anything was done about payment "a": a question, a refund or an alarm.
+/// Whether anything was done about payment "a": a query, a refund or an alarm.
 fn is_followed_up(world: &mut World) -> bool {
-    world.pass(600 * SECOND);
+    world.advance(600 * SECOND);
     !world.out.sends.is_empty()
         || !world.out.alarms.is_empty()
         || !world.view("a").refunds.is_empty()
 }
 
-/// Payment "a" is closed, and the channel ends its attempt with this answer to the charge.
+/// Closes payment "a", whose charge the channel then declines. Returns the charge.
 fn declined_while_reversing(world: &mut World) -> Send {
     let charge = world.charged("a", 100);
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     world.sent(Operation::Reverse);
-    world.answer(&charge, ChannelStatus::Declined);
+    world.respond(&charge, ChannelStatus::Declined);
     assert_eq!(world.view("a").state, OrderState::Closed);
     charge
 }
 
 #[test]
-fn a_charge_that_is_told_after_a_settled_question_is_followed_up() {
+fn a_success_that_is_reported_after_a_conclusive_query_is_followed_up() {
     let mut world = World::new();
     let charge = declined_while_reversing(&mut world);
-    world.answer(&charge, ChannelStatus::Pending);
-    world.pass(SECOND);
+    world.respond(&charge, ChannelStatus::Pending);
+    world.advance(SECOND);
     let query = world.sent(Operation::Query);
-    world.answer(&query, ChannelStatus::Declined);
+    world.respond(&query, ChannelStatus::Declined);
     assert!(!is_followed_up(&mut world));
-    // A notice has the id of its charge, however new it is.
-    world.answer(&charge, ChannelStatus::Success);
+    // A callback has the operation ID of its charge, however recent it is.
+    world.respond(&charge, ChannelStatus::Success);
     assert!(is_followed_up(&mut world), "the payer stays charged, and nobody knows");
 }
 
@@ -138,25 +138,25 @@ fn a_charge_that_is_told_after_a_settled_question_is_followed_up() {
 fn one_not_found_does_not_outweigh_a_success_that_nothing_undid() {
     let mut world = World::new();
     let charge = declined_while_reversing(&mut world);
-    world.answer(&charge, ChannelStatus::Success);
+    world.respond(&charge, ChannelStatus::Success);
     if world.view("a").refunds.is_empty() {
         let query = world.sent(Operation::Query);
-        world.answer(&query, ChannelStatus::NotFound);
+        world.respond(&query, ChannelStatus::NotFound);
     }
     assert!(is_followed_up(&mut world), "the payer stays charged, and nobody knows");
 }
 
-/// WeChat Pay's state REFUND, to a query that the charge's own answer has overtaken.
+/// WeChat Pay reports the state REFUND to a query that the charge's own response has overtaken.
 #[test]
 fn a_refunded_charge_without_its_amount_is_no_conflict() {
     for refunded in [true, false] {
         let mut world = World::new();
         let (_, charge) = in_doubt(&mut world, "a");
         let query = sent_within(&mut world, 1).remove(0);
-        world.answer(&charge, ChannelStatus::Success);
+        world.respond(&charge, ChannelStatus::Success);
         if refunded {
             world.refund("a", "r1", 10);
-            world.settle();
+            world.run_until_idle();
         }
         world.evidence(query.operation, success(&query, 0));
         assert_eq!(world.out.alarms.is_empty(), refunded);

@@ -1,7 +1,7 @@
-//! When unpaid offers are polled (docs/internals/state-machine.md, C27).
+//! Tests of when unpaid offers are polled (C27). The plan is the schedule in `payer_plan_us`.
 
+use super::adapters::world_with;
 use super::offers::{orders, qr_code};
-use super::services::world_with;
 use super::*;
 use crate::input::{Input, OrderInput, PayInput};
 use crate::testing::Random;
@@ -10,17 +10,17 @@ use protocol::code::OrderState;
 use protocol::message::kind;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// WeChat Pay's QR orders with the default settings.
+/// Returns a channel for WeChat Pay's QR orders with the default settings.
 pub(crate) fn wallet() -> ChannelConfig {
     ChannelConfig { slow_poll_us: 300 * SECOND, ..orders(1) }
 }
 
-/// An order with an offer. Returns its charge.
+/// Starts an order and gives it an offer. Returns its charge.
 pub(crate) fn unpaid(world: &mut World, id: &str, life_s: u64) -> Send {
     let time_expire_ms = (world.now.wall_us + life_s * SECOND) / 1000;
     let pay = PayInput { time_expire_ms, notify: false, ..world.pay_input(id, 100) };
-    world.give(Input::Pay(pay));
-    world.settle();
+    world.feed(Input::Pay(pay));
+    world.run_until_idle();
     let charge = world.out.sends.pop().unwrap();
     let offered = Evidence::Offered { charge_no: charge.request.charge_no, offer: qr_code(id) };
     world.evidence(charge.operation, offered);
@@ -28,64 +28,67 @@ pub(crate) fn unpaid(world: &mut World, id: &str, life_s: u64) -> Send {
     charge
 }
 
-/// A provider, and the requests that it got after the charges.
+/// A mock provider that records the requests that follow the charges.
 struct Provider {
     world: World,
     second: u64,
     paid: BTreeSet<u64>,
     closed: BTreeSet<u64>,
-    /// The seconds of each order's requests.
-    heard: BTreeMap<u64, Vec<u64>>,
+    /// The times of the requests in seconds, by the order's sequence.
+    requests: BTreeMap<u64, Vec<u64>>,
 }
 
 impl Provider {
     fn of(channel: ChannelConfig) -> Self {
-        let (paid, closed, heard) = Default::default();
-        Self { world: world_with(vec![channel]), second: 0, paid, closed, heard }
+        let (paid, closed, requests) = Default::default();
+        Self { world: world_with(vec![channel]), second: 0, paid, closed, requests }
     }
 
     fn run(&mut self, seconds: u64) {
         for _ in 0..seconds {
-            self.world.pass(SECOND);
+            self.world.advance(SECOND);
             self.second += 1;
             while let Some(send) = self.world.out.sends.pop() {
                 let sequence = send.operation.sequence;
-                self.heard.entry(sequence).or_default().push(self.second);
+                self.requests.entry(sequence).or_default().push(self.second);
                 let status = match send.operation.operation {
                     Operation::Reverse if self.closed.insert(sequence) => Unavailable,
                     _ if self.closed.contains(&sequence) => Reversed,
                     _ if self.paid.contains(&sequence) => Success,
                     _ => Pending,
                 };
-                self.world.answer(&send, status);
-                self.world.pass(0);
+                self.world.respond(&send, status);
+                self.world.advance(0);
             }
         }
     }
 
     fn calls_back(&mut self, id: &str) {
         let charge = unpaid(&mut self.world, id, 1_800);
-        self.world.answer(&charge, Success);
+        self.world.respond(&charge, Success);
     }
 
     fn open(&mut self, id: &str) -> u64 {
         unpaid(&mut self.world, id, 1_800).operation.sequence
     }
 
-    /// So many orders that are past their first polls.
+    /// Starts with `count` orders that are past their first polls.
     fn with_unpaid(count: usize) -> Self {
         let mut it = Self::of(ChannelConfig { in_flight_max: 65_536, ..wallet() });
         for at in 0..count {
             it.open(&format!("o{at}"));
         }
         it.run(100);
-        it.heard.clear();
+        it.requests.clear();
         it
     }
 
     fn most_in_a_second(&self) -> usize {
         let mut counts = BTreeMap::<u64, usize>::new();
-        self.heard.values().flatten().for_each(|second| *counts.entry(*second).or_default() += 1);
+        self.requests
+            .values()
+            .flatten()
+            .for_each(|second| *counts.entry(*second).or_default() += 1);
         counts.into_values().max().unwrap()
     }
 }
@@ -100,7 +103,7 @@ fn an_abandoned_order_costs_eight_queries_while_callbacks_work() {
         let order = it.open("a");
         it.run(1_810);
         assert_eq!(it.world.view("a").state, OrderState::Closed);
-        it.heard.remove(&order).unwrap()
+        it.requests.remove(&order).unwrap()
     };
     // The close and its confirmation come last.
     assert_eq!(requests(wallet(), true), [15, 45, 345, 645, 945, 1245, 1545, 1800, 1800, 1801]);
@@ -122,12 +125,12 @@ fn an_order_costs_at_most_two_and_a_half_requests() {
             if *pays_s == second {
                 it.paid.insert(charge.operation.sequence);
             } else if pays_s + 1 == second {
-                it.world.answer(charge, Success);
+                it.world.respond(charge, Success);
             }
         }
         it.run(1);
     }
-    let requests = 1_000 + it.heard.values().map(Vec::len).sum::<usize>();
+    let requests = 1_000 + it.requests.values().map(Vec::len).sum::<usize>();
     println!("{requests} requests for 1,000 orders");
     assert!(requests <= 2_500 && it.world.engine.stats().open == 0, "{requests}");
 }
@@ -167,10 +170,10 @@ fn an_order_for_which_a_caller_waits_keeps_the_plan() {
     let order = it.open("a");
     for _ in 0..21 {
         let watch = OrderInput { watch: true, ..it.world.order_input("a", kind::QUERY) };
-        it.world.give(Input::Query(watch));
+        it.world.feed(Input::Query(watch));
         it.run(5);
     }
-    assert_eq!(it.heard[&order], [10, 40, 70, 100]);
+    assert_eq!(it.requests[&order], [10, 40, 70, 100]);
 }
 
 #[test]
@@ -178,15 +181,15 @@ fn an_order_keeps_the_plan_until_two_minutes_after_the_last_request_for_it() {
     for (retries, every_s) in [(false, 2), (false, 60), (true, 2)] {
         let mut it = Provider::of(wallet());
         it.calls_back("paid");
-        let [asked, other] = ["a", "b"].map(|id| it.open(id));
+        let [queried, other] = ["a", "b"].map(|id| it.open(id));
         while it.second <= 60 {
-            let request = if retries { it.world.pay("a", 100) } else { it.world.ask_order("a") };
+            let request = if retries { it.world.pay("a", 100) } else { it.world.send_query("a") };
             assert_eq!(it.world.order_reply(request).unwrap().state, OrderState::WaitPayer);
             it.run(every_s);
         }
         it.run(200);
-        assert_eq!(it.heard[&asked], [10, 40, 70, 100, 130, 160]);
-        assert_eq!(it.heard[&other], [15, 45]);
+        assert_eq!(it.requests[&queried], [10, 40, 70, 100, 130, 160]);
+        assert_eq!(it.requests[&other], [15, 45]);
     }
 }
 
@@ -200,7 +203,7 @@ fn a_lost_callback_costs_a_polling_shop_one_interval_and_is_counted() {
     assert_eq!(it.world.query("a").state, OrderState::WaitPayer);
     it.run(30);
     assert_eq!(it.world.query("a").state, OrderState::Paid);
-    it.world.answer(&charge, Success);
+    it.world.respond(&charge, Success);
     assert_eq!(Vec::from_iter(it.world.engine.take_found_by_poll()), [(1, 1)]);
 }
 
@@ -209,18 +212,18 @@ fn a_new_leader_spreads_its_polls_and_they_stay_spread() {
     let mut it = Provider::with_unpaid(900);
     it.world.hand_over(false);
     it.run(30);
-    assert_eq!(it.heard.len(), 900);
+    assert_eq!(it.requests.len(), 900);
     it.run(90);
     assert!(it.most_in_a_second() <= 60, "{}", it.most_in_a_second());
 
-    it.heard.clear();
+    it.requests.clear();
     it.calls_back("paid");
     it.run(30);
     it.world.hand_over(false);
     it.calls_back("again");
-    it.heard.clear();
+    it.requests.clear();
     it.run(300);
-    assert_eq!(it.heard.len(), 900);
+    assert_eq!(it.requests.len(), 900);
     it.run(600);
     assert!(it.most_in_a_second() <= 15, "{}", it.most_in_a_second());
 }
@@ -236,8 +239,8 @@ fn repeated_handovers_starve_no_order() {
             }
             it.run(1);
         }
-        assert_eq!(it.heard.len(), 200);
-        assert!(it.heard.values().all(|seconds| seconds.len() == 1));
+        assert_eq!(it.requests.len(), 200);
+        assert!(it.requests.values().all(|seconds| seconds.len() == 1));
     }
 }
 
@@ -248,14 +251,14 @@ fn after_an_outage_all_orders_are_polled_within_one_interval_and_not_at_once() {
     it.calls_back("paid");
     it.run(60);
     for _ in 0..20 {
-        it.world.pass(SECOND);
+        it.world.advance(SECOND);
         it.world.out.sends.clear();
     }
-    it.heard.clear();
+    it.requests.clear();
     it.run(10);
-    assert!((1..600).contains(&it.heard.len()), "{}", it.heard.len());
+    assert!((1..600).contains(&it.requests.len()), "{}", it.requests.len());
     it.run(35);
-    assert_eq!(it.heard.len(), 900);
+    assert_eq!(it.requests.len(), 900);
 }
 
 #[test]
@@ -267,13 +270,13 @@ fn an_order_counts_as_unpaid_only_while_its_payer_may_pay() {
         unpaid(world, id, life_s);
     }
     assert_eq!(counts(world), (4, 4));
-    world.answer(&paid, Success);
+    world.respond(&paid, Success);
     world.close("closed");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(counts(world), (3, 2));
     world.hand_over(false);
     assert_eq!(counts(world), (3, 2));
-    (0..70).for_each(|_| world.pass(SECOND));
+    (0..70).for_each(|_| world.advance(SECOND));
     assert_eq!(counts(world), (3, 1));
 }
 
@@ -283,13 +286,13 @@ fn a_slow_poll_without_a_response_is_repeated_by_the_plan() {
     it.calls_back("paid");
     it.run(60);
     let lost = loop {
-        it.world.pass(SECOND);
+        it.world.advance(SECOND);
         if let Some(poll) = it.world.out.sends.pop() {
             break poll;
         }
     };
     it.world.evidence(lost.operation, Evidence::Lost);
-    it.heard.clear();
+    it.requests.clear();
     it.run(35);
-    assert!(it.heard.contains_key(&lost.operation.sequence));
+    assert!(it.requests.contains_key(&lost.operation.sequence));
 }

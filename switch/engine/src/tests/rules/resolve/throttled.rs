@@ -1,6 +1,6 @@
-//! Queries about charges in doubt at a provider that throttles them (C11).
+//! Tests of queries about charges in doubt at a provider that throttles them (C11).
 
-use super::services::{service, world_with};
+use super::adapters::{provider, world_with};
 use super::*;
 use protocol::channel::ChannelStatus;
 use protocol::code::OrderState;
@@ -11,13 +11,13 @@ fn throttle(world: &mut World, send: &Send) {
 
 pub(super) fn inconclusive(world: &mut World, send: &Send, cause: u16) {
     let mut evidence = success(send, 0);
-    if let Evidence::Answered { status, detail, .. } = &mut evidence {
+    if let Evidence::Response { status, detail, .. } = &mut evidence {
         (*status, *detail) = (ChannelStatus::Unavailable, cause);
     }
     world.evidence(send.operation, evidence);
 }
 
-/// Returns the requests of so many seconds.
+/// Lets `seconds` pass, and gives each request to `respond`. Returns the requests' operations.
 pub(crate) fn serve(
     world: &mut World,
     seconds: u64,
@@ -25,7 +25,7 @@ pub(crate) fn serve(
 ) -> Vec<Operation> {
     let mut requests = Vec::new();
     for _ in 0..seconds {
-        world.pass(SECOND);
+        world.advance(SECOND);
         for send in std::mem::take(&mut world.out.sends) {
             respond(world, &send);
             requests.push(send.operation.operation);
@@ -37,11 +37,11 @@ pub(crate) fn serve(
 #[test]
 fn the_doubts_of_an_outage_yield_to_a_scarce_quota_and_still_end() {
     let requests = [false, true].map(|is_scarce| {
-        let world = &mut world_with(vec![service(1)]);
+        let world = &mut world_with(vec![provider(1)]);
         let payments = Vec::from_iter((0..20).map(|at| format!("p{at}")));
         payments.iter().for_each(|it| drop(in_doubt(world, it)));
         serve(world, 4 * u64::from(is_scarce), throttle);
-        let absent = |world: &mut World, send: &Send| world.answer(send, ChannelStatus::NotFound);
+        let absent = |world: &mut World, send: &Send| world.respond(send, ChannelStatus::NotFound);
         let requests = serve(world, 210, absent).len();
         assert!(payments.iter().all(|it| world.view(it).state == OrderState::Failed));
         requests
@@ -51,24 +51,24 @@ fn the_doubts_of_an_outage_yield_to_a_scarce_quota_and_still_end() {
 
 #[test]
 fn a_barcode_is_not_reversed_because_its_last_query_was_throttled() {
-    let world = &mut world_with(vec![service(1)]);
+    let world = &mut world_with(vec![provider(1)]);
     in_doubt(world, "a");
     let requests = serve(world, 50, throttle);
     assert!(requests.len() <= 5 && !requests.contains(&Operation::Reverse), "{requests:?}");
-    serve(world, 50, |world, query| world.answer(query, ChannelStatus::Success));
+    serve(world, 50, |world, query| world.respond(query, ChannelStatus::Success));
     assert_eq!(world.view("a").state, OrderState::Paid);
 }
 
 #[test]
 fn a_barcode_whose_queries_are_always_throttled_is_reversed_in_the_end() {
-    let world = &mut world_with(vec![service(1)]);
+    let world = &mut world_with(vec![provider(1)]);
     in_doubt(world, "a");
     assert!(serve(world, 200, throttle).contains(&Operation::Reverse));
 }
 
 #[test]
 fn a_burst_of_throttled_queries_does_not_return_as_a_burst() {
-    let world = &mut world_with(vec![service(1)]);
+    let world = &mut world_with(vec![provider(1)]);
     let charges = Vec::from_iter((0..40).map(|at| world.charged(&format!("p{at}"), 100)));
     charges.iter().for_each(|it| world.evidence(it.operation, Evidence::Lost));
     let mut first = 0;
@@ -81,10 +81,10 @@ fn a_burst_of_throttled_queries_does_not_return_as_a_burst() {
 
 #[test]
 fn payers_who_are_confirming_do_not_wait_for_each_other() {
-    let world = &mut world_with(vec![service(1)]);
+    let world = &mut world_with(vec![provider(1)]);
     let charges = Vec::from_iter((0..40).map(|at| world.charged(&format!("p{at}"), 100)));
     charges.iter().for_each(|it| inconclusive(world, it, 0));
     assert!(!serve(world, 4, throttle).is_empty());
-    serve(world, 12, |world, query| world.answer(query, ChannelStatus::Success));
+    serve(world, 12, |world, query| world.respond(query, ChannelStatus::Success));
     assert!((0..40).all(|at| world.view(&format!("p{at}")).state == OrderState::Paid));
 }

@@ -1,6 +1,6 @@
-//! Requests that expire in our own queue, as they do under a provider's limit.
+//! Tests of requests that expire in our own queue, as they do under a provider's limit.
 
-use super::services::{next, service, world_with};
+use super::adapters::{next, provider, world_with};
 use super::throttled::{inconclusive, serve};
 use super::*;
 use crate::order::AttemptState;
@@ -8,7 +8,8 @@ use protocol::channel::ChannelStatus;
 use protocol::code::OrderState;
 
 fn barcode() -> World {
-    let mut world = world_with(vec![ChannelConfig { manual_after_us: 100 * SECOND, ..service(1) }]);
+    let mut world =
+        world_with(vec![ChannelConfig { manual_after_us: 100 * SECOND, ..provider(1) }]);
     in_doubt(&mut world, "a");
     world
 }
@@ -22,12 +23,12 @@ fn count(requests: &[Operation], operation: Operation) -> usize {
 }
 
 #[test]
-fn a_reversal_is_not_repeated_before_its_query_has_left() {
+fn a_reversal_is_not_repeated_before_its_query_is_sent() {
     let world = &mut barcode();
     world.reverse("a");
-    world.settle();
+    world.run_until_idle();
     let requests = serve(world, 30, |world, send| match send.operation.operation {
-        Operation::Reverse => world.answer(send, ChannelStatus::Unavailable),
+        Operation::Reverse => world.respond(send, ChannelStatus::Unavailable),
         _ => world.evidence(send.operation, Evidence::NotSent),
     });
     assert_eq!(count(&requests, Operation::Reverse), 1, "{requests:?}");
@@ -38,10 +39,10 @@ fn a_reversal_is_not_repeated_before_its_query_has_left() {
 #[test]
 fn an_unsent_reversal_does_not_use_up_the_retry_in_manual() {
     let world = &mut barcode();
-    world.pass(1_000 * SECOND);
+    world.advance(1_000 * SECOND);
     assert_eq!(world.view("a").state, OrderState::Manual);
     world.out.sends.clear();
-    world.engine.channel_answers(1, world.now);
+    world.engine.on_channel_response(1, world.now);
     let requests = serve(world, 10_000, |world, send| match send.operation.operation {
         Operation::Reverse => world.evidence(send.operation, Evidence::NotSent),
         _ => unconfirmed(world, send),
@@ -50,33 +51,33 @@ fn an_unsent_reversal_does_not_use_up_the_retry_in_manual() {
 }
 
 #[test]
-fn an_earlier_querys_response_does_not_stand_for_an_unsent_last_query() {
+fn an_earlier_querys_response_does_not_replace_an_unsent_last_query() {
     let world = &mut barcode();
-    let reverse_us = world.now.mono_us + service(1).reverse_after_us;
+    let reverse_us = world.now.mono_us + provider(1).reverse_after_us;
     let (mut earlier, mut last) = (next(world, Operation::Query), next(world, Operation::Query));
     while world.now.mono_us < reverse_us {
         (earlier, last) = (last, next(world, Operation::Query));
     }
     world.evidence(last.operation, Evidence::NotSent);
-    for _ in 0..service(1).reply_timeout_us / SECOND + 1 {
-        world.pass(SECOND);
+    for _ in 0..provider(1).reply_timeout_us / SECOND + 1 {
+        world.advance(SECOND);
         if !world.out.sends.is_empty() {
             break;
         }
     }
-    world.answer(&earlier, ChannelStatus::NotFound);
+    world.respond(&earlier, ChannelStatus::NotFound);
     assert_ne!(world.engine.state.orders[1].attempt.state, AttemptState::Reversing);
 }
 
 #[test]
-fn a_refund_that_never_left_is_resent_without_a_query_or_a_longer_pause() {
-    let world = &mut world_with(vec![service(1)]);
+fn an_unsent_refund_is_resent_without_a_query_or_a_longer_pause() {
+    let world = &mut world_with(vec![provider(1)]);
     world.paid("a", 100);
     world.refund("a", "r", 100);
-    world.settle();
+    world.run_until_idle();
     let requests = serve(world, 50, |world, send| match send.operation.operation {
         Operation::Refund => world.evidence(send.operation, Evidence::NotSent),
-        _ => world.answer(send, ChannelStatus::NotFound),
+        _ => world.respond(send, ChannelStatus::NotFound),
     });
     assert_eq!(requests, [Operation::Refund; 5]);
 }

@@ -1,6 +1,6 @@
-//! Channels that are held after a restore (docs/internals/state-machine.md, C18).
+//! Tests of held channels, which get no charges or refunds after a restore until released (C18).
 
-use super::services::{next, service, world_with};
+use super::adapters::{next, provider, world_with};
 use super::*;
 use crate::record::{ChannelDrain, Record};
 use protocol::channel::ChannelStatus;
@@ -8,12 +8,12 @@ use protocol::code::{Code, OrderState};
 
 fn world() -> World {
     let rules = switch_channel::unionpay::CODE.contract.rules;
-    world_with(vec![ChannelConfig { rules, reversible: false, ..service(1) }])
+    world_with(vec![ChannelConfig { rules, reversible: false, ..provider(1) }])
 }
 
 fn record(world: &mut World, record: &Record<'_>) {
     record.append(world.now.wall_us, &mut world.out.block);
-    world.settle();
+    world.run_until_idle();
 }
 
 fn hold(world: &mut World) {
@@ -25,20 +25,20 @@ fn drain(world: &mut World, drained: bool) {
     record(world, &Record::ChannelDrain(drain));
 }
 
-/// Nothing that would move money for the paid payment "a", or for a new one, is accepted.
+/// Asserts that a new payment, and a refund or reversal of the paid payment "a", are rejected.
 fn assert_held(world: &mut World) {
-    for asked in [world.pay("new", 100), world.refund("a", "r", 10), world.reverse("a")] {
-        assert_eq!(world.take_reply(asked).map(|it| it.code()), Some(Code::ChannelUnavailable));
+    for request in [world.pay("new", 100), world.refund("a", "r", 10), world.reverse("a")] {
+        assert_eq!(world.take_reply(request).map(|it| it.code()), Some(Code::ChannelUnavailable));
     }
-    world.settle();
+    world.run_until_idle();
     world.nothing_sent();
 }
 
-fn assert_refunds(world: &mut World, number: &str) {
-    world.refund(number, "r", 10);
-    world.settle();
+fn assert_refunds(world: &mut World, order_id: &str) {
+    world.refund(order_id, "r", 10);
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
-    world.answer(&refund, ChannelStatus::Success);
+    world.respond(&refund, ChannelStatus::Success);
 }
 
 #[test]
@@ -68,47 +68,47 @@ fn a_drain_before_or_after_the_hold_does_not_weaken_it() {
 }
 
 #[test]
-fn queries_go_on_and_a_refund_of_the_switch_waits_for_the_release() {
+fn queries_continue_and_an_automatic_refund_waits_for_the_release() {
     let mut world = world();
     let charge = world.charged("a", 100);
     world.evidence(charge.operation, Evidence::Lost);
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     hold(&mut world);
     let query = next(&mut world, Operation::Query);
-    world.answer(&query, ChannelStatus::Success);
-    world.pass(86_400 * SECOND);
+    world.respond(&query, ChannelStatus::Success);
+    world.advance(86_400 * SECOND);
     world.nothing_sent();
     assert_eq!(world.query("a").state, OrderState::Processing);
     drain(&mut world, false);
     for _ in 0..300 {
-        world.pass(if world.out.sends.is_empty() { SECOND } else { 0 });
+        world.advance(if world.out.sends.is_empty() { SECOND } else { 0 });
     }
     let refund = world.sent(Operation::Refund);
-    assert!(!refund.service.as_ref().unwrap().again);
-    world.answer(&refund, ChannelStatus::Success);
+    assert!(!refund.provider.as_ref().unwrap().again);
+    world.respond(&refund, ChannelStatus::Success);
     assert_eq!(world.query("a").state, OrderState::Closed);
 }
 
 #[test]
-fn operators_settle_a_waiting_refund_that_the_lost_log_has_paid() {
+fn operators_confirm_a_waiting_refund_that_the_lost_log_has_paid() {
     let mut world = world();
     let charge = world.charged("a", 100);
     world.evidence(charge.operation, Evidence::Lost);
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     hold(&mut world);
     let query = next(&mut world, Operation::Query);
-    world.answer(&query, ChannelStatus::Success);
-    let number = world.view("a").refunds[0].out_refund_no;
+    world.respond(&query, ChannelStatus::Success);
+    let refund_id = world.view("a").refunds[0].out_refund_no;
     for (moved, state) in [(false, OrderState::Processing), (true, OrderState::Closed)] {
-        world.decide(Some(number.as_str()), moved, "ben");
-        world.settle();
+        world.decide(Some(refund_id.as_str()), moved, "ben");
+        world.run_until_idle();
         assert_eq!(world.query("a").state, state);
     }
     drain(&mut world, false);
-    world.pass(3_600 * SECOND);
-    // The query that precedes every decision.
+    world.advance(3_600 * SECOND);
+    // A query precedes every decision.
     world.sent(Operation::QueryRefund);
     world.nothing_sent();
     assert_eq!(world.query("a").refunded, 100);
@@ -116,14 +116,14 @@ fn operators_settle_a_waiting_refund_that_the_lost_log_has_paid() {
 }
 
 #[test]
-fn a_refund_under_way_is_not_for_operators_without_a_hold() {
+fn operators_cannot_decide_an_open_refund_without_a_hold() {
     let mut world = world();
     world.paid("a", 100);
     drain(&mut world, true);
     world.refund("a", "r", 10);
-    world.settle();
+    world.run_until_idle();
     world.decide(Some("r"), true, "ben");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.query("a").refunded, 0);
 }
 
@@ -132,14 +132,14 @@ fn a_shard_that_is_ahead_of_shard_0_holds_the_channel() {
     let (mut first, mut other) = (world(), world());
     other.paid("a", 100);
     record(&mut other, &Record::FirstId(5_000));
-    other.engine.heed_drains(&first.engine);
+    other.engine.sync_drains(&first.engine);
     assert_held(&mut other);
     hold(&mut first);
     record(&mut first, &Record::FirstId(5_000));
-    other.engine.heed_drains(&first.engine);
+    other.engine.sync_drains(&first.engine);
     assert_held(&mut other);
     drain(&mut first, false);
-    other.engine.heed_drains(&first.engine);
+    other.engine.sync_drains(&first.engine);
     assert_refunds(&mut other, "a");
 }
 
@@ -186,8 +186,8 @@ fn a_release_that_is_repeated_before_its_commit_leaves_the_operators_drain() {
     hold(&mut world);
     for ticket in 1..=2 {
         let command = AdminCommand::ReleaseChannels { keep_held: false };
-        world.give(Input::Admin(AdminInput { ticket, operator: short("ben"), command }));
+        world.feed(Input::Admin(AdminInput { ticket, operator: short("ben"), command }));
     }
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.engine.drains().of(1).map(|it| it.operator), Some(short("alice")));
 }

@@ -1,4 +1,4 @@
-//! A log that has lost its end.
+//! Tests of restores, which lose the newest records (the "lost log").
 
 mod holds;
 mod release;

@@ -1,4 +1,4 @@
-//! The release of all channels after `payswitch restore`.
+//! Tests of the release of all channels after `payswitch restore`.
 
 use super::*;
 use crate::input::{AdminCommand, AdminInput, Input};
@@ -10,7 +10,7 @@ fn commit(world: &mut World, drains: impl IntoIterator<Item = ChannelDrain>) {
     for drain in drains {
         Record::ChannelDrain(drain).append(world.now.wall_us, &mut world.out.block);
     }
-    world.settle();
+    world.run_until_idle();
 }
 
 fn restored() -> World {
@@ -20,17 +20,17 @@ fn restored() -> World {
 }
 
 fn command(world: &mut World, command: AdminCommand) -> Result<String, String> {
-    world.give(Input::Admin(AdminInput { ticket: 7, operator: short("anna"), command }));
-    world.settle();
+    world.feed(Input::Admin(AdminInput { ticket: 7, operator: short("anna"), command }));
+    world.run_until_idle();
     let (ticket, result) = world.out.admin.pop().unwrap();
     assert_eq!(ticket, 7);
     result.map_err(|why| why.to_string())
 }
 
 fn assert_closed(world: &mut World) {
-    let asked = world.pay("a", 100);
-    world.settle();
-    assert_eq!(world.take_reply(asked).map(|it| it.code()), Some(Code::ChannelUnavailable));
+    let request = world.pay("a", 100);
+    world.run_until_idle();
+    assert_eq!(world.take_reply(request).map(|it| it.code()), Some(Code::ChannelUnavailable));
     world.nothing_sent();
 }
 

@@ -1,6 +1,6 @@
-//! Payments that a restore finds open (C18).
+//! Tests of payments that a restore finds open (C18).
 
-use super::services::{next, service, world_with};
+use super::adapters::{next, provider, world_with};
 use super::*;
 use crate::config::Contract;
 use protocol::channel::ChannelStatus::{self, Declined, NotFound, Pending, Reversed, Success};
@@ -8,9 +8,9 @@ use protocol::code::OrderState;
 use protocol::message::{Offer, OfferKind};
 use switch_channel::wechatpay::ORDER;
 
-/// Two channels of one product, and a charge at the first.
+/// Returns a world with two channels of one product, and a charge at the first.
 fn charged(contract: &Contract) -> (World, Send) {
-    let channel = |number| service(number).under_contract("wechatpay", contract, String::new());
+    let channel = |id| provider(id).under_contract("wechatpay", contract, String::new());
     let mut world = world_with(vec![channel(1), channel(2)]);
     let charge = world.charged("a", 100);
     (world, charge)
@@ -22,13 +22,13 @@ fn show_offer(world: &mut World, charge: &Send) {
     world.evidence(charge.operation, Evidence::Offered { charge_no, offer });
 }
 
-/// Runs past the payment's expiry, and allows only queries. `None`: the provider is unreachable.
+/// Runs past the expiry, and allows only queries. Without a `status`, the provider is unreachable.
 fn state_after_queries(world: &mut World, status: Option<ChannelStatus>) -> OrderState {
     for _ in 0..1_000 {
-        world.pass(SECOND);
+        world.advance(SECOND);
         while !world.out.sends.is_empty() {
             let query = world.sent(Operation::Query);
-            status.inspect(|status| world.answer(&query, *status));
+            status.inspect(|status| world.respond(&query, *status));
         }
     }
     world.assert_follower_agrees();
@@ -59,7 +59,7 @@ fn an_unpaid_offer_expires_as_usual() {
     world.restore_at(world.log.len());
     for (operation, status) in [(Operation::Query, Pending), (Operation::Reverse, Reversed)] {
         let request = next(&mut world, operation);
-        world.answer(&request, status);
+        world.respond(&request, status);
     }
     assert_eq!(world.view("a").state, OrderState::Closed);
 }
@@ -68,13 +68,13 @@ fn an_unpaid_offer_expires_as_usual() {
 /// and comes after the expiry. Returns the lost charge too.
 fn lost_failover(others: &[&Contract]) -> (World, Send) {
     let contracts = [&[&ORDER.contract][..], others].concat();
-    let channel = |(number, it)| service(number).under_contract("wechatpay", it, String::new());
+    let channel = |(id, it)| provider(id).under_contract("wechatpay", it, String::new());
     let mut world = world_with((1..).zip(contracts).map(channel).collect());
     let charge = world.charged("a", 100);
     show_offer(&mut world, &charge);
     let backup = world.log.len();
     let query = next(&mut world, Operation::Query);
-    world.answer(&query, Reversed);
+    world.respond(&query, Reversed);
     let lost = world.sent(Operation::Charge);
     world.jump(world.now.mono_us + 3_600 * SECOND);
     world.restore_at(backup);
@@ -87,7 +87,7 @@ fn an_offer_that_was_closed_early_is_followed_to_the_only_other_channel() {
         for (status, state) in [(Success, OrderState::Paid), (NotFound, OrderState::Closed)] {
             let (mut world, lost) = lost_failover(&[contract]);
             let first = next(&mut world, Operation::Query);
-            world.answer(&first, Reversed);
+            world.respond(&first, Reversed);
             let second = next(&mut world, Operation::Query);
             assert_eq!((second.channel, second.request.charge_no), (2, lost.request.charge_no));
             assert_eq!(state_after_queries(&mut world, Some(status)), state);
@@ -111,7 +111,7 @@ fn a_new_account_does_not_hide_a_lost_failover() {
     let mut chunks = Vec::new();
     world.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
     let first = next(&mut world, Operation::Query);
-    world.answer(&first, Reversed);
+    world.respond(&first, Reversed);
     assert_eq!(state_after_queries(&mut world, Some(NotFound)), OrderState::Manual);
     assert!(crate::Engine::restore(world.config, chunks).unwrap().had_several_accounts(0, 2));
 }
@@ -130,9 +130,9 @@ fn a_close_does_not_hide_that_an_offer_was_closed_early() {
     let (mut world, _) = lost_failover(&[&ORDER.contract]);
     next(&mut world, Operation::Query);
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     let close = next(&mut world, Operation::Reverse);
-    world.answer(&close, Reversed);
+    world.respond(&close, Reversed);
     assert_eq!(state_after_queries(&mut world, Some(Reversed)), OrderState::Manual);
 }
 
@@ -165,9 +165,9 @@ fn a_close_does_not_hide_a_charge_at_another_channel() {
         world.restore_at(world.log.len());
         next(&mut world, Operation::Query);
         world.close("a");
-        world.settle();
+        world.run_until_idle();
         let reversal = next(&mut world, Operation::Reverse);
-        world.answer(&reversal, Reversed);
+        world.respond(&reversal, Reversed);
         assert_eq!(state_after_queries(&mut world, Some(Reversed)), state);
     }
 }
@@ -177,7 +177,7 @@ fn a_log_that_ends_between_two_attempts_charges_nothing() {
     for (status, state) in [(Success, OrderState::Paid), (NotFound, OrderState::Manual)] {
         let mut world = world_of(|_| ());
         let first = world.charged("a", 100);
-        world.answer(&first, Declined);
+        world.respond(&first, Declined);
         world.split_log();
         world.restore_at(world.log.len() - 1);
         assert!(has_alarm(&world, AlarmKind::Manual));
@@ -190,17 +190,17 @@ fn payments_after_a_restore_fail_over_as_usual() {
     let mut world = world_of(|_| ());
     world.restore_at(world.log.len());
     let first = world.charged("a", 100);
-    world.answer(&first, Declined);
+    world.respond(&first, Declined);
     assert_eq!(world.sent(Operation::Charge).channel, 2);
 }
 
 /// Retries a lost order, which its provider rejects. Returns the query that follows.
 fn rejected_retry(contract: &Contract) -> (World, Send) {
-    let channel = |number| service(number).under_contract("wechatpay", contract, String::new());
+    let channel = |id| provider(id).under_contract("wechatpay", contract, String::new());
     let mut world = world_with(vec![channel(1), channel(2)]);
     world.restore_at(world.log.len());
     let charge = world.charged("a", 100);
-    let rejection = Evidence::Answered {
+    let rejection = Evidence::Response {
         status: ChannelStatus::Unavailable,
         detail: 0,
         charge_no: charge.request.charge_no,
@@ -219,7 +219,7 @@ fn rejected_retry(contract: &Contract) -> (World, Send) {
 fn a_retried_order_that_was_paid_is_neither_refunded_nor_offered_again() {
     for contract in [&ORDER.contract, &switch_channel::alipay::ORDER.contract] {
         let (mut world, query) = rejected_retry(contract);
-        world.answer(&query, Success);
+        world.respond(&query, Success);
         assert_eq!(state_after_queries(&mut world, None), OrderState::Paid);
     }
 }
@@ -228,7 +228,7 @@ fn a_retried_order_that_was_paid_is_neither_refunded_nor_offered_again() {
 fn a_retried_order_that_is_unpaid_fails_over_after_its_query() {
     for status in [Pending, NotFound] {
         let (mut world, query) = rejected_retry(&ORDER.contract);
-        world.answer(&query, status);
+        world.respond(&query, status);
         let is_failover =
             |it: &Send| (it.operation.operation, it.channel) == (Operation::Charge, 2);
         assert!(world.out.sends.iter().any(is_failover), "{status:?}");
@@ -237,14 +237,14 @@ fn a_retried_order_that_is_unpaid_fails_over_after_its_query() {
 
 #[test]
 fn an_attempt_without_an_offer_is_sought_under_its_retrys_id() {
-    let channel = service(1).under_contract("wechatpay", &ORDER.contract, String::new());
+    let channel = provider(1).under_contract("wechatpay", &ORDER.contract, String::new());
     let world = &mut world_with(vec![channel]);
     world.charged("a", 100);
     world.restore_at(world.log.len());
     for (ordinal, status) in [(1, Reversed), (2, Success)] {
         let query = next(world, Operation::Query);
         assert_eq!(query.operation.ordinal, ordinal);
-        world.answer(&query, status);
+        world.respond(&query, status);
     }
     assert_eq!(world.view("a").state, OrderState::Paid);
 }

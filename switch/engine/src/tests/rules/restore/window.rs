@@ -1,4 +1,6 @@
-//! The restore window (docs/internals/state-machine.md, C23).
+//! Tests of the restore window (C23): the time in which an unknown order may be one that a restore
+//! lost. The leader probes (queries) providers for it, or consults their imported lists of lost
+//! charges, and adopts (records) what it finds.
 
 mod account_sets;
 mod checkout;
@@ -8,7 +10,7 @@ mod lists;
 mod open_payments;
 mod outcomes;
 
-use super::services::{service, world_with};
+use super::adapters::{provider, world_with};
 use super::*;
 use crate::config::{CardRefunds, Contract};
 use crate::input::{AdminCommand, Input, PayInput};
@@ -29,7 +31,7 @@ const PAID: (Code, OrderState) = (Code::Ok, OrderState::Paid);
 const CLOSED: (Code, OrderState) = (Code::Ok, OrderState::Closed);
 const MANUAL: (Code, OrderState) = (Code::Ok, OrderState::Manual);
 
-/// A restored shard, and providers that remember more.
+/// A restored shard, and mock providers that remember what the restore lost.
 struct Restored {
     world: World,
     ledger: BTreeMap<(u16, ChannelNo), (ChannelStatus, i64)>,
@@ -37,8 +39,8 @@ struct Restored {
     moved: Vec<ChannelNo>,
 }
 
-fn wallet(number: u16, contract: &Contract) -> ChannelConfig {
-    service(number).under_contract("wechatpay", contract, String::new())
+fn wallet(channel_id: u16, contract: &Contract) -> ChannelConfig {
+    provider(channel_id).under_contract("wechatpay", contract, String::new())
 }
 
 fn refund_id(id: &str) -> ChannelNo {
@@ -49,7 +51,7 @@ fn refund_id(id: &str) -> ChannelNo {
 }
 
 fn own_id(kind: FollowUpKind) -> ChannelNo {
-    kind.number(&order_digest(&mch(), &no("a")), kind.ordinal(0, 0, 1))
+    kind.provider_id(&order_digest(&mch(), &no("a")), kind.ordinal(0, 0, 1))
 }
 
 fn with_payment(channel: ChannelConfig) -> World {
@@ -66,11 +68,11 @@ impl Restored {
         Self { world, ledger: BTreeMap::new(), moved: Vec::new() }
     }
 
-    /// After the resume, when no lost request can arrive any more.
+    /// Restores and resumes, then waits until no lost request can still arrive.
     fn resumed(world: World) -> Self {
         let mut it = Self::held(world);
         it.world.command(RESUME).unwrap();
-        it.world.pass(300 * SECOND);
+        it.world.advance(300 * SECOND);
         it
     }
 
@@ -84,7 +86,7 @@ impl Restored {
     }
 
     fn serve(&mut self) {
-        self.world.settle();
+        self.world.run_until_idle();
         while !self.world.out.sends.is_empty() {
             let Send { channel, operation, request, .. } = self.world.out.sends.remove(0);
             let key = (channel, request.refund_no.unwrap_or(request.charge_no));
@@ -97,30 +99,30 @@ impl Restored {
                 _ => {}
             }
             let (status, amount) = self.ledger.get(&key).copied().unwrap_or((NotFound, 0));
-            self.world.evidence(operation, answered(request.charge_no, status, amount));
+            self.world.evidence(operation, evidence_of(request.charge_no, status, amount));
         }
     }
 
     fn wait(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.serve();
-            self.world.pass(SECOND);
+            self.world.advance(SECOND);
         }
         self.serve();
     }
 
-    fn told(&mut self, request: impl FnOnce(&mut World) -> u64) -> (Code, OrderState) {
-        let asked = request(&mut self.world);
+    fn reply_to(&mut self, request: impl FnOnce(&mut World) -> u64) -> (Code, OrderState) {
+        let call = request(&mut self.world);
         self.wait(1);
-        let reply = self.world.order_reply(asked).expect("a response");
+        let reply = self.world.order_reply(call).expect("a response");
         self.assert_replicas_agree();
         (reply.code, reply.state)
     }
 
     fn refund(&mut self, request: impl FnOnce(&mut World) -> u64) -> (Code, RefundState) {
-        let asked = request(&mut self.world);
+        let call = request(&mut self.world);
         self.wait(1);
-        let reply = self.world.refund_reply(asked).expect("a response");
+        let reply = self.world.refund_reply(call).expect("a response");
         self.assert_replicas_agree();
         (reply.code, reply.state)
     }
@@ -142,10 +144,10 @@ impl Restored {
     }
 }
 
-fn answered(charge_no: ChannelNo, status: ChannelStatus, amount: i64) -> Evidence {
+fn evidence_of(charge_no: ChannelNo, status: ChannelStatus, amount: i64) -> Evidence {
     let (currency, channel_ref) = (cny(), short("ref"));
     let detail = if status == Reversed && amount > 0 { Evidence::WAS_PAID } else { 0 };
-    Evidence::Answered {
+    Evidence::Response {
         status,
         detail,
         charge_no,
@@ -158,49 +160,49 @@ fn answered(charge_no: ChannelNo, status: ChannelStatus, amount: i64) -> Evidenc
 
 fn late_pay(world: &mut World) -> u64 {
     let pay = PayInput { time_expire_ms: START_WALL / 1000, ..world.pay_input("a", 100) };
-    world.give(Input::Pay(pay));
+    world.feed(Input::Pay(pay));
     pay.origin.waiter.correlation
 }
 
 #[test]
 fn nothing_moves_money_until_the_resume() {
-    let mut world = with_payment(service(1));
+    let mut world = with_payment(provider(1));
     world.refund("a", "open", 10);
-    world.settle();
+    world.run_until_idle();
     let mut it = Restored::held(world);
-    assert_eq!(it.told(|world| world.pay("b", 100)), UNAVAILABLE);
-    assert_eq!(it.told(|world| world.reverse("a")), UNAVAILABLE);
+    assert_eq!(it.reply_to(|world| world.pay("b", 100)), UNAVAILABLE);
+    assert_eq!(it.reply_to(|world| world.reverse("a")), UNAVAILABLE);
     assert_eq!(it.refund(|world| world.refund("a", "r", 10)).0, Code::ChannelUnavailable);
     assert!(staff_refunds::rejection(&mut it.world, "s", 10, 10).contains("restore finish 1"));
-    assert_eq!(it.told(|world| world.ask_order("a")), PAID);
+    assert_eq!(it.reply_to(|world| world.send_query("a")), PAID);
     it.wait(200);
     assert_eq!(it.moved, []);
     it.world.command(RESUME).unwrap();
     it.wait(100);
     assert_eq!(it.moved, [refund_id("open")]);
-    assert_eq!(it.told(|world| world.pay("b", 100)), PAID);
+    assert_eq!(it.reply_to(|world| world.pay("b", 100)), PAID);
 }
 
 #[test]
 fn a_shard_is_held_until_shard_0_has_resumed_from_the_same_restore() {
     let mut other = Restored::held(World::new());
-    other.world.engine.heed_drains(&World::new().engine);
-    assert_eq!(other.told(|world| world.pay("a", 100)), UNAVAILABLE);
-    other.world.engine.heed_drains(&Restored::resumed(World::new()).world.engine);
-    assert_eq!(other.told(|world| world.pay("a", 100)), PAID);
+    other.world.engine.sync_drains(&World::new().engine);
+    assert_eq!(other.reply_to(|world| world.pay("a", 100)), UNAVAILABLE);
+    other.world.engine.sync_drains(&Restored::resumed(World::new()).world.engine);
+    assert_eq!(other.reply_to(|world| world.pay("a", 100)), PAID);
 }
 
 #[test]
 fn every_request_finds_a_lost_payment_under_every_ordinal() {
     let requests: [fn(&mut World) -> u64; 4] =
-        [|it| it.pay("a", 100), late_pay, |it| it.ask_order("a"), |it| it.close("a")];
+        [|it| it.pay("a", 100), late_pay, |it| it.send_query("a"), |it| it.close("a")];
     for request in requests {
         for (channel, ordinal) in [(1, 1), (1, 2), (2, 3)] {
             let mut it = Restored::wallets();
             it.has(channel, charge_no("a", ordinal), Success, 100);
-            assert_eq!(it.told(request).1, OrderState::Paid);
-            assert_eq!(it.told(|world| world.pay("a", 100)), PAID);
-            assert_eq!(it.told(|world| world.pay("a", 99)).0, Code::IdempotencyConflict);
+            assert_eq!(it.reply_to(request).1, OrderState::Paid);
+            assert_eq!(it.reply_to(|world| world.pay("a", 100)), PAID);
+            assert_eq!(it.reply_to(|world| world.pay("a", 99)).0, Code::IdempotencyConflict);
             assert_eq!(it.moved, []);
             let attempt = it.world.view("a").attempts.pop().unwrap();
             assert_eq!((attempt.channel, attempt.charge_no), (channel, charge_no("a", ordinal)));
@@ -209,33 +211,33 @@ fn every_request_finds_a_lost_payment_under_every_ordinal() {
 }
 
 #[test]
-fn absence_needs_every_provider_and_the_end_of_the_message_life() {
+fn absence_needs_every_provider_and_the_end_of_the_message_lifetime() {
     let mut it = Restored::held(world_of(|_| {}));
     it.world.command(RESUME).unwrap();
-    assert_eq!([it.told(late_pay), it.told(|world| world.close("a"))], [UNAVAILABLE; 2]);
-    assert_eq!(it.told(|world| world.pay("b", 100)), PAID);
+    assert_eq!([it.reply_to(late_pay), it.reply_to(|world| world.close("a"))], [UNAVAILABLE; 2]);
+    assert_eq!(it.reply_to(|world| world.pay("b", 100)), PAID);
     it.wait(60);
     it.has(2, charge_no("a", 2), Unavailable, 0);
-    assert_eq!(it.told(|world| world.pay("a", 100)), UNAVAILABLE);
+    assert_eq!(it.reply_to(|world| world.pay("a", 100)), UNAVAILABLE);
     it.ledger.clear();
     let silent = it.world.close("a");
-    it.world.pass(11 * SECOND);
+    it.world.advance(11 * SECOND);
     assert_eq!(it.world.order_reply(silent).unwrap().code, Code::ChannelUnavailable);
-    assert_eq!(it.told(late_pay).0, Code::Expired);
-    assert_eq!(it.told(|world| world.close("a")), CLOSED);
+    assert_eq!(it.reply_to(late_pay).0, Code::Expired);
+    assert_eq!(it.reply_to(|world| world.close("a")), CLOSED);
 }
 
 #[test]
 fn a_lost_transaction_id_is_not_denied() {
     let mut it = Restored::resumed(World::new());
-    let id = with_payment(service(1)).query("a").transaction_id.unwrap();
-    let told = it.told(|world| {
+    let id = with_payment(provider(1)).query("a").transaction_id.unwrap();
+    let reply = it.reply_to(|world| {
         let mut query = world.order_input("a", kind::QUERY);
         query.order = OrderRef::TransactionId(id);
-        world.give(Input::Query(query));
+        world.feed(Input::Query(query));
         query.origin.waiter.correlation
     });
-    assert_eq!(told, UNAVAILABLE);
+    assert_eq!(reply, UNAVAILABLE);
 }
 
 #[test]
@@ -244,12 +246,12 @@ fn an_open_order_gets_no_second_offer_and_is_closed_before_it_is_reported_so() {
     for order in ["a", "b"] {
         it.has(1, charge_no(order, 1), Pending, 0);
     }
-    assert_eq!(it.told(|world| world.ask_order("a")).0, Code::OrderNotFinal);
-    assert_eq!(it.told(|world| world.pay("a", 100)), (Code::Ok, OrderState::WaitPayer));
+    assert_eq!(it.reply_to(|world| world.send_query("a")).0, Code::OrderNotFinal);
+    assert_eq!(it.reply_to(|world| world.pay("a", 100)), (Code::Ok, OrderState::WaitPayer));
     it.has(1, charge_no("a", 1), Success, 100);
     it.wait(60);
-    assert_eq!(it.told(|world| world.ask_order("a")), PAID);
-    assert_eq!(it.told(|world| world.close("b")), CLOSED);
+    assert_eq!(it.reply_to(|world| world.send_query("a")), PAID);
+    assert_eq!(it.reply_to(|world| world.close("b")), CLOSED);
     assert_eq!((it.ledger[&(1, charge_no("b", 1))].0, it.moved), (Reversed, vec![]));
 }
 
@@ -259,9 +261,9 @@ fn two_charges_stay_with_operators_but_two_views_of_one_do_not() {
         let mut it = Restored::wallets();
         it.has(1, charge_no("a", 1), Success, 100);
         it.has(2, charge_no("a", ordinal), Success, 100);
-        assert_eq!(it.told(late_pay), expected);
+        assert_eq!(it.reply_to(late_pay), expected);
         it.wait(120);
-        assert_eq!(it.told(late_pay), expected);
+        assert_eq!(it.reply_to(late_pay), expected);
     }
 }
 
@@ -277,7 +279,7 @@ fn a_charge_that_the_lost_log_has_undone_is_not_paid() {
         it.has(1, charge_no("a", 1), Success, 100);
         it.has(1, own_id(FollowUpKind::Reversal), Success, 100);
         it.wait(20);
-        assert_eq!(it.told(|world| world.pay("a", 100)), CLOSED);
+        assert_eq!(it.reply_to(|world| world.pay("a", 100)), CLOSED);
         assert_eq!(it.ledger.len(), 2);
     }
 }
@@ -294,12 +296,12 @@ fn an_open_payment_needs_operators_only_if_a_later_attempt_exists() {
         let mut it = Restored::held(world);
         it.has(1, charge_no("a", 1), Reversed, 0);
         it.wait(500);
-        assert_eq!(it.told(|world| world.ask_order("a")).1, OrderState::Processing);
+        assert_eq!(it.reply_to(|world| world.send_query("a")).1, OrderState::Processing);
         if is_paid {
             it.has(2, charge_no("a", 3), Success, 100);
         }
         it.wait(500);
-        assert_eq!((it.told(|world| world.ask_order("a")), it.moved), (expected, vec![]));
+        assert_eq!((it.reply_to(|world| world.send_query("a")), it.moved), (expected, vec![]));
     }
 }
 
@@ -313,7 +315,7 @@ fn an_open_payment_does_not_expire_while_its_probe_has_no_result() {
         let mut world = world_of(|_| {});
         world.jump(RESTORABLE);
         let charge = world.charged("a", 100);
-        world.answer(&charge, Pending);
+        world.respond(&charge, Pending);
         let mut it = Restored::held(world);
         it.has(1, charge_no("a", 1), first, 100);
         it.has(probed, id, Unavailable, 0);
@@ -321,7 +323,7 @@ fn an_open_payment_does_not_expire_while_its_probe_has_no_result() {
         it.world.hand_over(false);
         it.has(probed, id, result, 100);
         it.wait(60);
-        assert_eq!((it.told(|world| world.ask_order("a")), it.moved), (expected, vec![]));
+        assert_eq!((it.reply_to(|world| world.send_query("a")), it.moved), (expected, vec![]));
     }
 }
 
@@ -338,7 +340,7 @@ fn an_adopted_payment_is_shared_at_alipay_only_if_it_may_be_frozen() {
         if has_untagged_retry {
             it.world.pay("a", 100);
         }
-        assert_eq!(it.told(|world| world.ask_order("a")), PAID);
+        assert_eq!(it.reply_to(|world| world.send_query("a")), PAID);
         it.wait(60);
         assert_eq!(it.refund(|world| shares::request(world, "s", 30, USER)).0, code);
     }
@@ -346,12 +348,12 @@ fn an_adopted_payment_is_shared_at_alipay_only_if_it_may_be_frozen() {
 
 #[test]
 fn a_frozen_payment_is_shared_although_another_product_adopts_it() {
-    let barcodes = ChannelConfig { sharing: true, ..service(1) };
+    let barcodes = ChannelConfig { sharing: true, ..provider(1) };
     let mut it =
         Restored::resumed(world_with(vec![barcodes, wallet(2, &wechatpay::ORDER.contract)]));
     (1..=2).for_each(|channel| it.has(channel, charge_no("a", 1), Success, 100));
-    let told = it.refund(|world| shares::request(world, "s", 30, "MERCHANT_ID:86"));
-    assert_eq!(told, (Code::Ok, RefundState::Success));
+    let reply = it.refund(|world| shares::request(world, "s", 30, "MERCHANT_ID:86"));
+    assert_eq!(reply, (Code::Ok, RefundState::Success));
 }
 
 #[test]
@@ -359,13 +361,13 @@ fn an_adoption_has_the_providers_discount_and_only_a_retrys_tags() {
     for is_retry in [false, true] {
         let mut it = Restored::resumed(World::new());
         it.has(1, charge_no("a", 1), Success, 100);
-        it.world.give(Input::Subscribe { waiter: Default::default(), gateway: 1 });
+        it.world.feed(Input::Subscribe { waiter: Default::default(), gateway: 1 });
         let content = switch_contract::testing::content("", "", &[("cart", "7")]);
         let retry = PayInput { content: &content, ..it.world.pay_input("a", 100) };
         if is_retry {
-            it.world.give(Input::Pay(retry));
+            it.world.feed(Input::Pay(retry));
         }
-        assert_eq!(it.told(|world| world.ask_order("a")), PAID);
+        assert_eq!(it.reply_to(|world| world.send_query("a")), PAID);
         let (.., parts) = &it.world.out.events[0];
         assert_eq!(parts.labels.as_ref().map(|it| it.split().1.count), is_retry.then_some(1));
         assert_eq!(parts.payer_amount.map(|it| it.0), Some(99));
@@ -377,30 +379,30 @@ fn a_failover_at_any_step_of_an_adoption_sends_no_charge() {
     for is_kept in [false, true] {
         let mut it = Restored::resumed(World::new());
         it.has(1, charge_no("a", 1), Success, 100);
-        let asked = [it.world.pay("a", 100), it.world.close("a")];
+        let calls = [it.world.pay("a", 100), it.world.close("a")];
         while let Some(send) = it.world.out.sends.pop() {
             let status = if send.request.refund_no.is_some() { NotFound } else { Success };
-            let evidence = answered(send.request.charge_no, status, 100);
-            it.world.give(Input::Evidence { operation: send.operation, evidence });
+            let evidence = evidence_of(send.request.charge_no, status, 100);
+            it.world.feed(Input::Evidence { operation: send.operation, evidence });
         }
         it.world.hand_over(is_kept);
-        assert_eq!(asked.map(|id| it.world.order_reply(id).unwrap().code), [Code::NotLeader; 2]);
-        assert_eq!((it.told(late_pay), it.moved), (PAID, vec![]));
+        assert_eq!(calls.map(|id| it.world.order_reply(id).unwrap().code), [Code::NotLeader; 2]);
+        assert_eq!((it.reply_to(late_pay), it.moved), (PAID, vec![]));
     }
 }
 
 #[test]
 fn an_offer_that_is_paid_after_its_cancellation_is_refunded() {
     let mut it = Restored::wallets();
-    assert_eq!(it.told(|world| world.close("a")), CLOSED);
+    assert_eq!(it.reply_to(|world| world.close("a")), CLOSED);
     (1..=2).for_each(|channel| it.finish(channel, vec![]));
-    it.world.pass(3_600 * SECOND);
+    it.world.advance(3_600 * SECOND);
     it.has(2, charge_no("a", 1), Success, 100);
-    it.world.evidence(lost_callback(2), answered(charge_no("a", 1), Success, 100));
+    it.world.evidence(lost_callback(2), evidence_of(charge_no("a", 1), Success, 100));
     assert!(it.world.engine.lists_charge(2, charge_no("a", 1)));
     it.wait(20);
     assert_eq!(it.moved, [own_id(FollowUpKind::Reversal)]);
-    assert_eq!(it.told(|world| world.ask_order("a")), CLOSED);
+    assert_eq!(it.reply_to(|world| world.send_query("a")), CLOSED);
 }
 
 #[test]
@@ -409,7 +411,7 @@ fn a_link_reaches_its_paid_try_past_one_that_no_provider_knows() {
     it.has(1, charge_no("a*3", 1), Success, 100);
     it.finish(1, vec![lost(charge_no("a*3", 1), false, 100)]);
     for (order, expected) in [("a*1", CLOSED), ("a*2", CLOSED), ("a*3", PAID)] {
-        let told = it.told(|world| {
+        let reply = it.reply_to(|world| {
             let mut query = world.order_input(order, kind::QUERY);
             query.origin.checkout = Some(Checkout {
                 role: CheckoutRole::Link,
@@ -417,10 +419,10 @@ fn a_link_reaches_its_paid_try_past_one_that_no_provider_knows() {
                 code: [0; 16],
                 profile: None,
             });
-            world.give(Input::Query(query));
+            world.feed(Input::Query(query));
             query.origin.waiter.correlation
         });
-        assert_eq!(told, expected);
+        assert_eq!(reply, expected);
     }
 }
 
@@ -430,7 +432,7 @@ fn a_lost_refund_is_found_even_if_it_has_closed_its_charge() {
         let mut it = Restored::wallets();
         it.has(2, charge_no("a", 1), charge, 100);
         it.has(2, refund_id("r"), Success, amount);
-        assert_eq!(it.refund(|world| world.ask_refund("a", "r")).1, RefundState::Success);
+        assert_eq!(it.refund(|world| world.send_refund_query("a", "r")).1, RefundState::Success);
         assert_eq!(it.refund(|world| world.refund("a", "r", amount)).1, RefundState::Success);
         assert_eq!((it.world.query("a").refunded, it.moved), (amount, vec![]));
     }
@@ -438,40 +440,40 @@ fn a_lost_refund_is_found_even_if_it_has_closed_its_charge() {
 
 #[test]
 fn a_payment_stays_in_memory_while_its_refund_is_probed() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     world.jump(RESTORABLE);
     let mut it = Restored::resumed(world);
     it.has(1, charge_no("a", 1), Success, 100);
-    assert_eq!(it.told(|world| world.ask_order("a")), PAID);
-    let told = it.refund(|world| {
-        let asked = world.refund("a", "r", 10);
-        world.forget();
-        asked
+    assert_eq!(it.reply_to(|world| world.send_query("a")), PAID);
+    let reply = it.refund(|world| {
+        let call = world.refund("a", "r", 10);
+        world.evict();
+        call
     });
-    assert_eq!(told.1, RefundState::Success);
+    assert_eq!(reply.1, RefundState::Success);
 }
 
 #[test]
 fn unionpay_waits_for_its_list_and_repeats_nothing() {
     let mut it = Restored::resumed(with_payment(wallet(1, &unionpay::CODE.contract)));
-    assert_eq!(it.told(|world| world.close("b")), UNAVAILABLE);
+    assert_eq!(it.reply_to(|world| world.close("b")), UNAVAILABLE);
     assert_eq!(it.refund(|world| world.refund("a", "r", 30)).0, Code::ChannelUnavailable);
-    assert_eq!(it.refund(|world| world.ask_refund("a", "r")).0, Code::ChannelUnavailable);
+    assert_eq!(it.refund(|world| world.send_refund_query("a", "r")).0, Code::ChannelUnavailable);
     it.finish(1, vec![lost(refund_id("r"), true, 30), lost(charge_no("b", 1), false, 100)]);
     assert!(staff_refunds::rejection(&mut it.world, "s", 30, 0).contains("admin returned"));
     assert_eq!(it.refund(|world| world.refund("a", "r", 30)).1, RefundState::Success);
-    assert_eq!(it.told(|world| world.pay("b", 100)), MANUAL);
+    assert_eq!(it.reply_to(|world| world.pay("b", 100)), MANUAL);
     it.wait(600);
-    assert_eq!(it.told(|world| world.ask_order("b")), MANUAL);
+    assert_eq!(it.reply_to(|world| world.send_query("b")), MANUAL);
     assert_eq!(it.moved, []);
     staff_refunds::request(&mut it.world, "s", 30, 30);
-    assert_eq!(it.told(|world| world.pay("c", 100)), PAID);
+    assert_eq!(it.reply_to(|world| world.pay("c", 100)), PAID);
     assert_eq!(it.moved, [refund_id("s"), charge_no("c", 1)]);
 }
 
 #[test]
 fn undrain_lifts_only_an_operators_drain() {
-    let channels = vec![wallet(1, &unionpay::CODE.contract), service(2)];
+    let channels = vec![wallet(1, &unionpay::CODE.contract), provider(2)];
     let mut it = Restored::resumed(world_with(channels));
     let [held, drained] = [1, 2].map(|channel| {
         it.world.command(AdminCommand::DrainChannel { channel, drained: true }).unwrap();
@@ -486,7 +488,7 @@ fn undrain_lifts_only_an_operators_drain() {
 fn a_listed_reversal_is_not_sent_again() {
     let mut it = Restored::resumed(with_payment(wallet(1, &unionpay::CODE.contract)));
     it.finish(1, vec![lost(own_id(FollowUpKind::Reversal), true, 100)]);
-    assert_eq!(it.told(|world| world.reverse("a")), PAID);
+    assert_eq!(it.reply_to(|world| world.reverse("a")), PAID);
     assert_eq!((it.world.query("a").refunded, it.moved), (100, vec![]));
 }
 
@@ -496,7 +498,7 @@ fn a_queryable_channel_blocks_only_while_it_is_down_and_unfinished() {
     it.finish(2, Vec::new());
     for (up, cause) in [(false, Some("is down")), (true, None)] {
         for (channel, expected) in [(1, cause), (2, None)] {
-            it.world.give(Input::ChannelUp { channel, up });
+            it.world.feed(Input::ChannelUp { channel, up });
             assert_eq!(it.world.engine.blocking_cause(channel), expected);
         }
     }
@@ -506,15 +508,15 @@ fn a_queryable_channel_blocks_only_while_it_is_down_and_unfinished() {
 #[test]
 fn an_unqueryable_channel_blocks_only_its_routes_and_only_until_a_release() {
     for (route, expected) in [(vec![1, 2], UNAVAILABLE), (vec![2], PAID)] {
-        let mut config = config(vec![wallet(1, &unionpay::CODE.contract), service(2)]);
+        let mut config = config(vec![wallet(1, &unionpay::CODE.contract), provider(2)]);
         config.default_route = route;
         let mut world = World::with(config);
         world.put_account(None, "1").unwrap();
         let mut it = Restored::resumed(world);
-        assert_eq!(it.told(|world| world.pay("a", 100)), expected);
+        assert_eq!(it.reply_to(|world| world.pay("a", 100)), expected);
         assert_eq!(it.world.engine.stats().channels[0].is_blocking, expected == UNAVAILABLE);
         it.world.command(AdminCommand::ReleaseChannels { keep_held: false }).unwrap();
-        assert_eq!(it.told(|world| world.pay("a", 100)), PAID);
+        assert_eq!(it.reply_to(|world| world.pay("a", 100)), PAID);
         assert!(!it.world.engine.stats().channels[0].is_blocking);
     }
 }
@@ -529,7 +531,7 @@ fn a_sequential_refund_that_the_list_could_have_is_neither_sent_nor_queried() {
         assert_eq!(it.refund(|world| world.refund("a", id, amount)).1, RefundState::Manual);
     }
     it.world.hand_over(false);
-    it.world.pass(600 * SECOND);
+    it.world.advance(600 * SECOND);
     it.world.nothing_sent();
     assert_eq!(it.refund(|world| world.refund("a", "other", 10)).1, RefundState::Success);
     assert_eq!(it.moved.len(), 1);
@@ -541,19 +543,19 @@ fn a_card_entry_matches_by_amount_until_it_is_assigned() {
         move |world: &mut World| {
             let content = &content("tok_1", "", &[]);
             let pay = PayInput { method: Method::Card, content, ..world.pay_input(order, amount) };
-            world.give(Input::Pay(pay));
+            world.feed(Input::Pay(pay));
             pay.origin.waiter.correlation
         }
     };
     let mut it = Restored::resumed(cards::world_with(vec![cards::host(1, CardRefunds::Advice)]));
     let entry = LostEntry { account: "SHOP/T1".into(), ..lost(short("rrn"), false, 100) };
     it.finish(1, vec![entry.clone()]);
-    it.world.pass(7_200 * SECOND);
-    assert_eq!(it.told(|world| world.close("a")), UNAVAILABLE);
-    assert_eq!([it.told(purchase("a", 100)), it.told(purchase("b", 99))], [MANUAL, PAID]);
+    it.world.advance(7_200 * SECOND);
+    assert_eq!(it.reply_to(|world| world.close("a")), UNAVAILABLE);
+    assert_eq!([it.reply_to(purchase("a", 100)), it.reply_to(purchase("b", 99))], [MANUAL, PAID]);
     it.world.decide(None, true, "ben");
     it.import(1, vec![LostEntry { order: Some(order_digest(&mch(), &no("a"))), ..entry }]).unwrap();
-    assert_eq!(it.told(purchase("c", 100)), PAID);
+    assert_eq!(it.reply_to(purchase("c", 100)), PAID);
     assert_eq!(it.refund(|world| world.refund("a", "r", 10)).1, RefundState::Manual);
     assert_eq!(it.moved, [charge_no("b", 1), charge_no("c", 1)]);
 }
@@ -571,8 +573,8 @@ fn a_window_ends_only_after_a_valid_import_and_then_probes_only_listed_orders() 
     it.finish(1, ["a", "b", "c"].map(|order| lost(charge_no(order, 1), false, 100)).to_vec());
     it.import(1, vec![lost(charge_no("c", 1), false, 0)]).unwrap();
     it.has(1, charge_no("a", 1), Success, 100);
-    assert_eq!(it.told(late_pay), PAID);
-    assert_eq!(it.told(|world| world.ask_order("b")), MANUAL, "under another account");
+    assert_eq!(it.reply_to(late_pay), PAID);
+    assert_eq!(it.reply_to(|world| world.send_query("b")), MANUAL, "under another account");
     assert_eq!(it.world.query("c").code, Code::OrderNotFound);
 }
 
@@ -580,7 +582,7 @@ fn a_window_ends_only_after_a_valid_import_and_then_probes_only_listed_orders() 
 fn probes_keep_to_their_rate_and_shed_the_rest() {
     let mut it = Restored::resumed(world_of(|it| it.resolver_per_second = 10));
     for order in 0..100 {
-        it.world.ask_order(&order.to_string());
+        it.world.send_query(&order.to_string());
     }
     assert_eq!((it.world.out.sends.len(), it.world.out.replies.len()), (20, 90));
     it.wait(2);
@@ -592,7 +594,7 @@ fn probes_keep_to_their_rate_and_shed_the_rest() {
 fn a_slow_provider_is_not_flooded_with_probes() {
     let mut it = Restored::resumed(world_of(|it| it.resolver_per_second = 10_000));
     for order in 0..100 {
-        it.world.ask_order(&order.to_string());
+        it.world.send_query(&order.to_string());
     }
     assert_eq!((it.world.out.sends.len(), it.world.out.replies.len()), (64, 84));
 }
@@ -604,14 +606,14 @@ fn one_merchant_cannot_take_all_probes() {
         let (mut other, mch_id) = (merchant(), protocol::id::MchId::parse(b"other").unwrap());
         other.mch_id = mch_id;
         world.put_merchant(other);
-        world.settle();
+        world.run_until_idle();
         let mut it = Restored::resumed(world);
         for order in 0..100 {
             it.world.pay(&order.to_string(), 100);
         }
         let mut pay = it.world.pay_input("a", 100);
         (pay.origin.mch_id, pay.digest) = (mch_id, order_digest(&mch_id, &no("a")));
-        it.world.give(Input::Pay(pay));
+        it.world.feed(Input::Pay(pay));
         it.wait(3);
         let reply = it.world.order_reply(pay.origin.waiter.correlation).unwrap();
         assert_eq!((reply.code, reply.state), PAID);
@@ -621,11 +623,11 @@ fn one_merchant_cannot_take_all_probes() {
 #[test]
 fn a_refund_from_before_hashed_ids_is_not_repeated_after_an_adoption() {
     let mut hashing = channel(1);
-    hashing.rules.hashed_refund_numbers = true;
-    let mut it = Restored::resumed(World::released(config(vec![hashing])));
+    hashing.rules.hashed_refund_ids = true;
+    let mut it = Restored::resumed(World::at_level_1(config(vec![hashing])));
     it.has(1, charge_no("a", 1), Success, 100);
     it.has(1, own_id(FollowUpKind::Merchant), Success, 30);
-    assert_eq!(it.told(|world| world.ask_order("a")), PAID);
+    assert_eq!(it.reply_to(|world| world.send_query("a")), PAID);
     let (code, _) = it.refund(|world| world.refund("a", "r", 30));
     assert_eq!((code, &it.moved), (Code::ChannelUnavailable, &vec![]));
     it.finish(1, vec![lost(own_id(FollowUpKind::Merchant), true, 30)]);
@@ -648,9 +650,9 @@ fn the_finish_queries_open_payments_in_every_shard() {
         it.has(1, charge_no("a", 1), Success, 100);
         it
     });
-    other.world.engine.heed_drains(&first.world.engine);
+    other.world.engine.sync_drains(&first.world.engine);
     first.finish(1, vec![]);
-    other.world.engine.heed_drains(&first.world.engine);
+    other.world.engine.sync_drains(&first.world.engine);
     for mut it in [first, other] {
         it.wait(2);
         assert_eq!(it.world.view("a").state, OrderState::Paid);
@@ -660,7 +662,7 @@ fn the_finish_queries_open_payments_in_every_shard() {
 #[test]
 fn a_window_ends_only_with_its_providers_list_of_the_whole_lost_period() {
     let mut it = Restored::wallets();
-    let (start, end) = (START_WALL / 1000, it.world.engine.window().since_ms().unwrap());
+    let (start, end) = (START_WALL / 1000, it.world.engine.restore_window().since_ms().unwrap());
     let mut finish = |periods: &[(&str, u64, u64)]| {
         let periods = periods
             .iter()
@@ -717,23 +719,23 @@ fn a_listed_reversal_keeps_the_providers_reference() {
     let mut it = Restored::resumed(with_payment(wallet(1, &unionpay::CODE.contract)));
     let reference = short("from-bill");
     it.finish(1, vec![LostEntry { reference, ..lost(own_id(FollowUpKind::Reversal), true, 100) }]);
-    assert_eq!(it.told(|world| world.reverse("a")), PAID);
+    assert_eq!(it.reply_to(|world| world.reverse("a")), PAID);
     assert_eq!(it.world.view("a").refunds[0].channel_ref, reference);
 }
 
 #[test]
-fn a_wallet_is_asked_about_an_unknown_order_under_the_merchants_account() {
+fn a_wallet_is_probed_for_an_unknown_order_under_the_merchants_account() {
     let mut it = Restored::wallets();
-    it.world.ask_order("a");
-    it.world.settle();
+    it.world.send_query("a");
+    it.world.run_until_idle();
     let probe = it.world.sent(Operation::Query);
-    assert_eq!(&*probe.service.expect("a wallet needs it").account, "1900000109/19");
+    assert_eq!(&*probe.provider.expect("a wallet needs it").account, "1900000109/19");
 }
 
 #[test]
 fn an_order_that_a_query_adopts_has_no_time_left() {
     let mut it = Restored::wallets();
     it.has(1, charge_no("a", 1), Success, 100);
-    it.told(|world| world.ask_order("a"));
+    it.reply_to(|world| world.send_query("a"));
     assert!(it.world.view("a").time_expire_ms <= it.world.now.wall_us / 1000);
 }

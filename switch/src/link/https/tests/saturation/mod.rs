@@ -3,7 +3,7 @@
 
 mod model;
 
-use crate::engine::testing::{Random, search::number};
+use crate::engine::testing::{Random, search::env_number};
 use model::{SALES_END_S, Sale, run, unit};
 use std::ops::Range;
 
@@ -112,7 +112,7 @@ impl Misses {
         floors: [u32; N],
         of: impl Fn(u64) -> [f64; N],
     ) {
-        let seeds = Vec::from_iter((0..number("SIM_SEEDS").unwrap_or(1)).map(of));
+        let seeds = Vec::from_iter((0..env_number("SIM_SEEDS").unwrap_or(1)).map(of));
         let worst: [u32; N] =
             std::array::from_fn(|at| seeds.iter().map(|it| (it[at] * 100.0) as u32).min().unwrap());
         let line = format!("{name:48} {worst:3?}, floors {floors:?}");

@@ -98,10 +98,10 @@ pub(super) fn run(scenario: &Scenario, seed: u64) -> Vec<Sale> {
 fn world(scenario: &Scenario) -> World {
     let channels = (1..=1 + u16::from(scenario.has_standby)).map(|it| channel(scenario.kind, it));
     let mut world = World::with(driver::config(channels.collect()));
-    if let Some(service) = &world.config.channels[0].service {
+    if let Some(service) = &world.config.channels[0].provider {
         let (whose, kind) = (AccountOf::Merchant(driver::mch()), service.set);
         let account = "190000010900001/19000001".into();
-        world.command(AdminCommand::PutAccount { whose, kind, account }).unwrap();
+        world.command(AdminCommand::PutAccount { owner: whose, kind, account }).unwrap();
     }
     world.engine.swap_capacity(&mut Capacity::new(world.config.channels.len()));
     world
@@ -153,7 +153,7 @@ impl<'a> Run<'a> {
         self.now_us = now_us;
         set_virtual_time(now_us);
         let world = &mut self.sites[site].world;
-        world.pass(now_us - world.now.mono_us);
+        world.advance(now_us - world.now.mono_us);
         match event {
             Event::Sale => self.sell(site),
             Event::Cancel(number) => self.cancel(site, number),
@@ -174,8 +174,8 @@ impl<'a> Run<'a> {
             (pay.method, pay.content) = (Method::Card, &CARD);
         }
         with_capacity(world, |it, world| it.count([&mut world.engine].into_iter(), world.now));
-        world.give(crate::engine::Input::Pay(pay));
-        world.settle();
+        world.feed(crate::engine::Input::Pay(pay));
+        world.run_until_idle();
         if let Some(patience_s) = self.scenario.patience_s {
             self.after(micros(patience_s), site, Event::Cancel(number));
         }
@@ -189,7 +189,7 @@ impl<'a> Run<'a> {
     fn cancel(&mut self, site: usize, number: usize) {
         if matches!(self.sales[number - 1], Sale { channel: 1.., is_final: false, .. }) {
             self.sites[site].world.reverse(&number.to_string());
-            self.sites[site].world.settle();
+            self.sites[site].world.run_until_idle();
         }
     }
 
@@ -235,7 +235,7 @@ impl<'a> Run<'a> {
         if let Some(open) = site.multiplexed.as_mut().filter(|_| send.channel == 1) {
             open.end(send.operation, &driver::success(send, 0), now_us);
         }
-        site.world.answer(send, status);
+        site.world.respond(send, status);
         let number = send.request.amount.minor() as usize;
         let (state, sale) =
             (site.world.view(&number.to_string()).state, &mut self.sales[number - 1]);

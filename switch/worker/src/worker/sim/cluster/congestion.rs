@@ -70,7 +70,7 @@ impl Cluster {
         }
         congestion.throttled += 1;
         if operation == Operation::Charge {
-            let account = send.service.as_ref().map_or_else(|| "".into(), |it| it.account.clone());
+            let account = send.provider.as_ref().map_or_else(|| "".into(), |it| it.account.clone());
             let charge = Throttled {
                 account,
                 accepted: accepted.len() as u32,
@@ -81,7 +81,7 @@ impl Cluster {
             };
             self.give(site, [(0, Item::Link(send.channel, LinkReport::Throttled(charge)))]);
         }
-        let is_wallet = send.service.as_ref().is_some_and(|it| it.card.is_none());
+        let is_wallet = send.provider.as_ref().is_some_and(|it| it.card.is_none());
         Some(match operation {
             Operation::Charge => Evidence::NotSentYet(Obstacle::Busy),
             _ if is_wallet

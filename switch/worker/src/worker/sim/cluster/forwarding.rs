@@ -103,7 +103,7 @@ impl Cluster {
         let view = &process.shared.cluster_view;
         let ((term, leader), level) = (view.leader_of(held.shard), view.level());
         if self.now() >= held.until_us {
-            let unknown = Reply::refusal(waiter, Code::NoLeader, 0).body;
+            let unknown = Reply::rejection(waiter, Code::NoLeader, 0).body;
             return self.pass_on(held.site, waiter.correlation, unknown);
         }
         let loses_link = self.faults && self.random.percent(1);

@@ -361,10 +361,11 @@ impl Cluster {
                 let shadow = self.checker.shadow(shard.replica.shard());
                 let same = shard.engine.state_hash() == shadow.state_hash();
                 assert!(same, "site {} ends with another state", at + 1);
-                let has_left = |sequence: &u64| shard.engine.wants_payment(*sequence).is_some();
+                let has_left =
+                    |sequence: &u64| shard.engine.needed_payment_read(*sequence).is_some();
                 for sequence in (1..=shadow.stats().orders).filter(has_left) {
                     let stored = site.history.state(place as u16, sequence).expect("sound");
-                    let same = stored == Some(shadow.brought_along(sequence));
+                    let same = stored == Some(shadow.copy_for_record(sequence));
                     assert!(same, "state of shard {place}: row {sequence} at site {}", at + 1);
                 }
             }

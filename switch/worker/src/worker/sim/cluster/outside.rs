@@ -9,7 +9,7 @@ use super::{Cluster, Event};
 use crate::engine::Existing;
 use crate::engine::Input;
 use crate::engine::input::Obstacle;
-use crate::engine::input::{AdminCommand, AdminInput, Evidence, Operation, Word};
+use crate::engine::input::{AdminCommand, AdminInput, Evidence, Operation, Ruling};
 use crate::engine::order::{AttemptState, FollowUpKind};
 use crate::engine::output::{Fields, Priority, ReplyBody, Send};
 use crate::engine::text::Note;
@@ -250,7 +250,7 @@ impl Cluster {
         } else if is_bulk && self.happens("throttled request", 35) {
             self.throttled += 1;
             // Only an adapter reports a quota.
-            let is_wallet = send.service.as_ref().is_some_and(|it| it.card.is_none());
+            let is_wallet = send.provider.as_ref().is_some_and(|it| it.card.is_none());
             (0, Some(Evidence::Throttled { by_provider: is_wallet && self.random.percent(50) }))
         } else {
             (1, None)
@@ -267,7 +267,7 @@ impl Cluster {
     pub(super) fn arrive(&mut self, site: u8, life: u32, send: &Send) {
         self.checker.arrives(send);
         let wall_ms = (START_WALL + self.now() + self.setup.skew_us / 2) / 1000;
-        let acted = self.channels.act(
+        let acted = self.channels.handle(
             send,
             wall_ms,
             self.setup.terms(send.channel),
@@ -390,11 +390,17 @@ impl Cluster {
         let key = &self.setup.keys[key];
         let (mch_id, out_trade_no, shard) = (key.mch_id, key.out_trade_no, key.shard);
         let (second, note) = (short("ben"), Note::parse("ledger").unwrap());
-        let word = if success { Word::Moved(None) } else { Word::NotMoved };
+        let word = if success { Ruling::Moved(None) } else { Ruling::NotMoved };
         for site in 1..=self.setup.sites {
             let notes = Box::new([note; 2]);
-            let decision =
-                AdminCommand::Decide { mch_id, out_trade_no, out_refund_no, word, second, notes };
+            let decision = AdminCommand::Decide {
+                mch_id,
+                out_trade_no,
+                out_refund_no,
+                ruling: word,
+                second,
+                notes,
+            };
             self.command(site, shard, decision);
         }
     }

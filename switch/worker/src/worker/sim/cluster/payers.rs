@@ -10,7 +10,7 @@ use super::{Cluster, Event};
 use crate::channel::{self, Product};
 use crate::engine::input::{AccountOf, AdminCommand};
 use crate::engine::output::Send;
-use crate::engine::testing::providers::{Later, Said};
+use crate::engine::testing::providers::{Later, SimReply};
 
 impl Cluster {
     /// A service has made an offer, which no payer has seen yet.
@@ -30,7 +30,7 @@ impl Cluster {
     /// A client shows an offer to its payer, who may pay it until it is closed.
     pub(super) fn show(&mut self, offer: &Offer) {
         let Some(send) = self.unseen.remove(&offer.text) else { return };
-        self.channels.show(send.channel, send.request.charge_no.as_str());
+        self.channels.show_offer(send.channel, send.request.charge_no.as_str());
         if let Some(left_us) = self.offer_left_us(&send) {
             if self.random.percent(50) {
                 let after = self.random.below(2 * SECOND);
@@ -59,7 +59,7 @@ impl Cluster {
                     self.notify(send);
                 }
             }
-            Later::Notice => self.notify(send),
+            Later::Callback => self.notify(send),
             Later::PayerOpens => self.channels.payer_opens(channel, number),
             Later::OfferEnds => {
                 // The last moment at which its payer can pay.
@@ -78,7 +78,7 @@ impl Cluster {
     fn notify(&mut self, send: &Send) {
         let leader = self.leader_of(usize::from(send.operation.shard));
         if let Some(site) = leader.filter(|_| self.random.percent(60)) {
-            let paid = Said::Status(ChannelStatus::Success).evidence(&send.request, 0);
+            let paid = SimReply::Status(ChannelStatus::Success).evidence(&send.request, 0);
             self.reply(site, self.sites[usize::from(site) - 1].life, send, paid);
         }
     }
@@ -105,13 +105,13 @@ impl Cluster {
     fn put_account(&mut self, (shard, kind): (u16, ShortText), name: &str) {
         for site in 1..=self.setup.sites {
             let (whose, account) = (AccountOf::Others(shard), name.into());
-            self.command(site, shard, AdminCommand::PutAccount { whose, kind, account });
+            self.command(site, shard, AdminCommand::PutAccount { owner: whose, kind, account });
         }
     }
 
     /// The products that took money, a bit for each position in [`channel::products`].
     pub(super) fn products_that_took(&self) -> u64 {
-        let channels = self.setup.channels.iter().map(|channel| channel.number);
+        let channels = self.setup.channels.iter().map(|channel| channel.id);
         let took = channels.filter(|channel| self.channels.has_taken(*channel));
         let products = took.filter_map(|channel| self.setup.product(channel));
         // Products of one name may differ in their contracts.

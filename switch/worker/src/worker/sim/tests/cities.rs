@@ -6,7 +6,7 @@ use std::ops::Range;
 use storage::disk::Tear;
 
 use super::degraded::steady;
-use super::{bounded, number};
+use super::{bounded, env_number};
 use crate::channel::iso8583::PURCHASE;
 use crate::channel::products;
 use crate::worker::sim::cluster::Cluster;
@@ -18,12 +18,12 @@ const ALL: u64 = 0b1110;
 const INTERRUPTIONS: u64 = 6;
 
 fn seeds(full: u64) -> Range<u64> {
-    number("SIM_SEED").map_or(0..bounded(full), |seed| seed..seed + 1)
+    env_number("SIM_SEED").map_or(0..bounded(full), |seed| seed..seed + 1)
 }
 
 fn cluster(seed: u64, shape: Shape) -> Cluster {
     println!("SIM_SEED={seed}");
-    Cluster::new(seed, shape, number("SIM_SEED").is_some())
+    Cluster::new(seed, shape, env_number("SIM_SEED").is_some())
 }
 
 fn cut(site: u8, for_us: u64) -> Fault {

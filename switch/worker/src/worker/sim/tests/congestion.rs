@@ -1,14 +1,14 @@
 //! Channels that are full, throttled or limited to a rate.
 
 use super::degraded::steady;
-use super::{bounded, number};
+use super::{bounded, env_number};
 use crate::worker::sim::cluster::Cluster;
 use crate::worker::sim::faults::Fault;
 use crate::worker::sim::setup::{SECOND, Shape};
 
 #[test]
 fn full_and_throttled_channels_hold_under_every_seed() {
-    let (one, mut rejected, mut throttled) = (number("SIM_SEED"), 0, 0);
+    let (one, mut rejected, mut throttled) = (env_number("SIM_SEED"), 0, 0);
     for seed in one.map_or(0..bounded(100), |seed| seed..seed + 1) {
         println!("SIM_SEED={seed}");
         let rate = seed.is_multiple_of(3).then_some(15);

@@ -2,7 +2,7 @@
 
 use storage::disk::Tear;
 
-use super::{bounded, number};
+use super::{bounded, env_number};
 use crate::engine::Level;
 use crate::replica::Timing;
 use crate::worker::sim::cluster::{Cluster, Endured, LASTING_US};
@@ -18,7 +18,7 @@ pub(super) fn steady() -> Shape {
 /// Plays a scenario for some seeds, each followed by the usual final checks. One such run costs as
 /// much as several ordinary ones.
 pub(super) fn play(shape: Shape, scenario: impl Fn(&mut Cluster)) {
-    let one = number("SIM_SEED");
+    let one = env_number("SIM_SEED");
     for seed in one.map_or(0..bounded(80).div_ceil(20), |seed| seed..seed + 1) {
         println!("SIM_SEED={seed}");
         let mut cluster = Cluster::new(seed, shape, one.is_some());

@@ -45,7 +45,7 @@ fn a_send_before_begin_is_durable_is_found() {
 #[test]
 #[ignore = "slow: .ci/run long"]
 fn an_acknowledgement_before_commit_is_found() {
-    found(Flaw::Rule(Mutation::AnswerBeforeCommitted), &["6:"]);
+    found(Flaw::Rule(Mutation::ResponseBeforeCommitted), &["6:"]);
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn each_broken_rule_of_captures_is_found() {
 #[ignore = "slow: .ci/run long"]
 fn each_broken_rule_of_shares_is_found() {
     for (rule, by) in [
-        (Mutation::NewNumberOnRefundRetry, "30: a share"),
+        (Mutation::NewIdOnRefundRetry, "30: a share"),
         (Mutation::SharesTwice, "30: the log"),
         (Mutation::OpenSharesDoNotCount, "31:"),
     ] {

@@ -3,7 +3,7 @@
 use storage::disk::Tear;
 
 use super::degraded::steady;
-use super::{bounded, number};
+use super::{bounded, env_number};
 use crate::channel::iso8583::PURCHASE;
 use crate::channel::{Product, products};
 use crate::worker::sim::cluster::{Cluster, Served};
@@ -21,7 +21,7 @@ fn all_shapes() -> Vec<Shape> {
 
 /// Serves a load at each shape, and then checks all invariants.
 fn play(shapes: &[Shape], disturb: impl Fn(&mut Cluster, u64), check: impl Fn(&Served) -> bool) {
-    let (one, count) = (number("SIM_SEED"), shapes.len() as u64);
+    let (one, count) = (env_number("SIM_SEED"), shapes.len() as u64);
     let mut follow_ups = 0;
     for seed in one.map_or(0..count * bounded(2_000).div_ceil(100), |seed| seed..seed + 1) {
         println!("SIM_SEED={seed}");

@@ -82,7 +82,7 @@ impl Cities {
                 }
                 let wall_ms = (START_WALL + sites.clock.get()) / MS;
                 let evidence = channels
-                    .act(send, wall_ms, sites.setup.terms(send.channel), false, random)
+                    .handle(send, wall_ms, sites.setup.terms(send.channel), false, random)
                     .evidence;
                 if internet == Internet::Up {
                     sites.push(
@@ -99,7 +99,7 @@ impl Cities {
         let mut paid = 0;
         for at in 0..PAYMENTS {
             let key = &self.sites.setup.keys[at];
-            let standing: i64 = self.channels.charges(&key.prefix).map(Charge::standing).sum();
+            let standing: i64 = self.channels.charges(&key.prefix).map(Charge::net_amount).sum();
             let (mch_id, order) = (key.mch_id, key.out_trade_no);
             let engine = &self.sites.process(site).worker.shards[0].engine;
             let state = engine.order_view(&mch_id, &order).expect("it was logged").state;

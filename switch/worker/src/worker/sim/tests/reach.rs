@@ -2,7 +2,7 @@
 
 use super::degraded::{SPREAD, endure, play, slow_site, steady};
 use crate::channel::{products, wechatpay};
-use crate::engine::{Input, Level, Verdicts, signer};
+use crate::engine::{Input, KeyVerdicts, Level, signer};
 use crate::worker::sim::cluster::{Cluster, LASTING_US};
 use crate::worker::sim::faults::{Fault, Victim};
 use crate::worker::sim::setup::{MS, SECOND, Shape};
@@ -157,7 +157,8 @@ fn with_product(product: &crate::channel::Product) -> Shape {
 }
 
 fn confirm(cluster: &mut Cluster, site: u8, channel: u16, account: &str) {
-    let verdicts = Verdicts { confirmed: [signer(account)].into(), ..Verdicts::default() }.into();
+    let verdicts =
+        KeyVerdicts { confirmed: [signer(account)].into(), ..KeyVerdicts::default() }.into();
     cluster.input(site, Input::ChannelKeys { channel, verdicts });
 }
 

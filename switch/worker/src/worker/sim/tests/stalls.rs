@@ -1,7 +1,7 @@
 //! Sites that freeze under load.
 
 use super::degraded::steady;
-use super::{bounded, number};
+use super::{bounded, env_number};
 use crate::channel::iso8583::PURCHASE;
 use crate::channel::products;
 use crate::engine::config::ChannelConfig;
@@ -11,7 +11,7 @@ use crate::worker::sim::setup::{MS, SECOND, Shape};
 
 /// Freezes the leader, its followers, a majority with it, or all. Then checks all invariants.
 fn freeze(shape: Shape, contract: fn(&mut ChannelConfig), check: fn(&Served) -> bool) {
-    let one = number("SIM_SEED");
+    let one = env_number("SIM_SEED");
     for seed in one.map_or(0..4 * bounded(400).div_ceil(20), |seed| seed..seed + 1) {
         println!("SIM_SEED={seed}");
         let frozen = [&[1][..], &[2, 3], &[1, 2], &[1, 2, 3]][seed as usize % 4];

@@ -1,4 +1,5 @@
-//! Card refunds and captures whose leader freezes, and lists them late (C7).
+//! Tests of card refunds and captures (follow-ups) whose leader freezes, so that its list of
+//! requests in flight reaches the successor late (C7).
 
 use super::*;
 use protocol::code::RefundState;
@@ -10,7 +11,7 @@ fn proposed_refund(refunds: CardRefunds) -> World {
     world
 }
 
-/// One proposed follow-up of each kind, with the kind of its request.
+/// Returns a world for each kind of proposed follow-up, with the kind of its request.
 fn proposed() -> [(World, u8); 3] {
     let mut capturing = authorised(cards());
     capture(&mut capturing, 60);
@@ -19,18 +20,18 @@ fn proposed() -> [(World, u8); 3] {
 }
 
 fn freeze(world: &mut World, seconds: u64) {
-    world.give(Input::StepDown);
-    world.pass(seconds * SECOND);
+    world.feed(Input::StepDown);
+    world.advance(seconds * SECOND);
     world.engine.await_list();
     world.term += 1;
     world.lead();
-    world.settle();
-    world.pass(SECOND);
+    world.run_until_idle();
+    world.advance(SECOND);
 }
 
 fn forward(world: &mut World, send: &Send, evidence: Evidence) {
-    world.give(Input::Forwarded { operation: send.operation, evidence, is_only_copy: true });
-    world.settle();
+    world.feed(Input::Forwarded { operation: send.operation, evidence, is_only_copy: true });
+    world.run_until_idle();
 }
 
 fn follow_up_state(world: &World) -> RefundState {
@@ -50,8 +51,8 @@ fn the_successor_takes_the_approval_or_sends_the_original() {
             } else {
                 forward(world, &first, Evidence::NotSent);
                 let original = world.sent(Operation::Refund);
-                world.answer(&original, Success);
-                assert!(!original.service.unwrap().again);
+                world.respond(&original, Success);
+                assert!(!original.provider.unwrap().again);
             }
             assert_eq!(follow_up_state(world), RefundState::Success);
             assert!(world.out.sends.is_empty() && world.out.alarms.is_empty());
@@ -64,14 +65,14 @@ fn an_old_refund_waits_only_if_it_cannot_be_repeated() {
     let world = &mut proposed_refund(CardRefunds::Advice);
     next(world, REFUND);
     freeze(world, 60);
-    assert!(world.sent(Operation::Refund).service.unwrap().again);
+    assert!(world.sent(Operation::Refund).provider.unwrap().again);
 
     let world = &mut proposed_refund(CardRefunds::Request);
     let first = next(world, REFUND);
     freeze(world, 60);
     assert_eq!(follow_up_state(world), RefundState::Processing);
     forward(world, &first, Evidence::Lost);
-    world.pass(60 * SECOND);
+    world.advance(60 * SECOND);
     assert_eq!(follow_up_state(world), RefundState::Manual);
     world.nothing_sent();
 }
@@ -84,12 +85,12 @@ fn a_response_is_listed_until_it_commits_or_is_contradicted() {
                 Vec::from_iter(it.engine.uncommitted_responses(it.now).map(|it| it.0.operation))
             };
             let first = next(&mut world, kind);
-            world.says(&first, if is_contradicted { Declined } else { Success });
+            world.respond_uncommitted(&first, if is_contradicted { Declined } else { Success });
             assert_eq!(listed(&world), [first.operation]);
             if is_contradicted {
-                world.says(&first, Success)
+                world.respond_uncommitted(&first, Success)
             } else {
-                world.settle()
+                world.run_until_idle()
             }
             assert_eq!(listed(&world), []);
         }
@@ -100,7 +101,7 @@ fn a_response_is_listed_until_it_commits_or_is_contradicted() {
 fn a_follow_up_that_commits_after_its_term_is_listed_as_unsent() {
     for (mut world, _) in proposed() {
         let block = world.propose();
-        world.give(Input::StepDown);
+        world.feed(Input::StepDown);
         world.apply(&block);
         let unsent = world.engine.take_unsent();
         let unsent = unsent.iter().map(|it| (it.operation.operation, it.is_sent));

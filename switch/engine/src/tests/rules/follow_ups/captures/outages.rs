@@ -1,4 +1,4 @@
-//! Card captures and voids that get no clear response.
+//! Tests of card captures and voids that get no clear response.
 
 use super::*;
 
@@ -9,8 +9,8 @@ fn without_fence() -> World {
 
 /// Lets every request time out until the payment is MANUAL.
 fn outage(world: &mut World) {
-    world.settle();
-    world.pass(300 * SECOND);
+    world.run_until_idle();
+    world.advance(300 * SECOND);
     world.out.sends.clear();
     assert_eq!(state(world).0, Manual);
 }
@@ -23,26 +23,28 @@ fn manual_capture() -> World {
 }
 
 fn sign_on(world: &mut World) {
-    world.give(Input::ChannelUp { channel: 1, up: false });
-    world.pass(11 * SECOND);
-    world.give(Input::ChannelUp { channel: 1, up: true });
+    world.feed(Input::ChannelUp { channel: 1, up: false });
+    world.advance(11 * SECOND);
+    world.feed(Input::ChannelUp { channel: 1, up: true });
 }
 
 #[test]
 fn not_found_does_not_confirm_the_void_of_a_capture_that_may_be_booked() {
-    for (word, expected) in [(Word::Moved(None), (Paid, 60)), (Word::NotMoved, (Failed, 100))] {
+    for (decision, expected) in
+        [(Ruling::Moved(None), (Paid, 60)), (Ruling::NotMoved, (Failed, 100))]
+    {
         let world = &mut manual_capture();
-        assert!(is_decided(world, Word::NotMoved));
+        assert!(is_decided(world, Ruling::NotMoved));
         responds(world, REVERSE, NotFound);
         assert_eq!(state(world).0, Processing);
         restart_from_checkpoint(world);
         for _ in 0..400 {
             while let Some(void) = world.out.sends.pop() {
-                world.answer(&void, NotFound);
+                world.respond(&void, NotFound);
             }
-            world.pass(SECOND + 7);
+            world.advance(SECOND + 7);
         }
-        assert!(is_decided(world, word));
+        assert!(is_decided(world, decision));
         assert_eq!((state(world).0, world.query("a").amount), expected);
     }
 }
@@ -80,7 +82,7 @@ fn a_capture_is_resent_only_after_a_record_has_reopened_it() {
     let world = &mut manual_capture();
     sign_on(world);
     world.nothing_sent();
-    assert!(!is_decided(world, Word::NotMoved));
+    assert!(!is_decided(world, Ruling::NotMoved));
     responds(world, CAPTURE, Success);
     assert_eq!(state(world), (Paid, Reason::None));
 
@@ -93,8 +95,8 @@ fn a_capture_is_resent_only_after_a_record_has_reopened_it() {
 #[test]
 fn a_proposed_decision_prevents_the_reopening() {
     let world = &mut manual_capture();
-    world.decide_as(None, Word::NotMoved, "ben");
-    world.give(Input::ChannelUp { channel: 1, up: true });
+    world.decide_as(None, Ruling::NotMoved, "ben");
+    world.feed(Input::ChannelUp { channel: 1, up: true });
     next(world, REVERSE);
 }
 
@@ -105,7 +107,7 @@ fn a_reopening_voids_the_first_operators_decision_and_does_not_recur_for_ever() 
     let mut shown = std::collections::BTreeSet::new();
     for _ in 0..6 {
         let subject = world.engine.find_undecided((&mch(), &no("a"), None)).unwrap();
-        shown.insert(world.engine.outlook(subject, Word::NotMoved, None));
+        shown.insert(world.engine.preview_decision(subject, Ruling::NotMoved, None));
         sign_on(world);
         outage(world);
     }
@@ -115,7 +117,7 @@ fn a_reopening_voids_the_first_operators_decision_and_does_not_recur_for_ever() 
 }
 
 #[test]
-fn duplicates_card_refunds_and_restored_or_lapsed_captures_are_not_reopened() {
+fn duplicates_card_refunds_and_restored_or_expired_captures_are_not_reopened() {
     let duplicate = |is_late| {
         let mut world = authorised(cards());
         capture(&mut world, 60);
@@ -129,18 +131,18 @@ fn duplicates_card_refunds_and_restored_or_lapsed_captures_are_not_reopened() {
     let (mut restored, mut lapsed, mut refund) =
         (manual_capture(), manual_capture(), without_fence());
     restored.restore_at(restored.log.len());
-    lapsed.pass(3_600 * SECOND);
+    lapsed.advance(3_600 * SECOND);
     refund.paid("a", 100);
     refund.refund("a", "r", 40);
-    refund.settle();
-    refund.pass(300 * SECOND);
+    refund.run_until_idle();
+    refund.advance(300 * SECOND);
     refund.out.sends.clear();
     for world in &mut [duplicate(false), duplicate(true), restored, lapsed, refund] {
         let blocks = world.log.len();
         sign_on(world);
-        world.settle();
+        world.run_until_idle();
         world.hand_over(false);
-        world.pass(300 * SECOND);
+        world.advance(300 * SECOND);
         world.nothing_sent();
         assert_eq!(world.log.len(), blocks);
     }
@@ -153,7 +155,7 @@ fn the_void_of_a_partial_approval_ends_like_that_of_a_full_one() {
     authorise(world, "a");
     let send = next(world, AUTHORISE);
     let mut partial = success(&send, 40);
-    if let Evidence::Answered { status, .. } = &mut partial {
+    if let Evidence::Response { status, .. } = &mut partial {
         *status = protocol::channel::ChannelStatus::Unavailable;
     }
     world.evidence(send.operation, partial);
@@ -168,7 +170,7 @@ fn an_approval_after_a_confirmed_void_needs_another_confirmation() {
         authorise(world, "a");
         let overtaken = next(world, AUTHORISE);
         responds(world, REVERSE, confirmation);
-        reserves(world, &overtaken, 100);
+        approve(world, &overtaken, 100);
         for _ in 0..5 {
             let repeat = next(world, REVERSE);
             world.evidence(repeat.operation, Evidence::Inconclusive { code: short("96") });
@@ -185,12 +187,12 @@ fn a_duplicate_that_races_the_manual_record_prevents_the_reopening() {
     capture(world, 60);
     let operation = next(world, CAPTURE).operation;
     world.jump(world.now.mono_us + 300 * SECOND);
-    world.give(Input::Tick);
+    world.feed(Input::Tick);
     assert!(world.engine.capture_of(1).unwrap().1.live.ending);
-    world.give(Input::Evidence { operation, evidence: Evidence::Duplicate });
-    world.settle();
+    world.feed(Input::Evidence { operation, evidence: Evidence::Duplicate });
+    world.run_until_idle();
     sign_on(world);
-    world.settle();
+    world.run_until_idle();
     world.nothing_sent();
     assert_eq!(state(world).0, Manual);
 }
@@ -200,7 +202,7 @@ fn responses_to_other_requests_reopen_a_capture_four_times() {
     let world = &mut manual_capture();
     let is_resent = ["b", "c", "d", "e", "f"].map(|other| {
         world.paid(other, 100);
-        world.pass(SECOND);
+        world.advance(SECOND);
         let is_resent = world.out.sends.iter().any(|it| it.request.kind == CAPTURE);
         outage(world);
         is_resent

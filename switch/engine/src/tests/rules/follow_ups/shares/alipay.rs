@@ -1,10 +1,10 @@
-//! Shares at a provider whose query cannot deny one.
+//! Tests of shares at Alipay, whose queries cannot prove that a share does not exist.
 
 use super::*;
 use crate::input::AdminCommand;
-use crate::routing::{Routes, Takes};
+use crate::routing::{ChannelFilter, Routes};
 use crate::settings::{self, Change, Edit, Owner};
-use crate::tests::rules::services::assign;
+use crate::tests::rules::adapters::assign;
 use protocol::code::Reason;
 use protocol::message::{OrderReply, Parts, PayerWallet};
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub(super) fn paid_at(level: Level) -> World {
     allow(&mut world, true);
     pay_tagged(&mut world);
     let charge = world.sent(Operation::Charge);
-    world.answer(&charge, Success);
+    world.respond(&charge, Success);
     world
 }
 
@@ -48,26 +48,26 @@ pub(super) fn state(world: &World) -> RefundState {
     world.view("a").refunds[0].state
 }
 
-/// Loses a follow-up's first copy, and returns it with its repeat.
+/// Loses the first request for a share, finish or refund, and returns it with its retry.
 fn two_copies(world: &mut World) -> [Send; 2] {
-    world.settle();
+    world.run_until_idle();
     let first = next(world, Operation::Refund);
     world.evidence(first.operation, Evidence::Lost);
     let query = next(world, Operation::QueryRefund);
-    world.answer(&query, NotFound);
+    world.respond(&query, NotFound);
     let repeat = next(world, Operation::Refund);
     assert_eq!(repeat.request.refund_no, first.request.refund_no);
     [first, repeat]
 }
 
 /// Responds to an hour of queries.
-pub(super) fn queries_say(world: &mut World, status: ChannelStatus) -> RefundState {
+pub(super) fn serve_queries(world: &mut World, status: ChannelStatus) -> RefundState {
     for _ in 0..3_600 {
         for query in std::mem::take(&mut world.out.sends) {
             assert_eq!(query.operation.operation, Operation::QueryRefund);
-            world.answer(&query, status);
+            world.respond(&query, status);
         }
-        world.pass(SECOND);
+        world.advance(SECOND);
     }
     state(world)
 }
@@ -75,7 +75,7 @@ pub(super) fn queries_say(world: &mut World, status: ChannelStatus) -> RefundSta
 fn reject_repeat(world: &mut World) {
     let [_, repeat] = two_copies(world);
     let detail = Reason::ChannelDeclined.wire();
-    world.answer_as(repeat.operation, &repeat, ChannelStatus::Unavailable, detail);
+    world.respond_as(repeat.operation, &repeat, ChannelStatus::Unavailable, detail);
 }
 
 #[test]
@@ -83,15 +83,15 @@ fn a_rejected_repeat_fails_a_refund_but_never_a_share() {
     let world = &mut paid();
     request(world, "s", 30, USER);
     reject_repeat(world);
-    assert_eq!(queries_say(world, NotFound), RefundState::Manual);
+    assert_eq!(serve_queries(world, NotFound), RefundState::Manual);
     restart_from_checkpoint(world);
-    assert_eq!(queries_say(world, NotFound), RefundState::Manual);
-    assert_eq!(queries_say(world, Success), RefundState::Success);
+    assert_eq!(serve_queries(world, NotFound), RefundState::Manual);
+    assert_eq!(serve_queries(world, Success), RefundState::Success);
 
     let world = &mut paid();
     world.refund("a", "r", 30);
     reject_repeat(world);
-    assert_eq!(queries_say(world, NotFound), RefundState::Failed);
+    assert_eq!(serve_queries(world, NotFound), RefundState::Failed);
 }
 
 #[test]
@@ -99,24 +99,24 @@ fn operators_can_fail_such_a_share_and_the_merchant_then_finishes() {
     let world = &mut paid();
     request(world, "s", 30, USER);
     reject_repeat(world);
-    queries_say(world, NotFound);
+    serve_queries(world, NotFound);
     world.decide(Some("s"), false, "ben");
-    world.settle();
+    world.run_until_idle();
     assert_eq!((state(world), share(world, "f", 0)), (RefundState::Failed, Code::Ok));
 }
 
 #[test]
-fn a_first_copys_rejection_is_final_unless_a_repeat_has_left() {
+fn a_first_copys_rejection_is_final_unless_a_retry_was_sent() {
     let world = &mut paid();
     request(world, "s", 30, USER);
-    assert!(!responds(world, SHARE, Declined).service.unwrap().again);
+    assert!(!responds(world, SHARE, Declined).provider.unwrap().again);
     assert_eq!(state(world), RefundState::Failed);
 
     let world = &mut paid();
     request(world, "s", 30, USER);
     let [first, repeat] = two_copies(world);
-    world.answer(&first, Declined);
-    world.answer(&repeat, Success);
+    world.respond(&first, Declined);
+    world.respond(&repeat, Success);
     assert_eq!(state(world), RefundState::Success);
 }
 
@@ -125,11 +125,11 @@ fn a_throttled_copy_counts_only_after_a_lost_one() {
     for was_lost in [false, true] {
         let world = &mut paid();
         request(world, "s", 30, USER);
-        world.settle();
+        world.run_until_idle();
         let copy =
             if was_lost { two_copies(world)[1].clone() } else { next(world, Operation::Refund) };
-        world.evidence(copy.operation, Evidence::TurnedAway { advice: None });
-        assert_eq!(next(world, Operation::Refund).service.unwrap().again, was_lost);
+        world.evidence(copy.operation, Evidence::RetryLater { advice: None });
+        assert_eq!(next(world, Operation::Refund).provider.unwrap().again, was_lost);
     }
 }
 
@@ -138,7 +138,7 @@ fn a_finish_whose_repeat_is_rejected_fails_and_can_be_requested_again() {
     let world = &mut paid();
     share(world, "f", 0);
     reject_repeat(world);
-    assert_eq!(queries_say(world, NotFound), RefundState::Failed);
+    assert_eq!(serve_queries(world, NotFound), RefundState::Failed);
     assert_eq!(share(world, "g", 0), Code::Ok);
     responds(world, FINISH, Success);
 }
@@ -148,16 +148,16 @@ fn after_a_restore_every_share_is_a_repeat() {
     let world = &mut paid();
     world.restore_at(world.log.len());
     request(world, "s", 30, USER);
-    assert!(responds(world, SHARE, Success).service.unwrap().again);
+    assert!(responds(world, SHARE, Success).provider.unwrap().again);
 }
 
 #[test]
 fn another_wallets_receiver_is_rejected_before_the_log() {
     for (mut world, receiver) in [(paid(), STORE), (frozen(), USER)] {
         let blocks = world.log.len();
-        let asked = request(&mut world, "s", 30, receiver);
-        world.settle();
-        let body = world.take_reply(asked).unwrap();
+        let call = request(&mut world, "s", 30, receiver);
+        world.run_until_idle();
+        let body = world.take_reply(call).unwrap();
         assert_eq!((body.code(), body.field_at_fault), (Code::InvalidField, Some("receiver")));
         assert_eq!(world.log.len(), blocks);
     }
@@ -185,13 +185,17 @@ fn receivers_need_level_12() {
 fn only_a_paid_payment_and_its_event_name_the_wallet() {
     for (status, expected) in [(Success, Some(PayerWallet(short("alipay")))), (Declined, None)] {
         let world = &mut seller();
-        let takes = vec![Takes { wallet: Some(short("alipay")), ..Takes::default() }];
-        world.give(Input::Routes(Arc::new(Routes { takes, ..Routes::new(Vec::new(), vec![1]) })));
-        world.give(Input::Subscribe { waiter: Default::default(), gateway: 1 });
+        let takes =
+            vec![ChannelFilter { wallet: Some(short("alipay")), ..ChannelFilter::default() }];
+        world.feed(Input::Routes(Arc::new(Routes {
+            filters: takes,
+            ..Routes::new(Vec::new(), vec![1])
+        })));
+        world.feed(Input::Subscribe { waiter: Default::default(), gateway: 1 });
         let charge = world.charged("a", 100);
-        world.answer(&charge, status);
-        let (asked, mut body, mut parts) = (world.ask_order("a"), Vec::new(), Vec::new());
-        world.take_reply(asked).unwrap().encode(&mut body);
+        world.respond(&charge, status);
+        let (call, mut body, mut parts) = (world.send_query("a"), Vec::new(), Vec::new());
+        world.take_reply(call).unwrap().encode(&mut body);
         assert_eq!(PayerWallet::of(OrderReply::decode_with_parts(&body).unwrap().1), expected);
         world.out.events[0].2.encode(&mut parts);
         assert_eq!(PayerWallet::of(Parts::new(&parts)), expected);

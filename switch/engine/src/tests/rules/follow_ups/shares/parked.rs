@@ -1,24 +1,24 @@
-//! Shares that the log proves to be unsent.
+//! Tests of parked shares, which the log proves to be unsent.
 
 use super::alipay::{USER, paid, paid_at, state};
 use super::*;
 
 fn waiting(mut world: World) -> World {
     request(&mut world, "s", 30, USER);
-    world.settle();
+    world.run_until_idle();
     world
 }
 
-/// Lets the wait end, and commits nothing.
+/// Advances the clock to the end of the share's wait, and commits nothing.
 fn propose_unparking(world: &mut World) {
     world.jump(world.now.mono_us + 60 * SECOND);
-    world.give(Input::Tick);
+    world.feed(Input::Tick);
     world.nothing_sent();
 }
 
 #[track_caller]
 fn first_copy_fails(world: &mut World) {
-    assert!(!responds(world, SHARE, Declined).service.unwrap().again);
+    assert!(!responds(world, SHARE, Declined).provider.unwrap().again);
     assert_eq!(state(world), RefundState::Failed);
     world.assert_follower_agrees();
 }
@@ -44,7 +44,7 @@ fn an_unparked_share_counts_as_sent_although_the_next_leaders_clock_is_behind() 
     world.now.wall_us -= 50 * SECOND;
     world.hand_over(true);
     responds(world, QUERY_SHARE, NotFound);
-    assert!(responds(world, SHARE, Declined).service.unwrap().again);
+    assert!(responds(world, SHARE, Declined).provider.unwrap().again);
     assert_eq!(state(world), RefundState::Processing);
 }
 
@@ -59,8 +59,8 @@ fn a_share_whose_copy_had_no_effect_is_parked_again() {
     }
     let world = &mut waiting(paid());
     propose_unparking(world);
-    world.give(Input::ChannelUp { channel: 1, up: false });
-    world.settle();
+    world.feed(Input::ChannelUp { channel: 1, up: false });
+    world.run_until_idle();
     world.hand_over(false);
     first_copy_fails(world);
 }
@@ -70,7 +70,7 @@ fn only_the_share_whose_turn_it_is_gets_unparked() {
     for (share_spacing_us, bulk_in_flight_max) in [(3 * SECOND, 1_000), (0, 1)] {
         let world = &mut waiting(paid());
         request(world, "t", 30, USER);
-        world.settle();
+        world.run_until_idle();
         let channel = &mut world.config.channels[0];
         channel.rules.share_spacing_us = share_spacing_us;
         channel.bulk_in_flight_max = bulk_in_flight_max;
@@ -92,5 +92,5 @@ fn nothing_is_parked_below_level_13() {
     world.raise(Level::NEWEST);
     world.hand_over(false);
     responds(world, QUERY_SHARE, NotFound);
-    assert!(responds(world, SHARE, Success).service.unwrap().again);
+    assert!(responds(world, SHARE, Success).provider.unwrap().again);
 }

@@ -1,14 +1,14 @@
-//! Shares after a restore.
+//! Tests of shares after a restore.
 
-use super::alipay::{USER, paid, paid_at, queries_say, state};
+use super::alipay::{USER, paid, paid_at, serve_queries, state};
 use super::*;
-use crate::Slice;
+use crate::CheckpointProgress;
 use crate::input::{AdminCommand, QueryRefundInput};
 use crate::tests::rules::resolve::{polls::wallet, throttled::serve};
 
 fn query(world: &mut World, payment: &str) -> Code {
     let OrderInput { origin, order, digest, .. } = world.order_input(payment, kind::QUERY_SHARE);
-    world.give(Input::QueryRefund(QueryRefundInput {
+    world.feed(Input::QueryRefund(QueryRefundInput {
         origin,
         order,
         digest,
@@ -20,9 +20,9 @@ fn query(world: &mut World, payment: &str) -> Code {
     world.refund_reply(origin.waiter.correlation).unwrap().code
 }
 
-/// Restores the whole log, and ends the hold.
+/// Restores the whole log, and releases the held channels.
 fn restore(world: &mut World) {
-    world.settle();
+    world.run_until_idle();
     world.restore_with_hold(world.log.len());
     world.command(AdminCommand::ReleaseChannels { keep_held: true }).unwrap();
 }
@@ -36,11 +36,11 @@ fn an_unknown_share_is_not_denied_after_its_restored_payment_was_reversed() {
     world.sent(Operation::Charge);
     restore(world);
     world.reverse("a");
-    world.settle();
+    world.run_until_idle();
     serve(world, 100, |world, send| match send.operation.operation {
-        Operation::Reverse => world.answer(send, ChannelStatus::Unavailable),
-        Operation::QueryRefund => world.answer(send, NotFound),
-        _ => world.answer(send, Success),
+        Operation::Reverse => world.respond(send, ChannelStatus::Unavailable),
+        Operation::QueryRefund => world.respond(send, NotFound),
+        _ => world.respond(send, Success),
     });
     assert_eq!(world.view("a").state, protocol::code::OrderState::Closed);
     assert_eq!(query(world, "a"), Code::ChannelUnavailable);
@@ -65,8 +65,8 @@ fn an_unknown_share_of_an_older_payment_is_never_denied() {
         assert_eq!(query(world, "a"), Code::Ok);
 
         let new = PayInput { flags: PayFlags::SHARING, ..world.pay_input("b", 100) };
-        world.give(Input::Pay(new));
-        world.settle();
+        world.feed(Input::Pay(new));
+        world.run_until_idle();
         assert_eq!(query(world, "b"), Code::RefundNotFound);
     }
 }
@@ -80,34 +80,37 @@ fn without_a_window_a_later_payment_may_be_the_retry_of_a_shared_one() {
 }
 
 #[test]
-fn a_share_that_is_open_in_the_backup_is_only_queried_whatever_the_clocks_say() {
+fn a_share_that_is_open_in_the_backup_is_only_queried_regardless_of_clocks() {
     // The time of this restore is before one share, and after the other.
     for (mut world, receiver) in [(paid(), USER), (frozen(), STORE)] {
         let world = &mut world;
         request(world, "s", 30, receiver);
-        world.settle();
+        world.run_until_idle();
         world.restore_at(world.log.len());
         restart_from_checkpoint(world);
         let throttled = next(world, Operation::QueryRefund);
-        world.evidence(throttled.operation, Evidence::TurnedAway { advice: None });
+        world.evidence(throttled.operation, Evidence::RetryLater { advice: None });
         request(world, "s", 30, receiver);
-        assert_eq!(queries_say(world, NotFound), RefundState::Manual);
+        assert_eq!(serve_queries(world, NotFound), RefundState::Manual);
         world.hand_over(false);
         let blocks = world.log.len();
-        assert_eq!((queries_say(world, NotFound), world.log.len()), (RefundState::Manual, blocks));
-        assert_eq!(queries_say(world, Success), RefundState::Success);
+        assert_eq!(
+            (serve_queries(world, NotFound), world.log.len()),
+            (RefundState::Manual, blocks)
+        );
+        assert_eq!(serve_queries(world, Success), RefundState::Success);
     }
 }
 
 #[test]
-fn a_restore_below_level_13_counts_before_and_after_the_rise() {
+fn a_restore_below_level_13_counts_before_and_after_the_level_rises() {
     let released = Level::known(12).unwrap();
     for level in [released, Level::NEWEST] {
         let world = &mut paid_at(released);
         request(world, "s", 30, USER);
         restore(world);
         request(world, "later", 30, USER);
-        world.settle();
+        world.run_until_idle();
         world.raise(level);
         let sent = serve_missing(world);
         assert!(sent.contains(&2) && !sent.contains(&1), "{sent:?}");
@@ -116,16 +119,16 @@ fn a_restore_below_level_13_counts_before_and_after_the_rise() {
     }
 }
 
-/// Finds nothing for an hour. Returns the ordinals of the follow-ups that were sent.
+/// Responds "not found" for an hour. Returns the ordinals of the follow-ups that were sent.
 fn serve_missing(world: &mut World) -> Vec<u8> {
     let mut sent = Vec::new();
     for _ in 0..3_600 {
         for send in std::mem::take(&mut world.out.sends) {
             let executes = send.operation.operation == Operation::Refund;
             sent.extend(executes.then_some(send.operation.ordinal));
-            world.answer(&send, if executes { Success } else { NotFound });
+            world.respond(&send, if executes { Success } else { NotFound });
         }
-        world.pass(SECOND);
+        world.advance(SECOND);
     }
     sent
 }
@@ -142,14 +145,17 @@ fn a_finish_that_is_open_in_the_backup_is_sent() {
 fn a_checkpoint_from_before_the_restore_lacks_its_marks() {
     let world = &mut paid();
     request(world, "s", 30, USER);
-    world.settle();
+    world.run_until_idle();
     let (hash, mut block) = (world.engine.state_hash(), Vec::new());
-    world.give(Input::StepDown);
+    world.feed(Input::StepDown);
     world.engine.begin_checkpoint(&mut |_| {});
     crate::record::Record::FirstId(5_000).append(world.now.wall_us, &mut block);
     world.apply(&block);
     let mut slices = std::iter::repeat_with(|| world.engine.checkpoint_slice(9, &mut |_| {}));
-    assert_eq!(slices.find(|it| *it != Slice::More), Some(Slice::Done { hash }));
+    assert_eq!(
+        slices.find(|it| *it != CheckpointProgress::More),
+        Some(CheckpointProgress::Done { hash })
+    );
 }
 
 #[test]
@@ -159,8 +165,8 @@ fn without_a_window_the_share_of_a_retried_payment_is_a_repeat() {
     world.restore_at(world.log.len());
     pay_tagged(world);
     let charge = world.sent(Operation::Charge);
-    world.answer(&charge, Success);
+    world.respond(&charge, Success);
     assert_eq!(query(world, "a"), Code::ChannelUnavailable);
     request(world, "s", 30, USER);
-    assert!(responds(world, SHARE, Success).service.unwrap().again);
+    assert!(responds(world, SHARE, Success).provider.unwrap().again);
 }

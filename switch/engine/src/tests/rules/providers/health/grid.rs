@@ -1,21 +1,21 @@
-//! Scores routing in virtual time, for each trouble at all rates, numbers of merchants and seeds.
+//! Scores routing in virtual time, for each incident at all rates, merchant counts and seeds.
 //!
-//! A score is the completed sales in percent of what the better fixed channel would have completed.
-//! The sales are barcodes, which have one attempt. `--nocapture` prints the worst scores.
+//! A score is the completed sales, in percent of what always using the better channel would give.
+//! The sales are barcode payments, which have one attempt. `--nocapture` prints the worst scores.
 
 use super::*;
 use crate::testing::Random;
-use Fate::{Blocked, Error, Hung, NoMoney, Paid, Slow, Throttled};
+use SaleResult::{Blocked, Error, Hung, NoMoney, Paid, Slow, Throttled};
 use std::collections::BTreeMap;
 
-/// The average time between sales, and their number.
+/// The average time between sales in microseconds, and the number of sales.
 const RATES: [(u64, u64); 3] = [(60 * SECOND, 1_000), (SECOND / 5, 1_000), (SECOND / 300, 3_000)];
 const MERCHANTS: [u64; 4] = [1, 4, 20, 5_000];
-/// Each seed spreads the merchants over so many signers.
+/// For each seed, the number of signers (sets of provider keys) that the merchants share.
 const SIGNERS: [u64; 3] = [1, 2, 100];
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Fate {
+pub(super) enum SaleResult {
     Paid,
     /// Paid after six seconds.
     Slow,
@@ -32,25 +32,25 @@ pub(super) struct Sale {
     pub(super) second: u64,
 }
 
-/// For the first channel and the standby: a fate, and the percentage of such sales that meet it.
-type Faults = fn(&Sale) -> [(Fate, u64); 2];
+/// For the first channel and the standby: a result, and the percentage of such sales that get it.
+type Faults = fn(&Sale) -> [(SaleResult, u64); 2];
 
-const HEALTHY: (Fate, u64) = (Paid, 100);
+const HEALTHY: (SaleResult, u64) = (Paid, 100);
 
-fn only_if(is_hit: bool, fate: Fate) -> [(Fate, u64); 2] {
-    [if is_hit { (fate, 100) } else { HEALTHY }, HEALTHY]
+fn only_if(is_hit: bool, result: SaleResult) -> [(SaleResult, u64); 2] {
+    [if is_hit { (result, 100) } else { HEALTHY }, HEALTHY]
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Trouble {
+pub(super) struct Incident {
     name: &'static str,
     pub(super) faults: Faults,
-    floor: u64,
-    /// No rule can notice it earlier, so these seconds are not scored.
-    pub(super) hidden_s: u64,
-    /// Nor are so many rejections of each shop, because only its own charges show that it is blocked.
-    pub(super) hidden_rejections: u64,
-    /// The shortest run that shows it.
+    score_min: u64,
+    /// The first seconds, which are not scored because no rule can detect the incident earlier.
+    pub(super) unscored_s: u64,
+    /// The unscored rejections per shop. Only a shop's own charges show that it is blocked.
+    pub(super) unscored_rejections: u64,
+    /// The shortest run that shows the incident, in seconds.
     length_s: u64,
     /// From this merchant on, a sale at the standby counts as lost.
     unmoved_from: u64,
@@ -58,19 +58,19 @@ pub(super) struct Trouble {
     pub(super) spares: fn(&Sale) -> bool,
 }
 
-impl std::fmt::Debug for Trouble {
+impl std::fmt::Debug for Incident {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.name.fmt(f)
     }
 }
 
-const fn trouble(name: &'static str, floor: u64, faults: Faults) -> Trouble {
-    Trouble {
+const fn incident(name: &'static str, score_min: u64, faults: Faults) -> Incident {
+    Incident {
         name,
         faults,
-        floor,
-        hidden_s: 0,
-        hidden_rejections: 0,
+        score_min,
+        unscored_s: 0,
+        unscored_rejections: 0,
         length_s: 0,
         unmoved_from: u64::MAX,
         spares: |_| false,
@@ -78,28 +78,28 @@ const fn trouble(name: &'static str, floor: u64, faults: Faults) -> Trouble {
 }
 
 #[rustfmt::skip]
-pub(super) const TROUBLES: [Trouble; 15] = [
-    Trouble { unmoved_from: 0, spares: |_| true, ..trouble("2% fail", 93, |_| [(Error, 2), HEALTHY]) },
-    trouble("20% fail", 92, |_| [(Error, 20), HEALTHY]),
-    trouble("all fail", 93, |_| [(Error, 100), HEALTHY]),
-    Trouble { hidden_s: 5, length_s: 20, ..trouble("30% hang", 93, |_| [(Hung, 30), HEALTHY]) },
-    Trouble { length_s: 30, ..trouble("fails by turns", 93, |it| only_if(it.second % 20 < 10, Error)) },
-    Trouble { unmoved_from: 2, spares: |it| it.merchant >= 2, ..trouble("two accounts fail", 93, |it| only_if(it.merchant < 2, Error)) },
-    Trouble { hidden_rejections: 5, spares: |it| it.merchant % 5 >= 2, ..trouble("8 of 20 blocked", 93, |it| only_if(it.merchant % 5 < 2, Blocked)) },
-    Trouble { spares: |it| it.signer > 0, ..trouble("revoked signer", 93, |it| only_if(it.signer == 0, Blocked)) },
-    trouble("15% fail, standby blocked", 93, |_| [(Error, 15), (Blocked, 100)]),
-    Trouble { length_s: 20, ..trouble("slow, standby fails 30%", 90, |_| [(Slow, 100), (Error, 30)]) },
-    trouble("60% fail, standby 30%", 90, |_| [(Error, 60), (Error, 30)]),
-    trouble("30% fail", 92, |_| [(Error, 30), HEALTHY]),
-    Trouble { spares: |it| it.merchant >= 3, ..trouble("three accounts fail", 93, |it| only_if(it.merchant < 3, Error)) },
-    Trouble { spares: |it| it.merchant >= 5, ..trouble("five accounts fail", 93, |it| only_if(it.merchant < 5, Error)) },
-    Trouble { unmoved_from: 0, spares: |_| true, ..trouble("none", 100, |_| [HEALTHY; 2]) },
+pub(super) const INCIDENTS: [Incident; 15] = [
+    Incident { unmoved_from: 0, spares: |_| true, ..incident("2% fail", 93, |_| [(Error, 2), HEALTHY]) },
+    incident("20% fail", 92, |_| [(Error, 20), HEALTHY]),
+    incident("all fail", 93, |_| [(Error, 100), HEALTHY]),
+    Incident { unscored_s: 5, length_s: 20, ..incident("30% hang", 93, |_| [(Hung, 30), HEALTHY]) },
+    Incident { length_s: 30, ..incident("fails by turns", 93, |it| only_if(it.second % 20 < 10, Error)) },
+    Incident { unmoved_from: 2, spares: |it| it.merchant >= 2, ..incident("two accounts fail", 93, |it| only_if(it.merchant < 2, Error)) },
+    Incident { unscored_rejections: 5, spares: |it| it.merchant % 5 >= 2, ..incident("8 of 20 blocked", 93, |it| only_if(it.merchant % 5 < 2, Blocked)) },
+    Incident { spares: |it| it.signer > 0, ..incident("revoked signer", 93, |it| only_if(it.signer == 0, Blocked)) },
+    incident("15% fail, standby blocked", 93, |_| [(Error, 15), (Blocked, 100)]),
+    Incident { length_s: 20, ..incident("slow, standby fails 30%", 90, |_| [(Slow, 100), (Error, 30)]) },
+    incident("60% fail, standby 30%", 90, |_| [(Error, 60), (Error, 30)]),
+    incident("30% fail", 92, |_| [(Error, 30), HEALTHY]),
+    Incident { spares: |it| it.merchant >= 3, ..incident("three accounts fail", 93, |it| only_if(it.merchant < 3, Error)) },
+    Incident { spares: |it| it.merchant >= 5, ..incident("five accounts fail", 93, |it| only_if(it.merchant < 5, Error)) },
+    Incident { unmoved_from: 0, spares: |_| true, ..incident("none", 100, |_| [HEALTHY; 2]) },
 ];
 
 pub(super) struct Run {
     world: World,
     /// The responses to charges, by their time and payment.
-    responses: BTreeMap<(u64, u64), (Send, Fate)>,
+    responses: BTreeMap<(u64, u64), (Send, SaleResult)>,
     start_us: u64,
     aged_us: u64,
 }
@@ -120,18 +120,18 @@ impl Run {
     pub(super) fn sell(
         &mut self,
         sale: &Sale,
-        fates: [Fate; 2],
+        results: [SaleResult; 2],
         random: &mut Random,
     ) -> (usize, u64) {
         let charge = charge_of(&mut self.world, sale.merchant, sale.signer);
         let (taken, sequence) = (usize::from(charge.channel) - 1, charge.operation.sequence);
-        let latency_us = match fates[taken] {
+        let latency_us = match results[taken] {
             Slow => 6 * SECOND,
             Hung => 16 * SECOND,
             _ => SECOND / 5,
         };
         let due_us = self.world.now.mono_us + latency_us + random.below(SECOND / 5);
-        self.responses.insert((due_us, sequence), (charge, fates[taken]));
+        self.responses.insert((due_us, sequence), (charge, results[taken]));
         (taken, sequence)
     }
 
@@ -142,22 +142,22 @@ impl Run {
     fn pass(&mut self, time_us: u64) {
         let (end_us, world) = (self.world.now.mono_us + time_us, &mut self.world);
         while let Some(next) = self.responses.first_entry().filter(|it| it.key().0 <= end_us) {
-            world.pass(next.key().0 - world.now.mono_us);
-            let (charge, fate) = next.remove();
-            let (status, detail) = match fate {
+            world.advance(next.key().0 - world.now.mono_us);
+            let (charge, result) = next.remove();
+            let (status, detail) = match result {
                 Paid | Slow => PAID,
                 Blocked => BLOCKED,
                 Error | Hung => ERROR,
                 NoMoney => NO_MONEY,
                 Throttled => THROTTLED,
             };
-            world.answer_as(charge.operation, &charge, status, detail);
+            world.respond_as(charge.operation, &charge, status, detail);
             if status == Unavailable {
-                // Spares the minutes of queries and reversals, which do not affect routing.
-                world.answer(&charge, Declined);
+                // This skips the minutes of queries and reversals, which do not affect routing.
+                world.respond(&charge, Declined);
             }
         }
-        world.pass(end_us - world.now.mono_us);
+        world.advance(end_us - world.now.mono_us);
         world.out.sends.clear();
         world.out.replies.clear();
         if end_us >= self.aged_us + SECOND / 5 {
@@ -167,26 +167,26 @@ impl Run {
     }
 }
 
-fn score(trouble: Trouble, (gap_us, sales): (u64, u64), merchants: u64, signers: u64) -> u64 {
+fn score(incident: Incident, (gap_us, sales): (u64, u64), merchants: u64, signers: u64) -> u64 {
     let mut random = Random(gap_us + 1_000 * merchants + signers);
     let mut run = Run::new(signers);
     let (start_us, mut scored, mut fixed) = (run.world.now.mono_us, Vec::new(), [0, 0]);
     let mut rejections = vec![0_u64; merchants as usize];
-    for _ in 0..sales.max(trouble.length_s * SECOND / gap_us) {
+    for _ in 0..sales.max(incident.length_s * SECOND / gap_us) {
         run.pass(random.below(2 * gap_us));
         let (merchant, now_us) = (random.below(merchants), run.world.now.mono_us);
         let sale =
             Sale { merchant, signer: merchant % signers, second: (now_us - start_us) / SECOND };
-        let fates = (trouble.faults)(&sale)
-            .map(|(fate, share)| if random.percent(share) { fate } else { Paid });
-        let (taken, sequence) = run.sell(&sale, fates, &mut random);
-        let counts = taken == 0 || merchant < trouble.unmoved_from;
-        let (is_rejected, count) = (fates[taken] == Blocked, &mut rejections[merchant as usize]);
+        let results = (incident.faults)(&sale)
+            .map(|(result, share)| if random.percent(share) { result } else { Paid });
+        let (taken, sequence) = run.sell(&sale, results, &mut random);
+        let counts = taken == 0 || merchant < incident.unmoved_from;
+        let (is_rejected, count) = (results[taken] == Blocked, &mut rejections[merchant as usize]);
         *count += u64::from(is_rejected);
-        let is_hidden = is_rejected && *count <= trouble.hidden_rejections;
-        if sale.second >= trouble.hidden_s && !is_hidden {
+        let is_hidden = is_rejected && *count <= incident.unscored_rejections;
+        if sale.second >= incident.unscored_s && !is_hidden {
             scored.extend(counts.then_some(sequence));
-            fixed = [0, 1].map(|at| fixed[at] + u64::from(matches!(fates[at], Paid | Slow)));
+            fixed = [0, 1].map(|at| fixed[at] + u64::from(matches!(results[at], Paid | Slow)));
         }
     }
     run.pass(7 * SECOND);
@@ -194,32 +194,32 @@ fn score(trouble: Trouble, (gap_us, sales): (u64, u64), merchants: u64, signers:
     100 * scored.len() as u64 / fixed[0].max(fixed[1])
 }
 
-/// Runs one in so many of each rate's combinations of merchants and seeds.
-fn check_floors(one_in: usize) {
+/// Checks the minimum scores on one in `one_in` combinations of merchants and seeds per rate.
+fn check_scores(one_in: usize) {
     println!("\n{:26} floor  worst at 1/min, 5/s and 300/s", "");
     let all = SIGNERS.map(|signers| MERCHANTS.map(|merchants| (merchants, signers))).concat();
     let (mut first, mut misses) = (0, Vec::new());
-    for trouble in TROUBLES {
+    for incident in INCIDENTS {
         let worst = RATES.map(|rate| {
             first = (first + 5) % one_in;
             let chosen = all.iter().skip(first).step_by(one_in);
-            chosen.map(|it| score(trouble, rate, it.0, it.1)).min().unwrap()
+            chosen.map(|it| score(incident, rate, it.0, it.1)).min().unwrap()
         });
-        println!("{:26} {:5}  {worst:?}", trouble.name, trouble.floor);
-        misses.extend(worst.iter().any(|it| *it < trouble.floor).then_some(trouble.name));
+        println!("{:26} {:5}  {worst:?}", incident.name, incident.score_min);
+        misses.extend(worst.iter().any(|it| *it < incident.score_min).then_some(incident.name));
     }
     assert!(misses.is_empty(), "{misses:?}");
 }
 
 #[test]
-fn every_trouble_keeps_its_floor_at_every_rate() {
-    check_floors(SIGNERS.len() * MERCHANTS.len());
+fn every_incident_reaches_its_minimum_score_at_every_rate() {
+    check_scores(SIGNERS.len() * MERCHANTS.len());
 }
 
 mod long {
     #[test]
     #[ignore = "takes a minute: .ci/run long"]
-    fn every_combination_keeps_its_floor() {
-        super::check_floors(1);
+    fn every_combination_reaches_its_minimum_score() {
+        super::check_scores(1);
     }
 }

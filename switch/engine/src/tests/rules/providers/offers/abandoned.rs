@@ -1,4 +1,4 @@
-//! Trades that a payer can pay although their offer was lost (C16).
+//! Tests of Alipay trades that a payer can pay although their offer was lost (C16).
 
 use super::*;
 use crate::Level;
@@ -8,20 +8,20 @@ use switch_channel::alipay;
 
 /// The first attempt's response is lost, its close fails, and the second attempt is paid.
 fn paid_again(level: Level) -> World {
-    let channel = service(1).under_contract("wechatpay", &alipay::ORDER.contract, String::new());
+    let channel = provider(1).under_contract("wechatpay", &alipay::ORDER.contract, String::new());
     let mut world = World::at_level(level, config(vec![channel]), None);
     world.put_account(None, "1900000109").unwrap();
     let pay = crate::input::PayInput { notify: false, ..world.pay_input("a", 100) };
-    world.give(Input::Pay(pay));
-    world.settle();
+    world.feed(Input::Pay(pay));
+    world.run_until_idle();
     for operation in [Operation::Charge, Operation::Reverse] {
         let send = world.sent(operation);
         world.evidence(send.operation, Evidence::Lost);
     }
     let second = world.sent(Operation::Charge);
     offer(&mut world, &second, "second");
-    world.answer(&second, Success);
-    world.forget();
+    world.respond(&second, Success);
+    world.evict();
     world
 }
 
@@ -29,7 +29,7 @@ fn paid_again(level: Level) -> World {
 fn run(world: &mut World, seconds: u64, close: ChannelStatus, query: ChannelStatus) -> (u32, u32) {
     let (mut closes, mut refunds) = (0, 0);
     for _ in 0..seconds {
-        world.pass(SECOND);
+        world.advance(SECOND);
         for send in std::mem::take(&mut world.out.sends) {
             assert_eq!(send.request.charge_no, charge_no("a", 1));
             let status = match send.operation.operation {
@@ -43,7 +43,7 @@ fn run(world: &mut World, seconds: u64, close: ChannelStatus, query: ChannelStat
                 }
                 _ => query,
             };
-            world.answer(&send, status);
+            world.respond(&send, status);
         }
     }
     (closes, refunds)
@@ -100,9 +100,9 @@ fn a_refund_waits_for_the_record_that_lets_its_payment_leave_memory() {
     let world = &mut paid_again(Level::NEWEST);
     let close = next(world, Operation::Reverse);
     world.sent(Operation::Query);
-    world.says(&close, Reversed);
+    world.respond_uncommitted(&close, Reversed);
     world.refund("a", "r", 40);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.sent(Operation::Refund).request.charge_no, charge_no("a", 2));
     world.assert_follower_agrees();
 }

@@ -1,4 +1,4 @@
-//! Payment links and collection codes (docs/internals/state-machine.md, C22).
+//! Tests of payment links and collection codes (C22). A try is one of the payments behind them.
 
 mod codes;
 mod conflicts;
@@ -10,7 +10,7 @@ use crate::Level;
 use crate::input::{AdminCommand, AdminInput, PayInput};
 use crate::merchant::{Limits, Merchant};
 use crate::order::PayFlags;
-use crate::routing::{Routes, Takes};
+use crate::routing::{ChannelFilter, Routes};
 use crate::settings::{Change, Edit, Kind, Owner};
 use protocol::message::{Checkout, CheckoutRole, CodeTerms, Profile, kind};
 
@@ -18,7 +18,7 @@ const NOW_MS: u64 = START_WALL / 1000;
 const LINK: Checkout =
     Checkout { role: CheckoutRole::Link, time_ms: NOW_MS, code: [0; 16], profile: None };
 const CODE: Checkout = Checkout { role: CheckoutRole::Code, code: [7; 16], ..LINK };
-/// Closes a link that expires in an hour.
+/// The merchant as the caller, closing a link that expires in an hour.
 const SHOP: Checkout =
     Checkout { role: CheckoutRole::Merchant, time_ms: NOW_MS + 3_600_000, ..LINK };
 
@@ -36,9 +36,12 @@ fn shop() -> World {
 }
 
 fn name_wallets(world: &mut World) {
-    let takes = |name| Takes { wallet: Some(short(name)), ..Takes::default() };
+    let takes = |name| ChannelFilter { wallet: Some(short(name)), ..ChannelFilter::default() };
     let takes = vec![takes("direct"), takes("wechatpay")];
-    world.give(Input::Routes(Arc::new(Routes { takes, ..Routes::new(Vec::new(), vec![1, 2]) })));
+    world.feed(Input::Routes(Arc::new(Routes {
+        filters: takes,
+        ..Routes::new(Vec::new(), vec![1, 2])
+    })));
 }
 
 fn set_code(world: &mut World, terms: &str) {
@@ -50,63 +53,68 @@ fn store_code(world: &mut World, value: &str) {
     let change = Change::set(Kind::Code, &CodeTerms::id(&CODE.code), value, &CODE.code);
     let edit = Edit::new(owner, world.engine.settings(owner).unwrap().clone(), vec![change]);
     let command = AdminCommand::EditSettings(Box::new(edit));
-    world.give(Input::Admin(AdminInput { ticket: 3, operator: short("anna"), command }));
-    world.settle();
+    world.feed(Input::Admin(AdminInput { ticket: 3, operator: short("anna"), command }));
+    world.run_until_idle();
 }
 
-fn start(world: &mut World, number: &str, minor: i64, by: Option<Checkout>) -> Result<Send, Code> {
-    let mut pay = PayInput { flags: PayFlags::of_checkout(by), ..world.pay_input(number, minor) };
+fn start(
+    world: &mut World,
+    order_id: &str,
+    minor: i64,
+    by: Option<Checkout>,
+) -> Result<Send, Code> {
+    let mut pay = PayInput { flags: PayFlags::of_checkout(by), ..world.pay_input(order_id, minor) };
     pay.origin.checkout = by;
     world.out.sends.clear();
-    world.give(Input::Pay(pay));
-    world.settle();
+    world.feed(Input::Pay(pay));
+    world.run_until_idle();
     match world.order_reply(pay.origin.waiter.correlation) {
         Some(reply) => Err(reply.code),
         None => Ok(world.sent(Operation::Charge)),
     }
 }
 
-fn show(world: &mut World, number: &str, minor: i64, by: Checkout) -> Result<(), Code> {
-    start(world, number, minor, Some(by)).map(|charge| offer(world, &charge, number))
+fn show(world: &mut World, order_id: &str, minor: i64, by: Checkout) -> Result<(), Code> {
+    start(world, order_id, minor, Some(by)).map(|charge| offer(world, &charge, order_id))
 }
 
-fn ask(world: &mut World, kind: u8, number: &str, by: Checkout) -> ReplyBody {
-    let mut input = world.order_input(number, kind);
+fn send_as(world: &mut World, kind: u8, order_id: &str, by: Checkout) -> ReplyBody {
+    let mut input = world.order_input(order_id, kind);
     input.origin.checkout = Some(by);
-    world.give(if kind == kind::CLOSE { Input::Close(input) } else { Input::Query(input) });
-    world.settle();
+    world.feed(if kind == kind::CLOSE { Input::Close(input) } else { Input::Query(input) });
+    world.run_until_idle();
     world.take_reply(input.origin.waiter.correlation).expect("a response")
 }
 
 fn profile(world: &mut World, by: Checkout) -> Option<Profile> {
-    ask(world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..by }).rare?.profile
+    send_as(world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..by }).rare?.profile
 }
 
 /// Gives every request this response until the payment is final. None may be a refund.
-fn finish(world: &mut World, number: &str, status: ChannelStatus) -> OrderState {
+fn finish(world: &mut World, order_id: &str, status: ChannelStatus) -> OrderState {
     for _ in 0..900 {
         for send in std::mem::take(&mut world.out.sends) {
             assert_ne!(send.operation.operation, Operation::Refund);
-            world.answer(&send, status);
+            world.respond(&send, status);
         }
-        if world.view(number).state.is_final() {
+        if world.view(order_id).state.is_final() {
             break;
         }
-        world.pass(SECOND);
+        world.advance(SECOND);
     }
-    world.view(number).state
+    world.view(order_id).state
 }
 
 #[test]
 fn an_abandoned_try_stays_paid_or_closes_without_an_event() {
-    let standing = ChannelConfig { reversible: false, fence_on_cancel: false, ..orders(2) };
-    for wallet in [orders(2), standing] {
+    let irrevocable = ChannelConfig { reversible: false, fence_on_cancel: false, ..orders(2) };
+    for wallet in [orders(2), irrevocable] {
         for (pays, fails_over) in [(true, false), (true, true), (false, false), (false, true)] {
             let mut world = shop_with(wallet.clone(), limits());
             show(&mut world, "a", 100, LINK).unwrap();
-            ask(&mut world, kind::CLOSE, "a", LINK);
-            ask(&mut world, kind::CLOSE, "a", LINK);
-            assert_eq!(asked_now(&mut world, "a"), (OrderState::Processing, None));
+            send_as(&mut world, kind::CLOSE, "a", LINK);
+            send_as(&mut world, kind::CLOSE, "a", LINK);
+            assert_eq!(query_offer(&mut world, "a"), (OrderState::Processing, None));
             assert_eq!(world.query("a").reason, Reason::Expired);
             if fails_over {
                 world.crash_at(world.log.len());
@@ -127,14 +135,14 @@ fn a_try_is_polled_by_the_plan_while_its_page_is_open() {
     let mut world = shop_with(ChannelConfig { slow_poll_us: 300 * SECOND, ..orders(2) }, limits());
     let charge = start(&mut world, "calls-back", 100, Some(LINK)).unwrap();
     offer(&mut world, &charge, "calls-back");
-    world.answer(&charge, ChannelStatus::Success);
+    world.respond(&charge, ChannelStatus::Success);
     show(&mut world, "a", 100, LINK).unwrap();
     for second in 0..80 {
-        ask(&mut world, kind::QUERY, "a", LINK);
-        world.pass(SECOND);
+        send_as(&mut world, kind::QUERY, "a", LINK);
+        world.advance(SECOND);
         let status = if second < 50 { ChannelStatus::Pending } else { ChannelStatus::Success };
         for poll in std::mem::take(&mut world.out.sends) {
-            world.answer(&poll, status);
+            world.respond(&poll, status);
         }
     }
     assert_eq!(world.view("a").state, OrderState::Paid);
@@ -146,10 +154,10 @@ fn a_payer_can_touch_only_a_try_with_an_offer() {
     start(&mut world, "api", 100, None).unwrap();
     start(&mut world, "starting", 100, Some(LINK)).unwrap();
     let blocks = world.log.len();
-    assert_eq!(ask(&mut world, kind::CLOSE, "free", LINK).code(), Code::OrderNotFound);
-    assert_eq!(ask(&mut world, kind::CLOSE, "starting", LINK).code(), Code::Ok);
+    assert_eq!(send_as(&mut world, kind::CLOSE, "free", LINK).code(), Code::OrderNotFound);
+    assert_eq!(send_as(&mut world, kind::CLOSE, "starting", LINK).code(), Code::Ok);
     for (kind, by) in [(kind::CLOSE, LINK), (kind::QUERY, CODE), (kind::CLOSE, SHOP)] {
-        assert_eq!(ask(&mut world, kind, "api", by).code(), Code::IdempotencyConflict);
+        assert_eq!(send_as(&mut world, kind, "api", by).code(), Code::IdempotencyConflict);
     }
     assert_eq!(world.log.len(), blocks);
 }
@@ -159,39 +167,39 @@ fn codes_links_and_the_api_have_separate_rates() {
     let one = Limits { pay_per_minute: 1, query_per_minute: 1, refund_per_minute: 1, ..limits() };
     for fails_over in [false, true] {
         let mut world = shop_with(orders(2), Limits { burst: 1, ..one.clone() });
-        for (number, by) in [("code", CODE), ("link", LINK)] {
-            show(&mut world, number, 100, by).unwrap();
+        for (order_id, by) in [("code", CODE), ("link", LINK)] {
+            show(&mut world, order_id, 100, by).unwrap();
             assert_eq!(show(&mut world, "more", 100, by), Err(Code::RateLimited));
-            ask(&mut world, kind::QUERY, number, by);
-            ask(&mut world, kind::CLOSE, number, by);
+            send_as(&mut world, kind::QUERY, order_id, by);
+            send_as(&mut world, kind::CLOSE, order_id, by);
         }
         if fails_over {
             world.hand_over(false);
         }
         start(&mut world, "api", 100, None).unwrap();
         assert_eq!(world.query("api").code, Code::Ok);
-        assert_eq!(ask(&mut world, kind::CLOSE, "free", SHOP).code(), Code::Ok);
+        assert_eq!(send_as(&mut world, kind::CLOSE, "free", SHOP).code(), Code::Ok);
     }
 }
 
 #[test]
-fn a_flood_of_open_code_payments_is_bounded_and_queried_last() {
+fn a_flood_of_open_collection_code_payments_is_bounded_and_queried_last() {
     let mut world = shop_with(ChannelConfig { resolver_per_second: 2, ..orders(2) }, limits());
     for at in 0..512 {
         show(&mut world, &format!("scan-{at}"), 10, CODE).unwrap();
     }
     assert_eq!(show(&mut world, "more", 10, CODE), Err(Code::RateLimited));
-    world.pass(SECOND);
-    world.give(Input::ChannelUp { channel: 1, up: false });
-    for (number, by) in [("api", None), ("link", Some(LINK))] {
-        let charge = start(&mut world, number, 100, by).unwrap();
-        offer(&mut world, &charge, number);
+    world.advance(SECOND);
+    world.feed(Input::ChannelUp { channel: 1, up: false });
+    for (order_id, by) in [("api", None), ("link", Some(LINK))] {
+        let charge = start(&mut world, order_id, 100, by).unwrap();
+        offer(&mut world, &charge, order_id);
     }
     // No callback arrives, and the first query is due after ten seconds.
     for _ in 0..13 {
-        world.pass(SECOND);
+        world.advance(SECOND);
         for query in std::mem::take(&mut world.out.sends) {
-            world.answer(&query, ChannelStatus::Success);
+            world.respond(&query, ChannelStatus::Success);
         }
     }
     assert_eq!(["api", "link"].map(|it| world.view(it).state), [OrderState::Paid; 2]);
@@ -200,7 +208,7 @@ fn a_flood_of_open_code_payments_is_bounded_and_queried_last() {
 }
 
 #[test]
-fn the_leader_enforces_a_codes_amount_and_end() {
+fn the_leader_enforces_a_collection_codes_amount_and_expiry() {
     let mut world = shop();
     let mut guessed = CODE;
     guessed.code[15] = 0;
@@ -211,7 +219,7 @@ fn the_leader_enforces_a_codes_amount_and_end() {
     set_code(&mut world, &format!("min=10 max=500 created_ms=1 ends_ms={}", NOW_MS + 1_000));
     show(&mut world, "a", 500, CODE).unwrap();
     assert!(profile(&mut world, CODE).unwrap().code.is_some());
-    world.pass(SECOND);
+    world.advance(SECOND);
     assert_eq!(show(&mut world, "b", 500, CODE), Err(Code::Expired));
     assert_eq!(profile(&mut world, CODE).unwrap().code, None);
     assert_eq!(finish(&mut world, "a", ChannelStatus::Success), OrderState::Paid);
@@ -221,7 +229,7 @@ fn the_leader_enforces_a_codes_amount_and_end() {
 fn only_wallets_with_offers_are_listed_and_used() {
     let mut world = shop();
     for up in [true, false] {
-        world.give(Input::ChannelUp { channel: 2, up });
+        world.feed(Input::ChannelUp { channel: 2, up });
         let wallets = profile(&mut world, LINK).unwrap().wallets;
         let listed: Vec<_> = wallets.iter().map(|it| (it.wallet.as_str(), it.is_up)).collect();
         assert_eq!(listed, [("wechatpay", up); 2]);
@@ -237,9 +245,9 @@ fn h5_is_switched_off_only_from_level_9() {
         let changes = vec![Change::h5("alipay", false), Change::h5("wechatpay", true)];
         let edit = Edit::new(Owner::Merchant(mch()), Default::default(), changes);
         let command = AdminCommand::EditSettings(Box::new(edit));
-        world.give(Input::Admin(AdminInput { ticket: 3, operator: short("anna"), command }));
-        world.settle();
-        let body = ask(&mut world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..LINK });
+        world.feed(Input::Admin(AdminInput { ticket: 3, operator: short("anna"), command }));
+        world.run_until_idle();
+        let body = send_as(&mut world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..LINK });
         assert_eq!(body.rare.unwrap().without_h5.wallets().collect::<String>(), expected);
     }
 }
@@ -252,14 +260,15 @@ fn a_profile_offers_an_accounts_own_secret_only_from_level_13() {
         name_wallets(&mut world);
         world.put_account(Some(mch()), "19/77").unwrap();
         let apps = |world: &mut World| {
-            let body = ask(world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..LINK });
+            let body = send_as(world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..LINK });
             body.rare.unwrap().page_apps
         };
         assert_eq!(apps(&mut world), None, "the keys are not known yet");
         let page_apps = |_: &str| Some(vec![(short("wxown"), true), (short("wxmini"), false)]);
         let verdicts =
-            crate::Verdicts { page_apps: Some(Arc::new(page_apps)), ..Default::default() }.into();
-        world.give(Input::ChannelKeys { channel: 2, verdicts });
+            crate::KeyVerdicts { page_apps: Some(Arc::new(page_apps)), ..Default::default() }
+                .into();
+        world.feed(Input::ChannelKeys { channel: 2, verdicts });
         let listed =
             Vec::from_iter(apps(&mut world).unwrap().0.iter().map(|it| (it.appid, it.account)));
         assert_eq!(listed, [(short("wxown"), short(holder)), (short("wxmini"), short(""))]);
@@ -270,15 +279,19 @@ fn a_profile_offers_an_accounts_own_secret_only_from_level_13() {
 fn a_profile_lists_no_apps_beside_a_bridge_that_may_take_any() {
     for (wallet, is_listed) in [("wechatpay", false), ("alipay", true)] {
         let mut world = World::with(config(vec![orders(1), orders(2)]));
-        let takes = |name| Takes { wallet: Some(short(name)), ..Takes::default() };
+        let takes = |name| ChannelFilter { wallet: Some(short(name)), ..ChannelFilter::default() };
         let (takes, routes) = (vec![takes(wallet), takes("wechatpay")], vec![1, 2]);
-        world.give(Input::Routes(Arc::new(Routes { takes, ..Routes::new(Vec::new(), routes) })));
+        world.feed(Input::Routes(Arc::new(Routes {
+            filters: takes,
+            ..Routes::new(Vec::new(), routes)
+        })));
         world.put_account(Some(mch()), "19/77").unwrap();
         let page_apps = |_: &str| Some(vec![(short("wxown"), false)]);
         let verdicts =
-            crate::Verdicts { page_apps: Some(Arc::new(page_apps)), ..Default::default() }.into();
-        world.give(Input::ChannelKeys { channel: 2, verdicts });
-        let body = ask(&mut world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..LINK });
+            crate::KeyVerdicts { page_apps: Some(Arc::new(page_apps)), ..Default::default() }
+                .into();
+        world.feed(Input::ChannelKeys { channel: 2, verdicts });
+        let body = send_as(&mut world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..LINK });
         assert_eq!(body.rare.unwrap().page_apps.is_some(), is_listed, "{wallet}");
     }
 }
@@ -301,19 +314,19 @@ fn a_restore_voids_earlier_links() {
 }
 
 #[test]
-fn closed_links_stay_shut_until_they_expire_and_fill_half_the_table() {
+fn closed_links_stay_blocked_until_they_expire_and_fill_half_the_table() {
     let mut world = shop();
-    let mut close = |at: u32| ask(&mut world, kind::CLOSE, &format!("n{at}"), SHOP).code();
+    let mut close = |at: u32| send_as(&mut world, kind::CLOSE, &format!("n{at}"), SHOP).code();
     assert!((0..8_192).all(|at| close(at) == Code::Ok));
     assert_eq!((close(8_192), close(0)), (Code::RateLimited, Code::Ok));
     world.close("api");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.query("api").state, OrderState::Closed);
     world.jump(world.now.mono_us + 3_599 * SECOND);
     assert_eq!(world.query("n1").state, OrderState::Closed);
     world.jump(world.now.mono_us + SECOND);
     let later = Checkout { time_ms: SHOP.time_ms + 3_600_000, ..SHOP };
-    assert_eq!(ask(&mut world, kind::CLOSE, "next", later).code(), Code::Ok);
+    assert_eq!(send_as(&mut world, kind::CLOSE, "next", later).code(), Code::Ok);
 }
 
 #[test]
@@ -322,16 +335,16 @@ fn operators_confirm_an_abandoned_try_without_a_refund_unless_its_merchant_close
         let wallet = ChannelConfig { manual_after_us: 120 * SECOND, ..orders(2) };
         let mut world = shop_with(wallet, limits());
         show(&mut world, "a", 100, LINK).unwrap();
-        ask(&mut world, kind::CLOSE, "a", LINK);
+        send_as(&mut world, kind::CLOSE, "a", LINK);
         if is_closed {
             world.close("a");
-            world.settle();
+            world.run_until_idle();
         }
         world.crash_at(world.log.len());
-        world.pass(200 * SECOND);
+        world.advance(200 * SECOND);
         assert_eq!(world.view("a").state, OrderState::Manual);
-        world.decide_as(None, crate::input::Word::Moved(None), "ben");
-        world.settle();
+        world.decide_as(None, crate::input::Ruling::Moved(None), "ben");
+        world.run_until_idle();
         let view = world.view("a");
         let expected = if is_closed { (OrderState::Processing, 1) } else { (OrderState::Paid, 0) };
         assert_eq!((view.state, view.refunds.len()), expected);

@@ -1,6 +1,6 @@
-//! A restore with two accounts of one kind.
+//! Tests of a restore window in which a merchant has two accounts at one kind of provider.
 
-use super::super::services::{assign, in_set};
+use super::super::adapters::{assign, in_set};
 use super::*;
 
 fn two_accounts(contract: &Contract, accounts: [&str; 2]) -> Restored {
@@ -23,7 +23,7 @@ fn a_retry_finds_its_charge_in_either_set() {
     for (channel, ordinal) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
         let mut it = two_accounts(&wechatpay::ORDER.contract, ["1", "2"]);
         it.has(channel, charge_no("a", ordinal), Success, 100);
-        assert_eq!(it.told(|world| world.pay("a", 100)), PAID);
+        assert_eq!(it.reply_to(|world| world.pay("a", 100)), PAID);
         assert_eq!((charged_at(&it, "a"), it.moved), ((channel, channel.to_string()), vec![]));
     }
 }
@@ -36,7 +36,7 @@ fn a_list_that_all_sets_have_imported_is_adopted_at_its_own_account() {
         let mut it = two_accounts(&unionpay::CODE.contract, accounts);
         let entry = LostEntry { account: listed.into(), ..lost(charge_no("a", 1), false, 100) };
         (1..=2).for_each(|channel| it.finish(channel, vec![entry.clone()]));
-        assert_eq!(it.told(|world| world.pay("a", 100)), MANUAL);
+        assert_eq!(it.reply_to(|world| world.pay("a", 100)), MANUAL);
         assert_eq!((charged_at(&it, "a"), it.moved), ((channel, channel.to_string()), vec![]));
     }
 }
@@ -44,13 +44,13 @@ fn a_list_that_all_sets_have_imported_is_adopted_at_its_own_account() {
 pub(super) fn purchase(world: &mut World) -> u64 {
     let content = &content("tok_1", "", &[]);
     let pay = PayInput { method: Method::Card, content, ..world.pay_input("a", 100) };
-    world.give(Input::Pay(pay));
+    world.feed(Input::Pay(pay));
     pay.origin.waiter.correlation
 }
 
 #[test]
 fn a_card_retry_waits_for_both_acquirers_even_if_a_move_into_the_set_is_lost() {
-    let host = |number, set| in_set(cards::host(number, CardRefunds::Advice), set);
+    let host = |id, set| in_set(cards::host(id, CardRefunds::Advice), set);
     let rename = |name| AdminCommand::RenameChannel { channel: 2, name: short(name) };
     for is_lost in [false, true] {
         let mut world = World::with(config(vec![host(1, "iso8583"), host(2, "iso8583")]));
@@ -62,14 +62,14 @@ fn a_card_retry_waits_for_both_acquirers_even_if_a_move_into_the_set_is_lost() {
         }
         let mut it = Restored::resumed(world);
         it.finish(1, Vec::new());
-        it.world.pass(7_200 * SECOND);
-        assert_eq!(it.told(purchase), UNAVAILABLE);
+        it.world.advance(7_200 * SECOND);
+        assert_eq!(it.reply_to(purchase), UNAVAILABLE);
         it.world.command(rename("channel-2:c")).unwrap_err();
         it.finish(
             2,
             vec![LostEntry { account: "SHOP/T2".into(), ..lost(short("rrn"), false, 100) }],
         );
-        assert_eq!(it.told(purchase), MANUAL);
+        assert_eq!(it.reply_to(purchase), MANUAL);
         assert_eq!(it.world.command(rename("channel-2:c")).is_ok(), is_lost);
         assert_eq!((charged_at(&it, "a"), it.moved), ((2, "SHOP/T2/5411".into()), vec![]));
     }
@@ -77,28 +77,28 @@ fn a_card_retry_waits_for_both_acquirers_even_if_a_move_into_the_set_is_lost() {
 
 #[test]
 fn a_card_retry_is_not_charged_if_the_second_channel_and_its_account_are_lost() {
-    let host = |number, set| in_set(cards::host(number, CardRefunds::Advice), set);
+    let host = |id, set| in_set(cards::host(id, CardRefunds::Advice), set);
     let mut world = World::with(config(vec![host(1, "iso8583")]));
     assign(&mut world, true, "iso8583", "SHOP/T1/5411").unwrap();
     world.config = config(vec![host(1, "iso8583"), host(2, "iso8583:b")]);
     let mut it = Restored::resumed(world);
     it.finish(1, Vec::new());
-    it.world.pass(7_200 * SECOND);
-    assert_eq!(it.told(purchase), UNAVAILABLE);
+    it.world.advance(7_200 * SECOND);
+    assert_eq!(it.reply_to(purchase), UNAVAILABLE);
     it.finish(2, vec![LostEntry { account: "SHOP/T2".into(), ..lost(short("rrn"), false, 100) }]);
-    assert_eq!(it.told(purchase), UNAVAILABLE);
+    assert_eq!(it.reply_to(purchase), UNAVAILABLE);
     assign(&mut it.world, true, "iso8583:b", "SHOP/T2/5411").unwrap();
-    assert_eq!((it.told(purchase), it.moved), (MANUAL, vec![]));
+    assert_eq!((it.reply_to(purchase), it.moved), (MANUAL, vec![]));
 }
 
 #[test]
 fn a_listed_charge_at_a_lost_wallet_account_waits_for_that_account() {
     let mut it = two_accounts(&wechatpay::ORDER.contract, ["1", ""]);
     it.has(2, charge_no("a", 1), Success, 100);
-    it.world.evidence(lost_callback(2), answered(charge_no("a", 1), Success, 100));
-    assert_eq!(it.told(|world| world.pay("a", 100)), UNAVAILABLE);
+    it.world.evidence(lost_callback(2), evidence_of(charge_no("a", 1), Success, 100));
+    assert_eq!(it.reply_to(|world| world.pay("a", 100)), UNAVAILABLE);
     assign(&mut it.world, true, "wechatpay:b", "2").unwrap();
-    assert_eq!((it.told(|world| world.pay("a", 100)), it.moved), (PAID, vec![]));
+    assert_eq!((it.reply_to(|world| world.pay("a", 100)), it.moved), (PAID, vec![]));
 }
 
 #[test]
@@ -107,10 +107,10 @@ fn adding_or_removing_an_account_in_a_window_hides_no_charge() {
     assign(&mut it.world, false, "wechatpay", "9").unwrap();
     it.has(1, charge_no("a", 1), Success, 100);
     assign(&mut it.world, true, "wechatpay:b", "2").unwrap();
-    assert_eq!(it.told(|world| world.pay("a", 100)), PAID);
+    assert_eq!(it.reply_to(|world| world.pay("a", 100)), PAID);
     it.has(2, charge_no("b", 1), Success, 100);
     assign(&mut it.world, true, "wechatpay:b", "").unwrap();
-    assert_eq!(it.told(|world| world.pay("b", 100)), PAID);
+    assert_eq!(it.reply_to(|world| world.pay("b", 100)), PAID);
     assert_eq!((charged_at(&it, "a"), it.moved), ((1, "9".into()), vec![]));
 }
 
@@ -129,7 +129,7 @@ fn a_lost_failover_is_found_at_a_former_default_account() {
     it.has(1, charge_no("a", 1), Reversed, 0);
     it.has(2, charge_no("a", 2), Success, 100);
     it.wait(60);
-    assert_eq!(it.told(|world| world.ask_order("a")), PAID);
+    assert_eq!(it.reply_to(|world| world.send_query("a")), PAID);
     assert_eq!((charged_at(&it, "a"), it.moved), ((2, "9".into()), vec![]));
 }
 
@@ -137,11 +137,11 @@ fn a_lost_failover_is_found_at_a_former_default_account() {
 fn a_second_charge_with_the_same_id_in_another_set_is_unclaimed() {
     let mut it = two_accounts(&wechatpay::ORDER.contract, ["1", "2"]);
     let mut routes = crate::routing::Routes::new(Vec::new(), vec![1, 2]);
-    routes.takes.resize_with(2, Default::default);
-    routes.takes.iter_mut().for_each(|takes| takes.wallet = Some(short("wechatpay")));
-    it.world.give(Input::Routes(routes.into()));
+    routes.filters.resize_with(2, Default::default);
+    routes.filters.iter_mut().for_each(|takes| takes.wallet = Some(short("wechatpay")));
+    it.world.feed(Input::Routes(routes.into()));
     it.has(1, charge_no("a", 1), Success, 100);
-    assert_eq!(it.told(|world| world.pay("a", 100)), PAID);
+    assert_eq!(it.reply_to(|world| world.pay("a", 100)), PAID);
     let order = Some(order_digest(&mch(), &no("a")));
     for (reference, is_own) in [("ref", true), ("", true), ("other", false)] {
         for is_imported in [false, true] {

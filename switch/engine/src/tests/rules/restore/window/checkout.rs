@@ -1,8 +1,8 @@
-//! Scans and payment links.
+//! Tests of collection code scans and payment links in a restore window.
 
 use super::*;
 use crate::order::PayFlags;
-use crate::routing::{Routes, Takes};
+use crate::routing::{ChannelFilter, Routes};
 use crate::{Level, StaffLink, restore_stamp};
 use protocol::money::Amount;
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use std::sync::Arc;
 const CONFLICT: Code = Code::IdempotencyConflict;
 const NOT_FOUND: Code = Code::OrderNotFound;
 
-/// A channel with offers at each provider.
-pub(super) fn named(providers: &[&str]) -> World {
-    named_at(Level::NEWEST, providers)
+/// Returns a world with a channel with offers at each provider.
+pub(super) fn with_wallets(providers: &[&str]) -> World {
+    with_wallets_at(Level::NEWEST, providers)
 }
 
-fn named_at(level: Level, providers: &[&str]) -> World {
+fn with_wallets_at(level: Level, providers: &[&str]) -> World {
     let contract = |name: &str| match name {
         "wechatpay" => &wechatpay::ORDER.contract,
         "alipay" => &alipay::ORDER.contract,
@@ -27,32 +27,34 @@ fn named_at(level: Level, providers: &[&str]) -> World {
     world
 }
 
-/// Routes are not in the log.
+/// Restores and resumes, then sets the routes again because they are not in the log.
 pub(super) fn restored_at(level: Level, providers: &[&str]) -> Restored {
-    let mut it = Restored::held(named_at(level, providers));
+    let mut it = Restored::held(with_wallets_at(level, providers));
     it.world.command(RESUME).unwrap();
     name_wallets(&mut it.world, providers);
     it
 }
 
 fn name_wallets(world: &mut World, providers: &[&str]) {
-    let takes = providers.iter().map(|it| Takes { wallet: Some(short(it)), ..Takes::default() });
+    let takes = providers
+        .iter()
+        .map(|it| ChannelFilter { wallet: Some(short(it)), ..ChannelFilter::default() });
     let route = Routes::new(Vec::new(), (1..=providers.len() as u16).collect());
-    world.give(Input::Routes(Arc::new(Routes { takes: takes.collect(), ..route })));
+    world.feed(Input::Routes(Arc::new(Routes { filters: takes.collect(), ..route })));
 }
 
 const WITH_UNIONPAY: &[&str] = &["wechatpay", "unionpay"];
 
-/// The response to a query for a link's first try. Its clock claims that the link is new.
+/// Queries a payment link's first try, with a timestamp that claims that the link is new.
 fn first_try(it: &mut Restored, link: &str, role: CheckoutRole) -> Code {
-    let told = it.told(|world| {
+    let reply = it.reply_to(|world| {
         let mut query = world.order_input(&format!("{link}*1"), kind::QUERY);
         let time_ms = world.now.wall_us / 1000;
         query.origin.checkout = Some(Checkout { role, time_ms, code: [0; 16], profile: None });
-        world.give(Input::Query(query));
+        world.feed(Input::Query(query));
         query.origin.waiter.correlation
     });
-    told.0
+    reply.0
 }
 
 fn scan(it: &Restored) -> String {
@@ -80,7 +82,7 @@ fn only_a_scan_with_this_restores_stamp_skips_the_list() {
     for role in [CheckoutRole::Link, CheckoutRole::Merchant] {
         assert_eq!(first_try(&mut it, &id, role), waits, "a merchant has chosen the ID");
     }
-    assert_eq!(it.told(|world| world.ask_order(&format!("{id}*1"))).0, waits);
+    assert_eq!(it.reply_to(|world| world.send_query(&format!("{id}*1"))).0, waits);
     assert_eq!(first_try(&mut it, &"Q".repeat(25), CheckoutRole::Code), waits);
     let mut it = Restored::resumed(it.world);
     name_wallets(&mut it.world, WITH_UNIONPAY);
@@ -101,19 +103,19 @@ fn a_restore_whose_clock_is_behind_does_not_renew_a_stamp() {
 
 #[test]
 fn only_a_link_that_staff_have_created_since_the_restore_skips_the_list() {
-    let mut world = named(WITH_UNIONPAY);
+    let mut world = with_wallets(WITH_UNIONPAY);
     name_wallets(&mut world, WITH_UNIONPAY);
     world.jump(RESTORABLE);
     create_staff_link(&mut world, "old");
     let mut it = Restored::resumed(world);
     name_wallets(&mut it.world, WITH_UNIONPAY);
     create_staff_link(&mut it.world, "new");
-    let own = it.told(|world| {
+    let own = it.reply_to(|world| {
         let content = &content("", "", &[]);
         let mut link = PayInput { flags: PayFlags::MARKER, content, ..world.pay_input("own", 100) };
         let role = CheckoutRole::Merchant;
         link.origin.checkout = Some(Checkout { role, time_ms: 0, code: [0; 16], profile: None });
-        world.give(Input::Pay(link));
+        world.feed(Input::Pay(link));
         link.origin.waiter.correlation
     });
     assert_eq!(own, UNAVAILABLE);
@@ -125,12 +127,12 @@ fn only_a_link_that_staff_have_created_since_the_restore_skips_the_list() {
 fn a_new_staff_link_in_the_history_waits_until_its_terms_are_read() {
     let mut it = restored_at(Level::NEWEST, WITH_UNIONPAY);
     create_staff_link(&mut it.world, "new");
-    it.world.forget();
+    it.world.evict();
     assert_eq!(first_try(&mut it, "new", CheckoutRole::Link), Code::ChannelUnavailable);
     let mut terms = it.world.order_input("new", kind::QUERY);
     let (role, profile) = (CheckoutRole::Link, Some(cny()));
     terms.origin.checkout = Some(Checkout { role, time_ms: 0, code: [0; 16], profile });
-    it.world.give(Input::Query(terms));
+    it.world.feed(Input::Query(terms));
     assert_eq!(first_try(&mut it, "new", CheckoutRole::Link), NOT_FOUND);
 }
 
@@ -149,11 +151,11 @@ fn a_lost_link_is_not_cancelled_as_a_payment() {
     it.has(2, charge_no("silent*1", 1), Unavailable, 0);
     it.import(2, vec![lost(charge_no("listed*9", 1), false, 100)]).unwrap();
     for link in ["paid", "open", "second", "listed"] {
-        assert_eq!(it.told(|world| world.close(link)).0, CONFLICT, "{link}");
-        assert_eq!(it.told(|world| world.reverse(link)).0, CONFLICT, "{link}");
+        assert_eq!(it.reply_to(|world| world.close(link)).0, CONFLICT, "{link}");
+        assert_eq!(it.reply_to(|world| world.reverse(link)).0, CONFLICT, "{link}");
     }
-    assert_eq!(it.told(|world| world.close("silent")), UNAVAILABLE);
-    assert_eq!((it.told(|world| world.close("other")), it.moved), (CLOSED, vec![]));
+    assert_eq!(it.reply_to(|world| world.close("silent")), UNAVAILABLE);
+    assert_eq!((it.reply_to(|world| world.close("other")), it.moved), (CLOSED, vec![]));
 }
 
 #[test]
@@ -162,26 +164,26 @@ fn an_adopted_try_reserves_its_links_id_after_the_finish_and_in_the_history() {
     it.has(1, charge_no("a*1", 1), Success, 100);
     assert_eq!(first_try(&mut it, "a", CheckoutRole::Link), Code::Ok);
     (1..=2).for_each(|channel| it.finish(channel, vec![]));
-    it.world.forget();
+    it.world.evict();
     assert!(it.world.engine.view_by_digest(&order_digest(&mch(), &no("a*1"))).is_none());
-    assert_eq!(it.told(|world| world.close("a")).0, CONFLICT);
+    assert_eq!(it.reply_to(|world| world.close("a")).0, CONFLICT);
 }
 
 #[test]
 fn a_try_that_is_paid_after_its_links_id_was_closed_is_refunded() {
     let mut it = wallets_at(Level::NEWEST, 100);
-    assert_eq!(it.told(|world| world.close("a")), CLOSED);
+    assert_eq!(it.reply_to(|world| world.close("a")), CLOSED);
     it.has(2, charge_no("a*1", 1), Success, 100);
     first_try(&mut it, "a", CheckoutRole::Link);
     it.wait(20);
     assert_eq!((it.world.view("a*1").state, it.moved.len()), (OrderState::Closed, 1));
-    assert_eq!(it.told(|world| world.close("a")), CLOSED);
+    assert_eq!(it.reply_to(|world| world.close("a")), CLOSED);
 }
 
 #[test]
 fn below_level_10_a_close_waits_until_no_lost_try_can_be_paid() {
     let mut it = wallets_at(Level::WINDOWS, 100);
-    assert_eq!(it.told(|world| world.close("a")), UNAVAILABLE);
+    assert_eq!(it.reply_to(|world| world.close("a")), UNAVAILABLE);
     it.wait(200);
-    assert_eq!(it.told(|world| world.close("a")), CLOSED);
+    assert_eq!(it.reply_to(|world| world.close("a")), CLOSED);
 }

@@ -1,18 +1,18 @@
-//! Listed charges that no merchant asks about.
+//! Tests of claims, which adopt listed charges of the lost log that no merchant retries.
 
-use super::super::services::assign;
-use super::checkout::{named, restored_at};
+use super::super::adapters::assign;
+use super::checkout::{restored_at, with_wallets};
 use super::*;
 use crate::order::PayFlags;
-use crate::{Level, named_callback};
+use crate::{Level, order_id_callback};
 
 fn callback(it: &mut Restored, channel: u16, order: &str, name: &str) {
-    let mut evidence = answered(charge_no(order, 1), Success, 100);
+    let mut evidence = evidence_of(charge_no(order, 1), Success, 100);
     it.world.evidence(lost_callback(channel), evidence.clone());
-    if let Evidence::Answered { channel_ref, .. } = &mut evidence {
+    if let Evidence::Response { channel_ref, .. } = &mut evidence {
         *channel_ref = short(name);
     }
-    it.world.evidence(named_callback(channel), evidence);
+    it.world.evidence(order_id_callback(channel), evidence);
     it.assert_replicas_agree();
 }
 
@@ -27,7 +27,7 @@ fn is_reported(it: &Restored, channel: u16, order: &str) -> Option<bool> {
 }
 
 fn names(it: &Restored, order: &str) -> Vec<String> {
-    let names = it.world.engine.window().names(order_digest(&mch(), &no(order)));
+    let names = it.world.engine.restore_window().names(order_digest(&mch(), &no(order)));
     names.map(|name| name.to_string()).collect()
 }
 
@@ -44,7 +44,7 @@ fn a_claim_adopts_a_paid_order_once_and_with_its_event() {
         [("a", PayFlags::ADOPTED), ("a*2", PayFlags::LINK), (&*scan, PayFlags::CODE)]
     {
         let mut it = wallets();
-        it.world.give(Input::Subscribe { waiter: Default::default(), gateway: 1 });
+        it.world.feed(Input::Subscribe { waiter: Default::default(), gateway: 1 });
         it.has(1, charge_no(order, 1), Success, 100);
         callback(&mut it, 1, order, order);
         assert_eq!(names(&it, order), [order]);
@@ -68,7 +68,7 @@ fn an_adoption_without_a_request_or_an_event_is_not_reported() {
         callback(&mut it, 1, order, order);
     }
     claim(&mut it, "claimed").unwrap();
-    assert_eq!(it.told(|world| world.ask_order("asked")), PAID);
+    assert_eq!(it.reply_to(|world| world.send_query("asked")), PAID);
     assert_eq!(it.world.view("claimed").state, OrderState::Paid);
     let reported = ["claimed", "asked"].map(|order| is_reported(&it, 1, order));
     assert_eq!(reported, [Some(false), Some(true)]);
@@ -76,7 +76,7 @@ fn an_adoption_without_a_request_or_an_event_is_not_reported() {
 
 #[test]
 fn a_lost_attempts_charge_is_unclaimed_if_the_attempt_in_the_backup_was_paid_too() {
-    let mut world = named(&["alipay", "wechatpay"]);
+    let mut world = with_wallets(&["alipay", "wechatpay"]);
     world.jump(RESTORABLE);
     world.charged("a", 100);
     let mut it = Restored::held(world);
@@ -85,7 +85,7 @@ fn a_lost_attempts_charge_is_unclaimed_if_the_attempt_in_the_backup_was_paid_too
         it.has(attempt.into(), charge_no("a", attempt), Success, 100);
     }
     it.wait(100);
-    assert_eq!(it.told(|world| world.ask_order("a")), PAID);
+    assert_eq!(it.reply_to(|world| world.send_query("a")), PAID);
     let order = Some(order_digest(&mch(), &no("a")));
     let second = LostEntry { order, ..lost(charge_no("a", 2), false, 100) };
     assert_eq!(is_reported(&it, 1, "a"), Some(true));
@@ -97,8 +97,8 @@ fn a_claim_does_not_adopt_a_payment_that_is_in_the_history() {
     let mut it = wallets();
     it.has(1, charge_no("a", 1), Success, 100);
     callback(&mut it, 1, "a", "a");
-    assert_eq!(it.told(|world| world.ask_order("a")), PAID);
-    it.world.forget();
+    assert_eq!(it.reply_to(|world| world.send_query("a")), PAID);
+    it.world.evict();
     claim(&mut it, "a").unwrap();
     it.world.nothing_sent();
 }
@@ -121,7 +121,7 @@ fn the_probes_verdict_decides_a_claim() {
 }
 
 #[test]
-fn claims_wait_for_the_resume_and_leave_room_for_merchants() {
+fn claims_wait_for_the_resume_and_leave_capacity_for_merchants() {
     let mut it = Restored::held(World::new());
     let orders = ["a", "b", "c", "d", "e"];
     orders.iter().for_each(|order| callback(&mut it, 1, order, order));
@@ -141,7 +141,7 @@ fn names_and_dismissals_are_bounded_replicated_and_need_level_10() {
         let id = charge_no("a", 1);
         let done = it.world.command(AdminCommand::DismissCharge { channel: 1, id: id.into() });
         assert_eq!(done.is_ok(), count > 0, "{done:?}");
-        assert_eq!(it.world.engine.window().dismissed().count(), count.min(1));
+        assert_eq!(it.world.engine.restore_window().dismissed().count(), count.min(1));
         assert!(it.world.engine.lists_charge(1, id), "it still guards its order");
         it.assert_replicas_agree();
     }
@@ -153,7 +153,7 @@ fn a_charge_with_its_listed_reversal_is_undone() {
     let charges = ["a", "b"].map(|order| lost(charge_no(order, 1), false, 100));
     it.import(1, charges.to_vec()).unwrap();
     let undone = |it: &Restored| {
-        let window = it.world.engine.window();
+        let window = it.world.engine.restore_window();
         window.all_charges().filter(|(_, entry)| window.is_undone(entry)).count()
     };
     it.import(1, vec![lost(refund_id("r"), true, 100)]).unwrap();
@@ -188,7 +188,7 @@ fn a_claim_waits_for_the_sub_merchant_that_the_bill_names() {
 #[test]
 fn a_retry_is_not_charged_while_its_sub_merchant_is_unassigned() {
     let mut it = without_its_sub_merchant();
-    assert_eq!((it.told(|world| world.pay("a", 100)), it.moved), (MANUAL, vec![]));
+    assert_eq!((it.reply_to(|world| world.pay("a", 100)), it.moved), (MANUAL, vec![]));
 }
 
 #[test]
@@ -197,11 +197,11 @@ fn a_failed_attempt_accounts_for_its_charge_once_that_is_refunded() {
     let order = Some(order_digest(&mch(), &no("a")));
     let send = world.charged("a", 100);
     let entry = LostEntry { order, ..lost(send.request.charge_no, false, 100) };
-    world.answer_as(send.operation, &send, ChannelStatus::Declined, 1);
+    world.respond_as(send.operation, &send, ChannelStatus::Declined, 1);
     assert_eq!(world.engine.is_reported(send.channel, &entry), None);
-    world.answer(&send, Success);
+    world.respond(&send, Success);
     let refund = world.sent(Operation::Refund);
-    world.answer(&refund, Success);
+    world.respond(&refund, Success);
     assert_eq!(world.engine.is_reported(send.channel, &entry), Some(true));
 }
 

@@ -1,10 +1,10 @@
-//! Accounts that change around a restore.
+//! Tests of provider accounts that change around a restore.
 
-use super::super::services::assign;
+use super::super::adapters::assign;
 use super::*;
 use crate::{Level, ListPeriod};
 
-/// A wallet whose accounts know only their own charges. A reference is its account's name.
+/// A mock wallet whose accounts know only their own charges. `channel_ref` is the account's name.
 struct Shop {
     it: Restored,
     charges: Vec<(&'static str, ChannelNo, ChannelStatus)>,
@@ -22,7 +22,7 @@ fn listed(account: &str, reference: &str) -> LostEntry {
 }
 
 impl Shop {
-    /// The backup has this own account, and the default account D.
+    /// Restores a backup with the merchant's account `own`, and the default account D.
     fn restored(contract: &Contract, own: &str) -> Self {
         let mut world = world_with(vec![wallet(1, contract)]);
         put(&mut world, true, own);
@@ -30,7 +30,7 @@ impl Shop {
         Self { it: Restored::resumed(world), charges: Vec::new(), rejecting: "" }
     }
 
-    /// B has replaced A since the backup.
+    /// Restores a backup with account A, which B has since replaced.
     fn moved(contract: &Contract) -> Self {
         let mut shop = Self::restored(contract, "A");
         put(&mut shop.it.world, true, "B");
@@ -39,10 +39,10 @@ impl Shop {
 
     fn serve(&mut self) {
         let world = &mut self.it.world;
-        world.settle();
+        world.run_until_idle();
         while !world.out.sends.is_empty() {
-            let Send { operation, request, service, .. } = world.out.sends.remove(0);
-            let account = &*service.as_ref().unwrap().account;
+            let Send { operation, request, provider, .. } = world.out.sends.remove(0);
+            let account = &*provider.as_ref().unwrap().account;
             let id = request.refund_no.unwrap_or(request.charge_no);
             let known = self.charges.iter().find(|it| (it.0, it.1) == (account, id));
             let (status, amount) = match known {
@@ -54,8 +54,8 @@ impl Shop {
                 Some(it) => (it.2, if it.2 == Success { 100 } else { 0 }),
                 None => (NotFound, 0),
             };
-            let mut evidence = answered(request.charge_no, status, amount);
-            if let Evidence::Answered { channel_ref, .. } = &mut evidence {
+            let mut evidence = evidence_of(request.charge_no, status, amount);
+            if let Evidence::Response { channel_ref, .. } = &mut evidence {
                 *channel_ref = short(account);
             }
             world.evidence(operation, evidence);
@@ -65,16 +65,16 @@ impl Shop {
     fn wait(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.serve();
-            self.it.world.pass(SECOND);
+            self.it.world.advance(SECOND);
         }
         self.serve();
     }
 
     fn pay(&mut self, order: &str) -> (Code, OrderState) {
-        let asked = self.it.world.pay(order, 100);
+        let request = self.it.world.pay(order, 100);
         self.wait(2);
         self.it.assert_replicas_agree();
-        let reply = self.it.world.order_reply(asked).expect("a response");
+        let reply = self.it.world.order_reply(request).expect("a response");
         (reply.code, reply.state)
     }
 
@@ -102,7 +102,7 @@ impl Shop {
 
 #[test]
 fn a_retry_finds_its_charge_at_every_account_since_the_backup() {
-    // The own account in the backup, the changes, and every account that can have the charge.
+    // Each case has the account in the backup, its changes, and all that can have the charge.
     let cases = [
         ("A", vec![(true, "B"), (true, "C")], vec!["A", "B", "C"]),
         ("A", vec![(true, ""), (true, "B")], vec!["A", "D", "B"]),
@@ -119,7 +119,7 @@ fn a_retry_finds_its_charge_at_every_account_since_the_backup() {
         let mut chunks = Vec::new();
         world.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
         let copy = Engine::restore(world.config.clone(), chunks).unwrap();
-        assert!(copy.lost_accounts(0, 1).eq(world.engine.lost_accounts(0, 1)));
+        assert!(copy.possible_accounts(0, 1).eq(world.engine.possible_accounts(0, 1)));
         for account in accounts {
             shop.charges.push((account, charge_no(account, 1), Success));
             assert_eq!((shop.pay(account), &*shop.account(account)), (PAID, account));
@@ -142,7 +142,7 @@ fn a_rejected_query_waits_for_the_list_of_its_account() {
     for is_finished in [false, true] {
         let mut shop = Shop { rejecting: "A", ..Shop::moved(&wechatpay::ORDER.contract) };
         shop.import("B", Vec::new());
-        shop.it.world.evidence(lost_callback(1), answered(charge_no("late", 1), Success, 100));
+        shop.it.world.evidence(lost_callback(1), evidence_of(charge_no("late", 1), Success, 100));
         let orders = ["a", "late", "new"];
         assert_eq!(orders.map(|it| shop.pay(it)), [UNAVAILABLE; 3]);
         match is_finished {
@@ -178,14 +178,14 @@ fn a_dismissal_does_not_cover_a_charge_that_is_listed_later() {
     let mut shop = Shop::moved(&wechatpay::CODE.contract);
     for (account, dismissed) in [("A", 0), ("A", 1), ("B", 0), ("B", 1)] {
         shop.import("", vec![listed(account, "")]);
-        assert_eq!(shop.it.world.engine.window().dismissed().count(), dismissed);
+        assert_eq!(shop.it.world.engine.restore_window().dismissed().count(), dismissed);
         let id = charge_no("a", 1).into();
         shop.it.world.command(AdminCommand::DismissCharge { channel: 1, id }).unwrap();
     }
 }
 
 #[test]
-fn a_later_restore_asks_former_accounts_only_if_it_continues_their_window() {
+fn a_later_restore_probes_former_accounts_only_if_it_continues_their_window() {
     for (is_finished, expected) in [(false, UNAVAILABLE), (true, PAID)] {
         let mut shop = Shop { rejecting: "A", ..Shop::moved(&wechatpay::ORDER.contract) };
         if is_finished {
@@ -199,7 +199,7 @@ fn a_later_restore_asks_former_accounts_only_if_it_continues_their_window() {
 #[test]
 fn an_unqueryable_charge_is_adopted_at_the_account_that_its_list_names() {
     let mut shop = Shop::moved(&unionpay::CODE.contract);
-    shop.it.world.evidence(lost_callback(1), answered(charge_no("a", 1), Success, 100));
+    shop.it.world.evidence(lost_callback(1), evidence_of(charge_no("a", 1), Success, 100));
     assert_eq!(shop.pay("a"), UNAVAILABLE);
     shop.it.finish(1, vec![listed("", "ref")]);
     assert_eq!(shop.pay("a"), UNAVAILABLE);
@@ -210,13 +210,13 @@ fn an_unqueryable_charge_is_adopted_at_the_account_that_its_list_names() {
 #[test]
 fn a_card_retry_matches_an_entry_of_a_former_terminal() {
     let mut world =
-        World::with(config(vec![services::in_set(cards::host(1, CardRefunds::Advice), "iso8583")]));
+        World::with(config(vec![adapters::in_set(cards::host(1, CardRefunds::Advice), "iso8583")]));
     assign(&mut world, true, "iso8583", "SHOP/T1/5411").unwrap();
     let mut it = Restored::resumed(world);
     assign(&mut it.world, true, "iso8583", "SHOP/T2/5411").unwrap();
     it.finish(1, vec![LostEntry { account: "SHOP/T1".into(), ..lost(short("rrn"), false, 100) }]);
-    it.world.pass(7_200 * SECOND);
-    assert_eq!(it.told(account_sets::purchase), MANUAL);
+    it.world.advance(7_200 * SECOND);
+    assert_eq!(it.reply_to(account_sets::purchase), MANUAL);
     assert_eq!(&*it.world.view("a").attempts[0].account, "SHOP/T1/5411");
 }
 
@@ -243,13 +243,13 @@ fn a_list_keeps_both_charges_of_an_order_and_a_payment_claims_only_one() {
         assert_eq!(shop.pay("a"), PAID);
         for _ in 0..2 {
             shop.import("", both.to_vec());
-            assert_eq!(shop.it.world.engine.window().lost_count(), 2);
+            assert_eq!(shop.it.world.engine.restore_window().lost_count(), 2);
         }
         let reported = both.each_ref().map(|it| shop.it.world.engine.is_reported(1, it));
         assert_eq!(reported, [Some(true), None]);
         shop.it.assert_replicas_agree();
         shop.import("", vec![LostEntry { amount: 0, ..both[0].clone() }]);
-        assert!(shop.it.world.engine.window().all_charges().eq([(1, &both[1])]));
+        assert!(shop.it.world.engine.restore_window().all_charges().eq([(1, &both[1])]));
     }
 }
 
@@ -268,16 +268,16 @@ fn an_order_that_two_accounts_have_charged_needs_operators() {
 
 #[test]
 fn a_listed_charge_whose_attempt_failed_is_unclaimed() {
-    let mut it = Restored::resumed(world_with(vec![service(1)]));
+    let mut it = Restored::resumed(world_with(vec![provider(1)]));
     it.finish(1, Vec::new());
     it.has(1, charge_no("a", 1), ChannelStatus::Declined, 0);
-    assert_eq!(it.told(|world| world.pay("a", 100)).1, OrderState::Failed);
+    assert_eq!(it.reply_to(|world| world.pay("a", 100)).1, OrderState::Failed);
     assert_eq!(it.world.engine.is_reported(1, &listed("", "")), None);
 }
 
 #[test]
 fn level_11_rejects_what_it_cannot_remember() {
-    let world = World::at_level(Level::known(11).unwrap(), config(vec![service(1)]), None);
+    let world = World::at_level(Level::known(11).unwrap(), config(vec![provider(1)]), None);
     let mut it = Restored::resumed(world);
     put(&mut it.world, false, "D");
     for (is_own, account) in [(true, "A"), (false, "E"), (false, "")] {
@@ -287,7 +287,7 @@ fn level_11_rejects_what_it_cannot_remember() {
     assert!(it.import(1, vec![listed("A", ""), listed("B", "")]).is_err());
     it.world.raise(Level::NEWEST);
     put(&mut it.world, true, "A");
-    assert!(it.world.engine.lost_accounts(0, 1).map(|it| &**it).eq(["A", "D"]));
+    assert!(it.world.engine.possible_accounts(0, 1).map(|it| &**it).eq(["A", "D"]));
     it.assert_replicas_agree();
 }
 
@@ -332,7 +332,7 @@ fn a_former_account_is_reported_only_while_it_is_the_obstacle() {
 
 #[test]
 fn level_12_rejects_a_period_for_one_sub_merchant() {
-    let world = World::at_level(Level::known(12).unwrap(), config(vec![service(1)]), None);
+    let world = World::at_level(Level::known(12).unwrap(), config(vec![provider(1)]), None);
     let mut import = full_import(1, Vec::new());
     if let AdminCommand::ImportLost { periods, accounts, .. } = &mut import {
         (periods[0].account, *accounts) = ("P/1".into(), vec!["P".into()]);

@@ -1,15 +1,15 @@
-//! Payments that were open in the backup.
+//! Tests of payments that were open in the backup.
 
-use super::checkout::named;
+use super::checkout::with_wallets;
 use super::*;
-use crate::{Action, Ground};
+use crate::{Action, RejectKind};
 
 const NOT_FINAL: Code = Code::OrderNotFinal;
 const DAY_AND_A_HALF: u64 = 36 * 3_600;
 
-/// The offer "a" of the first provider lasts for ten minutes.
+/// Returns a world in which payment "a" has a ten-minute offer at the first provider.
 fn with_offer(providers: &[&str]) -> World {
-    let mut world = named(providers);
+    let mut world = with_wallets(providers);
     world.jump(RESTORABLE);
     let charge = world.charged("a", 100);
     let offered = Evidence::Offered { charge_no: charge_no("a", 1), offer: offers::qr_code("a") };
@@ -18,7 +18,7 @@ fn with_offer(providers: &[&str]) -> World {
 }
 
 fn state(it: &mut Restored) -> OrderState {
-    it.told(|world| world.ask_order("a")).1
+    it.reply_to(|world| world.send_query("a")).1
 }
 
 #[test]
@@ -27,12 +27,12 @@ fn a_close_waits_until_the_provider_has_ruled_out_a_payment() {
         let mut it = Restored::held(with_offer(&["wechatpay"]));
         it.world.command(RESUME).unwrap();
         it.has(1, charge_no("a", 1), Unavailable, 0);
-        assert_eq!(it.told(|world| world.close("a")), (NOT_FINAL, OrderState::Processing));
-        assert_eq!(it.world.act("a", Action::Close), Err(Ground::NotFinal));
+        assert_eq!(it.reply_to(|world| world.close("a")), (NOT_FINAL, OrderState::Processing));
+        assert_eq!(it.world.act("a", Action::Close), Err(RejectKind::NotFinal));
         it.has(1, charge_no("a", 1), status, 100);
         it.wait(60);
         assert_eq!(state(&mut it) == OrderState::WaitPayer, status == Pending);
-        assert_eq!((it.told(|world| world.close("a")), it.moved), (expected, vec![]));
+        assert_eq!((it.reply_to(|world| world.close("a")), it.moved), (expected, vec![]));
     }
 }
 
@@ -51,15 +51,19 @@ fn a_barcode_can_be_closed_once_its_wallet_shows_it_as_unconfirmed() {
         let mut it = Restored::held(world);
         it.world.command(RESUME).unwrap();
         while it.world.out.sends.is_empty() {
-            it.world.pass(SECOND);
-            it.world.settle();
+            it.world.advance(SECOND);
+            it.world.run_until_idle();
         }
         let mut query = it.world.out.sends.remove(0);
         assert_eq!(query.operation.operation, Operation::Query);
         query.request.charge_no = charge_no(id, 1);
-        it.world.answer_as(query.operation, &query, Unavailable, detail);
+        it.world.respond_as(query.operation, &query, Unavailable, detail);
         it.has(1, charge_no("a", 1), Pending, 0);
-        assert_eq!((it.told(|world| world.close("a")), it.moved), (expected, vec![]), "{detail}");
+        assert_eq!(
+            (it.reply_to(|world| world.close("a")), it.moved),
+            (expected, vec![]),
+            "{detail}"
+        );
     }
 }
 
@@ -71,19 +75,19 @@ fn a_paid_unionpay_offer_is_neither_shown_nor_closed_before_the_finish() {
     for seconds in [20, DAY_AND_A_HALF] {
         it.wait(seconds);
         assert_eq!(state(&mut it), OrderState::Processing);
-        assert_eq!(it.told(|world| world.close("a")).0, NOT_FINAL);
+        assert_eq!(it.reply_to(|world| world.close("a")).0, NOT_FINAL);
     }
     it.finish(1, vec![lost(charge_no("a", 1), false, 100)]);
     it.wait(5);
-    assert_eq!(it.told(|world| world.close("a")), (Code::OrderPaid, OrderState::Paid));
+    assert_eq!(it.reply_to(|world| world.close("a")), (Code::OrderPaid, OrderState::Paid));
     assert_eq!((it.moved, it.world.out.alarms.len()), (vec![], 0));
 }
 
 #[test]
 fn a_close_does_not_turn_the_operators_moved_into_a_refund() {
-    let mut it = Restored::resumed(named(&["unionpay"]));
+    let mut it = Restored::resumed(with_wallets(&["unionpay"]));
     it.finish(1, vec![lost(charge_no("a", 1), false, 100)]);
-    assert_eq!(it.told(|world| world.close("a")), (NOT_FINAL, OrderState::Manual));
+    assert_eq!(it.reply_to(|world| world.close("a")), (NOT_FINAL, OrderState::Manual));
     it.world.decide(None, true, "ben");
     it.wait(5);
     assert_eq!((state(&mut it), it.moved), (OrderState::Paid, vec![]));
@@ -107,7 +111,7 @@ fn a_closed_offer_waits_for_unionpays_list_without_operators() {
         it.world.hand_over(true);
         (1..=2).for_each(|channel| it.finish(channel, vec![]));
         it.wait(DAY_AND_A_HALF / 2);
-        assert_eq!(it.told(|world| world.close("a")), (NOT_FINAL, OrderState::Processing));
+        assert_eq!(it.reply_to(|world| world.close("a")), (NOT_FINAL, OrderState::Processing));
         assert_eq!(it.world.out.alarms.len(), 0);
         it.finish(3, Vec::from_iter(is_listed.then(|| lost(charge_no("a", 2), false, 100))));
         it.wait(3);
@@ -121,10 +125,10 @@ fn a_closed_offer_does_not_wait_for_a_simulated_channel() {
     for (is_simulated, expected) in [(false, OrderState::Processing), (true, OrderState::Closed)] {
         let mut it = closed_offer();
         let mut routes = crate::routing::Routes::new(Vec::new(), vec![1, 3]);
-        routes.takes.resize_with(3, Default::default);
-        routes.takes[1].is_simulated = is_simulated;
-        it.world.give(Input::Routes(routes.into()));
-        it.world.give(Input::ChannelUp { channel: 2, up: false });
+        routes.filters.resize_with(3, Default::default);
+        routes.filters[1].is_simulated = is_simulated;
+        it.world.feed(Input::Routes(routes.into()));
+        it.world.feed(Input::ChannelUp { channel: 2, up: false });
         (2..=3).for_each(|channel| it.finish(channel, vec![]));
         it.wait(900);
         assert_eq!(state(&mut it), expected);
@@ -166,7 +170,7 @@ fn an_order_that_its_seller_has_refunded_neither_fails_nor_fails_over() {
         }
         it.world.decide_as(
             None,
-            crate::input::Word::Moved(protocol::money::Amount::new(100)),
+            crate::input::Ruling::Moved(protocol::money::Amount::new(100)),
             "ben",
         );
         it.wait(60);
@@ -211,5 +215,5 @@ fn a_refunded_barcode_payment_needs_operators_unless_we_have_reversed_it() {
 fn a_lost_order_that_its_seller_has_refunded_is_adopted_as_paid() {
     let mut it = Restored::wallets();
     it.has(2, charge_no("a", 1), Reversed, 100);
-    assert_eq!((it.told(late_pay), it.moved), (PAID, vec![]));
+    assert_eq!((it.reply_to(late_pay), it.moved), (PAID, vec![]));
 }

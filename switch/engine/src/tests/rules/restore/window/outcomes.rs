@@ -1,4 +1,4 @@
-//! Outcomes that must survive a failover, a second restore, a late list or a misleading query.
+//! Tests that outcomes survive a failover, a second restore, a late list or a misleading query.
 
 use super::*;
 
@@ -12,16 +12,16 @@ fn report_total(world: &mut World, charge: &Send, total: i64) {
 fn purchase(world: &mut World, order: &str) -> u64 {
     let content = &content("tok_1", "", &[]);
     let pay = PayInput { method: Method::Card, content, ..world.pay_input(order, 100) };
-    world.give(Input::Pay(pay));
+    world.feed(Input::Pay(pay));
     pay.origin.waiter.correlation
 }
 
-/// A card channel with the purchase "a" in its backup.
+/// Restores a card channel with the purchase "a" in its backup.
 fn restored_acquirer() -> Restored {
     let mut world = cards::world_with(vec![cards::host(1, CardRefunds::Advice)]);
     world.jump(RESTORABLE);
     let mut it = Restored { world, ledger: BTreeMap::new(), moved: Vec::new() };
-    assert_eq!(it.told(|world| purchase(world, "a")), PAID);
+    assert_eq!(it.reply_to(|world| purchase(world, "a")), PAID);
     Restored::resumed(it.world)
 }
 
@@ -35,15 +35,15 @@ fn a_failover_during_an_adoption_hides_no_refund_and_no_second_charge() {
         while let Some(Send { channel, operation, request, .. }) = it.world.out.sends.pop() {
             let key = (channel, request.refund_no.unwrap_or(request.charge_no));
             let (status, amount) = it.ledger.get(&key).copied().unwrap_or((NotFound, 0));
-            let evidence = answered(request.charge_no, status, amount);
-            it.world.give(Input::Evidence { operation, evidence });
+            let evidence = evidence_of(request.charge_no, status, amount);
+            it.world.feed(Input::Evidence { operation, evidence });
         }
         it.world.hand_over(true);
         it.wait(120);
-        assert_eq!(it.told(late_pay), MANUAL);
+        assert_eq!(it.reply_to(late_pay), MANUAL);
         it.world.decide(None, true, "ben");
-        it.world.settle();
-        assert_eq!((it.told(late_pay), it.moved), (PAID, vec![]));
+        it.world.run_until_idle();
+        assert_eq!((it.reply_to(late_pay), it.moved), (PAID, vec![]));
     }
 }
 
@@ -57,7 +57,7 @@ fn an_open_payment_whose_charge_was_refunded_as_an_orphan_is_not_paid() {
     it.has(1, own_id(FollowUpKind::Orphan), Success, 100);
     for seconds in [20, 600] {
         it.wait(seconds);
-        assert_eq!(it.told(|world| world.ask_order("a")), MANUAL);
+        assert_eq!(it.reply_to(|world| world.send_query("a")), MANUAL);
     }
 }
 
@@ -68,14 +68,17 @@ fn a_fully_refunded_charge_is_not_reported_as_unpaid() {
         let channels = vec![wallet(1, &alipay::CODE.contract), wallet(2, &alipay::ORDER.contract)];
         let mut it = Restored::resumed(world_with(channels));
         it.has(2, charge_no("a", 1), Reversed, 100);
-        assert_eq!([it.told(late_pay), it.told(|world| world.close("a"))], [UNAVAILABLE; 2]);
+        assert_eq!(
+            [it.reply_to(late_pay), it.reply_to(|world| world.close("a"))],
+            [UNAVAILABLE; 2]
+        );
         let mut list = vec![lost(charge_no("a", 1), false, 100)];
         if is_refunded {
             it.has(2, refund_id("r"), Success, 100);
             list.push(lost(refund_id("r"), true, 100));
         }
         it.finish(2, list);
-        assert_eq!(it.told(late_pay), expected);
+        assert_eq!(it.reply_to(late_pay), expected);
         let (_, state) = it.refund(|world| world.refund("a", "r", 100));
         assert_eq!((state == RefundState::Success, it.moved), (is_refunded, vec![]));
     }
@@ -84,28 +87,28 @@ fn a_fully_refunded_charge_is_not_reported_as_unpaid() {
 #[test]
 fn a_listed_card_charge_counts_however_late_the_finish_is() {
     let mut it = restored_acquirer();
-    it.world.pass(MONTH);
+    it.world.advance(MONTH);
     it.finish(1, vec![lost(short("rrn"), false, 100)]);
-    assert_eq!(it.told(|world| purchase(world, "b")), MANUAL);
+    assert_eq!(it.reply_to(|world| purchase(world, "b")), MANUAL);
     it.world.jump(it.world.now.mono_us + MONTH);
-    assert_eq!(it.told(|world| purchase(world, "c")), PAID);
+    assert_eq!(it.reply_to(|world| purchase(world, "c")), PAID);
     let mut it = Restored::resumed(it.world);
     it.finish(1, vec![]);
-    assert_eq!(it.told(|world| world.close("d")), CLOSED);
+    assert_eq!(it.reply_to(|world| world.close("d")), CLOSED);
 }
 
 #[test]
 fn a_listed_card_refund_is_never_repeated() {
     let mut it = restored_acquirer();
     it.finish(1, vec![lost(short("rrn"), true, 30)]);
-    it.world.pass(8 * 86_400 * SECOND);
+    it.world.advance(8 * 86_400 * SECOND);
     let (_, state) = it.refund(|world| world.refund("a", "r", 30));
     assert_eq!((state, it.moved), (RefundState::Manual, vec![]));
 }
 
 #[test]
-fn an_earlier_refund_at_the_provider_does_not_stand_for_a_lost_one() {
-    let mut world = world_with(vec![service(1)]);
+fn an_earlier_refund_at_the_provider_is_not_mistaken_for_a_lost_one() {
+    let mut world = world_with(vec![provider(1)]);
     world.jump(RESTORABLE);
     let charge = world.paid("a", 100);
     report_total(&mut world, &charge, 30);
@@ -115,21 +118,21 @@ fn an_earlier_refund_at_the_provider_does_not_stand_for_a_lost_one() {
 }
 
 #[test]
-fn a_second_restore_does_not_take_a_lost_refund_for_an_unsent_one() {
+fn a_second_restore_does_not_mistake_a_lost_refund_for_an_unsent_one() {
     let mut it = Restored::resumed(with_payment(channel(1)));
     it.finish(1, vec![lost(own_id(FollowUpKind::Merchant), true, 30)]);
     assert_eq!(it.refund(|world| world.refund("a", "new", 30)).1, RefundState::Manual);
     let mut it = Restored::resumed(it.world);
     it.has(1, own_id(FollowUpKind::Merchant), Success, 30);
     it.wait(600);
-    assert_eq!(it.refund(|world| world.ask_refund("a", "new")).1, RefundState::Manual);
+    assert_eq!(it.refund(|world| world.send_refund_query("a", "new")).1, RefundState::Manual);
 }
 
 #[test]
 fn an_import_finds_the_late_charge_that_a_callback_has_not_confirmed() {
     let mut it = Restored::wallets();
-    assert_eq!(it.told(|world| world.close("a")), CLOSED);
-    it.world.evidence(lost_callback(2), answered(charge_no("a", 1), Success, 100));
+    assert_eq!(it.reply_to(|world| world.close("a")), CLOSED);
+    it.world.evidence(lost_callback(2), evidence_of(charge_no("a", 1), Success, 100));
     it.wait(20);
     it.has(2, charge_no("a", 1), Success, 100);
     it.finish(2, vec![lost(charge_no("a", 1), false, 100)]);
@@ -139,11 +142,11 @@ fn an_import_finds_the_late_charge_that_a_callback_has_not_confirmed() {
 
 #[test]
 fn a_total_is_not_recorded_for_what_may_be_a_late_retry_of_a_lost_payment() {
-    // A restore without a hold, one with it, and an import that comes after the retry.
+    // The flags mean: a restore without a hold, one with a hold, and an import after the retry.
     let cases =
         [[true, false, false], [true, true, false], [false, true, true], [false, true, false]];
     let recorded = cases.map(|[is_unheld, is_held, is_listed]| {
-        let mut world = world_with(vec![service(1)]);
+        let mut world = world_with(vec![provider(1)]);
         if is_unheld {
             world.restore_at(world.log.len());
         }
@@ -168,13 +171,13 @@ fn a_total_is_not_recorded_for_what_may_be_a_late_retry_of_a_lost_payment() {
 
 #[test]
 fn a_late_import_protects_a_payment_that_was_retried_before_it() {
-    let mut it = Restored::resumed(world_with(vec![service(1)]));
+    let mut it = Restored::resumed(world_with(vec![provider(1)]));
     it.finish(1, vec![]);
-    assert_eq!(it.told(|world| world.pay("a", 100)), PAID);
+    assert_eq!(it.reply_to(|world| world.pay("a", 100)), PAID);
     it.has(1, refund_id("r"), Success, 30);
     it.import(1, vec![lost(refund_id("r"), true, 30)]).unwrap();
     assert!(staff_refunds::rejection(&mut it.world, "s", 30, 0).contains("admin returned"));
-    assert_eq!(it.refund(|world| world.ask_refund("a", "r")).1, RefundState::Success);
+    assert_eq!(it.refund(|world| world.send_refund_query("a", "r")).1, RefundState::Success);
 }
 
 #[test]
@@ -182,9 +185,9 @@ fn an_adopted_double_charge_keeps_its_evidence_and_cannot_be_decided_as_unpaid()
     let mut it = Restored::wallets();
     it.has(1, charge_no("a", 1), Success, 100);
     it.has(2, charge_no("a", 2), Success, 100);
-    assert_eq!(it.told(late_pay), MANUAL);
+    assert_eq!(it.reply_to(late_pay), MANUAL);
     it.world.decide(None, false, "ben");
-    it.world.settle();
+    it.world.run_until_idle();
     assert!(it.world.out.admin.pop().unwrap().1.is_err());
     let attempt = it.world.view("a").attempts.pop().unwrap();
     assert_eq!((attempt.charged, attempt.channel_ref), (100, short("ref")));
@@ -196,7 +199,7 @@ fn a_listed_refund_succeeds_by_the_list_only_if_no_query_finds_it() {
     for (first, last, expected) in [declined, (NotFound, NotFound, RefundState::Success)] {
         let mut world = with_payment(wallet(1, &unionpay::CODE.contract));
         world.refund("a", "r", 30);
-        world.settle();
+        world.run_until_idle();
         let mut it = Restored::resumed(world);
         it.finish(1, vec![lost(refund_id("r"), true, 30)]);
         for status in [first, last] {
@@ -224,8 +227,8 @@ fn a_lost_refund_that_is_retried_after_a_release_succeeds_by_the_list() {
 fn a_lost_barcode_is_sought_although_the_restore_has_lost_its_v2_key() {
     let mut it = Restored::resumed(world_with(vec![wallet(1, &wechatpay::CODE.contract)]));
     let unsupported = [short("1900000109")].into();
-    let verdicts = crate::Verdicts { unsupported, ..Default::default() }.into();
-    it.world.give(Input::ChannelKeys { channel: 1, verdicts });
+    let verdicts = crate::KeyVerdicts { unsupported, ..Default::default() }.into();
+    it.world.feed(Input::ChannelKeys { channel: 1, verdicts });
     it.has(1, charge_no("a", 1), Unavailable, 0);
-    assert_eq!(it.told(|world| world.pay("a", 100)), UNAVAILABLE);
+    assert_eq!(it.reply_to(|world| world.pay("a", 100)), UNAVAILABLE);
 }

@@ -1,4 +1,4 @@
-//! What open code payments may hold, and must carry.
+//! Tests of payments by collection code (scans): their share of the limits, and their tags.
 
 use super::*;
 use std::net::Ipv6Addr;
@@ -9,23 +9,28 @@ fn capped(daily_cap: i64) -> World {
     world
 }
 
-/// Sends a code payment with these changes, and returns any rejection.
-fn rejection(world: &mut World, number: &str, client_ip: [u8; 16], content: &[u8]) -> Option<Code> {
+/// Sends a scan with this address and content, and returns any rejection.
+fn rejection(
+    world: &mut World,
+    order_id: &str,
+    client_ip: [u8; 16],
+    content: &[u8],
+) -> Option<Code> {
     let mut pay =
-        PayInput { flags: PayFlags::CODE, client_ip, content, ..world.pay_input(number, 10) };
+        PayInput { flags: PayFlags::CODE, client_ip, content, ..world.pay_input(order_id, 10) };
     pay.origin.checkout = Some(CODE);
     world.out.sends.clear();
-    world.give(Input::Pay(pay));
-    world.settle();
+    world.feed(Input::Pay(pay));
+    world.run_until_idle();
     if let Some(reply) = world.order_reply(pay.origin.waiter.correlation) {
         return Some(reply.code);
     }
     let charge = world.sent(Operation::Charge);
-    offer(world, &charge, number);
+    offer(world, &charge, order_id);
     None
 }
 
-/// Starts code payments of falling amounts until none is accepted, and returns their sum.
+/// Starts scans of falling amounts until none is accepted, and returns their sum.
 fn flood(world: &mut World, largest: i64) -> i64 {
     let mut held = 0;
     for amount in std::iter::successors(Some(largest), |it| (*it > 1).then_some(it / 2)) {
@@ -41,17 +46,17 @@ fn payers_can_use_the_whole_cap_and_no_more() {
     let mut world = capped(5_000);
     for amount in [4_500, 450, 45, 5] {
         assert_eq!(show(&mut world, "over", amount + 1, CODE), Err(Code::DailyCapExceeded));
-        let number = amount.to_string();
-        show(&mut world, &number, amount, CODE).unwrap();
-        assert_eq!(finish(&mut world, &number, ChannelStatus::Success), OrderState::Paid);
+        let order_id = amount.to_string();
+        show(&mut world, &order_id, amount, CODE).unwrap();
+        assert_eq!(finish(&mut world, &order_id, ChannelStatus::Success), OrderState::Paid);
     }
     assert_eq!(show(&mut world, "more", 1, CODE), Err(Code::DailyCapExceeded));
 }
 
 #[test]
-fn a_chosen_amount_takes_nine_tenths_of_the_room_rounded_up() {
-    for (room, most) in [(1, 1), (9, 9), (10, 9), (11, 10), (4_999, 4_500), (5_001, 4_501)] {
-        let mut world = capped(room);
+fn a_chosen_amount_may_take_nine_tenths_of_the_free_cap_rounded_up() {
+    for (cap, most) in [(1, 1), (9, 9), (10, 9), (11, 10), (4_999, 4_500), (5_001, 4_501)] {
+        let mut world = capped(cap);
         assert_eq!(show(&mut world, "over", most + 1, CODE), Err(Code::DailyCapExceeded));
         show(&mut world, "most", most, CODE).unwrap();
     }
@@ -123,16 +128,16 @@ fn only_the_largest_closable_scans_are_closed_and_only_if_that_helps() {
 #[test]
 fn a_scan_that_its_wallet_cannot_withdraw_is_the_last_choice() {
     for (amount, closed) in [(2_000, [false, true]), (2_001, [true, false])] {
-        let standing = ChannelConfig { reversible: false, fence_on_cancel: false, ..orders(1) };
-        let mut world = world_with(vec![standing, orders(2)]);
+        let irrevocable = ChannelConfig { reversible: false, fence_on_cancel: false, ..orders(1) };
+        let mut world = world_with(vec![irrevocable, orders(2)]);
         let limits = Limits { daily_cap: 5_000, ..limits() };
         world.put_merchant(Merchant { limits, ..merchant() });
         name_wallets(&mut world);
         set_code(&mut world, "min=1 max=9000 created_ms=1 ends_ms=0");
         show(&mut world, "stands", 3_000, CODE).unwrap();
-        world.give(Input::ChannelUp { channel: 1, up: false });
+        world.feed(Input::ChannelUp { channel: 1, up: false });
         show(&mut world, "closes", 1_000, CODE).unwrap();
-        world.give(Input::ChannelUp { channel: 1, up: true });
+        world.feed(Input::ChannelUp { channel: 1, up: true });
         (0..3).for_each(|_| block_till(&mut world, amount));
         assert_eq!(["stands", "closes"].map(|id| is_closing(&mut world, id)), closed);
     }
@@ -143,7 +148,7 @@ fn yesterdays_scans_neither_count_nor_are_closed() {
     let (mut world, day_us) = (capped(5_000), 86_400 * SECOND);
     world.jump(world.now.mono_us + day_us - world.now.wall_us % day_us - SECOND);
     show(&mut world, "old", 4_500, CODE).unwrap();
-    world.pass(2 * SECOND);
+    world.advance(2 * SECOND);
     show(&mut world, "new", 3_800, CODE).unwrap();
     block_till(&mut world, 1_500);
     assert_eq!(["old", "new"].map(|id| is_closing(&mut world, id)), [false, true]);
@@ -154,33 +159,33 @@ fn neither_a_scan_nor_a_payment_without_a_channel_closes_a_scan() {
     let mut world = capped(5_000);
     show(&mut world, "large", 3_800, CODE).unwrap();
     assert_eq!(show(&mut world, "next", 1_500, CODE), Err(Code::RateLimited));
-    (1..=2).for_each(|channel| world.give(Input::ChannelUp { channel, up: false }));
+    (1..=2).for_each(|channel| world.feed(Input::ChannelUp { channel, up: false }));
     block_till(&mut world, 1_500);
     assert!(!is_closing(&mut world, "large"));
 }
 
 #[test]
-fn new_scans_leave_room_for_the_retry_for_a_minute() {
+fn new_scans_leave_capacity_for_the_retry_for_a_minute() {
     for (pause_s, held) in [(0, 2_000), (60, 5_000)] {
         let mut world = capped(5_000);
         show(&mut world, "large", 4_000, CODE).unwrap();
         assert_eq!(show(&mut world, "link", 3_000, LINK), Err(Code::RateLimited));
         assert_eq!(finish(&mut world, "large", ChannelStatus::Reversed), OrderState::Closed);
-        world.pass(pause_s * SECOND);
+        world.advance(pause_s * SECOND);
         assert_eq!(flood(&mut world, 5_000), held);
         assert_eq!(show(&mut world, "link", 3_000, LINK).is_ok(), pause_s == 0);
     }
 }
 
 #[test]
-fn only_a_payment_that_fits_once_the_scans_end_is_told_to_retry_soon() {
+fn only_a_payment_that_fits_once_the_scans_end_gets_a_short_retry_delay() {
     let mut world = capped(5_000);
     show(&mut world, "unpaid", 4_000, CODE).unwrap();
     let codes = [901, 4_500, 4_501].map(|it| show(&mut world, "next", it, CODE).unwrap_err());
     assert_eq!(codes, [Code::RateLimited, Code::RateLimited, Code::DailyCapExceeded]);
     for (amount, is_soon) in [(5_000, true), (5_001, false)] {
-        let asked = world.pay("api", amount);
-        let reply = world.order_reply(asked).unwrap();
+        let request = world.pay("api", amount);
+        let reply = world.order_reply(request).unwrap();
         assert_eq!((reply.code, reply.retry_after_ms == 2_000), (Code::DailyCapExceeded, is_soon));
     }
     assert_eq!(finish(&mut world, "unpaid", ChannelStatus::Reversed), OrderState::Closed);
@@ -235,7 +240,7 @@ fn a_code_for_profit_sharing_offers_only_wallets_that_share() {
 
 #[test]
 fn a_code_freezes_money_at_alipay_only_while_its_merchant_shares_there() {
-    use crate::tests::rules::{services::assign, shares::alipay::allow};
+    use crate::tests::rules::{adapters::assign, shares::alipay::allow};
     let contract = &switch_channel::alipay::ORDER.contract;
     let channels = [orders(1).under_contract("alipay", contract, String::new()), orders(2)];
     let mut world = world_with(channels.map(|it| ChannelConfig { sharing: true, ..it }).into());
@@ -255,9 +260,9 @@ fn a_crowd_gets_through_a_merchants_default_rate_and_a_flood_does_not() {
     let mut world = shop_with(orders(2), Limits { pay_per_minute: 100, burst: 20, ..limits() });
     for at in 0..180 {
         assert_eq!(rejection(&mut world, &at.to_string(), [1; 16], b""), None, "payer {at}");
-        world.pass(SECOND / 3);
+        world.advance(SECOND / 3);
         for query in std::mem::take(&mut world.out.sends) {
-            world.answer(&query, ChannelStatus::Success);
+            world.respond(&query, ChannelStatus::Success);
         }
     }
     let limited = (180..201).find_map(|at| rejection(&mut world, &at.to_string(), [1; 16], b""));
@@ -267,7 +272,7 @@ fn a_crowd_gets_through_a_merchants_default_rate_and_a_flood_does_not() {
 #[test]
 fn a_profile_has_the_tags_of_its_code() {
     let tags = |world: &mut World| {
-        let body = ask(world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..CODE });
+        let body = send_as(world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..CODE });
         body.rare.unwrap().code_tags
     };
     let mut world = shop();
@@ -280,9 +285,9 @@ fn a_profile_has_the_tags_of_its_code() {
 fn only_the_address_of_the_last_scan_must_leave_some_of_the_rate() {
     let mut world = shop_with(orders(2), Limits { pay_per_minute: 8, burst: 8, ..limits() });
     set_code(&mut world, "min=1 max=9000 created_ms=1 ends_ms=0");
-    let mut scan = |number: u8, network: u8| {
-        rejection(&mut world, &format!("scan-{number}"), [network; 16], &[])
+    let mut scan = |index: u8, network: u8| {
+        rejection(&mut world, &format!("scan-{index}"), [network; 16], &[])
     };
-    assert!((0..6).all(|number| scan(number, 1).is_none()));
+    assert!((0..6).all(|index| scan(index, 1).is_none()));
     assert_eq!([scan(6, 1), scan(7, 2), scan(8, 3)], [Some(Code::RateLimited), None, None]);
 }

@@ -1,13 +1,13 @@
-//! What a conflict reveals about the existing payment.
+//! Tests of what an idempotency conflict reveals about the existing payment.
 
 use super::*;
 use protocol::message::{Existing, OrderReply};
 
-/// Pays "a" with another amount. Returns the code, and the existing payment from the wire.
+/// Pays "a" with another amount. Returns the reply's result code and its existing payment.
 fn conflict(world: &mut World, by: Option<Checkout>) -> (Code, Option<OrderReply>) {
     let mut pay = PayInput { flags: PayFlags::of_checkout(by), ..world.pay_input("a", 101) };
     pay.origin.checkout = by;
-    world.give(Input::Pay(pay));
+    world.feed(Input::Pay(pay));
     let mut body = Vec::new();
     world.take_reply(pay.origin.waiter.correlation).unwrap().encode(&mut body);
     let (reply, parts) = OrderReply::decode_with_parts(&body).unwrap();
@@ -31,11 +31,11 @@ fn a_conflict_has_only_committed_state() {
     let mut world = shop();
     world.pay("a", 100);
     assert_eq!(conflict(&mut world, None), (Code::Overloaded, None));
-    world.settle();
+    world.run_until_idle();
     let send = world.sent(Operation::Charge);
-    world.give(Input::Evidence { operation: send.operation, evidence: success(&send, 100) });
+    world.feed(Input::Evidence { operation: send.operation, evidence: success(&send, 100) });
     assert_eq!(conflict(&mut world, None).1.unwrap().state, OrderState::Processing);
-    world.settle();
+    world.run_until_idle();
     assert_eq!(conflict(&mut world, None).1.unwrap().state, OrderState::Paid);
 }
 

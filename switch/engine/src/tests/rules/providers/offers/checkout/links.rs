@@ -1,28 +1,29 @@
-//! Recorded links (docs/internals/state-machine.md, C22).
+//! Tests of logged payment links (C22). A marker is the record of a link or of its close, and a try
+//! is one of the link's payments, with an order ID such as "a*1".
 
 use super::*;
-use crate::{Action, Ground, StaffLink};
+use crate::{Action, RejectKind, StaffLink};
 use protocol::message::{LinkTerms, LinkValidity, Marker, OrderRef};
 use protocol::money::Amount;
 use switch_contract::testing::content;
 
-const FOR_GOOD: Checkout = Checkout { time_ms: Checkout::FOREVER, ..SHOP };
+const FOREVER: Checkout = Checkout { time_ms: Checkout::FOREVER, ..SHOP };
 const TEA: &[(&str, &str)] = &[("subject", "Tea")];
 const CONFLICT: Code = Code::IdempotencyConflict;
 
-/// The link lasts for ten minutes.
+/// Requests a link that expires in ten minutes.
 fn send_link(world: &mut World, id: &str, minor: i64, tags: &[(&str, &str)]) -> u64 {
     let content = &content("", "", tags);
     let mut link = PayInput { flags: PayFlags::MARKER, content, ..world.pay_input(id, minor) };
     (link.origin.waiter.kind, link.origin.checkout) = (kind::LINK, Some(SHOP));
-    world.give(Input::Pay(link));
+    world.feed(Input::Pay(link));
     link.origin.waiter.correlation
 }
 
 fn create(world: &mut World, id: &str, minor: i64, tags: &[(&str, &str)]) -> ReplyBody {
-    let asked = send_link(world, id, minor, tags);
-    world.settle();
-    world.take_reply(asked).expect("a response")
+    let request = send_link(world, id, minor, tags);
+    world.run_until_idle();
+    world.take_reply(request).expect("a response")
 }
 
 fn terms(body: ReplyBody) -> Option<LinkTerms> {
@@ -30,7 +31,7 @@ fn terms(body: ReplyBody) -> Option<LinkTerms> {
 }
 
 fn read(world: &mut World, id: &str) -> Option<LinkTerms> {
-    terms(ask(world, kind::QUERY, id, Checkout { profile: Some(cny()), ..LINK }))
+    terms(send_as(world, kind::QUERY, id, Checkout { profile: Some(cny()), ..LINK }))
 }
 
 #[test]
@@ -39,10 +40,10 @@ fn terms_hold_in_memory_after_a_failover_and_in_the_history() {
     let first = terms(create(&mut world, "a", 2_000, TEA)).unwrap();
     assert_eq!((first.amount, first.created_ms, first.tags().count), (2_000, NOW_MS, 1));
     let steps: [fn(&mut World); 3] = [
-        |world| world.pass(SECOND),
+        |world| world.advance(SECOND),
         |world| world.crash_at(world.log.len()),
         |world| {
-            world.forget();
+            world.evict();
             let orders = &world.engine.state.orders;
             assert_eq!((orders.load(), orders.markers.len()), (0, 0));
         },
@@ -56,7 +57,7 @@ fn terms_hold_in_memory_after_a_failover_and_in_the_history() {
         assert_eq!((again.code(), terms(again)), (Code::Ok, Some(first.clone())));
         world.assert_follower_agrees();
     }
-    world.pass(600 * SECOND);
+    world.advance(600 * SECOND);
     assert_eq!(read(&mut world, "a").unwrap().validity, LinkValidity::Expired);
     let mut chunks = Vec::new();
     world.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
@@ -69,39 +70,39 @@ fn a_link_is_no_payment() {
     let mut world = shop_with(orders(2), one);
     assert_eq!(create(&mut world, "a", 100, TEA).code(), Code::Ok);
     assert_eq!(create(&mut world, "b", 100, TEA).code(), Code::RateLimited);
-    let asked = [
+    let requests = [
         world.pay("a", 100),
-        world.ask_order("a"),
+        world.send_query("a"),
         world.close("a"),
         world.reverse("a"),
         world.refund("a", "r", 1),
-        world.ask_refund("a", "r"),
+        world.send_refund_query("a", "r"),
     ];
-    for body in asked.map(|it| world.take_reply(it).unwrap()) {
+    for body in requests.map(|it| world.take_reply(it).unwrap()) {
         assert_eq!((body.code(), terms(body).is_some()), (CONFLICT, true));
     }
     let mut by_id = world.order_input("a", kind::QUERY);
     by_id.order = OrderRef::TransactionId(world.engine.transaction_id(1));
-    world.give(Input::Query(by_id));
+    world.feed(Input::Query(by_id));
     assert_eq!(world.out.replies.pop().unwrap().code(), Code::OrderNotFound);
     let (engine, stats) = (&world.engine, world.engine.stats());
     assert!(engine.view(1).is_none() && engine.charge_view(1, 1).is_none());
-    assert_eq!((engine.lines(1).count(), stats.open, stats.outbox), (0, 0, 0));
+    assert_eq!((engine.book_records(1).count(), stats.open, stats.outbox), (0, 0, 0));
     assert!(world.out.block.is_empty() && world.out.sends.is_empty());
     start(&mut world, "api", 100, None).unwrap();
 }
 
 #[test]
-fn nobody_hears_of_a_marker_that_can_be_lost() {
+fn an_uncommitted_marker_is_never_reported() {
     for is_kept in [false, true] {
         let mut world = shop();
-        let asked = [
+        let requests = [
             send_link(&mut world, "a", 100, TEA),
             send_link(&mut world, "a", 900, TEA),
             world.close("a"),
         ];
         world.hand_over(is_kept);
-        assert_eq!(asked.map(|it| world.take_reply(it).unwrap().code()), [Code::NotLeader; 3]);
+        assert_eq!(requests.map(|it| world.take_reply(it).unwrap().code()), [Code::NotLeader; 3]);
         assert_eq!(read(&mut world, "a").is_some(), is_kept);
         assert_eq!(world.engine.state.orders.markers.len(), usize::from(is_kept));
         world.assert_follower_agrees();
@@ -113,14 +114,14 @@ fn a_closed_link_stays_closed() {
     let mut world = shop();
     create(&mut world, "a", 100, TEA);
     assert_eq!(
-        ask(&mut world, kind::CLOSE, "a*1", FOR_GOOD).rare.unwrap().marker.as_ref(),
+        send_as(&mut world, kind::CLOSE, "a*1", FOREVER).rare.unwrap().marker.as_ref(),
         Some(&Marker::Closed)
     );
-    world.pass(30 * 86_400 * SECOND);
-    world.forget();
-    for asked in [world.pay("a*1", 100), world.ask_order("a*1")] {
-        let told = world.order_reply(asked).unwrap();
-        assert_eq!((told.state, told.transaction_id), (OrderState::Closed, None));
+    world.advance(30 * 86_400 * SECOND);
+    world.evict();
+    for request in [world.pay("a*1", 100), world.send_query("a*1")] {
+        let reply = world.order_reply(request).unwrap();
+        assert_eq!((reply.state, reply.transaction_id), (OrderState::Closed, None));
     }
     assert_eq!(create(&mut world, "a*1", 1, &[]).code(), CONFLICT);
     world.assert_follower_agrees();
@@ -150,7 +151,7 @@ fn a_link_that_nobody_could_pay_is_rejected() {
     assert_eq!(create(&mut world, "a", 101, TEA).code(), Code::SingleLimitExceeded);
     assert_eq!(create(&mut world, "a", 100, frozen).code(), Code::NoRoute);
     let mut world = shop_with(ChannelConfig { sharing: true, ..orders(2) }, limits());
-    world.give(Input::ChannelUp { channel: 2, up: false });
+    world.feed(Input::ChannelUp { channel: 2, up: false });
     assert_eq!(create(&mut world, "a", 100, frozen).code(), Code::Ok);
 }
 
@@ -162,7 +163,7 @@ fn markers_need_level_9() {
     name_wallets(&mut world);
     for expected in [Code::NoRoute, Code::Ok] {
         assert_eq!(create(&mut world, "a", 100, TEA).code(), expected);
-        assert_eq!(ask(&mut world, kind::CLOSE, "a*1", FOR_GOOD).code(), expected);
+        assert_eq!(send_as(&mut world, kind::CLOSE, "a*1", FOREVER).code(), expected);
         world.raise(Level::NEWEST);
     }
 }
@@ -172,30 +173,30 @@ fn restored() -> World {
     let mut world = shop();
     world.jump(RESTORABLE);
     create(&mut world, "a", 100, TEA);
-    world.pass(SECOND);
+    world.advance(SECOND);
     world.restore_with_hold(world.log.len());
     name_wallets(&mut world);
     assert_eq!(create(&mut world, "b", 100, TEA).code(), Code::ChannelUnavailable);
     assert!(world.command(by_staff(&world)).unwrap_err().contains("on hold"));
     world.command(AdminCommand::ReleaseChannels { keep_held: true }).unwrap();
-    world.pass(120 * SECOND);
+    world.advance(120 * SECOND);
     world
 }
 
-/// Lets the wallet respond to probes. It has charged only this order.
-fn probed(world: &mut World, asked: u64, paid: &str) -> ReplyBody {
+/// Lets the wallet respond to probes for lost payments. It has charged only the order `paid`.
+fn probed(world: &mut World, request: u64, paid: &str) -> ReplyBody {
     for _ in 0..8 {
-        world.pass(SECOND / 10);
+        world.advance(SECOND / 10);
         for send in std::mem::take(&mut world.out.sends) {
             let is_paid =
                 send.request.charge_no == charge_no(paid, 1) && send.request.refund_no.is_none();
-            world.answer(
+            world.respond(
                 &send,
                 if is_paid { ChannelStatus::Success } else { ChannelStatus::NotFound },
             );
         }
     }
-    world.take_reply(asked).expect("a response")
+    world.take_reply(request).expect("a response")
 }
 
 #[test]
@@ -208,10 +209,10 @@ fn a_restore_voids_a_link_but_reports_that_only_when_lost_tries_have_ended() {
     {
         assert_eq!(read(&mut world, "a").unwrap().validity, validity);
         let mut close = world.order_input("a*1", kind::CLOSE);
-        close.origin.checkout = Some(FOR_GOOD);
-        world.give(Input::Close(close));
+        close.origin.checkout = Some(FOREVER);
+        world.feed(Input::Close(close));
         assert_eq!(probed(&mut world, close.origin.waiter.correlation, "-").code(), closed);
-        world.pass(180 * SECOND);
+        world.advance(180 * SECOND);
     }
 }
 
@@ -219,8 +220,8 @@ fn a_restore_voids_a_link_but_reports_that_only_when_lost_tries_have_ended() {
 fn a_new_link_hides_no_lost_payment() {
     let mut world = restored();
     for (id, expected) in [("lost", CONFLICT), ("new", Code::Ok)] {
-        let asked = send_link(&mut world, id, 100, TEA);
-        assert_eq!(probed(&mut world, asked, "lost").code(), expected);
+        let request = send_link(&mut world, id, 100, TEA);
+        assert_eq!(probed(&mut world, request, "lost").code(), expected);
     }
     let lost = world.view("lost");
     assert_eq!((lost.state, lost.flags), (OrderState::Paid, PayFlags::ADOPTED));
@@ -255,19 +256,19 @@ fn staff_close_a_link_only_at_a_free_try() {
     let mut world = shop();
     create(&mut world, "a", 100, TEA);
     show(&mut world, "a*1", 100, LINK).unwrap();
-    world.forget();
+    world.evict();
     assert_eq!(world.act("a", Action::CheckLink), Ok(()));
-    assert_eq!(world.act("a", Action::Close), Err(Ground::NoPayment));
-    assert_eq!(world.act("a*1", Action::CheckLink), Err(Ground::NoLink));
-    assert_eq!(world.act("a*1", Action::CloseLink), Err(Ground::TryExists));
+    assert_eq!(world.act("a", Action::Close), Err(RejectKind::NoPayment));
+    assert_eq!(world.act("a*1", Action::CheckLink), Err(RejectKind::NoLink));
+    assert_eq!(world.act("a*1", Action::CloseLink), Err(RejectKind::TryExists));
     world.request_action("a*2", Action::CloseLink);
     assert!(world.proposed_json().contains(r#""operator":"mei""#));
     assert_eq!(world.act("a*2", Action::CloseLink), Ok(()));
     assert!(start(&mut world, "a*2", 100, Some(LINK)).is_err());
 
     start(&mut world, "b*1", 100, None).unwrap();
-    assert_eq!(world.act("b*1", Action::CloseLink), Err(Ground::IdInUse));
-    world.pass(SECOND);
+    assert_eq!(world.act("b*1", Action::CloseLink), Err(RejectKind::IdInUse));
+    world.advance(SECOND);
     world.restore_at(world.log.len());
-    assert_eq!(world.act("a", Action::CheckLink), Err(Ground::LinkRestored));
+    assert_eq!(world.act("a", Action::CheckLink), Err(RejectKind::LinkRestored));
 }

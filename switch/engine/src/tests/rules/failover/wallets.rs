@@ -1,18 +1,18 @@
-//! The leader dies at each step of a code payment or an order, and of its refund
+//! Crashes the leader at each step of a barcode payment or a QR code order, and of its refund
 //! (docs/internals/state-machine.md, C16).
 
+use super::adapters::{provider, world_with};
 use super::offers::{orders, qr_code};
-use super::services::{service, world_with};
 use super::*;
 use crate::Input;
 use protocol::channel::ChannelStatus;
 use protocol::code::OrderState;
 
-/// When the leader dies, around one request to the service.
+/// How far one request to the provider has got when the leader crashes.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Moment {
+enum CrashPoint {
     Unsent,
-    Unanswered,
+    InFlight,
     Unrecorded,
     Recorded,
 }
@@ -21,34 +21,34 @@ enum Moment {
 enum Charge {
     #[default]
     Unknown,
-    Waits,
+    Pending,
     Paid,
-    Undone,
+    Reversed,
 }
 
-/// The service's ledger entry for the payment.
+/// A mock provider that holds the state of one payment.
 #[derive(Default)]
-struct Book {
+struct MockWallet {
     is_order: bool,
     charge: Charge,
     refunded: i64,
 }
 
-impl Book {
-    fn hear(&mut self, send: &Send) -> Evidence {
+impl MockWallet {
+    fn respond(&mut self, send: &Send) -> Evidence {
         let (charge_no, amount) = (send.request.charge_no, send.request.amount.minor());
         let status = match (send.operation.operation, self.charge) {
             (Operation::Charge, known) => {
                 assert!(known == Charge::Unknown, "a charge is sent once");
-                self.charge = Charge::Waits;
+                self.charge = Charge::Pending;
                 if self.is_order {
                     return Evidence::Offered { charge_no, offer: qr_code("code") };
                 }
                 ChannelStatus::Unavailable
             }
             (Operation::Reverse, known) => {
-                if known == Charge::Waits || known == Charge::Paid && !self.is_order {
-                    self.charge = Charge::Undone;
+                if known == Charge::Pending || known == Charge::Paid && !self.is_order {
+                    self.charge = Charge::Reversed;
                 }
                 ChannelStatus::Unavailable
             }
@@ -58,14 +58,14 @@ impl Book {
             }
             (Operation::QueryRefund, _) if self.refunded > 0 => ChannelStatus::Success,
             (Operation::QueryRefund, _) | (_, Charge::Unknown) => ChannelStatus::NotFound,
-            (_, Charge::Waits) if self.is_order => ChannelStatus::Pending,
-            (_, Charge::Waits) => ChannelStatus::Unavailable,
+            (_, Charge::Pending) if self.is_order => ChannelStatus::Pending,
+            (_, Charge::Pending) => ChannelStatus::Unavailable,
             (_, Charge::Paid) => ChannelStatus::Success,
-            (_, Charge::Undone) => ChannelStatus::Reversed,
+            (_, Charge::Reversed) => ChannelStatus::Reversed,
         };
         let amount = if status == ChannelStatus::Success { amount } else { 0 };
         let (currency, channel_ref) = (cny(), short("ref"));
-        Evidence::Answered {
+        Evidence::Response {
             status,
             detail: 0,
             charge_no,
@@ -77,58 +77,60 @@ impl Book {
     }
 }
 
-/// Plays a payment to its end. Returns whether it had so many requests that the leader died.
-fn play(is_order: bool, pays_after_s: u64, death: (u32, Moment)) -> bool {
-    let mut world = world_with(vec![if is_order { orders(1) } else { service(1) }]);
-    let (mut book, mut step) = (Book { is_order, ..Book::default() }, 0);
-    let case = format!("order: {is_order}, pays after {pays_after_s} s, {death:?}");
+/// Runs a payment to its end. Returns whether it reached the request at which the leader crashes.
+fn run_payment(is_order: bool, pays_after_s: u64, crash: (u32, CrashPoint)) -> bool {
+    let mut world = world_with(vec![if is_order { orders(1) } else { provider(1) }]);
+    let (mut mock, mut step) = (MockWallet { is_order, ..MockWallet::default() }, 0);
+    let case = format!("order: {is_order}, pays after {pays_after_s} s, {crash:?}");
     world.pay("a", 100);
-    world.settle();
+    world.run_until_idle();
     for second in 0..7_200 {
         while !world.out.sends.is_empty() {
             let send = world.out.sends.remove(0);
-            let moment = Some(death.1).filter(|_| step == death.0);
+            let point = Some(crash.1).filter(|_| step == crash.0);
             step += 1;
-            let evidence = (moment != Some(Moment::Unsent)).then(|| book.hear(&send));
-            if let Some(evidence) = evidence.filter(|_| moment != Some(Moment::Unanswered)) {
-                world.give(Input::Evidence { operation: send.operation, evidence });
+            let evidence = (point != Some(CrashPoint::Unsent)).then(|| mock.respond(&send));
+            if let Some(evidence) = evidence.filter(|_| point != Some(CrashPoint::InFlight)) {
+                world.feed(Input::Evidence { operation: send.operation, evidence });
             }
-            if matches!(moment, None | Some(Moment::Recorded)) {
-                world.settle();
+            if matches!(point, None | Some(CrashPoint::Recorded)) {
+                world.run_until_idle();
             }
-            if moment.is_some() {
+            if point.is_some() {
                 world.crash_at(world.log.len());
             }
         }
         let view = world.view("a");
         let can_pay = !is_order || view.state == OrderState::WaitPayer;
-        if second >= pays_after_s && can_pay && book.charge == Charge::Waits {
-            book.charge = Charge::Paid;
+        if second >= pays_after_s && can_pay && mock.charge == Charge::Pending {
+            mock.charge = Charge::Paid;
         }
         if view.state == OrderState::Paid && view.refunds.is_empty() {
             world.refund("a", "r", 40);
-            world.settle();
+            world.run_until_idle();
         } else if view.state.is_final() && view.reserved == 0 {
             let is_paid = view.state == OrderState::Paid;
-            assert_eq!(book.charge == Charge::Paid, is_paid, "{case}");
-            assert_eq!([book.refunded, view.refunded], [40 * i64::from(is_paid); 2], "{case}");
-            let was_offered = death.0 > 0 || death.1 == Moment::Recorded;
+            assert_eq!(mock.charge == Charge::Paid, is_paid, "{case}");
+            assert_eq!([mock.refunded, view.refunded], [40 * i64::from(is_paid); 2], "{case}");
+            let was_offered = crash.0 > 0 || crash.1 == CrashPoint::Recorded;
             assert!(is_paid || pays_after_s > 40 || !was_offered, "paid in time: {case}");
             world.assert_follower_agrees();
-            return step > death.0;
+            return step > crash.0;
         }
-        world.pass(SECOND);
+        world.advance(SECOND);
     }
     panic!("it does not end: {case}");
 }
 
 #[test]
-fn whenever_the_leader_dies_the_payer_is_charged_once_and_only_for_what_is_paid() {
-    let moments = [Moment::Unsent, Moment::Unanswered, Moment::Unrecorded, Moment::Recorded];
+fn after_any_crash_the_payer_is_charged_once_and_only_if_paid() {
+    let points =
+        [CrashPoint::Unsent, CrashPoint::InFlight, CrashPoint::Unrecorded, CrashPoint::Recorded];
     for is_order in [false, true] {
         for pays_after_s in [0, 30, u64::MAX] {
-            for moment in moments {
-                let steps = (0..).take_while(|step| play(is_order, pays_after_s, (*step, moment)));
+            for point in points {
+                let steps =
+                    (0..).take_while(|step| run_payment(is_order, pays_after_s, (*step, point)));
                 assert!(steps.count() >= 4, "charge, question, and the money's way back");
             }
         }

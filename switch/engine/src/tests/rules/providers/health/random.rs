@@ -1,15 +1,16 @@
-//! Draws a case from a seed, and scores routing in it.
+//! Generates a random test case from a seed, and scores how well routing handles it.
 //!
-//! Each case has a healthy start, a trouble, and a recovery. `--nocapture` prints the worst cases.
+//! Each case has a healthy start, an incident, and a recovery. `--nocapture` prints the worst
+//! cases.
 
 use super::SECOND;
-use super::grid::Fate::{self, Blocked, Error, NoMoney, Paid, Slow, Throttled};
-use super::grid::{Run, Sale, TROUBLES, Trouble};
+use super::grid::SaleResult::{self, Blocked, Error, NoMoney, Paid, Slow, Throttled};
+use super::grid::{INCIDENTS, Incident, Run, Sale};
 use crate::testing::Random;
 use crate::testing::search::Search;
 use std::collections::BTreeSet;
 
-/// The longest time of an ordinary response. No rule can notice a trouble sooner.
+/// The longest latency of an ordinary response. No rule can detect an incident sooner.
 const RESPONSE_US: u64 = 2 * SECOND / 5;
 const OVERDUE_US: u64 = 5 * SECOND;
 /// One case in 10,000 exceeds a limit by bad luck, so a search allows this multiple.
@@ -18,27 +19,27 @@ const SEARCH_TOLERANCE: u64 = 2;
 #[derive(Clone, Copy, Debug)]
 struct Case {
     seed: u64,
-    trouble: Trouble,
+    incident: Incident,
     merchants: u64,
     signers: u64,
     sites: u64,
     gap_us: u64,
-    /// The sales during the trouble.
+    /// The number of sales during the incident.
     length: u64,
     declined_percent: u64,
     throttled_percent: u64,
-    /// The share of shops that the first channel rejects from the trouble's start, and for good.
+    /// The share of shops that the first channel rejects permanently once the incident starts.
     blocked_percent: u64,
 }
 
 /// Each figure is a number of sales, with its limit.
 #[derive(Debug)]
 struct Score {
-    /// Those lost beyond what the better fixed channel would have lost.
+    /// The sales lost beyond what always using the better channel would have lost.
     lost: (u64, u64),
-    /// Those of healthy shops that took the standby.
+    /// The sales of healthy shops that took the standby channel.
     moved: (u64, u64),
-    /// Those that still took the standby after the trouble.
+    /// The sales that still took the standby channel after the incident.
     late: (u64, u64),
 }
 
@@ -54,22 +55,21 @@ impl Score {
     }
 }
 
-/// A case while it runs.
-struct Day {
+struct RunningCase {
     case: Case,
     random: Random,
     sites: Vec<Run>,
     now_us: u64,
-    /// When the trouble began.
+    /// The time at which the incident began.
     start_us: Option<u64>,
     is_over: bool,
 }
 
-struct Sold {
+struct RoutedSale {
     sale: Sale,
     /// What each channel would have done.
-    fates: [Fate; 2],
-    /// The index of the channel that it took.
+    results: [SaleResult; 2],
+    /// The index of the channel that the sale took.
     taken: usize,
 }
 
@@ -82,7 +82,7 @@ impl Case {
         };
         Self {
             seed,
-            trouble: TROUBLES[(seed % TROUBLES.len() as u64) as usize],
+            incident: INCIDENTS[(seed % INCIDENTS.len() as u64) as usize],
             merchants: 1 + up_to(&[3, 10, 20, 100, 5_000]),
             signers: 1 + up_to(&[0, 0, 3, 100]),
             sites: 1 + up_to(&[0, 2, 4]),
@@ -101,97 +101,99 @@ impl Case {
     fn score(self, site: fn(u64) -> Run) -> Score {
         let sites = (0..self.sites).map(|_| site(self.signers)).collect();
         let random = Random(!self.seed);
-        let mut day = Day { case: self, random, sites, now_us: 0, start_us: None, is_over: false };
-        day.sell(50);
-        day.start_us = Some(day.now_us);
-        day.sell((self.trouble.hidden_s * SECOND + RESPONSE_US) / self.gap_us);
-        let during = day.sell(self.length);
-        day.is_over = true;
+        let mut run =
+            RunningCase { case: self, random, sites, now_us: 0, start_us: None, is_over: false };
+        run.sell(50);
+        run.start_us = Some(run.now_us);
+        run.sell((self.incident.unscored_s * SECOND + RESPONSE_US) / self.gap_us);
+        let during = run.sell(self.length);
+        run.is_over = true;
         let blocked = self.blocked_shops(&during);
-        let is_healthy =
-            |it: &&Sold| !self.is_blocked(it.sale.merchant) && (self.trouble.spares)(&it.sale);
+        let is_healthy = |it: &&RoutedSale| {
+            !self.is_blocked(it.sale.merchant) && (self.incident.spares)(&it.sale)
+        };
         let moved = during.iter().filter(is_healthy).map(|it| it.taken as u64).sum();
         let late_max = self.late_max(&during);
         Score {
             lost: (excess_losses(&during), 30 * self.sites + self.length / 20 + 5 * blocked),
             moved: (moved, self.moved_max(&during)),
-            late: (day.await_return(late_max), late_max),
+            late: (run.await_return(late_max), late_max),
         }
     }
 
-    /// The shops that must each show that they are blocked. A few show that for a whole signer or
-    /// channel.
-    fn blocked_shops(&self, during: &[Sold]) -> u64 {
-        let is_alone = |it: &&Sold| {
+    /// Counts the shops whose block must be detected individually. A few shops suffice to detect a
+    /// block of a whole signer or channel.
+    fn blocked_shops(&self, during: &[RoutedSale]) -> u64 {
+        let is_alone = |it: &&RoutedSale| {
             self.is_blocked(it.sale.merchant)
-                || self.trouble.hidden_rejections > 0 && it.fates[0] == Blocked
+                || self.incident.unscored_rejections > 0 && it.results[0] == Blocked
         };
         let alone = shops(during, is_alone);
-        shops(during, |it| it.fates.contains(&Blocked)).min(alone + 4 * self.sites)
+        shops(during, |it| it.results.contains(&Blocked)).min(alone + 4 * self.sites)
     }
 
-    /// What one breaker diverts until it closes: the wait for a trial, another for each throttled
-    /// one, and the sales during 20 trials and their declines.
+    /// Returns how many sales a breaker diverts until it closes: during the wait for a trial,
+    /// another wait for each throttled trial, and 20 trials and their declines.
     fn detour(&self) -> u64 {
         40 + 20 * self.throttled_percent + 30 * RESPONSE_US / self.gap_us / self.sites
     }
 
     /// Each failing account can spoil some trials of a wider breaker before its own opens.
-    fn moved_max(&self, during: &[Sold]) -> u64 {
-        let failing = shops(during, |it| it.fates[0] == Error).min(5);
+    fn moved_max(&self, during: &[RoutedSale]) -> u64 {
+        let failing = shops(during, |it| it.results[0] == Error).min(5);
         (self.sites + 1) * 2 * self.detour() + 60 * failing
     }
 
     /// A shop, its signer and the channel can each need a detour, after the last overdue trial.
-    fn late_max(&self, during: &[Sold]) -> u64 {
+    fn late_max(&self, during: &[RoutedSale]) -> u64 {
         let is_bad =
-            |it: &Sold| it.taken == 0 && !matches!(it.fates[0], Paid | NoMoney | Throttled);
+            |it: &RoutedSale| it.taken == 0 && !matches!(it.results[0], Paid | NoMoney | Throttled);
         let bad = during.iter().filter(|it| is_bad(it)).count() as u64;
         let own_breakers = self.merchants.min(1 + bad / 5 + OVERDUE_US / self.gap_us / 5);
         3 * self.sites * self.detour() + 60 * own_breakers + OVERDUE_US / self.gap_us
     }
 }
 
-fn shops(sales: &[Sold], with: impl Fn(&&Sold) -> bool) -> u64 {
+fn shops(sales: &[RoutedSale], with: impl Fn(&&RoutedSale) -> bool) -> u64 {
     BTreeSet::from_iter(sales.iter().filter(with).map(|it| it.sale.merchant)).len() as u64
 }
 
-fn excess_losses(sales: &[Sold]) -> u64 {
-    let paid = |channel: fn(&Sold) -> usize| {
-        sales.iter().filter(|it| matches!(it.fates[channel(it)], Paid | Slow)).count() as u64
+fn excess_losses(sales: &[RoutedSale]) -> u64 {
+    let paid = |channel: fn(&RoutedSale) -> usize| {
+        sales.iter().filter(|it| matches!(it.results[channel(it)], Paid | Slow)).count() as u64
     };
     paid(|_| 0).max(paid(|_| 1)).saturating_sub(paid(|it| it.taken))
 }
 
-impl Day {
-    fn sell(&mut self, count: u64) -> Vec<Sold> {
+impl RunningCase {
+    fn sell(&mut self, count: u64) -> Vec<RoutedSale> {
         (0..count).map(|_| self.sell_one()).collect()
     }
 
-    fn sell_one(&mut self) -> Sold {
+    fn sell_one(&mut self) -> RoutedSale {
         let Case { merchants, signers, sites, gap_us, .. } = self.case;
         self.now_us += self.random.below(2 * gap_us);
         let merchant = self.random.below(merchants);
         let second = self.start_us.map_or(0, |it| (self.now_us - it) / SECOND);
         let sale = Sale { merchant, signer: merchant % signers, second };
-        let fates = self.fates(&sale);
+        let results = self.draw_results(&sale);
         let site = &mut self.sites[Random(self.case.seed ^ merchant << 32).below(sites) as usize];
         site.pass_until(self.now_us);
-        let (taken, _) = site.sell(&sale, fates, &mut self.random);
-        Sold { sale, fates, taken }
+        let (taken, _) = site.sell(&sale, results, &mut self.random);
+        RoutedSale { sale, results, taken }
     }
 
-    fn fates(&mut self, sale: &Sale) -> [Fate; 2] {
+    fn draw_results(&mut self, sale: &Sale) -> [SaleResult; 2] {
         let (case, random) = (&self.case, &mut self.random);
         let usual = match random.below(100) {
-            lot if lot < case.declined_percent => NoMoney,
-            lot if lot < case.declined_percent + case.throttled_percent => Throttled,
+            roll if roll < case.declined_percent => NoMoney,
+            roll if roll < case.declined_percent + case.throttled_percent => Throttled,
             _ => Paid,
         };
         let is_troubled = self.start_us.is_some() && !self.is_over;
-        let [first, standby] = (case.trouble.faults)(sale).map(|(fate, share)| {
-            let applies = usual == Paid || !matches!(fate, Paid | Slow);
-            if is_troubled && applies && random.percent(share) { fate } else { usual }
+        let [first, standby] = (case.incident.faults)(sale).map(|(result, share)| {
+            let applies = usual == Paid || !matches!(result, Paid | Slow);
+            if is_troubled && applies && random.percent(share) { result } else { usual }
         });
         let is_blocked = self.start_us.is_some() && case.is_blocked(sale.merchant);
         [if is_blocked { Blocked } else { first }, standby]
@@ -200,7 +202,7 @@ impl Day {
     /// Counts the sales at the standby until 100 sales have none, apart from blocked shops.
     fn await_return(&mut self, limit: u64) -> u64 {
         let (case, mut late) = (self.case, 0);
-        let is_late = |it: &&Sold| it.taken == 1 && !case.is_blocked(it.sale.merchant);
+        let is_late = |it: &&RoutedSale| it.taken == 1 && !case.is_blocked(it.sale.merchant);
         while late <= SEARCH_TOLERANCE * limit
             && let more @ 1.. = self.sell(100).iter().filter(is_late).count()
         {
@@ -226,15 +228,15 @@ fn check_cases(count: u64) {
 }
 
 #[test]
-fn a_case_of_each_trouble_keeps_its_limits() {
-    check_cases(TROUBLES.len() as u64);
+fn a_case_of_each_incident_keeps_its_limits() {
+    check_cases(INCIDENTS.len() as u64);
 }
 
 #[test]
 fn many_shops_do_not_excuse_the_losses_of_a_revoked_signer() {
-    let trouble = *TROUBLES.iter().find(|it| format!("{it:?}").contains("revoked")).unwrap();
+    let incident = *INCIDENTS.iter().find(|it| format!("{it:?}").contains("revoked")).unwrap();
     let sizes = Case { merchants: 1_000, signers: 1, sites: 1, length: 500, ..Case::draw(0) };
-    let case = Case { trouble, blocked_percent: 0, ..sizes };
+    let case = Case { incident, blocked_percent: 0, ..sizes };
     let is_within_limit = |site| matches!(case.score(site).lost, (lost, limit) if lost <= limit);
     assert_eq!([Run::new, Run::without_breakers].map(is_within_limit), [true, false]);
 }

@@ -1,12 +1,12 @@
-//! Payment services, as opposed to native channels (docs/internals/state-machine.md, C16):
-//! accounts, payer details, and reversals that only the state of a charge settles.
+//! Tests of providers behind adapters, as opposed to native channels (C16): accounts, payer
+//! details, and reversals that only a query of the charge's state confirms.
 
-mod held_up;
+mod stuck_refunds;
 
 use super::*;
 use crate::order::AttemptState;
-use crate::record::{AccountPut, Begin, ForService, NextAttempt, Record, Records, append};
-use crate::{Input, Level, Verdicts};
+use crate::record::{AccountPut, Begin, NextAttempt, ProviderData, Record, Records, append};
+use crate::{Input, KeyVerdicts, Level};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Method, OrderState, Reason, RefundState, Scene};
 use protocol::id::MchId;
@@ -14,19 +14,19 @@ use protocol::money::Amount;
 use std::sync::Arc;
 use switch_channel::wechatpay;
 
-/// A channel as code payments at WeChat Pay are configured.
-pub(crate) fn service(number: u16) -> ChannelConfig {
+/// Returns a channel that is configured like WeChat Pay's barcode payments.
+pub(crate) fn provider(channel_id: u16) -> ChannelConfig {
     let times = ChannelConfig {
         first_query_after_us: 3 * SECOND,
         query_plan_us: vec![5 * SECOND],
         reverse_after_us: 45 * SECOND,
         refund_plan_us: vec![10 * SECOND, 60 * SECOND, 300 * SECOND, 1_800 * SECOND],
-        ..channel(number)
+        ..channel(channel_id)
     };
     times.under_contract(wechatpay::CODE.kind, &wechatpay::CODE.contract, String::new())
 }
 
-/// The shop has an account at the service behind these channels.
+/// Returns a world whose merchant has an account at the provider behind these channels.
 pub(crate) fn world_with(channels: Vec<ChannelConfig>) -> World {
     let mut world = World::with(config(channels));
     world.out.admin.clear();
@@ -34,14 +34,14 @@ pub(crate) fn world_with(channels: Vec<ChannelConfig>) -> World {
     world
 }
 
-/// The channel in a named set of accounts, `KIND:SET`.
+/// Puts the channel into a named set of accounts, `KIND:SET`.
 pub(crate) fn in_set(mut channel: ChannelConfig, set: &str) -> ChannelConfig {
     channel.name += set.trim_start_matches(crate::kind_of_set(set));
-    channel.service.as_mut().unwrap().set = short(set);
+    channel.provider.as_mut().unwrap().set = short(set);
     channel
 }
 
-/// Sets the shop's own account in a set, or else the default one.
+/// Sets the merchant's own account in a set if `is_own`, or else the default account.
 pub(crate) fn assign(
     world: &mut World,
     is_own: bool,
@@ -50,57 +50,61 @@ pub(crate) fn assign(
 ) -> Result<String, String> {
     use crate::input::{AccountOf, AdminCommand};
     let whose = if is_own { AccountOf::Merchant(mch()) } else { AccountOf::Others(0) };
-    world.command(AdminCommand::PutAccount { whose, kind: short(set), account: account.into() })
+    world.command(AdminCommand::PutAccount {
+        owner: whose,
+        kind: short(set),
+        account: account.into(),
+    })
 }
 
 fn account_of(send: &Send) -> &str {
-    &send.service.as_ref().expect("a service is asked").account
+    &send.provider.as_ref().expect("a service is asked").account
 }
 
-/// The next request within some minutes, which must be this one.
+/// Waits up to some minutes for the next request, which must be `operation`.
 pub(crate) fn next(world: &mut World, operation: Operation) -> Send {
     for _ in 0..2_000 {
         if !world.out.sends.is_empty() {
             return world.sent(operation);
         }
-        world.pass(SECOND / 10);
+        world.advance(SECOND / 10);
     }
     panic!("{operation:?} expected, nothing was sent");
 }
 
 #[test]
 fn a_charge_is_made_with_the_merchants_account_which_its_attempt_keeps() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     let charge = world.charged("a", 100);
     assert_eq!(account_of(&charge), "1900000109/19");
-    let asked = charge.service.as_ref().unwrap();
-    let (method, scene, payer) = asked.payer.as_ref().expect("who pays is told");
+    let details = charge.provider.as_ref().unwrap();
+    let (method, scene, payer) = details.payer.as_ref().expect("who pays is told");
     assert_eq!((*method, *scene, &*payer.content), (Method::Wallet, Scene::App, &b"content"[..]));
-    assert_eq!(asked.out_trade_no, no("a"));
+    assert_eq!(details.out_trade_no, no("a"));
 
     world.put_account(Some(mch()), "1900000110").unwrap();
     world.evidence(charge.operation, Evidence::Lost);
-    let question = next(&mut world, Operation::Query);
-    assert_eq!(account_of(&question), "1900000109/19", "where the charge went");
-    assert!(question.service.as_ref().unwrap().payer.is_none(), "told once");
-    world.answer(&question, ChannelStatus::Success);
+    let query = next(&mut world, Operation::Query);
+    assert_eq!(account_of(&query), "1900000109/19", "where the charge went");
+    assert!(query.provider.as_ref().unwrap().payer.is_none(), "told once");
+    world.respond(&query, ChannelStatus::Success);
     let other = world.charged("b", 100);
     assert_eq!(account_of(&other), "1900000110");
-    world.answer(&other, ChannelStatus::Success);
+    world.respond(&other, ChannelStatus::Success);
 
-    // Also after a restart from the log, or from a checkpoint.
+    // The account survives a restart from the log, or from a checkpoint.
     world.crash_at(world.log.len());
     world.refund("a", "r", 40);
-    world.settle();
+    world.run_until_idle();
     let refund = next(&mut world, Operation::Refund);
     assert_eq!(account_of(&refund), "1900000109/19");
-    assert_eq!(refund.service.as_ref().unwrap().total.minor(), 100);
+    assert_eq!(refund.provider.as_ref().unwrap().total.minor(), 100);
     world.assert_follower_agrees();
 }
 
 #[test]
-fn a_merchant_without_an_account_is_not_offered_the_service() {
-    let mut world = World::with(config(vec![service(1), channel(2)]));
+fn a_merchant_without_an_account_skips_the_provider() {
+    let mut world = World::with(config(vec![provider(1), channel(2)]));
     world.out.admin.clear();
     assert_eq!(world.charged("a", 100).channel, 2);
     world.put_account(None, "1900000109").unwrap();
@@ -110,9 +114,9 @@ fn a_merchant_without_an_account_is_not_offered_the_service() {
     world.put_account(Some(mch()), "").unwrap();
     assert_eq!(account_of(&world.charged("d", 100)), "1900000109");
 
-    let mut only = World::with(config(vec![service(1)]));
-    let asked = only.pay("a", 100);
-    assert_eq!(only.order_reply(asked).unwrap().code, Code::NoRoute);
+    let mut only = World::with(config(vec![provider(1)]));
+    let request = only.pay("a", 100);
+    assert_eq!(only.order_reply(request).unwrap().code, Code::NoRoute);
     for (mch_id, account) in [(Some(MchId::parse(b"other").unwrap()), "1"), (None, "a b")] {
         only.out.admin.clear();
         assert!(only.put_account(mch_id, account).is_err());
@@ -120,12 +124,12 @@ fn a_merchant_without_an_account_is_not_offered_the_service() {
 }
 
 #[test]
-fn below_its_level_a_service_is_passed_over_and_the_log_is_as_before() {
+fn below_its_level_a_provider_is_skipped_and_the_log_is_unchanged() {
     let level = Level::known(2).unwrap();
-    let mut world = World::at_level(level, config(vec![service(1), channel(2)]), None);
+    let mut world = World::at_level(level, config(vec![provider(1), channel(2)]), None);
     world.out.admin.clear();
-    let refused = world.put_account(None, "1900000109").unwrap_err();
-    assert!(refused.contains("needs format level 3"), "{refused}");
+    let rejection = world.put_account(None, "1900000109").unwrap_err();
+    assert!(rejection.contains("needs format level 3"), "{rejection}");
     assert_eq!(world.charged("a", 100).channel, 2);
     let block = world.log.last().unwrap();
     let flags = block[9];
@@ -162,7 +166,7 @@ fn records_of_level_3_have_these_bytes() {
     check(Record::AccountPut(put(Some(mch()))), own);
     check(Record::AccountPut(put(None)), b"W\0\x12\0\0\0\0\0\x03ops\0\x09wechatpay\x0219");
 
-    let begin = |service| {
+    let begin = |provider| {
         Record::Begin(Begin {
             flags: Default::default(),
             sequence: 1,
@@ -181,10 +185,10 @@ fn records_of_level_3_have_these_bytes() {
             device_hash: 0,
             notify: false,
             second_signature: false,
-            behind_cancel: false,
+            after_cancel: false,
             ordinal: 1,
             hashed_refunds: false,
-            service,
+            provider,
             content: b"rest",
         })
     };
@@ -194,7 +198,7 @@ fn records_of_level_3_have_these_bytes() {
         block.split_off(8)
     };
     let (without, with) = (bytes(begin(None)), |account| {
-        bytes(begin(Some(ForService { account, client_ip: [9; 16], trace: None })))
+        bytes(begin(Some(ProviderData { account, client_ip: [9; 16], trace: None })))
     });
     assert_eq!((without[1], with("19")[1]), (0, 8));
     let (head, rest) = without.split_at(without.len() - 4);
@@ -203,16 +207,16 @@ fn records_of_level_3_have_these_bytes() {
 }
 
 #[test]
-fn a_payer_who_still_confirms_is_silence_and_then_the_charge_is_undone() {
-    let mut world = world_with(vec![service(1), channel(2)]);
-    let (asked, began_us) = (world.pay("a", 100), world.now.mono_us);
-    world.settle();
+fn a_charge_that_the_payer_never_confirms_stays_in_doubt_and_is_reversed() {
+    let mut world = world_with(vec![provider(1), channel(2)]);
+    let (request, began_us) = (world.pay("a", 100), world.now.mono_us);
+    world.run_until_idle();
     let charge = world.sent(Operation::Charge);
-    world.answer(&charge, ChannelStatus::Unavailable);
+    world.respond(&charge, ChannelStatus::Unavailable);
     assert_eq!(world.view("a").state, OrderState::Processing);
-    // Neither "still paying" nor "no such order" ends it or undoes it before its time.
+    // Neither "still paying" nor "no such order" ends the charge or reverses it early.
     let reversal = loop {
-        world.pass(SECOND);
+        world.advance(SECOND);
         let Some(operation) = world.out.sends.first().map(|send| send.operation.operation) else {
             continue;
         };
@@ -222,20 +226,20 @@ fn a_payer_who_still_confirms_is_silence_and_then_the_charge_is_undone() {
         }
         let absent = world.now.mono_us.is_multiple_of(2);
         let status = if absent { ChannelStatus::NotFound } else { ChannelStatus::Unavailable };
-        world.answer(&send, status);
+        world.respond(&send, status);
     };
     let after_us = world.now.mono_us - began_us;
     assert!((45 * SECOND..60 * SECOND).contains(&after_us), "after {after_us} us");
     // An accepted reversal proves nothing: the switch queries, and reverses a success again.
-    world.answer(&reversal, ChannelStatus::Unavailable);
-    let question = next(&mut world, Operation::Query);
-    world.answer(&question, ChannelStatus::Success);
+    world.respond(&reversal, ChannelStatus::Unavailable);
+    let query = next(&mut world, Operation::Query);
+    world.respond(&query, ChannelStatus::Success);
     assert_eq!(world.view("a").state, OrderState::Processing);
     let again = next(&mut world, Operation::Reverse);
-    world.answer(&again, ChannelStatus::Unavailable);
-    let question = next(&mut world, Operation::Query);
-    world.answer(&question, ChannelStatus::Reversed);
-    let reply = world.order_reply(asked).or_else(|| Some(world.query("a"))).unwrap();
+    world.respond(&again, ChannelStatus::Unavailable);
+    let query = next(&mut world, Operation::Query);
+    world.respond(&query, ChannelStatus::Reversed);
+    let reply = world.order_reply(request).or_else(|| Some(world.query("a"))).unwrap();
     assert!(matches!(reply.state, OrderState::Processing | OrderState::Failed));
     let view = world.view("a");
     assert_eq!((view.state, view.reason), (OrderState::Failed, Reason::NotSent));
@@ -244,18 +248,19 @@ fn a_payer_who_still_confirms_is_silence_and_then_the_charge_is_undone() {
 }
 
 #[test]
-fn a_charge_that_never_came_is_undone_once_nothing_can_come() {
-    let mut world = world_with(vec![service(1)]);
+fn a_lost_charge_is_void_once_it_can_no_longer_arrive() {
+    let mut world = world_with(vec![provider(1)]);
     let charge = world.charged("a", 100);
     world.evidence(charge.operation, Evidence::Lost);
     let began_us = world.now.mono_us;
     while world.view("a").state == OrderState::Processing {
-        world.pass(SECOND);
+        world.advance(SECOND);
         while let Some(operation) = world.out.sends.first().map(|send| send.operation.operation) {
             let send = world.sent(operation);
-            let asked = operation == Operation::Query;
-            let status = if asked { ChannelStatus::NotFound } else { ChannelStatus::Unavailable };
-            world.answer(&send, status);
+            let is_query = operation == Operation::Query;
+            let status =
+                if is_query { ChannelStatus::NotFound } else { ChannelStatus::Unavailable };
+            world.respond(&send, status);
         }
     }
     let after_us = world.now.mono_us - began_us;
@@ -265,14 +270,14 @@ fn a_charge_that_never_came_is_undone_once_nothing_can_come() {
 
 #[test]
 fn a_cancel_waits_until_a_charge_may_be_reversed() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     let charge = world.charged("a", 100);
     let began_us = world.now.mono_us;
-    world.answer(&charge, ChannelStatus::Unavailable);
+    world.respond(&charge, ChannelStatus::Unavailable);
     world.close("a");
-    world.settle();
+    world.run_until_idle();
     loop {
-        world.pass(SECOND / 2);
+        world.advance(SECOND / 2);
         let Some(operation) = world.out.sends.first().map(|send| send.operation.operation) else {
             continue;
         };
@@ -280,119 +285,119 @@ fn a_cancel_waits_until_a_charge_may_be_reversed() {
         if operation == Operation::Reverse {
             break;
         }
-        world.answer(&send, ChannelStatus::Unavailable);
+        world.respond(&send, ChannelStatus::Unavailable);
     }
     assert!(world.now.mono_us - began_us >= 15 * SECOND);
 }
 
 #[test]
 fn a_leader_without_the_payers_details_starts_no_charge() {
-    let mut world = world_with(vec![channel(1), service(2)]);
+    let mut world = world_with(vec![channel(1), provider(2)]);
     let charge = world.charged("a", 100);
-    assert!(charge.service.is_none());
-    world.answer_as(charge.operation, &charge, ChannelStatus::Declined, 0);
+    assert!(charge.provider.is_none());
+    world.respond_as(charge.operation, &charge, ChannelStatus::Declined, 0);
     let second = world.sent(Operation::Charge);
-    let payer = &second.service.as_ref().unwrap().payer;
+    let payer = &second.provider.as_ref().unwrap().payer;
     assert_eq!(&*payer.as_ref().expect("remembered").2.content, b"content");
 
     world.charged("b", 100);
     super::cards::restart_from_checkpoint(&mut world);
-    let question = loop {
-        let question = next(&mut world, Operation::Query);
-        if question.channel == 1 {
-            break question;
+    let query = loop {
+        let query = next(&mut world, Operation::Query);
+        if query.channel == 1 {
+            break query;
         }
     };
-    world.answer(&question, ChannelStatus::Declined);
+    world.respond(&query, ChannelStatus::Declined);
     assert_eq!(world.view("b").state, OrderState::Failed);
     assert_eq!(world.view("b").attempts.len(), 1, "nobody here knows who pays");
 }
 
 #[test]
-fn a_repeated_refund_that_is_refused_has_failed_when_nothing_is_there_a_minute_later() {
-    let mut world = world_with(vec![service(1)]);
+fn a_rejected_refund_retry_fails_if_a_query_finds_nothing_a_minute_later() {
+    let mut world = world_with(vec![provider(1)]);
     world.paid("a", 100);
     world.refund("a", "r", 40);
-    world.settle();
+    world.run_until_idle();
     let first = world.sent(Operation::Refund);
-    assert!(!first.service.as_ref().unwrap().again);
+    assert!(!first.provider.as_ref().unwrap().again);
     world.evidence(first.operation, Evidence::Lost);
-    let question = next(&mut world, Operation::QueryRefund);
-    world.answer(&question, ChannelStatus::NotFound);
+    let query = next(&mut world, Operation::QueryRefund);
+    world.respond(&query, ChannelStatus::NotFound);
     let second = next(&mut world, Operation::Refund);
     assert_eq!(second.request, first.request, "the same number and amounts");
-    assert!(second.service.as_ref().unwrap().again);
-    let refused_us = world.now.mono_us;
+    assert!(second.provider.as_ref().unwrap().again);
+    let rejected_us = world.now.mono_us;
     let reason = Reason::ChannelDeclined.wire();
-    world.answer_as(second.operation, &second, ChannelStatus::Unavailable, reason);
+    world.respond_as(second.operation, &second, ChannelStatus::Unavailable, reason);
     while world.query_refund("a", "r").state == RefundState::Processing {
-        let question = next(&mut world, Operation::QueryRefund);
-        world.answer(&question, ChannelStatus::NotFound);
+        let query = next(&mut world, Operation::QueryRefund);
+        world.respond(&query, ChannelStatus::NotFound);
     }
-    assert!(world.now.mono_us - refused_us >= 60 * SECOND);
+    assert!(world.now.mono_us - rejected_us >= 60 * SECOND);
     let reply = world.query_refund("a", "r");
     assert_eq!((reply.state, reply.reason), (RefundState::Failed, Reason::ChannelDeclined));
 }
 
 #[test]
-fn a_refund_that_the_service_works_on_never_comes_before_an_operator() {
-    let mut world = world_with(vec![service(1)]);
+fn a_refund_that_is_pending_at_the_provider_never_becomes_manual() {
+    let mut world = world_with(vec![provider(1)]);
     world.paid("a", 100);
     world.refund("a", "r", 40);
-    world.settle();
+    world.run_until_idle();
     let first = world.sent(Operation::Refund);
-    world.answer(&first, ChannelStatus::Pending);
-    let (mut asked, end_us) = (Vec::new(), world.now.mono_us + 3 * 3_600 * SECOND);
+    world.respond(&first, ChannelStatus::Pending);
+    let (mut times, end_us) = (Vec::new(), world.now.mono_us + 3 * 3_600 * SECOND);
     let from_us = world.now.mono_us;
     while world.now.mono_us < end_us {
-        world.pass(SECOND);
+        world.advance(SECOND);
         if !world.out.sends.is_empty() {
-            let question = world.sent(Operation::QueryRefund);
-            asked.push((world.now.mono_us - from_us) / SECOND);
-            world.answer(&question, ChannelStatus::Pending);
+            let query = world.sent(Operation::QueryRefund);
+            times.push((world.now.mono_us - from_us) / SECOND);
+            world.respond(&query, ChannelStatus::Pending);
         }
     }
-    assert_eq!(asked[..6], [10, 70, 370, 2_170, 3_970, 5_770]);
+    assert_eq!(times[..6], [10, 70, 370, 2_170, 3_970, 5_770]);
     assert_eq!(world.query_refund("a", "r").state, RefundState::Processing);
     assert!(!has_alarm(&world, AlarmKind::InDoubtTooLong));
     assert!(world.view("a").attempts.iter().all(|a| a.state == AttemptState::Succeeded));
 }
 
 #[test]
-fn a_refund_that_is_taken_after_long_doubt_is_asked_about_soon() {
-    let mut world = world_with(vec![service(1)]);
+fn a_refund_that_is_accepted_after_long_doubt_is_queried_soon() {
+    let mut world = world_with(vec![provider(1)]);
     world.paid("a", 100);
     world.refund("a", "r", 40);
-    world.settle();
-    let mut asked = world.sent(Operation::Refund);
+    world.run_until_idle();
+    let mut request = world.sent(Operation::Refund);
     for _ in 0..2 {
-        world.answer(&asked, ChannelStatus::Unavailable);
-        asked = next(&mut world, Operation::QueryRefund);
+        world.respond(&request, ChannelStatus::Unavailable);
+        request = next(&mut world, Operation::QueryRefund);
     }
-    world.answer(&asked, ChannelStatus::Pending);
-    world.pass(11 * SECOND);
+    world.respond(&request, ChannelStatus::Pending);
+    world.advance(11 * SECOND);
     world.sent(Operation::QueryRefund);
 }
 
 #[test]
-fn questions_go_on_while_the_gate_for_new_charges_is_closed() {
-    let mut world = world_with(vec![service(1), channel(2)]);
+fn queries_continue_while_new_charges_avoid_the_channel() {
+    let mut world = world_with(vec![provider(1), channel(2)]);
     let charge = world.charged("a", 100);
-    world.give(Input::ChannelReached { channel: 1, reached: false });
+    world.feed(Input::ChannelReached { channel: 1, reached: false });
     world.evidence(charge.operation, Evidence::Lost);
     assert_eq!(next(&mut world, Operation::Query).channel, 1);
     assert_eq!(world.charged("b", 100).channel, 2, "it is still closed");
 }
 
-/// The site has the keys of this account only.
+/// Reports that the site has the keys of this account only.
 fn confirm(world: &mut World, signer: &str) {
-    let verdicts = Verdicts { confirmed: [short(signer)].into(), ..Verdicts::default() };
-    world.give(Input::ChannelKeys { channel: 1, verdicts: Arc::new(verdicts) });
+    let verdicts = KeyVerdicts { confirmed: [short(signer)].into(), ..KeyVerdicts::default() };
+    world.feed(Input::ChannelKeys { channel: 1, verdicts: Arc::new(verdicts) });
 }
 
-/// The signer whose keys are missing a second later.
+/// Waits a second, and returns the signer whose keys are missing, if any.
 fn missing(world: &mut World) -> Option<String> {
-    world.pass(SECOND);
+    world.advance(SECOND);
     let missing = world.engine.missing_keys(world.now).next();
     assert_eq!(world.engine.has_all_keys(), missing.is_none(), "such a site lets others lead");
     missing.map(|(_, signer)| signer.to_string())
@@ -400,49 +405,50 @@ fn missing(world: &mut World) -> Option<String> {
 
 #[test]
 fn a_site_without_the_keys_of_an_account_starts_nothing_under_it() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     confirm(&mut world, "1900000109");
     let open = world.charged("a", 100);
     assert_eq!(missing(&mut world), None);
 
     world.put_account(Some(mch()), "1900000110").unwrap();
     assert_eq!(missing(&mut world).unwrap(), "1900000110");
-    let asked = world.pay("b", 100);
-    assert_eq!(world.order_reply(asked).unwrap().code, Code::ChannelUnavailable);
+    let request = world.pay("b", 100);
+    assert_eq!(world.order_reply(request).unwrap().code, Code::ChannelUnavailable);
     confirm(&mut world, "1900000110");
     world.paid("b", 100);
     assert_eq!(missing(&mut world).unwrap(), "1900000109", "a payment is open there");
-    world.answer(&open, ChannelStatus::Success);
+    world.respond(&open, ChannelStatus::Success);
     assert_eq!(missing(&mut world), None);
 
-    let asked = world.refund("a", "r", 40);
-    assert_eq!(world.refund_reply(asked).unwrap().code, Code::ChannelUnavailable);
+    let request = world.refund("a", "r", 40);
+    assert_eq!(world.refund_reply(request).unwrap().code, Code::ChannelUnavailable);
     assert_eq!(missing(&mut world).unwrap(), "1900000109", "another site may have them");
-    world.pass(60 * SECOND);
+    world.advance(60 * SECOND);
     assert!(missing(&mut world).is_some(), "the merchant's next request moves nothing");
-    world.pass(3_600 * SECOND);
+    world.advance(3_600 * SECOND);
     assert_eq!(missing(&mut world), None);
 }
 
 #[test]
 fn a_suspended_merchants_refund_without_keys_moves_no_shard() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     world.paid("a", 100);
     world.put_account(Some(mch()), "1900000110").unwrap();
     confirm(&mut world, "1900000110");
     let status = crate::merchant::MerchantStatus::Suspended;
     world.put_merchant(crate::merchant::Merchant { status, ..crate::testing::driver::merchant() });
-    world.settle();
-    let asked = world.refund("a", "r", 40);
-    assert_eq!(world.refund_reply(asked).unwrap().code, Code::ChannelUnavailable);
+    world.run_until_idle();
+    let request = world.refund("a", "r", 40);
+    assert_eq!(world.refund_reply(request).unwrap().code, Code::ChannelUnavailable);
     assert_eq!(missing(&mut world), None);
 }
 
 #[test]
-fn keys_that_the_service_could_not_be_asked_about_are_not_missing() {
-    let mut world = world_with(vec![service(1), channel(2)]);
-    let verdicts = Verdicts { open: [short("1900000109")].into(), ..Verdicts::default() };
-    world.give(Input::ChannelKeys { channel: 1, verdicts: Arc::new(verdicts) });
+fn keys_that_could_not_be_verified_at_the_provider_are_not_missing() {
+    let mut world = world_with(vec![provider(1), channel(2)]);
+    let verdicts =
+        KeyVerdicts { unchecked: [short("1900000109")].into(), ..KeyVerdicts::default() };
+    world.feed(Input::ChannelKeys { channel: 1, verdicts: Arc::new(verdicts) });
     assert_eq!(world.engine.missing_keys(world.now).next(), None);
     assert!(!world.engine.has_all_keys(), "a site whose keys are confirmed leads better");
     assert_eq!(world.charged("a", 100).channel, 2);
@@ -452,21 +458,21 @@ fn keys_that_the_service_could_not_be_asked_about_are_not_missing() {
 
 #[test]
 fn rejected_keys_are_an_outage_only_with_most_of_the_demand_and_an_active_merchant() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     let [own, other] = ["1900000109", "2"].map(short);
     world.paid("a", 100);
     world.engine.raise_demand((1, other), 10.0);
     let (confirmed, rejected) = ([other].into(), [own].into());
-    let verdicts = Arc::new(Verdicts { confirmed, rejected, ..Verdicts::default() });
-    world.give(Input::ChannelKeys { channel: 1, verdicts });
+    let verdicts = Arc::new(KeyVerdicts { confirmed, rejected, ..KeyVerdicts::default() });
+    world.feed(Input::ChannelKeys { channel: 1, verdicts });
     let outage = |world: &mut World| {
-        world.pass(10 * SECOND);
+        world.advance(10 * SECOND);
         assert_eq!(world.engine.missing_keys(world.now).next(), None);
         assert!(!world.engine.has_all_keys(), "another site's keys may work");
         crate::Engine::dominant_rejection([&world.engine].into_iter(), 1)
     };
-    let asked = world.refund("a", "r", 40);
-    assert_eq!(world.refund_reply(asked).unwrap().code, Code::ChannelUnavailable);
+    let request = world.refund("a", "r", 40);
+    assert_eq!(world.refund_reply(request).unwrap().code, Code::ChannelUnavailable);
     assert_eq!(outage(&mut world), None);
     world.engine.raise_demand((1, own), 12.0);
     assert_eq!(outage(&mut world), Some(own));
@@ -481,62 +487,63 @@ fn rejected_keys_are_an_outage_only_with_most_of_the_demand_and_an_active_mercha
 
 #[test]
 fn an_open_payment_alone_prevents_the_removal_of_its_keys() {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     let (open, former) = (world.charged("a", 100), short("1900000109"));
     world.put_account(Some(mch()), "1900000110").unwrap();
     assert!(world.engine.uses_keys("wechatpay", former));
     assert!(!world.engine.uses_keys("alipay", former));
-    world.answer(&open, ChannelStatus::Success);
-    world.pass(SECOND);
+    world.respond(&open, ChannelStatus::Success);
+    world.advance(SECOND);
     assert!(!world.engine.uses_keys("wechatpay", former));
 }
 
 #[test]
 fn keys_for_other_products_are_not_missing() {
-    let mut world = world_with(vec![service(1), channel(2)]);
-    let verdicts = Verdicts { unsupported: [short("1900000109")].into(), ..Verdicts::default() };
-    world.give(Input::ChannelKeys { channel: 1, verdicts: Arc::new(verdicts) });
+    let mut world = world_with(vec![provider(1), channel(2)]);
+    let verdicts =
+        KeyVerdicts { unsupported: [short("1900000109")].into(), ..KeyVerdicts::default() };
+    world.feed(Input::ChannelKeys { channel: 1, verdicts: Arc::new(verdicts) });
     assert_eq!((world.charged("a", 100).channel, missing(&mut world)), (2, None));
 }
 
 #[test]
-fn keys_that_nobody_needs_may_wait_for_the_service() {
-    let mut world = world_with(vec![service(1)]);
+fn keys_that_nobody_needs_may_wait_for_the_provider() {
+    let mut world = world_with(vec![provider(1)]);
     let (confirmed, open) = ([short("1900000109")].into(), [short("1900000110")].into());
-    world.give(Input::ChannelKeys {
+    world.feed(Input::ChannelKeys {
         channel: 1,
-        verdicts: Arc::new(Verdicts { confirmed, open, ..Verdicts::default() }),
+        verdicts: Arc::new(KeyVerdicts { confirmed, unchecked: open, ..KeyVerdicts::default() }),
     });
     assert_eq!(missing(&mut world), None);
     world.put_account(Some(mch()), "1900000110").unwrap();
     assert_eq!(world.engine.missing_keys(world.now).next(), None);
     assert!(!world.engine.has_all_keys());
     world.put_account(Some(mch()), "1900000109").unwrap();
-    world.pass(10 * SECOND);
+    world.advance(10 * SECOND);
     assert_eq!(missing(&mut world), None, "the need has ended");
 }
 
 #[test]
-fn a_site_misses_the_keys_for_a_refund_that_was_taken_with_them() {
-    let mut world = world_with(vec![service(1)]);
+fn keys_count_as_missing_if_an_accepted_refund_needs_them() {
+    let mut world = world_with(vec![provider(1)]);
     world.paid("a", 100);
     world.put_account(Some(mch()), "1900000110").unwrap();
     world.refund("a", "r", 40);
     confirm(&mut world, "1900000110");
     assert_eq!(world.engine.missing_keys(world.now).next(), None, "nothing is open yet");
-    world.settle();
+    world.run_until_idle();
     assert_eq!(missing(&mut world).unwrap(), "1900000109");
 }
 
 #[test]
 fn an_agreement_is_never_charged_through_the_default_account() {
     let contract = &switch_channel::alipay::AGREEMENT.contract;
-    let channel = service(1).under_contract("wechatpay", contract, String::new());
+    let channel = provider(1).under_contract("wechatpay", contract, String::new());
     let mut world = World::with(config(vec![channel]));
     world.put_account(None, "1").unwrap();
     let blocks = world.log.len();
     world.pay("a", 100);
-    world.settle();
+    world.run_until_idle();
     assert_eq!((world.log.len(), world.out.sends.len()), (blocks, 0));
     world.put_account(Some(mch()), "2").unwrap();
     assert_eq!(account_of(&world.charged("a", 100)), "2");
@@ -546,7 +553,7 @@ fn an_agreement_is_never_charged_through_the_default_account() {
 fn an_agreement_number_is_sent_but_not_logged_and_retries_span_the_upgrade() {
     const NUMBER: &str = "20170322450983769228";
     let contract = &switch_channel::alipay::AGREEMENT.contract;
-    let channel = service(1).under_contract("wechatpay", contract, String::new());
+    let channel = provider(1).under_contract("wechatpay", contract, String::new());
     let mut world = World::at_level(Level::known(8).unwrap(), config(vec![channel]), None);
     world.out.admin.clear();
     world.put_account(Some(mch()), "2").unwrap();
@@ -554,8 +561,8 @@ fn an_agreement_number_is_sent_but_not_logged_and_retries_span_the_upgrade() {
     let pay = |world: &mut World, id| {
         let plain = world.pay_input(id, 100);
         let pay = crate::input::PayInput { scene: Scene::Recurring, content: &content, ..plain };
-        world.give(Input::Pay(pay));
-        world.settle();
+        world.feed(Input::Pay(pay));
+        world.run_until_idle();
         pay.origin.waiter.correlation
     };
     for (id, is_logged) in [("before", true), ("after", false)] {
@@ -565,9 +572,9 @@ fn an_agreement_number_is_sent_but_not_logged_and_retries_span_the_upgrade() {
         let start = world.log.len();
         pay(&mut world, id);
         let charge = world.sent(Operation::Charge);
-        let (_, _, payer) = charge.service.as_ref().unwrap().payer.as_ref().unwrap();
+        let (_, _, payer) = charge.provider.as_ref().unwrap().payer.as_ref().unwrap();
         assert_eq!(*payer.content, *content);
-        world.answer(&charge, ChannelStatus::Success);
+        world.respond(&charge, ChannelStatus::Success);
         let log = String::from_utf8_lossy(&world.log[start..].concat()).into_owned();
         assert_eq!([NUMBER, "monthly"].map(|text| log.contains(text)), [is_logged, true]);
     }
@@ -582,15 +589,15 @@ fn an_agreement_number_is_sent_but_not_logged_and_retries_span_the_upgrade() {
 
 #[test]
 fn another_leader_never_fails_over_without_the_agreement_number() {
-    let mut world = world_with(vec![channel(1), service(2)]);
+    let mut world = world_with(vec![channel(1), provider(2)]);
     let content = switch_contract::testing::content("20170322450983769228", "", &[]);
     let plain = world.pay_input("a", 100);
-    world.give(Input::Pay(crate::input::PayInput {
+    world.feed(Input::Pay(crate::input::PayInput {
         scene: Scene::Recurring,
         content: &content,
         ..plain
     }));
-    world.settle();
+    world.run_until_idle();
     assert_eq!(world.engine.site.payers.len(), 1);
     assert!(world.replay(world.log.len()).site.payers.is_empty());
 }
@@ -598,7 +605,7 @@ fn another_leader_never_fails_over_without_the_agreement_number() {
 #[test]
 fn holders_and_proposals_of_accounts_are_found_after_a_checkpoint() {
     use crate::settings::{Change, Edit, Kind, Owner};
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     let (owner, kind) = (Owner::Merchant(mch()), short("other"));
     let proposal = Change::set(Kind::AccountProposal, "other", "{}", b"");
     let removal = Change::remove(Kind::AccountProposal, "other");

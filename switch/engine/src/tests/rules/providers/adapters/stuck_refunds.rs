@@ -1,79 +1,78 @@
-//! Refunds that a payment service turns away for now, or cannot finish
-//! (docs/internals/state-machine.md, C9).
+//! Tests of refunds that a provider rejects temporarily, or cannot finish (C9).
 
 use super::*;
 use crate::Progress;
 
-const BUSY: Evidence = Evidence::TurnedAway { advice: None };
-const LOW_BALANCE: Evidence = Evidence::TurnedAway { advice: Some("top up") };
+const BUSY: Evidence = Evidence::RetryLater { advice: None };
+const LOW_BALANCE: Evidence = Evidence::RetryLater { advice: Some("top up") };
 
-/// A refund of 40 of a payment of 100, and its first request.
+/// Refunds 40 of a payment of 100, and returns the refund's first request.
 fn refunding() -> (World, Send) {
-    let mut world = world_with(vec![service(1)]);
+    let mut world = world_with(vec![provider(1)]);
     world.paid("a", 100);
     world.refund("a", "r", 40);
-    world.settle();
+    world.run_until_idle();
     let refund = world.sent(Operation::Refund);
     (world, refund)
 }
 
-/// The next request, which must be this one, after exactly so many seconds.
+/// Returns the next request, which must be `operation` and be sent after exactly `seconds`.
 fn after(world: &mut World, seconds: u64, operation: Operation) -> Send {
-    world.pass(seconds * SECOND - 1);
+    world.advance(seconds * SECOND - 1);
     world.nothing_sent();
-    world.pass(1);
+    world.advance(1);
     world.sent(operation)
 }
 
-/// The refund's progress, and the count that raises the alarm.
+/// Returns the refund's progress, and the count that raises the alarm.
 fn progress(world: &World) -> (Progress, u64) {
     (world.engine.doubt_views(1)[0].progress, world.engine.stats().stuck_refunds)
 }
 
 #[test]
-fn a_refund_that_is_turned_away_is_repeated_after_a_minute_and_queried_10_s_after_that() {
+fn a_temporarily_rejected_refund_is_retried_after_a_minute_and_queried_10_s_later() {
     let (mut world, first) = refunding();
     let mut refund = first.clone();
     for _ in 0..3 {
         world.evidence(refund.operation, BUSY);
-        assert_eq!(progress(&world), (Progress::TurnedAway, 0));
+        assert_eq!(progress(&world), (Progress::AwaitingRetry, 0));
         refund = after(&mut world, 60, Operation::Refund);
         assert_eq!(refund.request, first.request, "the same number and amount");
     }
-    world.answer(&refund, ChannelStatus::Pending);
+    world.respond(&refund, ChannelStatus::Pending);
     assert_eq!(progress(&world), (Progress::Accepted, 0));
     let query = after(&mut world, 10, Operation::QueryRefund);
-    world.answer(&query, ChannelStatus::Success);
+    world.respond(&query, ChannelStatus::Success);
     assert_eq!(world.query_refund("a", "r").state, RefundState::Success);
     assert_eq!(world.out.alarms, []);
     world.assert_follower_agrees();
 }
 
 #[test]
-fn a_refund_that_the_service_had_lost_is_queried_10_s_after_it_is_accepted_again() {
+fn a_refund_that_the_provider_had_lost_is_queried_10_s_after_it_is_accepted_again() {
     let (mut world, refund) = refunding();
-    world.answer(&refund, ChannelStatus::Pending);
+    world.respond(&refund, ChannelStatus::Pending);
     let query = after(&mut world, 10, Operation::QueryRefund);
-    world.answer(&query, ChannelStatus::NotFound);
+    world.respond(&query, ChannelStatus::NotFound);
     let refund = world.sent(Operation::Refund);
-    world.answer(&refund, ChannelStatus::Pending);
+    world.respond(&refund, ChannelStatus::Pending);
     after(&mut world, 10, Operation::QueryRefund);
 }
 
 #[test]
-fn a_repeat_without_an_answer_is_in_doubt() {
+fn a_retry_without_a_response_is_in_doubt() {
     let (mut world, refund) = refunding();
     world.evidence(refund.operation, BUSY);
     let refund = after(&mut world, 60, Operation::Refund);
     world.evidence(refund.operation, Evidence::Lost);
     after(&mut world, 10, Operation::QueryRefund);
     assert_eq!((progress(&world).0, &*world.out.alarms), (Progress::Unknown, &[][..]));
-    world.pass(50 * SECOND);
+    world.advance(50 * SECOND);
     assert!(has_alarm(&world, AlarmKind::InDoubtTooLong));
 }
 
 #[test]
-fn a_low_balance_needs_a_person_until_the_refund_is_accepted_also_after_a_takeover() {
+fn a_low_balance_needs_a_person_until_the_refund_is_accepted_also_after_a_failover() {
     let (mut world, refund) = refunding();
     let stuck = (Progress::Stuck("top up"), 1);
     world.evidence(refund.operation, LOW_BALANCE);
@@ -85,13 +84,13 @@ fn a_low_balance_needs_a_person_until_the_refund_is_accepted_also_after_a_takeov
     world.hand_over(false);
     assert_eq!(progress(&world), (Progress::Unknown, 0));
     let query = next(&mut world, Operation::QueryRefund);
-    world.answer(&query, ChannelStatus::NotFound);
+    world.respond(&query, ChannelStatus::NotFound);
     let refund = world.sent(Operation::Refund);
     world.evidence(refund.operation, LOW_BALANCE);
     assert_eq!(progress(&world), stuck);
 
     let refund = after(&mut world, 60, Operation::Refund);
-    world.answer(&refund, ChannelStatus::Pending);
+    world.respond(&refund, ChannelStatus::Pending);
     assert_eq!(progress(&world), (Progress::Accepted, 0));
 }
 
@@ -106,12 +105,12 @@ fn an_accepted_refund_that_is_stuck_needs_a_person_until_it_ends() {
     world.evidence(query.operation, stuck);
     assert_eq!(progress(&world), (Progress::Stuck("another account"), 1));
     let query = after(&mut world, 10, Operation::QueryRefund);
-    world.answer(&query, ChannelStatus::Success);
+    world.respond(&query, ChannelStatus::Success);
     assert_eq!(world.engine.stats().stuck_refunds, 0);
 }
 
 #[test]
-fn a_refund_that_is_always_turned_away_needs_a_person_and_is_never_given_up() {
+fn a_refund_that_is_always_deferred_needs_a_person_and_is_never_given_up() {
     let (mut world, mut refund) = refunding();
     for times in 1..=60 {
         world.evidence(refund.operation, BUSY);
@@ -122,16 +121,16 @@ fn a_refund_that_is_always_turned_away_needs_a_person_and_is_never_given_up() {
     assert_eq!(world.out.alarms, []);
 }
 
-/// Its answers came in the wrong order. The repeat may be in transit when the query finds nothing.
+/// The responses arrive out of order. The retry may be in transit when the query finds nothing.
 #[test]
-fn a_refusal_does_not_count_against_a_later_repeat() {
+fn a_rejection_does_not_count_against_a_later_repeat() {
     let (mut world, refund) = refunding();
     let reason = Reason::ChannelDeclined.wire();
-    world.answer_as(refund.operation, &refund, ChannelStatus::Unavailable, reason);
+    world.respond_as(refund.operation, &refund, ChannelStatus::Unavailable, reason);
     world.evidence(refund.operation, BUSY);
     let repeat = after(&mut world, 60, Operation::Refund);
     world.evidence(repeat.operation, Evidence::Lost);
     let query = next(&mut world, Operation::QueryRefund);
-    world.answer(&query, ChannelStatus::NotFound);
+    world.respond(&query, ChannelStatus::NotFound);
     assert_eq!(world.query_refund("a", "r").state, RefundState::Processing);
 }

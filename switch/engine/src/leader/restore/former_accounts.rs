@@ -1,5 +1,5 @@
-//! Former accounts whose queries a restore window still needs. While one fails, its merchant's new
-//! payments are rejected, so operators must learn which account it is.
+//! Merchants' former accounts that must still be queried after a restore. While one fails, its
+//! merchant's new payments are rejected, so operators must learn which account it is.
 
 use super::probe::Probe;
 use super::verdict::State;
@@ -19,31 +19,31 @@ impl Engine {
     pub fn former_accounts(&self, channel: u16) -> BTreeSet<String> {
         let all = (0..self.state.merchants.entries().len() as u32).flat_map(|merchant| {
             let current = self.account(merchant, channel);
-            self.lost_accounts(merchant, channel).filter(move |it| current != Some(*it))
+            self.possible_accounts(merchant, channel).filter(move |it| current != Some(*it))
         });
         all.filter(|_| !self.is_unqueryable(channel)).map(|it| it.to_string()).collect()
     }
 
     /// The former accounts on which an owner's payments depend once it has the account `new`.
-    pub(crate) fn queried_after(
+    pub(crate) fn queried_after_change(
         &self,
         owner: Owner,
         set: &ShortText,
         new: Option<&Arc<str>>,
     ) -> BTreeSet<String> {
         let merchant = owner.mch_id().and_then(|it| self.state.merchants.find(&it));
-        let default = self.state.accounts_of_all.of(set).filter(|_| owner.mch_id().is_none());
-        let channels = self.config.channels.iter().map(|it| it.number);
-        let channels = channels.filter(|it| self.service(*it).is_some_and(|it| it.set == *set));
+        let default = self.state.default_accounts.of(set).filter(|_| owner.mch_id().is_none());
+        let channels = self.config.channels.iter().map(|it| it.id);
+        let channels = channels.filter(|it| self.provider(*it).is_some_and(|it| it.set == *set));
         let all = channels.flat_map(|channel| {
-            let own = merchant.into_iter().flat_map(move |it| self.lost_accounts(it, channel));
+            let own = merchant.into_iter().flat_map(move |it| self.possible_accounts(it, channel));
             own.chain(default).filter(move |it| self.needs_queries(channel, it))
         });
         all.filter(|it| new != Some(*it)).map(|it| it.to_string()).collect()
     }
 
     /// Remembers which former accounts have failed a probe. If the current account has failed too,
-    /// the provider is at fault, and a period would be the wrong remedy.
+    /// the provider is at fault, and importing a list would be the wrong remedy.
     pub(super) fn record_former_failures(&mut self, probe: &Probe) {
         let has_failed = |channel: u16, account: &Arc<str>| {
             probe.accounts.iter().any(|(at, it)| {
@@ -51,8 +51,8 @@ impl Engine {
                     && probe.result(*at).is_ok_and(|it| it.state == State::Unknown)
             })
         };
-        for (question, account) in probe.accounts.iter().filter(|_| probe.known.is_none()) {
-            let (channel, Some(account)) = (question.channel, account) else { continue };
+        for (query, account) in probe.accounts.iter().filter(|_| probe.known.is_none()) {
+            let (channel, Some(account)) = (query.channel, account) else { continue };
             let key = (channel, Arc::clone(account));
             if !has_failed(channel, account) {
                 self.leader.probes.failing.remove(&key);

@@ -1,7 +1,7 @@
-//! How a provider's code reaches the caller: as the `channel_ref` of whatever has not succeeded.
+//! Passes a provider's result code to the caller, as the `channel_ref` of an unsuccessful request.
 //!
-//! A code that proves nothing stays with its case, and enters the log when the attempt ends without
-//! a charge. A failover before then loses it. Tested in `tests/rules/providers/codes.rs`.
+//! An inconclusive code stays in the leader's memory, with the attempt's case. It is logged when
+//! the attempt ends without a charge, so a change of leader before then loses it.
 
 use crate::Engine;
 use crate::input::{Evidence, Operation};
@@ -13,7 +13,7 @@ use protocol::message::RetryAdvice;
 use switch_contract::code;
 
 impl Attempt {
-    /// The provider's transaction ID or code, and the advice that is stored with a code.
+    /// Returns the provider's transaction ID or result code, and a code's retry advice.
     #[inline]
     pub(crate) fn reference(&self) -> (ShortText, Option<RetryAdvice>) {
         match self.state {
@@ -24,12 +24,12 @@ impl Attempt {
 }
 
 impl Engine {
-    /// Remembers an inconclusive code. That of the charge or refund itself explains the most.
+    /// Remembers an inconclusive code, preferring that of the charge or refund to a query's.
     #[inline]
     pub(crate) fn note_code(&mut self, case: u32, operation: Operation, evidence: &Evidence) {
         let code = match *evidence {
             Evidence::Inconclusive { code } => code,
-            Evidence::Answered { status: ChannelStatus::Unavailable, channel_ref, .. }
+            Evidence::Response { status: ChannelStatus::Unavailable, channel_ref, .. }
                 if operation == Operation::Refund && !channel_ref.is_empty() =>
             {
                 channel_ref
@@ -48,7 +48,7 @@ impl Engine {
         self.leader.resolver.cases.get(case).map(|open| open.code).filter(|code| !code.is_empty())
     }
 
-    /// `reference`, or the case's code if it is empty.
+    /// Returns `reference` or, if that is empty, the case's result code.
     #[inline]
     pub(crate) fn or_code(&self, reference: ShortText, case: u32) -> ShortText {
         match reference.is_empty() {
@@ -57,7 +57,7 @@ impl Engine {
         }
     }
 
-    /// The inconclusive code that explains why this statement ends the newest attempt unpaid.
+    /// The inconclusive code that explains why this response ends the newest attempt unpaid.
     pub(crate) fn failure_code(&self, sequence: u64, statement: &Statement) -> Option<ShortText> {
         match statement.class {
             _ if statement.has_code => Some(statement.channel_ref),
@@ -66,8 +66,8 @@ impl Engine {
         }
     }
 
-    /// The `channel_ref` of the record that makes the newest attempt `to`. A MANUAL attempt stores
-    /// no code: operators may call it paid, and its refunds would send the code as an ID.
+    /// Returns the `channel_ref` to log with the attempt's new state `to`. A MANUAL attempt stores
+    /// no code: operators may declare it paid, and its refunds would send the code as an ID.
     #[inline]
     pub(crate) fn reference_to_record(
         &self,

@@ -1,21 +1,21 @@
-//! Refunds that a payment service turns away for now, works on, or cannot finish without a person
-//! (docs/internals/state-machine.md, C9).
+//! Refunds that a provider rejects temporarily, is still processing, or cannot finish without human
+//! help (docs/internals/state-machine.md, C9).
 //!
-//! None of this is in the log: a new leader queries each open refund, repeats the unknown ones, and
-//! hears the same answers. Tested in `tests/rules/providers/services/held_up.rs`.
+//! This state is only in the refund's case, in the leader's memory. A new leader queries each open
+//! refund, resends those that the provider does not know, and gets the same responses.
 
 use super::{Case, Resolver};
 use crate::{Engine, Now, Progress};
 
-/// A refund that is turned away so many times in a row needs a person, and is repeated less often.
-const TURNED_AWAY_MAX: u8 = 30;
-const TURNED_AWAY_TOO_OFTEN: &str =
+/// After this many rejections in a row, a refund needs human help and is retried less often.
+const SOFT_REJECTS_MAX: u8 = 30;
+const REJECTED_TOO_OFTEN: &str =
     "the provider keeps rejecting the refund: contact its support; payswitch is still retrying";
-/// The pause before a repeat at a channel without a plan for refunds.
+/// The pause before a retry at a channel without a `refund_plan_us`.
 const REPEAT_US: u64 = 60_000_000;
 
 impl Resolver {
-    /// Refunds that need a person.
+    /// Returns the number of refunds that need human help.
     pub(crate) fn stuck(&self) -> usize {
         self.advice.len()
     }
@@ -24,54 +24,49 @@ impl Resolver {
     /// decide it, because the account may never work again.
     pub(crate) fn is_always_rejected(&self, case: u32) -> bool {
         let open = self.cases.get(case);
-        open.is_some_and(|it| it.turned_away >= TURNED_AWAY_MAX && it.resend && it.missed == 0)
+        open.is_some_and(|it| it.soft_rejects >= SOFT_REJECTS_MAX && it.resend && it.missed == 0)
     }
 
-    /// What the service last said about a refund's case.
+    /// Returns a refund's progress, as the provider last reported it.
     pub(crate) fn progress(&self, case: u32) -> Progress {
         match (self.advice.get(&case), self.cases.get(case)) {
             (Some(advice), _) => Progress::Stuck(advice),
             (_, Some(Case { known: true, .. })) => Progress::Accepted,
-            (_, Some(Case { resend: true, turned_away: 1.., .. })) => Progress::TurnedAway,
+            (_, Some(Case { resend: true, soft_rejects: 1.., .. })) => Progress::AwaitingRetry,
             _ => Progress::Unknown,
         }
     }
 }
 
 impl Engine {
-    /// The service did not take the refund. It is repeated under its number, which moves money
-    /// once, and is not in doubt until then.
-    pub(crate) fn refund_is_turned_away(
-        &mut self,
-        case: u32,
-        advice: Option<&'static str>,
-        now: Now,
-    ) {
+    /// Schedules the retry of a temporarily rejected refund, which is not in doubt until then. The
+    /// retry has the same refund ID, so the money moves only once.
+    pub(crate) fn retry_refund_later(&mut self, case: u32, advice: Option<&'static str>, now: Now) {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };
-        let times = open.turned_away.saturating_add(1);
-        let is_too_often = times >= TURNED_AWAY_MAX;
+        let times = open.soft_rejects.saturating_add(1);
+        let is_too_often = times >= SOFT_REJECTS_MAX;
         // The plan's first step is the time that an accepted refund takes.
         let plan = &self.contract(open.channel).refund_plan_us;
         let pause_us = plan.get(1 + usize::from(is_too_often)).or(plan.last());
         let repeat_us = now.mono_us.saturating_add(pause_us.copied().unwrap_or(REPEAT_US));
         let resolver = &mut self.leader.resolver;
         if let Some(open) = resolver.cases.get_mut(case) {
-            (open.turned_away, open.repeat_us, open.resend) = (times, repeat_us, true);
-            (open.known, open.alarmed, open.refusal) = (false, false, None);
+            (open.soft_rejects, open.repeat_us, open.resend) = (times, repeat_us, true);
+            (open.known, open.alarmed, open.rejection) = (false, false, None);
             open.missed = 0;
         }
-        // A rate limit does not say that a low balance has been topped up.
+        // Keep earlier advice: a rate limit does not mean that a low balance was topped up.
         if let Some(advice) = advice {
             resolver.advice.insert(case, advice);
         } else if is_too_often {
-            resolver.advice.entry(case).or_insert(TURNED_AWAY_TOO_OFTEN);
+            resolver.advice.entry(case).or_insert(REJECTED_TOO_OFTEN);
         }
         self.next_step(case, now);
     }
 
-    /// A query did not find the refund. If the provider had accepted it, it is in doubt again once a
-    /// retry has not helped. A provider that may miss refunds calls every retry a duplicate.
-    pub(crate) fn refund_is_missing(&mut self, case: u32, now: Now) {
+    /// Notes that a query missed the refund. If the provider had accepted it, it is in doubt again
+    /// once a retry has not helped. A provider that may miss refunds calls every retry a duplicate.
+    pub(crate) fn on_refund_missing(&mut self, case: u32, now: Now) {
         let channel = self.leader.resolver.cases.get(case).map_or(0, |open| open.channel);
         let may_miss = self.contract(channel).rules.may_miss_refunds;
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
@@ -81,9 +76,9 @@ impl Engine {
         }
     }
 
-    /// The channel has the refund: no doubt, however long it takes. `accepts`: this is its answer
-    /// to the refund itself.
-    pub(crate) fn refund_is_worked_on(
+    /// Notes that the provider is processing the refund, so it is not in doubt, however long that
+    /// takes. `accepts` means that this is the response to the refund itself, not to a query.
+    pub(crate) fn on_refund_pending(
         &mut self,
         case: u32,
         accepts: bool,
@@ -96,11 +91,11 @@ impl Engine {
         let resolver = &mut self.leader.resolver;
         let Some(open) = resolver.cases.get_mut(case) else { return };
         if begins || !open.known {
-            // Requests that were in vain say nothing of how long the work takes.
+            // Restart the plan: failed requests say nothing about how long processing takes.
             open.step = 0;
         }
         (open.known, open.alarmed, open.missed) = (true, false, 0);
-        (open.turned_away, open.resend, open.refusal) = (0, false, None);
+        (open.soft_rejects, open.resend, open.rejection) = (0, false, None);
         match advice {
             Some(advice) => resolver.advice.insert(case, advice),
             None => resolver.advice.remove(&case),

@@ -1,0 +1,154 @@
+//! A simulated wallet provider, as the engine sees it through an adapter. It follows the product's
+//! contract, and does nothing for the switch that the contract does not promise.
+
+use protocol::channel::ChannelStatus;
+use protocol::code::Method;
+use protocol::message::{Offer, OfferKind};
+
+use super::{Charge, Later, ProviderSetup, Request, SimReply};
+use crate::config::ChannelConfig;
+use crate::input::Operation;
+
+/// A response that says nothing about money.
+const UNKNOWN: SimReply = SimReply::Status(ChannelStatus::Unavailable);
+
+pub(super) fn handle(setup: ProviderSetup, charge: &mut Charge, request: &mut Request) -> SimReply {
+    let contract = setup.channel;
+    let (send, id) = (request.send, request.send.request.charge_no);
+    let details = send.provider.as_ref().filter(|details| !details.account.is_empty());
+    let details = details.unwrap_or_else(|| panic!("C16: a request about {id} names no account"));
+    let account = charge.account.get_or_insert_with(|| details.account.clone());
+    assert!(*account == details.account, "C16: requests about {id} name two accounts");
+    // At some providers, the time is a part of a transaction's identity.
+    let own = (send.request.refund_no.unwrap_or(id), details.begun_ms);
+    for (id, begun_ms) in [(id, details.charge_begun_ms), own] {
+        let first_ms = *charge.times_ms.entry(id.to_string()).or_insert(begun_ms);
+        assert!(
+            first_ms == begun_ms || request.may_repeat_id,
+            "C16: requests about {id} name two times"
+        );
+    }
+    let reply = match send.operation.operation {
+        Operation::Charge if contract.idempotent_pay && charge.state.is_some() => {
+            state(contract, charge)
+        }
+        // A wallet rejects an ID that it knows, and does not say what became of its charge.
+        Operation::Charge if request.may_repeat_id && charge.state.is_some() => UNKNOWN,
+        Operation::Charge => {
+            assert!(details.payer.is_some(), "C16: the charge {id} names no payer");
+            start_charge(setup, charge, request)
+        }
+        Operation::Query | Operation::QueryRefund if !contract.queryable => UNKNOWN,
+        Operation::Query => state(contract, charge),
+        Operation::Reverse => reverse(contract, charge, request),
+        Operation::Refund => {
+            refund(charge, request, details.again && contract.rules.rejected_repeat_counts)
+        }
+        Operation::QueryRefund => SimReply::Status(charge.refund_status(request)),
+    };
+    if setup.defers_outcomes { deferred(contract, send.operation.operation, reply) } else { reply }
+}
+
+/// Hides the outcome, for providers that only acknowledge requests.
+fn deferred(contract: &ChannelConfig, operation: Operation, reply: SimReply) -> SimReply {
+    use ChannelStatus::{Pending, Success};
+    match (operation, &reply) {
+        (Operation::Charge, SimReply::Status(Success | Pending)) => UNKNOWN,
+        (Operation::Query, SimReply::Status(Pending)) if !contract.rules.offers => UNKNOWN,
+        (Operation::Refund, SimReply::Status(Success)) => SimReply::Status(Pending),
+        _ => reply,
+    }
+}
+
+fn start_charge(setup: ProviderSetup, charge: &mut Charge, request: &mut Request) -> SimReply {
+    let contract = setup.channel;
+    // A rejected request leaves no trace.
+    if charge.is_blocked(contract.fence_on_cancel)
+        || request.has_expired()
+        || request.does("reject a charge", 10)
+    {
+        return SimReply::Status(ChannelStatus::Declined);
+    }
+    charge.began_ms = request.wall_ms;
+    if !contract.rules.offers {
+        charge.take(request);
+        if setup.defers_outcomes && charge.charged > 0 {
+            request.later = Some(Later::Callback);
+        }
+        return state(contract, charge);
+    }
+    charge.amount = request.minor();
+    // Alipay creates a mini program's trade at once, and lists it in its payer's bills.
+    let names_payer = request.send.provider.as_ref().is_some_and(|it| it.method == Method::Wallet);
+    if contract.reversible || names_payer && request.does("create the trade", 30) {
+        charge.state = Some(ChannelStatus::Pending);
+    } else {
+        charge.offered = true;
+    }
+    let request = &request.send.request;
+    let text = request.charge_no.to_string();
+    SimReply::Offer(Offer { kind: OfferKind::QrCode, until_ms: request.time_expire_ms, text })
+}
+
+fn state(contract: &ChannelConfig, charge: &Charge) -> SimReply {
+    match charge.state.unwrap_or(ChannelStatus::NotFound) {
+        // While the payer confirms, the charge stays in doubt, so that it is reversed in time.
+        ChannelStatus::Pending if !contract.rules.offers && contract.reversible => UNKNOWN,
+        ChannelStatus::Declined if contract.rules.final_by_state => SimReply::NeedsReversal,
+        status => SimReply::Status(status),
+    }
+}
+
+/// A reversal may have no effect, and never has one on a paid offer. Where only a query proves a
+/// reversal, most responses are inconclusive, and those do not block an unknown ID.
+fn reverse(contract: &ChannelConfig, charge: &mut Charge, request: &mut Request) -> SimReply {
+    let rules = &contract.rules;
+    let too_soon = request.wall_ms < charge.began_ms + rules.reverse_not_before_us / 1000;
+    let is_paid = rules.offers && charge.charged > 0;
+    let reports = !rules.final_by_state || request.does("report a reversal", 25);
+    let fails = request.fails("fail a reversal or close", 15);
+    let status = match contract.reversible && !is_paid {
+        true if too_soon || fails => ChannelStatus::Unavailable,
+        true => charge.reverse(contract.fence_on_cancel && reports),
+        false if rules.offers && !fails => close(charge),
+        false => ChannelStatus::Declined,
+    };
+    if reports { SimReply::Status(status) } else { UNKNOWN }
+}
+
+/// Closes an order whose offer cannot be withdrawn. One that no payer has opened stays payable.
+fn close(charge: &mut Charge) -> ChannelStatus {
+    match charge.state {
+        None => ChannelStatus::NotFound,
+        Some(ChannelStatus::Success) => ChannelStatus::Declined,
+        Some(_) => *charge.state.insert(ChannelStatus::Reversed),
+    }
+}
+
+fn refund(charge: &mut Charge, request: &mut Request, again: bool) -> SimReply {
+    // Even the repeat of an accepted refund can be postponed.
+    if request.fails("postpone a refund", 15) {
+        return SimReply::RetryLater(request.does("lack the balance", 33).then_some("top up"));
+    }
+    let drawn = if request.does("decline a refund", 5) {
+        // The refund is rejected every time, and a query does not find it.
+        ChannelStatus::NotFound
+    } else if request.does("work on a refund", 50) {
+        ChannelStatus::Pending
+    } else {
+        ChannelStatus::Success
+    };
+    match charge.refunds.entry(request.refund_no()).or_insert((request.minor(), drawn)).1 {
+        ChannelStatus::NotFound if again => SimReply::RejectedAgain,
+        ChannelStatus::NotFound => SimReply::Status(ChannelStatus::Declined),
+        ChannelStatus::Pending => {
+            request.later = Some(Later::Refund(request.refund_no()));
+            if request.does("need a person", 20) {
+                SimReply::Stuck
+            } else {
+                SimReply::Status(ChannelStatus::Pending)
+            }
+        }
+        status => SimReply::Status(status),
+    }
+}
