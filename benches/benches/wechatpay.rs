@@ -8,8 +8,8 @@ use protocol::id::{MchId, OutTradeNo, ShortText};
 use protocol::money::{Amount, Currency};
 use std::hint::black_box;
 use switch::channel::keys::{SigningKey, VerifyingKey};
-use switch::channel::wechatpay::{Account, CODE, PlatformKey, Shop, WechatPay};
-use switch::channel::{Adapter, HostTime, HttpMessage, ServiceCall};
+use switch::channel::wechatpay::{Account, BARCODE, PlatformKey, Shop, WechatPay};
+use switch::channel::{Adapter, HostTime, HttpMessage, ProviderCall};
 use switch::engine::input::{Operation, OperationId, Phase};
 use switch::engine::payer::PayerDetails;
 
@@ -31,14 +31,14 @@ fn adapter() -> WechatPay {
         appid: "wxd678efh567hg6787".into(),
         store: "001".into(),
         subject: "Order {out_trade_no}".into(),
-        notices: String::new(),
+        callbacks: String::new(),
     };
-    WechatPay::new(&CODE, shop, vec![account.expect("32 bytes")])
+    WechatPay::new(&BARCODE, shop, vec![account.expect("32 bytes")])
 }
 
-fn asked() -> ServiceCall<'static> {
+fn asked() -> ProviderCall<'static> {
     let amount = Amount::new(1_234).expect("positive");
-    ServiceCall {
+    ProviderCall {
         method: Method::Micropay,
         scene: Scene::Pos,
         id: OperationId {
@@ -68,7 +68,7 @@ fn asked() -> ServiceCall<'static> {
         mch_id: MchId::parse(b"M1").expect("valid"),
         out_trade_no: OutTradeNo::parse(b"till-1").expect("valid"),
         payer: PayerDetails::read(Method::Micropay, Scene::Pos, [0; 16], CONTENT),
-        again: false,
+        is_repeat: false,
     }
 }
 
@@ -93,7 +93,7 @@ fn code_payment(criterion: &mut Criterion) {
     group.bench_function("request and answer", |bencher| {
         bencher.iter(|| {
             assert!(black_box(adapter.request(&asked, NOW, &nonce)).is_ok());
-            let said = adapter.answer(&asked, &heard, NOW, &nonce);
+            let said = adapter.response(&asked, &heard, NOW, &nonce);
             assert_eq!(said.status, ChannelStatus::Success);
         });
     });

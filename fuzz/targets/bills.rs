@@ -4,7 +4,7 @@
 
 use fuzz::prefixed;
 use std::io::{Cursor, Read, Write};
-use switch_channel::bill::{Expected, Kind, Layout, PARTS, rounded_fen, shown};
+use switch_channel::bill::{Expected, Kind, Layout, PARTS, printable, rounded_fen};
 use zip::write::SimpleFileOptions;
 use zip::{CompressionMethod, ZipArchive, ZipWriter};
 
@@ -58,7 +58,7 @@ fn zipped(list: &[u8]) -> Option<Vec<u8>> {
     let options = SimpleFileOptions::default().compression_method(CompressionMethod::Stored);
     let mut parts = list.split(|byte| *byte == 0);
     while let (Some(name), Some(content)) = (parts.next(), parts.next()) {
-        zip.start_file(shown(name).as_str(), options).ok()?;
+        zip.start_file(printable(name).as_str(), options).ok()?;
         zip.write_all(content).ok()?;
     }
     Some(zip.finish().ok()?.into_inner())

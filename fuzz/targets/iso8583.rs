@@ -40,7 +40,7 @@ fn decode<'a>(acquirer: &Acquirer, bytes: &'a [u8]) -> Option<Message<'a>> {
     for value in fields_of(&message).values() {
         assert!(value.bytes().all(|byte| (b' '..=b'~').contains(&byte)), "unsafe to log");
     }
-    black_box((acquirer.key_of(&message), profile.identify(&message)));
+    black_box((acquirer.response_key(&message), profile.identify(&message)));
     for operation in OPERATIONS {
         black_box(acquirer.evidence(&send(operation, 1, true), &message));
     }

@@ -11,7 +11,7 @@ mod lost;
 #[cfg(test)]
 mod tests;
 
-use crate::channel::{self, Notice, NoticeReply, Unverified};
+use crate::channel::{self, Callback, CallbackReply, Unverified};
 use crate::clock;
 use crate::config::notices::NoticesSection;
 use crate::engine::Input;
@@ -58,7 +58,7 @@ pub struct Service {
     /// Its name, part of the address of its notices.
     pub name: String,
     /// Its kind of service.
-    pub kind: &'static channel::Service,
+    pub kind: &'static channel::Provider,
     /// The link, which holds the service's keys.
     pub link: HttpLink,
 }
@@ -158,7 +158,7 @@ async fn answer(State(receiver): State<Arc<Receiver>>, request: Request) -> Resp
     };
     let outcome = receiver.hear(service, charge, request).await;
     let outcome = outcome.map_err(|Refusal(status, why)| (status.as_u16(), why));
-    let NoticeReply { status, content_type, body } = (service.kind.notice_reply)(outcome);
+    let CallbackReply { status, content_type, body } = (service.kind.callback_reply)(outcome);
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     match body.is_empty() {
         true => status.into_response(),
@@ -199,7 +199,7 @@ impl Receiver {
             UNPROVEN
         })?;
         service.link.state().clear_undecryptable(&notice.account);
-        match notice.reports_payment() || notice.said.refunded_total.is_some() {
+        match notice.reports_payment() || notice.outcome.refunded_total.is_some() {
             true => self.remember(service, charge, &notice).await,
             false => Ok(()),
         }
@@ -209,7 +209,7 @@ impl Receiver {
     /// place is ignored.
     fn addressed(&self, path: &str) -> Option<(&Service, OperationId)> {
         let mut parts = path.rsplit('/');
-        let charge = channel::operation(parts.next()?)?;
+        let charge = channel::decode_operation(parts.next()?)?;
         let name = parts.next()?;
         let service = self.services.iter().find(|service| service.name == name)?;
         let is_ours = charge.operation == Operation::Charge && charge.shard < self.shards;
@@ -221,7 +221,7 @@ impl Receiver {
         &self,
         service: &Service,
         mut charge: OperationId,
-        notice: &Notice,
+        notice: &Callback,
     ) -> Result<(), Refusal> {
         let until = Instant::now() + REMEMBERED_MAX;
         let (mut pause, mut told) = (PAUSE.0, false);
@@ -294,22 +294,22 @@ impl Receiver {
 
 /// Whether a notice is about the charge that its URL names. An attacker could replay a genuine
 /// notice to another charge's URL.
-fn is_about(notice: &Notice, known: &ChargeView, service: &Service) -> bool {
+fn is_about(notice: &Callback, known: &ChargeView, service: &Service) -> bool {
     notice.charge_no == known.charge_no
         && notice.begun_s.is_none_or(|begun_s| begun_s == known.began_ms / 1000)
         && (service.kind.is_same_account)(&notice.account, &known.account)
         && service.number == known.channel
 }
 
-fn is_recorded(notice: &Notice, known: &ChargeView) -> bool {
-    match notice.said.refunded_total {
+fn is_recorded(notice: &Callback, known: &ChargeView) -> bool {
+    match notice.outcome.refunded_total {
         Some(total) => known.refunded.is_none_or(|recorded| recorded >= total),
         None => known.is_paid,
     }
 }
 
-fn evidence(notice: &Notice) -> Evidence {
-    let said = &notice.said;
+fn evidence(notice: &Callback) -> Evidence {
+    let said = &notice.outcome;
     if let Some(total) = said.refunded_total {
         return Evidence::RefundedTotal { charge_no: notice.charge_no, total };
     }

@@ -1,6 +1,6 @@
 //! Reads text files as editors save them.
 
-pub use crate::channel::text_file::{OtherForm, decode};
+pub use crate::channel::text_file::{UnsupportedFormat, decode};
 
 /// Reads a text file.
 ///

@@ -30,7 +30,7 @@ pub use transport::{
 };
 
 use crate::secret::{SecretError, read_private};
-use crate::text_file::{self, OtherForm};
+use crate::text_file::{self, UnsupportedFormat};
 use rustls::crypto::{CryptoProvider, aws_lc_rs as provider};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -68,7 +68,7 @@ pub enum TlsError {
         /// The file.
         path: PathBuf,
         /// Its form.
-        form: OtherForm,
+        form: UnsupportedFormat,
     },
     /// The file holds no certificate.
     #[error("{} contains no certificate", path.display())]
@@ -254,7 +254,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let chain = chain.map_err(|source| error(&bytes, source))?;
     if chain.is_empty() {
         let path = path.to_owned();
-        return Err(match OtherForm::of(&bytes) {
+        return Err(match UnsupportedFormat::of(&bytes) {
             Some(form) => TlsError::Form { path, form },
             None => TlsError::Empty { path },
         });
@@ -265,7 +265,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 /// The error for a file that is no PEM, which names its form if that is a known one.
 fn unreadable(what: &'static str, path: &Path, bytes: &[u8], source: pem::Error) -> TlsError {
     let path = path.to_owned();
-    match OtherForm::of(bytes) {
+    match UnsupportedFormat::of(bytes) {
         Some(form) => TlsError::Form { path, form },
         None => TlsError::Pem { what, path, source },
     }

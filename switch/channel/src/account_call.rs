@@ -17,20 +17,20 @@ pub enum AccountCall {
     ExchangeCode(String),
     /// Adds or removes a receiver of shares at WeChat Pay.
     Receiver(ReceiverChange),
-    /// The same at Alipay, with the seller's `app_auth_token` or an empty string.
+    /// Adds or removes a receiver at Alipay. The string is the seller's `app_auth_token`, or empty.
     AlipayReceiver(ReceiverChange, String),
     /// Exchanges a payer's OAuth code at [`ServiceAccount::api`]. It returns the openid, or an
     /// empty string if the code names no payer.
     SignIn {
         /// The service account that issued the code.
         appid: String,
-        /// The code.
+        /// The OAuth code.
         code: String,
     },
 }
 
 impl AccountCall {
-    /// Whether this adapter has the keys for it.
+    /// Whether this adapter has the keys for the call.
     pub fn is_served_by(&self, adapter: &dyn Adapter, account: &str) -> bool {
         match self {
             Self::Agreement(it) => it.is_served_by(adapter, account),
@@ -48,7 +48,7 @@ impl AccountCall {
     /// Builds and signs the request.
     ///
     /// # Errors
-    /// Why it cannot be sent.
+    /// Returns the reason why the request cannot be sent.
     pub fn request(
         &self,
         adapter: &dyn Adapter,

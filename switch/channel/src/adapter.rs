@@ -1,136 +1,138 @@
-//! What the link asks of an adapter.
+//! The [`Adapter`] trait, which builds a provider's HTTP requests and verifies its responses. The
+//! channel's link (its connection to the provider) calls it and does the I/O.
 
 use super::bill::Downloads;
 use super::keys::ClientCertificate;
 use super::{
-    HostTime, HttpMessage, HttpRequest, Notice, Product, ServiceCall, ServiceReply, Unsent,
+    Callback, HostTime, HttpMessage, HttpRequest, Product, ProviderCall, ProviderReply, Unsent,
     Unverified,
 };
 use protocol::id::ShortText;
 use std::any::Any;
 use switch_contract::payer::PayerDetails;
 
-/// What an adapter makes of a call.
+/// The action into which an adapter translates a request of the engine.
 pub enum Call {
     /// A request to send.
     Send(HttpRequest),
     /// A request whose connection must present the account's certificate, and serve nobody else.
     SendAs(HttpRequest, ClientCertificate),
-    /// The reply, where none is needed: an offer that the adapter signs by itself.
-    Reply(ServiceReply),
+    /// A reply that needs no request: an offer that the adapter signs by itself.
+    Reply(ProviderReply),
     /// A refund lacks the provider's ID of its charge. The link queries the charge and calls again
     /// with that ID. It sends this request only if the provider responds without one.
     QueryFirst(HttpRequest),
 }
 
-/// Why the answer to a probe does not confirm an account's keys.
+/// Why the response to a probe (a test query) does not confirm an account's keys.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unproven {
-    /// It says nothing about the keys.
+pub enum ProbeError {
+    /// The provider was unavailable, so nothing is known about the keys.
     #[error("the provider is unreachable or unavailable")]
-    Unasked,
-    /// Keys, number or clock are wrong. The text is for operators.
+    Unavailable,
+    /// The keys, the account ID or the clock are wrong. The text is for operators.
     #[error("{0}")]
-    Refused(String),
-    /// The answer breaks the protocol, so it may be a proxy's. It counts as a refusal, and against
-    /// its address.
+    Rejected(String),
+    /// The response violates the protocol, so it may be a proxy's. It counts as a rejection, and as
+    /// a failure of the provider's address.
     #[error("{0}")]
     Foreign(String),
 }
 
-/// A service's own words in an answer, for operators. They may be unverified, and decide nothing.
+/// A provider's error details, for operators. They may be unverified, and decide nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remark {
-    /// Its error code; empty if the answer is no error.
+    /// The provider's error code, or empty if the response is not an error.
     pub code: String,
-    /// Its explanation.
+    /// The provider's error message.
     pub message: String,
-    /// The id by which its support finds the request.
+    /// The ID by which the provider's support finds the request.
     pub request_id: String,
 }
 
-/// Longest code, message and id that is shown, characters.
-const WORDS_MAX: usize = 200;
+/// The maximum number of characters shown of each field of a [`Remark`].
+const CHARS_MAX: usize = 200;
 
-/// The parts that it has, each behind a comma. Control characters become spaces.
+/// Writes each non-empty field after a comma. Control characters become spaces.
 impl std::fmt::Display for Remark {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let parts = [("", &self.code), ("", &self.message), ("request ", &self.request_id)];
         for (label, text) in parts.into_iter().filter(|(_, text)| !text.is_empty()) {
             let plain = text.chars().map(|letter| if letter.is_control() { ' ' } else { letter });
-            write!(f, ", {label}{}", plain.take(WORDS_MAX).collect::<String>())?;
+            write!(f, ", {label}{}", plain.take(CHARS_MAX).collect::<String>())?;
         }
         Ok(())
     }
 }
 
-/// The adapter for an HTTP payment service, with the keys of its accounts.
+/// The adapter for a provider's HTTP API, with the keys of its accounts.
 pub trait Adapter: Any + Send + Sync {
     /// The product that this adapter serves.
     fn product(&self) -> &'static Product;
 
-    /// Takes the channel's `max_msg_life_ms`, if the adapter makes its charges expire within it.
+    /// Sets the channel's `max_msg_life_ms`, for adapters that make their charges expire within it.
     fn set_message_life(&mut self, _life_ms: u64) {}
 
     /// The accounts that the adapter has keys for.
     fn accounts(&self) -> Vec<String>;
 
-    /// A copy of the shared settings with exactly these accounts, each from the adapter beside it.
+    /// Returns a copy with exactly these accounts, each taken from the adapter paired with it.
     fn with_accounts(&self, sources: &[(&str, &dyn Adapter)]) -> Box<dyn Adapter>;
 
-    /// Whether the account has a key of the provider's. Otherwise it must download one.
+    /// Whether the account has the provider's public key. Otherwise it must download one.
     fn has_provider_key(&self, _account: &str) -> bool {
         true
     }
 
-    /// When the last of the provider's downloaded certificates expires, Unix seconds. `None`: the
-    /// account does not depend on any.
+    /// Returns when the last of the provider's downloaded certificates expires, in Unix seconds, or
+    /// `None` if the account does not depend on any.
     fn platform_expiry_s(&self, _account: &str) -> Option<i64> {
         None
     }
 
-    /// As [`Product::fits`], for what only the keys file can tell. It must not allocate.
+    /// Like [`Product::check_payer`], for the checks that depend on the keys file. It must not
+    /// allocate.
     ///
     /// # Errors
-    /// The request's field at fault.
+    /// Returns the name of the request's invalid field.
     fn fits(&self, account: &str, payer: &PayerDetails<'_>) -> Result<(), &'static str>;
 
-    /// The application in which the account would look up the payer's openid; `None`: the payment
-    /// has none. It must not allocate.
+    /// Returns the application in which the account would look up the payer's openid, or `None` if
+    /// the payment has none. It must not allocate.
     fn appid(&self, _account: &str, _payer: &PayerDetails<'_>) -> Option<ShortText> {
         None
     }
 
-    /// Writes and signs a request.
+    /// Builds and signs a request.
     ///
     /// # Errors
-    /// [`Unsent`]: nothing can be sent.
+    /// Returns the reason why nothing can be sent.
     fn request(
         &self,
-        call: &ServiceCall<'_>,
+        call: &ProviderCall<'_>,
         now: HostTime,
         nonce: &[u8; 16],
     ) -> Result<Call, Unsent>;
 
-    /// Verifies an answer, then interprets it. `nonce` goes into the payer's wallet parameters.
-    fn answer(
+    /// Verifies a response, then interprets it. `nonce` goes into the payer's wallet parameters.
+    fn response(
         &self,
-        call: &ServiceCall<'_>,
-        answer: &HttpMessage<'_>,
+        call: &ProviderCall<'_>,
+        response: &HttpMessage<'_>,
         now: HostTime,
         nonce: &[u8; 16],
-    ) -> ServiceReply;
+    ) -> ProviderReply;
 
-    /// Picks the service's own words out of an answer. The link cuts them short, and takes the
-    /// payer's code out.
-    fn remark(&self, answer: &HttpMessage<'_>) -> Remark;
+    /// Extracts the provider's error details from a response. The link truncates them, and redacts
+    /// the payer's barcode.
+    fn remark(&self, response: &HttpMessage<'_>) -> Remark;
 
     /// Whether the code of a declined charge is about the merchant's account, not this payment.
     fn blames_account(&self, _code: &str) -> bool {
         false
     }
 
-    /// Builds the request for the service's signing keys; `None` if those keys are fixed.
+    /// Builds the request for the provider's signing keys, or returns `None` if they are fixed.
     fn keys_request(&self, account: &str, now: HostTime, nonce: &[u8; 16]) -> Option<HttpRequest>;
 
     /// Whether the key that decrypts callbacks also decrypts the response to
@@ -146,35 +148,35 @@ pub trait Adapter: Any + Send + Sync {
         now: HostTime,
     ) -> Option<HttpRequest>;
 
-    /// Returns a copy of the adapter with the keys from the response to either request. Old
-    /// keys that are still valid are kept.
+    /// Returns a copy of the adapter with the keys from the response to [`Self::keys_request`] or
+    /// [`Self::signer_request`]. Old keys that are still valid are kept.
     ///
     /// # Errors
     /// The reason why the keys are rejected.
     fn with_keys(
         &self,
         account: &str,
-        answer: &HttpMessage<'_>,
+        response: &HttpMessage<'_>,
         now: HostTime,
     ) -> Result<Box<dyn Adapter>, String>;
 
-    /// Builds a query for a charge that does not exist.
+    /// Builds a probe: a query for a charge that does not exist, which tests the account's keys.
     ///
     /// # Errors
     /// [`Unsent::NoKeys`].
     fn probe(&self, account: &str, now: HostTime, nonce: &[u8; 16]) -> Result<HttpRequest, Unsent>;
 
-    /// Whether the answer to [`Self::probe`] proves that keys, number and clock are right. The
-    /// link does not ask about answers with HTTP status 429 or 5xx.
+    /// Checks that the response to [`Self::probe`] confirms the keys, account ID and clock. The
+    /// link does not call this for HTTP status 429 or 5xx.
     ///
     /// # Errors
-    /// [`Unproven`].
-    fn proves(
+    /// [`ProbeError`].
+    fn check_probe(
         &self,
         account: &str,
-        answer: &HttpMessage<'_>,
+        response: &HttpMessage<'_>,
         now: HostTime,
-    ) -> Result<(), Unproven>;
+    ) -> Result<(), ProbeError>;
 
     /// As [`Self::probe`], for a product that also uses a second API with its own key. `account`
     /// may include a sub-merchant.
@@ -182,26 +184,30 @@ pub trait Adapter: Any + Send + Sync {
         None
     }
 
-    /// As [`Self::proves`], for [`Self::second_probe`].
+    /// As [`Self::check_probe`], for [`Self::second_probe`].
     ///
     /// # Errors
-    /// [`Unproven`].
-    fn proves_second(&self, _account: &str, _response: &HttpMessage<'_>) -> Result<(), Unproven> {
-        Err(Unproven::Unasked)
+    /// [`ProbeError`].
+    fn check_second_probe(
+        &self,
+        _account: &str,
+        _response: &HttpMessage<'_>,
+    ) -> Result<(), ProbeError> {
+        Err(ProbeError::Unavailable)
     }
 
-    /// Verifies a notice, then interprets it.
+    /// Verifies a callback, then interprets it.
     ///
     /// # Errors
-    /// [`Unverified`]: it proves nothing.
-    fn notice(&self, notice: &HttpMessage<'_>, now: HostTime) -> Result<Notice, Unverified>;
+    /// Returns [`Unverified`] if the callback proves nothing.
+    fn callback(&self, callback: &HttpMessage<'_>, now: HostTime) -> Result<Callback, Unverified>;
 
-    /// How its bills are downloaded; `None` if the service has none.
+    /// Returns the interface for downloading bills, or `None` if the provider has none.
     fn bills(&self) -> Option<&dyn Downloads>;
 }
 
 impl dyn Adapter {
-    /// The adapter's own type, if that is `T`.
+    /// Returns the concrete adapter if its type is `T`.
     pub fn downcast<T: Adapter>(&self) -> Option<&T> {
         (self as &dyn Any).downcast_ref()
     }

@@ -1,6 +1,6 @@
-//! Converts a service's reply into evidence for the engine.
+//! Converts a provider's reply into evidence: what the engine learns about an operation.
 
-use super::{ServiceCall, ServiceReply};
+use super::{ProviderCall, ProviderReply};
 use protocol::channel::{ChannelStatus, kind};
 use protocol::message::Offer;
 use std::sync::Arc;
@@ -9,20 +9,22 @@ use switch_contract::{Evidence, Obstacle};
 const KEYS_REJECTED: &str = "the provider rejects this site's keys: install the current ones and \
     send SIGHUP; the request is retried automatically";
 
-impl ServiceCall<'_> {
-    /// Whether it queries an order that a restore may have lost. The engine then knows neither its
-    /// expiry nor its amount, and needs the total even after a refund.
+impl ProviderCall<'_> {
+    /// Whether this call queries an order that a restore may have lost. The engine then knows
+    /// neither its expiry nor its amount, and needs the total even after a refund.
     pub(crate) fn is_probe(&self) -> bool {
         self.request.kind == kind::QUERY && self.request.time_expire_ms == 0
     }
 }
 
-impl ServiceReply {
-    /// Converts it into evidence for the engine.
-    pub fn evidence(&self, call: &ServiceCall<'_>) -> Evidence {
+impl ProviderReply {
+    /// Converts the reply to `call` into evidence for the engine.
+    pub fn evidence(&self, call: &ProviderCall<'_>) -> Evidence {
         let special = match call.request.kind {
-            kind::CHARGE | kind::AUTHORISE | kind::QUERY | kind::REVERSE => self.about_charge(call),
-            _ => self.about_refund(call),
+            kind::CHARGE | kind::AUTHORISE | kind::QUERY | kind::REVERSE => {
+                self.charge_evidence(call)
+            }
+            _ => self.refund_evidence(call),
         };
         let is_inconclusive = self.unknown_code
             && self.status == ChannelStatus::Unavailable
@@ -39,9 +41,9 @@ impl ServiceReply {
         })
     }
 
-    fn about_charge(&self, call: &ServiceCall<'_>) -> Option<Evidence> {
-        if self.turned_away {
-            return Some(if self.slow {
+    fn charge_evidence(&self, call: &ProviderCall<'_>) -> Option<Evidence> {
+        if self.unprocessed {
+            return Some(if self.throttled {
                 Obstacle::Busy.evidence(call.id)
             } else {
                 Evidence::NotSent
@@ -60,17 +62,18 @@ impl ServiceReply {
         Some(Evidence::Offered { charge_no, offer: Arc::new(offer.clone()) })
     }
 
-    fn about_refund(&self, call: &ServiceCall<'_>) -> Option<Evidence> {
-        // A request for a pause needs no signature: it only decides when the number is repeated.
-        let is_refused = self.turned_away || self.slow && self.status == ChannelStatus::Unavailable;
+    fn refund_evidence(&self, call: &ProviderCall<'_>) -> Option<Evidence> {
+        // Throttling needs no signature: it only decides when the same ID is sent again.
+        let is_unprocessed =
+            self.unprocessed || self.throttled && self.status == ChannelStatus::Unavailable;
         let executes =
             matches!(call.request.kind, kind::REFUND | kind::CAPTURE | kind::SHARE | kind::FINISH);
         // During a key change the same request succeeds a moment later.
         let is_rejection = self.detail != 0 || self.unknown_code;
-        if executes && self.keys_refused && is_rejection {
+        if executes && self.keys_rejected && is_rejection {
             return Some(Evidence::RetryLater { advice: Some(KEYS_REJECTED) });
         }
-        if is_refused && executes {
+        if is_unprocessed && executes {
             return Some(Evidence::RetryLater { advice: self.advice });
         }
         let advice = self.advice.filter(|_| self.status == ChannelStatus::Pending)?;

@@ -1,4 +1,4 @@
-//! Forms (`application/x-www-form-urlencoded`), and the text of a form that a service signs.
+//! Forms (`application/x-www-form-urlencoded`), and the text of a form that a provider signs.
 
 use data_encoding::HEXUPPER;
 
@@ -31,7 +31,7 @@ pub(super) fn decode_bytes(form: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
     form.split(|byte| *byte == b'&').filter(|field| !field.is_empty()).map(field).collect()
 }
 
-/// The text that a signature covers: the fields in the order of their names, without any escape.
+/// Returns the text that a signature covers: the fields sorted by name, without escaping.
 pub(super) fn signed_text<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let mut fields: Vec<_> = fields.into_iter().collect();
     fields.sort_unstable();
@@ -42,10 +42,10 @@ pub(super) fn signed_text<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str
     text
 }
 
-/// Whether a field would give a signed text a second reading of one of the `decisive` fields.
+/// Whether a field lets a signed text be parsed with another value for a `decisive` field.
 ///
-/// A service signs for many merchants with one key, and echoes their texts without any escape. So a
-/// merchant can write our number into its own notice, and move its real one into another field.
+/// A provider signs for many merchants with one key, and echoes their texts unescaped. So a
+/// merchant could write our ID into its own callback, and move its real ID into another field.
 pub(super) fn is_ambiguous(name: &str, value: &str, decisive: &[&str]) -> bool {
     let mut hidden = value.split('&').skip(1).filter_map(|field| field.split_once('='));
     name.contains(['&', '=']) || hidden.any(|(name, _)| decisive.contains(&name))

@@ -1,6 +1,6 @@
 //! Tags that become parameters of a charge, such as `to.alipay.hb_fq_num`.
 //!
-//! Each adapter lists its own, so that no tag can reach an amount, an ID, an account or an expiry.
+//! Each adapter has an allow-list, so that no tag can set an amount, ID, account or expiry.
 
 use switch_contract::payer::{PayerDetails, UNKNOWN_TAG};
 
@@ -10,7 +10,7 @@ type IsValid = fn(&[u8]) -> bool;
 /// The tags that one adapter forwards.
 pub(crate) struct Forwarded {
     pub(crate) prefix: &'static str,
-    /// Full names, each with its check and the fault of an invalid value.
+    /// Each tag's full name, its validator, and the error message for an invalid value.
     pub(crate) tags: &'static [(&'static str, IsValid, &'static str)],
 }
 

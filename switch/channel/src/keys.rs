@@ -1,9 +1,8 @@
-//! RSA keys, certificates and authenticated encryption, as payment services use them.
+//! RSA keys, certificates and authenticated encryption, as providers use them.
 //!
-//! Takes PEM or bare Base64, as services' consoles give it, and never prints a private key. Tested
-//! through the services.
+//! Accepts PEM or bare Base64, as providers' consoles supply it, and never prints a private key.
 
-use crate::text_file::OtherForm;
+use crate::text_file::UnsupportedFormat;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::encoding::AsDer;
 use aws_lc_rs::rand::SystemRandom;
@@ -46,13 +45,13 @@ pub enum KeyError {
     /// A certificate that cannot be read.
     #[error("contains no readable certificate in PEM")]
     NoCertificate,
-    /// Not the length of the service's symmetric key.
+    /// A symmetric key of the wrong length.
     #[error("is not 32 characters long")]
-    NotSymmetric,
+    WrongLength,
     /// A bearer token that could be guessed, or does not fit into a header.
     #[error("is not a valid token; allowed: 16 to 512 ASCII characters without spaces")]
     NotToken,
-    /// Not the form of a WeChat service account's AppSecret.
+    /// A malformed AppSecret of a WeChat service account.
     #[error("expected 32 letters and digits")]
     NotAppSecret,
     /// An AppSecret without the application that it belongs to.
@@ -63,20 +62,20 @@ pub enum KeyError {
     NotDomainToken,
     /// A private key that does not belong to its certificate.
     #[error("does not match the certificate")]
-    OtherKey,
-    /// A certificate after its end.
+    KeyMismatch,
+    /// An expired certificate.
     #[error("the certificate has expired")]
-    Ended,
-    /// A certificate before its beginning.
+    Expired,
+    /// A certificate that is not valid yet.
     #[error("the certificate is not valid yet")]
-    NotBegun,
-    /// A form that is not read.
+    NotYetValid,
+    /// A file in an unsupported format.
     #[error(transparent)]
-    Form(OtherForm),
+    Format(UnsupportedFormat),
 }
 
 impl KeyError {
-    /// Its name in the admin API, by which the console translates it.
+    /// Returns the error's name in the admin API, by which the console translates it.
     pub fn code(self) -> &'static str {
         match self {
             Self::NoPrivateKey => "key_not_private",
@@ -87,28 +86,28 @@ impl KeyError {
             Self::NotRsa2048 => "key_not_rsa_2048",
             Self::NoPublicKey => "key_not_public",
             Self::NoCertificate => "key_not_certificate",
-            Self::NotSymmetric => "key_length",
+            Self::WrongLength => "key_length",
             Self::NotToken => "key_not_token",
             Self::NotAppSecret => "key_not_app_secret",
             Self::NoServiceAccount => "key_no_service_account",
             Self::NotDomainToken => "key_not_domain_token",
-            Self::OtherKey => "key_mismatch",
-            Self::Ended => "key_expired",
-            Self::NotBegun => "key_not_yet_valid",
-            Self::Form(OtherForm::Encrypted) => "key_encrypted",
-            Self::Form(OtherForm::Pkcs12 | OtherForm::Der) => "key_binary",
+            Self::KeyMismatch => "key_mismatch",
+            Self::Expired => "key_expired",
+            Self::NotYetValid => "key_not_yet_valid",
+            Self::Format(UnsupportedFormat::Encrypted) => "key_encrypted",
+            Self::Format(UnsupportedFormat::Pkcs12 | UnsupportedFormat::Der) => "key_binary",
         }
     }
 
-    /// This error, unless the file has a form that can be named.
-    fn or_form_of(self, file: &[u8]) -> Self {
-        OtherForm::of(file).map_or(self, Self::Form)
+    /// Returns this error, unless the file is in a recognised but unsupported format.
+    fn or_format_of(self, file: &[u8]) -> Self {
+        UnsupportedFormat::of(file).map_or(self, Self::Format)
     }
 }
 
-/// The bytes of the first PEM section whose label ends with `label`, or of a text without sections.
-/// White space may stand anywhere, since keys are pasted from web pages.
-fn section(text: &[u8], label: &str) -> Option<Vec<u8>> {
+/// Decodes the first PEM section whose label ends with `label`, or a text without sections. White
+/// space may appear anywhere, since keys are pasted from web pages.
+fn pem_section(text: &[u8], label: &str) -> Option<Vec<u8>> {
     let text = std::str::from_utf8(text).ok()?;
     let base64 = match text.contains("-----") {
         false => text,
@@ -124,10 +123,10 @@ fn section(text: &[u8], label: &str) -> Option<Vec<u8>> {
 }
 
 fn is_public_key(pem: &[u8]) -> bool {
-    section(pem, "PUBLIC KEY").is_some_and(|der| VerifyingKey::from_der(&der).is_ok())
+    pem_section(pem, "PUBLIC KEY").is_some_and(|der| VerifyingKey::from_der(&der).is_ok())
 }
 
-/// Bytes of a 2048-bit modulus.
+/// The length of a 2048-bit modulus, in bytes.
 const MODULUS_LEN: usize = 256;
 
 /// A merchant's private key.
@@ -149,7 +148,8 @@ impl SigningKey {
     }
 
     fn parse(pem: &[u8]) -> Result<Self, KeyError> {
-        let der = section(pem, "PRIVATE KEY").ok_or(KeyError::NoPrivateKey.or_form_of(pem))?;
+        let der =
+            pem_section(pem, "PRIVATE KEY").ok_or(KeyError::NoPrivateKey.or_format_of(pem))?;
         let key = RsaKeyPair::from_pkcs8(&der).or_else(|_| RsaKeyPair::from_der(&der));
         let key = key.map_err(|_| KeyError::NotRsa2048)?;
         if key.public_modulus_len() != MODULUS_LEN {
@@ -158,7 +158,7 @@ impl SigningKey {
         Ok(Self(key))
     }
 
-    /// RSASSA-PKCS1-v1_5 with SHA-256, in Base64. The same text has the same signature.
+    /// Returns the RSASSA-PKCS1-v1_5 SHA-256 signature in Base64. It is deterministic.
     pub fn sign(&self, message: &[u8]) -> String {
         let mut signature = [0; MODULUS_LEN];
         // The API requires a random source, but this scheme does not use it.
@@ -170,7 +170,7 @@ impl SigningKey {
     }
 
     /// Whether the certificate belongs to this key.
-    pub fn fits(&self, certificate: &Certificate) -> bool {
+    pub fn matches(&self, certificate: &Certificate) -> bool {
         self.0.public_key().as_ref() == certificate.modulus
     }
 }
@@ -193,7 +193,7 @@ impl ClientCertificate {
         Ok(Self(Arc::new(CertifiedKey::new(chain, key).into())))
     }
 
-    /// A copy of `anonymous` that presents this certificate.
+    /// Returns a copy of `anonymous` that presents this certificate.
     pub fn added_to(&self, anonymous: &ClientConfig) -> Arc<ClientConfig> {
         let mut config = anonymous.clone();
         config.client_auth_cert_resolver = self.0.clone();
@@ -203,7 +203,7 @@ impl ClientCertificate {
     }
 }
 
-/// A public key that verifies a service's signatures.
+/// A public key that verifies a provider's signatures.
 #[derive(Clone)]
 pub struct VerifyingKey(ParsedPublicKey);
 
@@ -213,11 +213,11 @@ impl VerifyingKey {
     /// # Errors
     /// [`KeyError`].
     pub fn from_pem(pem: &[u8]) -> Result<Self, KeyError> {
-        let key = match section(pem, "PUBLIC KEY") {
+        let key = match pem_section(pem, "PUBLIC KEY") {
             Some(der) => Self::from_der(&der),
             None => Certificate::from_pem(pem)
                 .map(|certificate| certificate.key)
-                .map_err(|_| KeyError::NoPublicKey.or_form_of(pem)),
+                .map_err(|_| KeyError::NoPublicKey.or_format_of(pem)),
         };
         key.map_err(|error| SigningKey::parse(pem).map_or(error, |_| KeyError::IsPrivateKey))
     }
@@ -245,11 +245,11 @@ impl VerifyingKey {
 pub struct Certificate {
     /// Serial number in upper-case hexadecimal digits.
     pub serial: String,
-    /// Start of validity, Unix seconds.
-    pub begins_s: i64,
-    /// End of validity, Unix seconds.
-    pub ends_s: i64,
-    /// Its key.
+    /// The start of validity, in Unix seconds.
+    pub not_before_s: i64,
+    /// The expiry, in Unix seconds.
+    pub expiry_s: i64,
+    /// The public key.
     pub key: VerifyingKey,
     /// The public key in PKCS#1 encoding.
     modulus: Vec<u8>,
@@ -262,44 +262,44 @@ impl Certificate {
     /// [`KeyError`].
     pub fn from_pem(pem: &[u8]) -> Result<Self, KeyError> {
         let der = CertificateDer::from_pem_slice(pem)
-            .map_err(|_| KeyError::NoCertificate.or_form_of(pem))?;
+            .map_err(|_| KeyError::NoCertificate.or_format_of(pem))?;
         let (_, certificate) =
             x509_parser::parse_x509_certificate(&der).map_err(|_| KeyError::NoCertificate)?;
         let key = certificate.public_key();
-        // Without the zero that keeps a number positive in DER.
+        // Strip the leading zero that keeps a number positive in DER.
         let serial = certificate.raw_serial();
         let serial = serial.strip_prefix(&[0]).unwrap_or(serial);
         Ok(Self {
             serial: HEXUPPER.encode(serial),
-            begins_s: certificate.validity().not_before.timestamp(),
-            ends_s: certificate.validity().not_after.timestamp(),
+            not_before_s: certificate.validity().not_before.timestamp(),
+            expiry_s: certificate.validity().not_after.timestamp(),
             key: VerifyingKey::from_der(key.raw)?,
             modulus: key.subject_public_key.data.to_vec(),
         })
     }
 
-    /// Checks that it is valid at this time, Unix seconds.
+    /// Checks that the certificate is valid at `now_s`, in Unix seconds.
     ///
     /// # Errors
-    /// [`KeyError::NotBegun`], [`KeyError::Ended`].
+    /// [`KeyError::NotYetValid`], [`KeyError::Expired`].
     pub fn check_time(&self, now_s: i64) -> Result<(), KeyError> {
-        if now_s < self.begins_s {
-            return Err(KeyError::NotBegun);
+        if now_s < self.not_before_s {
+            return Err(KeyError::NotYetValid);
         }
-        if now_s > self.ends_s { Err(KeyError::Ended) } else { Ok(()) }
+        if now_s > self.expiry_s { Err(KeyError::Expired) } else { Ok(()) }
     }
 }
 
-/// The symmetric key under which a service seals texts (AES-256-GCM).
+/// The symmetric key with which a provider encrypts data (AES-256-GCM).
 pub struct SealingKey(LessSafeKey);
 
 impl SealingKey {
-    /// Takes the key's 32 characters.
+    /// Creates a key from its 32 characters.
     ///
     /// # Errors
-    /// [`KeyError::NotSymmetric`].
+    /// [`KeyError::WrongLength`].
     pub fn new(key: &[u8]) -> Result<Self, KeyError> {
-        let key = UnboundKey::new(&AES_256_GCM, key).map_err(|_| KeyError::NotSymmetric)?;
+        let key = UnboundKey::new(&AES_256_GCM, key).map_err(|_| KeyError::WrongLength)?;
         Ok(Self(LessSafeKey::new(key)))
     }
 

@@ -1,7 +1,7 @@
 //! A channel's keys file, and the files that it names, as adapters read them.
 //!
-//! A fault in the keys file refuses it whole. A fault in a file that an account names takes only
-//! that account out.
+//! An error in the keys file rejects the whole file. An error in a file that an account refers to
+//! disables only that account.
 
 use super::Adapter;
 use super::keys::{Certificate, KeyError, SigningKey};
@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Display};
 use std::path::{Path, PathBuf};
 
-/// Reads files for an adapter, which may not.
+/// Reads files on behalf of an adapter, which may not do I/O.
 pub trait Files {
-    /// The content of a file. A secret one must be closed to other users, and is erased when
-    /// dropped.
+    /// Reads a file. A secret file must be inaccessible to other users, and its content is erased
+    /// when dropped.
     ///
     /// # Errors
     /// [`FileError`].
@@ -30,45 +30,45 @@ pub struct FileError {
     pub message: String,
     /// The file, if this user may not read it.
     pub denied: Option<PathBuf>,
-    /// Names the problem, if it is one that the console translates.
+    /// An error code, if the console translates this problem.
     pub code: Option<&'static str>,
 }
 
 impl FileError {
-    /// A fault in a file's content.
+    /// Returns an error about a file's content.
     pub fn new(path: &Path, problem: impl Display) -> Self {
         Self { message: format!("{}: {problem}", path.display()), denied: None, code: None }
     }
 
-    /// A key or certificate that is rejected.
+    /// Returns the error for a rejected key or certificate.
     pub(crate) fn of_key(path: &Path, error: KeyError) -> Self {
         Self { code: Some(error.code()), ..Self::new(path, error) }
     }
 }
 
-/// A keys file, with what the site adds to it.
+/// A keys file, with the site's settings that are needed to load it.
 pub struct KeysFile<'a> {
-    /// Where it is. The names in it are relative to its folder.
+    /// The file's path. The file names in it are relative to its folder.
     pub path: &'a Path,
-    /// Base URL for notices, to which the operation is appended; empty without `[notices]`.
-    pub notices: &'a str,
-    /// The service's first address, without a closing `/`. Links for payers begin with it.
+    /// The base URL for callbacks, without the operation ID. Empty without `[notices]`.
+    pub callbacks: &'a str,
+    /// The provider's first address, without a trailing `/`. URLs for payers begin with it.
     pub access: &'a str,
     /// The host's time, Unix seconds.
     pub now_s: i64,
-    /// Reads it and the files that it names.
+    /// The reader for the keys file and the files that it refers to.
     pub files: &'a dyn Files,
 }
 
 /// The content of a keys file.
 pub struct Loaded {
-    /// The adapter, with the accounts whose files are in order.
+    /// The adapter, with the accounts whose files are valid.
     pub adapter: Box<dyn Adapter>,
-    /// The other accounts.
+    /// The accounts that failed to load, with their errors.
     pub broken: Vec<(String, FileError)>,
-    /// The certificates that operators must replace, ended ones included.
+    /// The certificates that operators must replace, expired ones included.
     pub certificates: Vec<AccountCertificate>,
-    /// Tells which accounts a reload has changed.
+    /// Hashes that show which accounts a reload has changed.
     pub digests: Digests,
 }
 
@@ -117,8 +117,8 @@ pub struct AccountCertificate {
     pub account: String,
     /// The file.
     pub path: PathBuf,
-    /// End of validity, Unix seconds.
-    pub ends_s: i64,
+    /// The expiry, in Unix seconds.
+    pub expiry_s: i64,
 }
 
 impl KeysFile<'_> {
@@ -136,12 +136,12 @@ impl KeysFile<'_> {
         toml::from_str(text).map_err(|error| self.invalid(describe(text, &error)))
     }
 
-    /// A fault in the keys file.
+    /// Returns an error about the keys file.
     pub fn invalid(&self, problem: impl Display) -> FileError {
         FileError::new(self.path, problem)
     }
 
-    /// Checks that `key` names each account once.
+    /// Checks that the account IDs are valid and unique. `key` is their TOML key.
     ///
     /// # Errors
     /// [`FileError`].
@@ -174,7 +174,7 @@ impl KeysFile<'_> {
     ///
     /// # Errors
     /// [`FileError`].
-    pub fn public<T>(
+    pub fn read_public<T>(
         &self,
         name: &Path,
         parse: impl FnOnce(&[u8]) -> Result<T, KeyError>,
@@ -186,7 +186,7 @@ impl KeysFile<'_> {
     ///
     /// # Errors
     /// [`FileError`].
-    pub fn secret<T>(
+    pub fn read_secret<T>(
         &self,
         name: &Path,
         parse: impl FnOnce(&[u8]) -> Result<T, KeyError>,
@@ -194,7 +194,7 @@ impl KeysFile<'_> {
         self.read(name, true, parse)
     }
 
-    /// Reads an account's certificate with its private key, and notes its end in `ends`.
+    /// Reads an account's certificate and private key, and adds the expiry to `expiries`.
     ///
     /// # Errors
     /// [`FileError`], also if the certificate is not valid now or belongs to another key.
@@ -202,26 +202,26 @@ impl KeysFile<'_> {
         &self,
         account: &str,
         (certificate, key): (&Path, &Path),
-        ends: &mut Vec<AccountCertificate>,
+        expiries: &mut Vec<AccountCertificate>,
     ) -> Result<(Certificate, SigningKey), FileError> {
-        let (path, read) =
-            (self.path_of(certificate), self.public(certificate, Certificate::from_pem)?);
-        let (account, ends_s) = (account.to_owned(), read.ends_s);
-        ends.push(AccountCertificate { account, path: path.clone(), ends_s });
-        read.check_time(self.now_s).map_err(|why| FileError::of_key(&path, why))?;
-        let key = self.secret(key, |pem| {
+        let (path, parsed) =
+            (self.path_of(certificate), self.read_public(certificate, Certificate::from_pem)?);
+        let (account, expiry_s) = (account.to_owned(), parsed.expiry_s);
+        expiries.push(AccountCertificate { account, path: path.clone(), expiry_s });
+        parsed.check_time(self.now_s).map_err(|why| FileError::of_key(&path, why))?;
+        let key = self.read_secret(key, |pem| {
             let key = SigningKey::from_pem(pem)?;
-            if key.fits(&read) { Ok(key) } else { Err(KeyError::OtherKey) }
+            if key.matches(&parsed) { Ok(key) } else { Err(KeyError::KeyMismatch) }
         })?;
-        Ok((read, key))
+        Ok((parsed, key))
     }
 
-    /// Names the keys with empty values, because a parsed file name no longer knows its key.
+    /// Lists the TOML keys with empty values, because a parsed file name no longer knows its key.
     fn empty_values(&self) -> Result<String, FileError> {
         let bytes = self.files.read(self.path, true)?;
         let text = String::from_utf8_lossy((*bytes).as_ref());
         let empty = text.match_indices("\"\"").chain(text.match_indices("''"));
-        Ok(empty.map(|(at, _)| place(&text[..at]) + "is empty; ").collect())
+        Ok(empty.map(|(at, _)| location(&text[..at]) + "is empty; ").collect())
     }
 
     fn read<T>(
@@ -239,14 +239,14 @@ impl KeysFile<'_> {
     }
 }
 
-/// A fault in a TOML text, with its line and key.
+/// Describes a TOML error, with its line and key.
 pub(super) fn describe(text: &str, error: &toml::de::Error) -> String {
     let before = error.span().and_then(|span| text.get(..span.start));
-    before.map(place).unwrap_or_default() + error.message()
+    before.map(location).unwrap_or_default() + error.message()
 }
 
-/// Names the line and the key at the end of a text: `line 4, mchid: `.
-fn place(before: &str) -> String {
+/// Formats the line and the key at the end of a text: `line 4, mchid: `.
+fn location(before: &str) -> String {
     let line = before.split('\n').count();
     let start = before.rsplit('\n').next().unwrap_or_default();
     let key = start.trim_end().strip_suffix('=').and_then(|left| {

@@ -1,7 +1,7 @@
-//! Adapters for payment services: they build and sign requests, and interpret answers.
+//! Adapters for payment providers: they build and sign requests, and interpret responses.
 //!
-//! Pure: keys, time and nonces are arguments. An adapter uses no socket, clock, file or random
-//! source, and sees only the current request of a payment. Each service has a folder, tested
+//! Adapters are pure: keys, time and nonces are arguments. They use no socket, clock, file or
+//! random source, and see only the current request of a payment. Each provider has a folder, tested
 //! against vectors from third-party programs.
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 // A running site's logging must never block on a reader: see `messages`.
@@ -11,6 +11,7 @@ mod account_call;
 mod adapter;
 pub mod alipay;
 pub mod bill;
+mod callback;
 mod evidence;
 mod form;
 mod forwarded;
@@ -19,7 +20,6 @@ pub mod iso8583;
 pub mod keys;
 mod keys_file;
 mod message;
-mod notice;
 pub mod redact;
 pub mod setup;
 pub mod stored;
@@ -29,10 +29,10 @@ pub mod wechatpay;
 mod xml;
 
 pub use account_call::AccountCall;
-pub use adapter::{Adapter, Call, Remark, Unproven};
+pub use adapter::{Adapter, Call, ProbeError, Remark};
+pub use callback::{Callback, CallbackReply, decode_operation, encode_operation, order_id_in};
 pub use keys_file::{AccountCertificate, Digests, FileError, Files, KeysFile, Loaded};
 pub use message::*;
-pub use notice::{Notice, NoticeReply, operation, order_id_in, spelled};
 pub use switch_contract::Contract;
 
 use protocol::code::Method;
@@ -40,31 +40,31 @@ use serde::Serialize;
 use switch_contract::ACCOUNT_MAX;
 use switch_contract::payer::PayerDetails;
 
-/// Every payment service that is reached over HTTP. The configuration, the console, the checkout
-/// and reconciliation all read this table.
-pub const SERVICES: &[&Service] =
-    &[&wechatpay::SERVICE, &alipay::SERVICE, &http::SERVICE, &unionpay::SERVICE];
+/// Every provider that is reached over HTTP. The configuration, the console, the checkout and
+/// reconciliation all read this table.
+pub const PROVIDERS: &[&Provider] =
+    &[&wechatpay::PROVIDER, &alipay::PROVIDER, &http::PROVIDER, &unionpay::PROVIDER];
 
-/// All that the switch knows of a kind of payment service. Each adapter's folder exports one.
-pub struct Service {
-    /// `kind` of a `[[channels]]` entry.
+/// The static description of a provider. Each adapter's folder exports one.
+pub struct Provider {
+    /// The `kind` of a `[[channels]]` entry.
     pub kind: &'static str,
-    /// How people know it; `None` if it is no particular provider.
+    /// How pages present the provider, or `None` if the adapter is generic.
     pub brand: Option<Brand>,
     /// The layout of its daily bills, if it has any.
     pub bill: Option<&'static bill::Layout>,
-    /// Its ways to charge.
+    /// The products that it offers.
     pub products: &'static [&'static Product],
     /// Its templates for `payswitch init`.
     pub setup: setup::Setup,
-    /// Whether a text names an account. The part before the first `/` names its keys.
+    /// Whether a text is a valid account ID. The part before the first `/` selects its keys.
     pub is_account: fn(&str) -> bool,
-    /// Whether the account that a notice names (the first argument) is this account.
+    /// Whether the account in a callback (the first argument) matches the second argument.
     pub is_same_account: fn(&str, &str) -> bool,
     /// Reads a keys file. An error means that no account can be used.
     pub load: fn(&'static Product, &KeysFile<'_>) -> Result<Loaded, FileError>,
-    /// Writes the reply to a notice: its acknowledgement, or a refusal with this status and reason.
-    pub notice_reply: fn(Result<(), (u16, &str)>) -> NoticeReply,
+    /// Builds the reply to a callback: an acknowledgement, or a rejection with status and reason.
+    pub callback_reply: fn(Result<(), (u16, &str)>) -> CallbackReply,
 }
 
 /// What the pages show of a provider. Each text is in English and in Simplified Chinese.
@@ -88,33 +88,32 @@ pub struct Wallet {
     /// A CSS colour, on which white text is legible.
     #[serde(skip)]
     pub colour: &'static str,
-    /// An SVG path in a square of 24 units; `None`: a bank card.
+    /// An SVG path in a square of 24 units, or `None` to show a bank card.
     pub icon: Option<&'static str>,
     /// Whether it can close an order that nobody has scanned, so the payer can change wallets.
     pub closes_unscanned: bool,
 }
 
-/// One way to charge at a payment service, selected by `kind` and `product` of a `[[channels]]`
-/// entry.
+/// A provider's payment product, selected by `kind` and `product` of a `[[channels]]` entry.
 #[derive(Debug)]
 pub struct Product {
-    /// `kind` of the entry.
+    /// The entry's `kind`.
     pub kind: &'static str,
-    /// `product` of the entry.
+    /// The entry's `product`.
     pub name: &'static str,
     /// The guarantees that the switch may rely on.
     pub contract: Contract,
-    /// The methods that it takes.
+    /// The accepted payment methods.
     pub methods: &'static [Method],
-    /// The currencies that it takes; empty: all.
+    /// The accepted currencies, or empty if all are accepted.
     pub currencies: &'static [&'static str],
-    /// Whose app the payer needs, unless the configuration says otherwise.
+    /// The wallet that the payer needs, unless the configuration overrides it.
     pub wallet: Option<&'static str>,
-    /// How the payers' codes begin, unless the configuration says otherwise; empty: anyhow.
+    /// The default prefixes of payers' barcodes, or empty if any barcode is accepted.
     pub payer_prefixes: &'static [&'static str],
-    /// Whether it can charge this payer; the error names the request's field at fault. It runs
-    /// for every payment, and must not allocate.
-    pub fits: fn(&PayerDetails<'_>) -> Result<(), &'static str>,
+    /// Checks that the product can charge this payer, or returns the request's field at fault. It
+    /// runs for every payment, and must not allocate.
+    pub check_payer: fn(&PayerDetails<'_>) -> Result<(), &'static str>,
 }
 
 impl PartialEq for Product {
@@ -124,9 +123,9 @@ impl PartialEq for Product {
 }
 
 impl Product {
-    /// The service that it belongs to; `None` for cards, which do not travel over HTTP.
-    pub fn service(&self) -> Option<&'static Service> {
-        service(self.kind)
+    /// Returns the product's provider, or `None` for cards, which do not use HTTP.
+    pub fn provider(&self) -> Option<&'static Provider> {
+        provider(self.kind)
     }
 
     /// Whether its channels need a listener for callbacks.
@@ -134,25 +133,25 @@ impl Product {
         self.contract.rules.offers || self.contract.defers_outcomes
     }
 
-    /// Whether it takes this currency.
-    pub fn takes_currency(&self, currency: &str) -> bool {
+    /// Whether the product accepts this currency.
+    pub fn accepts_currency(&self, currency: &str) -> bool {
         self.currencies.is_empty() || self.currencies.contains(&currency)
     }
 }
 
-/// The service of this kind.
-pub fn service(kind: &str) -> Option<&'static Service> {
-    SERVICES.iter().copied().find(|service| service.kind == kind)
+/// Returns the provider of this kind.
+pub fn provider(kind: &str) -> Option<&'static Provider> {
+    PROVIDERS.iter().copied().find(|provider| provider.kind == kind)
 }
 
-/// Every service that has a brand, with its `kind`.
+/// Returns the `kind` and brand of every provider that has a brand.
 pub fn brands() -> impl Iterator<Item = (&'static str, &'static Brand)> {
-    SERVICES.iter().filter_map(|service| Some((service.kind, service.brand.as_ref()?)))
+    PROVIDERS.iter().filter_map(|provider| Some((provider.kind, provider.brand.as_ref()?)))
 }
 
-/// Every product of every service.
+/// Returns every product of every provider.
 pub fn products() -> impl Iterator<Item = &'static Product> {
-    SERVICES.iter().flat_map(|service| service.products).copied().chain([&iso8583::PURCHASE])
+    PROVIDERS.iter().flat_map(|provider| provider.products).copied().chain([&iso8583::PURCHASE])
 }
 
 /// The products of one kind.
@@ -162,7 +161,7 @@ pub fn products_of(kind: &str) -> impl Iterator<Item = &'static Product> {
 
 /// Every `kind` at which merchants have accounts.
 pub fn kinds() -> impl Iterator<Item = &'static str> {
-    SERVICES.iter().map(|service| service.kind).chain([iso8583::KIND])
+    PROVIDERS.iter().map(|provider| provider.kind).chain([iso8583::KIND])
 }
 
 /// The product that a `[[channels]]` entry names.
@@ -170,12 +169,12 @@ pub fn product(kind: &str, name: &str) -> Option<&'static Product> {
     products_of(kind).find(|product| product.name == name)
 }
 
-/// Whether a text names an account at this kind of service.
+/// Whether a text is a valid account ID at this kind of provider.
 pub fn is_account(kind: &str, account: &str) -> bool {
     if kind == iso8583::KIND {
         return iso8583::is_account(account);
     }
-    account.len() <= ACCOUNT_MAX && service(kind).is_some_and(|it| (it.is_account)(account))
+    account.len() <= ACCOUNT_MAX && provider(kind).is_some_and(|it| (it.is_account)(account))
 }
 
 #[cfg(test)]
@@ -192,10 +191,10 @@ mod tests {
         assert_eq!(product("native", "code"), None);
     }
 
-    /// The checkout finds a route's wallet by `kind`, and reconciliation a bill.
+    /// The checkout finds a route's wallet by `kind`, and reconciliation finds a bill by it.
     #[test]
-    fn a_service_uses_its_own_kind_throughout() {
-        for Service { kind, brand, bill, products, .. } in SERVICES {
+    fn a_provider_uses_its_own_kind_throughout() {
+        for Provider { kind, brand, bill, products, .. } in PROVIDERS {
             let wallet = brand.as_ref().and_then(|it| it.wallet.as_ref()).map(|_| *kind);
             assert!(products.iter().all(|it| (it.kind, it.wallet) == (*kind, wallet)), "{kind}");
             assert!(bill.is_none_or(|layout| layout.kind == *kind), "{kind}");

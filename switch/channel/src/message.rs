@@ -1,4 +1,4 @@
-//! What passes between the link and an adapter: calls, HTTP messages and their meaning.
+//! The types that a channel's link and its adapter exchange: calls, HTTP messages and replies.
 
 use protocol::channel::{ChannelRequest, ChannelStatus, kind};
 use protocol::code::{Method, Reason, Scene};
@@ -20,24 +20,24 @@ impl HostTime {
     }
 }
 
-/// A request to a payment service, with all the data that an adapter needs.
+/// A request to a provider, with all the data that an adapter needs.
 #[derive(Clone, Copy)]
-pub struct ServiceCall<'a> {
-    /// Names the operation.
+pub struct ProviderCall<'a> {
+    /// The operation's ID.
     pub id: OperationId,
     /// The engine's request.
     pub request: ChannelRequest,
-    /// The account at the service, as the payment's record names it.
+    /// The account at the provider, as stored in the payment's record.
     pub account: &'a str,
-    /// The seller's authorisation for that account; empty: none. Set only to build a request.
+    /// The seller's authorisation for that account, or empty. Set only to build a request.
     pub grant: &'a str,
-    /// Amount of the charge; `request` has the refund's.
+    /// The amount of the charge. A refund's amount is in `request`.
     pub total: Amount,
     /// When the attempt or refund began, Unix milliseconds.
     pub begun_ms: u64,
-    /// When the attempt began, Unix milliseconds; also in a call about its refund.
+    /// When the attempt began, Unix milliseconds, even if this call is about its refund.
     pub charge_begun_ms: u64,
-    /// The provider is to freeze the payment's money for profit sharing.
+    /// Whether the provider is to freeze the payment's money for profit sharing.
     pub freezes: bool,
     /// The receiver of a share, as `TYPE:ACCOUNT`.
     pub receiver: Option<&'a str>,
@@ -45,21 +45,21 @@ pub struct ServiceCall<'a> {
     pub method: Method,
     /// Where the payment happens.
     pub scene: Scene,
-    /// The service's own number of the charge; empty until the service has named it.
+    /// The provider's transaction ID for the charge, or empty until the provider reports it.
     pub channel_ref: ShortText,
     /// The merchant's reason for a refund, as written; may be empty.
     pub reason: &'a str,
     /// The merchant.
     pub mch_id: MchId,
-    /// The merchant's number of the payment.
+    /// The merchant's order ID.
     pub out_trade_no: OutTradeNo,
     /// The payer's details; only for a charge.
     pub payer: Option<PayerDetails<'a>>,
-    /// The request may have been sent before, so a refusal says nothing about the earlier copy.
-    pub again: bool,
+    /// Whether the request may have been sent before. A rejection then applies only to this copy.
+    pub is_repeat: bool,
 }
 
-impl ServiceCall<'_> {
+impl ProviderCall<'_> {
     /// Whether this is a share, a finish, or the query of one.
     pub(crate) fn is_sharing(&self) -> bool {
         matches!(
@@ -70,7 +70,7 @@ impl ServiceCall<'_> {
 
     /// Whether the charge must be queried first. Profit sharing names a payment only by the
     /// provider's transaction ID, which an operators' decision does not record.
-    pub fn lacks_charge_id(&self) -> bool {
+    pub fn lacks_channel_ref(&self) -> bool {
         self.is_sharing() && self.channel_ref.is_empty()
     }
 
@@ -81,7 +81,7 @@ impl ServiceCall<'_> {
     }
 }
 
-/// A request, signed. It holds payers' tokens: never printed.
+/// A signed request. It holds payers' tokens, so it is never printed.
 pub struct HttpRequest {
     /// `GET`, `POST` or `PUT`.
     pub method: &'static str,
@@ -93,10 +93,10 @@ pub struct HttpRequest {
     pub body: String,
 }
 
-/// An answer or a notice as received.
+/// A received response or callback.
 #[derive(Clone, Copy)]
 pub struct HttpMessage<'a> {
-    /// HTTP status; 200 for a notice.
+    /// The HTTP status, or 200 for a callback.
     pub status: u16,
     /// Names and values.
     pub headers: &'a [(&'a str, &'a str)],
@@ -105,7 +105,7 @@ pub struct HttpMessage<'a> {
 }
 
 impl<'a> HttpMessage<'a> {
-    /// The first header of this name, whatever its case.
+    /// Returns the first header with this name, ignoring case.
     pub fn header(&self, name: &str) -> Option<&'a str> {
         self.headers.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, v)| *v)
     }
@@ -114,18 +114,18 @@ impl<'a> HttpMessage<'a> {
 /// Why a request cannot be built at this site. This proves that it was not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsent {
-    /// This site has no keys of the payment's account.
+    /// This site has no keys for the payment's account.
     #[error("no keys are configured for this account")]
     NoKeys,
     /// The product does not support the request.
     #[error("cannot send the request to the provider: {0}")]
-    Unfit(&'static str),
+    Unsupported(&'static str),
 }
 
-/// Why an answer or a notice proves nothing.
+/// Why a response or callback cannot be trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unverified {
-    /// Without a signature.
+    /// The message has no signature.
     #[error("it is not signed")]
     Unsigned,
     /// Signed by an unknown key.
@@ -157,20 +157,20 @@ impl Unverified {
     ];
 }
 
-/// The interpretation of an answer.
+/// The interpretation of a provider's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServiceReply {
-    /// Outcome. [`ChannelStatus::Unavailable`]: it settles nothing, ask again.
+pub struct ProviderReply {
+    /// The outcome. [`ChannelStatus::Unavailable`] is inconclusive, so the engine tries again.
     pub status: ChannelStatus,
-    /// Reason of a refusal, also of one that settles nothing; else 0.
+    /// The reason for a rejection, even an inconclusive one, or 0 if there is none.
     pub detail: u16,
     /// The amount moved, minor units. With a success, 0 means that the amount is unknown.
     pub amount: i64,
-    /// Currency.
+    /// The currency of `amount`.
     pub currency: Currency,
-    /// The service's own number, or the error code of a refusal.
+    /// The provider's transaction ID, or the error code of a rejection.
     pub channel_ref: ShortText,
-    /// Of a successful charge, if the provider reports what the payer paid.
+    /// The discount on a successful charge, if the provider reports what the payer paid.
     pub discount: Option<Discount>,
     /// The sum of all the charge's refunds, if it may include others than the one requested.
     pub refunded_total: Option<i64>,
@@ -182,30 +182,30 @@ pub struct ServiceReply {
     pub authorised: bool,
     /// The offer that the payer must act on.
     pub offer: Option<Offer>,
-    /// The service rejected the request without processing it. A charge counts as not sent, so
+    /// The provider rejected the request without processing it. A charge counts as not sent, so
     /// this is set only for its first send. A refund is repeated later.
-    pub turned_away: bool,
-    /// The service failed: a server error under any HTTP status, or an unreadable or unverified
-    /// answer. This counts against its address.
+    pub unprocessed: bool,
+    /// The provider failed: a server error under any HTTP status, or an unreadable or unverified
+    /// response. This counts against its address.
     pub failed: bool,
-    /// The service says that it does not accept the account's keys. That may be unsigned: the link
-    /// only has the keys confirmed again.
-    pub keys_refused: bool,
+    /// The provider rejects the account's keys. That may be unsigned, so the link only checks the
+    /// keys again.
+    pub keys_rejected: bool,
     /// The provider rejects one seller's authorisation. That may be unsigned.
-    pub grant_refused: bool,
-    /// With a decline: the service asks for a reversal of the failed charge.
+    pub grant_rejected: bool,
+    /// With a decline: the provider asks for a reversal of the failed charge.
     pub needs_reversal: bool,
-    /// The service asks the switch to back off.
-    pub slow: bool,
-    /// Why the answer proves nothing.
+    /// The provider asks the switch to back off.
+    pub throttled: bool,
+    /// Why the response cannot be trusted.
     pub unverified: Option<Unverified>,
-    /// What a person must do so that a refund can go on.
+    /// What a person must do so that a refund can proceed.
     pub advice: Option<&'static str>,
 }
 
-impl ServiceReply {
-    /// Says nothing about money.
-    pub fn nothing(currency: Currency) -> Self {
+impl ProviderReply {
+    /// Returns a reply that proves nothing about money.
+    pub fn empty(currency: Currency) -> Self {
         Self {
             status: ChannelStatus::Unavailable,
             detail: 0,
@@ -218,30 +218,30 @@ impl ServiceReply {
             bad_field: None,
             authorised: false,
             offer: None,
-            turned_away: false,
+            unprocessed: false,
             failed: false,
-            keys_refused: false,
-            grant_refused: false,
+            keys_rejected: false,
+            grant_rejected: false,
             needs_reversal: false,
-            slow: false,
+            throttled: false,
             unverified: None,
             advice: None,
         }
     }
 
-    /// An unverified answer, which proves nothing.
+    /// Returns the reply for an unverified response, which proves nothing.
     pub fn unverified(currency: Currency, why: Unverified) -> Self {
-        Self { failed: true, unverified: Some(why), ..Self::nothing(currency) }
+        Self { failed: true, unverified: Some(why), ..Self::empty(currency) }
     }
 
-    /// A final decline.
+    /// Returns a final decline.
     pub fn declined(currency: Currency, reason: Reason) -> Self {
         let status = ChannelStatus::Declined;
-        Self { status, detail: reason.wire(), ..Self::nothing(currency) }
+        Self { status, detail: reason.wire(), ..Self::empty(currency) }
     }
 }
 
 /// Truncates a provider's ID or code to the length that records store.
-pub(crate) fn short(text: &str) -> ShortText {
+pub(crate) fn short_text(text: &str) -> ShortText {
     ShortText::truncated(text.as_bytes()).unwrap_or_default()
 }

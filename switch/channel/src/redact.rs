@@ -24,7 +24,7 @@ const PUBLIC_RECEIVED: [&str; 9] = [
 ];
 
 /// Any run of this many characters of a secret is removed.
-const PIECE: usize = 8;
+const PIECE_LEN: usize = 8;
 /// Shorter values are flags and amounts, which look like providers' codes.
 const SECRET_MIN: usize = 4;
 const NAME_MAX: usize = 48;
@@ -41,7 +41,7 @@ impl Redactor {
     /// Remembers a secret.
     pub fn add(&mut self, secret: &str) {
         let secret: Vec<char> = secret.chars().collect();
-        let width = secret.len().clamp(SECRET_MIN, PIECE);
+        let width = secret.len().clamp(SECRET_MIN, PIECE_LEN);
         self.pieces.extend(secret.windows(width).map(<[char]>::to_vec));
     }
 
@@ -74,11 +74,11 @@ impl Redactor {
         }
     }
 
-    /// The text without any piece of a secret.
+    /// Returns the text without any piece of a secret.
     pub fn redact(&self, text: &str) -> String {
         let text: Vec<char> = text.chars().collect();
         let mut hidden = vec![false; text.len()];
-        for width in SECRET_MIN..=PIECE {
+        for width in SECRET_MIN..=PIECE_LEN {
             for (at, piece) in text.windows(width).enumerate() {
                 if self.pieces.contains(piece) {
                     hidden[at..at + width].fill(true);
@@ -96,7 +96,7 @@ impl Redactor {
         redacted
     }
 
-    /// The field names of a response in JSON, in XML or as a form, with the values on the allow-list.
+    /// Lists the fields of a JSON, XML or form response, with values only from the allow-list.
     pub fn outline(&self, body: &[u8]) -> String {
         let text = String::from_utf8_lossy(body);
         let fields = structured_fields(&text).unwrap_or_else(|| unescaped_fields(&text));
@@ -126,7 +126,7 @@ fn structured_fields(text: &str) -> Option<Vec<(String, String)>> {
     json_fields(text).or_else(|| xml::decode(text.as_bytes()).map(Vec::from_iter))
 }
 
-/// The innermost names and values of a JSON object.
+/// Returns the innermost names and values of a JSON object.
 fn json_fields(text: &str) -> Option<Vec<(String, String)>> {
     let object = serde_json::from_str(text).ok().filter(Value::is_object)?;
     let (mut pending, mut fields) = (vec![(String::new(), object)], Vec::new());

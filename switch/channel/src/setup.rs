@@ -24,7 +24,7 @@ pub fn unfilled(text: &str) -> impl Iterator<Item = String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{KeysFile, SERVICES};
+    use crate::{KeysFile, PROVIDERS};
     use std::path::Path;
 
     #[test]
@@ -35,20 +35,20 @@ mod tests {
 
     #[test]
     fn a_template_loads_only_when_it_is_filled_in() {
-        for service in SERVICES {
+        for provider in PROVIDERS {
             let load = |text: &str| {
                 let (path, files) = (Path::new("keys"), vec![("keys", text.as_bytes().to_vec())]);
-                let file = KeysFile { path, notices: "", access: "", now_s: 0, files: &files };
-                (service.load)(service.products[0], &file).map(|loaded| loaded.broken.len())
+                let file = KeysFile { path, callbacks: "", access: "", now_s: 0, files: &files };
+                (provider.load)(provider.products[0], &file).map(|loaded| loaded.broken.len())
             };
-            let template = service.setup.keys_file;
+            let template = provider.setup.keys_file;
             assert!(load(template).unwrap_err().message.contains("replace FILL_IN"));
             let filled = template
                 .replace("term_id = \"FILL_IN", "term_id = \"00000001")
                 .replace("mer_id = \"FILL_IN", "mer_id = \"777290058110048")
                 .replace("appid = \"FILL_IN", "appid = \"wx0c3d8453ba551550")
                 .replace(PLACEHOLDER, "2021013962408547");
-            assert_eq!(load(&filled), Ok(1), "{}: only the credentials are missing", service.kind);
+            assert_eq!(load(&filled), Ok(1), "{}: only the credentials are missing", provider.kind);
         }
     }
 }

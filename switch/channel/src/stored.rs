@@ -1,7 +1,7 @@
 //! An account's keys as an operator enters them. Adapters read them as a keys file with one
 //! account, so stored keys pass the same checks as files.
 //!
-//! A bundle has at most one key that verifies the provider, so that one response can prove it.
+//! A bundle (one account's keys) has at most one provider key, so one response can confirm it.
 
 use crate::{FileError, Files, KeysFile};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use zeroize::{Zeroize, Zeroizing};
 
 /// The name of the keys file among [`Bundle::files`].
 pub const PATH: &str = "stored keys";
-/// The most bytes of an encoded bundle. Alipay's certificate mode needs about 12 KiB.
+/// The maximum size of an encoded bundle. Alipay's certificate mode needs about 12 KiB.
 const BYTES_MAX: usize = 20 << 10;
 const SETTING_MAX: usize = 256;
 
@@ -26,7 +26,7 @@ pub enum Field {
     Setting,
 }
 
-/// The fields of a provider's accounts; empty if its keys cannot be stored.
+/// Returns the fields of a provider's accounts, or none if its keys cannot be stored.
 pub fn fields(kind: &str) -> &'static [(&'static str, Field)] {
     use Field::{File, Password, Setting};
     match kind {
@@ -63,7 +63,7 @@ pub fn fields(kind: &str) -> &'static [(&'static str, Field)] {
 /// Looks up a field.
 ///
 /// # Errors
-/// There is none. The message does not repeat the name, which may be a misplaced secret.
+/// The field is unknown. The message omits the name, which may be a misplaced secret.
 pub fn field(kind: &str, name: &str) -> Result<Field, String> {
     let found = fields(kind).iter().find(|(known, _)| *known == name);
     found.map(|(_, field)| *field).ok_or_else(|| {
@@ -77,7 +77,7 @@ pub fn field(kind: &str, name: &str) -> Result<Field, String> {
 pub struct SharedSettings(Table);
 
 impl SharedSettings {
-    /// Reads them.
+    /// Reads the shared settings from a keys file.
     ///
     /// # Errors
     /// [`FileError`].
@@ -105,9 +105,9 @@ impl FromIterator<(String, String)> for Bundle {
 }
 
 impl Bundle {
-    /// The bytes to encrypt.
+    /// Serialises the bundle for encryption.
     pub fn encode(&self) -> Vec<u8> {
-        // Growing would leave copies behind.
+        // Growing the buffer would leave copies of the keys in memory.
         let mut bytes = Vec::with_capacity(BYTES_MAX);
         serde_json::to_writer(&mut bytes, self).expect("texts serialise");
         bytes
@@ -128,7 +128,7 @@ impl Bundle {
         self.get("app_secret").or(self.get("verification_file")).is_some()
     }
 
-    /// A copy with the fields of `changes`, where an empty one deletes.
+    /// Returns a copy with `changes` applied. An empty value deletes its field.
     #[must_use]
     pub fn with(&self, changes: &Self) -> Self {
         let kept = self.0.iter().filter(|(name, _)| !changes.0.contains_key(*name));
@@ -136,7 +136,7 @@ impl Bundle {
         all.map(|(name, text)| (name.clone(), text.clone())).collect()
     }
 
-    /// A keys file at [`PATH`] with only this account, and the files that it names.
+    /// Returns a keys file at [`PATH`] with only this account, and the files that it names.
     pub fn files<'a>(
         &'a self,
         kind: &str,
@@ -154,8 +154,8 @@ impl Bundle {
         for &(name, field) in fields(kind) {
             let Some(text) = self.get(name) else { continue };
             let (key, value): (_, Value) = match (name, name.strip_prefix("appids.")) {
-                (_, Some(way)) => {
-                    appids.insert(way.into(), Vec::from_iter(items(text)).into());
+                (_, Some(flow)) => {
+                    appids.insert(flow.into(), Vec::from_iter(items(text)).into());
                     ("appids", appids.clone().into())
                 }
                 ("public_key", _) => continue,
@@ -171,15 +171,15 @@ impl Bundle {
         entry
     }
 
-    /// Checks all that needs neither a channel nor the provider. Returns when the first certificate
-    /// expires, Unix seconds.
+    /// Runs the checks that need neither a channel nor the provider. Returns the earliest expiry of
+    /// a certificate, in Unix seconds.
     ///
     /// # Errors
-    /// What to correct.
+    /// A description of what to correct.
     pub fn check(&self, kind: &str, id: &str, now_s: i64) -> Result<Option<i64>, FileError> {
         self.check_fields(kind)?;
         let unknown = || FileError::new(Path::new(PATH), "unknown provider");
-        let service = crate::service(kind).ok_or_else(unknown)?;
+        let provider = crate::provider(kind).ok_or_else(unknown)?;
         let v2 = self.get("api_v2_key").and(crate::product(kind, "code-v2"));
         // Stand-ins for what each channel's keys file supplies.
         let shared = SharedSettings(match kind {
@@ -187,11 +187,11 @@ impl Bundle {
             _ => Table::new(),
         });
         let files = &self.files(kind, id, &shared);
-        let file = KeysFile { path: Path::new(PATH), notices: "", access: "", now_s, files };
-        let loaded = (service.load)(v2.unwrap_or(service.products[0]), &file)?;
+        let file = KeysFile { path: Path::new(PATH), callbacks: "", access: "", now_s, files };
+        let loaded = (provider.load)(v2.unwrap_or(provider.products[0]), &file)?;
         match loaded.broken.first() {
             Some((_, error)) => Err(error.clone()),
-            None => Ok(loaded.certificates.iter().map(|it| it.ends_s).min()),
+            None => Ok(loaded.certificates.iter().map(|it| it.expiry_s).min()),
         }
     }
 
@@ -212,12 +212,12 @@ impl Bundle {
             "alipay" => (&["key"], &["certificate", "root", "alipay_certificate"]),
             _ => (&["certificate", "key", "api_key"], &["public_key", "public_key_id"]),
         };
-        let is_begun = together.iter().any(has);
-        if kind == "alipay" && is_begun == has(&"alipay_key") {
+        let has_any = together.iter().any(has);
+        if kind == "alipay" && has_any == has(&"alipay_key") {
             let message = "alipay_key: expected either this key or the three certificates";
             return Err(invalid("key_mode", message.into()));
         }
-        let mut needed = always.iter().chain(together.iter().filter(|_| is_begun));
+        let mut needed = always.iter().chain(together.iter().filter(|_| has_any));
         let missing = needed.find(|name| !has(name));
         missing.map_or(Ok(()), |name| Err(invalid("key_missing", format!("{name}: is missing"))))
     }
@@ -225,10 +225,10 @@ impl Bundle {
 
 /// Staff see settings, so none may be able to hold a key that was pasted into the wrong field.
 fn check_setting(name: &str, text: &str) -> Result<(), &'static str> {
-    let is_word = |it: &str| it.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    let is_appid = |it: &str| (1..32).contains(&it.len()) && is_word(it);
+    let is_plain = |it: &str| it.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let is_appid = |it: &str| (1..32).contains(&it.len()) && is_plain(it);
     let (is_valid, expected) = match name {
-        "public_key_id" => (text.starts_with("PUB_KEY_ID_") && is_word(text), "PUB_KEY_ID_..."),
+        "public_key_id" => (text.starts_with("PUB_KEY_ID_") && is_plain(text), "PUB_KEY_ID_..."),
         "seller_id" => (text.len() == 16 && text.starts_with("2088"), "16 digits, 2088..."),
         "service_provider" => (matches!(text, "true" | "false"), "true or false"),
         "qr_product_code" => (
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_in_the_wrong_field_is_named_for_what_it_is() {
+    fn a_key_in_the_wrong_field_is_identified() {
         let public = include_str!("alipay/vectors/ali_platform_pub.pem");
         let bare = |pem: &str| String::from_iter(pem.lines().filter(|it| !it.starts_with('-')));
         let good = bundle(&[("key", APP_KEY), ("alipay_key", public)]);

@@ -1,7 +1,7 @@
-//! Text files as editors save them, and the names of key files that are no such text.
+//! Decodes text files as editors save them, and recognises key files in unsupported formats.
 
-/// The content as UTF-8 without a byte order mark. UTF-16 is known by its mark. The bytes that are
-/// given up are erased, because they may be a secret.
+/// Returns the content as UTF-8 without a byte order mark. UTF-16 is detected by its mark. The
+/// original bytes are erased after a conversion, because they may be a secret.
 pub fn decode(mut bytes: Vec<u8>) -> Vec<u8> {
     let text = match bytes.as_slice() {
         [0xef, 0xbb, 0xbf, rest @ ..] => rest.to_vec(),
@@ -15,23 +15,23 @@ pub fn decode(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Vec<u8> {
-    // Room for all of it, so that growing leaves no copy behind.
+    // Reserve the full capacity, because growing would leave a copy in memory.
     let mut text = String::with_capacity(bytes.len() / 2 * 3);
     let letters = char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit));
     text.extend(letters.map(|letter| letter.unwrap_or(char::REPLACEMENT_CHARACTER)));
     text.into_bytes()
 }
 
-/// A form of key or certificate that is not read. Its text names the command that converts it.
+/// An unsupported format of key or certificate. Its message has the command that converts it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OtherForm {
+pub enum UnsupportedFormat {
     /// A `.p12` or `.pfx` file.
     #[error(
         "is PKCS#12; convert it: `openssl pkcs12 -legacy -in FILE -nodes -nocerts -out key.pem` \
          for the key, and `openssl pkcs12 -legacy -in FILE -nokeys -out cert.pem` for the certificate"
     )]
     Pkcs12,
-    /// A private key under a password.
+    /// A password-protected private key.
     #[error("is encrypted; convert it: `openssl pkey -in FILE -out key.pem`")]
     Encrypted,
     /// A key or certificate in binary form.
@@ -42,12 +42,12 @@ pub enum OtherForm {
     Der,
 }
 
-impl OtherForm {
-    /// The form of a file that could not be read as PEM, if it is a known one.
+impl UnsupportedFormat {
+    /// Detects the format of a file that could not be read as PEM.
     pub fn of(bytes: &[u8]) -> Option<Self> {
         let has = |text: &[u8]| bytes.windows(text.len()).any(|window| window == text);
         match bytes {
-            // A sequence, of known or open length, that begins with version 3.
+            // PKCS#12 is an ASN.1 sequence, of any length form, that begins with version 3.
             [0x30, 0x82, _, _, 2, 1, 3, ..] | [0x30, 0x80, 2, 1, 3, ..] => Some(Self::Pkcs12),
             [0x30, 0x81 | 0x82, ..] => Some(Self::Der),
             _ if has(b"BEGIN ENCRYPTED PRIVATE KEY") || has(b"Proc-Type: 4,ENCRYPTED") => {
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_are_dropped_and_utf16_is_converted() {
+    fn byte_order_marks_are_dropped_and_utf16_is_converted() {
         let text = "key = \"门店\"\r\n";
         let utf16 = |bytes: fn(u16) -> [u8; 2]| {
             format!("\u{feff}{text}").encode_utf16().flat_map(bytes).collect::<Vec<_>>()

@@ -6,7 +6,7 @@ use super::sellers::{Grant, Providers};
 use crate::admin::api::{BillSigner, ListAccount};
 use crate::admin::client::{self, ClientError};
 use crate::channel::alipay::sellers::{is_service_provider, seller_of};
-use crate::channel::bill::{Holder, Layout, NoTicket, csv};
+use crate::channel::bill::{Holder, Layout, NoBill, csv};
 use crate::channel::{self, Adapter, alipay, iso8583};
 use crate::config::fees::FeeSection;
 use crate::config::{ChannelSection, Config};
@@ -55,11 +55,11 @@ impl Channel {
     ) -> fetch::Outcome {
         match self {
             Self::Here(section, adapter) => {
-                let client = Client::of(section, bill::PATIENCE).map_err(NoTicket::Refused)?;
+                let client = Client::of(section, bill::PATIENCE).map_err(NoBill::Rejected)?;
                 bill::download(&client, section, &**adapter, signer, day, file)
             }
             Self::AtSite(config, channel) => fetch::request(config, *channel, signer, day, file)
-                .map_err(|it| NoTicket::Refused(format!("the site cannot download it: {it}")))?,
+                .map_err(|it| NoBill::Rejected(format!("the site cannot download it: {it}")))?,
         }
     }
 }
@@ -83,7 +83,7 @@ impl Account {
     /// Whether only a service provider of this site could download its bills.
     pub fn needs_provider(&self) -> bool {
         self.source.is_none()
-            && self.scope.layout.kind == alipay::SERVICE.kind
+            && self.scope.layout.kind == alipay::PROVIDER.kind
             && self.providers.as_ref().is_some_and(|it| !it.channels.is_empty())
     }
 
@@ -111,15 +111,15 @@ impl Account {
     }
 
     /// Writes a day's bill into a file, and returns the SHA-1 that it must have when unpacked.
-    pub(super) fn download(&self, day: Day, file: &mut File) -> Result<Option<Vec<u8>>, NoTicket> {
+    pub(super) fn download(&self, day: Day, file: &mut File) -> Result<Option<Vec<u8>>, NoBill> {
         if let Some(Source { channel, signer, .. }) = &self.source {
             return channel.download((signer, ""), day, file);
         }
-        let mut result = Err(NoTicket::Refused("no channel has keys for this account".to_owned()));
+        let mut result = Err(NoBill::Rejected("no channel has keys for this account".to_owned()));
         let Some(providers) = &self.providers else { return result };
         // Merchants may share a seller, and some of them may have an outdated token.
         for grant in &self.grants {
-            if matches!(result, Err(NoTicket::Refused(_)))
+            if matches!(result, Err(NoBill::Rejected(_)))
                 && file.metadata().is_ok_and(|it| it.len() == 0)
             {
                 result = providers.download(grant, day, file);
@@ -284,7 +284,7 @@ impl Accounts {
     /// # Errors
     /// The text can name no account.
     pub fn named(&self, layout: &'static Layout, text: &str) -> Result<Account, String> {
-        if let Some(seller) = seller_of(text).filter(|_| layout.kind == alipay::SERVICE.kind) {
+        if let Some(seller) = seller_of(text).filter(|_| layout.kind == alipay::PROVIDER.kind) {
             let mut account = self.named(layout, seller)?;
             account.add_signers([text.to_owned()]);
             return Ok(account);
@@ -353,9 +353,9 @@ mod tests {
         let key = SigningKey::from_pem(KEY).unwrap();
         let keys = wechatpay::Account::new(ACCOUNT.into(), "1".into(), key, &[b'k'; 32], platform);
         let (appid, store, subject, notices) = Default::default();
-        let shop = Shop { appid, store, subject, notices };
+        let shop = Shop { appid, store, subject, callbacks: notices };
         let adapter: Arc<dyn Adapter> =
-            Arc::new(WechatPay::new(&wechatpay::CODE, shop, vec![keys.unwrap()]));
+            Arc::new(WechatPay::new(&wechatpay::BARCODE, shop, vec![keys.unwrap()]));
         let mut accounts = Accounts::default();
         accounts.add_file(&wechatpay::bill::LAYOUT, toml::from_str(&entry).unwrap(), &adapter);
         accounts.named(&wechatpay::bill::LAYOUT, ACCOUNT).unwrap()

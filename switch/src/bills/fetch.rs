@@ -10,7 +10,7 @@ use super::files::{self, DRAFT};
 use crate::admin::api::{Done, FetchRequest};
 use crate::admin::client::Client;
 use crate::channel::Adapter;
-use crate::channel::bill::NoTicket;
+use crate::channel::bill::NoBill;
 use crate::config::{ChannelSection, Config};
 use books::Day;
 use std::fs::{self, File};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use tempfile::NamedTempFile;
 
 /// The SHA-1 that the bill must have when unpacked.
-pub(super) type Outcome = Result<Option<Vec<u8>>, NoTicket>;
+pub(super) type Outcome = Result<Option<Vec<u8>>, NoBill>;
 
 /// The command's side.
 pub(super) fn request(

@@ -8,7 +8,7 @@ use crate::admin::api::{MerchantPage, WrappedGrant};
 use crate::admin::client::Client;
 use crate::channel::alipay::ORDER;
 use crate::channel::alipay::sellers::seller_of;
-use crate::channel::bill::{Layout, NoTicket};
+use crate::channel::bill::{Layout, NoBill};
 use crate::config::Config;
 use crate::engine::signer;
 use crate::link::https::grants::{WRONG_KEK, with_token};
@@ -164,7 +164,7 @@ impl Providers {
         Grant { account, mch }: &Grant,
         day: Day,
         file: &mut File,
-    ) -> Result<Option<Vec<u8>>, NoTicket> {
+    ) -> Result<Option<Vec<u8>>, NoBill> {
         let channel = self.channels.get(signer(account).as_str());
         let channel =
             channel.ok_or_else(|| rejected("no channel has keys for this seller's APP_ID"))?;
@@ -182,8 +182,8 @@ impl Providers {
     }
 }
 
-fn rejected(why: impl Display) -> NoTicket {
-    NoTicket::Refused(why.to_string())
+fn rejected(why: impl Display) -> NoBill {
+    NoBill::Rejected(why.to_string())
 }
 
 #[cfg(test)]

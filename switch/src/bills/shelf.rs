@@ -7,7 +7,7 @@
 use super::compare::OtherBills;
 use super::run::Trouble;
 use super::{Account, due_ms, files};
-use crate::channel::bill::{Entry, Expected, NoTicket, Refusal, Totals, csv};
+use crate::channel::bill::{Entry, Expected, InvalidBill, NoBill, Totals, csv};
 use crate::queues::card::contains_card_number;
 use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
 use books::Day;
@@ -128,12 +128,12 @@ impl Shelf<'_> {
         let early = format!("{title} provides the bill from 10:00 Beijing time on {}", day.plus(1));
         let sha1 = match self.account.download(day, draft.as_file_mut()) {
             Ok(sha1) => sha1,
-            Err(NoTicket::Absent) if is_due => return Ok(None),
-            Err(NoTicket::Unfinished) if is_due => {
+            Err(NoBill::Absent) if is_due => return Ok(None),
+            Err(NoBill::Unfinished) if is_due => {
                 return Err(Trouble::NotReady(format!("{title} is still generating the bill")));
             }
-            Err(NoTicket::Absent | NoTicket::Unfinished) => return Err(Trouble::NotReady(early)),
-            Err(NoTicket::Refused(why)) => {
+            Err(NoBill::Absent | NoBill::Unfinished) => return Err(Trouble::NotReady(early)),
+            Err(NoBill::Rejected(why)) => {
                 let why = if is_due { why } else { format!("{early}: {why}") };
                 return Err(Trouble::NotReady(why));
             }
@@ -210,8 +210,8 @@ impl OtherBills for Shelf<'_> {
 /// A converter may pick the wrong column of an acquirer's file. Findings and errors would quote it.
 fn without_card_numbers<T>(
     each: Each<'_>,
-    read: impl FnOnce(Each<'_>) -> Result<T, Refusal>,
-) -> Result<T, Refusal> {
+    read: impl FnOnce(Each<'_>) -> Result<T, InvalidBill>,
+) -> Result<T, InvalidBill> {
     let (mut line, has_card) = (None, |text: &[u8]| contains_card_number(text, b""));
     let result = read(&mut |entry| match has_card(entry.reference) || has_card(entry.charge_no) {
         true => line = line.or(Some(entry.line)),
@@ -220,7 +220,7 @@ fn without_card_numbers<T>(
     let quoted = result.as_ref().err().filter(|it| has_card(it.cause.as_bytes()));
     let line = line.or(quoted.and_then(|it| it.line));
     let cause = "it seems to have a card number: remove it, or put 0 before a real reference";
-    if line.is_some() { Err(Refusal { part: None, line, cause: cause.into() }) } else { result }
+    if line.is_some() { Err(InvalidBill { part: None, line, cause: cause.into() }) } else { result }
 }
 
 pub(super) fn kept(folder: &Path, day: Day) -> Option<PathBuf> {

@@ -2,7 +2,7 @@
 //! matched by charge ID (docs/internals/state-machine.md, C23).
 
 use super::{NOT_YET, PAUSE, Receiver, Refusal, Service, evidence, is_about};
-use crate::channel::Notice;
+use crate::channel::Callback;
 use crate::clock;
 use crate::engine::input::{Evidence, OperationId};
 use crate::engine::{Engine, HistoryKey, Input, lost_callback, order_id_callback, stray_callback};
@@ -25,7 +25,7 @@ impl Receiver {
         &self,
         service: &Service,
         charge: OperationId,
-        notice: &Notice,
+        notice: &Callback,
     ) -> Option<Lookup> {
         let (channel, id) = (service.number, notice.charge_no);
         let order = move |engine: &Engine| {
@@ -51,7 +51,7 @@ impl Receiver {
         &self,
         service: &Service,
         (shard, payment): (u16, Option<u64>),
-        notice: &Notice,
+        notice: &Callback,
         until: Instant,
     ) -> Result<(), Refusal> {
         let (channel, id) = (service.number, notice.charge_no);
@@ -79,7 +79,7 @@ impl Receiver {
     }
 
     /// Returns once the list has the callback's order ID, which no bill may repeat.
-    async fn name(&self, channel: u16, notice: &Notice, until: Instant) -> Result<(), Refusal> {
+    async fn name(&self, channel: u16, notice: &Callback, until: Instant) -> Result<(), Refusal> {
         let (id, Some(name)) = (notice.charge_no, notice.order) else { return Ok(()) };
         let lacks = move |engine: &Engine| engine.wants_order_id(channel, id, name);
         let mut unsent = Some(evidence(notice));

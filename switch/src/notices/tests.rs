@@ -36,7 +36,7 @@ fn link() -> HttpLink {
 }
 
 fn service() -> Service {
-    Service { number: 2, name: "wechat".into(), kind: &channel::wechatpay::SERVICE, link: link() }
+    Service { number: 2, name: "wechat".into(), kind: &channel::wechatpay::PROVIDER, link: link() }
 }
 
 async fn status(receiver: &Arc<Receiver>, request: (&str, &str, Vec<u8>)) -> u16 {
@@ -52,10 +52,10 @@ async fn strangers_learn_nothing_and_reach_no_worker() {
     let receiver =
         Receiver { services: vec![service()], shards: 12, items, complained_us: AtomicU64::new(0) };
     let receiver = Arc::new(receiver);
-    let named = |of: OperationId| format!("/notice/wechat/{}", channel::spelled(of));
+    let named = |of: OperationId| format!("/notice/wechat/{}", channel::encode_operation(of));
     let refund = named(OperationId { operation: Operation::Refund, ..CHARGE });
     let beyond = named(OperationId { shard: 12, ..CHARGE });
-    let other = format!("/notice/alipay/{}", channel::spelled(CHARGE));
+    let other = format!("/notice/alipay/{}", channel::encode_operation(CHARGE));
     for path in ["/", "/notice/wechat/", "/notice/wechat/0", &refund, &beyond, &other] {
         assert_eq!(status(&receiver, ("POST", path, GENUINE.into())).await, 404, "{path}");
     }
@@ -71,7 +71,7 @@ async fn a_notice_that_the_log_does_not_remember_is_asked_for_again() {
     let (items, _) = mpsc::channel(1);
     let receiver =
         Receiver { services: vec![service()], shards: 12, items, complained_us: AtomicU64::new(0) };
-    let path = format!("/notice/wechat/{}", channel::spelled(CHARGE));
+    let path = format!("/notice/wechat/{}", channel::encode_operation(CHARGE));
     assert_eq!(status(&Arc::new(receiver), ("POST", &path, GENUINE.into())).await, 503);
 }
 
@@ -79,7 +79,7 @@ async fn a_notice_that_the_log_does_not_remember_is_asked_for_again() {
 fn a_genuine_notice_counts_at_its_own_address_alone() {
     let service = service();
     let number = |ordinal| charge_number(&[7; 16], ordinal);
-    let notice = Notice { charge_no: number(1), ..genuine() };
+    let notice = Callback { charge_no: number(1), ..genuine() };
     let known = |channel, account: &str, ordinal| {
         let (account, charge_no) = (account.into(), number(ordinal));
         is_about(
@@ -103,7 +103,7 @@ fn a_genuine_notice_counts_at_its_own_address_alone() {
 
 #[test]
 fn a_notice_that_names_another_second_is_about_another_charge() {
-    let Notice { account, charge_no, .. } = genuine();
+    let Callback { account, charge_no, .. } = genuine();
     let known = ChargeView {
         channel: 2,
         account: account.into(),
@@ -113,7 +113,7 @@ fn a_notice_that_names_another_second_is_about_another_charge() {
         refunded: None,
     };
     let service = service();
-    let counts = |begun_s| is_about(&Notice { begun_s, ..genuine() }, &known, &service);
+    let counts = |begun_s| is_about(&Callback { begun_s, ..genuine() }, &known, &service);
     assert_eq!([None, Some(7), Some(8)].map(counts), [true, true, false]);
 }
 

@@ -129,12 +129,12 @@ pub fn check_keys(channels: &[ChannelSection]) -> Result<Vec<Certificate>, FileE
 
 /// For each account of a channel, the certificate that ends first.
 fn of_accounts(channel: &str, mut all: Vec<AccountCertificate>) -> Vec<Certificate> {
-    all.sort_by(|a, b| (&a.account, a.ends_s).cmp(&(&b.account, b.ends_s)));
+    all.sort_by(|a, b| (&a.account, a.expiry_s).cmp(&(&b.account, b.expiry_s)));
     all.dedup_by(|later, first| later.account == first.account);
     let shown = |of: AccountCertificate| Certificate {
         audience: Audience::Channel(format!("{channel} as {}", of.account)),
         path: of.path,
-        ends: Some(of.ends_s),
+        ends: Some(of.expiry_s),
         authorities: Vec::new(),
         unfit: None,
     };
@@ -169,7 +169,7 @@ mod tests {
             let certificate = |at: i64| AccountCertificate {
                 account: at.to_string(),
                 path: "file".into(),
-                ends_s: (at - 500).abs(),
+                expiry_s: (at - 500).abs(),
             };
             let all = summarised(of_accounts("pay", (0..count).map(certificate).collect()));
             Vec::from_iter(all.iter().map(|it| it.audience.to_string()))

@@ -5,7 +5,7 @@ use super::transcript::Transcript;
 use super::{Keys, Trial};
 use crate::bills::{last_due, unpacked_sha1};
 use crate::channel::alipay::sellers::seller_of;
-use crate::channel::bill::{Expected, Layout, NoTicket};
+use crate::channel::bill::{Expected, Layout, NoBill};
 use crate::config::{Access, ChannelSection};
 use crate::link::https::bill::download;
 use books::Day;
@@ -34,13 +34,13 @@ pub(super) fn check(
     std::thread::spawn(move || sender.send(read(&copy, (&signer, &grant), &channel, layout, day)));
     match receiver.recv_timeout(trial.time_left()) {
         Ok(Ok(())) => transcript.pass("bill", &format!("the bill of {day} {finding}")),
-        Ok(Err(NoTicket::Absent)) => {
+        Ok(Err(NoBill::Absent)) => {
             transcript.skip("bill", &format!("the provider has no bill of {day}"))
         }
-        Ok(Err(NoTicket::Unfinished)) => {
+        Ok(Err(NoBill::Unfinished)) => {
             transcript.skip("bill", &format!("the bill of {day} is not ready"))
         }
-        Ok(Err(NoTicket::Refused(why))) => {
+        Ok(Err(NoBill::Rejected(why))) => {
             let why = provider.client.redactor().redact(&why);
             transcript.fail("bill", &format!("{day}: {why}"));
         }
@@ -56,12 +56,12 @@ fn read(
     channel: &ChannelSection,
     layout: Option<&Layout>,
     day: Day,
-) -> Result<(), NoTicket> {
+) -> Result<(), NoBill> {
     let fetch = |sink: &mut dyn Write| {
         download(&provider.client, channel, &*provider.adapter, (signer, grant), day, sink)
     };
     let Some(layout) = layout else { return fetch(&mut std::io::sink()).map(drop) };
-    let io_error = |error: std::io::Error| NoTicket::Refused(format!("temporary file: {error}"));
+    let io_error = |error: std::io::Error| NoBill::Rejected(format!("temporary file: {error}"));
     let mut file = tempfile::tempfile().map_err(io_error)?;
     let sha1 = fetch(&mut file)?;
     let holders = provider.adapter.bills().map(|it| it.holders()).unwrap_or_default();
@@ -71,10 +71,10 @@ fn read(
     layout.read(&mut file, &expected, &mut |_| {}).map_err(|error| {
         // The cause quotes the bill.
         let line = error.line.map(|line| format!(" at line {line}")).unwrap_or_default();
-        NoTicket::Refused(format!("it is rejected{line}; `payswitch reconcile` shows why"))
+        NoBill::Rejected(format!("it is rejected{line}; `payswitch reconcile` shows why"))
     })?;
     match sha1 {
-        Some(sha1) if unpacked_sha1(&file).map_err(io_error)? != sha1 => Err(NoTicket::Refused(
+        Some(sha1) if unpacked_sha1(&file).map_err(io_error)? != sha1 => Err(NoBill::Rejected(
             "its SHA-1 differs from the one that the provider announced".to_owned(),
         )),
         _ => Ok(()),

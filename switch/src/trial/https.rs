@@ -3,8 +3,8 @@
 use super::transcript::Transcript;
 use super::{Keys, TIMEOUT, Trial, bill, order, random, text};
 use crate::channel::keys::ClientCertificate;
-use crate::channel::wechatpay::CODE_V2;
-use crate::channel::{Adapter, HttpRequest, Product, Unproven, Unverified};
+use crate::channel::wechatpay::BARCODE_V2;
+use crate::channel::{Adapter, HttpRequest, ProbeError, Product, Unverified};
 use crate::config::Access;
 use crate::engine::signer;
 use crate::link::https::{Answer, Client, accounts, host_time};
@@ -49,7 +49,7 @@ pub(crate) fn check(trial: &Trial<'_>, product: &'static Product, transcript: &m
         bill::check(trial, &provider, &access, transcript);
     }
     transcript.skip_rest(&CHECKS);
-    if *product == CODE_V2 {
+    if *product == BARCODE_V2 {
         transcript.skip_rest(&["API v2 key", "certificate"]);
     }
 }
@@ -127,7 +127,7 @@ impl Provider {
             let keys = self.send(access, &request)?;
             download = self.add_keys(&keys, transcript);
         }
-        let verdict = probe.answer.heard(|it| self.adapter.proves(signer, it, host_time()));
+        let verdict = probe.answer.heard(|it| self.adapter.check_probe(signer, it, host_time()));
         self.describe(
             "probe",
             &probe,
@@ -154,7 +154,8 @@ impl Provider {
         let Some(request) = request.transpose() else { return true };
         let verdict = request.and_then(|it| self.send(access, &it)).and_then(|response| {
             self.describe("probe", &response, "", transcript);
-            let verdict = response.answer.heard(|it| self.adapter.proves_second(trial.account, it));
+            let verdict =
+                response.answer.heard(|it| self.adapter.check_second_probe(trial.account, it));
             verdict.map_err(|why| self.client.redactor().redact(&cause(why)))
         });
         transcript.report("API v2 key", verdict, "the provider accepts it").is_some()
@@ -208,16 +209,18 @@ impl Provider {
     }
 }
 
-fn cause(unproven: Unproven) -> String {
+fn cause(unproven: ProbeError) -> String {
     let is_wrong_key = |why: &str| {
         [Unverified::Forged, Unverified::UnknownKey].iter().any(|it| why.contains(&it.to_string()))
     };
     match unproven {
-        Unproven::Unasked => "the provider is busy, or another server has responded".to_owned(),
-        Unproven::Refused(why) if is_wrong_key(&why) => {
+        ProbeError::Unavailable => {
+            "the provider is busy, or another server has responded".to_owned()
+        }
+        ProbeError::Rejected(why) if is_wrong_key(&why) => {
             format!("{why}; check the provider's public key or certificate")
         }
-        Unproven::Refused(why) | Unproven::Foreign(why) => why,
+        ProbeError::Rejected(why) | ProbeError::Foreign(why) => why,
     }
 }
 

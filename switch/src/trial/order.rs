@@ -3,7 +3,7 @@
 use super::https::Provider;
 use super::transcript::Transcript;
 use super::{Keys, PARTNER_HINT, Trial, random, text};
-use crate::channel::{Call, ServiceCall, ServiceReply, unionpay, wechatpay};
+use crate::channel::{Call, ProviderCall, ProviderReply, unionpay, wechatpay};
 use crate::config::Access;
 use crate::engine::input::{Operation, OperationId, Phase};
 use crate::engine::payer::PayerDetails;
@@ -35,7 +35,7 @@ pub(super) fn check(
     if transcript.report("query", absent, "a random order ID is not found, as expected").is_none() {
         return transcript.skip_rest(&["order", "close"]);
     }
-    if *provider.adapter.product() == wechatpay::CODE_V2 {
+    if *provider.adapter.product() == wechatpay::BARCODE_V2 {
         let reversed = order.reverse_nothing(transcript);
         let reversed = reversed.map_err(|why| format!("payments could not be reversed: {why}"));
         transcript.report("certificate", reversed, "accepted in a reversal of that order ID");
@@ -81,7 +81,7 @@ impl Order<'_> {
     fn reverse_nothing(&self, transcript: &mut Transcript<'_>) -> Result<(), String> {
         let reply = self.send(Operation::Reverse, transcript)?;
         let code = reply.channel_ref.as_str();
-        if reply.keys_refused || reply.unknown_code || self.provider.adapter.blames_account(code) {
+        if reply.keys_rejected || reply.unknown_code || self.provider.adapter.blames_account(code) {
             return Err(format!("the provider responds with {code}"));
         }
         Ok(())
@@ -128,7 +128,7 @@ impl Order<'_> {
         &self,
         operation: Operation,
         transcript: &mut Transcript<'_>,
-    ) -> Result<ServiceReply, String> {
+    ) -> Result<ProviderReply, String> {
         let (name, kind) = match operation {
             Operation::Charge => ("create", kind::CHARGE),
             Operation::Reverse => ("close", kind::REVERSE),
@@ -142,10 +142,14 @@ impl Order<'_> {
             _ => Err("the adapter sends no request for this operation, so it cannot be tested"
                 .to_owned()),
         }?;
-        let mut reply = response.answer.heard(|it| adapter.answer(&call, it, host_time(), &nonce));
+        let mut reply =
+            response.answer.heard(|it| adapter.response(&call, it, host_time(), &nonce));
         // This product never passes "not found" on. Its probe accepts exactly that response.
-        if *adapter.product() == unionpay::CODE
-            && response.answer.heard(|it| adapter.proves(call.account, it, host_time())).is_ok()
+        if *adapter.product() == unionpay::BARCODE
+            && response
+                .answer
+                .heard(|it| adapter.check_probe(call.account, it, host_time()))
+                .is_ok()
         {
             reply.status = ChannelStatus::NotFound;
         }
@@ -158,17 +162,17 @@ impl Order<'_> {
             (Some(field), _) => {
                 Err(format!("the response's field `{field}` is missing or invalid"))
             }
-            (None, Some(why)) if !reply.slow => {
+            (None, Some(why)) if !reply.throttled => {
                 Err(format!("the response failed verification: {why}"))
             }
-            _ if reply.slow || reply.failed => {
+            _ if reply.throttled || reply.failed => {
                 Err("the provider is unavailable or overloaded".to_owned())
             }
             _ => Ok(reply),
         }
     }
 
-    fn call(&self, operation: Operation, kind: u8) -> ServiceCall<'_> {
+    fn call(&self, operation: Operation, kind: u8) -> ProviderCall<'_> {
         let (request, method, scene) = (self.trial.request(kind), Method::QrCode, Scene::Web);
         let payer = PayerDetails {
             method,
@@ -178,7 +182,7 @@ impl Order<'_> {
             device_id: "",
             tags: Tags::default(),
         };
-        ServiceCall {
+        ProviderCall {
             id: OperationId {
                 shard: 0,
                 sequence: SEQUENCE,
@@ -201,7 +205,7 @@ impl Order<'_> {
             mch_id: MchId::parse(b"try").expect("three letters"),
             out_trade_no: self.trial.order_id(),
             payer: (operation == Operation::Charge).then_some(payer),
-            again: false,
+            is_repeat: false,
         }
     }
 }

@@ -236,7 +236,7 @@ fn terms(request: &CreateCodeRequest) -> Result<CodeTerms, Refusal> {
 
 /// The merchant's WeChat Pay accounts, if none of them can identify payers inside WeChat.
 async fn accounts_without_oauth(site: &Context, owner: Owner) -> Result<Vec<String>, Refusal> {
-    let kind = ShortText::new(wechatpay::SERVICE.kind.as_bytes()).unwrap_or_default();
+    let kind = ShortText::new(wechatpay::PROVIDER.kind.as_bytes()).unwrap_or_default();
     let own = wait(site.control.own_account(owner, kind)).await?;
     let sets = wait(site.control.accounts_after(owner, kind, &own)).await?;
     let used = sets.into_iter().filter(|it| it.is_used).filter_map(|it| it.account);

@@ -84,7 +84,7 @@ fn takes(section: &ChannelSection) -> ChannelFilter {
         payer_prefixes: section.payer_prefixes.clone().unwrap_or_else(prefixes),
         methods: product.map_or(&[], |product| product.methods),
         currencies: currencies.filter_map(currency).chain(of_host.filter_map(currency)).collect(),
-        payer_check: product.map(|product| product.fits),
+        payer_check: product.map(|product| product.check_payer),
         is_simulated: section.simulated,
     }
 }

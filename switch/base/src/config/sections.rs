@@ -518,7 +518,7 @@ impl ChannelSection {
 
     /// The name by which the log recognises the channel.
     pub fn logged_name(&self) -> String {
-        let is_v2 = self.service() == Some(&crate::channel::wechatpay::CODE_V2);
+        let is_v2 = self.service() == Some(&crate::channel::wechatpay::BARCODE_V2);
         self.with_set(&self.name) + if is_v2 { crate::engine::ChannelName::V2_MARKER } else { "" }
     }
 

@@ -31,7 +31,7 @@ const POOL: (u16, u16) = (256, 2_048);
 pub(super) const WALLET_GRACE_MS: u64 = 10_000;
 
 pub(super) fn is_wallet(product: &Product) -> bool {
-    product.service().and_then(|it| it.brand.as_ref()).is_some_and(|it| it.wallet.is_some())
+    product.provider().and_then(|it| it.brand.as_ref()).is_some_and(|it| it.wallet.is_some())
 }
 
 /// Sizes the pools that the file leaves open. Together they get a quarter of the open files, so
@@ -61,7 +61,7 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
     }
     let has_choice =
         product_for(&kind, &name, true).is_some() && product_for(&kind, &name, false).is_some();
-    let is_v2 = product(&kind, &name) == Some(&wechatpay::CODE_V2);
+    let is_v2 = product(&kind, &name) == Some(&wechatpay::BARCODE_V2);
     let is_stated = |key: &str| {
         has_choice && key == "reversible"
             || is_v2 && key == "max_msg_life_ms"
@@ -90,7 +90,7 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
 /// The message life sets the expiry of API v2 charges, whose minimum WeChat Pay leaves unclear.
 fn complete_v2(entry: &mut Table) -> Result<(), String> {
     let ms = |key: &str| entry.get(key).and_then(Value::as_integer);
-    let (least, most) = (wechatpay::CODE_V2.contract.max_msg_life_ms as i64, 900_000);
+    let (least, most) = (wechatpay::BARCODE_V2.contract.max_msg_life_ms as i64, 900_000);
     let life_ms = ms("max_msg_life_ms").filter(|it| (least..=most).contains(it));
     let life_ms = life_ms.ok_or(format!("max_msg_life_ms: allowed: {least} to {most}"))?;
     // An ordinary reversal takes two message lives to become final.

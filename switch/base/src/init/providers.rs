@@ -3,7 +3,7 @@
 use super::NewFile;
 use crate::channel::alipay::AGREEMENT;
 use crate::channel::setup::PLACEHOLDER;
-use crate::channel::wechatpay::{CODE, CODE_V2};
+use crate::channel::wechatpay::{BARCODE, BARCODE_V2};
 use crate::channel::{Product, kinds, products_of};
 use protocol::code::Method;
 use std::collections::BTreeMap;
@@ -35,8 +35,8 @@ impl FromStr for Providers {
             }
         }
         // API v2 replaces the barcode product that a plain `wechatpay` includes.
-        if all.contains(&&CODE_V2) && text.split(',').all(|it| it.trim() != "wechatpay:code") {
-            all.retain(|product| **product != CODE);
+        if all.contains(&&BARCODE_V2) && text.split(',').all(|it| it.trim() != "wechatpay:code") {
+            all.retain(|product| **product != BARCODE);
         }
         Ok(Self(all))
     }
@@ -52,7 +52,7 @@ fn named(entry: &str) -> Result<Vec<&'static Product>, String> {
     }
     let names = Vec::from_iter(products.iter().map(|product| product.name)).join(", ");
     // Agreements need a separate contract, and API v2 another key, so they must be asked for.
-    let is_usual = |product: &Product| ![&AGREEMENT, &CODE_V2].contains(&product);
+    let is_usual = |product: &Product| ![&AGREEMENT, &BARCODE_V2].contains(&product);
     products.retain(|product| name.map_or(is_usual(product), |name| name == product.name));
     if products.is_empty() {
         return Err(format!("unknown product {entry:?}; {kind} has: {names}"));
@@ -68,7 +68,7 @@ impl Providers {
 
     /// What the operator should know about this choice before the first start.
     pub fn note(&self) -> Option<&'static str> {
-        self.0.contains(&&CODE).then_some(
+        self.0.contains(&&BARCODE).then_some(
             "WeChat Pay enables API v3 barcodes only on request. Without them, add \
              wechatpay:code-v2 to --provider (docs/providers/wechatpay-v2.md)",
         )
@@ -110,10 +110,10 @@ impl Providers {
 
     /// One keys file for each provider.
     pub(super) fn templates(&self) -> Vec<NewFile> {
-        let by_kind: BTreeMap<_, _> = self.0.iter().map(|it| (it.kind, it.service())).collect();
+        let by_kind: BTreeMap<_, _> = self.0.iter().map(|it| (it.kind, it.provider())).collect();
         let files = by_kind.into_iter().map(|(kind, service)| {
             let text = match service {
-                Some(service) if kind == CODE_V2.kind && self.0.contains(&&CODE_V2) => {
+                Some(service) if kind == BARCODE_V2.kind && self.0.contains(&&BARCODE_V2) => {
                     with_v2_keys(service.setup.keys_file)
                 }
                 Some(service) => service.setup.keys_file.to_owned(),
@@ -133,7 +133,7 @@ fn with_v2_keys(template: &str) -> String {
 
 fn channel(number: u16, product: &Product) -> String {
     let Product { kind, name, .. } = product;
-    let entry = product.service().map_or(CARD_ENTRY, |service| service.setup.entry);
+    let entry = product.provider().map_or(CARD_ENTRY, |service| service.setup.entry);
     format!(
         r#"
 [[channels]]

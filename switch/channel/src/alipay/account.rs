@@ -1,4 +1,4 @@
-//! The keys of one Alipay application: they sign its requests, and verify what Alipay says to it.
+//! The keys of one Alipay application, which sign its requests and verify Alipay's messages.
 
 use super::certificate::Trust;
 use crate::Unverified;
@@ -9,14 +9,14 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(super) struct Account {
     pub(super) app_id: String,
-    /// Whose bill its payments stand in, if the keys file says so.
+    /// The seller whose bill lists the application's payments, if the keys file names one.
     pub(super) seller_id: Option<String>,
-    /// It acts only for sellers that have authorised it, and has no trades of its own.
+    /// Whether it acts only for sellers that have authorised it, and has no trades of its own.
     pub(super) is_service_provider: bool,
-    /// Overrides the shared one.
+    /// Overrides the `qr_product_code` that all accounts share.
     pub(super) qr_product_code: Option<&'static str>,
     pub(super) key: Arc<SigningKey>,
-    /// The names of its certificate and of Alipay's roots; empty in public-key mode.
+    /// The SNs (see `serial`) of its certificate and of Alipay's roots; empty in public-key mode.
     pub(super) app_cert_sn: String,
     pub(super) root_cert_sn: String,
     pub(super) alipay_keys: Vec<AlipayKey>,
@@ -27,7 +27,7 @@ pub(super) struct Account {
 /// A key with which Alipay signs.
 #[derive(Clone)]
 pub(super) struct AlipayKey {
-    /// The name of its certificate; `None` in public-key mode.
+    /// The SN of the key's certificate, or `None` in public-key mode.
     pub(super) serial: Option<String>,
     pub(super) key: VerifyingKey,
 }

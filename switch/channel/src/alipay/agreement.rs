@@ -1,13 +1,13 @@
-//! Queries or ends the agreement that an attempt may have signed.
+//! Queries or ends the agreement (a consent to recurring charges) signed with a payment attempt.
 //!
-//! Both begin with a query, because only Alipay's number can end an agreement. If Alipay demands the
-//! payer's ID, as its older documents do, the trade supplies it. The number can be charged, so
-//! nothing here can be printed, and errors quote only codes.
+//! Both begin with a query, because ending an agreement needs Alipay's `agreement_no`. If Alipay
+//! demands the payer's ID, as its older documents do, the trade supplies it. An `agreement_no` is
+//! enough to charge the payer, so nothing here can be printed, and errors quote only codes.
 
 use super::envelope::Envelope;
 use super::sellers::TOKEN;
 use super::{Alipay, codes, request, terms};
-use crate::message::short;
+use crate::message::short_text;
 use crate::{Adapter, HostTime, HttpMessage, HttpRequest, Unsent};
 use books::Day;
 use protocol::id::ChannelNo;
@@ -29,7 +29,7 @@ enum State {
     Active,
 }
 
-/// What Alipay reports.
+/// An agreement, as Alipay reports it.
 #[derive(Default, Serialize)]
 pub struct Agreement {
     state: State,
@@ -40,15 +40,15 @@ pub struct Agreement {
 }
 
 impl Agreement {
-    /// Joins the attempts' results, oldest first. The newest may still sign, so an earlier one counts
-    /// only while it has an agreement.
+    /// Combines the attempts' results, given oldest first. The payer may still sign with the newest
+    /// attempt, so an earlier one counts only while it has an agreement.
     pub fn of_attempts(mut all: Vec<Self>) -> Option<Self> {
         let newest = all.pop();
         all.into_iter().filter(|it| it.state > State::Ended).chain(newest).max_by_key(|it| it.state)
     }
 }
 
-/// Why the state is not known.
+/// Why an agreement's state is not known.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Failure {
     /// A retry may succeed.
@@ -63,9 +63,9 @@ pub enum Failure {
 enum Step {
     Query,
     FindPayer,
-    /// With the name and value of the payer's ID.
+    /// Queries again, with the field name and value of the payer's ID.
     QueryByPayer(&'static str, String),
-    /// With Alipay's number.
+    /// Ends the agreement with this `agreement_no`.
     Cancel(String),
 }
 
@@ -76,7 +76,7 @@ pub struct Inquiry {
     scene: String,
     /// A seller's `app_auth_token`, or empty.
     pub token: String,
-    /// The attempt has paid its payment. Only then is the number reported.
+    /// Whether this attempt has paid its payment. Only then is the `agreement_no` reported.
     pub is_paid: bool,
     cancels: bool,
     step: Step,
@@ -121,7 +121,7 @@ impl Inquiry {
         request::signed(keys, self.method(), &content, &[token], now).map(request::post)
     }
 
-    /// The content of a response that Alipay has signed, for [`Self::advance`]; empty if it has none.
+    /// Verifies a response. Returns its content for [`Self::advance`], or "" if it has none.
     pub(crate) fn verify(
         &self,
         adapter: &dyn Adapter,
@@ -129,8 +129,8 @@ impl Inquiry {
         response: &HttpMessage<'_>,
     ) -> Result<String, String> {
         let keys = adapter.downcast::<Alipay>().and_then(|it| it.account(account).ok());
-        let envelope = Envelope::parse(response.body).filter(|it| it.answers(self.method()));
-        // An error would put the keys in doubt, about which a proxy's page says nothing.
+        let envelope = Envelope::parse(response.body).filter(|it| it.is_for(self.method()));
+        // This may be a proxy's error page, and an error would wrongly put the keys in doubt.
         let Some((keys, Envelope { content, sign, serial, .. })) = keys.zip(envelope) else {
             return Ok(String::new());
         };
@@ -139,10 +139,10 @@ impl Inquiry {
         Ok(crate::bill::decode(content).into_owned())
     }
 
-    /// Takes a verified response. `None`: the next request is due.
+    /// Processes a verified response. Returns `None` if another request is needed.
     ///
     /// # Errors
-    /// The response does not tell the state. A cancellation may still have taken effect.
+    /// The response does not show the state. A cancellation may still have taken effect.
     pub fn advance(&mut self, content: &str) -> Result<Option<Agreement>, Failure> {
         let content: Value = serde_json::from_str(content).unwrap_or_default();
         let text = |name: &str| content[name].as_str().filter(|it| !it.is_empty());
@@ -153,7 +153,7 @@ impl Inquiry {
         }
         let code = text("code").ok_or_else(unreadable)?;
         if code != codes::DONE {
-            return self.rejected(code, codes::bare(text("sub_code").unwrap_or_default()));
+            return self.rejected(code, codes::unprefixed(text("sub_code").unwrap_or_default()));
         }
         let state = match (&self.step, text("status")) {
             (Step::FindPayer, _) => {
@@ -161,12 +161,12 @@ impl Inquiry {
                 let by_user = by("alipay_user_id", "buyer_user_id");
                 let step = by_user.or(by("alipay_open_id", "buyer_open_id"));
                 if step.is_none() && !self.is_paid {
-                    return Ok(Some(bare(State::Absent)));
+                    return Ok(Some(in_state(State::Absent)));
                 }
                 self.step = step.ok_or_else(unreadable)?;
                 return Ok(None);
             }
-            (Step::Cancel(_), _) | (_, Some("UNSIGN")) => return Ok(Some(bare(State::Ended))),
+            (Step::Cancel(_), _) | (_, Some("UNSIGN")) => return Ok(Some(in_state(State::Ended))),
             (_, Some("NORMAL")) => State::Active,
             (_, Some(_)) => State::Inactive,
             (_, None) => return Err(unreadable()),
@@ -199,11 +199,11 @@ impl Inquiry {
             | (_, "AGREEMENT_HAS_UNSIGNED") => State::Ended,
             _ => return Err(failure(code, sub_code)),
         };
-        Ok(Some(bare(state)))
+        Ok(Some(in_state(state)))
     }
 }
 
-fn bare(state: State) -> Agreement {
+fn in_state(state: State) -> Agreement {
     Agreement { state, ..Agreement::default() }
 }
 
@@ -211,7 +211,7 @@ fn failure(code: &str, sub_code: &str) -> Failure {
     const FINAL: &str = "AUTHOREE_IS_NOT_MATCH ILLEGAL_PARAMS INVALID_PARAMETER TRADE_NOT_EXIST \
         MERCHANT_AGREEMENT_IS_NOT_EXIST MERCHANT_STATUS_IS_NOT_NORMAL \
         PRODUCT_CODE_NOT_SUPPORTED_ERROR";
-    let why = format!("Alipay responded with {} {}", short(code), short(sub_code));
+    let why = format!("Alipay responded with {} {}", short_text(code), short_text(sub_code));
     let by_gateway = matches!(code, "20001" | "40001" | "40002" | "40003" | "40006");
     match by_gateway || FINAL.split(' ').any(|it| it == sub_code) {
         true => Failure::Rejected(why),

@@ -1,11 +1,11 @@
-//! Downloads a new certificate of Alipay's, and decides whether to trust it.
+//! Downloads a new Alipay certificate, and decides whether to trust it.
 //!
 //! Only the new key signs the download, so the trust comes from the certificate's chain. Merchants'
 //! certificates have the same root, so it must also have the common name of a configured one.
 
 use super::account::{Account, AlipayKey};
 use super::envelope::Envelope;
-use super::{answer, request, serial};
+use super::{request, response, serial};
 use crate::keys::{Certificate, KeyError};
 use crate::{HostTime, HttpMessage, HttpRequest};
 use data_encoding::BASE64_MIME;
@@ -15,11 +15,11 @@ use serde_json::{Value, json};
 use x509_parser::certificate::X509Certificate;
 
 const METHOD: &str = "alipay.open.app.alipaycert.download";
-/// Most certificates of a download, and of a chain below its root.
+/// The maximum number of certificates in a download, and in a chain below its root.
 const CHAIN_MAX: usize = 4;
-/// Most downloaded keys of an account.
+/// The maximum number of downloaded keys per account.
 const DOWNLOADED_MAX: usize = 8;
-/// Hexadecimal digits of an MD5 hash.
+/// The length of a certificate's SN, which is a hexadecimal MD5 hash.
 const SERIAL_MAX: usize = 32;
 
 type Certificates = Vec<CertificateDer<'static>>;
@@ -27,18 +27,17 @@ type Certificates = Vec<CertificateDer<'static>>;
 /// The certificates that an account's keys file names.
 pub(super) struct Trust {
     pub(super) roots: Certificates,
-    /// Each of Alipay's, followed by its issuers.
+    /// The configured Alipay certificates, each followed by its issuers.
     pub(super) listed: Vec<Certificates>,
 }
 
-/// All certificates of a PEM text.
-pub(super) fn all(pem: &[u8]) -> Result<Certificates, KeyError> {
+pub(super) fn parse_all(pem: &[u8]) -> Result<Certificates, KeyError> {
     CertificateDer::pem_slice_iter(pem)
         .collect::<Result<_, _>>()
         .map_err(|_| KeyError::NoCertificate)
 }
 
-/// The request for the certificate that a response names, unless the account has it.
+/// Builds the request for the certificate that a response names, unless the account has it.
 pub(super) fn request(account: &Account, response: &[u8], now: HostTime) -> Option<HttpRequest> {
     let serial = Envelope::parse(response)?.serial.filter(|it| it.len() <= SERIAL_MAX)?;
     let is_known = account.alipay_keys.iter().any(|it| it.serial.as_ref() == Some(&serial));
@@ -57,9 +56,9 @@ pub(super) fn add(
 ) -> Result<(), String> {
     let trust = account.trust.as_ref().ok_or("the account is in public-key mode")?;
     let pem = content(download.body).ok_or_else(|| {
-        format!("the download failed (HTTP {}{})", download.status, answer::remark(download))
+        format!("the download failed (HTTP {}{})", download.status, response::remark(download))
     })?;
-    let read = || Ok((all(&pem)?, serial::of_first(&pem)?, Certificate::from_pem(&pem)?.key));
+    let read = || Ok((parse_all(&pem)?, serial::of_first(&pem)?, Certificate::from_pem(&pem)?.key));
     let (chain, serial, key) = read().map_err(|why: KeyError| format!("the download {why}"))?;
     trust.verify(&chain, now.seconds() as i64)?;
     let keys = &mut account.alipay_keys;
@@ -70,7 +69,7 @@ pub(super) fn add(
 }
 
 fn content(body: &[u8]) -> Option<Vec<u8>> {
-    let envelope = Envelope::parse(body).filter(|envelope| envelope.answers(METHOD))?;
+    let envelope = Envelope::parse(body).filter(|envelope| envelope.is_for(METHOD))?;
     let content: Value = serde_json::from_slice(envelope.content).ok()?;
     BASE64_MIME.decode(content["alipay_cert_content"].as_str()?.as_bytes()).ok()
 }

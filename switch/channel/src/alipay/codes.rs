@@ -2,29 +2,29 @@
 //!
 //! `code` gives the class of an error. Only a business failure (40004) needs its `sub_code`, which
 //! the tables have without its prefix: Alipay's documents spell that `ACQ.`, `AQC.` or not at all.
-//! An unlisted code settles nothing. Of the official SDK's codes, the tables omit those of
-//! features that no request uses: pre-authorisation, sub-merchants and subsidies.
+//! An unlisted code proves nothing. Of the official SDK's codes, the tables omit those of features
+//! that no request uses: pre-authorisation, sub-merchants and subsidies.
 
 use protocol::channel::kind;
 use protocol::code::Reason;
 
-/// The request was carried out. That alone says nothing about money.
+/// The request was executed. That alone says nothing about money.
 pub(super) const DONE: &str = "10000";
-/// The payer must confirm a code payment.
+/// The payer must confirm a barcode payment.
 pub(super) const PAYER_CONFIRMS: &str = "10003";
 
-/// The meaning of a signed refusal.
+/// The meaning of a signed rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
     /// A final decline.
     Declined(Reason),
-    /// There is no such number.
+    /// No trade has this ID.
     Absent,
     /// Too many requests: rejected without being processed.
-    Slow,
-    /// The merchant's balance is too low to give money back.
+    Throttled,
+    /// The merchant's balance is too low for a refund or reversal.
     TopUp,
-    /// The seller must authorise the service provider again before money can go back.
+    /// The seller must authorise the service provider again before money can be refunded.
     Unauthorised,
     /// Alipay has frozen the trade.
     Frozen,
@@ -32,10 +32,10 @@ pub(super) enum Meaning {
     Early,
     /// A share's ID is in use, so an earlier copy may have been paid.
     Duplicate,
-    /// What a finish asks for has already happened.
+    /// The payment's sharing is already finished.
     Finished,
-    /// Alipay does not work. The outcome is in doubt.
-    Broken,
+    /// Alipay has a system error. The outcome is in doubt.
+    SystemError,
     /// The outcome is in doubt and must be queried.
     Doubt,
     /// As [`Self::Doubt`], because no table lists the code.
@@ -43,13 +43,14 @@ pub(super) enum Meaning {
 }
 
 use Meaning::{
-    Absent, Broken, Declined, Doubt, Duplicate, Early, Finished, Frozen, Slow, TopUp, Unknown,
+    Absent, Declined, Doubt, Duplicate, Early, Finished, Frozen, SystemError, Throttled, TopUp,
+    Unknown,
 };
 use Reason::{ChannelDeclined, ChannelRisk, InsufficientFunds, PayerInvalid};
 
 type Table = &'static [(&'static str, Meaning)];
 
-/// Codes in answer to a code payment or a QR order.
+/// Codes in response to a barcode payment or a QR order.
 const CHARGE: Table = &[
     ("ACCESS_FORBIDDEN", Declined(ChannelDeclined)),
     ("AGREEMENT_ERROR", Declined(PayerInvalid)),
@@ -128,7 +129,7 @@ const CHARGE: Table = &[
     ("TOTAL_FEE_EXCEED", Declined(ChannelDeclined)),
     ("TRADE_BUYER_NOT_MATCH", Declined(PayerInvalid)),
     ("TRADE_HAS_CLOSE", Declined(ChannelDeclined)),
-    // An earlier copy was paid, and only a query tells its amount.
+    // An earlier copy was paid, and only a query shows its amount.
     ("TRADE_HAS_SUCCESS", Doubt),
     ("TRADE_SETTLE_ERROR", Doubt),
     ("TRADE_STATUS_ERROR", Doubt),
@@ -138,10 +139,10 @@ const CHARGE: Table = &[
     ("USER_LOGONID_DUP", Declined(PayerInvalid)),
 ];
 
-/// Codes in answer to a query about a charge or a refund.
+/// Codes in response to a query about a charge or a refund.
 const QUERY: Table = &[("TRADE_NOT_EXIST", Absent)];
 
-/// Codes in answer to a refund.
+/// Codes in response to a refund.
 const REFUND: Table = &[
     ("ALLOC_AMOUNT_VALIDATE_ERROR", Declined(ChannelDeclined)),
     ("BUYER_ENABLE_STATUS_FORBID", Declined(ChannelDeclined)),
@@ -149,7 +150,7 @@ const REFUND: Table = &[
     ("BUYER_NOT_EXIST", Declined(ChannelDeclined)),
     ("CURRENCY_NOT_SUPPORT", Declined(ChannelDeclined)),
     ("CUSTOMER_VALIDATE_ERROR", Declined(ChannelDeclined)),
-    // The number has been used with another amount, which only a query tells.
+    // The refund ID has been used with another amount, which only a query shows.
     ("DISCORDANT_REPEAT_REQUEST", Doubt),
     ("ENTERPRISE_PAY_BIZ_ERROR", Doubt),
     ("INVALID_PARAMETER", Declined(ChannelDeclined)),
@@ -176,8 +177,8 @@ const REFUND: Table = &[
     ("USER_NOT_MATCH_ERR", Declined(ChannelDeclined)),
 ];
 
-/// Codes in answer to a cancel or a close. A decline lets a paid charge stand, so it is listed only
-/// where no other copy of the cancel can succeed either. The engine then refunds what must go back.
+/// Codes in response to a cancel or a close. A decline leaves a paid charge in place, so it is
+/// listed only where no other copy of the cancel can succeed. The engine then refunds if needed.
 const REVERSE: Table = &[
     ("CANCEL_NOT_ALLOWED", Declined(ChannelDeclined)),
     ("REASON_TRADE_BEEN_FREEZEN", Frozen),
@@ -225,9 +226,9 @@ const SHARE: Table = &[
     ("USER_LOGONID_DUP", Declined(ChannelDeclined)),
 ];
 
-/// The meaning of an error in answer to a request of this [`kind`].
-pub(super) fn meaning(asked: u8, code: &str, sub_code: &str) -> Meaning {
-    let (table, moves_money) = match asked {
+/// Returns the meaning of an error in response to a request of this [`kind`].
+pub(super) fn meaning(op: u8, code: &str, sub_code: &str) -> Meaning {
+    let (table, moves_money) = match op {
         kind::CHARGE => (CHARGE, true),
         kind::REFUND => (REFUND, true),
         kind::REVERSE => (REVERSE, false),
@@ -235,10 +236,10 @@ pub(super) fn meaning(asked: u8, code: &str, sub_code: &str) -> Meaning {
         kind::QUERY_SHARE | kind::QUERY_FINISH => return of_share_query(code),
         _ => (QUERY, false),
     };
-    match (code, bare(sub_code)) {
-        ("20000", _) | (_, "SYSTEM_ERROR" | "unknow-error") => Broken,
-        ("40005", _) => Slow,
-        ("40004", "ALREADY_FINISH_ALLOC") if asked == kind::FINISH => Finished,
+    match (code, unprefixed(sub_code)) {
+        ("20000", _) | (_, "SYSTEM_ERROR" | "unknow-error") => SystemError,
+        ("40005", _) => Throttled,
+        ("40004", "ALREADY_FINISH_ALLOC") if op == kind::FINISH => Finished,
         ("40004", name) if moves_money => listed(table, name).unwrap_or(Unknown),
         ("40004", name) => {
             // A query or a cancel may fail for any other request's reasons.
@@ -258,8 +259,8 @@ pub(super) fn meaning(asked: u8, code: &str, sub_code: &str) -> Meaning {
 /// `SYSTEM_ERROR` must therefore not count against the address.
 fn of_share_query(code: &str) -> Meaning {
     match code {
-        "20000" => Broken,
-        "40005" => Slow,
+        "20000" => SystemError,
+        "40005" => Throttled,
         _ => Doubt,
     }
 }
@@ -268,20 +269,19 @@ fn listed(table: Table, name: &str) -> Option<Meaning> {
     table.iter().find(|(known, _)| *known == name).map(|it| it.1)
 }
 
-/// Whether the gateway refuses the account's number, key or certificate.
-pub(super) fn refuses_keys(code: &str, sub_code: &str) -> bool {
-    let is_named = |word: &&str| sub_code.contains(word);
+/// Whether the gateway rejects the account's `app_id`, key or certificate.
+pub(super) fn rejects_keys(code: &str, sub_code: &str) -> bool {
+    let is_named = |part: &&str| sub_code.contains(part);
     matches!(code, "40001" | "40002" | "40003")
         && ["signature", "app-id", "cert", "not-online-app"].iter().any(is_named)
 }
 
 /// Whether the gateway rejects a seller's token: revoked, expired, or not granted for this method.
-pub(super) fn refuses_token(code: &str, sub_code: &str) -> bool {
+pub(super) fn rejects_token(code: &str, sub_code: &str) -> bool {
     code == "20001" && sub_code.contains("app-auth-token")
 }
 
-/// A sub code without its prefix.
-pub(super) fn bare(sub_code: &str) -> &str {
+pub(super) fn unprefixed(sub_code: &str) -> &str {
     sub_code.rsplit('.').next().unwrap_or_default()
 }
 

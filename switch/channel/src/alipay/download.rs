@@ -1,9 +1,9 @@
-//! Asks Alipay for a trade bill. A seller gets one bill for all its applications.
+//! Downloads Alipay's trade bills. A seller gets one bill for all its applications.
 
 use super::envelope::Envelope;
 use super::sellers::TOKEN;
-use super::{Alipay, answer, codes, request};
-use crate::bill::{Delivery, Downloads, Holder, NoTicket, Ticket, Tickets};
+use super::{Alipay, codes, request, response};
+use crate::bill::{Delivery, Downloads, Holder, NoBill, Ticket, TicketDelivery};
 use crate::{HostTime, HttpMessage, HttpRequest, Unsent, Unverified};
 use books::Day;
 use serde::Deserialize;
@@ -11,16 +11,16 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 const METHOD: &str = "alipay.data.dataservice.bill.downloadurl.query";
-/// Bills come from other hosts than answers do, in production and in the sandbox.
+/// The domains of bills, which differ from the API's hosts in production and in the sandbox.
 const DOMAINS: &[&str] = &[".alipay.com", ".alipaydev.com"];
 
 #[derive(Deserialize, Default)]
 #[serde(default)]
-struct Address {
+struct BillUrl {
     code: String,
     sub_code: String,
     bill_download_url: String,
-    /// `EMPTY_DATA_WITH_BILL_FILE` if nothing moved.
+    /// `EMPTY_DATA_WITH_BILL_FILE` if the day had no transactions.
     bill_file_code: String,
 }
 
@@ -38,7 +38,7 @@ impl Downloads for Alipay {
         sellers.into_iter().map(|(name, signers)| Holder { name, signers }).collect()
     }
 
-    fn ask(
+    fn bill_request(
         &self,
         signer: &str,
         grant: &str,
@@ -56,39 +56,41 @@ impl Downloads for Alipay {
     }
 }
 
-impl Tickets for Alipay {
-    fn ticket(
-        &self,
-        signer: &str,
-        heard: &HttpMessage<'_>,
-        _: HostTime,
-    ) -> Result<Ticket, NoTicket> {
-        let refused = |why: &str| {
-            NoTicket::Refused(format!("{why} (HTTP {}{})", heard.status, answer::remark(heard)))
+impl TicketDelivery for Alipay {
+    fn ticket(&self, signer: &str, reply: &HttpMessage<'_>, _: HostTime) -> Result<Ticket, NoBill> {
+        let rejected = |why: &str| {
+            NoBill::Rejected(format!("{why} (HTTP {}{})", reply.status, response::remark(reply)))
         };
-        let account =
-            self.account(signer).map_err(|_| refused("no keys are configured for this account"))?;
-        let envelope = Envelope::parse(heard.body).filter(|envelope| envelope.answers(METHOD));
+        let account = self
+            .account(signer)
+            .map_err(|_| rejected("no keys are configured for this account"))?;
+        let envelope = Envelope::parse(reply.body).filter(|envelope| envelope.is_for(METHOD));
         let address = envelope.ok_or(Unverified::Unreadable).and_then(|it| {
             account.verify(it.content, it.sign.as_deref(), it.serial.as_deref())?;
             let content = crate::bill::decode(it.content);
-            serde_json::from_str::<Address>(&content).map_err(|_| Unverified::Unreadable)
+            serde_json::from_str::<BillUrl>(&content).map_err(|_| Unverified::Unreadable)
         });
         let address =
-            address.map_err(|why| refused(&format!("cannot verify Alipay's response: {why}")))?;
+            address.map_err(|why| rejected(&format!("cannot verify Alipay's response: {why}")))?;
         let sub_code = address.sub_code.to_ascii_uppercase();
         match (&*address.code, sub_code.trim_start_matches("ISP.")) {
             (codes::DONE, _) if !address.bill_download_url.is_empty() => {
                 Ok(Ticket { url: address.bill_download_url, sha1: None, domains: DOMAINS })
             }
-            (codes::DONE, _) if !address.bill_file_code.is_empty() => Err(NoTicket::Absent),
-            (_, "BILL_NOT_EXIST" | "NO_BILL_DATA") => Err(NoTicket::Absent),
-            _ => Err(refused("Alipay rejected the request")),
+            (codes::DONE, _) if !address.bill_file_code.is_empty() => Err(NoBill::Absent),
+            (_, "BILL_NOT_EXIST" | "NO_BILL_DATA") => Err(NoBill::Absent),
+            _ => Err(rejected("Alipay rejected the request")),
         }
     }
 
-    /// The address itself is the proof.
-    fn fetch(&self, _: &str, path: &str, _: HostTime, _: &[u8; 16]) -> Result<HttpRequest, Unsent> {
+    /// The URL itself authorises the download, so the request needs no signature.
+    fn file_request(
+        &self,
+        _: &str,
+        path: &str,
+        _: HostTime,
+        _: &[u8; 16],
+    ) -> Result<HttpRequest, Unsent> {
         let agent = concat!("payswitch/", env!("CARGO_PKG_VERSION")).to_owned();
         let headers = vec![("user-agent", agent)];
         Ok(HttpRequest { method: "GET", path: path.to_owned(), headers, body: String::new() })

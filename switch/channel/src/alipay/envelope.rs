@@ -1,24 +1,24 @@
-//! The outer object of an answer: `{"..._response": {...}, "alipay_cert_sn": "...", "sign": "..."}`.
+//! A response's outer object: `{"..._response": {...}, "alipay_cert_sn": "...", "sign": "..."}`.
 //!
-//! The signature covers the bytes of the first member as they came, escapes and white space
-//! included. So the JSON parser only finds where members end, and nothing is printed again.
+//! The signature covers the raw bytes of the first member, including escapes and white space. The
+//! JSON parser therefore only finds where members end, and nothing is serialised again.
 
 use serde::de::IgnoredAny;
 use serde_json::Deserializer;
 
-/// An answer, not yet verified.
+/// A response that is not yet verified.
 pub(super) struct Envelope<'a> {
     /// The name of the content: that of the method, or `error_response`.
     pub(super) name: String,
     /// The bytes that were signed.
     pub(super) content: &'a [u8],
     pub(super) sign: Option<String>,
-    /// Names the certificate that has signed.
+    /// The SN of the signer's certificate.
     pub(super) serial: Option<String>,
 }
 
 impl<'a> Envelope<'a> {
-    /// `None` unless the body is a JSON object with exactly one content.
+    /// Returns `None` unless the body is a JSON object with exactly one `..._response` member.
     pub(super) fn parse(body: &'a [u8]) -> Option<Self> {
         let (mut content, mut sign, mut serial) = (None, None, None);
         let mut rest = body.trim_ascii_start().strip_prefix(b"{")?;
@@ -43,8 +43,8 @@ impl<'a> Envelope<'a> {
         Some(Self { name, content, sign: sign.and_then(text), serial: serial.and_then(text) })
     }
 
-    /// Whether it answers this method. The gateway's own errors answer any.
-    pub(super) fn answers(&self, method: &str) -> bool {
+    /// Whether this is a response to `method`. The gateway's own errors match any method.
+    pub(super) fn is_for(&self, method: &str) -> bool {
         let named = self.name.strip_suffix("_response").unwrap_or_default();
         named == "error" || named.split('_').eq(method.split('.'))
     }
@@ -55,12 +55,12 @@ fn take_value<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let from = rest.trim_ascii_start();
     let mut values = Deserializer::from_slice(from).into_iter::<IgnoredAny>();
     values.next()?.ok()?;
-    let (value, behind) = from.split_at_checked(values.byte_offset())?;
-    *rest = behind.trim_ascii_start();
+    let (value, after) = from.split_at_checked(values.byte_offset())?;
+    *rest = after.trim_ascii_start();
     Some(value)
 }
 
-/// The text of a JSON string, unless it is empty.
+/// Returns the text of a JSON string, unless it is empty.
 fn text(value: &[u8]) -> Option<String> {
     serde_json::from_slice(value).ok().filter(|text: &String| !text.is_empty())
 }

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Longest `return_url` that Alipay takes.
+/// The longest `return_url` that Alipay accepts, in bytes.
 const URL_MAX: usize = 256;
 
 #[derive(Deserialize)]
@@ -143,7 +143,7 @@ impl Content {
                 AgreementProduct::GeneralWithholding => "GENERAL_WITHHOLDING",
                 AgreementProduct::CyclePayAuth => "CYCLE_PAY_AUTH",
             },
-            notices: file.notices.to_owned(),
+            callbacks: file.callbacks.to_owned(),
             access: file.access.to_owned(),
         })
     }
@@ -151,8 +151,8 @@ impl Content {
 
 impl Entry {
     fn with_public_key(&self, file: &KeysFile<'_>, name: &Path) -> Result<Account, FileError> {
-        let key = file.secret(&self.key, SigningKey::from_pem)?;
-        let alipay_key = file.public(name, VerifyingKey::from_pem)?;
+        let key = file.read_secret(&self.key, SigningKey::from_pem)?;
+        let alipay_key = file.read_public(name, VerifyingKey::from_pem)?;
         check_is_not_own(&key, &alipay_key, &file.path_of(name))?;
         Ok(Account {
             app_id: self.app_id.clone(),
@@ -172,55 +172,61 @@ impl Entry {
         file: &KeysFile<'_>,
         certificate: &Path,
         root: &Path,
-        ends: &mut Vec<AccountCertificate>,
+        expiries: &mut Vec<AccountCertificate>,
     ) -> Result<Account, FileError> {
-        let (_, key) = file.certified_key(&self.app_id, (certificate, &self.key), ends)?;
+        let (_, key) = file.certified_key(&self.app_id, (certificate, &self.key), expiries)?;
         Ok(Account {
             app_id: self.app_id.clone(),
             seller_id: self.seller_id.clone(),
             is_service_provider: self.service_provider,
             qr_product_code: self.qr_product_code.map(QrProduct::code),
-            app_cert_sn: file.public(certificate, serial::of_first)?,
-            root_cert_sn: file.public(root, serial::of_roots)?,
-            alipay_keys: self.alipay_keys(file, &key, ends)?,
+            app_cert_sn: file.read_public(certificate, serial::of_first)?,
+            root_cert_sn: file.read_public(root, serial::of_roots)?,
+            alipay_keys: self.alipay_keys(file, &key, expiries)?,
             trust: Some(Arc::new(self.trust(file, root)?)),
             key: Arc::new(key),
         })
     }
 
     fn trust(&self, file: &KeysFile<'_>, root: &Path) -> Result<Trust, FileError> {
-        let listed = self.alipay_certificates.iter().map(|it| file.public(it, certificate::all));
+        let listed =
+            self.alipay_certificates.iter().map(|it| file.read_public(it, certificate::parse_all));
         Ok(Trust {
-            roots: file.public(root, certificate::all)?,
+            roots: file.read_public(root, certificate::parse_all)?,
             listed: listed.collect::<Result<_, _>>()?,
         })
     }
 
-    /// The keys of Alipay's certificates that have not ended. While Alipay replaces one the list
-    /// has both, so only the last end concerns operators.
+    /// Returns the keys of Alipay's unexpired certificates. During a rotation the list has the old
+    /// and the new one, so only the latest expiry is reported to operators.
     fn alipay_keys(
         &self,
         file: &KeysFile<'_>,
         own: &SigningKey,
-        ends: &mut Vec<AccountCertificate>,
+        expiries: &mut Vec<AccountCertificate>,
     ) -> Result<Vec<AlipayKey>, FileError> {
         let (mut keys, mut listed) = (Vec::new(), Vec::new());
         for name in &self.alipay_certificates {
             let read = |pem: &[u8]| -> Result<_, KeyError> {
                 Ok((Certificate::from_pem(pem)?, serial::of_first(pem)?))
             };
-            let (Certificate { key, ends_s, .. }, serial) = file.public(name, read)?;
+            let (Certificate { key, expiry_s: ends_s, .. }, serial) =
+                file.read_public(name, read)?;
             let path = file.path_of(name);
             check_is_not_own(own, &key, &path)?;
-            listed.push(AccountCertificate { account: self.app_id.clone(), path, ends_s });
+            listed.push(AccountCertificate {
+                account: self.app_id.clone(),
+                path,
+                expiry_s: ends_s,
+            });
             if file.now_s <= ends_s {
                 keys.push(AlipayKey { serial: Some(serial), key });
             }
         }
-        let last = listed.into_iter().max_by_key(|certificate| certificate.ends_s);
-        ends.extend(last.clone());
+        let last = listed.into_iter().max_by_key(|certificate| certificate.expiry_s);
+        expiries.extend(last.clone());
         match last.filter(|_| keys.is_empty()) {
-            Some(ended) => Err(FileError::of_key(&ended.path, KeyError::Ended)),
+            Some(expired) => Err(FileError::of_key(&expired.path, KeyError::Expired)),
             None => Ok(keys),
         }
     }

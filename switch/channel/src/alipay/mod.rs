@@ -1,21 +1,21 @@
-//! Alipay, through `gateway.do` with RSA2 signatures.
+//! The adapter for Alipay, which uses `gateway.do` with RSA2 signatures.
 //!
-//! Three products: `code`, where the merchant scans the payer's code; `order`, where the payer acts
-//! on an offer; and `agreement`, for recurring charges. Tested against the vectors in this folder.
+//! It has three products: `code`, where the merchant scans the payer's barcode; `order`, where the
+//! payer acts on an offer; and `agreement`, for recurring charges.
 
 mod account;
 pub mod agreement;
-mod answer;
 pub mod bill;
+mod callback;
 mod certificate;
 mod codes;
 mod download;
 mod envelope;
 mod keys_file;
-mod notice;
 mod parameters;
 pub(crate) mod receivers;
 mod request;
+mod response;
 pub mod sellers;
 mod serial;
 mod sharing;
@@ -26,8 +26,8 @@ mod yuan;
 
 use super::bill::Downloads;
 use super::{
-    Adapter, Brand, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark,
-    Service, ServiceCall, ServiceReply, Unproven, Unsent, Unverified, Wallet, form,
+    Adapter, Brand, Call, Callback, Contract, HostTime, HttpMessage, HttpRequest, ProbeError,
+    Product, Provider, ProviderCall, ProviderReply, Remark, Unsent, Unverified, Wallet, form,
 };
 use crate::adapter::gather;
 use crate::setup::Setup;
@@ -42,7 +42,7 @@ use switch_contract::payer::PayerDetails;
 const NAME: [&str; 2] = ["Alipay", "支付宝"];
 
 /// Alipay. An account is the `app_id` of a merchant's own application, or see [`sellers`].
-pub static SERVICE: Service = Service {
+pub static PROVIDER: Provider = Provider {
     kind: "alipay",
     brand: Some(Brand {
         name: NAME,
@@ -56,7 +56,7 @@ pub static SERVICE: Service = Service {
         }),
     }),
     bill: Some(&bill::LAYOUT),
-    products: &[&CODE, &ORDER, &AGREEMENT],
+    products: &[&BARCODE, &ORDER, &AGREEMENT],
     setup: Setup {
         entry: r#"access = ["https://openapi.alipay.com"]"#,
         keys_file: include_str!("keys_template.toml"),
@@ -64,11 +64,11 @@ pub static SERVICE: Service = Service {
     is_account: |text| is_app_id(text) || sellers::seller_of(text).is_some(),
     is_same_account: sellers::is_same_account,
     load: keys_file::load,
-    notice_reply: notice::reply,
+    callback_reply: callback::reply,
 };
 
-/// The merchant scans the payer's code, which works once.
-pub static CODE: Product = Product {
+/// Barcode payments: the merchant scans the payer's single-use barcode.
+pub static BARCODE: Product = Product {
     kind: "alipay",
     name: "code",
     contract: Contract {
@@ -106,7 +106,7 @@ pub static CODE: Product = Product {
     currencies: &[request::CURRENCY],
     wallet: Some("alipay"),
     payer_prefixes: &["25", "26", "27", "28", "29", "30"],
-    fits: |payer| request::way(&CODE, payer).map(drop),
+    check_payer: |payer| request::flow(&BARCODE, payer).map(drop),
 };
 
 /// The payer scans, opens or confirms an offer. Alipay knows no trade until then, so an offer
@@ -117,35 +117,35 @@ pub static ORDER: Product = Product {
     contract: Contract {
         reversible: false,
         fences: false,
-        rules: Rules { offers: true, may_fail_over: true, ..CODE.contract.rules },
-        ..CODE.contract
+        rules: Rules { offers: true, may_fail_over: true, ..BARCODE.contract.rules },
+        ..BARCODE.contract
     },
     methods: &[Method::QrCode, Method::Wallet],
     currencies: &[request::CURRENCY],
     wallet: Some("alipay"),
     payer_prefixes: &[],
-    fits: |payer| request::way(&ORDER, payer).map(drop),
+    check_payer: |payer| request::flow(&ORDER, payer).map(drop),
 };
 
-/// A charge under an agreement that the payer has signed. The agreement's number works many times,
-/// so only the order ID prevents a double charge.
+/// A charge under an agreement that the payer has signed. The `agreement_no` is reusable, so only
+/// the order ID prevents a double charge.
 pub static AGREEMENT: Product = Product {
     kind: "alipay",
     name: "agreement",
     contract: Contract {
         // No payer is waiting, and a cancel may use up the period's only charge.
         reverse_after_ms: 300_000,
-        rules: Rules { needs_own_account: true, ..CODE.contract.rules },
-        ..CODE.contract
+        rules: Rules { needs_own_account: true, ..BARCODE.contract.rules },
+        ..BARCODE.contract
     },
     methods: &[Method::Wallet],
     currencies: &[request::CURRENCY],
     wallet: Some("alipay"),
     payer_prefixes: &[],
-    fits: |payer| request::way(&AGREEMENT, payer).map(drop),
+    check_payer: |payer| request::flow(&AGREEMENT, payer).map(drop),
 };
 
-/// A product of Alipay with the accounts of a site.
+/// The adapter for one of Alipay's products, with this site's accounts.
 #[derive(Clone)]
 struct Alipay {
     product: &'static Product,
@@ -156,19 +156,19 @@ struct Alipay {
 /// The settings that all accounts share.
 #[derive(Clone)]
 struct Shop {
-    /// Text of payments without the tag `subject`; `{out_trade_no}` is the merchant's number.
+    /// The subject of payments without the tag `subject`. `{out_trade_no}` becomes the order ID.
     subject: String,
     /// Where a page sends the payer afterwards; may be empty.
     return_url: String,
-    /// Replaces it for payments with the tag `checkout`.
+    /// Replaces `return_url` for payments with the tag `checkout`.
     checkout_return_url: Option<String>,
     qr_product_code: &'static str,
     agreement_product_code: &'static str,
-    /// Who earns Alipay's commission for the charges.
+    /// The service provider that earns Alipay's commission for the charges.
     sys_service_provider_id: Option<String>,
-    /// Base URL for notices; the operation id is appended. Code payments have no notices.
-    notices: String,
-    /// The address that links begin with.
+    /// The base URL for callbacks, to which the operation ID is appended. Barcodes get none.
+    callbacks: String,
+    /// Alipay's base URL, with which the links in offers begin.
     access: String,
 }
 
@@ -198,7 +198,7 @@ impl Adapter for Alipay {
 
     fn fits(&self, account: &str, payer: &PayerDetails<'_>) -> Result<(), &'static str> {
         // A service provider's application is never the mini program itself.
-        let needs_appid = request::way(self.product, payer)? == request::Way::MiniProgram
+        let needs_appid = request::flow(self.product, payer)? == request::Flow::MiniProgram
             && sellers::seller_of(account).is_some();
         if needs_appid && payer.encoded_tag("appid").is_none() {
             Err("tags: a seller's mini program payment needs `appid`")
@@ -208,38 +208,43 @@ impl Adapter for Alipay {
     }
 
     fn appid(&self, account: &str, payer: &PayerDetails<'_>) -> Option<ShortText> {
-        request::way(self.product, payer).ok().filter(|it| *it == request::Way::MiniProgram)?;
+        request::flow(self.product, payer).ok().filter(|it| *it == request::Flow::MiniProgram)?;
         let own = account.split('/').next()?;
         ShortText::new(payer.encoded_tag("appid").unwrap_or(own.as_bytes()))
     }
 
-    fn request(&self, call: &ServiceCall<'_>, now: HostTime, _: &[u8; 16]) -> Result<Call, Unsent> {
+    fn request(
+        &self,
+        call: &ProviderCall<'_>,
+        now: HostTime,
+        _: &[u8; 16],
+    ) -> Result<Call, Unsent> {
         let account = self.acting_account(call.account, call.grant)?;
         request::Draft { product: self.product, shop: &self.shop, account, call, now }.sign()
     }
 
-    fn answer(
+    fn response(
         &self,
-        call: &ServiceCall<'_>,
-        answer: &HttpMessage<'_>,
+        call: &ProviderCall<'_>,
+        response: &HttpMessage<'_>,
         now: HostTime,
         _: &[u8; 16],
-    ) -> ServiceReply {
+    ) -> ProviderReply {
         let Ok(account) = self.account(call.account) else {
-            return ServiceReply::unverified(call.request.currency, Unverified::UnknownKey);
+            return ProviderReply::unverified(call.request.currency, Unverified::UnknownKey);
         };
-        answer::Question { product: self.product, call, now }.answer(account, answer)
+        response::SentRequest { product: self.product, call, now }.interpret(account, response)
     }
 
     fn blames_account(&self, code: &str) -> bool {
         codes::blames_account(code)
     }
 
-    fn remark(&self, answer: &HttpMessage<'_>) -> Remark {
-        answer::remark(answer)
+    fn remark(&self, response: &HttpMessage<'_>) -> Remark {
+        response::remark(response)
     }
 
-    /// Alipay hands out a certificate only by its name.
+    /// Alipay provides a certificate only by its SN.
     fn keys_request(&self, _: &str, _: HostTime, _: &[u8; 16]) -> Option<HttpRequest> {
         None
     }
@@ -274,13 +279,18 @@ impl Adapter for Alipay {
         request::probe(self.account(account)?, now)
     }
 
-    fn proves(&self, account: &str, answer: &HttpMessage<'_>, _: HostTime) -> Result<(), Unproven> {
-        let account = self.account(account).map_err(|why| Unproven::Refused(why.to_string()))?;
-        answer::proves(account, answer)
+    fn check_probe(
+        &self,
+        account: &str,
+        response: &HttpMessage<'_>,
+        _: HostTime,
+    ) -> Result<(), ProbeError> {
+        let account = self.account(account).map_err(|why| ProbeError::Rejected(why.to_string()))?;
+        response::check_probe(account, response)
     }
 
-    fn notice(&self, notice: &HttpMessage<'_>, _: HostTime) -> Result<Notice, Unverified> {
-        notice::read(self.product, &self.accounts, notice.body)
+    fn callback(&self, callback: &HttpMessage<'_>, _: HostTime) -> Result<Callback, Unverified> {
+        callback::read(self.product, &self.accounts, callback.body)
     }
 
     fn bills(&self) -> Option<&dyn Downloads> {

@@ -50,7 +50,7 @@ pub(super) fn check(payer: &PayerDetails<'_>) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Adds those that belong in `biz_content`.
+/// Adds the parameters that belong in `biz_content`.
 pub(super) fn add(content: &mut Value, shop: &Shop, payer: &PayerDetails<'_>) {
     if let Some(list) = payer.tag(DISABLED) {
         content["disable_pay_channels"] = list.into();

@@ -1,7 +1,7 @@
 //! Adds and removes the receivers of an account's shares.
 
 use super::sellers::TOKEN;
-use super::{Alipay, answer, request, sharing};
+use super::{Alipay, request, response, sharing};
 use crate::wechatpay::receivers::ReceiverChange;
 use crate::{Adapter, HostTime, HttpMessage, HttpRequest, Unsent};
 use data_encoding::HEXUPPER;
@@ -30,7 +30,8 @@ pub(crate) fn request(
     nonce: &[u8; 16],
 ) -> Result<HttpRequest, Unsent> {
     let keys = alipay(adapter)?.acting_account(account, token)?;
-    let id = sharing::user_id(&change.receiver).ok_or(Unsent::Unfit("not an Alipay user ID"))?;
+    let id =
+        sharing::user_id(&change.receiver).ok_or(Unsent::Unsupported("not an Alipay user ID"))?;
     let mut receiver = json!({ "type": "userId", "account": id });
     if let Some(details) = change.details.as_ref().filter(|it| !it.name.is_empty()) {
         receiver["name"] = details.name.as_str().into();
@@ -46,5 +47,5 @@ pub(crate) fn confirm(
     response: &HttpMessage<'_>,
 ) -> Result<(), String> {
     let keys = alipay(adapter).and_then(|it| it.account(account)).map_err(|why| why.to_string())?;
-    answer::confirm_receiver(keys, method(change), response)
+    response::confirm_receiver(keys, method(change), response)
 }

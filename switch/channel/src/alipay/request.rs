@@ -7,7 +7,9 @@ use super::account::Account;
 use super::sellers::{self, TOKEN};
 use super::terms::Terms;
 use super::{AGREEMENT, Shop, bill, form, parameters, sharing, yuan};
-use crate::{Call, HostTime, HttpRequest, Product, ServiceCall, ServiceReply, Unsent, spelled};
+use crate::{
+    Call, HostTime, HttpRequest, Product, ProviderCall, ProviderReply, Unsent, encode_operation,
+};
 use protocol::channel::{ChannelStatus, kind};
 use protocol::code::{Method, Scene};
 use protocol::message::{Offer, OfferKind};
@@ -24,22 +26,22 @@ pub(super) const QR_LIFE_MS: u64 = 2 * 60 * MINUTE_MS;
 
 const GATEWAY: &str = "/gateway.do";
 const MINUTE_MS: u64 = 60_000;
-/// Alipay takes a `time_expire` from one minute to fifteen days ahead. Five seconds more than that
-/// minute let the request arrive.
+/// Alipay accepts a `time_expire` from one minute to fifteen days ahead. The minimum adds five
+/// seconds for the request to arrive.
 const EXPIRY_MIN_MS: u64 = 65_000;
 const EXPIRY_MAX_MS: u64 = 15 * 24 * 60 * MINUTE_MS;
-/// Longest subject, counted in bytes because Alipay's documents give no unit.
+/// The longest subject, counted in bytes because Alipay's documents give no unit.
 const SUBJECT_MAX: usize = 256;
-/// Longest number of a shop or a till.
+/// The longest store ID or terminal ID, in bytes.
 const NAME_MAX: usize = 32;
 const AGREEMENT_NO_MAX: usize = 64;
 
-/// How a payment is made.
+/// The Alipay payment flow that a charge uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
-    /// The merchant scans the payer's code.
-    Code,
-    /// The payer scans a code.
+pub(super) enum Flow {
+    /// The merchant scans the payer's barcode.
+    Barcode,
+    /// The payer scans a QR code.
     Qr,
     /// In a merchant's application.
     App,
@@ -54,68 +56,68 @@ pub(super) enum Way {
 }
 
 /// Chooses how this product makes the payment. The error names the field at fault.
-pub(super) fn way(product: &Product, payer: &PayerDetails<'_>) -> Result<Way, &'static str> {
+pub(super) fn flow(product: &Product, payer: &PayerDetails<'_>) -> Result<Flow, &'static str> {
     if !product.methods.contains(&payer.method) {
         return Err("method");
     }
     parameters::check(payer)?;
-    match (way_of_scene(product, payer)?, Terms::of(payer)?) {
-        (way, None) | (way @ (Way::App | Way::MiniProgram), _) => Ok(way),
-        (Way::Code | Way::Qr, _) => {
+    match (flow_of_scene(product, payer)?, Terms::of(payer)?) {
+        (flow, None) | (flow @ (Flow::App | Flow::MiniProgram), _) => Ok(flow),
+        (Flow::Barcode | Flow::Qr, _) => {
             Err("method: only an app or mini program payment can sign an agreement")
         }
         _ => Err("scene: only an app or mini program payment can sign an agreement"),
     }
 }
 
-fn way_of_scene(product: &Product, payer: &PayerDetails<'_>) -> Result<Way, &'static str> {
+fn flow_of_scene(product: &Product, payer: &PayerDetails<'_>) -> Result<Flow, &'static str> {
     if *product == AGREEMENT {
         return match (payer.scene, payer.payer_token.len()) {
-            (Scene::Recurring, 1..=AGREEMENT_NO_MAX) => Ok(Way::Agreement),
+            (Scene::Recurring, 1..=AGREEMENT_NO_MAX) => Ok(Flow::Agreement),
             (Scene::Recurring, _) => Err("payer_token"),
             _ => Err("scene"),
         };
     }
     match (payer.method, payer.scene) {
         (Method::Micropay, _) if payer.payer_token.is_empty() => Err("payer_token"),
-        (Method::Micropay, _) => Ok(Way::Code),
-        (Method::QrCode, _) => Ok(Way::Qr),
+        (Method::Micropay, _) => Ok(Flow::Barcode),
+        (Method::QrCode, _) => Ok(Flow::Qr),
         (_, Scene::App | Scene::Web) if payer.encoded_tag("page") == Some(b"miniprogram") => {
             if payer.payer_token.is_empty() {
                 Err("payer_token")
             } else {
-                Ok(Way::MiniProgram)
+                Ok(Flow::MiniProgram)
             }
         }
-        (_, Scene::App) => Ok(Way::App),
-        (_, Scene::Web) if payer.tag("page").as_deref() == Some("desktop") => Ok(Way::DesktopPage),
-        (_, Scene::Web) => Ok(Way::MobilePage),
+        (_, Scene::App) => Ok(Flow::App),
+        (_, Scene::Web) if payer.tag("page").as_deref() == Some("desktop") => Ok(Flow::DesktopPage),
+        (_, Scene::Web) => Ok(Flow::MobilePage),
         _ => Err("scene"),
     }
 }
 
 /// Whether a call is the charge of a mini program.
-pub(super) fn creates_trade(product: &Product, call: &ServiceCall<'_>) -> bool {
+pub(super) fn creates_trade(product: &Product, call: &ProviderCall<'_>) -> bool {
     call.request.kind == kind::CHARGE
-        && call.payer.is_some_and(|payer| way(product, &payer) == Ok(Way::MiniProgram))
+        && call.payer.is_some_and(|payer| flow(product, &payer) == Ok(Flow::MiniProgram))
 }
 
-/// The method that the gateway is called with.
-pub(super) fn method_of(product: &Product, call: &ServiceCall<'_>) -> &'static str {
+/// Returns the API method for a call.
+pub(super) fn method_of(product: &Product, call: &ProviderCall<'_>) -> &'static str {
     match creates_trade(product, call) {
         true => "alipay.trade.create",
         false => method(product, call.request.kind),
     }
 }
 
-/// The usual method for a request of this [`kind`].
-pub(super) fn method(product: &Product, asked: u8) -> &'static str {
-    match (asked, product.contract.rules.offers) {
+/// Returns the usual API method for a request of this [`kind`].
+pub(super) fn method(product: &Product, op: u8) -> &'static str {
+    match (op, product.contract.rules.offers) {
         (kind::CHARGE, false) => "alipay.trade.pay",
         (kind::CHARGE, true) => "alipay.trade.precreate",
         (kind::QUERY, _) => QUERY,
         (kind::REVERSE, false) => "alipay.trade.cancel",
-        // Never a cancel: a delayed one would refund a payment that the switch has called PAID.
+        // A delayed cancel would refund a payment that the switch has reported as PAID.
         (kind::REVERSE, true) => "alipay.trade.close",
         (kind::REFUND, _) => "alipay.trade.refund",
         (kind::SHARE | kind::FINISH, _) => "alipay.trade.order.settle",
@@ -124,36 +126,36 @@ pub(super) fn method(product: &Product, asked: u8) -> &'static str {
     }
 }
 
-/// A request of the engine, with all that is needed to write it.
+/// A request of the engine, with everything needed to build Alipay's request from it.
 pub(super) struct Draft<'a> {
     pub(super) product: &'static Product,
     pub(super) shop: &'a Shop,
     pub(super) account: &'a Account,
-    pub(super) call: &'a ServiceCall<'a>,
+    pub(super) call: &'a ProviderCall<'a>,
     pub(super) now: HostTime,
 }
 
 impl Draft<'_> {
-    /// The signed request, or the offer that takes its place.
+    /// Returns the signed request, or an offer that needs no request.
     pub(super) fn sign(&self) -> Result<Call, Unsent> {
         let request = &self.call.request;
         if request.currency.as_str() != CURRENCY {
-            return Err(Unsent::Unfit("the currency is not CNY"));
+            return Err(Unsent::Unsupported("the currency is not CNY"));
         }
         if self.call.is_sharing() {
             return self.send(&sharing::content(self.call, self.now)?, "");
         }
         if !(kind::CHARGE..=kind::QUERY_REFUND).contains(&request.kind) {
-            return Err(Unsent::Unfit("unsupported operation"));
+            return Err(Unsent::Unsupported("unsupported operation"));
         }
         let mut content = json!({ "out_trade_no": request.charge_no.as_str() });
         if request.kind == kind::CHARGE {
             return self.charge(content);
         }
         if matches!(request.kind, kind::REFUND | kind::QUERY_REFUND) {
-            // Without a number Alipay would refund the whole charge.
-            let number = request.refund_no.ok_or(Unsent::Unfit("the refund has no ID"))?;
-            content["out_request_no"] = number.as_str().into();
+            // Without a refund ID, Alipay would refund the whole charge.
+            let id = request.refund_no.ok_or(Unsent::Unsupported("the refund has no ID"))?;
+            content["out_request_no"] = id.as_str().into();
         }
         if request.kind == kind::QUERY_REFUND {
             content["query_options"] = json!(["gmt_refund_pay"]);
@@ -172,8 +174,8 @@ impl Draft<'_> {
             .call
             .payer
             .as_ref()
-            .ok_or(Unsent::Unfit("the payer's details are not available at this site"))?;
-        let way = way(self.product, payer).map_err(Unsent::Unfit)?;
+            .ok_or(Unsent::Unsupported("the payer's details are not available at this site"))?;
+        let flow = flow(self.product, payer).map_err(Unsent::Unsupported)?;
         content["total_amount"] = yuan::format(self.call.request.amount).into();
         if self.call.freezes {
             content["extend_params"]["royalty_freeze"] = "true".into();
@@ -184,32 +186,36 @@ impl Draft<'_> {
         if self.call.is_checkout_try() {
             content["body"] = self.call.out_trade_no.as_str().into();
         }
-        if let Some(terms) = Terms::of(payer).map_err(Unsent::Unfit)? {
+        if let Some(terms) = Terms::of(payer).map_err(Unsent::Unsupported)? {
             let charge_no = &self.call.request.charge_no;
             content["agreement_sign_params"] = terms.parameters(self.shop, charge_no);
         }
-        content["product_code"] = match way {
-            Way::Code => "FACE_TO_FACE_PAYMENT",
-            Way::Qr => self.account.qr_product_code.unwrap_or(self.shop.qr_product_code),
-            Way::App => "QUICK_MSECURITY_PAY",
-            Way::MobilePage => "QUICK_WAP_WAY",
-            Way::DesktopPage => "FAST_INSTANT_TRADE_PAY",
-            Way::MiniProgram => "JSAPI_PAY",
-            Way::Agreement => self.shop.agreement_product_code,
+        content["product_code"] = match flow {
+            Flow::Barcode => "FACE_TO_FACE_PAYMENT",
+            Flow::Qr => self.account.qr_product_code.unwrap_or(self.shop.qr_product_code),
+            Flow::App => "QUICK_MSECURITY_PAY",
+            Flow::MobilePage => "QUICK_WAP_WAY",
+            Flow::DesktopPage => "FAST_INSTANT_TRADE_PAY",
+            Flow::MiniProgram => "JSAPI_PAY",
+            Flow::Agreement => self.shop.agreement_product_code,
         }
         .into();
-        match way {
-            Way::Code => self.code_payment(content, payer),
-            Way::Agreement => self.agreement_payment(content, payer),
-            Way::Qr => self.qr_order(content),
-            Way::MiniProgram => self.mini_program(content, payer),
-            Way::App => self.offer(OfferKind::Wallet, "alipay.trade.app.pay", content),
-            Way::MobilePage => self.mobile_page(content),
-            Way::DesktopPage => self.offer(OfferKind::Link, "alipay.trade.page.pay", content),
+        match flow {
+            Flow::Barcode => self.barcode_payment(content, payer),
+            Flow::Agreement => self.agreement_payment(content, payer),
+            Flow::Qr => self.qr_order(content),
+            Flow::MiniProgram => self.mini_program(content, payer),
+            Flow::App => self.offer(OfferKind::Wallet, "alipay.trade.app.pay", content),
+            Flow::MobilePage => self.mobile_page(content),
+            Flow::DesktopPage => self.offer(OfferKind::Link, "alipay.trade.page.pay", content),
         }
     }
 
-    fn code_payment(&self, mut content: Value, payer: &PayerDetails<'_>) -> Result<Call, Unsent> {
+    fn barcode_payment(
+        &self,
+        mut content: Value,
+        payer: &PayerDetails<'_>,
+    ) -> Result<Call, Unsent> {
         content["scene"] = "bar_code".into();
         content["auth_code"] = payer.payer_token.into();
         // The tag is often a store's name, and Alipay declines a payment with an invalid ID.
@@ -245,7 +251,7 @@ impl Draft<'_> {
     fn mini_program(&self, mut content: Value, payer: &PayerDetails<'_>) -> Result<Call, Unsent> {
         let (buyer, own) = (payer.payer_token, &*self.account.app_id);
         let program = payer.tag("appid").unwrap_or(own.into());
-        // A user ID has the form of a seller's. An open ID belongs to one application.
+        // A user ID has the same format as a seller ID. An open ID belongs to one application.
         let field = match bill::seller_id(buyer) == Some(buyer) {
             true => "buyer_id",
             false if program == own => "buyer_open_id",
@@ -265,7 +271,7 @@ impl Draft<'_> {
         self.offer(OfferKind::Link, "alipay.trade.wap.pay", content)
     }
 
-    /// Where the payer of a try returns to the hosted checkout.
+    /// Returns the URL that takes the payer back to the hosted checkout, if it began the payment.
     fn checkout_url(&self) -> Option<&str> {
         self.shop.checkout_return_url.as_deref().filter(|_| self.call.is_checkout_try())
     }
@@ -288,8 +294,8 @@ impl Draft<'_> {
             false => json!({ "order_string": format!("{CHARSET}&{form}") }).to_string(),
         };
         let offer = Some(Offer { kind, until_ms: self.now.0 + left_ms, text });
-        let nothing = ServiceReply::nothing(self.call.request.currency);
-        Ok(Call::Reply(ServiceReply { status: ChannelStatus::Pending, offer, ..nothing }))
+        let nothing = ProviderReply::empty(self.call.request.currency);
+        Ok(Call::Reply(ProviderReply { status: ChannelStatus::Pending, offer, ..nothing }))
     }
 
     fn send(&self, content: &Value, notify_url: &str) -> Result<Call, Unsent> {
@@ -300,37 +306,37 @@ impl Draft<'_> {
     }
 
     fn notify_url(&self) -> String {
-        format!("{}/{}", self.shop.notices, spelled(self.call.id))
+        format!("{}/{}", self.shop.callbacks, encode_operation(self.call.id))
     }
 
-    /// How long the payer has. The engine counts on an offer's end within two minutes of the
-    /// payment's, which would not hold for one that is made too late.
+    /// Returns how long the payer has left. The engine relies on an offer expiring within two
+    /// minutes of its payment, so an expired payment must not get one.
     fn time_left_ms(&self) -> Result<u64, Unsent> {
         match self.call.request.time_expire_ms.saturating_sub(self.now.0) {
-            0 => Err(Unsent::Unfit("the payment has expired")),
+            0 => Err(Unsent::Unsupported("the payment has expired")),
             left_ms => Ok(left_ms.min(EXPIRY_MAX_MS)),
         }
     }
 
-    /// An order's end as a moment, because `timeout_express` would count from the payer's scan.
+    /// Formats the expiry as an absolute time, since `timeout_express` counts from the scan.
     fn time_expire(&self, left_ms: u64) -> Result<String, Unsent> {
         let earliest_s = (self.now.0 + EXPIRY_MIN_MS).div_ceil(1000);
         beijing_time(earliest_s.max((self.now.0 + left_ms) / 1000))
     }
 
-    /// The text that the payer sees: the tag `subject`, or the shop's default.
+    /// Returns the text that the payer sees: the tag `subject`, or the shop's default.
     fn subject(&self, payer: &PayerDetails<'_>) -> String {
         let text = payer.subject().filter(|text| !text.trim().is_empty()).unwrap_or_else(|| {
             self.shop.subject.replace("{out_trade_no}", self.call.out_trade_no.as_str())
         });
-        let mut clean: String = text.chars().map(allowed).collect();
+        let mut clean: String = text.chars().map(sanitize).collect();
         clean.truncate(clean.floor_char_boundary(SUBJECT_MAX));
         clean
     }
 }
 
-/// Alipay refuses `/`, `=` and `&` in subjects. Their full-width forms read the same.
-fn allowed(character: char) -> char {
+/// Replaces `/`, `=` and `&`, which Alipay rejects in subjects, with their full-width forms.
+fn sanitize(character: char) -> char {
     match character {
         '/' => '／',
         '=' => '＝',
@@ -340,10 +346,10 @@ fn allowed(character: char) -> char {
     }
 }
 
-/// A query for a number that no payment can have, since charge numbers are longer.
+/// Builds a query for an ID that no payment can have, since real charge IDs are longer.
 pub(super) fn probe(account: &Account, now: HostTime) -> Result<HttpRequest, Unsent> {
     if account.is_service_provider {
-        // Alipay forbids it to query trades without a seller's token.
+        // Alipay forbids a service provider to query trades without a seller's token.
         return sellers::token_query(account, "PAYSWITCHPROBE", now);
     }
     signed(account, QUERY, &json!({ "out_trade_no": "PAYSWITCHPROBE" }), &[], now).map(post)
@@ -360,7 +366,7 @@ pub(super) fn post(form: String) -> HttpRequest {
     HttpRequest { method: "POST", path: format!("{GATEWAY}?{CHARSET}"), headers, body: form }
 }
 
-/// The signed form of a call. It lacks [`CHARSET`], which is signed too and which the caller places.
+/// Builds a call's signed form. The signature covers [`CHARSET`], which the caller must add.
 pub(super) fn signed(
     account: &Account,
     method: &str,
@@ -388,12 +394,12 @@ pub(super) fn signed(
     Ok(form::encode(fields.chain([("sign", &*sign)])))
 }
 
-/// Formats a time as Alipay reads it: in UTC+8, which the text does not say.
+/// Formats a time as Alipay expects it: in UTC+8, without a zone.
 fn beijing_time(unix_s: u64) -> Result<String, Unsent> {
     let at = || {
         let utc = OffsetDateTime::from_unix_timestamp(unix_s.try_into().ok()?).ok()?;
         utc.checked_to_offset(UtcOffset::from_hms(8, 0, 0).ok()?)
     };
-    let at = at().ok_or(Unsent::Unfit("the timestamp is out of range"))?;
+    let at = at().ok_or(Unsent::Unsupported("the timestamp is out of range"))?;
     Ok(format!("{} {:02}:{:02}:{:02}", at.date(), at.hour(), at.minute(), at.second()))
 }

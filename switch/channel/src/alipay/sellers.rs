@@ -6,8 +6,8 @@
 
 use super::account::Account;
 use super::envelope::Envelope;
-use super::{Alipay, answer, bill, is_app_id, request};
-use crate::message::short;
+use super::{Alipay, bill, is_app_id, request, response};
+use crate::message::short_text;
 use crate::{Adapter, HostTime, HttpMessage, HttpRequest, Unsent};
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ pub(super) const TOKEN: &str = "app_auth_token";
 const EXCHANGE: &str = "alipay.open.auth.token.app";
 pub(super) const TOKEN_QUERY: &str = "alipay.open.auth.token.app.query";
 
-/// The seller in an account of the form `APP_ID/SELLER_ID`.
+/// Returns the seller in an account of the form `APP_ID/SELLER_ID`.
 pub fn seller_of(account: &str) -> Option<&str> {
     let (app_id, seller) = account.split_once('/')?;
     (is_app_id(app_id) && bill::seller_id(seller) == Some(seller)).then_some(seller)
@@ -35,17 +35,17 @@ pub(super) fn is_same_account(named: &str, account: &str) -> bool {
 
 /// Whether an account uses the keys of a service provider in this adapter.
 pub fn is_service_provider(adapter: &dyn Adapter, account: &str) -> bool {
-    provider(adapter, account).is_ok()
+    platform_keys(adapter, account).is_ok()
 }
 
-fn provider<'a>(adapter: &'a dyn Adapter, account: &str) -> Result<&'a Account, String> {
+fn platform_keys<'a>(adapter: &'a dyn Adapter, account: &str) -> Result<&'a Account, String> {
     let keys = adapter.downcast::<Alipay>().and_then(|alipay| alipay.account(account).ok());
     keys.filter(|it| it.is_service_provider).ok_or_else(|| {
         format!("no keys file has app_id {} with service_provider = true", app_of(account))
     })
 }
 
-/// Asks whose token this is.
+/// Builds the query for the seller to whom a token belongs.
 ///
 /// # Errors
 /// The adapter has no service provider for the account.
@@ -55,26 +55,26 @@ pub fn verification(
     token: &str,
     now: HostTime,
 ) -> Result<HttpRequest, String> {
-    token_query(provider(adapter, account)?, token, now).map_err(|why| why.to_string())
+    token_query(platform_keys(adapter, account)?, token, now).map_err(|why| why.to_string())
 }
 
 /// Checks that the response to [`verification`] names the account's seller.
 ///
 /// # Errors
-/// Why the token must not be used. It is never quoted.
+/// Returns why the token must not be used, without quoting it.
 pub fn confirm(
     adapter: &dyn Adapter,
     account: &str,
     response: &HttpMessage<'_>,
 ) -> Result<(), String> {
-    let seller = answer::authorising_seller(provider(adapter, account)?, response)?;
+    let seller = response::authorising_seller(platform_keys(adapter, account)?, response)?;
     match seller_of(account) == Some(&*seller) {
         true => Ok(()),
         false => Err(format!("it belongs to another seller, {seller:?}")),
     }
 }
 
-/// Asks for the token of an `app_auth_code`, which works once.
+/// Builds the request that exchanges a single-use `app_auth_code` for a token.
 pub(crate) fn exchange(
     adapter: &dyn Adapter,
     account: &str,
@@ -82,14 +82,14 @@ pub(crate) fn exchange(
     now: HostTime,
 ) -> Result<HttpRequest, String> {
     let content = json!({ "grant_type": "authorization_code", "code": code });
-    let form = request::signed(provider(adapter, account)?, EXCHANGE, &content, &[], now);
+    let form = request::signed(platform_keys(adapter, account)?, EXCHANGE, &content, &[], now);
     form.map(request::post).map_err(|why| why.to_string())
 }
 
-/// The token in the response to [`exchange`]. Only [`confirm`] makes it trustworthy: checking this
-/// signature too would waste the code whenever Alipay has a new certificate.
+/// Returns the token in the response to [`exchange`]. Only [`confirm`] makes it trustworthy:
+/// checking this signature too would waste the code whenever Alipay has a new certificate.
 pub(crate) fn exchanged_token(response: &HttpMessage<'_>) -> Result<String, String> {
-    let envelope = Envelope::parse(response.body).filter(|it| it.answers(EXCHANGE));
+    let envelope = Envelope::parse(response.body).filter(|it| it.is_for(EXCHANGE));
     let text = crate::bill::decode(envelope.ok_or("Alipay's response is unreadable")?.content);
     let content: Value = serde_json::from_str(&text).unwrap_or_default();
     let grant = match content["tokens"].as_array().map(Vec::as_slice) {
@@ -97,8 +97,8 @@ pub(crate) fn exchanged_token(response: &HttpMessage<'_>) -> Result<String, Stri
         Some([only]) => only,
         Some(_) => return Err("the seller must authorise a single application".to_owned()),
     };
-    // Not the message, which may quote the request.
-    let code = short(content["sub_code"].as_str().unwrap_or_default());
+    // Report only the code, because the message may quote the request.
+    let code = short_text(content["sub_code"].as_str().unwrap_or_default());
     grant[TOKEN].as_str().map(str::to_owned).ok_or_else(|| format!("Alipay rejects it: {code}"))
 }
 
@@ -111,14 +111,14 @@ pub(super) fn token_query(
 }
 
 impl Alipay {
-    /// The keys for a request with this token. Without it, Alipay would act for the platform.
+    /// Returns the keys for a request. Without a seller's token, Alipay would act for the platform.
     pub(super) fn acting_account(&self, account: &str, token: &str) -> Result<&Account, Unsent> {
         let keys = self.account(account)?;
         match (account.contains('/'), token.is_empty()) {
-            (true, true) => Err(Unsent::Unfit("the seller has no app_auth_token")),
-            (false, false) => Err(Unsent::Unfit("only a seller has an app_auth_token")),
+            (true, true) => Err(Unsent::Unsupported("the seller has no app_auth_token")),
+            (false, false) => Err(Unsent::Unsupported("only a seller has an app_auth_token")),
             (false, _) if keys.is_service_provider => {
-                Err(Unsent::Unfit("a service provider's accounts are APP_ID/SELLER_ID"))
+                Err(Unsent::Unsupported("a service provider's accounts are APP_ID/SELLER_ID"))
             }
             _ => Ok(keys),
         }

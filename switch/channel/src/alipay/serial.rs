@@ -1,6 +1,6 @@
-//! The names by which Alipay knows certificates: the MD5 of issuer and serial number.
+//! Computes the SN by which Alipay identifies a certificate: the MD5 of issuer and serial number.
 //!
-//! MD5 only names a certificate here. It proves nothing.
+//! MD5 serves only as an identifier here, not for security.
 
 use crate::keys::KeyError;
 use data_encoding::HEXLOWER;
@@ -11,18 +11,18 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::objects::{oid_registry, oid2abbrev};
 use x509_parser::parse_x509_certificate;
 
-/// How the identifiers of all RSA signature algorithms begin (PKCS #1).
+/// The common OID prefix of the RSA signature algorithms (PKCS #1).
 const RSA: &str = "1.2.840.113549.1.1.";
 
-/// The name of a file's first certificate. Its issuers may follow it.
+/// Returns the SN of a file's first certificate, which its issuers may follow.
 pub(super) fn of_first(pem: &[u8]) -> Result<String, KeyError> {
     let der = CertificateDer::from_pem_slice(pem).map_err(|_| KeyError::NoCertificate)?;
     let (_, certificate) = parse_x509_certificate(&der).map_err(|_| KeyError::NoCertificate)?;
     of(&certificate)
 }
 
-/// The name of Alipay's file of roots: those of its RSA certificates, joined by `_`. The file also
-/// has SM2 and ECDSA roots.
+/// Returns the SN of Alipay's root file: the SNs of its RSA certificates, joined by `_`. The file
+/// also has SM2 and ECDSA roots.
 pub(super) fn of_roots(pem: &[u8]) -> Result<String, KeyError> {
     let mut names = Vec::new();
     for der in CertificateDer::pem_slice_iter(pem) {

@@ -1,10 +1,10 @@
-//! Profit sharing: the content of a share, a finish and their query, and what a query has found.
+//! Builds and interprets the calls for shares, and for the finish that releases the remainder.
 //!
 //! These calls name the payment only by `trade_no`. A query has no "not found", so ours means only
 //! that the request should be resent (`Rules::may_miss_shares`).
 
 use super::yuan;
-use crate::{HostTime, ServiceCall, ServiceReply, Unsent};
+use crate::{HostTime, ProviderCall, ProviderReply, Unsent};
 use protocol::channel::{ChannelStatus, kind};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -13,12 +13,12 @@ pub(super) fn user_id(receiver: &str) -> Option<&str> {
     receiver.strip_prefix("ALIPAY_USER_ID:")
 }
 
-pub(super) fn content(call: &ServiceCall<'_>, now: HostTime) -> Result<Value, Unsent> {
-    let id = call.request.refund_no.ok_or(Unsent::Unfit("the share has no ID"))?;
+pub(super) fn content(call: &ProviderCall<'_>, now: HostTime) -> Result<Value, Unsent> {
+    let id = call.request.refund_no.ok_or(Unsent::Unsupported("the share has no ID"))?;
     let id = match call.request.kind {
-        // A second finish does no harm. Under its old ID it may be rejected as a duplicate, and no
-        // query need find the first.
-        kind::FINISH if call.again => format!("{:.27}{:05X}", id.as_str(), now.0 & 0xf_ffff),
+        // A second finish does no harm. Under its old ID it may be rejected as a duplicate, and a
+        // query may miss the first.
+        kind::FINISH if call.is_repeat => format!("{:.27}{:05X}", id.as_str(), now.0 & 0xf_ffff),
         _ => id.to_string(),
     };
     let mut content = json!({ "trade_no": call.channel_ref.as_str(), "out_request_no": id });
@@ -31,9 +31,11 @@ pub(super) fn content(call: &ServiceCall<'_>, now: HostTime) -> Result<Value, Un
     Ok(content)
 }
 
-fn transfer(call: &ServiceCall<'_>) -> Result<Value, Unsent> {
-    let to =
-        call.receiver.and_then(user_id).ok_or(Unsent::Unfit("the receiver is not Alipay's"))?;
+fn transfer(call: &ProviderCall<'_>) -> Result<Value, Unsent> {
+    let to = call
+        .receiver
+        .and_then(user_id)
+        .ok_or(Unsent::Unsupported("the receiver is not Alipay's"))?;
     let description = Some(call.reason.trim()).filter(|it| !it.is_empty());
     Ok(json!({
         "royalty_type": "transfer", "trans_in_type": "userId", "trans_in": to,
@@ -61,9 +63,9 @@ impl Detail {
     }
 }
 
-/// Interprets the entries under the request's ID; `None` if they are unreadable.
-pub(super) fn found(call: &ServiceCall<'_>, details: &[Detail]) -> Option<ServiceReply> {
-    // A refund's return does not undo a share, and a rejected ID may succeed later.
+/// Interprets the entries under the request's ID. Returns `None` if they are unreadable.
+pub(super) fn read_details(call: &ProviderCall<'_>, details: &[Detail]) -> Option<ProviderReply> {
+    // Money returned for a refund does not undo a share, and a rejected ID may succeed later.
     let counts = |it: &&Detail| it.operation_type == "transfer" && it.state != "FAIL";
     let transfers: Vec<_> = details.iter().filter(counts).collect();
     let is_ours = |to: &str| to.is_empty() || call.receiver.and_then(user_id) == Some(to);
@@ -78,5 +80,5 @@ pub(super) fn found(call: &ServiceCall<'_>, details: &[Detail]) -> Option<Servic
         // A success without an amount goes to operators.
         _ => (ChannelStatus::Success, 0),
     };
-    Some(ServiceReply { status, amount, ..ServiceReply::nothing(call.request.currency) })
+    Some(ProviderReply { status, amount, ..ProviderReply::empty(call.request.currency) })
 }

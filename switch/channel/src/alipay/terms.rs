@@ -15,7 +15,7 @@ pub(super) const MAX_AMOUNT: &str = "to.alipay.sign_max_amount";
 /// Alipay's largest amount.
 const FEN_MAX: i64 = 10_000_000_000;
 
-/// What a term's tag must be; `None` for other names.
+/// Describes the valid values of a term's tag. Returns `None` for other tags.
 pub fn rule(tag: &str) -> Option<&'static str> {
     Some(match tag {
         SCENE => SCENE_RULE,
@@ -26,18 +26,18 @@ pub fn rule(tag: &str) -> Option<&'static str> {
     })
 }
 
-/// What [`is_scene`] accepts.
+/// Describes what [`is_scene`] accepts.
 pub const SCENE_RULE: &str = "expected the contract's scene, such as INDUSTRY|DIGITAL_MEDIA";
 
-/// Alipay forbids its default scene for an agreement that has an ID of ours.
+/// Whether this is a valid scene. Alipay forbids its default for an agreement with an ID of ours.
 pub fn is_scene(text: &str) -> bool {
-    let is_word =
+    let is_name =
         |it: &str| !it.is_empty() && it.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
-    let is_pair = text.split_once('|').is_some_and(|(group, name)| is_word(group) && is_word(name));
+    let is_pair = text.split_once('|').is_some_and(|(group, name)| is_name(group) && is_name(name));
     is_pair && text.len() <= 64 && text != "DEFAULT|DEFAULT"
 }
 
-/// The fields by which Alipay finds an attempt's agreement.
+/// Returns the fields by which Alipay finds an attempt's agreement.
 pub(super) fn key(charge_no: &ChannelNo, scene: &str) -> Value {
     json!({
         "personal_product_code": "CYCLE_PAY_AUTH_P",
@@ -55,7 +55,7 @@ pub(super) struct Terms<'a> {
 }
 
 impl<'a> Terms<'a> {
-    /// `None`: the payment signs nothing. The error names a missing or invalid tag.
+    /// Reads the terms, if the payment has any. The error names a missing or invalid tag.
     pub(super) fn of(payer: &PayerDetails<'a>) -> Result<Option<Self>, &'static str> {
         if !payer.tags.pairs().any(|(name, _)| name.starts_with(b"to.alipay.sign_")) {
             return Ok(None);
@@ -70,7 +70,7 @@ impl<'a> Terms<'a> {
         Ok(Some(Self { scene, unit, count, first_date, max_amount: max_amount.ok_or(MAX_AMOUNT)? }))
     }
 
-    /// `agreement_sign_params`
+    /// Returns the value of `agreement_sign_params`.
     pub(super) fn parameters(&self, shop: &Shop, charge_no: &ChannelNo) -> Value {
         let mut fields = key(charge_no, self.scene);
         fields["product_code"] = shop.agreement_product_code.into();

@@ -4,10 +4,10 @@
 
 mod accounts;
 mod agreements;
-mod answers;
+mod callbacks;
 mod certificates;
-mod notices;
 mod requests;
+mod responses;
 mod service_provider;
 mod shares;
 
@@ -25,7 +25,7 @@ const APP_ID: &str = "2021000000000001";
 const CHARGE_NO: &str = "SW20260101000000000011";
 const REFUND_NO: &str = "RF20260101000000000011";
 const TRADE_NO: &str = "2026010122001004010000000001";
-const PAYERS_CODE: &str = "28763443825664394";
+const PAYER_BARCODE: &str = "28763443825664394";
 /// The time of the vectors: 2026-01-01 08:00:00 in Beijing.
 const NOW: HostTime = HostTime(1_767_225_600_000);
 /// A time at which the certificates are valid.
@@ -84,9 +84,9 @@ fn load(
 ) -> Result<Loaded, FileError> {
     let files = more.iter().copied().chain(FILES).chain([("alipay.toml", keys)]);
     let files: Vec<(&str, Vec<u8>)> = files.map(|(name, text)| (name, text.into())).collect();
-    let (notices, access) = ("https://pay.example.com/notice/ali", "https://alipay.example.com");
-    let file = KeysFile { path: Path::new("alipay.toml"), notices, access, now_s, files: &files };
-    (SERVICE.load)(product, &file)
+    let (callbacks, access) = ("https://pay.example.com/notice/ali", "https://alipay.example.com");
+    let file = KeysFile { path: Path::new("alipay.toml"), callbacks, access, now_s, files: &files };
+    (PROVIDER.load)(product, &file)
 }
 
 fn adapter(product: &'static Product, keys: &str) -> Box<dyn Adapter> {
@@ -95,16 +95,16 @@ fn adapter(product: &'static Product, keys: &str) -> Box<dyn Adapter> {
     loaded.adapter
 }
 
-/// A request of this kind for the charge and refund in the vectors.
-fn call(kind: u8) -> ServiceCall<'static> {
+/// Returns a request of this kind for the charge and refund in the vectors.
+fn call(kind: u8) -> ProviderCall<'static> {
     let refund = matches!(kind, kind::REFUND | kind::QUERY_REFUND);
     let (operation, phase) = (Operation::Charge, Phase::Open);
-    ServiceCall {
+    ProviderCall {
         id: OperationId { shard: 3, sequence: 7, operation, ordinal: 1, phase },
         request: ChannelRequest {
             kind,
-            charge_no: number(CHARGE_NO),
-            refund_no: refund.then(|| number(REFUND_NO)),
+            charge_no: id_of(CHARGE_NO),
+            refund_no: refund.then(|| id_of(REFUND_NO)),
             amount: Amount::new(if refund { 30 } else { 88 }).unwrap(),
             currency: Currency::new(*b"CNY").unwrap(),
             time_expire_ms: NOW.0 + 1_800_999,
@@ -123,11 +123,11 @@ fn call(kind: u8) -> ServiceCall<'static> {
         mch_id: MchId::parse(b"M1").unwrap(),
         out_trade_no: OutTradeNo::parse(b"till-7*42").unwrap(),
         payer: None,
-        again: false,
+        is_repeat: false,
     }
 }
 
-fn number(text: &str) -> ChannelNo {
+fn id_of(text: &str) -> ChannelNo {
     ChannelNo::parse(text.as_bytes()).unwrap()
 }
 
@@ -139,12 +139,12 @@ fn signed_by_alipay(text: &str) -> String {
     SigningKey::from_pem(ALIPAY_KEY.as_bytes()).unwrap().sign(text.as_bytes())
 }
 
-/// Alipay's signed answer to a method.
+/// Builds Alipay's signed response to a method.
 fn envelope(method: &str, content: &Value) -> String {
     let (name, sign) = (method.replace('.', "_"), signed_by_alipay(&content.to_string()));
     format!(r#"{{"{name}_response":{content},"sign":"{sign}"}}"#)
 }
 
-fn refusal(code: &str, sub_code: &str) -> Value {
+fn rejection(code: &str, sub_code: &str) -> Value {
     json!({ "code": code, "msg": "Failed", "sub_code": sub_code, "sub_msg": "失败" })
 }

@@ -3,13 +3,13 @@
 
 use protocol::money::Amount;
 
-/// The text of an amount in fen, with two decimals.
+/// Formats an amount in fen as yuan with two decimals.
 pub(super) fn format(amount: Amount) -> String {
     let fen = amount.minor();
     format!("{}.{:02}", fen / 100, fen % 100)
 }
 
-/// The fen of a text with up to two decimals: `88`, `0.8` or `0.80`.
+/// Parses yuan with up to two decimals, such as `88`, `0.8` or `0.80`, into fen.
 pub(super) fn parse(text: &str) -> Option<i64> {
     let (yuan, decimals) = text.split_once('.').unwrap_or((text, "00"));
     if yuan.is_empty() || !(1..=2).contains(&decimals.len()) {

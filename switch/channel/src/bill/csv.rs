@@ -1,22 +1,22 @@
-//! Reads the neutral bill, into which users convert the file of an acquirer or of their own
-//! provider (docs/back-office/csv-bills.md).
+//! Reads the provider-neutral CSV bill, into which users convert the file of an acquirer or of
+//! their own provider (docs/back-office/csv-bills.md).
 
 #[cfg(test)]
 mod tests;
 
 use super::table::{Column, Header, PREFACE_MAX, Row};
 use super::unpack::{Lines, each_text, only_file};
-use super::value::{self, Calendar};
-use super::{Entry, Expected, Fee, ID_MAX, Kind, Layout, PARTS, Refusal, Source, Step, Tally};
+use super::value::{self, BillDay};
+use super::{Entry, Expected, Fee, ID_MAX, InvalidBill, Kind, Layout, PARTS, Source, Step, Tally};
 use protocol::money::Currency;
 use std::borrow::Cow;
 use std::io::{self, Cursor, Read, Write};
 
-/// Stands where other bills name their provider.
+/// The `kind` of CSV bills. Other bills use their provider's `kind`.
 pub const KIND: &str = "csv";
-/// The neutral bills.
+/// The layout of CSV bills.
 pub static LAYOUT: Layout =
-    Layout { kind: KIND, title: "CSV bill", early_ms: 0, is_marked_by: |_| false, read };
+    Layout { kind: KIND, title: "CSV bill", early_ms: 0, recognises: |_| false, read };
 
 const KINDS: [(&str, Kind, Option<Step>); 8] = [
     ("charge", Kind::Charge, None),
@@ -29,13 +29,16 @@ const KINDS: [(&str, Kind, Option<Step>); 8] = [
     ("void", Kind::Other, Some(Step::Void)),
     ("other", Kind::Other, None),
 ];
-/// Words that label a total row.
-const TOTALS: [&str; 7] = ["total", "totals", "sum", "合计", "总计", "小计", "汇总"];
-/// UTF-16 is converted in memory.
+const TOTAL_LABELS: [&str; 7] = ["total", "totals", "sum", "合计", "总计", "小计", "汇总"];
+/// The size limit of a UTF-16 file, which is converted in memory.
 const UTF16_BYTES_MAX: u64 = 256 << 20;
 
-fn read(file: &mut dyn Source, bill: &Expected<'_>, tally: &mut Tally<'_>) -> Result<(), Refusal> {
-    let (day, currency) = (Calendar::new(bill.day), super::currency_of(KIND, bill.account));
+fn read(
+    file: &mut dyn Source,
+    bill: &Expected<'_>,
+    tally: &mut Tally<'_>,
+) -> Result<(), InvalidBill> {
+    let (day, currency) = (BillDay::new(bill.day), super::currency_of(KIND, bill.account));
     with_lines(file, |lines| {
         let columns = Columns::find(lines, currency)?;
         columns.each_row(lines, |row| {
@@ -50,12 +53,12 @@ fn read(file: &mut dyn Source, bill: &Expected<'_>, tally: &mut Tally<'_>) -> Re
 /// line numbers, which findings quote.
 ///
 /// # Errors
-/// The file is not a table of such rows, or `out` fails.
+/// The file is not a valid CSV bill, or writing to `out` fails.
 pub fn copy_known_columns(
     file: &mut dyn Source,
     currency: Currency,
     out: &mut dyn Write,
-) -> Result<(), Refusal> {
+) -> Result<(), InvalidBill> {
     let mut line = 1;
     let mut write = |number: u32, cells: Vec<Cow<'_, [u8]>>| {
         let mut text = vec![b'\n'; number.saturating_sub(line) as usize];
@@ -67,7 +70,7 @@ pub fn copy_known_columns(
     with_lines(file, |lines| {
         let columns = Columns::find(lines, currency)?;
         let names = columns.all().map(|it| it.name.as_bytes().into());
-        write(lines.number(), names.collect()).map_err(Refusal::of_file)?;
+        write(lines.number(), names.collect()).map_err(InvalidBill::of_file)?;
         columns.each_row(lines, |row| {
             columns.kind(row)?;
             write(row.number, columns.all().map(|it| stored_cell(row, it)).collect())
@@ -78,7 +81,7 @@ pub fn copy_known_columns(
 /// Times are expanded, so that an earlier release can read the file after a rollback.
 fn stored_cell<'a>(row: &Row<'a>, column: Column) -> Cow<'a, [u8]> {
     let cell = row.cell(column);
-    let cell = if column.name == "time" { expanded(cell) } else { cell.into() };
+    let cell = if column.name == "time" { expand_time(cell) } else { cell.into() };
     match cell.iter().any(|it| b",\n".contains(it)) {
         true => [b"\"", &cell[..], b"\""].concat().into(),
         false => cell,
@@ -87,15 +90,15 @@ fn stored_cell<'a>(row: &Row<'a>, column: Column) -> Cow<'a, [u8]> {
 
 fn with_lines(
     file: &mut dyn Source,
-    mut read: impl FnMut(&mut Lines<'_>) -> Result<(), Refusal>,
-) -> Result<(), Refusal> {
-    match from_utf16(file).map_err(Refusal::of_file)? {
+    mut read: impl FnMut(&mut Lines<'_>) -> Result<(), InvalidBill>,
+) -> Result<(), InvalidBill> {
+    match from_utf16(file).map_err(InvalidBill::of_file)? {
         Some(text) => each_text(&LAYOUT, &mut Cursor::new(text), &mut only_file, &mut read),
         None => each_text(&LAYOUT, file, &mut only_file, &mut read),
     }
 }
 
-/// `None`: it is not UTF-16, or too large.
+/// Converts a UTF-16 file to UTF-8. Returns `None` if it is not UTF-16, or is too large.
 fn from_utf16(file: &mut dyn Source) -> io::Result<Option<Vec<u8>>> {
     let (size, mut bytes) = (file.seek(io::SeekFrom::End(0))?, Vec::new());
     file.rewind()?;
@@ -115,7 +118,7 @@ fn is_total(line: &[u8]) -> bool {
     let text = super::decode(line).to_lowercase();
     let label = text.split([',', ';', '\t']).find(|it| it.contains(char::is_alphanumeric));
     let label = label.unwrap_or_default().trim_end_matches(|it: char| !it.is_alphabetic());
-    TOTALS.iter().any(|it| label.ends_with(it)) && !has_kind(&Header::new(text.as_bytes()))
+    TOTAL_LABELS.iter().any(|it| label.ends_with(it)) && !has_kind(&Header::new(text.as_bytes()))
 }
 
 struct Columns {
@@ -131,13 +134,13 @@ struct Columns {
 }
 
 impl Columns {
-    /// Skips titles, but no line that may be a row: sorting can move rows above the header.
-    fn find(lines: &mut Lines<'_>, currency: Currency) -> Result<Self, Refusal> {
+    /// Finds the header. Skips titles, but not rows, which sorting can move above the header.
+    fn find(lines: &mut Lines<'_>, currency: Currency) -> Result<Self, InvalidBill> {
         let mut first_wide = None;
         while lines.advance()? && lines.number() <= PREFACE_MAX {
             let cells = Header::new(&lines.line().to_ascii_lowercase());
             if cells.has("kind") {
-                return Self::of(cells).map_err(|cause| lines.refuse(cause));
+                return Self::from_header(cells).map_err(|cause| lines.reject(cause));
             } else if cells.width() >= 5 {
                 first_wide.get_or_insert(lines.number());
                 if has_kind(&cells) || cells.has(&currency.as_str().to_ascii_lowercase()) {
@@ -147,10 +150,10 @@ impl Columns {
         }
         let cause = "expected the header kind,id,reference,amount,currency,fee,time: remove any \
                      title above it, and move rows below it";
-        Err(Refusal::at(first_wide.unwrap_or(lines.number()), cause))
+        Err(InvalidBill::at(first_wide.unwrap_or(lines.number()), cause))
     }
 
-    fn of(header: Header) -> Result<Self, String> {
+    fn from_header(header: Header) -> Result<Self, String> {
         Ok(Self {
             kind: header.column("kind")?,
             id: header.optional("id")?,
@@ -173,15 +176,15 @@ impl Columns {
         &self,
         lines: &mut Lines<'_>,
         mut each: impl FnMut(&Row<'_>) -> Result<(), String>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), InvalidBill> {
         let mut cells = Vec::new();
         while lines.advance()? {
             let read = self.header.split(lines, &mut cells).and_then(|row| {
                 let read = row.check_width().and_then(|()| each(&row));
-                read.map_err(|cause| Refusal::at(row.number, cause))
+                read.map_err(|cause| InvalidBill::at(row.number, cause))
             });
             if read.is_err() && is_total(lines.line()) {
-                return Err(lines.refuse("it is a total: remove it"));
+                return Err(lines.reject("it is a total: remove it"));
             }
             read?;
         }
@@ -193,35 +196,35 @@ impl Columns {
         let known = KINDS.iter().find(|it| name.eq_ignore_ascii_case(it.0.as_bytes()));
         let hint = if name.is_empty() { "; if the row is a total, remove it" } else { "" };
         let unknown = || format!("not one of {}{hint}", KINDS.map(|it| it.0).join(", "));
-        known.map(|it| (it.1, it.2)).ok_or_else(|| row.wrong(self.kind, unknown()))
+        known.map(|it| (it.1, it.2)).ok_or_else(|| row.error(self.kind, unknown()))
     }
 
     fn check_belongs(&self, row: &Row<'_>, name: &str, currency: Currency) -> Result<(), String> {
         if !row.cell(self.currency).eq_ignore_ascii_case(&currency.bytes()) {
             let why = format_args!("not {currency}: each currency needs its own file");
-            return Err(row.wrong(self.currency, why));
+            return Err(row.error(self.currency, why));
         }
         let other = self.bill.filter(|it| row.cell(*it) != name.as_bytes());
-        other.map_or(Ok(()), |column| Err(row.wrong(column, format_args!("not {name}"))))
+        other.map_or(Ok(()), |column| Err(row.error(column, format_args!("not {name}"))))
     }
 
-    fn entry<'a>(&self, row: &Row<'a>, day: &Calendar) -> Result<Entry<'a>, String> {
+    fn entry<'a>(&self, row: &Row<'a>, day: &BillDay) -> Result<Entry<'a>, String> {
         let (kind, step) = self.kind(row)?;
         let (id, reference) = (identifier(row, self.id)?, identifier(row, self.reference)?);
         if id.is_empty() && reference.is_empty() && kind != Kind::Other {
             return Err("it has neither an id nor a reference".to_owned());
         }
-        let fen = value::moved(minor_units(row, self.amount)?);
-        let fen = fen.map_err(|why| row.wrong(self.amount, why))?;
+        let fen = value::check_amount(minor_units(row, self.amount)?);
+        let fen = fen.map_err(|why| row.error(self.amount, why))?;
         let fee = if row.cell(self.fee).is_empty() { 0 } else { minor_units(row, self.fee)? };
         Ok(Entry {
             line: row.number,
-            second: second(row.cell(self.time), day)
-                .map_err(|why| row.wrong(self.time, why + "; use the provider's local time"))?,
+            second: second_of_day(row.cell(self.time), day)
+                .map_err(|why| row.error(self.time, why + "; use the provider's local time"))?,
             kind,
             step,
             sub_merchant: &[],
-            // Our IDs show which of the two they are.
+            // The format of our IDs shows whether one belongs to a charge or a refund.
             charge_no: id,
             refund_no: id,
             order: &[],
@@ -238,9 +241,9 @@ fn identifier<'a>(row: &Row<'a>, column: Option<Column>) -> Result<&'a [u8], Str
     let is_formatted = cell.iter().all(|it| it.is_ascii_digit() || b".,' Ee+".contains(it))
         && cell.iter().any(|it| b".,' +".contains(it));
     if is_formatted {
-        Err(row.wrong(column, "a formatted number instead of text"))
+        Err(row.error(column, "a formatted number instead of text"))
     } else if cell.len() > ID_MAX || !cell.iter().all(|it| matches!(it, b' '..=b'~')) {
-        Err(row.wrong(column, format_args!("not printable ASCII of up to {ID_MAX} characters")))
+        Err(row.error(column, format_args!("not printable ASCII of up to {ID_MAX} characters")))
     } else {
         Ok(cell)
     }
@@ -252,11 +255,11 @@ fn minor_units(row: &Row<'_>, column: Column) -> Result<i64, String> {
     let why = "not a whole number of minor units: write 12.50 yuan as 1250, and round a fraction \
                of a minor unit as the provider does";
     let why = if row.cell(column).is_empty() { "write 0 if no money moved" } else { why };
-    number.ok_or_else(|| row.wrong(column, why))
+    number.ok_or_else(|| row.error(column, why))
 }
 
 /// Adds the separators to a compact date or time, as in `20261217090004`.
-fn expanded(time: &[u8]) -> Cow<'_, [u8]> {
+fn expand_time(time: &[u8]) -> Cow<'_, [u8]> {
     let digits = |text: &[u8]| text.iter().take_while(|it| it.is_ascii_digit()).count();
     let (date, rest): (Cow<'_, [u8]>, _) = match digits(time) {
         8.. => ([&time[..4], &time[4..6], &time[6..8]].join(&b'-').into(), &time[8..]),
@@ -273,9 +276,9 @@ fn expanded(time: &[u8]) -> Cow<'_, [u8]> {
     [&date[..], b" ", &clock[..2], b":", &clock[2..4], b":", second, end].concat().into()
 }
 
-/// The provider's own date counts, so a zone is ignored.
-fn second(time: &[u8], day: &Calendar) -> Result<u32, String> {
-    let time = &*expanded(time);
+/// Parses a time of day. The provider's own date counts, so a time zone is ignored.
+fn second_of_day(time: &[u8], day: &BillDay) -> Result<u32, String> {
+    let time = &*expand_time(time);
     match time.get(19) {
         Some(b'.' | b'+' | b'-') => day.second(&time[..19]),
         _ if time.contains(&b':') => day.second(time),

@@ -1,18 +1,18 @@
-//! What a download asks of an adapter.
+//! The traits that an adapter implements so that its provider's bills can be downloaded.
 
 use crate::{HostTime, HttpMessage, HttpRequest, Unsent};
 use books::Day;
 
-/// The part of an adapter that gets bills. `signer` is one of [`Holder::signers`].
+/// The part of an adapter that downloads bills. `signer` is one of [`Holder::signers`].
 pub trait Downloads {
-    /// Whose bills the adapter has keys for.
+    /// Returns the holders whose bills the adapter has keys for.
     fn holders(&self) -> Vec<Holder>;
 
     /// Builds the request for a day's bill. `grant` is a seller's authorisation, or empty.
     ///
     /// # Errors
     /// [`Unsent`].
-    fn ask(
+    fn bill_request(
         &self,
         signer: &str,
         grant: &str,
@@ -21,48 +21,48 @@ pub trait Downloads {
         nonce: &[u8; 16],
     ) -> Result<HttpRequest, Unsent>;
 
-    /// How the answer leads to the file.
+    /// Returns how the provider delivers the file.
     fn delivery(&self) -> Delivery<'_>;
 }
 
-/// How a service delivers a bill.
+/// How a provider delivers a bill.
 pub enum Delivery<'a> {
-    /// The answer names a short-lived address, and a second request fetches the file from there.
-    Ticket(&'a dyn Tickets),
-    /// The answer holds the file.
-    Enclosed(&'a dyn Enclosures),
+    /// The response has a short-lived URL, from which a second request fetches the file.
+    Ticket(&'a dyn TicketDelivery),
+    /// The response contains the file.
+    Enclosed(&'a dyn EnclosedDelivery),
 }
 
 /// The steps of [`Delivery::Enclosed`].
-pub trait Enclosures {
-    /// The address that is asked, in place of the channel's.
+pub trait EnclosedDelivery {
+    /// Returns the URL to send the request to, instead of the channel's.
     fn url(&self) -> &str;
 
-    /// Verifies the body of the answer to [`Downloads::ask`], then takes the file out.
+    /// Verifies the body of the response to [`Downloads::bill_request`], then extracts the file.
     ///
     /// # Errors
-    /// [`NoTicket`].
-    fn file(&self, signer: &str, answer: &[u8], now: HostTime) -> Result<Vec<u8>, NoTicket>;
+    /// [`NoBill`].
+    fn file(&self, signer: &str, response: &[u8], now: HostTime) -> Result<Vec<u8>, NoBill>;
 }
 
 /// The steps of [`Delivery::Ticket`].
-pub trait Tickets {
-    /// Verifies the answer to [`Downloads::ask`], then reads it.
+pub trait TicketDelivery {
+    /// Verifies and parses the response to [`Downloads::bill_request`].
     ///
     /// # Errors
-    /// [`NoTicket`].
+    /// [`NoBill`].
     fn ticket(
         &self,
         signer: &str,
-        answer: &HttpMessage<'_>,
+        response: &HttpMessage<'_>,
         now: HostTime,
-    ) -> Result<Ticket, NoTicket>;
+    ) -> Result<Ticket, NoBill>;
 
     /// Builds the request for the file; `path` is the path and query of [`Ticket::url`].
     ///
     /// # Errors
     /// [`Unsent`].
-    fn fetch(
+    fn file_request(
         &self,
         signer: &str,
         path: &str,
@@ -71,34 +71,35 @@ pub trait Tickets {
     ) -> Result<HttpRequest, Unsent>;
 }
 
-/// Somebody who gets one bill a day.
+/// An account holder for whom the provider issues one bill a day.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Holder {
-    /// A merchant's number at WeChat Pay or UnionPay. At Alipay a seller's id, or the `app_id` of
-    /// an account that names none.
+    /// The merchant ID at WeChat Pay or UnionPay. At Alipay it is the seller ID, or the `app_id` of
+    /// an account that has none.
     pub name: String,
-    /// The accounts of the keys file whose payments stand in that bill.
+    /// The accounts of the keys file whose payments appear in this holder's bill.
     pub signers: Vec<String>,
 }
 
-/// Where a bill waits.
+/// The location from which a bill can be downloaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ticket {
-    /// The address. It opens the bill, so it is never printed.
+    /// The download URL. It grants access to the bill, so it is never printed.
     pub url: String,
     /// The SHA-1 of the unpacked file.
     pub sha1: Option<Vec<u8>>,
-    /// The ends of the host names that the service may send to, besides the channel's own.
+    /// The domain suffixes that are allowed in the URL, besides the channel's own host.
     pub domains: &'static [&'static str],
 }
 
-/// Why an answer leads to no bill.
+/// Why a response does not lead to a bill.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum NoTicket {
-    /// The service has no bill: nothing moved that day, or it has not begun to write it.
+pub enum NoBill {
+    /// The provider has no bill: no money moved that day, or it has not begun to generate one.
     Absent,
-    /// The service is still writing it.
+    /// The provider is still generating the bill.
     Unfinished,
-    /// Anything else, in words for operators.
-    Refused(String),
+    /// Any other failure, with a message for operators.
+    #[serde(rename = "Refused")]
+    Rejected(String),
 }

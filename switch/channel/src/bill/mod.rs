@@ -1,8 +1,8 @@
-//! Bills: what a service says that it has moved for one account on one day.
+//! Bills: a provider's list of the transactions of one account on one day.
 //!
-//! Each service's folder has the reader of its layout, and this module has what they share. A
-//! reader streams, and hands out each entry before it has seen the summary. So entries count only
-//! if it ends without a [`Refusal`].
+//! Each provider's folder has the reader for its layout, and this module has the shared code. A
+//! reader streams, and emits each entry before it has seen the summary. So the entries are valid
+//! only if reading ends without an [`InvalidBill`] error.
 
 pub mod csv;
 mod download;
@@ -13,7 +13,7 @@ pub(super) mod unpack;
 pub(super) mod value;
 mod zip_limits;
 
-pub use download::{Delivery, Downloads, Enclosures, Holder, NoTicket, Ticket, Tickets};
+pub use download::{Delivery, Downloads, EnclosedDelivery, Holder, NoBill, Ticket, TicketDelivery};
 pub use value::{PARTS, Rate, rounded_fen, yuan};
 
 use books::Day;
@@ -25,115 +25,115 @@ use std::io::{Read, Seek};
 
 /// The currency of the wallets' bills.
 pub const CURRENCY: &str = "CNY";
-/// Their clock is Beijing's: minutes east of UTC.
+/// The time zone of the wallets' bills (Beijing), in minutes east of UTC.
 pub const UTC_OFFSET_MIN: i16 = 8 * 60;
 
-/// The currency of a holder's bills. The name of a [`csv`] holder ends with it, so that stored sums
-/// keep their meaning whatever happens to the configuration.
-pub fn currency_of(service: &str, holder: &str) -> Currency {
+/// Returns the currency of a holder's bills. The name of a [`csv`] holder ends with its currency,
+/// so that stored sums keep their meaning whatever happens to the configuration.
+pub fn currency_of(provider: &str, holder: &str) -> Currency {
     let at_end = |text: &str| Currency::new(*text.as_bytes().last_chunk()?);
-    let named = at_end(holder).filter(|_| service == csv::KIND);
+    let named = at_end(holder).filter(|_| provider == csv::KIND);
     named.or_else(|| at_end(CURRENCY)).expect("CNY is a currency")
 }
 
-/// How a service writes its bills.
+/// The format of a provider's bills.
 #[derive(Debug)]
 pub struct Layout {
-    /// The service's `kind`.
+    /// The provider's `kind`.
     pub kind: &'static str,
-    /// Its name for people.
+    /// The provider's display name.
     pub title: &'static str,
-    /// How long before midnight its day begins, milliseconds.
+    /// How long before midnight the billing day begins, in milliseconds.
     pub early_ms: u64,
-    /// Whether a line among the first of a file marks it as this service's.
-    pub(super) is_marked_by: fn(&str) -> bool,
-    pub(super) read: fn(&mut dyn Source, &Expected<'_>, &mut Tally<'_>) -> Result<(), Refusal>,
+    /// Whether one of a file's first lines identifies it as this provider's bill.
+    pub(super) recognises: fn(&str) -> bool,
+    pub(super) read: fn(&mut dyn Source, &Expected<'_>, &mut Tally<'_>) -> Result<(), InvalidBill>,
 }
 
 impl Layout {
-    /// The layouts of all services that have bills.
+    /// Returns the layouts of all providers that have bills.
     pub fn all() -> impl Iterator<Item = &'static Self> {
-        super::SERVICES.iter().filter_map(|service| service.bill)
+        super::PROVIDERS.iter().filter_map(|provider| provider.bill)
     }
 
-    /// The layout of the service with this name.
+    /// Returns the layout of the provider with this `kind`.
     pub fn of(kind: &str) -> Option<&'static Self> {
-        if kind == csv::KIND { Some(&csv::LAYOUT) } else { super::service(kind)?.bill }
+        if kind == csv::KIND { Some(&csv::LAYOUT) } else { super::provider(kind)?.bill }
     }
 
-    /// When a bill's day begins, Unix milliseconds.
+    /// Returns the start of a billing day, in Unix milliseconds.
     pub fn start_ms(&self, day: Day) -> u64 {
         day.local_start_ms(UTC_OFFSET_MIN).saturating_sub(self.early_ms)
     }
 
-    /// When it ends.
+    /// Returns the end of a billing day, in Unix milliseconds.
     pub fn end_ms(&self, day: Day) -> u64 {
         self.start_ms(day.plus(1))
     }
 
-    /// The day whose bill covers a moment.
+    /// Returns the day whose bill covers the given time.
     pub fn day_of(&self, unix_ms: u64) -> Day {
         Day::local(unix_ms + self.early_ms, UTC_OFFSET_MIN)
     }
 
-    /// Reads a bill: as the service delivers it, unpacked, packed again, or saved by a spreadsheet.
+    /// Reads a bill, which may be as delivered, unpacked, repacked, or saved by a spreadsheet.
     ///
     /// # Errors
-    /// [`Refusal`]: none of the entries counts.
+    /// [`InvalidBill`]. The caller must then discard all the entries.
     pub fn read(
         &self,
         file: &mut dyn Source,
         expected: &Expected<'_>,
         each: &mut dyn FnMut(&Entry<'_>),
-    ) -> Result<Totals, Refusal> {
+    ) -> Result<Totals, InvalidBill> {
         let mut tally = Tally { totals: Totals::default(), each };
         (self.read)(file, expected, &mut tally)?;
         Ok(tally.totals)
     }
 
-    /// Refuses a line that marks the file as another service's.
-    pub(super) fn check_is_not_anothers(&self, line: &str) -> Result<(), String> {
-        let is_its = |other: &&Self| other.kind != self.kind && (other.is_marked_by)(line);
-        match Self::all().find(is_its) {
+    /// Rejects a line that identifies the file as another provider's bill.
+    pub(super) fn check_provider(&self, line: &str) -> Result<(), String> {
+        let is_match = |other: &&Self| other.kind != self.kind && (other.recognises)(line);
+        match Self::all().find(is_match) {
             Some(other) => Err(format!("this is a bill of {}, not of {}", other.title, self.title)),
             None => Ok(()),
         }
     }
 }
 
-/// A bill's bytes. The table of contents of a zip file stands at its end.
+/// A bill's bytes. `Seek` is needed because a zip file's directory is at its end.
 pub trait Source: Read + Seek {}
 
 impl<T: Read + Seek> Source for T {}
 
-/// Which bill a file must be.
+/// The bill that a file is expected to contain.
 #[derive(Clone, Copy, Debug)]
 pub struct Expected<'a> {
     /// See [`Holder::name`].
     pub account: &'a str,
     /// The bill's day.
     pub day: Day,
-    /// Whether the service delivered the file for this account and day. Only then may a file that
-    /// names neither say that nothing moved.
+    /// Whether the provider delivered the file for this account and day. Only then is an empty bill
+    /// accepted if it identifies neither.
     pub is_delivered: bool,
 }
 
-/// A line of a bill.
+/// One transaction in a bill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry<'a> {
-    /// Its place in the file, from 1.
+    /// The line number in the file, starting at 1.
     pub line: u32,
     /// Seconds since the bill's day began.
     pub second: u32,
-    /// What happened.
+    /// The type of transaction.
     pub kind: Kind,
-    /// What a CSV row says beyond its kind.
+    /// The step of an authorised payment. Only CSV bills report it.
     pub step: Option<Step>,
-    /// The partner's merchant; empty if the money is the account's own.
+    /// The sub-merchant in partner mode, or empty if the money is the account's own.
     pub sub_merchant: &'a [u8],
-    /// The number that the merchant gave the charge; empty if the line does not say.
+    /// The ID under which the charge was sent to the provider, or empty if the line has none.
     pub charge_no: &'a [u8],
-    /// The number that the merchant gave the refund; empty if there is none.
+    /// The ID under which the refund was sent to the provider, or empty if there is none.
     pub refund_no: &'a [u8],
     /// The order ID at WeChat Pay, and the subject at Alipay, which by default contains it. Empty
     /// elsewhere.
@@ -142,17 +142,17 @@ pub struct Entry<'a> {
     pub reference: &'a [u8],
     /// The gross amount in fen, never negative.
     pub fen: i64,
-    /// What the provider has kept.
+    /// The provider's fee.
     pub fee: Fee,
 }
 
 /// The fee of a line. Amounts are in [`PARTS`] of a fen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fee {
-    /// Negative if the provider returns it.
+    /// The amount of the fee, which is negative if the provider returns it.
     pub parts: i64,
-    /// What the merchant receives or gives back: the gross amount without its own discounts. A
-    /// charge's rate applies to it.
+    /// The amount that the merchant receives or refunds: the gross amount less its own discounts. A
+    /// charge's fee rate applies to it.
     pub base: i64,
     /// The rate that the line states, to two decimals of a percent.
     pub rate: Option<Rate>,
@@ -163,45 +163,45 @@ pub struct Fee {
 pub enum Kind {
     /// A payer was charged.
     Charge,
-    /// Money went back.
+    /// Money was refunded.
     Refund,
-    /// A refund was accepted. No later bill tells its outcome.
+    /// A refund was accepted. No later bill reports its outcome.
     RefundAccepted,
-    /// A refund moved nothing.
+    /// A refund failed and moved no money.
     RefundFailed,
     /// A whole charge was undone, whatever the line's amount.
     Reversal,
-    /// Business that the switch never does.
+    /// A type of transaction that the switch never makes.
     Other,
 }
 
 /// A step of a payment that is authorised first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// It reserves an amount.
+    /// Reserves an amount.
     Authorisation,
-    /// It charges that.
+    /// Charges the reserved amount.
     Capture,
-    /// It releases that, or cancels a purchase. The row alone does not tell which.
+    /// Releases the reserved amount, or cancels a purchase. The row does not show which.
     Void,
 }
 
 /// The sums of a bill, in fen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Totals {
-    /// All its entries.
+    /// The number of entries.
     pub lines: u64,
-    /// How many are charges.
+    /// The number of charges.
     pub payments: u64,
-    /// Their gross amount.
+    /// The gross amount of the charges.
     pub paid: i64,
-    /// How many are refunds and reversals.
+    /// The number of refunds and reversals.
     pub refunds: u64,
-    /// Their gross amount.
+    /// The gross amount of the refunds and reversals.
     pub refunded: i64,
-    /// What the service kept, less what it gave back, rounded to fen.
+    /// The fees that the provider kept, less those that it returned, rounded to fen.
     pub fees: i64,
-    /// What people should know about the file.
+    /// Notes about the file, for staff.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
     /// The fees in [`value::PARTS`] of a fen.
@@ -209,12 +209,12 @@ pub struct Totals {
     fee_parts: i128,
 }
 
-/// Most entries of a bill. With [`value::FEN_MAX`] it keeps every sum within 63 bits.
+/// The limit on a bill's entries. With [`value::FEN_MAX`], it keeps every sum within 63 bits.
 const ENTRIES_MAX: u64 = 50_000_000;
-/// Longest ID in a bill, bytes. Providers allow 64, and a comparison keeps IDs in memory.
+/// The maximum ID length in bytes. Providers allow 64, and reconciliation keeps IDs in memory.
 const ID_MAX: usize = 128;
 
-/// Sums entries up, and hands them on.
+/// Adds each entry to the totals, and passes it on to the caller.
 pub(super) struct Tally<'a> {
     pub(super) totals: Totals,
     each: &'a mut dyn FnMut(&Entry<'_>),
@@ -254,16 +254,16 @@ impl Tally<'_> {
 
 /// Why a file is not the bill that was expected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    /// The file inside a zip file.
+pub struct InvalidBill {
+    /// The name of the file at fault, if it is inside a zip file.
     pub part: Option<String>,
-    /// The line at fault, from 1.
+    /// The number of the line at fault, starting at 1.
     pub line: Option<u32>,
-    /// The cause, for people.
+    /// A human-readable cause.
     pub cause: String,
 }
 
-impl Refusal {
+impl InvalidBill {
     pub(super) fn of_file(cause: impl Display) -> Self {
         Self { part: None, line: None, cause: cause.to_string() }
     }
@@ -273,7 +273,7 @@ impl Refusal {
     }
 }
 
-impl Display for Refusal {
+impl Display for InvalidBill {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(part) = &self.part {
             write!(f, "{part}: ")?;
@@ -285,7 +285,7 @@ impl Display for Refusal {
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for InvalidBill {}
 
 /// Decodes UTF-8, or else GBK. The words that readers look for are never valid in both.
 pub(super) fn decode(bytes: &[u8]) -> Cow<'_, str> {
@@ -295,12 +295,12 @@ pub(super) fn decode(bytes: &[u8]) -> Cow<'_, str> {
     }
 }
 
-/// A piece of a bill as it may be printed: short, and without characters that steer a terminal.
-pub fn shown(bytes: &[u8]) -> String {
+/// Makes text from a bill safe to print: truncates it and replaces control characters.
+pub fn printable(bytes: &[u8]) -> String {
     const CHARACTERS_MAX: usize = 80;
     let text = decode(bytes);
-    let steers = |it: char| {
+    let is_control = |it: char| {
         it.is_control() || matches!(it, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
-    text.chars().take(CHARACTERS_MAX).map(|it| if steers(it) { '?' } else { it }).collect()
+    text.chars().take(CHARACTERS_MAX).map(|it| if is_control(it) { '?' } else { it }).collect()
 }

@@ -1,15 +1,15 @@
-//! Lines as cells under a header, in the forms that services and spreadsheets write.
+//! Splits lines into cells under a header, in the CSV dialects of providers and spreadsheets.
 //!
 //! No reader needs a cell that holds a merchant's text. So cells are only found, never unescaped.
 
 use super::unpack::Lines;
-use super::value::{self, Calendar};
-use super::{Refusal, decode, shown};
+use super::value::{self, BillDay};
+use super::{InvalidBill, decode, printable};
 use std::ops::Range;
 
-/// Most lines that may stand above a header.
+/// The maximum number of lines above a header.
 pub(crate) const PREFACE_MAX: u32 = 50;
-/// Most line breaks inside a row's quotes. The whole row is split again after each.
+/// The limit on quoted line breaks in a row, because the row is split again after each one.
 const BREAKS_MAX: u32 = 1_000;
 
 /// The names of the columns, and the byte between them.
@@ -21,27 +21,31 @@ pub(crate) struct Header {
 /// A column that a reader has found by its name.
 #[derive(Clone, Copy)]
 pub(crate) struct Column {
-    at: usize,
+    index: usize,
     pub(crate) name: &'static str,
 }
 
 impl Column {
     pub(crate) fn is_before(self, other: Self) -> bool {
-        self.at < other.at
+        self.index < other.index
     }
 }
 
 impl Header {
     pub(crate) fn new(line: &[u8]) -> Self {
         let count = |separator: &u8| line.iter().filter(|byte| *byte == separator).count();
-        // The last of equally frequent ones wins.
+        // Among equally frequent separators, the last one wins.
         let separator = [b'\t', b';', b','].into_iter().max_by_key(count).unwrap_or(b',');
         let text = decode(line);
         let name = |name: &str| {
-            decode(bare(name.as_bytes())).replace('(', "（").replace(')', "）").trim().to_owned()
+            decode(trim_cell(name.as_bytes()))
+                .replace('(', "（")
+                .replace(')', "）")
+                .trim()
+                .to_owned()
         };
         let mut names: Vec<_> = text.split(char::from(separator)).map(name).collect();
-        // A spreadsheet fills every line up to the widest.
+        // A spreadsheet pads every line to the width of the widest.
         while names.pop_if(|name| name.is_empty()).is_some() {}
         Self { names, separator }
     }
@@ -55,26 +59,26 @@ impl Header {
     }
 
     pub(crate) fn column(&self, name: &'static str) -> Result<Column, String> {
-        let mut places = (0..self.names.len()).filter(|at| self.names[*at] == name);
-        match (places.next(), places.next()) {
-            (Some(at), None) => Ok(Column { at, name }),
+        let mut indexes = (0..self.names.len()).filter(|at| self.names[*at] == name);
+        match (indexes.next(), indexes.next()) {
+            (Some(at), None) => Ok(Column { index: at, name }),
             (Some(_), Some(_)) => Err(format!("the column {name} appears twice")),
             (None, _) => Err(format!("the column {name} is missing")),
         }
     }
 
-    /// A column that some layouts lack.
+    /// Finds a column that some layouts lack.
     pub(crate) fn optional(&self, name: &'static str) -> Result<Option<Column>, String> {
         self.has(name).then(|| self.column(name)).transpose()
     }
 
-    /// Finds the cells of the current line, which a line end inside quotes makes longer. There may
-    /// be more of them than columns.
+    /// Finds the cells of the current row, which continues past line breaks inside quotes. There
+    /// may be more cells than columns.
     pub(crate) fn split<'a>(
         &self,
         lines: &'a mut Lines<'_>,
         cells: &'a mut Vec<Range<usize>>,
-    ) -> Result<Row<'a>, Refusal> {
+    ) -> Result<Row<'a>, InvalidBill> {
         let (width, number) = (self.names.len(), lines.number());
         cells.clear();
         if matches!(lines.line(), [b'`', ..] | [b'"', b'`', ..]) {
@@ -83,7 +87,7 @@ impl Header {
         // A cell that a person has added has no back-tick.
         if cells.len() < width {
             while !split_quoted(lines.line(), self.separator, cells) {
-                // A service may leave a quote as the merchant wrote it.
+                // A provider may leave a quote in a merchant's text unescaped.
                 split_plain(lines.line(), self.separator, cells);
                 if cells.len() >= width {
                     self.join_remark(lines, cells)?;
@@ -94,7 +98,7 @@ impl Header {
                 }
             }
         }
-        // Two such quotes pass for a pair.
+        // Two unescaped quotes look like a matching pair.
         if cells.len() < width {
             split_plain(lines.line(), self.separator, cells);
         }
@@ -103,19 +107,19 @@ impl Header {
                 "it has {} of {width} cells: the file is truncated or was edited",
                 cells.len()
             );
-            return Err(Refusal::at(number, cause));
+            return Err(InvalidBill::at(number, cause));
         }
         let (line, separator) = (lines.line(), self.separator);
         Ok(Row { line, cells, separator, number, width, shifts: [(0, 0); 3] })
     }
 
-    /// Continues a full line that ends inside quotes, if they close before anything that could be
-    /// a row. Otherwise the quote is a stray one, and must not swallow payments.
+    /// Continues a line that has all its cells but ends inside quotes, if they close before
+    /// anything that could be a row. Otherwise the quote is stray, and must not hide payments.
     fn join_remark(
         &self,
         lines: &mut Lines<'_>,
         cells: &mut Vec<Range<usize>>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), InvalidBill> {
         let (start, mut joined) = (lines.mark(), Vec::new());
         for _ in 0..BREAKS_MAX {
             let length = lines.line().len();
@@ -138,7 +142,7 @@ impl Header {
     }
 }
 
-/// WeChat Pay's form: a back-tick begins each cell, and a separator without one is text.
+/// Splits WeChat Pay's format: a back-tick begins each cell, and other separators are text.
 fn split_ticked(line: &[u8], separator: u8, cells: &mut Vec<Range<usize>>) {
     let mut start = 0;
     for (at, byte) in line.iter().enumerate() {
@@ -152,7 +156,7 @@ fn split_ticked(line: &[u8], separator: u8, cells: &mut Vec<Range<usize>>) {
     cells.push(start..filled);
 }
 
-/// As RFC 4180. `false` if the line ends inside quotes.
+/// Splits according to RFC 4180. Returns `false` if the line ends inside quotes.
 fn split_quoted(line: &[u8], separator: u8, cells: &mut Vec<Range<usize>>) -> bool {
     cells.clear();
     let (mut start, mut is_quoted) = (0, false);
@@ -176,8 +180,8 @@ fn split_plain(line: &[u8], separator: u8, cells: &mut Vec<Range<usize>>) {
     }
 }
 
-/// A cell without what marks it as text. A back-tick at its end may be half a character of GBK.
-fn bare(mut cell: &[u8]) -> &[u8] {
+/// Strips blanks and text markers. A trailing back-tick stays: it may be half a GBK character.
+fn trim_cell(mut cell: &[u8]) -> &[u8] {
     while let [b' ' | b'\t' | b'"' | b'`' | b'=' | b'\'', rest @ ..] = cell {
         cell = rest;
     }
@@ -195,25 +199,25 @@ pub(crate) struct Row<'a> {
     separator: u8,
     pub(crate) number: u32,
     width: usize,
-    /// The columns behind each of these stand so many cells further right.
+    /// Pairs of a column's index and the number of cells by which later columns are shifted.
     shifts: [(usize, usize); 3],
 }
 
 impl<'a> Row<'a> {
-    /// How many more cells it has than the header and the widened texts account for.
+    /// Returns the number of cells that neither the header nor widened columns account for.
     pub(crate) fn surplus(&self) -> usize {
         self.cells.len() - self.width - self.shifts.iter().map(|it| it.1).sum::<usize>()
     }
 
-    /// The row in which the text of a column takes so many cells more, at most [`Self::surplus`].
-    /// Up to three texts can be widened.
+    /// Returns the row with the column `text` spanning `by` more cells, at most [`Self::surplus`].
+    /// Up to three columns can be widened.
     pub(crate) fn widened(self, text: Column, by: usize) -> Self {
-        Self { shifts: [(text.at, by), self.shifts[0], self.shifts[1]], ..self }
+        Self { shifts: [(text.index, by), self.shifts[0], self.shifts[1]], ..self }
     }
 
-    /// Refuses cells that stand under no column.
+    /// Rejects non-empty cells beyond the last column.
     pub(crate) fn check_width(&self) -> Result<(), String> {
-        let is_empty = |cell: &Range<usize>| bare(&self.line[cell.clone()]).is_empty();
+        let is_empty = |cell: &Range<usize>| trim_cell(&self.line[cell.clone()]).is_empty();
         match self.cells[self.width..].iter().all(is_empty) {
             true => Ok(()),
             false => {
@@ -223,11 +227,11 @@ impl<'a> Row<'a> {
     }
 
     pub(crate) fn cell(&self, column: Column) -> &'a [u8] {
-        let shift: usize = self.shifts.iter().filter(|it| column.at > it.0).map(|it| it.1).sum();
-        bare(&self.line[self.cells[column.at + shift].clone()])
+        let shift: usize = self.shifts.iter().filter(|it| column.index > it.0).map(|it| it.1).sum();
+        trim_cell(&self.line[self.cells[column.index + shift].clone()])
     }
 
-    /// A cell that the service never leaves empty.
+    /// Returns a cell that the provider never leaves empty.
     pub(crate) fn required(&self, column: Column) -> Result<&'a [u8], String> {
         match self.cell(column) {
             [] => Err(format!("{} is empty: use the provider's original file", column.name)),
@@ -235,20 +239,20 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Blames a cell.
-    pub(crate) fn wrong(&self, column: Column, why: impl std::fmt::Display) -> String {
+    /// Returns the error message for an invalid cell.
+    pub(crate) fn error(&self, column: Column, why: impl std::fmt::Display) -> String {
         let cell = self.cell(column);
         let hint = match value::is_rounded(cell) {
             true => "; a spreadsheet has rounded it, so use the provider's original file",
             false => "",
         };
-        format!("{} is \"{}\", {why}{hint}", column.name, shown(cell))
+        format!("{} is \"{}\", {why}{hint}", column.name, printable(cell))
     }
 
-    /// Yuan, in [`value::PARTS`] of a fen.
+    /// Parses an amount in yuan into [`value::PARTS`] of a fen.
     pub(crate) fn parts(&self, column: Column) -> Result<i64, String> {
         let read = value::parts(self.cell(column), self.separator != b',');
-        read.ok_or_else(|| self.wrong(column, "not an amount like 1234.50"))
+        read.ok_or_else(|| self.error(column, "not an amount like 1234.50"))
     }
 
     /// As [`Self::parts`], for a cell that may be empty.
@@ -256,14 +260,14 @@ impl<'a> Row<'a> {
         if self.cell(column).is_empty() { Ok(0) } else { self.parts(column) }
     }
 
-    /// Yuan, in fen.
+    /// Parses an amount in yuan into fen.
     pub(crate) fn fen(&self, column: Column) -> Result<i64, String> {
         value::whole_fen(self.parts(column)?)
-            .ok_or_else(|| self.wrong(column, "not a whole number of fen"))
+            .ok_or_else(|| self.error(column, "not a whole number of fen"))
     }
 
-    /// A time of the bill's day, in seconds since midnight.
-    pub(crate) fn second(&self, column: Column, day: &Calendar) -> Result<u32, String> {
-        day.second(self.cell(column)).map_err(|why| self.wrong(column, why))
+    /// Parses a time on the bill's day into seconds since midnight.
+    pub(crate) fn second(&self, column: Column, day: &BillDay) -> Result<u32, String> {
+        day.second(self.cell(column)).map_err(|why| self.error(column, why))
     }
 }

@@ -1,4 +1,4 @@
-//! The three readers against the samples, and against what people and accidents make of them.
+//! Tests the three wallets' bill readers on samples, and on edited and damaged copies of them.
 
 mod variants;
 
@@ -8,7 +8,6 @@ use flate2::write::GzEncoder;
 use std::io::{Cursor, Write};
 use zip::write::SimpleFileOptions;
 
-/// A sample, and what it is.
 #[derive(Clone, Copy)]
 struct Sample {
     kind: &'static str,
@@ -38,16 +37,16 @@ const UNIONPAY: Sample = Sample {
 const SAMPLES: [Sample; 3] = [WECHATPAY, ALIPAY, UNIONPAY];
 
 impl Sample {
-    /// The totals, and the entries without their places and seconds.
+    /// Returns the totals, and the entries without their line numbers and seconds.
     fn read(&self, file: &[u8]) -> Result<(Totals, Vec<String>), String> {
         let (account, day) = (self.account, self.day.parse().unwrap());
         let (expected, mut entries) = (Expected { account, day, is_delivered: false }, Vec::new());
         let totals =
             Layout::of(self.kind).unwrap().read(&mut Cursor::new(file), &expected, &mut |it| {
-                let numbers = [it.sub_merchant, it.charge_no, it.refund_no].map(shown).join("/");
-                entries.push(format!("{} {:?} {numbers} {}", it.second / 60, it.kind, it.fen));
+                let ids = [it.sub_merchant, it.charge_no, it.refund_no].map(printable).join("/");
+                entries.push(format!("{} {:?} {ids} {}", it.second / 60, it.kind, it.fen));
             });
-        Ok((totals.map_err(|refusal| refusal.to_string())?, entries))
+        Ok((totals.map_err(|rejection| rejection.to_string())?, entries))
     }
 
     fn unpacked(&self) -> Vec<u8> {
@@ -69,9 +68,9 @@ impl Sample {
     }
 
     #[track_caller]
-    fn refuses(&self, file: impl AsRef<[u8]>, cause: &str) {
-        let refusal = self.read(file.as_ref()).unwrap_err();
-        assert!(refusal.contains(cause), "{refusal}");
+    fn rejects(&self, file: impl AsRef<[u8]>, cause: &str) {
+        let rejection = self.read(file.as_ref()).unwrap_err();
+        assert!(rejection.contains(cause), "{rejection}");
     }
 
     /// The text with its first `old` replaced.
@@ -81,7 +80,7 @@ impl Sample {
         self.text().replacen(old, new, 1)
     }
 
-    /// The table as a spreadsheet saves it: each cell is changed, and each line filled up.
+    /// Returns the table as a spreadsheet saves it: with each cell changed and each line padded.
     fn saved(&self, separator: &str, cell: impl Fn(&str) -> String) -> String {
         let line = |line: &str| {
             let cells = line.split(',').chain(std::iter::repeat("")).take(28);
@@ -107,7 +106,7 @@ fn zipped(parts: &[(&str, &[u8])]) -> Vec<u8> {
 }
 
 #[test]
-fn the_samples_give_their_totals() {
+fn the_samples_have_the_expected_totals() {
     let totals = SAMPLES.map(|sample| {
         let Totals { payments, paid, refunds, refunded, fees, .. } =
             sample.read(sample.file).unwrap().0;
@@ -117,7 +116,7 @@ fn the_samples_give_their_totals() {
 }
 
 #[test]
-fn entries_have_our_numbers_and_gross_amounts() {
+fn entries_have_our_ids_and_gross_amounts() {
     let entries = |sample: Sample| sample.read(sample.file).unwrap().1;
     let refund = "301 Refund /autotest_20190216081946_82335/REF4200000263201902167700963919 1";
     assert_eq!(entries(WECHATPAY)[0], refund);
@@ -205,7 +204,7 @@ fn what_spreadsheets_save_is_read() {
 }
 
 #[test]
-fn merchants_texts_move_no_cell() {
+fn merchants_texts_do_not_shift_cells() {
     for text in ["a,b", "\"a", "a\\,\\`b", "总交易单数"] {
         WECHATPAY.reads_the_same(WECHATPAY.with("`autotest,", &format!("`{text},")));
     }
@@ -225,7 +224,7 @@ fn a_quote_in_a_product_is_not_closed_by_one_in_a_remark() {
 }
 
 #[test]
-fn a_product_that_is_named_like_the_summary_ends_no_saved_bill() {
+fn a_product_named_like_the_summary_does_not_end_a_saved_bill() {
     let saved = WECHATPAY.with("`autotest,", "`总交易单数,").replace('`', "");
     WECHATPAY.reads_the_same(saved);
 }
@@ -242,64 +241,64 @@ fn the_early_layout_of_wechat_pay_is_read() {
 }
 
 #[test]
-fn a_bill_of_another_day_account_or_service_is_refused() {
+fn a_bill_of_another_day_account_or_provider_is_rejected() {
     let day = |sample: Sample, day| Sample { day, ..sample };
     let account = |sample: Sample, account| Sample { account, ..sample };
     let (wechatpay, alipay, unionpay) = (WECHATPAY.file, ALIPAY.file, UNIONPAY.unpacked());
-    day(WECHATPAY, "2019-02-20").refuses(
+    day(WECHATPAY, "2019-02-20").rejects(
         wechatpay,
         "line 2: 交易时间 is \"2019-02-19 05:01:46\", which is not on 2019-02-20",
     );
     day(ALIPAY, "2026-12-18")
-        .refuses(alipay, "业务明细.csv: line 3: this bill covers 2026年12月17日");
-    ALIPAY.refuses(ALIPAY.with("12月18日 00", "12月31日 00"), "line 3: this bill covers");
-    ALIPAY.refuses(ALIPAY.with("17 23:59:58", "18 00:00:00"), "line 9: 完成时间");
+        .rejects(alipay, "业务明细.csv: line 3: this bill covers 2026年12月17日");
+    ALIPAY.rejects(ALIPAY.with("12月18日 00", "12月31日 00"), "line 3: this bill covers");
+    ALIPAY.rejects(ALIPAY.with("17 23:59:58", "18 00:00:00"), "line 9: 完成时间");
     day(UNIONPAY, "2026-12-16")
-        .refuses(UNIONPAY.file, "expected a file INN261216??ZM_777000000000001");
-    day(UNIONPAY, "2026-12-18").refuses(&unionpay, "line 1: its time 1216230500");
+        .rejects(UNIONPAY.file, "expected a file INN261216??ZM_777000000000001");
+    day(UNIONPAY, "2026-12-18").rejects(&unionpay, "line 1: its time 1216230500");
     account(WECHATPAY, "19")
-        .refuses(wechatpay, "line 2: 商户号 is \"1921000401\", not the account 19");
+        .rejects(wechatpay, "line 2: 商户号 is \"1921000401\", not the account 19");
     account(ALIPAY, "2088000000000002")
-        .refuses(alipay, "line 2: this is the bill of 20880000000000010156");
-    account(UNIONPAY, "777").refuses(&unionpay, "line 1: its merchant is 777000000000001, not 777");
+        .rejects(alipay, "line 2: this is the bill of 20880000000000010156");
+    account(UNIONPAY, "777").rejects(&unionpay, "line 1: its merchant is 777000000000001, not 777");
     account(ALIPAY, "2088000000000001").reads_the_same(alipay);
     assert!(account(ALIPAY, "2021").read(alipay).unwrap().0.remarks[0].contains("seller_id"));
     for (reader, bill) in SAMPLES.iter().flat_map(|it| SAMPLES.iter().map(move |bill| (it, bill))) {
         if reader.kind != bill.kind {
             let title = Layout::of(bill.kind).unwrap().title;
-            reader.refuses(bill.file, &format!("this is a bill of {title}"));
-            reader.refuses(bill.unpacked(), &format!("this is a bill of {title}"));
+            reader.rejects(bill.file, &format!("this is a bill of {title}"));
+            reader.rejects(bill.unpacked(), &format!("this is a bill of {title}"));
         }
     }
 }
 
 #[test]
-fn a_bill_that_contradicts_its_summary_is_refused() {
+fn a_bill_that_contradicts_its_summary_is_rejected() {
     let without = |sample: Sample, at: usize| {
         let line = format!("{}\n", sample.text().split('\n').nth(at).unwrap());
         sample.with(&line, "")
     };
-    WECHATPAY.refuses(
+    WECHATPAY.rejects(
         without(WECHATPAY, 3),
         "line 47: 总交易单数 is \"45.0\", but the lines above add up to 44",
     );
-    WECHATPAY.refuses(
+    WECHATPAY.rejects(
         WECHATPAY.with("%,`0.03", "%,`0.04"),
         "line 48: 订单总金额 is \"0.47\", but the lines above add up to 0.48",
     );
-    WECHATPAY.refuses(WECHATPAY.with("%,`0.00,`0.01", "%,`0.00,`0.02"), "line 48: 申请退款总金额");
-    ALIPAY.refuses(without(ALIPAY, 5), "line 10: the summary says \"交易合计：3笔");
-    ALIPAY.refuses(
+    WECHATPAY.rejects(WECHATPAY.with("%,`0.00,`0.01", "%,`0.00,`0.02"), "line 48: 申请退款总金额");
+    ALIPAY.rejects(without(ALIPAY, 5), "line 10: the summary says \"交易合计：3笔");
+    ALIPAY.rejects(
         ALIPAY.with("-2.50,-2.50", "-2.50,-2.40"),
         "but the lines above add up to 1 and -2.40",
     );
     for sample in [WECHATPAY, ALIPAY] {
-        sample.refuses(format!("{0}\n{0}", sample.text()), "unexpected content after the summary");
+        sample.rejects(format!("{0}\n{0}", sample.text()), "unexpected content after the summary");
     }
 }
 
 #[test]
-fn a_bill_that_is_cut_anywhere_is_refused_or_has_lost_nothing() {
+fn a_truncated_bill_is_rejected_unless_nothing_is_lost() {
     let files = [WECHATPAY, ALIPAY].map(|it| (it, it.unpacked()));
     let packed = [(ALIPAY, ALIPAY.file.to_vec()), (UNIONPAY, gzipped(&UNIONPAY.unpacked()))];
     for (sample, file) in files.into_iter().chain(packed) {
@@ -308,11 +307,11 @@ fn a_bill_that_is_cut_anywhere_is_refused_or_has_lost_nothing() {
             assert!(sample.read(&file[..length]).ok().is_none_or(|it| it == whole), "{length}");
         }
     }
-    UNIONPAY.refuses(&UNIONPAY.unpacked()[..700], "line 2: it has");
+    UNIONPAY.rejects(&UNIONPAY.unpacked()[..700], "line 2: it has");
 }
 
 #[test]
-fn cells_that_cannot_be_trusted_are_named() {
+fn untrustworthy_cells_are_reported() {
     for (old, new, cause) in [
         ("100.00", "\"1,000\"", "line 7: 订单金额（元） is \"1,000\", not an amount"),
         ("100.00", "1E+02", "a spreadsheet has rounded it"),
@@ -329,7 +328,7 @@ fn cells_that_cannot_be_trusted_are_named() {
         ("业务明细查询", "业务汇总查询", "line 1: this file has only totals"),
         ("业务明细查询", "账务明细查询", "a fund flow bill"),
     ] {
-        ALIPAY.refuses(ALIPAY.with(old, new), cause);
+        ALIPAY.rejects(ALIPAY.with(old, new), cause);
     }
     for (old, new, cause) in [
         ("`1921000401", "`1.92E+09", "a spreadsheet has rounded it"),
@@ -341,10 +340,10 @@ fn cells_that_cannot_be_trusted_are_named() {
         (",微信退款单号", ",退款申请时间,微信退款单号", "a bill of refunds only"),
         (",订单金额", ",金额", "the column 订单金额 is missing"),
     ] {
-        WECHATPAY.refuses(WECHATPAY.with(old, new), cause);
+        WECHATPAY.rejects(WECHATPAY.with(old, new), cause);
     }
     let february = Sample { day: "2019-02-01", ..WECHATPAY };
-    february.refuses(WECHATPAY.with("2019-02-19", "01/02/2019"), "month and day are ambiguous");
+    february.rejects(WECHATPAY.with("2019-02-19", "01/02/2019"), "month and day are ambiguous");
     let moved = UNIONPAY.read(UNIONPAY.with("S22 ", "S22").as_bytes()).unwrap_err();
     assert!(moved.starts_with("line 1: its fixed-width fields are misaligned"), "{moved}");
 }
@@ -354,7 +353,7 @@ fn only_a_delivered_bill_may_be_empty() {
     let text = WECHATPAY.text();
     let lines: Vec<_> = text.lines().collect();
     let empty = [lines[0], lines[46], "`0,`0,`0,`0,`0,`0,`0"].join("\n");
-    WECHATPAY.refuses(&empty, "the bill has no records");
+    WECHATPAY.rejects(&empty, "the bill has no records");
     let expected = Expected { account: "1", day: Day(0), is_delivered: true };
     let read =
         crate::wechatpay::bill::LAYOUT.read(&mut Cursor::new(empty), &expected, &mut |_| panic!());
@@ -362,7 +361,7 @@ fn only_a_delivered_bill_may_be_empty() {
 }
 
 #[test]
-fn other_files_are_refused_by_their_names() {
+fn other_file_formats_are_identified_and_rejected() {
     let utf16: Vec<_> = "\u{feff}a,b".encode_utf16().flat_map(u16::to_le_bytes).collect();
     for sample in SAMPLES {
         for (file, cause) in [
@@ -375,17 +374,17 @@ fn other_files_are_refused_by_their_names() {
             (gzipped(&gzipped(sample.file)), "compressed twice"),
             (vec![b'a'; 70_000], "line 1: it is longer than 65536 bytes"),
         ] {
-            sample.refuses(file, cause);
+            sample.rejects(file, cause);
         }
     }
 }
 
 #[test]
-fn a_file_that_unpacks_without_end_is_refused() {
+fn a_decompression_bomb_is_rejected() {
     let blank = [&[b' '; 60_000][..], b"\n"].concat().repeat(100);
     let bomb = [UNIONPAY.unpacked(), blank].concat();
-    UNIONPAY.refuses(gzipped(&bomb), "ratio is too high");
-    UNIONPAY.refuses(zipped(&[("bill", &bomb)]), "ratio is too high");
+    UNIONPAY.rejects(gzipped(&bomb), "ratio is too high");
+    UNIONPAY.rejects(zipped(&[("bill", &bomb)]), "ratio is too high");
 }
 
 #[test]
@@ -404,11 +403,11 @@ fn every_part_of_a_zip_file_is_read_or_reported() {
 }
 
 #[test]
-fn a_line_without_its_order_number_is_refused() {
+fn a_line_without_an_order_id_is_rejected() {
     let alipay = ALIPAY.with("6ATHRZPRMW8Q15FYHAFSHQ3DTHP01", "");
-    ALIPAY.refuses(alipay, "line 7: 商户订单号 is empty");
+    ALIPAY.rejects(alipay, "line 7: 商户订单号 is empty");
     let wechatpay = WECHATPAY.with("autotest_20190216081946_82335", "");
-    WECHATPAY.refuses(wechatpay, "line 2: 商户订单号 is empty");
+    WECHATPAY.rejects(wechatpay, "line 2: 商户订单号 is empty");
 }
 
 #[test]

@@ -1,25 +1,25 @@
-//! Amounts and times, as services write them and as spreadsheets write them again. Amounts are
-//! converted by digits, never through floating point.
+//! Parses amounts and times, as providers write them and as spreadsheets rewrite them. Amounts are
+//! converted digit by digit, never through floating point.
 
 use books::Day;
 use jiff::Timestamp;
 use jiff::tz::Offset;
 
-/// The parts of a fen: fees have five decimals of a yuan.
+/// The number of parts in a fen. Fees need this unit because they have five decimals of a yuan.
 pub const PARTS: i64 = 1_000;
-/// The largest amount of a line: a thousand million yuan.
+/// The maximum amount of an entry: a billion yuan.
 pub(crate) const FEN_MAX: i64 = 100_000_000_000;
 
-/// Reads yuan with up to five decimals. A comma is a decimal mark before one or two digits, or
-/// where `is_comma_decimal`; never before three, which may be thousands.
+/// Parses yuan with up to five decimals into [`PARTS`]. A comma is a decimal mark before one or two
+/// digits, or if `is_comma_decimal`; but never before three, which may be thousands.
 pub(crate) fn parts(text: &[u8], is_comma_decimal: bool) -> Option<i64> {
     let (sign, text) = text.strip_prefix(b"-").map_or((1, text), |rest| (-1, rest));
     let mark = text.iter().position(|byte| b".,".contains(byte));
     let (yuan, decimals) = mark.map_or((text, &[][..]), |at| (&text[..at], &text[at + 1..]));
     let has_comma = mark.is_some_and(|at| text[at] == b',');
     let may_be_thousands = decimals.len() == 3 && yuan != b"0";
-    let is_odd = has_comma && (may_be_thousands || decimals.len() > 2 && !is_comma_decimal);
-    if yuan.is_empty() || decimals.len() > 5 || is_odd {
+    let is_ambiguous = has_comma && (may_be_thousands || decimals.len() > 2 && !is_comma_decimal);
+    if yuan.is_empty() || decimals.len() > 5 || is_ambiguous {
         return None;
     }
     let digits = yuan.iter().chain(decimals.iter().chain(b"00000").take(5));
@@ -39,7 +39,7 @@ impl Rate {
         u32::try_from(parts(percent, true)?).ok().filter(|it| *it <= Self::WHOLE).map(Self)
     }
 
-    /// Its share of [`Self::WHOLE`].
+    /// Returns the rate on a scale where [`Self::WHOLE`] is 100 %.
     pub fn units(self) -> u32 {
         self.0
     }
@@ -60,7 +60,7 @@ impl std::fmt::Display for Rate {
     }
 }
 
-/// Reads decimal digits; `None` for anything else, and for too many.
+/// Parses decimal digits. Returns `None` for any other character, and on overflow.
 pub(crate) fn number<'a>(digits: impl IntoIterator<Item = &'a u8>) -> Option<i64> {
     digits.into_iter().try_fold(0_i64, |number, digit| {
         number.checked_mul(10)?.checked_add(i64::from(char::from(*digit).to_digit(10)?))
@@ -76,8 +76,7 @@ pub fn rounded_fen(parts: i128) -> i128 {
     (parts + i128::from(PARTS / 2)).div_euclid(PARTS.into())
 }
 
-/// Checks the amount of a line.
-pub(crate) fn moved(fen: i64) -> Result<i64, &'static str> {
+pub(crate) fn check_amount(fen: i64) -> Result<i64, &'static str> {
     match fen {
         ..0 => Err("which has the wrong sign"),
         0..=FEN_MAX => Ok(fen),
@@ -85,7 +84,7 @@ pub(crate) fn moved(fen: i64) -> Result<i64, &'static str> {
     }
 }
 
-/// Fen as yuan with two decimals.
+/// Formats fen as yuan with two decimals.
 pub fn yuan(fen: impl Into<i128>) -> String {
     let fen = fen.into();
     let (sign, fen) = (if fen < 0 { "-" } else { "" }, fen.unsigned_abs());
@@ -98,23 +97,23 @@ pub(super) fn is_rounded(cell: &[u8]) -> bool {
         && cell.windows(2).any(|pair| pair.eq_ignore_ascii_case(b"E+"))
 }
 
-/// A bill's day, by its numbers.
+/// A bill's day, with its calendar date.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Calendar {
+pub(crate) struct BillDay {
     day: Day,
     /// Year, month and day.
     pub(crate) date: [i64; 3],
 }
 
-impl Calendar {
+impl BillDay {
     pub(crate) fn new(day: Day) -> Self {
         let start = Timestamp::from_millisecond(day.start_ms() as i64).unwrap_or_default();
         let date = Offset::UTC.to_datetime(start).date();
         Self { day, date: [date.year().into(), date.month().into(), date.day().into()] }
     }
 
-    /// The seconds since midnight of a time of this day. The date's order may be any that leaves no
-    /// doubt, and the seconds may be missing.
+    /// Parses a time on this day into seconds since midnight. The date may be in any unambiguous
+    /// order, and the seconds may be missing.
     pub(crate) fn second(&self, text: &[u8]) -> Result<u32, String> {
         let unreadable = || "not a time like 2026-12-17 09:00:04".to_owned();
         let mut runs = text.split(|byte| !byte.is_ascii_digit()).filter(|run| !run.is_empty());
@@ -149,8 +148,9 @@ impl Calendar {
     fn check_date(&self, written: [i64; 3]) -> Result<(), String> {
         let ([year, month, day], [first, second, last]) = (self.date, written);
         let ends_with_year = last == year || last == year % 100 && first <= 31;
-        let is_turned = [[month, day], [day, month]].contains(&[first, second]) && ends_with_year;
-        match is_turned {
+        let is_year_last =
+            [[month, day], [day, month]].contains(&[first, second]) && ends_with_year;
+        match is_year_last {
             _ if written == self.date => Ok(()),
             true if day > 12 || day == month => Ok(()),
             true => Err("in which month and day are ambiguous: save dates as 2026-12-17 09:00:04"

@@ -1,45 +1,45 @@
-//! Bounds the memory needed to open a zip file. The library reserves room for as many entries as
+//! Bounds the memory needed to open a zip file. The library allocates space for as many entries as
 //! the file declares, and then loads all their names.
 
-use super::{Refusal, Source};
+use super::{InvalidBill, Source};
 use std::cell::Cell;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::rc::Rc;
 use zip::ZipArchive;
 
-/// Most files in a zip file.
-const PARTS_MAX: u64 = 1_000;
-/// Most bytes that are read to find and load the directory.
+const FILES_MAX: u64 = 1_000;
+/// The maximum number of bytes that are read to find and load the directory.
 const DIRECTORY_MAX: u64 = 4 << 20;
-/// The ZIP64 end record up to its two entry counts (APPNOTE 4.3.14). Other records count to 65,535.
+/// The length of a ZIP64 end record up to its two entry counts (APPNOTE 4.3.14). Other end records
+/// cannot declare more than 65,535 entries.
 const END_RECORD: usize = 40;
 const CHUNK: u64 = 64 << 10;
 
-pub(super) fn open(file: &mut dyn Source) -> Result<ZipArchive<impl Source>, Refusal> {
-    let too_many = || Refusal::of_file(format_args!("it contains more than {PARTS_MAX} files"));
-    if declares_too_many(file).map_err(Refusal::of_file)? {
+pub(super) fn open(file: &mut dyn Source) -> Result<ZipArchive<impl Source>, InvalidBill> {
+    let too_many = || InvalidBill::of_file(format_args!("it contains more than {FILES_MAX} files"));
+    if declares_too_many(file).map_err(InvalidBill::of_file)? {
         return Err(too_many());
     }
     let left = Rc::new(Cell::new(DIRECTORY_MAX));
-    let zip = ZipArchive::new(Metered { file, left: Rc::clone(&left) }).map_err(|error| {
+    let zip = ZipArchive::new(LimitedReader { file, left: Rc::clone(&left) }).map_err(|error| {
         let cause = match left.get() {
             0 => format!("its directory is missing or exceeds {DIRECTORY_MAX} bytes"),
             _ => error.to_string(),
         };
-        Refusal::of_file(format_args!("the zip file is truncated or damaged ({cause})"))
+        InvalidBill::of_file(format_args!("the zip file is truncated or damaged ({cause})"))
     })?;
     left.set(u64::MAX);
-    if zip.len() as u64 > PARTS_MAX { Err(too_many()) } else { Ok(zip) }
+    if zip.len() as u64 > FILES_MAX { Err(too_many()) } else { Ok(zip) }
 }
 
 /// Scans the whole file, because the library falls back to earlier end records.
 fn declares_too_many(file: &mut dyn Source) -> io::Result<bool> {
     let is_oversized = |record: &[u8]| {
-        let word = |at: usize| u64::from_le_bytes(std::array::from_fn(|it| record[at + it]));
+        let u64_at = |at: usize| u64::from_le_bytes(std::array::from_fn(|it| record[at + it]));
         // Compressed data can contain the signature by chance, but hardly a valid length as well.
         matches!(record, [b'P', b'K', 6, 6, ..])
-            && word(4) < 1 << 36
-            && word(24).max(word(32)) > PARTS_MAX
+            && u64_at(4) < 1 << 36
+            && u64_at(24).max(u64_at(32)) > FILES_MAX
     };
     let mut buffer = Vec::new();
     while (&mut *file).take(CHUNK).read_to_end(&mut buffer)? > 0 {
@@ -52,12 +52,12 @@ fn declares_too_many(file: &mut dyn Source) -> io::Result<bool> {
 }
 
 /// Fails once `left` bytes have been read.
-struct Metered<'a> {
+struct LimitedReader<'a> {
     file: &'a mut dyn Source,
     left: Rc<Cell<u64>>,
 }
 
-impl Read for Metered<'_> {
+impl Read for LimitedReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.left.get() == 0 {
             return Err(io::ErrorKind::FileTooLarge.into());
@@ -68,7 +68,7 @@ impl Read for Metered<'_> {
     }
 }
 
-impl Seek for Metered<'_> {
+impl Seek for LimitedReader<'_> {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         self.file.seek(to)
     }
@@ -81,10 +81,10 @@ mod tests {
     #[test]
     fn an_end_record_is_oversized_by_either_count_if_its_length_is_plausible() {
         for (length, here, total, expected) in [
-            (44, PARTS_MAX, PARTS_MAX, false),
-            (44, PARTS_MAX + 1, 0, true),
-            ((1 << 36) - 1, 0, PARTS_MAX + 1, true),
-            (1 << 36, 0, PARTS_MAX + 1, false),
+            (44, FILES_MAX, FILES_MAX, false),
+            (44, FILES_MAX + 1, 0, true),
+            ((1 << 36) - 1, 0, FILES_MAX + 1, true),
+            (1 << 36, 0, FILES_MAX + 1, false),
         ] {
             let [length, here, total] = [length, here, total].map(u64::to_le_bytes);
             // The record spans two chunks.

@@ -1,6 +1,6 @@
 //! The keys file: accounts, each with a file that holds its token.
 
-use super::OwnService;
+use super::OwnProvider;
 use crate::keys::KeyError;
 use crate::{Digests, FileError, KeysFile, Loaded, Product};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -26,14 +26,14 @@ struct Entry {
 #[derive(Clone)]
 pub(super) struct Token {
     text: String,
-    /// Tokens are compared by this, so that the time taken tells not even their length.
+    /// Tokens are compared by digest, so that timing does not reveal even their length.
     digest: Digest,
 }
 
 impl Token {
     fn parse(file: &[u8]) -> Result<Self, KeyError> {
         let text = file.trim_ascii();
-        // Whoever guesses it can tell the switch that a payer has paid.
+        // Anyone who guesses the token can forge a callback that reports a payment.
         if !(16..=512).contains(&text.len()) || !text.iter().all(u8::is_ascii_graphic) {
             return Err(KeyError::NotToken);
         }
@@ -41,7 +41,7 @@ impl Token {
     }
 
     /// The token in the value of an `Authorization` header.
-    pub(super) fn of_header(value: &str) -> Option<Self> {
+    pub(super) fn from_header(value: &str) -> Option<Self> {
         let (scheme, token) = value.split_once(' ')?;
         Self::parse(token.as_bytes()).ok().filter(|_| scheme.eq_ignore_ascii_case("bearer"))
     }
@@ -52,7 +52,7 @@ impl Token {
     }
 
     /// Compares in constant time.
-    pub(super) fn is(&self, other: &Self) -> bool {
+    pub(super) fn matches(&self, other: &Self) -> bool {
         verify_slices_are_equal(self.digest.as_ref(), other.digest.as_ref()).is_ok()
     }
 }
@@ -69,19 +69,20 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
     let (mut tokens, mut broken) = (BTreeMap::<String, Token>::new(), Vec::new());
     let mut digests = Digests::default();
     for Entry { id, token } in accounts {
-        let token = match digests.record(&id, (), file, |file| file.secret(&token, Token::parse)) {
-            Ok(token) => token,
-            Err(error) => {
-                broken.push((id, error));
-                continue;
-            }
-        };
-        // Only the token tells the service whose account is charged.
-        if let Some((other, _)) = tokens.iter().find(|(_, known)| known.is(&token)) {
+        let token =
+            match digests.record(&id, (), file, |file| file.read_secret(&token, Token::parse)) {
+                Ok(token) => token,
+                Err(error) => {
+                    broken.push((id, error));
+                    continue;
+                }
+            };
+        // Only the token tells the provider whose account is charged.
+        if let Some((other, _)) = tokens.iter().find(|(_, known)| known.matches(&token)) {
             return Err(file.invalid(format_args!("{other:?} and {id:?} have the same token")));
         }
         tokens.insert(id, token);
     }
-    let adapter = Box::new(OwnService { product, notices: file.notices.to_owned(), tokens });
+    let adapter = Box::new(OwnProvider { product, callbacks: file.callbacks.to_owned(), tokens });
     Ok(Loaded { adapter, broken, certificates: Vec::new(), digests })
 }

@@ -1,19 +1,19 @@
-//! A service of your own: five calls in JSON, with a bearer token (docs/providers/own-service.md).
+//! The adapter for your own provider: five JSON calls (`docs/providers/own-service.md`).
 //!
-//! Two products: `charge` takes the money at once, and `order` brings an offer. Nothing is signed:
-//! the connection vouches for answers, and the token for requests and notices. Tested here by
-//! messages, and by the system tests against the example service.
+//! There are two products: `charge` takes the money at once, and `order` returns an offer. Nothing
+//! is signed: the connection authenticates responses, and a bearer token authenticates requests and
+//! callbacks.
 
-mod answer;
 mod keys_file;
 mod request;
+mod response;
 #[cfg(test)]
 mod tests;
 
 use super::bill::Downloads;
 use super::{
-    Adapter, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, NoticeReply, Product,
-    Remark, Service, ServiceCall, ServiceReply, Unproven, Unsent, Unverified,
+    Adapter, Call, Callback, CallbackReply, Contract, HostTime, HttpMessage, HttpRequest,
+    ProbeError, Product, Provider, ProviderCall, ProviderReply, Remark, Unsent, Unverified,
 };
 use crate::adapter::gather;
 use crate::setup::Setup;
@@ -24,8 +24,8 @@ use std::collections::BTreeMap;
 use switch_contract::Rules;
 use switch_contract::payer::PayerDetails;
 
-/// Any service that answers the five calls.
-pub static SERVICE: Service = Service {
+/// Any provider that implements the five calls.
+pub static PROVIDER: Provider = Provider {
     kind: "http",
     brand: None,
     bill: None,
@@ -37,19 +37,19 @@ pub static SERVICE: Service = Service {
     is_account: keys_file::is_id,
     is_same_account: |named, account| named == account,
     load: keys_file::load,
-    notice_reply,
+    callback_reply,
 };
 
-/// A service starts no charge later than this after its `sent_at`.
-const FRESH_MS: u64 = 60_000;
-/// How far the service's clock may differ from the host's.
+/// A provider must not start a charge later than this after its `sent_at`.
+const AGE_MAX_MS: u64 = 60_000;
+/// How far the provider's clock may differ from the host's.
 const SKEW_MS: u64 = 15_000;
 
-/// The service takes the money at once, and its reversal gives it back.
+/// The provider takes the money at once, and a reversal returns it.
 pub static CHARGE: Product = Product {
     name: "charge",
     contract: Contract {
-        // The payer's token may work only once, and only at this service.
+        // The payer's token may work only once, and only at this provider.
         rules: Rules { offers: false, may_fail_over: false, ..ORDER.contract.rules },
         ..ORDER.contract
     },
@@ -67,7 +67,7 @@ pub static ORDER: Product = Product {
         reversible: true,
         fences: true,
         defers_outcomes: false,
-        max_msg_life_ms: FRESH_MS + SKEW_MS,
+        max_msg_life_ms: AGE_MAX_MS + SKEW_MS,
         reverse_after_ms: 45_000,
         query_plan_ms: &[5_000],
         payer_plan_ms: Contract::PAYER_PLAN_MS,
@@ -75,7 +75,7 @@ pub static ORDER: Product = Product {
         rules: Rules {
             offers: true,
             final_by_state: true,
-            // A repeated refund is answered with its state, never refused.
+            // The response to a repeated refund is its state, never a rejection.
             rejected_repeat_counts: false,
             hides_rejected_reversals: false,
             may_miss_refunds: false,
@@ -95,10 +95,10 @@ pub static ORDER: Product = Product {
     currencies: &[],
     wallet: None,
     payer_prefixes: &[],
-    fits: |_| Ok(()),
+    check_payer: |_| Ok(()),
 };
 
-/// `charge` with `reversible = false`: a charge stays open until the service ends it, and the
+/// `charge` with `reversible = false`: a charge stays open until the provider ends it, and the
 /// success of a cancelled payment is refunded.
 pub static IRREVERSIBLE_CHARGE: Product = irreversible(&CHARGE);
 
@@ -112,29 +112,29 @@ const fn irreversible(product: &Product) -> Product {
     }
 }
 
-/// A product with the accounts of a site.
+/// The adapter for one product, with this site's accounts.
 #[derive(Clone)]
-struct OwnService {
+struct OwnProvider {
     product: &'static Product,
-    /// Base URL for notices; empty without `[notices]`.
-    notices: String,
+    /// The base URL for callbacks, or empty without `[notices]`.
+    callbacks: String,
     tokens: BTreeMap<String, Token>,
 }
 
-impl OwnService {
+impl OwnProvider {
     fn token(&self, account: &str) -> Result<&Token, Unsent> {
         self.tokens.get(account).ok_or(Unsent::NoKeys)
     }
 }
 
-impl Adapter for OwnService {
+impl Adapter for OwnProvider {
     fn product(&self) -> &'static Product {
         self.product
     }
 
     fn with_accounts(&self, sources: &[(&str, &dyn Adapter)]) -> Box<dyn Adapter> {
         let tokens = gather(sources, |from: &Self, id| from.tokens.get(id));
-        Box::new(Self { tokens, notices: self.notices.clone(), ..*self })
+        Box::new(Self { tokens, callbacks: self.callbacks.clone(), ..*self })
     }
 
     fn accounts(&self) -> Vec<String> {
@@ -145,27 +145,32 @@ impl Adapter for OwnService {
         Ok(())
     }
 
-    fn request(&self, call: &ServiceCall<'_>, now: HostTime, _: &[u8; 16]) -> Result<Call, Unsent> {
+    fn request(
+        &self,
+        call: &ProviderCall<'_>,
+        now: HostTime,
+        _: &[u8; 16],
+    ) -> Result<Call, Unsent> {
         let token = self.token(call.account)?;
         if call.request.kind == kind::REVERSE && !self.product.contract.reversible {
-            // The engine tries to close even such an order. The service need not have the call.
-            return Ok(Call::Reply(ServiceReply::nothing(call.request.currency)));
+            // The engine still tries to close the order, but the provider may lack this call.
+            return Ok(Call::Reply(ProviderReply::empty(call.request.currency)));
         }
         request::write(self, token, call, now).map(Call::Send)
     }
 
-    fn answer(
+    fn response(
         &self,
-        call: &ServiceCall<'_>,
-        answer: &HttpMessage<'_>,
+        call: &ProviderCall<'_>,
+        response: &HttpMessage<'_>,
         _: HostTime,
         _: &[u8; 16],
-    ) -> ServiceReply {
-        answer::read(&self.product.contract, &call.request, answer)
+    ) -> ProviderReply {
+        response::read(&self.product.contract, &call.request, response)
     }
 
-    fn remark(&self, answer: &HttpMessage<'_>) -> Remark {
-        answer::remark(answer)
+    fn remark(&self, response: &HttpMessage<'_>) -> Remark {
+        response::remark(response)
     }
 
     fn keys_request(&self, _: &str, _: HostTime, _: &[u8; 16]) -> Option<HttpRequest> {
@@ -193,16 +198,21 @@ impl Adapter for OwnService {
         self.token(account).map(request::probe)
     }
 
-    fn proves(&self, _: &str, answer: &HttpMessage<'_>, now: HostTime) -> Result<(), Unproven> {
-        answer::proves(answer, now)
+    fn check_probe(
+        &self,
+        _: &str,
+        response: &HttpMessage<'_>,
+        now: HostTime,
+    ) -> Result<(), ProbeError> {
+        response::check_probe(response, now)
     }
 
-    fn notice(&self, notice: &HttpMessage<'_>, _: HostTime) -> Result<Notice, Unverified> {
-        let shown = notice.header("authorization").and_then(Token::of_header);
-        let shown = shown.ok_or(Unverified::Unsigned)?;
-        let found = self.tokens.iter().find(|(_, token)| token.is(&shown));
+    fn callback(&self, callback: &HttpMessage<'_>, _: HostTime) -> Result<Callback, Unverified> {
+        let presented = callback.header("authorization").and_then(Token::from_header);
+        let presented = presented.ok_or(Unverified::Unsigned)?;
+        let found = self.tokens.iter().find(|(_, token)| token.matches(&presented));
         let (account, _) = found.ok_or(Unverified::Forged)?;
-        answer::notice(account, notice.body).ok_or(Unverified::Unreadable)
+        response::callback(account, callback.body).ok_or(Unverified::Unreadable)
     }
 
     fn bills(&self) -> Option<&dyn Downloads> {
@@ -210,7 +220,7 @@ impl Adapter for OwnService {
     }
 }
 
-fn notice_reply(outcome: Result<(), (u16, &str)>) -> NoticeReply {
+fn callback_reply(outcome: Result<(), (u16, &str)>) -> CallbackReply {
     let (status, why) = outcome.err().unwrap_or((204, ""));
-    NoticeReply { status, content_type: "text/plain", body: why.to_owned() }
+    CallbackReply { status, content_type: "text/plain", body: why.to_owned() }
 }

@@ -1,8 +1,8 @@
-//! Writes the calls (docs/own_service/openapi.yaml).
+//! Builds the requests to your own provider (docs/own_service/openapi.yaml).
 
-use super::OwnService;
+use super::OwnProvider;
 use super::keys_file::Token;
-use crate::{HostTime, HttpRequest, ServiceCall, Unsent, spelled};
+use crate::{HostTime, HttpRequest, ProviderCall, Unsent, encode_operation};
 use protocol::channel::kind;
 use protocol::text::decode;
 use serde::Serialize;
@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use switch_contract::payer::PayerDetails;
 
-/// A number that no charge has: attempts count from 1.
-pub(super) const ABSENT: &str = "00000000000000000000000000P00";
+/// A charge ID that never exists, because attempts count from 1.
+pub(super) const PROBE_ID: &str = "00000000000000000000000000P00";
 
 #[derive(Serialize)]
 struct Charge<'a> {
@@ -32,8 +32,8 @@ struct Charge<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     device_id: &'a str,
     tags: BTreeMap<Cow<'a, str>, Cow<'a, str>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    notice: Option<String>,
+    #[serde(rename = "notice", skip_serializing_if = "Option::is_none")]
+    callback: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -51,18 +51,20 @@ struct Refund<'a> {
 }
 
 pub(super) fn write(
-    service: &OwnService,
+    provider: &OwnProvider,
     token: &Token,
-    call: &ServiceCall<'_>,
+    call: &ProviderCall<'_>,
     now: HostTime,
 ) -> Result<HttpRequest, Unsent> {
     let request = &call.request;
     let charge = format!("/charges/{}", request.charge_no.as_str());
     let refund = |no: &str| format!("{charge}/refunds/{no}");
     let (method, path, body) = match (request.kind, request.refund_no) {
-        (kind::CHARGE | kind::AUTHORISE, None) => ("PUT", charge, charge_body(service, call, now)?),
+        (kind::CHARGE | kind::AUTHORISE, None) => {
+            ("PUT", charge, charge_body(provider, call, now)?)
+        }
         (kind::QUERY, None) => ("GET", charge, String::new()),
-        // Some servers refuse a POST without a length, or JSON without a value.
+        // Some servers reject a POST without a length, or JSON without a value.
         (kind::REVERSE, None) => ("POST", charge + "/reverse", "{}".into()),
         (kind::CAPTURE, None) => {
             let (amount, currency) = (request.amount.minor(), request.currency.to_string());
@@ -74,27 +76,27 @@ pub(super) fn write(
             ("PUT", refund(no.as_str()), json(&Refund { amount, currency, reason: call.reason })?)
         }
         (kind::QUERY_REFUND, Some(no)) => ("GET", refund(no.as_str()), String::new()),
-        _ => return Err(Unsent::Unfit("unsupported operation")),
+        _ => return Err(Unsent::Unsupported("unsupported operation")),
     };
     Ok(with_headers(token, method, path, body))
 }
 
 pub(super) fn probe(token: &Token) -> HttpRequest {
-    with_headers(token, "GET", format!("/charges/{ABSENT}"), String::new())
+    with_headers(token, "GET", format!("/charges/{PROBE_ID}"), String::new())
 }
 
 fn charge_body(
-    service: &OwnService,
-    call: &ServiceCall<'_>,
+    provider: &OwnProvider,
+    call: &ProviderCall<'_>,
     now: HostTime,
 ) -> Result<String, Unsent> {
     let payer = call
         .payer
         .as_ref()
-        .ok_or(Unsent::Unfit("the payer's details are not available at this site"))?;
-    let (request, notices) = (&call.request, &service.notices);
+        .ok_or(Unsent::Unsupported("the payer's details are not available at this site"))?;
+    let (request, callbacks) = (&call.request, &provider.callbacks);
     json(&Charge {
-        product: if request.kind == kind::AUTHORISE { "authorise" } else { service.product.name },
+        product: if request.kind == kind::AUTHORISE { "authorise" } else { provider.product.name },
         amount: request.amount.minor(),
         currency: request.currency.to_string(),
         time_expire: request.time_expire_ms,
@@ -107,11 +109,12 @@ fn charge_body(
         client_ip: payer.client_ip.map(|ip| ip.to_canonical()),
         device_id: payer.device_id,
         tags: tags(payer),
-        notice: (!notices.is_empty()).then(|| format!("{notices}/{}", spelled(call.id))),
+        callback: (!callbacks.is_empty())
+            .then(|| format!("{callbacks}/{}", encode_operation(call.id))),
     })
 }
 
-/// The tags as the merchant wrote them. `subject2` only continues `subject`.
+/// Returns the tags as the merchant wrote them. `subject2` only continues `subject`.
 fn tags<'a>(payer: &PayerDetails<'a>) -> BTreeMap<Cow<'a, str>, Cow<'a, str>> {
     let pairs = payer.tags.pairs().map(|(name, value)| (decode(name), decode(value)));
     let mut tags: BTreeMap<_, _> = pairs.collect();
@@ -123,7 +126,8 @@ fn tags<'a>(payer: &PayerDetails<'a>) -> BTreeMap<Cow<'a, str>, Cow<'a, str>> {
 }
 
 fn json(body: &impl Serialize) -> Result<String, Unsent> {
-    serde_json::to_string(body).map_err(|_| Unsent::Unfit("the request cannot be encoded as JSON"))
+    serde_json::to_string(body)
+        .map_err(|_| Unsent::Unsupported("the request cannot be encoded as JSON"))
 }
 
 fn with_headers(token: &Token, method: &'static str, path: String, body: String) -> HttpRequest {
@@ -133,7 +137,7 @@ fn with_headers(token: &Token, method: &'static str, path: String, body: String)
         ("User-Agent", "payswitch".into()),
     ];
     headers.push(match body.is_empty() {
-        // A stored "not found" could end a charge that has moved money.
+        // A cached "not found" could end a charge that has moved money.
         true => ("Cache-Control", "no-cache".into()),
         false => ("Content-Type", "application/json".into()),
     });

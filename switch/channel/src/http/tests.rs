@@ -1,4 +1,4 @@
-//! Messages as docs/own_service/openapi.yaml describes them, and messages that it does not.
+//! Tests messages that follow docs/own_service/openapi.yaml, and messages that violate it.
 
 use super::*;
 use crate::{FileError, KeysFile, Loaded};
@@ -24,18 +24,18 @@ const CALLS: [u8; 5] = [kind::CHARGE, kind::QUERY, kind::REVERSE, kind::REFUND, 
 fn load(product: &'static Product, keys: &str, tokens: [&str; 2]) -> Result<Loaded, FileError> {
     let files = [("own.toml", keys), ("1.token", tokens[0]), ("2.token", tokens[1])];
     let files = files.map(|(name, text)| (name, format!("{text}\r\n").into_bytes())).to_vec();
-    let (path, notices) = (Path::new("own.toml"), "https://pay.example.com/notice/own");
-    (SERVICE.load)(product, &KeysFile { path, notices, access: "", now_s: 0, files: &files })
+    let (path, callbacks) = (Path::new("own.toml"), "https://pay.example.com/notice/own");
+    (PROVIDER.load)(product, &KeysFile { path, callbacks, access: "", now_s: 0, files: &files })
 }
 
 fn adapter(product: &'static Product) -> Box<dyn Adapter> {
     load(product, TWO_ACCOUNTS, TOKENS).unwrap().adapter
 }
 
-fn call(kind: u8) -> ServiceCall<'static> {
+fn call(kind: u8) -> ProviderCall<'static> {
     let is_refund = matches!(kind, kind::REFUND | kind::QUERY_REFUND);
     let (operation, phase) = (Operation::Charge, Phase::Open);
-    ServiceCall {
+    ProviderCall {
         id: OperationId { shard: 3, sequence: 7, operation, ordinal: 1, phase },
         request: ChannelRequest {
             kind,
@@ -59,63 +59,64 @@ fn call(kind: u8) -> ServiceCall<'static> {
         mch_id: MchId::parse(b"M1").unwrap(),
         out_trade_no: OutTradeNo::parse(b"till-7").unwrap(),
         payer: None,
-        again: false,
+        is_repeat: false,
     }
 }
 
-fn sent(product: &'static Product, call: &ServiceCall<'_>) -> HttpRequest {
+fn request_for(product: &'static Product, call: &ProviderCall<'_>) -> HttpRequest {
     match adapter(product).request(call, NOW, NONCE) {
         Ok(Call::Send(request)) => request,
         _ => panic!("nothing is sent"),
     }
 }
 
-/// An answer to `call(kind)` with this status, and further or other fields.
+/// Builds the body of a response to `call(kind)`. `fields` adds or replaces fields.
 fn body(kind: u8, status: &str, fields: Value) -> String {
-    let asked = call(kind).request;
+    let request = call(kind).request;
     let mut body = json!({
-        "status": status, "charge_no": "P1", "amount": asked.amount.minor(), "currency": "EUR",
-        "refund_no": asked.refund_no.map(|_| "R1"), "unknown": [1],
+        "status": status, "charge_no": "P1", "amount": request.amount.minor(), "currency": "EUR",
+        "refund_no": request.refund_no.map(|_| "R1"), "unknown": [1],
     });
     body.as_object_mut().unwrap().extend(fields.as_object().cloned().unwrap_or_default());
     body.to_string()
 }
 
-fn heard(product: &'static Product, kind: u8, status: u16, body: &str) -> ServiceReply {
-    let answer = HttpMessage { status, headers: &[], body: body.as_bytes() };
-    adapter(product).answer(&call(kind), &answer, NOW, NONCE)
+fn interpret(product: &'static Product, kind: u8, status: u16, body: &str) -> ProviderReply {
+    let response = HttpMessage { status, headers: &[], body: body.as_bytes() };
+    adapter(product).response(&call(kind), &response, NOW, NONCE)
 }
 
-fn said(product: &'static Product, kind: u8, status: &str, fields: Value) -> ServiceReply {
-    heard(product, kind, 200, &body(kind, status, fields))
+fn reply_for(product: &'static Product, kind: u8, status: &str, fields: Value) -> ProviderReply {
+    interpret(product, kind, 200, &body(kind, status, fields))
 }
 
-fn unreadable() -> ServiceReply {
-    ServiceReply::unverified(Currency::new(*b"EUR").unwrap(), Unverified::Unreadable)
+fn unreadable() -> ProviderReply {
+    ProviderReply::unverified(Currency::new(*b"EUR").unwrap(), Unverified::Unreadable)
 }
 
-fn bad(field: &'static str) -> ServiceReply {
-    ServiceReply { bad_field: Some(field), ..unreadable() }
+fn bad(field: &'static str) -> ProviderReply {
+    ProviderReply { bad_field: Some(field), ..unreadable() }
 }
 
 #[test]
-fn a_charge_says_who_pays_in_the_merchants_words() {
+fn a_charge_carries_the_payers_details_as_the_merchant_wrote_them() {
     let tags = [("a%3Db", "50%25"), ("subject", "%E8%8C"), ("subject2", "%B6 \"tea\"")];
     let kept = content("tok_1", "", &tags);
     let ip = Ipv4Addr::new(192, 0, 2, 7).to_ipv6_mapped().octets();
     let payer = PayerDetails::read(Method::Card, Scene::Web, ip, &kept);
-    let charge = ServiceCall { payer, ..call(kind::CHARGE) };
-    let request = sent(&CHARGE, &charge);
+    let charge = ProviderCall { payer, ..call(kind::CHARGE) };
+    let request = request_for(&CHARGE, &charge);
     assert_eq!((request.method, &*request.path), ("PUT", "/charges/P1"));
-    let notice = format!("https://pay.example.com/notice/own/{}", crate::spelled(charge.id));
+    let callback =
+        format!("https://pay.example.com/notice/own/{}", crate::encode_operation(charge.id));
     let expected = json!({
         "product": "charge", "amount": 100, "currency": "EUR", "time_expire": EXPIRE_MS,
         "sent_at": NOW.0, "method": "CARD", "scene": "WEB", "mch_id": "M1",
         "out_trade_no": "till-7", "payer_token": "tok_1", "client_ip": "192.0.2.7",
-        "tags": {"a=b": "50%", "subject": "茶 \"tea\""}, "notice": notice,
+        "tags": {"a=b": "50%", "subject": "茶 \"tea\""}, "notice": callback,
     });
     assert_eq!(serde_json::from_str::<Value>(&request.body).unwrap(), expected);
-    assert!(sent(&ORDER, &charge).body.contains(r#""product":"order""#));
+    assert!(request_for(&ORDER, &charge).body.contains(r#""product":"order""#));
 }
 
 #[test]
@@ -129,33 +130,36 @@ fn the_other_calls_carry_the_token_of_their_account() {
         ),
         (kind::QUERY_REFUND, "GET /charges/P1/refunds/R1 "),
     ] {
-        let request = sent(&CHARGE, &ServiceCall { reason: "茶", ..call(kind) });
+        let request = request_for(&CHARGE, &ProviderCall { reason: "茶", ..call(kind) });
         assert_eq!(format!("{} {} {}", request.method, request.path, request.body), line);
         assert!(request.headers.contains(&("Authorization", format!("Bearer {}", TOKENS[1]))));
     }
-    let stranger = ServiceCall { account: "three", ..call(kind::QUERY) };
+    let stranger = ProviderCall { account: "three", ..call(kind::QUERY) };
     assert_eq!(adapter(&CHARGE).request(&stranger, NOW, NONCE).err(), Some(Unsent::NoKeys));
 }
 
 #[test]
-fn no_other_http_status_settles_anything() {
+fn only_http_status_200_proves_an_outcome() {
     for kind in CALLS {
         for status in [201, 202, 204, 302, 400, 401, 403, 404, 409, 429, 500, 503] {
             for state in ["SUCCESS", "DECLINED", "NOT_FOUND", "REVERSED"] {
-                let reply = heard(&CHARGE, kind, status, &body(kind, state, Value::Null));
-                let (slow, keys_refused) = (status == 429, matches!(status, 401 | 403));
+                let reply = interpret(&CHARGE, kind, status, &body(kind, state, Value::Null));
+                let (slow, keys_rejected) = (status == 429, matches!(status, 401 | 403));
                 let (failed, nothing) =
-                    (!slow && !keys_refused, ServiceReply::nothing(reply.currency));
-                assert_eq!(reply, ServiceReply { slow, keys_refused, failed, ..nothing });
+                    (!slow && !keys_rejected, ProviderReply::empty(reply.currency));
+                assert_eq!(
+                    reply,
+                    ProviderReply { throttled: slow, keys_rejected, failed, ..nothing }
+                );
             }
         }
     }
 }
 
 #[test]
-fn an_answer_counts_only_whole_and_about_its_own_numbers() {
+fn a_response_must_be_complete_and_have_the_requests_ids() {
     for kind in CALLS {
-        assert_eq!(said(&CHARGE, kind, "SUCCESS", Value::Null).unverified, None);
+        assert_eq!(reply_for(&CHARGE, kind, "SUCCESS", Value::Null).unverified, None);
         for fields in [
             json!({"charge_no": "P2"}),
             json!({"refund_no": "R2"}),
@@ -168,25 +172,25 @@ fn an_answer_counts_only_whole_and_about_its_own_numbers() {
             json!({"channel_ref": ["t-1"]}),
             json!({"currency": "euro"}),
         ] {
-            let reply = said(&CHARGE, kind, "SUCCESS", fields.clone());
+            let reply = reply_for(&CHARGE, kind, "SUCCESS", fields.clone());
             let field = reply.bad_field.filter(|field| fields.get(field).is_some());
             assert_eq!(Some(reply), field.map(bad), "{fields}");
         }
         let twice = body(kind, "SUCCESS", Value::Null).replace('}', r#","status":"DECLINED"}"#);
         for text in ["", "<html>", &twice] {
-            assert_eq!(heard(&CHARGE, kind, 200, text), unreadable(), "{text}");
+            assert_eq!(interpret(&CHARGE, kind, 200, text), unreadable(), "{text}");
         }
     }
     // The state of a charge is not that of its refund.
     let of_charge = json!({"refund_no": null});
-    assert_eq!(said(&CHARGE, kind::QUERY_REFUND, "SUCCESS", of_charge), bad("refund_no"));
-    assert_eq!(said(&CHARGE, kind::REFUND, "REVERSED", Value::Null), bad("status"));
+    assert_eq!(reply_for(&CHARGE, kind::QUERY_REFUND, "SUCCESS", of_charge), bad("refund_no"));
+    assert_eq!(reply_for(&CHARGE, kind::REFUND, "REVERSED", Value::Null), bad("status"));
 }
 
 #[test]
-fn a_success_names_the_services_money_and_a_decline_its_reason() {
+fn a_success_has_the_providers_amount_and_a_decline_its_reason() {
     let fields = json!({"amount": 99, "currency": "USD", "channel_ref": "7".repeat(40)});
-    let paid = said(&CHARGE, kind::QUERY, "SUCCESS", fields);
+    let paid = reply_for(&CHARGE, kind::QUERY, "SUCCESS", fields);
     assert_eq!((paid.status, paid.amount), (ChannelStatus::Success, 99));
     assert_eq!((paid.currency.bytes(), paid.channel_ref.as_str()), (*b"USD", &*"7".repeat(32)));
     for (named, reason) in [
@@ -194,16 +198,16 @@ fn a_success_names_the_services_money_and_a_decline_its_reason() {
         (json!("CHANNEL_DECLINED"), Reason::ChannelDeclined),
         (Value::Null, Reason::ChannelDeclined),
     ] {
-        let reply = said(&CHARGE, kind::CHARGE, "DECLINED", json!({"reason": named}));
-        assert_eq!(reply, ServiceReply::declined(reply.currency, reason));
+        let reply = reply_for(&CHARGE, kind::CHARGE, "DECLINED", json!({"reason": named}));
+        assert_eq!(reply, ProviderReply::declined(reply.currency, reason));
     }
-    assert!(said(&CHARGE, kind::QUERY, "UNAVAILABLE", Value::Null).failed);
+    assert!(reply_for(&CHARGE, kind::QUERY, "UNAVAILABLE", Value::Null).failed);
 }
 
 #[test]
 fn a_currency_may_be_in_lower_case_and_an_id_a_number() {
     let paid =
-        said(&CHARGE, kind::CHARGE, "SUCCESS", json!({"currency": "eur", "channel_ref": 981}));
+        reply_for(&CHARGE, kind::CHARGE, "SUCCESS", json!({"currency": "eur", "channel_ref": 981}));
     let read = (paid.status, paid.currency.as_str(), paid.channel_ref.as_str());
     assert_eq!(read, (ChannelStatus::Success, "EUR", "981"));
 }
@@ -216,10 +220,10 @@ fn an_unknown_reason_is_reported_unless_it_may_be_a_token() {
         (json!({"reason": "E51", "channel_ref": "t-1"}), "t-1"),
         (json!({"reason": "4111111111111111"}), ""),
     ] {
-        let reply = said(&CHARGE, kind::CHARGE, "DECLINED", fields);
-        let declined = ServiceReply::declined(reply.currency, Reason::ChannelDeclined);
-        let channel_ref = crate::message::short(shown);
-        assert_eq!(reply, ServiceReply { unknown_code: true, channel_ref, ..declined });
+        let reply = reply_for(&CHARGE, kind::CHARGE, "DECLINED", fields);
+        let declined = ProviderReply::declined(reply.currency, Reason::ChannelDeclined);
+        let channel_ref = crate::message::short_text(shown);
+        assert_eq!(reply, ProviderReply { unknown_code: true, channel_ref, ..declined });
     }
 }
 
@@ -234,14 +238,14 @@ fn what_a_state_means_depends_on_product_and_call() {
         (kind::REVERSE, "REVERSED", [S::Reversed; 3]),
         (kind::QUERY, "NOT_FOUND", [S::NotFound; 3]),
     ] {
-        let replies = products.map(|product| said(product, kind, state, Value::Null));
+        let replies = products.map(|product| reply_for(product, kind, state, Value::Null));
         assert!(replies.iter().all(|reply| !reply.failed), "{state}");
         assert_eq!(replies.map(|reply| reply.status), expected, "{state}");
     }
 }
 
 #[test]
-fn a_service_that_cannot_reverse_gets_no_reversal() {
+fn a_provider_that_cannot_reverse_gets_no_reversal() {
     for product in [&IRREVERSIBLE_CHARGE, &IRREVERSIBLE_ORDER] {
         let call = adapter(product).request(&call(kind::REVERSE), NOW, NONCE);
         assert!(
@@ -251,16 +255,16 @@ fn a_service_that_cannot_reverse_gets_no_reversal() {
 }
 
 #[test]
-fn only_a_pending_order_has_an_offer_and_it_ends_with_the_order() {
+fn only_a_pending_order_has_an_offer_and_both_expire_together() {
     let offered =
-        |product, state, offer| said(product, kind::CHARGE, state, json!({"offer": offer}));
+        |product, state, offer| reply_for(product, kind::CHARGE, state, json!({"offer": offer}));
     for (until, until_ms) in [(None, EXPIRE_MS), (Some(u64::MAX), EXPIRE_MS), (Some(NOW.0), NOW.0)]
     {
         let offer = json!({"kind": 2, "data": "https://pay.example.com/1", "until": until});
         let shown = offered(&ORDER, "PENDING", offer.clone()).offer.unwrap();
         assert_eq!((shown.kind.wire(), shown.until_ms), (2, until_ms));
         assert_eq!(shown.text, "https://pay.example.com/1");
-        // The engine would take an offer for "pending".
+        // The engine would treat an offer as "pending".
         assert_eq!(offered(&ORDER, "SUCCESS", offer.clone()).offer, None);
         assert_eq!(offered(&IRREVERSIBLE_CHARGE, "PENDING", offer).offer, None);
     }
@@ -272,29 +276,32 @@ fn only_a_pending_order_has_an_offer_and_it_ends_with_the_order() {
 }
 
 #[test]
-fn a_notice_belongs_to_the_account_whose_token_it_has() {
-    let notice = |authorization: &str, body: &str| {
+fn a_callback_belongs_to_the_account_whose_token_it_has() {
+    let callback = |authorization: &str, body: &str| {
         let headers = [("authorization", authorization)];
         adapter(&ORDER)
-            .notice(&HttpMessage { status: 200, headers: &headers, body: body.as_bytes() }, NOW)
+            .callback(&HttpMessage { status: 200, headers: &headers, body: body.as_bytes() }, NOW)
     };
     let (paid, bearer) =
         (body(kind::QUERY, "SUCCESS", Value::Null), format!("Bearer {}", TOKENS[1]));
-    let taken = notice(&bearer, &paid).unwrap();
+    let taken = callback(&bearer, &paid).unwrap();
     assert!(taken.reports_payment());
-    assert_eq!((&*taken.account, taken.charge_no.as_str(), taken.said.amount), ("two", "P1", 100));
-    assert_eq!(notice(&format!("bearer {}", TOKENS[0]), &paid).unwrap().account, "one");
+    assert_eq!(
+        (&*taken.account, taken.charge_no.as_str(), taken.outcome.amount),
+        ("two", "P1", 100)
+    );
+    assert_eq!(callback(&format!("bearer {}", TOKENS[0]), &paid).unwrap().account, "one");
     for wrong in [&format!("{bearer}0"), &bearer[..bearer.len() - 1]] {
-        assert_eq!(notice(wrong, &paid), Err(Unverified::Forged));
+        assert_eq!(callback(wrong, &paid), Err(Unverified::Forged));
     }
     for none in ["", "Bearer ", TOKENS[1], &format!("Basic {}", TOKENS[1])] {
-        assert_eq!(notice(none, &paid), Err(Unverified::Unsigned));
+        assert_eq!(callback(none, &paid), Err(Unverified::Unsigned));
     }
-    assert_eq!(notice(&bearer, "{}"), Err(Unverified::Unreadable));
+    assert_eq!(callback(&bearer, "{}"), Err(Unverified::Unreadable));
     for other in
         [body(kind::REFUND, "SUCCESS", Value::Null), body(kind::QUERY, "REVERSED", Value::Null)]
     {
-        assert!(!notice(&bearer, &other).unwrap().reports_payment());
+        assert!(!callback(&bearer, &other).unwrap().reports_payment());
     }
 }
 
@@ -306,19 +313,19 @@ fn the_probe_confirms_token_and_clock() {
         let body =
             json!({"status": state, "charge_no": path.strip_prefix("/charges/")}).to_string();
         let date = format!("Thu, 01 Jan 2026 {time} GMT");
-        let answer = HttpMessage { status, headers: &[("Date", &date)], body: body.as_bytes() };
-        adapter.proves("one", &answer, NOW)
+        let response = HttpMessage { status, headers: &[("Date", &date)], body: body.as_bytes() };
+        adapter.check_probe("one", &response, NOW)
     };
     assert_eq!(proves(200, "NOT_FOUND", "00:00:15"), Ok(()));
     assert_eq!(proves(200, "NOT_FOUND", "no time"), Ok(()));
-    assert_eq!(proves(200, "UNAVAILABLE", "00:00:00"), Err(Unproven::Unasked));
-    for (refused, why) in [
+    assert_eq!(proves(200, "UNAVAILABLE", "00:00:00"), Err(ProbeError::Unavailable));
+    for (rejected, why) in [
         (proves(200, "NOT_FOUND", "00:00:16"), "clock differs from this host's by 16 s"),
         (proves(401, "NOT_FOUND", "00:00:00"), "rejected the token"),
     ] {
         assert!(
-            matches!(&refused, Err(Unproven::Refused(text)) if text.contains(why)),
-            "{refused:?}"
+            matches!(&rejected, Err(ProbeError::Rejected(text)) if text.contains(why)),
+            "{rejected:?}"
         );
     }
     for (foreign, why) in [
@@ -326,7 +333,7 @@ fn the_probe_confirms_token_and_clock() {
         (proves(200, "DECLINED", "00:00:00"), "must return NOT_FOUND"),
     ] {
         assert!(
-            matches!(&foreign, Err(Unproven::Foreign(text)) if text.contains(why)),
+            matches!(&foreign, Err(ProbeError::Foreign(text)) if text.contains(why)),
             "{foreign:?}"
         );
     }
@@ -336,13 +343,13 @@ fn the_probe_confirms_token_and_clock() {
 fn a_reason_that_may_quote_the_payer_is_not_shown() {
     for (reason, shown) in [("CARD_EXPIRED", "CARD_EXPIRED"), ("134567890123456789 is used", "")] {
         let body = body(kind::QUERY, "DECLINED", json!({ "reason": reason }));
-        let answer = HttpMessage { status: 200, headers: &[], body: body.as_bytes() };
-        assert_eq!(adapter(&CHARGE).remark(&answer).code, shown);
+        let response = HttpMessage { status: 200, headers: &[], body: body.as_bytes() };
+        assert_eq!(adapter(&CHARGE).remark(&response).code, shown);
     }
 }
 
 #[test]
-fn a_bad_token_takes_only_its_account_out() {
+fn a_bad_token_disables_only_its_account() {
     for bad in
         ["short", "with a space 0123456789", "0123456789abcdef\r\nX-Other: 1", &"7".repeat(513)]
     {
@@ -350,26 +357,30 @@ fn a_bad_token_takes_only_its_account_out() {
         assert_eq!((adapter.accounts(), &*broken[0].0), (vec!["two".to_owned()], "one"));
         assert!(broken[0].1.message.starts_with("1.token: is not a valid token"));
     }
-    let refusal = |keys: &str, tokens| load(&CHARGE, keys, tokens).err().unwrap().message;
+    let rejection = |keys: &str, tokens| load(&CHARGE, keys, tokens).err().unwrap().message;
     assert!(
-        refusal(TWO_ACCOUNTS, [TOKENS[0]; 2]).ends_with(r#""one" and "two" have the same token"#)
+        rejection(TWO_ACCOUNTS, [TOKENS[0]; 2]).ends_with(r#""one" and "two" have the same token"#)
     );
     assert!(
-        refusal(&TWO_ACCOUNTS.replace("two", "a/b"), TOKENS).ends_with("is not a valid account ID")
+        rejection(&TWO_ACCOUNTS.replace("two", "a/b"), TOKENS)
+            .ends_with("is not a valid account ID")
     );
 }
 
 #[test]
-fn authorised_names_its_amount_and_is_no_result_of_a_charge_or_capture() {
+fn authorised_has_an_amount_and_is_invalid_for_a_charge_or_capture() {
     for kind in [kind::AUTHORISE, kind::QUERY] {
-        let evidence = said(&CHARGE, kind, "AUTHORISED", Value::Null).evidence(&call(kind));
+        let evidence = reply_for(&CHARGE, kind, "AUTHORISED", Value::Null).evidence(&call(kind));
         assert!(matches!(evidence, switch_contract::Evidence::Authorised { amount: 100, .. }));
-        assert_eq!(said(&CHARGE, kind, "AUTHORISED", json!({"amount": null})), bad("amount"));
+        assert_eq!(reply_for(&CHARGE, kind, "AUTHORISED", json!({"amount": null})), bad("amount"));
     }
     for kind in [kind::CHARGE, kind::CAPTURE, kind::QUERY_CAPTURE, kind::REFUND] {
-        assert_eq!(said(&CHARGE, kind, "AUTHORISED", Value::Null), bad("status"));
+        assert_eq!(reply_for(&CHARGE, kind, "AUTHORISED", Value::Null), bad("status"));
     }
-    assert_eq!(said(&CHARGE, kind::CAPTURE, "PENDING", Value::Null).status, ChannelStatus::Pending);
-    let query = sent(&CHARGE, &call(kind::QUERY_CAPTURE));
+    assert_eq!(
+        reply_for(&CHARGE, kind::CAPTURE, "PENDING", Value::Null).status,
+        ChannelStatus::Pending
+    );
+    let query = request_for(&CHARGE, &call(kind::QUERY_CAPTURE));
     assert_eq!((query.method, &*query.path), ("GET", "/charges/P1/capture"));
 }

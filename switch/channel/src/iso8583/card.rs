@@ -1,4 +1,4 @@
-//! The call to the vault, and the card in its answer.
+//! The request to the vault, which exchanges a token for a card, and the card in its response.
 
 use super::is_digits;
 use super::request::{Call, Purpose};
@@ -7,29 +7,29 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use zeroize::Zeroizing;
 
-/// Longest answer of the vault.
-const ANSWER_MAX: usize = 16 << 10;
+/// The maximum length of the vault's response, in bytes.
+const RESPONSE_MAX: usize = 16 << 10;
 
 /// A card. It cannot be printed, and is erased when dropped.
 #[derive(Deserialize)]
 pub struct Card {
-    pan: Erased,
-    expiry: Erased,
-    fields: Option<BTreeMap<u8, Erased>>,
+    pan: SecretText,
+    expiry: SecretText,
+    fields: Option<BTreeMap<u8, SecretText>>,
 }
 
 #[derive(Deserialize)]
 #[serde(from = "String")]
-struct Erased(Zeroizing<String>);
+struct SecretText(Zeroizing<String>);
 
-impl From<String> for Erased {
+impl From<String> for SecretText {
     fn from(text: String) -> Self {
         Self(text.into())
     }
 }
 
 impl Card {
-    /// The request for a call's card. Older vaults may reject the `details`.
+    /// Builds the request for a call's card. Older vaults may reject the `details`.
     pub fn request(call: &Call<'_>, details: bool) -> HttpRequest {
         let purpose = match call.purpose {
             Purpose::Charge => "charge",
@@ -49,12 +49,12 @@ impl Card {
         HttpRequest { method: "POST", path: "/card".to_owned(), headers, body: body.to_string() }
     }
 
-    /// Reads the vault's answer.
+    /// Parses the vault's response.
     ///
     /// # Errors
-    /// What is wrong, in our words: the parser's would quote the answer.
+    /// A fixed description of the problem, because the parser's would quote the response.
     pub fn parse(body: &[u8]) -> Result<Self, &'static str> {
-        if body.len() > ANSWER_MAX {
+        if body.len() > RESPONSE_MAX {
             return Err("its response is longer than 16 KiB");
         }
         let card: Self = serde_json::from_slice(body)
@@ -66,7 +66,7 @@ impl Card {
         }
     }
 
-    /// The longest number, for a trial of a profile.
+    /// Returns a card with the longest possible number, for validating a profile.
     pub(super) fn sample() -> Self {
         Self { pan: "0".repeat(19).into(), expiry: "0".repeat(4).into(), fields: None }
     }
@@ -79,7 +79,7 @@ impl Card {
         &self.expiry.0
     }
 
-    /// The vault's entry for a field; empty if it has none.
+    /// Returns the vault's value for a field, or an empty text if it has none.
     pub(super) fn field(&self, number: u8) -> &str {
         self.fields.as_ref().and_then(|fields| fields.get(&number)).map_or("", |it| &it.0)
     }

@@ -1,14 +1,14 @@
-//! Messages as bytes: the type, one or two bitmaps, and the fields in ascending order.
+//! Encodes and decodes messages: the type, one or two bitmaps, and the fields in ascending order.
 //!
-//! A field's value is a text; that of a binary field is in hex. Decoding copies nothing, so a card
-//! number that an answer echoes stays in the caller's buffer.
+//! Field values are strings, in hex for binary fields. Decoding copies nothing, so a card number
+//! that a response echoes stays in the caller's buffer.
 
 use super::fields::{Format, Kind, Table};
 use super::framing::FRAME_MAX;
 use serde::Deserialize;
 use std::iter::repeat_n;
 
-/// How a host writes the parts of a message.
+/// How a host encodes the parts of a message.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Encoding {
@@ -62,19 +62,19 @@ pub(super) enum Binary {
     Hex,
 }
 
-/// Why bytes are no message, or values make none. It names the place, never the content.
+/// Why a message cannot be decoded or encoded. It gives the location, never the content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// In the message type.
+    /// The message type is invalid.
     #[error("the message type {0}")]
     Type(Fault),
-    /// In a bitmap.
+    /// A bitmap is invalid.
     #[error("the bitmap {0}")]
     Bitmap(Fault),
-    /// In this field.
+    /// The field with this number is invalid.
     #[error("field {0} {1}")]
     Field(u8, Fault),
-    /// After this field, which is the last.
+    /// Extra bytes follow the last field, which has this number.
     #[error("unexpected bytes after field {0}")]
     Trailing(u8),
 }
@@ -83,7 +83,7 @@ pub enum CodecError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     #[error("is truncated")]
-    Cut,
+    Truncated,
     #[error("has a length that its format does not allow")]
     Length,
     #[error("has a character that its format does not allow")]
@@ -96,45 +96,44 @@ pub enum Fault {
 pub struct Message<'a> {
     /// The message type: 210 for `0210`.
     pub mti: u16,
-    fields: Vec<(u8, Kind, Run<'a>)>,
+    fields: Vec<(u8, Kind, RawValue<'a>)>,
 }
 
 impl Message<'_> {
-    /// The value of a field. A byte that is no printable character comes as `?`.
+    /// Returns the value of a field, with `?` for each unprintable byte.
     pub fn field(&self, number: u8) -> Option<String> {
-        let (_, kind, run) = self.fields.iter().find(|(known, ..)| *known == number)?;
+        let (_, kind, raw) = self.fields.iter().find(|(known, ..)| *known == number)?;
         let shown = |it| if (*kind, it) == (Kind::Track, b'D') { '=' } else { char::from(it) };
-        Some(run.characters().map(shown).collect())
+        Some(raw.characters().map(shown).collect())
     }
 }
 
-/// How the characters of a value stand on the wire.
+/// How the characters of a value are encoded on the wire.
 #[derive(Clone, Copy)]
 enum Packing {
     Bytes(Charset),
     Nibbles(Filler),
 }
 
-/// So many characters on the wire.
+/// A value of `count` characters in its wire encoding.
 #[derive(Clone, Copy)]
-struct Run<'a> {
+struct RawValue<'a> {
     bytes: &'a [u8],
     count: usize,
     packing: Packing,
 }
 
-/// The field of the card number. Hosts may mask it, so its content is not looked at.
+/// The field of the card number. Hosts may mask it, so its content is not validated.
 const PAN: u8 = 2;
 const MTI: Format = Format { kind: Kind::Digits, prefix: 0, max: 4 };
 const PACKED: Packing = Packing::Nibbles(Filler::LeftZero);
 
-/// The bit of a field in both bitmaps.
+/// Returns a field's bit in the two bitmaps combined.
 const fn bit(number: u8) -> u128 {
     1 << (128 - number)
 }
 
 impl Encoding {
-    /// Reads the message type.
     pub(super) fn read_type(&self, rest: &mut &[u8]) -> Result<u16, CodecError> {
         let mti = self.read_field(MTI, rest).and_then(|it| it.number(10));
         Ok(mti.map_err(CodecError::Type)? as u16)
@@ -156,13 +155,17 @@ impl Encoding {
             if format.prefix > 0 && !is_used(number) {
                 format.max = FRAME_MAX;
             }
-            let run = self.read_field(format, rest).map_err(at_fault)?;
-            // Hosts put any script into texts, and that must not lose an approval.
-            let is_free = number == PAN || matches!(format.kind, Kind::Alphanumeric | Kind::Text);
-            if is_used(number) && !is_free && !run.characters().all(|it| allows(format.kind, it)) {
+            let raw = self.read_field(format, rest).map_err(at_fault)?;
+            // Hosts put any character set into text fields, and that must not lose an approval.
+            let is_unchecked =
+                number == PAN || matches!(format.kind, Kind::Alphanumeric | Kind::Text);
+            if is_used(number)
+                && !is_unchecked
+                && !raw.characters().all(|it| allows(format.kind, it))
+            {
                 return Err(at_fault(Fault::Character));
             }
-            message.fields.push((number, format.kind, run));
+            message.fields.push((number, format.kind, raw));
         }
         match rest.is_empty() {
             true => Ok(message),
@@ -198,16 +201,16 @@ impl Encoding {
         Ok(if first & bit(1) == 0 { first } else { first | half()? })
     }
 
-    fn read_field<'a>(&self, format: Format, rest: &mut &'a [u8]) -> Result<Run<'a>, Fault> {
-        let (width, most) = (width(format.kind), format.max * width(format.kind));
+    fn read_field<'a>(&self, format: Format, rest: &mut &'a [u8]) -> Result<RawValue<'a>, Fault> {
+        let (width, max) = (width(format.kind), format.max * width(format.kind));
         let characters = match self.prefix(format) {
-            (_, 0, _) => most,
+            (_, 0, _) => max,
             (packing, count, radix) => {
                 let length = packing.read(count, rest)?.number(radix).map_err(|_| Fault::Length)?;
                 length as usize * self.prefix_unit(format)
             }
         };
-        if characters > most || !characters.is_multiple_of(width) {
+        if characters > max || !characters.is_multiple_of(width) {
             return Err(Fault::Length);
         }
         self.packing(format).read(characters, rest)
@@ -237,7 +240,7 @@ impl Encoding {
         Ok(())
     }
 
-    /// The packing of a field's length prefix, its digits, and their radix.
+    /// Returns the packing, digit count and radix of a field's length prefix.
     fn prefix(&self, format: Format) -> (Packing, usize, u32) {
         match self.lengths {
             Lengths::Text => (Packing::Bytes(self.text), format.prefix, 10),
@@ -246,7 +249,7 @@ impl Encoding {
         }
     }
 
-    /// Characters of a value for each unit of its prefix. That of a field in hex counts hex digits.
+    /// Returns the characters per unit of the length prefix. A field in hex counts hex digits.
     fn prefix_unit(&self, format: Format) -> usize {
         match self.bytes {
             Binary::Raw => width(format.kind),
@@ -271,7 +274,7 @@ impl Encoding {
     }
 }
 
-/// Characters of a value for each unit of its length.
+/// Returns the number of characters per unit of a field's length.
 fn width(kind: Kind) -> usize {
     if kind == Kind::Bytes { 2 } else { 1 }
 }
@@ -287,12 +290,16 @@ fn allows(kind: Kind, character: u8) -> bool {
 }
 
 impl Packing {
-    fn read<'a>(self, count: usize, rest: &mut &'a [u8]) -> Result<Run<'a>, Fault> {
+    fn read<'a>(self, count: usize, rest: &mut &'a [u8]) -> Result<RawValue<'a>, Fault> {
         let size = match self {
             Self::Bytes(_) => count,
             Self::Nibbles(_) => count.div_ceil(2),
         };
-        Ok(Run { bytes: rest.split_off(..size).ok_or(Fault::Cut)?, count, packing: self })
+        Ok(RawValue {
+            bytes: rest.split_off(..size).ok_or(Fault::Truncated)?,
+            count,
+            packing: self,
+        })
     }
 
     /// Appends characters that their field [allows].
@@ -306,7 +313,7 @@ impl Packing {
                 let left =
                     if filler == Filler::LeftZero { characters.clone().count() % 2 } else { 0 };
                 let right = if filler == Filler::RightF { 0xf } else { 0 };
-                // Only a track's separator is no hex digit.
+                // The only character that is not a hex digit is a track's separator.
                 let nibble = |it| char::from(it).to_digit(16).unwrap_or(0xd) as u8;
                 let mut nibbles = repeat_n(0, left).chain(characters.map(nibble));
                 while let Some(high) = nibbles.next() {
@@ -317,8 +324,8 @@ impl Packing {
     }
 }
 
-impl Run<'_> {
-    /// As printable ASCII.
+impl RawValue<'_> {
+    /// Returns the characters as printable ASCII.
     fn characters(self) -> impl Iterator<Item = u8> {
         (0..self.count).map(move |at| match self.packing {
             Packing::Bytes(Charset::Ascii) if allows(Kind::Text, self.bytes[at]) => self.bytes[at],
@@ -332,7 +339,7 @@ impl Run<'_> {
         })
     }
 
-    /// The value of at most 16 digits.
+    /// Parses a number of at most 16 digits.
     fn number(self, radix: u32) -> Result<u64, Fault> {
         self.characters().try_fold(0, |number, character| {
             let digit = char::from(character).to_digit(radix).ok_or(Fault::Character)?;
@@ -352,7 +359,7 @@ const FROM_EBCDIC: [u8; 256] = {
     table
 };
 
-/// The printable ASCII characters in code page 037, from the blank on.
+/// The printable ASCII characters in code page 037, starting with the space.
 const EBCDIC: [u8; 95] = [
     0x40, 0x5a, 0x7f, 0x7b, 0x5b, 0x6c, 0x50, 0x7d, 0x4d, 0x5d, 0x5c, 0x4e, 0x6b, 0x60, 0x4b, 0x61,
     0xf0, 0xf1, 0xf2, 0xf3, 0xf4, 0xf5, 0xf6, 0xf7, 0xf8, 0xf9, 0x7a, 0x5e, 0x4c, 0x7e, 0x6e, 0x6f,

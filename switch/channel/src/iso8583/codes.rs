@@ -12,7 +12,7 @@ pub(super) struct Standard {
     not_found: &'static str,
     pub(super) duplicate: &'static str,
     pub(super) partial: &'static [&'static str],
-    /// Invalid merchant, and not permitted to the terminal.
+    /// The codes for "invalid merchant" and "not permitted to terminal".
     pub(super) account_faults: [&'static str; 2],
     in_progress: &'static str,
     timed_out: &'static str,
@@ -51,13 +51,13 @@ const THREE_DIGITS: Standard = Standard {
 
 impl Standard {
     /// Whether a code leaves open what was booked for a purchase or refund.
-    pub(super) fn is_open(&self, code: &str) -> bool {
+    pub(super) fn is_inconclusive(&self, code: &str) -> bool {
         [self.in_progress, self.timed_out, self.duplicate].contains(&code)
             || self.partial.contains(&code)
     }
 }
 
-/// `[codes]`.
+/// A profile's `[codes]` section.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Codes {
@@ -70,15 +70,15 @@ pub(super) struct Codes {
     do_not_retry: BTreeSet<String>,
     reversed: BTreeSet<String>,
     not_found: BTreeSet<String>,
-    /// The host reports a duplicate refund only if it has booked the first copy.
+    /// Whether the host reports a duplicate refund only if it has booked the first copy.
     pub(super) duplicate_refund_booked: bool,
-    /// The host also confirms a reversal that finds no purchase, which may still arrive. Reporting
-    /// a repeat as a duplicate then does not say that the purchase was undone.
+    /// Whether the host also confirms a reversal that finds no purchase, which may still arrive. A
+    /// "duplicate" response to a repeat then does not prove that the purchase was undone.
     pub(super) confirms_unmatched_reversals: Option<bool>,
 }
 
 impl Codes {
-    /// It does not follow the edition: some hosts use three digits with the types of 1987.
+    /// The edition does not decide this: some hosts use three digits with the types of 1987.
     pub(super) fn standard(&self) -> &'static Standard {
         if self.approves(THREE_DIGITS.approved) { &THREE_DIGITS } else { &TWO_CHARACTERS }
     }
@@ -99,7 +99,7 @@ impl Codes {
         self.confirms_reversal(code) || self.finds_no_purchase(code)
     }
 
-    /// The reason, if the code is a listed decline.
+    /// Returns the reason, if the code is a listed decline.
     pub(super) fn decline(&self, code: &str) -> Option<Reason> {
         self.declines().into_iter().find(|(codes, _)| codes.contains(code)).map(|(_, it)| it)
     }
@@ -121,13 +121,13 @@ impl Codes {
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
-        const OPEN: &str = "does not show whether money moved; remove it from the list";
+        const INCONCLUSIVE: &str = "does not show whether money moved; remove it from the list";
         let standard = self.standard();
         if !self.approves(standard.approved) {
             return Err("[codes]: approved lacks \"00\", or \"000\" for codes of 3 digits".into());
         }
         let results = self.declines().into_iter().map(|(codes, _)| codes).chain([&self.approved]);
-        self.check_lists(results, |code| standard.is_open(code).then_some(OPEN))?;
+        self.check_lists(results, |code| standard.is_inconclusive(code).then_some(INCONCLUSIVE))?;
         self.check_lists([&self.authenticate, &self.do_not_retry], |code| {
             self.decline(code)
                 .is_none()
@@ -137,7 +137,7 @@ impl Codes {
             if self.confirms_reversal(code) && self.finds_no_purchase(code) {
                 return Some("is listed as both reversed and not_found");
             }
-            (code == standard.in_progress).then_some(OPEN)
+            (code == standard.in_progress).then_some(INCONCLUSIVE)
         })
     }
 

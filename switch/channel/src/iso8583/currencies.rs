@@ -1,11 +1,11 @@
 //! The numeric currency codes of ISO 4217.
 
-/// The standard's number of a currency.
+/// Returns a currency's numeric code.
 pub fn currency_number(currency: &str) -> Option<u16> {
     all().find(|(letters, _)| *letters == currency).map(|(_, number)| number)
 }
 
-/// The currency that has this number in the standard.
+/// Returns the currency with this numeric code.
 pub(super) fn currency_of(number: u16) -> Option<&'static str> {
     all().find(|(_, known)| *known == number).map(|(letters, _)| letters)
 }

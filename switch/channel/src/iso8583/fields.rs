@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 /// The number of a field that holds data: 2 to 128. Bits 1 and 65 announce further bitmaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "String")]
-pub(super) struct Number(pub(super) u8);
+pub(super) struct FieldNumber(pub(super) u8);
 
-impl TryFrom<String> for Number {
+impl TryFrom<String> for FieldNumber {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
@@ -35,14 +35,14 @@ pub(super) enum Kind {
     Bytes,
 }
 
-/// A field's form, written as in specifications: `n6`, `ans..25`, `b...255`.
+/// A field's format, written as in specifications: `n6`, `ans..25`, `b...255`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub(super) struct Format {
     pub(super) kind: Kind,
-    /// Digits of the length prefix; 0: the length is fixed.
+    /// The number of digits in the length prefix, or 0 if the length is fixed.
     pub(super) prefix: usize,
-    /// Most digits, characters or bytes.
+    /// The maximum number of digits, characters or bytes.
     pub(super) max: usize,
 }
 
@@ -63,7 +63,7 @@ impl Format {
         (1..=limit).contains(&max).then_some(Self { kind, prefix, max })
     }
 
-    /// Whether its length fits into its prefix only as a binary byte.
+    /// Whether the maximum length fits into the prefix only as a binary byte.
     pub(super) fn needs_binary_length(self) -> bool {
         self.prefix > 0 && self.max >= 10_usize.pow(self.prefix as u32)
     }
@@ -87,13 +87,13 @@ impl TryFrom<String> for Format {
 pub(super) struct Table(Vec<Option<Format>>);
 
 impl Table {
-    pub(super) fn new(edition: Edition, changes: &BTreeMap<Number, Format>) -> Self {
+    pub(super) fn new(edition: Edition, changes: &BTreeMap<FieldNumber, Format>) -> Self {
         let standard = match edition {
             Edition::Of1987 => STANDARD_1987,
             Edition::Of1993 => STANDARD_1993,
         };
         let mut formats: Vec<_> = standard.split_whitespace().map(Format::parse).collect();
-        for (Number(number), format) in changes {
+        for (FieldNumber(number), format) in changes {
             formats[usize::from(*number)] = Some(*format);
         }
         Self(formats)
@@ -110,7 +110,7 @@ impl Default for Table {
     }
 }
 
-/// Ten fields a line, from 0. Amounts with a sign (28 to 31, 97) stand here as text.
+/// The formats, ten per line from field 0. Signed amounts (28 to 31, 97) are treated as text.
 const STANDARD_1987: &str = "
     - - n..19 n6 n12 n12 n12 n10 n8 n8
     n8 n6 n6 n4 n4 n4 n4 n4 n4 n3

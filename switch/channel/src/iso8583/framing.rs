@@ -3,9 +3,9 @@
 use data_encoding::HEXUPPER_PERMISSIVE;
 use serde::Deserialize;
 
-/// Most bytes of a header with its message.
+/// The maximum length of a header and its message, in bytes.
 const BODY_MAX: usize = 8_192;
-/// Most bytes of a frame.
+/// The maximum length of a frame, in bytes.
 pub const FRAME_MAX: usize = 6 + BODY_MAX;
 
 /// How a host frames its messages.
@@ -13,15 +13,15 @@ pub const FRAME_MAX: usize = 6 + BODY_MAX;
 #[serde(deny_unknown_fields)]
 pub(super) struct Framing {
     pub(super) length: Length,
-    /// The length counts itself.
+    /// Whether the length includes its own bytes.
     #[serde(default)]
     pub(super) inclusive: bool,
     #[serde(default)]
     pub(super) header: Affix,
-    /// The header is an identifier, a destination and a source.
+    /// Whether the header is a TPDU: an identifier, a destination and a source.
     #[serde(default)]
     pub(super) tpdu: bool,
-    /// The length counts it.
+    /// The bytes after the message, which the length includes.
     #[serde(default)]
     pub(super) trailer: Affix,
 }
@@ -50,9 +50,9 @@ impl TryFrom<String> for Affix {
     }
 }
 
-/// A frame as received. Header and message of a keep-alive are empty.
+/// A received frame. A keep-alive has an empty header and message.
 pub struct Frame<'a> {
-    /// Its bytes on the stream.
+    /// The number of bytes that the frame occupies in the stream.
     pub size: usize,
     /// The host's header.
     pub header: &'a [u8],
@@ -60,7 +60,7 @@ pub struct Frame<'a> {
     pub message: &'a [u8],
 }
 
-/// A length that no frame has. Nothing tells where the next frame begins.
+/// An invalid frame length, after which the start of the next frame cannot be found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid frame: its length is unreadable, shorter than its header or above {BODY_MAX} bytes, \
@@ -69,13 +69,13 @@ pub struct Frame<'a> {
 pub struct BadLength;
 
 impl Framing {
-    /// The first frame of a stream; `None`: it is not whole yet.
+    /// Returns the first frame of a stream, or `None` if it is still incomplete.
     pub(super) fn split<'a>(&self, stream: &'a [u8]) -> Result<Option<Frame<'a>>, BadLength> {
         let width = self.length.width();
         let Some((length, rest)) = stream.split_at_checked(width) else { return Ok(None) };
         let length = match self.length.read(length).ok_or(BadLength)? {
             0 => 0,
-            length => length.checked_sub(self.own()).ok_or(BadLength)?,
+            length => length.checked_sub(self.included_width()).ok_or(BadLength)?,
         };
         let header = if length == 0 { 0 } else { self.header.0.len() };
         if !(header..=BODY_MAX).contains(&length) {
@@ -89,38 +89,38 @@ impl Framing {
         Ok(Some(Frame { size: width + length, header, message }))
     }
 
-    /// Begins a frame in an empty buffer. `asked` is the header of the request that it answers.
-    pub(super) fn begin(&self, asked: Option<&[u8]>, out: &mut Vec<u8>) {
+    /// Begins a frame in an empty buffer. For a response, `reply_to` is the request's header.
+    pub(super) fn begin(&self, reply_to: Option<&[u8]>, out: &mut Vec<u8>) {
         out.resize(self.length.width(), 0);
-        match asked {
+        match reply_to {
             Some(&[id, a, b, c, d]) if self.tpdu => out.extend([id, c, d, a, b]),
-            _ => out.extend(asked.unwrap_or(&self.header.0)),
+            _ => out.extend(reply_to.unwrap_or(&self.header.0)),
         }
     }
 
     /// Writes the trailer and the length of a frame that is complete.
     pub(super) fn finish(&self, frame: &mut Vec<u8>) -> Result<(), BadLength> {
         frame.extend(&self.trailer.0);
-        let (place, body) = frame.split_at_mut(self.length.width());
+        let (prefix, body) = frame.split_at_mut(self.length.width());
         if body.len() > BODY_MAX {
             return Err(BadLength);
         }
-        let length = (body.len() + self.own()) as u16;
+        let length = (body.len() + self.included_width()) as u16;
         let digits @ [.., a, b, c, d] =
             [100_000, 10_000, 1_000, 100, 10, 1].map(|unit| (u32::from(length) / unit % 10) as u8);
         match self.length {
-            Length::Be16 => place.copy_from_slice(&length.to_be_bytes()),
-            Length::Be32 => place.copy_from_slice(&u32::from(length).to_be_bytes()),
+            Length::Be16 => prefix.copy_from_slice(&length.to_be_bytes()),
+            Length::Be32 => prefix.copy_from_slice(&u32::from(length).to_be_bytes()),
             Length::Ascii4 | Length::Ascii5 | Length::Ascii6 => {
-                place.copy_from_slice(&digits.map(|digit| b'0' + digit)[6 - self.length.width()..])
+                prefix.copy_from_slice(&digits.map(|digit| b'0' + digit)[6 - self.length.width()..])
             }
-            Length::Bcd2 => place.copy_from_slice(&[a << 4 | b, c << 4 | d]),
+            Length::Bcd2 => prefix.copy_from_slice(&[a << 4 | b, c << 4 | d]),
         }
         Ok(())
     }
 
-    /// What a length counts of itself.
-    fn own(&self) -> usize {
+    /// Returns how many of the length prefix's own bytes the length includes.
+    fn included_width(&self) -> usize {
         if self.inclusive { self.length.width() } else { 0 }
     }
 }

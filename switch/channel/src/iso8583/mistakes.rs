@@ -1,4 +1,4 @@
-//! Settings that produce valid messages which move the wrong money.
+//! Detects settings that produce valid messages with the wrong currency or transaction type.
 //!
 //! Earlier releases accepted them, so a site still starts. It does not send the messages that are
 //! certainly wrong.
@@ -53,30 +53,31 @@ impl Acquirer {
     }
 
     fn lacks_currency(&self, call: &Call<'_>) -> bool {
-        if self.sent(call, 49).is_none() {
+        if self.sent_field(call, 49).is_none() {
             // A reversal refers to its purchase.
             let is_needed = self.currencies.len() > 1 && call.purpose != Purpose::Reverse;
             let field = self.layout(call).and_then(|(_, it)| it.field_of(Value::Currency));
-            return is_needed && field.and_then(|it| self.sent(call, it)).is_none();
+            return is_needed && field.and_then(|it| self.sent_field(call, it)).is_none();
         }
         self.currencies.iter().any(|(currency, number)| {
             let mut call = *call;
             call.currency = currency;
-            self.sent(&call, 49).is_some_and(|it| it.parse() != Ok(*number) && it != *currency)
+            self.sent_field(&call, 49)
+                .is_some_and(|it| it.parse() != Ok(*number) && it != *currency)
         })
     }
 
-    /// A refund's processing code, if its transaction type is that of a purchase.
+    /// Returns a refund's processing code if its transaction type is that of a purchase.
     fn charging_code(&self, call: &Call<'_>) -> Option<String> {
-        let code = self.sent(call, 3).filter(|_| call.purpose == Purpose::Refund)?;
+        let code = self.sent_field(call, 3).filter(|_| call.purpose == Purpose::Refund)?;
         let mut purchase = *call;
         purchase.purpose = Purpose::Charge;
-        (code.starts_with("00") || code.get(..2) == self.sent(&purchase, 3)?.get(..2))
+        (code.starts_with("00") || code.get(..2) == self.sent_field(&purchase, 3)?.get(..2))
             .then_some(code)
     }
 
-    /// A field as the host reads it.
-    pub(super) fn sent(&self, call: &Call<'_>, number: u8) -> Option<String> {
+    /// Returns a field of the call's message, as the host would decode it.
+    pub(super) fn sent_field(&self, call: &Call<'_>, number: u8) -> Option<String> {
         let wire = self.write(call, Some(&Card::sample())).ok()?;
         self.profile.decode(self.profile.split(&wire).ok()??.message).ok()?.field(number)
     }

@@ -4,16 +4,14 @@
 //! |---|---|
 //! | `framing`, `codec`, `fields` | frames on a stream; messages as bytes; the table of fields |
 //! | `profile`, `template` | a host's dialect; the content of each message's fields |
-//! | `request`, `answer` | the messages that we send; what the host's mean |
+//! | `request`, `response` | the messages that we send; the meaning of the host's responses |
 //! | `types`, `codes`, `currencies` | message types; response codes; numeric currency codes |
 //! | `network` | sign-on and echo; our responses to the host's own messages |
 //! | `mistakes`, `authorisations` | settings that would move the wrong money |
-//! | `card` | the vault's call and answer |
+//! | `card` | the request to the vault, and its response |
 //!
-//! No error holds the content of a field. Tested against vectors of other programs, and by
-//! properties.
+//! No error contains the content of a field.
 
-mod answer;
 mod authorisations;
 mod card;
 mod codec;
@@ -25,13 +23,13 @@ mod mistakes;
 mod network;
 mod profile;
 mod request;
+mod response;
 mod template;
 pub mod testing;
 #[cfg(test)]
 mod tests;
 mod types;
 
-pub use answer::{MatchKey, declined};
 pub use card::Card;
 pub use codec::{CodecError, Message};
 pub use currencies::currency_number;
@@ -39,20 +37,21 @@ pub use framing::{FRAME_MAX, Frame};
 pub use mistakes::Mistake;
 pub use network::Function;
 pub use profile::Profile;
-pub use request::{Acquirer, Call, Stamp, Unwritable, Wire};
+pub use request::{Acquirer, Call, EncodeError, Stamp, Wire};
+pub use response::{MatchKey, declined};
 pub use types::Incoming;
 
 use super::{Contract, Product};
 use protocol::code::Method;
 use switch_contract::Rules;
 
-/// `kind` of a card channel.
+/// The `kind` of a card channel.
 pub const KIND: &str = "iso8583";
 /// The longest terminal name in any dialect.
 const TERMINAL_MAX: usize = 16;
 
-/// Single-message purchases without the card present. A channel may state its host's fence and
-/// message life.
+/// Single-message, card-not-present purchases. A channel may override `fences` and
+/// `max_msg_life_ms` to match its host.
 pub static PURCHASE: Product = Product {
     kind: KIND,
     name: "purchase",
@@ -63,7 +62,7 @@ pub static PURCHASE: Product = Product {
         fences: false,
         defers_outcomes: false,
         max_msg_life_ms: 30_000,
-        // Without queries, doubt is reversed at once.
+        // There are no queries, so a purchase in doubt is reversed at once.
         reverse_after_ms: 0,
         query_plan_ms: &[30_000],
         payer_plan_ms: Contract::PAYER_PLAN_MS,
@@ -90,7 +89,7 @@ pub static PURCHASE: Product = Product {
     currencies: &[],
     wallet: None,
     payer_prefixes: &[],
-    fits: |payer| if payer.payer_token.is_empty() { Err("payer_token") } else { Ok(()) },
+    check_payer: |payer| if payer.payer_token.is_empty() { Err("payer_token") } else { Ok(()) },
 };
 
 /// Whether a text is `MERCHANT/TERMINAL/CATEGORY`: fields 42, 41 and 18.
@@ -109,7 +108,7 @@ pub fn is_terminal(text: &str) -> bool {
         .is_some_and(|(merchant, terminal)| is_id(merchant, 15) && is_id(terminal, TERMINAL_MAX))
 }
 
-/// A value without the padding of a fixed field.
+/// Strips the padding of a fixed-length field.
 fn unpadded(value: &str) -> &str {
     value.trim_end().trim_start_matches('0')
 }

@@ -2,7 +2,7 @@
 
 use super::codec::Message;
 use super::profile::Profile;
-use super::request::{Acquirer, Stamp, Unwritable, Wire, fill};
+use super::request::{Acquirer, EncodeError, Stamp, Wire, fill};
 use super::template::Value;
 use super::types::Edition;
 use crate::HostTime;
@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 /// The fields of the host's message that our response repeats.
 const ECHOED: [u8; 9] = [7, 11, 12, 13, 15, 32, 33, 37, 70];
-/// Further ones, unless it is a network message.
+/// The additional fields that are repeated, except for network messages.
 const ECHOED_FINANCIAL: [u8; 8] = [2, 3, 4, 41, 42, 49, 56, 90];
 /// The fields by which operators find the transaction that the host objects to.
 const IDENTIFYING: [u8; 10] = [4, 7, 11, 37, 38, 39, 41, 42, 49, 90];
@@ -25,7 +25,7 @@ pub enum Function {
     Echo,
     /// Begins a session.
     SignOn,
-    /// Ends it.
+    /// Ends a session.
     SignOff,
     /// The host begins a new business day.
     Cutover,
@@ -39,7 +39,7 @@ impl Function {
 pub(super) type Functions = BTreeMap<Function, String>;
 
 impl Profile {
-    /// The function of the host's network message, if it is a known one.
+    /// Returns the function of the host's network message, if it is a known one.
     pub fn function(&self, message: &Message<'_>) -> Option<Function> {
         let field = self.function_field();
         let Some(code) = message.field(field.unwrap_or(self.standard_function_field())) else {
@@ -56,7 +56,7 @@ impl Profile {
         code == standard.network || code == standard.approved
     }
 
-    /// The fields that identify a message's transaction, for a log message. None holds card data.
+    /// Formats the fields that identify a transaction, for logging. None holds card data.
     pub fn identify(&self, message: &Message<'_>) -> String {
         let original = (self.edition == Edition::Of1993).then_some(56);
         let numbers = IDENTIFYING.into_iter().chain(original).filter(|it| !self.is_card_data(*it));
@@ -93,17 +93,17 @@ impl Acquirer {
     /// Writes a network message.
     ///
     /// # Errors
-    /// [`Unwritable`].
+    /// [`EncodeError`].
     pub fn network(
         &self,
         function: Function,
         trace: u32,
         now: HostTime,
-    ) -> Result<Wire, Unwritable> {
-        let layout = self.profile.network.as_ref().ok_or(Unwritable::NoLayout)?;
+    ) -> Result<Wire, EncodeError> {
+        let layout = self.profile.network.as_ref().ok_or(EncodeError::NoLayout)?;
         let fields = fill(&layout.0, None, |_, value| match value {
             Value::Function => Some(self.profile.function_code(function).into()),
-            _ => self.of_stamp(Stamp { trace, unix_ms: now.0 }, value),
+            _ => self.stamp_value(Stamp { trace, unix_ms: now.0 }, value),
         })?;
         self.frame(None, self.types.network, &fields)
     }
@@ -112,21 +112,23 @@ impl Acquirer {
     /// as a key change, is declined.
     ///
     /// # Errors
-    /// [`Unwritable`].
-    pub fn acknowledge(&self, header: &[u8], asked: &Message<'_>) -> Result<Wire, Unwritable> {
+    /// [`EncodeError`].
+    pub fn acknowledge(&self, header: &[u8], request: &Message<'_>) -> Result<Wire, EncodeError> {
         let (standard, function) = (self.profile.codes.standard(), self.profile.function_field());
-        let (code, more) = match asked.mti / 100 % 10 {
+        let (code, more) = match request.mti / 100 % 10 {
             4 => (standard.reversed, &ECHOED_FINANCIAL[..]),
             6 => (standard.administrative, &ECHOED_FINANCIAL[..]),
-            _ if self.profile.function(asked).is_some() => (standard.network, function.as_slice()),
+            _ if self.profile.function(request).is_some() => {
+                (standard.network, function.as_slice())
+            }
             _ => (standard.unsupported, function.as_slice()),
         };
         // 0422 and its repeat 0423 both get 0432.
-        let mti = (asked.mti & !1) + 10;
+        let mti = (request.mti & !1) + 10;
         let echoed = ECHOED
             .iter()
             .chain(more)
-            .filter_map(|it| Some((*it, Zeroizing::new(asked.field(*it)?))));
+            .filter_map(|it| Some((*it, Zeroizing::new(request.field(*it)?))));
         // Decoding tolerates more than encoding, for example a masked card number.
         let echoed =
             echoed.filter(|field| self.frame(None, mti, std::slice::from_ref(field)).is_ok());

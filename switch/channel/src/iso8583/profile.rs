@@ -2,7 +2,7 @@
 
 use super::codec::{CodecError, Encoding, Lengths, Message};
 use super::codes::Codes;
-use super::fields::{Format, Number, Table};
+use super::fields::{FieldNumber, Format, Table};
 use super::framing::{BadLength, Frame, Framing};
 use super::is_digits;
 use super::network::Functions;
@@ -35,14 +35,14 @@ pub struct Profile {
     pub(super) reference: u8,
     #[serde(default)]
     pub(super) utc_offset_min: i16,
-    /// Silence before an echo.
+    /// The idle time after which an echo is sent.
     #[serde(default = "milliseconds::<30_000>")]
     pub echo_after_ms: u64,
-    /// The wait for the answer to a network message, and for the rest of a frame.
+    /// How long to wait for the response to a network message, and for the rest of a frame.
     #[serde(default = "milliseconds::<10_000>")]
     pub echo_timeout_ms: u64,
     /// Whether a connection starts with a sign-on.
-    #[serde(default = "yes")]
+    #[serde(default = "default_true")]
     pub sign_on: bool,
     /// Whether a site signs off when it stops.
     #[serde(default)]
@@ -50,7 +50,7 @@ pub struct Profile {
     pub(super) framing: Framing,
     pub(super) encoding: Encoding,
     #[serde(default, rename = "fields")]
-    formats: BTreeMap<Number, Format>,
+    formats: BTreeMap<FieldNumber, Format>,
     #[serde(skip)]
     pub(super) fields: Table,
     #[serde(default)]
@@ -71,7 +71,7 @@ impl Profile {
     /// Reads a profile.
     ///
     /// # Errors
-    /// The fault, with its line or key.
+    /// A description of the problem, with its line or key.
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         let text = str::from_utf8(bytes).map_err(|_| "is not UTF-8; save it in that encoding")?;
         let mut profile: Self = toml::from_str(text).map_err(|error| describe(text, &error))?;
@@ -88,7 +88,7 @@ impl Profile {
         Ok(profile)
     }
 
-    /// The first frame of a stream; `None`: it is not whole yet.
+    /// Returns the first frame of a stream, or `None` if it is still incomplete.
     ///
     /// # Errors
     /// The stream cannot be read any further.
@@ -106,7 +106,7 @@ impl Profile {
         self.encoding.decode(&self.fields, is_used, message)
     }
 
-    /// The type of a message, also if the rest cannot be decoded.
+    /// Returns the type of a message, even if the rest cannot be decoded.
     ///
     /// # Errors
     /// [`CodecError`].
@@ -114,22 +114,22 @@ impl Profile {
         self.encoding.read_type(&mut message)
     }
 
-    /// Whether it has the messages that authorise, capture and void.
+    /// Whether the profile has the messages that authorise, capture and void.
     pub fn authorises(&self) -> bool {
         self.authorisation.is_some() && self.capture.is_some() && self.void.is_some()
     }
 
-    /// Whether it says how the host responds to a reversal that finds no purchase.
+    /// Whether the profile says how the host responds to a reversal that finds no purchase.
     pub fn states_unmatched_reversals(&self) -> bool {
         self.codes.confirms_unmatched_reversals.is_some()
     }
 
-    /// Whether the host takes network messages.
+    /// Whether the host accepts network messages.
     pub fn has_network(&self) -> bool {
         self.network.is_some()
     }
 
-    /// Whether a field of the host's may hold card data. Hosts echo what they get.
+    /// Whether a field from the host may hold card data. Hosts echo what they receive.
     pub(super) fn is_card_data(&self, field: u8) -> bool {
         let mut values = self.financial().flat_map(|(_, layout)| layout.values());
         CARD_DATA.contains(&field)
@@ -169,7 +169,7 @@ impl Profile {
 
     fn check_lengths(&self) -> Result<(), String> {
         match self.formats.iter().find(|(_, format)| format.needs_binary_length()) {
-            Some((Number(number), _)) if !matches!(self.encoding.lengths, Lengths::Binary) => {
+            Some((FieldNumber(number), _)) if !matches!(self.encoding.lengths, Lengths::Binary) => {
                 Err(format!(
                     "fields.{number}: this length needs more dots, or encoding.lengths = \"binary\""
                 ))
@@ -225,7 +225,7 @@ impl Profile {
         if !self.purchase.values().any(|(_, value)| value == Value::Pan) {
             return Err("[purchase] needs a field with {pan}".into());
         }
-        let code = &Number(3);
+        let code = &FieldNumber(3);
         if self.refund.as_ref().is_some_and(|it| it.0.get(code) == self.purchase.0.get(code)) {
             return Err(
                 "[refund] has the same field 3 as [purchase], and would charge the card".into()
@@ -251,7 +251,7 @@ fn default_match_fields() -> BTreeSet<u8> {
     [11, 37].into()
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }
 

@@ -1,13 +1,13 @@
-//! The messages to the host.
+//! Builds the messages to the acquirer's host.
 //!
 //! Every value comes from the log or the vault, and none from a clock. So each leader writes the
-//! same reversal or refund, and a repeat differs only in its message type. The exception is
-//! a reversal with a fresh trace number and time, which the link supplies.
+//! same reversal or refund, and a repeat differs only in its message type. The exception is a
+//! reversal with a fresh trace number and time, which the channel's link supplies.
 
 use super::TERMINAL_MAX;
 use super::card::Card;
 use super::codec::CodecError;
-use super::fields::Number;
+use super::fields::FieldNumber;
 use super::framing::{BadLength, FRAME_MAX};
 use super::mistakes::Mistake;
 use super::network::Function;
@@ -27,14 +27,14 @@ use zeroize::Zeroizing;
 /// A frame to send. It may hold a card number, and is erased when dropped.
 pub type Wire = Zeroizing<Vec<u8>>;
 
-/// A host's dialect, with what its channel adds.
+/// A host's dialect, combined with its channel's settings.
 pub struct Acquirer {
     /// The dialect.
     pub profile: Profile,
     pub(super) currencies: BTreeMap<String, u16>,
     refunds: CardRefunds,
     pub(super) types: Types,
-    /// What `payswitch check` rejects, and a starting site only logs.
+    /// The mistakes that `payswitch check` rejects, and that a starting site only logs.
     pub mistakes: Vec<Mistake>,
 }
 
@@ -53,7 +53,7 @@ pub struct Call<'a> {
     pub(super) purpose: Purpose,
     /// The amount of the authorisation, if the payment began with one.
     pub(super) authorised: Option<i64>,
-    pub(super) again: bool,
+    pub(super) is_repeat: bool,
     pub(super) token: &'a str,
     pub(super) mch_id: &'a str,
     pub(super) amount: i64,
@@ -66,7 +66,7 @@ pub struct Call<'a> {
     channel_ref: &'a str,
 }
 
-/// The trace number and the time that name a transaction.
+/// The trace number and the time that identify a transaction.
 #[derive(Clone, Copy)]
 pub struct Stamp {
     /// Field 11.
@@ -75,9 +75,9 @@ pub struct Stamp {
     pub unix_ms: u64,
 }
 
-/// Why a message cannot be written.
+/// Why a message cannot be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unwritable {
+pub enum EncodeError {
     /// The channel has no message for the operation.
     #[error("the channel has no message defined for this operation")]
     NoLayout,
@@ -89,7 +89,7 @@ pub enum Unwritable {
         "a configuration error would send the wrong currency or transaction type; run `payswitch \
          check`"
     )]
-    Mistaken,
+    Misconfigured,
     /// A value does not fit its field.
     #[error(transparent)]
     Codec(#[from] CodecError),
@@ -99,7 +99,7 @@ pub enum Unwritable {
 }
 
 impl Acquirer {
-    /// Joins a profile with its channel's keys, and writes each message once in every scene.
+    /// Combines a profile with its channel's settings, and test-encodes each message per scene.
     ///
     /// # Errors
     /// The message and the field at fault.
@@ -125,7 +125,7 @@ impl Acquirer {
         Ok(acquirer)
     }
 
-    /// Each message in every scene, with the name of its table.
+    /// Returns a sample of each message in every scene, with the name of its TOML table.
     pub(super) fn samples(&self) -> impl Iterator<Item = (&'static str, Call<'_>)> {
         let currency = self.currencies.keys().next().map_or("", String::as_str);
         let refund = (self.refunds != CardRefunds::Off).then_some(("refund", Purpose::Refund));
@@ -146,7 +146,7 @@ impl Acquirer {
         )
     }
 
-    /// The length of the longest terminal name that fits every message.
+    /// Returns the length of the longest terminal name that fits every message.
     pub fn terminal_max(&self) -> usize {
         let fits = |length: &usize| {
             let account = &format!("1/{}/5411", "1".repeat(*length));
@@ -170,29 +170,29 @@ impl Acquirer {
     /// Writes a purchase, a reversal or a refund.
     ///
     /// # Errors
-    /// [`Unwritable`].
-    pub fn request(&self, call: &Call<'_>, card: Option<&Card>) -> Result<Wire, Unwritable> {
+    /// [`EncodeError`].
+    pub fn request(&self, call: &Call<'_>, card: Option<&Card>) -> Result<Wire, EncodeError> {
         if self.mistakes.iter().any(|mistake| mistake.blocks(call)) {
-            return Err(Unwritable::Mistaken);
+            return Err(EncodeError::Misconfigured);
         }
         self.write(call, card)
     }
 
-    pub(super) fn write(&self, call: &Call<'_>, card: Option<&Card>) -> Result<Wire, Unwritable> {
-        let (mti, layout) = self.layout(call).ok_or(Unwritable::NoLayout)?;
+    pub(super) fn write(&self, call: &Call<'_>, card: Option<&Card>) -> Result<Wire, EncodeError> {
+        let (mti, layout) = self.layout(call).ok_or(EncodeError::NoLayout)?;
         let fields = fill(&layout.0, Some(call.scene), |number, value| match value {
             Value::Pan => Some(card?.pan().into()),
             Value::Expiry => Some(card?.expiry().into()),
             Value::Vault => Some(card?.field(number).into()),
-            _ => self.of_call(call, value),
+            _ => self.call_value(call, value),
         })?;
         self.frame(None, mti, &fields)
     }
 
-    /// The type and the fields of a call's message. Only reversals and advices are repeated.
+    /// Returns the type and fields of a call's message. Only reversals and advices are repeated.
     pub(super) fn layout(&self, call: &Call<'_>) -> Option<(u16, &Layout)> {
         let Self { profile, types, .. } = self;
-        let repeat = u16::from(call.again && types.mark_repeats);
+        let repeat = u16::from(call.is_repeat && types.mark_repeats);
         match (call.purpose, self.refunds) {
             (Purpose::Capture, _) => Some((types.capture + repeat, profile.capture.as_ref()?)),
             (Purpose::Reverse, _) if call.authorised.is_some() => {
@@ -202,7 +202,7 @@ impl Acquirer {
             (Purpose::Refund, CardRefunds::Advice) => {
                 Some((types.refund + repeat, profile.refund.as_ref()?))
             }
-            _ if call.again => None,
+            _ if call.is_repeat => None,
             (Purpose::Refund, CardRefunds::Request) => {
                 Some((types.refund, profile.refund.as_ref()?))
             }
@@ -216,21 +216,21 @@ impl Acquirer {
 
     pub(super) fn frame(
         &self,
-        asked: Option<&[u8]>,
+        reply_to: Option<&[u8]>,
         mti: u16,
         fields: &[(u8, impl AsRef<str>)],
-    ) -> Result<Wire, Unwritable> {
+    ) -> Result<Wire, EncodeError> {
         let Profile { framing, encoding, fields: table, .. } = &self.profile;
-        // A buffer that grows would leave a copy behind.
+        // A buffer that grows would leave a copy of the card data in memory.
         let mut frame = Wire::new(Vec::with_capacity(FRAME_MAX));
-        framing.begin(asked, &mut frame);
+        framing.begin(reply_to, &mut frame);
         encoding.encode(table, mti, fields, &mut frame)?;
         framing.finish(&mut frame)?;
         Ok(frame)
     }
 
-    pub(super) fn of_call<'a>(&'a self, call: &Call<'a>, value: Value) -> Option<Cow<'a, str>> {
-        let original = |value| self.of_stamp(call.purchase, value);
+    pub(super) fn call_value<'a>(&'a self, call: &Call<'a>, value: Value) -> Option<Cow<'a, str>> {
+        let original = |value| self.stamp_value(call.purchase, value);
         let reverses = call.purpose == Purpose::Reverse;
         let (approval, reference) = call.channel_ref.split_once('/').unwrap_or_default();
         let follows = call.purpose != Purpose::Charge;
@@ -249,16 +249,16 @@ impl Acquirer {
             Value::OriginalTime if follows => original(Value::Time)?,
             Value::OriginalLocalTime if follows => original(Value::LocalTime)?,
             Value::OriginalLocalDate if follows => original(Value::LocalDate)?,
-            Value::FreshTrace if reverses => self.of_stamp(call.stamp, Value::Trace)?,
-            Value::FreshTime if reverses => self.of_stamp(call.stamp, Value::Time)?,
+            Value::FreshTrace if reverses => self.stamp_value(call.stamp, Value::Trace)?,
+            Value::FreshTime if reverses => self.stamp_value(call.stamp, Value::Time)?,
             Value::Approval if may_be_approved => approval.into(),
             Value::Reference if may_be_approved => reference.into(),
             _ if reverses => original(value)?,
-            _ => self.of_stamp(call.stamp, value)?,
+            _ => self.stamp_value(call.stamp, value)?,
         })
     }
 
-    /// The original data elements: field 90 in 1987, and field 56 in 1993.
+    /// Returns the original data elements: field 90 in 1987, and field 56 in 1993.
     fn original(&self, call: &Call<'_>) -> String {
         let (purchase, types) = (call.purchase, &self.types);
         let mti = if call.authorised.is_some() { types.authorisation } else { types.purchase };
@@ -276,7 +276,7 @@ impl Acquirer {
         }
     }
 
-    pub(super) fn of_stamp(&self, stamp: Stamp, value: Value) -> Option<Cow<'_, str>> {
+    pub(super) fn stamp_value(&self, stamp: Stamp, value: Value) -> Option<Cow<'_, str>> {
         Some(match value {
             Value::Trace => format!("{:06}", stamp.trace).into(),
             Value::Time => stamp.transmitted().into(),
@@ -291,20 +291,20 @@ impl Acquirer {
     }
 }
 
-/// The values of a message's fields, without the empty ones.
+/// Fills in the templates of a message's fields, and omits the empty fields.
 pub(super) fn fill<'a>(
-    templates: impl IntoIterator<Item = (&'a Number, &'a Template)>,
+    templates: impl IntoIterator<Item = (&'a FieldNumber, &'a Template)>,
     scene: Option<Scene>,
     value_of: impl Fn(u8, Value) -> Option<Cow<'a, str>>,
-) -> Result<Vec<(u8, Zeroizing<String>)>, Unwritable> {
+) -> Result<Vec<(u8, Zeroizing<String>)>, EncodeError> {
     let (mut fields, mut texts) = (Vec::new(), Vec::new());
-    for (&Number(number), template) in templates {
+    for (&FieldNumber(number), template) in templates {
         texts.clear();
         for part in template.parts(scene) {
             texts.push(match part {
                 Part::Constant(text) => Cow::from(text),
                 Part::Value(value) => {
-                    value_of(number, *value).ok_or(Unwritable::NoValue(number))?
+                    value_of(number, *value).ok_or(EncodeError::NoValue(number))?
                 }
             });
         }
@@ -316,10 +316,10 @@ pub(super) fn fill<'a>(
 }
 
 impl<'a> Call<'a> {
-    /// The engine's request; `None` if it is not about a purchase.
+    /// Converts the engine's request. Returns `None` if it is not a card operation.
     pub fn of(send: &'a Send) -> Option<Self> {
-        let service = send.provider.as_deref()?;
-        let card = service.card.as_ref()?;
+        let provider = send.provider.as_deref()?;
+        let card = provider.card.as_ref()?;
         Some(Self {
             purpose: match (send.request.kind, card.authorised) {
                 (kind::CHARGE, None) | (kind::AUTHORISE, Some(_)) => Purpose::Charge,
@@ -329,28 +329,28 @@ impl<'a> Call<'a> {
                 _ => return None,
             },
             authorised: card.authorised,
-            again: service.again,
+            is_repeat: provider.again,
             token: &card.token,
-            mch_id: service.mch_id.as_str(),
+            mch_id: provider.mch_id.as_str(),
             amount: send.request.amount.minor(),
             currency: send.request.currency.as_str(),
-            stamp: Stamp { trace: card.trace, unix_ms: service.begun_ms },
-            purchase: Stamp { trace: card.purchase_trace, unix_ms: service.charge_begun_ms },
-            scene: service.scene,
-            account: &service.account,
-            order: service.out_trade_no.as_str(),
-            channel_ref: service.channel_ref.as_str(),
+            stamp: Stamp { trace: card.trace, unix_ms: provider.begun_ms },
+            purchase: Stamp { trace: card.purchase_trace, unix_ms: provider.charge_begun_ms },
+            scene: provider.scene,
+            account: &provider.account,
+            order: provider.out_trade_no.as_str(),
+            channel_ref: provider.channel_ref.as_str(),
         })
     }
 
-    /// For a trial of a profile. Only the merchant's number is beyond the acquirer's control, so
-    /// only that one is as awkward as it can be.
+    /// Returns a sample call for validating a profile. Only the order ID is beyond the acquirer's
+    /// control, so only it has a worst-case value.
     fn sample(purpose: Purpose, scene: Scene, currency: &'a str) -> Self {
         let stamp = Stamp { trace: 1, unix_ms: 0 };
         Self {
             purpose,
             authorised: None,
-            again: false,
+            is_repeat: false,
             token: "",
             mch_id: "",
             amount: 1,
@@ -370,32 +370,32 @@ impl<'a> Call<'a> {
 }
 
 impl Stamp {
-    /// Field 37.
+    /// Returns the retrieval reference number (field 37).
     pub fn rrn(self) -> String {
-        let at = self.at(0);
+        let at = self.datetime(0);
         format!("{}{:03}{:02}{:06}", at.year() % 10, at.ordinal(), at.hour(), self.trace)
     }
 
-    /// Field 7.
+    /// Returns the transmission date and time (field 7).
     pub fn transmitted(self) -> String {
         self.date(0) + &self.time(0)
     }
 
     fn year(self, offset_min: i16) -> String {
-        format!("{:02}", self.at(offset_min).year() % 100)
+        format!("{:02}", self.datetime(offset_min).year() % 100)
     }
 
     fn date(self, offset_min: i16) -> String {
-        let at = self.at(offset_min);
+        let at = self.datetime(offset_min);
         format!("{:02}{:02}", u8::from(at.month()), at.day())
     }
 
     fn time(self, offset_min: i16) -> String {
-        let (hour, minute, second) = self.at(offset_min).to_hms();
+        let (hour, minute, second) = self.datetime(offset_min).to_hms();
         format!("{hour:02}{minute:02}{second:02}")
     }
 
-    fn at(self, offset_min: i16) -> OffsetDateTime {
+    fn datetime(self, offset_min: i16) -> OffsetDateTime {
         let seconds = (self.unix_ms / 1_000) as i64 + i64::from(offset_min) * 60;
         OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::seconds(seconds))
     }

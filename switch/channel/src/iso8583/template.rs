@@ -1,6 +1,6 @@
-//! The content of a message's fields, as a profile writes it: constants, and values in braces.
+//! Templates for a message's fields, as in a profile: constants, and placeholders in braces.
 
-use super::fields::Number;
+use super::fields::FieldNumber;
 use protocol::code::Scene;
 use serde::Deserialize;
 use serde::de::value::{Error, StrDeserializer};
@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 /// The fields of one kind of message.
 #[derive(Debug, Deserialize)]
-pub(super) struct Layout(pub(super) BTreeMap<Number, Template>);
+pub(super) struct Layout(pub(super) BTreeMap<FieldNumber, Template>);
 
 impl Layout {
-    /// Each value that it names, with its field.
+    /// Returns each placeholder with the number of its field.
     pub(super) fn values(&self) -> impl Iterator<Item = (u8, Value)> {
-        self.0.iter().flat_map(|(Number(number), template)| {
+        self.0.iter().flat_map(|(FieldNumber(number), template)| {
             template.all().flatten().filter_map(|part| match part {
                 Part::Value(value) => Some((*number, *value)),
                 Part::Constant(_) => None,
@@ -21,14 +21,14 @@ impl Layout {
         })
     }
 
-    /// The first field that contains a value.
+    /// Returns the first field that contains this placeholder.
     pub(super) fn field_of(&self, value: Value) -> Option<u8> {
         self.values().find(|(_, named)| *named == value).map(|(number, _)| number)
     }
 
-    /// Whether a field is this value alone, in every scene.
+    /// Whether a field consists of only this placeholder, in every scene.
     pub(super) fn has(&self, number: u8, value: Value) -> bool {
-        let template = self.0.get(&Number(number));
+        let template = self.0.get(&FieldNumber(number));
         template.is_some_and(|it| it.all().all(|parts| *parts == [Part::Value(value)]))
     }
 }
@@ -47,7 +47,7 @@ pub(super) enum Part {
     Value(Value),
 }
 
-/// What a template can name. docs/reference/card-profiles.md explains each.
+/// A placeholder in a template. docs/reference/card-profiles.md explains each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Value {

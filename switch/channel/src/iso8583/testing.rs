@@ -1,4 +1,4 @@
-//! What the tests of adapter and link share.
+//! Helpers shared by the tests of the ISO 8583 adapter and of the channel's link.
 #![allow(missing_docs)] // Reason: test helpers, whose names say what they do.
 
 use super::*;
@@ -28,7 +28,7 @@ pub fn acquirer(profile: &str) -> Acquirer {
     load(profile, CardRefunds::Advice).unwrap()
 }
 
-/// A request about the purchase with this trace number. A refund has the next, 3 s later.
+/// Builds a request for the purchase with this trace number. A refund has the next, 3 s later.
 pub fn send(operation: Operation, trace: u32, again: bool) -> Send {
     let (amount, is_refund) = (Amount::new(1_250).unwrap(), operation == Operation::Refund);
     let card = CardRequest {
@@ -37,7 +37,7 @@ pub fn send(operation: Operation, trace: u32, again: bool) -> Send {
         purchase_trace: trace,
         authorised: None,
     };
-    let service = ProviderRequest {
+    let details = ProviderRequest {
         account: "SHOP/T1/5411".into(),
         grant: None,
         total: amount,
@@ -71,16 +71,16 @@ pub fn send(operation: Operation, trace: u32, again: bool) -> Send {
     };
     let operation =
         OperationId { shard: 0, sequence: trace.into(), operation, ordinal: 1, phase: Phase::Open };
-    let (priority, service) =
-        (switch_contract::Priority::of(operation.operation), Some(service.into()));
-    Send { channel: 1, operation, term: 1, since_us: 0, priority, request, provider: service }
+    let (priority, details) =
+        (switch_contract::Priority::of(operation.operation), Some(details.into()));
+    Send { channel: 1, operation, term: 1, since_us: 0, priority, request, provider: details }
 }
 
 pub fn fields_of(message: &Message<'_>) -> Fields {
     (0..=128).filter_map(|number| Some((number, message.field(number)?))).collect()
 }
 
-/// A frame with these fields, after `changes`.
+/// Builds a frame from `fields`, with `changes` applied.
 pub fn frame(acquirer: &Acquirer, mti: u16, fields: &Fields, changes: &[(u8, &str)]) -> Wire {
     let all = fields.iter().map(|(number, value)| (*number, value.as_str()));
     let all: BTreeMap<_, _> = all.chain(changes.iter().copied()).collect();

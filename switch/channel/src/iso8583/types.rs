@@ -3,7 +3,7 @@
 use super::is_digits;
 use serde::Deserialize;
 
-/// An edition of ISO 8583. Its value is what it adds to a message type.
+/// An edition of ISO 8583. Its discriminant is added to each message type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "u16")]
 pub(super) enum Edition {
@@ -36,7 +36,7 @@ impl TryFrom<String> for Mti {
     }
 }
 
-/// `[types]`, as written.
+/// A profile's `[types]` section, before defaults are applied.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TypesSection {
@@ -55,7 +55,7 @@ pub(super) struct Types {
     pub(super) reversal: u16,
     pub(super) refund: u16,
     pub(super) network: u16,
-    /// A repeat has the next type: 0421 for 0420.
+    /// Whether a repeat has the next type: 0421 for 0420.
     pub(super) mark_repeats: bool,
 }
 
@@ -85,16 +85,17 @@ impl TypesSection {
     }
 }
 
-/// What a message from the host is, by its type.
+/// The class of a message from the host, according to its type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Incoming {
-    /// Its own sign-on, echo or the like.
+    /// The host's own network message, such as a sign-on or echo.
     NetworkRequest,
-    /// The response to ours.
+    /// The response to our network message.
     NetworkResponse,
-    /// Its own reversal, or its rejection of a message. Either may contradict a final result.
+    /// The host's own reversal, or its rejection of a message. Either may contradict a final
+    /// result.
     Objection {
-        /// It is repeated until we respond.
+        /// Whether the host repeats the message until we respond.
         needs_response: bool,
     },
     /// Anything else, which must match a request.

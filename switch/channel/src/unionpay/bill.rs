@@ -1,13 +1,15 @@
 //! Reads UnionPay's file `INNyyMMddnnZM_MERCHANT`: fields of fixed widths in bytes, without a
 //! header. Later versions divide the end of a line differently, so that is ignored.
 //!
-//! A line holds a card's number. No message quotes a field before its place has been checked.
+//! Lines hold card numbers, so no error quotes a field before its position has been checked.
 
 mod summary;
 
-use crate::bill::unpack::{Lines, each_text, listed};
-use crate::bill::value::{self, Calendar, PARTS};
-use crate::bill::{Entry, Expected, Fee, Kind, Layout, Refusal, Source, Tally, decode, shown};
+use crate::bill::unpack::{Lines, each_text, list_names};
+use crate::bill::value::{self, BillDay, PARTS};
+use crate::bill::{
+    Entry, Expected, Fee, InvalidBill, Kind, Layout, Source, Tally, decode, printable,
+};
 use books::Day;
 use std::ops::Range;
 use summary::Sums;
@@ -17,35 +19,35 @@ pub static LAYOUT: Layout = Layout {
     kind: "unionpay",
     title: super::NAME[0],
     early_ms: EARLY_S as u64 * 1_000,
-    is_marked_by: |line| has_fields(line.as_bytes()) || Name::parse(line).is_some(),
+    recognises: |line| has_fields(line.as_bytes()) || FileName::parse(line).is_some(),
     read,
 };
 
-/// Its day begins at 23:00.
+/// UnionPay's billing day begins at 23:00.
 const EARLY_S: i64 = 3_600;
 const DAY_S: i64 = 86_400;
-/// A line has the time at which its request was sent, which may lie so far across the day's cut.
+/// A line has the time at which its request was sent, which may be this far outside the day.
 const SLACK_S: i64 = 300;
 
-/// `MMDDhhmmss`.
+/// The byte range of the time, `MMDDhhmmss`.
 const TIME: Range<usize> = 35..45;
 const AMOUNT: Range<usize> = 66..78;
 const QUERY_ID: Range<usize> = 87..108;
 const ORDER_ID: Range<usize> = 112..144;
-/// `D` if the merchant pays it, `C` if it comes back; then fen.
+/// The fee in fen, after `D` if the merchant pays it or `C` if it is returned.
 const FEE: Range<usize> = 166..179;
-/// What the merchant is credited or debited.
-const SETTLED: Range<usize> = 180..193;
+/// The amount that the merchant is credited or debited.
+const SETTLEMENT: Range<usize> = 180..193;
 const TYPE: Range<usize> = 215..217;
 const MERCHANT: Range<usize> = 293..308;
 /// The `orderId` of a refund's purchase. Shorter layouts lack it.
 const ORIGINAL_ORDER_ID: Range<usize> = 476..508;
 
-/// How the name `RD2010yyMMddnn_MERCHANT` of the summary begins.
+/// The prefix of the summary's file name, `RD2010yyMMddnn_MERCHANT`.
 const SUMMARY: &str = "RD2010";
 
 /// The name of a file in the zip file.
-struct Name<'a> {
+struct FileName<'a> {
     /// `yyMMdd`.
     day: &'a str,
     /// `ZM` for payments, `ZME` for disputes and corrections.
@@ -53,21 +55,27 @@ struct Name<'a> {
     merchant: &'a str,
 }
 
-impl<'a> Name<'a> {
+impl<'a> FileName<'a> {
     fn parse(name: &'a str) -> Option<Self> {
         let (head, rest) = name.strip_prefix("INN")?.split_once('_')?;
         Some(Self { day: head.get(..6)?, kind: head.get(8..)?, merchant: rest.split('.').next()? })
     }
 }
 
-fn read(file: &mut dyn Source, bill: &Expected<'_>, tally: &mut Tally<'_>) -> Result<(), Refusal> {
+fn read(
+    file: &mut dyn Source,
+    bill: &Expected<'_>,
+    tally: &mut Tally<'_>,
+) -> Result<(), InvalidBill> {
     let mut unread = Vec::new();
     let mut choose = |names: &[String]| {
-        let is_disputes = |name: &&String| Name::parse(name).is_some_and(|it| it.kind == "ZME");
+        let is_disputes = |name: &&String| FileName::parse(name).is_some_and(|it| it.kind == "ZME");
         unread.extend(names.iter().filter(is_disputes).cloned());
-        let mut chosen = payments(names, bill)?;
+        let mut chosen = payment_files(names, bill)?;
         // The summary may include disputes, whose layout is unknown.
-        chosen.extend(summary(names, bill).filter(|at| unread.is_empty() && !chosen.contains(at)));
+        chosen.extend(
+            summary_file(names, bill).filter(|at| unread.is_empty() && !chosen.contains(at)),
+        );
         Ok(chosen)
     };
     let mut sums = Sums::default();
@@ -80,35 +88,35 @@ fn read(file: &mut dyn Source, bill: &Expected<'_>, tally: &mut Tally<'_>) -> Re
     Ok(())
 }
 
-/// `yyMMdd`.
+/// Formats the bill's day as `yyMMdd`.
 fn short_date(bill: &Expected<'_>) -> String {
-    let [year, month, day] = Calendar::new(bill.day).date;
+    let [year, month, day] = BillDay::new(bill.day).date;
     format!("{:02}{month:02}{day:02}", year % 100)
 }
 
-/// The merchant in the names of the wanted files. The test system puts another one there, and each
-/// line's merchant is checked anyway.
+/// Returns the merchant ID to expect in file names. The test system puts a different one there, and
+/// each line's merchant is checked anyway.
 fn named_merchant<'a>(names: &'a [String], bill: &Expected<'a>) -> &'a str {
-    let mut all = names.iter().filter_map(|name| Name::parse(name)).map(|name| name.merchant);
+    let mut all = names.iter().filter_map(|name| FileName::parse(name)).map(|name| name.merchant);
     all.next().filter(|first| all.all(|it| it == *first)).unwrap_or(bill.account)
 }
 
-fn summary(names: &[String], bill: &Expected<'_>) -> Option<usize> {
+fn summary_file(names: &[String], bill: &Expected<'_>) -> Option<usize> {
     let name = format!("{SUMMARY}{}01_{}", short_date(bill), named_merchant(names, bill));
     names.iter().position(|it| it.split('.').next() == Some(&name))
 }
 
-fn payments(names: &[String], bill: &Expected<'_>) -> Result<Vec<usize>, String> {
+fn payment_files(names: &[String], bill: &Expected<'_>) -> Result<Vec<usize>, String> {
     let (day, merchant) = (short_date(bill), named_merchant(names, bill));
-    let is_its = |it: Name<'_>| (it.day, it.kind, it.merchant) == (&day, "ZM", merchant);
-    let found = (0..names.len()).filter(|at| Name::parse(&names[*at]).is_some_and(is_its));
+    let is_wanted = |it: FileName<'_>| (it.day, it.kind, it.merchant) == (&day, "ZM", merchant);
+    let found = (0..names.len()).filter(|at| FileName::parse(&names[*at]).is_some_and(is_wanted));
     match (found.collect::<Vec<_>>(), names) {
-        // Somebody has packed it again under another name. Its content tells.
-        (_, [only]) if Name::parse(only).is_none() => Ok(vec![0]),
+        // The file was repacked under another name, so its content must identify it.
+        (_, [only]) if FileName::parse(only).is_none() => Ok(vec![0]),
         (found, _) if found.is_empty() => Err(format!(
             "expected a file INN{day}??ZM_{} for this day and account, but found {}",
             bill.account,
-            listed(names)
+            list_names(names)
         )),
         (found, _) => Ok(found),
     }
@@ -119,35 +127,35 @@ fn read_text(
     bill: &Expected<'_>,
     tally: &mut Tally<'_>,
     sums: &mut Sums,
-) -> Result<(), Refusal> {
+) -> Result<(), InvalidBill> {
     let (dates, before) = (Dates::around(bill.day), tally.totals.lines);
     // A line has the time of its order, so only the file's name proves the day. Without the name,
-    // older lines need a line of the day itself beside them, and newer ones are rejected.
-    let is_named = Name::parse(lines.name).is_some();
+    // older lines are accepted only along with a line of that day, and newer ones never.
+    let is_named = FileName::parse(lines.name).is_some();
     let (mut has_day, mut older) = (is_named, None);
     while lines.advance()? {
-        let (line, refuse) = (lines.line(), |cause: String| lines.refuse(cause));
-        let read = entry(line, lines.number(), bill, &dates).map_err(refuse)?;
+        let (line, reject) = (lines.line(), |cause: String| lines.reject(cause));
+        let parsed = parse_line(line, lines.number(), bill, &dates).map_err(reject)?;
         let outside = || {
-            let (time, day) = (shown(&line[TIME]), bill.day);
-            refuse(format!("its time {time} (MMDDhhmmss) is not in the bill of {day}"))
+            let (time, day) = (printable(&line[TIME]), bill.day);
+            reject(format!("its time {time} (MMDDhhmmss) is not in the bill of {day}"))
         };
-        match read.since_s {
+        match parsed.since_s {
             since if since < -SLACK_S => older = older.or_else(|| Some(outside())),
             since if since >= DAY_S + SLACK_S && !is_named => return Err(outside()),
             since => has_day |= since >= SLACK_S,
         }
-        sums.add(&read);
-        tally.add(&read.entry).map_err(refuse)?;
+        sums.add(&parsed);
+        tally.add(&parsed.entry).map_err(reject)?;
     }
     match older {
-        Some(refusal) if !has_day => Err(refusal),
-        _ if tally.totals.lines == before => Err(Refusal::of_file("the file is empty")),
+        Some(rejection) if !has_day => Err(rejection),
+        _ if tally.totals.lines == before => Err(InvalidBill::of_file("the file is empty")),
         _ => Ok(()),
     }
 }
 
-/// Whether the fields stand in their places, each between blanks.
+/// Whether the fields are at their expected positions, each between blanks.
 fn has_fields(line: &[u8]) -> bool {
     let is_apart = |field: &Range<usize>| {
         line[field.start - 1] == b' ' && line.get(field.end).is_none_or(|byte| *byte == b' ')
@@ -158,22 +166,22 @@ fn has_fields(line: &[u8]) -> bool {
         && [TIME, AMOUNT, TYPE].into_iter().all(is_number)
 }
 
-/// A line. Amounts are in fen.
-struct Read<'a> {
+/// A parsed line. Amounts are in fen.
+struct ParsedLine<'a> {
     entry: Entry<'a>,
     /// Seconds since the bill's day began; negative for an older order.
     since_s: i64,
-    settled: i64,
+    settlement: i64,
 }
 
-fn entry<'a>(
+fn parse_line<'a>(
     line: &'a [u8],
     number: u32,
     bill: &Expected<'_>,
     dates: &Dates,
-) -> Result<Read<'a>, String> {
+) -> Result<ParsedLine<'a>, String> {
     if !has_fields(line) {
-        LAYOUT.check_is_not_anothers(&decode(line))?;
+        LAYOUT.check_provider(&decode(line))?;
         return Err(match line.len() {
             short @ ..308 => {
                 format!(
@@ -183,26 +191,30 @@ fn entry<'a>(
             _ => "its fixed-width fields are misaligned: use UnionPay's original file".into(),
         });
     }
-    let field = |place: Range<usize>| line[place].trim_ascii();
+    let field = |range: Range<usize>| line[range].trim_ascii();
     if field(MERCHANT) != bill.account.as_bytes() {
-        return Err(format!("its merchant is {}, not {}", shown(field(MERCHANT)), bill.account));
+        return Err(format!(
+            "its merchant is {}, not {}",
+            printable(field(MERCHANT)),
+            bill.account
+        ));
     }
     let since_s = dates.since_s(field(TIME));
     let since_s =
-        since_s.ok_or_else(|| format!("its time {} is not MMDDhhmmss", shown(field(TIME))))?;
+        since_s.ok_or_else(|| format!("its time {} is not MMDDhhmmss", printable(field(TIME))))?;
     let second = since_s.clamp(0, DAY_S - 1) as u32;
-    let fen = value::moved(value::number(field(AMOUNT)).unwrap_or(-1));
+    let fen = value::check_amount(value::number(field(AMOUNT)).unwrap_or(-1));
     let fen = fen.map_err(|why| format!("its amount is {why}"))?;
     let fee = -credit(field(FEE)).ok_or("its fee is not C or D followed by a number")?;
-    let settled =
-        credit(field(SETTLED)).ok_or("its settled amount is not C or D followed by a number")?;
+    let settlement =
+        credit(field(SETTLEMENT)).ok_or("its settled amount is not C or D followed by a number")?;
     let original = line.get(ORIGINAL_ORDER_ID).unwrap_or_default().trim_ascii();
     let (kind, charge_no, refund_no) = match field(TYPE) {
         b"01" => (Kind::Charge, field(ORDER_ID), &[][..]),
-        // An undo is an order of its own, like a refund.
+        // A void (31) is an order of its own, like a refund.
         b"04" | b"31" => (Kind::Refund, original, field(ORDER_ID)),
-        // A reversal has the name of its purchase. It undoes that only if the merchant is debited.
-        b"99" if settled < 0 => (Kind::Reversal, field(ORDER_ID), &[][..]),
+        // A reversal has its purchase's ID, and undoes it only if the merchant is debited.
+        b"99" if settlement < 0 => (Kind::Reversal, field(ORDER_ID), &[][..]),
         _ => (Kind::Other, field(ORDER_ID), &[][..]),
     };
     let fee = Fee { parts: fee * PARTS, base: fen * PARTS, rate: None };
@@ -219,10 +231,10 @@ fn entry<'a>(
         fen,
         fee,
     };
-    Ok(Read { entry, since_s, settled })
+    Ok(ParsedLine { entry, since_s, settlement })
 }
 
-/// A signed amount in the merchant's favour. A zero has no sign.
+/// Parses a signed amount, which is positive for a credit. A zero has no sign.
 fn credit(field: &[u8]) -> Option<i64> {
     match field {
         [b'C', digits @ ..] => value::number(digits),
@@ -238,7 +250,7 @@ struct Dates(Vec<([i64; 2], i32)>);
 impl Dates {
     fn around(day: Day) -> Self {
         let dated = |distance| {
-            let [_, month, day] = Calendar::new(day.plus(distance)).date;
+            let [_, month, day] = BillDay::new(day.plus(distance)).date;
             ([month, day], distance)
         };
         Self((0..183).flat_map(|days| [-days, days + 1]).map(dated).collect())

@@ -1,54 +1,51 @@
-//! The meaning of UnionPay's codes. `respCode` is about the request that it answers, and
-//! `origRespCode` about the transaction that a query has found.
+//! The meaning of UnionPay's codes. `respCode` is about the request itself, and `origRespCode`
+//! about the transaction that a query has found.
 
 use protocol::code::Reason;
 
-/// Characters of a code.
+/// The length of a code.
 pub(super) const LEN: usize = 2;
 /// UnionPay does not accept the request's signature or certificate.
 pub(super) const BAD_SIGNATURE: &str = "11";
-/// There is no bill of that day.
+/// There is no bill for that day.
 pub(super) const NO_FILE: &str = "98";
 
 /// The purchase has been reversed.
 pub(super) const REVERSED: &str = "46";
 
-/// What a code says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
-    /// A request is accepted; a transaction has moved its money.
+    /// The request was accepted, or the queried transaction has moved its money.
     Done,
-    /// UnionPay or the issuer works on it.
-    Working,
+    /// UnionPay or the issuer is still processing the transaction.
+    Processing,
     /// Money may have moved.
-    Doubt,
-    /// It has failed.
+    InDoubt,
     Failed(Reason),
     /// There is no such transaction.
-    Absent,
-    /// UnionPay is closed, and has refused it.
+    NotFound,
+    /// UnionPay is closed, and has rejected the request.
     Closed,
-    /// UnionPay is busy, and has not carried the request out.
+    /// UnionPay is busy, and has not processed the request.
     Busy,
-    /// Too many requests.
-    Slow,
-    /// No success, and no proof that none follows.
+    Throttled,
+    /// The transaction has not succeeded, but may still do so.
     Other,
-    /// As [`Self::Other`], and not listed here.
+    /// An unlisted code, which means the same as [`Self::Other`].
     Unknown,
 }
 
 pub(super) fn meaning(code: &str) -> Meaning {
     match code {
-        // A6 is a success with a defect, which UnionPay mends.
+        // A6 is a success with a defect, which UnionPay repairs.
         "00" | "A6" => Meaning::Done,
-        "05" | "83" => Meaning::Working,
-        // 12: an earlier copy has arrived. The last three read like failures, after a debit.
-        "03" | "04" | "12" | "42" | "74" | "75" => Meaning::Doubt,
+        "05" | "83" => Meaning::Processing,
+        // 12: an earlier copy has arrived. The last three look like failures, but follow a debit.
+        "03" | "04" | "12" | "42" | "74" | "75" => Meaning::InDoubt,
         "02" => Meaning::Closed,
         "06" => Meaning::Busy,
-        "34" => Meaning::Absent,
-        "37" => Meaning::Slow,
+        "34" => Meaning::NotFound,
+        "37" => Meaning::Throttled,
         "64" | "90" => Meaning::Failed(Reason::InsufficientFunds),
         "38" | "67" | "81" => Meaning::Failed(Reason::ChannelRisk),
         "61" | "62" | "63" | "65" | "66" | "71" | "73" | "80" | "82" | "86" | "87" | "88"
@@ -63,8 +60,8 @@ pub(super) fn meaning(code: &str) -> Meaning {
 }
 
 /// Whether an order that still has this undecided code after `payTimeout` has failed. The other
-/// undecided codes follow a debit, or say that the issuer is at work.
-pub(super) fn lapses(code: &str) -> bool {
+/// undecided codes follow a debit, or say that the issuer is still processing.
+pub(super) fn fails_at_expiry(code: &str) -> bool {
     matches!(code, "03" | "04" | "05" | "12")
 }
 

@@ -1,16 +1,16 @@
-//! Asks UnionPay for a merchant's settlement file (76/01), which comes inside the signed answer.
+//! Downloads a merchant's settlement file (76/01), which comes inside the signed response.
 
 use super::codes::{self, Meaning};
-use super::{UnionPay, answer, fields, request};
-use crate::bill::value::Calendar;
-use crate::bill::{Delivery, Downloads, Enclosures, Holder, NoTicket};
+use super::{UnionPay, fields, request, response};
+use crate::bill::value::BillDay;
+use crate::bill::{Delivery, Downloads, EnclosedDelivery, Holder, NoBill};
 use crate::{HostTime, HttpRequest, Unsent};
 use books::Day;
 use data_encoding::BASE64_MIME;
 use flate2::read::ZlibDecoder;
 use std::io::Read;
 
-/// Largest zip file, bytes.
+/// The maximum size of the zip file, in bytes.
 const FILE_MAX: u64 = 256 << 20;
 
 impl Downloads for UnionPay {
@@ -19,8 +19,8 @@ impl Downloads for UnionPay {
         self.accounts.keys().map(holder).collect()
     }
 
-    /// The request names no year. The reader checks the one in the file's name.
-    fn ask(
+    /// The request has no year, so the reader checks the year in the file's name.
+    fn bill_request(
         &self,
         signer: &str,
         _: &str,
@@ -28,10 +28,11 @@ impl Downloads for UnionPay {
         now: HostTime,
         _: &[u8; 16],
     ) -> Result<HttpRequest, Unsent> {
-        let [_, month, day] = Calendar::new(day).date;
+        let [_, month, day] = BillDay::new(day).date;
         let (date, now) = (format!("{month:02}{day:02}"), fields::time(now.0));
-        let asked = [("settleDate", &*date), ("fileType", "00"), ("txnTime", &now)];
-        let signed = request::signed(self.account(signer)?, ["76", "01", request::GENERAL], &asked);
+        let params = [("settleDate", &*date), ("fileType", "00"), ("txnTime", &now)];
+        let signed =
+            request::signed(self.account(signer)?, ["76", "01", request::GENERAL], &params);
         Ok(request::post("/", &signed))
     }
 
@@ -40,23 +41,24 @@ impl Downloads for UnionPay {
     }
 }
 
-impl Enclosures for UnionPay {
+impl EnclosedDelivery for UnionPay {
     fn url(&self) -> &str {
         &self.urls.bills
     }
 
-    fn file(&self, signer: &str, answer: &[u8], now: HostTime) -> Result<Vec<u8>, NoTicket> {
-        let account = self.account(signer).map_err(|why| NoTicket::Refused(why.to_string()))?;
-        let (fields, verified) = answer::open(account, answer, now);
-        let refused = |why: &str| NoTicket::Refused(format!("{why}{}", answer::words(&fields)));
-        verified.map_err(|why| refused(&format!("cannot verify UnionPay's response: {why}")))?;
+    fn file(&self, signer: &str, response: &[u8], now: HostTime) -> Result<Vec<u8>, NoBill> {
+        let account = self.account(signer).map_err(|why| NoBill::Rejected(why.to_string()))?;
+        let (fields, verified) = response::parse(account, response, now);
+        let rejected =
+            |why: &str| NoBill::Rejected(format!("{why}{}", response::remark_of(&fields)));
+        verified.map_err(|why| rejected(&format!("cannot verify UnionPay's response: {why}")))?;
         match fields.text("respCode") {
-            codes::NO_FILE => Err(NoTicket::Absent),
+            codes::NO_FILE => Err(NoBill::Absent),
             code if codes::meaning(code) != Meaning::Done => {
-                Err(refused("UnionPay rejected the request"))
+                Err(rejected("UnionPay rejected the request"))
             }
             _ => inflate(fields.text("fileContent"), FILE_MAX)
-                .map_err(|why| refused(&format!("UnionPay's fileContent {why}"))),
+                .map_err(|why| rejected(&format!("UnionPay's fileContent {why}"))),
         }
     }
 }

@@ -1,14 +1,13 @@
-//! UnionPay's keys file: its authorities, and the merchants that this site charges for.
+//! UnionPay's keys file: its CA certificates, and the merchants that this site charges for.
 
-use super::authority::{Authority, Link};
-use super::{Account, UnionPay, Urls, is_mer_id, is_name};
+use super::ca::{Ca, ChainCertificate};
+use super::{Account, UnionPay, Urls, is_id, is_mer_id};
 use crate::{AccountCertificate, Digests, FileError, KeysFile, Loaded, Product};
 use serde::Deserialize;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Longest address in the file.
 const URL_MAX: usize = 256;
 const TERM_ID_LEN: usize = 8;
 
@@ -17,7 +16,7 @@ const TERM_ID_LEN: usize = 8;
 struct Content {
     root: PathBuf,
     middle: PathBuf,
-    #[serde(default = "signer")]
+    #[serde(default = "default_signer")]
     signer: String,
     return_url: Option<String>,
     bills: Option<String>,
@@ -33,7 +32,7 @@ struct Entry {
     key: PathBuf,
 }
 
-fn signer() -> String {
+fn default_signer() -> String {
     "中国银联股份有限公司".into()
 }
 
@@ -41,12 +40,11 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
     let content: Content = file.parse()?;
     content.check(file)?;
     let (mut shared, mut digests) = (Digests::default(), Digests::default());
-    let authority =
-        shared.record("", &content.signer, file, |file| content.authority(file)).map(Arc::new);
+    let ca = shared.record("", &content.signer, file, |file| content.ca(file)).map(Arc::new);
     let (mut accounts, mut broken, mut certificates) = (HashMap::new(), Vec::new(), Vec::new());
     for entry in &content.accounts {
         let account = digests.record(&entry.mer_id, (entry, &shared), file, |file| {
-            content.account(file, entry, authority.clone()?, &mut certificates)
+            content.account(file, entry, ca.clone()?, &mut certificates)
         });
         match account {
             Ok(account) => drop(accounts.insert(entry.mer_id.clone(), account)),
@@ -54,10 +52,10 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
         }
     }
     let urls = Urls {
-        back: content.return_url.unwrap_or_default(),
-        notices: file.notices.to_owned(),
+        return_url: content.return_url.unwrap_or_default(),
+        callbacks: file.callbacks.to_owned(),
         access: file.access.to_owned(),
-        // So a channel to the test system never asks the real one.
+        // With this default, a channel to the test system never contacts production.
         bills: content
             .bills
             .unwrap_or_else(|| file.access.replace("//gateway.", "//filedownload.")),
@@ -70,7 +68,7 @@ impl Content {
     fn check(&self, file: &KeysFile<'_>) -> Result<(), FileError> {
         file.check_accounts("mer_id", self.accounts.iter().map(|it| &*it.mer_id), is_mer_id)?;
         for Entry { mer_id, term_id, .. } in &self.accounts {
-            if term_id.as_deref().is_some_and(|id| !is_name(id, TERM_ID_LEN)) {
+            if term_id.as_deref().is_some_and(|id| !is_id(id, TERM_ID_LEN)) {
                 return Err(file.invalid(format_args!(
                     "mer_id {mer_id}: term_id: expected {TERM_ID_LEN} letters and digits"
                 )));
@@ -92,36 +90,40 @@ impl Content {
         Ok(())
     }
 
-    fn authority(&self, file: &KeysFile<'_>) -> Result<Authority, FileError> {
-        let root = file.public(&self.root, Link::from_pem)?;
-        let middle = file.public(&self.middle, Link::from_pem)?;
+    fn ca(&self, file: &KeysFile<'_>) -> Result<Ca, FileError> {
+        let root = file.read_public(&self.root, ChainCertificate::from_pem)?;
+        let middle = file.read_public(&self.middle, ChainCertificate::from_pem)?;
         if !root.has_issued(&middle) {
             let problem = format!("was not issued by {}", self.root.display());
             return Err(FileError::new(&file.path_of(&self.middle), problem));
         }
-        Ok(Authority { root, middle, signer: self.signer.clone() })
+        Ok(Ca { root, middle, signer: self.signer.clone() })
     }
 
-    /// Reads an account's files, and notes the ends of all certificates that it needs.
+    /// Reads an account's files, and records the expiry of all certificates that it needs.
     fn account(
         &self,
         file: &KeysFile<'_>,
         Entry { mer_id, term_id, certificate, key }: &Entry,
-        authority: Arc<Authority>,
-        ends: &mut Vec<AccountCertificate>,
+        ca: Arc<Ca>,
+        expiries: &mut Vec<AccountCertificate>,
     ) -> Result<Account, FileError> {
-        let (_, key) = file.certified_key(mer_id, (certificate, key), ends)?;
-        for (name, link) in [(&self.root, &authority.root), (&self.middle, &authority.middle)] {
-            let (path, ends_s) = (file.path_of(name), link.certificate.ends_s);
-            ends.push(AccountCertificate { account: mer_id.clone(), path: path.clone(), ends_s });
-            link.certificate.check_time(file.now_s).map_err(|why| FileError::new(&path, why))?;
+        let (_, key) = file.certified_key(mer_id, (certificate, key), expiries)?;
+        for (name, cert) in [(&self.root, &ca.root), (&self.middle, &ca.middle)] {
+            let (path, expiry_s) = (file.path_of(name), cert.certificate.expiry_s);
+            expiries.push(AccountCertificate {
+                account: mer_id.clone(),
+                path: path.clone(),
+                expiry_s,
+            });
+            cert.certificate.check_time(file.now_s).map_err(|why| FileError::new(&path, why))?;
         }
         Ok(Account {
             mer_id: mer_id.clone(),
             term_id: term_id.clone().unwrap_or_default(),
-            cert_id: file.public(certificate, Link::from_pem)?.serial(),
+            cert_id: file.read_public(certificate, ChainCertificate::from_pem)?.serial(),
             key: Arc::new(key),
-            authority,
+            ca,
         })
     }
 }

@@ -1,29 +1,29 @@
 //! UnionPay's gateway (全渠道), version 5.1.0 with RSA signatures.
 //!
-//! Two products: `code`, where the merchant scans the payer's code, and `order`, where the payer
-//! acts on an offer. Only a barcode payment can be reversed. Tested against the vectors in this folder.
+//! There are two products: `code`, where the merchant scans the payer's barcode, and `order`, where
+//! the payer acts on an offer. Only a barcode payment can be reversed.
 
-mod answer;
-mod authority;
 pub mod bill;
+mod ca;
+mod callback;
 mod codes;
 mod download;
 mod fields;
 mod keys_file;
-mod notice;
 mod request;
+mod response;
 #[cfg(test)]
 mod tests;
 
 use super::bill::Downloads;
 use super::keys::SigningKey;
 use super::{
-    Adapter, Brand, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark,
-    Service, ServiceCall, ServiceReply, Unproven, Unsent, Unverified, Wallet,
+    Adapter, Brand, Call, Callback, Contract, HostTime, HttpMessage, HttpRequest, ProbeError,
+    Product, Provider, ProviderCall, ProviderReply, Remark, Unsent, Unverified, Wallet,
 };
 use crate::adapter::gather;
 use crate::setup::Setup;
-use authority::Authority;
+use ca::Ca;
 use protocol::code::Method;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use switch_contract::payer::PayerDetails;
 const NAME: [&str; 2] = ["UnionPay", "银联"];
 
 /// UnionPay. An account is a merchant's `merId`.
-pub static SERVICE: Service = Service {
+pub static PROVIDER: Provider = Provider {
     kind: "unionpay",
     brand: Some(Brand {
         name: NAME,
@@ -47,7 +47,7 @@ pub static SERVICE: Service = Service {
         }),
     }),
     bill: Some(&bill::LAYOUT),
-    products: &[&CODE, &ORDER],
+    products: &[&BARCODE, &ORDER],
     setup: Setup {
         entry: r#"access = ["https://gateway.95516.com"]"#,
         keys_file: include_str!("keys_template.toml"),
@@ -55,11 +55,11 @@ pub static SERVICE: Service = Service {
     is_account: is_mer_id,
     is_same_account: |named, account| named == account,
     load: keys_file::load,
-    notice_reply: notice::reply,
+    callback_reply: callback::reply,
 };
 
-/// The merchant scans the payer's code, which works once.
-pub static CODE: Product = Product {
+/// The merchant scans the payer's barcode, which works once.
+pub static BARCODE: Product = Product {
     kind: "unionpay",
     name: "code",
     contract: Contract {
@@ -67,14 +67,14 @@ pub static CODE: Product = Product {
         idempotent: false,
         queryable: true,
         reversible: true,
-        // Only a query that finds the purchase reversed counts, and its name cannot be used again.
+        // A reversal counts only once a query confirms it, and the purchase's ID cannot be reused.
         fences: true,
         defers_outcomes: true,
         max_msg_life_ms: 60_000,
         reverse_after_ms: 60_000,
         // UnionPay limits queries, and advises six with pauses that double.
         query_plan_ms: &[1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 300_000],
-        // Its advice for orders: after 5, 10, 30, 60 and 120 minutes.
+        // For orders it advises queries after 5, 10, 30, 60 and 120 minutes.
         payer_plan_ms: &[300_000, 300_000, 1_200_000, 1_800_000, 3_600_000],
         refund_plan_ms: &[2_000, 10_000, 60_000, 300_000, 1_800_000],
         rules: Rules {
@@ -90,7 +90,7 @@ pub static CODE: Product = Product {
             refund_spacing_us: 0,
             share_spacing_us: 0,
             hashed_refund_ids: true,
-            // A lost number that is sent again has another `txnTime`, so it moves money again.
+            // An ID that a restore lost is resent with another `txnTime`, so it moves money again.
             held_after_restore: true,
             needs_own_account: false,
             recalls_reversals: false,
@@ -100,10 +100,10 @@ pub static CODE: Product = Product {
     currencies: &[request::CURRENCY],
     wallet: Some("unionpay"),
     payer_prefixes: &["62"],
-    fits: |payer| request::way(&CODE, payer).map(drop),
+    check_payer: |payer| request::choose_flow(&BARCODE, payer).map(drop),
 };
 
-/// The payer scans, opens or confirms an offer, and may try again until it ends. Nothing closes it.
+/// The payer acts on an offer, and may try again until it expires. It cannot be closed.
 pub static ORDER: Product = Product {
     kind: "unionpay",
     name: "order",
@@ -111,19 +111,19 @@ pub static ORDER: Product = Product {
         reversible: false,
         fences: false,
         reverse_after_ms: 0,
-        // A payer may still be at the bank's page when the order ends.
+        // A payer may still be at the bank's page when the order expires.
         max_msg_life_ms: 150_000,
-        rules: Rules { offers: true, may_fail_over: true, ..CODE.contract.rules },
-        ..CODE.contract
+        rules: Rules { offers: true, may_fail_over: true, ..BARCODE.contract.rules },
+        ..BARCODE.contract
     },
     methods: &[Method::QrCode, Method::Wallet, Method::Bank],
     currencies: &[request::CURRENCY],
     wallet: Some("unionpay"),
     payer_prefixes: &[],
-    fits: |payer| request::way(&ORDER, payer).map(drop),
+    check_payer: |payer| request::choose_flow(&ORDER, payer).map(drop),
 };
 
-/// A product of UnionPay with the accounts of a site.
+/// The adapter for one UnionPay product, with this site's accounts.
 #[derive(Clone)]
 struct UnionPay {
     product: &'static Product,
@@ -135,12 +135,12 @@ struct UnionPay {
 #[derive(Clone)]
 struct Urls {
     /// Where a page sends the payer afterwards; may be empty.
-    back: String,
-    /// Base URL for notices; the operation id is appended.
-    notices: String,
+    return_url: String,
+    /// The base URL for callbacks, to which the operation ID is appended.
+    callbacks: String,
     /// The gateway that payers post forms to.
     access: String,
-    /// The host of bills.
+    /// The address from which bills are downloaded.
     bills: String,
 }
 
@@ -148,19 +148,19 @@ struct Urls {
 #[derive(Clone)]
 struct Account {
     mer_id: String,
-    /// Its terminal; only code payments need one.
+    /// The terminal ID, which only barcode payments need.
     term_id: String,
     /// The serial number of its certificate, in decimal digits.
     cert_id: String,
     key: Arc<SigningKey>,
-    authority: Arc<Authority>,
+    ca: Arc<Ca>,
 }
 
 fn is_mer_id(text: &str) -> bool {
-    is_name(text, 15)
+    is_id(text, 15)
 }
 
-fn is_name(text: &str, len: usize) -> bool {
+fn is_id(text: &str, len: usize) -> bool {
     text.len() == len && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
@@ -184,42 +184,48 @@ impl Adapter for UnionPay {
         self.accounts.keys().cloned().collect()
     }
 
-    /// Only an account with a terminal takes code payments.
+    /// Only an account with a terminal accepts barcode payments.
     fn fits(&self, account: &str, payer: &PayerDetails<'_>) -> Result<(), &'static str> {
         let lacks_terminal = || self.account(account).is_ok_and(|it| it.term_id.is_empty());
-        match request::way(self.product, payer)? {
-            request::Way::Code if lacks_terminal() => Err("method"),
+        match request::choose_flow(self.product, payer)? {
+            request::Flow::Barcode if lacks_terminal() => Err("method"),
             _ => Ok(()),
         }
     }
 
-    fn request(&self, call: &ServiceCall<'_>, now: HostTime, _: &[u8; 16]) -> Result<Call, Unsent> {
-        let account = self.account(call.account)?;
-        request::Draft { product: self.product, urls: &self.urls, account, call, now }.sign()
-    }
-
-    fn answer(
+    fn request(
         &self,
-        call: &ServiceCall<'_>,
-        answer: &HttpMessage<'_>,
+        call: &ProviderCall<'_>,
         now: HostTime,
         _: &[u8; 16],
-    ) -> ServiceReply {
+    ) -> Result<Call, Unsent> {
+        let account = self.account(call.account)?;
+        request::RequestBuilder { product: self.product, urls: &self.urls, account, call, now }
+            .sign()
+    }
+
+    fn response(
+        &self,
+        call: &ProviderCall<'_>,
+        response: &HttpMessage<'_>,
+        now: HostTime,
+        _: &[u8; 16],
+    ) -> ProviderReply {
         let Ok(account) = self.account(call.account) else {
-            return ServiceReply::unverified(call.request.currency, Unverified::UnknownKey);
+            return ProviderReply::unverified(call.request.currency, Unverified::UnknownKey);
         };
-        answer::Question { product: self.product, call }.answer(account, answer, now)
+        response::SentRequest { product: self.product, call }.interpret(account, response, now)
     }
 
     fn blames_account(&self, code: &str) -> bool {
         codes::blames_account(code)
     }
 
-    fn remark(&self, answer: &HttpMessage<'_>) -> Remark {
-        answer::remark(answer)
+    fn remark(&self, response: &HttpMessage<'_>) -> Remark {
+        response::remark(response)
     }
 
-    /// Every message brings its signer's certificate.
+    /// Every message includes its signer's certificate.
     fn keys_request(&self, _: &str, _: HostTime, _: &[u8; 16]) -> Option<HttpRequest> {
         None
     }
@@ -242,22 +248,22 @@ impl Adapter for UnionPay {
     }
 
     fn probe(&self, account: &str, now: HostTime, _: &[u8; 16]) -> Result<HttpRequest, Unsent> {
-        // No payment has this number, since charge numbers are longer.
+        // No payment has this ID, because charge IDs are longer.
         Ok(request::query(self.account(account)?, "PAYSWITCHPROBE", now.0))
     }
 
-    fn proves(
+    fn check_probe(
         &self,
         account: &str,
-        answer: &HttpMessage<'_>,
+        response: &HttpMessage<'_>,
         now: HostTime,
-    ) -> Result<(), Unproven> {
-        let account = self.account(account).map_err(|why| Unproven::Refused(why.to_string()))?;
-        answer::proves(account, answer, now)
+    ) -> Result<(), ProbeError> {
+        let account = self.account(account).map_err(|why| ProbeError::Rejected(why.to_string()))?;
+        response::check_probe(account, response, now)
     }
 
-    fn notice(&self, notice: &HttpMessage<'_>, now: HostTime) -> Result<Notice, Unverified> {
-        notice::read(&self.accounts, notice.body, now)
+    fn callback(&self, callback: &HttpMessage<'_>, now: HostTime) -> Result<Callback, Unverified> {
+        callback::read(&self.accounts, callback.body, now)
     }
 
     fn bills(&self) -> Option<&dyn Downloads> {

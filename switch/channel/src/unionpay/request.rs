@@ -1,13 +1,15 @@
-//! Builds and signs requests to UnionPay, and the form that needs no request.
+//! Builds and signs requests to UnionPay, and the form that the payer's browser posts there.
 //!
-//! `orderId` and `txnTime` together name a transaction. So `txnTime` always comes from the record
-//! of the attempt or refund: under another second a query finds nothing, and a refund is paid twice.
+//! `orderId` and `txnTime` together identify a transaction. So `txnTime` always comes from the
+//! record of the attempt or refund: with any other time a query finds nothing, and a refund is paid
+//! twice.
 
 use super::fields::{self, time};
 use super::{Account, Urls, codes};
 use crate::forwarded::{Forwarded, is_return_url};
 use crate::{
-    Call, HostTime, HttpRequest, Product, ServiceCall, ServiceReply, Unsent, form, spelled,
+    Call, HostTime, HttpRequest, Product, ProviderCall, ProviderReply, Unsent, encode_operation,
+    form,
 };
 use protocol::channel::{ChannelStatus, kind};
 use protocol::code::{Method, Scene};
@@ -20,16 +22,16 @@ use switch_contract::{Operation, OperationId};
 /// The only currency, and its number in ISO 4217.
 pub(super) const CURRENCY: &str = "CNY";
 pub(super) const CURRENCY_CODE: &str = "156";
-/// `txnType` of a charge.
+/// The `txnType` of a charge.
 pub(super) const PURCHASE: &str = "01";
-/// `bizType` of all but payments in apps and on pages.
+/// The `bizType` of everything except payments in apps and on pages.
 pub(super) const GENERAL: &str = "000000";
 
-const BACK: &str = "/gateway/api/backTransReq.do";
-const APP: &str = "/gateway/api/appTransReq.do";
-const FRONT: &str = "/gateway/api/frontTransReq.do";
-const QUERY: &str = "/gateway/api/queryTrans.do";
-/// Longest `orderDesc` that is sent, bytes.
+const BACK_PATH: &str = "/gateway/api/backTransReq.do";
+const APP_PATH: &str = "/gateway/api/appTransReq.do";
+const PAGE_PATH: &str = "/gateway/api/frontTransReq.do";
+const QUERY_PATH: &str = "/gateway/api/queryTrans.do";
+/// The maximum length of `orderDesc`, in bytes.
 const SUBJECT_MAX: usize = 32;
 
 const RETURN_URL: &str = "to.unionpay.return_url";
@@ -43,21 +45,21 @@ type Signed = BTreeMap<String, String>;
 
 /// How a payment is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
-    /// The merchant scans the payer's code.
-    Code,
-    /// The payer scans a code.
+pub(super) enum Flow {
+    /// The merchant scans the payer's barcode.
+    Barcode,
+    /// The payer scans a QR code.
     Qr,
-    /// In a merchant's application.
+    /// The payer pays in a merchant's app.
     App,
-    /// On UnionPay's page.
+    /// The payer pays on UnionPay's page.
     Page,
 }
 
-impl Way {
+impl Flow {
     pub(super) fn of(method: Method, scene: Scene) -> Option<Self> {
         match (method, scene) {
-            (Method::Micropay, _) => Some(Self::Code),
+            (Method::Micropay, _) => Some(Self::Barcode),
             (Method::QrCode, _) => Some(Self::Qr),
             (Method::Wallet, Scene::App) => Some(Self::App),
             (Method::Wallet | Method::Bank, Scene::Web) => Some(Self::Page),
@@ -67,53 +69,56 @@ impl Way {
 }
 
 /// Chooses how this product makes the payment. The error names the field at fault.
-pub(super) fn way(product: &Product, payer: &PayerDetails<'_>) -> Result<Way, &'static str> {
+pub(super) fn choose_flow(
+    product: &Product,
+    payer: &PayerDetails<'_>,
+) -> Result<Flow, &'static str> {
     if !product.methods.contains(&payer.method) {
         return Err("method");
     }
     FORWARDED.check(payer)?;
-    // Nothing in a signed text is escaped, so a code must not look like further fields.
-    let is_code = |code: &str| !code.is_empty() && code.bytes().all(|it| it.is_ascii_digit());
-    match Way::of(payer.method, payer.scene).ok_or("scene")? {
-        Way::Code if !is_code(payer.payer_token) => Err("payer_token"),
-        way => Ok(way),
+    // Nothing in a signed text is escaped, so a barcode must not look like further fields.
+    let is_barcode = |code: &str| !code.is_empty() && code.bytes().all(|it| it.is_ascii_digit());
+    match Flow::of(payer.method, payer.scene).ok_or("scene")? {
+        Flow::Barcode if !is_barcode(payer.payer_token) => Err("payer_token"),
+        flow => Ok(flow),
     }
 }
 
-/// The `orderId` that a call is about. A refund is an order of its own.
-pub(super) fn order_id<'a>(call: &'a ServiceCall<'_>) -> &'a str {
+/// Returns the `orderId` that a call is about. A refund is an order of its own.
+pub(super) fn order_id<'a>(call: &'a ProviderCall<'_>) -> &'a str {
     call.request.refund_no.as_ref().unwrap_or(&call.request.charge_no).as_str()
 }
 
-/// A request of the engine, with all that is needed to write it.
-pub(super) struct Draft<'a> {
+/// A request from the engine, with everything needed to build it.
+pub(super) struct RequestBuilder<'a> {
     pub(super) product: &'static Product,
     pub(super) urls: &'a Urls,
     pub(super) account: &'a Account,
-    pub(super) call: &'a ServiceCall<'a>,
+    pub(super) call: &'a ProviderCall<'a>,
     pub(super) now: HostTime,
 }
 
-impl Draft<'_> {
-    /// The signed request, or the reply that takes its place.
+impl RequestBuilder<'_> {
+    /// Returns the signed request, or the reply if no request is needed.
     pub(super) fn sign(&self) -> Result<Call, Unsent> {
         let request = &self.call.request;
         if request.currency.as_str() != CURRENCY {
-            return Err(Unsent::Unfit("the currency is not CNY"));
+            return Err(Unsent::Unsupported("the currency is not CNY"));
         }
         match request.kind {
             kind::CHARGE => self.charge(),
             kind::REVERSE if self.product.contract.reversible => Ok(self.reversal()),
-            // UnionPay closes no order. Its undo (31) would give back what was paid meanwhile.
-            kind::REVERSE => Ok(Call::Reply(ServiceReply::nothing(request.currency))),
+            // UnionPay cannot close an order. Its void (31) would refund a payment made meanwhile.
+            kind::REVERSE => Ok(Call::Reply(ProviderReply::empty(request.currency))),
             kind::REFUND | kind::QUERY_REFUND if request.refund_no.is_none() => {
-                Err(Unsent::Unfit("the refund has no ID"))
+                Err(Unsent::Unsupported("the refund has no ID"))
             }
             kind::REFUND => self.refund(),
             kind::QUERY | kind::QUERY_REFUND => {
                 Ok(Call::Send(query(self.account, order_id(self.call), self.call.begun_ms)))
             }
-            _ => Err(Unsent::Unfit("unsupported operation")),
+            _ => Err(Unsent::Unsupported("unsupported operation")),
         }
     }
 
@@ -122,66 +127,72 @@ impl Draft<'_> {
             .call
             .payer
             .as_ref()
-            .ok_or(Unsent::Unfit("the payer's details are not available at this site"))?;
-        let way = way(self.product, payer).map_err(Unsent::Unfit)?;
+            .ok_or(Unsent::Unsupported("the payer's details are not available at this site"))?;
+        let flow = choose_flow(self.product, payer).map_err(Unsent::Unsupported)?;
         let until_ms = self.call.request.time_expire_ms;
-        if way != Way::Code && until_ms <= self.now.0 {
-            return Err(Unsent::Unfit("the payment has expired"));
+        if flow != Flow::Barcode && until_ms <= self.now.0 {
+            return Err(Unsent::Unsupported("the payment has expired"));
         }
         let (end, subject) = (time(until_ms), subject(payer));
         let (end, subject) = (("payTimeout", &*end), ("orderDesc", &*subject));
-        let code = [("qrNo", payer.payer_token), ("termId", &self.account.term_id)];
-        // The merchant did not start such a payment, so the wallet's records name its link.
-        let of_link = [end, subject, ("reqReserved", self.call.out_trade_no.as_str())];
-        let back = payer.tag(RETURN_URL).unwrap_or(self.urls.back.as_str().into());
-        let (path, sub_type, more): (_, _, &[_]) = match way {
-            Way::Code => (BACK, "06", &code),
-            Way::Qr if self.call.is_checkout_try() => (BACK, "07", &of_link),
-            Way::Qr => (BACK, "07", &[end, subject]),
-            Way::App => (APP, "01", &[end, subject]),
-            Way::Page => (FRONT, "01", &[end, subject, ("frontUrl", &*back)]),
+        let barcode = [("qrNo", payer.payer_token), ("termId", &self.account.term_id)];
+        // The merchant did not start this payment, so the wallet's records show its payment link.
+        let checkout_try = [end, subject, ("reqReserved", self.call.out_trade_no.as_str())];
+        let return_url = payer.tag(RETURN_URL).unwrap_or(self.urls.return_url.as_str().into());
+        let (path, sub_type, more): (_, _, &[_]) = match flow {
+            Flow::Barcode => (BACK_PATH, "06", &barcode),
+            Flow::Qr if self.call.is_checkout_try() => (BACK_PATH, "07", &checkout_try),
+            Flow::Qr => (BACK_PATH, "07", &[end, subject]),
+            Flow::App => (APP_PATH, "01", &[end, subject]),
+            Flow::Page => (PAGE_PATH, "01", &[end, subject, ("frontUrl", &*return_url)]),
         };
-        let fields = self.transaction(way, [PURCHASE, sub_type], more);
-        if way != Way::Page {
+        let fields = self.transaction(flow, [PURCHASE, sub_type], more);
+        if flow != Flow::Page {
             return Ok(Call::Send(post(path, &fields)));
         }
-        // The payer's browser posts it. UnionPay knows nothing of the order until then.
+        // The payer's browser posts the form. UnionPay knows nothing of the order until then.
         let form = json!({ "action": format!("{}{path}", self.urls.access), "fields": fields });
         let offer = Some(Offer { kind: OfferKind::Wallet, until_ms, text: form.to_string() });
-        let nothing = ServiceReply::nothing(self.call.request.currency);
-        Ok(Call::Reply(ServiceReply { status: ChannelStatus::Pending, offer, ..nothing }))
+        let empty = ProviderReply::empty(self.call.request.currency);
+        Ok(Call::Reply(ProviderReply { status: ChannelStatus::Pending, offer, ..empty }))
     }
 
-    /// A reversal (冲正) has the name of its purchase.
+    /// Builds a reversal (冲正), which has the `orderId` and `txnTime` of its purchase.
     fn reversal(&self) -> Call {
         let begun = time(self.call.begun_ms);
-        let named = [("channelType", "08"), ("orderId", order_id(self.call)), ("txnTime", &begun)];
-        Call::Send(post(BACK, &signed(self.account, ["99", "01", GENERAL], &named)))
+        let ids = [("channelType", "08"), ("orderId", order_id(self.call)), ("txnTime", &begun)];
+        Call::Send(post(BACK_PATH, &signed(self.account, ["99", "01", GENERAL], &ids)))
     }
 
     fn refund(&self) -> Result<Call, Unsent> {
-        let ServiceCall { request, channel_ref, charge_begun_ms, method, scene, .. } = self.call;
-        let way = Way::of(*method, *scene).ok_or(Unsent::Unfit("method"))?;
+        let ProviderCall { request, channel_ref, charge_begun_ms, method, scene, .. } = self.call;
+        let flow = Flow::of(*method, *scene).ok_or(Unsent::Unsupported("method"))?;
         let begun = time(*charge_begun_ms);
-        let refund = |of: &[(&str, &str)]| post(BACK, &self.transaction(way, ["04", "00"], of));
-        // An orphan has no `queryId` but its decline's code, and operators' decisions have neither.
+        let refund =
+            |of: &[(&str, &str)]| post(BACK_PATH, &self.transaction(flow, ["04", "00"], of));
+        // An orphan has its decline code instead of a `queryId`; operators' decisions have neither.
         if channel_ref.as_str().len() > codes::LEN {
             return Ok(Call::Send(refund(&[("origQryId", channel_ref.as_str())])));
         }
-        let named = [("origOrderId", request.charge_no.as_str()), ("origTxnTime", &*begun)];
-        Ok(Call::QueryFirst(refund(&named)))
+        let ids = [("origOrderId", request.charge_no.as_str()), ("origTxnTime", &*begun)];
+        Ok(Call::QueryFirst(refund(&ids)))
     }
 
     /// Signs a request that moves money.
-    fn transaction(&self, way: Way, [kind, sub_type]: [&str; 2], more: &[(&str, &str)]) -> Signed {
-        let (business, channel) = match way {
-            Way::Code | Way::Qr => (GENERAL, "08"),
-            Way::App => ("000201", "08"),
-            Way::Page => ("000201", "07"),
+    fn transaction(
+        &self,
+        flow: Flow,
+        [kind, sub_type]: [&str; 2],
+        more: &[(&str, &str)],
+    ) -> Signed {
+        let (business, channel) = match flow {
+            Flow::Barcode | Flow::Qr => (GENERAL, "08"),
+            Flow::App => ("000201", "08"),
+            Flow::Page => ("000201", "07"),
         };
-        // A refund needs an address too, and only those of charges acknowledge a notice.
+        // A refund needs a callback URL too, and only a charge's URL acknowledges callbacks.
         let addressed = OperationId { operation: Operation::Charge, ..self.call.id };
-        let back_url = format!("{}/{}", self.urls.notices, spelled(addressed));
+        let back_url = format!("{}/{}", self.urls.callbacks, encode_operation(addressed));
         let (begun, fen) = (time(self.call.begun_ms), self.call.request.amount.minor().to_string());
         let common = [
             ("channelType", channel),
@@ -195,8 +206,8 @@ impl Draft<'_> {
     }
 }
 
-/// The tag `subject`. An answer that quoted its separators or brackets could not be split, so they
-/// take their full-width forms.
+/// Returns the tag `subject`, with separators and brackets in their full-width forms. Otherwise a
+/// response that quoted it could not be split.
 fn subject(payer: &PayerDetails<'_>) -> String {
     let plain = |character: char| match character {
         '&' => '＆',
@@ -210,11 +221,11 @@ fn subject(payer: &PayerDetails<'_>) -> String {
     text[..text.floor_char_boundary(SUBJECT_MAX)].trim().to_owned()
 }
 
-/// A query about a charge or a refund.
+/// Builds a query for a charge or a refund.
 pub(super) fn query(account: &Account, order_id: &str, begun_ms: u64) -> HttpRequest {
     let begun = time(begun_ms);
-    let named = [("orderId", order_id), ("txnTime", &begun)];
-    post(QUERY, &signed(account, ["00", "00", GENERAL], &named))
+    let ids = [("orderId", order_id), ("txnTime", &begun)];
+    post(QUERY_PATH, &signed(account, ["00", "00", GENERAL], &ids))
 }
 
 /// Adds the fields that every request has, and signs them all.

@@ -3,10 +3,10 @@
 //! Cases that the vectors lack are signed here with the gateway's test key.
 
 mod accounts;
-mod answers;
 mod bills;
-mod notices;
+mod callbacks;
 mod requests;
+mod responses;
 
 use super::*;
 use crate::{FileError, KeysFile, Loaded, form};
@@ -23,7 +23,8 @@ const MER_ID: &str = "777290058110048";
 const CHARGE_NO: &str = "SW20260101000000000021";
 const REFUND_NO: &str = "RF20260101000000000021";
 const QUERY_ID: &str = "622601010800001234568";
-/// The charge of the vectors: 2026-01-01 08:00:00.999 in Beijing. Its refund is ten minutes younger.
+/// The time of the vectors' charge: 2026-01-01 08:00:00.999 in Beijing. Its refund is ten minutes
+/// later.
 const BEGUN_MS: u64 = 1_767_225_600_999;
 /// A time at which the certificates are valid: 2027-01-15 16:00:00 in Beijing.
 const NOW: HostTime = HostTime(1_800_000_000_000);
@@ -69,9 +70,9 @@ fn text<'a>(of: &'a Value, name: &str) -> &'a str {
 fn load(product: &'static Product, keys: &str, now: HostTime) -> Result<Loaded, FileError> {
     let files = FILES.into_iter().chain([("unionpay.toml", keys)]);
     let files: Vec<(&str, Vec<u8>)> = files.map(|(name, text)| (name, text.into())).collect();
-    let (notices, access) = ("https://pay.example/notice/up", "https://gateway.test.example");
+    let (callbacks, access) = ("https://pay.example/notice/up", "https://gateway.test.example");
     let (path, now_s) = (Path::new("unionpay.toml"), now.seconds() as i64);
-    (SERVICE.load)(product, &KeysFile { path, notices, access, now_s, files: &files })
+    (PROVIDER.load)(product, &KeysFile { path, callbacks, access, now_s, files: &files })
 }
 
 fn adapter(product: &'static Product, keys: &str) -> Box<dyn Adapter> {
@@ -81,15 +82,15 @@ fn adapter(product: &'static Product, keys: &str) -> Box<dyn Adapter> {
 }
 
 /// A request of this kind for the charge and refund in the vectors.
-fn call(kind: u8) -> ServiceCall<'static> {
+fn call(kind: u8) -> ProviderCall<'static> {
     let refund = matches!(kind, kind::REFUND | kind::QUERY_REFUND);
     let operation = if refund { Operation::Refund } else { Operation::Charge };
-    ServiceCall {
+    ProviderCall {
         id: OperationId { shard: 3, sequence: 7, operation, ordinal: 1, phase: Phase::Open },
         request: ChannelRequest {
             kind,
-            charge_no: number(CHARGE_NO),
-            refund_no: refund.then(|| number(REFUND_NO)),
+            charge_no: parse_id(CHARGE_NO),
+            refund_no: refund.then(|| parse_id(REFUND_NO)),
             amount: Amount::new(if refund { 30 } else { 88 }).unwrap(),
             currency: Currency::new(*b"CNY").unwrap(),
             time_expire_ms: NOW.0 + 1_800_999,
@@ -108,11 +109,11 @@ fn call(kind: u8) -> ServiceCall<'static> {
         mch_id: MchId::parse(b"M1").unwrap(),
         out_trade_no: OutTradeNo::parse(b"till-7*42").unwrap(),
         payer: None,
-        again: false,
+        is_repeat: false,
     }
 }
 
-fn number(text: &str) -> ChannelNo {
+fn parse_id(text: &str) -> ChannelNo {
     ChannelNo::parse(text.as_bytes()).unwrap()
 }
 
@@ -129,7 +130,7 @@ fn pairs(map: &Map) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// UnionPay's signed message about a call. `more` adds and replaces fields.
-fn signed(call: &ServiceCall<'_>, more: &[(&str, &str)]) -> Map {
+fn signed(call: &ProviderCall<'_>, more: &[(&str, &str)]) -> Map {
     let begun = fields::time(call.begun_ms);
     let named = [("merId", MER_ID), ("orderId", request::order_id(call)), ("txnTime", &begun)];
     let all = named.into_iter().chain([("signPubKeyCert", SIGNER.trim())]).chain(more.to_vec());
@@ -140,7 +141,7 @@ fn signed(call: &ServiceCall<'_>, more: &[(&str, &str)]) -> Map {
     all
 }
 
-/// The same as the body of an answer.
-fn body(call: &ServiceCall<'_>, more: &[(&str, &str)]) -> String {
+/// Formats the result of `signed` as the body of a response.
+fn body(call: &ProviderCall<'_>, more: &[(&str, &str)]) -> String {
     form::signed_text(pairs(&signed(call, more)))
 }

@@ -1,17 +1,19 @@
 //! Reads WeChat Pay's trade bill of the type `ALL`: a header, lines, and a summary under a header
-//! of its own. Some merchants still get an early layout with other names.
+//! of its own. Some merchants still get an early layout with other column names.
 
 use crate::bill::table::{Column, Header, PREFACE_MAX, Row};
 use crate::bill::unpack::{Lines, each_text, only_file};
-use crate::bill::value::{self, Calendar, Rate, yuan};
-use crate::bill::{CURRENCY, Entry, Expected, Fee, Kind, Layout, Refusal, Source, Tally, decode};
+use crate::bill::value::{self, BillDay, Rate, yuan};
+use crate::bill::{
+    CURRENCY, Entry, Expected, Fee, InvalidBill, Kind, Layout, Source, Tally, decode,
+};
 
-/// WeChat Pay's bills.
+/// The layout of WeChat Pay's bills.
 pub static LAYOUT: Layout = Layout {
     kind: "wechatpay",
     title: super::NAME[0],
     early_ms: 0,
-    is_marked_by: |line| line.contains("微信订单号") || line.contains("微信支付业务单号"),
+    recognises: |line| line.contains("微信订单号") || line.contains("微信支付业务单号"),
     read,
 };
 
@@ -45,7 +47,11 @@ impl Sum {
     }
 }
 
-fn read(file: &mut dyn Source, bill: &Expected<'_>, tally: &mut Tally<'_>) -> Result<(), Refusal> {
+fn read(
+    file: &mut dyn Source,
+    bill: &Expected<'_>,
+    tally: &mut Tally<'_>,
+) -> Result<(), InvalidBill> {
     each_text(&LAYOUT, file, &mut only_file, &mut |lines| read_text(lines, bill, tally))
 }
 
@@ -53,14 +59,14 @@ fn read_text(
     lines: &mut Lines<'_>,
     bill: &Expected<'_>,
     tally: &mut Tally<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), InvalidBill> {
     let header = find_header(lines)?;
-    let columns = Columns::of(&header).map_err(|cause| lines.refuse(cause))?;
-    let mut sums = Sum::all_of(&header).map_err(|cause| lines.refuse(cause))?;
-    let (day, mut cells) = (Calendar::new(bill.day), Vec::new());
+    let columns = Columns::from_header(&header).map_err(|cause| lines.reject(cause))?;
+    let mut sums = Sum::all_of(&header).map_err(|cause| lines.reject(cause))?;
+    let (day, mut cells) = (BillDay::new(bill.day), Vec::new());
     loop {
         if !lines.advance()? {
-            return Err(lines.refuse("the file is truncated: its summary is missing"));
+            return Err(lines.reject("the file is truncated: its summary is missing"));
         }
         // An entry has digits, whatever its product is called.
         if !lines.line().iter().any(u8::is_ascii_digit) && decode(lines.line()).contains(COUNT) {
@@ -73,29 +79,29 @@ fn read_text(
             }
             tally.add(&entry)
         });
-        added.map_err(|cause| Refusal::at(row.number, cause))?;
+        added.map_err(|cause| InvalidBill::at(row.number, cause))?;
     }
     check_summary(lines, columns.is_early, tally.totals.lines, &sums)?;
     if tally.totals.lines == 0 && !bill.is_delivered {
-        return Err(Refusal::of_file(
+        return Err(InvalidBill::of_file(
             "the bill has no records, so its account and day cannot be verified",
         ));
     }
     match lines.advance()? {
-        true => Err(lines.refuse("unexpected content after the summary")),
+        true => Err(lines.reject("unexpected content after the summary")),
         false => Ok(()),
     }
 }
 
-fn find_header(lines: &mut Lines<'_>) -> Result<Header, Refusal> {
+fn find_header(lines: &mut Lines<'_>) -> Result<Header, InvalidBill> {
     while lines.number() < PREFACE_MAX && lines.advance()? {
         let text = decode(lines.line());
-        if (LAYOUT.is_marked_by)(&text) {
+        if (LAYOUT.recognises)(&text) {
             return Ok(Header::new(lines.line()));
         }
-        LAYOUT.check_is_not_anothers(&text).map_err(|cause| lines.refuse(cause))?;
+        LAYOUT.check_provider(&text).map_err(|cause| lines.reject(cause))?;
     }
-    Err(Refusal::at(
+    Err(InvalidBill::at(
         1,
         "no WeChat Pay header found, in UTF-8 or GBK: expected the column 微信订单号",
     ))
@@ -112,19 +118,19 @@ struct Columns {
     state: Column,
     refund_state: Column,
     currency: Column,
-    /// Gross amounts: coupons do not lessen them.
+    /// The gross amount, which coupons do not reduce. The same holds for `refunded`.
     paid: Column,
     refunded: Column,
     fee: Column,
     /// The amount without coupons, on which the fee is charged. The early layout lacks it.
-    settled: Option<Column>,
+    settlement: Option<Column>,
     /// A refund without its share of the merchant's coupons.
-    settled_refund: Option<Column>,
+    refund_settlement: Option<Column>,
     rate: Option<Column>,
 }
 
 impl Columns {
-    fn of(header: &Header) -> Result<Self, String> {
+    fn from_header(header: &Header) -> Result<Self, String> {
         let other = match () {
             () if header.has("记账时间") => Some("a fund flow bill"),
             () if header.has("退款申请时间") => Some("a bill of refunds only"),
@@ -155,8 +161,8 @@ impl Columns {
                 "申请退款金额"
             })?,
             fee: header.column("手续费")?,
-            settled: header.optional("应结订单金额")?,
-            settled_refund: header.optional("退款金额")?,
+            settlement: header.optional("应结订单金额")?,
+            refund_settlement: header.optional("退款金额")?,
             rate: header.optional("费率")?,
         })
     }
@@ -165,25 +171,26 @@ impl Columns {
         &self,
         row: &Row<'a>,
         bill: &Expected<'_>,
-        day: &Calendar,
+        day: &BillDay,
     ) -> Result<Entry<'a>, String> {
         row.check_width()?;
         if row.cell(self.account) != bill.account.as_bytes() {
-            return Err(row.wrong(self.account, format_args!("not the account {}", bill.account)));
+            return Err(row.error(self.account, format_args!("not the account {}", bill.account)));
         }
         let optional = |column| Some(row.cell(column)).filter(|it| *it != b"0").unwrap_or_default();
         let sub_merchant = optional(self.sub_merchant);
         if !sub_merchant.iter().all(u8::is_ascii_digit) {
-            return Err(row.wrong(self.sub_merchant, "not a merchant ID"));
+            return Err(row.error(self.sub_merchant, "not a merchant ID"));
         }
         if row.cell(self.currency) != CURRENCY.as_bytes() {
-            return Err(row.wrong(self.currency, format_args!("not {CURRENCY}")));
+            return Err(row.error(self.currency, format_args!("not {CURRENCY}")));
         }
-        let moved = |column| value::moved(row.fen(column)?).map_err(|why| row.wrong(column, why));
-        let (kind, paid, refunded) = (self.kind(row)?, moved(self.paid)?, moved(self.refunded)?);
+        let fen_in =
+            |column| value::check_amount(row.fen(column)?).map_err(|why| row.error(column, why));
+        let (kind, paid, refunded) = (self.kind(row)?, fen_in(self.paid)?, fen_in(self.refunded)?);
         let base = match kind {
-            Kind::Charge => self.settled.unwrap_or(self.paid),
-            _ => self.settled_refund.unwrap_or(self.refunded),
+            Kind::Charge => self.settlement.unwrap_or(self.paid),
+            _ => self.refund_settlement.unwrap_or(self.refunded),
         };
         Ok(Entry {
             line: row.number,
@@ -211,21 +218,21 @@ impl Columns {
             (b"REFUND", b"SUCCESS") => Kind::Refund,
             (b"REFUND", b"FAIL" | b"CLOSED" | b"REFUNDCLOSE") => Kind::RefundFailed,
             (b"REFUND", _) => Kind::RefundAccepted,
-            _ => return Err(row.wrong(self.state, "not SUCCESS, REFUND or REVOKED")),
+            _ => return Err(row.error(self.state, "not SUCCESS, REFUND or REVOKED")),
         })
     }
 }
 
-/// Holds the summary, whose header is the current line, against what the lines add up to.
+/// Checks the summary, whose header is the current line, against the totals of the entries.
 fn check_summary(
     lines: &mut Lines<'_>,
     is_early: bool,
     count: u64,
     sums: &[Sum],
-) -> Result<(), Refusal> {
+) -> Result<(), InvalidBill> {
     let (header, mut cells) = (Header::new(lines.line()), Vec::new());
     if !lines.advance()? {
-        return Err(lines.refuse("the file is truncated inside its summary"));
+        return Err(lines.reject("the file is truncated inside its summary"));
     }
     let row = header.split(lines, &mut cells)?;
     let check = |name: &'static str, fen: i128, found: String| {
@@ -233,7 +240,7 @@ fn check_summary(
         // Fees have five decimals, and their sum may have two.
         match value::rounded_fen(row.parts(column)?.into()) == fen {
             true => Ok(()),
-            false => Err(row.wrong(column, format_args!("but the lines above add up to {found}"))),
+            false => Err(row.error(column, format_args!("but the lines above add up to {found}"))),
         }
     };
     let required = if is_early {
@@ -249,5 +256,5 @@ fn check_summary(
     // The count is written like an amount: `45.0`.
     check(COUNT, i128::from(count) * 100, count.to_string())
         .and_then(|()| sums.iter().try_for_each(check_sum))
-        .map_err(|cause| Refusal::at(row.number, cause))
+        .map_err(|cause| InvalidBill::at(row.number, cause))
 }

@@ -1,42 +1,42 @@
 //! The meaning of WeChat Pay's error codes: one table for each kind of request.
 //!
-//! Codes have no underscores here, because WeChat Pay's documents spell them both ways. An unlisted
-//! code settles nothing. A test checks the tables against the protocol reference.
+//! Codes have no underscores here, because WeChat Pay's documents spell them with and without. An
+//! unlisted code is inconclusive. A test checks the tables against the protocol reference.
 
 use protocol::code::Reason;
 
-/// The meaning of a signed refusal.
+/// The meaning of a signed rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
     /// A final decline.
     Declined(Reason),
-    /// There is no such number.
-    Absent,
+    /// There is no charge or refund with this ID.
+    NotFound,
     /// Too many requests: rejected without being processed.
-    Slow,
+    Throttled,
     /// The order cannot be refunded or shared yet.
     NotYet,
     /// The merchant's balance is too low for a refund.
-    TopUp,
+    LowBalance,
     /// The outcome is in doubt and must be queried.
-    Doubt,
+    InDoubt,
 }
 
-use Meaning::{Absent, Declined, Doubt, NotYet, Slow, TopUp};
+use Meaning::{Declined, InDoubt, LowBalance, NotFound, NotYet, Throttled};
 use Reason::{ChannelDeclined, ChannelRisk, InsufficientFunds, PayerInvalid};
 
 /// Codes with their meaning.
 pub(super) type Table = &'static [(&'static str, Meaning)];
 
-/// Codes in answer to any request. The documents and SDKs name a rate limit in all these ways.
+/// Codes in response to any request. The documents and SDKs use all of these for a rate limit.
 pub(super) const ANY: Table = &[
-    ("FREQUENCYLIMITED", Slow),
-    ("FREQUENCYLIMITEXCEED", Slow),
-    ("RATELIMITEXCEED", Slow),
-    ("RATELIMITEXCEEDED", Slow),
+    ("FREQUENCYLIMITED", Throttled),
+    ("FREQUENCYLIMITEXCEED", Throttled),
+    ("RATELIMITEXCEED", Throttled),
+    ("RATELIMITEXCEEDED", Throttled),
 ];
 
-/// Codes in answer to a charge or an order.
+/// Codes in response to a charge or an order.
 pub(super) const CHARGE: Table = &[
     ("ACCOUNTERROR", Declined(ChannelRisk)),
     ("APPIDMCHIDNOTMATCH", Declined(ChannelDeclined)),
@@ -44,7 +44,7 @@ pub(super) const CHARGE: Table = &[
     ("AUTHCODEERROR", Declined(PayerInvalid)),
     ("AUTHCODEEXPIRE", Declined(PayerInvalid)),
     ("AUTHCODEINVALID", Declined(PayerInvalid)),
-    ("BANKERROR", Doubt),
+    ("BANKERROR", InDoubt),
     ("BUYERMISMATCH", Declined(PayerInvalid)),
     ("INVALIDREQUEST", Declined(ChannelDeclined)),
     ("INVALIDTRANSACTIONID", Declined(ChannelDeclined)),
@@ -58,57 +58,57 @@ pub(super) const CHARGE: Table = &[
     ("OPENIDMISMATCH", Declined(PayerInvalid)),
     ("ORDERCLOSED", Declined(ChannelDeclined)),
     // An earlier copy of the request may have been paid.
-    ("ORDERPAID", Doubt),
+    ("ORDERPAID", InDoubt),
     ("ORDERREVERSED", Declined(ChannelDeclined)),
-    ("OUTTRADENOUSED", Doubt),
+    ("OUTTRADENOUSED", InDoubt),
     ("PARAMERROR", Declined(ChannelDeclined)),
     ("REQUIREPOSTMETHOD", Declined(ChannelDeclined)),
     ("RULELIMIT", Declined(ChannelRisk)),
     ("SIGNERROR", Declined(ChannelDeclined)),
-    ("SYSTEMERROR", Doubt),
+    ("SYSTEMERROR", InDoubt),
     ("TRADEERROR", Declined(ChannelDeclined)),
     ("USERACCOUNTABNORMAL", Declined(ChannelRisk)),
-    ("USERPAYING", Doubt),
+    ("USERPAYING", InDoubt),
     ("XMLFORMATERROR", Declined(ChannelDeclined)),
 ];
 
-/// Where API v2, which has one table for its three calls, differs from [`CHARGE`].
+/// The codes in which API v2, which has one table for its three calls, differs from [`CHARGE`].
 const V2: Table = &[
     // Another payer may have paid this order.
-    ("BUYERMISMATCH", Doubt),
-    ("CERTERROR", Doubt),
-    ("INVALIDTRANSACTIONID", Doubt),
-    ("ORDERNOTEXIST", Absent),
-    ("REVERSEEXPIRE", Doubt),
+    ("BUYERMISMATCH", InDoubt),
+    ("CERTERROR", InDoubt),
+    ("INVALIDTRANSACTIONID", InDoubt),
+    ("ORDERNOTEXIST", NotFound),
+    ("REVERSEEXPIRE", InDoubt),
 ];
 
-/// Codes in answer to a charge query.
+/// Codes in response to a charge query.
 pub(super) const QUERY: Table = &[
-    ("APPIDMCHIDNOTMATCH", Doubt),
-    ("BANKERROR", Doubt),
-    ("INVALIDREQUEST", Doubt),
-    ("MCHNOTEXISTS", Doubt),
-    ("ORDERNOTEXIST", Absent),
-    ("PARAMERROR", Doubt),
-    ("SIGNERROR", Doubt),
-    ("SYSTEMERROR", Doubt),
-    ("USERPAYING", Doubt),
+    ("APPIDMCHIDNOTMATCH", InDoubt),
+    ("BANKERROR", InDoubt),
+    ("INVALIDREQUEST", InDoubt),
+    ("MCHNOTEXISTS", InDoubt),
+    ("ORDERNOTEXIST", NotFound),
+    ("PARAMERROR", InDoubt),
+    ("SIGNERROR", InDoubt),
+    ("SYSTEMERROR", InDoubt),
+    ("USERPAYING", InDoubt),
 ];
 
-/// Codes in answer to a refund.
+/// Codes in response to a refund.
 pub(super) const REFUND: Table = &[
     ("ACCOUNTERROR", Declined(ChannelDeclined)),
     ("APPIDMCHIDNOTMATCH", Declined(ChannelDeclined)),
-    ("BANKERROR", Doubt),
-    ("BIZERRNEEDRETRY", Doubt),
+    ("BANKERROR", InDoubt),
+    ("BIZERRNEEDRETRY", InDoubt),
     ("CERTERROR", Declined(ChannelDeclined)),
     ("ERROR", Declined(ChannelDeclined)),
-    ("INVALIDREQTOOMUCH", Slow),
+    ("INVALIDREQTOOMUCH", Throttled),
     ("INVALIDREQUEST", Declined(ChannelDeclined)),
     ("INVALIDTRANSACTIONID", Declined(ChannelDeclined)),
     ("MCHNOTEXISTS", Declined(ChannelDeclined)),
     ("NOAUTH", Declined(ChannelDeclined)),
-    ("NOTENOUGH", TopUp),
+    ("NOTENOUGH", LowBalance),
     ("OPENIDMISMATCH", Declined(ChannelDeclined)),
     ("ORDERNOTEXIST", Declined(ChannelDeclined)),
     ("ORDERNOTREADY", NotYet),
@@ -117,23 +117,23 @@ pub(super) const REFUND: Table = &[
     ("RESOURCENOTEXISTS", Declined(ChannelDeclined)),
     ("RULELIMIT", Declined(ChannelDeclined)),
     ("SIGNERROR", Declined(ChannelDeclined)),
-    ("SYSTEMERROR", Doubt),
+    ("SYSTEMERROR", InDoubt),
     ("TRADEERROR", Declined(ChannelDeclined)),
     ("TRADEOVERDUE", Declined(ChannelDeclined)),
     ("USERACCOUNTABNORMAL", Declined(ChannelDeclined)),
 ];
 
-/// Codes in answer to a refund query.
+/// Codes in response to a refund query.
 pub(super) const QUERY_REFUND: Table = &[
-    ("ORDERNOTEXIST", Absent),
-    ("REFUNDNOTEXIST", Absent),
-    ("RESOURCENOTEXISTS", Absent),
-    ("SYSTEMERROR", Doubt),
+    ("ORDERNOTEXIST", NotFound),
+    ("REFUNDNOTEXIST", NotFound),
+    ("RESOURCENOTEXISTS", NotFound),
+    ("SYSTEMERROR", InDoubt),
 ];
 
 /// Codes in response to a share or a finish.
 pub(super) const SHARE: Table = &[
-    ("BANKERROR", Doubt),
+    ("BANKERROR", InDoubt),
     ("INVALIDREQUEST", Declined(ChannelDeclined)),
     ("NOAUTH", Declined(ChannelDeclined)),
     ("NOTENOUGH", Declined(ChannelDeclined)),
@@ -141,32 +141,31 @@ pub(super) const SHARE: Table = &[
     ("PARAMERROR", Declined(ChannelDeclined)),
     // The shares would exceed the merchant's maximum ratio.
     ("RULELIMIT", Declined(ChannelDeclined)),
-    ("SYSTEMERROR", Doubt),
+    ("SYSTEMERROR", InDoubt),
 ];
 
-/// Codes in response to a query of either.
-pub(super) const QUERY_SHARE: Table = &[("RESOURCENOTEXISTS", Absent)];
+/// Codes in response to a query of a share or a finish.
+pub(super) const QUERY_SHARE: Table = &[("RESOURCENOTEXISTS", NotFound)];
 
-/// Codes in answer to a reversal or a close. None settles it: only a reported state does.
+/// Codes in response to a reversal or a close. None is conclusive: only a reported state is.
 pub(super) const REVERSE: Table = &[];
 
-/// The table for a code of API v2.
 pub(super) fn v2_table(code: &str) -> Table {
-    if listed(V2, code).is_some() { V2 } else { CHARGE }
+    if lookup(V2, code).is_some() { V2 } else { CHARGE }
 }
 
-/// The meaning of a code, however it is spelled.
+/// Returns the meaning of a code, ignoring underscores.
 pub(super) fn meaning(table: Table, code: &str) -> Meaning {
-    listed(table, code).unwrap_or(Doubt)
+    lookup(table, code).unwrap_or(InDoubt)
 }
 
-/// Whether a code is unknown. A request that moves no money may fail for any other's reasons.
+/// Whether a code is unknown. A request that moves no money may get a charge's or refund's codes.
 pub(super) fn is_unknown(table: Table, moves_money: bool, code: &str) -> bool {
     let others: &[Table] = if moves_money { &[] } else { &[CHARGE, REFUND] };
-    others.iter().chain([&table]).all(|table| listed(table, code).is_none())
+    others.iter().chain([&table]).all(|table| lookup(table, code).is_none())
 }
 
-fn listed(table: Table, code: &str) -> Option<Meaning> {
+fn lookup(table: Table, code: &str) -> Option<Meaning> {
     let plain = || code.bytes().filter(|byte| *byte != b'_');
     table.iter().chain(ANY).find(|(known, _)| known.bytes().eq(plain())).map(|it| it.1)
 }

@@ -1,15 +1,15 @@
-//! Asks WeChat Pay for a trade bill. A partner gets one bill for all its merchants.
+//! Downloads a trade bill from WeChat Pay. A partner gets one bill for all its merchants.
 
 use super::request::{Unsigned, signed};
-use super::{WechatPay, answer, platform, refusal};
-use crate::bill::{Delivery, Downloads, Holder, NoTicket, Ticket, Tickets};
+use super::{WechatPay, platform, rejection, response};
+use crate::bill::{Delivery, Downloads, Holder, NoBill, Ticket, TicketDelivery};
 use crate::{HostTime, HttpMessage, HttpRequest, Unsent};
 use books::Day;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use serde::Deserialize;
 
 #[derive(Deserialize)]
-struct Address {
+struct BillLocation {
     hash_type: String,
     hash_value: String,
     download_url: String,
@@ -21,7 +21,7 @@ impl Downloads for WechatPay {
         self.accounts.keys().map(holder).collect()
     }
 
-    fn ask(
+    fn bill_request(
         &self,
         signer: &str,
         _: &str,
@@ -30,7 +30,7 @@ impl Downloads for WechatPay {
         nonce: &[u8; 16],
     ) -> Result<HttpRequest, Unsent> {
         let path = format!("/v3/bill/tradebill?bill_date={day}&bill_type=ALL&tar_type=GZIP");
-        self.fetch(signer, &path, now, nonce)
+        self.file_request(signer, &path, now, nonce)
     }
 
     fn delivery(&self) -> Delivery<'_> {
@@ -38,36 +38,36 @@ impl Downloads for WechatPay {
     }
 }
 
-impl Tickets for WechatPay {
+impl TicketDelivery for WechatPay {
     fn ticket(
         &self,
         signer: &str,
-        heard: &HttpMessage<'_>,
+        response: &HttpMessage<'_>,
         now: HostTime,
-    ) -> Result<Ticket, NoTicket> {
-        let refused = |why: &str| NoTicket::Refused(refusal(why, heard));
+    ) -> Result<Ticket, NoBill> {
+        let rejected = |why: &str| NoBill::Rejected(rejection(why, response));
         let account = self
             .accounts
             .get(signer)
-            .ok_or_else(|| refused("no keys are configured for this account"))?;
-        platform::verify(&account.platform, heard, now)
-            .map_err(|why| refused(&format!("cannot verify WeChat Pay's response: {why}")))?;
-        match &*answer::remark(heard).code {
+            .ok_or_else(|| rejected("no keys are configured for this account"))?;
+        platform::verify(&account.platform, response, now)
+            .map_err(|why| rejected(&format!("cannot verify WeChat Pay's response: {why}")))?;
+        match &*response::remark(response).code {
             "" => {}
-            "NO_STATEMENT_EXIST" => return Err(NoTicket::Absent),
-            "STATEMENT_CREATING" => return Err(NoTicket::Unfinished),
-            _ => return Err(refused("WeChat Pay rejected the request")),
+            "NO_STATEMENT_EXIST" => return Err(NoBill::Absent),
+            "STATEMENT_CREATING" => return Err(NoBill::Unfinished),
+            _ => return Err(rejected("WeChat Pay rejected the request")),
         }
-        let ticket = |address: Address| {
-            let sha1 = HEXLOWER_PERMISSIVE.decode(address.hash_value.as_bytes()).ok()?;
-            let ticket = Ticket { url: address.download_url, sha1: Some(sha1), domains: &[] };
-            (address.hash_type == "SHA1").then_some(ticket)
+        let ticket = |location: BillLocation| {
+            let sha1 = HEXLOWER_PERMISSIVE.decode(location.hash_value.as_bytes()).ok()?;
+            let ticket = Ticket { url: location.download_url, sha1: Some(sha1), domains: &[] };
+            (location.hash_type == "SHA1").then_some(ticket)
         };
-        let read = serde_json::from_slice(heard.body).ok().and_then(ticket);
-        read.ok_or_else(|| refused("WeChat Pay's response lacks a download URL with a SHA-1 hash"))
+        let read = serde_json::from_slice(response.body).ok().and_then(ticket);
+        read.ok_or_else(|| rejected("WeChat Pay's response lacks a download URL with a SHA-1 hash"))
     }
 
-    fn fetch(
+    fn file_request(
         &self,
         signer: &str,
         path: &str,

@@ -1,8 +1,8 @@
 //! WeChat Pay's keys file: the accounts that this site charges, and their keys.
 
-use super::apps::{Apps, ByWay};
+use super::apps::{AppIds, Apps};
 use super::oauth::{API, ServiceAccount};
-use super::{Account, CODE_V2, PlatformKey, Shop, WechatPay, v2};
+use super::{Account, BARCODE_V2, PlatformKey, Shop, WechatPay, v2};
 use crate::keys::{ClientCertificate, KeyError};
 use crate::{AccountCertificate, Digests, FileError, KeysFile, Loaded, Product};
 use protocol::message::DomainToken;
@@ -18,7 +18,7 @@ struct Content {
     #[serde(default)]
     appid: String,
     store: String,
-    #[serde(default = "subject")]
+    #[serde(default = "default_subject")]
     subject: String,
     server_ip: Option<IpAddr>,
     oauth_api: Option<String>,
@@ -41,7 +41,7 @@ struct Entry {
     platform: Vec<PublicKey>,
     appid: Option<String>,
     #[serde(default)]
-    appids: ByWay,
+    appids: AppIds,
     /// A partner's merchants that have applications of their own.
     #[serde(default)]
     merchants: Vec<SubMerchant>,
@@ -58,14 +58,14 @@ struct PublicKey {
 #[serde(deny_unknown_fields)]
 struct SubMerchant {
     sub_mchid: String,
-    appids: ByWay,
+    appids: AppIds,
 }
 
-fn subject() -> String {
+fn default_subject() -> String {
     "Order {out_trade_no}".into()
 }
 
-fn is_number(text: &str) -> bool {
+fn is_mchid(text: &str) -> bool {
     (1..=32).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
@@ -83,13 +83,13 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
     if !is_origin(oauth_api) {
         return Err(file.invalid("oauth_api: expected https://HOST[:PORT]"));
     }
-    file.check_accounts("mchid", entries.iter().map(|entry| &*entry.mchid), is_number)?;
+    file.check_accounts("mchid", entries.iter().map(|entry| &*entry.mchid), is_mchid)?;
     let (mut accounts, mut broken, mut certificates) = (Vec::new(), Vec::new(), Vec::new());
     let mut digests = Digests::default();
     for entry in entries {
         let apps = entry.apps(file, &appid)?;
         let missing = || file.invalid("missing key server_ip, which product code-v2 needs");
-        let v2_ip = (*product == CODE_V2).then(|| server_ip.ok_or_else(missing)).transpose()?;
+        let v2_ip = (*product == BARCODE_V2).then(|| server_ip.ok_or_else(missing)).transpose()?;
         let account = digests.record(&entry.mchid, (&entry, v2_ip, oauth_api), file, |file| {
             let account = entry.account(file, &mut certificates)?;
             let account =
@@ -104,15 +104,15 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
             Err(error) => broken.push((entry.mchid, error)),
         }
     }
-    let shop = Shop { appid, store, subject, notices: file.notices.to_owned() };
+    let shop = Shop { appid, store, subject, callbacks: file.callbacks.to_owned() };
     let adapter = Box::new(WechatPay::new(product, shop, accounts));
     Ok(Loaded { adapter, broken, certificates, digests })
 }
 
 impl Entry {
     fn apps(&self, file: &KeysFile<'_>, shared: &str) -> Result<Apps, FileError> {
-        let numbers = self.merchants.iter().map(|merchant| &*merchant.sub_mchid);
-        file.check_accounts("sub_mchid", numbers, is_number)?;
+        let ids = self.merchants.iter().map(|merchant| &*merchant.sub_mchid);
+        file.check_accounts("sub_mchid", ids, is_mchid)?;
         let merchants = self.merchants.iter().map(|it| (it.sub_mchid.clone(), it.appids.clone()));
         let (default, own) = (self.appid.clone(), self.appids.clone());
         let apps = Apps { default, own, merchants: merchants.collect() };
@@ -127,8 +127,8 @@ impl Entry {
         api: &str,
     ) -> Result<Account, FileError> {
         if let Some(name) = &self.app_secret {
-            account.service_account = Some(file.secret(name, |text| {
-                let (appid, text) = (account.apps.of_pages(), text.trim_ascii());
+            account.service_account = Some(file.read_secret(name, |text| {
+                let (appid, text) = (account.apps.page_appid(), text.trim_ascii());
                 let appid = appid.ok_or(KeyError::NoServiceAccount)?;
                 match text.len() == 32 && text.iter().all(u8::is_ascii_alphanumeric) {
                     true => Ok(Arc::new(ServiceAccount::new(appid, text, api))),
@@ -137,7 +137,7 @@ impl Entry {
             })?);
         }
         if let Some(name) = &self.verification_file {
-            account.domain_token = Some(file.public(name, |text| {
+            account.domain_token = Some(file.read_public(name, |text| {
                 DomainToken::parse(text.trim_ascii()).ok_or(KeyError::NotDomainToken)
             })?);
         }
@@ -151,9 +151,9 @@ impl Entry {
         server_ip: IpAddr,
     ) -> Result<Account, FileError> {
         let missing = || file.invalid("missing key api_v2_key, which product code-v2 needs");
-        let key = file.secret(self.api_v2_key.as_ref().ok_or_else(missing)?, v2::Key::new)?;
+        let key = file.read_secret(self.api_v2_key.as_ref().ok_or_else(missing)?, v2::Key::new)?;
         let certificate =
-            file.public(&self.certificate, |pem| ClientCertificate::new(pem, &account.key))?;
+            file.read_public(&self.certificate, |pem| ClientCertificate::new(pem, &account.key))?;
         let credentials = v2::Credentials { key, certificate, server_ip };
         Ok(Account { v2: Some(Arc::new(credentials)), ..account })
     }
@@ -161,15 +161,15 @@ impl Entry {
     fn account(
         &self,
         file: &KeysFile<'_>,
-        ends: &mut Vec<AccountCertificate>,
+        expiries: &mut Vec<AccountCertificate>,
     ) -> Result<Account, FileError> {
         let (certificate, key) =
-            file.certified_key(&self.mchid, (&self.certificate, &self.key), ends)?;
+            file.certified_key(&self.mchid, (&self.certificate, &self.key), expiries)?;
         let read = |known: &PublicKey| {
-            file.public(&known.key, |pem| PlatformKey::public(known.id.clone(), pem))
+            file.read_public(&known.key, |pem| PlatformKey::public(known.id.clone(), pem))
         };
         let platform = self.platform.iter().map(read).collect::<Result<_, _>>()?;
-        file.secret(&self.api_key, |text| {
+        file.read_secret(&self.api_key, |text| {
             Account::new(self.mchid.clone(), certificate.serial, key, text.trim_ascii(), platform)
         })
     }

@@ -1,20 +1,19 @@
 //! WeChat Pay, API v3.
 //!
-//! Two products: `code`, where the merchant scans the payer's code, and `order`, where the payer
-//! acts on an offer in the answer. `v2` adds barcodes over the older API. Tested against the
-//! vectors in this folder.
+//! There are two products: `code`, where the merchant scans the payer's barcode, and `order`, where
+//! the payer acts on an offer in the response. `v2` adds barcodes over the older API.
 
-mod answer;
 mod apps;
 pub mod bill;
+mod callback;
 mod codes;
 mod download;
 mod keys_file;
-mod notice;
 pub mod oauth;
 mod platform;
 pub mod receivers;
 mod request;
+mod response;
 mod sharing;
 #[cfg(test)]
 mod tests;
@@ -23,13 +22,13 @@ mod v2;
 pub use apps::{lacks_page_appid, page_apps, shared_appid};
 pub use platform::PlatformKey;
 pub use request::certificates_request;
-pub use v2::CODE_V2;
+pub use v2::BARCODE_V2;
 
 use super::bill::Downloads;
 use super::keys::{KeyError, SealingKey, SigningKey};
 use super::{
-    Adapter, Brand, Call, Contract, HostTime, HttpMessage, HttpRequest, Notice, Product, Remark,
-    Service, ServiceCall, ServiceReply, Unproven, Unsent, Unverified, Wallet,
+    Adapter, Brand, Call, Callback, Contract, HostTime, HttpMessage, HttpRequest, ProbeError,
+    Product, Provider, ProviderCall, ProviderReply, Remark, Unsent, Unverified, Wallet,
 };
 use crate::adapter::gather;
 use crate::setup::Setup;
@@ -45,7 +44,7 @@ use switch_contract::payer::PayerDetails;
 const NAME: [&str; 2] = ["WeChat Pay", "微信支付"];
 
 /// WeChat Pay.
-pub static SERVICE: Service = Service {
+pub static PROVIDER: Provider = Provider {
     kind: "wechatpay",
     brand: Some(Brand {
         name: NAME,
@@ -61,29 +60,29 @@ pub static SERVICE: Service = Service {
         }),
     }),
     bill: Some(&bill::LAYOUT),
-    products: &[&CODE, &ORDER, &CODE_V2],
+    products: &[&BARCODE, &ORDER, &BARCODE_V2],
     setup: Setup {
         entry: r#"access = ["https://api.mch.weixin.qq.com", "https://api2.mch.weixin.qq.com"]"#,
         keys_file: include_str!("keys_template.toml"),
     },
     is_account: |account| Merchant::parse(account).is_some(),
-    // The third part of an account names an application, which notices leave out.
+    // The third part of an account names an application, which callbacks omit.
     is_same_account: |named, account| named.split('/').eq(account.split('/').take(2)),
     load: keys_file::load,
-    notice_reply: notice::reply,
+    callback_reply: callback::reply,
 };
 
 /// HTTP status of a request whose signature WeChat Pay does not accept.
 const UNAUTHORIZED: u16 = 401;
 
-/// The merchant scans the payer's code, which works once and for a minute.
-pub static CODE: Product = Product {
+/// The merchant scans the payer's barcode, which works once and for a minute.
+pub static BARCODE: Product = Product {
     kind: "wechatpay",
     name: "code",
     contract: Contract {
         rules: Rules {
             offers: false,
-            // A payer's code works once.
+            // A payer's barcode works once.
             may_fail_over: false,
             reverse_not_before_us: 15_000_000,
             ..ORDER.contract.rules
@@ -94,10 +93,10 @@ pub static CODE: Product = Product {
     currencies: &[request::CURRENCY],
     wallet: Some("wechatpay"),
     payer_prefixes: &["10", "11", "12", "13", "14", "15"],
-    fits: |payer| request::way(&CODE, payer).map(drop),
+    check_payer: |payer| request::choose_flow(&BARCODE, payer).map(drop),
 };
 
-/// The payer scans, opens or confirms the offer in the answer to the order.
+/// The payer scans, opens or confirms the offer that WeChat Pay returns for the order.
 pub static ORDER: Product = Product {
     kind: "wechatpay",
     name: "order",
@@ -136,16 +135,16 @@ pub static ORDER: Product = Product {
     currencies: &[request::CURRENCY],
     wallet: Some("wechatpay"),
     payer_prefixes: &[],
-    fits: |payer| request::way(&ORDER, payer).map(drop),
+    check_payer: |payer| request::choose_flow(&ORDER, payer).map(drop),
 };
 
-/// A product of WeChat Pay with the accounts of a site.
+/// The adapter for one WeChat Pay product, with this site's accounts.
 #[derive(Clone)]
 pub struct WechatPay {
     product: &'static Product,
     shop: Shop,
     accounts: HashMap<String, Arc<Account>>,
-    /// Those of all accounts. Anybody can ask for one, so the lookup must not walk over them.
+    /// All accounts' domain tokens. Anyone can request one, so a lookup must not scan accounts.
     domain_tokens: HashSet<DomainToken>,
     message_life_ms: u64,
 }
@@ -153,42 +152,42 @@ pub struct WechatPay {
 /// The settings that all accounts share.
 #[derive(Clone, Debug)]
 pub struct Shop {
-    /// The application of accounts that name none; may be empty.
+    /// The appid of accounts that configure none; may be empty.
     pub appid: String,
-    /// The shop of payments without the tag `store`.
+    /// The store ID of payments without the tag `store`.
     pub store: String,
-    /// Text of payments without the tag `subject`; `{out_trade_no}` is the merchant's number.
+    /// The description of payments without the tag `subject`. `{out_trade_no}` is the order ID.
     pub subject: String,
-    /// Base URL for notices; the operation id is appended. Code payments have no notices.
-    pub notices: String,
+    /// The base URL for callbacks, without the operation ID. Barcode payments have no callbacks.
+    pub callbacks: String,
 }
 
-/// The keys of one merchant number.
+/// The keys of one merchant ID.
 #[derive(Clone)]
 pub struct Account {
     mchid: String,
-    /// Serial number of the certificate that signs.
+    /// The serial number of the merchant's certificate.
     serial: String,
     key: Arc<SigningKey>,
     seal: Arc<SealingKey>,
-    /// The keys that verify answers. Requests name the first one.
+    /// WeChat Pay's keys, which verify responses. Requests ask for the first one.
     platform: Vec<PlatformKey>,
-    /// The applications that its payments may name.
+    /// The appids that the account's payments may use.
     apps: Apps,
-    /// Set exactly if the product is [`CODE_V2`].
+    /// The API v2 credentials, set if and only if the product is [`BARCODE_V2`].
     v2: Option<Arc<v2::Credentials>>,
-    /// Identifies payers inside WeChat, instead of the checkout's own.
+    /// The service account that identifies payers inside WeChat, instead of the checkout's.
     service_account: Option<Arc<oauth::ServiceAccount>>,
-    /// Lets that service account register the checkout's domain.
+    /// The token with which that service account registers the checkout's domain.
     domain_token: Option<DomainToken>,
 }
 
 impl Account {
     /// Creates an account. `api_key` is the 32-character API v3 key. `platform` has WeChat Pay's
-    /// public keys, if the merchant has any. Its certificates are fetched.
+    /// public keys, if the merchant has any. Platform certificates are downloaded later.
     ///
     /// # Errors
-    /// [`KeyError::NotSymmetric`].
+    /// [`KeyError::WrongLength`].
     pub fn new(
         mchid: String,
         serial: String,
@@ -210,43 +209,44 @@ impl Account {
         })
     }
 
-    /// Adds fetched certificates. Requests name a public key, or else the certificate that ends last.
-    fn learn(&mut self, fetched: Vec<PlatformKey>, now: HostTime) {
+    /// Adds downloaded certificates. Requests ask for a public key, or else for the certificate
+    /// that expires last.
+    fn add_certificates(&mut self, fetched: Vec<PlatformKey>, now: HostTime) {
         self.platform.retain(|key| {
-            key.ends_s.is_none_or(|ends| ends > now.seconds() as i64)
+            key.expiry_s.is_none_or(|expiry| expiry > now.seconds() as i64)
                 && !fetched.iter().any(|new| new.id == key.id)
         });
         self.platform.extend(fetched);
-        self.platform.sort_by_key(|key| std::cmp::Reverse(key.ends_s.unwrap_or(i64::MAX)));
+        self.platform.sort_by_key(|key| std::cmp::Reverse(key.expiry_s.unwrap_or(i64::MAX)));
     }
 
     fn has_public_key(&self) -> bool {
-        self.platform.iter().any(|key| key.ends_s.is_none())
+        self.platform.iter().any(|key| key.expiry_s.is_none())
     }
 
-    /// Reads the keys in an answer to [`certificates_request`]. This needs no platform key.
+    /// Reads the keys in a response to [`certificates_request`]. This needs no platform key.
     ///
     /// # Errors
     /// [`Unverified`]: none of the keys can be trusted.
     pub fn certificates(
         &self,
-        heard: &HttpMessage<'_>,
+        message: &HttpMessage<'_>,
         now: HostTime,
     ) -> Result<Vec<PlatformKey>, Unverified> {
-        platform::certificates(&self.seal, &self.platform, heard, now)
+        platform::certificates(&self.seal, &self.platform, message, now)
     }
 }
 
 /// An account name: `mchid`, or in partner mode `mchid/sub_mchid` with an optional `/sub_appid`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Merchant<'a> {
-    /// The merchant number that signs requests.
+    /// The merchant ID that signs requests.
     pub mchid: &'a str,
     /// The sub-merchant, in partner mode.
     pub sub_mchid: Option<&'a str>,
-    /// That merchant's own application.
+    /// The sub-merchant's own appid.
     pub sub_appid: Option<&'a str>,
-    /// The signer's application in this call; no part of the name.
+    /// The signing merchant's appid for this call. It is not part of the account's name.
     pub appid: &'a str,
 }
 
@@ -255,18 +255,19 @@ impl<'a> Merchant<'a> {
     pub fn parse(account: &'a str) -> Option<Self> {
         let mut parts = account.split('/');
         let (mchid, sub_mchid, sub_appid) = (parts.next()?, parts.next(), parts.next());
-        let number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-        let name = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric());
-        let fits = number(mchid)
-            && sub_mchid.is_none_or(number)
-            && sub_appid.is_none_or(name)
+        let is_id = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
+        let is_appid =
+            |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric());
+        let is_valid = is_id(mchid)
+            && sub_mchid.is_none_or(is_id)
+            && sub_appid.is_none_or(is_appid)
             && parts.next().is_none();
-        fits.then_some(Self { mchid, sub_mchid, sub_appid, appid: "" })
+        is_valid.then_some(Self { mchid, sub_mchid, sub_appid, appid: "" })
     }
 }
 
 impl WechatPay {
-    /// A product and the accounts that this site has keys of.
+    /// Creates the adapter for a product, with the accounts that this site has keys for.
     pub fn new(product: &'static Product, shop: Shop, accounts: Vec<Account>) -> Self {
         let accounts = accounts.into_iter().map(|it| (it.mchid.clone(), Arc::new(it))).collect();
         Self::with(product, shop, accounts, product.contract.max_msg_life_ms)
@@ -288,21 +289,26 @@ impl WechatPay {
         Ok((account, merchant))
     }
 
-    /// The account of a call, with the applications that the call names.
-    fn caller<'a>(&'a self, call: &ServiceCall<'a>) -> Result<(&'a Account, Merchant<'a>), Unsent> {
+    /// Returns the account of a call, with the appids that the call uses.
+    fn caller<'a>(
+        &'a self,
+        call: &ProviderCall<'a>,
+    ) -> Result<(&'a Account, Merchant<'a>), Unsent> {
         let (account, merchant) = self.account(call.account)?;
-        let way = match &call.payer {
-            Some(payer) => request::way(self.product, payer).map_err(Unsent::Unfit)?,
-            // Of the other calls, only shares and reversals of code payments name an application.
-            None => request::Way::Codepay,
+        let flow = match &call.payer {
+            Some(payer) => {
+                request::choose_flow(self.product, payer).map_err(Unsent::Unsupported)?
+            }
+            // Of the other calls, only shares and reversals of barcode payments need an appid.
+            None => request::Flow::Codepay,
         };
-        match account.apps.choose(&self.shop.appid, merchant, way, call.payer.as_ref()) {
+        match account.apps.choose(&self.shop.appid, merchant, flow, call.payer.as_ref()) {
             Ok(merchant) => Ok((account, merchant)),
             Err(_) if call.is_sharing() => {
                 Ok((account, Merchant { appid: account.apps.first_listed(), ..merchant }))
             }
             Err(_) if call.payer.is_none() => Ok((account, merchant)),
-            Err(field) => Err(Unsent::Unfit(field)),
+            Err(field) => Err(Unsent::Unsupported(field)),
         }
     }
 }
@@ -327,7 +333,7 @@ impl Adapter for WechatPay {
 
     fn platform_expiry_s(&self, account: &str) -> Option<i64> {
         let account = self.accounts.get(account).filter(|it| !it.has_public_key())?;
-        account.platform.iter().filter_map(|key| key.ends_s).max()
+        account.platform.iter().filter_map(|key| key.expiry_s).max()
     }
 
     fn accounts(&self) -> Vec<String> {
@@ -337,69 +343,73 @@ impl Adapter for WechatPay {
     fn fits(&self, account: &str, payer: &PayerDetails<'_>) -> Result<(), &'static str> {
         // Missing keys are the site's fault, not the request's.
         let Ok((account, merchant)) = self.account(account) else { return Ok(()) };
-        let way = request::way(self.product, payer)?;
-        account.apps.choose(&self.shop.appid, merchant, way, Some(payer)).map(drop)
+        let flow = request::choose_flow(self.product, payer)?;
+        account.apps.choose(&self.shop.appid, merchant, flow, Some(payer)).map(drop)
     }
 
     fn appid(&self, account: &str, payer: &PayerDetails<'_>) -> Option<ShortText> {
         let (account, merchant) = self.account(account).ok()?;
-        let way = request::way(self.product, payer).ok().filter(|it| *it == request::Way::Jsapi)?;
-        let chosen = account.apps.choose(&self.shop.appid, merchant, way, Some(payer)).ok()?;
+        let flow = request::choose_flow(self.product, payer)
+            .ok()
+            .filter(|it| *it == request::Flow::Jsapi)?;
+        let chosen = account.apps.choose(&self.shop.appid, merchant, flow, Some(payer)).ok()?;
         ShortText::new(chosen.sub_appid.unwrap_or(chosen.appid).as_bytes())
     }
 
     fn request(
         &self,
-        asked: &ServiceCall<'_>,
+        call: &ProviderCall<'_>,
         now: HostTime,
         nonce: &[u8; 16],
     ) -> Result<Call, Unsent> {
-        let (account, merchant) = self.caller(asked)?;
-        if let Some(caller) = account.v2_caller(merchant, asked.request.kind) {
-            return caller.request(&self.shop, asked, v2::expiry(now, self.message_life_ms), nonce);
+        let (account, merchant) = self.caller(call)?;
+        if let Some(caller) = account.v2_caller(merchant, call.request.kind) {
+            return caller.request(&self.shop, call, v2::expiry(now, self.message_life_ms), nonce);
         }
-        let receiver = sharing::paid_receiver(asked);
+        let receiver = sharing::paid_receiver(call);
         let Some(merchant) = account.apps.for_receiver(merchant, receiver) else {
-            return Ok(Call::Reply(sharing::without_sub_appid(asked)));
+            return Ok(Call::Reply(sharing::without_sub_appid(call)));
         };
-        let unsigned = request::call(self.product, &self.shop, &merchant, asked)?;
+        let unsigned = request::build(self.product, &self.shop, &merchant, call)?;
         Ok(Call::Send(request::signed(account, unsigned, now, nonce)))
     }
 
-    fn answer(
+    fn response(
         &self,
-        asked: &ServiceCall<'_>,
-        heard: &HttpMessage<'_>,
+        call: &ProviderCall<'_>,
+        message: &HttpMessage<'_>,
         now: HostTime,
         nonce: &[u8; 16],
-    ) -> ServiceReply {
-        let unverified = |why| ServiceReply::unverified(asked.request.currency, why);
-        let Ok((account, merchant)) = self.caller(asked) else {
+    ) -> ProviderReply {
+        let unverified = |why| ProviderReply::unverified(call.request.currency, why);
+        let Ok((account, merchant)) = self.caller(call) else {
             return unverified(Unverified::UnknownKey);
         };
-        if let Some(caller) = account.v2_caller(merchant, asked.request.kind) {
-            return caller.response(asked, heard);
+        if let Some(caller) = account.v2_caller(merchant, call.request.kind) {
+            return caller.response(call, message);
         }
         let (product, key) = (self.product, &*account.key);
-        let question = answer::Question { product, key, merchant, asked, now, nonce };
-        let reply = match platform::verify(&account.platform, heard, now) {
-            Ok(()) => question.answer(heard).unwrap_or_else(unverified),
+        let sent = response::SentRequest { product, key, merchant, call, now, nonce };
+        let reply = match platform::verify(&account.platform, message, now) {
+            Ok(()) => sent.interpret(message).unwrap_or_else(unverified),
             // Honour an unverified request to back off too: it only costs time.
-            Err(why) => ServiceReply { slow: heard.status == answer::TOO_MANY, ..unverified(why) },
+            Err(why) => {
+                ProviderReply { throttled: message.status == response::TOO_MANY, ..unverified(why) }
+            }
         };
-        ServiceReply { keys_refused: heard.status == UNAUTHORIZED, ..reply }
+        ProviderReply { keys_rejected: message.status == UNAUTHORIZED, ..reply }
     }
 
     fn blames_account(&self, code: &str) -> bool {
         codes::blames_account(code)
     }
 
-    fn remark(&self, heard: &HttpMessage<'_>) -> Remark {
-        v2::response::remark(heard).unwrap_or_else(|| answer::remark(heard))
+    fn remark(&self, message: &HttpMessage<'_>) -> Remark {
+        v2::response::remark(message).unwrap_or_else(|| response::remark(message))
     }
 
-    /// Also beside a public key: for a week after a merchant has changed to it, notices come under
-    /// both.
+    /// Downloads certificates even if there is a public key: for a week after a merchant changes to
+    /// one, callbacks may be signed with either.
     fn keys_request(&self, account: &str, now: HostTime, nonce: &[u8; 16]) -> Option<HttpRequest> {
         Some(certificates_request(self.accounts.get(account)?, now, nonce))
     }
@@ -418,20 +428,20 @@ impl Adapter for WechatPay {
     fn with_keys(
         &self,
         account: &str,
-        heard: &HttpMessage<'_>,
+        message: &HttpMessage<'_>,
         now: HostTime,
     ) -> Result<Box<dyn Adapter>, String> {
         let mut renewed = self.clone();
         let known = renewed.accounts.get_mut(account).ok_or_else(|| Unsent::NoKeys.to_string())?;
-        match known.certificates(heard, now) {
-            Ok(fetched) => Arc::make_mut(known).learn(fetched, now),
+        match known.certificates(message, now) {
+            Ok(fetched) => Arc::make_mut(known).add_certificates(fetched, now),
             // Newer merchants get no certificates.
             Err(_) if known.has_public_key() => {}
-            Err(_) if rejects_credentials(heard) => return Err(refusal(REJECTED, heard)),
+            Err(_) if rejects_credentials(message) => return Err(rejection(REJECTED, message)),
             Err(why) => {
-                return Err(refusal(
+                return Err(rejection(
                     &format!("cannot load WeChat Pay's platform certificates: {why}"),
-                    heard,
+                    message,
                 ));
             }
         }
@@ -440,31 +450,31 @@ impl Adapter for WechatPay {
 
     fn probe(&self, account: &str, now: HostTime, nonce: &[u8; 16]) -> Result<HttpRequest, Unsent> {
         let account = self.accounts.get(account).ok_or(Unsent::NoKeys)?;
-        Ok(request::signed(account, request::absent(&account.mchid), now, nonce))
+        Ok(request::signed(account, request::probe(&account.mchid), now, nonce))
     }
 
-    /// WeChat Pay checks a request's signature before all else. So any other signed refusal proves
-    /// the keys: a direct merchant hears "no such order", and a partner that this path is not its.
-    fn proves(
+    /// WeChat Pay checks a request's signature first, so any other signed rejection proves the
+    /// keys. A direct merchant gets "no such order", and a partner an error about the path.
+    fn check_probe(
         &self,
         account: &str,
-        heard: &HttpMessage<'_>,
+        message: &HttpMessage<'_>,
         now: HostTime,
-    ) -> Result<(), Unproven> {
-        let refused = |why: &str| Err(Unproven::Refused(refusal(why, heard)));
+    ) -> Result<(), ProbeError> {
+        let rejected = |why: &str| Err(ProbeError::Rejected(rejection(why, message)));
         let Some(account) = self.accounts.get(account) else {
-            return refused("no keys are configured for this account");
+            return rejected("no keys are configured for this account");
         };
-        let code = answer::remark(heard).code.replace('_', "");
-        if rejects_credentials(heard) {
-            return refused(REJECTED);
+        let code = response::remark(message).code.replace('_', "");
+        if rejects_credentials(message) {
+            return rejected(REJECTED);
         }
-        match platform::verify(&account.platform, heard, now) {
-            Ok(()) if code.is_empty() => refused("unexpected response to a test query"),
+        match platform::verify(&account.platform, message, now) {
+            Ok(()) if code.is_empty() => rejected("unexpected response to a test query"),
             Ok(()) => Ok(()),
-            // Something else has answered in WeChat Pay's place.
-            Err(Unverified::Unsigned) if code.is_empty() => Err(Unproven::Unasked),
-            Err(why) => refused(&format!("cannot verify the response: {why}")),
+            // The response did not come from WeChat Pay.
+            Err(Unverified::Unsigned) if code.is_empty() => Err(ProbeError::Unavailable),
+            Err(why) => rejected(&format!("cannot verify the response: {why}")),
         }
     }
 
@@ -472,12 +482,16 @@ impl Adapter for WechatPay {
         Some(self.v2_prober(account)?.probe(nonce))
     }
 
-    fn proves_second(&self, account: &str, response: &HttpMessage<'_>) -> Result<(), Unproven> {
-        self.v2_prober(account).ok_or(Unproven::Unasked)?.proves(response)
+    fn check_second_probe(
+        &self,
+        account: &str,
+        response: &HttpMessage<'_>,
+    ) -> Result<(), ProbeError> {
+        self.v2_prober(account).ok_or(ProbeError::Unavailable)?.check_probe(response)
     }
 
-    fn notice(&self, heard: &HttpMessage<'_>, now: HostTime) -> Result<Notice, Unverified> {
-        notice::read(self.product, self.accounts.values().map(Arc::as_ref), heard, now)
+    fn callback(&self, message: &HttpMessage<'_>, now: HostTime) -> Result<Callback, Unverified> {
+        callback::read(self.product, self.accounts.values().map(Arc::as_ref), message, now)
     }
 
     fn bills(&self) -> Option<&dyn Downloads> {
@@ -487,12 +501,12 @@ impl Adapter for WechatPay {
 
 const REJECTED: &str = "WeChat Pay rejected the account's certificate, key or mchid";
 
-fn rejects_credentials(heard: &HttpMessage<'_>) -> bool {
-    let code = answer::remark(heard).code.replace('_', "");
-    heard.status == UNAUTHORIZED || code == "SIGNERROR" || code == "MCHNOTEXISTS"
+fn rejects_credentials(message: &HttpMessage<'_>) -> bool {
+    let code = response::remark(message).code.replace('_', "");
+    message.status == UNAUTHORIZED || code == "SIGNERROR" || code == "MCHNOTEXISTS"
 }
 
-/// Adds WeChat Pay's words to a reason. Even unsigned ones give the operator a hint.
-fn refusal(why: &str, heard: &HttpMessage<'_>) -> String {
-    format!("{why} (HTTP {}{})", heard.status, answer::remark(heard))
+/// Appends WeChat Pay's error to a reason. Even an unsigned one gives the operator a hint.
+fn rejection(why: &str, message: &HttpMessage<'_>) -> String {
+    format!("{why} (HTTP {}{})", message.status, response::remark(message))
 }

@@ -1,6 +1,7 @@
 //! WeChat's web authorisation (网页授权), which gives a page its payer's openid.
 //!
-//! The URL of an exchange contains the AppSecret, and its response a token. Neither may be logged.
+//! The URL that exchanges an OAuth code has the AppSecret, and its response a token. Never log
+//! them.
 
 use super::{ORDER, WechatPay};
 use crate::{Adapter, form};
@@ -8,35 +9,35 @@ use protocol::message::{DomainToken, OAuthCode};
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
-/// Where codes are exchanged.
+/// The default origin at which OAuth codes are exchanged.
 pub const API: &str = "https://api.weixin.qq.com";
 /// The `errcode`s of an invalid, used or expired code.
 const BAD_CODE: [i64; 3] = [40_029, 40_163, 42_003];
-/// Those of a wrong or reset secret.
+/// The `errcode`s of a wrong or reset AppSecret.
 const BAD_SECRET: [i64; 2] = [40_001, 40_125];
 
 /// A service account (服务号) with its AppSecret.
 pub struct ServiceAccount {
-    /// Its appid.
+    /// The service account's appid.
     pub appid: String,
-    /// The origin that exchanges its codes.
+    /// The origin at which its OAuth codes are exchanged.
     pub api: String,
     secret: Zeroizing<String>,
 }
 
 impl ServiceAccount {
-    /// Ignores white space around the secret.
+    /// Creates a service account, ignoring white space around the secret.
     pub fn new(appid: &str, secret: &[u8], api: &str) -> Self {
         let secret = Zeroizing::new(String::from_utf8_lossy(secret).trim().to_owned());
         Self { appid: appid.to_owned(), api: api.to_owned(), secret }
     }
 
-    /// The one whose secret is among an account's keys.
+    /// Returns the service account whose AppSecret is among an account's keys.
     pub fn of<'a>(adapter: &'a dyn Adapter, account: &str) -> Option<&'a Self> {
-        of_orders(adapter)?.account(account).ok()?.0.service_account.as_deref()
+        order_adapter(adapter)?.account(account).ok()?.0.service_account.as_deref()
     }
 
-    /// The path and query of the GET that exchanges a code.
+    /// Returns the path and query of the GET that exchanges a code.
     pub fn exchange_path(&self, code: &str) -> String {
         let query =
             form::encode([("appid", &*self.appid), ("secret", &self.secret), ("code", code)]);
@@ -46,19 +47,19 @@ impl ServiceAccount {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Exchanged {
+struct TokenResponse {
     errcode: i64,
     openid: String,
-    /// 1: the openid is a virtual account's, which cannot pay.
+    /// Set to 1 if the openid belongs to a virtual account, which cannot pay.
     is_snapshotuser: u8,
 }
 
-/// Reads the response to an exchange. `None`: the code names no payer.
+/// Reads the response to an exchange. Returns `None` if the code identifies no payer.
 ///
 /// # Errors
 /// Why there is no openid. It quotes no text of the response.
 pub fn openid(body: &[u8]) -> Result<Option<String>, String> {
-    let Exchanged { errcode, openid, is_snapshotuser } =
+    let TokenResponse { errcode, openid, is_snapshotuser } =
         serde_json::from_slice(body).map_err(|_| "the response is not the expected JSON")?;
     match errcode {
         0 if OAuthCode::is_word(&openid) => Ok((is_snapshotuser == 0).then_some(openid)),
@@ -72,11 +73,11 @@ pub fn openid(body: &[u8]) -> Result<Option<String>, String> {
 
 /// Whether an account of this adapter has the domain verification file with this token.
 pub fn has_domain_token(adapter: &dyn Adapter, token: &DomainToken) -> bool {
-    of_orders(adapter).is_some_and(|it| it.domain_tokens.contains(token))
+    order_adapter(adapter).is_some_and(|it| it.domain_tokens.contains(token))
 }
 
-/// Only orders are paid inside WeChat.
-pub(super) fn of_orders(adapter: &dyn Adapter) -> Option<&WechatPay> {
+/// Downcasts to the adapter of the product `order`, the only one that is paid inside WeChat.
+pub(super) fn order_adapter(adapter: &dyn Adapter) -> Option<&WechatPay> {
     adapter.downcast::<WechatPay>().filter(|it| *it.product == ORDER)
 }
 

@@ -8,65 +8,68 @@ use crate::{HostTime, HttpMessage, Unverified};
 use serde::Deserialize;
 use std::borrow::Cow;
 
-/// Largest allowed skew between a signed timestamp and the host's clock.
-const WINDOW_S: u64 = 300;
+const CLOCK_SKEW_MAX_S: u64 = 300;
 
 /// A key with which WeChat Pay signs.
 #[derive(Clone)]
 pub struct PlatformKey {
-    /// Its id in `Wechatpay-Serial`: `PUB_KEY_ID_...`, or a certificate's serial number.
+    /// The key's ID in `Wechatpay-Serial`: `PUB_KEY_ID_...`, or a certificate's serial number.
     pub id: String,
     /// Expiry, Unix seconds. Public keys do not expire.
-    pub ends_s: Option<i64>,
+    pub expiry_s: Option<i64>,
     pub(super) key: VerifyingKey,
 }
 
 impl PlatformKey {
-    /// WeChat Pay's public key, as the merchant console gives it.
+    /// Reads WeChat Pay's public key, as the merchant console supplies it.
     ///
     /// # Errors
     /// [`KeyError`].
     pub fn public(id: String, pem: &[u8]) -> Result<Self, KeyError> {
-        Ok(Self { id, ends_s: None, key: VerifyingKey::from_pem(pem)? })
+        Ok(Self { id, expiry_s: None, key: VerifyingKey::from_pem(pem)? })
     }
 
-    /// A platform certificate.
+    /// Reads a platform certificate.
     ///
     /// # Errors
     /// [`KeyError`].
     pub fn certificate(pem: &[u8]) -> Result<Self, KeyError> {
-        let Certificate { serial, ends_s, key, .. } = Certificate::from_pem(pem)?;
-        Ok(Self { id: serial, ends_s: Some(ends_s), key })
+        let Certificate { serial, expiry_s, key, .. } = Certificate::from_pem(pem)?;
+        Ok(Self { id: serial, expiry_s: Some(expiry_s), key })
     }
 }
 
 /// Checks that WeChat Pay signed this message, and did so recently. The check covers the raw bytes,
-/// because re-serialized JSON would not match the signature.
+/// because re-serialised JSON would not match the signature.
 pub(super) fn verify(
     known: &[PlatformKey],
-    heard: &HttpMessage<'_>,
+    received: &HttpMessage<'_>,
     now: HostTime,
 ) -> Result<(), Unverified> {
-    let header = |name| heard.header(name).ok_or(Unverified::Unsigned);
+    let header = |name| received.header(name).ok_or(Unverified::Unsigned);
     let signature = header("Wechatpay-Signature")?;
     let (timestamp, nonce) = (header("Wechatpay-Timestamp")?, header("Wechatpay-Nonce")?);
     let serial = header("Wechatpay-Serial")?;
     let key = known.iter().find(|key| key.id == serial).ok_or(Unverified::UnknownKey)?;
 
     let mut message = format!("{timestamp}\n{nonce}\n").into_bytes();
-    message.extend_from_slice(heard.body);
+    message.extend_from_slice(received.body);
     message.push(b'\n');
     if !key.key.verifies(&message, signature) {
         return Err(Unverified::Forged);
     }
-    let said_s: u64 = timestamp.parse().map_err(|_| Unverified::Unreadable)?;
-    if said_s.abs_diff(now.seconds()) >= WINDOW_S { Err(Unverified::Clock) } else { Ok(()) }
+    let signed_s: u64 = timestamp.parse().map_err(|_| Unverified::Unreadable)?;
+    if signed_s.abs_diff(now.seconds()) >= CLOCK_SKEW_MAX_S {
+        Err(Unverified::Clock)
+    } else {
+        Ok(())
+    }
 }
 
-/// A text that only the merchant can read.
+/// A text that is encrypted with the merchant's API v3 key.
 #[derive(Deserialize)]
 pub(super) struct Sealed<'a> {
-    /// The type of the plaintext; only notices have it.
+    /// The type of the plaintext; only callbacks have it.
     #[serde(default)]
     pub(super) original_type: Option<String>,
     #[serde(borrow)]
@@ -102,16 +105,16 @@ struct Entry<'a> {
     encrypt_certificate: Sealed<'a>,
 }
 
-/// Reads the platform certificates in an answer. On first contact a certificate verifies the answer
-/// that carries it. That is safe because encrypting it takes the merchant's symmetric key.
+/// Reads the platform certificates in a response. On first contact a certificate verifies the
+/// response that carries it. That is safe because encrypting it takes the merchant's symmetric key.
 pub(super) fn certificates(
     seal: &SealingKey,
     known: &[PlatformKey],
-    heard: &HttpMessage<'_>,
+    received: &HttpMessage<'_>,
     now: HostTime,
 ) -> Result<Vec<PlatformKey>, Unverified> {
     let list: Certificates<'_> =
-        serde_json::from_slice(heard.body).map_err(|_| Unverified::Unreadable)?;
+        serde_json::from_slice(received.body).map_err(|_| Unverified::Unreadable)?;
     let mut fetched = Vec::new();
     for entry in &list.data {
         let pem = entry.encrypt_certificate.open(seal).ok_or(Unverified::Undecryptable)?;
@@ -122,7 +125,7 @@ pub(super) fn certificates(
         fetched.push(key);
     }
     let all: Vec<_> = known.iter().chain(&fetched).cloned().collect();
-    verify(&all, heard, now)?;
-    fetched.retain(|key| key.ends_s.is_none_or(|ends| ends > now.seconds() as i64));
+    verify(&all, received, now)?;
+    fetched.retain(|key| key.expiry_s.is_none_or(|expiry| expiry > now.seconds() as i64));
     Ok(fetched)
 }

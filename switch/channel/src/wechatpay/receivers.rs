@@ -1,7 +1,7 @@
-//! Adds and removes the receivers of an account's shares.
+//! Adds and removes an account's profit-sharing receivers.
 
-use super::request::{self, Unsigned, Way};
-use super::{Account, Merchant, WechatPay, platform, refusal};
+use super::request::{self, Flow, Unsigned};
+use super::{Account, Merchant, WechatPay, platform, rejection};
 use crate::{Adapter, HostTime, HttpMessage, HttpRequest};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
@@ -26,9 +26,9 @@ pub type Encrypt = fn(key: &[u8], text: &[u8]) -> Option<Vec<u8>>;
 /// A change to an account's receivers.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ReceiverChange {
-    /// `TYPE:ACCOUNT`.
+    /// The receiver, as `TYPE:ACCOUNT`.
     pub receiver: String,
-    /// `None` removes the receiver.
+    /// The details of a receiver to add, or `None` to remove it.
     pub details: Option<ReceiverDetails>,
 }
 
@@ -41,14 +41,14 @@ pub struct ReceiverDetails {
     pub name: String,
 }
 
-/// The keys of an account, and the applications that its shares name.
+/// Returns the keys of an account, and the appids that its shares use.
 pub(crate) fn caller<'a>(
     adapter: &'a dyn Adapter,
     account: &'a str,
 ) -> Result<(&'a Account, Merchant<'a>), String> {
     let wechat = adapter.downcast::<WechatPay>().ok_or("not a WeChat Pay channel")?;
     let (keys, merchant) = wechat.account(account).map_err(|why| why.to_string())?;
-    let usual = keys.apps.choose(&wechat.shop.appid, merchant, Way::Codepay, None);
+    let usual = keys.apps.choose(&wechat.shop.appid, merchant, Flow::Codepay, None);
     Ok((keys, usual.unwrap_or(Merchant { appid: keys.apps.first_listed(), ..merchant })))
 }
 
@@ -77,7 +77,7 @@ impl ReceiverChange {
         if let Some(ReceiverDetails { relation, name }) = &self.details {
             body["relation_type"] = relation.as_str().into();
             if !name.is_empty() {
-                body["name"] = encrypted(keys, name, encrypt)?.into();
+                body["name"] = encrypt_name(keys, name, encrypt)?.into();
             }
         }
         let action = if self.details.is_some() { "add" } else { "delete" };
@@ -94,18 +94,18 @@ impl ReceiverChange {
     ) -> Result<(), String> {
         let (keys, _) = caller(adapter, account)?;
         platform::verify(&keys.platform, response, now)
-            .map_err(|why| refusal(&format!("the outcome is unknown: {why}"), response))?;
+            .map_err(|why| rejection(&format!("the outcome is unknown: {why}"), response))?;
         let body: Value = serde_json::from_slice(response.body).unwrap_or_default();
         let named = body["type"].as_str().zip(body["account"].as_str());
         match response.status == 200 && named == self.receiver.split_once(':') {
             true => Ok(()),
-            false => Err(refusal("WeChat Pay did not confirm the change", response)),
+            false => Err(rejection("WeChat Pay did not confirm the change", response)),
         }
     }
 }
 
-/// Uses the key that the request names in `Wechatpay-Serial`.
-fn encrypted(keys: &Account, name: &str, encrypt: Encrypt) -> Result<String, &'static str> {
+/// Encrypts a name with the key that the request specifies in `Wechatpay-Serial`.
+fn encrypt_name(keys: &Account, name: &str, encrypt: Encrypt) -> Result<String, &'static str> {
     let key = keys.platform.first().and_then(|it| it.key.to_der());
     let key = key.ok_or("WeChat Pay's certificates have not been fetched yet")?;
     Ok(BASE64.encode(&encrypt(&key, name.as_bytes()).ok_or("the name is too long to encrypt")?))

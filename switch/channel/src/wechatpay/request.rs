@@ -4,9 +4,9 @@
 //! the payment's record.
 
 use super::{Account, Merchant, Shop, sharing};
+use crate::encode_operation;
 use crate::forwarded::Forwarded;
-use crate::spelled;
-use crate::{HostTime, HttpRequest, Product, ServiceCall, Unsent};
+use crate::{HostTime, HttpRequest, Product, ProviderCall, Unsent};
 use data_encoding::HEXUPPER;
 use protocol::channel::kind;
 use protocol::code::{Method, Scene};
@@ -23,11 +23,11 @@ pub(super) const CURRENCY: &str = "CNY";
 const PAY: &str = "/v3/pay/transactions";
 const PAY_AS_PARTNER: &str = "/v3/pay/partner/transactions";
 const REFUNDS: &str = "/v3/refund/domestic/refunds";
-/// Longest order description, counted in bytes because WeChat Pay's documents give no unit.
+/// The limit on an order's description, in bytes because WeChat Pay's documents give no unit.
 const SUBJECT_MAX: usize = 127;
-/// Longest name of a device or tag of an offer.
+/// The maximum length of a device ID or of a promotion's `goods_tag`, in bytes.
 const NAME_MAX: usize = 32;
-/// Longest number of a shop, and longest reason of a refund.
+/// The maximum lengths of a store ID and of a refund's reason, in bytes.
 const STORE_MAX: usize = 64;
 const REASON_MAX: usize = 80;
 
@@ -43,20 +43,20 @@ const FORWARDED: Forwarded = Forwarded {
 
 /// How an order is paid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
-    /// The merchant scans the payer's code.
+pub(super) enum Flow {
+    /// The merchant scans the payer's barcode.
     Codepay,
-    /// The payer scans a code.
+    /// The payer scans a QR code.
     Native,
-    /// In a merchant's application.
+    /// The payer pays in a merchant's app.
     App,
-    /// On a page or in a mini program inside WeChat.
+    /// The payer pays on a page or in a mini program inside WeChat.
     Jsapi,
-    /// On a page in another browser.
+    /// The payer pays on a page in another browser.
     H5,
 }
 
-impl Way {
+impl Flow {
     fn path(self) -> &'static str {
         match self {
             Self::Codepay => "codepay",
@@ -71,8 +71,11 @@ impl Way {
 /// Chooses how this product makes the payment.
 ///
 /// # Errors
-/// The request's field that rules it out.
-pub(super) fn way(product: &Product, payer: &PayerDetails<'_>) -> Result<Way, &'static str> {
+/// The request's field that rules the payment out.
+pub(super) fn choose_flow(
+    product: &Product,
+    payer: &PayerDetails<'_>,
+) -> Result<Flow, &'static str> {
     if !product.methods.contains(&payer.method) {
         return Err("method");
     }
@@ -83,11 +86,11 @@ pub(super) fn way(product: &Product, payer: &PayerDetails<'_>) -> Result<Way, &'
             Err("tags: `to.wechatpay.limit_pay` does not apply to barcodes")
         }
         (Method::Micropay, _) if payer.payer_token.is_empty() => Err("payer_token"),
-        (Method::Micropay, _) => Ok(Way::Codepay),
-        (Method::QrCode, _) => Ok(Way::Native),
-        (_, Scene::App) => Ok(Way::App),
-        (_, Scene::Web) if !payer.payer_token.is_empty() => Ok(Way::Jsapi),
-        (_, Scene::Web) => payer.client_ip.map(|_| Way::H5).ok_or("client_ip"),
+        (Method::Micropay, _) => Ok(Flow::Codepay),
+        (Method::QrCode, _) => Ok(Flow::Native),
+        (_, Scene::App) => Ok(Flow::App),
+        (_, Scene::Web) if !payer.payer_token.is_empty() => Ok(Flow::Jsapi),
+        (_, Scene::Web) => payer.client_ip.map(|_| Flow::H5).ok_or("client_ip"),
         _ => Err("scene"),
     }
 }
@@ -114,7 +117,7 @@ impl Unsigned {
 
 /// The caller's ids: a direct merchant, or a partner acting for a sub-merchant.
 #[derive(Serialize, Default)]
-struct Who<'a> {
+struct CallerIds<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     appid: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -129,7 +132,7 @@ struct Who<'a> {
     sub_mchid: Option<&'a str>,
 }
 
-impl<'a> Who<'a> {
+impl<'a> CallerIds<'a> {
     fn of(merchant: &Merchant<'a>, appid: Option<&'a str>) -> Self {
         let mchid = Some(merchant.mchid);
         if merchant.sub_mchid.is_none() {
@@ -144,7 +147,7 @@ impl<'a> Who<'a> {
 #[derive(Serialize)]
 struct Order<'a> {
     #[serde(flatten)]
-    who: Who<'a>,
+    who: CallerIds<'a>,
     description: String,
     out_trade_no: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -158,7 +161,7 @@ struct Order<'a> {
     limit_pay: Option<[Cow<'a, str>; 1]>,
     #[serde(skip_serializing_if = "Option::is_none")]
     payer: Option<Payer<'a>>,
-    amount: Charged<'a>,
+    amount: ChargeAmount<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     scene_info: Option<SceneInfo<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -180,7 +183,7 @@ enum Payer<'a> {
 }
 
 #[derive(Serialize)]
-struct Charged<'a> {
+struct ChargeAmount<'a> {
     total: i64,
     currency: &'a str,
 }
@@ -203,7 +206,7 @@ enum SceneInfo<'a> {
 
 #[derive(Serialize)]
 struct Store {
-    /// The merchant's own number of the shop.
+    /// The merchant's own ID for the store.
     out_id: String,
 }
 
@@ -221,61 +224,63 @@ struct Refund<'a> {
     out_refund_no: &'a str,
     #[serde(skip_serializing_if = "String::is_empty")]
     reason: String,
-    amount: Refunded<'a>,
+    amount: RefundAmount<'a>,
 }
 
 #[derive(Serialize)]
-struct Refunded<'a> {
+struct RefundAmount<'a> {
     refund: i64,
     total: i64,
     currency: &'a str,
 }
 
 /// Builds the API call for a request.
-pub(super) fn call(
+pub(super) fn build(
     product: &Product,
     shop: &Shop,
     merchant: &Merchant<'_>,
-    asked: &ServiceCall<'_>,
+    call: &ProviderCall<'_>,
 ) -> Result<Unsigned, Unsent> {
-    if asked.request.currency.as_str() != CURRENCY {
-        return Err(Unsent::Unfit("the currency is not CNY"));
+    if call.request.currency.as_str() != CURRENCY {
+        return Err(Unsent::Unsupported("the currency is not CNY"));
     }
     let pay = if merchant.sub_mchid.is_some() { PAY_AS_PARTNER } else { PAY };
-    let number = asked.request.charge_no.as_str();
-    let order = format!("{pay}/out-trade-no/{number}");
-    Ok(match asked.request.kind {
-        kind::CHARGE => return charge(product, shop, merchant, asked, pay),
+    let charge_id = call.request.charge_no.as_str();
+    let order = format!("{pay}/out-trade-no/{charge_id}");
+    Ok(match call.request.kind {
+        kind::CHARGE => return charge(product, shop, merchant, call, pay),
         kind::QUERY => Unsigned::get(match merchant.sub_mchid {
             Some(sub) => format!("{order}?sp_mchid={}&sub_mchid={sub}", merchant.mchid),
             None => format!("{order}?mchid={}", merchant.mchid),
         }),
         kind::REVERSE if product.contract.rules.offers => {
-            Unsigned::post(format!("{order}/close"), &Who::of(merchant, None))
+            Unsigned::post(format!("{order}/close"), &CallerIds::of(merchant, None))
         }
-        kind::REVERSE => {
-            Unsigned::post(format!("{order}/reverse"), &Who::of(merchant, Some(merchant.appid)))
-        }
-        kind::REFUND | kind::QUERY_REFUND => return refund(merchant, asked),
-        _ if asked.is_sharing() => return sharing::request(merchant, asked),
-        _ => return Err(Unsent::Unfit("unsupported operation")),
+        kind::REVERSE => Unsigned::post(
+            format!("{order}/reverse"),
+            &CallerIds::of(merchant, Some(merchant.appid)),
+        ),
+        kind::REFUND | kind::QUERY_REFUND => return refund(merchant, call),
+        _ if call.is_sharing() => return sharing::request(merchant, call),
+        _ => return Err(Unsent::Unsupported("unsupported operation")),
     })
 }
 
-fn refund(merchant: &Merchant<'_>, asked: &ServiceCall<'_>) -> Result<Unsigned, Unsent> {
-    let request = &asked.request;
-    let number = request.refund_no.as_ref().ok_or(Unsent::Unfit("the refund has no ID"))?;
+fn refund(merchant: &Merchant<'_>, call: &ProviderCall<'_>) -> Result<Unsigned, Unsent> {
+    let request = &call.request;
+    let refund_id =
+        request.refund_no.as_ref().ok_or(Unsent::Unsupported("the refund has no ID"))?;
     if request.kind == kind::QUERY_REFUND {
         let sub = merchant.sub_mchid.map(|sub| format!("?sub_mchid={sub}")).unwrap_or_default();
-        return Ok(Unsigned::get(format!("{REFUNDS}/{number}{sub}")));
+        return Ok(Unsigned::get(format!("{REFUNDS}/{refund_id}{sub}")));
     }
-    let (refund, total) = (request.amount.minor(), asked.total.minor());
+    let (refund, total) = (request.amount.minor(), call.total.minor());
     let body = Refund {
         sub_mchid: merchant.sub_mchid,
         out_trade_no: request.charge_no.as_str(),
-        out_refund_no: number.as_str(),
-        reason: accepted(asked.reason, REASON_MAX),
-        amount: Refunded { refund, total, currency: CURRENCY },
+        out_refund_no: refund_id.as_str(),
+        reason: sanitise(call.reason, REASON_MAX),
+        amount: RefundAmount { refund, total, currency: CURRENCY },
     };
     Ok(Unsigned::post(REFUNDS.to_owned(), &body))
 }
@@ -284,105 +289,109 @@ fn charge(
     product: &Product,
     shop: &Shop,
     merchant: &Merchant<'_>,
-    asked: &ServiceCall<'_>,
+    call: &ProviderCall<'_>,
     pay: &str,
 ) -> Result<Unsigned, Unsent> {
-    let payer = asked
+    let payer = call
         .payer
         .as_ref()
-        .ok_or(Unsent::Unfit("the payer's details are not available at this site"))?;
-    let way = way(product, payer).map_err(Unsent::Unfit)?;
-    let till = way == Way::Codepay;
+        .ok_or(Unsent::Unsupported("the payer's details are not available at this site"))?;
+    let flow = choose_flow(product, payer).map_err(Unsent::Unsupported)?;
+    let is_till = flow == Flow::Codepay;
     let order = Order {
-        who: Who::of(merchant, Some(merchant.appid)),
-        description: subject(shop, asked, payer),
-        out_trade_no: asked.request.charge_no.as_str(),
-        time_expire: if till { None } else { Some(moment(asked.request.time_expire_ms)?) },
-        attach: asked.out_trade_no.as_str(),
-        notify_url: (!till).then(|| format!("{}/{}", shop.notices, spelled(asked.id))),
+        who: CallerIds::of(merchant, Some(merchant.appid)),
+        description: subject(shop, call, payer),
+        out_trade_no: call.request.charge_no.as_str(),
+        time_expire: if is_till { None } else { Some(rfc3339(call.request.time_expire_ms)?) },
+        attach: call.out_trade_no.as_str(),
+        notify_url: (!is_till).then(|| format!("{}/{}", shop.callbacks, encode_operation(call.id))),
         goods_tag: payer
             .tag("goods_tag")
             .filter(|tag| tag.len() <= NAME_MAX)
-            .map(|tag| accepted(&tag, NAME_MAX)),
+            .map(|tag| sanitise(&tag, NAME_MAX)),
         limit_pay: payer.tag(LIMIT_PAY).map(|limit| [limit]),
-        payer: identity(way, merchant, payer),
-        amount: Charged { total: asked.request.amount.minor(), currency: CURRENCY },
-        scene_info: scene(way, shop, payer)?,
-        settle_info: asked.freezes.then_some(SettleInfo { profit_sharing: true }),
+        payer: identity(flow, merchant, payer),
+        amount: ChargeAmount { total: call.request.amount.minor(), currency: CURRENCY },
+        scene_info: scene(flow, shop, payer)?,
+        settle_info: call.freezes.then_some(SettleInfo { profit_sharing: true }),
     };
-    Ok(Unsigned::post(format!("{pay}/{}", way.path()), &order))
+    Ok(Unsigned::post(format!("{pay}/{}", flow.path()), &order))
 }
 
-fn identity<'a>(way: Way, merchant: &Merchant<'_>, payer: &PayerDetails<'a>) -> Option<Payer<'a>> {
+fn identity<'a>(
+    flow: Flow,
+    merchant: &Merchant<'_>,
+    payer: &PayerDetails<'a>,
+) -> Option<Payer<'a>> {
     let token = payer.payer_token;
-    match way {
-        Way::Codepay => Some(Payer::AuthCode(token)),
-        Way::Jsapi if merchant.sub_mchid.is_none() => Some(Payer::Openid(token)),
-        Way::Jsapi if merchant.sub_appid.is_none() => Some(Payer::SpOpenid(token)),
-        Way::Jsapi => Some(Payer::SubOpenid(token)),
-        Way::Native | Way::App | Way::H5 => None,
+    match flow {
+        Flow::Codepay => Some(Payer::AuthCode(token)),
+        Flow::Jsapi if merchant.sub_mchid.is_none() => Some(Payer::Openid(token)),
+        Flow::Jsapi if merchant.sub_appid.is_none() => Some(Payer::SpOpenid(token)),
+        Flow::Jsapi => Some(Payer::SubOpenid(token)),
+        Flow::Native | Flow::App | Flow::H5 => None,
     }
 }
 
 fn scene<'a>(
-    way: Way,
+    flow: Flow,
     shop: &'a Shop,
     payer: &PayerDetails<'a>,
 ) -> Result<Option<SceneInfo<'a>>, Unsent> {
-    match way {
-        Way::Codepay => Ok(Some(SceneInfo::Till {
+    match flow {
+        Flow::Codepay => Ok(Some(SceneInfo::Till {
             device_id: Some(payer.device_id).filter(|id| (1..=NAME_MAX).contains(&id.len())),
             device_ip: payer.tag("till_ip").and_then(|ip| ip.parse().ok()),
             store_info: Store { out_id: store_id(shop, payer) },
         })),
-        Way::H5 => {
+        Flow::H5 => {
             let ip = payer
                 .client_ip
-                .ok_or(Unsent::Unfit("the payer's IP address (client_ip) is missing"))?;
+                .ok_or(Unsent::Unsupported("the payer's IP address (client_ip) is missing"))?;
             let payer_client_ip = ip.to_canonical();
             Ok(Some(SceneInfo::Page { payer_client_ip, h5_info: H5Info { kind: "Wap" } }))
         }
-        Way::Native | Way::App | Way::Jsapi => Ok(None),
+        Flow::Native | Flow::App | Flow::Jsapi => Ok(None),
     }
 }
 
-/// The field is required and takes only letters and digits, but the tag is often a store's name.
+/// The store ID is required and must be alphanumeric, but the tag is often a store's name.
 fn store_id(shop: &Shop, payer: &PayerDetails<'_>) -> String {
     let is_id = |it: &&str| {
         (1..=STORE_MAX).contains(&it.len()) && it.bytes().all(|it| it.is_ascii_alphanumeric())
     };
     // The default is the operators' choice, and any substitute could be another store's ID.
-    accepted(payer.tag("store").as_deref().filter(is_id).unwrap_or(&shop.store), STORE_MAX)
+    sanitise(payer.tag("store").as_deref().filter(is_id).unwrap_or(&shop.store), STORE_MAX)
 }
 
 /// The description that the payer sees: the tags `subject` and `subject2`, or the shop's default.
-pub(super) fn subject(shop: &Shop, asked: &ServiceCall<'_>, payer: &PayerDetails<'_>) -> String {
-    let usual = || shop.subject.replace("{out_trade_no}", asked.out_trade_no.as_str());
-    accepted(&payer.subject().unwrap_or_else(usual), SUBJECT_MAX)
+pub(super) fn subject(shop: &Shop, call: &ProviderCall<'_>, payer: &PayerDetails<'_>) -> String {
+    let usual = || shop.subject.replace("{out_trade_no}", call.out_trade_no.as_str());
+    sanitise(&payer.subject().unwrap_or_else(usual), SUBJECT_MAX)
 }
 
-/// As much of a text as WeChat Pay accepts in a field of `max` bytes.
-pub(super) fn accepted(text: &str, max: usize) -> String {
-    let mut clean: String = text.chars().map(plain).collect();
+/// Replaces the characters that WeChat Pay rejects, and truncates the text to `max` bytes.
+pub(super) fn sanitise(text: &str, max: usize) -> String {
+    let mut clean: String = text.chars().map(safe_char).collect();
     clean.truncate(clean.floor_char_boundary(max));
     clean
 }
 
-/// WeChat Pay refuses characters of four bytes, emoji above all.
-fn plain(character: char) -> char {
+/// WeChat Pay rejects four-byte characters, such as emoji.
+fn safe_char(character: char) -> char {
     if character.len_utf8() > 3 || character.is_control() { '?' } else { character }
 }
 
 /// Formats a time as RFC 3339 in UTC+8, rounded down to whole seconds.
-pub(super) fn moment(unix_ms: u64) -> Result<String, Unsent> {
-    let unfit = Unsent::Unfit("the payment's expiry is out of range");
-    let offset = UtcOffset::from_hms(8, 0, 0).map_err(|_| unfit)?;
-    let moment = OffsetDateTime::from_unix_timestamp((unix_ms / 1000) as i64);
-    moment.ok().and_then(|at| at.to_offset(offset).format(&Rfc3339).ok()).ok_or(unfit)
+pub(super) fn rfc3339(unix_ms: u64) -> Result<String, Unsent> {
+    let error = Unsent::Unsupported("the payment's expiry is out of range");
+    let offset = UtcOffset::from_hms(8, 0, 0).map_err(|_| error)?;
+    let instant = OffsetDateTime::from_unix_timestamp((unix_ms / 1000) as i64);
+    instant.ok().and_then(|at| at.to_offset(offset).format(&Rfc3339).ok()).ok_or(error)
 }
 
-/// A query for an order number that no payment can have, since charge numbers are longer.
-pub(super) fn absent(mchid: &str) -> Unsigned {
+/// Builds a query for an ID that no payment can have, because charge IDs are longer.
+pub(super) fn probe(mchid: &str) -> Unsigned {
     Unsigned::get(format!("{PAY}/out-trade-no/PAYSWITCHPROBE?mchid={mchid}"))
 }
 
@@ -391,7 +400,6 @@ pub fn certificates_request(account: &Account, now: HostTime, nonce: &[u8; 16]) 
     signed(account, Unsigned::get("/v3/certificates".to_owned()), now, nonce)
 }
 
-/// Signs a call.
 pub(super) fn signed(
     account: &Account,
     call: Unsigned,
@@ -415,7 +423,7 @@ pub(super) fn signed(
     if !body.is_empty() {
         headers.push(("content-type", "application/json".to_owned()));
     }
-    // This header selects the key that signs the answer.
+    // This header selects the key that signs the response.
     if let Some(key) = account.platform.first() {
         headers.push(("wechatpay-serial", key.id.clone()));
     }

@@ -1,10 +1,10 @@
-//! Profit sharing: the requests for a share and a finish, and the order that both create.
+//! Profit sharing: requests and responses for a share, and for a finish, which unfreezes the rest.
 
 use super::Merchant;
-use super::answer::Of;
-use super::request::{Unsigned, accepted};
-use crate::message::short;
-use crate::{ServiceCall, ServiceReply, Unsent};
+use super::request::{Unsigned, sanitise};
+use super::response::MerchantIds;
+use crate::message::short_text;
+use crate::{ProviderCall, ProviderReply, Unsent};
 use protocol::channel::{ChannelStatus, kind};
 use protocol::code::Reason;
 use serde::Deserialize;
@@ -13,32 +13,32 @@ use serde_json::json;
 const ORDERS: &str = "/v3/profitsharing/orders";
 const DESCRIPTION_MAX: usize = 80;
 
-/// These calls name the payment only by WeChat Pay's transaction ID.
+/// These calls identify the payment only by WeChat Pay's transaction ID.
 pub(super) fn request(
     merchant: &Merchant<'_>,
-    asked: &ServiceCall<'_>,
+    call: &ProviderCall<'_>,
 ) -> Result<Unsigned, Unsent> {
-    let id = asked.request.refund_no.ok_or(Unsent::Unfit("the share has no ID"))?;
-    let transaction = asked.channel_ref.as_str();
-    if matches!(asked.request.kind, kind::QUERY_SHARE | kind::QUERY_FINISH) {
+    let id = call.request.refund_no.ok_or(Unsent::Unsupported("the share has no ID"))?;
+    let transaction = call.channel_ref.as_str();
+    if matches!(call.request.kind, kind::QUERY_SHARE | kind::QUERY_FINISH) {
         let sub = merchant.sub_mchid.map(|sub| format!("sub_mchid={sub}&")).unwrap_or_default();
         return Ok(Unsigned::get(format!("{ORDERS}/{id}?{sub}transaction_id={transaction}")));
     }
-    // WeChat Pay requires one.
-    let description = match asked.reason.trim() {
-        "" => asked.out_trade_no.to_string(),
-        text => accepted(text, DESCRIPTION_MAX),
+    // WeChat Pay requires a description.
+    let description = match call.reason.trim() {
+        "" => call.out_trade_no.to_string(),
+        text => sanitise(text, DESCRIPTION_MAX),
     };
     let mut body = json!({ "transaction_id": transaction, "out_order_no": id.as_str() });
     if let Some(sub_mchid) = merchant.sub_mchid {
         body["sub_mchid"] = sub_mchid.into();
     }
-    if asked.request.kind == kind::FINISH {
+    if call.request.kind == kind::FINISH {
         body["description"] = description.into();
         return Ok(Unsigned::post(format!("{ORDERS}/unfreeze"), &body));
     }
-    let (kind, account) = receiver(asked).ok_or(Unsent::Unfit("the share has no receiver"))?;
-    let amount = asked.request.amount.minor();
+    let (kind, account) = receiver(call).ok_or(Unsent::Unsupported("the share has no receiver"))?;
+    let amount = call.request.amount.minor();
     body["appid"] = merchant.appid.into();
     if let Some(sub_appid) = merchant.sub_appid {
         body["sub_appid"] = sub_appid.into();
@@ -49,21 +49,21 @@ pub(super) fn request(
     Ok(Unsigned::post(ORDERS.to_owned(), &body))
 }
 
-/// The receiver that this call pays; empty for any call but a share.
-pub(super) fn paid_receiver<'a>(asked: &ServiceCall<'a>) -> &'a str {
-    asked.receiver.filter(|_| asked.request.kind == kind::SHARE).unwrap_or_default()
+/// Returns the receiver that this call pays; empty for any call but a share.
+pub(super) fn paid_receiver<'a>(call: &ProviderCall<'a>) -> &'a str {
+    call.receiver.filter(|_| call.request.kind == kind::SHARE).unwrap_or_default()
 }
 
-/// Rejects a share as WeChat Pay would. An earlier copy may have left under another keys file, so
-/// only a query settles a retry.
-pub(super) fn without_sub_appid(asked: &ServiceCall<'_>) -> ServiceReply {
-    let declined = ServiceReply::declined(asked.request.currency, Reason::ChannelDeclined);
-    let status = if asked.again { ChannelStatus::Unavailable } else { declined.status };
-    ServiceReply { status, channel_ref: short("NO_SUB_APPID"), ..declined }
+/// Rejects a share as WeChat Pay would. An earlier copy may have been sent with another keys file,
+/// so only a query can decide a retry.
+pub(super) fn without_sub_appid(call: &ProviderCall<'_>) -> ProviderReply {
+    let declined = ProviderReply::declined(call.request.currency, Reason::ChannelDeclined);
+    let status = if call.is_repeat { ChannelStatus::Unavailable } else { declined.status };
+    ProviderReply { status, channel_ref: short_text("NO_SUB_APPID"), ..declined }
 }
 
-fn receiver<'a>(asked: &ServiceCall<'a>) -> Option<(&'a str, &'a str)> {
-    asked.receiver?.split_once(':')
+fn receiver<'a>(call: &ProviderCall<'a>) -> Option<(&'a str, &'a str)> {
+    call.receiver?.split_once(':')
 }
 
 #[derive(Deserialize)]
@@ -74,7 +74,7 @@ struct Order {
     #[serde(default)]
     receivers: Vec<Transfer>,
     #[serde(flatten)]
-    of: Of,
+    of: MerchantIds,
 }
 
 #[derive(Deserialize)]
@@ -92,22 +92,22 @@ struct Transfer {
 /// A `FINISHED` order may have failed, so only its receivers' results count.
 pub(super) fn response(
     merchant: &Merchant<'_>,
-    asked: &ServiceCall<'_>,
+    call: &ProviderCall<'_>,
     body: &[u8],
-) -> Option<ServiceReply> {
-    let (order, request) = (serde_json::from_slice::<Order>(body).ok()?, &asked.request);
-    if order.out_order_no != request.refund_no?.as_str() || !order.of.is(merchant) {
+) -> Option<ProviderReply> {
+    let (order, request) = (serde_json::from_slice::<Order>(body).ok()?, &call.request);
+    if order.out_order_no != request.refund_no?.as_str() || !order.of.matches(merchant) {
         return None;
     }
-    let reply = |status, amount| ServiceReply {
+    let reply = |status, amount| ProviderReply {
         status,
         amount,
-        channel_ref: short(&order.order_id),
-        ..ServiceReply::nothing(request.currency)
+        channel_ref: short_text(&order.order_id),
+        ..ProviderReply::empty(request.currency)
     };
     let is_finish = matches!(request.kind, kind::FINISH | kind::QUERY_FINISH);
     let done = reply(ChannelStatus::Success, request.amount.minor());
-    // A success without an amount goes to operators.
+    // A success without an amount is escalated to operators.
     let mismatch = reply(ChannelStatus::Success, 0);
     let transfer = match (&order.receivers[..], &*order.state) {
         ([only], _) => only,
@@ -116,15 +116,15 @@ pub(super) fn response(
         ([], _) => return None,
         _ => return Some(mismatch),
     };
-    let is_ours = receiver(asked) == Some((&*transfer.kind, &*transfer.account));
+    let is_ours = receiver(call) == Some((&*transfer.kind, &*transfer.account));
     match &*transfer.result {
         "PENDING" => Some(reply(ChannelStatus::Pending, 0)),
         "SUCCESS" if is_finish => Some(done),
         "SUCCESS" if is_ours => Some(reply(ChannelStatus::Success, transfer.amount)),
         "SUCCESS" => Some(mismatch),
-        "CLOSED" => Some(ServiceReply {
-            channel_ref: short(transfer.fail_reason.as_ref().unwrap_or(&order.order_id)),
-            ..ServiceReply::declined(request.currency, Reason::ChannelDeclined)
+        "CLOSED" => Some(ProviderReply {
+            channel_ref: short_text(transfer.fail_reason.as_ref().unwrap_or(&order.order_id)),
+            ..ProviderReply::declined(request.currency, Reason::ChannelDeclined)
         }),
         _ => None,
     }

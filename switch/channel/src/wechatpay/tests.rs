@@ -3,8 +3,8 @@
 //! Cases that the vectors lack are signed here with the platform's test key.
 
 mod accounts;
-mod answers;
 mod requests;
+mod responses;
 mod shares;
 mod v2;
 
@@ -52,8 +52,8 @@ fn account(platform: Vec<PlatformKey>) -> Account {
     let certificate = Certificate::from_pem(MERCHANT_CERTIFICATE).unwrap();
     assert_eq!(certificate.serial, text(&vectors, "merchant_serial_no"));
     let key = SigningKey::from_pem(MERCHANT_KEY).unwrap();
-    assert!(key.fits(&certificate));
-    assert!(!SigningKey::from_pem(PLATFORM_KEY).unwrap().fits(&certificate));
+    assert!(key.matches(&certificate));
+    assert!(!SigningKey::from_pem(PLATFORM_KEY).unwrap().matches(&certificate));
     let api_key = text(&vectors, "apiv3_key").as_bytes();
     Account::new("1900000109".into(), certificate.serial, key, api_key, platform).unwrap()
 }
@@ -72,16 +72,16 @@ fn adapter(product: &'static Product) -> WechatPay {
         appid: "wxd678efh567hg6787".into(),
         store: "0001".into(),
         subject: "Order {out_trade_no}".into(),
-        notices: "https://pay.example.com/notice/wechat".into(),
+        callbacks: "https://pay.example.com/notice/wechat".into(),
     };
     WechatPay::new(product, shop, vec![account(platform())])
 }
 
 /// A request of this kind for the charge and refund in the vectors.
-fn asked(kind: u8) -> ServiceCall<'static> {
+fn call_of(kind: u8) -> ProviderCall<'static> {
     let refund = matches!(kind, kind::REFUND | kind::QUERY_REFUND);
-    let number = |text: &[u8]| ChannelNo::parse(text).unwrap();
-    ServiceCall {
+    let parse_id = |text: &[u8]| ChannelNo::parse(text).unwrap();
+    ProviderCall {
         id: OperationId {
             shard: 3,
             sequence: 7,
@@ -91,8 +91,8 @@ fn asked(kind: u8) -> ServiceCall<'static> {
         },
         request: ChannelRequest {
             kind,
-            charge_no: number(b"SW20260101000000000001"),
-            refund_no: refund.then(|| number(b"RF20260101000000000001")),
+            charge_no: parse_id(b"SW20260101000000000001"),
+            refund_no: refund.then(|| parse_id(b"RF20260101000000000001")),
             amount: Amount::new(if refund { 30 } else { 100 }).unwrap(),
             currency: Currency::new(*b"CNY").unwrap(),
             time_expire_ms: 1_767_229_200_999,
@@ -111,24 +111,23 @@ fn asked(kind: u8) -> ServiceCall<'static> {
         mch_id: MchId::parse(b"M1").unwrap(),
         out_trade_no: OutTradeNo::parse(b"till-7*42").unwrap(),
         payer: None,
-        again: false,
+        is_repeat: false,
     }
 }
 
-/// Payer details with a payer's code, an openid or no token.
+/// Payer details with a barcode, an openid or no token.
 fn payer(method: Method, scene: Scene, kept: &[u8]) -> PayerDetails<'_> {
     let ip = Ipv4Addr::new(203, 0, 113, 9).to_ipv6_mapped().octets();
     PayerDetails::read(method, scene, ip, kept).unwrap()
 }
 
-/// The request that an adapter writes.
 fn request_of(
     adapter: &dyn Adapter,
-    asked: &ServiceCall<'_>,
+    call: &ProviderCall<'_>,
     now: HostTime,
     nonce: &[u8; 16],
 ) -> HttpRequest {
-    match adapter.request(asked, now, nonce).unwrap() {
+    match adapter.request(call, now, nonce).unwrap() {
         Call::Send(request) => request,
         _ => panic!("WeChat Pay is always asked"),
     }

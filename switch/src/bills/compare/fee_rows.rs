@@ -6,7 +6,7 @@
 use super::number::{self, Digest};
 use super::{Comparison, CsvScope, LOOKUPS_MAX, Ledger, span};
 use crate::bills::DAYS_BACK;
-use crate::channel::bill::{Entry, Kind, shown};
+use crate::channel::bill::{Entry, Kind, printable};
 use books::{Filter, Line};
 use protocol::id::MchId;
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ impl FeeRows {
     pub(super) fn add(&mut self, entry: &Entry<'_>, key: Digest) {
         let text = number::parse(entry.charge_no).map_or(entry.reference, |_| entry.charge_no);
         self.keys.insert(entry.line, key);
-        self.merchants.insert(key, Merchant::Unknown(shown(text)));
+        self.merchants.insert(key, Merchant::Unknown(printable(text)));
     }
 
     pub(super) fn note(&mut self, csv: &CsvScope, record: &Line) {

@@ -2,7 +2,7 @@
 //! at the provider is a hash.
 
 use super::number::Digest;
-use crate::channel::bill::shown;
+use crate::channel::bill::printable;
 use std::collections::{HashMap, HashSet};
 
 #[derive(Default)]
@@ -27,7 +27,7 @@ impl Labels {
     pub(super) fn keep(&mut self, wanted: &HashSet<Digest>) {
         let mut kept = std::mem::take(&mut self.kept);
         for (payment, text) in self.added().filter(|it| wanted.contains(&it.0)) {
-            kept.entry(payment).or_insert_with(|| shown(text));
+            kept.entry(payment).or_insert_with(|| printable(text));
         }
         *self = Self { kept, ..Self::default() };
     }

@@ -134,7 +134,7 @@ impl Comparison {
     fn account<'a>(&'a self, scope: &'a Scope, entry: &Billed) -> &'a str {
         match &scope.signers[..] {
             _ if scope.csv.is_some() => "",
-            _ if scope.layout.kind != crate::channel::alipay::SERVICE.kind => {
+            _ if scope.layout.kind != crate::channel::alipay::PROVIDER.kind => {
                 self.sides.name(entry.owner)
             }
             // A seller's bill has the trades of all its applications.

@@ -27,7 +27,7 @@ pub use number::namespace_of;
 pub use references::CsvScope;
 
 use crate::admin::api::ExactSums;
-use crate::channel::bill::{Entry, Kind, Layout, Totals, currency_of, shown};
+use crate::channel::bill::{Entry, Kind, Layout, Totals, currency_of, printable};
 use crate::config::fees::FeeSection;
 use crate::engine::Namespace;
 use books::{Day, Filter, Line, States, Zone};
@@ -332,7 +332,7 @@ impl Comparison {
         *self.counts.entry(Class::Foreign).or_default() += 1;
         if self.foreign.len() < FOREIGN_MAX {
             let number = if entry.refund_no.is_empty() { entry.charge_no } else { entry.refund_no };
-            self.foreign.push((entry.line, entry.kind, shown(number), entry.fen));
+            self.foreign.push((entry.line, entry.kind, printable(number), entry.fen));
         }
     }
 

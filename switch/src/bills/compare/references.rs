@@ -9,7 +9,7 @@ use super::sides::{Billed, Booked};
 use super::voids::Captures;
 use super::{Comparison, LOOKUPS_MAX, Ledger, OLDER_LOOKUPS_MAX, OtherBills, SLACK_MS, span};
 use crate::bills::{DAYS_BACK, HOUR_MS, days};
-use crate::channel::bill::{Kind, shown};
+use crate::channel::bill::{Kind, printable};
 use crate::channel::iso8583::Stamp;
 use crate::config::bills::BillSection;
 use books::{Filter, Line};
@@ -234,7 +234,7 @@ impl Comparison {
             }
         });
         let found = self.sides.references.added().filter(|it| keys.contains(&it.0));
-        found.map(|(key, text)| (key, shown(text))).collect()
+        found.map(|(key, text)| (key, printable(text))).collect()
     }
 
     /// The acquirer knows an unanswered request by the RRN that we sent, which only the site has.

@@ -202,7 +202,7 @@ impl Sides {
     fn own(&mut self, scope: &Scope, sub_merchant: &[u8]) -> Owner {
         self.owner(sub_merchant, || match sub_merchant {
             [] => scope.name.clone(),
-            _ => format!("{}/{}", scope.name, crate::channel::bill::shown(sub_merchant)),
+            _ => format!("{}/{}", scope.name, crate::channel::bill::printable(sub_merchant)),
         })
     }
 

@@ -6,7 +6,7 @@ use crate::admin::api::{
 };
 use crate::admin::client::{Client, ClientError};
 use crate::channel::stored::{self, Field};
-use crate::channel::text_file::OtherForm;
+use crate::channel::text_file::UnsupportedFormat;
 use crate::cli::{Exit, Failure, print};
 use crate::config::AdminView;
 use crate::engine::text::Printable;
@@ -216,7 +216,7 @@ fn read_field(kind: &str, argument: &str) -> Result<(String, String), String> {
     match String::from_utf8(bytes.map_err(|why| format!("{name}: cannot read its file: {why}"))?) {
         Ok(text) if text.is_empty() => Err(format!("{name}: its file is empty")),
         Ok(text) => Ok((name.to_owned(), text)),
-        Err(error) => Err(match OtherForm::of(error.as_bytes()) {
+        Err(error) => Err(match UnsupportedFormat::of(error.as_bytes()) {
             Some(form) => format!("{name}: {form}"),
             None => format!("{name}: is not a text file"),
         }),

@@ -40,7 +40,7 @@ impl Files for Recorder {
 pub(super) fn keys_file<'a>(channel: &'a ChannelSection, files: &'a dyn Files) -> KeysFile<'a> {
     KeysFile {
         path: &channel.keys,
-        notices: &channel.notices,
+        callbacks: &channel.notices,
         access: channel.access.first().map_or("", |url| url.trim_end_matches('/')),
         now_s: (clock::now().wall_us / 1_000_000) as i64,
         files,
@@ -54,7 +54,7 @@ fn load_from(
 ) -> Result<Loaded, FileError> {
     let file = keys_file(channel, files);
     let service =
-        product.service().ok_or_else(|| file.invalid("this product does not use a keys file"))?;
+        product.provider().ok_or_else(|| file.invalid("this product does not use a keys file"))?;
     let mut loaded = (service.load)(product, &file)?;
     loaded.adapter.set_message_life(channel.max_msg_life_ms);
     Ok(loaded)

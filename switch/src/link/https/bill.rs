@@ -1,7 +1,7 @@
 //! Downloads a bill with a channel's keys, addresses, authorities and proxy. It blocks.
 
 use super::{Answer, Client, host_time, nonce};
-use crate::channel::bill::{Delivery, NoTicket, Ticket, shown};
+use crate::channel::bill::{Delivery, NoBill, Ticket, printable};
 use crate::channel::{Adapter, HttpRequest};
 use crate::config::{Access, ChannelSection};
 use books::Day;
@@ -19,7 +19,7 @@ pub const PATIENCE: Duration = Duration::from_secs(20);
 /// Writes the file into `sink`, and returns the SHA-1 that it must have when unpacked.
 ///
 /// # Errors
-/// [`NoTicket`]; a part of the file may have been written.
+/// [`NoBill`]; a part of the file may have been written.
 pub fn download(
     client: &Client,
     channel: &ChannelSection,
@@ -27,7 +27,7 @@ pub fn download(
     (signer, grant): (&str, &str),
     day: Day,
     sink: &mut dyn Write,
-) -> Result<Option<Vec<u8>>, NoTicket> {
+) -> Result<Option<Vec<u8>>, NoBill> {
     let own: Vec<_> = channel.access.iter().filter_map(|url| Access::parse(url)).collect();
     let ask = |request: &HttpRequest| {
         ask_any(client, &own, request).map_err(|why| {
@@ -38,13 +38,15 @@ pub fn download(
     let renewed = current_keys(&ask, adapter, crate::engine::signer(signer).as_str(), &nonce()?)?;
     let bills = renewed.as_deref().unwrap_or(adapter).bills();
     let bills = bills.ok_or_else(|| refused("this provider has no bills"))?;
-    let request = bills.ask(signer, grant, day, host_time(), &nonce()?).map_err(refused)?;
+    let request =
+        bills.bill_request(signer, grant, day, host_time(), &nonce()?).map_err(refused)?;
     match bills.delivery() {
         Delivery::Ticket(tickets) => {
             let answer = ask(&request)?;
             let ticket = answer.heard(|it| tickets.ticket(signer, it, host_time()))?;
             let (access, path) = destination(&ticket, &own).map_err(refused)?;
-            let request = tickets.fetch(signer, path, host_time(), &nonce()?).map_err(refused)?;
+            let request =
+                tickets.file_request(signer, path, host_time(), &nonce()?).map_err(refused)?;
             client.download(&access, &request, BYTES_MAX, sink).map_err(refused)?;
             Ok(ticket.sha1)
         }
@@ -62,11 +64,11 @@ pub fn download(
 
 /// The adapter with the provider's current keys; `None` if it has them.
 fn current_keys(
-    ask: &dyn Fn(&HttpRequest) -> Result<Answer, NoTicket>,
+    ask: &dyn Fn(&HttpRequest) -> Result<Answer, NoBill>,
     adapter: &dyn Adapter,
     signer: &str,
     nonce: &[u8; 16],
-) -> Result<Option<Box<dyn Adapter>>, NoTicket> {
+) -> Result<Option<Box<dyn Adapter>>, NoBill> {
     let mut request = adapter.keys_request(signer, host_time(), nonce);
     if request.is_none()
         && let Ok(probe) = adapter.probe(signer, host_time(), nonce)
@@ -80,8 +82,8 @@ fn current_keys(
     keys.heard(|it| adapter.with_keys(signer, it, host_time())).map(Some).map_err(refused)
 }
 
-fn refused(why: impl Display) -> NoTicket {
-    NoTicket::Refused(why.to_string())
+fn refused(why: impl Display) -> NoBill {
+    NoBill::Rejected(why.to_string())
 }
 
 /// Sends a request to the first address that answers. These requests change nothing.
@@ -111,7 +113,7 @@ fn destination<'a>(ticket: &'a Ticket, own: &[Access]) -> Result<(Access, &'a st
         Some(access) => Ok((access, path)),
         None => Err(format!(
             "the bill is hosted at {}, which is not in the channel's `access` list",
-            shown(authority.as_bytes())
+            printable(authority.as_bytes())
         )),
     }
 }

@@ -3,7 +3,7 @@
 use super::http::Link;
 use super::queue::Job;
 use super::transport::Sent;
-use crate::channel::{Call, HttpRequest, ServiceCall, ServiceReply};
+use crate::channel::{Call, HttpRequest, ProviderCall, ProviderReply};
 use crate::engine::input::{Evidence, Operation};
 use protocol::channel::{ChannelStatus, kind};
 use std::rc::Rc;
@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 /// The evidence of a request that was not sent because the lookup failed. A query has learnt
 /// nothing, so it must not report that its share was rejected.
-pub(super) fn postponed(call: &ServiceCall<'_>) -> Evidence {
+pub(super) fn postponed(call: &ProviderCall<'_>) -> Evidence {
     match call.id.operation {
-        Operation::QueryRefund => ServiceReply::nothing(call.request.currency).evidence(call),
+        Operation::QueryRefund => ProviderReply::empty(call.request.currency).evidence(call),
         _ => Evidence::RetryLater { advice: None },
     }
 }
@@ -35,7 +35,7 @@ impl Link {
             ChannelStatus::Reversed if !is_refund => {}
             // Without the ID a share fails, which an inconclusive response does not justify.
             ChannelStatus::Unavailable if !is_refund => return None,
-            _ => return (!charge.failed && !charge.slow).then_some((fallback, None)),
+            _ => return (!charge.failed && !charge.throttled).then_some((fallback, None)),
         }
         let mut send = job.send.clone();
         Arc::make_mut(send.provider.as_mut()?).channel_ref = charge.channel_ref;
@@ -47,7 +47,7 @@ impl Link {
         }
     }
 
-    async fn query_charge(self: &Rc<Self>, refund: &Job, nonce: [u8; 16]) -> Option<ServiceReply> {
+    async fn query_charge(self: &Rc<Self>, refund: &Job, nonce: [u8; 16]) -> Option<ProviderReply> {
         let mut send = refund.send.clone();
         let service = Arc::make_mut(send.provider.as_mut()?);
         (service.begun_ms, send.request.amount) = (service.charge_begun_ms, service.total);

@@ -2,7 +2,7 @@
 
 use super::http::host_time;
 use super::offer_token;
-use crate::channel::{Adapter, Call, ServiceCall, ServiceReply, Unsent};
+use crate::channel::{Adapter, Call, ProviderCall, ProviderReply, Unsent};
 use crate::engine::settings::{Kind, Setting};
 use crate::secret::Kek;
 use protocol::id::MchId;
@@ -26,17 +26,17 @@ pub(crate) fn with_token<T>(
 pub(super) fn sign(
     kek: &Kek,
     adapter: &dyn Adapter,
-    call: ServiceCall<'_>,
+    call: ProviderCall<'_>,
     wrapped: &[u8],
     nonce: &[u8; 16],
 ) -> Result<Call, Unsent> {
     let owner = (&call.mch_id, call.account);
     let signed = with_token(kek, owner, wrapped, |grant| {
-        let mut signed = adapter.request(&ServiceCall { grant, ..call }, host_time(), nonce);
-        if let Ok(Call::Reply(ServiceReply { offer: Some(offer), .. })) = &mut signed {
+        let mut signed = adapter.request(&ProviderCall { grant, ..call }, host_time(), nonce);
+        if let Ok(Call::Reply(ProviderReply { offer: Some(offer), .. })) = &mut signed {
             offer_token::conceal(offer, owner, wrapped, grant);
         }
         signed
     });
-    signed.unwrap_or(Err(Unsent::Unfit(WRONG_KEK)))
+    signed.unwrap_or(Err(Unsent::Unsupported(WRONG_KEK)))
 }

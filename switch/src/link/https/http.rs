@@ -19,7 +19,7 @@ use super::queue::{Job, Queue};
 use super::sources::Configured;
 use super::transport::Sent;
 use crate::channel::{
-    AccountCall, Adapter, Call, HostTime, Notice, Remark, ServiceCall, ServiceReply, Unsent,
+    AccountCall, Adapter, Call, Callback, HostTime, ProviderCall, ProviderReply, Remark, Unsent,
     Unverified,
 };
 use crate::clock;
@@ -98,7 +98,7 @@ enum Order {
     Request(Box<Job>),
     Replace(Configured),
     Account(String, AccountCall, oneshot::Sender<Option<Result<String, String>>>),
-    Notice(Answer, oneshot::Sender<Result<Notice, Unverified>>),
+    Notice(Answer, oneshot::Sender<Result<Callback, Unverified>>),
 }
 
 /// Consecutive stale answers that indicate clock skew. A single one may be a replay.
@@ -187,7 +187,7 @@ impl HttpLink {
         &self,
         headers: Vec<(String, String)>,
         body: Bytes,
-    ) -> Option<Result<Notice, Unverified>> {
+    ) -> Option<Result<Callback, Unverified>> {
         let (tell, told) = oneshot::channel();
         let notice = Answer { status: 200, headers, body };
         self.orders.send(Order::Notice(notice, tell)).ok()?;
@@ -320,10 +320,10 @@ impl Link {
         }
     }
 
-    async fn hear(&self, notice: Answer) -> Result<Notice, Unverified> {
+    async fn hear(&self, notice: Answer) -> Result<Callback, Unverified> {
         let _permit = self.callbacks.acquire().await;
         let adapter = self.adapter();
-        let verify = move || notice.heard(|heard| adapter.notice(heard, host_time()));
+        let verify = move || notice.heard(|heard| adapter.callback(heard, host_time()));
         let read = self.pool.run_callback(verify).await;
         if let Err(why) = read {
             self.settings.state.refused_notice(why);
@@ -378,7 +378,7 @@ impl Link {
             return Some(job.too_late());
         };
         let (request, completed) = match signed {
-            Ok(Call::Send(request)) if !asked.lacks_charge_id() => (request, None),
+            Ok(Call::Send(request)) if !asked.lacks_channel_ref() => (request, None),
             Ok(Call::SendAs(request, certificate)) => {
                 let queued = job.age();
                 let sent = self.send_as((signer, &certificate), &request, job.until).await;
@@ -422,7 +422,7 @@ impl Link {
                 }
                 Some(match job.is_throttled(&reply) {
                     true => Evidence::Throttled { by_provider: true },
-                    false => ServiceReply { detail, ..reply }.evidence(&asked),
+                    false => ProviderReply { detail, ..reply }.evidence(&asked),
                 })
             }
             Sent::Never if queued > QUEUED_MAX && job.until.has_passed() => {
@@ -450,7 +450,7 @@ impl Link {
         };
         let (asked, status) = (asked(&job.send)?, answer.status);
         let (reply, remark) = self.verify(adapter, job, answer, nonce).await?;
-        if reply.keys_refused || reply.unverified.is_some() && !reply.slow {
+        if reply.keys_rejected || reply.unverified.is_some() && !reply.throttled {
             self.suspect(signer(asked.account));
         }
         self.keep_remark(remark, &reply, &asked, status);
@@ -509,11 +509,11 @@ impl Link {
         job: &Job,
         answer: Answer,
         nonce: [u8; 16],
-    ) -> Option<(ServiceReply, Remark)> {
+    ) -> Option<(ProviderReply, Remark)> {
         let (send, now) = (job.send.clone(), host_time());
         let read = move || {
             let asked = asked(&send)?;
-            Some(answer.heard(|it| (adapter.answer(&asked, it, now, &nonce), adapter.remark(it))))
+            Some(answer.heard(|it| (adapter.response(&asked, it, now, &nonce), adapter.remark(it))))
         };
         self.pool.run_first(read).await
     }
@@ -530,20 +530,21 @@ impl Link {
     fn weigh(
         &self,
         job: &Job,
-        reply: &ServiceReply,
+        reply: &ProviderReply,
         (status, at, took): (u16, usize, Duration),
         signer: ShortText,
     ) -> u16 {
-        let doubts_keys = reply.keys_refused
+        let doubts_keys = reply.keys_rejected
             || matches!(reply.unverified, Some(Unverified::UnknownKey | Unverified::Forged));
         if doubts_keys {
             self.suspect(signer);
         }
-        if reply.keys_refused {
+        if reply.keys_rejected {
             self.hold_for_rotation(signer);
         }
         // Another address would not help against these.
-        let is_our_fault = doubts_keys || reply.slow || reply.unverified == Some(Unverified::Clock);
+        let is_our_fault =
+            doubts_keys || reply.throttled || reply.unverified == Some(Unverified::Clock);
         // WeChat Pay declines some payments under status 500.
         let has_erred = status >= 500 && reply.status != ChannelStatus::Declined;
         match has_erred || reply.failed && !is_our_fault {
@@ -551,21 +552,21 @@ impl Link {
             false if took > self.settings.overdue => self.responded_late(at),
             false => self.judge(at, Ok(())),
         }
-        if reply.slow {
+        if reply.throttled {
             self.report_throttling(job);
         }
-        let has_failed = (has_erred || reply.failed) && !reply.slow;
+        let has_failed = (has_erred || reply.failed) && !reply.throttled;
         match job.send.operation.operation {
             Operation::Charge if self.blames_account(reply) => Evidence::ACCOUNT_BLAMED,
             _ if reply.status != ChannelStatus::Unavailable => reply.detail,
-            Operation::Charge if reply.keys_refused => Evidence::ACCOUNT_BLAMED,
+            Operation::Charge if reply.keys_rejected => Evidence::ACCOUNT_BLAMED,
             Operation::Charge | Operation::Query if has_failed => Evidence::PROVIDER_ERROR,
-            Operation::Charge | Operation::Query if reply.slow => Evidence::THROTTLED,
+            Operation::Charge | Operation::Query if reply.throttled => Evidence::THROTTLED,
             _ => reply.detail,
         }
     }
 
-    fn blames_account(&self, reply: &ServiceReply) -> bool {
+    fn blames_account(&self, reply: &ProviderReply) -> bool {
         (reply.status == ChannelStatus::Declined || reply.unverified.is_some())
             && self.adapter().blames_account(reply.channel_ref.as_str())
     }
@@ -575,8 +576,8 @@ impl Link {
     fn keep_remark(
         &self,
         mut remark: Remark,
-        reply: &ServiceReply,
-        asked: &ServiceCall<'_>,
+        reply: &ProviderReply,
+        asked: &ProviderCall<'_>,
         status: u16,
     ) {
         // A service may quote what it refuses.
@@ -615,10 +616,10 @@ impl Link {
     }
 
     /// Logs an answer's problems for operators, and watches for unknown keys and clock skew.
-    fn heed(&self, said: &ServiceReply, asked: &ServiceCall<'_>) {
+    fn heed(&self, said: &ProviderReply, asked: &ProviderCall<'_>) {
         let (name, number) = (&self.settings.name, asked.out_trade_no);
         self.settings.state.unknown_codes.add(said.unknown_code.into());
-        if said.grant_refused {
+        if said.grant_rejected {
             self.settings.state.reject_grant(asked.account, asked.mch_id);
         }
         match (asked.id.operation, said.status) {
@@ -628,7 +629,7 @@ impl Link {
             // An accepted barcode payment may have no result yet.
             (Operation::Charge, status)
                 if status != ChannelStatus::Declined
-                    && !(said.failed || said.slow || said.unknown_code) =>
+                    && !(said.failed || said.throttled || said.unknown_code) =>
             {
                 self.settings.state.clear_account(asked.account);
             }
@@ -662,13 +663,13 @@ impl Link {
 }
 
 /// Converts an engine request for the adapter; `None` if it is not meant for a service.
-fn asked(send: &Send) -> Option<ServiceCall<'_>> {
+fn asked(send: &Send) -> Option<ProviderCall<'_>> {
     let request = send.provider.as_deref()?;
     let ProviderRequest { account, total, begun_ms, out_trade_no, again, payer, .. } = request;
     let payer = payer.as_ref().and_then(|(method, scene, payer)| {
         PayerDetails::read(*method, *scene, payer.client_ip, &payer.content)
     });
-    Some(ServiceCall {
+    Some(ProviderCall {
         id: send.operation,
         request: send.request,
         account,
@@ -685,7 +686,7 @@ fn asked(send: &Send) -> Option<ServiceCall<'_>> {
         mch_id: request.mch_id,
         out_trade_no: *out_trade_no,
         payer,
-        again: *again,
+        is_repeat: *again,
     })
 }
 

@@ -16,7 +16,7 @@ mod tests;
 
 use super::http::host_time;
 use super::sources::{Cause, Configured, Fault, Keys, Trust};
-use crate::channel::{Adapter, Unproven};
+use crate::channel::{Adapter, ProbeError};
 use protocol::id::ShortText;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{replace, take};
@@ -93,7 +93,7 @@ impl Version {
     }
 
     fn has_expired(&self) -> bool {
-        self.keys.certificates.iter().any(|it| it.ends_s < host_time().seconds() as i64)
+        self.keys.certificates.iter().any(|it| it.expiry_s < host_time().seconds() as i64)
     }
 
     fn is_usable(&self) -> bool {
@@ -114,9 +114,9 @@ impl Version {
                 (self.state, self.rejections, self.pause) = (State::Proven, 0, PAUSE.0);
                 return RENEWED_AFTER;
             }
-            (Err(Unproven::Unasked), State::Proven) => return PAUSE.1,
-            (Err(Unproven::Unasked), State::Untried) => self.state = State::Unreached,
-            (Err(Unproven::Unasked), _) => {}
+            (Err(ProbeError::Unavailable), State::Proven) => return PAUSE.1,
+            (Err(ProbeError::Unavailable), State::Untried) => self.state = State::Unreached,
+            (Err(ProbeError::Unavailable), _) => {}
             (Err(_), State::Proven) if self.rejections + 1 < REJECTIONS_MAX => {
                 self.rejections += 1;
                 return Duration::ZERO;
@@ -130,7 +130,7 @@ impl Version {
 }
 
 /// The result of a probe: the account's adapter, with the provider's downloaded keys.
-pub(super) type Verdict = Result<Arc<dyn Adapter>, Unproven>;
+pub(super) type Verdict = Result<Arc<dyn Adapter>, ProbeError>;
 
 /// Where an account's newest keys are.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 use super::http::{Link, LinkEvent};
 use super::keyring::{Keyring, Published, Verdict};
 use super::sources::{Cause, Configured, Keys};
-use crate::channel::Unproven;
+use crate::channel::ProbeError;
 use crate::engine::KeyVerdicts;
 use crate::link::send_by::SendBy;
 use protocol::id::ShortText;
@@ -95,7 +95,7 @@ impl Link {
             probes.spawn_local(async move {
                 let verdict = match keys.adapter.clone() {
                     Ok(adapter) => link.prove(adapter, id.as_str(), keys.trust).await,
-                    Err(why) => Err(Unproven::Refused(why.to_string())),
+                    Err(why) => Err(ProbeError::Rejected(why.to_string())),
                 };
                 (id, keys, verdict)
             });

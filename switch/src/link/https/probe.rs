@@ -4,7 +4,7 @@ use super::connection::Answer;
 use super::http::{Link, host_time, nonce};
 use super::sources::Trust;
 use super::transport::{Line, Sent};
-use crate::channel::{Adapter, HttpRequest, Unproven};
+use crate::channel::{Adapter, HttpRequest, ProbeError};
 use crate::link::send_by::SendBy;
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ impl Link {
         entered: Arc<dyn Adapter>,
         account: &str,
         trust: Trust,
-    ) -> Result<Arc<dyn Adapter>, Unproven> {
+    ) -> Result<Arc<dyn Adapter>, ProbeError> {
         let mut fetched = self.download_keys(&entered, account, trust == Trust::Full).await?;
         let mut service = Arc::clone(fetched.as_ref().unwrap_or(&entered));
         let request = self.probe(&service, account).await?;
@@ -35,7 +35,7 @@ impl Link {
             fetched = Ok(Arc::clone(&service));
         }
         let verdict = self.proves(&service, account, answer.clone()).await;
-        let is_served = !matches!(verdict, Err(Unproven::Unasked | Unproven::Foreign(_)));
+        let is_served = !matches!(verdict, Err(ProbeError::Unavailable | ProbeError::Foreign(_)));
         self.judge(
             at,
             is_served.then_some(()).ok_or("the response to a probe did not come from the provider"),
@@ -46,7 +46,7 @@ impl Link {
         verdict?;
         if trust == Trust::None && entered.has_provider_key(account) {
             let verdict = self.proves(&entered, account, answer).await;
-            verdict.map_err(|_| Unproven::Refused(OTHER_SIGNER.into()))?;
+            verdict.map_err(|_| ProbeError::Rejected(OTHER_SIGNER.into()))?;
         }
         self.prove_second(&*service, account).await.map(|()| service)
     }
@@ -57,8 +57,8 @@ impl Link {
         service: &Arc<dyn Adapter>,
         account: &str,
         is_trusted: bool,
-    ) -> Result<Result<Arc<dyn Adapter>, Unproven>, Unproven> {
-        let nonce = nonce().ok_or(Unproven::Unasked)?;
+    ) -> Result<Result<Arc<dyn Adapter>, ProbeError>, ProbeError> {
+        let nonce = nonce().ok_or(ProbeError::Unavailable)?;
         let sign =
             move |it: &dyn Adapter, account: &str| it.keys_request(account, host_time(), &nonce);
         let Some(request) = self.on_pool(service, account, sign).await else {
@@ -73,18 +73,18 @@ impl Link {
             answer.heard(|heard| it.decrypts(account, heard, host_time()))
         };
         if !is_trusted && self.on_pool(service, account, decrypts).await == Some(false) {
-            return Err(Unproven::Refused(WRONG_API_KEY.into()));
+            return Err(ProbeError::Rejected(WRONG_API_KEY.into()));
         }
         Ok(renewed)
     }
 
     /// Verifies the key of the product's second API, if it has one.
-    async fn prove_second(&self, service: &dyn Adapter, account: &str) -> Result<(), Unproven> {
-        let nonce = nonce().ok_or(Unproven::Unasked)?;
+    async fn prove_second(&self, service: &dyn Adapter, account: &str) -> Result<(), ProbeError> {
+        let nonce = nonce().ok_or(ProbeError::Unavailable)?;
         let Some(request) = service.second_probe(account, &nonce) else { return Ok(()) };
         let (response, at) = self.ask(&request).await?;
         self.check_served(&response, at)?;
-        response.heard(|it| service.proves_second(account, it))
+        response.heard(|it| service.check_second_probe(account, it))
     }
 
     /// Downloads the key that signed a response, if the adapter asks for it.
@@ -93,7 +93,7 @@ impl Link {
         service: &Arc<dyn Adapter>,
         account: &str,
         response: Answer,
-    ) -> Result<Option<Answer>, Unproven> {
+    ) -> Result<Option<Answer>, ProbeError> {
         let sign = move |it: &dyn Adapter, account: &str| {
             response.heard(|heard| it.signer_request(account, heard, host_time()))
         };
@@ -108,10 +108,12 @@ impl Link {
         &self,
         service: &Arc<dyn Adapter>,
         account: &str,
-    ) -> Result<HttpRequest, Unproven> {
-        let nonce = nonce().ok_or(Unproven::Unasked)?;
+    ) -> Result<HttpRequest, ProbeError> {
+        let nonce = nonce().ok_or(ProbeError::Unavailable)?;
         let sign = move |it: &dyn Adapter, account: &str| it.probe(account, host_time(), &nonce);
-        self.on_pool(service, account, sign).await.map_err(|why| Unproven::Refused(why.to_string()))
+        self.on_pool(service, account, sign)
+            .await
+            .map_err(|why| ProbeError::Rejected(why.to_string()))
     }
 
     /// Verifies the answer to a probe.
@@ -120,9 +122,9 @@ impl Link {
         service: &Arc<dyn Adapter>,
         account: &str,
         answer: Answer,
-    ) -> Result<(), Unproven> {
+    ) -> Result<(), ProbeError> {
         let verify = move |it: &dyn Adapter, account: &str| {
-            answer.heard(|heard| it.proves(account, heard, host_time()))
+            answer.heard(|heard| it.check_probe(account, heard, host_time()))
         };
         self.on_pool(service, account, verify).await
     }
@@ -133,11 +135,11 @@ impl Link {
         service: &Arc<dyn Adapter>,
         account: &str,
         fetched: Answer,
-    ) -> Result<Arc<dyn Adapter>, Unproven> {
+    ) -> Result<Arc<dyn Adapter>, ProbeError> {
         let verify = move |it: &dyn Adapter, account: &str| {
             fetched.heard(|heard| it.with_keys(account, heard, host_time()))
         };
-        self.on_pool(service, account, verify).await.map(Arc::from).map_err(Unproven::Refused)
+        self.on_pool(service, account, verify).await.map(Arc::from).map_err(ProbeError::Rejected)
     }
 
     pub(super) async fn on_pool<T: Send + 'static>(
@@ -152,9 +154,9 @@ impl Link {
 
     /// Returns the answer, and the place of the address that gave it. Unlike a payment, such a
     /// request may be repeated, so it goes on to the next address after any failure.
-    pub(super) async fn ask(&self, request: &HttpRequest) -> Result<(Answer, usize), Unproven> {
+    pub(super) async fn ask(&self, request: &HttpRequest) -> Result<(Answer, usize), ProbeError> {
         let (first, count) = (self.addresses.borrow().current(), self.settings.access.len());
-        let (mut line, mut last) = (Line::new(&self.settings), Err(Unproven::Unasked));
+        let (mut line, mut last) = (Line::new(&self.settings), Err(ProbeError::Unavailable));
         for at in (first..first + count).map(|at| at % count) {
             let until = SendBy::after(self.settings.write_timeout);
             if let Sent::Answered(answer, _) = self.send_to(at, request, until, &mut line).await {
@@ -169,10 +171,10 @@ impl Link {
     }
 
     /// Checks that the service has looked at a request. A server error counts against the address.
-    pub(super) fn check_served(&self, answer: &Answer, at: usize) -> Result<(), Unproven> {
+    pub(super) fn check_served(&self, answer: &Answer, at: usize) -> Result<(), ProbeError> {
         if answer.status >= 500 {
             self.judge(at, Err(&format!("HTTP status {}", answer.status)));
         }
-        answer.is_served().then_some(()).ok_or(Unproven::Unasked)
+        answer.is_served().then_some(()).ok_or(ProbeError::Unavailable)
     }
 }

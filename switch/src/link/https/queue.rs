@@ -2,7 +2,7 @@
 //! charges, merchants take turns.
 
 use super::priority_queues::PriorityQueues;
-use crate::channel::ServiceReply;
+use crate::channel::ProviderReply;
 use crate::engine::input::{Evidence, Obstacle, Operation};
 use crate::engine::output::{Priority, Send};
 use crate::link::provider_limit::Outcome;
@@ -67,10 +67,10 @@ impl Job {
     }
 
     /// Whether the reply should slow the engine's backlog.
-    pub(super) fn is_throttled(&self, reply: &ServiceReply) -> bool {
+    pub(super) fn is_throttled(&self, reply: &ProviderReply) -> bool {
         let is_paced = self.send.priority == Priority::Bulk
             || self.send.operation.operation == Operation::Refund;
-        is_paced && reply.slow && reply.status == ChannelStatus::Unavailable
+        is_paced && reply.throttled && reply.status == ChannelStatus::Unavailable
     }
 
     pub(super) fn is_charge(&self) -> bool {

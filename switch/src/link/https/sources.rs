@@ -6,7 +6,7 @@ mod tests;
 
 use super::accounts::{self, Disk};
 use crate::channel::stored::{self, Bundle, SharedSettings};
-use crate::channel::wechatpay::CODE_V2;
+use crate::channel::wechatpay::BARCODE_V2;
 use crate::channel::{AccountCertificate, Adapter, FileError, KeysFile, Loaded, Product};
 use crate::config::ChannelSection;
 use crate::engine::keys::{KeyStore, Slot};
@@ -200,8 +200,8 @@ impl Sources {
     fn parse(&self, account: &str, bundle: &Bundle) -> Result<Keys, Fault> {
         let invalid = |why: &str| Fault::Invalid(why.to_owned());
         let service =
-            self.product.service().ok_or_else(|| invalid("this product has no stored keys"))?;
-        if *self.product == CODE_V2 && bundle.get("api_v2_key").is_none() {
+            self.product.provider().ok_or_else(|| invalid("this product has no stored keys"))?;
+        if *self.product == BARCODE_V2 && bundle.get("api_v2_key").is_none() {
             return Err(Fault::NoV2Key);
         }
         let files = bundle.files(service.kind, account, &self.settings);

@@ -12,10 +12,10 @@ use super::pool::Pool;
 use super::*;
 use crate::channel::wechatpay;
 use crate::channel::{
-    Adapter, HostTime, HttpMessage, HttpRequest, Notice, Product, ServiceCall, ServiceReply,
+    Adapter, Callback, HostTime, HttpMessage, HttpRequest, Product, ProviderCall, ProviderReply,
     Unsent, Unverified,
 };
-use crate::channel::{Call, Loaded, Remark, Unproven};
+use crate::channel::{Call, Loaded, ProbeError, Remark};
 use crate::config::Access;
 use crate::engine::KeyVerdicts;
 use crate::engine::input::{Evidence, Operation, OperationId};
@@ -64,17 +64,17 @@ pub(crate) struct Plain;
 pub(crate) const GENUINE: &[u8] = b"genuine";
 
 /// The content of the [`GENUINE`] notice.
-pub(crate) fn genuine() -> Notice {
-    let said = ServiceReply::nothing(Currency::new(*b"CNY").unwrap());
-    let said = ServiceReply { status: ChannelStatus::Success, amount: 1, ..said };
+pub(crate) fn genuine() -> Callback {
+    let said = ProviderReply::empty(Currency::new(*b"CNY").unwrap());
+    let said = ProviderReply { status: ChannelStatus::Success, amount: 1, ..said };
     let charge_no = charge_number(&[7; 16], 1);
-    Notice {
+    Callback {
         account: "1900000109".into(),
         charge_no,
         refund_no: None,
         begun_s: None,
         order: None,
-        said,
+        outcome: said,
     }
 }
 
@@ -84,10 +84,10 @@ impl Adapter for Plain {
     }
 
     fn product(&self) -> &'static Product {
-        &wechatpay::CODE
+        &wechatpay::BARCODE
     }
 
-    fn request(&self, asked: &ServiceCall<'_>, _: HostTime, _: &[u8; 16]) -> Result<Call, Unsent> {
+    fn request(&self, asked: &ProviderCall<'_>, _: HostTime, _: &[u8; 16]) -> Result<Call, Unsent> {
         LATE_WAS_SIGNED.fetch_or(asked.id.sequence == LATE, Ordering::Relaxed);
         let space = if asked.id.sequence == UNWRITABLE { " " } else { "" };
         let path = format!("/{space}{}", asked.id.sequence % CERTIFIED);
@@ -98,30 +98,33 @@ impl Adapter for Plain {
         })
     }
 
-    fn answer(
+    fn response(
         &self,
-        asked: &ServiceCall<'_>,
+        asked: &ProviderCall<'_>,
         heard: &HttpMessage<'_>,
         _: HostTime,
         _: &[u8; 16],
-    ) -> ServiceReply {
+    ) -> ProviderReply {
         if asked.id.sequence == STALE {
-            return ServiceReply::unverified(asked.request.currency, Unverified::Clock);
+            return ProviderReply::unverified(asked.request.currency, Unverified::Clock);
         }
         if asked.id.sequence == ERRS {
-            return ServiceReply::declined(asked.request.currency, Reason::PayerInvalid);
+            return ProviderReply::declined(asked.request.currency, Reason::PayerInvalid);
         }
         if heard.status != 200 {
             let keys_refused = heard.status == 401;
-            return ServiceReply { keys_refused, ..ServiceReply::nothing(asked.request.currency) };
+            return ProviderReply {
+                keys_rejected: keys_refused,
+                ..ProviderReply::empty(asked.request.currency)
+            };
         }
         assert_eq!(
             (heard.status, heard.body, heard.header("X-Said")),
             (200, &b"ok"[..], Some("yes"))
         );
-        ServiceReply {
+        ProviderReply {
             status: ChannelStatus::Success,
-            ..ServiceReply::nothing(asked.request.currency)
+            ..ProviderReply::empty(asked.request.currency)
         }
     }
 
@@ -163,11 +166,11 @@ impl Adapter for Plain {
         Ok(HttpRequest { method: "GET", path: "/1".into(), headers: vec![], body: String::new() })
     }
 
-    fn proves(&self, _: &str, heard: &HttpMessage<'_>, _: HostTime) -> Result<(), Unproven> {
-        if heard.status == 200 { Ok(()) } else { Err(Unproven::Refused("refused".into())) }
+    fn check_probe(&self, _: &str, heard: &HttpMessage<'_>, _: HostTime) -> Result<(), ProbeError> {
+        if heard.status == 200 { Ok(()) } else { Err(ProbeError::Rejected("refused".into())) }
     }
 
-    fn notice(&self, heard: &HttpMessage<'_>, _: HostTime) -> Result<Notice, Unverified> {
+    fn callback(&self, heard: &HttpMessage<'_>, _: HostTime) -> Result<Callback, Unverified> {
         if heard.body == GENUINE { Ok(genuine()) } else { Err(Unverified::Unsigned) }
     }
 

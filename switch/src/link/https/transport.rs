@@ -8,7 +8,7 @@ use super::connection::{Answer, Connection, Exchange};
 use super::http::{Link, LinkEvent, Settings};
 use super::queue::Job;
 use crate::channel::keys::ClientCertificate;
-use crate::channel::{HttpRequest, Unproven};
+use crate::channel::{HttpRequest, ProbeError};
 use crate::clock;
 use crate::config::Access;
 use crate::egress::Egress;
@@ -360,7 +360,7 @@ impl Link {
         match verdict {
             Ok(()) => self.settings.state.contact.responded(clock::mono_us()),
             // The provider may have a new key, and no payment may come to reveal that.
-            Err(Unproven::Refused(_)) => self.suspect(signer(account)),
+            Err(ProbeError::Rejected(_)) => self.suspect(signer(account)),
             Err(_) => {}
         }
         verdict.is_ok()

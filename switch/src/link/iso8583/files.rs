@@ -28,7 +28,11 @@ impl CardTls {
                     FileError { message: error.to_string(), denied: None, code: None }
                 })?;
             let (account, path) = (format!("client of the {of}"), cert.clone());
-            certificates.extend(ends_s.map(|ends_s| AccountCertificate { account, path, ends_s }));
+            certificates.extend(ends_s.map(|ends_s| AccountCertificate {
+                account,
+                path,
+                expiry_s: ends_s,
+            }));
             Ok::<_, FileError>(config)
         };
         let host = client("host", [&channel.ca, &channel.cert, &channel.key])?;
@@ -40,9 +44,9 @@ impl CardTls {
     /// because the other channels must go on.
     pub(super) fn valid(self, in_use: &[AccountCertificate]) -> Result<Self, FileError> {
         let now_s = (clock::now().wall_us / 1_000_000) as i64;
-        match self.certificates.iter().find(|it| it.ends_s < now_s && !in_use.contains(it)) {
+        match self.certificates.iter().find(|it| it.expiry_s < now_s && !in_use.contains(it)) {
             Some(it) => {
-                Err(FileError::new(&it.path, format!("expired on {}", tls::date(it.ends_s))))
+                Err(FileError::new(&it.path, format!("expired on {}", tls::date(it.expiry_s))))
             }
             None => Ok(self),
         }

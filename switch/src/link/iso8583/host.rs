@@ -367,7 +367,8 @@ impl Link {
 
     /// Passes an answer on to the engine; `None` if it answers no request.
     pub(super) fn hear(&self, answer: &Message<'_>) -> Option<()> {
-        let (key, mut outstanding) = (self.acquirer.key_of(answer)?, self.outstanding.borrow_mut());
+        let (key, mut outstanding) =
+            (self.acquirer.response_key(answer)?, self.outstanding.borrow_mut());
         let send = outstanding.find(&key)?;
         let mut evidence = self.acquirer.evidence(send, answer)?;
         self.settings.state.unknown_codes.add(self.acquirer.is_unlisted(&evidence).into());

@@ -21,7 +21,7 @@ impl NodeControl {
         let inquirer = Arc::new(Inquirer { links, kek: Arc::clone(&self.keys), request });
         later(async move {
             let wanted = HistoryKey::Digest(order_digest(&mch_id, &out_trade_no));
-            let kind = alipay::SERVICE.kind;
+            let kind = alipay::PROVIDER.kind;
             let look = move |it: &Engine| it.agreement_attempts(kind, &mch_id, &out_trade_no);
             // The HTTP API server has just found the payment, so only a new leader can lack it.
             let found = engines.look_with(shard, wanted, look).await?;

@@ -5,7 +5,7 @@ use crate::admin::merchants::providers::Providers;
 use crate::bills::fetch;
 use crate::channel::alipay::sellers::is_service_provider;
 use crate::channel::bill::{Holder, Layout, currency_of};
-use crate::channel::wechatpay::CODE_V2;
+use crate::channel::wechatpay::BARCODE_V2;
 use crate::channel::{Adapter, is_account};
 use crate::config::{ChannelSection, Config};
 use crate::engine::keys::{KeyStore, Slot};
@@ -81,7 +81,7 @@ impl Wallets {
         let status =
             self.metrics.channel(channel.number).map(|it| it.service.keys_of(&request.account));
         let has_keys = status.is_some_and(|it| it.can_sign || it.rejected.is_some());
-        let is_expected = has_keys || channel.service() != Some(&CODE_V2);
+        let is_expected = has_keys || channel.service() != Some(&BARCODE_V2);
         channel.accounts_key() == request.service
             && request.channel.map_or(is_expected, |id| id == channel.number)
     }

@@ -179,7 +179,7 @@ impl Search {
 
     /// The entry's sub-merchant, if this cell never had it.
     fn foreign_account<'a>(&self, wallet: Option<ShortText>, of: &'a LostEntry) -> Option<&'a str> {
-        wallet.filter(|kind| kind.as_str() == wechatpay::SERVICE.kind)?;
+        wallet.filter(|kind| kind.as_str() == wechatpay::PROVIDER.kind)?;
         sub_merchant(&of.account).filter(|it| !self.sub_merchants.contains(*it))
     }
 

@@ -103,7 +103,7 @@ impl Request {
     }
 
     fn is_alipay(&self) -> bool {
-        self.provider == alipay::SERVICE.kind
+        self.provider == alipay::PROVIDER.kind
     }
 
     /// Returns a remark for the operator if that changes anything.

@@ -55,9 +55,9 @@ fn prove(site: &Site, version: &Value) {
     let bundle: Bundle =
         serde_json::from_value(json!({ "key": KEY, "alipay_key": ALIPAY_KEY })).unwrap();
     let files = &bundle.files("alipay", APP, &SharedSettings::default());
-    let file = KeysFile { path: PATH.as_ref(), notices: "", access: "", now_s: 0, files };
+    let file = KeysFile { path: PATH.as_ref(), callbacks: "", access: "", now_s: 0, files };
     let adapter =
-        (alipay::SERVICE.load)(alipay::SERVICE.products[0], &file).unwrap().adapter.into();
+        (alipay::PROVIDER.load)(alipay::PROVIDER.products[0], &file).unwrap().adapter.into();
     let version = u64::from_str_radix(version.as_str().unwrap(), 16).ok();
     let status = KeyStatus { works: true, version, ..KeyStatus::default() };
     let accounts = [(crate::engine::signer(APP), status)].into();

@@ -134,7 +134,7 @@ impl Account<'_> {
             account: self.id.to_string(),
             state: state.to_owned(),
             in_file,
-            expires_ms: own.map(|it| to_ms(it.ends_s)).min(),
+            expires_ms: own.map(|it| to_ms(it.expiry_s)).min(),
             platform_expires_ms: self
                 .statuses()
                 .filter_map(|it| it.platform_expiry_s)

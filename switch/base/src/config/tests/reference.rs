@@ -59,9 +59,10 @@ fn rejection(file: &str, text: &str) -> String {
         kind => kind,
     };
     let files = vec![(file, text.as_bytes().to_vec())];
-    let keys = KeysFile { path: Path::new(file), notices: "", access: "", now_s: 0, files: &files };
+    let keys =
+        KeysFile { path: Path::new(file), callbacks: "", access: "", now_s: 0, files: &files };
     let product = products_of(kind).next().unwrap();
-    (product.service().unwrap().load)(product, &keys).map(drop).unwrap_err().to_string()
+    (product.provider().unwrap().load)(product, &keys).map(drop).unwrap_err().to_string()
 }
 
 /// The keys that the error for an unknown key lists.

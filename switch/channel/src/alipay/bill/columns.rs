@@ -1,8 +1,8 @@
-//! Reads one row of details. Texts may contain unquoted separators, so the cells behind them are
-//! located by their types.
+//! Parses one row of an Alipay bill. Unquoted separators in texts cause surplus cells, so later
+//! cells are located by their types. An alignment is one assignment of cells to columns.
 
 use crate::bill::table::{Column, Header, Row};
-use crate::bill::value::{self, Calendar};
+use crate::bill::value::{self, BillDay};
 use crate::bill::{Entry, Fee, Kind, decode};
 
 pub(super) const RECEIVED: &str = "商家实收（元）";
@@ -25,9 +25,9 @@ pub(super) const AMOUNTS: [&str; 12] = [
     "实收净额（元）",
 ];
 
-/// Most unquoted separators in one run of texts.
+/// The maximum number of unquoted separators in adjacent text columns.
 const SURPLUS_MAX: usize = 256;
-/// Most alignments of a row that are followed up. This bounds the search.
+/// The maximum number of alignments tried per row, which bounds the search.
 const ALIGNMENTS_MAX: usize = 16;
 const AMBIGUOUS: &str = "its columns are ambiguous: put text cells in quotes";
 
@@ -45,9 +45,9 @@ pub(super) struct Columns {
 }
 
 /// An entry, with the amounts that summaries add up.
-pub(super) struct Read<'a> {
+pub(super) struct ParsedRow<'a> {
     pub(super) entry: Entry<'a>,
-    /// By [`AMOUNTS`], in parts of a fen. `None`: the layout lacks the column.
+    /// The [`AMOUNTS`], in fractions of a fen (`value::parts`), or `None` for a missing column.
     pub(super) amounts: [Option<i64>; AMOUNTS.len()],
 }
 
@@ -74,17 +74,21 @@ impl Columns {
     }
 
     /// Accepts a row with surplus cells only if all valid alignments agree on its IDs and amounts.
-    pub(super) fn only_entry<'a>(&self, row: Row<'a>, day: &Calendar) -> Result<Read<'a>, String> {
+    pub(super) fn parse_row<'a>(
+        &self,
+        row: Row<'a>,
+        day: &BillDay,
+    ) -> Result<ParsedRow<'a>, String> {
         if row.surplus() == 0 {
             return self.entry(&row, day);
         }
         // An empty amount looks like an empty text, so it is allowed only if nothing else fits.
         for amount in [Row::parts, Row::parts_or_zero] {
             let rows = self.alignments(row, day, &|row, column| amount(row, column).is_ok())?;
-            // The last one has the completion time, where an earlier one may have the creation time.
+            // The last alignment has the completion time. Others may have the creation time.
             let mut all = rows.iter().rev().filter_map(|row| self.entry(row, day).ok());
             let Some(read) = all.next() else { continue };
-            let content = |it: &Read<'a>| (Entry { second: 0, ..it.entry }, it.amounts);
+            let content = |it: &ParsedRow<'a>| (Entry { second: 0, ..it.entry }, it.amounts);
             let agree = all.all(|other| content(&other) == content(&read));
             return if agree { Ok(read) } else { Err(AMBIGUOUS.into()) };
         }
@@ -96,7 +100,7 @@ impl Columns {
     fn alignments<'a>(
         &self,
         row: Row<'a>,
-        day: &Calendar,
+        day: &BillDay,
         is_amount: &dyn Fn(&Row<'a>, Column) -> bool,
     ) -> Result<Vec<Row<'a>>, String> {
         let amounts = || self.amounts.iter().flatten().copied();
@@ -111,7 +115,7 @@ impl Columns {
         })
     }
 
-    fn entry<'a>(&self, row: &Row<'a>, day: &Calendar) -> Result<Read<'a>, String> {
+    fn entry<'a>(&self, row: &Row<'a>, day: &BillDay) -> Result<ParsedRow<'a>, String> {
         let (second, gross) = (row.second(self.time, day)?, row.fen(self.gross)?);
         let (kind, fen) = match &*decode(row.cell(self.kind)) {
             "交易" => (Kind::Charge, gross),
@@ -131,13 +135,13 @@ impl Columns {
             refund_no: row.cell(self.refund_no),
             order: row.cell(self.product),
             reference: &[],
-            fen: value::moved(fen).map_err(|why| row.wrong(self.gross, why))?,
+            fen: value::check_amount(fen).map_err(|why| row.error(self.gross, why))?,
             fee: Fee::default(),
         };
         if entry.refund_no.contains(&b'.') && row.surplus() > 0 && row.parts(self.refund_no).is_ok()
         {
             return Err(
-                row.wrong(self.refund_no, "which looks like an amount: the columns have shifted")
+                row.error(self.refund_no, "which looks like an amount: the columns have shifted")
             );
         }
         let mut amounts = [None; AMOUNTS.len()];
@@ -149,20 +153,20 @@ impl Columns {
             base: row.parts_or_zero(self.received)?.abs(),
             rate: None,
         };
-        Ok(Read { entry: Entry { fee, ..entry }, amounts })
+        Ok(ParsedRow { entry: Entry { fee, ..entry }, amounts })
     }
 }
 
-/// All ways to insert surplus cells behind `column` that `fit`.
+/// Returns all alignments with surplus cells after `column` that satisfy `fit`.
 fn widen<'a>(
     rows: &[Row<'a>],
     column: Column,
     fit: impl Fn(&Row<'a>, usize) -> bool,
 ) -> Result<Vec<Row<'a>>, String> {
-    let ways = rows.iter().flat_map(|row| {
+    let candidates = rows.iter().flat_map(|row| {
         (0..=row.surplus().min(SURPLUS_MAX)).map(|by| (row.widened(column, by), by))
     });
-    let fitting = ways.filter_map(|(row, by)| fit(&row, by).then_some(row));
+    let fitting = candidates.filter_map(|(row, by)| fit(&row, by).then_some(row));
     let rows: Vec<_> = fitting.take(ALIGNMENTS_MAX + 1).collect();
     if rows.len() > ALIGNMENTS_MAX { Err(AMBIGUOUS.into()) } else { Ok(rows) }
 }

@@ -1,30 +1,30 @@
-//! Checks the details against their footer, and against the total row of the summary file.
+//! Checks an Alipay bill's rows against their footer, and against the summary file's total row.
 
-use super::columns::{AMOUNTS, DISCOUNT, RECEIVED, Read};
-use super::{between, remark};
+use super::columns::{AMOUNTS, DISCOUNT, ParsedRow, RECEIVED};
+use super::{between, comment};
 use crate::bill::table::{Header, Row};
 use crate::bill::unpack::Lines;
 use crate::bill::value::{self, rounded_fen, yuan};
-use crate::bill::{Kind, Refusal, decode, shown};
+use crate::bill::{InvalidBill, Kind, decode, printable};
 
 /// The footer's labels of count, receipts and discounts: for payments, and for refunds.
 const LABELS: [[&str; 3]; 2] = [
     ["交易合计：", "商家实收共", "商家优惠共"],
     ["退款合计：", "商家实收退款共", "商家优惠退款共"],
 ];
-/// The summary file's counts of payments and refunds.
+/// The summary file's columns for the counts of payments and refunds.
 const COUNTS: [&str; 2] = ["交易订单总笔数", "退款订单总笔数"];
 
-/// What the rows add up to. Each triple is for payments, refunds and other business.
+/// The totals of the rows. Each triple is for payments, refunds and other business.
 #[derive(Default)]
 pub(super) struct Sums {
     counts: [i64; 3],
-    /// By [`AMOUNTS`], in parts of a fen. `None`: no row had the column.
+    /// The [`AMOUNTS`], in fractions of a fen (`value::parts`), or `None` if no row had the column.
     amounts: [Option<[i128; 3]>; AMOUNTS.len()],
 }
 
 impl Sums {
-    pub(super) fn add(&mut self, read: &Read<'_>) {
+    pub(super) fn add(&mut self, read: &ParsedRow<'_>) {
         let kind = match read.entry.kind {
             Kind::Charge => 0,
             Kind::Other => 2,
@@ -46,23 +46,23 @@ impl Sums {
         }
     }
 
-    /// `None`: the rows lack this column.
+    /// Returns a column's totals in fen, or `None` if the rows lack it.
     fn fen(&self, name: &str) -> Option<[i128; 3]> {
         let parts = self.amounts[AMOUNTS.iter().position(|it| *it == name)?];
         Some(parts.or((self.counts == [0; 3]).then_some([0; 3]))?.map(rounded_fen))
     }
 
-    /// The footer begins at the current line.
-    pub(super) fn check_footer(&self, lines: &mut Lines<'_>) -> Result<(), Refusal> {
+    /// Checks the footer, which begins at the current line.
+    pub(super) fn check_footer(&self, lines: &mut Lines<'_>) -> Result<(), InvalidBill> {
         let mut seen = [false; 2];
         loop {
-            let text = remark(lines.line()).filter(|text| !text.starts_with("支付宝"));
-            let text = text.ok_or_else(|| lines.refuse("unexpected content after the summary"))?;
+            let text = comment(lines.line()).filter(|text| !text.starts_with("支付宝"));
+            let text = text.ok_or_else(|| lines.reject("unexpected content after the summary"))?;
             if let Some(kind) = LABELS.iter().position(|[label, ..]| text.starts_with(label)) {
                 self.check_footer_line(&text, kind).map_err(|found| {
-                    let said = shown(text.as_bytes());
-                    lines.refuse(format_args!(
-                        "the summary says \"{said}\", but the lines above add up to {found}"
+                    let footer = printable(text.as_bytes());
+                    lines.reject(format_args!(
+                        "the summary says \"{footer}\", but the lines above add up to {found}"
                     ))
                 })?;
                 seen[kind] = true;
@@ -70,13 +70,13 @@ impl Sums {
             if !lines.advance()? {
                 return match seen {
                     [true, true] => Ok(()),
-                    _ => Err(lines.refuse("the file is truncated inside its summary")),
+                    _ => Err(lines.reject("the file is truncated inside its summary")),
                 };
             }
         }
     }
 
-    /// The error is what the rows add up to.
+    /// Checks one line of the footer. The error has the actual totals of the rows.
     fn check_footer_line(&self, text: &str, kind: usize) -> Result<(), String> {
         let [count_label, received_label, discount_label] = LABELS[kind];
         let stated = |label| {
@@ -98,7 +98,7 @@ impl Sums {
     }
 
     /// The file has a row for each store and a total row, or no table at all.
-    pub(super) fn check_summary_file(&self, lines: &mut Lines<'_>) -> Result<(), Refusal> {
+    pub(super) fn check_summary_file(&self, lines: &mut Lines<'_>) -> Result<(), InvalidBill> {
         let (mut header, mut cells, mut result) = (None, Vec::new(), Ok(()));
         while lines.advance()? {
             let text = decode(lines.line());
@@ -107,8 +107,9 @@ impl Sums {
                 // A store may have this name too, so only the last such row counts.
                 Some(header) if text.trim_start_matches('"').starts_with("合计") => {
                     let row = header.split(lines, &mut cells)?;
-                    result =
-                        self.check_total(header, &row).map_err(|it| Refusal::at(row.number, it));
+                    result = self
+                        .check_total(header, &row)
+                        .map_err(|it| InvalidBill::at(row.number, it));
                 }
                 _ => {}
             }
@@ -118,7 +119,7 @@ impl Sums {
 
     fn check_total(&self, header: &Header, row: &Row<'_>) -> Result<(), String> {
         let differs =
-            |column, found| row.wrong(column, format_args!("but the details add up to {found}"));
+            |column, found| row.error(column, format_args!("but the details add up to {found}"));
         for (name, count) in COUNTS.into_iter().zip(self.counts) {
             if let Some(column) = header.optional(name)?
                 && value::number(row.cell(column)) != Some(count)
@@ -132,7 +133,7 @@ impl Sums {
             else {
                 continue;
             };
-            // Neither the signs are documented, nor which kinds of rows a total includes.
+            // Alipay documents neither the signs, nor which kinds of rows a total includes.
             let readings = [paid, paid + refunded, paid + refunded + other].map(i128::abs);
             if !readings.contains(&rounded_fen(row.parts_or_zero(column)?.into()).abs()) {
                 return Err(differs(column, yuan(paid + refunded)));

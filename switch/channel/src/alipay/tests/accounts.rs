@@ -1,20 +1,20 @@
-//! The keys file, the names of certificates, and the probe.
+//! Tests of the keys file, certificate SNs, and the probe that checks the keys.
 
 use super::*;
 
-/// When the certificates of the vectors end.
-const ENDS_S: i64 = 2_426_055_729;
+/// The time at which the vectors' certificates expire, in Unix seconds.
+const EXPIRY_S: i64 = 2_426_055_729;
 
 fn loaded(keys: &str, more: &[(&str, &str)]) -> Result<Loaded, FileError> {
-    load(&CODE, keys, more, CERTIFIED_S)
+    load(&BARCODE, keys, more, CERTIFIED_S)
 }
 
-fn bare(pem: &str) -> String {
+fn pem_body(pem: &str) -> String {
     pem.lines().filter(|line| !line.starts_with('-')).collect()
 }
 
 #[test]
-fn certificates_have_the_names_of_the_vectors() {
+fn certificates_have_the_sns_of_the_vectors() {
     let expected = vectors("certificates");
     let file = |name| FILES.into_iter().find(|(known, _)| *known == name).unwrap().1;
     for (name, serial) in [("app.crt", "app_cert_sn"), ("alipay.crt", "alipay_cert_sn")] {
@@ -32,19 +32,19 @@ fn certificates_have_the_names_of_the_vectors() {
 fn keys_are_read_as_alipays_tools_give_them() {
     let probe = |more: &[(&str, &str)]| {
         let adapter = loaded(WITH_PUBLIC_KEY, more).unwrap().adapter;
-        let absent = envelope(request::QUERY, &refusal("40004", "ACQ.TRADE_NOT_EXIST"));
-        assert_eq!(adapter.proves(APP_ID, &message(absent.as_bytes()), NOW), Ok(()));
+        let absent = envelope(request::QUERY, &rejection("40004", "ACQ.TRADE_NOT_EXIST"));
+        assert_eq!(adapter.check_probe(APP_ID, &message(absent.as_bytes()), NOW), Ok(()));
         adapter.probe(APP_ID, NOW, &[0; 16]).unwrap().body
     };
     let (_, pkcs1) = FILES.into_iter().find(|(name, _)| name.contains("pkcs1")).unwrap();
-    for key in [pkcs1.to_owned(), bare(pkcs1), bare(APP_KEY)] {
-        let files = [("app_key.pem", &*key), ("alipay_pub.pem", &bare(ALIPAY_PUBLIC))];
+    for key in [pkcs1.to_owned(), pem_body(pkcs1), pem_body(APP_KEY)] {
+        let files = [("app_key.pem", &*key), ("alipay_pub.pem", &pem_body(ALIPAY_PUBLIC))];
         assert_eq!(probe(&files), probe(&[]));
     }
 }
 
 #[test]
-fn a_bad_file_takes_only_its_account_out() {
+fn a_bad_file_disables_only_its_account() {
     let (own, other) = ("is the application's own public key, not Alipay's", "2021000000000002");
     for (keys, good, bad, problem) in [
         (WITH_PUBLIC_KEY, "app_key.pem", "gone.pem", "no such file"),
@@ -64,7 +64,7 @@ fn a_bad_file_takes_only_its_account_out() {
 }
 
 #[test]
-fn a_fault_in_the_keys_file_refuses_it() {
+fn an_invalid_keys_file_is_rejected() {
     for (keys, problem) in [
         (WITH_PUBLIC_KEY.repeat(2), "twice"),
         (WITH_PUBLIC_KEY.replace(APP_ID, "2021/2088"), "is not a valid account ID"),
@@ -81,17 +81,20 @@ fn a_fault_in_the_keys_file_refuses_it() {
 }
 
 #[test]
-fn the_ends_of_both_certificates_are_reported() {
-    let ends = |loaded: &Loaded| -> Vec<_> {
-        loaded.certificates.iter().map(|it| (it.path.display().to_string(), it.ends_s)).collect()
+fn the_expiry_of_both_certificates_is_reported() {
+    let expiries = |loaded: &Loaded| -> Vec<_> {
+        loaded.certificates.iter().map(|it| (it.path.display().to_string(), it.expiry_s)).collect()
     };
     let valid = loaded(WITH_CERTIFICATES, &[]).unwrap();
-    assert_eq!(ends(&valid), [("app.crt".to_owned(), ENDS_S), ("alipay.crt".to_owned(), ENDS_S)]);
-    assert_eq!(ends(&loaded(WITH_PUBLIC_KEY, &[]).unwrap()), []);
-    let late = load(&CODE, WITH_CERTIFICATES, &[], ENDS_S + 1).unwrap();
+    assert_eq!(
+        expiries(&valid),
+        [("app.crt".to_owned(), EXPIRY_S), ("alipay.crt".to_owned(), EXPIRY_S)]
+    );
+    assert_eq!(expiries(&loaded(WITH_PUBLIC_KEY, &[]).unwrap()), []);
+    let late = load(&BARCODE, WITH_CERTIFICATES, &[], EXPIRY_S + 1).unwrap();
     assert_eq!(late.broken[0].1.message, "app.crt: the certificate has expired");
 
-    // A certificate of Alipay's that has ended matters only while no other one is listed.
+    // An expired Alipay certificate matters only while no other one is listed.
     let mut params = rcgen::CertificateParams::default();
     params.not_after = rcgen::date_time_ymd(2026, 12, 1);
     let old = params.self_signed(&rcgen::KeyPair::from_pem(ALIPAY_KEY).unwrap()).unwrap().pem();
@@ -99,19 +102,19 @@ fn the_ends_of_both_certificates_are_reported() {
         loaded(&WITH_CERTIFICATES.replace("\"alipay.crt\"", list), &[("old.crt", &old)]).unwrap()
     };
     let both = listing(r#""old.crt", "alipay.crt""#);
-    assert_eq!((ends(&both), both.broken), (ends(&valid), vec![]));
+    assert_eq!((expiries(&both), both.broken), (expiries(&valid), vec![]));
     let ended = listing(r#""old.crt""#);
-    assert_eq!(ends(&ended)[1], ("old.crt".to_owned(), 1_796_083_200));
+    assert_eq!(expiries(&ended)[1], ("old.crt".to_owned(), 1_796_083_200));
     assert_eq!(ended.broken[0].1.message, "old.crt: the certificate has expired");
 }
 
 #[test]
-fn the_probe_tells_wrong_keys_from_an_outage() {
-    let adapter = adapter(&CODE, WITH_PUBLIC_KEY);
-    let verdict = |body: &str| adapter.proves(APP_ID, &message(body.as_bytes()), NOW);
-    let signed = |code, sub_code| envelope(request::QUERY, &refusal(code, sub_code));
+fn the_probe_distinguishes_wrong_keys_from_an_outage() {
+    let adapter = adapter(&BARCODE, WITH_PUBLIC_KEY);
+    let verdict = |body: &str| adapter.check_probe(APP_ID, &message(body.as_bytes()), NOW);
+    let signed = |code, sub_code| envelope(request::QUERY, &rejection(code, sub_code));
     let unsigned =
-        |code, sub_code| json!({ "error_response": refusal(code, sub_code) }).to_string();
+        |code, sub_code| json!({ "error_response": rejection(code, sub_code) }).to_string();
     assert_eq!(verdict(text(&vector("responses", "query_not_exist"), "raw")), Ok(()));
     for outage in [
         signed("20000", "isp.unknow-error"),
@@ -120,7 +123,7 @@ fn the_probe_tells_wrong_keys_from_an_outage() {
         signed("40005", "isv.app-call-limited"),
         "<html>maintenance</html>".into(),
     ] {
-        assert_eq!(verdict(&outage), Err(Unproven::Unasked), "{outage}");
+        assert_eq!(verdict(&outage), Err(ProbeError::Unavailable), "{outage}");
     }
     for (body, why) in [
         (signed("40002", "isv.invalid-signature"), "key or certificate (HTTP 200, isv.invalid-sig"),
@@ -129,14 +132,14 @@ fn the_probe_tells_wrong_keys_from_an_outage() {
         (unsigned("40004", "ACQ.TRADE_NOT_EXIST"), "it is not signed"),
         (signed("40004", "ACQ.TRADE_NOT_EXIST").replace("失败", "x"), "signature is invalid"),
     ] {
-        let Err(Unproven::Refused(said)) = verdict(&body) else { panic!("{body}") };
-        assert!(said.contains(why), "{said}");
+        let Err(ProbeError::Rejected(error)) = verdict(&body) else { panic!("{body}") };
+        assert!(error.contains(why), "{error}");
     }
 }
 
 #[test]
 fn an_empty_file_name_is_reported_with_its_key() {
     let keys = WITH_PUBLIC_KEY.replace("alipay_pub.pem", "");
-    let (_, error) = load(&CODE, &keys, &[], CERTIFIED_S).unwrap().broken.remove(0);
+    let (_, error) = load(&BARCODE, &keys, &[], CERTIFIED_S).unwrap().broken.remove(0);
     assert!(error.message.contains("line 5, alipay_key: is empty"), "{error}");
 }

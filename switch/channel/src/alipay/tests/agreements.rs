@@ -1,4 +1,4 @@
-//! Agreements: signing, charges, queries and cancellation.
+//! Tests of agreements: signing, charges, queries and cancellation.
 
 use super::requests::{Signed, order};
 use super::*;
@@ -8,15 +8,15 @@ use switch_contract::testing::content;
 const AGREEMENT_NO: &str = "20170322450983769228";
 
 fn request(keys: &str, scene: Scene, token: &str) -> Result<Call, Unsent> {
-    let kept = content(token, "", &[]);
-    let payer = PayerDetails::read(Method::Wallet, scene, [0; 16], &kept);
-    adapter(&AGREEMENT, keys).request(&ServiceCall { payer, ..call(kind::CHARGE) }, NOW, &[0; 16])
+    let encoded = content(token, "", &[]);
+    let payer = PayerDetails::read(Method::Wallet, scene, [0; 16], &encoded);
+    adapter(&AGREEMENT, keys).request(&ProviderCall { payer, ..call(kind::CHARGE) }, NOW, &[0; 16])
 }
 
-fn reply(response: &Value) -> ServiceReply {
+fn reply(response: &Value) -> ProviderReply {
     let body = envelope("alipay.trade.pay", response);
     let adapter = adapter(&AGREEMENT, WITH_PUBLIC_KEY);
-    adapter.answer(&call(kind::CHARGE), &message(body.as_bytes()), NOW, &[0; 16])
+    adapter.response(&call(kind::CHARGE), &message(body.as_bytes()), NOW, &[0; 16])
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn a_charge_names_its_agreement_and_its_expiry() {
     for (scene, token, field) in
         [(Scene::App, AGREEMENT_NO, "scene"), (Scene::Recurring, "", "payer_token")]
     {
-        assert_eq!(request(WITH_PUBLIC_KEY, scene, token).err(), Some(Unsent::Unfit(field)));
+        assert_eq!(request(WITH_PUBLIC_KEY, scene, token).err(), Some(Unsent::Unsupported(field)));
     }
 }
 
@@ -55,7 +55,7 @@ fn only_a_synchronous_charge_is_paid_by_its_response() {
 }
 
 #[test]
-fn a_decline_says_whether_the_agreement_is_at_fault() {
+fn a_decline_shows_whether_the_agreement_is_at_fault() {
     for (code, reason) in [
         ("ACQ.AGREEMENT_ERROR", Reason::PayerInvalid),
         ("ACQ.AGREEMENT_STATUS_NOT_NORMAL", Reason::PayerInvalid),
@@ -66,15 +66,15 @@ fn a_decline_says_whether_the_agreement_is_at_fault() {
         ("ACQ.OVER_MAX_UNDER_WAY_DEDUCT_COUNT", Reason::ChannelDeclined),
         ("ACQ.OVER_MERCHANT_DAILY_DEDUCT_AMOUNT", Reason::ChannelDeclined),
     ] {
-        let reply = reply(&refusal("40004", code));
+        let reply = reply(&rejection("40004", code));
         assert_eq!((reply.status, reply.detail), (ChannelStatus::Declined, reason.wire()));
     }
 }
 
 const SCENE: &str = "INDUSTRY|MOBILE";
 
-/// An app payment with valid terms, but for these tags.
-fn signing(changes: &[(&str, &str)]) -> Result<Call, Unsent> {
+/// Builds an app payment with valid terms, except for these changed tags.
+fn with_terms(changes: &[(&str, &str)]) -> Result<Call, Unsent> {
     let mut tags = std::collections::BTreeMap::from([
         (terms::FIRST_DATE, "2026-01-28"),
         (terms::MAX_AMOUNT, "3005"),
@@ -82,9 +82,9 @@ fn signing(changes: &[(&str, &str)]) -> Result<Call, Unsent> {
         (terms::SCENE, SCENE),
     ]);
     tags.extend(changes.iter().copied());
-    let kept = content("2088101117955611", "", &Vec::from_iter(tags));
-    let payer = PayerDetails::read(Method::Wallet, Scene::App, [0; 16], &kept);
-    let call = ServiceCall { payer, ..call(kind::CHARGE) };
+    let encoded = content("2088101117955611", "", &Vec::from_iter(tags));
+    let payer = PayerDetails::read(Method::Wallet, Scene::App, [0; 16], &encoded);
+    let call = ProviderCall { payer, ..call(kind::CHARGE) };
     adapter(&ORDER, WITH_PUBLIC_KEY).request(&call, NOW, &[0; 16])
 }
 
@@ -100,7 +100,7 @@ fn an_app_or_mini_program_payment_carries_its_terms() {
         },
     });
     for (page, product) in [("", "QUICK_MSECURITY_PAY"), ("miniprogram", "JSAPI_PAY")] {
-        let content = order(signing(&[("page", page)]).unwrap()).content();
+        let content = order(with_terms(&[("page", page)]).unwrap()).content();
         assert_eq!(content["agreement_sign_params"], expected);
         assert_eq!(content["product_code"], product);
     }
@@ -115,33 +115,37 @@ fn an_invalid_term_is_named() {
         (terms::MAX_AMOUNT, ["", "0", "-1", "30.05", "10000000001"]),
     ] {
         for value in values {
-            assert_eq!(signing(&[(tag, value)]).err(), Some(Unsent::Unfit(tag)), "{value}");
+            assert_eq!(
+                with_terms(&[(tag, value)]).err(),
+                Some(Unsent::Unsupported(tag)),
+                "{value}"
+            );
         }
     }
-    assert!(signing(&[(terms::PERIOD, "7D"), (terms::FIRST_DATE, "2026-01-31")]).is_ok());
+    assert!(with_terms(&[(terms::PERIOD, "7D"), (terms::FIRST_DATE, "2026-01-31")]).is_ok());
     assert_eq!(
-        signing(&[("to.alipay.sign_total", "1")]).err(),
-        Some(Unsent::Unfit(switch_contract::payer::UNKNOWN_TAG))
+        with_terms(&[("to.alipay.sign_total", "1")]).err(),
+        Some(Unsent::Unsupported(switch_contract::payer::UNKNOWN_TAG))
     );
 }
 
 #[test]
 fn a_signed_callback_about_an_agreement_is_accepted_and_reports_nothing() {
     let adapter = adapter(&ORDER, WITH_PUBLIC_KEY);
-    let read = |body: &str| adapter.notice(&message(body.as_bytes()), NOW);
+    let read = |body: &str| adapter.callback(&message(body.as_bytes()), NOW);
     for kind in ["dut_user_sign", "dut_user_unsign"] {
         let fields = [("agreement_no", AGREEMENT_NO), ("app_id", APP_ID), ("notify_type", kind)];
         let sign = signed_by_alipay(&form::signed_text(fields));
         let body = form::encode(fields.into_iter().chain([("sign", &*sign)]));
-        let notice = read(&body).unwrap();
-        assert!(!notice.reports_payment() && notice.said.refunded_total.is_none());
+        let callback = read(&body).unwrap();
+        assert!(!callback.reports_payment() && callback.outcome.refunded_total.is_none());
         assert_eq!(read(&body.replace(AGREEMENT_NO, "1")), Err(Unverified::Forged));
     }
 }
 
-/// The result of an inquiry that needs exactly these responses. An error says whether it is final.
+/// Runs an inquiry that needs exactly these responses. An error holds whether it is final.
 fn inquire(cancels: bool, is_paid: bool, responses: &[&Value]) -> Result<Value, bool> {
-    let mut inquiry = agreement::Inquiry::new(number(CHARGE_NO), SCENE, cancels);
+    let mut inquiry = agreement::Inquiry::new(id_of(CHARGE_NO), SCENE, cancels);
     inquiry.is_paid = is_paid;
     let (last, earlier) = responses.split_last().unwrap();
     earlier.iter().for_each(|it| assert!(inquiry.advance(&it.to_string()).unwrap().is_none()));
@@ -170,7 +174,7 @@ fn only_a_paid_payment_reveals_its_agreements_number() {
 }
 
 #[test]
-fn no_error_passes_for_an_absent_or_ended_agreement() {
+fn no_error_is_mistaken_for_an_absent_or_ended_agreement() {
     let (active, state) = (found("NORMAL"), |name: &str| Ok(json!({ "state": name })));
     for (code, of_query, of_cancellation) in [
         ("USER_AGREEMENT_NOT_EXIST", state("ABSENT"), Err(false)),
@@ -181,12 +185,12 @@ fn no_error_passes_for_an_absent_or_ended_agreement() {
         ("USER_AGREEMENT_STATUS_IS_NOT_NORMAL", Err(false), state("INACTIVE")),
         ("MERCHANT_AGREEMENT_IS_NOT_EXIST", Err(true), Err(true)),
     ] {
-        let response = refusal("40004", code);
+        let response = rejection("40004", code);
         assert_eq!(inquire(true, true, &[&response]), of_query, "{code}");
         assert_eq!(inquire(true, true, &[&active, &response]), of_cancellation, "{code}");
     }
     let [invalid, no_trade] =
-        ["INVALID_PARAMETER", "ACQ.TRADE_NOT_EXIST"].map(|it| refusal("40004", it));
+        ["INVALID_PARAMETER", "ACQ.TRADE_NOT_EXIST"].map(|it| rejection("40004", it));
     let trade = json!({ "code": "10000", "buyer_open_id": "open" });
     assert_eq!(inquire(false, true, &[&invalid, &trade, &invalid]), Err(true));
     assert_eq!(inquire(false, true, &[&invalid, &no_trade]), Err(true));
@@ -196,9 +200,9 @@ fn no_error_passes_for_an_absent_or_ended_agreement() {
 
 #[test]
 fn an_earlier_attempt_counts_only_while_it_has_an_agreement() {
-    let absent = refusal("40004", "USER_AGREEMENT_NOT_EXIST");
+    let absent = rejection("40004", "USER_AGREEMENT_NOT_EXIST");
     let [ended, active] = ["UNSIGN", "NORMAL"].map(found);
-    let mut inquiry = agreement::Inquiry::new(number(CHARGE_NO), SCENE, false);
+    let mut inquiry = agreement::Inquiry::new(id_of(CHARGE_NO), SCENE, false);
     for (responses, state) in
         [([&ended, &absent], "ABSENT"), ([&absent, &ended], "ENDED"), ([&active, &ended], "ACTIVE")]
     {

@@ -1,4 +1,4 @@
-//! Which downloaded certificates are trusted.
+//! Tests of which downloaded certificates are trusted.
 
 use super::*;
 use data_encoding::BASE64;
@@ -16,23 +16,23 @@ fn params(name: &str, serial: u64, is_ca: bool) -> CertificateParams {
     params
 }
 
-/// A certificate for Alipay's test key, followed by its issuer.
+/// Issues a certificate for Alipay's test key, followed by its issuer.
 fn issued(params: &CertificateParams, issuer: &Issuer) -> String {
     params.signed_by(&KeyPair::from_pem(ALIPAY_KEY).unwrap(), issuer).unwrap().pem() + &issuer.pem()
 }
 
-/// Does what the link does with a response under this new certificate.
+/// Handles a response signed under this new certificate, as the channel's link does.
 fn rotate(adapter: &dyn Adapter, pem: &str) -> Result<(), String> {
     let serial = serial::of_first(pem.as_bytes()).unwrap();
-    let probed = envelope(request::QUERY, &refusal("40004", "ACQ.TRADE_NOT_EXIST"));
+    let probed = envelope(request::QUERY, &rejection("40004", "ACQ.TRADE_NOT_EXIST"));
     let probed = format!(r#"{{"alipay_cert_sn":"{serial}",{}"#, &probed[1..]);
     let probed = message(probed.as_bytes());
-    assert!(adapter.proves(APP_ID, &probed, LATER).is_err());
+    assert!(adapter.check_probe(APP_ID, &probed, LATER).is_err());
     assert!(adapter.signer_request(APP_ID, &probed, LATER).unwrap().body.contains(&serial));
     let content = json!({ "code": "10000", "alipay_cert_content": BASE64.encode(pem.as_bytes()) });
     let download = envelope("alipay.open.app.alipaycert.download", &content);
     let renewed = adapter.with_keys(APP_ID, &message(download.as_bytes()), LATER)?;
-    assert_eq!(renewed.proves(APP_ID, &probed, LATER), Ok(()));
+    assert_eq!(renewed.check_probe(APP_ID, &probed, LATER), Ok(()));
     assert!(renewed.signer_request(APP_ID, &probed, LATER).is_none());
     Ok(())
 }
@@ -47,7 +47,7 @@ fn a_new_certificate_needs_alipays_name_and_a_valid_chain_to_the_root() {
     let stranger = Issuer::self_signed(params("Root", 1, true), key()).unwrap();
     let (roots, old) = (root.pem(), issued(&params("Alipay", 3, false), &root));
     let files = [("root.crt", &*roots), ("alipay.crt", &*old)];
-    let adapter = load(&CODE, WITH_CERTIFICATES, &files, CERTIFIED_S).unwrap().adapter;
+    let adapter = load(&BARCODE, WITH_CERTIFICATES, &files, CERTIFIED_S).unwrap().adapter;
 
     let [new, mut expired] = [4, 5].map(|serial| params("Alipay", serial, false));
     expired.not_after = rcgen::date_time_ymd(2026, 12, 1);

@@ -1,4 +1,4 @@
-//! Requests and offers: their signatures, and what they say.
+//! Tests of the signatures and contents of requests and offers.
 
 use super::*;
 use proptest::prelude::*;
@@ -37,11 +37,11 @@ impl Signed {
     }
 }
 
-fn written(product: &'static Product, call: &ServiceCall<'_>) -> Result<Call, Unsent> {
+fn build(product: &'static Product, call: &ProviderCall<'_>) -> Result<Call, Unsent> {
     adapter(product, WITH_PUBLIC_KEY).request(call, NOW, &[0; 16])
 }
 
-/// A charge whose payer has `left_ms` to pay.
+/// Builds a charge whose payer has `left_ms` to pay.
 fn charge(
     keys: &str,
     (method, scene): (Method, Scene),
@@ -49,11 +49,11 @@ fn charge(
     left_ms: u64,
 ) -> Result<Call, Unsent> {
     let is_code = method == Method::Micropay;
-    let kept = content(if is_code { PAYERS_CODE } else { "" }, "POS-1", tags);
+    let encoded = content(if is_code { PAYER_BARCODE } else { "" }, "POS-1", tags);
     let mut call = call(kind::CHARGE);
     call.request.time_expire_ms = NOW.0 + left_ms;
-    let call = ServiceCall { payer: PayerDetails::read(method, scene, [0; 16], &kept), ..call };
-    adapter(if is_code { &CODE } else { &ORDER }, keys).request(&call, NOW, &[0; 16])
+    let call = ProviderCall { payer: PayerDetails::read(method, scene, [0; 16], &encoded), ..call };
+    adapter(if is_code { &BARCODE } else { &ORDER }, keys).request(&call, NOW, &[0; 16])
 }
 
 const TILL: (Method, Scene) = (Method::Micropay, Scene::Pos);
@@ -68,9 +68,9 @@ fn offer(call: Call) -> Offer {
     reply.offer.unwrap()
 }
 
-/// The signed order of any way to pay.
+/// Extracts the signed order from a request or an offer.
 pub(super) fn order(call: Call) -> Signed {
-    let Call::Reply(ServiceReply { offer: Some(offer), .. }) = call else {
+    let Call::Reply(ProviderReply { offer: Some(offer), .. }) = call else {
         return Signed::of(call);
     };
     match offer.text.strip_prefix("https://alipay.example.com/gateway.do?") {
@@ -99,48 +99,49 @@ fn the_signer_makes_the_signatures_and_forms_of_the_vectors() {
 }
 
 #[test]
-fn only_a_mini_program_that_asks_for_it_creates_a_trade_for_its_buyer() {
+fn only_a_tagged_mini_program_payment_creates_a_trade_for_its_buyer() {
     const MINI: (&str, &str) = ("page", "miniprogram");
-    let ask = |buyer, tags: &[(&str, &str)]| {
-        let kept = content(buyer, "", tags);
-        let payer = PayerDetails::read(Method::Wallet, Scene::App, [0; 16], &kept);
-        written(&ORDER, &ServiceCall { payer, ..call(kind::CHARGE) }).map(order)
+    let pay = |buyer, tags: &[(&str, &str)]| {
+        let encoded = content(buyer, "", tags);
+        let payer = PayerDetails::read(Method::Wallet, Scene::App, [0; 16], &encoded);
+        build(&ORDER, &ProviderCall { payer, ..call(kind::CHARGE) }).map(order)
     };
     for (buyer, tags, field, program) in [
         ("2088101117955611", &[MINI][..], "buyer_id", APP_ID),
         ("074a1CcTG1Lel", &[MINI], "buyer_open_id", APP_ID),
         ("074a1CcTG1Lel", &[("appid", "2021007"), MINI], "op_buyer_open_id", "2021007"),
     ] {
-        let sent = ask(buyer, tags).unwrap();
+        let sent = pay(buyer, tags).unwrap();
         assert_eq!(sent.get("method"), Some("alipay.trade.create"));
         assert_eq!([field, "op_app_id"].map(|name| sent.content()[name].take()), [buyer, program]);
-        assert_eq!(ask(buyer, &[]).unwrap().get("method"), Some("alipay.trade.app.pay"));
+        assert_eq!(pay(buyer, &[]).unwrap().get("method"), Some("alipay.trade.app.pay"));
     }
-    assert_eq!(ask("", &[MINI]).err(), Some(Unsent::Unfit("payer_token")));
+    assert_eq!(pay("", &[MINI]).err(), Some(Unsent::Unsupported("payer_token")));
 }
 
 #[test]
 fn queries_and_reversals_are_the_requests_of_the_vectors() {
     let mut close = call(kind::REVERSE);
-    close.request.charge_no = number("SW20260101000000000012");
+    close.request.charge_no = id_of("SW20260101000000000012");
     for (name, product, call) in [
-        ("trade_query", &CODE, call(kind::QUERY)),
+        ("trade_query", &BARCODE, call(kind::QUERY)),
         ("trade_query", &ORDER, call(kind::QUERY)),
-        ("trade_cancel", &CODE, call(kind::REVERSE)),
+        ("trade_cancel", &BARCODE, call(kind::REVERSE)),
         // An order is never cancelled: a delayed cancel would refund it after it was paid.
         ("trade_close", &ORDER, close),
     ] {
-        let Ok(Call::Send(request)) = written(product, &call) else { panic!("{name}") };
+        let Ok(Call::Send(request)) = build(product, &call) else { panic!("{name}") };
         let expected = text(&vector("requests", name), "form_body").replace("&charset=utf-8", "");
         assert_eq!((&*request.path, request.body), ("/gateway.do?charset=utf-8", expected));
     }
 }
 
 #[test]
-fn every_refund_has_its_number_and_the_reason_as_written() {
-    let refund = ServiceCall { reason: "正常退款", ..call(kind::REFUND) };
+fn every_refund_has_its_id_and_the_reason_as_written() {
+    let refund = ProviderCall { reason: "正常退款", ..call(kind::REFUND) };
     for (name, call) in [("trade_refund", refund), ("refund_query", call(kind::QUERY_REFUND))] {
-        let (sent, vector) = (Signed::of(written(&CODE, &call).unwrap()), vector("requests", name));
+        let (sent, vector) =
+            (Signed::of(build(&BARCODE, &call).unwrap()), vector("requests", name));
         let expected = text(&vector["params"], "biz_content");
         let mut expected: Value = serde_json::from_str(expected).unwrap();
         if name == "refund_query" {
@@ -153,11 +154,11 @@ fn every_refund_has_its_number_and_the_reason_as_written() {
     let mut whole = call(kind::REFUND);
     whole.request.amount = whole.total;
     assert_eq!(
-        Signed::of(written(&ORDER, &whole).unwrap()).content(),
+        Signed::of(build(&ORDER, &whole).unwrap()).content(),
         json!({ "out_trade_no": CHARGE_NO, "out_request_no": REFUND_NO, "refund_amount": "0.88" })
     );
     whole.request.refund_no = None;
-    assert!(matches!(written(&ORDER, &whole), Err(Unsent::Unfit(_))));
+    assert!(matches!(build(&ORDER, &whole), Err(Unsent::Unsupported(_))));
 }
 
 #[test]
@@ -169,7 +170,7 @@ fn a_stores_name_is_not_sent_as_its_id() {
 }
 
 #[test]
-fn a_code_payment_names_code_shop_and_till() {
+fn a_barcode_payment_has_its_barcode_store_and_terminal() {
     let tags = [("store", "NJ_001")];
     let sent = Signed::of(charge(WITH_PUBLIC_KEY, TILL, &tags, HALF_AN_HOUR_MS).unwrap());
     assert_eq!((sent.get("method"), sent.get("notify_url")), (Some("alipay.trade.pay"), None));
@@ -179,7 +180,7 @@ fn a_code_payment_names_code_shop_and_till() {
         "subject": "Order till-7*42",
         "product_code": "FACE_TO_FACE_PAYMENT",
         "scene": "bar_code",
-        "auth_code": PAYERS_CODE,
+        "auth_code": PAYER_BARCODE,
         "store_id": "NJ_001",
         "terminal_id": "POS-1",
     });
@@ -189,9 +190,9 @@ fn a_code_payment_names_code_shop_and_till() {
 #[test]
 fn certificate_mode_names_the_certificate_and_the_roots() {
     let expected = vector("requests", "trade_pay_cert_mode");
-    for way in [TILL, QR, APP, PAGE] {
-        let certified = order(charge(WITH_CERTIFICATES, way, &[], HALF_AN_HOUR_MS).unwrap());
-        let plain = order(charge(WITH_PUBLIC_KEY, way, &[], HALF_AN_HOUR_MS).unwrap());
+    for flow in [TILL, QR, APP, PAGE] {
+        let certified = order(charge(WITH_CERTIFICATES, flow, &[], HALF_AN_HOUR_MS).unwrap());
+        let plain = order(charge(WITH_PUBLIC_KEY, flow, &[], HALF_AN_HOUR_MS).unwrap());
         for name in ["app_cert_sn", "alipay_root_cert_sn"] {
             assert_eq!(certified.get(name), Some(text(&expected["params"], name)));
             assert_eq!(plain.get(name), None);
@@ -203,8 +204,8 @@ fn certificate_mode_names_the_certificate_and_the_roots() {
 fn a_qr_order_has_the_product_of_the_contract() {
     let sent = Signed::of(charge(WITH_PUBLIC_KEY, QR, &[], HALF_AN_HOUR_MS).unwrap());
     assert_eq!(sent.get("method"), Some("alipay.trade.precreate"));
-    let notices = crate::spelled(call(kind::CHARGE).id);
-    assert_eq!(sent.0["notify_url"], format!("https://pay.example.com/notice/ali/{notices}"));
+    let id = crate::encode_operation(call(kind::CHARGE).id);
+    assert_eq!(sent.0["notify_url"], format!("https://pay.example.com/notice/ali/{id}"));
     let expected = json!({
         "out_trade_no": CHARGE_NO,
         "total_amount": "0.88",
@@ -229,9 +230,9 @@ fn the_hosted_checkout_has_its_own_return_url_and_names_its_try() {
     for (id, tag, is_try) in
         [("a*1", "checkout", true), ("a", "checkout", false), ("a*1", "store", false)]
     {
-        let kept = content("", "POS-1", &[(tag, "1")]);
-        let call = ServiceCall {
-            payer: PayerDetails::read(PAGE.0, PAGE.1, [0; 16], &kept),
+        let encoded = content("", "POS-1", &[(tag, "1")]);
+        let call = ProviderCall {
+            payer: PayerDetails::read(PAGE.0, PAGE.1, [0; 16], &encoded),
             out_trade_no: OutTradeNo::parse(id.as_bytes()).unwrap(),
             ..call(kind::CHARGE)
         };
@@ -246,12 +247,12 @@ fn the_hosted_checkout_has_its_own_return_url_and_names_its_try() {
 fn apps_and_pages_get_their_offer_without_a_request() {
     let (back, desktop) = ("https://shop.example/back?a=1&b=2", [("page", "desktop")]);
     let keys = format!("return_url = \"{back}\"{WITH_PUBLIC_KEY}");
-    for (way, tags, kind, method, product) in [
+    for (flow, tags, kind, method, product) in [
         (APP, &[][..], OfferKind::Wallet, "alipay.trade.app.pay", "QUICK_MSECURITY_PAY"),
         (PAGE, &[], OfferKind::Link, "alipay.trade.wap.pay", "QUICK_WAP_WAY"),
         (PAGE, &desktop, OfferKind::Link, "alipay.trade.page.pay", "FAST_INSTANT_TRADE_PAY"),
     ] {
-        let make = || charge(&keys, way, tags, HALF_AN_HOUR_MS).unwrap();
+        let make = || charge(&keys, flow, tags, HALF_AN_HOUR_MS).unwrap();
         let (offer, signed) = (offer(make()), order(make()));
         assert_eq!((offer.kind, offer.until_ms), (kind, NOW.0 + HALF_AN_HOUR_MS));
         assert_eq!((signed.get("method"), signed.get("charset")), (Some(method), Some("utf-8")));
@@ -269,8 +270,8 @@ fn apps_and_pages_get_their_offer_without_a_request() {
 }
 
 #[test]
-fn orders_end_at_a_moment_that_alipay_takes() {
-    for (left_ms, moment, qr_life) in [
+fn orders_expire_at_a_time_that_alipay_accepts() {
+    for (left_ms, expiry, qr_life) in [
         (1, "2026-01-01 08:01:05", "1m"),
         (60_001, "2026-01-01 08:01:05", "2m"),
         (66_999, "2026-01-01 08:01:06", "2m"),
@@ -278,22 +279,25 @@ fn orders_end_at_a_moment_that_alipay_takes() {
         (16 * 3_600_000, "2026-01-02 00:00:00", "120m"),
         (20 * 86_400_000, "2026-01-16 08:00:00", "120m"),
     ] {
-        for way in [QR, APP, PAGE] {
-            let content = order(charge(WITH_PUBLIC_KEY, way, &[], left_ms).unwrap()).content();
-            assert_eq!(content["time_expire"], moment);
+        for flow in [QR, APP, PAGE] {
+            let content = order(charge(WITH_PUBLIC_KEY, flow, &[], left_ms).unwrap()).content();
+            assert_eq!(content["time_expire"], expiry);
             assert_eq!(content["timeout_express"], Value::Null, "it would count from the scan");
-            assert_eq!(content["qr_code_timeout_express"].as_str(), (way == QR).then_some(qr_life));
+            assert_eq!(
+                content["qr_code_timeout_express"].as_str(),
+                (flow == QR).then_some(qr_life)
+            );
         }
     }
-    // Alipay would take it for 65 s more, but the payer is not invited to.
+    // Alipay would accept the order for 65 s more, but the offer expires with its payment.
     assert_eq!(offer(charge(WITH_PUBLIC_KEY, PAGE, &[], 1).unwrap()).until_ms, NOW.0 + 1);
-    for way in [QR, APP, PAGE] {
-        assert!(matches!(charge(WITH_PUBLIC_KEY, way, &[], 0), Err(Unsent::Unfit(_))));
+    for flow in [QR, APP, PAGE] {
+        assert!(matches!(charge(WITH_PUBLIC_KEY, flow, &[], 0), Err(Unsent::Unsupported(_))));
     }
 }
 
 #[test]
-fn a_subject_loses_only_what_alipay_refuses() {
+fn a_subject_loses_only_what_alipay_rejects() {
     let subject = |keys: &str, tags: &[(&str, &str)]| {
         let content = order(charge(keys, PAGE, tags, HALF_AN_HOUR_MS).unwrap()).content();
         text(&content, "subject").to_owned()
@@ -313,20 +317,23 @@ fn a_subject_loses_only_what_alipay_refuses() {
 fn what_alipay_cannot_take_is_not_sent() {
     let mut dollars = call(kind::REFUND);
     dollars.request.currency = Currency::new(*b"USD").unwrap();
-    assert!(matches!(written(&CODE, &dollars), Err(Unsent::Unfit(_))));
-    assert!(matches!(written(&CODE, &call(kind::CHARGE)), Err(Unsent::Unfit(_))), "no payer");
-    let foreign = ServiceCall { account: "2021999999999999", ..call(kind::QUERY) };
-    assert!(matches!(written(&CODE, &foreign), Err(Unsent::NoKeys)));
+    assert!(matches!(build(&BARCODE, &dollars), Err(Unsent::Unsupported(_))));
+    assert!(
+        matches!(build(&BARCODE, &call(kind::CHARGE)), Err(Unsent::Unsupported(_))),
+        "no payer"
+    );
+    let foreign = ProviderCall { account: "2021999999999999", ..call(kind::QUERY) };
+    assert!(matches!(build(&BARCODE, &foreign), Err(Unsent::NoKeys)));
 
-    let kept = content("", "", &[]);
+    let encoded = content("", "", &[]);
     for (product, (method, scene), field) in [
-        (&CODE, TILL, "payer_token"),
-        (&CODE, QR, "method"),
+        (&BARCODE, TILL, "payer_token"),
+        (&BARCODE, QR, "method"),
         (&ORDER, (Method::Card, Scene::Web), "method"),
         (&ORDER, (Method::Wallet, Scene::Pos), "scene"),
     ] {
-        let payer = PayerDetails::read(method, scene, [0; 16], &kept).unwrap();
-        assert_eq!((product.fits)(&payer), Err(field));
+        let payer = PayerDetails::read(method, scene, [0; 16], &encoded).unwrap();
+        assert_eq!((product.check_payer)(&payer), Err(field));
     }
 }
 
@@ -368,7 +375,7 @@ fn a_capture_is_never_sent_as_another_call() {
     let mut other = call(kind::REFUND);
     for unknown in [kind::AUTHORISE, kind::CAPTURE, kind::QUERY_CAPTURE] {
         other.request.kind = unknown;
-        assert_eq!(written(&ORDER, &other).err(), Some(Unsent::Unfit("unsupported operation")));
+        assert_eq!(build(&ORDER, &other).err(), Some(Unsent::Unsupported("unsupported operation")));
     }
 }
 
@@ -380,16 +387,16 @@ fn every_charge_names_the_service_provider_and_has_the_forwarded_tags() {
         ("to.alipay.hb_fq_num", "3"),
         ("to.alipay.hb_fq_seller_percent", "0"),
     ];
-    for way in [TILL, QR, APP, PAGE] {
-        let mut expected = order(charge(WITH_PUBLIC_KEY, way, &[], 1).unwrap()).content();
+    for flow in [TILL, QR, APP, PAGE] {
+        let mut expected = order(charge(WITH_PUBLIC_KEY, flow, &[], 1).unwrap()).content();
         expected["disable_pay_channels"] = "creditCard,point".into();
         expected["extend_params"] = json!({
             "sys_service_provider_id": "2088000000000888",
             "hb_fq_num": "3", "hb_fq_seller_percent": "0",
         });
-        assert_eq!(order(charge(&keys, way, &tags, 1).unwrap()).content(), expected);
+        assert_eq!(order(charge(&keys, flow, &tags, 1).unwrap()).content(), expected);
     }
-    assert!(load(&CODE, &keys.replace("2088", "2021"), &[], CERTIFIED_S).is_err());
+    assert!(load(&BARCODE, &keys.replace("2088", "2021"), &[], CERTIFIED_S).is_err());
 }
 
 #[test]
@@ -413,9 +420,9 @@ fn an_unknown_or_invalid_forwarded_tag_is_rejected() {
         ("to.alipay.return_url", "b.example"),
         ("to.alipay.return_url", "https://b.example/?a%26method%3Db"),
     ] {
-        let kept = content("", "", &[tag]);
-        let payer = PayerDetails::read(Method::Wallet, Scene::Web, [0; 16], &kept).unwrap();
-        let fault = (ORDER.fits)(&payer).unwrap_err();
+        let encoded = content("", "", &[tag]);
+        let payer = PayerDetails::read(Method::Wallet, Scene::Web, [0; 16], &encoded).unwrap();
+        let fault = (ORDER.check_payer)(&payer).unwrap_err();
         let is_unknown = fault == switch_contract::payer::UNKNOWN_TAG;
         assert!(is_unknown || fault.starts_with(&format!("tags: `{}`", tag.0)), "{fault}");
     }

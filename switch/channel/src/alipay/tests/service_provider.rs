@@ -1,6 +1,6 @@
-//! Requests, responses and callbacks of a service provider's sellers.
+//! Tests of the requests, responses and callbacks of a service provider's sellers.
 
-use super::notices::changed;
+use super::callbacks::changed;
 use super::requests::Signed;
 use super::*;
 use protocol::code::Scene;
@@ -15,17 +15,17 @@ fn platform() -> Box<dyn Adapter> {
     adapter(&ORDER, &format!("{WITH_PUBLIC_KEY}service_provider = true"))
 }
 
-fn of_seller(kind: u8) -> ServiceCall<'static> {
-    ServiceCall { account: ACCOUNT, grant: TOKEN, ..call(kind) }
+fn of_seller(kind: u8) -> ProviderCall<'static> {
+    ProviderCall { account: ACCOUNT, grant: TOKEN, ..call(kind) }
 }
 
 #[test]
 fn every_request_and_link_is_signed_with_the_token_or_not_at_all() {
-    let (adapter, kept) = (platform(), content("", "", &[]));
+    let (adapter, encoded) = (platform(), content("", "", &[]));
     for kind in kind::CHARGE..=kind::QUERY_REFUND {
         for method in [Method::QrCode, Method::Wallet] {
-            let payer = PayerDetails::read(method, Scene::Web, [0; 16], &kept);
-            let call = ServiceCall { payer, ..of_seller(kind) };
+            let payer = PayerDetails::read(method, Scene::Web, [0; 16], &encoded);
+            let call = ProviderCall { payer, ..of_seller(kind) };
             let signed = match adapter.request(&call, NOW, &[0; 16]).unwrap() {
                 Call::Reply(it) => Signed::read(it.offer.unwrap().text.split_once('?').unwrap().1),
                 request => Signed::of(request),
@@ -37,7 +37,7 @@ fn every_request_and_link_is_signed_with_the_token_or_not_at_all() {
             for (account, grant) in [(ACCOUNT, ""), (APP_ID, ""), (APP_ID, TOKEN)] {
                 assert!(
                     adapter
-                        .request(&ServiceCall { account, grant, ..call }, NOW, &[0; 16])
+                        .request(&ProviderCall { account, grant, ..call }, NOW, &[0; 16])
                         .is_err()
                 );
             }
@@ -60,19 +60,19 @@ fn only_a_signed_valid_authorisation_by_this_seller_is_confirmed() {
 }
 
 #[test]
-fn a_rejected_token_settles_no_query_or_refund_and_spares_the_platforms_keys() {
-    let rejection = refusal("20001", "aop.invalid-app-auth-token");
-    let unsigned = json!({ "error_response": rejection }).to_string();
-    let signed = envelope("error", &rejection);
+fn a_rejected_token_decides_no_query_or_refund_and_spares_the_platforms_keys() {
+    let rejected = rejection("20001", "aop.invalid-app-auth-token");
+    let unsigned = json!({ "error_response": rejected }).to_string();
+    let signed = envelope("error", &rejected);
     for (kind, body, status) in [
         (kind::CHARGE, &signed, ChannelStatus::Declined),
         (kind::CHARGE, &unsigned, ChannelStatus::Unavailable),
         (kind::QUERY, &signed, ChannelStatus::Unavailable),
         (kind::REFUND, &signed, ChannelStatus::Unavailable),
     ] {
-        let reply = platform().answer(&of_seller(kind), &message(body.as_bytes()), NOW, &[0; 16]);
-        assert_eq!((reply.status, reply.turned_away), (status, kind == kind::REFUND));
-        assert!(reply.grant_refused && !reply.failed && !reply.keys_refused);
+        let reply = platform().response(&of_seller(kind), &message(body.as_bytes()), NOW, &[0; 16]);
+        assert_eq!((reply.status, reply.unprocessed), (status, kind == kind::REFUND));
+        assert!(reply.grant_rejected && !reply.failed && !reply.keys_rejected);
     }
 }
 
@@ -86,15 +86,15 @@ fn a_quoted_request_does_not_reveal_the_token() {
 #[test]
 fn a_merchants_own_keys_do_not_vouch_for_a_seller() {
     let (merchant, body) = (adapter(&ORDER, WITH_PUBLIC_KEY), changed(&[("seller_id", SELLER)]));
-    let notice = merchant.notice(&message(body.as_bytes()), NOW).unwrap();
-    assert!(!(SERVICE.is_same_account)(&notice.account, &format!("2021000000000002/{SELLER}")));
+    let callback = merchant.callback(&message(body.as_bytes()), NOW).unwrap();
+    assert!(!(PROVIDER.is_same_account)(&callback.account, &format!("2021000000000002/{SELLER}")));
 }
 
 #[test]
 fn a_callback_counts_only_for_its_seller() {
     let counts = |changes: &[(&str, &str)], account: &str| {
-        let notice = platform().notice(&message(changed(changes).as_bytes()), NOW);
-        notice.is_ok_and(|it| (SERVICE.is_same_account)(&it.account, account))
+        let callback = platform().callback(&message(changed(changes).as_bytes()), NOW);
+        callback.is_ok_and(|it| (PROVIDER.is_same_account)(&it.account, account))
     };
     let by_own_app = [("seller_id", SELLER), ("app_id", "2021000000000009")];
     assert!(counts(&by_own_app[..1], ACCOUNT) && counts(&by_own_app, ACCOUNT));
@@ -106,8 +106,8 @@ fn a_callback_counts_only_for_its_seller() {
 #[test]
 fn the_probe_rejects_an_application_that_is_no_service_provider() {
     let passes = |sub_code: &str| {
-        let body = envelope(sellers::TOKEN_QUERY, &refusal("40004", sub_code));
-        platform().proves(APP_ID, &message(body.as_bytes()), NOW).is_ok()
+        let body = envelope(sellers::TOKEN_QUERY, &rejection("40004", sub_code));
+        platform().check_probe(APP_ID, &message(body.as_bytes()), NOW).is_ok()
     };
     assert!(passes("AUTH_TOKEN_NOT_EXISTED") && passes("ILLEGAL_PARAM"));
     assert!(!passes("APP_NOT_ISV") && !passes("SYSTEM_ERROR"));
@@ -120,7 +120,7 @@ fn an_exchange_yields_exactly_one_token_in_either_form() {
         (grant.clone(), Some("t")),
         (json!({ "tokens": [grant] }), Some("t")),
         (json!({ "tokens": [grant, grant] }), None),
-        (refusal("40004", "AUTH_CODE_NOT_VALID"), None),
+        (rejection("40004", "AUTH_CODE_NOT_VALID"), None),
     ] {
         let body = envelope("alipay.open.auth.token.app", &content);
         assert_eq!(sellers::exchanged_token(&message(body.as_bytes())).ok().as_deref(), expected);

@@ -1,4 +1,4 @@
-//! Profit sharing.
+//! Tests of profit sharing.
 
 use super::requests::Signed;
 use super::*;
@@ -9,17 +9,17 @@ use ChannelStatus::{Declined, NotFound, Pending, Success, Unavailable};
 const USER: &str = "2088000000000110";
 const RECEIVER: &str = "ALIPAY_USER_ID:2088000000000110";
 
-fn sharing_call(asked: u8, again: bool) -> ServiceCall<'static> {
+fn sharing_call(op: u8, again: bool) -> ProviderCall<'static> {
     let (receiver, channel_ref) = (Some(RECEIVER), ShortText::new(TRADE_NO.as_bytes()).unwrap());
-    let mut it = ServiceCall { receiver, channel_ref, again, ..call(kind::REFUND) };
-    it.request.kind = asked;
+    let mut it = ProviderCall { receiver, channel_ref, is_repeat: again, ..call(kind::REFUND) };
+    it.request.kind = op;
     it
 }
 
-fn reply(asked: u8, again: bool, response: &Value) -> ServiceReply {
-    let body = envelope(request::method(&CODE, asked), response);
-    adapter(&CODE, WITH_PUBLIC_KEY).answer(
-        &sharing_call(asked, again),
+fn reply(op: u8, again: bool, response: &Value) -> ProviderReply {
+    let body = envelope(request::method(&BARCODE, op), response);
+    adapter(&BARCODE, WITH_PUBLIC_KEY).response(
+        &sharing_call(op, again),
         &message(body.as_bytes()),
         NOW,
         &[0; 16],
@@ -28,9 +28,10 @@ fn reply(asked: u8, again: bool, response: &Value) -> ServiceReply {
 
 #[test]
 fn a_share_is_resent_under_its_own_id_and_a_finish_under_a_new_one() {
-    let sent = |asked, again| {
-        let call = sharing_call(asked, again);
-        Signed::of(adapter(&CODE, WITH_PUBLIC_KEY).request(&call, NOW, &[0; 16]).unwrap()).content()
+    let sent = |op, again| {
+        let call = sharing_call(op, again);
+        Signed::of(adapter(&BARCODE, WITH_PUBLIC_KEY).request(&call, NOW, &[0; 16]).unwrap())
+            .content()
     };
     let share = json!({
         "trade_no": TRADE_NO, "out_request_no": REFUND_NO, "royalty_mode": "sync",
@@ -76,14 +77,14 @@ fn a_query_must_show_this_share_to_this_receiver() {
     ] {
         let response =
             json!({ "code": "10000", "out_request_no": id, "royalty_detail_list": list });
-        let said = reply(kind::QUERY_SHARE, true, &response);
-        assert_eq!((said.status, said.amount), expected, "{response}");
+        let result = reply(kind::QUERY_SHARE, true, &response);
+        assert_eq!((result.status, result.amount), expected, "{response}");
     }
 }
 
 #[test]
 fn only_the_final_rejection_of_a_first_copy_is_a_decline() {
-    for (asked, again, code, status, is_rejection) in [
+    for (op, again, code, status, is_rejection) in [
         (kind::SHARE, false, "ALLOC_AMOUNT_VALIDATE_ERROR", Declined, true),
         (kind::SHARE, true, "ALLOC_AMOUNT_VALIDATE_ERROR", Unavailable, true),
         (kind::SHARE, false, "DUP_OUT_REQUEST_NO", Unavailable, true),
@@ -95,16 +96,16 @@ fn only_the_final_rejection_of_a_first_copy_is_a_decline() {
         (kind::FINISH, false, "DUP_OUT_REQUEST_NO", Unavailable, false),
         (kind::CHARGE, false, "NOT_SUPPORT_ROYALTY", Declined, true),
     ] {
-        let said = reply(asked, again, &refusal("40004", &format!("ACQ.{code}")));
-        assert_eq!((said.status, said.detail != 0), (status, is_rejection), "{asked} {code}");
+        let result = reply(op, again, &rejection("40004", &format!("ACQ.{code}")));
+        assert_eq!((result.status, result.detail != 0), (status, is_rejection), "{op} {code}");
     }
-    let early = reply(kind::SHARE, false, &refusal("40004", "ACQ.ALLOC_REFUSE_BEFORE_SETTLE"));
-    assert!(early.turned_away && !early.slow);
+    let early = reply(kind::SHARE, false, &rejection("40004", "ACQ.ALLOC_REFUSE_BEFORE_SETTLE"));
+    assert!(early.unprocessed && !early.throttled);
 }
 
 #[test]
 fn every_signed_error_of_a_query_leads_to_a_resend() {
-    for asked in [kind::QUERY_SHARE, kind::QUERY_FINISH] {
+    for op in [kind::QUERY_SHARE, kind::QUERY_FINISH] {
         for (code, sub_code) in [
             ("40004", "ACQ.INVALID_PARAMETER"),
             ("40004", "ACQ.SYSTEM_ERROR"),
@@ -115,14 +116,15 @@ fn every_signed_error_of_a_query_leads_to_a_resend() {
             ("40006", "isv.insufficient-isv-permissions"),
             ("20000", "isp.unknow-error"),
         ] {
-            let error = refusal(code, sub_code);
-            let signed = reply(asked, true, &error);
+            let error = rejection(code, sub_code);
+            let signed = reply(op, true, &error);
             assert_eq!((signed.status, signed.detail), (NotFound, 0), "{sub_code}");
-            assert_eq!((signed.failed, signed.slow), (code == "20000", code == "40005"));
+            assert_eq!((signed.failed, signed.throttled), (code == "20000", code == "40005"));
 
-            let body = envelope(request::method(&CODE, asked), &error).replace(sub_code, "OTHER");
-            let (call, forged) = (sharing_call(asked, true), message(body.as_bytes()));
-            let unsigned = adapter(&CODE, WITH_PUBLIC_KEY).answer(&call, &forged, NOW, &[0; 16]);
+            let body = envelope(request::method(&BARCODE, op), &error).replace(sub_code, "OTHER");
+            let (call, forged) = (sharing_call(op, true), message(body.as_bytes()));
+            let unsigned =
+                adapter(&BARCODE, WITH_PUBLIC_KEY).response(&call, &forged, NOW, &[0; 16]);
             assert_eq!(unsigned.status, Unavailable, "{sub_code}");
         }
     }
@@ -132,8 +134,8 @@ fn every_signed_error_of_a_query_leads_to_a_resend() {
 fn an_unsigned_throttle_leaves_a_share_in_doubt() {
     let (call, response) =
         (sharing_call(kind::SHARE, false), HttpMessage { status: 429, ..message(b"") });
-    let said = adapter(&CODE, WITH_PUBLIC_KEY).answer(&call, &response, NOW, &[0; 16]);
-    assert!(!said.slow && !said.turned_away);
+    let result = adapter(&BARCODE, WITH_PUBLIC_KEY).response(&call, &response, NOW, &[0; 16]);
+    assert!(!result.throttled && !result.unprocessed);
 }
 
 #[test]
@@ -143,7 +145,11 @@ fn a_refund_that_cannot_debit_a_receiver_fails() {
         "ACQ.REFUNDALLOC_UNAUTH_LIMIT",
         "ACQ.REFUND_ROYALTY_PAYEE_ACCOUNT_NOT_EXIST",
     ] {
-        assert_eq!(reply(kind::REFUND, false, &refusal("40004", code)).status, Declined, "{code}");
+        assert_eq!(
+            reply(kind::REFUND, false, &rejection("40004", code)).status,
+            Declined,
+            "{code}"
+        );
     }
 }
 
@@ -155,7 +161,7 @@ fn a_change_of_receivers_needs_a_signed_success() {
         let content = json!({ "code": "10000", "result_code": result });
         envelope("alipay.trade.royalty.relation.unbind", &content)
     });
-    let adapter = adapter(&CODE, WITH_PUBLIC_KEY);
+    let adapter = adapter(&BARCODE, WITH_PUBLIC_KEY);
     let results = [done, failed.replacen("FAIL", "SUCCESS", 1), failed]
         .map(|body| call.response(&*adapter, APP_ID, &message(body.as_bytes()), NOW).is_ok());
     assert_eq!(results, [true, false, false]);

@@ -10,9 +10,9 @@ fn rows(file: &[u8]) -> Result<Vec<(Kind, String, i64, i64)>, String> {
     let (bill, mut rows) = (Expected { account: "aEUR", day, is_delivered: false }, Vec::new());
     let read = LAYOUT.read(&mut Cursor::new(file), &bill, &mut |it| {
         assert!(it.second < 86_400 && (0..=value::FEN_MAX).contains(&it.fen));
-        rows.push((it.kind, crate::bill::shown(it.reference), it.fen, it.fee.parts / PARTS));
+        rows.push((it.kind, crate::bill::printable(it.reference), it.fen, it.fee.parts / PARTS));
     });
-    read.map(|_| rows).map_err(|refusal| refusal.to_string())
+    read.map(|_| rows).map_err(|rejection| rejection.to_string())
 }
 
 #[test]
@@ -25,7 +25,7 @@ fn a_last_cell_may_have_line_breaks_but_a_stray_quote_swallows_no_row() {
 }
 
 #[test]
-fn a_damaged_or_misdirected_row_is_named_with_its_cause() {
+fn a_damaged_or_misdirected_row_is_reported_with_its_cause() {
     for (old, new, cause) in [
         ("000123", "1.23E+11", "a spreadsheet has rounded it"),
         ("000123", "\"1,23E+11\"", "a spreadsheet has rounded it"),

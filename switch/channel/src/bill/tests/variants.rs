@@ -32,23 +32,23 @@ fn variants_of_real_bills_give_their_totals_and_keep_their_ids() {
 }
 
 #[test]
-fn an_oversized_fee_or_settled_amount_is_rejected() {
+fn an_oversized_fee_or_settlement_amount_is_rejected() {
     let cause = "fee or settled amount is too large";
-    ALIPAY.refuses(ALIPAY.with(",-0.08,", ",-90000000000000.00,"), cause);
-    ALIPAY.refuses(ALIPAY.with(",12.50,12.50,", ",12.50,1000000000.01,"), cause);
+    ALIPAY.rejects(ALIPAY.with(",-0.08,", ",-90000000000000.00,"), cause);
+    ALIPAY.rejects(ALIPAY.with(",12.50,12.50,", ",12.50,1000000000.01,"), cause);
 }
 
 #[test]
-fn an_oversized_number_of_line_breaks_in_a_row_is_rejected() {
+fn too_many_line_breaks_in_a_row_are_rejected() {
     let with_breaks = |count| ALIPAY.with("咖啡", &format!("\"a{}b\"", "\n".repeat(count)));
     ALIPAY.reads_the_same(with_breaks(1_000));
-    ALIPAY.refuses(with_breaks(1_001), "it has 4 of 25 cells");
+    ALIPAY.rejects(with_breaks(1_001), "it has 4 of 25 cells");
 }
 
 #[test]
 fn the_name_of_a_unionpay_file_proves_its_day() {
-    // The test system's day ends near noon of the next day, and its names have another
-    // merchant than its lines.
+    // The test system's day ends near noon of the next day, and its file names and lines have
+    // different merchant IDs.
     let late = UNIONPAY.with(" 1217121009 ", " 1218114324 ");
     assert_eq!(
         UNIONPAY
@@ -58,12 +58,12 @@ fn the_name_of_a_unionpay_file_proves_its_day() {
             .lines,
         3
     );
-    UNIONPAY.refuses(late, "line 2: its time 1218114324");
-    UNIONPAY.refuses(UNIONPAY.with("D000000000060", " 000000000060"), "its fee is not C or D");
+    UNIONPAY.rejects(late, "line 2: its time 1218114324");
+    UNIONPAY.rejects(UNIONPAY.with("D000000000060", " 000000000060"), "its fee is not C or D");
 }
 
 #[test]
-fn commas_in_any_texts_of_an_alipay_row_move_no_cell() {
+fn commas_in_an_alipay_rows_texts_do_not_shift_cells() {
     let (text, samples) = (ALIPAY.text(), ["", "a,b", "满100,5,5", "1,2,3,4"]);
     let refund = text.lines().find(|line| line.contains("NR01")).unwrap();
     // Product, store, coupons and remark, in every combination.
@@ -83,7 +83,7 @@ fn commas_in_any_texts_of_an_alipay_row_move_no_cell() {
     }
 }
 
-/// `row` once for each of its numbers, with a 9 put before that number.
+/// Returns a copy of `row` for each number in it, with a 9 put before that number.
 fn falsified(row: &str) -> impl Iterator<Item = String> {
     let begins = |(at, it): &(usize, char)| {
         it.is_ascii_digit() && row[..*at].ends_with([' ', ',', '`', '-'])
@@ -96,13 +96,13 @@ fn every_sum_of_a_wechat_pay_summary_is_checked() {
     let row = "`45.0,`0.47,`0.14,`0.0,`0.08,`0.47,`0.14";
     assert_eq!(falsified(row).count(), 7);
     falsified(row)
-        .for_each(|it| WECHATPAY.refuses(WECHATPAY.with(row, &it), "lines above add up to"));
+        .for_each(|it| WECHATPAY.rejects(WECHATPAY.with(row, &it), "lines above add up to"));
 }
 
 #[test]
 fn every_sum_of_an_alipay_summary_is_checked() {
-    ALIPAY.refuses(ALIPAY.with("优惠共10.00", "优惠共10.01"), "discounts of 10.00");
-    ALIPAY.refuses(ALIPAY.with("优惠退款共0.00", "优惠退款共0.01"), "discounts of 0.00");
+    ALIPAY.rejects(ALIPAY.with("优惠共10.00", "优惠共10.01"), "discounts of 10.00");
+    ALIPAY.rejects(ALIPAY.with("优惠退款共0.00", "优惠退款共0.01"), "discounts of 0.00");
     let header = "门店编号,门店名称,交易订单总笔数,退款订单总笔数,订单金额（元）,商家实收（元）,\
                   支付宝优惠（元）,商家优惠（元）,卡消费金额（元）,服务费（元）,分润（元）";
     let bill = |row: &str| {
@@ -111,7 +111,7 @@ fn every_sum_of_an_alipay_summary_is_checked() {
     };
     let row = "合计\t,\t,3,1,110.29,100.29,0.00,10.00,0.00,-0.60,0.00";
     ALIPAY.reads_the_same(bill(row));
-    falsified(row).for_each(|row| ALIPAY.refuses(bill(&row), "but the details add up to"));
+    falsified(row).for_each(|row| ALIPAY.rejects(bill(&row), "but the details add up to"));
 }
 
 #[test]
@@ -120,20 +120,20 @@ fn every_sum_of_a_unionpay_summary_is_checked() {
     let bill = |row: &str| zipped(&[(name, row.as_bytes()), (DETAILS, &UNIONPAY.unpacked())]);
     let row = "总计    3    2.50    112.50    0.67    0.01    2.49    111.83";
     UNIONPAY.reads_the_same(bill(row));
-    falsified(row).for_each(|row| UNIONPAY.refuses(bill(&row), "line 1: the summary"));
-    UNIONPAY.refuses(bill(""), "the file is empty");
+    falsified(row).for_each(|row| UNIONPAY.rejects(bill(&row), "line 1: the summary"));
+    UNIONPAY.rejects(bill(""), "the file is empty");
     for unknown in ["交易类型", "总计    3    110.00"] {
         let (totals, _) = UNIONPAY.read(&bill(unknown)).unwrap();
         assert!(totals.remarks.concat().contains(name), "{unknown}");
         let wrong = format!("{unknown}\n{}", row.replace("112.50", "112.51"));
-        UNIONPAY.refuses(bill(&wrong), "the summary has amounts");
+        UNIONPAY.rejects(bill(&wrong), "the summary has amounts");
     }
 }
 
 #[test]
 fn an_oversized_id_is_rejected() {
     let long = format!("`1921000401,`{},", "7".repeat(60_000));
-    WECHATPAY.refuses(WECHATPAY.with("`1921000401,`0,", &long), "line 2: it has an ID of 60000");
+    WECHATPAY.rejects(WECHATPAY.with("`1921000401,`0,", &long), "line 2: it has an ID of 60000");
 }
 
 #[test]
@@ -142,10 +142,10 @@ fn an_oversized_zip_directory_is_rejected_before_it_is_loaded() {
     let end: [&[u8]; 6] =
         [b"PK\x06\x06", &44_u64.to_le_bytes(), &[0; 12], &count, &count, &[0; 16]];
     // The record spans two chunks of the scan.
-    ALIPAY.refuses([&b"PK"[..], &vec![0; 65_520], &end.concat()].concat(), "more than 1000 files");
+    ALIPAY.rejects([&b"PK"[..], &vec![0; 65_520], &end.concat()].concat(), "more than 1000 files");
     let names: Vec<_> = (0..80).map(|nth| format!("{nth:060000}")).collect();
     let parts: Vec<_> = names.iter().map(|name| (name.as_str(), &b""[..])).collect();
-    ALIPAY.refuses(zipped(&parts), "its directory is missing or exceeds");
+    ALIPAY.rejects(zipped(&parts), "its directory is missing or exceeds");
 }
 
 #[test]

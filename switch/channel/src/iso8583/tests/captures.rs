@@ -17,7 +17,7 @@ fn of_authorisation(operation: Operation, kind: u8, again: bool) -> Send {
 }
 
 #[test]
-fn each_message_names_the_authorisation_and_a_capture_is_no_refund() {
+fn each_message_identifies_the_authorisation_and_a_capture_is_not_a_refund() {
     let tables = TABLES.replace("[capture]", "[capture]\n62 = '{authorised}'");
     let acquirer = acquirer(&[ASCII, &tables].concat());
     let shown = |operation, kind, again, numbers: &[u8]| {
@@ -34,12 +34,12 @@ fn each_message_names_the_authorisation_and_a_capture_is_no_refund() {
 }
 
 #[test]
-fn nothing_is_sent_as_another_message() {
+fn no_operation_is_sent_as_a_different_message() {
     for (operation, kind) in
         [(Charge, kind::AUTHORISE), (Refund, kind::CAPTURE), (Reverse, kind::REVERSE)]
     {
         let written = write(&acquirer(ASCII), &of_authorisation(operation, kind, false), CARD);
-        assert_eq!(written, Err(Unwritable::NoLayout));
+        assert_eq!(written, Err(EncodeError::NoLayout));
     }
     for (operation, kind) in [(Charge, kind::CHARGE), (Refund, kind::SHARE)] {
         assert!(Call::of(&of_authorisation(operation, kind, false)).is_none());
@@ -49,19 +49,19 @@ fn nothing_is_sent_as_another_message() {
 #[test]
 fn only_an_approved_capture_is_a_success() {
     let acquirer = acquirer(&[ASCII, TABLES].concat());
-    let heard = |operation, kind, again, code| {
+    let outcome = |operation, kind, again, code| {
         let send = of_authorisation(operation, kind, again);
         let (mti, fields) = write(&acquirer, &send, CARD).unwrap();
         let response = frame(&acquirer, mti + 10, &fields, &[(39, code)]);
         let message = acquirer.profile.split(&response).unwrap().unwrap().message;
         acquirer.evidence(&send, &acquirer.profile.decode(message).unwrap()).unwrap()
     };
-    let approval = heard(Charge, kind::AUTHORISE, false, "00");
+    let approval = outcome(Charge, kind::AUTHORISE, false, "00");
     assert!(matches!(approval, Evidence::Authorised { amount: 1_250, .. }));
-    let booked = heard(Refund, kind::CAPTURE, false, "00");
+    let booked = outcome(Refund, kind::CAPTURE, false, "00");
     assert!(matches!(booked, Evidence::Response { status: ChannelStatus::Success, .. }));
-    assert!(matches!(heard(Refund, kind::CAPTURE, true, "94"), Evidence::Duplicate));
-    let void = heard(Reverse, kind::REVERSE, false, "00");
+    assert!(matches!(outcome(Refund, kind::CAPTURE, true, "94"), Evidence::Duplicate));
+    let void = outcome(Reverse, kind::REVERSE, false, "00");
     assert!(matches!(void, Evidence::Response { status: ChannelStatus::NotFound, .. }));
 }
 
@@ -80,7 +80,7 @@ fn a_profile_that_would_move_the_wrong_money_is_rejected() {
 }
 
 #[test]
-fn every_example_profile_takes_the_tables_of_its_edition() {
+fn every_example_profile_accepts_the_tables_of_its_edition() {
     for profile in [ASCII, BCD, EBCDIC, POSTILION, BASE24] {
         assert_eq!(acquirer(&[profile, TABLES].concat()).mistakes, []);
     }
@@ -112,7 +112,7 @@ fn only_a_message_that_can_follow_an_approval_quotes_it() {
         (of_authorisation(Refund, kind::CAPTURE, false), true),
     ] {
         let call = Call::of(&send).unwrap();
-        let quoted = [Approval, Reference].map(|it| acquirer.of_call(&call, it).is_some());
+        let quoted = [Approval, Reference].map(|it| acquirer.call_value(&call, it).is_some());
         assert_eq!(quoted, [quotes; 2]);
     }
 }

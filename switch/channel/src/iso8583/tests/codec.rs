@@ -1,4 +1,4 @@
-//! Codec and framing: vectors of another program, and properties.
+//! Tests the codec and framing against another program's vectors, and with property tests.
 
 use super::super::codec::{Binary, Charset, Digits, Encoding, Fault, Filler, Lengths};
 use super::super::fields::{Format, Kind, Table};
@@ -23,7 +23,7 @@ fn bytes(hex: &Value) -> Vec<u8> {
     HEXUPPER.decode(hex.as_str().unwrap().as_bytes()).unwrap()
 }
 
-/// The examples have the vectors' encodings.
+/// Returns a vector's encoding, taken from the example profile that uses it.
 fn encoding(name: &str) -> Encoding {
     let text = match name {
         "ascii-hex" => &ASCII.replace("\"raw\"", "\"hex\""),
@@ -77,24 +77,24 @@ fn messages_have_the_vectors_bytes() {
 }
 
 #[test]
-fn malformed_messages_are_refused_by_their_place() {
+fn malformed_messages_are_rejected_with_the_location() {
     use {CodecError::*, Fault::*};
     let read = |it: &Value| decode(encoding(it["profile"].as_str().unwrap()), &bytes(&it["hex"]));
     let errors: Vec<_> = list("malformed", 13).iter().map(|it| read(it).unwrap_err()).collect();
     let expected = [
-        Field(49, Cut),
-        Bitmap(Cut),
+        Field(49, Truncated),
+        Bitmap(Truncated),
         Trailing(49),
         Field(2, Fault::Length),
         Field(2, Fault::Length),
-        Field(2, Cut),
+        Field(2, Truncated),
         Type(Character),
         Bitmap(Character),
-        Bitmap(Cut),
+        Bitmap(Truncated),
         Field(65, Unknown),
         Field(7, Character),
         Field(4, Character),
-        Type(Cut),
+        Type(Truncated),
     ];
     assert_eq!(errors, expected);
     for vector in list("tolerate", 1) {
@@ -103,7 +103,7 @@ fn malformed_messages_are_refused_by_their_place() {
 }
 
 #[test]
-fn a_masked_card_number_and_a_foreign_script_lose_no_answer() {
+fn a_response_with_a_masked_card_number_or_non_ascii_text_is_decoded() {
     let bytes = b"0210\x40\0\0\0\x02\x10\0\x0016620000******00050004\xb3\xc9\xb9\xa6";
     let (_, fields) = decode(encoding("ascii-binary"), bytes).unwrap();
     assert_eq!((&*fields[&39], &*fields[&44]), ("00", "????"));
@@ -131,9 +131,9 @@ fn fillers_and_binary_prefixes_have_these_bytes() {
     }
 }
 
-fn wrap(framing: &Framing, asked: Option<&[u8]>, message: &[u8]) -> Result<Vec<u8>, BadLength> {
+fn wrap(framing: &Framing, reply_to: Option<&[u8]>, message: &[u8]) -> Result<Vec<u8>, BadLength> {
     let mut frame = Vec::new();
-    framing.begin(asked, &mut frame);
+    framing.begin(reply_to, &mut frame);
     frame.extend(message);
     framing.finish(&mut frame).map(|()| frame)
 }
@@ -164,7 +164,7 @@ fn frames_have_the_vectors_bytes() {
 }
 
 #[test]
-fn a_bad_length_is_refused_before_its_body_comes() {
+fn a_bad_length_is_rejected_before_its_body_comes() {
     for (keys, stream) in [
         ("'be16'", &b"\x20\x01"[..]),
         ("'be32'", b"\xff\xff\xff\xff"),
@@ -214,7 +214,7 @@ fn messages() -> impl Strategy<Value = (u16, Fields)> {
 
 proptest! {
     #[test]
-    fn a_message_reads_back_and_no_shorter_or_longer_one_reads(
+    fn a_message_round_trips_and_fails_if_truncated_or_extended(
         encoding in encodings(), message in messages(), cut: Index, more: u8,
     ) {
         let mut bytes = encode(encoding, &message).unwrap();
@@ -225,7 +225,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_message_is_refused_or_within_its_formats(
+    fn a_damaged_message_is_rejected_or_within_its_formats(
         encoding in encodings(), message in messages(), damage: [(Index, u8); 2],
     ) {
         let (mut bytes, table) = (encode(encoding, &message).unwrap(), Table::default());

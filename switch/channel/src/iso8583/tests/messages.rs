@@ -1,4 +1,4 @@
-//! Our messages, and the meaning of the host's.
+//! Tests the messages that we send, and the interpretation of the host's responses.
 
 use super::*;
 use Operation::{Charge, Refund, Reverse};
@@ -17,7 +17,7 @@ pub(super) fn write(
     acquirer: &Acquirer,
     send: &Send,
     card: &str,
-) -> Result<(u16, Fields), Unwritable> {
+) -> Result<(u16, Fields), EncodeError> {
     let card = Card::parse(card.as_bytes()).unwrap();
     let frame = acquirer.request(&Call::of(send).unwrap(), Some(&card))?;
     let message =
@@ -26,7 +26,7 @@ pub(super) fn write(
 }
 
 #[test]
-fn a_reversal_and_a_refund_name_their_purchase_across_the_new_year() {
+fn a_reversal_and_a_refund_identify_their_purchase_across_the_new_year() {
     let profile = ASCII.replace("38 =", "62 = \"R{reference};{original_rrn};{order}\"\n38 =");
     let acquirer = acquirer(&format!("utc_offset_min = 480\n{profile}"));
     let shown = |operation, numbers: &[u8]| {
@@ -55,7 +55,7 @@ fn only_advices_are_repeated_and_only_their_type_differs() {
     }
     for operation in [Charge, Refund] {
         let types = both(&requests, operation).map(|written| written.map(|(mti, _)| mti));
-        assert_eq!(types, [Ok(200), Err(Unwritable::NoLayout)]);
+        assert_eq!(types, [Ok(200), Err(EncodeError::NoLayout)]);
     }
 }
 
@@ -71,7 +71,7 @@ fn scene_and_vault_set_only_the_fields_that_the_profile_gives_them() {
 }
 
 #[test]
-fn an_amount_of_thirteen_digits_is_not_cut() {
+fn an_amount_of_thirteen_digits_is_not_truncated() {
     let mut purchase = send(Charge, 1, false);
     purchase.request.amount = Amount::new(1_000_000_000_000).unwrap();
     let error = write(&acquirer(ASCII), &purchase, CARD).unwrap_err();
@@ -79,7 +79,7 @@ fn an_amount_of_thirteen_digits_is_not_cut() {
 }
 
 #[test]
-fn a_vaults_bad_answer_is_refused() {
+fn an_invalid_vault_response_is_rejected() {
     let long = format!("{CARD}{}", " ".repeat(16 << 10));
     for bad in [CARD.replace("0005", "000X"), CARD.replace("3012", "12/30"), PAN.into(), long] {
         assert!(Card::parse(bad.as_bytes()).is_err());
@@ -89,13 +89,14 @@ fn a_vaults_bad_answer_is_refused() {
 fn evidence(profile: &str, send: &Send, mti: u16, changes: &[(u8, &str)]) -> Option<Evidence> {
     let acquirer = acquirer(profile);
     let frame = frame(&acquirer, mti, &write(&acquirer, send, CARD).unwrap().1, changes);
-    let answer = acquirer.profile.decode(acquirer.profile.split(&frame).unwrap()?.message).unwrap();
-    (acquirer.key_of(&answer) == acquirer.key(&Call::of(send)?)).then_some(())?;
-    acquirer.evidence(send, &answer)
+    let response =
+        acquirer.profile.decode(acquirer.profile.split(&frame).unwrap()?.message).unwrap();
+    (acquirer.response_key(&response) == acquirer.key(&Call::of(send)?)).then_some(())?;
+    acquirer.evidence(send, &response)
 }
 
-/// Status, reason, amount and reference of an answer that echoes its request; `None`: no match.
-fn heard(
+/// Returns a response's status, reason, amount and reference, or `None` if it does not match.
+fn interpret(
     send: &Send,
     mti: u16,
     changes: &[(u8, &str)],
@@ -110,7 +111,7 @@ fn heard(
 }
 
 #[test]
-fn only_listed_codes_settle_anything() {
+fn only_listed_codes_prove_an_outcome() {
     for (operation, again, mti, codes, expected) in [
         (Charge, false, 210, "00 08", (Success, 1_250)),
         (Charge, false, 210, "05 51 1A N7 R1 46", (Declined, 0)),
@@ -124,25 +125,25 @@ fn only_listed_codes_settle_anything() {
         (Refund, false, 230, "25 96", (Unavailable, 0)),
     ] {
         for code in codes.split(' ') {
-            let said = heard(&send(operation, 1, again), mti, &[(39, code)]).unwrap();
-            assert_eq!((said.0, said.2), expected, "{mti} with {code}");
+            let outcome = interpret(&send(operation, 1, again), mti, &[(39, code)]).unwrap();
+            assert_eq!((outcome.0, outcome.2), expected, "{mti} with {code}");
         }
     }
 }
 
 #[test]
-fn an_answer_is_held_against_its_request() {
+fn a_response_is_checked_against_its_request() {
     let purchase = send(Charge, 1, false);
-    let approved = |change| heard(&purchase, 210, &[(39, "00"), change]);
+    let approved = |change| interpret(&purchase, 210, &[(39, "00"), change]);
     assert_eq!(approved((38, "AB12")).unwrap().3, "AB12/836623000001");
     assert_eq!([(4, "50"), (49, "840")].map(|it| approved(it).unwrap().2), [50, 0]);
     assert_eq!([(11, "2"), (37, "836622000001"), (41, "T2")].map(approved), [None, None, None]);
     for mti in [200, 230, 430, 1_210] {
-        assert_eq!(heard(&purchase, mti, &[(39, "00")]), None, "{mti}");
+        assert_eq!(interpret(&purchase, mti, &[(39, "00")]), None, "{mti}");
     }
-    assert_eq!(heard(&purchase, 210, &[]).unwrap().0, Unavailable);
+    assert_eq!(interpret(&purchase, 210, &[]).unwrap().0, Unavailable);
     let poor = (Declined, Reason::InsufficientFunds.wire(), 0, "51".into());
-    assert_eq!(heard(&purchase, 210, &[(39, "51")]), Some(poor));
+    assert_eq!(interpret(&purchase, 210, &[(39, "51")]), Some(poor));
 }
 
 #[test]
@@ -187,7 +188,7 @@ fn a_failed_purchase_carries_its_code_and_advice() {
     {
         let expected = with_advice(ShortText::new(code.as_bytes()).unwrap(), advice);
         assert_eq!(
-            heard(&send(Charge, 1, false), 210, &[(39, code)]).unwrap().3,
+            interpret(&send(Charge, 1, false), 210, &[(39, code)]).unwrap().3,
             expected.to_string()
         );
     }

@@ -1,4 +1,4 @@
-//! What a profile may say.
+//! Tests the validation of profiles.
 
 use super::*;
 
@@ -22,7 +22,7 @@ fn only_a_channel_with_refunds_needs_their_message() {
 }
 
 #[test]
-fn a_fault_is_named() {
+fn a_profile_error_is_described() {
     for (from, to, named) in [
         ("{expiry}", "{cvv}", "14: unknown variant `cvv`"),
         ("{expiry}", "{expiry", "a brace is not closed"),
@@ -82,7 +82,7 @@ fn nothing_relies_on_a_fresh_trace_number_alone() {
 }
 
 #[test]
-fn a_mistake_is_named_and_stops_only_the_messages_that_are_certainly_wrong() {
+fn a_mistake_is_reported_and_blocks_only_messages_that_are_certainly_wrong() {
     use Operation::{Charge, Refund, Reverse};
     let (euro, both) = (&[("EUR", 978)][..], &[("EUR", 978), ("JPY", 392)][..]);
     for (from, to, currencies, named, blocked) in [

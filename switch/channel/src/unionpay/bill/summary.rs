@@ -1,44 +1,44 @@
 //! Checks the lines against the printed tables of the file `RD2010`. Each table ends with a row
 //! 总计: the count, then debit and credit of the amounts, the fees and the settlement.
 
-use super::Read;
+use super::ParsedLine;
 use crate::bill::unpack::Lines;
 use crate::bill::value::{self, yuan};
-use crate::bill::{Kind, Refusal, decode};
+use crate::bill::{InvalidBill, Kind, decode};
 
 const NAMES: [&str; 3] = ["amounts", "fees", "settled amounts"];
 
-/// What the lines add up to.
+/// The totals of the bill's lines.
 #[derive(Default)]
 pub(super) struct Sums {
     pub(super) count: i64,
-    /// By [`NAMES`]: credits less debits, fen.
+    /// Credits less debits in fen, in the order of [`NAMES`].
     balances: [i128; 3],
 }
 
 impl Sums {
-    pub(super) fn add(&mut self, &Read { entry, settled, .. }: &Read<'_>) {
+    pub(super) fn add(&mut self, &ParsedLine { entry, settlement, .. }: &ParsedLine<'_>) {
         let fee = entry.fee.parts / crate::bill::PARTS;
         let amount = match entry.kind {
             Kind::Charge => entry.fen,
-            // Its type does not say whether money moved, or which way.
-            Kind::Other => settled + fee,
+            // The type does not show whether money moved, or in which direction.
+            Kind::Other => settlement + fee,
             _ => -entry.fen,
         };
         self.count += 1;
-        for (balance, fen) in self.balances.iter_mut().zip([amount, -fee, settled]) {
+        for (balance, fen) in self.balances.iter_mut().zip([amount, -fee, settlement]) {
             *balance += i128::from(fen);
         }
     }
 
     /// Returns a remark if the layout is unknown. Totals that can be read must still agree.
-    pub(super) fn check(&self, lines: &mut Lines<'_>) -> Result<Option<String>, Refusal> {
+    pub(super) fn check(&self, lines: &mut Lines<'_>) -> Result<Option<String>, InvalidBill> {
         let (mut has_total, mut has_unknown) = (false, false);
         while lines.advance()? {
             if let Some(row) = decode(lines.line()).trim_start().strip_prefix("总计") {
                 has_total = true;
                 match cells(row) {
-                    Some(cells) => self.check_total(cells).map_err(|cause| lines.refuse(cause))?,
+                    Some(cells) => self.check_total(cells).map_err(|cause| lines.reject(cause))?,
                     None => has_unknown = true,
                 }
             }
@@ -66,7 +66,7 @@ impl Sums {
     }
 }
 
-/// A count and six amounts, all in hundredths.
+/// Parses a count and six amounts, all in hundredths.
 fn cells(row: &str) -> Option<[i64; 7]> {
     let hundredths =
         |cell: &str| value::whole_fen(value::parts(cell.replace(',', "").as_bytes(), false)?);

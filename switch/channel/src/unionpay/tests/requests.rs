@@ -1,29 +1,29 @@
-//! What is sent to UnionPay, and what the payer posts there.
+//! Tests the requests to UnionPay, and the form that the payer posts there.
 
 use super::*;
 use crate::keys::VerifyingKey;
-use authority::Link;
+use ca::ChainCertificate;
 use protocol::message::OfferKind;
 use switch_contract::testing::content;
 
-const PAYERS_CODE: &str = "6220001234567890123";
+const PAYER_BARCODE: &str = "6220001234567890123";
 
 fn charge(method: Method, scene: Scene, token: &str, subject: &str) -> Result<Call, Unsent> {
     let content = content(token, "", &[("subject", subject)]);
     let payer = PayerDetails::read(method, scene, [0; 16], &content);
-    let product = if method == Method::Micropay { &CODE } else { &ORDER };
-    let call = ServiceCall { payer, method, scene, ..call(kind::CHARGE) };
+    let product = if method == Method::Micropay { &BARCODE } else { &ORDER };
+    let call = ProviderCall { payer, method, scene, ..call(kind::CHARGE) };
     adapter(product, KEYS).request(&call, NOW, NONCE)
 }
 
-/// Path and fields of a request.
+/// Returns the path and fields of a request.
 fn sent(call: Result<Call, Unsent>) -> (String, Map) {
     let Ok(Call::Send(request)) = call else { panic!("nothing is sent") };
     (request.path, verified(decoded(&request.body)))
 }
 
-fn asked(call: &ServiceCall<'_>) -> (String, Map) {
-    sent(adapter(&CODE, KEYS).request(call, NOW, NONCE))
+fn request_for(call: &ProviderCall<'_>) -> (String, Map) {
+    sent(adapter(&BARCODE, KEYS).request(call, NOW, NONCE))
 }
 
 fn verified(mut all: Map) -> Map {
@@ -40,13 +40,13 @@ fn values(all: &Map, names: &str) -> String {
 
 #[test]
 fn the_vectors_get_their_signatures() {
-    let link = |at: usize| Link::from_pem(FILES[at].1.as_bytes()).unwrap();
+    let cert = |at: usize| ChainCertificate::from_pem(FILES[at].1.as_bytes()).unwrap();
     let account = Account {
         mer_id: MER_ID.into(),
         term_id: String::new(),
-        cert_id: link(2).serial(),
+        cert_id: cert(2).serial(),
         key: SigningKey::from_pem(FILES[3].1.as_bytes()).unwrap().into(),
-        authority: Arc::new(Authority { root: link(0), middle: link(1), signer: String::new() }),
+        ca: Arc::new(Ca { root: cert(0), middle: cert(1), signer: String::new() }),
     };
     assert_eq!(vectors("requests").len(), 5);
     for vector in vectors("requests") {
@@ -63,12 +63,12 @@ fn calls_have_the_fields_of_the_vectors() {
     for (name, (path, mut ours), differing) in [
         (
             "qr_consume_scanned",
-            sent(charge(Method::Micropay, Scene::Pos, PAYERS_CODE, "")),
+            sent(charge(Method::Micropay, Scene::Pos, PAYER_BARCODE, "")),
             "backUrl",
         ),
         ("qr_apply", sent(qr), "backUrl orderId payTimeout"),
-        ("query", asked(&call(kind::QUERY)), ""),
-        ("refund", asked(&call(kind::REFUND)), "backUrl"),
+        ("query", request_for(&call(kind::QUERY)), ""),
+        ("refund", request_for(&call(kind::REFUND)), "backUrl"),
     ] {
         let mut theirs = verified(decoded(&vector("requests", name, "form_body")));
         for field in differing.split_whitespace() {
@@ -80,21 +80,21 @@ fn calls_have_the_fields_of_the_vectors() {
 }
 
 #[test]
-fn a_refund_keeps_its_own_number_and_time_whenever_it_is_sent_or_queried() {
+fn a_refund_keeps_its_id_and_time_whenever_it_is_sent_or_queried() {
     for (kind, now) in [(kind::REFUND, 0), (kind::REFUND, 86_400_000), (kind::QUERY_REFUND, 1_000)]
     {
         let (_, all) =
-            sent(adapter(&CODE, KEYS).request(&call(kind), HostTime(NOW.0 + now), NONCE));
+            sent(adapter(&BARCODE, KEYS).request(&call(kind), HostTime(NOW.0 + now), NONCE));
         assert_eq!(values(&all, "orderId txnTime"), format!("{REFUND_NO} 20260101081000"));
     }
 }
 
 #[test]
-fn a_refund_without_a_query_id_queries_first_and_falls_back_to_number_and_time() {
+fn a_refund_without_a_query_id_queries_first_and_falls_back_to_id_and_time() {
     for kept in ["", "64"] {
         let channel_ref = ShortText::new(kept.as_bytes()).unwrap();
-        let refund = ServiceCall { channel_ref, ..call(kind::REFUND) };
-        let Ok(Call::QueryFirst(fallback)) = adapter(&CODE, KEYS).request(&refund, NOW, NONCE)
+        let refund = ProviderCall { channel_ref, ..call(kind::REFUND) };
+        let Ok(Call::QueryFirst(fallback)) = adapter(&BARCODE, KEYS).request(&refund, NOW, NONCE)
         else {
             panic!("no query")
         };
@@ -105,33 +105,36 @@ fn a_refund_without_a_query_id_queries_first_and_falls_back_to_number_and_time()
 }
 
 #[test]
-fn a_refund_has_the_business_of_its_charge_and_an_address_that_answers() {
-    let (_, all) =
-        asked(&ServiceCall { method: Method::Bank, scene: Scene::Web, ..call(kind::REFUND) });
+fn a_refund_has_its_charges_biz_type_and_a_working_callback_url() {
+    let (_, all) = request_for(&ProviderCall {
+        method: Method::Bank,
+        scene: Scene::Web,
+        ..call(kind::REFUND)
+    });
     assert_eq!(values(&all, "bizType channelType"), "000201 07");
     let spelled = all["backUrl"].strip_prefix("https://pay.example/notice/up/").unwrap();
-    assert_eq!(crate::operation(spelled).unwrap().operation, Operation::Charge);
+    assert_eq!(crate::decode_operation(spelled).unwrap().operation, Operation::Charge);
 }
 
 #[test]
-fn a_reversal_has_the_name_of_its_purchase() {
-    let (path, all) = asked(&call(kind::REVERSE));
+fn a_reversal_has_the_id_and_time_of_its_purchase() {
+    let (path, all) = request_for(&call(kind::REVERSE));
     assert_eq!(path, "/gateway/api/backTransReq.do");
     let expected = format!("99 01 000000 08 {CHARGE_NO} 20260101080000");
     assert_eq!(values(&all, "txnType txnSubType bizType channelType orderId txnTime"), expected);
 }
 
-const OF_ORDER: &str = "txnType txnSubType bizType channelType payTimeout frontUrl";
+const ORDER_FIELDS: &str = "txnType txnSubType bizType channelType payTimeout frontUrl";
 
 #[test]
-fn an_app_order_ends_with_its_payment() {
+fn an_app_order_expires_with_its_payment() {
     let (path, all) = sent(charge(Method::Wallet, Scene::App, "", ""));
     assert_eq!(path, "/gateway/api/appTransReq.do");
-    assert_eq!(values(&all, OF_ORDER), "01 01 000201 08 20270115163000 -");
+    assert_eq!(values(&all, ORDER_FIELDS), "01 01 000201 08 20270115163000 -");
 }
 
 #[test]
-fn a_page_is_a_signed_form_and_no_request() {
+fn a_page_payment_returns_a_signed_form_without_a_request() {
     for method in [Method::Wallet, Method::Bank] {
         let Ok(Call::Reply(reply)) = charge(method, Scene::Web, "", "茶") else { panic!() };
         let offer = reply.offer.unwrap();
@@ -140,7 +143,7 @@ fn a_page_is_a_signed_form_and_no_request() {
         assert_eq!(form["action"], "https://gateway.test.example/gateway/api/frontTransReq.do");
         let all = verified(serde_json::from_value(form["fields"].take()).unwrap());
         let expected = "01 01 000201 07 20270115163000 https://shop.example/back";
-        assert_eq!(values(&all, OF_ORDER), expected);
+        assert_eq!(values(&all, ORDER_FIELDS), expected);
     }
 }
 
@@ -150,7 +153,7 @@ fn a_close_sends_nothing_and_proves_nothing() {
     let Ok(Call::Reply(reply)) = adapter(&ORDER, KEYS).request(&close, NOW, NONCE) else {
         panic!()
     };
-    assert_eq!(reply, ServiceReply::nothing(close.request.currency));
+    assert_eq!(reply, ProviderReply::empty(close.request.currency));
 }
 
 #[test]
@@ -160,22 +163,25 @@ fn a_subject_is_cut_between_characters_and_holds_no_separator() {
 }
 
 #[test]
-fn what_unionpay_cannot_take_is_not_sent() {
+fn unsupported_payments_are_not_sent() {
     for (method, scene, token, field) in [
         (Method::Micropay, Scene::Pos, "", "payer_token"),
         (Method::Micropay, Scene::Pos, "62&a=1", "payer_token"),
         (Method::Bank, Scene::App, "", "scene"),
         (Method::Card, Scene::Web, "", "method"),
     ] {
-        assert_eq!(charge(method, scene, token, "").err(), Some(Unsent::Unfit(field)));
+        assert_eq!(charge(method, scene, token, "").err(), Some(Unsent::Unsupported(field)));
     }
     let content = content("", "", &[]);
     let payer = PayerDetails::read(Method::Bank, Scene::Web, [0; 16], &content);
-    let [mut late, mut dollars] = [ServiceCall { payer, ..call(kind::CHARGE) }; 2];
+    let [mut late, mut dollars] = [ProviderCall { payer, ..call(kind::CHARGE) }; 2];
     late.request.time_expire_ms = NOW.0;
     dollars.request.currency = Currency::new(*b"USD").unwrap();
     for call in [late, dollars] {
-        assert!(matches!(adapter(&ORDER, KEYS).request(&call, NOW, NONCE), Err(Unsent::Unfit(_))));
+        assert!(matches!(
+            adapter(&ORDER, KEYS).request(&call, NOW, NONCE),
+            Err(Unsent::Unsupported(_))
+        ));
     }
 }
 
@@ -186,7 +192,7 @@ fn a_capture_is_never_sent_as_another_call() {
         other.request.kind = unknown;
         assert_eq!(
             adapter(&ORDER, KEYS).request(&other, NOW, NONCE).err(),
-            Some(Unsent::Unfit("unsupported operation"))
+            Some(Unsent::Unsupported("unsupported operation"))
         );
     }
 }
@@ -197,12 +203,12 @@ fn a_forwarded_tag_replaces_the_return_url_but_adds_no_field() {
         let kept = content("", "", &[("to.unionpay.return_url", url)]);
         let (method, scene) = (Method::Bank, Scene::Web);
         let payer = PayerDetails::read(method, scene, [0; 16], &kept);
-        let call = ServiceCall { payer, method, scene, ..call(kind::CHARGE) };
+        let call = ProviderCall { payer, method, scene, ..call(kind::CHARGE) };
         adapter(&ORDER, KEYS).request(&call, NOW, NONCE)
     };
     let Ok(Call::Reply(reply)) = page("https://b.example") else { panic!("no form") };
     assert!(reply.offer.unwrap().text.contains(r#""frontUrl":"https://b.example""#));
-    let Err(Unsent::Unfit(fault)) = page("https://b.example/%26txnAmt%3D1") else { panic!() };
+    let Err(Unsent::Unsupported(fault)) = page("https://b.example/%26txnAmt%3D1") else { panic!() };
     assert!(fault.starts_with("tags: `to.unionpay.return_url`"), "{fault}");
 }
 
@@ -211,6 +217,6 @@ fn a_refund_without_an_id_never_takes_that_of_its_charge() {
     for mut call in [kind::REFUND, kind::QUERY_REFUND].map(call) {
         call.request.refund_no = None;
         let unsent = adapter(&ORDER, KEYS).request(&call, NOW, NONCE).err();
-        assert_eq!(unsent, Some(Unsent::Unfit("the refund has no ID")));
+        assert_eq!(unsent, Some(Unsent::Unsupported("the refund has no ID")));
     }
 }

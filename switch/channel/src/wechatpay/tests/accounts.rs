@@ -1,6 +1,6 @@
 //! Tests the keys file, the probe of an account's keys, and the choice of `appid`.
 
-use super::answers::{NOW, Recorded};
+use super::responses::{NOW, Recorded};
 use super::*;
 use crate::keys::VerifyingKey;
 use crate::{FileError, KeysFile, Loaded};
@@ -15,7 +15,7 @@ key = "key.pem"
 api_key = "apiv3.key"
 "#;
 
-/// Reads a keys file beside the vectors' keys, of which `changed` replaces some.
+/// Loads a keys file with the vectors' key files. `changed` replaces some of them.
 fn load_at(now_s: i64, text: &str, changed: &[(&'static str, &[u8])]) -> Result<Loaded, FileError> {
     let api_key = format!("{}\r\n", super::text(&vectors(), "apiv3_key"));
     let usual = [
@@ -28,11 +28,11 @@ fn load_at(now_s: i64, text: &str, changed: &[(&'static str, &[u8])]) -> Result<
     let files: Vec<_> =
         changed.iter().chain(&usual).map(|(name, it)| (*name, it.to_vec())).collect();
     let path = Path::new("wechat.toml");
-    (SERVICE.load)(&ORDER, &KeysFile { path, notices: "", access: "", now_s, files: &files })
+    (PROVIDER.load)(&ORDER, &KeysFile { path, callbacks: "", access: "", now_s, files: &files })
 }
 
 fn load(text: &str, changed: &[(&'static str, &[u8])]) -> Result<Loaded, FileError> {
-    load_at(Certificate::from_pem(MERCHANT_CERTIFICATE).unwrap().begins_s, text, changed)
+    load_at(Certificate::from_pem(MERCHANT_CERTIFICATE).unwrap().not_before_s, text, changed)
 }
 
 fn file(more: &str) -> String {
@@ -40,7 +40,7 @@ fn file(more: &str) -> String {
 }
 
 #[test]
-fn a_bad_file_takes_only_its_account_out() {
+fn a_bad_file_disables_only_its_account() {
     let other = ENTRY.replace("109", "110").replace("key.pem", "other.pem");
     let loaded = load(&file(&other), &[("other.pem", PLATFORM_KEY)]).unwrap();
     assert_eq!(loaded.adapter.accounts(), ["1900000109"]);
@@ -50,10 +50,10 @@ fn a_bad_file_takes_only_its_account_out() {
         ("1900000110", "other.pem: does not match the certificate")
     );
 
-    let ends_s = loaded.certificates[0].ends_s;
+    let ends_s = loaded.certificates[0].expiry_s;
     let ended = load_at(ends_s + 1, &file(""), &[]).unwrap();
     assert_eq!(ended.broken[0].1.message, "cert.pem: the certificate has expired");
-    assert_eq!((ended.certificates[0].ends_s, ended.adapter.accounts().len()), (ends_s, 0));
+    assert_eq!((ended.certificates[0].expiry_s, ended.adapter.accounts().len()), (ends_s, 0));
 }
 
 #[test]
@@ -69,10 +69,10 @@ fn an_accounts_digest_covers_its_own_settings_and_files_only() {
 }
 
 #[test]
-fn a_fault_in_the_keys_file_is_named_by_line_and_key() {
+fn a_keys_file_error_has_its_line_and_key() {
     let fault = |text: &str| load(text, &[]).err().unwrap().message;
-    let number = fault(&file("").replace("\"1900000109\"", "1900000109"));
-    assert!(number.starts_with("wechat.toml: line 4, mchid: "), "{number}");
+    let unquoted = fault(&file("").replace("\"1900000109\"", "1900000109"));
+    assert!(unquoted.starts_with("wechat.toml: line 4, mchid: "), "{unquoted}");
     assert_eq!(fault(&file(ENTRY)), "wechat.toml: mchid \"1900000109\" appears twice");
     assert_eq!(
         fault(&format!("store = \"1\"{ENTRY}")),
@@ -82,7 +82,7 @@ fn a_fault_in_the_keys_file_is_named_by_line_and_key() {
 }
 
 #[test]
-fn an_account_with_its_own_appid_must_list_the_checkouts() {
+fn an_account_with_its_own_appid_must_list_the_checkouts_appid() {
     for (entry, account, lacks) in [
         ("", "1900000109", false),
         ("", "1900000109/77/wxown", true),
@@ -120,16 +120,16 @@ fn an_app_secret_belongs_to_the_accounts_first_appid_for_pages() {
 }
 
 #[test]
-fn a_share_names_an_appid_even_if_the_account_has_no_default() {
+fn a_share_has_an_appid_even_if_the_account_has_no_default() {
     let loaded = load(&format!("store = '1'{ENTRY}\nappids.page = 'wxpage'"), &[]).unwrap();
-    let mut share = ServiceCall { receiver: Some("MERCHANT_ID:86"), ..asked(kind::REFUND) };
+    let mut share = ProviderCall { receiver: Some("MERCHANT_ID:86"), ..call_of(kind::REFUND) };
     (share.request.kind, share.channel_ref) = (kind::SHARE, ShortText::new(b"4200").unwrap());
     let body = request_of(&*loaded.adapter, &share, NOW, &[0; 16]).body;
     assert!(body.contains(r#""appid":"wxpage""#), "{body}");
 }
 
 #[test]
-fn a_sub_openid_leaves_only_with_its_sub_appid() {
+fn a_sub_openid_is_sent_only_with_its_sub_appid() {
     use protocol::channel::ChannelStatus::{Declined, Unavailable};
     let listed = "[[accounts.merchants]]\nsub_mchid = '77'\nappids = { app = 'wxa', page = 'wxp' }";
     let (adapter, receiver) = (load(&file(listed), &[]).unwrap().adapter, "PERSONAL_SUB_OPENID:o1");
@@ -144,16 +144,18 @@ fn a_sub_openid_leaves_only_with_its_sub_appid() {
         let expected = expected.map(Value::from);
         let changed = change.request(&*adapter, account, NOW, &[0; 16], |_, _| None);
         assert_eq!(changed.ok().map(sub_appid), expected, "{account}");
-        let mut share = ServiceCall { account, receiver: Some(receiver), ..asked(kind::REFUND) };
+        let mut share = ProviderCall { account, receiver: Some(receiver), ..call_of(kind::REFUND) };
         (share.request.kind, share.channel_ref) = (kind::SHARE, ShortText::new(b"4200").unwrap());
         for (again, status) in [(false, Declined), (true, Unavailable)] {
-            let sent =
-                match adapter.request(&ServiceCall { again, ..share }, NOW, &[0; 16]).unwrap() {
-                    Call::Send(request) | Call::SendAs(request, _) | Call::QueryFirst(request) => {
-                        Ok(sub_appid(request))
-                    }
-                    Call::Reply(reply) => Err((reply.status, reply.detail != 0)),
-                };
+            let sent = match adapter
+                .request(&ProviderCall { is_repeat: again, ..share }, NOW, &[0; 16])
+                .unwrap()
+            {
+                Call::Send(request) | Call::SendAs(request, _) | Call::QueryFirst(request) => {
+                    Ok(sub_appid(request))
+                }
+                Call::Reply(reply) => Err((reply.status, reply.detail != 0)),
+            };
             assert_eq!(sent, expected.clone().ok_or((status, true)), "{account}");
         }
         share.request.kind = kind::QUERY_SHARE;
@@ -175,7 +177,7 @@ fn keys_are_read_as_editors_and_consoles_save_them() {
 
     let bare = |pem| String::from_utf8_lossy(pem).split("-----").nth(2).unwrap().replace('\n', "");
     let signature = SigningKey::from_pem(bare(PLATFORM_KEY).as_bytes()).unwrap().sign(b"text");
-    // PKCS#1 is the X.509 form without its head.
+    // PKCS#1 is the X.509 form without its header.
     let pkcs1 = BASE64.encode(&BASE64.decode(bare(PLATFORM_PUBLIC).as_bytes()).unwrap()[24..]);
     let pkcs1 = format!("-----BEGIN RSA PUBLIC KEY-----\n{pkcs1}\n-----END RSA PUBLIC KEY-----\n");
     for public in [bare(PLATFORM_PUBLIC).as_bytes(), pkcs1.as_bytes(), PLATFORM_CERTIFICATE] {
@@ -184,7 +186,7 @@ fn keys_are_read_as_editors_and_consoles_save_them() {
 }
 
 #[test]
-fn other_forms_of_keys_are_named_with_their_conversion() {
+fn an_unsupported_key_format_is_reported_with_its_conversion() {
     let key = String::from_utf8_lossy(MERCHANT_KEY);
     let encrypted = key.replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY");
     let old = key.replacen("-----\n", "-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: DES-CBC,00\n\n", 1);
@@ -201,58 +203,59 @@ fn other_forms_of_keys_are_named_with_their_conversion() {
 }
 
 #[test]
-fn a_signed_refusal_of_the_path_proves_a_partner_s_keys() {
-    let proves =
-        |answer: Recorded| answer.heard(|heard| adapter(&CODE).proves("1900000109", heard, NOW));
-    let refusal = |status, code: &str| {
+fn a_signed_rejection_of_the_path_proves_a_partners_keys() {
+    let proves = |response: Recorded| {
+        response.view(|message| adapter(&BARCODE).check_probe("1900000109", message, NOW))
+    };
+    let rejection = |status, code: &str| {
         Recorded::signed(status, &format!(r#"{{"code":"{code}","message":"不行"}}"#))
     };
     for (status, code) in [(404, "ORDER_NOT_EXIST"), (403, "NO_AUTH"), (400, "PARAM_ERROR")] {
-        assert_eq!(proves(refusal(status, code)), Ok(()), "{code}");
-        let mut unsigned = refusal(status, code);
+        assert_eq!(proves(rejection(status, code)), Ok(()), "{code}");
+        let mut unsigned = rejection(status, code);
         unsigned.headers.clear();
-        assert!(matches!(proves(unsigned), Err(Unproven::Refused(_))), "{code}");
+        assert!(matches!(proves(unsigned), Err(ProbeError::Rejected(_))), "{code}");
     }
-    let revoked = proves(refusal(401, "SIGN_ERROR")).unwrap_err().to_string();
+    let revoked = proves(rejection(401, "SIGN_ERROR")).unwrap_err().to_string();
     assert!(revoked.ends_with("(HTTP 401, SIGN_ERROR, 不行)"), "{revoked}");
     let new = WechatPay::new(&ORDER, adapter(&ORDER).shop, vec![account(Vec::new())]);
-    let download = refusal(401, "SIGN_ERROR").heard(|it| new.with_keys("1900000109", it, NOW));
+    let download = rejection(401, "SIGN_ERROR").view(|it| new.with_keys("1900000109", it, NOW));
     assert!(download.is_err_and(|why| why.contains("certificate, key or mchid")));
     let mut stranger = Recorded::signed(404, "<html>");
     stranger.headers.clear();
-    assert_eq!(proves(stranger), Err(Unproven::Unasked));
+    assert_eq!(proves(stranger), Err(ProbeError::Unavailable));
 }
 
 #[test]
-fn an_unsigned_401_casts_doubt_on_the_keys_and_settles_nothing() {
+fn an_unsigned_401_puts_the_keys_in_doubt_and_proves_no_outcome() {
     let mut revoked = Recorded::signed(401, r#"{"code":"SIGN_ERROR","message":"证书已作废"}"#);
     revoked.headers = vec![("request-id".into(), "08F7-268443699".into())];
-    let (adapter, asked) = (adapter(&CODE), asked(kind::CHARGE));
-    let reply = revoked.heard(|heard| adapter.answer(&asked, heard, NOW, &[0; 16]));
-    assert!(reply.keys_refused && reply.status == protocol::channel::ChannelStatus::Unavailable);
-    let remark = revoked.heard(|heard| adapter.remark(heard)).to_string();
+    let (adapter, call) = (adapter(&BARCODE), call_of(kind::CHARGE));
+    let reply = revoked.view(|message| adapter.response(&call, message, NOW, &[0; 16]));
+    assert!(reply.keys_rejected && reply.status == protocol::channel::ChannelStatus::Unavailable);
+    let remark = revoked.view(|message| adapter.remark(message)).to_string();
     assert_eq!(remark, ", SIGN_ERROR, 证书已作废, request 08F7-268443699");
 }
 
 #[test]
-fn notices_count_under_the_public_key_and_the_certificates_at_once() {
+fn callbacks_verify_under_both_the_public_key_and_the_certificates() {
     let (vectors, shop) = (vectors(), adapter(&ORDER).shop);
     let public = platform().remove(0);
     let before = WechatPay::new(&ORDER, shop, vec![account(vec![public.clone()])]);
     assert!(before.keys_request("1900000109", NOW, &[0; 16]).is_some());
     let list = &vectors["certificates_response"];
-    let fetch = |answer: Recorded| {
-        answer.heard(|it| before.with_keys("1900000109", it, seconds(list, "now")))
+    let fetch = |response: Recorded| {
+        response.view(|it| before.with_keys("1900000109", it, seconds(list, "now")))
     };
     let after = fetch(Recorded::of(list)).unwrap();
     let vector = &vectors["notifications"][0];
     for serial in [&*public.id, text(&vectors, "platform_serial_no")] {
-        let mut notice = Recorded::of(vector);
-        notice.headers.retain(|(name, _)| !name.eq_ignore_ascii_case("wechatpay-serial"));
-        notice.headers.push(("wechatpay-serial".into(), serial.into()));
-        assert!(notice.heard(|it| after.notice(it, seconds(vector, "now"))).is_ok(), "{serial}");
+        let mut callback = Recorded::of(vector);
+        callback.headers.retain(|(name, _)| !name.eq_ignore_ascii_case("wechatpay-serial"));
+        callback.headers.push(("wechatpay-serial".into(), serial.into()));
+        assert!(callback.view(|it| after.callback(it, seconds(vector, "now"))).is_ok(), "{serial}");
     }
-    let request = request_of(&*after, &asked(kind::QUERY), NOW, &[0; 16]);
+    let request = request_of(&*after, &call_of(kind::QUERY), NOW, &[0; 16]);
     assert!(request.headers.contains(&("wechatpay-serial", public.id)));
     assert!(
         fetch(Recorded::signed(404, r#"{"code":"RESOURCE_NOT_EXISTS"}"#)).is_ok(),
@@ -261,16 +264,16 @@ fn notices_count_under_the_public_key_and_the_certificates_at_once() {
 }
 
 #[test]
-fn a_wrong_api_key_is_told_from_a_forgery() {
+fn a_wrong_api_key_is_distinguished_from_a_forgery() {
     let id = text(&vectors(), "platform_public_key_id").to_owned();
     let text = file(&format!("platform = [{{ id = \"{id}\", key = \"wx_pub.pem\" }}]"));
     let adapter = load(&text, &[("apiv3.key", &[b'k'; 32])]).unwrap().adapter;
-    let notice = Recorded::signed(200, super::text(&vectors()["notifications"][0], "body"));
-    assert_eq!(notice.heard(|it| adapter.notice(it, NOW)), Err(Unverified::Undecryptable));
+    let callback = Recorded::signed(200, super::text(&vectors()["notifications"][0], "body"));
+    assert_eq!(callback.view(|it| adapter.callback(it, NOW)), Err(Unverified::Undecryptable));
 }
 
 #[test]
-fn each_way_to_pay_has_its_appid_and_a_tag_chooses_among_the_listed() {
+fn each_flow_has_its_appid_and_a_tag_chooses_among_those_listed() {
     let listed = r#"appid = "wxown"
         appids = { app = "wxapp", page = ["wxpage", "wxmini"] }
         [[accounts.merchants]]
@@ -281,9 +284,9 @@ fn each_way_to_pay_has_its_appid_and_a_tag_chooses_among_the_listed() {
         let kept = content("oUpF8", "", &[("appid", tag)]);
         let payer = payer(method, scene, &kept);
         adapter.fits(account, &payer)?;
-        let asked = ServiceCall { account, payer: Some(payer), ..asked(kind::CHARGE) };
+        let call = ProviderCall { account, payer: Some(payer), ..call_of(kind::CHARGE) };
         let body: Value =
-            serde_json::from_str(&request_of(&*adapter, &asked, NOW, &[0; 16]).body).unwrap();
+            serde_json::from_str(&request_of(&*adapter, &call, NOW, &[0; 16]).body).unwrap();
         let ids =
             ["appid", "sp_appid", "sub_appid"].into_iter().filter_map(|key| body[key].as_str());
         let ids = Vec::from_iter(ids);
@@ -294,7 +297,7 @@ fn each_way_to_pay_has_its_appid_and_a_tag_chooses_among_the_listed() {
     let (qr, app, page) =
         ((Method::QrCode, Scene::Web), (Method::Wallet, Scene::App), (Method::Wallet, Scene::Web));
     let (direct, sub) = ("1900000109", "1900000109/77");
-    for (account, way, tag, expected) in [
+    for (account, flow, tag, expected) in [
         (direct, qr, "", Ok("wxown")),
         (direct, app, "", Ok("wxapp")),
         (direct, page, "", Ok("wxpage")),
@@ -316,22 +319,28 @@ fn each_way_to_pay_has_its_appid_and_a_tag_chooses_among_the_listed() {
         (sub, page, "wxmini", Ok("wxmini")),
         ("1900000109/78/wxnamed", app, "", Ok("wxapp wxnamed")),
     ] {
-        assert_eq!(named(listed, account, way, tag), expected.map(String::from), "{account} {tag}");
+        assert_eq!(
+            named(listed, account, flow, tag),
+            expected.map(String::from),
+            "{account} {tag}"
+        );
     }
     assert_eq!(named("", direct, page, "ours"), Ok("wxshared".into()), "nothing is listed");
 }
 
 #[test]
-fn a_notice_is_about_the_money_of_one_merchant() {
-    let is_of = SERVICE.is_same_account;
-    assert!(is_of("19", "19") && is_of("19/20", "19/20") && is_of("19/20", "19/20/wx1"));
-    assert!(!is_of("19", "19/20") && !is_of("19/20", "19") && !is_of("19/2", "19/20/wx1"));
-    assert!(!is_of("19", ""), "a native channel has no account");
+fn a_callback_matches_only_its_own_merchant() {
+    let is_same = PROVIDER.is_same_account;
+    assert!(is_same("19", "19") && is_same("19/20", "19/20") && is_same("19/20", "19/20/wx1"));
+    assert!(!is_same("19", "19/20") && !is_same("19/20", "19") && !is_same("19/2", "19/20/wx1"));
+    assert!(!is_same("19", ""), "a native channel has no account");
 }
 
 #[test]
 fn a_signed_response_without_an_error_code_proves_no_keys() {
     let response = Recorded::signed(200, "{}");
-    let result = response.heard(|heard| adapter(&CODE).proves("1900000109", heard, NOW));
-    assert!(matches!(result, Err(Unproven::Refused(why)) if why.contains("unexpected response")));
+    let result = response.view(|message| adapter(&BARCODE).check_probe("1900000109", message, NOW));
+    assert!(
+        matches!(result, Err(ProbeError::Rejected(why)) if why.contains("unexpected response"))
+    );
 }

@@ -1,15 +1,15 @@
 //! Profit sharing, against the fields and codes of WeChat Pay's Go SDK.
 
-use super::answers::{NOW, Recorded};
+use super::responses::{NOW, Recorded};
 use super::*;
 use protocol::channel::ChannelStatus::{self, Declined, NotFound, Pending, Success, Unavailable};
 use serde_json::json;
 
 const ID: &str = "RF20260101000000000001";
 
-fn call(kind: u8) -> ServiceCall<'static> {
-    let refund = asked(kind::REFUND);
-    ServiceCall {
+fn call(kind: u8) -> ProviderCall<'static> {
+    let refund = call_of(kind::REFUND);
+    ProviderCall {
         request: ChannelRequest { kind, ..refund.request },
         account: "1900000109/19",
         channel_ref: ShortText::new(b"4200").unwrap(),
@@ -18,14 +18,14 @@ fn call(kind: u8) -> ServiceCall<'static> {
     }
 }
 
-fn sent(call: &ServiceCall<'_>) -> (String, Value) {
-    let request = request_of(&adapter(&CODE), call, NOW, &[0; 16]);
+fn sent(call: &ProviderCall<'_>) -> (String, Value) {
+    let request = request_of(&adapter(&BARCODE), call, NOW, &[0; 16]);
     (request.path, serde_json::from_str(&request.body).unwrap_or_default())
 }
 
-fn meaning(call: &ServiceCall<'_>, status: u16, body: &Value) -> (ChannelStatus, i64) {
+fn meaning(call: &ProviderCall<'_>, status: u16, body: &Value) -> (ChannelStatus, i64) {
     let recorded = Recorded::signed(status, &body.to_string());
-    let reply = recorded.heard(|heard| adapter(&CODE).answer(call, heard, NOW, &[0; 16]));
+    let reply = recorded.view(|message| adapter(&BARCODE).response(call, message, NOW, &[0; 16]));
     (reply.status, reply.amount)
 }
 
@@ -37,7 +37,7 @@ fn requests_name_the_transaction_and_keep_the_rest_frozen() {
         "receivers": [{ "type": "MERCHANT_ID", "account": "86", "amount": 30, "description": "门店" }],
     });
     let orders = "/v3/profitsharing/orders";
-    assert_eq!(sent(&ServiceCall { reason: "门店", ..call(kind::SHARE) }), (orders.into(), share));
+    assert_eq!(sent(&ProviderCall { reason: "门店", ..call(kind::SHARE) }), (orders.into(), share));
     let finish = json!({
         "sub_mchid": "19", "transaction_id": "4200", "out_order_no": ID, "description": "till-7*42",
     });
@@ -45,8 +45,8 @@ fn requests_name_the_transaction_and_keep_the_rest_frozen() {
     for kind in [kind::QUERY_SHARE, kind::QUERY_FINISH] {
         assert_eq!(sent(&call(kind)).0, format!("{orders}/{ID}?sub_mchid=19&transaction_id=4200"));
     }
-    let decided = ServiceCall { channel_ref: ShortText::EMPTY, ..call(kind::SHARE) };
-    assert!(decided.lacks_charge_id() && !call(kind::SHARE).lacks_charge_id());
+    let decided = ProviderCall { channel_ref: ShortText::EMPTY, ..call(kind::SHARE) };
+    assert!(decided.lacks_channel_ref() && !call(kind::SHARE).lacks_channel_ref());
 }
 
 #[test]
@@ -55,14 +55,14 @@ fn the_flag_freezes_a_payment_and_the_tag_alone_does_not() {
     let payer = Some(payer(Method::Micropay, Scene::Pos, &kept));
     for (freezes, expected) in [(true, json!({ "profit_sharing": true })), (false, Value::Null)] {
         assert_eq!(
-            sent(&ServiceCall { freezes, payer, ..asked(kind::CHARGE) }).1["settle_info"],
+            sent(&ProviderCall { freezes, payer, ..call_of(kind::CHARGE) }).1["settle_info"],
             expected
         );
     }
 }
 
 #[test]
-fn only_the_receivers_result_settles_a_share() {
+fn only_the_receivers_result_makes_a_share_final() {
     for (kind, id, account, amount, result, expected) in [
         (kind::SHARE, ID, "86", 30, "SUCCESS", (Success, 30)),
         (kind::SHARE, ID, "86", 30, "PENDING", (Pending, 0)),
@@ -81,7 +81,7 @@ fn only_the_receivers_result_settles_a_share() {
 }
 
 #[test]
-fn a_rejected_retry_settles_nothing_and_an_empty_finish_is_done() {
+fn a_rejected_retry_is_inconclusive_and_an_empty_finish_succeeds() {
     for (kind, again, code, expected) in [
         (kind::SHARE, false, "NOT_ENOUGH", Declined),
         (kind::SHARE, true, "NOT_ENOUGH", Unavailable),
@@ -92,13 +92,13 @@ fn a_rejected_retry_settles_nothing_and_an_empty_finish_is_done() {
         (kind::QUERY_SHARE, true, "RESOURCE_NOT_EXISTS", NotFound),
         (kind::QUERY_SHARE, false, "PARAM_ERROR", Unavailable),
     ] {
-        let call = ServiceCall { again, ..call(kind) };
+        let call = ProviderCall { is_repeat: again, ..call(kind) };
         assert_eq!(meaning(&call, 403, &json!({ "code": code })).0, expected, "{kind:#x} {code}");
     }
 }
 
 #[test]
-fn an_unsettled_payment_or_a_rejected_key_delays_a_follow_up() {
+fn a_payment_still_processing_or_a_rejected_key_delays_a_follow_up() {
     for (kind, status, code, message, waits) in [
         (kind::FINISH, 400, "INVALID_REQUEST", "订单处理中，请稍后重试", true),
         (kind::FINISH, 400, "INVALID_REQUEST", "非分账订单不支持分账", false),
@@ -109,7 +109,7 @@ fn an_unsettled_payment_or_a_rejected_key_delays_a_follow_up() {
     ] {
         let (call, body) = (call(kind), json!({ "code": code, "message": message }));
         let reply = Recorded::signed(status, &body.to_string())
-            .heard(|heard| adapter(&CODE).answer(&call, heard, NOW, &[0; 16]));
+            .view(|it| adapter(&BARCODE).response(&call, it, NOW, &[0; 16]));
         match reply.evidence(&call) {
             switch_contract::Evidence::RetryLater { .. } => assert!(waits, "{body}"),
             _ => assert_eq!((waits, reply.status), (false, Declined), "{body}"),

@@ -1,6 +1,6 @@
 //! API v2, against messages that another program has signed.
 
-use super::answers::NOW;
+use super::responses::NOW;
 use super::*;
 use crate::redact::Redactor;
 use crate::wechatpay::v2::Key;
@@ -11,7 +11,7 @@ use protocol::channel::ChannelStatus::{Declined, NotFound, Reversed, Success, Un
 use switch_contract::Evidence;
 
 const KEY: &[u8] = b"TESTapiv2key0123456789ABCDEFGHIJ\r\n";
-const BARCODE: &str = "130061098828009406";
+const PAYER_BARCODE: &str = "130061098828009406";
 const PARTNER: &str = "1900000109/1900000110/wxsub";
 const PAID: &str = "result_code=SUCCESS mch_id=1900000109 out_trade_no=SW20260101000000000001 \
                     total_fee=100 cash_fee=90 transaction_id=42";
@@ -26,13 +26,16 @@ fn load(product: &'static Product, text: &str) -> Result<Loaded, FileError> {
         ("v2", KEY),
     ];
     let files = &Vec::from(files.map(|(name, it)| (name, it.to_vec())));
-    let now_s = Certificate::from_pem(MERCHANT_CERTIFICATE).unwrap().begins_s;
-    (SERVICE.load)(product, &KeysFile { path: "f".as_ref(), notices: "", access: "", now_s, files })
+    let now_s = Certificate::from_pem(MERCHANT_CERTIFICATE).unwrap().not_before_s;
+    (PROVIDER.load)(
+        product,
+        &KeysFile { path: "f".as_ref(), callbacks: "", access: "", now_s, files },
+    )
 }
 
 fn v2() -> &'static dyn Adapter {
     static LOADED: std::sync::OnceLock<Loaded> = std::sync::OnceLock::new();
-    &*LOADED.get_or_init(|| load(&CODE_V2, FILE).unwrap()).adapter
+    &*LOADED.get_or_init(|| load(&BARCODE_V2, FILE).unwrap()).adapter
 }
 
 /// Parses `a=1 b=2`. A later value replaces an earlier one.
@@ -55,14 +58,14 @@ fn message(body: &str) -> HttpMessage<'_> {
     HttpMessage { status: 200, headers: &[], body: body.as_bytes() }
 }
 
-fn reply(call: ServiceCall<'_>, body: &str) -> ServiceReply {
-    v2().answer(&call, &message(body), NOW, &[0; 16])
+fn reply(call: ProviderCall<'_>, body: &str) -> ProviderReply {
+    v2().response(&call, &message(body), NOW, &[0; 16])
 }
 
 fn charge(tags: &[(&str, &str)]) -> HttpRequest {
-    let kept = content(BARCODE, "POS-1", tags);
+    let kept = content(PAYER_BARCODE, "POS-1", tags);
     let payer = Some(payer(Method::Micropay, Scene::Pos, &kept));
-    let call = ServiceCall { payer, account: PARTNER, freezes: true, ..asked(kind::CHARGE) };
+    let call = ProviderCall { payer, account: PARTNER, freezes: true, ..call_of(kind::CHARGE) };
     request_of(v2(), &call, NOW, &[0; 16])
 }
 
@@ -79,7 +82,7 @@ fn independently_signed_responses_verify() {
         ("reverse_ok", kind::REVERSE, Unavailable, None),
         ("bad_sign", kind::QUERY, Unavailable, Some(Unverified::Forged)),
     ] {
-        let mut call = asked(kind);
+        let mut call = call_of(kind);
         call.request.charge_no = ChannelNo::parse(b"SW20260101000000000003").unwrap();
         let reply = reply(call, text(&vectors, name));
         assert_eq!((reply.status, reply.unverified), (status, unverified), "{name}");
@@ -104,12 +107,12 @@ fn a_charge_expires_soon_and_has_only_valid_fields() {
     }
     let mut redactor = Redactor::default();
     redactor.add_request(&charge(&[]));
-    assert_eq!(redactor.redact(&format!("auth_code {BARCODE}")), "auth_code [redacted]");
+    assert_eq!(redactor.redact(&format!("auth_code {PAYER_BARCODE}")), "auth_code [redacted]");
 }
 
 #[test]
 fn only_reversals_have_the_certificate_and_refunds_stay_on_v3() {
-    let route = |adapter: &dyn Adapter, kind| match adapter.request(&asked(kind), NOW, &[0; 16]) {
+    let route = |adapter: &dyn Adapter, kind| match adapter.request(&call_of(kind), NOW, &[0; 16]) {
         Ok(Call::Send(request)) => request.path,
         Ok(Call::SendAs(request, _)) => request.path + " certified",
         _ => panic!("not sent"),
@@ -118,12 +121,12 @@ fn only_reversals_have_the_certificate_and_refunds_stay_on_v3() {
         [kind::QUERY, kind::REVERSE, kind::REFUND].map(|kind| route(v2(), kind)),
         ["/pay/orderquery", "/secapi/pay/reverse certified", "/v3/refund/domestic/refunds"]
     );
-    assert!(route(&*load(&CODE, FILE).unwrap().adapter, kind::QUERY).starts_with("/v3/"));
+    assert!(route(&*load(&BARCODE, FILE).unwrap().adapter, kind::QUERY).starts_with("/v3/"));
 }
 
 #[test]
-fn missing_keys_are_named() {
-    let without = |key| load(&CODE_V2, &FILE.replace(key, "#"));
+fn missing_keys_are_reported() {
+    let without = |key| load(&BARCODE_V2, &FILE.replace(key, "#"));
     assert!(without("server_ip").err().unwrap().message.contains("missing key server_ip"));
     assert!(without("api_v2_key").unwrap().broken[0].1.message.contains("missing key api_v2_key"));
 }
@@ -136,8 +139,8 @@ fn an_error_counts_only_for_its_own_call() {
         TRADE_ERROR ORDERCLOSED ORDERREVERSED NOAUTH APPID_NOT_EXIST MCHID_NOT_EXIST SIGNERROR \
         APPID_MCHID_NOT_MATCH PARAM_ERROR LACK_PARAMS INVALID_REQUEST XML_FORMAT_ERROR NOT_UTF8 \
         REQUIRE_POST_METHOD RULELIMIT USER_ACCOUNT_ABNORMAL";
-    let retry = ServiceCall { again: true, ..asked(kind::CHARGE) };
-    let calls = [asked(kind::CHARGE), asked(kind::QUERY), asked(kind::REVERSE), retry];
+    let retry = ProviderCall { is_repeat: true, ..call_of(kind::CHARGE) };
+    let calls = [call_of(kind::CHARGE), call_of(kind::QUERY), call_of(kind::REVERSE), retry];
     for (codes, charge, query) in [
         (unknown, Unavailable, Unavailable),
         (declines, Declined, Unavailable),
@@ -146,11 +149,11 @@ fn an_error_counts_only_for_its_own_call() {
         for code in codes.split(' ') {
             let body = body(&format!("result_code=FAIL recall=N err_code={code}"));
             let replies = calls.map(|call| reply(call, &body));
-            assert!(replies.iter().all(|it| !it.turned_away));
+            assert!(replies.iter().all(|it| !it.unprocessed));
             assert_eq!(replies.map(|it| it.status), [charge, query, Unavailable, Unavailable]);
             let unsigned = failure(&format!("x result_code=FAIL err_code={code}"));
             for it in calls.map(|call| reply(call, &unsigned)) {
-                assert_eq!((it.status, it.turned_away, it.failed), (Unavailable, false, false));
+                assert_eq!((it.status, it.unprocessed, it.failed), (Unavailable, false, false));
             }
         }
     }
@@ -172,26 +175,26 @@ fn only_the_state_of_our_own_order_counts() {
         ("sub_mch_id=1", Unavailable, 0),
         ("trade_state=REVOKED out_trade_no=other", Unavailable, 0),
     ] {
-        let it = reply(asked(kind::QUERY), &body(&format!("{PAID} trade_state=SUCCESS {more}")));
+        let it = reply(call_of(kind::QUERY), &body(&format!("{PAID} trade_state=SUCCESS {more}")));
         let expected = (status, amount, status == Declined);
         assert_eq!((it.status, it.amount, it.needs_reversal), expected, "{more}");
     }
-    let paid = reply(asked(kind::CHARGE), &body(PAID));
+    let paid = reply(call_of(kind::CHARGE), &body(PAID));
     assert_eq!((paid.channel_ref.as_str(), paid.discount.unwrap().minor()), ("42", 10));
-    let mut after_restore = asked(kind::QUERY);
+    let mut after_restore = call_of(kind::QUERY);
     after_restore.request.time_expire_ms = 0;
     assert_eq!(reply(after_restore, &body(&format!("{PAID} trade_state=REFUND"))).amount, 100);
 }
 
 #[test]
 fn a_probe_needs_a_signature_unless_it_lacks_a_sub_merchant() {
-    let proves = |account, body: &str| v2().proves_second(account, &message(body));
+    let proves = |account, body: &str| v2().check_second_probe(account, &message(body));
     let absent = body("result_code=FAIL err_code=ORDERNOTEXIST");
     let no_sub = failure("受理机构必须传入sub_mch_id");
     assert_eq!([proves(PARTNER, &absent), proves("1900000109", &no_sub)], [Ok(()), Ok(())]);
-    assert_eq!(proves(PARTNER, "<html/>"), Err(Unproven::Unasked));
+    assert_eq!(proves(PARTNER, "<html/>"), Err(ProbeError::Unavailable));
     for body in [no_sub, failure("签名错误"), absent.replace("FAIL", "SUCCESS")] {
-        assert!(matches!(proves(PARTNER, &body), Err(Unproven::Refused(_))), "{body}");
+        assert!(matches!(proves(PARTNER, &body), Err(ProbeError::Rejected(_))), "{body}");
     }
 }
 
@@ -209,43 +212,53 @@ fn only_signed_responses_have_a_detail() {
         (kind::REVERSE, "recall=Y", 0),
     ] {
         let text = format!("result_code=SUCCESS {text}");
-        let it = reply(asked(kind), &body(&text)).evidence(&asked(kind));
+        let it = reply(call_of(kind), &body(&text)).evidence(&call_of(kind));
         assert!(matches!(it, Evidence::Response { detail, .. } if detail == expected), "{text}");
-        assert_eq!(reply(asked(kind), &failure(&format!("x {text}"))).detail, 0, "{text}");
+        assert_eq!(reply(call_of(kind), &failure(&format!("x {text}"))).detail, 0, "{text}");
     }
 }
 
 #[test]
 fn an_unsigned_failure_slows_down_or_blames_the_account_and_proves_nothing() {
     for (text, is_slow) in [("频率限制", true), ("受理关系不存在", false)] {
-        let it = reply(asked(kind::CHARGE), &failure(text));
-        assert_eq!((it.status, it.turned_away, it.slow), (Unavailable, false, is_slow));
+        let it = reply(call_of(kind::CHARGE), &failure(text));
+        assert_eq!((it.status, it.unprocessed, it.throttled), (Unavailable, false, is_slow));
         assert_eq!(v2().blames_account(it.channel_ref.as_str()), !is_slow);
     }
     for body in [failure("子商户频率限制"), body("result_code=FAIL err_code=FREQUENCY_LIMITED")]
     {
         for account in [PARTNER, "1900000109"] {
-            assert_eq!(v2().proves_second(account, &message(&body)), Err(Unproven::Unasked));
+            assert_eq!(
+                v2().check_second_probe(account, &message(&body)),
+                Err(ProbeError::Unavailable)
+            );
         }
     }
 }
 
 #[test]
-fn throttling_is_recognised_in_other_words() {
+fn throttling_is_recognised_in_any_wording() {
     for text in ["请求频率超过限制", "频率超限", "请求过于频繁", "接口限流", "FREQUENCY_LIMITED"]
     {
         let signed = |code| body(&format!("result_code=FAIL err_code={code} err_code_des={text}"));
         for response in [failure(text), signed("SYSTEMERROR")] {
             for call in [kind::CHARGE, kind::QUERY, kind::REVERSE] {
-                let it = reply(asked(call), &response);
-                assert_eq!((it.status, it.slow, it.failed), (Unavailable, true, false), "{text}");
-                assert!(!it.turned_away && !v2().blames_account(it.channel_ref.as_str()));
+                let it = reply(call_of(call), &response);
+                assert_eq!(
+                    (it.status, it.throttled, it.failed),
+                    (Unavailable, true, false),
+                    "{text}"
+                );
+                assert!(!it.unprocessed && !v2().blames_account(it.channel_ref.as_str()));
             }
-            assert_eq!(v2().proves_second(PARTNER, &message(&response)), Err(Unproven::Unasked));
+            assert_eq!(
+                v2().check_second_probe(PARTNER, &message(&response)),
+                Err(ProbeError::Unavailable)
+            );
         }
         for again in [false, true] {
-            let call = ServiceCall { again, ..asked(kind::CHARGE) };
-            assert!(!reply(call, &signed("RULELIMIT")).slow, "one payer's limit");
+            let call = ProviderCall { is_repeat: again, ..call_of(kind::CHARGE) };
+            assert!(!reply(call, &signed("RULELIMIT")).throttled, "one payer's limit");
         }
     }
 }
@@ -284,7 +297,7 @@ proptest! {
     fn a_damaged_response_proves_nothing(at: proptest::sample::Index, flip in 1..128_u8) {
         let mut bytes = body(PAID).into_bytes();
         *at.get_mut(&mut bytes) ^= flip;
-        let it = reply(asked(kind::CHARGE), str::from_utf8(&bytes).unwrap());
+        let it = reply(call_of(kind::CHARGE), str::from_utf8(&bytes).unwrap());
         prop_assert!(it.status == Unavailable && it.unverified.is_some());
     }
 }

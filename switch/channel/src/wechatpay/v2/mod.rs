@@ -4,8 +4,8 @@
 mod request;
 pub(super) mod response;
 
-use super::request::way;
-use super::{CODE, Merchant};
+use super::request::choose_flow;
+use super::{BARCODE, Merchant};
 use crate::keys::{ClientCertificate, KeyError};
 use crate::xml::Fields;
 use crate::{Contract, HostTime, Product};
@@ -18,20 +18,20 @@ use zeroize::Zeroizing;
 
 const CLOCK_MARGIN_MS: u64 = 30_000;
 
-/// As [`CODE`], for merchants for whom WeChat Pay has not enabled barcodes in API v3.
-pub static CODE_V2: Product = Product {
+/// As [`BARCODE`], for merchants for whom WeChat Pay has not enabled barcodes in API v3.
+pub static BARCODE_V2: Product = Product {
     name: "code-v2",
     contract: Contract {
         // WeChat Pay does not say that reversing an unknown order blocks its charge.
         fences: false,
-        // `time_expire` must be over a minute ahead. If it is ignored, this still covers a barcode's
-        // minute twice. A channel may raise it.
+        // `time_expire` must be over a minute ahead. If WeChat Pay ignores it, this is still twice
+        // a barcode's lifetime. A channel may raise it.
         max_msg_life_ms: 120_000,
-        rules: Rules { recalls_reversals: true, ..CODE.contract.rules },
-        ..CODE.contract
+        rules: Rules { recalls_reversals: true, ..BARCODE.contract.rules },
+        ..BARCODE.contract
     },
-    fits,
-    ..CODE
+    check_payer,
+    ..BARCODE
 };
 
 /// Signatures never expire, so only this `time_expire` ends a charge within its message life.
@@ -40,18 +40,18 @@ pub(super) fn expiry(now: HostTime, life_ms: u64) -> HostTime {
 }
 
 /// A malformed barcode may get an unsigned error, which would leave its payment in doubt.
-fn fits(payer: &PayerDetails<'_>) -> Result<(), &'static str> {
-    way(&CODE_V2, payer)?;
+fn check_payer(payer: &PayerDetails<'_>) -> Result<(), &'static str> {
+    choose_flow(&BARCODE_V2, payer)?;
     let barcode = payer.payer_token.as_bytes();
     let is_valid = barcode.len() == 18 && barcode.iter().all(u8::is_ascii_digit);
     if is_valid { Ok(()) } else { Err("payer_token") }
 }
 
-/// What API v2 adds to an account.
+/// An account's additional credentials for API v2.
 pub(super) struct Credentials {
     pub(super) key: Key,
     pub(super) certificate: ClientCertificate,
-    /// For charges without the tag `till_ip`.
+    /// The IP address that is sent for charges without the tag `till_ip`.
     pub(super) server_ip: IpAddr,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Key(Zeroizing<Vec<u8>>);
 impl Key {
     pub(super) fn new(text: &[u8]) -> Result<Self, KeyError> {
         let key = Some(text.trim_ascii()).filter(|key| key.len() == 32);
-        key.map(|key| Self(key.to_vec().into())).ok_or(KeyError::NotSymmetric)
+        key.map(|key| Self(key.to_vec().into())).ok_or(KeyError::WrongLength)
     }
 
     /// HMAC-SHA256 over all non-empty fields except `sign`.
@@ -83,7 +83,7 @@ pub(super) struct Caller<'a> {
 }
 
 impl super::Account {
-    /// `None` if this kind of request uses API v3.
+    /// Returns the API v2 sender, or `None` if this kind of request uses API v3.
     pub(super) fn v2_caller<'a>(&'a self, merchant: Merchant<'a>, kind: u8) -> Option<Caller<'a>> {
         let credentials = self.v2.as_deref()?;
         matches!(kind, kind::CHARGE | kind::QUERY | kind::REVERSE)
@@ -95,8 +95,8 @@ impl super::WechatPay {
     /// The sender of an account's API v2 probe, if the product has one.
     pub(super) fn v2_prober<'a>(&'a self, account: &'a str) -> Option<Caller<'a>> {
         let (account, merchant) = self.account(account).ok()?;
-        let way = super::request::Way::Codepay;
-        let chosen = account.apps.choose(&self.shop.appid, merchant, way, None);
+        let flow = super::request::Flow::Codepay;
+        let chosen = account.apps.choose(&self.shop.appid, merchant, flow, None);
         account.v2_caller(chosen.unwrap_or(merchant), kind::QUERY)
     }
 }

@@ -2,9 +2,9 @@
 
 use super::Caller;
 use crate::wechatpay::Shop;
-use crate::wechatpay::request::{CURRENCY, accepted, moment, subject};
+use crate::wechatpay::request::{CURRENCY, rfc3339, sanitise, subject};
 use crate::xml::{self, Fields};
-use crate::{Call, HostTime, HttpRequest, ServiceCall, Unsent};
+use crate::{Call, HostTime, HttpRequest, ProviderCall, Unsent};
 use protocol::channel::kind;
 use serde_json::json;
 
@@ -18,12 +18,12 @@ impl Caller<'_> {
     pub(in crate::wechatpay) fn request(
         &self,
         shop: &Shop,
-        call: &ServiceCall<'_>,
+        call: &ProviderCall<'_>,
         expiry: HostTime,
         nonce: &[u8; 16],
     ) -> Result<Call, Unsent> {
         if call.request.currency.as_str() != CURRENCY {
-            return Err(Unsent::Unfit("the currency is not CNY"));
+            return Err(Unsent::Unsupported("the currency is not CNY"));
         }
         let sign = |path, fields| self.signed(path, call.request.charge_no.as_str(), fields, nonce);
         Ok(match call.request.kind {
@@ -44,16 +44,16 @@ impl Caller<'_> {
     fn charge(
         &self,
         shop: &Shop,
-        call: &ServiceCall<'_>,
+        call: &ProviderCall<'_>,
         expiry: HostTime,
     ) -> Result<Vec<Field>, Unsent> {
-        let missing = Unsent::Unfit("the payer's details are not available at this site");
+        let missing = Unsent::Unsupported("the payer's details are not available at this site");
         let payer = call.payer.as_ref().ok_or(missing)?;
         let order_id = call.out_trade_no.to_string();
         let body = Some(subject(shop, call, payer)).filter(|text| !text.trim().is_empty());
         let till_ip = payer.tag("till_ip").and_then(|ip| ip.parse().ok());
-        let expiry = moment(expiry.0)?;
-        let id = |id: &str| if id.len() <= ID_MAX { accepted(id, ID_MAX) } else { String::new() };
+        let expiry = rfc3339(expiry.0)?;
+        let id = |id: &str| if id.len() <= ID_MAX { sanitise(id, ID_MAX) } else { String::new() };
         Ok(vec![
             ("body", body.unwrap_or_else(|| order_id.clone())),
             ("attach", order_id),
@@ -69,7 +69,7 @@ impl Caller<'_> {
         ])
     }
 
-    /// Omits empty fields.
+    /// Adds the common fields, omits empty ones, and signs the request.
     fn signed(&self, path: &str, id: &str, more: Vec<Field>, nonce: &[u8; 16]) -> HttpRequest {
         let (merchant, nonce) = (&self.merchant, data_encoding::HEXUPPER.encode(nonce));
         let common = [

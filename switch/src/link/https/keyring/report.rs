@@ -2,7 +2,7 @@
 
 use super::{Account, Keyring, Phase, Source, State, Version};
 use crate::channel::wechatpay::page_apps;
-use crate::channel::{AccountCertificate, Adapter, Unproven};
+use crate::channel::{AccountCertificate, Adapter, ProbeError};
 use crate::engine::KeyVerdicts;
 use crate::link::https::sources::Fault;
 use crate::metrics::service::{KeyStatus, LinkKeys, ServiceState};
@@ -111,7 +111,7 @@ impl Keyring {
         }
         let why = match account.pending.last().map(|it| &it.state) {
             Some(State::Failed(fault)) => fault.to_string(),
-            Some(State::Unreached) => Unproven::Unasked.to_string(),
+            Some(State::Unreached) => ProbeError::Unavailable.to_string(),
             _ => return self.in_both.contains(id).then(|| format!("{id}: {IN_BOTH}")),
         };
         let risk = if account.uses_files() { "; a restart would lose the old ones" } else { "" };
@@ -167,7 +167,7 @@ impl Version {
         let platform = self.platform_expiry_s(id).map(|ends_s| AccountCertificate {
             account: id.to_string(),
             path: PLATFORM_CERTIFICATE.into(),
-            ends_s,
+            expiry_s: ends_s,
         });
         self.keys.certificates.iter().cloned().chain(platform)
     }

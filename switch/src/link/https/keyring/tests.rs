@@ -50,9 +50,9 @@ impl Rig {
         while let Ok((id, keys)) = self.keyring.next_probe(self.now) {
             let number = keys.digest.unwrap()[0];
             let verdict: Verdict = match number {
-                THROTTLED => Err(Unproven::Unasked),
+                THROTTLED => Err(ProbeError::Unavailable),
                 _ if self.accepted.contains(&number) => Ok(Arc::new(Plain)),
-                _ => Err(Unproven::Refused("unknown key".into())),
+                _ => Err(ProbeError::Rejected("unknown key".into())),
             };
             self.keyring.judge(id, &keys, verdict, self.now);
             probed.push(number);
@@ -168,7 +168,8 @@ fn discarded_keys_do_not_take_over_or_stay() {
 #[test]
 fn a_damaged_file_replaces_only_expired_keys() {
     for (ends_s, is_kept) in [(i64::MAX, true), (0, false)] {
-        let certificate = AccountCertificate { account: "a".into(), path: "a".into(), ends_s };
+        let certificate =
+            AccountCertificate { account: "a".into(), path: "a".into(), expiry_s: ends_s };
         let mut rig = Rig::new(&[("a", Keys { certificates: vec![certificate], ..file(1) })], &[1]);
         rig.set(&[("a", Keys::new(Err(Fault::Invalid("damaged".into()))))]);
         assert_eq!(rig.state.keys_of("a").works, is_kept);
@@ -208,10 +209,10 @@ fn after_a_restart_the_proof_in_the_log_counts_once_any_account_works() {
     let [b, c, d, a] = [(); 4].map(|()| keyring.next_probe(now).unwrap());
     assert_eq!([a.0, b.0, c.0, d.0], ["a", "b", "c", "d"].map(signer));
     let steps: [(_, Verdict, &[&str], &[&str]); 4] = [
-        (&a, Err(Unproven::Unasked), &[], &["a", "b", "c", "d"]),
+        (&a, Err(ProbeError::Unavailable), &[], &["a", "b", "c", "d"]),
         (&a, Ok(Arc::new(Plain)), &["a", "b"], &["c", "d"]),
-        (&b, Err(Unproven::Unasked), &["a", "b"], &["c", "d"]),
-        (&b, Err(Unproven::Refused("revoked".into())), &["a"], &["c", "d"]),
+        (&b, Err(ProbeError::Unavailable), &["a", "b"], &["c", "d"]),
+        (&b, Err(ProbeError::Rejected("revoked".into())), &["a"], &["c", "d"]),
     ];
     let ids = |all: &[&str]| BTreeSet::from_iter(all.iter().copied().map(signer));
     for (probe, verdict, confirmed, open) in steps {
@@ -256,7 +257,7 @@ fn rejected_keys_fail_a_reload_only_if_they_are_new() {
 #[test]
 fn keys_count_as_revoked_only_if_every_version_is_rejected_or_expired() {
     let unusable = |fault| Keys { adapter: Err(fault), ..current(5) };
-    let certificate = AccountCertificate { account: "a".into(), path: "a".into(), ends_s: 0 };
+    let certificate = AccountCertificate { account: "a".into(), path: "a".into(), expiry_s: 0 };
     let invalid = || unusable(Fault::Invalid("invalid".into()));
     let cases = [
         (vec![current(2)], true),

@@ -1,5 +1,5 @@
 use super::*;
-use crate::channel::wechatpay::CODE;
+use crate::channel::wechatpay::BARCODE;
 use crate::engine::keys::Version;
 use std::io::Write;
 
@@ -27,7 +27,10 @@ impl Rig {
             file.path().display()
         );
         let (channel, kek) = (toml::from_str(&entry).unwrap(), Arc::new(Kek::new(&[1; 32])));
-        Self { sources: Sources::read(&channel, &CODE, &kek).unwrap(), store: KeyStore::default() }
+        Self {
+            sources: Sources::read(&channel, &BARCODE, &kek).unwrap(),
+            store: KeyStore::default(),
+        }
     }
 
     /// Stores a version with one changed field, and returns what the link gets for it.

@@ -77,17 +77,21 @@ impl Adapter for Keys {
         Ok(HttpRequest { path: format!("/{does}"), ..Plain.probe(account, now, nonce)? })
     }
 
-    fn proves(
+    fn check_probe(
         &self,
         account: &str,
         heard: &HttpMessage<'_>,
         now: HostTime,
-    ) -> Result<(), Unproven> {
+    ) -> Result<(), ProbeError> {
         if self.needs_fetch {
-            return Err(Unproven::Refused("unknown key".into()));
+            return Err(ProbeError::Rejected("unknown key".into()));
         }
         // Something else answers with 403 in the service's place.
-        if heard.status == 403 { Err(Unproven::Unasked) } else { Plain.proves(account, heard, now) }
+        if heard.status == 403 {
+            Err(ProbeError::Unavailable)
+        } else {
+            Plain.check_probe(account, heard, now)
+        }
     }
 
     fn keys_request(&self, _: &str, _: HostTime, _: &[u8; 16]) -> Option<HttpRequest> {
@@ -121,25 +125,25 @@ impl Adapter for Keys {
 
     fn request(
         &self,
-        call: &ServiceCall<'_>,
+        call: &ProviderCall<'_>,
         now: HostTime,
         nonce: &[u8; 16],
     ) -> Result<Call, Unsent> {
         self.probe(call.account, now, nonce).map(Call::Send)
     }
 
-    fn answer(
+    fn response(
         &self,
-        call: &ServiceCall<'_>,
+        call: &ProviderCall<'_>,
         heard: &HttpMessage<'_>,
         now: HostTime,
         nonce: &[u8; 16],
-    ) -> ServiceReply {
+    ) -> ProviderReply {
         let failed = heard.status != 200;
-        ServiceReply { keys_refused: failed, failed, ..Plain.answer(call, heard, now, nonce) }
+        ProviderReply { keys_rejected: failed, failed, ..Plain.response(call, heard, now, nonce) }
     }
 
-    fn notice(&self, _: &HttpMessage<'_>, _: HostTime) -> Result<Notice, Unverified> {
+    fn callback(&self, _: &HttpMessage<'_>, _: HostTime) -> Result<Callback, Unverified> {
         unreachable!("nobody pays")
     }
 
@@ -360,6 +364,6 @@ fn tokens_are_confirmed_at_the_stand_by_if_a_proxy_answers_404_first() {
     let mut files = FIVE.map(|id| (id, id.repeat(16).into_bytes())).to_vec();
     files.push(("own.toml", list.into_bytes()));
     let path = Path::new("own.toml");
-    let file = KeysFile { path, notices: "", access: "", now_s: 0, files: &files };
-    run(confirms_at_the_stand_by((own::SERVICE.load)(&own::CHARGE, &file).unwrap().adapter, 404));
+    let file = KeysFile { path, callbacks: "", access: "", now_s: 0, files: &files };
+    run(confirms_at_the_stand_by((own::PROVIDER.load)(&own::CHARGE, &file).unwrap().adapter, 404));
 }

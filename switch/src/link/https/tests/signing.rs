@@ -40,7 +40,7 @@ impl Adapter for Watched {
 
     fn request(
         &self,
-        call: &ServiceCall<'_>,
+        call: &ProviderCall<'_>,
         now: HostTime,
         nonce: &[u8; 16],
     ) -> Result<Call, Unsent> {
@@ -51,14 +51,14 @@ impl Adapter for Watched {
         request
     }
 
-    fn answer(
+    fn response(
         &self,
-        call: &ServiceCall<'_>,
+        call: &ProviderCall<'_>,
         heard: &HttpMessage<'_>,
         now: HostTime,
         nonce: &[u8; 16],
-    ) -> ServiceReply {
-        self.note("answer").answer(call, heard, now, nonce)
+    ) -> ProviderReply {
+        self.note("answer").response(call, heard, now, nonce)
     }
 
     fn keys_request(&self, account: &str, now: HostTime, nonce: &[u8; 16]) -> Option<HttpRequest> {
@@ -87,17 +87,17 @@ impl Adapter for Watched {
         self.note("probe").probe(account, now, nonce)
     }
 
-    fn proves(
+    fn check_probe(
         &self,
         account: &str,
         heard: &HttpMessage<'_>,
         now: HostTime,
-    ) -> Result<(), Unproven> {
-        self.note("proves").proves(account, heard, now)
+    ) -> Result<(), ProbeError> {
+        self.note("proves").check_probe(account, heard, now)
     }
 
-    fn notice(&self, heard: &HttpMessage<'_>, now: HostTime) -> Result<Notice, Unverified> {
-        self.note("notice").notice(heard, now)
+    fn callback(&self, heard: &HttpMessage<'_>, now: HostTime) -> Result<Callback, Unverified> {
+        self.note("notice").callback(heard, now)
     }
 
     fn product(&self) -> &'static Product {

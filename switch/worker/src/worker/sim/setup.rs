@@ -351,7 +351,7 @@ impl Setup {
     /// The first channel is WeChat Pay. The second takes no frozen payments.
     fn draw_sharing_channel(&mut self, random: &mut Random) {
         self.late_percent = *random.pick(&[0, 10, 40]);
-        let product = *random.pick(&[&wechatpay::CODE, &wechatpay::ORDER]);
+        let product = *random.pick(&[&wechatpay::BARCODE, &wechatpay::ORDER]);
         let (share_after_us, plain) = (random.below(SECOND), service(product, &self.channels[0]));
         self.channels[0] = ChannelConfig { sharing: true, share_after_us, ..plain };
         self.products[0] = Some(product);
@@ -535,7 +535,7 @@ fn levels(random: &mut Random) -> LevelSettings {
 /// The products of runs that name none. Agreements would only repeat the contract of Alipay's codes.
 /// Like them, WeChat Pay's API v2 is played in the runs of single products.
 pub(super) fn drawn_products() -> Vec<&'static Product> {
-    let skipped = [&crate::channel::alipay::AGREEMENT, &wechatpay::CODE_V2];
+    let skipped = [&crate::channel::alipay::AGREEMENT, &wechatpay::BARCODE_V2];
     products().filter(|product| !skipped.contains(product)).collect()
 }
 

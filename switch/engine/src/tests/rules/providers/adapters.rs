@@ -23,7 +23,7 @@ pub(crate) fn provider(channel_id: u16) -> ChannelConfig {
         refund_plan_us: vec![10 * SECOND, 60 * SECOND, 300 * SECOND, 1_800 * SECOND],
         ..channel(channel_id)
     };
-    times.under_contract(wechatpay::CODE.kind, &wechatpay::CODE.contract, String::new())
+    times.under_contract(wechatpay::BARCODE.kind, &wechatpay::BARCODE.contract, String::new())
 }
 
 /// Returns a world whose merchant has an account at the provider behind these channels.

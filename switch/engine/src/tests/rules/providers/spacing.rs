@@ -32,7 +32,7 @@ fn the_wait_before_a_reversal_counts_from_the_latest_possible_send_time() {
 
 #[test]
 fn refunds_of_one_alipay_trade_are_sent_three_seconds_apart() {
-    let channel = provider(1).under_contract("wechatpay", &alipay::CODE.contract, String::new());
+    let channel = provider(1).under_contract("wechatpay", &alipay::BARCODE.contract, String::new());
     let mut world = world_with(vec![channel]);
     world.paid("a", 100);
     for refund in ["r1", "r2", "r3"] {
@@ -84,7 +84,7 @@ fn an_unpaid_unionpay_order_is_queried_five_times_in_two_hours() {
 
 #[test]
 fn a_refund_is_not_in_doubt_while_it_waits_for_its_turn() {
-    let channel = provider(1).under_contract("wechatpay", &alipay::CODE.contract, String::new());
+    let channel = provider(1).under_contract("wechatpay", &alipay::BARCODE.contract, String::new());
     let mut world = world_with(vec![ChannelConfig { manual_after_us: 7 * SECOND, ..channel }]);
     world.paid("a", 100);
     for refund in ["r1", "r2", "r3", "r4", "r5"] {

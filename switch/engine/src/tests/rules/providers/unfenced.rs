@@ -4,7 +4,7 @@ use super::adapters::{provider, world_with};
 use super::*;
 use protocol::channel::ChannelStatus::{self, Declined, Reversed, Success, Unavailable};
 use protocol::code::OrderState;
-use switch_channel::wechatpay::CODE_V2;
+use switch_channel::wechatpay::BARCODE_V2;
 
 type Response = (ChannelStatus, u16);
 const NOTHING: Response = (Unavailable, 0);
@@ -19,7 +19,7 @@ fn charged((status, detail): Response) -> World {
         ..provider(1)
     };
     let mut world =
-        world_with(vec![times.under_contract("wechatpay", &CODE_V2.contract, String::new())]);
+        world_with(vec![times.under_contract("wechatpay", &BARCODE_V2.contract, String::new())]);
     let charge = world.charged("a", 100);
     world.respond_as(charge.operation, &charge, status, detail);
     world

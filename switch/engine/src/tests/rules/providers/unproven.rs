@@ -12,7 +12,11 @@ fn barcode_world() -> World {
         refund_plan_us: vec![10 * SECOND],
         ..provider(1)
     };
-    world_with(vec![channel.under_contract("wechatpay", &unionpay::CODE.contract, String::new())])
+    world_with(vec![channel.under_contract(
+        "wechatpay",
+        &unionpay::BARCODE.contract,
+        String::new(),
+    )])
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn barcodes(name: &str, prefix: &str) -> ChannelFilter {
 
 /// Returns the restrictions of WeChat Pay's orders.
 fn strict() -> ChannelFilter {
-    let (methods, fits) = (wechatpay::ORDER.methods, Some(wechatpay::ORDER.fits));
+    let (methods, fits) = (wechatpay::ORDER.methods, Some(wechatpay::ORDER.check_payer));
     ChannelFilter {
         methods,
         payer_check: fits,
@@ -722,7 +722,8 @@ fn with_agreements(level: Level) -> World {
     for (set, account) in [("wechatpay", "1"), ("alipay:b", "2"), ("alipay", "3")] {
         assign(&mut world, true, set, account).unwrap();
     }
-    let mut takes = vec![ChannelFilter { payer_check: Some(ORDER.fits), ..wallet("alipay") }; 6];
+    let mut takes =
+        vec![ChannelFilter { payer_check: Some(ORDER.check_payer), ..wallet("alipay") }; 6];
     (takes[0], takes[4]) = (wallet("wechatpay"), ChannelFilter::default());
     world.route(vec![rule(&[1, 2, 3, 4, 5])], takes);
     world

@@ -88,7 +88,7 @@ fn faults() -> impl Iterator<Item = Fault> {
 
 fn contracts() -> Vec<ChannelConfig> {
     let validity = |authorises: bool| u64::from(authorises) * 100 * HOUR;
-    let adapters = switch_channel::products().filter(|it| it.service().is_some()).map(|it| {
+    let adapters = switch_channel::products().filter(|it| it.provider().is_some()).map(|it| {
         let authorises = it.kind == "http" && it.contract.reversible && !it.contract.rules.offers;
         ChannelConfig {
             name: format!("{} {}", it.kind, it.name),

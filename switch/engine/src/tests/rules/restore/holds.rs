@@ -7,7 +7,7 @@ use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 
 fn world() -> World {
-    let rules = switch_channel::unionpay::CODE.contract.rules;
+    let rules = switch_channel::unionpay::BARCODE.contract.rules;
     world_with(vec![ChannelConfig { rules, reversible: false, ..provider(1) }])
 }
 

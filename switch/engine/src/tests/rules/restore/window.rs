@@ -455,7 +455,7 @@ fn a_payment_stays_in_memory_while_its_refund_is_probed() {
 
 #[test]
 fn unionpay_waits_for_its_list_and_repeats_nothing() {
-    let mut it = Restored::resumed(with_payment(wallet(1, &unionpay::CODE.contract)));
+    let mut it = Restored::resumed(with_payment(wallet(1, &unionpay::BARCODE.contract)));
     assert_eq!(it.reply_to(|world| world.close("b")), UNAVAILABLE);
     assert_eq!(it.refund(|world| world.refund("a", "r", 30)).0, Code::ChannelUnavailable);
     assert_eq!(it.refund(|world| world.send_refund_query("a", "r")).0, Code::ChannelUnavailable);
@@ -473,7 +473,7 @@ fn unionpay_waits_for_its_list_and_repeats_nothing() {
 
 #[test]
 fn undrain_lifts_only_an_operators_drain() {
-    let channels = vec![wallet(1, &unionpay::CODE.contract), provider(2)];
+    let channels = vec![wallet(1, &unionpay::BARCODE.contract), provider(2)];
     let mut it = Restored::resumed(world_with(channels));
     let [held, drained] = [1, 2].map(|channel| {
         it.world.command(AdminCommand::DrainChannel { channel, drained: true }).unwrap();
@@ -486,7 +486,7 @@ fn undrain_lifts_only_an_operators_drain() {
 
 #[test]
 fn a_listed_reversal_is_not_sent_again() {
-    let mut it = Restored::resumed(with_payment(wallet(1, &unionpay::CODE.contract)));
+    let mut it = Restored::resumed(with_payment(wallet(1, &unionpay::BARCODE.contract)));
     it.finish(1, vec![lost(own_id(FollowUpKind::Reversal), true, 100)]);
     assert_eq!(it.reply_to(|world| world.reverse("a")), PAID);
     assert_eq!((it.world.query("a").refunded, it.moved), (100, vec![]));
@@ -508,7 +508,7 @@ fn a_queryable_channel_blocks_only_while_it_is_down_and_unfinished() {
 #[test]
 fn an_unqueryable_channel_blocks_only_its_routes_and_only_until_a_release() {
     for (route, expected) in [(vec![1, 2], UNAVAILABLE), (vec![2], PAID)] {
-        let mut config = config(vec![wallet(1, &unionpay::CODE.contract), provider(2)]);
+        let mut config = config(vec![wallet(1, &unionpay::BARCODE.contract), provider(2)]);
         config.default_route = route;
         let mut world = World::with(config);
         world.put_account(None, "1").unwrap();
@@ -716,7 +716,7 @@ fn an_import_rejects_a_charge_under_another_orders_id() {
 
 #[test]
 fn a_listed_reversal_keeps_the_providers_reference() {
-    let mut it = Restored::resumed(with_payment(wallet(1, &unionpay::CODE.contract)));
+    let mut it = Restored::resumed(with_payment(wallet(1, &unionpay::BARCODE.contract)));
     let reference = short("from-bill");
     it.finish(1, vec![LostEntry { reference, ..lost(own_id(FollowUpKind::Reversal), true, 100) }]);
     assert_eq!(it.reply_to(|world| world.reverse("a")), PAID);

@@ -119,7 +119,7 @@ fn channel(kind: Kind, number: u16) -> ChannelConfig {
     };
     let product = match kind {
         Kind::Native => return channel,
-        Kind::Wallet => &wechatpay::CODE,
+        Kind::Wallet => &wechatpay::BARCODE,
         Kind::Http => &http::CHARGE,
         Kind::Cards => &iso8583::PURCHASE,
     };

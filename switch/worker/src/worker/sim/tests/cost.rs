@@ -30,7 +30,7 @@ fn an_idle_cluster_sends_little_more_than_its_heartbeats() {
 
 #[test]
 fn ninety_wallet_sales_share_their_packets_and_writes() {
-    assert_within(start(with(&alipay::CODE)).cost_of_second(90), [1_100, 2_700, 2_400, 280]);
+    assert_within(start(with(&alipay::BARCODE)).cost_of_second(90), [1_100, 2_700, 2_400, 280]);
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn only_wallets_wait_for_the_common_tick_and_never_for_a_distant_heartbeat() {
         (0..10).map(|_| cluster.delay_of_sale_us()).max().unwrap()
     };
     assert_eq!([steady(), with(&iso8583::PURCHASE)].map(longest_us), [0, 0]);
-    for shape in [with(&alipay::CODE), with(&alipay::CODE).apart(40 * MS)] {
+    for shape in [with(&alipay::BARCODE), with(&alipay::BARCODE).apart(40 * MS)] {
         let waited_us = longest_us(shape);
         assert!((MS..=30 * MS).contains(&waited_us), "{waited_us}");
     }

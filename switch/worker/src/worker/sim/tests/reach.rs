@@ -164,7 +164,7 @@ fn confirm(cluster: &mut Cluster, site: u8, channel: u16, account: &str) {
 
 #[test]
 fn an_account_that_is_closed_everywhere_blocks_no_move() {
-    play_busy(with_product(&wechatpay::CODE), &[1], |cluster| {
+    play_busy(with_product(&wechatpay::BARCODE), &[1], |cluster| {
         (1..=3).for_each(|site| confirm(cluster, site, 2, "another"));
         assert_eq!(cluster.leaders_under(&[1, 2], 5), [1]);
         cluster.inject(slow_site(200 * MS));

@@ -8,7 +8,7 @@ use crate::tests::rules::adapters::assign;
 use protocol::code::Reason;
 use protocol::message::{OrderReply, Parts, PayerWallet};
 use std::sync::Arc;
-use switch_channel::alipay::CODE;
+use switch_channel::alipay::BARCODE;
 
 pub(crate) const USER: &str = "ALIPAY_USER_ID:2088000000000110";
 
@@ -23,7 +23,7 @@ pub(crate) fn allow(world: &mut World, is_on: bool) {
 }
 
 pub(crate) fn seller() -> World {
-    let channel = sharing(1).under_contract("alipay", &CODE.contract, String::new());
+    let channel = sharing(1).under_contract("alipay", &BARCODE.contract, String::new());
     let mut world = world_with(vec![channel]);
     assign(&mut world, true, "alipay", "2021").unwrap();
     world

@@ -33,7 +33,7 @@ fn a_list_that_all_sets_have_imported_is_adopted_at_its_own_account() {
     for (accounts, listed, channel) in
         [(["1", "2"], "1", 1), (["1", "2"], "2", 2), (["1", ""], "", 1)]
     {
-        let mut it = two_accounts(&unionpay::CODE.contract, accounts);
+        let mut it = two_accounts(&unionpay::BARCODE.contract, accounts);
         let entry = LostEntry { account: listed.into(), ..lost(charge_no("a", 1), false, 100) };
         (1..=2).for_each(|channel| it.finish(channel, vec![entry.clone()]));
         assert_eq!(it.reply_to(|world| world.pay("a", 100)), MANUAL);

@@ -157,7 +157,7 @@ fn a_rejected_query_waits_for_the_list_of_its_account() {
 
 #[test]
 fn a_list_that_ends_before_an_offer_does_cannot_deny_it() {
-    for (product, unlisted) in [(&wechatpay::ORDER, UNAVAILABLE), (&wechatpay::CODE, PAID)] {
+    for (product, unlisted) in [(&wechatpay::ORDER, UNAVAILABLE), (&wechatpay::BARCODE, PAID)] {
         let mut shop = Shop { rejecting: "A", ..Shop::moved(&product.contract) };
         shop.import_until("A", vec![listed("", "")], shop.it.world.now.wall_us / 1000);
         assert_eq!(["a", "b"].map(|it| shop.pay(it)), [MANUAL, unlisted]);
@@ -166,7 +166,7 @@ fn a_list_that_ends_before_an_offer_does_cannot_deny_it() {
 
 #[test]
 fn a_failure_at_one_account_does_not_deny_a_charge_at_another() {
-    let mut shop = Shop { rejecting: "A", ..Shop::moved(&wechatpay::CODE.contract) };
+    let mut shop = Shop { rejecting: "A", ..Shop::moved(&wechatpay::BARCODE.contract) };
     shop.charges.push(("B", charge_no("a", 1), ChannelStatus::Declined));
     assert_eq!(shop.pay("a"), UNAVAILABLE);
     shop.import("A", vec![listed("", "")]);
@@ -175,7 +175,7 @@ fn a_failure_at_one_account_does_not_deny_a_charge_at_another() {
 
 #[test]
 fn a_dismissal_does_not_cover_a_charge_that_is_listed_later() {
-    let mut shop = Shop::moved(&wechatpay::CODE.contract);
+    let mut shop = Shop::moved(&wechatpay::BARCODE.contract);
     for (account, dismissed) in [("A", 0), ("A", 1), ("B", 0), ("B", 1)] {
         shop.import("", vec![listed(account, "")]);
         assert_eq!(shop.it.world.engine.restore_window().dismissed().count(), dismissed);
@@ -198,7 +198,7 @@ fn a_later_restore_probes_former_accounts_only_if_it_continues_their_window() {
 
 #[test]
 fn an_unqueryable_charge_is_adopted_at_the_account_that_its_list_names() {
-    let mut shop = Shop::moved(&unionpay::CODE.contract);
+    let mut shop = Shop::moved(&unionpay::BARCODE.contract);
     shop.it.world.evidence(lost_callback(1), evidence_of(charge_no("a", 1), Success, 100));
     assert_eq!(shop.pay("a"), UNAVAILABLE);
     shop.it.finish(1, vec![listed("", "ref")]);

@@ -25,7 +25,7 @@ fn finish_with(it: &mut Restored, periods: &[(&str, u64, u64)]) -> Result<String
 }
 
 fn unionpay_at(level: Level) -> (Restored, u64, u64) {
-    let config = config(vec![wallet(1, &unionpay::CODE.contract)]);
+    let config = config(vec![wallet(1, &unionpay::BARCODE.contract)]);
     let it = Restored::resumed(World::at_level(level, config, None));
     let end = it.world.engine.restore_window().since_ms().unwrap();
     (it, START_WALL / 1000, end)

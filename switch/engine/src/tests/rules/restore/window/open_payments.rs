@@ -45,7 +45,7 @@ fn a_barcode_can_be_closed_once_its_wallet_shows_it_as_unconfirmed() {
         (Evidence::PROVIDER_ERROR, "a", rejected),
         (0, "a", rejected),
     ] {
-        let mut world = world_with(vec![wallet(1, &alipay::CODE.contract)]);
+        let mut world = world_with(vec![wallet(1, &alipay::BARCODE.contract)]);
         world.jump(RESTORABLE);
         world.charged("a", 100);
         let mut it = Restored::held(world);
@@ -196,7 +196,7 @@ fn a_refunded_order_that_we_or_the_lost_log_have_cancelled_is_closed() {
 fn a_refunded_barcode_payment_needs_operators_unless_we_have_reversed_it() {
     for (seconds, expected) in [(10, OrderState::Manual), (100, OrderState::Failed)] {
         let barcodes =
-            ChannelConfig { reverse_after_us: 45 * SECOND, ..wallet(1, &alipay::CODE.contract) };
+            ChannelConfig { reverse_after_us: 45 * SECOND, ..wallet(1, &alipay::BARCODE.contract) };
         let mut it = Restored {
             world: world_with(vec![barcodes]),
             ledger: BTreeMap::new(),

@@ -65,7 +65,8 @@ fn an_open_payment_whose_charge_was_refunded_as_an_orphan_is_not_paid() {
 fn a_fully_refunded_charge_is_not_reported_as_unpaid() {
     for (is_refunded, expected) in [(true, PAID), (false, CLOSED)] {
         // The charge may be a barcode payment that the lost log has reversed.
-        let channels = vec![wallet(1, &alipay::CODE.contract), wallet(2, &alipay::ORDER.contract)];
+        let channels =
+            vec![wallet(1, &alipay::BARCODE.contract), wallet(2, &alipay::ORDER.contract)];
         let mut it = Restored::resumed(world_with(channels));
         it.has(2, charge_no("a", 1), Reversed, 100);
         assert_eq!(
@@ -197,7 +198,7 @@ fn an_adopted_double_charge_keeps_its_evidence_and_cannot_be_decided_as_unpaid()
 fn a_listed_refund_succeeds_by_the_list_only_if_no_query_finds_it() {
     let declined = (Pending, ChannelStatus::Declined, RefundState::Failed);
     for (first, last, expected) in [declined, (NotFound, NotFound, RefundState::Success)] {
-        let mut world = with_payment(wallet(1, &unionpay::CODE.contract));
+        let mut world = with_payment(wallet(1, &unionpay::BARCODE.contract));
         world.refund("a", "r", 30);
         world.run_until_idle();
         let mut it = Restored::resumed(world);
@@ -212,7 +213,7 @@ fn a_listed_refund_succeeds_by_the_list_only_if_no_query_finds_it() {
 
 #[test]
 fn a_lost_refund_that_is_retried_after_a_release_succeeds_by_the_list() {
-    let mut it = Restored::resumed(with_payment(wallet(1, &unionpay::CODE.contract)));
+    let mut it = Restored::resumed(with_payment(wallet(1, &unionpay::BARCODE.contract)));
     it.world.command(AdminCommand::ReleaseChannels { keep_held: false }).unwrap();
     it.has(1, refund_id("r"), Pending, 0);
     it.world.refund("a", "r", 30);
@@ -225,7 +226,7 @@ fn a_lost_refund_that_is_retried_after_a_release_succeeds_by_the_list() {
 
 #[test]
 fn a_lost_barcode_is_sought_although_the_restore_has_lost_its_v2_key() {
-    let mut it = Restored::resumed(world_with(vec![wallet(1, &wechatpay::CODE.contract)]));
+    let mut it = Restored::resumed(world_with(vec![wallet(1, &wechatpay::BARCODE.contract)]));
     let unsupported = [short("1900000109")].into();
     let verdicts = crate::KeyVerdicts { unsupported, ..Default::default() }.into();
     it.world.feed(Input::ChannelKeys { channel: 1, verdicts });

@@ -1,4 +1,4 @@
-//! Answers: what verifies, and what it says about money.
+//! Tests of which responses verify, and what they report about money.
 
 use super::*;
 use ChannelStatus::{Declined, NotFound, Pending, Reversed, Success, Unavailable};
@@ -7,40 +7,41 @@ use protocol::message::OfferKind;
 
 const KINDS: [u8; 5] = [kind::CHARGE, kind::QUERY, kind::REVERSE, kind::REFUND, kind::QUERY_REFUND];
 
-fn read(product: &'static Product, call: &ServiceCall<'_>, body: &str) -> ServiceReply {
-    adapter(product, WITH_PUBLIC_KEY).answer(call, &message(body.as_bytes()), NOW, &[0; 16])
+fn read(product: &'static Product, call: &ProviderCall<'_>, body: &str) -> ProviderReply {
+    adapter(product, WITH_PUBLIC_KEY).response(call, &message(body.as_bytes()), NOW, &[0; 16])
 }
 
 /// Reads a content that Alipay has signed.
-fn signed(product: &'static Product, call: &ServiceCall<'_>, content: &Value) -> ServiceReply {
+fn signed(product: &'static Product, call: &ProviderCall<'_>, content: &Value) -> ProviderReply {
     read(product, call, &envelope(request::method(product, call.request.kind), content))
 }
 
-/// The content of a request that was carried out, with `more`.
+/// Returns the content of a successful response, with the fields in `more`.
 fn done(more: &Value) -> Value {
     let mut content = json!({ "code": "10000", "out_trade_no": CHARGE_NO, "trade_no": TRADE_NO });
     content.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     content
 }
 
-/// The product and the call that a vector answers.
-fn question(vector: &Value) -> (&'static Product, ServiceCall<'static>) {
-    let pairs = [&CODE, &ORDER].into_iter().flat_map(|product| KINDS.map(|kind| (product, kind)));
+/// Returns the product and the call to which a vector responds.
+fn call_of(vector: &Value) -> (&'static Product, ProviderCall<'static>) {
+    let pairs =
+        [&BARCODE, &ORDER].into_iter().flat_map(|product| KINDS.map(|kind| (product, kind)));
     let mut pairs =
         pairs.filter(|(product, kind)| vector["method"] == request::method(product, *kind));
     let (product, kind) = pairs.next().unwrap();
     let mut call = call(kind);
     let content: Value = serde_json::from_str(text(vector, "signed_content")).unwrap();
-    call.request.charge_no = number(content["out_trade_no"].as_str().unwrap_or(CHARGE_NO));
+    call.request.charge_no = id_of(content["out_trade_no"].as_str().unwrap_or(CHARGE_NO));
     (product, call)
 }
 
-fn assert_proves_nothing(reply: &ServiceReply, why: Unverified) {
-    let expected = ServiceReply::unverified(reply.currency, why);
-    assert_eq!(ServiceReply { slow: false, keys_refused: false, ..reply.clone() }, expected);
+fn assert_proves_nothing(reply: &ProviderReply, why: Unverified) {
+    let expected = ProviderReply::unverified(reply.currency, why);
+    assert_eq!(ProviderReply { throttled: false, keys_rejected: false, ..reply.clone() }, expected);
 }
 
-/// What each vector that verifies says about money.
+/// The expected status and amount of each vector that verifies.
 const ACCEPTED: [(&str, ChannelStatus, i64); 23] = [
     ("pay_success", Success, 88),
     ("pay_success_cert_mode", Success, 88),
@@ -68,14 +69,14 @@ const ACCEPTED: [(&str, ChannelStatus, i64); 23] = [
 ];
 
 #[test]
-fn the_answers_of_the_vectors_mean_what_they_should_in_both_modes() {
-    let answers = vectors("responses");
-    assert_eq!(answers.as_array().unwrap().len(), 28);
-    for vector in answers.as_array().unwrap() {
+fn response_vectors_are_read_correctly_in_both_modes() {
+    let responses = vectors("responses");
+    assert_eq!(responses.as_array().unwrap().len(), 28);
+    for vector in responses.as_array().unwrap() {
         for keys in [WITH_PUBLIC_KEY, WITH_CERTIFICATES] {
-            let ((product, call), name) = (question(vector), text(vector, "name"));
-            let answer = message(text(vector, "raw").as_bytes());
-            let reply = adapter(product, keys).answer(&call, &answer, NOW, &[0; 16]);
+            let ((product, call), name) = (call_of(vector), text(vector, "name"));
+            let response = message(text(vector, "raw").as_bytes());
+            let reply = adapter(product, keys).response(&call, &response, NOW, &[0; 16]);
             match text(vector, "expect") {
                 "reject" => assert_proves_nothing(&reply, Unverified::Forged),
                 "unsigned_error" => assert_proves_nothing(&reply, Unverified::Unsigned),
@@ -90,13 +91,16 @@ fn the_answers_of_the_vectors_mean_what_they_should_in_both_modes() {
 }
 
 #[test]
-fn no_changed_or_cut_answer_says_anything_else() {
-    let (adapter, call) = (adapter(&CODE, WITH_CERTIFICATES), call(kind::CHARGE));
-    let read = |body: &[u8]| adapter.answer(&call, &message(body), NOW, &[0; 16]);
+fn no_altered_or_truncated_response_changes_the_result() {
+    let (adapter, call) = (adapter(&BARCODE, WITH_CERTIFICATES), call(kind::CHARGE));
+    let read = |body: &[u8]| adapter.response(&call, &message(body), NOW, &[0; 16]);
     let vector = vector("responses", "pay_success_cert_mode");
     let (raw, content) = (text(&vector, "raw"), text(&vector, "signed_content"));
     let (genuine, from) = (read(raw.as_bytes()), raw.find(content).unwrap());
-    assert_eq!((genuine.status, genuine.channel_ref), (Success, crate::message::short(TRADE_NO)));
+    assert_eq!(
+        (genuine.status, genuine.channel_ref),
+        (Success, crate::message::short_text(TRADE_NO))
+    );
     for at in 0..raw.len() {
         let mut changed = raw.as_bytes().to_vec();
         changed[at] ^= 1;
@@ -114,12 +118,12 @@ fn the_signature_covers_the_bytes_of_the_one_content() {
     let (query, pretty) = (call(kind::QUERY), format!("{paid:#}"));
     let (name, sign) = ("\"alipay_trade_query_response\"", signed_by_alipay(&pretty));
     let spaced = format!(" {{ \"n\" : 1 , {name} :\n {pretty}\n , \"sign\" : \"{sign}\" }}\r\n");
-    assert_eq!(read(&CODE, &query, &spaced).status, Success);
+    assert_eq!(read(&BARCODE, &query, &spaced).status, Success);
 
     let printed_again = format!(r#"{{{name}:{paid},"sign":"{sign}"}}"#);
-    assert_proves_nothing(&read(&CODE, &query, &printed_again), Unverified::Forged);
+    assert_proves_nothing(&read(&BARCODE, &query, &printed_again), Unverified::Forged);
     assert_proves_nothing(
-        &read(&CODE, &query, &format!("{{{name}:{paid}}}")),
+        &read(&BARCODE, &query, &format!("{{{name}:{paid}}}")),
         Unverified::Unsigned,
     );
     for body in [
@@ -130,27 +134,29 @@ fn the_signature_covers_the_bytes_of_the_one_content() {
         "<html>502 Bad Gateway</html>".into(),
         "[".repeat(100_000),
     ] {
-        assert_proves_nothing(&read(&CODE, &query, &body), Unverified::Unreadable);
+        assert_proves_nothing(&read(&BARCODE, &query, &body), Unverified::Unreadable);
     }
 }
 
 #[test]
-fn an_answer_under_an_unlisted_certificate_says_so() {
+fn a_response_under_an_unlisted_certificate_reports_an_unknown_key() {
     let serial = text(&vectors("certificates"), "alipay_cert_sn").to_owned();
     let raw = text(&vector("responses", "pay_success_cert_mode"), "raw").replace(&serial, "00");
-    let adapter = adapter(&CODE, WITH_CERTIFICATES);
-    let reply = adapter.answer(&call(kind::CHARGE), &message(raw.as_bytes()), NOW, &[0; 16]);
+    let adapter = adapter(&BARCODE, WITH_CERTIFICATES);
+    let reply = adapter.response(&call(kind::CHARGE), &message(raw.as_bytes()), NOW, &[0; 16]);
     assert_proves_nothing(&reply, Unverified::UnknownKey);
 }
 
 #[test]
-fn an_answer_about_another_number_or_none_proves_nothing() {
+fn a_response_with_a_wrong_or_missing_id_proves_nothing() {
     let content = done(&json!({
         "trade_status": "TRADE_SUCCESS", "total_amount": "0.88", "qr_code": "https://qr.example/1",
         "action": "close", "fund_change": "Y", "refund_fee": "0.30",
         "refund_status": "REFUND_SUCCESS", "refund_amount": "0.30",
     }));
-    for (product, kind) in [&CODE, &ORDER].into_iter().flat_map(|it| KINDS.map(|kind| (it, kind))) {
+    for (product, kind) in
+        [&BARCODE, &ORDER].into_iter().flat_map(|it| KINDS.map(|kind| (it, kind)))
+    {
         let (call, mut content) = (call(kind), content.clone());
         let mut names = vec!["out_trade_no"];
         if kind == kind::QUERY_REFUND {
@@ -164,9 +170,9 @@ fn an_answer_about_another_number_or_none_proves_nothing() {
             assert_proves_nothing(&signed(product, &call, &content), Unverified::Unreadable);
         }
     }
-    let mut absent = refusal("40004", "ACQ.TRADE_NOT_EXIST");
+    let mut absent = rejection("40004", "ACQ.TRADE_NOT_EXIST");
     absent["out_trade_no"] = "OTHER".into();
-    assert_proves_nothing(&signed(&CODE, &call(kind::QUERY), &absent), Unverified::Unreadable);
+    assert_proves_nothing(&signed(&BARCODE, &call(kind::QUERY), &absent), Unverified::Unreadable);
 }
 
 #[test]
@@ -183,7 +189,7 @@ fn a_query_is_read_by_the_state_of_the_trade() {
         ("TRADE_PENDING", Unavailable, Unavailable),
         ("", Unavailable, Unavailable),
     ] {
-        assert_eq!((state(&CODE, name), state(&ORDER, name)), (of_code, of_order), "{name}");
+        assert_eq!((state(&BARCODE, name), state(&ORDER, name)), (of_code, of_order), "{name}");
     }
 }
 
@@ -191,10 +197,10 @@ fn a_query_is_read_by_the_state_of_the_trade() {
 fn only_a_waiting_trade_is_found_without_an_outcome() {
     for (state, detail) in [("WAIT_BUYER_PAY", switch_contract::Evidence::FOUND), ("NEW", 0)] {
         let content = done(&json!({ "trade_status": state, "total_amount": "0.88" }));
-        assert_eq!(signed(&CODE, &call(kind::QUERY), &content).detail, detail);
+        assert_eq!(signed(&BARCODE, &call(kind::QUERY), &content).detail, detail);
     }
     let nameless = done(&json!({ "trade_status": "WAIT_BUYER_PAY", "out_trade_no": "" }));
-    assert_proves_nothing(&signed(&CODE, &call(kind::QUERY), &nameless), Unverified::Unreadable);
+    assert_proves_nothing(&signed(&BARCODE, &call(kind::QUERY), &nameless), Unverified::Unreadable);
 }
 
 #[test]
@@ -205,7 +211,7 @@ fn the_amount_is_the_total_whatever_the_payer_paid() {
                 "trade_status": "TRADE_SUCCESS", "total_amount": total,
                 "buyer_pay_amount": by_payer, "receipt_amount": by_payer,
             });
-            signed(&CODE, &call(kind), &done(&more))
+            signed(&BARCODE, &call(kind), &done(&more))
         };
         assert_eq!(paid("0.88", "0.38").amount, 88);
         assert_eq!(paid("8.8", "0.88").amount, 880, "the engine sees the difference");
@@ -229,40 +235,40 @@ fn the_payers_amount_is_reported_unless_it_is_a_placeholder() {
             "buyer_pay_amount": paid, "receipt_amount": received,
         }));
         for call in [kind::CHARGE, kind::QUERY].map(call) {
-            let said = signed(&CODE, &call, &content);
-            let reported = said.evidence(&call).discount().map(|it| it.payer_amount(88));
-            assert_eq!((said.status, said.amount, reported), (Success, 88, expected), "{paid}");
+            let reply = signed(&BARCODE, &call, &content);
+            let reported = reply.evidence(&call).discount().map(|it| it.payer_amount(88));
+            assert_eq!((reply.status, reply.amount, reported), (Success, 88, expected), "{paid}");
         }
     }
 }
 
 #[test]
 fn a_reversal_counts_only_if_it_has_undone_a_trade() {
-    let cancel = |more| signed(&CODE, &call(kind::REVERSE), &done(&more)).status;
+    let cancel = |more| signed(&BARCODE, &call(kind::REVERSE), &done(&more)).status;
     assert_eq!(cancel(json!({ "retry_flag": "N", "action": "close" })), Reversed);
     assert_eq!(cancel(json!({ "retry_flag": "N" })), Unavailable);
     assert_eq!(cancel(json!({ "retry_flag": "Y", "action": "refund" })), Unavailable);
 
     let close = |content| signed(&ORDER, &call(kind::REVERSE), &content).status;
     assert_eq!(close(done(&json!({}))), Reversed);
-    // An unscanned code stays payable.
+    // An unscanned QR code stays payable.
     assert_eq!(close(done(&json!({ "trade_no": "" }))), Unavailable);
-    assert_eq!(close(refusal("40004", "ACQ.TRADE_NOT_EXIST")), Unavailable);
-    assert_eq!(close(refusal("40004", "ACQ.TRADE_STATUS_ERROR")), Unavailable);
+    assert_eq!(close(rejection("40004", "ACQ.TRADE_NOT_EXIST")), Unavailable);
+    assert_eq!(close(rejection("40004", "ACQ.TRADE_STATUS_ERROR")), Unavailable);
 }
 
 #[test]
-fn a_refund_moves_the_amount_asked_and_not_the_running_total() {
+fn a_refund_moves_the_requested_amount_and_not_the_running_total() {
     let refund = |change: &str, sum: &str| {
         let content = done(&json!({ "fund_change": change, "refund_fee": sum }));
-        let reply = signed(&CODE, &call(kind::REFUND), &content);
+        let reply = signed(&BARCODE, &call(kind::REFUND), &content);
         (reply.status, reply.amount)
     };
     assert_eq!(refund("Y", "0.80"), (Success, 30));
     assert_eq!(refund("N", "0.30"), (Unavailable, 0));
     assert_eq!(refund("Y", "0.29"), (Unavailable, 0));
 
-    let query = |more| signed(&CODE, &call(kind::QUERY_REFUND), &done(&more));
+    let query = |more| signed(&BARCODE, &call(kind::QUERY_REFUND), &done(&more));
     let known = json!({ "out_request_no": REFUND_NO, "refund_amount": "0.30" });
     assert_eq!(query(known.clone()).status, Unavailable, "the documents conflict");
     let mut dated = known.clone();
@@ -283,7 +289,7 @@ fn a_refund_moves_the_amount_asked_and_not_the_running_total() {
 #[test]
 fn a_qr_code_lives_until_the_payment_ends_or_for_two_hours() {
     let vector = vector("responses", "precreate_escaped_slash");
-    let (product, mut call) = question(&vector);
+    let (product, mut call) = call_of(&vector);
     for (left_ms, life_ms) in [(60_000, 60_000), (9_000_000, 7_200_000)] {
         call.request.time_expire_ms = NOW.0 + left_ms;
         let offer = read(product, &call, text(&vector, "raw")).offer.unwrap();
@@ -292,8 +298,8 @@ fn a_qr_code_lives_until_the_payment_ends_or_for_two_hours() {
     }
 }
 
-/// The refusals that Alipay's documents list as final.
-const PAY_REFUSED: &str = "INVALID_PARAMETER ACCESS_FORBIDDEN EXIST_FORBIDDEN_WORD PARTNER_ERROR
+/// The rejections that Alipay's documents list as final.
+const PAY_REJECTED: &str = "INVALID_PARAMETER ACCESS_FORBIDDEN EXIST_FORBIDDEN_WORD PARTNER_ERROR
     TOTAL_FEE_EXCEED PAYMENT_AUTH_CODE_INVALID BUYER_BALANCE_NOT_ENOUGH
     BUYER_BANKCARD_BALANCE_NOT_ENOUGH ERROR_BALANCE_PAYMENT_DISABLE BUYER_SELLER_EQUAL
     TRADE_BUYER_NOT_MATCH BUYER_ENABLE_STATUS_FORBID PULL_MOBILE_CASHIER_FAIL
@@ -305,31 +311,33 @@ const PAY_REFUSED: &str = "INVALID_PARAMETER ACCESS_FORBIDDEN EXIST_FORBIDDEN_WO
     MERCHANT_PERM_RECEIPT_SUSPEND_LIMIT USER_FACE_PAYMENT_SWITCH_OFF ERROR_BUYER_CERTIFY_LEVEL_LIMIT
     NOT_CERTIFIED_USER NOT_SUPPORT_PAYMENT_INST BUYER_NOT_EXIST PRODUCT_AMOUNT_LIMIT_ERROR
     MERCHANT_AGREEMENT_INVALID MERCHANT_AGREEMENT_NOT_EXIST RESTRICTED_MERCHANT_INDUSTRY";
-const REFUND_REFUSED: &str = "REFUND_AMT_NOT_EQUAL_TOTAL REASON_TRADE_REFUND_FEE_ERR
+const REFUND_REJECTED: &str = "REFUND_AMT_NOT_EQUAL_TOTAL REASON_TRADE_REFUND_FEE_ERR
     TRADE_NOT_EXIST TRADE_HAS_FINISHED TRADE_STATUS_ERROR TRADE_NOT_ALLOW_REFUND
     REASON_TRADE_BEEN_FREEZEN INVALID_PARAMETER BUYER_ERROR CUSTOMER_VALIDATE_ERROR
     REFUND_ACCOUNT_NOT_EXIST";
 
 #[test]
-fn a_listed_refusal_declines_only_a_first_request() {
-    for (kind, listed) in [(kind::CHARGE, PAY_REFUSED), (kind::REFUND, REFUND_REFUSED)] {
+fn a_listed_rejection_declines_only_a_first_request() {
+    for (kind, listed) in [(kind::CHARGE, PAY_REJECTED), (kind::REFUND, REFUND_REJECTED)] {
         let business =
-            listed.split_whitespace().map(|name| refusal("40004", &format!("ACQ.{name}")));
-        let gateway = ["20001", "40001", "40002", "40003", "40006"].map(|it| refusal(it, "isv.x"));
+            listed.split_whitespace().map(|name| rejection("40004", &format!("ACQ.{name}")));
+        let gateway =
+            ["20001", "40001", "40002", "40003", "40006"].map(|it| rejection(it, "isv.x"));
         for content in business.chain(gateway) {
-            let first = signed(&CODE, &call(kind), &content);
-            let again = signed(&CODE, &ServiceCall { again: true, ..call(kind) }, &content);
+            let first = signed(&BARCODE, &call(kind), &content);
+            let again = signed(&BARCODE, &ProviderCall { is_repeat: true, ..call(kind) }, &content);
             assert_eq!((first.status, again.status), (Declined, Unavailable), "{content}");
             assert!(first.detail != 0 && again.detail == first.detail, "{content}");
         }
     }
-    let poor = read(&CODE, &call(kind::CHARGE), text(&vector("responses", "pay_declined"), "raw"));
+    let poor =
+        read(&BARCODE, &call(kind::CHARGE), text(&vector("responses", "pay_declined"), "raw"));
     assert_eq!(poor.detail, Reason::InsufficientFunds.wire());
-    assert_eq!(poor.channel_ref, crate::message::short("BUYER_BALANCE_NOT_ENOUGH"));
+    assert_eq!(poor.channel_ref, crate::message::short_text("BUYER_BALANCE_NOT_ENOUGH"));
 }
 
 #[test]
-fn unknown_outcomes_settle_nothing_and_outages_count_as_failures() {
+fn unknown_outcomes_prove_nothing_and_outages_count_as_failures() {
     for (code, sub_code, failed) in [
         ("10003", "", false),
         ("20000", "isp.unknow-error", true),
@@ -345,8 +353,8 @@ fn unknown_outcomes_settle_nothing_and_outages_count_as_failures() {
         ("50000", "ACQ.INVALID_PARAMETER", false),
     ] {
         for kind in KINDS {
-            let reply = signed(&CODE, &call(kind), &refusal(code, sub_code));
-            let nothing = ServiceReply::nothing(reply.currency);
+            let reply = signed(&BARCODE, &call(kind), &rejection(code, sub_code));
+            let nothing = ProviderReply::empty(reply.currency);
             let unknown_code = match sub_code {
                 "ACQ.NEW_INVALID_PARAMETER" | "ACQ.INVALID_PARAMETER" => true,
                 "ACQ.DISCORDANT_REPEAT_REQUEST" => kind == kind::CHARGE,
@@ -354,68 +362,72 @@ fn unknown_outcomes_settle_nothing_and_outages_count_as_failures() {
                 _ => code == "40004" && !failed && kind == kind::REFUND,
             };
             let expected =
-                ServiceReply { failed, unknown_code, channel_ref: reply.channel_ref, ..nothing };
+                ProviderReply { failed, unknown_code, channel_ref: reply.channel_ref, ..nothing };
             assert_eq!(reply, expected, "{code} {sub_code}");
         }
     }
     for kind in [kind::QUERY, kind::REVERSE, kind::QUERY_REFUND] {
-        let reply = signed(&CODE, &call(kind), &refusal("40002", "isv.invalid-parameter"));
+        let reply = signed(&BARCODE, &call(kind), &rejection("40002", "isv.invalid-parameter"));
         assert_eq!((reply.status, reply.detail), (Unavailable, 0));
     }
 }
 
 #[test]
-fn a_limit_turns_away_a_refund_and_a_first_charge() {
-    let limit = refusal("40005", "isv.app-call-limited");
-    for (kind, again, turned_away) in [
+fn a_rate_limit_temporarily_rejects_a_refund_and_a_first_charge() {
+    let limit = rejection("40005", "isv.app-call-limited");
+    for (kind, again, unprocessed) in [
         (kind::CHARGE, false, true),
         (kind::CHARGE, true, false),
         (kind::QUERY, false, false),
         (kind::REFUND, false, true),
         (kind::REFUND, true, true),
     ] {
-        let reply = signed(&CODE, &ServiceCall { again, ..call(kind) }, &limit);
-        assert_eq!((reply.status, reply.slow, reply.turned_away), (Unavailable, true, turned_away));
+        let reply = signed(&BARCODE, &ProviderCall { is_repeat: again, ..call(kind) }, &limit);
+        assert_eq!(
+            (reply.status, reply.throttled, reply.unprocessed),
+            (Unavailable, true, unprocessed)
+        );
     }
     let unsigned =
-        read(&CODE, &call(kind::CHARGE), &json!({ "error_response": limit }).to_string());
-    assert!(unsigned.slow);
+        read(&BARCODE, &call(kind::CHARGE), &json!({ "error_response": limit }).to_string());
+    assert!(unsigned.throttled);
     assert_proves_nothing(&unsigned, Unverified::Unsigned);
 }
 
 #[test]
-fn what_needs_a_person_says_what_to_do() {
-    let refused = |kind, name| signed(&CODE, &call(kind), &refusal("40004", name));
-    let poor = refused(kind::REFUND, "ACQ.SELLER_BALANCE_NOT_ENOUGH");
-    assert_eq!((poor.status, poor.turned_away), (Unavailable, true));
+fn an_error_that_needs_a_person_has_advice() {
+    let rejected = |kind, name| signed(&BARCODE, &call(kind), &rejection("40004", name));
+    let poor = rejected(kind::REFUND, "ACQ.SELLER_BALANCE_NOT_ENOUGH");
+    assert_eq!((poor.status, poor.unprocessed), (Unavailable, true));
     assert!(poor.advice.unwrap().contains("top it up"));
     for name in ["ACQ.SELLER_BALANCE_NOT_ENOUGH", "ACQ.REASON_TRADE_BEEN_FREEZEN"] {
-        let stuck = refused(kind::REVERSE, name);
-        assert!(stuck.status == Unavailable && stuck.advice.is_some() && !stuck.turned_away);
+        let stuck = rejected(kind::REVERSE, name);
+        assert!(stuck.status == Unavailable && stuck.advice.is_some() && !stuck.unprocessed);
     }
     // The engine then refunds instead.
     for name in ["ACQ.TRADE_CANCEL_TIME_OUT", "ACQ.CANCEL_NOT_ALLOWED"] {
-        assert_eq!(refused(kind::REVERSE, name).status, Declined);
+        assert_eq!(rejected(kind::REVERSE, name).status, Declined);
     }
 }
 
 #[test]
-fn refused_keys_are_reported_signed_or_not() {
+fn rejected_keys_are_reported_signed_or_not() {
     for name in ["gateway_error_unsigned", "error_response"] {
         assert!(
-            read(&CODE, &call(kind::QUERY), text(&vector("responses", name), "raw")).keys_refused
+            read(&BARCODE, &call(kind::QUERY), text(&vector("responses", name), "raw"))
+                .keys_rejected
         );
     }
-    let refuses = |sub_code| signed(&CODE, &call(kind::QUERY), &refusal("40002", sub_code));
-    assert!(refuses("isv.app-cert-expired").keys_refused);
-    assert!(!refuses("isv.invalid-parameter").keys_refused);
+    let rejects = |sub_code| signed(&BARCODE, &call(kind::QUERY), &rejection("40002", sub_code));
+    assert!(rejects("isv.app-cert-expired").keys_rejected);
+    assert!(!rejects("isv.invalid-parameter").keys_rejected);
 }
 
 #[test]
-fn operators_read_alipays_words_without_the_payers_code() {
+fn operators_see_alipays_error_without_the_barcode() {
     let remark = |body: &[u8]| {
-        let answer = HttpMessage { headers: &[("Trace_Id", "0b43c935")], ..message(body) };
-        adapter(&CODE, WITH_PUBLIC_KEY).remark(&answer).to_string()
+        let response = HttpMessage { headers: &[("Trace_Id", "0b43c935")], ..message(body) };
+        adapter(&BARCODE, WITH_PUBLIC_KEY).remark(&response).to_string()
     };
     let of = |name| remark(text(&vector("responses", name), "raw").as_bytes());
     assert_eq!(
@@ -424,9 +436,9 @@ fn operators_read_alipays_words_without_the_payers_code() {
     );
     assert_eq!(of("pay_success"), ", request 0b43c935");
 
-    let mut quoting = refusal("40002", "isv.invalid-signature");
+    let mut quoting = rejection("40002", "isv.invalid-signature");
     let request = text(&vector("requests", "trade_pay"), "string_to_sign").to_owned();
-    assert!(request.contains(PAYERS_CODE));
+    assert!(request.contains(PAYER_BARCODE));
     quoting["sub_msg"] = format!("验签出错：{request}").into();
     assert_eq!(
         remark(envelope("alipay.trade.pay", &quoting).as_bytes()),
@@ -439,8 +451,8 @@ fn operators_read_alipays_words_without_the_payers_code() {
 #[test]
 fn a_refund_waits_for_a_key_change() {
     for again in [false, true] {
-        let call = ServiceCall { again, ..call(kind::REFUND) };
-        let reply = signed(&CODE, &call, &refusal("40002", "isv.invalid-signature"));
+        let call = ProviderCall { is_repeat: again, ..call(kind::REFUND) };
+        let reply = signed(&BARCODE, &call, &rejection("40002", "isv.invalid-signature"));
         let evidence = reply.evidence(&call);
         assert!(matches!(evidence, switch_contract::Evidence::RetryLater { advice: Some(_) }));
     }
@@ -451,8 +463,8 @@ fn a_probe_learns_the_total_of_a_refunded_charge() {
     let mut probe = call(kind::QUERY);
     probe.request.time_expire_ms = 0;
     let closed = done(&json!({ "trade_status": "TRADE_CLOSED", "total_amount": "0.70" }));
-    let said = signed(&ORDER, &probe, &closed);
-    assert_eq!((said.status, said.amount, said.detail), (Reversed, 70, 0));
+    let reply = signed(&ORDER, &probe, &closed);
+    assert_eq!((reply.status, reply.amount, reply.detail), (Reversed, 70, 0));
     let paid = json!({ "trade_status": "TRADE_CLOSED", "send_pay_date": "2026-01-01 08:00:03" });
     for query in [probe, call(kind::QUERY)] {
         assert_eq!(

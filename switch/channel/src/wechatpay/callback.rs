@@ -1,9 +1,9 @@
-//! Notices: verified like answers, then decrypted with the merchant's symmetric key.
+//! WeChat Pay's callbacks: verified like responses, then decrypted with the merchant's API key.
 
-use super::answer::{Refund, Transaction};
 use super::platform::{Sealed, verify};
+use super::response::{Refund, Transaction};
 use super::{Account, Merchant};
-use crate::{HostTime, HttpMessage, Notice, NoticeReply, Product, Unverified, order_id_in};
+use crate::{Callback, CallbackReply, HostTime, HttpMessage, Product, Unverified, order_id_in};
 use protocol::id::ChannelNo;
 use serde::Deserialize;
 
@@ -13,30 +13,30 @@ struct Event<'a> {
     resource: Sealed<'a>,
 }
 
-/// WeChat Pay repeats a notice until the status is 200 or 204.
-pub(super) fn reply(outcome: Result<(), (u16, &str)>) -> NoticeReply {
+/// Builds the reply to a callback, which WeChat Pay repeats until it gets status 200 or 204.
+pub(super) fn reply(outcome: Result<(), (u16, &str)>) -> CallbackReply {
     let (status, body) = match outcome {
         Ok(()) => (204, String::new()),
         Err((status, why)) => {
             (status, serde_json::json!({ "code": "FAIL", "message": why }).to_string())
         }
     };
-    NoticeReply { status, content_type: "application/json", body }
+    CallbackReply { status, content_type: "application/json", body }
 }
 
-/// Reads a notice. It belongs to the account whose keys verify and decrypt it.
+/// Reads a callback. It belongs to the account whose keys verify and decrypt it.
 pub(super) fn read<'a>(
     product: &'static Product,
     accounts: impl Iterator<Item = &'a Account>,
-    heard: &HttpMessage<'_>,
+    message: &HttpMessage<'_>,
     now: HostTime,
-) -> Result<Notice, Unverified> {
+) -> Result<Callback, Unverified> {
     let mut why = Unverified::UnknownKey;
     for account in accounts {
-        let read = verify(&account.platform, heard, now)
-            .and_then(|()| opened(product, account, heard.body));
+        let read = verify(&account.platform, message, now)
+            .and_then(|()| decrypt(product, account, message.body));
         match read {
-            Ok(notice) => return Ok(notice),
+            Ok(callback) => return Ok(callback),
             Err(Unverified::UnknownKey) => {}
             Err(other) => why = other,
         }
@@ -44,44 +44,44 @@ pub(super) fn read<'a>(
     Err(why)
 }
 
-fn opened(product: &Product, account: &Account, body: &[u8]) -> Result<Notice, Unverified> {
+fn decrypt(product: &Product, account: &Account, body: &[u8]) -> Result<Callback, Unverified> {
     let unreadable = Unverified::Unreadable;
     let event: Event<'_> = serde_json::from_slice(body).map_err(|_| unreadable)?;
     let text = event.resource.open(&account.seal).ok_or(Unverified::Undecryptable)?;
-    let number = |text: &str| ChannelNo::parse(text.as_bytes()).map_err(|_| unreadable);
+    let parse_id = |text: &str| ChannelNo::parse(text.as_bytes()).map_err(|_| unreadable);
     let merchant = Merchant { mchid: &account.mchid, sub_mchid: None, sub_appid: None, appid: "" };
     match event.resource.original_type.as_deref() {
         Some("transaction") => {
             let paid: Transaction<'_> = serde_json::from_slice(&text).map_err(|_| unreadable)?;
-            if !paid.of.is(&merchant) {
+            if !paid.of.matches(&merchant) {
                 return Err(unreadable);
             }
-            let charge_no = number(&paid.out_trade_no)?;
-            let said = paid.said(product).ok_or(unreadable)?;
-            Ok(Notice {
+            let charge_no = parse_id(&paid.out_trade_no)?;
+            let outcome = paid.outcome(product).ok_or(unreadable)?;
+            Ok(Callback {
                 account: paid.of.account(&account.mchid),
                 charge_no,
                 refund_no: None,
                 begun_s: None,
                 order: paid.attach.as_ref().and_then(|it| order_id_in(it.as_str()?.as_bytes())),
-                said,
+                outcome,
             })
         }
         Some("refund") => {
             let refund: Refund<'_> = serde_json::from_slice(&text).map_err(|_| unreadable)?;
-            if !refund.of.is(&merchant) {
+            if !refund.of.matches(&merchant) {
                 return Err(unreadable);
             }
-            let charge_no = number(&refund.out_trade_no)?;
-            let refund_no = Some(number(&refund.out_refund_no)?);
-            let said = refund.said().ok_or(unreadable)?;
-            Ok(Notice {
+            let charge_no = parse_id(&refund.out_trade_no)?;
+            let refund_no = Some(parse_id(&refund.out_refund_no)?);
+            let outcome = refund.outcome().ok_or(unreadable)?;
+            Ok(Callback {
                 account: refund.of.account(&account.mchid),
                 charge_no,
                 refund_no,
                 begun_s: None,
                 order: None,
-                said,
+                outcome,
             })
         }
         _ => Err(unreadable),

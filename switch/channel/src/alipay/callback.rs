@@ -1,20 +1,20 @@
-//! Notices: forms that Alipay signs field by field.
+//! Verifies and interprets callbacks, which are forms whose fields Alipay signs.
 //!
-//! Their age is not checked. Alipay repeats a notice for 25 hours, and what an old one says about a
-//! payment stays true.
+//! Their age is not checked. Alipay repeats a callback for 25 hours, and what an old one says about
+//! a payment stays true.
 
 use super::account::Account;
-use super::answer::{trade, with_discount};
 use super::request::CURRENCY;
+use super::response::{trade, with_discount};
 use super::{form, yuan};
-use crate::message::short;
-use crate::{Notice, NoticeReply, Product, ServiceReply, Unverified, order_id_in};
+use crate::message::short_text;
+use crate::{Callback, CallbackReply, Product, ProviderReply, Unverified, order_id_in};
 use protocol::id::ChannelNo;
 use protocol::money::Currency;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// The fields that say whose trade it is, and what has become of it.
+/// The fields that identify a trade and state its outcome.
 const DECISIVE: [&str; 8] = [
     "app_id",
     "seller_id",
@@ -26,21 +26,21 @@ const DECISIVE: [&str; 8] = [
     "refund_fee",
 ];
 
-/// Writes the reply to a notice. Alipay repeats it until the body is `success`.
-pub(super) fn reply(outcome: Result<(), (u16, &str)>) -> NoticeReply {
+/// Builds the reply to a callback. Alipay repeats the callback until the body is `success`.
+pub(super) fn reply(outcome: Result<(), (u16, &str)>) -> CallbackReply {
     let (status, body) = match outcome {
         Ok(()) => (200, "success".to_owned()),
         Err((status, why)) => (status, format!("fail: {why}")),
     };
-    NoticeReply { status, content_type: "text/plain", body }
+    CallbackReply { status, content_type: "text/plain", body }
 }
 
-/// Verifies a notice with the keys of a service provider or of the application that it names.
+/// Verifies a callback with the keys of a service provider or of the application that it names.
 pub(super) fn read(
     product: &Product,
     accounts: &HashMap<String, Arc<Account>>,
     body: &[u8],
-) -> Result<Notice, Unverified> {
+) -> Result<Callback, Unverified> {
     let fields = Fields::parse(body).ok_or(Unverified::Unreadable)?;
     let app_id = fields.text("app_id");
     // A seller's callback may name the seller's own application, so `seller_id` decides. Only a
@@ -53,15 +53,15 @@ pub(super) fn read(
                 app_id.to_owned()
             }
         };
-    fields.notice(product, account).ok_or(Unverified::Unreadable)
+    fields.callback(product, account).ok_or(Unverified::Unreadable)
 }
 
-/// Values stay bytes, because Alipay signs them in the callback's charset, which may be GBK. Those
-/// that are read are ASCII, and no GBK character contains `&` or `=`.
+/// A callback's fields. Values stay bytes, because Alipay signs them in the callback's charset,
+/// which may be GBK. Those that are read are ASCII, and no GBK character contains `&` or `=`.
 struct Fields(BTreeMap<String, Vec<u8>>);
 
 impl Fields {
-    /// `None` if the body is no form, has a name twice, or hides a field in another.
+    /// Returns `None` if the body is not a form, repeats a name, or hides a field in another.
     fn parse(body: &[u8]) -> Option<Self> {
         let fields = form::decode_bytes(body)?;
         if fields.iter().any(|(name, value)| {
@@ -88,31 +88,38 @@ impl Fields {
             let pairs = fields.map(|(name, value)| [name.as_bytes(), value].join(&b'='));
             account.verify(&pairs.collect::<Vec<_>>().join(&b'&'), sign, serial)
         };
-        // SDKs disagree on whether the signature covers the name of the certificate.
+        // SDKs disagree on whether the signature covers the certificate's SN.
         verify_without(&["sign", "sign_type", "alipay_cert_sn"]).or_else(|why| match serial {
             Some(_) => verify_without(&["sign", "sign_type"]),
             None => Err(why),
         })
     }
 
-    fn notice(&self, product: &Product, account: String) -> Option<Notice> {
-        let number = |name| ChannelNo::parse(self.text(name).as_bytes()).ok();
+    fn callback(&self, product: &Product, account: String) -> Option<Callback> {
+        let id = |name| ChannelNo::parse(self.text(name).as_bytes()).ok();
         let currency = Currency::new(CURRENCY.as_bytes().try_into().ok()?)?;
         // No agreement is stored, so its callback reports nothing and needs no valid charge ID.
         if self.text("notify_type").starts_with("dut_user_") {
-            let (charge_no, said) = (ChannelNo::parse(b"0").ok()?, ServiceReply::nothing(currency));
+            let (charge_no, reply) = (ChannelNo::parse(b"0").ok()?, ProviderReply::empty(currency));
             let (refund_no, begun_s, order) = (None, None, None);
-            return Some(Notice { account, charge_no, refund_no, begun_s, order, said });
+            return Some(Callback {
+                account,
+                charge_no,
+                refund_no,
+                begun_s,
+                order,
+                outcome: reply,
+            });
         }
         // After a partial refund the trade is still a success, and `refund_fee` is a running total.
-        // So such a notice reports neither a payment nor one refund.
-        let (refund_no, said) =
+        // So such a callback reports neither a payment nor one refund.
+        let (refund_no, reply) =
             match self.get("refund_fee").filter(|sum| yuan::parse(sum) != Some(0)) {
                 Some(sum) => {
                     let refunded_total = Some(yuan::parse(sum)?);
                     (
-                        number("out_biz_no"),
-                        ServiceReply { refunded_total, ..ServiceReply::nothing(currency) },
+                        id("out_biz_no"),
+                        ProviderReply { refunded_total, ..ProviderReply::empty(currency) },
                     )
                 }
                 None => {
@@ -122,15 +129,15 @@ impl Fields {
                     (None, with_discount(trade(product, currency, state, total)?, paid, received))
                 }
             };
-        // Only a link's try has its ID in `body`. The default subject has that of any order.
+        // Only a payment link's try has its order ID in `body`. The default subject always has it.
         let order = |name: &str| order_id_in(self.0.get(name)?);
-        Some(Notice {
+        Some(Callback {
             account,
-            charge_no: number("out_trade_no")?,
+            charge_no: id("out_trade_no")?,
             refund_no,
             begun_s: None,
             order: order("body").filter(|it| it.as_str().contains('*')).or(order("subject")),
-            said: ServiceReply { channel_ref: short(self.text("trade_no")), ..said },
+            outcome: ProviderReply { channel_ref: short_text(self.text("trade_no")), ..reply },
         })
     }
 }

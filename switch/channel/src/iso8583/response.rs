@@ -1,6 +1,6 @@
-//! Which request an answer belongs to, and what it says about money.
+//! Matches the host's responses to requests, and interprets what they prove about money.
 //!
-//! What depends on earlier answers is the engine's to judge (docs/internals/state-machine.md, C19).
+//! The engine decides whatever depends on earlier responses (docs/internals/state-machine.md, C19).
 
 use super::codec::Message;
 use super::request::{Acquirer, Call, Purpose, fill};
@@ -12,22 +12,22 @@ use switch_contract::Send;
 use switch_contract::code::with_advice;
 use switch_contract::{Evidence, Operation};
 
-/// What a request, its repeats and their answers have in common.
+/// The values that a request, its repeats and their responses have in common.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MatchKey {
-    /// The type of the answer without its last digit: hosts answer 0421 with 0430 or 0431.
-    answer: u16,
+    /// The response's message type without its last digit, as 0421 may get 0430 or 0431.
+    response: u16,
     /// The values of the profile's `match_fields`.
     values: Vec<String>,
 }
 
 impl Message<'_> {
-    /// Its trace number.
+    /// Returns the trace number (field 11).
     pub fn trace(&self) -> Option<u32> {
         self.field(11)?.parse().ok()
     }
 
-    /// Its response code; empty if it has none.
+    /// Returns the response code (field 39), or an empty text if there is none.
     pub fn code(&self) -> ShortText {
         let code = self.field(39).filter(|code| {
             matches!(code.len(), 2 | 3) && code.bytes().all(|it| it.is_ascii_alphanumeric())
@@ -37,29 +37,29 @@ impl Message<'_> {
 }
 
 impl Acquirer {
-    /// The key of a call's answers.
+    /// Returns the key that the responses to a call will have.
     pub fn key(&self, call: &Call<'_>) -> Option<MatchKey> {
         let ((mti, layout), matched) = (self.layout(call)?, &self.profile.match_fields);
         let templates = layout.0.iter().filter(|(number, _)| matched.contains(&number.0));
         let fields =
-            fill(templates, Some(call.scene), |_, value| self.of_call(call, value)).ok()?;
+            fill(templates, Some(call.scene), |_, value| self.call_value(call, value)).ok()?;
         let values = fields.iter().map(|(_, value)| unpadded(value).to_owned()).collect();
-        (fields.len() == matched.len()).then_some(MatchKey { answer: mti / 10 + 1, values })
+        (fields.len() == matched.len()).then_some(MatchKey { response: mti / 10 + 1, values })
     }
 
-    /// The key of a message from the host.
-    pub fn key_of(&self, answer: &Message<'_>) -> Option<MatchKey> {
-        let value = |number: &u8| Some(unpadded(&answer.field(*number)?).to_owned());
+    /// Returns the key of a message from the host.
+    pub fn response_key(&self, response: &Message<'_>) -> Option<MatchKey> {
+        let value = |number: &u8| Some(unpadded(&response.field(*number)?).to_owned());
         let values = self.profile.match_fields.iter().map(value).collect::<Option<_>>()?;
-        Some(MatchKey { answer: answer.mti / 10, values })
+        Some(MatchKey { response: response.mti / 10, values })
     }
 
-    /// Interprets the answer to a request; `None` if it is for another terminal.
-    pub fn evidence(&self, send: &Send, answer: &Message<'_>) -> Option<Evidence> {
+    /// Interprets the response to a request. Returns `None` if it is for another terminal.
+    pub fn evidence(&self, send: &Send, response: &Message<'_>) -> Option<Evidence> {
         use ChannelStatus::{NotFound, Reversed, Success, Unavailable};
         use Purpose::{Capture, Charge, Refund, Reverse};
-        let (call, code, codes) = (Call::of(send)?, answer.code(), &self.profile.codes);
-        if answer.field(41).is_some_and(|it| Some(it.trim_end()) != call.terminal()) {
+        let (call, code, codes) = (Call::of(send)?, response.code(), &self.profile.codes);
+        if response.field(41).is_some_and(|it| Some(it.trim_end()) != call.terminal()) {
             return None;
         }
         let (text, standard) = (code.as_str(), codes.standard());
@@ -79,19 +79,22 @@ impl Acquirer {
                 return Some(Evidence::Duplicate);
             }
             Reverse => return Some(Evidence::Inconclusive { code }),
-            _ if codes.approves(text) => (Success, self.amount(&call, answer)),
+            _ if codes.approves(text) => (Success, self.amount(&call, response)),
             // We never ask for a partial approval, so it is reversed.
-            Charge if is_partial => (Unavailable, self.amount(&call, answer)),
-            Capture | Refund if is_duplicate && call.again => match codes.duplicate_refund_booked {
-                true => (Success, self.amount(&call, answer)),
-                false => return Some(Evidence::Duplicate),
-            },
-            // The host has booked something else under this number, or a part. A success without
-            // an amount goes to operators.
+            Charge if is_partial => (Unavailable, self.amount(&call, response)),
+            Capture | Refund if is_duplicate && call.is_repeat => {
+                match codes.duplicate_refund_booked {
+                    true => (Success, self.amount(&call, response)),
+                    false => return Some(Evidence::Duplicate),
+                }
+            }
+            // The host has booked another transaction under this trace number, or a partial amount.
+            // A success without an amount is escalated to operators.
             Capture | Refund if is_duplicate || is_partial => (Success, 0),
             _ => return Some(self.failure(send, code)),
         };
-        let channel_ref = if status == Success { self.reference(answer) } else { ShortText::EMPTY };
+        let channel_ref =
+            if status == Success { self.reference(response) } else { ShortText::EMPTY };
         let (charge_no, currency) = (send.request.charge_no, send.request.currency);
         if status == Success && call.purpose == Charge && call.authorised.is_some() {
             return Some(Evidence::Authorised { charge_no, amount, currency, channel_ref });
@@ -110,7 +113,7 @@ impl Acquirer {
     /// Whether a response is inconclusive only because the profile does not list its code.
     pub fn is_unlisted(&self, evidence: &Evidence) -> bool {
         let standard = self.profile.codes.standard();
-        matches!(evidence, Evidence::Inconclusive { code } if !standard.is_open(code.as_str()))
+        matches!(evidence, Evidence::Inconclusive { code } if !standard.is_inconclusive(code.as_str()))
     }
 
     /// Whether a purchase's code is about the merchant or terminal, not the card.
@@ -137,26 +140,26 @@ impl Acquirer {
         )
     }
 
-    /// The amount that an approval names, or else the call's; 0 if it is in another currency.
-    fn amount(&self, call: &Call<'_>, answer: &Message<'_>) -> i64 {
+    /// Returns the approved amount (by default the call's), or 0 if it is in another currency.
+    fn amount(&self, call: &Call<'_>, response: &Message<'_>) -> i64 {
         let number = self.currencies.get(call.currency).copied();
-        match answer.field(49) {
+        match response.field(49) {
             Some(named) if named.parse().ok() != number && named != call.currency => 0,
-            _ => answer.field(4).map_or(call.amount, |amount| amount.parse().unwrap_or(0)),
+            _ => response.field(4).map_or(call.amount, |amount| amount.parse().unwrap_or(0)),
         }
     }
 
-    /// `APPROVAL/REFERENCE`. A part that a refund could not send back as it came is left out.
-    fn reference(&self, answer: &Message<'_>) -> ShortText {
+    /// Returns `APPROVAL/REFERENCE`, omitting a part that a refund could not quote unchanged.
+    fn reference(&self, response: &Message<'_>) -> ShortText {
         let is_plain = |it: &String| it.bytes().all(|it| it.is_ascii_alphanumeric() || it == b' ');
-        let approval = answer.field(38).filter(is_plain).unwrap_or_default();
-        let reference = answer.field(self.profile.reference).unwrap_or_default();
+        let approval = response.field(38).filter(is_plain).unwrap_or_default();
+        let reference = response.field(self.profile.reference).unwrap_or_default();
         let join = |it: &str| ShortText::new(format!("{}/{it}", approval.trim_end()).as_bytes());
         join(reference.trim_end()).or_else(|| join("")).unwrap_or_default()
     }
 }
 
-/// The refusal of a request, with the host's code if the host has refused it.
+/// Returns the evidence for a declined request. `code` is set if the host declined it.
 pub fn declined(send: &Send, reason: Reason, code: ShortText) -> Evidence {
     Evidence::Response {
         status: ChannelStatus::Declined,

@@ -1,4 +1,4 @@
-//! What UnionPay's answers prove.
+//! Tests the interpretation of UnionPay's responses.
 
 use super::*;
 use ChannelStatus::{Declined, NotFound, Pending, Reversed, Success, Unavailable};
@@ -6,15 +6,19 @@ use fields::Fields;
 use proptest::prelude::*;
 use protocol::code::Reason;
 
-fn heard(product: &'static Product, call: &ServiceCall<'_>, more: &[(&str, &str)]) -> ServiceReply {
-    adapter(product, KEYS).answer(call, &message(&body(call, more)), NOW, NONCE)
+fn interpret(
+    product: &'static Product,
+    call: &ProviderCall<'_>,
+    more: &[(&str, &str)],
+) -> ProviderReply {
+    adapter(product, KEYS).response(call, &message(&body(call, more)), NOW, NONCE)
 }
 
-/// A verified answer to a query, which has found this code.
-fn found(product: &'static Product, kind: u8, code: &str) -> ServiceReply {
-    let said =
+/// Interprets a verified response to a query, with this `origRespCode`.
+fn found(product: &'static Product, kind: u8, code: &str) -> ProviderReply {
+    let values =
         [("respCode", "00"), ("origRespCode", code), ("txnAmt", "88"), ("queryId", QUERY_ID)];
-    let reply = heard(product, &call(kind), &said);
+    let reply = interpret(product, &call(kind), &values);
     assert_eq!(reply.unverified, None);
     reply
 }
@@ -23,7 +27,7 @@ fn found(product: &'static Product, kind: u8, code: &str) -> ServiceReply {
 fn the_vectors_have_their_meanings() {
     assert_eq!(vectors("responses").len(), 23);
     for vector in vectors("responses") {
-        let (name, mut product) = (text(&vector, "name"), &CODE);
+        let (name, mut product) = (text(&vector, "name"), &BARCODE);
         let (mut call, expected) = match name {
             "consume_refused_signature" => (call(kind::CHARGE), Ok(Declined)),
             _ if name.starts_with("consume_") => (call(kind::CHARGE), Ok(Unavailable)),
@@ -33,17 +37,17 @@ fn the_vectors_have_their_meanings() {
         };
         if name == "apply_qr" {
             (product, call.method) = (&ORDER, Method::QrCode);
-            call.request.charge_no = number("SW20260101000000000022");
+            call.request.charge_no = parse_id("SW20260101000000000022");
         }
         let reply =
-            adapter(product, KEYS).answer(&call, &message(text(&vector, "raw")), NOW, NONCE);
+            adapter(product, KEYS).response(&call, &message(text(&vector, "raw")), NOW, NONCE);
         assert_eq!(expected.is_ok(), vector["expect"] == "accept", "{name}");
         let expected = (expected.unwrap_or(Unavailable), expected.err());
         assert_eq!((reply.status, reply.unverified), expected, "{name}");
         assert_eq!(reply.amount, if reply.status == Success { 88 } else { 0 }, "{name}");
-        assert_eq!(reply.slow, name == "query_too_many");
-        assert_eq!(reply.keys_refused, name == "consume_refused_signature");
-        assert!(!reply.turned_away, "{name}");
+        assert_eq!(reply.throttled, name == "query_too_many");
+        assert_eq!(reply.keys_rejected, name == "consume_refused_signature");
+        assert!(!reply.unprocessed, "{name}");
         let code =
             (name == "apply_qr").then_some("https://qr.95516.com/00010000/62001234567890?a=1");
         assert_eq!(reply.offer.map(|it| it.text).as_deref(), code);
@@ -63,7 +67,7 @@ fn of_query(name: &str) -> Result<ChannelStatus, Unverified> {
 }
 
 #[test]
-fn a_querys_code_is_read_by_what_it_asks_about() {
+fn a_codes_meaning_depends_on_what_was_queried() {
     for (codes, expected) in [
         ("00 A6", [Success, Success, Success]),
         ("05 83", [Unavailable, Pending, Pending]),
@@ -76,8 +80,9 @@ fn a_querys_code_is_read_by_what_it_asks_about() {
         ("06 70 99 ZZ", [Unavailable, NotFound, Unavailable]),
     ] {
         for code in codes.split(' ') {
-            let asked = [(&CODE, kind::QUERY), (&ORDER, kind::QUERY), (&ORDER, kind::QUERY_REFUND)];
-            assert_eq!(asked.map(|(of, kind)| found(of, kind, code).status), expected, "{code}");
+            let queries =
+                [(&BARCODE, kind::QUERY), (&ORDER, kind::QUERY), (&ORDER, kind::QUERY_REFUND)];
+            assert_eq!(queries.map(|(of, kind)| found(of, kind, code).status), expected, "{code}");
         }
     }
 }
@@ -89,9 +94,9 @@ fn an_abandoned_order_fails_after_its_deadline_unless_money_may_have_moved() {
     for (codes, expected) in [("03 04 05 70", NotFound), ("42 74 75", Unavailable), ("83", Pending)]
     {
         for code in codes.split(' ') {
-            let said = [("respCode", "00"), ("origRespCode", code)];
-            assert_eq!(heard(&ORDER, &late, &said).status, expected, "{code}");
-            assert_eq!(heard(&CODE, &late, &said).status, Unavailable, "{code}");
+            let values = [("respCode", "00"), ("origRespCode", code)];
+            assert_eq!(interpret(&ORDER, &late, &values).status, expected, "{code}");
+            assert_eq!(interpret(&BARCODE, &late, &values).status, Unavailable, "{code}");
         }
     }
 }
@@ -99,41 +104,42 @@ fn an_abandoned_order_fails_after_its_deadline_unless_money_may_have_moved() {
 #[test]
 fn no_response_to_a_reversal_proves_anything() {
     for code in ["00", "01", "12", "34", "35", "46"] {
-        let reply = heard(&CODE, &call(kind::REVERSE), &[("respCode", code)]);
-        assert_eq!(reply, ServiceReply::nothing(reply.currency), "{code}");
+        let reply = interpret(&BARCODE, &call(kind::REVERSE), &[("respCode", code)]);
+        assert_eq!(reply, ProviderReply::empty(reply.currency), "{code}");
     }
 }
 
 #[test]
 fn an_unknown_code_is_reported() {
-    let of_charge = heard(&CODE, &call(kind::CHARGE), &[("respCode", "Z9")]);
-    for reply in [of_charge, found(&CODE, kind::QUERY, "Z9"), found(&ORDER, kind::QUERY, "Z9")] {
+    let of_charge = interpret(&BARCODE, &call(kind::CHARGE), &[("respCode", "Z9")]);
+    for reply in [of_charge, found(&BARCODE, kind::QUERY, "Z9"), found(&ORDER, kind::QUERY, "Z9")] {
         assert_eq!((reply.unknown_code, reply.channel_ref.as_str()), (true, "Z9"));
     }
-    assert!(!found(&CODE, kind::QUERY, "70").unknown_code);
+    assert!(!found(&BARCODE, kind::QUERY, "70").unknown_code);
 }
 
 #[test]
 fn only_a_success_keeps_its_query_id() {
-    let [paid, failed] = ["00", "64"].map(|code| found(&CODE, kind::QUERY, code));
+    let [paid, failed] = ["00", "64"].map(|code| found(&BARCODE, kind::QUERY, code));
     assert_eq!([paid.channel_ref.as_str(), failed.channel_ref.as_str()], [QUERY_ID, "64"]);
     assert_eq!(failed.detail, Reason::InsufficientFunds.wire());
     assert!(found(&ORDER, kind::QUERY, "05").channel_ref.is_empty());
 }
 
 #[test]
-fn a_refused_query_says_nothing_about_its_transaction() {
+fn a_rejected_query_proves_nothing_about_its_transaction() {
     for code in ["00", "01", "02", "10", "11", "31", "64"] {
-        let reply = heard(&CODE, &call(kind::QUERY), &[("respCode", code), ("txnAmt", "88")]);
+        let reply =
+            interpret(&BARCODE, &call(kind::QUERY), &[("respCode", code), ("txnAmt", "88")]);
         assert_eq!((reply.status, reply.detail), (Unavailable, 0), "{code}");
     }
 }
 
 #[test]
-fn a_success_counts_only_with_its_name_and_its_money() {
+fn a_success_needs_matching_ids_and_an_amount() {
     let with = |field| {
-        let said = [("respCode", "00"), ("origRespCode", "00"), ("txnAmt", "88"), field];
-        let reply = heard(&CODE, &call(kind::QUERY), &said);
+        let values = [("respCode", "00"), ("origRespCode", "00"), ("txnAmt", "88"), field];
+        let reply = interpret(&BARCODE, &call(kind::QUERY), &values);
         (reply.status, reply.amount)
     };
     for other in [
@@ -153,60 +159,63 @@ fn a_success_counts_only_with_its_name_and_its_money() {
 }
 
 #[test]
-fn the_refusal_of_a_repeated_refund_leaves_the_first_in_doubt() {
-    let refused = Reason::ChannelDeclined.wire();
+fn the_rejection_of_a_repeated_refund_leaves_the_first_in_doubt() {
+    let rejected = Reason::ChannelDeclined.wire();
     for (code, again, expected) in [
-        ("35", false, (Declined, refused, false)),
-        ("35", true, (Unavailable, refused, false)),
+        ("35", false, (Declined, rejected, false)),
+        ("35", true, (Unavailable, rejected, false)),
         ("34", true, (Unavailable, 0, false)),
         ("12", true, (Unavailable, 0, false)),
         ("03", false, (Unavailable, 0, false)),
         ("06", true, (Unavailable, 0, true)),
     ] {
-        let reply =
-            heard(&CODE, &ServiceCall { again, ..call(kind::REFUND) }, &[("respCode", code)]);
-        assert_eq!((reply.status, reply.detail, reply.turned_away), expected, "{code}");
+        let reply = interpret(
+            &BARCODE,
+            &ProviderCall { is_repeat: again, ..call(kind::REFUND) },
+            &[("respCode", code)],
+        );
+        assert_eq!((reply.status, reply.detail, reply.unprocessed), expected, "{code}");
     }
 }
 
 #[test]
 fn an_outage_counts_against_the_address_and_only_a_signed_one_ends_a_charge() {
     let charge = call(kind::CHARGE);
-    let busy = heard(&CODE, &charge, &[("respCode", "06")]);
-    assert!(busy.failed && busy.turned_away);
+    let busy = interpret(&BARCODE, &charge, &[("respCode", "06")]);
+    assert!(busy.failed && busy.unprocessed);
     for body in ["respCode=06", "<html>Bad gateway</html>", ""] {
-        let reply = adapter(&CODE, KEYS).answer(&charge, &message(body), NOW, NONCE);
-        assert_eq!((reply.status, reply.failed, reply.turned_away), (Unavailable, true, false));
+        let reply = adapter(&BARCODE, KEYS).response(&charge, &message(body), NOW, NONCE);
+        assert_eq!((reply.status, reply.failed, reply.unprocessed), (Unavailable, true, false));
     }
 }
 
 #[test]
 fn an_app_gets_its_tn() {
-    let order = ServiceCall { method: Method::Wallet, scene: Scene::App, ..call(kind::CHARGE) };
-    let offer = |tn| heard(&ORDER, &order, &[("respCode", "00"), ("tn", tn)]).offer;
+    let order = ProviderCall { method: Method::Wallet, scene: Scene::App, ..call(kind::CHARGE) };
+    let offer = |tn| interpret(&ORDER, &order, &[("respCode", "00"), ("tn", tn)]).offer;
     assert_eq!(offer("611").unwrap().text, r#"{"tn":"611"}"#);
     assert_eq!(offer(""), None);
 }
 
 #[test]
-fn operators_read_the_code_that_is_no_success() {
-    let remark = |name| answer::remark(&message(&vector("responses", name, "raw"))).to_string();
+fn operators_see_the_first_error_code() {
+    let remark = |name| response::remark(&message(&vector("responses", name, "raw"))).to_string();
     assert_eq!(remark("query_failed"), ", 64, 卡上的余额不足[6400000]");
     assert_eq!(remark("query_not_found"), ", 34, 查无此交易[3400000]");
     assert_eq!(remark("query_success"), format!(", request {QUERY_ID}"));
 }
 
 #[test]
-fn a_name_counts_once_and_fields_are_bounded() {
+fn repeated_or_too_many_fields_are_rejected() {
     let many: String = (0..256).map(|at| format!("&f{at}=1")).collect();
     for rest in ["&respCode=01", &many] {
-        assert!(Fields::of_answer(format!("respCode=00{rest}").as_bytes()).is_none());
+        assert!(Fields::from_response(format!("respCode=00{rest}").as_bytes()).is_none());
     }
 }
 
 proptest! {
     #[test]
-    fn an_answer_is_split_outside_brackets(
+    fn a_response_is_split_outside_brackets(
         mut all in prop::collection::btree_map(
             "[a-q]{1,8}",
             r"([a-z+=%成]|\{[a&=]{0,4}(\{[a&=]{0,4}\})?[a&=]{0,4}\}|\[[a&=]{0,4}\]){0,5}",
@@ -215,11 +224,11 @@ proptest! {
     ) {
         all.insert("respCode".into(), "00".into());
         let body = form::signed_text(pairs(&all));
-        prop_assert!(Fields::of_answer(body.as_bytes()).unwrap().signed().eq(pairs(&all)));
+        prop_assert!(Fields::from_response(body.as_bytes()).unwrap().signed().eq(pairs(&all)));
     }
 
     #[test]
-    fn a_time_is_read_back(unix_ms in 0..4_000_000_000_000_u64) {
+    fn a_time_round_trips(unix_ms in 0..4_000_000_000_000_u64) {
         prop_assert_eq!(fields::unix_s(&fields::time(unix_ms)), Some(unix_ms / 1000));
     }
 }

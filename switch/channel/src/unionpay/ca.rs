@@ -1,8 +1,8 @@
 //! Decides whether UnionPay has signed a message.
 //!
-//! Each message brings its signer's certificate. Merchants have certificates of the same authority,
-//! so its name counts as much as its chain. The chain has a fixed length, and is not left to
-//! `webpki`: UnionPay's authority has issued certificates with SHA-1.
+//! Each message includes its signer's certificate. Merchants have certificates from the same CA, so
+//! the subject matters as much as the chain. The chain has a fixed length, and is not verified by
+//! `webpki`, because UnionPay's CA has issued certificates with SHA-1.
 
 use super::fields::{self, Fields};
 use crate::keys::{Certificate, KeyError};
@@ -11,13 +11,12 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use x509_parser::certificate::X509Certificate;
 
-/// A certificate of the chain.
-pub(super) struct Link {
+pub(super) struct ChainCertificate {
     der: CertificateDer<'static>,
     pub(super) certificate: Certificate,
 }
 
-impl Link {
+impl ChainCertificate {
     pub(super) fn from_pem(pem: &[u8]) -> Result<Self, KeyError> {
         let certificate = Certificate::from_pem(pem)?;
         let der = CertificateDer::from_pem_slice(pem).map_err(|_| KeyError::NoCertificate)?;
@@ -28,37 +27,37 @@ impl Link {
         x509_parser::parse_x509_certificate(&self.der).ok().map(|(_, parsed)| parsed)
     }
 
-    /// Its serial number in decimal digits.
+    /// Returns the serial number in decimal digits.
     pub(super) fn serial(&self) -> String {
         self.parsed().map(|it| it.serial.to_string()).unwrap_or_default()
     }
 
-    /// Whether this is an authority, and has signed the other.
+    /// Whether this is a CA certificate that has signed `other`.
     pub(super) fn has_issued(&self, other: &Self) -> bool {
         self.parsed().zip(other.parsed()).is_some_and(|(issuer, issued)| {
             issuer.is_ca() && issued.verify_signature(Some(issuer.public_key())).is_ok()
         })
     }
 
-    /// The third part of its common name, which reads `041@NUMBER@HOLDER@COUNT`.
+    /// Returns the third part of the common name, which reads `041@NUMBER@HOLDER@COUNT`.
     fn holder(&self) -> Option<String> {
         let parsed = self.parsed()?;
-        // As bytes, because the test system's name is a T61String.
+        // The name is read as bytes, because the test system's is a T61String.
         let name = parsed.subject().iter_common_name().next()?.as_slice();
         std::str::from_utf8(name).ok()?.split('@').nth(2).map(str::to_owned)
     }
 }
 
-/// Who may sign for UnionPay.
-pub(super) struct Authority {
-    pub(super) root: Link,
-    /// The root has issued it.
-    pub(super) middle: Link,
+/// UnionPay's CA chain, which determines who may sign for it.
+pub(super) struct Ca {
+    pub(super) root: ChainCertificate,
+    /// The intermediate CA certificate, issued by the root.
+    pub(super) middle: ChainCertificate,
     /// The holder that a signer's certificate must name.
     pub(super) signer: String,
 }
 
-impl Authority {
+impl Ca {
     pub(super) fn verify(&self, message: &Fields<'_>, now: HostTime) -> Result<(), Unverified> {
         let signature = message.get("signature").ok_or(Unverified::Unsigned)?;
         let signer = self.signer_of(message, now).map_err(|_| Unverified::UnknownKey)?;
@@ -69,13 +68,13 @@ impl Authority {
         if is_signed { Ok(()) } else { Err(Unverified::Forged) }
     }
 
-    /// The message's certificate, or what operators must know about its fault.
+    /// Validates and returns the signer's certificate. The error is a message for operators.
     pub(super) fn signer_of(
         &self,
         message: &Fields<'_>,
         now: HostTime,
     ) -> Result<Certificate, String> {
-        let signer = Link::from_pem(message.text("signPubKeyCert").as_bytes())
+        let signer = ChainCertificate::from_pem(message.text("signPubKeyCert").as_bytes())
             .map_err(|why| format!("its signPubKeyCert {why}"))?;
         if !self.middle.has_issued(&signer) {
             return Err("its certificate was not issued by the keys file's `middle` CA".into());
@@ -84,8 +83,8 @@ impl Authority {
         if holder != self.signer {
             return Err(format!("it is signed by {holder:?}, not by the keys file's `signer`"));
         }
-        for (name, link) in [("root", &self.root), ("middle", &self.middle), ("signer", &signer)] {
-            let in_time = link.certificate.check_time(now.seconds() as i64);
+        for (name, cert) in [("root", &self.root), ("middle", &self.middle), ("signer", &signer)] {
+            let in_time = cert.certificate.check_time(now.seconds() as i64);
             in_time.map_err(|why| format!("{name}: {why}"))?;
         }
         Ok(signer.certificate)

@@ -1,4 +1,4 @@
-//! Tests how answers and notices are interpreted, and that unverified ones settle nothing.
+//! Tests how responses and callbacks are interpreted, and that unverified ones prove nothing.
 
 use super::*;
 use protocol::channel::ChannelStatus;
@@ -8,7 +8,7 @@ use switch_contract::Evidence;
 
 pub(super) const NOW: HostTime = HostTime(1_767_225_700_000);
 
-/// An answer as it came, with its headers.
+/// A recorded response, with its headers.
 pub(super) struct Recorded {
     status: u16,
     pub(super) headers: Vec<(String, String)>,
@@ -23,7 +23,7 @@ impl Recorded {
         Self { status, headers: headers.collect(), body: text(vector, "body").to_owned() }
     }
 
-    /// Signed by the platform at [`NOW`].
+    /// Returns a response that the platform has signed at [`NOW`].
     pub(super) fn signed(status: u16, body: &str) -> Self {
         let timestamp = NOW.seconds().to_string();
         let message = format!("{timestamp}\nabc\n{body}\n");
@@ -38,24 +38,28 @@ impl Recorded {
         Self { status, headers, body: body.to_owned() }
     }
 
-    pub(super) fn heard<T>(&self, hear: impl FnOnce(&HttpMessage<'_>) -> T) -> T {
+    pub(super) fn view<T>(&self, read: impl FnOnce(&HttpMessage<'_>) -> T) -> T {
         let headers: Vec<_> = self.headers.iter().map(|(n, v)| (&**n, &**v)).collect();
-        hear(&HttpMessage { status: self.status, headers: &headers, body: self.body.as_bytes() })
+        read(&HttpMessage { status: self.status, headers: &headers, body: self.body.as_bytes() })
     }
 }
 
-fn answer(product: &'static Product, asked: &ServiceCall<'_>, recorded: &Recorded) -> ServiceReply {
-    recorded.heard(|heard| adapter(product).answer(asked, heard, NOW, &[0xcc; 16]))
+fn interpret(
+    product: &'static Product,
+    call: &ProviderCall<'_>,
+    recorded: &Recorded,
+) -> ProviderReply {
+    recorded.view(|message| adapter(product).response(call, message, NOW, &[0xcc; 16]))
 }
 
 #[test]
-fn answers_count_when_their_signature_and_time_fit() {
+fn a_response_needs_a_valid_signature_and_timestamp() {
     let vectors = vectors();
     let refreshed = certificates(&vectors).unwrap();
     for vector in vectors["responses"].as_array().unwrap() {
         let verify = |known: &[PlatformKey]| {
             Recorded::of(vector)
-                .heard(|heard| platform::verify(known, heard, seconds(vector, "now")))
+                .view(|message| platform::verify(known, message, seconds(vector, "now")))
         };
         let (name, verdict) = (text(vector, "name"), verify(&platform()));
         match text(vector, "expect") {
@@ -77,7 +81,7 @@ fn answers_count_when_their_signature_and_time_fit() {
 }
 
 #[test]
-fn what_does_not_verify_says_no_more_than_in_doubt() {
+fn an_unverified_response_leaves_the_outcome_in_doubt() {
     let vectors = vectors();
     let tampered = vectors["responses"].as_array().unwrap().iter();
     let tampered = tampered.filter(|vector| text(vector, "expect") == "reject").map(Recorded::of);
@@ -89,18 +93,18 @@ fn what_does_not_verify_says_no_more_than_in_doubt() {
     for recorded in tampered.chain(unsigned) {
         for kind in kind::CHARGE..=kind::QUERY_REFUND {
             let payer = (kind == kind::CHARGE).then(|| payer(Method::Micropay, Scene::Pos, &kept));
-            let asked = ServiceCall { payer, ..asked(kind) };
-            let ServiceReply { unverified, slow, keys_refused, .. } =
-                answer(&CODE, &asked, &recorded);
+            let call = ProviderCall { payer, ..call_of(kind) };
+            let ProviderReply { unverified, throttled, keys_rejected, .. } =
+                interpret(&BARCODE, &call, &recorded);
             let why = unverified.expect("it does not verify");
-            let doubt = ServiceReply::unverified(asked.request.currency, why);
+            let doubt = ProviderReply::unverified(call.request.currency, why);
             assert_eq!(
-                answer(&CODE, &asked, &recorded),
-                ServiceReply { slow, keys_refused, ..doubt }
+                interpret(&BARCODE, &call, &recorded),
+                ProviderReply { throttled, keys_rejected, ..doubt }
             );
             let hints = (recorded.status == 429, recorded.status == 401);
             assert_eq!(
-                (slow, keys_refused),
+                (throttled, keys_rejected),
                 hints,
                 "a pause or a probe is all that it brings about"
             );
@@ -109,29 +113,29 @@ fn what_does_not_verify_says_no_more_than_in_doubt() {
 }
 
 #[test]
-fn a_redirect_says_nothing_about_money() {
+fn a_redirect_proves_nothing_about_money() {
     let paid = r#"{"mchid":"1900000109","out_trade_no":"SW20260101000000000001","trade_state":"SUCCESS","amount":{"total":100,"currency":"CNY"}}"#;
     for status in [301, 302, 303, 307, 308] {
         let headers = vec![("location".to_owned(), "/elsewhere".to_owned())];
         let unsigned = Recorded { status, headers, body: String::new() };
         let signed = Recorded::signed(status, paid);
         for kind in kind::CHARGE..=kind::QUERY_REFUND {
-            let asked = asked(kind);
-            let doubt = |why| ServiceReply::unverified(asked.request.currency, why);
-            assert_eq!(answer(&CODE, &asked, &unsigned), doubt(Unverified::Unsigned));
-            assert_eq!(answer(&CODE, &asked, &signed), doubt(Unverified::Unreadable));
+            let call = call_of(kind);
+            let doubt = |why| ProviderReply::unverified(call.request.currency, why);
+            assert_eq!(interpret(&BARCODE, &call, &unsigned), doubt(Unverified::Unsigned));
+            assert_eq!(interpret(&BARCODE, &call, &signed), doubt(Unverified::Unreadable));
         }
     }
 }
 
 #[test]
-fn states_of_a_charge_mean_what_the_design_says() {
+fn trade_states_map_to_the_specified_statuses() {
     let state = |product, state: &str| {
         let body = format!(
             r#"{{"mchid":"1900000109","out_trade_no":"SW20260101000000000001","transaction_id":"4200","trade_state":"{state}","amount":{{"total":100,"payer_total":90,"currency":"CNY"}}}}"#
         );
-        let said = answer(product, &asked(kind::QUERY), &Recorded::signed(200, &body));
-        (said.status, said.amount)
+        let reply = interpret(product, &call_of(kind::QUERY), &Recorded::signed(200, &body));
+        (reply.status, reply.amount)
     };
     use ChannelStatus::{Declined, Pending, Reversed, Success, Unavailable};
     for (name, code, order) in [
@@ -144,7 +148,7 @@ fn states_of_a_charge_mean_what_the_design_says() {
         ("PAYERROR", (Declined, 0), (Declined, 0)),
         ("SOMETHING_NEW", (Unavailable, 0), (Unavailable, 0)),
     ] {
-        assert_eq!((state(&CODE, name), state(&ORDER, name)), (code, order), "{name}");
+        assert_eq!((state(&BARCODE, name), state(&ORDER, name)), (code, order), "{name}");
     }
 }
 
@@ -154,7 +158,7 @@ fn only_a_waiting_barcode_is_found_without_an_outcome() {
         let body =
             format!(r#"{{"out_trade_no":"SW20260101000000000001","trade_state":"{state}"}}"#);
         assert_eq!(
-            answer(&CODE, &asked(kind::QUERY), &Recorded::signed(200, &body)).detail,
+            interpret(&BARCODE, &call_of(kind::QUERY), &Recorded::signed(200, &body)).detail,
             detail
         );
     }
@@ -173,9 +177,9 @@ fn the_payers_amount_is_reported_only_in_the_orders_currency() {
         let body = format!(
             r#"{{"out_trade_no":"SW20260101000000000001","trade_state":"SUCCESS","amount":{{"total":10000,{fields}}}}}"#
         );
-        let said = answer(&CODE, &asked(kind::QUERY), &Recorded::signed(200, &body));
-        assert_eq!((said.status, said.amount), (ChannelStatus::Success, 10_000));
-        assert_eq!(said.discount.map(|it| it.payer_amount(10_000)), expected, "{fields}");
+        let reply = interpret(&BARCODE, &call_of(kind::QUERY), &Recorded::signed(200, &body));
+        assert_eq!((reply.status, reply.amount), (ChannelStatus::Success, 10_000));
+        assert_eq!(reply.discount.map(|it| it.payer_amount(10_000)), expected, "{fields}");
     }
 }
 
@@ -183,42 +187,43 @@ fn the_payers_amount_is_reported_only_in_the_orders_currency() {
 fn a_probe_learns_the_total_of_a_refunded_charge() {
     let body =
         r#"{"out_trade_no":"SW20260101000000000001","trade_state":"REFUND","amount":{"total":70}}"#;
-    let mut probe = asked(kind::QUERY);
+    let mut probe = call_of(kind::QUERY);
     probe.request.time_expire_ms = 0;
-    let said = answer(&ORDER, &probe, &Recorded::signed(200, body));
-    assert_eq!((said.status, said.amount), (ChannelStatus::Success, 70));
+    let reply = interpret(&ORDER, &probe, &Recorded::signed(200, body));
+    assert_eq!((reply.status, reply.amount), (ChannelStatus::Success, 70));
 }
 
 #[test]
-fn an_answer_about_something_else_says_nothing() {
+fn a_response_about_another_order_proves_nothing() {
     let body = r#"{"mchid":"1900000109","out_trade_no":"SW20260101000000000001","trade_state":"SUCCESS","amount":{"total":100,"currency":"CNY"}}"#;
-    let said = |body: &str| answer(&CODE, &asked(kind::QUERY), &Recorded::signed(200, body));
-    assert_eq!(said(body).status, ChannelStatus::Success);
+    let reply =
+        |body: &str| interpret(&BARCODE, &call_of(kind::QUERY), &Recorded::signed(200, body));
+    assert_eq!(reply(body).status, ChannelStatus::Success);
     for (this, other) in [("000001\"", "000002\""), ("1900000109", "1900000110")] {
-        let said = said(&body.replace(this, other));
-        assert_eq!(said.unverified, Some(Unverified::Unreadable));
-        assert_eq!(said.status, ChannelStatus::Unavailable);
+        let reply = reply(&body.replace(this, other));
+        assert_eq!(reply.unverified, Some(Unverified::Unreadable));
+        assert_eq!(reply.status, ChannelStatus::Unavailable);
     }
 }
 
 #[test]
-fn that_a_reversal_was_taken_settles_nothing() {
+fn the_acceptance_of_a_reversal_proves_nothing() {
     let body = r#"{"mchid":"1900000109","out_trade_no":"SW20260101000000000001"}"#;
-    let asked = asked(kind::REVERSE);
-    let nothing = ServiceReply::nothing(asked.request.currency);
-    assert_eq!(answer(&CODE, &asked, &Recorded::signed(200, body)), nothing);
-    assert_eq!(answer(&ORDER, &asked, &Recorded::signed(204, "")), nothing);
+    let call = call_of(kind::REVERSE);
+    let empty = ProviderReply::empty(call.request.currency);
+    assert_eq!(interpret(&BARCODE, &call, &Recorded::signed(200, body)), empty);
+    assert_eq!(interpret(&ORDER, &call, &Recorded::signed(204, "")), empty);
 }
 
 #[test]
-fn a_refund_is_done_when_its_state_says_so() {
+fn a_refunds_outcome_follows_its_reported_status() {
     let state = |kind, status: &str| {
         let body = format!(
             r#"{{"refund_id":"503","out_refund_no":"RF20260101000000000001","out_trade_no":"SW20260101000000000001","status":"{status}","amount":{{"total":100,"refund":30,"payer_refund":27,"currency":"CNY"}}}}"#
         );
-        let said = answer(&CODE, &asked(kind), &Recorded::signed(200, &body));
-        assert_eq!(said.channel_ref.as_str(), "503");
-        (said.status, said.amount, said.advice.is_some())
+        let reply = interpret(&BARCODE, &call_of(kind), &Recorded::signed(200, &body));
+        assert_eq!(reply.channel_ref.as_str(), "503");
+        (reply.status, reply.amount, reply.advice.is_some())
     };
     for kind in [kind::REFUND, kind::QUERY_REFUND] {
         assert_eq!(state(kind, "PROCESSING"), (ChannelStatus::Pending, 0, false));
@@ -228,37 +233,37 @@ fn a_refund_is_done_when_its_state_says_so() {
     }
 }
 
-/// The lines of the list of codes: question, class, codes.
+/// Returns each code of the reference list, after its kind of request and its class.
 fn codes() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
     CODES.lines().flat_map(|line| {
         let (head, codes) = line.split_once(": ").unwrap();
-        let (question, class) = head.split_once(' ').unwrap();
-        codes.split(' ').map(move |code| (question, class, code))
+        let (request, class) = head.split_once(' ').unwrap();
+        codes.split(' ').map(move |code| (request, class, code))
     })
 }
 
 #[test]
-fn every_code_of_the_protocol_stands_in_the_tables() {
+fn every_code_of_the_protocol_is_in_the_tables() {
     use super::super::codes::{ANY, CHARGE, Meaning, QUERY, QUERY_REFUND, REFUND, meaning};
-    for (question, class, code) in codes() {
-        let table = match question {
+    for (request, class, code) in codes() {
+        let table = match request {
             "pay" => CHARGE,
             "query" => QUERY,
             "refund" => REFUND,
             "query_refund" => QUERY_REFUND,
-            _ => panic!("{question}"),
+            _ => panic!("{request}"),
         };
         let plain = code.replace('_', "");
-        assert!(table.iter().chain(ANY).any(|(known, _)| *known == plain), "{question}: {code}");
+        assert!(table.iter().chain(ANY).any(|(known, _)| *known == plain), "{request}: {code}");
         let meant = match meaning(table, code) {
             Meaning::Declined(_) => "refused",
-            Meaning::Absent => "absent",
-            Meaning::Slow | Meaning::NotYet | Meaning::TopUp => "later",
-            Meaning::Doubt => "unknown",
+            Meaning::NotFound => "absent",
+            Meaning::Throttled | Meaning::NotYet | Meaning::LowBalance => "later",
+            Meaning::InDoubt => "unknown",
         };
-        assert_eq!(meant, class, "{question}: {code}");
+        assert_eq!(meant, class, "{request}: {code}");
     }
-    assert_eq!(meaning(CHARGE, "NEW_CODE"), Meaning::Doubt);
+    assert_eq!(meaning(CHARGE, "NEW_CODE"), Meaning::InDoubt);
 }
 
 #[test]
@@ -267,18 +272,20 @@ fn only_an_unknown_code_is_reported_as_such() {
         let new = evidence(kind, false, &Recorded::signed(403, r#"{"code":"NEW_CODE"}"#));
         assert!(matches!(new, Evidence::Inconclusive { code } if code.as_str() == "NEW_CODE"));
         let known = Recorded::signed(500, r#"{"code":"SYSTEM_ERROR"}"#);
-        assert!(!answer(&CODE, &asked(kind), &known).unknown_code);
+        assert!(!interpret(&BARCODE, &call_of(kind), &known).unknown_code);
     }
 }
 
 #[test]
-fn refusals_count_for_the_first_request_only() {
+fn rejections_count_for_the_first_request_only() {
     let vectors = vectors();
     for vector in vectors["error_responses"].as_array().unwrap() {
         let (status, body) = (vector["status"].as_u64().unwrap() as u16, text(vector, "body"));
         let recorded = Recorded::signed(status, body);
-        let said = |kind, again| answer(&CODE, &ServiceCall { again, ..asked(kind) }, &recorded);
-        let first = said(kind::CHARGE, false);
+        let reply = |kind, again| {
+            interpret(&BARCODE, &ProviderCall { is_repeat: again, ..call_of(kind) }, &recorded)
+        };
+        let first = reply(kind::CHARGE, false);
         let name = text(vector, "name");
         let reason = match name {
             "not_enough" | "notenough_old_spelling" => Some(Reason::InsufficientFunds),
@@ -290,34 +297,34 @@ fn refusals_count_for_the_first_request_only() {
         };
         let declined = (first.status == ChannelStatus::Declined).then_some(first.detail);
         assert_eq!(declined, reason.map(Reason::wire), "{name}");
-        assert_eq!(first.turned_away, name == "frequency_limited");
+        assert_eq!(first.unprocessed, name == "frequency_limited");
         assert_eq!(first.failed, status >= 500, "{name}");
         let absent = name.contains("not_exist") || name.starts_with("ordernotexist");
-        let asked = said(kind::QUERY, false).status;
+        let queried = reply(kind::QUERY, false).status;
         let of_charge = absent && name != "resource_not_exists";
-        assert_eq!(asked == ChannelStatus::NotFound, of_charge, "{name}");
-        let refund = said(kind::QUERY_REFUND, false).status;
+        assert_eq!(queried == ChannelStatus::NotFound, of_charge, "{name}");
+        let refund = reply(kind::QUERY_REFUND, false).status;
         assert_eq!(refund == ChannelStatus::NotFound, absent, "{name}");
         for kind in [kind::CHARGE, kind::REVERSE, kind::REFUND] {
-            let again = said(kind, true);
-            let settles = [ChannelStatus::Declined, ChannelStatus::Success];
-            assert!(!settles.contains(&again.status), "{name}");
-            assert!(!again.turned_away || kind == kind::REFUND, "{name}");
+            let again = reply(kind, true);
+            let finals = [ChannelStatus::Declined, ChannelStatus::Success];
+            assert!(!finals.contains(&again.status), "{name}");
+            assert!(!again.unprocessed || kind == kind::REFUND, "{name}");
         }
     }
 }
 
-/// What the engine learns from an answer to a request of this kind.
-fn evidence(kind: u8, again: bool, recorded: &Recorded) -> Evidence {
-    let call = ServiceCall { again, ..asked(kind) };
-    answer(&CODE, &call, recorded).evidence(&call)
+/// Returns what the engine learns from a response to a request of this kind.
+fn evidence(kind: u8, is_repeat: bool, recorded: &Recorded) -> Evidence {
+    let call = ProviderCall { is_repeat, ..call_of(kind) };
+    interpret(&BARCODE, &call, recorded).evidence(&call)
 }
 
 #[test]
-fn a_refund_that_is_refused_for_now_is_turned_away_also_when_it_is_a_repeat() {
+fn a_temporarily_rejected_refund_is_retried_even_if_it_is_a_repeat() {
     let signed = |status, code: &str| Recorded::signed(status, &format!(r#"{{"code":"{code}"}}"#));
     let unsigned = Recorded { status: 429, headers: Vec::new(), body: String::new() };
-    for (refusal, needs_money) in [
+    for (rejection, needs_money) in [
         (signed(429, "FREQUENCY_LIMITED"), false),
         (signed(429, "RATELIMIT_EXCEEDED"), false),
         (signed(429, "SOMETHING_NEW"), false),
@@ -326,17 +333,22 @@ fn a_refund_that_is_refused_for_now_is_turned_away_also_when_it_is_a_repeat() {
         (signed(403, "NOT_ENOUGH"), true),
     ] {
         for again in [false, true] {
-            let heard = evidence(kind::REFUND, again, &refusal);
-            assert!(matches!(heard, Evidence::RetryLater { .. }), "{}: {heard:?}", refusal.body);
+            let result = evidence(kind::REFUND, again, &rejection);
+            assert!(
+                matches!(result, Evidence::RetryLater { .. }),
+                "{}: {result:?}",
+                rejection.body
+            );
             assert_eq!(
-                heard.advice().map(|it| it.contains("top it up")),
+                result.advice().map(|it| it.contains("top it up")),
                 needs_money.then_some(true)
             );
         }
-        let heard = evidence(kind::QUERY_REFUND, true, &refusal);
-        assert!(match refusal.body.contains("SOMETHING_NEW") {
-            true => matches!(heard, Evidence::Inconclusive { .. }),
-            false => matches!(heard, Evidence::Response { status: ChannelStatus::Unavailable, .. }),
+        let result = evidence(kind::QUERY_REFUND, true, &rejection);
+        assert!(match rejection.body.contains("SOMETHING_NEW") {
+            true => matches!(result, Evidence::Inconclusive { .. }),
+            false =>
+                matches!(result, Evidence::Response { status: ChannelStatus::Unavailable, .. }),
         });
     }
 }
@@ -345,22 +357,22 @@ fn a_refund_that_is_refused_for_now_is_turned_away_also_when_it_is_a_repeat() {
 fn an_abnormal_refund_is_stuck() {
     let body = r#"{"out_refund_no":"RF20260101000000000001","out_trade_no":"SW20260101000000000001","status":"ABNORMAL","amount":{"refund":30}}"#;
     for kind in [kind::REFUND, kind::QUERY_REFUND] {
-        let heard = evidence(kind, true, &Recorded::signed(200, body));
-        assert!(matches!(heard, Evidence::Stuck { .. }), "{heard:?}");
+        let result = evidence(kind, true, &Recorded::signed(200, body));
+        assert!(matches!(result, Evidence::Stuck { .. }), "{result:?}");
     }
 }
 
 #[test]
-fn a_charge_that_has_failed_needs_a_reversal_and_one_that_is_refused_needs_none() {
+fn a_failed_charge_needs_a_reversal_and_a_rejected_one_does_not() {
     let failed = r#"{"out_trade_no":"SW20260101000000000001","trade_state":"PAYERROR"}"#;
     for kind in [kind::CHARGE, kind::QUERY] {
-        let heard = evidence(kind, false, &Recorded::signed(200, failed));
-        assert!(matches!(heard, Evidence::NeedsReversal { .. }), "{heard:?}");
+        let result = evidence(kind, false, &Recorded::signed(200, failed));
+        assert!(matches!(result, Evidence::NeedsReversal { .. }), "{result:?}");
     }
-    let refused = |status, body| evidence(kind::CHARGE, false, &Recorded::signed(status, body));
-    let heard = refused(403, r#"{"code":"NOT_ENOUGH"}"#);
-    assert!(matches!(heard, Evidence::Response { status: ChannelStatus::Declined, .. }));
-    assert!(matches!(refused(429, r#"{"code":"RATELIMIT_EXCEEDED"}"#), Evidence::NotSentYet(_)));
+    let rejected = |status, body| evidence(kind::CHARGE, false, &Recorded::signed(status, body));
+    let result = rejected(403, r#"{"code":"NOT_ENOUGH"}"#);
+    assert!(matches!(result, Evidence::Response { status: ChannelStatus::Declined, .. }));
+    assert!(matches!(rejected(429, r#"{"code":"RATELIMIT_EXCEEDED"}"#), Evidence::NotSentYet(_)));
 }
 
 #[test]
@@ -371,32 +383,33 @@ fn an_in_app_offer_names_the_owner_of_its_appid() {
     ] {
         let kept = content("", "", &[]);
         let payer = Some(payer(Method::Wallet, Scene::App, &kept));
-        let call = ServiceCall { account, payer, ..asked(kind::CHARGE) };
-        let reply = answer(&ORDER, &call, &Recorded::signed(200, r#"{"prepay_id":"wx201"}"#));
+        let call = ProviderCall { account, payer, ..call_of(kind::CHARGE) };
+        let reply = interpret(&ORDER, &call, &Recorded::signed(200, r#"{"prepay_id":"wx201"}"#));
         let offer: Value = serde_json::from_str(&reply.offer.unwrap().text).unwrap();
         assert_eq!(["appid", "partnerid"].map(|name| text(&offer, name)), expected);
     }
 }
 
 #[test]
-fn orders_bring_what_the_payer_needs() {
+fn orders_return_the_offer_that_the_payer_needs() {
     let offer = |method, scene, token, body: &str| {
         let kept = content(token, "", &[]);
-        let asked = ServiceCall { payer: Some(payer(method, scene, &kept)), ..asked(kind::CHARGE) };
-        let said = answer(&ORDER, &asked, &Recorded::signed(200, body));
-        (said.status, said.offer)
+        let call =
+            ProviderCall { payer: Some(payer(method, scene, &kept)), ..call_of(kind::CHARGE) };
+        let reply = interpret(&ORDER, &call, &Recorded::signed(200, body));
+        (reply.status, reply.offer)
     };
     let pending = |kind, life_ms, text: &str| {
         let offer = Offer { kind, until_ms: NOW.0 + life_ms, text: text.to_owned() };
         (ChannelStatus::Pending, Some(offer))
     };
     let url = "weixin://wxpay/bizpayurl/up?pr=NwY5Mz9&groupid=00";
-    let answered = offer(Method::QrCode, Scene::Pos, "", &format!(r#"{{"code_url":"{url}"}}"#));
-    // The order expires before the code does.
-    let left = asked(kind::CHARGE).request.time_expire_ms - NOW.0;
-    assert_eq!(answered, pending(OfferKind::QrCode, left, url));
-    let answered = offer(Method::Wallet, Scene::Web, "", r#"{"h5_url":"https://wx.tenpay"}"#);
-    assert_eq!(answered, pending(OfferKind::Link, 300_000, "https://wx.tenpay"));
+    let offered = offer(Method::QrCode, Scene::Pos, "", &format!(r#"{{"code_url":"{url}"}}"#));
+    // The order expires before the QR code does.
+    let left = call_of(kind::CHARGE).request.time_expire_ms - NOW.0;
+    assert_eq!(offered, pending(OfferKind::QrCode, left, url));
+    let offered = offer(Method::Wallet, Scene::Web, "", r#"{"h5_url":"https://wx.tenpay"}"#);
+    assert_eq!(offered, pending(OfferKind::Link, 300_000, "https://wx.tenpay"));
 
     let prepaid = r#"{"prepay_id":"wx201"}"#;
     let (_, wallet) = offer(Method::Wallet, Scene::App, "", prepaid);
@@ -407,24 +420,24 @@ fn orders_bring_what_the_payer_needs() {
 }
 
 #[test]
-fn wallets_are_called_with_signatures_as_third_programs_make_them() {
+fn wallet_parameters_are_signed_as_in_third_party_vectors() {
     let vectors = vectors();
     let vector = &vectors["client_invoke_signatures"];
-    let (adapter, asked) = (adapter(&ORDER), asked(kind::CHARGE));
-    let question = answer::Question {
+    let (adapter, call) = (adapter(&ORDER), call_of(kind::CHARGE));
+    let sent = response::SentRequest {
         product: &ORDER,
         key: &adapter.accounts["1900000109"].key,
         merchant: Merchant { appid: &adapter.shop.appid, ..Merchant::parse("1900000109").unwrap() },
-        asked: &asked,
+        call: &call,
         now: seconds(vector, "timestamp"),
         nonce: &nonce(vector),
     };
     let prepay_id = text(vector, "prepay_id");
-    let jsapi: Value = serde_json::from_str(&question.jsapi(prepay_id)).unwrap();
+    let jsapi: Value = serde_json::from_str(&sent.jsapi(prepay_id)).unwrap();
     assert_eq!(text(&jsapi, "paySign"), text(vector, "jsapi_pay_sign"));
     assert_eq!(text(&jsapi, "package"), format!("prepay_id={prepay_id}"));
     assert_eq!(text(&jsapi, "timeStamp"), text(vector, "timestamp"));
-    let app: Value = serde_json::from_str(&question.app(prepay_id)).unwrap();
+    let app: Value = serde_json::from_str(&sent.app(prepay_id)).unwrap();
     assert_eq!(text(&app, "sign"), text(vector, "app_sign"));
     assert_eq!(text(&app, "noncestr"), text(vector, "nonce_str"));
 }
@@ -432,11 +445,11 @@ fn wallets_are_called_with_signatures_as_third_programs_make_them() {
 fn certificates(vectors: &Value) -> Result<Vec<PlatformKey>, Unverified> {
     let vector = &vectors["certificates_response"];
     let now = seconds(vector, "now");
-    Recorded::of(vector).heard(|heard| account(Vec::new()).certificates(heard, now))
+    Recorded::of(vector).view(|message| account(Vec::new()).certificates(message, now))
 }
 
 #[test]
-fn platform_certificates_verify_the_answer_that_brings_them() {
+fn platform_certificates_verify_the_response_that_carries_them() {
     let vectors = vectors();
     let fetched = certificates(&vectors).unwrap();
     let serials: Vec<_> = fetched.iter().map(|key| &*key.id).collect();
@@ -451,59 +464,62 @@ fn platform_certificates_verify_the_answer_that_brings_them() {
 }
 
 #[test]
-fn fetched_certificates_verify_what_follows() {
+fn fetched_certificates_verify_later_responses() {
     let vectors = vectors();
     let all = vectors["responses"].as_array().unwrap();
     let vector = all.iter().find(|vector| text(vector, "name") == "rotated_certificate").unwrap();
-    let asked = asked(kind::QUERY);
-    let said = |service: &dyn Adapter| {
+    let call = call_of(kind::QUERY);
+    let reply = |wechat: &dyn Adapter| {
         let now = seconds(vector, "now");
-        Recorded::of(vector).heard(|heard| service.answer(&asked, heard, now, &[0; 16]))
+        Recorded::of(vector).view(|message| wechat.response(&call, message, now, &[0; 16]))
     };
-    let shop = adapter(&CODE).shop;
-    let new = WechatPay::new(&CODE, shop, vec![account(Vec::new())]);
-    assert_eq!(said(&new).unverified, Some(Unverified::UnknownKey));
+    let shop = adapter(&BARCODE).shop;
+    let new = WechatPay::new(&BARCODE, shop, vec![account(Vec::new())]);
+    assert_eq!(reply(&new).unverified, Some(Unverified::UnknownKey));
     assert!(new.keys_request("1900000109", NOW, &[0; 16]).is_some());
     let list = &vectors["certificates_response"];
     let renewed = Recorded::of(list)
-        .heard(|heard| new.with_keys("1900000109", heard, seconds(list, "now")))
+        .view(|message| new.with_keys("1900000109", message, seconds(list, "now")))
         .unwrap();
-    assert_eq!(said(&*renewed).status, ChannelStatus::Success);
+    assert_eq!(reply(&*renewed).status, ChannelStatus::Success);
 }
 
 #[test]
-fn notices_are_verified_and_opened() {
+fn callbacks_are_verified_and_decrypted() {
     for vector in vectors()["notifications"].as_array().unwrap() {
-        let notice = Recorded::of(vector)
-            .heard(|heard| adapter(&ORDER).notice(heard, seconds(vector, "now")));
+        let callback = Recorded::of(vector)
+            .view(|message| adapter(&ORDER).callback(message, seconds(vector, "now")));
         let name = text(vector, "name");
         if text(vector, "expect") != "accept" {
             assert!(
-                matches!(notice, Err(Unverified::Forged | Unverified::Undecryptable)),
+                matches!(callback, Err(Unverified::Forged | Unverified::Undecryptable)),
                 "{name}"
             );
             continue;
         }
-        let notice = notice.unwrap_or_else(|why| panic!("{name}: {why}"));
-        assert_eq!(notice.account, "1900000109");
-        assert_eq!(notice.charge_no.as_str(), "SW20260101000000000001");
+        let callback = callback.unwrap_or_else(|why| panic!("{name}: {why}"));
+        assert_eq!(callback.account, "1900000109");
+        assert_eq!(callback.charge_no.as_str(), "SW20260101000000000001");
         let refund = name.starts_with("refund").then_some("RF20260101000000000001");
-        assert_eq!(notice.refund_no.as_ref().map(ChannelNo::as_str), refund, "{name}");
+        assert_eq!(callback.refund_no.as_ref().map(ChannelNo::as_str), refund, "{name}");
         let expected = match name {
             "refund_success" => (ChannelStatus::Success, 30),
             "refund_abnormal" => (ChannelStatus::Pending, 0),
             "refund_closed" => (ChannelStatus::Declined, 0),
             _ => (ChannelStatus::Success, 100),
         };
-        assert_eq!((notice.said.status, notice.said.amount), expected, "{name}");
+        assert_eq!((callback.outcome.status, callback.outcome.amount), expected, "{name}");
     }
 }
 
-/// Only a lost log can have shown it. Ending it as unseen would make the payer pay again.
+/// Its offer came from a lost log. Ending the order as unseen would make the payer pay again.
 #[test]
-fn an_order_that_is_paid_already_is_no_silence() {
+fn an_already_paid_order_is_a_success_of_unknown_amount() {
     let paid = Recorded::signed(400, r#"{"code":"ORDERPAID"}"#);
-    let said = answer(&ORDER, &asked(kind::CHARGE), &paid);
-    assert_eq!((said.status, said.amount), (ChannelStatus::Success, 0));
-    assert_eq!(answer(&CODE, &asked(kind::CHARGE), &paid).status, ChannelStatus::Unavailable);
+    let reply = interpret(&ORDER, &call_of(kind::CHARGE), &paid);
+    assert_eq!((reply.status, reply.amount), (ChannelStatus::Success, 0));
+    assert_eq!(
+        interpret(&BARCODE, &call_of(kind::CHARGE), &paid).status,
+        ChannelStatus::Unavailable
+    );
 }

@@ -1,12 +1,12 @@
-//! Notices: what verifies, and which of them report a payment.
+//! Tests of which callbacks verify, and which report a payment.
 
 use super::*;
 
-fn read(keys: &str, body: &str) -> Result<Notice, Unverified> {
-    adapter(&ORDER, keys).notice(&message(body.as_bytes()), NOW)
+fn read(keys: &str, body: &str) -> Result<Callback, Unverified> {
+    adapter(&ORDER, keys).callback(&message(body.as_bytes()), NOW)
 }
 
-/// The notice of a payment with these changes, signed again.
+/// Returns a payment's callback with these changes, signed again.
 pub(super) fn changed(changes: &[(&str, &str)]) -> String {
     let mut params = vector("notifications", "trade_success")["params"].take();
     for (name, value) in changes {
@@ -22,7 +22,7 @@ pub(super) fn changed(changes: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn the_notices_of_the_vectors_mean_what_they_should_in_both_modes() {
+fn callback_vectors_are_read_correctly_in_both_modes() {
     let expected = [
         // Its subject has a `%` and a `+`, so it verifies only if it is decoded once.
         ("trade_success", Ok(true)),
@@ -38,22 +38,22 @@ fn the_notices_of_the_vectors_mean_what_they_should_in_both_modes() {
         let vector = vector("notifications", name);
         assert_eq!(vector["expect"] == "accept", reports_payment.is_ok());
         for keys in [WITH_PUBLIC_KEY, WITH_CERTIFICATES] {
-            let notice = read(keys, text(&vector, "form_body"));
-            assert_eq!(notice.map(|it| it.reports_payment()), reports_payment, "{name}");
+            let callback = read(keys, text(&vector, "form_body"));
+            assert_eq!(callback.map(|it| it.reports_payment()), reports_payment, "{name}");
         }
     }
 }
 
 #[test]
-fn a_notice_names_application_charge_and_total() {
+fn a_callback_names_application_charge_and_total() {
     let body = changed(&[("buyer_pay_amount", "0.38"), ("refund_fee", "0.00"), ("body", "")]);
-    let notice = read(WITH_PUBLIC_KEY, &body).unwrap();
-    assert!(notice.reports_payment());
-    assert_eq!((notice.charge_no, notice.said.amount), (number(CHARGE_NO), 88));
-    assert_eq!(notice.said.discount, switch_contract::Discount::new(50));
-    assert_eq!(notice.said.channel_ref, crate::message::short(TRADE_NO));
-    assert!((SERVICE.is_same_account)(&notice.account, APP_ID));
-    assert!(!(SERVICE.is_same_account)(&notice.account, "2021000000000002"));
+    let callback = read(WITH_PUBLIC_KEY, &body).unwrap();
+    assert!(callback.reports_payment());
+    assert_eq!((callback.charge_no, callback.outcome.amount), (id_of(CHARGE_NO), 88));
+    assert_eq!(callback.outcome.discount, switch_contract::Discount::new(50));
+    assert_eq!(callback.outcome.channel_ref, crate::message::short_text(TRADE_NO));
+    assert!((PROVIDER.is_same_account)(&callback.account, APP_ID));
+    assert!(!(PROVIDER.is_same_account)(&callback.account, "2021000000000002"));
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn a_callback_in_gbk_is_verified_as_it_was_signed() {
     let sign = SigningKey::from_pem(ALIPAY_KEY.as_bytes()).unwrap().sign(&signed);
     let with = |subject| {
         let body = format!("{head}{subject}{tail}&{}", form::encode([("sign", &*sign)]));
-        read(WITH_PUBLIC_KEY, &body).map(|notice| notice.reports_payment())
+        read(WITH_PUBLIC_KEY, &body).map(|callback| callback.reports_payment())
     };
     assert_eq!(with("%B2%E8"), Ok(true));
     assert_eq!(with("%B2%E9"), Err(Unverified::Forged));
@@ -76,13 +76,13 @@ fn an_open_or_closed_trade_is_no_payment() {
     for (state, is_payment) in
         [("WAIT_BUYER_PAY", false), ("TRADE_CLOSED", false), ("TRADE_FINISHED", true)]
     {
-        let notice = read(WITH_PUBLIC_KEY, &changed(&[("trade_status", state)])).unwrap();
-        assert_eq!(notice.reports_payment(), is_payment, "{state}");
+        let callback = read(WITH_PUBLIC_KEY, &changed(&[("trade_status", state)])).unwrap();
+        assert_eq!(callback.reports_payment(), is_payment, "{state}");
     }
 }
 
 #[test]
-fn the_name_of_the_certificate_may_be_signed_or_not() {
+fn the_certificates_sn_may_be_signed_or_not() {
     let serial = text(&vectors("certificates"), "alipay_cert_sn").to_owned();
     let beside = |serial: &str| format!("{}&alipay_cert_sn={serial}", changed(&[]));
     assert!(read(WITH_CERTIFICATES, &beside(&serial)).is_ok());
@@ -91,7 +91,7 @@ fn the_name_of_the_certificate_may_be_signed_or_not() {
 }
 
 #[test]
-fn a_field_that_is_added_repeated_or_malformed_refuses_the_notice() {
+fn a_callback_with_an_added_repeated_or_malformed_field_is_rejected() {
     let genuine = changed(&[]);
     let (unsigned, _) = genuine.split_once("&sign=").unwrap();
     for (body, why) in [
@@ -108,15 +108,15 @@ fn a_field_that_is_added_repeated_or_malformed_refuses_the_notice() {
 }
 
 #[test]
-fn only_the_acknowledgement_says_success() {
-    let (taken, refused) =
-        ((SERVICE.notice_reply)(Ok(())), (SERVICE.notice_reply)(Err((503, "x"))));
-    assert_eq!((taken.status, &*taken.body), (200, "success"));
-    assert_eq!((refused.status, &*refused.body), (503, "fail: x"));
+fn only_the_acknowledgement_has_the_body_success() {
+    let (accepted, rejected) =
+        ((PROVIDER.callback_reply)(Ok(())), (PROVIDER.callback_reply)(Err((503, "x"))));
+    assert_eq!((accepted.status, &*accepted.body), (200, "success"));
+    assert_eq!((rejected.status, &*rejected.body), (503, "fail: x"));
 }
 
 #[test]
-fn another_applications_notice_cannot_be_split_into_one_of_ours() {
+fn another_applications_callback_cannot_be_split_into_one_of_ours() {
     let ours = [
         ("app_id", APP_ID),
         ("out_trade_no", CHARGE_NO),
@@ -142,7 +142,7 @@ fn a_refund_callback_reports_the_running_total() {
     for (name, total) in
         [("trade_success", None), ("partial_refund", Some(30)), ("full_refund_closed", Some(88))]
     {
-        let notice = read(WITH_PUBLIC_KEY, text(&vector("notifications", name), "form_body"));
-        assert_eq!(notice.unwrap().said.refunded_total, total);
+        let callback = read(WITH_PUBLIC_KEY, text(&vector("notifications", name), "form_body"));
+        assert_eq!(callback.unwrap().outcome.refunded_total, total);
     }
 }

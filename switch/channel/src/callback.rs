@@ -1,24 +1,24 @@
-//! Notices of payment services: their address, their content and the reply.
+//! Providers' callbacks: their URL, their content and our reply.
 
-use super::ServiceReply;
+use super::ProviderReply;
 use data_encoding::BASE32_NOPAD;
 use protocol::channel::ChannelStatus;
 use protocol::id::{ChannelNo, OutTradeNo};
 use switch_contract::OperationId;
 
-/// Encodes an operation for the URL of its notices: 13 characters of base32.
-pub fn spelled(id: OperationId) -> String {
+/// Encodes an operation ID for its callback URL, as 13 characters of base32.
+pub fn encode_operation(id: OperationId) -> String {
     BASE32_NOPAD.encode(&id.pack().to_be_bytes())
 }
 
-/// Reads what [`spelled`] wrote.
-pub fn operation(spelled: &str) -> Option<OperationId> {
-    let bytes = BASE32_NOPAD.decode(spelled.as_bytes()).ok()?;
+/// Decodes the output of [`encode_operation`].
+pub fn decode_operation(encoded: &str) -> Option<OperationId> {
+    let bytes = BASE32_NOPAD.decode(encoded.as_bytes()).ok()?;
     Some(OperationId::unpack(u64::from_be_bytes(bytes.try_into().ok()?)))
 }
 
-/// The word in a provider's text that is most likely an order ID: the longest with a digit, or else
-/// the last. Only the charge's ID can confirm it.
+/// Returns the word in a provider's text that is most likely an order ID: the longest with a digit,
+/// or else the last. Only the charge's ID can confirm it.
 pub fn order_id_in(text: &[u8]) -> Option<OutTradeNo> {
     let words = text.split(|it| !it.is_ascii_alphanumeric() && !b"_-|*".contains(it));
     words.filter_map(|word| OutTradeNo::parse(word).ok()).max_by_key(|id| {
@@ -26,34 +26,34 @@ pub fn order_id_in(text: &[u8]) -> Option<OutTradeNo> {
     })
 }
 
-/// A verified notice about a charge or refund.
+/// A verified callback about a charge or refund.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Notice {
-    /// The account, as the notice names it.
+pub struct Callback {
+    /// The account, as written in the callback.
     pub account: String,
-    /// Number of the charge.
+    /// The charge ID.
     pub charge_no: ChannelNo,
-    /// Number of the refund, where it is about one.
+    /// The refund ID, if the callback is about a refund.
     pub refund_no: Option<ChannelNo>,
-    /// When the charge began, Unix seconds, at a service where that is a part of its name.
+    /// When the charge began, in Unix seconds, if the provider identifies charges by time too.
     pub begun_s: Option<u64>,
-    /// What seems to be the merchant's order ID.
+    /// The best guess at the merchant's order ID.
     pub order: Option<OutTradeNo>,
     /// The reported outcome.
-    pub said: ServiceReply,
+    pub outcome: ProviderReply,
 }
 
-impl Notice {
-    /// Whether it says that the payer has paid. Other notices are dropped, unless they have a refund
-    /// total: their age is unknown, and queries find the same facts.
+impl Callback {
+    /// Whether the callback reports that the payer has paid. Others are dropped, unless they have a
+    /// refund total: their age is unknown, and queries find the same facts.
     pub fn reports_payment(&self) -> bool {
-        self.refund_no.is_none() && self.said.status == ChannelStatus::Success
+        self.refund_no.is_none() && self.outcome.status == ChannelStatus::Success
     }
 }
 
-/// The HTTP response to a notice.
+/// The HTTP response to a callback.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NoticeReply {
+pub struct CallbackReply {
     /// HTTP status.
     pub status: u16,
     /// Media type of the body; unused without one.
@@ -68,7 +68,7 @@ mod tests {
     use switch_contract::{Operation, Phase};
 
     #[test]
-    fn the_address_of_a_notice_names_its_operation() {
+    fn a_callback_url_identifies_its_operation() {
         let id = OperationId {
             shard: 899,
             sequence: (1 << 44) - 1,
@@ -76,10 +76,10 @@ mod tests {
             ordinal: 16,
             phase: Phase::Open,
         };
-        let text = spelled(id);
-        assert_eq!((text.len(), operation(&text)), (13, Some(id)));
+        let text = encode_operation(id);
+        assert_eq!((text.len(), decode_operation(&text)), (13, Some(id)));
         for wrong in ["", "A", &text[1..], "0000000000000", "../../../etc/x"] {
-            assert_eq!(operation(wrong), None, "{wrong}");
+            assert_eq!(decode_operation(wrong), None, "{wrong}");
         }
     }
 
