@@ -189,7 +189,8 @@ impl Receiver {
         let headers = parts.headers.iter().filter_map(|(name, value)| {
             Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))
         });
-        let heard = service.link.hear(headers.collect(), body.map_err(|_| UNREAD)?).await;
+        let heard =
+            service.link.verify_callback(headers.collect(), body.map_err(|_| UNREAD)?).await;
         let heard = heard.ok_or(NOT_YET)?;
         if heard == Err(Unverified::Undecryptable) {
             self.report_undecryptable(service, charge).await;
@@ -232,7 +233,7 @@ impl Receiver {
             if let Some((known, mch_id, out_trade_no)) = found.filter(|_| !is_foreign) {
                 if is_recorded(notice, &known) {
                     if notice.reports_payment() {
-                        service.link.keep_callback(mch_id, out_trade_no);
+                        service.link.record_callback(mch_id, out_trade_no);
                     }
                     return Ok(());
                 }

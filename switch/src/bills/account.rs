@@ -55,7 +55,7 @@ impl Channel {
     ) -> fetch::Outcome {
         match self {
             Self::Here(section, adapter) => {
-                let client = Client::of(section, bill::PATIENCE).map_err(NoBill::Rejected)?;
+                let client = Client::of(section, bill::TIMEOUT).map_err(NoBill::Rejected)?;
                 bill::download(&client, section, &**adapter, signer, day, file)
             }
             Self::AtSite(config, channel) => fetch::request(config, *channel, signer, day, file)

@@ -35,7 +35,7 @@ impl ServiceAccounts {
     /// Uses the site's links to providers.
     pub fn new(links: &Links) -> Rc<Self> {
         let links = links.all().iter().filter_map(|link| match link {
-            AnyLink::Service(it) => Some(it.http().clone()),
+            AnyLink::Provider(it) => Some(it.http().clone()),
             _ => None,
         });
         Rc::new(Self { links: links.collect(), exchanges: RefCell::default() })

@@ -1,4 +1,4 @@
-//! The health of a payment service, whichever transport reaches it. Pure: time is an argument.
+//! The health of a provider, for any transport. It does no I/O, and time is an argument.
 
 pub(super) mod addresses;
 

@@ -1,5 +1,5 @@
-//! The links to all payment services, and the gate that holds their requests while this site
-//! may not send.
+//! Dispatches requests to the channels' links, which are their connections to the providers. The
+//! lease gate holds a request while this site lacks the leader's lease for its shard.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -10,8 +10,8 @@ use crate::engine::input::Obstacle;
 use crate::engine::output::Send;
 use crate::engine::{Input, kind_of_set};
 use crate::link::iso8583::CardLink;
-use crate::link::native::Link;
-use crate::link::service::ServiceLink;
+use crate::link::native::NativeLink;
+use crate::link::provider::ProviderLink;
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::Item;
@@ -21,20 +21,20 @@ use crate::queues::lease_gate::{self, Fate, LeaseGate};
 /// A channel's link, of any protocol.
 #[derive(Clone)]
 pub enum AnyLink {
-    /// Our own frames.
-    Native(Rc<Link>),
-    /// A payment service over HTTPS.
-    Service(Rc<ServiceLink>),
-    /// An acquirer's host.
+    /// A native channel, over payswitch's own QUIC protocol.
+    Native(Rc<NativeLink>),
+    /// A provider's API, over HTTPS.
+    Provider(Rc<ProviderLink>),
+    /// An acquirer's host, over ISO 8583.
     Cards(Rc<CardLink>),
 }
 
 impl AnyLink {
-    /// Takes a request. False: provably not sent.
+    /// Queues a request. Returns `false` if it is provably not sent.
     pub fn send(&self, send: &Send) -> bool {
         match self {
             Self::Native(link) => link.send(send),
-            Self::Service(link) => link.send(send),
+            Self::Provider(link) => link.send(send),
             Self::Cards(link) => link.send(send),
         }
     }
@@ -47,18 +47,18 @@ impl AnyLink {
     }
 
     /// Waits until a connection attempt has succeeded or failed. Supports one waiter.
-    pub async fn tried(&self) {
+    pub async fn wait_for_attempt(&self) {
         match self {
-            Self::Native(link) => link.tried().await,
-            Self::Service(link) => link.tried().await,
-            Self::Cards(link) => link.tried().await,
+            Self::Native(link) => link.wait_for_attempt().await,
+            Self::Provider(link) => link.wait_for_attempt().await,
+            Self::Cards(link) => link.wait_for_attempt().await,
         }
     }
 }
 
 /// The links to all channels, behind the lease gate.
 pub struct Links {
-    /// By channel number - 1.
+    /// Indexed by channel ID - 1.
     links: Vec<AnyLink>,
     gate: RefCell<LeaseGate>,
     inbox: Rc<Inbox>,
@@ -77,7 +77,7 @@ impl Links {
         Rc::new(Self { links, gate: RefCell::default(), inbox, cluster_view, metrics })
     }
 
-    /// The links, by channel number - 1.
+    /// Returns the links, indexed by channel ID - 1.
     pub fn all(&self) -> &[AnyLink] {
         &self.links
     }
@@ -90,14 +90,14 @@ impl Links {
         })
     }
 
-    /// Why no channel of a set can charge an account. `None`: one can, or an unnamed set has no
-    /// channel yet. `sets` has each channel's.
+    /// Returns why no channel of the account set `set` can charge an account, or `None` if one can
+    /// or an unnamed set has no channel yet. `sets` holds each channel's account set.
     pub fn cannot_charge(&self, sets: &[String], set: &str, account: &str) -> Option<String> {
         let (kind, is_configured) = (kind_of_set(set), sets.iter().any(|it| it == set));
         let mut why = (kind != set).then(|| format!("no channel has the account set {set}"));
         for (link, own) in self.links.iter().zip(sets) {
             match link {
-                AnyLink::Service(link) if own == set => {
+                AnyLink::Provider(link) if own == set => {
                     let fault = link.can_sign(account).err()?;
                     why = Some(format!(
                         "{fault}: first store its keys, or add them at every site and reload"
@@ -132,7 +132,7 @@ impl Links {
                 self.gate.borrow_mut().push(send);
             }
         }
-        self.settle();
+        self.flush_gate();
     }
 
     /// Whether requests wait for a lease.
@@ -141,7 +141,7 @@ impl Links {
     }
 
     /// Sends or drops the queued requests that need not wait any longer.
-    pub fn settle(&self) {
+    pub fn flush_gate(&self) {
         let mut gate = self.gate.borrow_mut();
         if gate.is_empty() {
             return;
@@ -157,7 +157,6 @@ impl Links {
         self.links.iter().for_each(|link| link.wake_streams());
     }
 
-    /// Gives a request to its channel's link.
     fn send(&self, send: &Send) {
         let link = usize::from(send.channel).checked_sub(1).and_then(|at| self.links.get(at));
         if !link.is_some_and(|link| link.send(send)) {

@@ -1,5 +1,5 @@
-//! The links to payment services: our own frames over QUIC, HTTPS, or ISO 8583. Knows no
-//! gateway and no other site.
+//! The channels' links: their connections to the providers, over QUIC, HTTPS or ISO 8583. This
+//! module knows nothing of gateways or other sites.
 
 mod blocking;
 mod health;
@@ -8,7 +8,7 @@ pub mod iso8583;
 pub mod links;
 pub mod native;
 mod open_requests;
+pub mod provider;
 mod provider_limit;
 pub mod send_by;
-pub mod service;
 mod stream;

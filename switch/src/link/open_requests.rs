@@ -11,7 +11,7 @@ use std::hash::BuildHasherDefault;
 use std::time::Duration;
 
 pub(super) struct OpenRequests {
-    /// It keeps its memory, so a steady load allocates nothing.
+    /// The map keeps its capacity, so a steady load allocates nothing.
     requests: HashMap<u64, Request, BuildHasherDefault<FoldHasher>>,
     limit: ProviderLimit,
     timeout_us: u64,
@@ -24,7 +24,7 @@ impl OpenRequests {
         Self { requests: HashMap::default(), limit, timeout_us, reported: None }
     }
 
-    /// Counts a request. Responses do not name their copy, so a repeat keeps the first one's time.
+    /// Counts a request. A retry keeps the first start time, since a response may be to either.
     #[inline]
     pub(super) fn begin(&mut self, id: OperationId, now_us: u64) {
         let is_charge = id.operation == Operation::Charge;
@@ -35,13 +35,13 @@ impl OpenRequests {
     #[inline]
     pub(super) fn end(&mut self, id: OperationId, evidence: &Evidence, now_us: u64) -> Option<u64> {
         let request = self.requests.remove(&key(id))?;
-        let took_us = now_us.saturating_sub(request.begun_us);
+        let elapsed_us = now_us.saturating_sub(request.begun_us);
         let outcome = match evidence.is_unsent() || matches!(evidence, Evidence::Lost) {
             true => Outcome::Unknown,
-            false => Outcome::Response(Duration::from_micros(took_us)),
+            false => Outcome::Response(Duration::from_micros(elapsed_us)),
         };
         self.limit.end(request, outcome, now_us);
-        Some(took_us)
+        Some(elapsed_us)
     }
 
     /// Forgets the requests of a lost connection.
@@ -62,7 +62,7 @@ impl OpenRequests {
     }
 }
 
-/// A card link may change the phase of a response.
+/// Ignores the phase, because a card link may change it in a response.
 fn key(id: OperationId) -> u64 {
     OperationId { phase: Phase::Open, ..id }.pack()
 }

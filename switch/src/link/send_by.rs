@@ -1,4 +1,4 @@
-//! The deadline for sending a request, on the lease's clock.
+//! The deadline for sending a request, on the same clock as the leader's lease.
 //!
 //! `Instant` and tokio's timers stand still while the machine is suspended. Meanwhile another site
 //! can take over and report that the request was never sent. So a timer may end a wait, but only
@@ -18,23 +18,23 @@ use crate::engine::output::Send;
 #[cfg(test)]
 use testing::mono_us;
 
-/// The moment from which a request must not be written.
+/// The time from which a request must not be written, in monotonic microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SendBy(u64);
 
 impl SendBy {
-    /// `hold` after the engine released the request.
+    /// Returns the deadline that is `hold` after the engine released the request.
     pub fn of(send: &Send, hold: Duration) -> Self {
         Self(send.since_us) + hold
     }
 
-    /// `time` from now.
+    /// Returns the deadline that is `time` from now.
     pub fn after(time: Duration) -> Self {
         Self(mono_us()) + time
     }
 
     /// The time until the deadline, or zero.
-    pub fn left(self) -> Duration {
+    pub fn remaining(self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(mono_us()))
     }
 
@@ -48,14 +48,14 @@ impl SendBy {
         mono_us() >= self.0
     }
 
-    /// An earlier deadline, which keeps one of `parts` of the remaining time in reserve.
+    /// Returns an earlier deadline, which keeps 1/`parts` of the remaining time in reserve.
     pub fn reserving(self, parts: u64) -> Self {
         Self(self.0 - self.0.saturating_sub(mono_us()) / parts)
     }
 
-    /// The deadline for a timer, which fires late after a suspend.
+    /// Returns the deadline as an `Instant`. A timer that is set to it fires late after a suspend.
     pub fn timer(self) -> Instant {
-        Instant::now() + self.left()
+        Instant::now() + self.remaining()
     }
 
     /// Runs `write` until the deadline. Unlike a timeout, it never polls `write` after that.
@@ -77,7 +77,7 @@ impl Add<Duration> for SendBy {
     }
 }
 
-/// Simulates a suspend, in which the lease's clock jumps and `Instant` does not, or virtual time.
+/// Simulates virtual time, or a suspend, in which the lease's clock jumps but not `Instant`.
 #[cfg(test)]
 pub(super) mod testing {
     use std::cell::Cell;

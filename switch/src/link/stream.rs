@@ -1,4 +1,4 @@
-//! A TCP connection to a payment service, with TLS unless it stays on this machine.
+//! A TCP connection to a provider, with TLS unless it stays on this machine.
 
 use crate::config::Access;
 use rustls::CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
@@ -14,8 +14,8 @@ pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
-/// Makes the TLS handshake. The kernel discards data that stays unacknowledged for `write_timeout`
-/// or until the stream is dropped, so no request outlives its message life.
+/// Performs the TLS handshake. The kernel discards data that stays unacknowledged for
+/// `write_timeout` or until the stream is dropped, so no request outlives its message life.
 pub(super) async fn open(
     tcp: TcpStream,
     access: &Access,

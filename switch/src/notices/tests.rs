@@ -1,7 +1,7 @@
 //! Tests of the notices that are refused before the log is consulted.
 
 use super::*;
-use crate::link::https::tests::{GENUINE, Plain, genuine, loaded, local};
+use crate::link::https::tests::{GENUINE, StubAdapter, genuine, loaded, local};
 use crate::link::https::{Settings, start};
 use crate::tls;
 use axum::body::Body;
@@ -32,7 +32,7 @@ fn link() -> HttpLink {
         proxy: None,
         state: Arc::default(),
     };
-    start(settings, loaded(Box::new(Plain)), mpsc::unbounded_channel().0).unwrap()
+    start(settings, loaded(Box::new(StubAdapter)), mpsc::unbounded_channel().0).unwrap()
 }
 
 fn service() -> Service {

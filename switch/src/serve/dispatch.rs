@@ -67,7 +67,7 @@ impl Dispatcher {
                 // The timer only wakes the task. The state found afterwards decides.
                 drop(tokio::time::timeout(GATE_PAUSE, wake.notified()).await);
             }
-            self.links.settle();
+            self.links.flush_gate();
             self.connections.wake_streams();
             self.links.wake_streams();
             tokio::task::yield_now().await;

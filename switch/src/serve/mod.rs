@@ -45,8 +45,8 @@ use crate::gateway::{Front, GO_AWAY_MAX};
 use crate::http::HttpServer;
 use crate::link::iso8583::CardLink;
 use crate::link::links::{AnyLink, Links};
-use crate::link::native::Link;
-use crate::link::service::ServiceLink;
+use crate::link::native::NativeLink;
+use crate::link::provider::ProviderLink;
 use crate::merchants::directory::Directory;
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
@@ -565,13 +565,13 @@ fn start_links(
             continue;
         }
         if let Some(product) = channel.service() {
-            let link = ServiceLink::start(channel, product, inbox, metrics, kek)?;
-            links.push(AnyLink::Service(link));
+            let link = ProviderLink::start(channel, product, inbox, metrics, kek)?;
+            links.push(AnyLink::Provider(link));
             continue;
         }
         let client = clients.next().flatten();
         let (inbox, metrics) = (Rc::clone(inbox), Arc::clone(metrics));
-        let link = Link::new(channel.clone(), client, inbox, metrics, config.shards);
+        let link = NativeLink::new(channel.clone(), client, inbox, metrics, config.shards);
         link.run(config.gateway.udp_buffer_kib);
         links.push(AnyLink::Native(link));
     }
@@ -584,7 +584,7 @@ fn start_links(
 async fn say_listening(links: Rc<Links>, control: Arc<NodeControl>) {
     let tried = async {
         for link in links.all() {
-            link.tried().await;
+            link.wait_for_attempt().await;
         }
     };
     // Not reached within the bound: that is an answer, too.

@@ -27,7 +27,7 @@ pub fn start(
 ) -> Result<Option<Rc<NoticeServer>>, ServeError> {
     let service = |(channel, link): (&crate::config::ChannelSection, &AnyLink)| match link {
         AnyLink::Native(_) | AnyLink::Cards(_) => None,
-        AnyLink::Service(link) => {
+        AnyLink::Provider(link) => {
             let kind = link.product().provider()?;
             let (number, name, link) = (channel.number, channel.name.clone(), link.http().clone());
             Some(Service { number, name, kind, link })

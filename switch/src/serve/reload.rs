@@ -131,7 +131,7 @@ impl Reload {
 
     async fn reload_provider_keys(&self) {
         for (channel, link) in self.config.channels.iter().zip(self.links.all()) {
-            if let AnyLink::Service(link) = link
+            if let AnyLink::Provider(link) = link
                 && let Err(error) = link.reload().await
             {
                 self.metrics.tls_reloads_refused.add(1);
@@ -207,8 +207,10 @@ impl Reload {
                 AnyLink::Native(link) => {
                     link.replace_client(clients.next().and_then(Shown::fit));
                 }
-                AnyLink::Cards(link) => cards.next().into_iter().for_each(|tls| link.replace(tls)),
-                AnyLink::Service(_) => {}
+                AnyLink::Cards(link) => {
+                    cards.next().into_iter().for_each(|tls| link.replace_tls(tls))
+                }
+                AnyLink::Provider(_) => {}
             }
         }
         if let Some(peers) = &self.peers {

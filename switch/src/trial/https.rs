@@ -7,7 +7,7 @@ use crate::channel::wechatpay::BARCODE_V2;
 use crate::channel::{Adapter, HttpRequest, ProbeError, Product, Unverified};
 use crate::config::Access;
 use crate::engine::signer;
-use crate::link::https::{Answer, Client, accounts, host_time};
+use crate::link::https::{Client, HttpResponse, accounts, host_time};
 use jiff::fmt::rfc2822::DateTimeParser;
 use protocol::id::ShortText;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) struct Provider {
 }
 
 pub(super) struct Response {
-    pub(super) answer: Answer,
+    pub(super) answer: HttpResponse,
     took: Duration,
 }
 
@@ -111,7 +111,7 @@ impl Provider {
         if let Some(request) = self.adapter.keys_request(signer, host_time(), &random()?) {
             let keys = self.send(access, &request)?;
             download = self.add_keys(&keys, transcript);
-            match keys.answer.heard(|it| self.adapter.decrypts(signer, it, host_time())) {
+            match keys.answer.view(|it| self.adapter.decrypts(signer, it, host_time())) {
                 Some(true) => {
                     transcript.pass("callback key", "api_key decrypts the provider's certificates")
                 }
@@ -122,12 +122,12 @@ impl Provider {
         }
         let probe = self.probe(access)?;
         if let Some(request) =
-            probe.answer.heard(|it| self.adapter.signer_request(signer, it, host_time()))
+            probe.answer.view(|it| self.adapter.signer_request(signer, it, host_time()))
         {
             let keys = self.send(access, &request)?;
             download = self.add_keys(&keys, transcript);
         }
-        let verdict = probe.answer.heard(|it| self.adapter.check_probe(signer, it, host_time()));
+        let verdict = probe.answer.view(|it| self.adapter.check_probe(signer, it, host_time()));
         self.describe(
             "probe",
             &probe,
@@ -155,7 +155,7 @@ impl Provider {
         let verdict = request.and_then(|it| self.send(access, &it)).and_then(|response| {
             self.describe("probe", &response, "", transcript);
             let verdict =
-                response.answer.heard(|it| self.adapter.check_second_probe(trial.account, it));
+                response.answer.view(|it| self.adapter.check_second_probe(trial.account, it));
             verdict.map_err(|why| self.client.redactor().redact(&cause(why)))
         });
         transcript.report("API v2 key", verdict, "the provider accepts it").is_some()
@@ -164,7 +164,7 @@ impl Provider {
     fn add_keys(&mut self, keys: &Response, transcript: &mut Transcript<'_>) -> Result<(), String> {
         self.describe("keys", keys, "", transcript);
         let renewed =
-            keys.answer.heard(|it| self.adapter.with_keys(self.signer.as_str(), it, host_time()));
+            keys.answer.view(|it| self.adapter.with_keys(self.signer.as_str(), it, host_time()));
         self.adapter = renewed?.into();
         Ok(())
     }
@@ -198,7 +198,7 @@ impl Provider {
         transcript: &mut Transcript<'_>,
     ) {
         let redactor = self.client.redactor();
-        let remark = redactor.redact(&answer.heard(|it| self.adapter.remark(it)).to_string());
+        let remark = redactor.redact(&answer.view(|it| self.adapter.remark(it)).to_string());
         let (status, ms) = (answer.status, took.as_millis());
         let comma = if verdict.is_empty() { "" } else { ", " };
         transcript.detail(format!("{call}: HTTP {status} in {ms} ms{comma}{verdict}{remark}"));
@@ -227,7 +227,7 @@ fn cause(unproven: ProbeError) -> String {
 /// Returns `false` if the clock is known to be wrong.
 fn check_clock(response: &Response, transcript: &mut Transcript<'_>) -> bool {
     let date =
-        response.answer.heard(|it| DateTimeParser::new().parse_timestamp(it.header("date")?).ok());
+        response.answer.view(|it| DateTimeParser::new().parse_timestamp(it.header("date")?).ok());
     let Some(date) = date else {
         transcript.skip("clock", "the response has no Date header");
         return true;

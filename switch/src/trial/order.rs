@@ -142,14 +142,10 @@ impl Order<'_> {
             _ => Err("the adapter sends no request for this operation, so it cannot be tested"
                 .to_owned()),
         }?;
-        let mut reply =
-            response.answer.heard(|it| adapter.response(&call, it, host_time(), &nonce));
+        let mut reply = response.answer.view(|it| adapter.response(&call, it, host_time(), &nonce));
         // This product never passes "not found" on. Its probe accepts exactly that response.
         if *adapter.product() == unionpay::BARCODE
-            && response
-                .answer
-                .heard(|it| adapter.check_probe(call.account, it, host_time()))
-                .is_ok()
+            && response.answer.view(|it| adapter.check_probe(call.account, it, host_time())).is_ok()
         {
             reply.status = ChannelStatus::NotFound;
         }

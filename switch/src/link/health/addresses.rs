@@ -1,4 +1,4 @@
-//! The health of a service's addresses: which one is in use, and whether any answers. Pure.
+//! The health of a provider's addresses: which one is in use, and whether any responds. No I/O.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -7,27 +7,27 @@ use tokio::time::Instant;
 const FAILURES_MAX: u32 = 5;
 /// Failed rounds of probes that confirm an outage. Accounts take turns, so one cannot cause it.
 const PROBE_ROUNDS: u32 = 2;
-/// Shortest and longest stay at a stand-by. It doubles whenever the first address fails again soon,
-/// because one that answers probes may still fail payments.
-const STAY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(300));
-/// The first address has recovered for good when it was not left for this long.
+/// The minimum and maximum time on a stand-by address. It doubles whenever the first address soon
+/// fails again, because an address that responds to probes may still fail payments.
+const STANDBY_TIME: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(300));
+/// The time without a failover after which the first address counts as fully recovered.
 const RECOVERED: Duration = Duration::from_secs(900);
 
-/// Addresses by their place in `access`.
+/// The state of a provider's addresses, which are identified by their index in `access`.
 pub(in crate::link) struct Addresses {
     count: usize,
     current: usize,
-    /// The current address has responded since it was chosen.
+    /// Whether the current address has responded since it was chosen.
     has_responded: bool,
     /// Consecutive failures of the current address.
     failures: u32,
-    /// Its consecutive responses that were overdue.
+    /// Consecutive overdue responses from the current address.
     overdue: u32,
-    /// Addresses that were given up since the last answer.
+    /// The number of addresses that were given up since the last response.
     given_up: usize,
-    /// Rounds of probes that have failed since all addresses did.
+    /// Rounds of probes that have failed since the provider became unreachable.
     failed_rounds: u32,
-    /// When the first address was left last, and for how long at least.
+    /// When the link last left the first address, and the minimum time before it returns.
     left: Option<(Instant, Duration)>,
 }
 
@@ -49,19 +49,18 @@ impl Addresses {
         self.current
     }
 
-    /// Every address has failed in turn.
-    pub(in crate::link) fn is_away(&self) -> bool {
+    /// Whether every address has failed in turn. Probes may not have confirmed it yet.
+    pub(in crate::link) fn is_unreachable(&self) -> bool {
         self.given_up >= self.count
     }
 
-    /// Probes have confirmed that no address works.
+    /// Whether probes have confirmed that no address works.
     pub(in crate::link) fn is_down(&self) -> bool {
         self.failed_rounds >= PROBE_ROUNDS
     }
 
-    /// A round of probes has ended.
-    pub(in crate::link) fn probed_all(&mut self) {
-        self.failed_rounds = self.failed_rounds.saturating_add(self.is_away().into());
+    pub(in crate::link) fn end_probe_round(&mut self) {
+        self.failed_rounds = self.failed_rounds.saturating_add(self.is_unreachable().into());
     }
 
     pub(in crate::link) fn is_on_standby(&self) -> bool {
@@ -73,41 +72,41 @@ impl Addresses {
         self.current > 0 && self.left.is_none_or(|(since, stay)| now >= since + stay)
     }
 
-    /// A request was answered.
-    pub(in crate::link) fn worked(&mut self, at: usize) {
-        if self.is_away() || at == self.current {
+    /// Records a response from the address with index `at`.
+    pub(in crate::link) fn on_success(&mut self, at: usize) {
+        if self.is_unreachable() || at == self.current {
             self.choose(at);
         }
         self.given_up = 0;
     }
 
-    /// Uses an address that has answered.
+    /// Switches to an address that has responded.
     pub(in crate::link) fn choose(&mut self, at: usize) {
         (self.current, self.failures, self.given_up) = (at, 0, 0);
         (self.has_responded, self.failed_rounds) = (true, 0);
     }
 
-    /// A request failed. Those that were under way at another address count for nothing.
-    pub(in crate::link) fn failed(&mut self, at: usize, now: Instant) {
+    /// Records a failed request, unless it was sent to an address other than the current one.
+    pub(in crate::link) fn on_failure(&mut self, at: usize, now: Instant) {
         self.failures += u32::from(at == self.current);
         if self.failures >= FAILURES_MAX {
             self.give_up(now);
         }
     }
 
-    /// Counts a response as timely or overdue. A slow address works, so this fails none.
-    pub(in crate::link) fn timed(&mut self, at: usize, is_overdue: bool) {
+    /// Counts a response as timely or overdue. An overdue response is not a failure.
+    pub(in crate::link) fn record_timing(&mut self, at: usize, is_overdue: bool) {
         if at == self.current {
             self.overdue = if is_overdue { self.overdue.saturating_add(1) } else { 0 };
         }
     }
 
-    /// The address to test, if the current one is slow.
+    /// Returns the address to test, if the current one is slow.
     pub(in crate::link) fn alternative(&self) -> Option<usize> {
         Some(self.current + 1).filter(|next| *next < self.count && self.overdue >= FAILURES_MAX)
     }
 
-    /// The alternative has responded in time.
+    /// Switches to the alternative address, which has responded in time.
     pub(in crate::link) fn prefer(&mut self, at: usize, now: Instant) {
         if self.alternative() == Some(at) {
             self.give_up(now);
@@ -117,9 +116,12 @@ impl Addresses {
 
     /// Leaves the current address for the next.
     pub(in crate::link) fn give_up(&mut self, now: Instant) {
-        if self.current == 0 && !self.is_away() {
+        if self.current == 0 && !self.is_unreachable() {
             let recent = self.left.filter(|(since, _)| now < *since + RECOVERED);
-            self.left = Some((now, recent.map_or(STAY.0, |(_, stay)| (stay * 2).min(STAY.1))));
+            self.left = Some((
+                now,
+                recent.map_or(STANDBY_TIME.0, |(_, stay)| (stay * 2).min(STANDBY_TIME.1)),
+            ));
         }
         (self.current, self.failures) = ((self.current + 1) % self.count, 0);
         (self.has_responded, self.overdue) = (false, 0);
@@ -133,49 +135,49 @@ mod tests {
 
     fn give_up(addresses: &mut Addresses, now: Instant) {
         let at = addresses.current();
-        (0..FAILURES_MAX).for_each(|_| addresses.failed(at, now));
+        (0..FAILURES_MAX).for_each(|_| addresses.on_failure(at, now));
     }
 
     #[test]
-    fn answers_of_the_stand_by_do_not_excuse_the_first_address() {
+    fn standby_responses_do_not_reset_the_failures_of_the_first_address() {
         let (now, mut addresses) = (Instant::now(), Addresses::new(2));
         for _ in 0..FAILURES_MAX {
             assert_eq!(addresses.current(), 0);
-            addresses.failed(0, now);
-            addresses.worked(1);
+            addresses.on_failure(0, now);
+            addresses.on_success(1);
         }
         assert!(addresses.is_on_standby());
-        (0..100).for_each(|_| addresses.failed(0, now));
-        addresses.worked(0);
+        (0..100).for_each(|_| addresses.on_failure(0, now));
+        addresses.on_success(0);
         assert!(addresses.is_on_standby(), "late outcomes of the first address");
     }
 
     #[test]
-    fn a_service_is_away_when_every_address_has_failed() {
+    fn a_provider_is_unreachable_when_every_address_has_failed() {
         let (now, mut addresses) = (Instant::now(), Addresses::new(2));
         give_up(&mut addresses, now);
-        assert!(!addresses.is_away());
+        assert!(!addresses.is_unreachable());
         assert!(!addresses.is_on_standby(), "the stand-by has not responded");
         give_up(&mut addresses, now);
-        assert!(addresses.is_away() && !addresses.is_on_standby());
+        assert!(addresses.is_unreachable() && !addresses.is_on_standby());
         for is_down in [false, true] {
-            addresses.probed_all();
+            addresses.end_probe_round();
             assert_eq!(addresses.is_down(), is_down);
         }
-        addresses.worked(1);
-        assert!(!addresses.is_down() && !addresses.is_away() && addresses.current() == 1);
+        addresses.on_success(1);
+        assert!(!addresses.is_down() && !addresses.is_unreachable() && addresses.current() == 1);
     }
 
     #[test]
     fn a_slow_address_yields_only_to_a_tested_one_and_never_takes_the_provider_down() {
         let mut addresses = Addresses::new(2);
-        (0..100).for_each(|at| addresses.timed(0, at % FAILURES_MAX > 0));
+        (0..100).for_each(|at| addresses.record_timing(0, at % FAILURES_MAX > 0));
         assert_eq!(addresses.alternative(), None);
-        (0..100).for_each(|_| addresses.timed(0, true));
+        (0..100).for_each(|_| addresses.record_timing(0, true));
         assert_eq!((addresses.current(), addresses.alternative()), (0, Some(1)));
         addresses.prefer(1, Instant::now());
-        (0..100).for_each(|_| addresses.timed(1, true));
-        assert!(addresses.is_on_standby() && !addresses.is_away());
+        (0..100).for_each(|_| addresses.record_timing(1, true));
+        assert!(addresses.is_on_standby() && !addresses.is_unreachable());
     }
 
     #[test]
@@ -190,6 +192,6 @@ mod tests {
         }
         now += RECOVERED;
         give_up(&mut addresses, now);
-        assert!(addresses.may_return(now + STAY.0));
+        assert!(addresses.may_return(now + STANDBY_TIME.0));
     }
 }

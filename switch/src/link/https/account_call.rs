@@ -1,6 +1,6 @@
 //! Sends requests about an account, an agreement or a payer's sign-in.
 
-use super::http::{Link, host_time, nonce};
+use super::http::{LinkThread, host_time, nonce};
 use crate::channel::wechatpay::oauth::ServiceAccount;
 use crate::channel::{AccountCall, Adapter, HttpMessage};
 use crate::config::Access;
@@ -11,7 +11,7 @@ use crate::link::send_by::SendBy;
 use aws_lc_rs::rsa::{OAEP_SHA1_MGF1SHA1, OaepPublicEncryptingKey, PublicEncryptingKey};
 use std::sync::Arc;
 
-impl Link {
+impl LinkThread {
     /// See [`super::HttpLink::call_account`].
     pub(super) async fn call_account(
         &self,
@@ -25,7 +25,7 @@ impl Link {
         })
     }
 
-    /// Anybody can cause this, so it uses neither the signing threads nor the payments'
+    /// Anyone can start a sign-in, so it uses neither the signing threads nor the payments'
     /// connections, and a failure puts no keys in doubt.
     async fn sign_in(&self, account: &str, call: AccountCall) -> Result<String, String> {
         let (adapter, settings) = (self.adapter(), &self.settings);
@@ -47,18 +47,19 @@ impl Link {
             // Merchants poll these, so they must not overtake payments.
             let (adapter, account) = (Arc::clone(&adapter), account.to_owned());
             let until = SendBy::after(self.settings.reply_timeout);
-            let signed = self.pool.sign(Priority::Normal, until, move || sign(&*adapter, &account));
+            let signed =
+                self.threads.sign(Priority::Normal, until, move || sign(&*adapter, &account));
             signed.await.ok_or("the signing threads are busy")??
         } else {
-            self.on_pool(&adapter, account, sign).await?
+            self.offload(&adapter, account, sign).await?
         };
-        let response = self.ask(&request).await;
+        let response = self.send_to_any(&request).await;
         let (response, _) = response.map_err(|why| format!("the outcome is unknown: {why}"))?;
         let read = move |it: &dyn Adapter, account: &str| {
-            response.heard(|heard| call.response(it, account, heard, host_time()))
+            response.view(|message| call.response(it, account, message, host_time()))
         };
         // The provider may have changed its certificate, which a probe downloads for the next try.
-        self.on_pool(&adapter, account, read).await.inspect_err(|_| self.suspect(signer(account)))
+        self.offload(&adapter, account, read).await.inspect_err(|_| self.suspect(signer(account)))
     }
 }
 

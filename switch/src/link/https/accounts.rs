@@ -1,5 +1,5 @@
 //! Reads a channel's keys file for its adapter. `payswitch check`, a start and a reload all do it
-//! here, so they find the same faults.
+//! here, so they find the same errors.
 
 use crate::channel::{FileError, Files, KeysFile, Loaded, Product};
 use crate::clock;
@@ -10,7 +10,7 @@ use std::cell::RefCell;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// Reads the keys file of a payment service's channel.
+/// Reads the keys file of a provider's channel.
 ///
 /// # Errors
 /// The keys file itself is unreadable or invalid.
@@ -18,7 +18,7 @@ pub fn load(channel: &ChannelSection, product: &'static Product) -> Result<Loade
     load_from(channel, product, &Disk)
 }
 
-/// The files that the channels' adapters read. A fault hides the files that would be read after it.
+/// Lists the files that the channels' adapters read. An error hides those that would follow.
 pub fn credential_files(channels: &[ChannelSection]) -> Vec<PathBuf> {
     let recorder = Recorder::default();
     for (channel, product) in channels.iter().filter_map(|it| Some((it, it.service()?))) {
@@ -53,20 +53,20 @@ fn load_from(
     files: &dyn Files,
 ) -> Result<Loaded, FileError> {
     let file = keys_file(channel, files);
-    let service =
+    let provider =
         product.provider().ok_or_else(|| file.invalid("this product does not use a keys file"))?;
-    let mut loaded = (service.load)(product, &file)?;
+    let mut loaded = (provider.load)(product, &file)?;
     loaded.adapter.set_message_life(channel.max_msg_life_ms);
     Ok(loaded)
 }
 
-/// The site's files.
+/// Reads files from the site's disk.
 pub(in crate::link) struct Disk;
 
 /// A secret that an adapter may read.
-struct Lent(Secret);
+struct ExposedSecret(Secret);
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for ExposedSecret {
     fn as_ref(&self) -> &[u8] {
         self.0.expose()
     }
@@ -85,6 +85,6 @@ impl Files for Disk {
             let denied = is_denied.then(|| path.to_owned());
             FileError { message: error.to_string(), denied, code: None }
         })?;
-        Ok(Box::new(Lent(secret)))
+        Ok(Box::new(ExposedSecret(secret)))
     }
 }

@@ -1,6 +1,6 @@
-//! Downloads a bill with a channel's keys, addresses, authorities and proxy. It blocks.
+//! Downloads a bill with a channel's keys, addresses, CAs and proxy. It blocks.
 
-use super::{Answer, Client, host_time, nonce};
+use super::{Client, HttpResponse, host_time, nonce};
 use crate::channel::bill::{Delivery, NoBill, Ticket, printable};
 use crate::channel::{Adapter, HttpRequest};
 use crate::config::{Access, ChannelSection};
@@ -9,12 +9,12 @@ use std::fmt::Display;
 use std::io::Write;
 use std::time::Duration;
 
-/// Largest file, bytes.
+/// The maximum size of a bill's file, in bytes.
 pub const BYTES_MAX: u64 = 16 << 30;
-/// Largest answer that holds a file, bytes. It is verified in memory.
+/// The maximum size in bytes of a response that contains the file. It is verified in memory.
 const ENCLOSING_MAX: u64 = 256 << 20;
-/// How long a connection, an answer or the next piece of a file is waited for.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+/// How long to wait for a connection, a response or the next piece of a file.
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Writes the file into `sink`, and returns the SHA-1 that it must have when unpacked.
 ///
@@ -29,42 +29,42 @@ pub fn download(
     sink: &mut dyn Write,
 ) -> Result<Option<Vec<u8>>, NoBill> {
     let own: Vec<_> = channel.access.iter().filter_map(|url| Access::parse(url)).collect();
-    let ask = |request: &HttpRequest| {
-        ask_any(client, &own, request).map_err(|why| {
-            refused(format_args!("channel {} cannot reach its provider: {why}", channel.name))
+    let send = |request: &HttpRequest| {
+        send_to_any(client, &own, request).map_err(|why| {
+            rejected(format_args!("channel {} cannot reach its provider: {why}", channel.name))
         })
     };
-    let nonce = || nonce().ok_or_else(|| refused("the random number generator failed"));
-    let renewed = current_keys(&ask, adapter, crate::engine::signer(signer).as_str(), &nonce()?)?;
+    let nonce = || nonce().ok_or_else(|| rejected("the random number generator failed"));
+    let renewed = current_keys(&send, adapter, crate::engine::signer(signer).as_str(), &nonce()?)?;
     let bills = renewed.as_deref().unwrap_or(adapter).bills();
-    let bills = bills.ok_or_else(|| refused("this provider has no bills"))?;
+    let bills = bills.ok_or_else(|| rejected("this provider has no bills"))?;
     let request =
-        bills.bill_request(signer, grant, day, host_time(), &nonce()?).map_err(refused)?;
+        bills.bill_request(signer, grant, day, host_time(), &nonce()?).map_err(rejected)?;
     match bills.delivery() {
         Delivery::Ticket(tickets) => {
-            let answer = ask(&request)?;
-            let ticket = answer.heard(|it| tickets.ticket(signer, it, host_time()))?;
-            let (access, path) = destination(&ticket, &own).map_err(refused)?;
+            let response = send(&request)?;
+            let ticket = response.view(|it| tickets.ticket(signer, it, host_time()))?;
+            let (access, path) = destination(&ticket, &own).map_err(rejected)?;
             let request =
-                tickets.file_request(signer, path, host_time(), &nonce()?).map_err(refused)?;
-            client.download(&access, &request, BYTES_MAX, sink).map_err(refused)?;
+                tickets.file_request(signer, path, host_time(), &nonce()?).map_err(rejected)?;
+            client.download(&access, &request, BYTES_MAX, sink).map_err(rejected)?;
             Ok(ticket.sha1)
         }
         Delivery::Enclosed(enclosures) => {
-            let (url, mut answer) = (enclosures.url(), Vec::new());
-            let unfit =
-                || refused(format_args!("{url}: expected https://NAME or https://NAME:PORT"));
-            let access = Access::parse(url).ok_or_else(unfit)?;
-            client.download(&access, &request, ENCLOSING_MAX, &mut answer).map_err(refused)?;
-            sink.write_all(&enclosures.file(signer, &answer, host_time())?).map_err(refused)?;
+            let (url, mut response) = (enclosures.url(), Vec::new());
+            let invalid =
+                || rejected(format_args!("{url}: expected https://NAME or https://NAME:PORT"));
+            let access = Access::parse(url).ok_or_else(invalid)?;
+            client.download(&access, &request, ENCLOSING_MAX, &mut response).map_err(rejected)?;
+            sink.write_all(&enclosures.file(signer, &response, host_time())?).map_err(rejected)?;
             Ok(None)
         }
     }
 }
 
-/// The adapter with the provider's current keys; `None` if it has them.
+/// Returns a copy of the adapter with the provider's current keys, or `None` if it has them.
 fn current_keys(
-    ask: &dyn Fn(&HttpRequest) -> Result<Answer, NoBill>,
+    send: &dyn Fn(&HttpRequest) -> Result<HttpResponse, NoBill>,
     adapter: &dyn Adapter,
     signer: &str,
     nonce: &[u8; 16],
@@ -73,47 +73,51 @@ fn current_keys(
     if request.is_none()
         && let Ok(probe) = adapter.probe(signer, host_time(), nonce)
         // Bills may come from another host, which may be the only one that works.
-        && let Ok(response) = ask(&probe)
+        && let Ok(response) = send(&probe)
     {
-        request = response.heard(|it| adapter.signer_request(signer, it, host_time()));
+        request = response.view(|it| adapter.signer_request(signer, it, host_time()));
     }
     let Some(request) = request else { return Ok(None) };
-    let keys = ask(&request)?;
-    keys.heard(|it| adapter.with_keys(signer, it, host_time())).map(Some).map_err(refused)
+    let keys = send(&request)?;
+    keys.view(|it| adapter.with_keys(signer, it, host_time())).map(Some).map_err(rejected)
 }
 
-fn refused(why: impl Display) -> NoBill {
+fn rejected(why: impl Display) -> NoBill {
     NoBill::Rejected(why.to_string())
 }
 
-/// Sends a request to the first address that answers. These requests change nothing.
-fn ask_any(client: &Client, addresses: &[Access], request: &HttpRequest) -> Result<Answer, String> {
+/// Sends a request to the first address that responds. These requests change nothing.
+fn send_to_any(
+    client: &Client,
+    addresses: &[Access],
+    request: &HttpRequest,
+) -> Result<HttpResponse, String> {
     let mut why = String::new();
     for access in addresses {
         why = match client.exchange(access, request) {
-            Ok(answer) if answer.is_served() => return Ok(answer),
-            Ok(answer) => format!("{access}: HTTP {}", answer.status),
+            Ok(response) if response.is_served() => return Ok(response),
+            Ok(response) => format!("{access}: HTTP {}", response.status),
             Err(why) => why,
         };
     }
     Err(why)
 }
 
-/// Where a ticket leads, and the path there. That is one of the channel's addresses, or a host in
-/// one of the service's domains. Such a host is asked over TLS, whatever the ticket says.
+/// Returns a ticket's address and path. The address must be one of the channel's, or a host in one
+/// of the provider's domains. Such a host is contacted over TLS, whatever the ticket says.
 fn destination<'a>(ticket: &'a Ticket, own: &[Access]) -> Result<(Access, &'a str), String> {
     let rest = ["https://", "http://"].iter().find_map(|scheme| ticket.url.strip_prefix(scheme));
     let parts = rest.and_then(|rest| Some(rest.split_at(rest.find('/')?)));
-    let (authority, path) = parts.ok_or("the bill's download URL is invalid")?;
-    let named = Access::parse(&format!("https://{authority}"));
+    let (host_port, path) = parts.ok_or("the bill's download URL is invalid")?;
+    let named = Access::parse(&format!("https://{host_port}"));
     let is_in_domain =
         |it: &Access| it.port == 443 && ticket.domains.iter().any(|end| it.host.ends_with(end));
-    let listed = own.iter().find(|it| it.to_string() == authority || Some(*it) == named.as_ref());
+    let listed = own.iter().find(|it| it.to_string() == host_port || Some(*it) == named.as_ref());
     match listed.cloned().or(named.filter(is_in_domain)) {
         Some(access) => Ok((access, path)),
         None => Err(format!(
             "the bill is hosted at {}, which is not in the channel's `access` list",
-            printable(authority.as_bytes())
+            printable(host_port.as_bytes())
         )),
     }
 }
@@ -123,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ticket_leads_only_to_the_service() {
+    fn a_ticket_leads_only_to_the_provider() {
         let own =
             ["https://api.pay.invalid", "http://127.0.0.1:81"].map(|it| Access::parse(it).unwrap());
         let leads = |url: &str| {

@@ -1,6 +1,6 @@
 //! A blocking HTTP client for commands. Each request has its own connection, made as a site does.
 
-use super::connection::{Answer, Connection, Exchange};
+use super::connection::{Connection, Exchange, HttpResponse};
 use crate::channel::HttpRequest;
 use crate::channel::keys::ClientCertificate;
 use crate::channel::redact::Redactor;
@@ -16,11 +16,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// Its errors name the address and the cause, and quote neither request nor response.
+/// The client. Its errors give the address and cause, and quote neither request nor response.
 pub struct Client {
     tls: Arc<ClientConfig>,
     proxy: Option<Proxy>,
-    /// The wait for a connection, a response or the next piece of a file.
+    /// How long to wait for a connection, a response or the next piece of a file.
     timeout: Duration,
     deadline: Option<Instant>,
     redactor: Mutex<Redactor>,
@@ -31,7 +31,7 @@ impl Client {
         Self { tls, proxy: None, timeout, deadline: None, redactor: Mutex::default() }
     }
 
-    /// A client with a channel's CAs and proxy.
+    /// Creates a client with a channel's CAs and proxy.
     pub(crate) fn of(channel: &ChannelSection, timeout: Duration) -> Result<Self, String> {
         let ca = Some(&*channel.ca).filter(|path| !path.as_os_str().is_empty());
         let tls = tls::service_client(ca).map_err(|error| error.to_string())?;
@@ -43,7 +43,7 @@ impl Client {
         Self { deadline: Some(deadline), ..self }
     }
 
-    /// Knows the values of all requests so far.
+    /// Returns the redactor, which knows the values of all requests so far.
     pub(crate) fn redactor(&self) -> MutexGuard<'_, Redactor> {
         self.redactor.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -53,7 +53,7 @@ impl Client {
         &self,
         access: &Access,
         request: &HttpRequest,
-    ) -> Result<Answer, String> {
+    ) -> Result<HttpResponse, String> {
         self.exchange_as(None, access, request)
     }
 
@@ -63,13 +63,13 @@ impl Client {
         certificate: Option<&ClientCertificate>,
         access: &Access,
         request: &HttpRequest,
-    ) -> Result<Answer, String> {
+    ) -> Result<HttpResponse, String> {
         let tls = certificate.map_or(Arc::clone(&self.tls), |it| it.added_to(&self.tls));
         self.redactor().add_request(request);
         block_on(async {
-            let (mut connection, wait) = (self.connect(access, &tls).await?, self.wait());
+            let (mut connection, wait) = (self.connect(access, &tls).await?, self.next_timeout());
             match timeout(wait, connection.exchange(request, SendBy::after(wait))).await {
-                Ok(Exchange::Answered(response)) => Ok(response),
+                Ok(Exchange::Response(response)) => Ok(response),
                 Ok(_) => Err(format!("{access}: the connection ended without a response")),
                 Err(_) => Err(format!("{access}: no response in time")),
             }
@@ -87,7 +87,7 @@ impl Client {
         self.redactor().add_request(request);
         block_on(async {
             let mut connection = self.connect(access, &self.tls).await?;
-            let streamed = connection.stream(request, (bytes_max, self.wait()), sink).await;
+            let streamed = connection.stream(request, (bytes_max, self.next_timeout()), sink).await;
             streamed.map_err(|why| format!("the download from {access} failed: {why}"))
         })
     }
@@ -102,10 +102,10 @@ impl Client {
             Connection::over(stream.map_err(|why| format!("TLS: {why}"))?, access).await
         };
         let mut egress = Egress::new(&access.host, access.port, self.proxy.as_ref());
-        egress.connect(tokio::time::Instant::now() + self.wait(), handshake).await
+        egress.connect(tokio::time::Instant::now() + self.next_timeout(), handshake).await
     }
 
-    fn wait(&self) -> Duration {
+    fn next_timeout(&self) -> Duration {
         let left = self.deadline.map(|it| it.saturating_duration_since(Instant::now()));
         left.map_or(self.timeout, |left| left.min(self.timeout))
     }

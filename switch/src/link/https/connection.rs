@@ -1,6 +1,6 @@
-//! One HTTP/1.1 connection to a payment service, used for one request at a time.
+//! One HTTP/1.1 connection to a provider, used for one request at a time.
 
-use super::deadline::{Deadline, Guarded};
+use super::deadline::{Deadline, DeadlineStream};
 use super::http::Settings;
 use crate::channel::{HttpMessage, HttpRequest};
 use crate::config::Access;
@@ -18,67 +18,66 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-/// Idle timeout. Services close idle connections a little later, and a request that is sent on a
-/// closed connection has to be sent again.
+/// The idle timeout. Providers close idle connections a little later, and a request that is sent on
+/// a closed connection has to be sent again.
 pub(super) const IDLE: Duration = Duration::from_secs(6);
-/// How long before the service's keep-alive timeout the link closes a connection.
+/// How long before the provider's keep-alive timeout the link closes a connection.
 const IDLE_MARGIN: Duration = Duration::from_secs(2);
-/// Longest answer.
+/// The maximum length of a response's body, in bytes.
 const BODY_MAX: usize = 256 << 10;
 
 /// The outcome of a request.
 pub(in crate::link) enum Exchange {
-    /// An answer of any status.
-    Answered(Answer),
+    /// A response with any status.
+    Response(HttpResponse),
     /// No byte was written: the connection had already ended.
     NotWritten,
     /// No byte was written: the deadline had passed.
     Late,
-    /// The request was written in full or in part, and no complete answer came.
+    /// The request was written in full or in part, and no complete response came.
     Lost,
 }
 
-/// An answer as received.
 #[derive(Clone)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     pub(super) headers: Vec<(String, String)>,
     pub(crate) body: Bytes,
 }
 
-impl Answer {
-    pub(crate) fn heard<T>(&self, hear: impl FnOnce(&HttpMessage<'_>) -> T) -> T {
+impl HttpResponse {
+    pub(crate) fn view<T>(&self, read: impl FnOnce(&HttpMessage<'_>) -> T) -> T {
         let headers: Vec<_> =
             self.headers.iter().map(|(name, value)| (&**name, &**value)).collect();
-        hear(&HttpMessage { status: self.status, headers: &headers, body: &self.body })
+        read(&HttpMessage { status: self.status, headers: &headers, body: &self.body })
     }
 
-    /// Whether its status says that the service has looked at the request.
+    /// Whether the status shows that the provider has processed the request.
     pub(crate) fn is_served(&self) -> bool {
         self.status < 500 && self.status != 429
     }
 }
 
-/// A connection; the service may have just closed it.
+/// A connection; the provider may have just closed it.
 pub(in crate::link) struct Connection {
     sender: SendRequest<Full<Bytes>>,
     driver: JoinHandle<()>,
     deadline: Rc<Cell<Deadline>>,
     host: String,
-    /// When the idle timeout closes it.
+    /// When the idle timeout closes the connection.
     idle_until: Instant,
 }
 
 impl Drop for Connection {
     /// Makes the kernel discard unsent data: no part of a request that counts as lost may reach the
-    /// service later.
+    /// provider later.
     fn drop(&mut self) {
         self.driver.abort();
     }
 }
 
 impl Connection {
-    /// Makes the handshakes with one of the service's addresses.
+    /// Performs the TLS and HTTP handshakes with one of the provider's addresses.
     pub(super) async fn open(
         settings: &Settings,
         access: &Access,
@@ -95,7 +94,7 @@ impl Connection {
         access: &Access,
     ) -> Result<Self, String> {
         let deadline = Rc::new(Cell::new(Deadline::None));
-        let stream = Guarded::new(stream, Rc::clone(&deadline));
+        let stream = DeadlineStream::new(stream, Rc::clone(&deadline));
         let (sender, connection) =
             handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         let driver = tokio::task::spawn_local(async move { drop(connection.await) });
@@ -108,7 +107,7 @@ impl Connection {
         })
     }
 
-    /// Writes a request before `until` or never, and waits for its answer.
+    /// Writes a request before `until` or never, and waits for its response.
     pub(in crate::link) async fn exchange(
         &mut self,
         request: &HttpRequest,
@@ -117,7 +116,7 @@ impl Connection {
         let Some(request) = self.request(request) else { return Exchange::NotWritten };
         self.deadline.set(Deadline::At(until));
         match self.sender.try_send_request(request).await {
-            Ok(response) => self.read(response).await.map_or(Exchange::Lost, Exchange::Answered),
+            Ok(response) => self.read(response).await.map_or(Exchange::Lost, Exchange::Response),
             Err(_) if self.deadline.get() == Deadline::Missed => Exchange::Late,
             Err(mut error) => match error.take_message() {
                 Some(_) => Exchange::NotWritten,
@@ -126,29 +125,29 @@ impl Connection {
         }
     }
 
-    /// Sends a request, and writes the file in its answer into `sink`: at most `bytes_max` bytes,
-    /// with pauses of at most `patience`.
+    /// Sends a request, and writes the file in its response into `sink`: at most `bytes_max` bytes,
+    /// with pauses of at most `pause_max`.
     pub(super) async fn stream(
         &mut self,
         request: &HttpRequest,
-        (bytes_max, patience): (u64, Duration),
+        (bytes_max, pause_max): (u64, Duration),
         sink: &mut dyn std::io::Write,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let request = self.request(request).ok_or("its address is not a valid URL")?;
         self.deadline.set(Deadline::None);
-        let response = timeout(patience, self.sender.send_request(request)).await??;
+        let response = timeout(pause_max, self.sender.send_request(request)).await??;
         if response.status() != StatusCode::OK {
             return Err(format!("HTTP {}", response.status()).into());
         }
         let mut body =
             Limited::new(response.into_body(), bytes_max.try_into().unwrap_or(usize::MAX));
-        while let Some(frame) = timeout(patience, body.frame()).await? {
+        while let Some(frame) = timeout(pause_max, body.frame()).await? {
             frame?.data_ref().map_or(Ok(()), |piece| sink.write_all(piece))?;
         }
         Ok(())
     }
 
-    /// `None`: not a request that HTTP can carry.
+    /// Converts a request for hyper. Returns `None` if it is not valid HTTP.
     fn request(&self, request: &HttpRequest) -> Option<Request<Full<Bytes>>> {
         let mut builder =
             Request::builder().method(request.method).uri(&request.path).header("host", &self.host);
@@ -158,27 +157,27 @@ impl Connection {
         builder.body(Full::new(Bytes::from(request.body.clone()))).ok()
     }
 
-    async fn read(&mut self, response: Response<Incoming>) -> Option<Answer> {
+    async fn read(&mut self, response: Response<Incoming>) -> Option<HttpResponse> {
         let (head, body) = response.into_parts();
         let headers = head.headers.iter().filter_map(|(name, value)| {
             Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))
         });
         let headers = headers.collect();
         let body = Limited::new(body, BODY_MAX).collect().await.ok()?.to_bytes();
-        let keeps = head.headers.get(header::HeaderName::from_static("keep-alive"));
-        let keeps = keeps.and_then(|value| keep_alive(value.to_str().ok()?));
-        let idle = keeps.map_or(IDLE, |keeps| keeps.saturating_sub(IDLE_MARGIN).min(IDLE));
+        let limit = head.headers.get(header::HeaderName::from_static("keep-alive"));
+        let limit = limit.and_then(|value| keep_alive(value.to_str().ok()?));
+        let idle = limit.map_or(IDLE, |limit| limit.saturating_sub(IDLE_MARGIN).min(IDLE));
         self.idle_until = Instant::now() + idle;
-        Some(Answer { status: head.status.as_u16(), headers, body })
+        Some(HttpResponse { status: head.status.as_u16(), headers, body })
     }
 
-    /// Whether it takes another request now.
+    /// Whether the connection can take another request now.
     pub(in crate::link) fn is_open(&self) -> bool {
         self.sender.is_ready() && Instant::now() < self.idle_until
     }
 }
 
-/// Parses the service's idle timeout from a `Keep-Alive` header: `timeout=5, max=100`.
+/// Parses the provider's idle timeout from a `Keep-Alive` header: `timeout=5, max=100`.
 fn keep_alive(value: &str) -> Option<Duration> {
     let seconds = value.split(',').find_map(|part| part.trim().strip_prefix("timeout="));
     seconds?.parse().ok().map(Duration::from_secs)

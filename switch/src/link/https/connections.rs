@@ -1,11 +1,11 @@
-//! The connections that a link's requests share, for each address.
+//! The pool of connections that a link's requests share. Each address has its own.
 //!
 //! A signed request takes the most recently used idle connection. Without one, it takes the first
 //! that is freed or opened. Connection attempts run in their own tasks and can outlive a request,
 //! so an address gets its full time even if the request has used most of it in our queues.
 
-use super::http::Link;
-use super::transport::Line;
+use super::http::LinkThread;
+use super::transport::ConnectionSlot;
 use crate::link::send_by::SendBy;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -15,94 +15,96 @@ use tokio::time::{Instant, timeout_at};
 
 #[derive(Default)]
 pub(super) struct Connections {
-    idle: VecDeque<Line>,
-    /// They remember which IP address to try next.
-    closed: Vec<Line>,
-    waiters: VecDeque<oneshot::Sender<Line>>,
+    idle: VecDeque<ConnectionSlot>,
+    /// Slots without a connection, kept because they remember which IP address to try next.
+    closed: Vec<ConnectionSlot>,
+    waiters: VecDeque<oneshot::Sender<ConnectionSlot>>,
     /// Running connection attempts: at least one for each waiter.
     attempts: usize,
     /// When a connection last became available, unless a waiter has timed out since.
-    served: Option<Instant>,
+    available_at: Option<Instant>,
 }
 
 impl Connections {
-    pub(super) fn put(&mut self, mut line: Line) {
-        if !line.is_open() {
-            line.close();
-            return self.closed.push(line);
+    pub(super) fn put(&mut self, mut slot: ConnectionSlot) {
+        if !slot.is_open() {
+            slot.close();
+            return self.closed.push(slot);
         }
-        self.served = Some(Instant::now());
+        self.available_at = Some(Instant::now());
         match self.waiters.pop_front() {
-            Some(waiter) => drop(waiter.send(line)),
-            None => self.idle.push_back(line),
+            Some(waiter) => drop(waiter.send(slot)),
+            None => self.idle.push_back(slot),
         }
     }
 
     pub(super) fn close_expired(&mut self) {
-        while let Some(line) = self.idle.pop_front_if(|line| !line.is_open()) {
-            self.put(line);
+        while let Some(slot) = self.idle.pop_front_if(|slot| !slot.is_open()) {
+            self.put(slot);
         }
     }
 }
 
-impl Link {
-    /// A connection to an address. An attempt to open one may take `time`.
-    pub(super) async fn take_line(
+impl LinkThread {
+    /// Takes a connection to the address with index `at`. An attempt to open one may take `time`.
+    pub(super) async fn take_slot(
         self: &Rc<Self>,
         at: usize,
         until: SendBy,
         time: Duration,
-    ) -> Option<Line> {
+    ) -> Option<ConnectionSlot> {
         let opened = {
-            let own = &mut *self.connections[at].borrow_mut();
-            if let Some(line) = std::iter::from_fn(|| own.idle.pop_back()).find(Line::is_open) {
-                return Some(line);
+            let pool = &mut *self.connections[at].borrow_mut();
+            if let Some(slot) =
+                std::iter::from_fn(|| pool.idle.pop_back()).find(ConnectionSlot::is_open)
+            {
+                return Some(slot);
             }
             let (waiter, opened) = oneshot::channel();
-            own.waiters.push_back(waiter);
-            self.connect_if_needed(own, at, time);
+            pool.waiters.push_back(waiter);
+            self.connect_if_needed(pool, at, time);
             opened
         };
-        let line = timeout_at(until.timer(), opened).await;
-        if line.is_err() {
-            let mut own = self.connections[at].borrow_mut();
-            own.waiters.retain(|waiter| !waiter.is_closed());
-            own.served = None;
+        let slot = timeout_at(until.timer(), opened).await;
+        if slot.is_err() {
+            let mut pool = self.connections[at].borrow_mut();
+            pool.waiters.retain(|waiter| !waiter.is_closed());
+            pool.available_at = None;
         }
-        line.ok()?.ok()
+        slot.ok()?.ok()
     }
 
-    fn connect_if_needed(self: &Rc<Self>, own: &mut Connections, at: usize, time: Duration) {
-        if own.attempts < own.waiters.len() {
-            own.attempts += 1;
-            let line = own.closed.pop().unwrap_or_else(|| Line::new(&self.settings));
-            tokio::task::spawn_local(Rc::clone(self).attempt(line, at, time));
+    fn connect_if_needed(self: &Rc<Self>, pool: &mut Connections, at: usize, time: Duration) {
+        if pool.attempts < pool.waiters.len() {
+            pool.attempts += 1;
+            let slot = pool.closed.pop().unwrap_or_else(|| ConnectionSlot::new(&self.settings));
+            tokio::task::spawn_local(Rc::clone(self).attempt(slot, at, time));
         }
     }
 
-    async fn attempt(self: Rc<Self>, mut line: Line, at: usize, time: Duration) {
-        self.make_room();
+    async fn attempt(self: Rc<Self>, mut slot: ConnectionSlot, at: usize, time: Duration) {
+        self.evict_idle();
         let started = Instant::now();
-        let outcome = line.connect(&self.settings, at, started + time).await;
-        let own = &mut *self.connections[at].borrow_mut();
-        own.attempts -= 1;
-        own.put(line);
+        let outcome = slot.connect(&self.settings, at, started + time).await;
+        let pool = &mut *self.connections[at].borrow_mut();
+        pool.attempts -= 1;
+        pool.put(slot);
         let Err(why) = outcome else { return };
         // An address that is slow to accept still works while its connections carry the traffic.
         let has_timed_out = started.elapsed() >= time;
-        if !has_timed_out || own.served <= Some(started) {
-            self.judge(at, Err(&why));
+        if !has_timed_out || pool.available_at <= Some(started) {
+            self.record_outcome(at, Err(&why));
         }
         if has_timed_out {
             // A later request may be waiting, which has its own deadline.
-            self.connect_if_needed(own, at, time);
-        } else if own.attempts < own.waiters.len() {
-            own.waiters.pop_front();
+            self.connect_if_needed(pool, at, time);
+        } else if pool.attempts < pool.waiters.len() {
+            pool.waiters.pop_front();
         }
     }
 
-    /// Idle connections to other addresses count towards the link's limit too.
-    fn make_room(&self) {
+    /// Closes an idle connection if the link is over its limit, which covers all addresses.
+    fn evict_idle(&self) {
         let idle: usize = self.connections.iter().map(|it| it.borrow().idle.len()).sum();
         if idle + self.queue.busy() > self.settings.connections.into() {
             self.connections.iter().find_map(|it| it.borrow_mut().idle.pop_front());

@@ -1,7 +1,7 @@
-//! Checks a request's deadline at the moment of each write.
+//! Checks a request's deadline immediately before each write.
 //!
-//! Hyper writes in a task of its own. Thousands of other connections may have their turn between
-//! the hand-over of a request and that task's.
+//! Hyper writes in a task of its own. Thousands of other connections may run between the submission
+//! of a request and that task's turn.
 
 use crate::link::send_by::SendBy;
 use std::cell::Cell;
@@ -13,28 +13,28 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Extra time for the rest of a request that began in time. Cutting it off leaves it in doubt.
-const FINISH: Duration = Duration::from_millis(100);
+const GRACE: Duration = Duration::from_millis(100);
 
-/// What holds for the next write.
+/// The deadline for the next write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Deadline {
     None,
-    /// It begins a request, and must happen before this.
+    /// The write begins a request, and must happen before this time.
     At(SendBy),
-    /// It continues a request, and must happen before this.
+    /// The write continues a request, and must happen before this time.
     Begun(SendBy),
-    /// It came too late. Nothing is written any more.
+    /// The deadline was missed, so nothing more is written.
     Missed,
 }
 
 /// A stream whose writes obey a [`Deadline`].
-pub(super) struct Guarded<S> {
+pub(super) struct DeadlineStream<S> {
     stream: S,
     deadline: Rc<Cell<Deadline>>,
     is_flushed: bool,
 }
 
-impl<S> Guarded<S> {
+impl<S> DeadlineStream<S> {
     pub(super) fn new(stream: S, deadline: Rc<Cell<Deadline>>) -> Self {
         Self { stream, deadline, is_flushed: true }
     }
@@ -50,7 +50,7 @@ impl<S> Guarded<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for DeadlineStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -60,7 +60,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.is_flushed = false;
         if let (Poll::Ready(_), Deadline::At(until)) = (&written, self.deadline.get()) {
-            self.deadline.set(Deadline::Begun(until + FINISH));
+            self.deadline.set(Deadline::Begun(until + GRACE));
         }
         written
     }
@@ -80,7 +80,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Guarded<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for DeadlineStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! Unwraps sellers' stored authorisations (`app_auth_token`).
+//! Decrypts sellers' stored authorisations ("grants", Alipay's `app_auth_token`).
 
 use super::http::host_time;
 use super::offer_token;
@@ -9,8 +9,8 @@ use protocol::id::MchId;
 
 pub(crate) const WRONG_KEK: &str = "keys.kek cannot decrypt the seller's token";
 
-/// Lends a stored token to `work`. It unwraps only for the merchant and account that it was
-/// verified for.
+/// Decrypts a stored token and passes it to `work`. Decryption succeeds only for the merchant and
+/// account that the token was verified for.
 pub(crate) fn with_token<T>(
     kek: &Kek,
     (mch_id, account): (&MchId, &str),
@@ -22,7 +22,7 @@ pub(crate) fn with_token<T>(
     str::from_utf8(token.expose()).ok().map(work)
 }
 
-/// Signs a seller's request, or the offer that takes its place.
+/// Signs a seller's request, or the offer if no request is needed.
 pub(super) fn sign(
     kek: &Kek,
     adapter: &dyn Adapter,

@@ -1,22 +1,22 @@
-//! The link to a payment service. Its own thread serves the connections, and leaves all signing and
-//! verifying to the [`Pool`].
+//! A channel's link (its connection to the provider) over HTTPS. The link's own thread serves the
+//! connections, and leaves all signing and verifying to the [`SignerThreads`].
 //!
 //! A task for each allowed connection runs one request at a time, which the [`Queue`] chooses. A
 //! request that waits too long is dropped and counts as not sent. The guarantee that a replaced
 //! leader stops sending depends on this.
 //!
-//! An account takes no new charge until the service has given a verified answer under its keys. So
-//! a wrong key, merchant number or clock is detected before it affects a payer.
+//! An account takes no new charge until the provider has given a verified response under its keys.
+//! So a wrong key, merchant ID or clock is detected before it affects a payer.
 
 use super::addresses::Addresses;
-use super::connection::Answer;
+use super::connection::HttpResponse;
 use super::connections::Connections;
 use super::grants;
 use super::keyring::Keyring;
 use super::meter::Meter;
-use super::pool::Pool;
 use super::queue::{Job, Queue};
-use super::sources::Configured;
+use super::signer_threads::SignerThreads;
+use super::sources::ChannelKeys;
 use super::transport::Sent;
 use crate::channel::{
     AccountCall, Adapter, Call, Callback, HostTime, ProviderCall, ProviderReply, Remark, Unsent,
@@ -49,23 +49,23 @@ use tracing::{error, info, warn};
 pub struct Settings {
     /// The channel's name, for messages.
     pub name: String,
-    /// Where the service is reached, in order of preference; never empty.
+    /// The provider's addresses, in order of preference; never empty.
     pub access: Vec<Access>,
     /// The proxy that connections go through.
     pub proxy: Option<Proxy>,
-    /// Parallel connections.
+    /// The maximum number of parallel connections.
     pub connections: u16,
-    /// How long an answer is waited for.
+    /// How long to wait for a response.
     pub reply_timeout: Duration,
     /// A response that takes longer counts against its address.
     pub overdue: Duration,
-    /// How long sent data may stay unacknowledged by the service.
+    /// How long sent data may stay unacknowledged by the provider.
     pub write_timeout: Duration,
-    /// The TLS settings that authenticate the service.
+    /// The TLS settings that authenticate the provider.
     pub tls: Arc<rustls::ClientConfig>,
-    /// Where the link keeps what operators may ask.
+    /// The state that the link publishes for operators.
     pub state: Arc<ServiceState>,
-    /// Unwraps sellers' authorisations.
+    /// The key-encryption key, which decrypts sellers' authorisations.
     pub kek: Arc<Kek>,
 }
 
@@ -73,37 +73,37 @@ pub struct Settings {
 pub enum LinkEvent {
     /// The outcome of a request.
     Evidence(OperationId, Evidence),
-    /// The service's verdicts on the keys: sent once all were tried, and on every change.
+    /// Which accounts' keys the provider accepts: sent once all were tried, and on every change.
     Verdicts(Arc<KeyVerdicts>),
-    /// The service refuses the keys of a reload.
-    KeysRefused,
-    /// Whether the service answers at all.
-    Reached(bool),
-    /// Whether probes fail too.
+    /// The provider rejects the keys of a reload.
+    KeysRejected,
+    /// Whether the provider responds at all.
+    Reachable(bool),
+    /// Whether the provider is down, which means that probes fail too.
     Health(LinkHealth),
     /// How many charges the link or an account can take.
     Capacity(LinkReport),
-    /// Whether the service's answers fail verification only because of their timestamps.
-    ClockOff(bool),
+    /// Whether the provider's responses fail verification only because of their timestamps.
+    ClockSkew(bool),
 }
 
 /// The switch's end of a link.
 #[derive(Clone)]
 pub struct HttpLink {
-    orders: mpsc::UnboundedSender<Order>,
+    commands: mpsc::UnboundedSender<Command>,
     state: Arc<ServiceState>,
 }
 
-enum Order {
+enum Command {
     Request(Box<Job>),
-    Replace(Configured),
+    ReplaceKeys(ChannelKeys),
     Account(String, AccountCall, oneshot::Sender<Option<Result<String, String>>>),
-    Notice(Answer, oneshot::Sender<Result<Callback, Unverified>>),
+    Callback(HttpResponse, oneshot::Sender<Result<Callback, Unverified>>),
 }
 
-/// Consecutive stale answers that indicate clock skew. A single one may be a replay.
+/// Consecutive stale responses that indicate clock skew. A single one may be a replay.
 const STALE_MAX: u32 = 3;
-/// Anybody can send callbacks, so only this many may wait for the pool.
+/// Anyone can send callbacks, so only this many may wait for the signer threads.
 const CALLBACKS_MAX: usize = 256;
 /// If a request that has queued for longer runs out of time, its channel is not at fault.
 const QUEUED_MAX: Duration = Duration::from_millis(100);
@@ -114,19 +114,19 @@ const QUEUED_MAX: Duration = Duration::from_millis(100);
 /// The system cannot create the runtime or the thread.
 pub fn start(
     settings: Settings,
-    keys: impl Into<Configured>,
-    news: mpsc::UnboundedSender<LinkEvent>,
+    keys: impl Into<ChannelKeys>,
+    events: mpsc::UnboundedSender<LinkEvent>,
 ) -> std::io::Result<HttpLink> {
-    start_on(Pool::shared()?, settings, keys.into(), news)
+    start_on(SignerThreads::shared()?, settings, keys.into(), events)
 }
 
 pub(super) fn start_on(
-    pool: Arc<Pool>,
+    threads: Arc<SignerThreads>,
     settings: Settings,
-    keys: Configured,
-    news: mpsc::UnboundedSender<LinkEvent>,
+    keys: ChannelKeys,
+    events: mpsc::UnboundedSender<LinkEvent>,
 ) -> std::io::Result<HttpLink> {
-    let (orders, taken) = mpsc::unbounded_channel();
+    let (commands, receiver) = mpsc::unbounded_channel();
     let state = Arc::clone(&settings.state);
     let mut keyring = Keyring::new(&settings.name, keys, Instant::now());
     let adapter = keyring.publish(&state).adapter;
@@ -136,9 +136,12 @@ pub(super) fn start_on(
         .build()?;
     std::thread::Builder::new().name(format!("link-{}", settings.name)).spawn(move || {
         let local = tokio::task::LocalSet::new();
-        local.block_on(&runtime, Link::new(pool, settings, adapter, news).run(keyring, taken));
+        local.block_on(
+            &runtime,
+            LinkThread::new(threads, settings, adapter, events).run(keyring, receiver),
+        );
     })?;
-    Ok(HttpLink { orders, state })
+    Ok(HttpLink { commands, state })
 }
 
 impl HttpLink {
@@ -146,90 +149,90 @@ impl HttpLink {
     /// link has stopped.
     pub fn send(&self, send: &Send, until: SendBy) -> bool {
         let job = Job::new(send.clone(), until);
-        self.orders.send(Order::Request(Box::new(job))).is_ok()
+        self.commands.send(Command::Request(Box::new(job))).is_ok()
     }
 
-    /// Uses other keys, once the service has confirmed them.
-    pub fn replace(&self, keys: impl Into<Configured>) {
+    /// Replaces the keys. The new ones are used once the provider has confirmed them.
+    pub fn replace_keys(&self, keys: impl Into<ChannelKeys>) {
         // A stopped link needs no keys.
-        drop(self.orders.send(Order::Replace(keys.into())));
+        drop(self.commands.send(Command::ReplaceKeys(keys.into())));
     }
 
-    /// The adapter with the keys in use.
+    /// Returns the adapter with the keys in use.
     pub fn adapter(&self) -> Arc<dyn Adapter> {
         self.state.adapter().expect("a link publishes its keys before it starts")
     }
 
-    /// Sends an operator's request about an account. `None`: the link has no keys for it.
+    /// Sends an operator's request about an account. Returns `None` if the link lacks its keys.
     pub async fn call_account(
         &self,
         account: &str,
         call: AccountCall,
     ) -> Option<Result<String, String>> {
-        let (tell, told) = oneshot::channel();
-        self.orders.send(Order::Account(account.into(), call, tell)).ok()?;
-        told.await.ok()?
+        let (sender, receiver) = oneshot::channel();
+        self.commands.send(Command::Account(account.into(), call, sender)).ok()?;
+        receiver.await.ok()?
     }
 
-    /// What operators can learn about the link.
+    /// Returns the state that the link publishes for operators.
     pub fn state(&self) -> &ServiceState {
         &self.state
     }
 
     /// Notes for operators that a verified callback has reported a payment as paid.
-    pub fn keep_callback(&self, mch_id: MchId, out_trade_no: OutTradeNo) {
+    pub fn record_callback(&self, mch_id: MchId, out_trade_no: OutTradeNo) {
         let (at_ms, text) = (host_time().0, CALLBACK_REMARK.to_owned());
         self.state.keep(KeptRemark { mch_id, out_trade_no, at_ms, text }, false);
     }
 
-    /// Verifies and reads a notice with the current keys. `None` if the link has stopped.
-    pub async fn hear(
+    /// Verifies and parses a callback. Returns `None` if the link has stopped.
+    pub async fn verify_callback(
         &self,
         headers: Vec<(String, String)>,
         body: Bytes,
     ) -> Option<Result<Callback, Unverified>> {
-        let (tell, told) = oneshot::channel();
-        let notice = Answer { status: 200, headers, body };
-        self.orders.send(Order::Notice(notice, tell)).ok()?;
-        told.await.ok()
+        let (sender, receiver) = oneshot::channel();
+        let callback = HttpResponse { status: 200, headers, body };
+        self.commands.send(Command::Callback(callback, sender)).ok()?;
+        receiver.await.ok()
     }
 }
 
-pub(super) struct Link {
+pub(super) struct LinkThread {
     pub(super) settings: Settings,
-    pub(super) service: RefCell<Arc<dyn Adapter>>,
-    news: mpsc::UnboundedSender<LinkEvent>,
+    pub(super) adapter: RefCell<Arc<dyn Adapter>>,
+    events: mpsc::UnboundedSender<LinkEvent>,
     pub(super) queue: Queue,
     pub(super) connections: Vec<RefCell<Connections>>,
-    pub(super) pool: Arc<Pool>,
-    /// Accounts whose keys the service has confirmed.
+    pub(super) threads: Arc<SignerThreads>,
+    /// Accounts whose keys the provider has confirmed.
     pub(super) proven: RefCell<BTreeSet<ShortText>>,
-    /// Those of them whose keys an answer has put in doubt, and the signal that there are some.
+    /// Confirmed accounts whose keys a response has put in doubt. `suspected` signals new ones.
     pub(super) suspects: RefCell<BTreeSet<ShortText>>,
     pub(super) suspected: Notify,
-    /// Working accounts with pending keys, and when their requests were last held back for those.
+    /// Working accounts with pending keys, and when their requests were last held for a rotation.
     pub(super) rotating: RefCell<BTreeMap<ShortText, Option<Instant>>>,
     pub(super) keys_changed: Notify,
     /// Signals that a callback was signed by an unknown key.
     pub(super) unknown_key: Notify,
     pub(super) addresses: RefCell<Addresses>,
-    pub(super) address_moved: Notify,
+    pub(super) address_changed: Notify,
     is_down: Cell<bool>,
     meter: RefCell<Meter>,
     throttling: RefCell<Throttling>,
-    /// Stale answers since the last verified one.
+    /// The number of responses with a stale timestamp since the last verified one.
     stale: Cell<u32>,
     callbacks: Semaphore,
 }
 
-impl Link {
+impl LinkThread {
     fn new(
-        pool: Arc<Pool>,
+        threads: Arc<SignerThreads>,
         settings: Settings,
         adapter: Arc<dyn Adapter>,
-        news: mpsc::UnboundedSender<LinkEvent>,
+        events: mpsc::UnboundedSender<LinkEvent>,
     ) -> Rc<Self> {
-        settings.state.signing_speed.get_or_init(|| Arc::clone(&pool.per_second));
+        settings.state.signing_speed.get_or_init(|| Arc::clone(&threads.per_second));
         Rc::new(Self {
             meter: RefCell::new(Meter::new(settings.connections, settings.reply_timeout)),
             throttling: RefCell::default(),
@@ -237,25 +240,25 @@ impl Link {
             queue: Queue::new(settings.connections, settings.reply_timeout),
             connections: settings.access.iter().map(|_| RefCell::default()).collect(),
             settings,
-            service: RefCell::new(adapter),
-            news,
-            pool,
+            adapter: RefCell::new(adapter),
+            events,
+            threads,
             proven: RefCell::default(),
             suspects: RefCell::default(),
             suspected: Notify::new(),
             rotating: RefCell::default(),
             keys_changed: Notify::new(),
             unknown_key: Notify::new(),
-            address_moved: Notify::new(),
+            address_changed: Notify::new(),
             is_down: Cell::new(false),
             stale: Cell::new(0),
             callbacks: Semaphore::new(CALLBACKS_MAX),
         })
     }
 
-    async fn run(self: Rc<Self>, keyring: Keyring, mut orders: mpsc::UnboundedReceiver<Order>) {
-        let (fresh, replacements) = mpsc::unbounded_channel();
-        tokio::task::spawn_local(Rc::clone(&self).keep_keys(keyring, replacements));
+    async fn run(self: Rc<Self>, keyring: Keyring, mut commands: mpsc::UnboundedReceiver<Command>) {
+        let (key_sender, replacements) = mpsc::unbounded_channel();
+        tokio::task::spawn_local(Rc::clone(&self).manage_keys(keyring, replacements));
         tokio::task::spawn_local(Rc::clone(&self).watch_addresses());
         tokio::task::spawn_local(Rc::clone(&self).seek_faster_address());
         tokio::task::spawn_local(Rc::clone(&self).probe_when_idle());
@@ -263,9 +266,9 @@ impl Link {
         let link = Rc::clone(&self);
         tokio::task::spawn_local(async move { link.queue.sweep(|job| link.give_up(job)).await });
         let mut tasks = 0;
-        while let Some(order) = orders.recv().await {
-            match order {
-                Order::Request(job) => {
+        while let Some(command) = commands.recv().await {
+            match command {
+                Command::Request(job) => {
                     self.settings.state.charges.add(job.is_charge().into());
                     self.queue.push(*job);
                     if tasks < self.queue.connections_wanted() {
@@ -274,20 +277,20 @@ impl Link {
                     }
                 }
                 // The key task runs as long as the link does.
-                Order::Replace(keys) => drop(fresh.send(keys)),
-                Order::Account(account, call, tell) => {
+                Command::ReplaceKeys(keys) => drop(key_sender.send(keys)),
+                Command::Account(account, call, sender) => {
                     let link = Rc::clone(&self);
                     tokio::task::spawn_local(async move {
-                        drop(tell.send(link.call_account(&account, call).await));
+                        drop(sender.send(link.call_account(&account, call).await));
                     });
                 }
-                Order::Notice(notice, mut tell) => {
+                Command::Callback(callback, mut sender) => {
                     let link = Rc::clone(&self);
                     tokio::task::spawn_local(async move {
                         // The caller may stop waiting.
                         tokio::select! {
-                            read = link.hear(notice) => drop(tell.send(read)),
-                            () = tell.closed() => {}
+                            read = link.verify_callback(callback) => drop(sender.send(read)),
+                            () = sender.closed() => {}
                         }
                     });
                 }
@@ -295,14 +298,13 @@ impl Link {
         }
     }
 
-    /// The adapter with the keys in use.
     pub(super) fn adapter(&self) -> Arc<dyn Adapter> {
-        Arc::clone(&self.service.borrow())
+        Arc::clone(&self.adapter.borrow())
     }
 
     pub(super) fn report_health(&self, is_down: bool) {
         if self.is_down.replace(is_down) != is_down {
-            self.tell(LinkEvent::Health(LinkHealth { is_down, is_silent: false }));
+            self.emit(LinkEvent::Health(LinkHealth { is_down, is_silent: false }));
         }
     }
 
@@ -311,7 +313,7 @@ impl Link {
         loop {
             let capacity = self.meter.borrow_mut().capacity(self.queue.busy(), clock::mono_us());
             if reported.replace(capacity) != Some(capacity) {
-                self.tell(LinkEvent::Capacity(LinkReport::Capacity(capacity)));
+                self.emit(LinkEvent::Capacity(LinkReport::Capacity(capacity)));
             }
             self.throttling.borrow_mut().forget_old(clock::mono_us());
             self.connections.iter().for_each(|it| it.borrow_mut().close_expired());
@@ -320,11 +322,11 @@ impl Link {
         }
     }
 
-    async fn hear(&self, notice: Answer) -> Result<Callback, Unverified> {
+    async fn verify_callback(&self, callback: HttpResponse) -> Result<Callback, Unverified> {
         let _permit = self.callbacks.acquire().await;
         let adapter = self.adapter();
-        let verify = move || notice.heard(|heard| adapter.callback(heard, host_time()));
-        let read = self.pool.run_callback(verify).await;
+        let verify = move || callback.view(|it| adapter.callback(it, host_time()));
+        let read = self.threads.run_callback(verify).await;
         if let Err(why) = read {
             self.settings.state.refused_notice(why);
         }
@@ -334,15 +336,15 @@ impl Link {
         read
     }
 
-    pub(super) fn tell(&self, news: LinkEvent) {
+    pub(super) fn emit(&self, event: LinkEvent) {
         // The receiver is gone only when the process is ending.
-        drop(self.news.send(news));
+        drop(self.events.send(event));
     }
 
-    /// Reports a request whose time in the queue is over.
+    /// Reports a request that has expired in the queue.
     fn give_up(&self, job: &Job) {
         self.settings.state.charges.sub(job.is_charge().into());
-        self.tell(LinkEvent::Evidence(job.send.operation, job.too_late()));
+        self.emit(LinkEvent::Evidence(job.send.operation, job.too_late()));
     }
 
     async fn work(self: Rc<Self>) {
@@ -355,20 +357,20 @@ impl Link {
             };
             let request =
                 self.meter.borrow_mut().begin(job.is_charge(), job.age(), clock::mono_us());
-            let evidence = self.carry_out(&job).await;
+            let evidence = self.execute(&job).await;
             let was_signed = job.charged_us.get().is_some();
             self.meter.borrow_mut().end(request, was_signed, job.outcome.get(), clock::mono_us());
             self.settings.state.charges.sub(job.is_charge().into());
             if let Some(evidence) = evidence {
-                self.tell(LinkEvent::Evidence(job.send.operation, evidence));
+                self.emit(LinkEvent::Evidence(job.send.operation, evidence));
             }
         }
     }
 
     /// Runs a request and returns the evidence; `None` if there is none and none will come.
-    async fn carry_out(self: &Rc<Self>, job: &Job) -> Option<Evidence> {
-        let Some(asked) = asked(&job.send) else { return Some(Evidence::NotSent) };
-        let signer = signer(asked.account);
+    async fn execute(self: &Rc<Self>, job: &Job) -> Option<Evidence> {
+        let Some(call) = to_call(&job.send) else { return Some(Evidence::NotSent) };
+        let signer = signer(call.account);
         self.await_rotation(signer, job.sign_by).await;
         if job.is_charge() && !self.proven.borrow().contains(&signer) {
             return Some(Evidence::NotSent);
@@ -378,25 +380,25 @@ impl Link {
             return Some(job.too_late());
         };
         let (request, completed) = match signed {
-            Ok(Call::Send(request)) if !asked.lacks_channel_ref() => (request, None),
+            Ok(Call::Send(request)) if !call.lacks_channel_ref() => (request, None),
             Ok(Call::SendAs(request, certificate)) => {
                 let queued = job.age();
                 let sent = self.send_as((signer, &certificate), &request, job.until).await;
                 job.outcome.set(sent.outcome(job.age().saturating_sub(queued)));
-                return self.certified_evidence(sent, adapter, job, nonce).await;
+                return self.mutual_tls_evidence(sent, adapter, job, nonce).await;
             }
             Ok(Call::Send(fallback) | Call::QueryFirst(fallback)) => {
-                match self.with_charge_id(job, fallback, nonce).await {
+                match self.with_channel_ref(job, fallback, nonce).await {
                     Some(found) => found,
-                    None => return Some(super::charge_id::postponed(&asked)),
+                    None => return Some(super::channel_ref::postponed(&call)),
                 }
             }
-            // It says nothing about the service's health.
-            Ok(Call::Reply(reply)) => return Some(reply.evidence(&asked)),
+            // No request was sent, so this reply says nothing about the provider's health.
+            Ok(Call::Reply(reply)) => return Some(reply.evidence(&call)),
             // The worker raises the alarm.
             Err(Unsent::NoKeys) => return Some(Evidence::NotSent),
             Err(unsent) => {
-                let (name, account) = (&self.settings.name, asked.account);
+                let (name, account) = (&self.settings.name, call.account);
                 warn!("channel {name}: a request for {account} was not sent: {unsent}");
                 return Some(Evidence::NotSent);
             }
@@ -404,25 +406,27 @@ impl Link {
         self.meter_charge(job);
         let queued = job.age();
         let sent = self.send(&request, job).await;
-        let took = job.age().saturating_sub(queued);
-        job.outcome.set(sent.outcome(took));
+        let elapsed = job.age().saturating_sub(queued);
+        job.outcome.set(sent.outcome(elapsed));
         match sent {
-            Sent::Answered(answer, at) => {
-                let status = answer.status;
-                let (reply, remark) =
-                    self.verify(adapter, completed.as_ref().unwrap_or(job), answer, nonce).await?;
-                let detail = self.weigh(job, &reply, (status, at, took), signer);
-                self.keep_remark(remark, &reply, &asked, status);
-                self.heed(&reply, &asked);
+            Sent::Response(response, at) => {
+                let status = response.status;
+                let (reply, remark) = self
+                    .verify(adapter, completed.as_ref().unwrap_or(job), response, nonce)
+                    .await?;
+                let detail = self.record_health(job, &reply, (status, at, elapsed), signer);
+                self.record_remark(remark, &reply, &call, status);
+                self.log_problems(&reply, &call);
                 if let Some(total) = reply.refunded_total {
-                    // First, so that it replaces an older total that waits for this refund.
+                    // Emit the total first, so that it replaces an older one waiting for this
+                    // refund.
                     let total =
-                        Evidence::RefundedTotal { charge_no: asked.request.charge_no, total };
-                    self.tell(LinkEvent::Evidence(job.send.operation, total));
+                        Evidence::RefundedTotal { charge_no: call.request.charge_no, total };
+                    self.emit(LinkEvent::Evidence(job.send.operation, total));
                 }
                 Some(match job.is_throttled(&reply) {
                     true => Evidence::Throttled { by_provider: true },
-                    false => ProviderReply { detail, ..reply }.evidence(&asked),
+                    false => ProviderReply { detail, ..reply }.evidence(&call),
                 })
             }
             Sent::Never if queued > QUEUED_MAX && job.until.has_passed() => {
@@ -430,35 +434,35 @@ impl Link {
             }
             Sent::Never => Some(Obstacle::Connection.evidence(job.send.operation)),
             Sent::Lost => Some(Evidence::Lost),
-            Sent::Silence => None,
+            Sent::Timeout => None,
         }
     }
 
-    /// The evidence of a [`Call::SendAs`]. It does not affect the health of address or channel.
-    async fn certified_evidence(
+    /// Returns the evidence of a [`Call::SendAs`], which affects no address's or channel's health.
+    async fn mutual_tls_evidence(
         &self,
         sent: Sent,
         adapter: Arc<dyn Adapter>,
         job: &Job,
         nonce: [u8; 16],
     ) -> Option<Evidence> {
-        let answer = match sent {
-            Sent::Answered(answer, _) => answer,
+        let response = match sent {
+            Sent::Response(response, _) => response,
             Sent::Never => return Some(Evidence::NotSent),
             Sent::Lost => return Some(Evidence::Lost),
-            Sent::Silence => return None,
+            Sent::Timeout => return None,
         };
-        let (asked, status) = (asked(&job.send)?, answer.status);
-        let (reply, remark) = self.verify(adapter, job, answer, nonce).await?;
+        let (call, status) = (to_call(&job.send)?, response.status);
+        let (reply, remark) = self.verify(adapter, job, response, nonce).await?;
         if reply.keys_rejected || reply.unverified.is_some() && !reply.throttled {
-            self.suspect(signer(asked.account));
+            self.suspect(signer(call.account));
         }
-        self.keep_remark(remark, &reply, &asked, status);
-        self.heed(&reply, &asked);
-        Some(reply.evidence(&asked))
+        self.record_remark(remark, &reply, &call, status);
+        self.log_problems(&reply, &call);
+        Some(reply.evidence(&call))
     }
 
-    /// Counts a charge that is about to leave.
+    /// Counts a charge that is about to be sent.
     fn meter_charge(&self, job: &Job) {
         let Some(request) = job.send.provider.as_ref().filter(|_| job.is_charge()) else { return };
         let now_us = clock::mono_us();
@@ -472,11 +476,11 @@ impl Link {
             && let Some(it) =
                 self.throttling.borrow_mut().throttled(&request.account, sent_us, clock::mono_us())
         {
-            self.tell(LinkEvent::Capacity(LinkReport::Throttled(it)));
+            self.emit(LinkEvent::Capacity(LinkReport::Throttled(it)));
         }
     }
 
-    /// Has a request written and signed. Returns `None` at its deadline, however busy the pool is.
+    /// Builds and signs a request on a signer thread. Returns `None` as soon as it expires.
     pub(super) async fn sign(
         &self,
         adapter: &Arc<dyn Adapter>,
@@ -490,11 +494,11 @@ impl Link {
         let (kek, waiting) = (Arc::clone(&self.settings.kek), &self.settings.state.signing);
         let counted = u64::from(send.priority != Priority::Bulk);
         waiting.add(counted);
-        let signed = self.pool.sign(send.priority, job.sign_by, move || {
-            let asked = asked(&send)?;
+        let signed = self.threads.sign(send.priority, job.sign_by, move || {
+            let call = to_call(&send)?;
             Some(match &send.provider.as_ref()?.grant {
-                Some(wrapped) => grants::sign(&kek, &*adapter, asked, wrapped, &nonce),
-                None => adapter.request(&asked, host_time(), &nonce),
+                Some(wrapped) => grants::sign(&kek, &*adapter, call, wrapped, &nonce),
+                None => adapter.request(&call, host_time(), &nonce),
             })
         });
         let signed = timeout_at(job.until.timer(), signed).await;
@@ -502,36 +506,36 @@ impl Link {
         signed.ok()??
     }
 
-    /// Has an answer verified and read.
+    /// Verifies and interprets a response on a signer thread.
     pub(super) async fn verify(
         &self,
         adapter: Arc<dyn Adapter>,
         job: &Job,
-        answer: Answer,
+        response: HttpResponse,
         nonce: [u8; 16],
     ) -> Option<(ProviderReply, Remark)> {
         let (send, now) = (job.send.clone(), host_time());
         let read = move || {
-            let asked = asked(&send)?;
-            Some(answer.heard(|it| (adapter.response(&asked, it, now, &nonce), adapter.remark(it))))
+            let call = to_call(&send)?;
+            Some(response.view(|it| (adapter.response(&call, it, now, &nonce), adapter.remark(it))))
         };
-        self.pool.run_first(read).await
+        self.threads.run_first(read).await
     }
 
-    /// Has an account's keys confirmed again, which also fetches the provider's new ones.
+    /// Schedules another probe of an account's keys, which also fetches the provider's new keys.
     pub(super) fn suspect(&self, signer: ShortText) {
         if self.suspects.borrow_mut().insert(signer) {
             self.suspected.notify_one();
         }
     }
 
-    /// Counts an answer, of this status and address, for or against address and keys. Returns the
-    /// `detail` for the engine, which keeps the health of the channel.
-    fn weigh(
+    /// Counts a response towards the health of its address and of the account's keys. Returns the
+    /// `detail` for the engine, which tracks the channel's health.
+    fn record_health(
         &self,
         job: &Job,
         reply: &ProviderReply,
-        (status, at, took): (u16, usize, Duration),
+        (status, at, elapsed): (u16, usize, Duration),
         signer: ShortText,
     ) -> u16 {
         let doubts_keys = reply.keys_rejected
@@ -542,20 +546,21 @@ impl Link {
         if reply.keys_rejected {
             self.hold_for_rotation(signer);
         }
-        // Another address would not help against these.
+        // Another address would not help with these failures.
         let is_our_fault =
             doubts_keys || reply.throttled || reply.unverified == Some(Unverified::Clock);
         // WeChat Pay declines some payments under status 500.
-        let has_erred = status >= 500 && reply.status != ChannelStatus::Declined;
-        match has_erred || reply.failed && !is_our_fault {
-            true => self.judge(at, Err(&format!("the request failed with HTTP status {status}"))),
-            false if took > self.settings.overdue => self.responded_late(at),
-            false => self.judge(at, Ok(())),
+        let is_error = status >= 500 && reply.status != ChannelStatus::Declined;
+        match is_error || reply.failed && !is_our_fault {
+            true => self
+                .record_outcome(at, Err(&format!("the request failed with HTTP status {status}"))),
+            false if elapsed > self.settings.overdue => self.responded_late(at),
+            false => self.record_outcome(at, Ok(())),
         }
         if reply.throttled {
             self.report_throttling(job);
         }
-        let has_failed = (has_erred || reply.failed) && !reply.throttled;
+        let has_failed = (is_error || reply.failed) && !reply.throttled;
         match job.send.operation.operation {
             Operation::Charge if self.blames_account(reply) => Evidence::ACCOUNT_BLAMED,
             _ if reply.status != ChannelStatus::Unavailable => reply.detail,
@@ -571,25 +576,25 @@ impl Link {
             && self.adapter().blames_account(reply.channel_ref.as_str())
     }
 
-    /// Keeps the service's own words for `admin explain`. Errors of requests that move money are
-    /// logged too, which outlives a restart.
-    fn keep_remark(
+    /// Stores the provider's own code and message for `admin explain`. Errors of requests that move
+    /// money are also logged, so that they outlive a restart.
+    fn record_remark(
         &self,
         mut remark: Remark,
         reply: &ProviderReply,
-        asked: &ProviderCall<'_>,
+        call: &ProviderCall<'_>,
         status: u16,
     ) {
-        // A service may quote what it refuses.
-        if let Some(payer) = asked.payer.filter(|payer| !payer.payer_token.is_empty()) {
+        // A provider may quote the payer's token in a rejection.
+        if let Some(payer) = call.payer.filter(|payer| !payer.payer_token.is_empty()) {
             remark.message = remark.message.replace(payer.payer_token, "(payer)");
         }
-        let (call, moves_money) = match asked.id.operation {
-            _ if asked.request.kind == kind::AUTHORISE => ("authorisation", true),
-            _ if asked.request.kind == kind::CAPTURE => ("capture", true),
-            _ if asked.request.kind == kind::QUERY_CAPTURE => ("capture query", false),
-            _ if matches!(asked.request.kind, kind::SHARE | kind::FINISH) => ("share", true),
-            _ if matches!(asked.request.kind, kind::QUERY_SHARE | kind::QUERY_FINISH) => {
+        let (action, moves_money) = match call.id.operation {
+            _ if call.request.kind == kind::AUTHORISE => ("authorisation", true),
+            _ if call.request.kind == kind::CAPTURE => ("capture", true),
+            _ if call.request.kind == kind::QUERY_CAPTURE => ("capture query", false),
+            _ if matches!(call.request.kind, kind::SHARE | kind::FINISH) => ("share", true),
+            _ if matches!(call.request.kind, kind::QUERY_SHARE | kind::QUERY_FINISH) => {
                 ("share query", false)
             }
             Operation::Charge => ("charge", true),
@@ -598,13 +603,13 @@ impl Link {
             Operation::Refund => ("refund", true),
             Operation::QueryRefund => ("refund query", false),
         };
-        let (mch_id, out_trade_no) = (asked.mch_id, asked.out_trade_no);
+        let (mch_id, out_trade_no) = (call.mch_id, call.out_trade_no);
         let problem = match reply.bad_field {
             Some(field) => format!("; the field `{field}` is missing or invalid"),
             None if reply.unknown_code => "; payswitch does not know this code".to_owned(),
             None => String::new(),
         };
-        let text = format!("{call}: HTTP {status}{remark}{problem}");
+        let text = format!("{action}: HTTP {status}{remark}{problem}");
         let is_error =
             !problem.is_empty() || moves_money && !(remark.code.is_empty() && status < 300);
         if is_error {
@@ -615,57 +620,58 @@ impl Link {
         self.settings.state.keep(kept, is_error);
     }
 
-    /// Logs an answer's problems for operators, and watches for unknown keys and clock skew.
-    fn heed(&self, said: &ProviderReply, asked: &ProviderCall<'_>) {
-        let (name, number) = (&self.settings.name, asked.out_trade_no);
-        self.settings.state.unknown_codes.add(said.unknown_code.into());
-        if said.grant_rejected {
-            self.settings.state.reject_grant(asked.account, asked.mch_id);
+    /// Logs a response's problems for operators, and watches for unknown keys and clock skew.
+    fn log_problems(&self, reply: &ProviderReply, call: &ProviderCall<'_>) {
+        let (name, order_id) = (&self.settings.name, call.out_trade_no);
+        self.settings.state.unknown_codes.add(reply.unknown_code.into());
+        if reply.grant_rejected {
+            self.settings.state.reject_grant(call.account, call.mch_id);
         }
-        match (asked.id.operation, said.status) {
-            (Operation::Charge, _) if self.blames_account(said) => {
-                self.settings.state.blame_account(asked.account, asked.mch_id, said.channel_ref);
+        match (call.id.operation, reply.status) {
+            (Operation::Charge, _) if self.blames_account(reply) => {
+                self.settings.state.blame_account(call.account, call.mch_id, reply.channel_ref);
             }
             // An accepted barcode payment may have no result yet.
             (Operation::Charge, status)
                 if status != ChannelStatus::Declined
-                    && !(said.failed || said.throttled || said.unknown_code) =>
+                    && !(reply.failed || reply.throttled || reply.unknown_code) =>
             {
-                self.settings.state.clear_account(asked.account);
+                self.settings.state.clear_account(call.account);
             }
             _ => {}
         }
-        if let Some(advice) = said.advice {
-            let (account, out_trade_no) = (asked.account, number.as_str());
+        if let Some(advice) = reply.advice {
+            let (account, out_trade_no) = (call.account, order_id.as_str());
             error!(kind = "ServiceNeedsHelp", channel = name, account, out_trade_no, "{advice}");
         }
-        if said.unverified == Some(Unverified::UnknownKey) {
-            self.suspect(signer(asked.account));
+        if reply.unverified == Some(Unverified::UnknownKey) {
+            self.suspect(signer(call.account));
         }
-        if let Some(why) = said.unverified {
-            warn!("channel {name}: a response to {} failed verification: {why}", asked.account);
+        if let Some(why) = reply.unverified {
+            warn!("channel {name}: a response to {} failed verification: {why}", call.account);
         }
-        self.watch_clock(said.unverified);
+        self.watch_clock(reply.unverified);
     }
 
     fn watch_clock(&self, unverified: Option<Unverified>) {
         let stale = match unverified {
             None => 0,
             Some(Unverified::Clock) => self.stale.get().saturating_add(1),
-            // This answer says nothing about the clocks.
+            // This response says nothing about the clocks.
             Some(_) => return,
         };
         let (was_off, is_off) = (self.stale.replace(stale) >= STALE_MAX, stale >= STALE_MAX);
         if was_off != is_off {
-            self.tell(LinkEvent::ClockOff(is_off));
+            self.emit(LinkEvent::ClockSkew(is_off));
         }
     }
 }
 
-/// Converts an engine request for the adapter; `None` if it is not meant for a service.
-fn asked(send: &Send) -> Option<ProviderCall<'_>> {
+/// Converts an engine request for the adapter; `None` if it is not meant for a provider.
+fn to_call(send: &Send) -> Option<ProviderCall<'_>> {
     let request = send.provider.as_deref()?;
-    let ProviderRequest { account, total, begun_ms, out_trade_no, again, payer, .. } = request;
+    let ProviderRequest { account, total, begun_ms, out_trade_no, again: is_repeat, payer, .. } =
+        request;
     let payer = payer.as_ref().and_then(|(method, scene, payer)| {
         PayerDetails::read(*method, *scene, payer.client_ip, &payer.content)
     });
@@ -686,7 +692,7 @@ fn asked(send: &Send) -> Option<ProviderCall<'_>> {
         mch_id: request.mch_id,
         out_trade_no: *out_trade_no,
         payer,
-        is_repeat: *again,
+        is_repeat: *is_repeat,
     })
 }
 

@@ -1,16 +1,16 @@
 //! Probes a provider that gets no traffic, so that the cluster knows whether this site could lead.
 //!
-//! Until the provider responds, a probe starts every second, beside those that still wait. The
-//! site's shards leave six seconds after the first, so they stay unless several in a row are lost.
+//! Until the provider responds, a probe starts every second, even if others are pending. The site's
+//! shards move six seconds after the first, so they stay unless several in a row are lost.
 //!
-//! A provider that queues works on abandoned probes too, and those of all sites could keep it down.
-//! So probes are rarer in two cases:
+//! An overloaded provider still processes abandoned probes, so all sites' probes could keep it
+//! down. So probes are rarer in two cases:
 //! - After a slow response, the next probe gets up to 2.5 s before another one starts.
 //! - While probes hang, one address is probed every four seconds. That follows the wall clock,
 //!   because a site that noticed the recovery much sooner than the others would get their shards.
 
-use super::http::{Link, host_time};
-use super::transport::Line;
+use super::http::{LinkThread, host_time};
+use super::transport::ConnectionSlot;
 use crate::clock;
 use crate::metrics::contact::SILENT_US;
 use std::cell::{Cell, RefCell};
@@ -21,49 +21,49 @@ use tokio::time::{Instant, sleep, timeout};
 
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// The same after a slow response. A longer pause would let one lost probe move shards.
+/// The longest pause after a slow response. A longer one would let one lost probe move shards.
 const RETRY_AFTER_MAX: Duration = Duration::from_millis(2_500);
 /// The seconds between probes that hang.
 const HANG_PERIOD_S: u64 = 4;
 
-/// What the probes of a link share.
+/// The state that a link's probes share.
 #[derive(Default)]
-struct Probing {
-    unused: RefCell<Vec<Line>>,
+struct ProbeState {
+    unused: RefCell<Vec<ConnectionSlot>>,
     has_failed: Cell<bool>,
-    /// The last probe that ended has timed out.
+    /// Whether the last completed probe timed out.
     hangs: Cell<bool>,
-    /// The time of the last probe that ended, if it succeeded.
-    took: Cell<Duration>,
+    /// The duration of the last completed probe, or zero if it failed.
+    latency: Cell<Duration>,
 }
 
-impl Probing {
+impl ProbeState {
     /// Whether a probe may follow one that began at `last_s`. Times are Unix seconds.
     fn may_follow(&self, last_s: u64, now_s: u64) -> bool {
         !self.hangs.get() || last_s / HANG_PERIOD_S != now_s / HANG_PERIOD_S
     }
 
-    /// The time from the start of a probe until the next one may start.
+    /// Returns the time from the start of a probe until the next one may start.
     fn pause(&self) -> Duration {
-        (self.took.get() * 5 / 4).clamp(RETRY_AFTER, RETRY_AFTER_MAX)
+        (self.latency.get() * 5 / 4).clamp(RETRY_AFTER, RETRY_AFTER_MAX)
     }
 
-    /// The addresses that a probe tries in turn, modulo their `count`.
+    /// Returns the indexes, modulo `count`, of the addresses that a probe tries in turn.
     fn addresses(&self, current: usize, count: usize, now_s: u64) -> Range<usize> {
         let by_clock = (now_s / HANG_PERIOD_S % count as u64) as usize;
         if self.hangs.get() { by_clock..by_clock + 1 } else { current..current + count }
     }
 }
 
-impl Link {
+impl LinkThread {
     pub(super) async fn probe_when_idle(self: Rc<Self>) {
-        let (contact, probing) = (&self.settings.state.contact, Rc::<Probing>::default());
+        let (contact, probing) = (&self.settings.state.contact, Rc::<ProbeState>::default());
         let (mut round, mut last_s) = (0, 0);
         loop {
-            // `watch_addresses` probes a provider that is down. If that waits for slow responses,
-            // it would notice the end of a hang too late.
-            let is_away = self.addresses.borrow().is_away();
-            let is_due = match is_away {
+            // `watch_addresses` probes an unreachable provider. Probe here too if it waits for slow
+            // responses, because it would then detect the end of a hang too late.
+            let is_unreachable = self.addresses.borrow().is_unreachable();
+            let is_due = match is_unreachable {
                 true => self.settings.overdue < self.settings.reply_timeout,
                 false => contact.needs_probe(clock::mono_us()),
             };
@@ -78,37 +78,42 @@ impl Link {
         }
     }
 
-    async fn probe_once(self: Rc<Self>, probing: Rc<Probing>, round: usize) {
-        let mut line =
-            probing.unused.borrow_mut().pop().unwrap_or_else(|| Line::new(&self.settings));
+    async fn probe_once(self: Rc<Self>, probing: Rc<ProbeState>, round: usize) {
+        let mut slot = probing
+            .unused
+            .borrow_mut()
+            .pop()
+            .unwrap_or_else(|| ConnectionSlot::new(&self.settings));
         let current = self.addresses.borrow().current();
-        let responder = self.first_to_respond(&probing, current, round, &mut line).await;
-        probing.unused.borrow_mut().push(line);
+        let responder = self.first_to_respond(&probing, current, round, &mut slot).await;
+        probing.unused.borrow_mut().push(slot);
         let had_failed = probing.has_failed.replace(responder != Some(current));
-        // A probe only makes up for failed probes: an address may respond to probes and still
-        // fail payments.
-        if let Some(at) = responder.filter(|_| had_failed || self.addresses.borrow().is_away()) {
-            self.judge(at, Ok(()));
+        // A successful probe only cancels out failed probes: an address may respond to probes and
+        // still fail payments.
+        if let Some(at) =
+            responder.filter(|_| had_failed || self.addresses.borrow().is_unreachable())
+        {
+            self.record_outcome(at, Ok(()));
         }
     }
 
     async fn first_to_respond(
         &self,
-        probing: &Probing,
+        probing: &ProbeState,
         current: usize,
         round: usize,
-        line: &mut Line,
+        slot: &mut ConnectionSlot,
     ) -> Option<usize> {
         let count = self.settings.access.len();
         for at in probing.addresses(current, count, host_time().seconds()).map(|at| at % count) {
-            let (probe, start) = (self.answers_probe(at, round, line), Instant::now());
+            let (probe, start) = (self.probe_address(at, round, slot), Instant::now());
             let result = timeout(Duration::from_micros(SILENT_US), probe).await;
             probing.hangs.set(result.is_err());
-            probing.took.set(if result == Ok(true) { start.elapsed() } else { Duration::ZERO });
+            probing.latency.set(if result == Ok(true) { start.elapsed() } else { Duration::ZERO });
             match result {
                 Ok(true) => return Some(at),
                 Ok(false) => {}
-                Err(_) => line.leave(at),
+                Err(_) => slot.abandon(at),
             }
         }
         None
@@ -121,7 +126,7 @@ mod tests {
 
     #[test]
     fn probes_that_hang_are_rare_and_at_the_same_times_everywhere() {
-        let probing = Probing::default();
+        let probing = ProbeState::default();
         let times = |first_s: u64| {
             let next = |last_s: &u64| (last_s + 1..112).find(|it| probing.may_follow(*last_s, *it));
             Vec::from_iter(std::iter::successors(Some(first_s), next).skip(1))
@@ -133,7 +138,7 @@ mod tests {
 
     #[test]
     fn probes_that_hang_try_one_address_each_and_the_same_one_everywhere() {
-        let probing = Probing::default();
+        let probing = ProbeState::default();
         assert_eq!(probing.addresses(1, 2, 104), 1..3);
         probing.hangs.set(true);
         for current in 0..2 {
@@ -143,9 +148,9 @@ mod tests {
 
     #[test]
     fn a_slow_provider_gets_one_probe_at_a_time() {
-        let pause_ms = |took_ms| {
-            let took = Duration::from_millis(took_ms).into();
-            Probing { took, ..Probing::default() }.pause().as_millis()
+        let pause_ms = |latency_ms| {
+            let latency = Duration::from_millis(latency_ms).into();
+            ProbeState { latency, ..ProbeState::default() }.pause().as_millis()
         };
         assert_eq!([300, 1_600, 4_000].map(pause_ms), [1_000, 2_000, 2_500]);
     }

@@ -1,11 +1,11 @@
-//! Decides for each account which keys are in use, and when they are probed.
+//! Decides for each account which keys are in use, and when a probe (a test query) checks them.
 //!
 //! - New keys are *pending* beside those *in use*, and take over when a probe proves them. Until
 //!   then they are retried, and at once whenever the keys in use are in doubt.
 //! - Trusted keys need no proof to replace missing, unusable or expired ones. They then serve
 //!   callbacks and open payments, but only proven keys take new charges.
-//! - Probing thousands of accounts takes a minute. So once any account works, the proof that the
-//!   log records counts until this link has a verdict, unless the provider's key needs a download.
+//! - Probing thousands of accounts takes a minute. So once any account works, a proof recorded in
+//!   the log counts until this link has its own result, unless the provider's key needs a download.
 //! - Proven keys are rejected after [`REJECTIONS_MAX`] failed probes in a row.
 //! - A mistyped ID looks like a removed account beside a new one. So the working accounts that a
 //!   reload removes stay until the accounts that it adds are proven, or gone.
@@ -15,7 +15,7 @@ mod report;
 mod tests;
 
 use super::http::host_time;
-use super::sources::{Cause, Configured, Fault, Keys, Trust};
+use super::sources::{Cause, ChannelKeys, Fault, Keys, Trust};
 use crate::channel::{Adapter, ProbeError};
 use protocol::id::ShortText;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,14 +29,14 @@ pub(super) use report::Published;
 /// Shortest and longest pause between probes of unproven keys.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 /// The longest pause grows to this while many keys are rejected.
-const CROWDED_PAUSE: Duration = Duration::from_secs(60);
-/// Anybody can cause renewals with a callback, so it causes only this many.
+const LONG_PAUSE: Duration = Duration::from_secs(60);
+/// The most accounts that one callback can have probed again, because anyone can send one.
 const RENEWALS_MAX: usize = 32;
-/// Proven keys are probed again after this, which also downloads the provider's.
+/// Proven keys are probed again after this time, which also downloads the provider's keys.
 const RENEWED_AFTER: Duration = Duration::from_secs(12 * 3_600);
-/// The pace of probes while keys are in doubt, or a rotation is expected.
+/// The interval between probes while keys are in doubt, or a rotation is expected.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
-/// A single response may be garbled on purpose.
+/// Failed probes in a row that reject proven keys. One response may be garbled on purpose.
 const REJECTIONS_MAX: u8 = 3;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -56,21 +56,21 @@ enum Priority {
     Routine,
 }
 
-struct Version {
+struct KeyVersion {
     keys: Keys,
     state: State,
-    /// The next probe. While one runs, it is set only if another must follow.
+    /// When the next probe is due. While one runs, this is set only if another must follow.
     due: Option<(Instant, Priority)>,
     is_probing: bool,
     pause: Duration,
     rejections: u8,
-    /// Its rejection has been logged.
+    /// Whether the rejection of these keys has been logged.
     is_reported: bool,
 }
 
-impl Version {
+impl KeyVersion {
     fn new(keys: Keys, now: Instant) -> Self {
-        // After a restart, thousands have their proof in the log.
+        // After a restart, thousands of keys have a proof in the log, and need no urgent probe.
         let has_proof = keys.trust == Trust::Full && keys.version.is_some();
         Self {
             state: keys.adapter.as_ref().err().cloned().map_or(State::Untried, State::Failed),
@@ -87,7 +87,7 @@ impl Version {
         if let State::Failed(fault) = &self.state { Some(fault) } else { None }
     }
 
-    /// A fault that operators must correct.
+    /// Returns the fault, if it is one that operators must correct.
     fn problem(&self) -> Option<&Fault> {
         self.fault().filter(|fault| **fault != Fault::NoV2Key)
     }
@@ -105,8 +105,8 @@ impl Version {
         self.due = Some((due.min(at), known.min(priority)));
     }
 
-    /// Returns the pause before the next probe.
-    fn judge(&mut self, verdict: Verdict, pause_max: Duration) -> Duration {
+    /// Applies a probe's result, and returns the pause before the next probe.
+    fn end_probe(&mut self, verdict: Verdict, pause_max: Duration) -> Duration {
         self.is_probing = false;
         match (verdict, &self.state) {
             (Ok(adapter), _) => {
@@ -138,26 +138,26 @@ enum Source {
     #[default]
     Store,
     File,
-    /// A reload has removed it from the file. It stays only in case of a mistyped ID.
+    /// A reload has removed the account from the file. It stays only in case of a mistyped ID.
     Removed,
 }
 
 #[derive(Default)]
 struct Account {
-    in_use: Option<Version>,
-    /// The newest is last.
-    pending: Vec<Version>,
+    in_use: Option<KeyVersion>,
+    /// The versions that wait to be used, with the newest last.
+    pending: Vec<KeyVersion>,
     source: Source,
-    /// Doubts cause no probe before this.
-    calm_until: Option<Instant>,
+    /// The earliest time at which another suspicious response may cause a probe.
+    cooldown_until: Option<Instant>,
 }
 
 impl Account {
-    fn versions(&self) -> impl DoubleEndedIterator<Item = &Version> + Clone {
+    fn versions(&self) -> impl DoubleEndedIterator<Item = &KeyVersion> + Clone {
         self.in_use.iter().chain(&self.pending)
     }
 
-    fn versions_mut(&mut self) -> impl Iterator<Item = &mut Version> {
+    fn versions_mut(&mut self) -> impl Iterator<Item = &mut KeyVersion> {
         self.in_use.iter_mut().chain(&mut self.pending)
     }
 
@@ -193,8 +193,8 @@ impl Account {
                 continue;
             }
             self.pending.push(match known.iter().position(|it| it.keys.is_same(&keys)) {
-                Some(at) => Version { keys, ..known.swap_remove(at) },
-                None => Version::new(keys, now),
+                Some(at) => KeyVersion { keys, ..known.swap_remove(at) },
+                None => KeyVersion::new(keys, now),
             });
         }
         self.promote();
@@ -204,33 +204,35 @@ impl Account {
         self.in_use.as_ref().is_some_and(|it| it.keys.version.is_none())
     }
 
-    /// Notes that it is no longer configured. Returns whether it may stay for a while.
+    /// Marks the account as no longer configured. Returns whether it may stay for a while.
     fn remove(&mut self) -> bool {
-        let is_sound = |it: &Version| it.fault().is_none() && it.is_usable();
+        let is_sound = |it: &KeyVersion| it.fault().is_none() && it.is_usable();
         self.pending.clear();
         replace(&mut self.source, Source::Removed) != Source::Store
             && self.in_use.as_ref().is_some_and(is_sound)
     }
 
-    /// Puts the newest version that may take over to use. Returns whether there was one.
+    /// Starts using the newest pending version that qualifies. Returns whether there was one.
     fn promote(&mut self) -> bool {
-        let Some(at) = self.pending.iter().rposition(|it| self.yields_to(it)) else { return false };
+        let Some(at) = self.pending.iter().rposition(|it| self.may_promote(it)) else {
+            return false;
+        };
         self.in_use = self.pending.drain(..=at).next_back();
         true
     }
 
-    fn yields_to(&self, next: &Version) -> bool {
+    fn may_promote(&self, next: &KeyVersion) -> bool {
         if next.state == State::Proven {
             return true;
         }
-        // Keys that the log has replaced only bridge the time until this link proves their successor.
+        // Keys that the log has replaced are used only until this link proves their successor.
         let is_superseded = self.source == Source::Store
             && !self.uses_files()
             && match &next.keys.adapter {
                 Ok(_) => !self.works(),
                 Err(fault) => *fault == Fault::NoV2Key,
             };
-        let is_needed = !self.in_use.as_ref().is_some_and(Version::is_usable);
+        let is_needed = !self.in_use.as_ref().is_some_and(KeyVersion::is_usable);
         next.keys.trust == Trust::Full && (is_needed || is_superseded)
     }
 }
@@ -247,28 +249,28 @@ enum Phase {
 
 /// The keys of all accounts of a channel.
 pub(super) struct Keyring {
-    /// The channel's, for log messages.
+    /// The channel's name, for log messages.
     name: String,
     shared: Arc<dyn Adapter>,
     accounts: BTreeMap<ShortText, Account>,
-    in_both: BTreeSet<ShortText>,
-    /// The accounts for which the removed ones wait.
+    shadowed: BTreeSet<ShortText>,
+    /// The new accounts that must be proven before removed accounts are dropped.
     added: BTreeSet<ShortText>,
     /// How many accounts were rotating at the last report, and how many keys were rejected.
     rotations: u32,
     rejected: u32,
     phase: Phase,
-    /// Since the last report, an account's settings may have changed.
+    /// Whether an account's settings may have changed since the last report.
     has_changed: bool,
 }
 
 impl Keyring {
-    pub(super) fn new(name: &str, keys: Configured, now: Instant) -> Self {
+    pub(super) fn new(name: &str, keys: ChannelKeys, now: Instant) -> Self {
         let mut keyring = Self {
             name: name.to_owned(),
             shared: Arc::clone(&keys.shared),
             accounts: BTreeMap::new(),
-            in_both: BTreeSet::new(),
+            shadowed: BTreeSet::new(),
             added: BTreeSet::new(),
             rotations: 0,
             rejected: 0,
@@ -280,9 +282,9 @@ impl Keyring {
         Self { phase, ..keyring }
     }
 
-    /// Takes all keys that the channel should have. Only changed ones are probed.
-    pub(super) fn configure(&mut self, keys: Configured, now: Instant) {
-        let Configured { cause, shared, accounts, in_both } = keys;
+    /// Sets all keys that the channel should have. Only changed ones are probed.
+    pub(super) fn configure(&mut self, keys: ChannelKeys, now: Instant) {
+        let ChannelKeys { cause, shared, accounts, shadowed } = keys;
         self.accounts.retain(|id, account| accounts.contains_key(id) || account.remove());
         for (id, versions) in accounts {
             if cause == Cause::Reload && !self.accounts.contains_key(&id) {
@@ -291,8 +293,8 @@ impl Keyring {
             self.accounts.entry(id).or_default().configure(versions, cause, now);
         }
         self.finish_removals();
-        self.report_ignored(&in_both);
-        (self.shared, self.in_both) = (shared, in_both);
+        self.report_ignored(&shadowed);
+        (self.shared, self.shadowed) = (shared, shadowed);
         self.phase = match (cause, self.phase) {
             (Cause::Start, _) => Phase::Starting,
             (Cause::Reload, _) | (Cause::Store, Phase::Reloading) => Phase::Reloading,
@@ -310,7 +312,7 @@ impl Keyring {
         }
     }
 
-    /// Begins a probe that is due. The error says when the next one is.
+    /// Begins a probe that is due, or returns the time of the next one as the error.
     pub(super) fn next_probe(&mut self, now: Instant) -> Result<(ShortText, Keys), Instant> {
         let all = self.accounts.iter_mut();
         let all = all.flat_map(|(id, account)| account.versions_mut().map(move |it| (*id, it)));
@@ -327,22 +329,23 @@ impl Keyring {
     }
 
     /// Ends a probe. Its keys may have been withdrawn meanwhile.
-    pub(super) fn judge(&mut self, id: ShortText, keys: &Keys, verdict: Verdict, now: Instant) {
+    pub(super) fn end_probe(&mut self, id: ShortText, keys: &Keys, verdict: Verdict, now: Instant) {
         let Some(account) = self.accounts.get_mut(&id) else { return };
         let works = account.works();
-        let pause_max = (WATCH_EVERY * self.rejected).clamp(PAUSE.1, CROWDED_PAUSE);
+        let pause_max = (WATCH_EVERY * self.rejected).clamp(PAUSE.1, LONG_PAUSE);
         if let Some(in_use) = account.in_use.as_mut().filter(|it| it.keys.is_same(keys)) {
-            let pause = in_use.judge(verdict, pause_max);
+            let pause = in_use.end_probe(verdict, pause_max);
             in_use.schedule(now + pause, Priority::Routine);
             if pause.is_zero() {
                 account.versions_mut().for_each(|it| it.schedule(now, Priority::Urgent));
             }
         } else if let Some(version) = account.pending.iter_mut().find(|it| it.keys.is_same(keys)) {
             let (was_rejected, mut pause) =
-                (version.fault().is_some(), version.judge(verdict, pause_max));
+                (version.fault().is_some(), version.end_probe(verdict, pause_max));
             let is_rejected = version.fault().is_some();
             if works && is_rejected {
-                // Alipay's links are signed without a request, so only a probe shows the change.
+                // Alipay's payment URLs are signed without a request, so only a probe shows the
+                // change.
                 pause = pause.min(WATCH_EVERY * self.rotations.max(1));
             }
             version.schedule(now + pause, Priority::Routine);
@@ -356,14 +359,14 @@ impl Keyring {
 
     /// Notes that a response has put an account's keys in doubt.
     pub(super) fn suspect(&mut self, id: ShortText, now: Instant) {
-        let is_charged = |it: &&mut Account| it.works() || it.has_logged_proof(&id);
-        let Some(account) = self.accounts.get_mut(&id).filter(is_charged) else { return };
-        let later = account.calm_until.filter(|until| now < *until);
-        account.calm_until = later.or(Some(now + WATCH_EVERY));
+        let is_active = |it: &&mut Account| it.works() || it.has_logged_proof(&id);
+        let Some(account) = self.accounts.get_mut(&id).filter(is_active) else { return };
+        let later = account.cooldown_until.filter(|until| now < *until);
+        account.cooldown_until = later.or(Some(now + WATCH_EVERY));
         account.versions_mut().for_each(|it| it.schedule(later.unwrap_or(now), Priority::Urgent));
     }
 
-    /// Has the provider's keys downloaded again for the accounts with the oldest downloads.
+    /// Schedules a download of the provider's keys for the accounts with the oldest downloads.
     pub(super) fn renew(&mut self, now: Instant) {
         let in_use = self.accounts.values_mut().filter_map(|it| it.in_use.as_mut());
         let mut proven = Vec::from_iter(in_use.filter(|it| it.state == State::Proven));

@@ -2,9 +2,9 @@
 //!
 //! One task does this, so key changes never overlap. No probe waits for another's result.
 
-use super::http::{Link, LinkEvent};
+use super::http::{LinkEvent, LinkThread};
 use super::keyring::{Keyring, Published, Verdict};
-use super::sources::{Cause, Configured, Keys};
+use super::sources::{Cause, ChannelKeys, Keys};
 use crate::channel::ProbeError;
 use crate::engine::KeyVerdicts;
 use crate::link::send_by::SendBy;
@@ -18,28 +18,28 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::info;
 
 /// Shortest interval between downloads that an unknown signing key triggers.
-const UNKNOWN_AFTER: Duration = Duration::from_secs(60);
-/// Probes that run at the same time.
+const RENEW_PAUSE: Duration = Duration::from_secs(60);
+/// The maximum number of concurrent probes.
 const PROBES_MAX: usize = 16;
 /// At startup, the channel waits this long for its slowest account.
 const START_MAX: Duration = Duration::from_secs(5);
-/// A publication costs time for each account, so the next one waits this long for each.
+/// The pause between publications of the keyring, per account, as each account costs time.
 const PUBLISH_PAUSE: Duration = Duration::from_micros(40);
-/// How long requests wait for pending keys, and how long they then do not.
+/// How long requests are held for pending keys, and the minimum interval between such holds.
 const HOLD: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 
 type Probes = JoinSet<(ShortText, Keys, Verdict)>;
 
-impl Link {
+impl LinkThread {
     /// Confirms, replaces and renews the keys until the link stops.
-    pub(super) async fn keep_keys(
+    pub(super) async fn manage_keys(
         self: Rc<Self>,
         mut keyring: Keyring,
-        mut configured: mpsc::UnboundedReceiver<Configured>,
+        mut configured: mpsc::UnboundedReceiver<ChannelKeys>,
     ) {
         let (mut probes, started) = (Probes::new(), Instant::now());
         let (mut publish_from, mut renew_from) = (started, started);
-        let (mut is_stale, mut fresh, mut told) = (true, Vec::new(), None);
+        let (mut is_stale, mut updates, mut reported) = (true, Vec::new(), None);
         loop {
             let due = self.start_probes(&mut keyring, &mut probes);
             let unknown_key = async {
@@ -49,14 +49,15 @@ impl Link {
             tokio::select! {
                 keys = configured.recv() => {
                     let Some(keys) = keys else { return };
-                    // Each has all keys, but a reload must still report its outcome.
-                    fresh.retain(|older: &Configured| older.cause == Cause::Reload);
-                    fresh.push(keys);
+                    // Each update replaces the older ones, but a reload must still report its
+                    // outcome.
+                    updates.retain(|older: &ChannelKeys| older.cause == Cause::Reload);
+                    updates.push(keys);
                     is_stale = true;
                 }
                 Some(probe) = probes.join_next() => {
                     let (id, keys, verdict) = probe.expect("a probe does not panic");
-                    keyring.judge(id, &keys, verdict, Instant::now());
+                    keyring.end_probe(id, &keys, verdict, Instant::now());
                     is_stale = true;
                 }
                 () = self.suspected.notified() => {
@@ -65,23 +66,23 @@ impl Link {
                 }
                 () = unknown_key => {
                     keyring.renew(Instant::now());
-                    renew_from = Instant::now() + UNKNOWN_AFTER;
+                    renew_from = Instant::now() + RENEW_PAUSE;
                 }
                 () = sleep_until(publish_from), if is_stale => {
                     let published;
-                    (keyring, published) = self.update(keyring, std::mem::take(&mut fresh)).await;
+                    (keyring, published) = self.update(keyring, std::mem::take(&mut updates)).await;
                     publish_from = Instant::now() + PUBLISH_PAUSE * published.accounts;
-                    self.apply(published, &mut told, started.elapsed() >= START_MAX);
+                    self.apply(published, &mut reported, started.elapsed() >= START_MAX);
                     is_stale = false;
                 }
                 () = sleep_until(started + START_MAX),
-                    if told.is_none() && started.elapsed() < START_MAX => is_stale = true,
+                    if reported.is_none() && started.elapsed() < START_MAX => is_stale = true,
                 () = sleep_until(due.unwrap_or(started)), if due.is_some() => {}
             }
         }
     }
 
-    /// Returns when the next probe is due; `None`: another must end first.
+    /// Returns when the next probe is due, or `None` if a running one must end first.
     fn start_probes(
         self: &Rc<Self>,
         keyring: &mut Keyring,
@@ -94,7 +95,7 @@ impl Link {
             };
             probes.spawn_local(async move {
                 let verdict = match keys.adapter.clone() {
-                    Ok(adapter) => link.prove(adapter, id.as_str(), keys.trust).await,
+                    Ok(adapter) => link.prove_keys(adapter, id.as_str(), keys.trust).await,
                     Err(why) => Err(ProbeError::Rejected(why.to_string())),
                 };
                 (id, keys, verdict)
@@ -103,29 +104,33 @@ impl Link {
         None
     }
 
-    /// Thousands of accounts take milliseconds, which payments must not wait for.
-    async fn update(&self, mut keyring: Keyring, fresh: Vec<Configured>) -> (Keyring, Published) {
+    /// Updates the keyring on another thread, so that thousands of accounts delay no payment.
+    async fn update(
+        &self,
+        mut keyring: Keyring,
+        updates: Vec<ChannelKeys>,
+    ) -> (Keyring, Published) {
         let state = Arc::clone(&self.settings.state);
         let update = spawn_blocking(move || {
-            fresh.into_iter().for_each(|keys| keyring.configure(keys, Instant::now()));
+            updates.into_iter().for_each(|keys| keyring.configure(keys, Instant::now()));
             let published = keyring.publish(&state);
             (keyring, published)
         });
         update.await.expect("the keyring does not panic")
     }
 
-    /// `told` are the verdicts that the engines have.
-    fn apply(&self, new: Published, told: &mut Option<Arc<KeyVerdicts>>, is_overdue: bool) {
-        self.service.replace(new.adapter);
+    /// Starts using the published keys. `reported` holds the verdicts last sent to the engines.
+    fn apply(&self, new: Published, reported: &mut Option<Arc<KeyVerdicts>>, is_overdue: bool) {
+        self.adapter.replace(new.adapter);
         self.proven.replace(new.proven);
         self.rotating.replace_with(|old| {
             new.rotating.iter().map(|id| (*id, old.remove(id).flatten())).collect()
         });
         self.keys_changed.notify_waiters();
         if new.has_failed {
-            self.tell(LinkEvent::KeysRefused);
+            self.emit(LinkEvent::KeysRejected);
         }
-        let is_news = |it: &Arc<KeyVerdicts>| match &*told {
+        let is_new = |it: &Arc<KeyVerdicts>| match &*reported {
             Some(old) => {
                 let signers = [it, old]
                     .map(|it| [&it.confirmed, &it.unchecked, &it.rejected, &it.unsupported]);
@@ -133,15 +138,16 @@ impl Link {
             }
             None => new.is_tried || is_overdue && !it.confirmed.is_empty(),
         };
-        if let Some(verdicts) = new.verdicts.filter(is_news) {
-            self.tell(LinkEvent::Verdicts(Arc::clone(told.insert(verdicts))));
+        if let Some(verdicts) = new.verdicts.filter(is_new) {
+            self.emit(LinkEvent::Verdicts(Arc::clone(reported.insert(verdicts))));
         }
         if new.has_reloaded {
             info!("channel {}: now using the reloaded keys that work", self.settings.name);
         }
     }
 
-    /// The provider has rejected the keys in use, probably because it now expects the pending ones.
+    /// Holds an account's requests after a rejection, as the provider probably expects the pending
+    /// keys.
     pub(super) fn hold_for_rotation(&self, signer: ShortText) {
         if let Some(since) = self.rotating.borrow_mut().get_mut(&signer)
             && since.is_none_or(|since| since.elapsed() >= HOLD.1)
@@ -150,7 +156,7 @@ impl Link {
         }
     }
 
-    /// Waits for the probe of those keys, so that a rotation loses only the requests in flight.
+    /// Waits for the pending keys' probe, so that a rotation loses only the requests in flight.
     pub(super) async fn await_rotation(&self, signer: ShortText, sign_by: SendBy) {
         let held_since = || self.rotating.borrow().get(&signer).copied().flatten();
         while let Some(until) = held_since().map(|since| sign_by.timer().min(since + HOLD.0))

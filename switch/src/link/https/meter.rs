@@ -1,5 +1,5 @@
-//! Estimates how many charges a link can have in flight, so that a new one leaves within about a
-//! second. Its connections bound that, by Little's law, and so does the [`ProviderLimit`]. Pure.
+//! Estimates how many charges a link can have in flight, so that a new one is sent within about a
+//! second. The limits are its connections (by Little's law) and the [`ProviderLimit`]. No I/O.
 
 use crate::engine::capacity::LinkCapacity;
 use crate::link::provider_limit::{Outcome, ProviderLimit, Request};
@@ -7,22 +7,22 @@ use std::time::Duration;
 
 /// The longest wait that admission plans for, seconds. A charge is dropped after 3.5 times that.
 const WAIT_MAX_S: f32 = 1.0;
-/// After charges have waited for so long, it is overload and no burst, and a third of the wait is
-/// enough to keep the link busy. Microseconds.
-const STANDING_US: u64 = 2_000_000;
-/// The response time before the first response, seconds. A site may start on a bad day.
+/// A queue that lasts this many microseconds is an overload, not a burst. A third of the usual wait
+/// is then enough to keep the link busy.
+const OVERLOAD_US: u64 = 2_000_000;
+/// The assumed latency before the first response, in seconds. The provider may already be slow.
 const FIRST_LATENCY_S: f32 = 1.0;
-/// About so many response times make their average.
-const LATENCIES: u8 = 16;
+/// The approximate number of response times in the moving average.
+const SAMPLES: u8 = 16;
 
 pub(super) struct Meter {
     connections: u16,
     reply_timeout_s: f32,
-    /// Charges that have reserved a connection, and the sum of the times at which they did.
+    /// The number of charges that hold a connection, and the sum of their start times in µs.
     sent: (u64, u64),
     latency_s: f32,
-    latencies: u8,
-    /// The longest wait of a charge that has left since the last estimate.
+    samples: u8,
+    /// The longest wait of a charge that has left the queue since the last estimate.
     waited: Option<Duration>,
     queue_since_us: Option<u64>,
     provider: ProviderLimit,
@@ -35,19 +35,19 @@ impl Meter {
             reply_timeout_s: reply_timeout.as_secs_f32(),
             sent: (0, 0),
             latency_s: FIRST_LATENCY_S,
-            latencies: 0,
+            samples: 0,
             waited: None,
             queue_since_us: None,
             provider: ProviderLimit::new(reply_timeout),
         }
     }
 
-    /// How many requests the provider may have open now. `None`: only the connections limit them.
+    /// Returns the provider's limit on open requests, or `None` if only connections limit them.
     pub(super) fn open_max(&self, now_us: u64) -> Option<u32> {
         self.provider.open_max(now_us)
     }
 
-    /// A request reserves a connection, which it also holds while it is signed.
+    /// Records that a request reserves a connection, which it also holds while it is signed.
     pub(super) fn begin(&mut self, is_charge: bool, waited: Duration, now_us: u64) -> Request {
         if is_charge {
             self.sent = (self.sent.0 + 1, self.sent.1 + now_us);
@@ -56,7 +56,7 @@ impl Meter {
         self.provider.begin(is_charge, now_us)
     }
 
-    /// Its connection is free again, with or without a response.
+    /// Records that a request has released its connection, with or without a response.
     pub(super) fn end(
         &mut self,
         request: Request,
@@ -70,11 +70,11 @@ impl Meter {
         if !was_signed {
             return;
         }
-        self.latencies = (self.latencies + 1).min(LATENCIES);
-        self.latency_s += (seconds(now_us - sent_us) - self.latency_s) / f32::from(self.latencies);
+        self.samples = (self.samples + 1).min(SAMPLES);
+        self.latency_s += (seconds(now_us - sent_us) - self.latency_s) / f32::from(self.samples);
     }
 
-    /// Call it a few times a second, with the connections that all requests use.
+    /// Estimates the capacity. Call it a few times a second; `busy` is the connections in use.
     pub(super) fn capacity(&mut self, busy: usize, now_us: u64) -> LinkCapacity {
         let all = f32::from(self.connections);
         let others = busy as f32 - self.sent.0 as f32;
@@ -102,9 +102,9 @@ impl Meter {
             None if self.sent.0 > 0 => {}
             _ => self.queue_since_us = None,
         }
-        let is_standing = self.queue_since_us.is_some_and(|since| now_us >= since + STANDING_US);
+        let is_overload = self.queue_since_us.is_some_and(|since| now_us >= since + OVERLOAD_US);
         // Even a provider that always times out must be tried.
-        (if is_standing { wait_s / 3.0 } else { wait_s }).max(self.reply_timeout_s.min(5.0) / 50.0)
+        (if is_overload { wait_s / 3.0 } else { wait_s }).max(self.reply_timeout_s.min(5.0) / 50.0)
     }
 }
 
@@ -122,9 +122,9 @@ mod tests {
         meter: Meter,
         now_us: u64,
         capacity: LinkCapacity,
-        /// Since when charges wait for a connection, and for a signature.
+        /// The arrival times of the charges that wait for a connection, and for a signature.
         waiting: (VecDeque<u64>, VecDeque<(u64, Request)>),
-        /// When charges reserved their connection, and when they left.
+        /// When charges reserved their connection, and when they were sent.
         sent: VecDeque<(Request, u64)>,
         signing_ms: u64,
     }
@@ -137,9 +137,9 @@ mod tests {
             Self { meter, now_us: 0, capacity, waiting, sent, signing_ms }
         }
 
-        /// Offers a charge every so often. Returns how many left, and their longest wait.
+        /// Offers a charge every `every_ms`. Returns how many were sent, and their longest wait.
         fn run(&mut self, seconds: u64, every_ms: u64, latency_ms: u64) -> (u64, u64) {
-            let (mut left, mut longest_ms) = (0, 0);
+            let (mut count, mut longest_ms) = (0, 0);
             for ms in 0..seconds * 1_000 {
                 self.now_us += 1_000;
                 let (now_us, (queued, signing)) = (self.now_us, &mut self.waiting);
@@ -162,13 +162,13 @@ mod tests {
                 }
                 if let Some((since, begun)) = signing.pop_front_if(|_| ms % self.signing_ms == 0) {
                     self.sent.push_back((begun, now_us));
-                    (left, longest_ms) = (left + 1, longest_ms.max((now_us - since) / 1_000));
+                    (count, longest_ms) = (count + 1, longest_ms.max((now_us - since) / 1_000));
                 }
                 if ms % 200 == 0 {
                     self.capacity = self.meter.capacity(connected, now_us);
                 }
             }
-            (left, longest_ms)
+            (count, longest_ms)
         }
     }
 
@@ -179,8 +179,8 @@ mod tests {
         {
             let mut model = Model::new(connections, signing_ms);
             model.run(20, 100, latency_ms);
-            let (left, longest_ms) = model.run(20, 1, latency_ms);
-            assert!(left >= 19 * per_second && longest_ms < 3_000, "{left} {longest_ms}");
+            let (count, longest_ms) = model.run(20, 1, latency_ms);
+            assert!(count >= 19 * per_second && longest_ms < 3_000, "{count} {longest_ms}");
             assert!(u64::from(model.capacity.per_second).abs_diff(per_second) <= per_second / 5);
         }
     }
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_charge_may_wait_for_a_third_of_the_time_that_its_response_leaves() {
+    fn a_charge_may_wait_a_third_of_the_timeout_less_the_latency() {
         let wait_s = |latency_s| Meter::new(40, Duration::from_secs(5)).wait_s(latency_s, 0);
         assert_eq!([0.3, 3.5, 5.0].map(wait_s), [1.0, 0.5, 0.1]);
     }

@@ -1,4 +1,4 @@
-//! The HTTPS link between the switch and payment services.
+//! The HTTPS link between the switch and providers.
 //!
 //! The adapters in `channel` use no socket, clock, file or random source; this module supplies
 //! those. Only the engine repeats a request that was written.
@@ -6,7 +6,7 @@
 mod account_call;
 pub mod accounts;
 pub mod bill;
-mod charge_id;
+mod channel_ref;
 mod client;
 pub(super) mod connection;
 mod connections;
@@ -18,10 +18,10 @@ mod keyring;
 mod keys;
 mod meter;
 pub(crate) mod offer_token;
-mod pool;
 mod priority_queues;
 mod probe;
 mod queue;
+mod signer_threads;
 pub(super) mod sources;
 mod speed;
 #[cfg(test)]
@@ -30,7 +30,7 @@ mod transport;
 
 use super::health::addresses;
 pub use client::Client;
-pub(crate) use connection::Answer;
+pub(crate) use connection::HttpResponse;
 pub use http::{HttpLink, LinkEvent, Settings, start};
 pub(crate) use http::{host_time, nonce};
-pub use sources::Configured;
+pub use sources::ChannelKeys;

@@ -18,7 +18,8 @@ use tracing::error;
 
 const MARK: &str = "\0";
 
-/// The admin API accepts only tokens that need no escaping, so the text has this one verbatim.
+/// Replaces the token with `MARK`. It appears verbatim: the admin API accepts none that needs
+/// escaping.
 pub(super) fn conceal(offer: &mut Offer, owner: (&MchId, &str), wrapped: &[u8], token: &str) {
     let (wrapped, text) = (hex::encode(wrapped), offer.text.replace(token, MARK));
     offer.text = ["", owner.0.as_str(), owner.1, wrapped.as_str(), text.as_str()].join(MARK);
@@ -42,7 +43,7 @@ pub(crate) fn is_concealed(offer: &Offer) -> bool {
     offer.text.starts_with(MARK)
 }
 
-/// The text of a concealed offer, if this key has wrapped its token.
+/// Restores the text of a concealed offer, if `kek` can decrypt its token.
 pub(crate) fn original(kek: &Kek, stored: &str) -> Option<String> {
     let mut fields = stored.splitn(5, MARK).skip(1);
     let (mch_id, account) = (MchId::parse(fields.next()?.as_bytes()).ok()?, fields.next()?);

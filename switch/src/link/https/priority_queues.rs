@@ -1,18 +1,18 @@
-//! A queue for each [`Priority`], and their shares of whatever serves them. Pure.
+//! One queue for each [`Priority`], served by weighted round robin. No I/O.
 
 use crate::engine::output::Priority::{self, Bulk, Normal, Urgent};
 use std::collections::VecDeque;
 
-/// Whose turn it is. A turn that its class cannot use goes to the most urgent one that can.
+/// The round-robin schedule. A turn that its class cannot use goes to the most urgent that can.
 const TURNS: [Priority; 10] =
     [Urgent, Urgent, Normal, Urgent, Urgent, Normal, Urgent, Urgent, Normal, Bulk];
-/// The turns at a provider's limit. Doubts abound there, and would leave little for new sales.
+/// The schedule at a provider's limit, where payments in doubt would crowd out new sales.
 const EVEN_TURNS: [Priority; 10] =
     [Urgent, Normal, Urgent, Normal, Urgent, Normal, Urgent, Normal, Bulk, Normal];
 
 pub(super) struct PriorityQueues<T> {
     pub(super) queues: [VecDeque<T>; 3],
-    /// Selects [`EVEN_TURNS`].
+    /// Whether [`EVEN_TURNS`] is in use.
     pub(super) is_even: bool,
     turn: usize,
 }
@@ -28,8 +28,8 @@ impl<T> PriorityQueues<T> {
         self.queues[priority as usize].push_back(item);
     }
 
-    /// The next item of a class that `may_start`. One that `is_late` costs no turn: in lasting
-    /// overload, a class would otherwise spend its whole share on those.
+    /// Returns the next item of a class that `may_start`. An item that `is_late` uses no turn, or
+    /// in a lasting overload a class would spend its whole share on late items.
     pub(super) fn pop(
         &mut self,
         may_start: impl Fn(Priority) -> bool,

@@ -19,10 +19,10 @@ use tokio::time::sleep;
 
 /// How often the deadlines of waiting requests are checked.
 const SWEEP: Duration = Duration::from_millis(50);
-/// Bulk work that waits longer goes back to the engine, where it has no deadline.
+/// Bulk work that waits longer is returned to the engine, where it has no deadline.
 const BULK_WAIT: Duration = Duration::from_secs(1);
 
-/// A request of the engine.
+/// A request from the engine.
 pub(super) struct Job {
     pub(super) send: Send,
     /// The deadline for writing the request.
@@ -30,11 +30,11 @@ pub(super) struct Job {
     /// The deadline for beginning its signature. In lasting overload the oldest request is always
     /// about to expire. Without this margin, every signature would come too late.
     pub(super) sign_by: SendBy,
-    /// When a charge left for the provider.
+    /// When the charge was sent to the provider, on the monotonic clock.
     pub(super) charged_us: Cell<Option<u64>>,
-    /// How its exchange with the provider has ended.
+    /// How the exchange with the provider ended.
     pub(super) outcome: Cell<Outcome>,
-    /// Of a request of normal priority: each round has at most one charge of each merchant.
+    /// The fair-queueing round, for normal priority. A round has at most one charge per merchant.
     round: u64,
 }
 
@@ -48,17 +48,17 @@ impl Job {
         Self { send, until, sign_by, charged_us, outcome, round: 0 }
     }
 
-    /// A further request that this one needs. It has a connection, so it never goes back.
-    pub(super) fn step(&self, send: Send) -> Self {
+    /// Creates a further request on this one's connection. It is never returned to the backlog.
+    pub(super) fn sub_job(&self, send: Send) -> Self {
         Self { sign_by: self.until.reserving(20), ..Self::new(send, self.until) }
     }
 
-    /// The time since the engine released it.
+    /// Returns the time since the engine released the request.
     pub(super) fn age(&self) -> Duration {
         SendBy::of(&self.send, Duration::ZERO).elapsed()
     }
 
-    /// The evidence that it has waited for too long.
+    /// Returns the evidence for a request that has waited too long.
     pub(super) fn too_late(&self) -> Evidence {
         match self.send.priority {
             Priority::Bulk => Evidence::Throttled { by_provider: false },
@@ -80,7 +80,7 @@ impl Job {
 
 pub(super) struct Queue {
     waiting: RefCell<PriorityQueues<Job>>,
-    /// The round of each merchant's last charge that waits, and of its last other request.
+    /// The round of each merchant's last waiting charge (`true`) and other request (`false`).
     rounds: RefCell<HashMap<(MchId, bool), u64>>,
     connections: usize,
     /// The engine's timeout, which includes a request's wait in this queue.
@@ -88,7 +88,7 @@ pub(super) struct Queue {
     /// The connections in use, by [`Priority`].
     busy: [Cell<usize>; 3],
     arrived: Notify,
-    filled: Notify,
+    non_empty: Notify,
 }
 
 /// A request that reserves a connection until it is dropped.
@@ -115,12 +115,12 @@ impl Queue {
     pub(super) fn new(connections: u16, reply_timeout: Duration) -> Self {
         let (waiting, rounds, busy, arrived, filled) = Default::default();
         let connections = connections.into();
-        Self { waiting, rounds, connections, reply_timeout, busy, arrived, filled }
+        Self { waiting, rounds, connections, reply_timeout, busy, arrived, non_empty: filled }
     }
 
     pub(super) fn push(&self, mut job: Job) {
         let is_query = job.send.operation.operation == Operation::Query;
-        // Requests that may wait longer would keep the queries in their queue from ever leaving.
+        // If these could wait longer than queries, the queries behind them would never be sent.
         if is_query || job.send.priority == Priority::Urgent && !job.is_charge() {
             job.sign_by = job.sign_by.min(SendBy::of(&job.send, self.reply_timeout / 5));
         }
@@ -129,15 +129,15 @@ impl Queue {
             job.until = job.until.min(SendBy::of(&job.send, self.reply_timeout * 7 / 10));
         }
         self.arrived.notify_last();
-        self.filled.notify_one();
+        self.non_empty.notify_one();
         match job.send.provider.as_ref().filter(|_| job.send.priority == Priority::Normal) {
             Some(request) => self.push_in_turn(request.mch_id, job),
             None => self.waiting.borrow_mut().push(job.send.priority, job),
         }
     }
 
-    /// When a provider slows down, what was admitted at its old speed waits for too long. That must
-    /// hit the merchants who filled the queue.
+    /// Queues a job fairly among merchants. When a provider slows down, requests admitted at its
+    /// old speed expire, and that must affect the merchants who filled the queue.
     fn push_in_turn(&self, merchant: MchId, job: Job) {
         let (mut waiting, mut rounds) = (self.waiting.borrow_mut(), self.rounds.borrow_mut());
         let jobs = &mut waiting.queues[Priority::Normal as usize];
@@ -150,18 +150,18 @@ impl Queue {
         jobs.insert(jobs.partition_point(|it| it.round <= *round), Job { round: *round, ..job });
     }
 
-    /// How many connections could be in use now.
+    /// Returns how many connections could be in use now.
     pub(super) fn connections_wanted(&self) -> usize {
         let waiting: usize = self.waiting.borrow().queues.iter().map(VecDeque::len).sum();
         (waiting + self.busy()).min(self.connections)
     }
 
-    /// The connections in use.
+    /// Returns the number of connections in use.
     pub(super) fn busy(&self) -> usize {
         self.busy.iter().map(Cell::get).sum()
     }
 
-    /// The next request, unless the provider already has `open_max` of them.
+    /// Takes the next request, unless `open_max` requests are already open at the provider.
     pub(super) fn pop(&self, open_max: Option<u32>) -> Option<Running<'_>> {
         if open_max.is_some_and(|max| self.busy() >= max as usize) {
             return None;
@@ -171,7 +171,7 @@ impl Queue {
         let job = waiting.pop(|class| self.may_start(class), |job| job.sign_by.has_passed())?;
         let busy = &self.busy[job.send.priority as usize];
         busy.update(|count| count + 1);
-        // The connection that came free may have made room for two classes.
+        // One freed connection may allow requests of two classes to start.
         if waiting.queues.iter().any(|jobs| !jobs.is_empty()) {
             self.arrived.notify_last();
         }
@@ -192,12 +192,12 @@ impl Queue {
         self.arrived.notified()
     }
 
-    /// Gives up each request at its deadline, although no connection is free. The engine must hear
-    /// of that before its own time-out, or the charge is in doubt. Never returns.
+    /// Gives up each request at its deadline, even if no connection is free. The engine must learn
+    /// of that before its own timeout, or the charge is in doubt. Never returns.
     pub(super) async fn sweep(&self, give_up: impl Fn(&Job)) {
         loop {
             if self.waiting.borrow().queues.iter().all(VecDeque::is_empty) {
-                self.filled.notified().await;
+                self.non_empty.notified().await;
             }
             sleep(SWEEP).await;
             self.expire(&give_up);

@@ -1,5 +1,5 @@
 //! Collects a channel's keys from its files and from the log. If both have an account, the file
-//! wins. Parsing takes about a millisecond per account, so it stays off the threads of payments.
+//! wins. Parsing takes about a millisecond per account, so it stays off the payment threads.
 
 #[cfg(test)]
 mod tests;
@@ -27,7 +27,7 @@ const PROVIDER_FIELDS: [&str; 5] =
 pub(super) enum Fault {
     #[error("keys.kek cannot decrypt the stored keys")]
     Undecryptable,
-    /// Most merchants never use that product, so this raises no alarm.
+    /// Most merchants never use `code-v2`, so this raises no alarm.
     #[error("the stored keys have no api_v2_key, which product code-v2 needs")]
     NoV2Key,
     /// A file or a setting is unusable.
@@ -38,21 +38,21 @@ pub(super) enum Fault {
     Rejected(String),
 }
 
-/// How much of a version is known to be genuine.
+/// How much of a version of an account's keys is known to be genuine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trust {
-    /// An operator has entered it.
+    /// An operator has entered the keys, and nothing has confirmed them.
     None,
-    /// Its provider's key is that of the account's proven version.
+    /// The provider's key is the same as in the account's proven version.
     ProviderKey,
-    /// It may verify the provider's messages: it is from files, or a probe has proved it.
+    /// The keys may verify the provider's messages: they are from files, or passed a probe.
     Full,
 }
 
 /// One version of an account's keys.
 #[derive(Clone)]
 pub(super) struct Keys {
-    /// `None`: they are from files.
+    /// The ID of the stored version, or `None` if the keys are from files.
     pub(super) version: Option<u64>,
     pub(super) trust: Trust,
     pub(super) digest: Option<[u8; 32]>,
@@ -75,7 +75,7 @@ impl Keys {
 /// Why a link is given its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::link) enum Cause {
-    /// The stored keys will follow.
+    /// The site is starting, and the stored keys will follow.
     Start,
     Reload,
     Store,
@@ -83,17 +83,17 @@ pub(in crate::link) enum Cause {
 
 /// All keys that a channel should have.
 #[derive(Clone)]
-pub struct Configured {
+pub struct ChannelKeys {
     pub(super) cause: Cause,
     /// An adapter without accounts.
     pub(super) shared: Arc<dyn Adapter>,
     /// Each account's versions, the newest last.
     pub(super) accounts: BTreeMap<ShortText, Vec<Keys>>,
-    /// The accounts whose stored keys are ignored.
-    pub(super) in_both: BTreeSet<ShortText>,
+    /// The accounts whose stored keys are ignored, because the keys file has them too.
+    pub(super) shadowed: BTreeSet<ShortText>,
 }
 
-impl From<Loaded> for Configured {
+impl From<Loaded> for ChannelKeys {
     fn from(Loaded { adapter, broken, certificates, digests }: Loaded) -> Self {
         let usable = adapter.accounts().into_iter().map(|id| {
             let alone = adapter.with_accounts(&[(&id, &*adapter)]);
@@ -110,7 +110,7 @@ impl From<Loaded> for Configured {
             }
         }
         let shared = adapter.with_accounts(&[]).into();
-        Self { cause: Cause::Reload, shared, accounts, in_both: BTreeSet::new() }
+        Self { cause: Cause::Reload, shared, accounts, shadowed: BTreeSet::new() }
     }
 }
 
@@ -119,9 +119,9 @@ pub(in crate::link) struct Sources {
     channel: ChannelSection,
     product: &'static Product,
     kek: Arc<Kek>,
-    files: Configured,
+    files: ChannelKeys,
     settings: SharedSettings,
-    /// By signer and version.
+    /// The stored keys, by account and version.
     stored: BTreeMap<(ShortText, u64), Parsed>,
 }
 
@@ -147,7 +147,7 @@ impl Sources {
         Ok(Self { channel, product, kek, files, settings, stored: BTreeMap::new() })
     }
 
-    /// Reads them again. Unusable stored keys get another try.
+    /// Reads the key files again. Unusable stored keys are retried.
     pub(in crate::link) fn reload(&mut self) -> Result<(), FileError> {
         let Self { files, settings, .. } = Self::read(&self.channel, self.product, &self.kek)?;
         let is_same = settings == self.settings;
@@ -162,15 +162,15 @@ impl Sources {
     }
 
     /// Adds the stored keys to those of the files. Only new versions are parsed.
-    pub(in crate::link) fn merge(&mut self, store: &KeyStore, cause: Cause) -> Configured {
-        let mut all = Configured { cause, ..self.files.clone() };
+    pub(in crate::link) fn merge(&mut self, store: &KeyStore, cause: Cause) -> ChannelKeys {
+        let mut all = ChannelKeys { cause, ..self.files.clone() };
         let (kind, mut known) = (self.product.kind, std::mem::take(&mut self.stored));
         for account in store.accounts(kind) {
             let (id, mut proven_key) = (signer(account), None);
             for slot in [Slot::Current, Slot::Pending] {
                 let Some(stored) = store.get(kind, account, slot) else { continue };
                 if self.files.accounts.contains_key(&id) {
-                    all.in_both.insert(id);
+                    all.shadowed.insert(id);
                     continue;
                 }
                 let name = (id, stored.id);
@@ -199,28 +199,28 @@ impl Sources {
 
     fn parse(&self, account: &str, bundle: &Bundle) -> Result<Keys, Fault> {
         let invalid = |why: &str| Fault::Invalid(why.to_owned());
-        let service =
+        let provider =
             self.product.provider().ok_or_else(|| invalid("this product has no stored keys"))?;
         if *self.product == BARCODE_V2 && bundle.get("api_v2_key").is_none() {
             return Err(Fault::NoV2Key);
         }
-        let files = bundle.files(service.kind, account, &self.settings);
+        let files = bundle.files(provider.kind, account, &self.settings);
         let path = Path::new(stored::PATH);
         let file = KeysFile { path, ..accounts::keys_file(&self.channel, &files) };
-        let loaded = (service.load)(self.product, &file).map_err(|it| invalid(&it.message))?;
-        let keys = Configured::from(loaded).accounts.into_values().flatten().next();
+        let loaded = (provider.load)(self.product, &file).map_err(|it| invalid(&it.message))?;
+        let keys = ChannelKeys::from(loaded).accounts.into_values().flatten().next();
         keys.ok_or_else(|| invalid("the stored keys name no account"))
     }
 }
 
-/// Ignores the white space and the byte order mark that editors add.
+/// Hashes the provider's key, ignoring the white space and byte order mark that editors add.
 fn provider_key(bundle: &Bundle) -> Vec<u8> {
     let mut hash = Context::new(&SHA256);
     for name in PROVIDER_FIELDS {
         let text = bundle.get(name).unwrap_or_default().trim_start_matches('\u{feff}');
-        let words = String::from_iter(text.split_ascii_whitespace());
-        hash.update(&words.len().to_le_bytes());
-        hash.update(words.as_bytes());
+        let compact = String::from_iter(text.split_ascii_whitespace());
+        hash.update(&compact.len().to_le_bytes());
+        hash.update(compact.as_bytes());
     }
     hash.finish().as_ref().to_vec()
 }

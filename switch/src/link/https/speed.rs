@@ -1,4 +1,4 @@
-//! The speed of one signing thread, from the wall time of its last signatures. Pure.
+//! The speed of one signing thread, from the wall time of its last signatures. No I/O.
 //!
 //! Wall time includes preemption, so the speed falls when other threads need the CPU. The longest
 //! sample is ignored, because it may be a freeze of the process.
@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 const SAMPLES: usize = 24;
-/// The time of an RSA signature, until it is measured.
+/// The assumed duration of an RSA signature, until one is measured.
 const ASSUMED: Duration = Duration::from_millis(1);
 
 pub(super) struct Speed([Duration; SAMPLES]);
@@ -16,13 +16,13 @@ impl Speed {
         Self([ASSUMED; SAMPLES])
     }
 
-    /// Other work than a signature is added to the last sample.
-    pub(super) fn record(&mut self, took: Duration, is_signature: bool) {
+    /// Records a duration. Work other than a signature is added to the last sample.
+    pub(super) fn record(&mut self, elapsed: Duration, is_signature: bool) {
         if is_signature {
             self.0.rotate_right(1);
             self.0[0] = Duration::ZERO;
         }
-        self.0[0] += took;
+        self.0[0] += elapsed;
     }
 
     pub(super) fn per_second(&self) -> u64 {

@@ -1,4 +1,4 @@
-//! Tests the link against a mock service, over TLS on loopback.
+//! Tests the link against a mock provider, over TLS on loopback.
 
 mod addresses;
 mod connections;
@@ -8,7 +8,7 @@ mod saturation;
 mod signing;
 
 use super::http::start_on;
-use super::pool::Pool;
+use super::signer_threads::SignerThreads;
 use super::*;
 use crate::channel::wechatpay;
 use crate::channel::{
@@ -38,35 +38,35 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
 use tokio_rustls::TlsAcceptor;
 
-/// The payment's sequence number selects the mock service's behaviour.
-const ANSWERS: u64 = 1;
-const ANSWERS_AND_CLOSES: u64 = 2;
-const ENDS: u64 = 3;
+/// The payment's sequence number selects the mock provider's behaviour.
+const RESPONDS: u64 = 1;
+const RESPONDS_AND_CLOSES: u64 = 2;
+const HANGS_UP: u64 = 3;
 const WAITS: u64 = 4;
-/// No connection takes a request about this one.
+/// The request cannot be written to any connection.
 const UNWRITABLE: u64 = 5;
-/// The service redirects to [`ANSWERS`].
+/// The provider redirects to [`RESPONDS`].
 const REDIRECTS: u64 = 6;
-/// The answer about this one is too old.
+/// The response's timestamp is too old.
 const STALE: u64 = 7;
-/// A request about this one may not wait at all.
+/// The request's deadline passes at once.
 const LATE: u64 = 8;
-/// The service answers with HTTP status 500. About a payment, that is a verified decline.
-const ERRS: u64 = 9;
-/// Added to any of these, it makes the request present a client certificate.
+/// The provider responds with HTTP status 500. For a payment, that is a verified decline.
+const FAILS: u64 = 9;
+/// A flag for any of these behaviours: the request presents a client certificate.
 const CERTIFIED: u64 = 1 << 30;
 static LATE_WAS_SIGNED: AtomicBool = AtomicBool::new(false);
 
-/// An adapter whose requests name the payment, and that trusts every answer.
-pub(crate) struct Plain;
+/// An adapter whose requests identify the payment, and that trusts every response.
+pub(crate) struct StubAdapter;
 
-/// The only notice that [`Plain`] accepts.
+/// The only callback that [`StubAdapter`] accepts.
 pub(crate) const GENUINE: &[u8] = b"genuine";
 
-/// The content of the [`GENUINE`] notice.
+/// The content of the [`GENUINE`] callback.
 pub(crate) fn genuine() -> Callback {
-    let said = ProviderReply::empty(Currency::new(*b"CNY").unwrap());
-    let said = ProviderReply { status: ChannelStatus::Success, amount: 1, ..said };
+    let outcome = ProviderReply::empty(Currency::new(*b"CNY").unwrap());
+    let outcome = ProviderReply { status: ChannelStatus::Success, amount: 1, ..outcome };
     let charge_no = charge_number(&[7; 16], 1);
     Callback {
         account: "1900000109".into(),
@@ -74,25 +74,25 @@ pub(crate) fn genuine() -> Callback {
         refund_no: None,
         begun_s: None,
         order: None,
-        outcome: said,
+        outcome,
     }
 }
 
-impl Adapter for Plain {
+impl Adapter for StubAdapter {
     fn with_accounts(&self, _: &[(&str, &dyn Adapter)]) -> Box<dyn Adapter> {
-        Box::new(Plain)
+        Box::new(StubAdapter)
     }
 
     fn product(&self) -> &'static Product {
         &wechatpay::BARCODE
     }
 
-    fn request(&self, asked: &ProviderCall<'_>, _: HostTime, _: &[u8; 16]) -> Result<Call, Unsent> {
-        LATE_WAS_SIGNED.fetch_or(asked.id.sequence == LATE, Ordering::Relaxed);
-        let space = if asked.id.sequence == UNWRITABLE { " " } else { "" };
-        let path = format!("/{space}{}", asked.id.sequence % CERTIFIED);
+    fn request(&self, call: &ProviderCall<'_>, _: HostTime, _: &[u8; 16]) -> Result<Call, Unsent> {
+        LATE_WAS_SIGNED.fetch_or(call.id.sequence == LATE, Ordering::Relaxed);
+        let space = if call.id.sequence == UNWRITABLE { " " } else { "" };
+        let path = format!("/{space}{}", call.id.sequence % CERTIFIED);
         let request = HttpRequest { method: "POST", path, headers: Vec::new(), body: "{}".into() };
-        Ok(match asked.id.sequence < CERTIFIED {
+        Ok(match call.id.sequence < CERTIFIED {
             true => Call::Send(request),
             false => Call::SendAs(request, addresses::client_certificate()),
         })
@@ -100,31 +100,28 @@ impl Adapter for Plain {
 
     fn response(
         &self,
-        asked: &ProviderCall<'_>,
-        heard: &HttpMessage<'_>,
+        call: &ProviderCall<'_>,
+        message: &HttpMessage<'_>,
         _: HostTime,
         _: &[u8; 16],
     ) -> ProviderReply {
-        if asked.id.sequence == STALE {
-            return ProviderReply::unverified(asked.request.currency, Unverified::Clock);
+        if call.id.sequence == STALE {
+            return ProviderReply::unverified(call.request.currency, Unverified::Clock);
         }
-        if asked.id.sequence == ERRS {
-            return ProviderReply::declined(asked.request.currency, Reason::PayerInvalid);
+        if call.id.sequence == FAILS {
+            return ProviderReply::declined(call.request.currency, Reason::PayerInvalid);
         }
-        if heard.status != 200 {
-            let keys_refused = heard.status == 401;
-            return ProviderReply {
-                keys_rejected: keys_refused,
-                ..ProviderReply::empty(asked.request.currency)
-            };
+        if message.status != 200 {
+            let keys_rejected = message.status == 401;
+            return ProviderReply { keys_rejected, ..ProviderReply::empty(call.request.currency) };
         }
         assert_eq!(
-            (heard.status, heard.body, heard.header("X-Said")),
+            (message.status, message.body, message.header("X-Said")),
             (200, &b"ok"[..], Some("yes"))
         );
         ProviderReply {
             status: ChannelStatus::Success,
-            ..ProviderReply::empty(asked.request.currency)
+            ..ProviderReply::empty(call.request.currency)
         }
     }
 
@@ -132,8 +129,8 @@ impl Adapter for Plain {
         Ok(())
     }
 
-    fn remark(&self, answer: &HttpMessage<'_>) -> Remark {
-        let request_id = answer.header("X-Said").unwrap_or_default().into();
+    fn remark(&self, response: &HttpMessage<'_>) -> Remark {
+        let request_id = response.header("X-Said").unwrap_or_default().into();
         Remark { request_id, message: "code 134567890123456789".into(), ..Remark::default() }
     }
 
@@ -166,12 +163,17 @@ impl Adapter for Plain {
         Ok(HttpRequest { method: "GET", path: "/1".into(), headers: vec![], body: String::new() })
     }
 
-    fn check_probe(&self, _: &str, heard: &HttpMessage<'_>, _: HostTime) -> Result<(), ProbeError> {
-        if heard.status == 200 { Ok(()) } else { Err(ProbeError::Rejected("refused".into())) }
+    fn check_probe(
+        &self,
+        _: &str,
+        message: &HttpMessage<'_>,
+        _: HostTime,
+    ) -> Result<(), ProbeError> {
+        if message.status == 200 { Ok(()) } else { Err(ProbeError::Rejected("refused".into())) }
     }
 
-    fn callback(&self, heard: &HttpMessage<'_>, _: HostTime) -> Result<Callback, Unverified> {
-        if heard.body == GENUINE { Ok(genuine()) } else { Err(Unverified::Unsigned) }
+    fn callback(&self, message: &HttpMessage<'_>, _: HostTime) -> Result<Callback, Unverified> {
+        if message.body == GENUINE { Ok(genuine()) } else { Err(Unverified::Unsigned) }
     }
 
     fn bills(&self) -> Option<&dyn crate::channel::bill::Downloads> {
@@ -179,7 +181,7 @@ impl Adapter for Plain {
     }
 }
 
-/// An adapter whose files are all in order.
+/// Wraps an adapter as if all its files had loaded.
 pub(crate) fn loaded(adapter: Box<dyn Adapter>) -> Loaded {
     Loaded { adapter, broken: Vec::new(), certificates: Vec::new(), digests: Default::default() }
 }
@@ -188,28 +190,28 @@ pub(crate) fn local(port: u16) -> Access {
     Access { host: "localhost".into(), port, is_plain: false }
 }
 
-struct Played {
-    /// Every request is answered with this status, unless it is 0. Below 100, so many hang.
+struct MockProvider {
+    /// The status of every response, unless 0. A value below 100 makes that many requests hang.
     status: Arc<AtomicU16>,
     access: Access,
     ca: rustls::RootCertStore,
     connections: Arc<AtomicUsize>,
-    /// Handshakes hang while it is locked.
+    /// A lock that makes handshakes hang while it is held.
     gate: Arc<tokio::sync::Mutex<()>>,
-    /// Lets [`WAITS`] go on.
+    /// Releases the requests with the behaviour [`WAITS`].
     release: Arc<Notify>,
-    /// How long a link waits for it.
+    /// How long a link waits for a response.
     reply_timeout: Duration,
     overdue: Duration,
 }
 
-/// Starts a service on a port that the system chooses.
-async fn play() -> Played {
+/// Starts a mock provider on a port that the system chooses.
+async fn start_mock() -> MockProvider {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let mut ca = rustls::RootCertStore::empty();
     ca.add(made.cert.der().clone()).unwrap();
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
-    let tls = rustls::ServerConfig::builder_with_provider(provider())
+    let tls = rustls::ServerConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
@@ -238,7 +240,16 @@ async fn play() -> Played {
         }
     });
     let [reply_timeout, overdue] = [Duration::from_secs(30); 2];
-    Played { status, access: local(port), ca, connections, gate, release, reply_timeout, overdue }
+    MockProvider {
+        status,
+        access: local(port),
+        ca,
+        connections,
+        gate,
+        release,
+        reply_timeout,
+        overdue,
+    }
 }
 
 async fn serve(
@@ -250,16 +261,16 @@ async fn serve(
     while let Ok(length) = stream.read(&mut buffer).await {
         let text = String::from_utf8_lossy(&buffer[..length]).into_owned();
         let Some(path) = text.split(' ').nth(1) else { return };
-        // A service of your own is only probed.
-        let absent = path.strip_prefix("/charges/").map(|number| {
-            let body = format!(r#"{{"status":"NOT_FOUND","charge_no":"{number}"}}"#);
+        // The adapter for your own provider sends only probes here.
+        let absent = path.strip_prefix("/charges/").map(|id| {
+            let body = format!(r#"{{"status":"NOT_FOUND","charge_no":"{id}"}}"#);
             format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len())
         });
-        let does: u64 = if absent.is_some() { ANSWERS } else { path[1..].parse().unwrap() };
-        if does == ENDS {
+        let behaviour: u64 = if absent.is_some() { RESPONDS } else { path[1..].parse().unwrap() };
+        if behaviour == HANGS_UP {
             return;
         }
-        if does == WAITS {
+        if behaviour == WAITS {
             go.notified().await;
         }
         let status = forced.load(Ordering::Relaxed);
@@ -267,22 +278,23 @@ async fn serve(
             forced.store(status - 1, Ordering::Relaxed);
             return std::future::pending().await;
         }
-        let refusal = format!("HTTP/1.1 {status} No\r\nx-said: no\r\ncontent-length: 0\r\n\r\n");
-        let answer = match does {
-            _ if status != 0 => &refusal,
+        let rejection = format!("HTTP/1.1 {status} No\r\nx-said: no\r\ncontent-length: 0\r\n\r\n");
+        let response = match behaviour {
+            _ if status != 0 => &rejection,
             REDIRECTS => "HTTP/1.1 307 Elsewhere\r\nlocation: /1\r\ncontent-length: 0\r\n\r\n",
-            ERRS => "HTTP/1.1 500 No\r\ncontent-length: 0\r\n\r\n",
+            FAILS => "HTTP/1.1 500 No\r\ncontent-length: 0\r\n\r\n",
             _ => absent
                 .as_deref()
                 .unwrap_or("HTTP/1.1 200 OK\r\nx-said: yes\r\ncontent-length: 2\r\n\r\nok"),
         };
-        if stream.write_all(answer.as_bytes()).await.is_err() || does == ANSWERS_AND_CLOSES {
+        if stream.write_all(response.as_bytes()).await.is_err() || behaviour == RESPONDS_AND_CLOSES
+        {
             return;
         }
     }
 }
 
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+fn crypto_provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
@@ -298,7 +310,7 @@ fn request(priority: Priority, operation: Operation, sequence: u64, merchant: &s
     };
     let payer =
         Payer { client_ip: [0; 16], content: content("134567890123456789", "", &[]).into() };
-    let service = ProviderRequest {
+    let details = ProviderRequest {
         card: None,
         account: "1900000109/19".into(),
         grant: None,
@@ -323,46 +335,46 @@ fn request(priority: Priority, operation: Operation, sequence: u64, merchant: &s
         ordinal: 1,
         phase: crate::engine::input::Phase::Open,
     };
-    let service = Some(Arc::new(service));
+    let details = Some(Arc::new(details));
     let since_us = crate::clock::mono_us();
-    Send { channel: 1, operation, term: 1, since_us, priority, request, provider: service }
+    Send { channel: 1, operation, term: 1, since_us, priority, request, provider: details }
 }
 
 struct World {
     link: HttpLink,
     state: Arc<ServiceState>,
-    news: mpsc::UnboundedReceiver<LinkEvent>,
+    events: mpsc::UnboundedReceiver<LinkEvent>,
 }
 
 impl World {
-    async fn new(played: &Played, access: Vec<Access>, connections: u16) -> Self {
-        let mut world = Self::unconfirmed(played, access, connections);
+    async fn new(mock: &MockProvider, access: Vec<Access>, connections: u16) -> Self {
+        let mut world = Self::unconfirmed(mock, access, connections);
         while world.verdicts().await.confirmed.is_empty() {}
         world
     }
 
     async fn verdicts(&mut self) -> Arc<KeyVerdicts> {
         loop {
-            if let LinkEvent::Verdicts(verdicts) = self.news.recv().await.unwrap() {
+            if let LinkEvent::Verdicts(verdicts) = self.events.recv().await.unwrap() {
                 return verdicts;
             }
         }
     }
 
-    fn unconfirmed(played: &Played, access: Vec<Access>, connections: u16) -> Self {
-        Self::with(Box::new(Plain), played, access, connections)
+    fn unconfirmed(mock: &MockProvider, access: Vec<Access>, connections: u16) -> Self {
+        Self::with(Box::new(StubAdapter), mock, access, connections)
     }
 
     fn with(
         keys: Box<dyn Adapter>,
-        played: &Played,
+        mock: &MockProvider,
         access: Vec<Access>,
         connections: u16,
     ) -> Self {
-        let tls = rustls::ClientConfig::builder_with_provider(provider())
+        let tls = rustls::ClientConfig::builder_with_provider(crypto_provider())
             .with_safe_default_protocol_versions()
             .unwrap()
-            .with_root_certificates(played.ca.clone())
+            .with_root_certificates(mock.ca.clone())
             .with_no_client_auth();
         let state = Arc::<ServiceState>::default();
         let settings = Settings {
@@ -372,37 +384,38 @@ impl World {
             name: "played".into(),
             access,
             connections,
-            reply_timeout: played.reply_timeout,
-            overdue: played.overdue,
+            reply_timeout: mock.reply_timeout,
+            overdue: mock.overdue,
             write_timeout: Duration::from_secs(3),
             tls: Arc::new(tls),
         };
-        let (sender, news) = mpsc::unbounded_channel();
+        let (sender, events) = mpsc::unbounded_channel();
         Self {
-            link: start_on(Pool::start(2).unwrap(), settings, loaded(keys).into(), sender).unwrap(),
+            link: start_on(SignerThreads::start(2).unwrap(), settings, loaded(keys).into(), sender)
+                .unwrap(),
             state,
-            news,
+            events,
         }
     }
 
-    fn ask(&self, operation: Operation, sequence: u64) {
+    fn send(&self, operation: Operation, sequence: u64) {
         let hold = Duration::from_secs(if sequence == LATE { 0 } else { 20 });
-        self.ask_within(operation, sequence, hold);
+        self.send_within(operation, sequence, hold);
     }
 
-    fn ask_within(&self, operation: Operation, sequence: u64, hold: Duration) {
-        self.ask_as(Priority::of(operation), operation, sequence, hold);
+    fn send_within(&self, operation: Operation, sequence: u64, hold: Duration) {
+        self.send_as(Priority::of(operation), operation, sequence, hold);
     }
 
-    fn ask_as(&self, priority: Priority, operation: Operation, sequence: u64, hold: Duration) {
+    fn send_as(&self, priority: Priority, operation: Operation, sequence: u64, hold: Duration) {
         let send = request(priority, operation, sequence, "m");
         assert!(self.link.send(&send, SendBy::after(hold)));
     }
 
     /// The next evidence, with the sequence number of its payment.
-    async fn heard(&mut self) -> (u64, Evidence) {
+    async fn evidence(&mut self) -> (u64, Evidence) {
         loop {
-            if let Some(LinkEvent::Evidence(operation, evidence)) = self.news.recv().await {
+            if let Some(LinkEvent::Evidence(operation, evidence)) = self.events.recv().await {
                 return (operation.sequence, evidence);
             }
         }
@@ -414,30 +427,30 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 #[test]
-fn answers_come_back_and_connections_are_used_again() {
+fn responses_arrive_and_connections_are_reused() {
     run(async {
-        let played = play().await;
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
-        let before = played.connections.load(Ordering::Relaxed);
+        let mock = start_mock().await;
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
+        let before = mock.connections.load(Ordering::Relaxed);
         for _ in 0..3 {
-            world.ask(Operation::Query, ANSWERS);
-            let (sequence, evidence) = world.heard().await;
+            world.send(Operation::Query, RESPONDS);
+            let (sequence, evidence) = world.evidence().await;
             let success =
                 matches!(evidence, Evidence::Response { status: ChannelStatus::Success, .. });
-            assert!(sequence == ANSWERS && success, "{evidence:?}");
+            assert!(sequence == RESPONDS && success, "{evidence:?}");
         }
-        assert_eq!(played.connections.load(Ordering::Relaxed), before + 1);
+        assert_eq!(mock.connections.load(Ordering::Relaxed), before + 1);
     });
 }
 
 #[test]
 fn a_request_that_met_a_closed_connection_takes_another_one() {
     run(async {
-        let played = play().await;
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
+        let mock = start_mock().await;
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
         for _ in 0..5 {
-            world.ask(Operation::Query, ANSWERS_AND_CLOSES);
-            let (_, evidence) = world.heard().await;
+            world.send(Operation::Query, RESPONDS_AND_CLOSES);
+            let (_, evidence) = world.evidence().await;
             // If it was written just as the connection closed, its outcome is unknown.
             assert!(!evidence.is_unsent(), "{evidence:?}");
         }
@@ -445,38 +458,38 @@ fn a_request_that_met_a_closed_connection_takes_another_one() {
 }
 
 #[test]
-fn a_service_whose_new_connections_take_nothing_is_not_stormed() {
+fn a_provider_whose_new_connections_fail_is_not_flooded() {
     run(async {
-        let played = play().await;
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
-        let before = played.connections.load(Ordering::Relaxed);
-        world.ask(Operation::Query, UNWRITABLE);
-        let (sequence, evidence) = world.heard().await;
+        let mock = start_mock().await;
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
+        let before = mock.connections.load(Ordering::Relaxed);
+        world.send(Operation::Query, UNWRITABLE);
+        let (sequence, evidence) = world.evidence().await;
         assert!(sequence == UNWRITABLE && matches!(evidence, Evidence::NotSent), "{evidence:?}");
-        assert_eq!(played.connections.load(Ordering::Relaxed), before + 1);
+        assert_eq!(mock.connections.load(Ordering::Relaxed), before + 1);
     });
 }
 
 #[test]
-fn a_connection_that_ends_without_an_answer_says_that_nobody_knows() {
+fn a_connection_that_ends_without_a_response_leaves_the_outcome_unknown() {
     run(async {
-        let played = play().await;
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
-        world.ask(Operation::Charge, ENDS);
-        let (sequence, evidence) = world.heard().await;
-        assert!(sequence == ENDS && matches!(evidence, Evidence::Lost), "{evidence:?}");
+        let mock = start_mock().await;
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
+        world.send(Operation::Charge, HANGS_UP);
+        let (sequence, evidence) = world.evidence().await;
+        assert!(sequence == HANGS_UP && matches!(evidence, Evidence::Lost), "{evidence:?}");
     });
 }
 
 #[test]
-fn a_service_that_fails_is_told_to_be_away_and_found_again_without_a_payment() {
+fn a_failing_provider_is_reported_unreachable_and_recovers_without_a_payment() {
     run(async {
-        let played = play().await;
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
-        (0..5).for_each(|_| world.ask(Operation::Charge, ENDS));
+        let mock = start_mock().await;
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
+        (0..5).for_each(|_| world.send(Operation::Charge, HANGS_UP));
         let mut reached = Vec::new();
         while reached.len() < 2 {
-            if let LinkEvent::Reached(is) = world.news.recv().await.unwrap() {
+            if let LinkEvent::Reachable(is) = world.events.recv().await.unwrap() {
                 reached.push(is);
             }
         }
@@ -487,10 +500,10 @@ fn a_service_that_fails_is_told_to_be_away_and_found_again_without_a_payment() {
 #[test]
 fn a_redirect_is_not_followed() {
     run(async {
-        let played = play().await;
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
-        world.ask(Operation::Charge, REDIRECTS);
-        let (_, evidence) = world.heard().await;
+        let mock = start_mock().await;
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
+        world.send(Operation::Charge, REDIRECTS);
+        let (_, evidence) = world.evidence().await;
         // At the redirect's target, the charge would succeed.
         let doubt =
             matches!(evidence, Evidence::Response { status: ChannelStatus::Unavailable, .. });
@@ -501,13 +514,13 @@ fn a_redirect_is_not_followed() {
 #[test]
 fn a_query_is_sent_although_all_addresses_have_failed() {
     run(async {
-        let played = play().await;
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
-        (0..5).for_each(|_| world.ask(Operation::Charge, ENDS));
-        while !matches!(world.news.recv().await.unwrap(), LinkEvent::Reached(false)) {}
-        world.ask(Operation::Query, ANSWERS);
+        let mock = start_mock().await;
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
+        (0..5).for_each(|_| world.send(Operation::Charge, HANGS_UP));
+        while !matches!(world.events.recv().await.unwrap(), LinkEvent::Reachable(false)) {}
+        world.send(Operation::Query, RESPONDS);
         let evidence = loop {
-            if let (ANSWERS, evidence) = world.heard().await {
+            if let (RESPONDS, evidence) = world.evidence().await {
                 break evidence;
             }
         };
@@ -516,30 +529,30 @@ fn a_query_is_sent_although_all_addresses_have_failed() {
 }
 
 #[test]
-fn three_stale_answers_in_a_row_speak_against_the_clock_until_one_is_verified() {
+fn three_stale_responses_in_a_row_report_clock_skew_until_one_verifies() {
     run(async {
-        let played = play().await;
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
-        for does in [STALE, STALE, ANSWERS, STALE, STALE, STALE, STALE, ANSWERS] {
-            world.ask(Operation::Query, does);
+        let mock = start_mock().await;
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
+        for does in [STALE, STALE, RESPONDS, STALE, STALE, STALE, STALE, RESPONDS] {
+            world.send(Operation::Query, does);
         }
-        let (mut answers, mut told) = (0, Vec::new());
-        while answers < 8 {
-            match world.news.recv().await.unwrap() {
-                LinkEvent::Evidence(..) => answers += 1,
-                LinkEvent::ClockOff(is) => told.push((answers + 1, is)),
+        let (mut responses, mut reported) = (0, Vec::new());
+        while responses < 8 {
+            match world.events.recv().await.unwrap() {
+                LinkEvent::Evidence(..) => responses += 1,
+                LinkEvent::ClockSkew(is) => reported.push((responses + 1, is)),
                 _ => {}
             }
         }
-        assert_eq!(told, [(6, true), (8, false)], "with which answer");
+        assert_eq!(reported, [(6, true), (8, false)], "with which answer");
     });
 }
 
 #[test]
-fn a_service_that_is_away_says_nothing_against_the_keys() {
+fn an_unreachable_provider_does_not_count_against_the_keys() {
     run(async {
-        let (played, stranger) = (play().await, play().await);
-        let verdicts = World::unconfirmed(&played, vec![stranger.access], 1).verdicts().await;
+        let (mock, untrusted) = (start_mock().await, start_mock().await);
+        let verdicts = World::unconfirmed(&mock, vec![untrusted.access], 1).verdicts().await;
         assert_eq!((verdicts.confirmed.len(), verdicts.unchecked.len()), (0, 1));
     });
 }
@@ -559,46 +572,46 @@ fn merchants_take_turns_for_a_connection() {
 }
 
 #[tokio::test]
-async fn bulk_work_leaves_connections_to_charges_and_returns_what_waits() {
-    let played = play().await;
-    let mut world = World::new(&played, vec![played.access.clone()], 4).await;
+async fn bulk_work_leaves_connections_to_charges_and_is_returned_if_it_waits() {
+    let mock = start_mock().await;
+    let mut world = World::new(&mock, vec![mock.access.clone()], 4).await;
     let hold = Duration::from_secs(600);
-    (0..6).for_each(|_| world.ask_as(Priority::Bulk, Operation::Query, WAITS, hold));
-    world.ask(Operation::Charge, ANSWERS);
-    let mut heard = Vec::new();
-    while heard.len() < 5 {
-        heard.push(world.heard().await);
+    (0..6).for_each(|_| world.send_as(Priority::Bulk, Operation::Query, WAITS, hold));
+    world.send(Operation::Charge, RESPONDS);
+    let mut received = Vec::new();
+    while received.len() < 5 {
+        received.push(world.evidence().await);
     }
-    heard.sort_by_key(|(sequence, _)| *sequence != ANSWERS);
-    assert!(matches!(heard[0], (ANSWERS, Evidence::Response { .. })), "{heard:?}");
+    received.sort_by_key(|(sequence, _)| *sequence != RESPONDS);
+    assert!(matches!(received[0], (RESPONDS, Evidence::Response { .. })), "{received:?}");
     let is_returned = |it: &(u64, _)| matches!(it.1, Evidence::Throttled { by_provider: false });
-    assert!(heard[1..].iter().all(is_returned), "{heard:?}");
+    assert!(received[1..].iter().all(is_returned), "{received:?}");
 }
 
 #[test]
-fn slow_charges_never_keep_a_question_waiting() {
+fn slow_charges_never_delay_a_query() {
     run(async {
-        let played = play().await;
-        let mut world = World::new(&played, vec![played.access.clone()], 4).await;
+        let mock = start_mock().await;
+        let mut world = World::new(&mock, vec![mock.access.clone()], 4).await;
         for _ in 0..8 {
-            world.ask(Operation::Charge, WAITS);
+            world.send(Operation::Charge, WAITS);
         }
-        world.ask(Operation::Query, ANSWERS);
-        assert_eq!(world.heard().await.0, ANSWERS);
+        world.send(Operation::Query, RESPONDS);
+        assert_eq!(world.evidence().await.0, RESPONDS);
         for _ in 0..8 {
-            played.release.notify_one();
-            assert_eq!(world.heard().await.0, WAITS);
+            mock.release.notify_one();
+            assert_eq!(world.evidence().await.0, WAITS);
         }
     });
 }
 
 #[test]
-fn what_has_waited_too_long_costs_no_signature() {
+fn an_expired_request_is_not_signed() {
     run(async {
-        let played = play().await;
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
-        world.ask(Operation::Charge, LATE);
-        assert!(matches!(world.heard().await, (LATE, Evidence::NotSentYet(_))));
+        let mock = start_mock().await;
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
+        world.send(Operation::Charge, LATE);
+        assert!(matches!(world.evidence().await, (LATE, Evidence::NotSentYet(_))));
         assert!(!LATE_WAS_SIGNED.load(Ordering::Relaxed));
     });
 }
@@ -606,25 +619,28 @@ fn what_has_waited_too_long_costs_no_signature() {
 #[test]
 fn a_request_is_given_up_at_its_deadline_while_no_connection_is_free() {
     run(async {
-        let played = play().await;
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
+        let mock = start_mock().await;
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
         for does in [WAITS, WAITS, LATE] {
-            world.ask(Operation::Charge, does);
+            world.send(Operation::Charge, does);
         }
-        assert!(matches!(world.heard().await, (LATE, Evidence::NotSentYet(_))));
-        played.release.notify_one();
-        assert!(matches!(world.heard().await, (WAITS, Evidence::Response { .. })), "not timed out");
+        assert!(matches!(world.evidence().await, (LATE, Evidence::NotSentYet(_))));
+        mock.release.notify_one();
+        assert!(
+            matches!(world.evidence().await, (WAITS, Evidence::Response { .. })),
+            "not timed out"
+        );
     });
 }
 
 #[test]
-fn the_service_s_words_are_kept_without_the_payer_s_code() {
+fn the_providers_remarks_are_stored_without_the_payers_barcode() {
     run(async {
-        let played = play().await;
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
-        played.status.store(403, Ordering::Relaxed);
-        world.ask(Operation::Charge, ANSWERS);
-        world.heard().await;
+        let mock = start_mock().await;
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
+        mock.status.store(403, Ordering::Relaxed);
+        world.send(Operation::Charge, RESPONDS);
+        world.evidence().await;
         let kept =
             world.state.remarks(&MchId::parse(b"m").unwrap(), &OutTradeNo::parse(b"a").unwrap());
         assert_eq!(kept[0].text, "charge: HTTP 403, code (payer), request no");
@@ -632,15 +648,15 @@ fn the_service_s_words_are_kept_without_the_payer_s_code() {
 }
 
 #[test]
-fn what_never_left_counts_as_not_sent_and_another_address_is_tried() {
+fn an_unwritten_request_counts_as_not_sent_and_another_address_is_tried() {
     run(async {
-        let played = play().await;
+        let mock = start_mock().await;
         // Nothing listens on this port: it was free a moment ago.
         let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
-        let away = local(closed);
-        let mut world = World::new(&played, vec![away, played.access.clone()], 1).await;
-        world.ask(Operation::Charge, ANSWERS);
-        let (_, evidence) = world.heard().await;
+        let dead = local(closed);
+        let mut world = World::new(&mock, vec![dead, mock.access.clone()], 1).await;
+        world.send(Operation::Charge, RESPONDS);
+        let (_, evidence) = world.evidence().await;
         assert!(matches!(evidence, Evidence::Response { .. }), "{evidence:?}");
     });
 }
@@ -695,7 +711,7 @@ fn charges_and_recovery_share_the_providers_limit() {
 }
 
 #[test]
-fn a_query_must_leave_before_the_engine_could_take_its_wait_for_silence() {
+fn a_query_must_be_sent_before_the_engine_times_it_out() {
     set_virtual_time(0);
     for timeout in [1, 3, 5].map(Duration::from_secs) {
         let queue = super::queue::Queue::new(8, timeout);

@@ -1,11 +1,11 @@
-//! Gets a request to one of the service's addresses, and probes those that have failed.
+//! Sends a request to one of the provider's addresses, and probes those that have failed.
 //!
 //! A request of which no byte was written tries the next IP address, and then the next address,
-//! until its deadline. No payer serves as a probe.
+//! until its deadline. Payments are never used as probes.
 
 use super::addresses::Addresses;
-use super::connection::{Answer, Connection, Exchange};
-use super::http::{Link, LinkEvent, Settings};
+use super::connection::{Connection, Exchange, HttpResponse};
+use super::http::{LinkEvent, LinkThread, Settings};
 use super::queue::Job;
 use crate::channel::keys::ClientCertificate;
 use crate::channel::{HttpRequest, ProbeError};
@@ -29,38 +29,42 @@ const PROBE_PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration:
 
 /// The outcome of sending a request.
 pub(super) enum Sent {
-    /// By the address at this place. The caller says whether it [worked](Link::judge).
-    Answered(Answer, usize),
+    /// A response, with its address's index. The caller records the address's health.
+    Response(HttpResponse, usize),
     /// No byte was written.
     Never,
     Lost,
-    /// The reply timed out: the outcome is unknown, and no answer will come.
-    Silence,
+    /// The reply timed out: the outcome is unknown, and no response will come.
+    Timeout,
 }
 
 impl Sent {
-    pub(super) fn outcome(&self, took: Duration) -> Outcome {
+    pub(super) fn outcome(&self, elapsed: Duration) -> Outcome {
         match self {
-            Self::Answered(..) => Outcome::Response(took),
-            Self::Silence => Outcome::Timeout,
+            Self::Response(..) => Outcome::Response(elapsed),
+            Self::Timeout => Outcome::Timeout,
             Self::Never | Self::Lost => Outcome::Unknown,
         }
     }
 }
 
-/// A connection, and the ways to its replacement.
-pub(super) struct Line {
-    ways: Vec<Egress>,
-    /// With the place of its address.
+/// A holder for one connection, with the dialling state that is needed to replace it.
+pub(super) struct ConnectionSlot {
+    egress: Vec<Egress>,
+    /// The connection, with the index of its address.
     connection: Option<(Connection, usize)>,
-    /// It has not carried a request yet.
+    /// Whether the connection has not carried a request yet.
     is_new: bool,
 }
 
-impl Line {
+impl ConnectionSlot {
     pub(super) fn new(settings: &Settings) -> Self {
-        let way = |to: &Access| Egress::new(&to.host, to.port, settings.proxy.as_ref());
-        Self { ways: settings.access.iter().map(way).collect(), connection: None, is_new: true }
+        let to_egress = |to: &Access| Egress::new(&to.host, to.port, settings.proxy.as_ref());
+        Self {
+            egress: settings.access.iter().map(to_egress).collect(),
+            connection: None,
+            is_new: true,
+        }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -73,8 +77,8 @@ impl Line {
         at: usize,
         until: Instant,
     ) -> Result<(), String> {
-        let greet = |tcp| Connection::open(settings, &settings.access[at], tcp);
-        self.connection = Some((self.ways[at].connect(until, greet).await?, at));
+        let handshake = |tcp| Connection::open(settings, &settings.access[at], tcp);
+        self.connection = Some((self.egress[at].connect(until, handshake).await?, at));
         self.is_new = true;
         Ok(())
     }
@@ -84,13 +88,13 @@ impl Line {
     }
 
     /// Closes the connection; the next one to this address goes to another IP address.
-    pub(super) fn leave(&mut self, at: usize) {
+    pub(super) fn abandon(&mut self, at: usize) {
         self.close();
-        self.ways[at].pass_over();
+        self.egress[at].pass_over();
     }
 }
 
-impl Link {
+impl LinkThread {
     /// Writes a request once, at the first address that takes it before the job's deadline.
     pub(super) async fn send(self: &Rc<Self>, request: &HttpRequest, job: &Job) -> Sent {
         let (first, count) = (self.addresses.borrow().current(), self.connections.len());
@@ -99,12 +103,12 @@ impl Link {
         for step in 0..count {
             let at = (first + step) % count;
             let until = if step + 1 == count { job.until } else { job.until.reserving(2) };
-            let time = until.left() + queued;
+            let time = until.remaining() + queued;
             while !until.has_passed()
-                && let Some(mut line) = self.take_line(at, until, time).await
+                && let Some(mut slot) = self.take_slot(at, until, time).await
             {
-                let sent = self.exchange(request, until, &mut line).await;
-                self.connections[at].borrow_mut().put(line);
+                let sent = self.exchange(request, until, &mut slot).await;
+                self.connections[at].borrow_mut().put(slot);
                 match sent {
                     None => {}
                     Some(Sent::Never) => break,
@@ -121,59 +125,59 @@ impl Link {
         at: usize,
         request: &HttpRequest,
         until: SendBy,
-        line: &mut Line,
+        slot: &mut ConnectionSlot,
     ) -> Sent {
         self.settings.state.contact.asked(clock::mono_us());
         while !until.has_passed() {
-            line.connection.take_if(|(open, to)| *to != at || !open.is_open());
-            if line.connection.is_none()
-                && let Err(why) = line.connect(&self.settings, at, until.timer()).await
+            slot.connection.take_if(|(open, to)| *to != at || !open.is_open());
+            if slot.connection.is_none()
+                && let Err(why) = slot.connect(&self.settings, at, until.timer()).await
             {
-                self.judge(at, Err(&why));
+                self.record_outcome(at, Err(&why));
                 break;
             }
-            if let Some(sent) = self.exchange(request, until, line).await {
+            if let Some(sent) = self.exchange(request, until, slot).await {
                 return sent;
             }
         }
         Sent::Never
     }
 
-    /// `None`: nothing was written, through no fault of the address.
+    /// Returns `None` if nothing was written, through no fault of the address.
     async fn exchange(
         &self,
         request: &HttpRequest,
         until: SendBy,
-        line: &mut Line,
+        slot: &mut ConnectionSlot,
     ) -> Option<Sent> {
-        let (open, at) = line.connection.as_mut().filter(|_| !until.has_passed())?;
-        let (at, is_new) = (*at, std::mem::take(&mut line.is_new));
-        let exchange = self.await_response(open.exchange(request, until), at, &mut line.ways[at]);
+        let (open, at) = slot.connection.as_mut().filter(|_| !until.has_passed())?;
+        let (at, is_new) = (*at, std::mem::take(&mut slot.is_new));
+        let exchange = self.await_response(open.exchange(request, until), at, &mut slot.egress[at]);
         let (sent, why) = match exchange.await {
-            Ok(Exchange::Answered(answer)) => {
-                // A gateway that has lost its servers would keep the connection.
-                if matches!(answer.status, 502..=504) {
-                    line.leave(at);
+            Ok(Exchange::Response(response)) => {
+                // A proxy that has lost its backends would keep the connection open.
+                if matches!(response.status, 502..=504) {
+                    slot.abandon(at);
                 }
-                return Some(Sent::Answered(answer, at));
+                return Some(Sent::Response(response, at));
             }
             Ok(Exchange::NotWritten) if is_new => {
                 (Sent::Never, "cannot send the request on a new connection")
             }
             // The request is invalid, so every other connection would reject it too.
-            Ok(Exchange::NotWritten) if line.is_open() => {
+            Ok(Exchange::NotWritten) if slot.is_open() => {
                 return Some(Sent::Never);
             }
             // The deadline has passed, or the provider had closed an old connection.
             Ok(Exchange::Late | Exchange::NotWritten) => {
-                line.close();
+                slot.close();
                 return None;
             }
             Ok(Exchange::Lost) => (Sent::Lost, "the connection ended without a response"),
-            Err(_) => (Sent::Silence, "no response in time"),
+            Err(_) => (Sent::Timeout, "no response in time"),
         };
-        line.leave(at);
-        self.judge(at, Err(why));
+        slot.abandon(at);
+        self.record_outcome(at, Err(why));
         Some(sent)
     }
 
@@ -182,7 +186,7 @@ impl Link {
         &self,
         exchange: impl Future<Output = Exchange>,
         at: usize,
-        way: &mut Egress,
+        egress: &mut Egress,
     ) -> Result<Exchange, Elapsed> {
         let (mut exchange, Settings { overdue, reply_timeout, .. }) =
             (pin!(exchange), &self.settings);
@@ -194,11 +198,11 @@ impl Link {
         if overdue == reply_timeout {
             return timely;
         }
-        self.addresses.borrow_mut().timed(at, is_overdue);
+        self.addresses.borrow_mut().record_timing(at, is_overdue);
         if !is_overdue {
             return timely;
         }
-        way.pass_over();
+        egress.pass_over();
         timeout(*reply_timeout - *overdue, exchange).await
     }
 
@@ -211,20 +215,20 @@ impl Link {
         request: &HttpRequest,
         until: SendBy,
     ) -> Sent {
-        let line = &mut Line::new(&self.settings);
-        let (first, count) = (self.addresses.borrow().current(), line.ways.len());
+        let slot = &mut ConnectionSlot::new(&self.settings);
+        let (first, count) = (self.addresses.borrow().current(), slot.egress.len());
         let (name, wait) = (&self.settings.name, self.settings.reply_timeout);
         for step in 0..count {
             let at = (first + step) % count;
             let until = if step + 1 == count { until } else { until.reserving(2) };
-            let (sent, why) = match self.connect_as(certificate, at, until, line).await {
+            let (sent, why) = match self.connect_as(certificate, at, until, slot).await {
                 Err(why) => (Sent::Never, why),
                 Ok(mut open) => match timeout(wait, open.exchange(request, until)).await {
-                    Ok(Exchange::Answered(answer)) => return Sent::Answered(answer, at),
+                    Ok(Exchange::Response(response)) => return Sent::Response(response, at),
                     Ok(Exchange::Late) => continue,
                     Ok(Exchange::NotWritten) => (Sent::Never, "the connection ended".into()),
                     Ok(Exchange::Lost) => (Sent::Lost, "the connection ended".into()),
-                    Err(_) => (Sent::Silence, "no response in time".into()),
+                    Err(_) => (Sent::Timeout, "no response in time".into()),
                 },
             };
             warn!("channel {name}: a request with the certificate of {account} failed: {why}");
@@ -241,85 +245,89 @@ impl Link {
         certificate: &ClientCertificate,
         at: usize,
         until: SendBy,
-        line: &mut Line,
+        slot: &mut ConnectionSlot,
     ) -> Result<Connection, String> {
         let Settings { access, tls, write_timeout, .. } = &self.settings;
         // `Egress::connect` would make everybody avoid an IP address whose handshake fails.
-        let tcp = line.ways[at].dial(until.timer()).await.map_err(|error| error.message)?;
+        let tcp = slot.egress[at].dial(until.timer()).await.map_err(|error| error.message)?;
         let handshake = stream::open(tcp, &access[at], certificate.added_to(tls), *write_timeout);
         let stream = timeout_at(until.timer(), handshake).await.map_err(|_| "TLS timed out")??;
         Connection::over(stream, &access[at]).await
     }
 
-    /// Records whether the address at this place has done its part.
-    pub(super) fn judge(&self, at: usize, outcome: Result<(), &str>) {
+    /// Records a success or failure of the address with index `at`.
+    pub(super) fn record_outcome(&self, at: usize, outcome: Result<(), &str>) {
         match outcome {
             Ok(()) => {
                 self.settings.state.contact.responded(clock::mono_us());
-                self.change_addresses("", |addresses| addresses.worked(at));
+                self.change_addresses("", |addresses| addresses.on_success(at));
             }
             Err(why) => {
-                self.change_addresses(why, |addresses| addresses.failed(at, Instant::now()))
+                self.change_addresses(why, |addresses| addresses.on_failure(at, Instant::now()))
             }
         }
     }
 
-    /// The address works. Leader placement is not told, because an idle site's probe would have
-    /// given up by now, and all sites must look alike while a provider is slow.
+    /// Records an overdue response as a success. Leader placement is not informed: an idle site's
+    /// probe would have timed out, and all sites must look alike while a provider is slow.
     pub(super) fn responded_late(&self, at: usize) {
-        self.change_addresses("", |addresses| addresses.worked(at));
+        self.change_addresses("", |addresses| addresses.on_success(at));
     }
 
     /// Changes the addresses' health, and reports what follows from that.
     fn change_addresses(&self, why: &str, change: impl FnOnce(&mut Addresses)) {
         let mut addresses = self.addresses.borrow_mut();
-        let (was_away, was_at) = (addresses.is_away(), addresses.current());
+        let (was_failing, was_at) = (addresses.is_unreachable(), addresses.current());
         change(&mut addresses);
         self.settings.state.on_standby.set(addresses.is_on_standby().into());
-        let (is_away, at) = (addresses.is_away(), addresses.current());
-        if is_away == was_away && (is_away || at == was_at) {
+        let (is_failing, at) = (addresses.is_unreachable(), addresses.current());
+        if is_failing == was_failing && (is_failing || at == was_at) {
             return;
         }
         let (name, access) = (&self.settings.name, &self.settings.access[at]);
-        match (is_away, why.is_empty()) {
+        match (is_failing, why.is_empty()) {
             (true, _) => warn!("channel {name}: all addresses are failing; last error: {why}"),
             (false, true) => info!("channel {name}: reachable again at {access}"),
             (false, false) => warn!("channel {name}: switching to {access}; last failure: {why}"),
         }
-        if is_away != was_away {
+        if is_failing != was_failing {
             self.report_health(addresses.is_down());
-            self.tell(LinkEvent::Reached(!is_away));
+            self.emit(LinkEvent::Reachable(!is_failing));
         }
-        self.address_moved.notify_one();
+        self.address_changed.notify_one();
     }
 
-    /// Probes a service that is away, which may get no other traffic, and the first address while
+    /// Probes an unreachable provider, which may get no other traffic, and the first address while
     /// a stand-by is in use.
     pub(super) async fn watch_addresses(self: Rc<Self>) {
-        let (mut pause, mut line) = (PROBE_PAUSE.0, Line::new(&self.settings));
+        let (mut pause, mut slot) = (PROBE_PAUSE.0, ConnectionSlot::new(&self.settings));
         for round in 0.. {
-            let (is_away, at, may_return) = {
+            let (is_failing, at, may_return) = {
                 let addresses = self.addresses.borrow();
-                (addresses.is_away(), addresses.current(), addresses.may_return(Instant::now()))
+                (
+                    addresses.is_unreachable(),
+                    addresses.current(),
+                    addresses.may_return(Instant::now()),
+                )
             };
-            if !is_away && at == 0 {
+            if !is_failing && at == 0 {
                 pause = PROBE_PAUSE.0;
-                self.address_moved.notified().await;
+                self.address_changed.notified().await;
                 continue;
             }
-            for at in 0..if is_away { line.ways.len() } else { usize::from(may_return) } {
+            for at in 0..if is_failing { slot.egress.len() } else { usize::from(may_return) } {
                 let overdue = Instant::now() + self.settings.overdue;
-                if self.answers_probe(at, round, &mut line).await
-                    && (is_away || Instant::now() < overdue)
+                if self.probe_address(at, round, &mut slot).await
+                    && (is_failing || Instant::now() < overdue)
                 {
                     self.change_addresses("", |addresses| addresses.choose(at));
                     break;
                 }
             }
-            if is_away {
-                self.addresses.borrow_mut().probed_all();
+            if is_failing {
+                self.addresses.borrow_mut().end_probe_round();
             }
-            line.close();
+            slot.close();
             sleep(pause).await;
             pause = (pause * 2).min(PROBE_PAUSE.1);
         }
@@ -327,36 +335,41 @@ impl Link {
 
     /// Leaves a slow address, if the next one responds to a probe in time.
     pub(super) async fn seek_faster_address(self: Rc<Self>) {
-        let mut line = Line::new(&self.settings);
+        let mut slot = ConnectionSlot::new(&self.settings);
         for round in 0.. {
             sleep(PROBE_PAUSE.0).await;
             let Some(at) = self.addresses.borrow().alternative() else { continue };
-            let probe = self.answers_probe(at, round, &mut line);
+            let probe = self.probe_address(at, round, &mut slot);
             if timeout(self.settings.overdue, probe).await == Ok(true) {
                 self.change_addresses("slow responses", |it| it.prefer(at, Instant::now()));
             }
-            line.close();
+            slot.close();
             sleep(PROBE_PAUSE.1).await;
         }
     }
 
-    /// Accounts take turns, because the service may have closed one of them meanwhile.
-    pub(super) async fn answers_probe(&self, at: usize, round: usize, line: &mut Line) -> bool {
+    /// Probes an address. Accounts take turns, because the provider may have closed one.
+    pub(super) async fn probe_address(
+        &self,
+        at: usize,
+        round: usize,
+        slot: &mut ConnectionSlot,
+    ) -> bool {
         let account = {
             let proven = self.proven.borrow();
             proven.iter().nth(round % proven.len().max(1)).copied()
         };
         let Some(account) = account else { return false };
         let (adapter, account) = (self.adapter(), account.as_str());
-        let Ok(request) = self.probe(&adapter, account).await else { return false };
+        let Ok(request) = self.sign_probe(&adapter, account).await else { return false };
         let until = SendBy::after(self.settings.write_timeout);
-        let Sent::Answered(answer, _) = self.send_to(at, &request, until, line).await else {
+        let Sent::Response(response, _) = self.send_to(at, &request, until, slot).await else {
             return false;
         };
-        if self.check_served(&answer, at).is_err() {
+        if self.check_served(&response, at).is_err() {
             return false;
         }
-        let verdict = self.proves(&adapter, account, answer).await;
+        let verdict = self.check_probe(&adapter, account, response).await;
         match verdict {
             Ok(()) => self.settings.state.contact.responded(clock::mono_us()),
             // The provider may have a new key, and no payment may come to reveal that.

@@ -1,5 +1,5 @@
 //! Reads a card channel's profile and certificates. `payswitch check` and a start both do it here,
-//! so they find the same faults. A start only logs the mistakes that earlier releases accepted.
+//! so they find the same errors. A start only logs the mistakes that earlier releases accepted.
 
 use crate::channel::iso8583::{Acquirer, Profile};
 use crate::channel::{AccountCertificate, FileError, Files};
@@ -12,7 +12,7 @@ use rustls::ClientConfig;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The TLS settings towards host and vault.
+/// The TLS settings for the acquirer's host and for the vault.
 pub struct CardTls {
     pub(super) host: Arc<ClientConfig>,
     pub(super) vault: Arc<ClientConfig>,
@@ -23,15 +23,15 @@ impl CardTls {
     pub(super) fn read(channel: &ChannelSection, cards: &CardSection) -> Result<Self, FileError> {
         let mut certificates = Vec::new();
         let mut client = |of: &str, [ca, cert, key]: [&PathBuf; 3]| {
-            let (config, ends_s) =
-                tls::mutual_client(given(ca), given(cert).zip(given(key))).map_err(|error| {
-                    FileError { message: error.to_string(), denied: None, code: None }
-                })?;
+            let (config, expiry_s) =
+                tls::mutual_client(non_empty(ca), non_empty(cert).zip(non_empty(key))).map_err(
+                    |error| FileError { message: error.to_string(), denied: None, code: None },
+                )?;
             let (account, path) = (format!("client of the {of}"), cert.clone());
-            certificates.extend(ends_s.map(|ends_s| AccountCertificate {
+            certificates.extend(expiry_s.map(|expiry_s| AccountCertificate {
                 account,
                 path,
-                expiry_s: ends_s,
+                expiry_s,
             }));
             Ok::<_, FileError>(config)
         };
@@ -40,9 +40,9 @@ impl CardTls {
         Ok(Self { host, vault, certificates })
     }
 
-    /// Refuses a certificate that has ended, unless it is among those `in_use`. A start takes one,
-    /// because the other channels must go on.
-    pub(super) fn valid(self, in_use: &[AccountCertificate]) -> Result<Self, FileError> {
+    /// Rejects an expired certificate, unless it is among those `in_use`. A starting site accepts
+    /// one, because the other channels must keep working.
+    pub(super) fn check_expiry(self, in_use: &[AccountCertificate]) -> Result<Self, FileError> {
         let now_s = (clock::now().wall_us / 1_000_000) as i64;
         match self.certificates.iter().find(|it| it.expiry_s < now_s && !in_use.contains(it)) {
             Some(it) => {
@@ -56,7 +56,7 @@ impl CardTls {
 /// Validates a card channel's files, and returns its certificates.
 ///
 /// # Errors
-/// The first fault.
+/// The first problem that was found.
 pub fn check(
     channel: &ChannelSection,
     cards: &CardSection,
@@ -64,11 +64,11 @@ pub fn check(
     let acquirer = acquirer(channel, cards)?;
     let mut mistakes: Vec<_> = acquirer.mistakes.iter().map(ToString::to_string).collect();
     let max = acquirer.terminal_max();
-    mistakes.extend(cards.terminals.iter().filter_map(|it| fits_terminal(it, max).err()));
+    mistakes.extend(cards.terminals.iter().filter_map(|it| check_terminal(it, max).err()));
     if !mistakes.is_empty() {
         return Err(FileError::new(&channel.keys, mistakes.join("; ")));
     }
-    Ok(CardTls::read(channel, cards)?.valid(&[])?.certificates)
+    Ok(CardTls::read(channel, cards)?.check_expiry(&[])?.certificates)
 }
 
 pub(super) fn acquirer(
@@ -86,7 +86,7 @@ pub(super) fn acquirer(
 }
 
 /// Checks the length of the terminal name in an account or an entry of `terminals`.
-pub(super) fn fits_terminal(account: &str, max: usize) -> Result<(), String> {
+pub(super) fn check_terminal(account: &str, max: usize) -> Result<(), String> {
     match account.trim_end_matches('*').split('/').nth(1) {
         Some(name) if name.len() > max => {
             Err(format!("terminal {name} exceeds the {max} characters of the profile's field 41"))
@@ -95,6 +95,6 @@ pub(super) fn fits_terminal(account: &str, max: usize) -> Result<(), String> {
     }
 }
 
-fn given(path: &Path) -> Option<&Path> {
+fn non_empty(path: &Path) -> Option<&Path> {
     Some(path).filter(|path| !path.as_os_str().is_empty())
 }

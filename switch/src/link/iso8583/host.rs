@@ -1,4 +1,5 @@
-//! The link's thread: keeps a session with the host, and takes requests through the vault to it.
+//! The thread of a card channel's link. It keeps a session with the acquirer's host, fetches each
+//! request's card from the token vault, and writes the request to the host.
 
 use super::files::CardTls;
 use super::outstanding::Outstanding;
@@ -35,12 +36,12 @@ use tracing::{error, info, warn};
 
 /// Shortest and longest pause between attempts to sign on.
 const RECONNECT: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
-/// How often a request that waits for the lease looks again.
+/// How often a waiting request checks whether the shard's leader has its lease again.
 const LEASE_POLL: Duration = Duration::from_millis(5);
-const SWEEP: Duration = Duration::from_secs(1);
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// How often the link checks whether a probe of the vault is due, and its pause after a failure.
 const PROBE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(1));
-/// A warning is logged once in so many sweeps, and so many different ones at most.
+/// The sweeps after which a warning may repeat, and the most distinct warnings in that time.
 const WARNINGS: (u64, usize) = (30, 32);
 
 pub(super) struct Settings {
@@ -51,13 +52,14 @@ pub(super) struct Settings {
     vault_connections: u16,
     vault_details: bool,
     network_traces: Range<u32>,
-    /// No site would raise an alarm, so the host's reversals stay unacknowledged and come again.
+    /// Set by `payswitch try`, which raises no alarms and so leaves the host's reversals
+    /// unacknowledged. The host then repeats them.
     pub(super) is_trial: bool,
     pub(super) reply_timeout: Duration,
     pub(super) write_timeout: Duration,
     message_life: Duration,
-    /// This site's number from 1, and the count of sites.
-    place: (u32, u32),
+    /// This site's ID, counted from 1, and the number of sites.
+    site_slot: (u32, u32),
     state: Arc<ServiceState>,
     cluster_view: Arc<ClusterView>,
 }
@@ -66,7 +68,7 @@ impl Settings {
     pub(super) fn new(
         channel: &ChannelSection,
         cards: &CardSection,
-        place: (u32, u32),
+        site_slot: (u32, u32),
         state: Arc<ServiceState>,
         cluster_view: Arc<ClusterView>,
     ) -> Self {
@@ -83,25 +85,24 @@ impl Settings {
             reply_timeout: Duration::from_millis(channel.reply_timeout_ms),
             write_timeout: Duration::from_millis(channel.link_idle_ms()),
             message_life: Duration::from_millis(channel.max_msg_life_ms),
-            place,
+            site_slot,
             state,
             cluster_view,
         }
     }
 }
 
-/// What the switch wants of the link. The engines' `in_flight_max` bounds the requests.
+/// A command from the network thread. The engines' `in_flight_max` bounds the requests.
 pub(super) enum Command {
-    /// A request, which is not written after this time.
+    /// A request, and the deadline for writing it.
     Request(Box<Send>, SendBy),
-    Replace(CardTls),
-    /// The number of configured sites has changed.
-    Sites(u32),
-    /// The sender is dropped when that is done.
+    ReplaceTls(CardTls),
+    SetSiteCount(u32),
+    /// Signs off, then drops the sender to signal completion.
     SignOff(oneshot::Sender<()>),
 }
 
-/// A report from the link to the switch.
+/// An event that the link reports to the network thread.
 #[derive(Debug)]
 pub(super) enum Event {
     Evidence(OperationId, Evidence),
@@ -109,53 +110,52 @@ pub(super) enum Event {
     Up(bool),
     /// Whether the vault is down, or the host silent.
     Health(LinkHealth),
-    /// A frame could not be decoded, or answers nothing.
-    Dropped,
-    /// The host has reversed or rejected something on its own.
+    /// A frame could not be decoded, or matches no request.
+    FrameDropped,
+    /// The host has sent an unsolicited reversal or rejection.
     Objection,
 }
 
-/// Starts the link's thread, which ends with the sender.
+/// Starts the link's thread, which ends when the returned sender is dropped.
 pub(super) fn start(
     settings: Settings,
     acquirer: Acquirer,
     tls: CardTls,
     events: UnboundedSender<Event>,
 ) -> std::io::Result<UnboundedSender<Command>> {
-    let (commands, taken) = unbounded_channel();
+    let (commands, receiver) = unbounded_channel();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name(format!("link-{}", settings.name)).spawn(move || {
-        let link = Rc::new(Link::new(settings, acquirer, tls, events));
-        tokio::task::LocalSet::new().block_on(&runtime, link.run(taken));
+        let link = Rc::new(HostLink::new(settings, acquirer, tls, events));
+        tokio::task::LocalSet::new().block_on(&runtime, link.run(receiver));
     })?;
     Ok(commands)
 }
 
-pub(super) struct Link {
+pub(super) struct HostLink {
     pub(super) settings: Settings,
     pub(super) acquirer: Acquirer,
     pub(super) tls: RefCell<CardTls>,
     pub(super) outstanding: RefCell<Outstanding>,
     vault: Vault,
     events: UnboundedSender<Event>,
-    /// The number and the queue of the session that takes requests.
+    /// The ID and the job queue of the session that accepts requests.
     current: RefCell<Option<(u64, UnboundedSender<Job>)>>,
     network_messages: Cell<u64>,
-    /// How many sites share the network trace numbers.
+    /// How many sites share the trace numbers (STANs) of network management messages.
     sites: Cell<u32>,
     pub(super) is_silent: Cell<bool>,
-    /// The warnings that were logged lately.
+    /// The recently logged warnings, which are not repeated.
     warned: RefCell<BTreeSet<String>>,
 }
 
-/// Why a request has no frame.
-enum Unprepared {
+enum PrepareError {
     UnknownToken,
     Vault(String),
-    Unfit(String),
+    Invalid(String),
 }
 
-impl Link {
+impl HostLink {
     pub(super) fn new(
         settings: Settings,
         acquirer: Acquirer,
@@ -171,11 +171,11 @@ impl Link {
                 settings.write_timeout,
                 Arc::clone(&settings.state),
             ),
-            // A restart goes on about where the echoes had come to.
+            // Starting from the clock resumes near the trace numbers used before a restart.
             network_messages: Cell::new(
                 clock::now().wall_us / 1_000 / acquirer.profile.echo_after_ms,
             ),
-            sites: Cell::new(settings.place.1),
+            sites: Cell::new(settings.site_slot.1),
             settings,
             acquirer,
             tls: tls.into(),
@@ -194,13 +194,13 @@ impl Link {
         while let Some(command) = commands.recv().await {
             match command {
                 Command::Request(send, until) => {
-                    drop(spawn_local(Rc::clone(&self).request(send, until)))
+                    drop(spawn_local(Rc::clone(&self).submit(send, until)))
                 }
-                Command::Replace(tls) => {
+                Command::ReplaceTls(tls) => {
                     self.settings.state.set_accounts([].into(), tls.certificates.clone());
                     self.tls.replace(tls);
                 }
-                Command::Sites(count) => self.sites.set(count),
+                Command::SetSiteCount(count) => self.sites.set(count),
                 Command::SignOff(done) if self.acquirer.profile.sign_off => {
                     connecting.abort();
                     self.queue(Job::SignOff(done));
@@ -210,18 +210,19 @@ impl Link {
         }
     }
 
-    /// Signs on at one address after the other, and returns to the first when it is back.
+    /// Keeps a session open: tries each address in turn, and fails back to the first.
     async fn keep_session(self: Rc<Self>) {
         let Settings { name, access, proxy, state, .. } = &self.settings;
-        let mut ways: Vec<_> =
+        let mut egresses: Vec<_> =
             access.iter().map(|to| Egress::new(&to.host, to.port, proxy.as_ref())).collect();
-        let (mut addresses, mut pause, mut ready) = (Addresses::new(ways.len()), RECONNECT.0, None);
-        for number in 0.. {
+        let (mut addresses, mut pause, mut ready) =
+            (Addresses::new(egresses.len()), RECONNECT.0, None);
+        for session_id in 0.. {
             let (at, opened) = match ready.take() {
                 Some(session) => (0, Ok(session)),
                 None => {
                     let at = addresses.current();
-                    (at, Session::open(&self, at, &mut ways[at]).await)
+                    (at, Session::open(&self, at, &mut egresses[at]).await)
                 }
             };
             match opened {
@@ -231,11 +232,11 @@ impl Link {
                     addresses.choose(at);
                     state.on_standby.set(addresses.is_on_standby().into());
                     let (queue, jobs) = unbounded_channel();
-                    self.current.replace(Some((number, queue)));
-                    self.tell(Event::Up(true));
+                    self.current.replace(Some((session_id, queue)));
+                    self.emit(Event::Up(true));
                     tokio::select! {
-                        _ = spawn_local(Rc::clone(&self).serve(session, number, jobs)) => {}
-                        first = self.probe_first(&addresses, &mut ways[0]), if at > 0 => {
+                        _ = spawn_local(Rc::clone(&self).serve(session, session_id, jobs)) => {}
+                        first = self.probe_first(&addresses, &mut egresses[0]), if at > 0 => {
                             ready = Some(first);
                             continue;
                         }
@@ -246,11 +247,11 @@ impl Link {
                 }
                 Err(why) => {
                     self.warn(format!("sign-on failed at {}: {why}", access[at]));
-                    self.tell(Event::Up(false));
+                    self.emit(Event::Up(false));
                 }
             }
             state.on_standby.set(0);
-            ways[at].pass_over();
+            egresses[at].pass_over();
             addresses.give_up(Instant::now());
             sleep(pause).await;
             pause = (pause * 2).min(RECONNECT.1);
@@ -258,52 +259,52 @@ impl Link {
     }
 
     /// Returns when the first address has accepted a sign-on.
-    async fn probe_first(self: &Rc<Self>, addresses: &Addresses, way: &mut Egress) -> Session {
+    async fn probe_first(self: &Rc<Self>, addresses: &Addresses, egress: &mut Egress) -> Session {
         loop {
             sleep(RECONNECT.1).await;
             if addresses.may_return(Instant::now())
-                && let Ok(session) = Session::open(self, 0, way).await
+                && let Ok(session) = Session::open(self, 0, egress).await
             {
                 return session;
             }
         }
     }
 
-    /// Runs a session, and accounts for its requests when it has ended.
+    /// Runs a session. When it ends, requeues unwritten jobs and reports open requests as lost.
     async fn serve(
         self: Rc<Self>,
         session: Session,
-        number: u64,
+        session_id: u64,
         mut jobs: UnboundedReceiver<Job>,
     ) {
-        if let Err(why) = session.run(number, &mut jobs).await {
+        if let Err(why) = session.run(session_id, &mut jobs).await {
             self.warn(format!("the connection is closed: {why}"));
         }
-        // First, so that the reversals of what is lost wait for the next session.
-        if self.current.borrow_mut().take_if(|(current, _)| *current == number).is_some() {
-            self.tell(Event::Up(false));
+        // This comes first, so that reversals of the lost requests wait for the next session.
+        if self.current.borrow_mut().take_if(|(current, _)| *current == session_id).is_some() {
+            self.emit(Event::Up(false));
         }
         while let Ok(job) = jobs.try_recv() {
             self.queue(job);
         }
-        for send in self.outstanding.borrow_mut().lose(number) {
-            self.tell(Event::Evidence(send.operation, Evidence::Lost));
+        for send in self.outstanding.borrow_mut().end_session(session_id) {
+            self.emit(Event::Evidence(send.operation, Evidence::Lost));
         }
     }
 
     /// Gives a job to the current session. Without one, a request counts as not sent.
     fn queue(&self, job: Job) {
-        let left = match &*self.current.borrow() {
-            Some((_, queue)) => queue.send(job).err().map(|refused| refused.0),
+        let unqueued = match &*self.current.borrow() {
+            Some((_, queue)) => queue.send(job).err().map(|rejected| rejected.0),
             None => Some(job),
         };
-        if let Some(Job::Request { send, .. }) = left {
-            self.tell(Event::Evidence(send.operation, Evidence::NotSent));
+        if let Some(Job::Request { send, .. }) = unqueued {
+            self.emit(Event::Evidence(send.operation, Evidence::NotSent));
         }
     }
 
-    /// Whether a request may be written now; `None`: it must wait for the lease.
-    pub(super) fn fate(&self, send: &Send, until: SendBy) -> Option<Fate> {
+    /// Decides whether a request may be written now, or `None` if it must wait for the lease.
+    pub(super) fn check_gate(&self, send: &Send, until: SendBy) -> Option<Fate> {
         match until.has_passed() {
             true => Some(Fate::TooLate),
             false => fate_after_vault(send, &self.settings.cluster_view, clock::mono_us()),
@@ -316,7 +317,7 @@ impl Link {
         self.queue(job);
     }
 
-    async fn request(self: Rc<Self>, mut send: Box<Send>, until: SendBy) {
+    async fn submit(self: Rc<Self>, mut send: Box<Send>, until: SendBy) {
         if send.operation.operation == Operation::Reverse
             && Call::of(&send).is_some_and(|call| self.acquirer.needs_fresh_stamp(&call))
         {
@@ -326,29 +327,29 @@ impl Link {
         }
         let why = match self.prepare(&send, until).await {
             Ok((key, frame)) => return self.queue(Job::Request { send, key, frame, until }),
-            Err(Unprepared::UnknownToken) => {
+            Err(PrepareError::UnknownToken) => {
                 let why = "the card vault does not know the token".to_owned();
                 if send.operation.operation == Operation::Charge {
                     self.remark(&send, &why);
                     let evidence = declined(&send, Reason::PayerInvalid, ShortText::EMPTY);
-                    return self.tell(Event::Evidence(send.operation, evidence));
+                    return self.emit(Event::Evidence(send.operation, evidence));
                 }
                 why
             }
-            Err(Unprepared::Vault(why)) => {
+            Err(PrepareError::Vault(why)) => {
                 format!("the vault: {why}")
             }
-            Err(Unprepared::Unfit(why)) => why,
+            Err(PrepareError::Invalid(why)) => why,
         };
         self.remark(&send, &why);
-        self.warn(format!("a {} was not sent: {why}", noun(&send)));
-        self.tell(Event::Evidence(send.operation, Evidence::NotSent));
+        self.warn(format!("a {} was not sent: {why}", request_name(&send)));
+        self.emit(Event::Evidence(send.operation, Evidence::NotSent));
     }
 
-    async fn prepare(&self, send: &Send, until: SendBy) -> Result<(MatchKey, Wire), Unprepared> {
+    async fn prepare(&self, send: &Send, until: SendBy) -> Result<(MatchKey, Wire), PrepareError> {
         let keyed = Call::of(send).and_then(|call| Some((call, self.acquirer.key(&call)?)));
         let (call, key) = keyed.ok_or_else(|| {
-            Unprepared::Unfit(
+            PrepareError::Invalid(
                 "it has no trace number (STAN), or the profile defines no message for it".into(),
             )
         })?;
@@ -359,33 +360,33 @@ impl Link {
                 .vault
                 .card(&Card::request(&call, self.settings.vault_details), &tls, until)
                 .await;
-            card = Some(found.map_err(Unprepared::Vault)?.ok_or(Unprepared::UnknownToken)?);
+            card = Some(found.map_err(PrepareError::Vault)?.ok_or(PrepareError::UnknownToken)?);
         }
         let frame = self.acquirer.request(&call, card.as_ref());
-        Ok((key, frame.map_err(|why| Unprepared::Unfit(why.to_string()))?))
+        Ok((key, frame.map_err(|why| PrepareError::Invalid(why.to_string()))?))
     }
 
-    /// Passes an answer on to the engine; `None` if it answers no request.
-    pub(super) fn hear(&self, answer: &Message<'_>) -> Option<()> {
+    /// Passes a response on to the engine. Returns `None` if it matches no request.
+    pub(super) fn on_response(&self, response: &Message<'_>) -> Option<()> {
         let (key, mut outstanding) =
-            (self.acquirer.response_key(answer)?, self.outstanding.borrow_mut());
+            (self.acquirer.response_key(response)?, self.outstanding.borrow_mut());
         let send = outstanding.find(&key)?;
-        let mut evidence = self.acquirer.evidence(send, answer)?;
+        let mut evidence = self.acquirer.evidence(send, response)?;
         self.settings.state.unknown_codes.add(self.acquirer.is_unlisted(&evidence).into());
-        if !self.acquirer.is_routine(answer.code().as_str()) {
-            self.remark(send, &format!("{:04} with code {}", answer.mti, answer.code()));
+        if !self.acquirer.is_routine(response.code().as_str()) {
+            self.remark(send, &format!("{:04} with code {}", response.mti, response.code()));
         }
-        self.watch_account(send, answer.code(), &mut evidence);
-        self.tell(Event::Evidence(outstanding.answered(&key, Instant::now())?, evidence));
+        self.track_account_faults(send, response.code(), &mut evidence);
+        self.emit(Event::Evidence(outstanding.on_response(&key, Instant::now())?, evidence));
         Some(())
     }
 
-    fn watch_account(&self, send: &Send, code: ShortText, evidence: &mut Evidence) {
-        let (Some(service), Operation::Charge) = (&send.provider, send.operation.operation) else {
+    fn track_account_faults(&self, send: &Send, code: ShortText, evidence: &mut Evidence) {
+        let (Some(provider), Operation::Charge) = (&send.provider, send.operation.operation) else {
             return;
         };
         if self.acquirer.blames_account(code.as_str()) {
-            self.settings.state.blame_account(&service.account, service.mch_id, code);
+            self.settings.state.blame_account(&provider.account, provider.mch_id, code);
             // A profile may give the code another reason, which the marker would replace.
             if let Evidence::Response { detail, .. } = evidence
                 && *detail == Reason::ChannelDeclined.wire()
@@ -393,15 +394,15 @@ impl Link {
                 *detail = Evidence::ACCOUNT_BLAMED;
             }
         } else if self.acquirer.is_routine(code.as_str()) {
-            self.settings.state.clear_account(&service.account);
+            self.settings.state.clear_account(&provider.account);
         }
     }
 
-    /// Raises the alarm. The log message is the only record, so it is never suppressed.
+    /// Raises an alarm. The log message is the only record, so it is never suppressed.
     pub(super) fn report_objection(&self, mti: u16, details: &str) {
         let name = &self.settings.name;
         error!("channel {name}: the acquirer sent a reversal or rejection, {mti:04}: {details}");
-        self.tell(Event::Objection);
+        self.emit(Event::Objection);
     }
 
     /// Probes a vault that fails or gets no traffic.
@@ -421,7 +422,7 @@ impl Link {
 
     async fn sweep(self: Rc<Self>) {
         for round in 1_u64.. {
-            sleep(SWEEP).await;
+            sleep(SWEEP_EVERY).await;
             self.outstanding.borrow_mut().sweep(Instant::now());
             self.vault.sweep();
             if round.is_multiple_of(WARNINGS.0) {
@@ -430,10 +431,10 @@ impl Link {
         }
     }
 
-    /// The trace number of the next network message or fresh reversal. Sites share those above the
-    /// engines', and wrap around instead of running out.
+    /// Returns the trace number of the next network message or fresh reversal. Sites share the
+    /// range above the engines' trace numbers, and wrap around at its end.
     pub(super) fn network_trace(&self) -> u32 {
-        let (site, sites) = (self.settings.place.0, self.sites.get());
+        let (site, sites) = (self.settings.site_slot.0, self.sites.get());
         let count = self.network_messages.replace(self.network_messages.get() + 1);
         let Range { start, end } = self.settings.network_traces;
         start + site - 1 + (count % u64::from((end - start) / sites)) as u32 * sites
@@ -446,12 +447,12 @@ impl Link {
             let health =
                 LinkHealth { is_down: self.vault.is_down(), is_silent: self.is_silent.get() };
             if std::mem::replace(&mut reported, health) != health {
-                self.tell(Event::Health(health));
+                self.emit(Event::Health(health));
             }
         }
     }
 
-    pub(super) fn tell(&self, event: Event) {
+    pub(super) fn emit(&self, event: Event) {
         // The network thread ends only with the process.
         drop(self.events.send(event));
     }
@@ -464,16 +465,17 @@ impl Link {
         }
     }
 
-    /// Keeps a line for the payment's story.
-    fn remark(&self, send: &Send, words: &str) {
-        let Some(service) = &send.provider else { return };
-        let (mch_id, out_trade_no) = (service.mch_id, service.out_trade_no);
-        let (at_ms, text) = (clock::now().wall_us / 1_000, format!("{}: {words}", noun(send)));
+    /// Stores a note that operators see with the payment.
+    fn remark(&self, send: &Send, note: &str) {
+        let Some(provider) = &send.provider else { return };
+        let (mch_id, out_trade_no) = (provider.mch_id, provider.out_trade_no);
+        let (at_ms, text) =
+            (clock::now().wall_us / 1_000, format!("{}: {note}", request_name(send)));
         self.settings.state.keep(KeptRemark { mch_id, out_trade_no, at_ms, text }, true);
     }
 }
 
-fn noun(send: &Send) -> &'static str {
+fn request_name(send: &Send) -> &'static str {
     match send.operation.operation {
         _ if send.request.kind == kind::AUTHORISE => "card authorisation",
         _ if send.request.kind == kind::CAPTURE => "capture",

@@ -1,8 +1,8 @@
-//! The link to an acquirer's host (docs/providers/cards.md). This file is the network thread's end
-//! of it.
+//! The network thread's end of a card channel's link, which is its connection to an acquirer's ISO
+//! 8583 host (docs/providers/cards.md).
 //!
-//! The link's own thread asks the vault and writes to the host, so no queue between threads holds
-//! a card number. It writes each request at most once: only the engine repeats. Tested on loopback.
+//! The link's own thread queries the token vault and writes to the host, so no card number crosses
+//! threads. Each request is written at most once: only the engine retries.
 
 mod files;
 mod host;
@@ -28,7 +28,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::health::REPORT_EVERY;
 use super::open_requests::OpenRequests;
-use super::service::Hold;
+use super::provider::SendTimeouts;
 use crate::channel::FileError;
 use crate::clock;
 use crate::config::cards::CardSection;
@@ -45,7 +45,7 @@ use crate::queues::exchange::Item;
 use crate::queues::inbox::Inbox;
 use host::{Command, Event, Settings};
 
-/// How long a stopping site waits for the answer to its sign-off.
+/// How long a stopping site waits for the response to its sign-off.
 const SIGN_OFF_MAX: Duration = Duration::from_secs(1);
 
 /// The network thread's handle to the link of one card channel.
@@ -54,12 +54,12 @@ pub struct CardLink {
     cards: CardSection,
     contract: CardConfig,
     terminal_max: usize,
-    hold: Hold,
+    timeouts: SendTimeouts,
     state: Arc<ServiceState>,
     commands: mpsc::UnboundedSender<Command>,
     up: Cell<bool>,
-    tried: Notify,
-    /// Purchases and first copies of refunds without an outcome, with when they came; oldest first.
+    attempted: Notify,
+    /// The start times of purchases and first copies of refunds with no outcome, oldest first.
     open: RefCell<VecDeque<(Instant, OperationId)>>,
     requests: RefCell<OpenRequests>,
 }
@@ -68,7 +68,7 @@ impl CardLink {
     /// Starts the link's thread. From now on the process writes no core dump.
     ///
     /// # Errors
-    /// [`ServeError`]: profile, certificates, or the system.
+    /// The profile or a certificate is unusable, or a system call fails.
     pub fn start(
         config: &Config,
         (channel, cards): (&ChannelSection, &CardSection),
@@ -76,19 +76,19 @@ impl CardLink {
         metrics: &Arc<Metrics>,
         cluster_view: Arc<ClusterView>,
     ) -> Result<Rc<Self>, ServeError> {
-        let unfit = |error: FileError| ServeError::Config(error.to_string());
-        let acquirer = files::acquirer(channel, cards).map_err(unfit)?;
+        let invalid = |error: FileError| ServeError::Config(error.to_string());
+        let acquirer = files::acquirer(channel, cards).map_err(invalid)?;
         for mistake in &acquirer.mistakes {
             tracing::error!("channel {}: {mistake}", channel.name);
         }
         let terminal_max = acquirer.terminal_max();
-        let tls = CardTls::read(channel, cards).map_err(unfit)?;
+        let tls = CardTls::read(channel, cards).map_err(invalid)?;
         let state = metrics.channel(channel.number).map(|it| Arc::clone(&it.service));
         let state = state.unwrap_or_default();
         state.trace_overlap.set(warnings::has_trace_overlap(config, (channel, cards)).into());
-        let place = (config.site.into(), config.sites.len() as u32);
-        let settings = Settings::new(channel, cards, place, Arc::clone(&state), cluster_view);
-        let (events, heard) = mpsc::unbounded_channel();
+        let site_slot = (config.site.into(), config.sites.len() as u32);
+        let settings = Settings::new(channel, cards, site_slot, Arc::clone(&state), cluster_view);
+        let (events, receiver) = mpsc::unbounded_channel();
         let commands = forbid_core_dumps()
             .and_then(|()| host::start(settings, acquirer, tls, events))
             .map_err(|error| ServeError::Environment(format!("{}: {error}", channel.name)))?;
@@ -97,65 +97,65 @@ impl CardLink {
             cards: cards.clone(),
             contract: cards.engine(config.shards),
             terminal_max,
-            hold: Hold::of(channel),
+            timeouts: SendTimeouts::of(channel),
             state,
             commands,
             up: Cell::new(false),
-            tried: Notify::new(),
+            attempted: Notify::new(),
             open: RefCell::default(),
             requests: OpenRequests::new(Duration::from_millis(channel.reply_timeout_ms)).into(),
         });
-        let listening = Rc::clone(&link).listen(Rc::clone(inbox), Arc::clone(metrics), heard);
+        let listening = Rc::clone(&link).listen(Rc::clone(inbox), Arc::clone(metrics), receiver);
         tokio::task::spawn_local(listening);
         tokio::task::spawn_local(Rc::clone(&link).report_capacity(Rc::clone(inbox)));
         Ok(link)
     }
 
-    /// Hands a request over. False: provably not sent.
+    /// Passes a request to the link's thread. Returns `false` if it is provably not sent.
     pub fn send(&self, send: &Send) -> bool {
         let now = Instant::now();
-        let command = Command::Request(Box::new(send.clone()), self.hold.until(send));
-        let is_taken = self.up.get() && self.commands.send(command).is_ok();
-        let is_first = send.provider.as_ref().is_some_and(|service| !service.again);
-        if is_taken && is_first && send.operation.operation != Operation::Reverse {
+        let command = Command::Request(Box::new(send.clone()), self.timeouts.deadline(send));
+        let is_queued = self.up.get() && self.commands.send(command).is_ok();
+        let is_first = send.provider.as_ref().is_some_and(|provider| !provider.again);
+        if is_queued && is_first && send.operation.operation != Operation::Reverse {
             let mut open = self.open.borrow_mut();
             while open.pop_front_if(|(since, _)| !self.is_in_time(*since)).is_some() {}
             open.push_back((now, send.operation));
         }
-        if is_taken {
+        if is_queued {
             self.requests.borrow_mut().begin(send.operation, clock::mono_us());
         }
-        is_taken
+        is_queued
     }
 
-    /// Whether a site that has been `stopping` since then should still wait for an answer.
+    /// Whether a site that began to stop at `stopping` should still wait for a response.
     pub fn awaits_host(&self, stopping: Instant) -> bool {
         self.open.borrow().back().is_some_and(|(since, _)| self.is_in_time(stopping.min(*since)))
     }
 
     /// Waits until the first sign-on has succeeded or failed.
-    pub async fn tried(&self) {
-        self.tried.notified().await;
+    pub async fn wait_for_attempt(&self) {
+        self.attempted.notified().await;
     }
 
-    /// Signs off, if the profile says so.
+    /// Signs off, if the card profile requires it.
     pub async fn sign_off(&self) {
         let (done, ended) = oneshot::channel();
         if self.commands.send(Command::SignOff(done)).is_ok() {
-            // The site stops whatever the host says.
+            // The site stops regardless of the host's response.
             drop(tokio::time::timeout(SIGN_OFF_MAX, ended).await);
         }
     }
 
-    /// Whether an account is at one of the channel's terminals.
+    /// Checks that an account is one of the channel's terminals.
     ///
     /// # Errors
-    /// A message with the remedy.
+    /// The channel cannot charge the account. The message names the remedy.
     pub fn can_charge(&self, account: &str) -> Result<(), String> {
         self.contract.charges(account).then_some(()).ok_or_else(|| {
             format!("no channel has {account} in its `terminals`: add it at every site and restart")
         })?;
-        files::fits_terminal(account, self.terminal_max)
+        files::check_terminal(account, self.terminal_max)
     }
 
     /// Reads the certificates again.
@@ -163,19 +163,19 @@ impl CardLink {
     /// # Errors
     /// [`FileError`].
     pub fn read_tls(&self) -> Result<CardTls, FileError> {
-        CardTls::read(&self.channel, &self.cards)?.valid(&self.state.certificates())
+        CardTls::read(&self.channel, &self.cards)?.check_expiry(&self.state.certificates())
     }
 
     /// Uses these certificates for new connections.
-    pub fn replace(&self, tls: CardTls) {
-        // A stopped link needs none.
-        drop(self.commands.send(Command::Replace(tls)));
+    pub fn replace_tls(&self, tls: CardTls) {
+        // This fails only if the link has stopped.
+        drop(self.commands.send(Command::ReplaceTls(tls)));
     }
 
     /// Shares the network trace numbers among this many sites.
     pub fn set_sites(&self, count: u32) {
-        // A stopped link uses none.
-        drop(self.commands.send(Command::Sites(count)));
+        // This fails only if the link has stopped.
+        drop(self.commands.send(Command::SetSiteCount(count)));
     }
 
     fn is_in_time(&self, since: Instant) -> bool {
@@ -195,12 +195,12 @@ impl CardLink {
         self: Rc<Self>,
         inbox: Rc<Inbox>,
         metrics: Arc<Metrics>,
-        mut heard: mpsc::UnboundedReceiver<Event>,
+        mut receiver: mpsc::UnboundedReceiver<Event>,
     ) {
         let conflicts = metrics.alarm(AlarmKind::Conflict);
         let (channel, metrics) = (self.channel.number, metrics.channel(self.channel.number));
         let mut has_vault = true;
-        while let Some(event) = heard.recv().await {
+        while let Some(event) = receiver.recv().await {
             match event {
                 Event::Evidence(operation, evidence) => {
                     self.open.borrow_mut().retain(|(_, open)| *open != operation);
@@ -215,7 +215,7 @@ impl CardLink {
                     self.up.set(up);
                     metrics.inspect(|it| it.up.set((up && has_vault).into()));
                     inbox.push_for_all(Item::Input(Input::ChannelUp { channel, up }));
-                    self.tried.notify_one();
+                    self.attempted.notify_one();
                 }
                 Event::Health(health) => {
                     has_vault = !health.is_down;
@@ -223,7 +223,7 @@ impl CardLink {
                     inbox.push_for_all(Item::Input(Input::ChannelHealth { channel, health }));
                 }
                 Event::Objection => conflicts.add(1),
-                Event::Dropped => {
+                Event::FrameDropped => {
                     metrics.inspect(|it| it.unmatched.add(1));
                 }
             }
@@ -231,7 +231,7 @@ impl CardLink {
     }
 }
 
-/// The limit alone would not stop a dump that the kernel pipes to a program.
+/// Also clears the dumpable flag, because the limit does not stop dumps piped to a program.
 fn forbid_core_dumps() -> std::io::Result<()> {
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
     Ok(set_dumpable_behavior(DumpableBehavior::NotDumpable)?)

@@ -1,4 +1,4 @@
-//! The requests that were written, for as long as an answer may come. Pure.
+//! Remembers the requests written to the host while a response may still arrive. Does no I/O.
 
 use crate::channel::iso8583::MatchKey;
 use crate::engine::input::{Operation, OperationId, Phase};
@@ -13,19 +13,18 @@ pub(super) struct Outstanding {
     /// The newest reversal of each payment, until it gets a response.
     reversals: HashMap<OperationId, MatchKey>,
     reply_timeout: Duration,
-    /// How long a request is remembered.
-    memory: Duration,
+    retention: Duration,
 }
 
-/// A request with its repeats.
+/// A request and its retransmissions, which are called copies.
 struct Request {
     /// The newest copy, and when it was written.
     send: Send,
     written: Instant,
-    /// The session on which its answer is awaited.
+    /// The session on which the response is expected.
     session: Option<u64>,
-    unanswered: u32,
-    /// When the last copy of [`Phase::Open`] was written that may still be without its answer.
+    pending: u32,
+    /// When the last [`Phase::Open`] copy that may still lack its response was written.
     early: Option<Instant>,
 }
 
@@ -35,27 +34,27 @@ impl Outstanding {
             requests: HashMap::new(),
             reversals: HashMap::new(),
             reply_timeout,
-            memory: reply_timeout + 2 * message_life,
+            retention: reply_timeout + 2 * message_life,
         }
     }
 
     /// Whether a response with this key could be for another transaction.
-    pub(super) fn is_taken(&self, key: &MatchKey, send: &Send) -> bool {
+    pub(super) fn collides(&self, key: &MatchKey, send: &Send) -> bool {
         self.find(key).is_some_and(|known| transaction(known) != transaction(send))
     }
 
-    /// Gives a reversal its own trace number and time. It repeats a copy that has no response.
-    /// Otherwise it is a new message, because the host would only replay its response.
+    /// Gives a reversal its own trace number and time, reusing those of a copy without a response.
+    /// After a response it needs new ones, or the host would only replay that response.
     pub(super) fn stamp(&self, send: &mut Send, fresh: impl FnOnce() -> (u32, u64)) {
         let open = self.reversals.get(&transaction(send)).and_then(|key| {
-            let service = self.find(key)?.provider.as_ref()?;
-            Some((service.card.as_ref()?.trace, service.begun_ms))
+            let provider = self.find(key)?.provider.as_ref()?;
+            Some((provider.card.as_ref()?.trace, provider.begun_ms))
         });
-        if let Some(service) = send.provider.as_mut().map(Arc::make_mut)
-            && let Some(card) = &mut service.card
+        if let Some(provider) = send.provider.as_mut().map(Arc::make_mut)
+            && let Some(card) = &mut provider.card
         {
-            service.again = open.is_some();
-            (card.trace, service.begun_ms) = open.unwrap_or_else(fresh);
+            provider.again = open.is_some();
+            (card.trace, provider.begun_ms) = open.unwrap_or_else(fresh);
         }
     }
 
@@ -63,36 +62,36 @@ impl Outstanding {
         if send.operation.operation == Operation::Reverse {
             self.reversals.insert(transaction(&send), key.clone());
         }
-        let before = self.requests.get(&key).filter(|before| before.unanswered > 0);
-        let (unanswered, early) = before.map_or((1, None), |it| (it.unanswered + 1, it.early));
+        let before = self.requests.get(&key).filter(|before| before.pending > 0);
+        let (pending, early) = before.map_or((1, None), |it| (it.pending + 1, it.early));
         let early = if send.operation.phase == Phase::Open { Some(now) } else { early };
-        let request = Request { send, written: now, session: Some(session), unanswered, early };
+        let request = Request { send, written: now, session: Some(session), pending, early };
         self.requests.insert(key, request);
     }
 
-    /// The newest request that an answer with this key may be for.
+    /// Returns the newest request that a response with this key may belong to.
     pub(super) fn find(&self, key: &MatchKey) -> Option<&Send> {
         self.requests.get(key).map(|request| &request.send)
     }
 
-    /// Notes an answer, and returns the operation that it counts for.
+    /// Records a response, and returns the operation that it counts for.
     ///
-    /// Answers to the copies of a reversal look alike. One that may be to a copy from the time
-    /// when the purchase could still arrive must not pass for a later one.
-    pub(super) fn answered(&mut self, key: &MatchKey, now: Instant) -> Option<OperationId> {
+    /// Responses to a reversal's copies look alike. A response that may belong to an early copy,
+    /// sent while the purchase could still arrive, must not count for a later copy.
+    pub(super) fn on_response(&mut self, key: &MatchKey, now: Instant) -> Option<OperationId> {
         let request = self.requests.get_mut(key)?;
         self.reversals.remove(&transaction(&request.send));
         let mut operation = request.send.operation;
-        if request.unanswered == 0 || request.early.is_some_and(|at| now < at + self.memory) {
+        if request.pending == 0 || request.early.is_some_and(|at| now < at + self.retention) {
             operation.phase = Phase::Open;
         }
-        (request.unanswered, request.session) = (request.unanswered.saturating_sub(1), None);
+        (request.pending, request.session) = (request.pending.saturating_sub(1), None);
         Some(operation)
     }
 
-    /// The requests that a closed session leaves without an answer. They stay known, because some
-    /// hosts answer over the next connection.
-    pub(super) fn lose(&mut self, session: u64) -> impl Iterator<Item = &Send> {
+    /// Returns the requests that a closed session leaves without a response. They stay known,
+    /// because some hosts respond over the next connection.
+    pub(super) fn end_session(&mut self, session: u64) -> impl Iterator<Item = &Send> {
         self.requests.values_mut().filter_map(move |request| {
             request.session.take_if(|on| *on == session).map(|_| &request.send)
         })
@@ -103,12 +102,12 @@ impl Outstanding {
         let overdue =
             self.requests.values_mut().filter(|it| now >= it.written + self.reply_timeout);
         overdue.for_each(|it| it.session = None);
-        self.requests.retain(|_, request| now < request.written + self.memory);
+        self.requests.retain(|_, request| now < request.written + self.retention);
         self.reversals.retain(|_, key| self.requests.contains_key(key));
     }
 }
 
-/// What all copies of a request have in common.
+/// Returns the ID that all copies of a request share.
 fn transaction(send: &Send) -> OperationId {
     OperationId { phase: Phase::Open, ..send.operation }
 }

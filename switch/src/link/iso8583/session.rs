@@ -1,8 +1,8 @@
-//! One connection to the host: sign-on, echoes, and frames in both directions.
+//! One connection to the acquirer's host: sign-on, echo tests, and reading and writing frames.
 //!
-//! An error is the reason why the connection is closed.
+//! Every error in this file is a reason for closing the connection.
 
-use super::host::{Event, Link};
+use super::host::{Event, HostLink};
 use crate::channel::HostTime;
 use crate::channel::iso8583::{FRAME_MAX, Frame, Function, Incoming, MatchKey, Wire};
 use crate::clock;
@@ -23,62 +23,67 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use zeroize::{Zeroize, Zeroizing};
 
-/// Echoes in a row without an answer that close the connection.
+/// The connection closes after this many consecutive echo tests without a response.
 const ECHOES_MAX: u32 = 2;
 /// If nothing arrives for this long after a request, an extra echo tests the session.
 const SUSPECT_AFTER: Duration = Duration::from_secs(3);
-/// If that gets no response for this long, other sites should lead. The connection stays open,
+/// If that echo gets no response for this long, other sites should lead. The connection stays open,
 /// because closing it would lose the purchases of a host that is only slow.
 const SILENT_AFTER: Duration = Duration::from_secs(2);
 
-/// The next step if the host keeps silent.
+/// The next step if the host stays silent.
 #[derive(Clone, Copy)]
 enum Check {
     Echo,
     Report,
 }
 
-/// Something to write.
+/// A message that waits to be written.
 pub(super) enum Job {
     Request { send: Box<Send>, key: MatchKey, frame: Wire, until: SendBy },
     SignOff(oneshot::Sender<()>),
 }
 
 pub(super) struct Session {
-    link: Rc<Link>,
+    link: Rc<HostLink>,
     stream: Box<dyn Stream>,
-    /// Room for the longest frame. Answers echo card numbers, so what was read is erased.
+    /// Holds the longest frame. Responses echo card numbers, so handled bytes are erased.
     buffer: Zeroizing<Vec<u8>>,
     filled: usize,
-    /// When the frame in the buffer must be whole.
+    /// The deadline for receiving the rest of a partial frame.
     frame_due: Option<Instant>,
     echo_due: Instant,
     /// Echoes sent since the host last showed that it works.
     echoes: u32,
     check: Option<(Instant, Check)>,
-    /// The trace number of our last network message, and the code of its answer.
+    /// The trace number of our last network management message, and its response code.
     network: (u32, Option<ShortText>),
 }
 
-/// What a frame asks of the session.
-enum Heard {
+/// What a received frame means for the session.
+enum Received {
     Nothing,
-    /// The host has answered a request.
-    Answer,
-    /// It has answered a network message: trace number and code.
+    /// A response to a financial request.
+    Response,
+    /// A response to a network management message: its trace number and response code.
     Network(Option<u32>, ShortText),
-    /// It has sent a message of its own, and gets this frame.
+    /// A request from the host, and the frame to respond with.
     Request(Option<Function>, Wire),
 }
 
 impl Session {
-    /// Connects to the address at this place, and signs on.
-    pub(super) async fn open(link: &Rc<Link>, at: usize, way: &mut Egress) -> Result<Self, String> {
-        let (access, patience) = (&link.settings.access[at], link.settings.write_timeout);
-        let greet = |tcp| stream::open(tcp, access, Arc::clone(&link.tls.borrow().host), patience);
+    /// Connects to the address with index `at`, and signs on.
+    pub(super) async fn open(
+        link: &Rc<HostLink>,
+        at: usize,
+        egress: &mut Egress,
+    ) -> Result<Self, String> {
+        let (access, timeout) = (&link.settings.access[at], link.settings.write_timeout);
+        let handshake =
+            |tcp| stream::open(tcp, access, Arc::clone(&link.tls.borrow().host), timeout);
         let mut session = Self {
             link: Rc::clone(link),
-            stream: way.connect(Instant::now() + patience, greet).await?,
+            stream: egress.connect(Instant::now() + timeout, handshake).await?,
             buffer: vec![0; FRAME_MAX].into(),
             filled: 0,
             frame_due: None,
@@ -89,32 +94,33 @@ impl Session {
         };
         match link.acquirer.profile.sign_on {
             true => session.exchange(Function::SignOn).await?,
-            false => session.put_off_echo(),
+            false => session.postpone_echo(),
         }
         Ok(session)
     }
 
-    /// Writes the jobs and reads the answers, until it signs off or another session takes over.
+    /// Writes jobs and reads responses, until it signs off or another session replaces it.
     pub(super) async fn run(
         mut self,
-        number: u64,
+        session_id: u64,
         jobs: &mut UnboundedReceiver<Job>,
     ) -> Result<(), String> {
         loop {
             let due = self.frame_due.map_or(self.echo_due, |due| due.min(self.echo_due));
             let due = self.check.map_or(due, |(at, _)| at.min(due));
             tokio::select! {
-                // A connection that has ended must get no purchase, and answers go before time-outs.
+                // Reads come first, so a closed connection gets no purchase and responses beat
+                // timeouts.
                 biased;
-                read = self.stream.read(&mut self.buffer[self.filled..]) => self.take(read).await?,
-                () = sleep_until(due) => self.time_out().await?,
+                read = self.stream.read(&mut self.buffer[self.filled..]) => self.on_read(read).await?,
+                () = sleep_until(due) => self.on_timer().await?,
                 job = jobs.recv() => match job {
                     Some(Job::Request { send, key, frame, until }) => {
-                        // The site may have frozen, and lost the shard, during the vault's call.
-                        match self.link.fate(&send, until) {
-                            Some(Fate::Sent) => self.request(number, *send, key, &frame).await?,
+                        // The site may have frozen, and lost the shard, during the vault call.
+                        match self.link.check_gate(&send, until) {
+                            Some(Fate::Sent) => self.write_request(session_id, *send, key, &frame).await?,
                             Some(Fate::TooLate | Fate::Forgotten) => {
-                                self.link.tell(Event::Evidence(send.operation, Evidence::NotSent));
+                                self.link.emit(Event::Evidence(send.operation, Evidence::NotSent));
                             }
                             None => {
                                 let job = Job::Request { send, key, frame, until };
@@ -127,34 +133,34 @@ impl Session {
                 },
             }
         }
-        // The answers to this session's requests still come here.
+        // Responses to this session's requests still arrive on this connection.
         let until = Instant::now() + self.link.settings.reply_timeout;
         while self.read_before(until).await? {}
         Ok(())
     }
 
-    async fn request(
+    async fn write_request(
         &mut self,
-        number: u64,
+        session_id: u64,
         send: Send,
         key: MatchKey,
         frame: &[u8],
     ) -> Result<(), String> {
-        if self.link.outstanding.borrow().is_taken(&key, &send) {
+        if self.link.outstanding.borrow().collides(&key, &send) {
             let why = "a request was not sent: a pending one has the same match_fields";
             self.link.warn(why.into());
-            self.link.tell(Event::Evidence(send.operation, Evidence::NotSent));
+            self.link.emit(Event::Evidence(send.operation, Evidence::NotSent));
             return Ok(());
         }
         let now = Instant::now();
-        self.link.outstanding.borrow_mut().insert(key, send, number, now);
+        self.link.outstanding.borrow_mut().insert(key, send, session_id, now);
         if self.link.acquirer.profile.has_network() {
             self.check.get_or_insert((now + SUSPECT_AFTER, Check::Echo));
         }
         self.write(frame).await
     }
 
-    async fn time_out(&mut self) -> Result<(), String> {
+    async fn on_timer(&mut self) -> Result<(), String> {
         if self.frame_due.is_some_and(|due| due <= Instant::now()) {
             return Err("received a truncated frame".into());
         }
@@ -171,7 +177,7 @@ impl Session {
             None => {}
         }
         if !self.link.acquirer.profile.has_network() {
-            self.put_off_echo();
+            self.postpone_echo();
             return Ok(());
         }
         if self.echoes == ECHOES_MAX {
@@ -207,16 +213,16 @@ impl Session {
         written.await.ok_or("timed out writing to the acquirer")?.map_err(|error| error.to_string())
     }
 
-    /// Reads once; `false` if nothing came in time.
+    /// Reads once. Returns `false` if the deadline has passed.
     async fn read_before(&mut self, until: Instant) -> Result<bool, String> {
         match timeout_at(until, self.stream.read(&mut self.buffer[self.filled..])).await {
-            Ok(read) => self.take(read).await.map(|()| Instant::now() < until),
+            Ok(read) => self.on_read(read).await.map(|()| Instant::now() < until),
             Err(_) => Ok(false),
         }
     }
 
     /// Handles the frames that a read has completed.
-    async fn take(&mut self, read: std::io::Result<usize>) -> Result<(), String> {
+    async fn on_read(&mut self, read: std::io::Result<usize>) -> Result<(), String> {
         match read.map_err(|error| error.to_string())? {
             0 if self.filled > 0 => return Err("received a truncated frame".into()),
             0 => return Err("the acquirer closed the connection".into()),
@@ -227,11 +233,11 @@ impl Session {
             let split = self.link.acquirer.profile.split(&self.buffer[used..self.filled]);
             let Some(frame) = split.map_err(|why| why.to_string())? else { break };
             (used, self.frame_due) = (used + frame.size, None);
-            match hear(&self.link, &frame) {
-                Ok(heard) => self.follow(heard).await?,
+            match dispatch(&self.link, &frame) {
+                Ok(received) => self.handle(received).await?,
                 Err(why) => {
                     self.link.warn(format!("dropped a frame: {why}"));
-                    self.link.tell(Event::Dropped);
+                    self.link.emit(Event::FrameDropped);
                 }
             }
         }
@@ -244,19 +250,19 @@ impl Session {
         Ok(())
     }
 
-    async fn follow(&mut self, heard: Heard) -> Result<(), String> {
-        match heard {
-            Heard::Nothing => {}
-            Heard::Answer => self.put_off_echo(),
-            Heard::Network(trace, code) => {
+    async fn handle(&mut self, received: Received) -> Result<(), String> {
+        match received {
+            Received::Nothing => {}
+            Received::Response => self.postpone_echo(),
+            Received::Network(trace, code) => {
                 if trace == Some(self.network.0) {
                     self.network.1 = Some(code);
                 }
                 if self.link.acquirer.profile.accepts(code.as_str()) {
-                    self.put_off_echo();
+                    self.postpone_echo();
                 }
             }
-            Heard::Request(function, frame) => {
+            Received::Request(function, frame) => {
                 self.write(&frame).await?;
                 if function == Some(Function::SignOff) {
                     return Err("the acquirer has signed off".into());
@@ -266,7 +272,7 @@ impl Session {
         Ok(())
     }
 
-    fn put_off_echo(&mut self) {
+    fn postpone_echo(&mut self) {
         let pause = Duration::from_millis(self.link.acquirer.profile.echo_after_ms);
         (self.echoes, self.echo_due) = (0, Instant::now() + pause);
         self.check = None;
@@ -278,10 +284,10 @@ impl Session {
     }
 }
 
-/// Reads a frame. The error says why it is dropped, without its content.
-fn hear(link: &Link, frame: &Frame<'_>) -> Result<Heard, String> {
+/// Decodes and dispatches a frame. An error says why it is dropped, without its content.
+fn dispatch(link: &HostLink, frame: &Frame<'_>) -> Result<Received, String> {
     if frame.message.is_empty() {
-        return Ok(Heard::Nothing);
+        return Ok(Received::Nothing);
     }
     let profile = &link.acquirer.profile;
     let mti = profile.message_type(frame.message).map_err(|why| why.to_string())?;
@@ -296,16 +302,16 @@ fn hear(link: &Link, frame: &Frame<'_>) -> Result<Heard, String> {
     let message = message?;
     let respond = |function| {
         let response = link.acquirer.acknowledge(frame.header, &message);
-        Ok(Heard::Request(function, response.map_err(|why| why.to_string())?))
+        Ok(Received::Request(function, response.map_err(|why| why.to_string())?))
     };
     match kind {
         Incoming::NetworkRequest => respond(profile.function(&message)),
-        Incoming::NetworkResponse => Ok(Heard::Network(message.trace(), message.code())),
+        Incoming::NetworkResponse => Ok(Received::Network(message.trace(), message.code())),
         Incoming::Objection { needs_response: true } if !link.settings.is_trial => respond(None),
-        Incoming::Objection { .. } => Ok(Heard::Nothing),
+        Incoming::Objection { .. } => Ok(Received::Nothing),
         Incoming::Response => link
-            .hear(&message)
-            .map(|()| Heard::Answer)
+            .on_response(&message)
+            .map(|()| Received::Response)
             .ok_or_else(|| format!("the match_fields and terminal of a {mti:04} match no request")),
     }
 }

@@ -1,4 +1,4 @@
-//! The link's thread against a host and a vault that each test plays on loopback.
+//! Tests the link's thread against a mock host and a mock vault on loopback.
 
 use super::outstanding::Outstanding;
 use super::*;
@@ -15,10 +15,10 @@ use Operation::{Charge, Refund, Reverse};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn soon<T>(awaited: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, awaited).await.expect("it never comes")
+    tokio::time::timeout(TIMEOUT, awaited).await.expect("it never comes")
 }
 
 struct Rig {
@@ -34,7 +34,7 @@ struct Rig {
 struct Host(TcpStream, Acquirer);
 
 impl Rig {
-    /// With these keys in front of the example profile.
+    /// Starts with these settings prepended to the example profile.
     async fn start(keys: &str) -> Self {
         Self::with_profile(&format!("{keys}\n{ASCII}")).await
     }
@@ -64,9 +64,9 @@ impl Rig {
         let mut settings =
             Settings::new(&channel, cards, (2, 3), Arc::clone(&state), Arc::clone(&view));
         change(&mut settings);
-        let (tls, (told, events)) =
+        let (tls, (sender, events)) =
             (CardTls::read(&channel, cards).unwrap(), mpsc::unbounded_channel());
-        let commands = host::start(settings, acquirer(profile), tls, told).unwrap();
+        let commands = host::start(settings, acquirer(profile), tls, sender).unwrap();
         Self { hosts, vault, state, view, commands, events }
     }
 
@@ -74,14 +74,14 @@ impl Rig {
         Host(soon(self.hosts[at].accept()).await.unwrap().0, acquirer(ASCII))
     }
 
-    /// Answers the next sign-on at an address.
+    /// Responds to the next sign-on at an address.
     async fn sign_on(&mut self, at: usize, code: &str) -> Host {
         let mut host = self.accept(at).await;
-        let asked = host.read(800).await;
-        let trace: u32 = asked[&11].parse().unwrap();
-        assert_eq!((&*asked[&70], trace / 10_000, trace % 3), ("001", 99, 2));
-        host.write(810, &asked, code).await;
-        self.hears(&[if code == "00" { "Up(true)" } else { "Up(false)" }]).await;
+        let request = host.read(800).await;
+        let trace: u32 = request[&11].parse().unwrap();
+        assert_eq!((&*request[&70], trace / 10_000, trace % 3), ("001", 99, 2));
+        host.write(810, &request, code).await;
+        self.expect(&[if code == "00" { "Up(true)" } else { "Up(false)" }]).await;
         host
     }
 
@@ -90,8 +90,8 @@ impl Rig {
         assert!(self.commands.send(command).is_ok());
     }
 
-    /// Answers the vault's next call, and returns it.
-    async fn vault_says(&self, status: u16, body: &str) -> String {
+    /// Responds to the next request to the vault, and returns that request.
+    async fn serve_vault(&self, status: u16, body: &str) -> String {
         let (mut stream, mut call) = (soon(self.vault.accept()).await.unwrap().0, Vec::new());
         while !call.ends_with(if call.starts_with(b"GET") { &b"\r\n\r\n"[..] } else { b"}" }) {
             assert!(soon(stream.read_buf(&mut call)).await.unwrap() > 0);
@@ -102,25 +102,25 @@ impl Rig {
         String::from_utf8(call).unwrap()
     }
 
-    /// A purchase as the host gets it, and nothing before it.
+    /// Sends a purchase, which must be the host's next message, and returns its fields.
     async fn purchase(&self, host: &mut Host, trace: u32) -> Fields {
-        self.request(send(Charge, trace, false), PATIENCE);
-        self.vault_says(200, CARD).await;
+        self.request(send(Charge, trace, false), TIMEOUT);
+        self.serve_vault(200, CARD).await;
         let fields = host.read(200).await;
         assert_eq!((&*fields[&2], fields[&11].parse()), (PAN, Ok(trace)));
         fields
     }
 
     /// Skips events until the link reports this health.
-    async fn reports(&mut self, is_down: bool, is_silent: bool) {
-        let is_it = |event| matches!(event, Event::Health(it) if (it.is_down, it.is_silent) == (is_down, is_silent));
-        soon(async { while !is_it(self.events.recv().await.unwrap()) {} }).await;
+    async fn await_health(&mut self, is_down: bool, is_silent: bool) {
+        let is_match = |event| matches!(event, Event::Health(it) if (it.is_down, it.is_silent) == (is_down, is_silent));
+        soon(async { while !is_match(self.events.recv().await.unwrap()) {} }).await;
     }
 
     async fn fail_at_vault(&self, purchases: u32) {
-        (1..=purchases).for_each(|trace| self.request(send(Charge, trace, false), PATIENCE));
+        (1..=purchases).for_each(|trace| self.request(send(Charge, trace, false), TIMEOUT));
         for _ in 0..purchases {
-            assert!(self.vault_says(500, "").await.starts_with("POST /card "));
+            assert!(self.serve_vault(500, "").await.starts_with("POST /card "));
         }
     }
 
@@ -134,16 +134,16 @@ impl Rig {
         }
     }
 
-    async fn hears(&mut self, expected: &[&str]) {
+    async fn expect(&mut self, expected: &[&str]) {
         for expected in expected {
-            let heard = match self.event().await {
+            let actual = match self.event().await {
                 Event::Evidence(id, Evidence::Response { status, detail, .. }) => {
                     format!("{} {status:?} {detail}", id.sequence)
                 }
                 Event::Evidence(id, evidence) => format!("{} {evidence:?}", id.sequence),
                 other => format!("{other:?}"),
             };
-            assert_eq!(heard, *expected);
+            assert_eq!(actual, *expected);
         }
     }
 }
@@ -163,7 +163,7 @@ impl Host {
 }
 
 #[tokio::test]
-async fn answers_come_in_any_order_and_pieces_and_bad_frames_are_only_dropped() {
+async fn reordered_and_split_responses_match_and_bad_frames_are_dropped() {
     let mut rig = Rig::start("").await;
     let mut host = rig.sign_on(0, "00").await;
     let (first, second) = (rig.purchase(&mut host, 1).await, rig.purchase(&mut host, 2).await);
@@ -172,9 +172,9 @@ async fn answers_come_in_any_order_and_pieces_and_bad_frames_are_only_dropped() 
     let last = frame(&host.1, 210, &first, &[(39, "00")]);
     let both = [&frame(&host.1, 210, &second, &[(39, "51")])[..], &last[..1]].concat();
     host.0.write_all(&both).await.unwrap();
-    rig.hears(&["Dropped", "Dropped", "2 Declined 1"]).await;
+    rig.expect(&["Dropped", "Dropped", "2 Declined 1"]).await;
     host.0.write_all(&last[1..]).await.unwrap();
-    rig.hears(&["1 Success 0"]).await;
+    rig.expect(&["1 Success 0"]).await;
 }
 
 #[tokio::test]
@@ -183,7 +183,7 @@ async fn an_invalid_merchant_is_marked_for_routing() {
     let mut host = rig.sign_on(0, "00").await;
     let purchase = rig.purchase(&mut host, 1).await;
     host.write(210, &purchase, "03").await;
-    rig.hears(&[&format!("1 Declined {}", Evidence::ACCOUNT_BLAMED)]).await;
+    rig.expect(&[&format!("1 Declined {}", Evidence::ACCOUNT_BLAMED)]).await;
 }
 
 #[tokio::test]
@@ -198,11 +198,11 @@ async fn a_bad_length_or_a_cut_frame_loses_the_purchase_and_it_is_not_written_ag
         if closes {
             drop(host);
         }
-        rig.hears(&["Up(false)", "1 Lost"]).await;
+        rig.expect(&["Up(false)", "1 Lost"]).await;
         let mut standby = rig.sign_on(1, "00").await;
         rig.purchase(&mut standby, 2).await;
         standby.write(210, &lost, "00").await;
-        rig.hears(&["1 Success 0"]).await;
+        rig.expect(&["1 Success 0"]).await;
     }
 }
 
@@ -211,7 +211,7 @@ async fn a_purchase_that_waits_for_the_vault_during_a_suspend_is_not_sent() {
     let Some(machine) = Machine::isolate() else { return };
     let mut rig = Rig::start("").await;
     let mut host = rig.sign_on(0, "00").await;
-    rig.request(send(Charge, 1, false), PATIENCE);
+    rig.request(send(Charge, 1, false), TIMEOUT);
     let (mut vault, mut call) = (soon(rig.vault.accept()).await.unwrap().0, Vec::new());
     while !call.ends_with(b"}") {
         assert!(soon(vault.read_buf(&mut call)).await.unwrap() > 0);
@@ -219,7 +219,7 @@ async fn a_purchase_that_waits_for_the_vault_during_a_suspend_is_not_sent() {
     machine.suspend_for_an_hour();
     let head = format!("HTTP/1.1 200 -\r\nconnection: close\r\ncontent-length: {}", CARD.len());
     vault.write_all(format!("{head}\r\n\r\n{CARD}").as_bytes()).await.unwrap();
-    rig.hears(&["1 NotSent"]).await;
+    rig.expect(&["1 NotSent"]).await;
     rig.purchase(&mut host, 2).await;
 }
 
@@ -231,14 +231,14 @@ async fn after_the_vault_a_request_waits_for_the_lease_until_its_deadline() {
     let mut of_other_shard = send(Charge, 3, false);
     of_other_shard.operation.shard = 1;
     for (send, hold) in [
-        (send(Refund, 1, false), PATIENCE),
+        (send(Refund, 1, false), TIMEOUT),
         (send(Charge, 2, false), Duration::from_secs(2)),
-        (of_other_shard, PATIENCE),
+        (of_other_shard, TIMEOUT),
     ] {
         rig.request(send, hold);
-        rig.vault_says(200, CARD).await;
-        if hold != PATIENCE {
-            rig.hears(&["2 NotSent"]).await;
+        rig.serve_vault(200, CARD).await;
+        if hold != TIMEOUT {
+            rig.expect(&["2 NotSent"]).await;
         }
     }
     assert_eq!(host.read(200).await[&11].parse(), Ok(3));
@@ -254,9 +254,9 @@ async fn only_a_purchase_that_was_handed_over_outlasts_its_term() {
     rig.view.publish_leader(0, 3, 2);
     for (operation, handed_over) in [(Charge, 0), (Refund, 0), (Refund, 1)] {
         rig.view.publish_handover(0, handed_over);
-        rig.request(send(operation, 1, false), 2 * PATIENCE);
-        rig.vault_says(200, CARD).await;
-        rig.hears(&["1 NotSent"]).await;
+        rig.request(send(operation, 1, false), 2 * TIMEOUT);
+        rig.serve_vault(200, CARD).await;
+        rig.expect(&["1 NotSent"]).await;
     }
     rig.purchase(&mut host, 2).await;
 }
@@ -278,36 +278,36 @@ async fn the_return_to_the_first_address_loses_no_purchase() {
     let mut first = rig.sign_on(0, "00").await;
     rig.purchase(&mut first, 2).await;
     standby.write(210, &open, "00").await;
-    rig.hears(&["1 Success 0"]).await;
+    rig.expect(&["1 Success 0"]).await;
 }
 
 #[tokio::test]
 async fn two_missed_echoes_close_the_connection() {
     let mut rig = Rig::start("echo_after_ms = 100\necho_timeout_ms = 2000").await;
     let mut host = rig.sign_on(0, "00").await;
-    let answered = host.read(800).await;
-    host.write(810, &answered, "00").await;
+    let echo = host.read(800).await;
+    host.write(810, &echo, "00").await;
     for _ in 0..2 {
         assert_eq!(host.read(800).await[&70], "301");
     }
     assert!(soon(host.0.read_u8()).await.is_err());
-    rig.hears(&["Up(false)"]).await;
+    rig.expect(&["Up(false)"]).await;
 }
 
 #[tokio::test]
-async fn the_hosts_network_messages_are_answered() {
+async fn the_hosts_network_messages_get_responses() {
     let mut rig = Rig::start("").await;
     let mut host = rig.sign_on(0, "00").await;
     for (function, code) in [("301", "00"), ("101", "40"), ("002", "00")] {
-        let asked = frame(&host.1, 800, &Fields::new(), &[(11, "7"), (70, function)]);
-        host.0.write_all(&asked).await.unwrap();
+        let request = frame(&host.1, 800, &Fields::new(), &[(11, "7"), (70, function)]);
+        host.0.write_all(&request).await.unwrap();
         assert!(host.read(810).await.values().eq(["000007", code, function]));
     }
-    rig.hears(&["Up(false)"]).await;
+    rig.expect(&["Up(false)"]).await;
 }
 
 #[tokio::test]
-async fn a_site_signs_off_only_if_the_profile_says_so() {
+async fn a_site_signs_off_only_if_the_profile_requires_it() {
     for signs_off in [false, true] {
         let mut rig = Rig::start(&format!("sign_off = {signs_off}")).await;
         let mut host = rig.sign_on(0, "00").await;
@@ -330,33 +330,33 @@ async fn nothing_is_written_without_a_card_and_only_a_purchase_is_declined_for_i
         (Reverse, "reverse", 404, "1 NotSent"),
         (Refund, "refund", 404, "1 NotSent"),
     ] {
-        rig.request(send(operation, 1, false), PATIENCE);
-        let call = rig.vault_says(status, "{}").await;
+        rig.request(send(operation, 1, false), TIMEOUT);
+        let call = rig.serve_vault(status, "{}").await;
         assert!(call.starts_with("POST /card ") && call.contains(purpose), "{call}");
-        rig.hears(&[expected]).await;
+        rig.expect(&[expected]).await;
     }
     rig.purchase(&mut host, 2).await;
     rig.request(send(Charge, 3, false), Duration::from_millis(50));
-    rig.hears(&["3 NotSent"]).await;
+    rig.expect(&["3 NotSent"]).await;
 }
 
 #[test]
-fn an_answer_that_may_be_to_an_early_reversal_does_not_pass_for_a_later_one() {
+fn a_response_to_an_early_reversal_does_not_count_for_a_later_one() {
     let early = send(Reverse, 1, false);
     let key = acquirer(ASCII).key(&Call::of(&early).unwrap()).unwrap();
     let mut quiet = send(Reverse, 1, true);
     quiet.operation.phase = Phase::Quiet;
     let start = tokio::time::Instant::now();
     let at = |seconds| start + Duration::from_secs(seconds);
-    for (is_answered, phase) in [(true, Phase::Quiet), (false, Phase::Open)] {
+    for (has_response, phase) in [(true, Phase::Quiet), (false, Phase::Open)] {
         let mut all = Outstanding::new(Duration::from_secs(10), Duration::from_secs(30));
         all.insert(key.clone(), early.clone(), 0, start);
-        if is_answered {
-            all.answered(&key, start);
+        if has_response {
+            all.on_response(&key, start);
         }
         for (seconds, phase) in [(65, phase), (69, phase), (70, Phase::Quiet)] {
             all.insert(key.clone(), quiet.clone(), 0, at(seconds));
-            assert_eq!(all.answered(&key, at(seconds)).unwrap().phase, phase);
+            assert_eq!(all.on_response(&key, at(seconds)).unwrap().phase, phase);
         }
         for (seconds, is_known) in [(139, true), (140, false)] {
             all.sweep(at(seconds));
@@ -372,14 +372,14 @@ async fn the_hosts_own_reversals_and_rejections_are_acknowledged_and_reported() 
     let purchase = rig.purchase(&mut host, 1).await;
     for (mti, response) in [(9_200, None), (422, Some(432)), (423, Some(432)), (620, Some(630))] {
         host.write(mti, &purchase, "22").await;
-        rig.hears(&["Objection"]).await;
+        rig.expect(&["Objection"]).await;
         if let Some(response) = response {
             let fields = host.read(response).await;
             assert_eq!((&*fields[&39], &fields[&37]), ("00", &purchase[&37]));
         }
     }
     host.0.write_all(b"\0\x040620").await.unwrap();
-    rig.hears(&["Objection", "Dropped"]).await;
+    rig.expect(&["Objection", "Dropped"]).await;
 }
 
 #[tokio::test]
@@ -388,7 +388,7 @@ async fn a_trial_leaves_the_hosts_own_reversal_unacknowledged() {
     let mut host = rig.sign_on(0, "00").await;
     let purchase = rig.purchase(&mut host, 1).await;
     host.write(422, &purchase, "22").await;
-    rig.hears(&["Objection"]).await;
+    rig.expect(&["Objection"]).await;
     rig.purchase(&mut host, 2).await;
 }
 
@@ -396,25 +396,25 @@ async fn a_trial_leaves_the_hosts_own_reversal_unacknowledged() {
 async fn a_sign_on_may_use_another_field_or_be_absent() {
     let other = ASCII.replace("70 =", "3 =") + "[functions]\nsign_on = '920000'";
     let rig = Rig::with_profile(&other).await;
-    let asked = rig.accept(0).await.read(800).await;
-    assert_eq!((&*asked[&3], asked.get(&70)), ("920000", None));
+    let request = rig.accept(0).await.read(800).await;
+    assert_eq!((&*request[&3], request.get(&70)), ("920000", None));
 
     let [network, codes] = ["[network]", "[codes]"].map(|table| ASCII.find(table).unwrap());
     let silent = ["sign_on = false\n", &ASCII[..network], &ASCII[codes..]].concat();
     let mut rig = Rig::with_profile(&silent).await;
     let mut host = rig.accept(0).await;
-    rig.hears(&["Up(true)"]).await;
+    rig.expect(&["Up(true)"]).await;
     rig.purchase(&mut host, 1).await;
 }
 
 #[tokio::test]
-async fn a_fresh_reversal_keeps_its_number_until_it_gets_a_response() {
+async fn a_fresh_reversal_keeps_its_trace_number_until_a_response() {
     let mut rig = Rig::with_profile(POSTILION).await;
     let mut host = rig.sign_on(0, "00").await;
     let purchase = rig.purchase(&mut host, 1).await;
     let reverse = async |rig: &Rig, host: &mut Host, mti| {
-        rig.request(send(Reverse, 1, true), PATIENCE);
-        rig.vault_says(200, CARD).await;
+        rig.request(send(Reverse, 1, true), TIMEOUT);
+        rig.serve_vault(200, CARD).await;
         host.read(mti).await
     };
     let first = reverse(&rig, &mut host, 420).await;
@@ -422,7 +422,7 @@ async fn a_fresh_reversal_keeps_its_number_until_it_gets_a_response() {
     assert!(first[&90].starts_with(&format!("0200000001{}", purchase[&7])));
     assert_eq!(reverse(&rig, &mut host, 421).await, first);
     host.write(430, &first, "25").await;
-    rig.hears(&["1 NotFound 0"]).await;
+    rig.expect(&["1 NotFound 0"]).await;
     let second = reverse(&rig, &mut host, 420).await;
     assert!(second[&11] != first[&11] && second[&90] == first[&90] && second[&12] == purchase[&12]);
 }
@@ -434,18 +434,18 @@ async fn a_purchase_that_could_take_anothers_response_is_not_sent() {
     let first = rig.purchase(&mut host, 1).await;
     let mut second = send(Charge, 1, false);
     second.operation.sequence = 2;
-    rig.request(second, PATIENCE);
-    rig.vault_says(200, CARD).await;
-    rig.hears(&["2 NotSent"]).await;
+    rig.request(second, TIMEOUT);
+    rig.serve_vault(200, CARD).await;
+    rig.expect(&["2 NotSent"]).await;
     host.write(210, &first, "00").await;
-    rig.hears(&["1 Success 0"]).await;
+    rig.expect(&["1 Success 0"]).await;
 }
 
 #[tokio::test]
-async fn network_traces_leave_room_for_an_appended_site() {
+async fn network_trace_numbers_are_shared_with_an_added_site() {
     let mut rig = Rig::start("").await;
     let mut host = rig.sign_on(0, "00").await;
-    assert!(rig.commands.send(Command::Sites(4)).is_ok());
+    assert!(rig.commands.send(Command::SetSiteCount(4)).is_ok());
     // Commands are handled in order.
     rig.purchase(&mut host, 1).await;
     for address in [1, 0] {
@@ -456,11 +456,12 @@ async fn network_traces_leave_room_for_an_appended_site() {
 }
 
 #[tokio::test]
-async fn a_channel_whose_vault_alone_is_lost_counts_as_unreachable_until_it_is_back() {
+async fn a_channel_counts_as_unreachable_while_its_vault_is() {
     let mut rig = Rig::start("").await;
     let _host = rig.sign_on(0, "00").await;
     for (status, is_silent) in [(503, true), (404, false)] {
-        let vault = async { while rig.vault_says(status, "").await.starts_with("GET /health ") {} };
+        let vault =
+            async { while rig.serve_vault(status, "").await.starts_with("GET /health ") {} };
         let worker = async {
             while rig.state.contact.watch(crate::clock::mono_us()) != is_silent {
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -480,14 +481,14 @@ async fn a_vault_that_responds_500_is_failing_and_down_once_its_probes_start_to_
     // At first, a 500 may be how this vault responds to an unknown route.
     for probe_status in [500, 404] {
         rig.fail_at_vault(3).await;
-        assert!(rig.vault_says(probe_status, "").await.starts_with("GET /health "));
+        assert!(rig.serve_vault(probe_status, "").await.starts_with("GET /health "));
         tokio::time::sleep(Duration::from_millis(300)).await;
     }
     rig.fail_at_vault(3).await;
-    rig.vault_says(500, "").await;
-    rig.reports(true, false).await;
-    rig.vault_says(404, "").await;
-    rig.reports(false, false).await;
+    rig.serve_vault(500, "").await;
+    rig.await_health(true, false).await;
+    rig.serve_vault(404, "").await;
+    rig.await_health(false, false).await;
 }
 
 #[tokio::test]
@@ -495,12 +496,12 @@ async fn a_vault_that_fails_only_its_probes_gets_purchases_again() {
     let mut rig = Rig::start("").await;
     let _host = rig.sign_on(0, "00").await;
     rig.fail_at_vault(3).await;
-    rig.vault_says(503, "").await;
-    rig.reports(true, false).await;
+    rig.serve_vault(503, "").await;
+    rig.await_health(true, false).await;
     for _ in 0..5 {
-        rig.vault_says(503, "").await;
+        rig.serve_vault(503, "").await;
     }
-    rig.reports(false, false).await;
+    rig.await_health(false, false).await;
 }
 
 #[tokio::test]
@@ -509,15 +510,15 @@ async fn a_silent_session_is_reported_but_keeps_its_purchase() {
     let mut host = rig.sign_on(0, "00").await;
     let purchase = rig.purchase(&mut host, 1).await;
     let echo = host.read(800).await;
-    rig.reports(false, true).await;
+    rig.await_health(false, true).await;
     host.write(810, &echo, "00").await;
-    rig.reports(false, false).await;
+    rig.await_health(false, false).await;
     host.write(210, &purchase, "00").await;
-    rig.hears(&["1 Success 0"]).await;
+    rig.expect(&["1 Success 0"]).await;
 }
 
 #[tokio::test]
-async fn a_blocked_terminal_is_out_until_its_next_approval() {
+async fn a_blocked_terminal_is_excluded_until_its_next_approval() {
     let mut rig = Rig::start("").await;
     let mut host = rig.sign_on(0, "00").await;
     for (trace, (code, out)) in (1..).zip([("03", 0), ("51", 0), ("03", 0), ("03", 1), ("00", 0)]) {
@@ -540,12 +541,12 @@ fn idle_link() -> AnyLink {
         cards: cards.clone(),
         contract: cards.engine(1),
         terminal_max: 8,
-        hold: Hold::of(&channel),
+        timeouts: SendTimeouts::of(&channel),
         channel,
         state: Arc::default(),
         commands: mpsc::unbounded_channel().0,
         up: Cell::new(false),
-        tried: Notify::new(),
+        attempted: Notify::new(),
         open: RefCell::default(),
     }))
 }

@@ -1,7 +1,7 @@
-//! A card channel's connections for `payswitch try`, which sends no financial message.
+//! Tests a card channel's connections for `payswitch try`, without any financial message.
 
 use super::files::{self, CardTls};
-use super::host::{Link, Settings};
+use super::host::{HostLink, Settings};
 use super::session::Session;
 use crate::channel::iso8583::Function;
 use crate::channel::{FileError, HttpRequest};
@@ -18,7 +18,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::{Instant, timeout_at};
 
 pub(crate) struct CardTrial {
-    link: Rc<Link>,
+    link: Rc<HostLink>,
     proxy: Option<Proxy>,
 }
 
@@ -29,12 +29,12 @@ impl CardTrial {
         cards: &CardSection,
     ) -> Result<Self, FileError> {
         files::check(channel, cards)?;
-        let place = (config.site.into(), config.sites.len() as u32);
+        let site_slot = (config.site.into(), config.sites.len() as u32);
         let without_shards = Arc::new(ClusterView::new(1, 1, 0));
-        let mut settings = Settings::new(channel, cards, place, Arc::default(), without_shards);
+        let mut settings = Settings::new(channel, cards, site_slot, Arc::default(), without_shards);
         settings.is_trial = true;
         let (acquirer, tls) = (files::acquirer(channel, cards)?, CardTls::read(channel, cards)?);
-        let link = Rc::new(Link::new(settings, acquirer, tls, unbounded_channel().0));
+        let link = Rc::new(HostLink::new(settings, acquirer, tls, unbounded_channel().0));
         Ok(Self { link, proxy: channel.proxy.clone() })
     }
 
@@ -47,7 +47,7 @@ impl CardTrial {
     }
 
     pub(crate) fn fits_terminal(&self, account: &str) -> Result<(), String> {
-        files::fits_terminal(account, self.link.acquirer.terminal_max())
+        files::check_terminal(account, self.link.acquirer.terminal_max())
     }
 
     /// Opens a session, and returns the result of an echo if the profile has one. It never signs

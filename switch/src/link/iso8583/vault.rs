@@ -1,11 +1,11 @@
-//! The connections to the vault. No card is kept.
+//! The client of the token vault, which exchanges a token for card data. No card is cached.
 
 use crate::channel::HttpRequest;
 use crate::channel::iso8583::Card;
 use crate::clock;
 use crate::config::Access;
 use crate::egress::Egress;
-use crate::link::https::connection::{Answer, Connection, Exchange};
+use crate::link::https::connection::{Connection, Exchange, HttpResponse};
 use crate::link::send_by::SendBy;
 use crate::link::stream;
 use crate::metrics::service::ServiceState;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
-/// A slower vault could not serve a purchase either.
+/// The timeout of a probe. A slower vault could not serve a purchase either.
 const PROBE_MAX: Duration = Duration::from_secs(3);
 /// Consecutive failures after which a probe decides whether the vault is down.
 const FAILURES_MAX: u32 = 3;
@@ -28,15 +28,16 @@ pub(super) struct Vault {
     state: Arc<ServiceState>,
     access: Access,
     write_timeout: Duration,
-    /// One for each connection that may be open.
+    /// One permit for each connection that may be open.
     permits: Semaphore,
-    /// The ways that no call uses, with their connections; the last used comes last.
+    /// The idle diallers with their connections, the most recently used last.
     idle: RefCell<Vec<(Egress, Option<Connection>)>>,
     /// Consecutive failed calls.
     failures: Cell<u32>,
     is_down: Cell<bool>,
     error_probes_left: Cell<u32>,
-    /// A probe has had a status below 500. Some vaults respond 500 or 501 to any unknown route.
+    /// Whether a probe has ever had a status below 500. Some vaults respond 500 or 501 to any
+    /// unknown route.
     passes_probes: Cell<bool>,
 }
 
@@ -63,7 +64,7 @@ impl Vault {
         }
     }
 
-    /// Asks for a card; `None`: the vault does not know the token. No error quotes an answer.
+    /// Fetches a card, or `None` if the token is unknown. No error quotes a response.
     pub(super) async fn card(
         &self,
         request: &HttpRequest,
@@ -71,14 +72,14 @@ impl Vault {
         until: SendBy,
     ) -> Result<Option<Card>, String> {
         self.record(self.call(request, tls, until).await.and_then(|response| match response {
-            Answer { status: 200, body, .. } => Ok(Some(Card::parse(&body)?)),
-            Answer { status: 404, .. } => Ok(None),
-            Answer { status, .. } => Err(format!("HTTP {status}")),
+            HttpResponse { status: 200, body, .. } => Ok(Some(Card::parse(&body)?)),
+            HttpResponse { status: 404, .. } => Ok(None),
+            HttpResponse { status, .. } => Err(format!("HTTP {status}")),
         }))
         .inspect_err(|_| self.error_probes_left.set(ERROR_PROBES_MAX))
     }
 
-    /// Several calls have failed, and then a probe.
+    /// Whether several calls and then a probe have failed.
     pub(super) fn is_down(&self) -> bool {
         self.is_down.get()
     }
@@ -94,7 +95,7 @@ impl Vault {
         let response = self.call(&request, tls, SendBy::after(PROBE_MAX)).await;
         let is_conclusive = response.is_err() || self.error_probes_left.get() > 0;
         self.error_probes_left.update(|left| left.saturating_sub(1));
-        let outcome = self.record(response.and_then(|Answer { status, .. }| {
+        let outcome = self.record(response.and_then(|HttpResponse { status, .. }| {
             self.passes_probes.set(self.passes_probes.get() || status < 500);
             let failed = matches!(status, 502..=504) || status >= 500 && self.passes_probes.get();
             if failed { Err(format!("HTTP {status}")) } else { Ok(()) }
@@ -103,7 +104,7 @@ impl Vault {
         outcome
     }
 
-    /// Records whether the vault works, which decides where shards are led.
+    /// Records whether the vault works, which decides which sites lead shards.
     fn record<T>(&self, outcome: Result<T, String>) -> Result<T, String> {
         if outcome.is_ok() {
             self.state.contact.responded(clock::mono_us());
@@ -120,26 +121,27 @@ impl Vault {
         request: &HttpRequest,
         tls: &Arc<ClientConfig>,
         until: SendBy,
-    ) -> Result<Answer, String> {
+    ) -> Result<HttpResponse, String> {
         self.state.contact.asked(clock::mono_us());
         let _permit = timeout_at(until.timer(), self.permits.acquire())
             .await
             .map_err(|_| "all connections are busy")?;
         let idle = self.idle.borrow_mut().pop();
-        let (mut way, kept) =
+        let (mut egress, kept) =
             idle.unwrap_or_else(|| (Egress::new(&self.access.host, self.access.port, None), None));
         let exchanged =
-            timeout_at(until.timer(), self.exchange(request, (&mut way, kept), tls, until)).await;
-        let (answer, connection) =
+            timeout_at(until.timer(), self.exchange(request, (&mut egress, kept), tls, until))
+                .await;
+        let (response, connection) =
             match exchanged.unwrap_or_else(|_| Err("no response in time".to_owned())) {
-                Ok((answer, connection)) => (Ok(answer), Some(connection)),
+                Ok((response, connection)) => (Ok(response), Some(connection)),
                 Err(why) => {
-                    way.pass_over();
+                    egress.pass_over();
                     (Err(why), None)
                 }
             };
-        self.idle.borrow_mut().push((way, connection));
-        answer
+        self.idle.borrow_mut().push((egress, connection));
+        response
     }
 
     /// Closes the connections that have been idle for too long.
@@ -149,26 +151,26 @@ impl Vault {
         }
     }
 
-    /// A request that was written is not repeated: the vault may have spent one-time data on it.
+    /// Never repeats a written request, because the vault may have spent one-time data on it.
     async fn exchange(
         &self,
         request: &HttpRequest,
-        (way, mut kept): (&mut Egress, Option<Connection>),
+        (egress, mut kept): (&mut Egress, Option<Connection>),
         tls: &Arc<ClientConfig>,
         until: SendBy,
-    ) -> Result<(Answer, Connection), String> {
-        let greet = |tcp| async move {
+    ) -> Result<(HttpResponse, Connection), String> {
+        let handshake = |tcp| async move {
             let stream = stream::open(tcp, &self.access, Arc::clone(tls), self.write_timeout);
             Connection::over(stream.await?, &self.access).await
         };
         loop {
-            let (mut connection, is_old) = match kept.take().filter(Connection::is_open) {
+            let (mut connection, is_reused) = match kept.take().filter(Connection::is_open) {
                 Some(connection) => (connection, true),
-                None => (way.connect(until.timer(), greet).await?, false),
+                None => (egress.connect(until.timer(), handshake).await?, false),
             };
             match connection.exchange(request, until).await {
-                Exchange::Answered(answer) => return Ok((answer, connection)),
-                Exchange::NotWritten if is_old => {}
+                Exchange::Response(response) => return Ok((response, connection)),
+                Exchange::NotWritten if is_reused => {}
                 _ => return Err("the connection ended without a response".to_owned()),
             }
         }

@@ -10,7 +10,7 @@ const RISK: &str = "one payment's reversal can undo another";
 
 type Channel<'a> = (&'a ChannelSection, &'a CardSection);
 
-/// The warnings, one line each.
+/// Returns the warnings, one line each.
 pub fn warnings(config: &Config) -> Vec<String> {
     let channels: Vec<_> = card_channels(config).collect();
     let mut all = Vec::new();
@@ -63,7 +63,7 @@ fn overlaps_other_cells(config: &Config, cards: &CardSection) -> bool {
     config.cell.id() > 0 && cards.trace_range == TraceRange::ALL
 }
 
-/// One acquirer may have several addresses, so only different institution IDs rule it out.
+/// One acquirer may have several addresses, so only different institution IDs exclude a collision.
 fn may_collide(a: Channel<'_>, b: Channel<'_>) -> bool {
     let id = |(channel, cards): Channel<'_>| {
         files::acquirer(channel, cards).ok()?.profile.acquirer.parse::<u64>().ok()

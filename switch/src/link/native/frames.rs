@@ -24,15 +24,15 @@ pub(super) fn encode(send: &Send, out: &mut Vec<u8>) {
 }
 
 fn details(send: &Send) -> Option<Details<'_>> {
-    let asked = send.provider.as_deref()?;
-    let &(method, scene, ref payer) = asked.payer.as_ref()?;
+    let request = send.provider.as_deref()?;
+    let &(method, scene, ref payer) = request.payer.as_ref()?;
     let first = PayerDetails::read(method, scene, payer.client_ip, &payer.content)?;
     Some(Details {
         method,
         scene,
         client_ip: payer.client_ip,
-        mch_id: asked.mch_id,
-        out_trade_no: asked.out_trade_no,
+        mch_id: request.mch_id,
+        out_trade_no: request.out_trade_no,
         payer_token: first.payer_token.as_bytes(),
         device_id: first.device_id.as_bytes(),
         tags: first.tags,
@@ -67,7 +67,8 @@ pub(super) fn evidence(kind: u8, body: &[u8], details: bool) -> Evidence {
     Evidence::Response { status, detail, charge_no, amount, currency, channel_ref, discount: None }
 }
 
-/// Our adapters' markers can end a reversal early. On this wire they are merely unknown reasons.
+/// Replaces a value reserved for our adapters, which could end a reversal early, with an unknown
+/// reason.
 fn without_markers(detail: u16) -> u16 {
     match detail {
         Evidence::ACCOUNT_BLAMED..=Evidence::PROVIDER_ERROR => Evidence::NO_RECALL - 1,

@@ -1,11 +1,9 @@
-//! The link to a native channel: our frames over QUIC, one or more connections,
-//! a few long-lived streams each.
+//! A native channel's link: its connections to a provider that speaks payswitch's own QUIC
+//! protocol. Each connection has a few long-lived streams.
 //!
 //! Reports each request as handed over, provably not sent, or lost with its connection. The link
 //! never retries; the engine decides what to send next. If a request waits longer than
 //! `link_idle_ms`, the link closes the connection.
-//!
-//! Tested with a mock channel.
 
 mod frames;
 #[cfg(test)]
@@ -39,10 +37,10 @@ use crate::queues::inbox::Inbox;
 use crate::tls::{self, Role};
 use crate::udp::dialling_endpoint;
 
-/// Streams of one channel connection: enough that one lost packet does not
-/// hold up everything, few enough that batches stay together.
+/// The streams per connection: enough that one lost packet does not hold up everything, and few
+/// enough that batches stay together.
 const STREAMS: usize = 4;
-/// Unsent bytes of one stream before requests count as not sent.
+/// The most bytes that a stream buffers. Further requests count as not sent.
 const UNSENT_MAX: usize = 4 << 20;
 const RECONNECT_MIN: Duration = Duration::from_millis(50);
 const RECONNECT_MAX: Duration = Duration::from_secs(2);
@@ -51,7 +49,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 type BiStream = (quinn::SendStream, quinn::RecvStream);
 /// One operation in this many is timed.
-const SAMPLE: u64 = 64;
+const SAMPLE_EVERY: u64 = 64;
 
 /// The start of the connection's channel binding (RFC 9266), which both of its ends can compute.
 fn tls_binding(quic: &quinn::Connection) -> Option<u64> {
@@ -69,31 +67,31 @@ struct Outgoing {
     wake: Notify,
 }
 
-/// One connection slot of a channel; reconnects by itself.
-struct Path {
+/// The state of one of a channel's connections, which outlives reconnections.
+struct Slot {
     up: Cell<bool>,
-    /// Why the last attempts to connect failed.
-    said: RefCell<String>,
+    /// The last connection error that was logged.
+    last_error: RefCell<String>,
     streams: Vec<Outgoing>,
 }
 
-/// A channel's link.
-pub struct Link {
-    number: u16,
+/// The link of one native channel.
+pub struct NativeLink {
+    id: u16,
     settings: ChannelSection,
     /// Settings for the next connection; `None` if the channel would reject our certificate.
     client: RefCell<Option<quinn::ClientConfig>>,
-    paths: Vec<Path>,
+    slots: Vec<Slot>,
     open: RefCell<OpenRequests>,
     /// Signals that a connection attempt succeeded or failed.
-    tried: Notify,
+    attempted: Notify,
     inbox: Rc<Inbox>,
     metrics: Arc<Metrics>,
     shards: u16,
 }
 
-impl Link {
-    /// Creates a link that is down until `run` connects it. Channel answers go to `inbox`.
+impl NativeLink {
+    /// Creates a link that is down until `run` connects it. Responses go to `inbox`.
     pub fn new(
         settings: ChannelSection,
         client: Option<quinn::ClientConfig>,
@@ -101,9 +99,9 @@ impl Link {
         metrics: Arc<Metrics>,
         shards: u16,
     ) -> Rc<Self> {
-        let path = |_| Path {
+        let slot = |_| Slot {
             up: Cell::new(false),
-            said: RefCell::default(),
+            last_error: RefCell::default(),
             streams: (0..STREAMS)
                 .map(|_| Outgoing {
                     buffer: RefCell::new(Vec::new()),
@@ -114,12 +112,12 @@ impl Link {
                 .collect(),
         };
         Rc::new(Self {
-            number: settings.number,
-            paths: (0..settings.connections.max(1)).map(path).collect(),
+            id: settings.number,
+            slots: (0..settings.connections.max(1)).map(slot).collect(),
             open: OpenRequests::new(Duration::from_millis(settings.reply_timeout_ms)).into(),
             settings,
             client: RefCell::new(client),
-            tried: Notify::new(),
+            attempted: Notify::new(),
             inbox,
             metrics,
             shards,
@@ -127,33 +125,33 @@ impl Link {
     }
 
     /// Whether any connection is up.
-    pub fn up(&self) -> bool {
-        self.paths.iter().any(|path| path.up.get())
+    pub fn is_up(&self) -> bool {
+        self.slots.iter().any(|slot| slot.up.get())
     }
 
     /// Waits until a connection attempt has succeeded or failed. Supports one waiter.
-    pub async fn tried(&self) {
-        self.tried.notified().await;
+    pub async fn wait_for_attempt(&self) {
+        self.attempted.notified().await;
     }
 
-    /// Encodes a request into a stream's buffer. False: provably not sent.
+    /// Encodes a request into a stream's buffer. Returns `false` if it is provably not sent.
     pub fn send(&self, send: &Send) -> bool {
         let spread = send.operation.sequence as usize;
-        let count = self.paths.len();
-        let Some(path) = (0..count)
-            .map(|offset| &self.paths[(spread / STREAMS + offset) % count])
-            .find(|path| path.up.get())
+        let count = self.slots.len();
+        let Some(slot) = (0..count)
+            .map(|offset| &self.slots[(spread / STREAMS + offset) % count])
+            .find(|slot| slot.up.get())
         else {
             return false;
         };
-        let stream = &path.streams[spread % STREAMS];
+        let stream = &slot.streams[spread % STREAMS];
         let mut buffer = stream.buffer.borrow_mut();
         if buffer.len() > UNSENT_MAX {
             return false;
         }
         let idle = Duration::from_millis(self.settings.link_idle_ms());
         let until = if buffer.is_empty() { SendBy::after(idle) } else { stream.until.get() };
-        // The process may have stood still since the lease was checked.
+        // The process may have been paused since the lease was checked.
         stream.until.set(until.min(SendBy::of(send, Duration::from_micros(HOLD_US) + idle)));
         frames::encode(send, &mut buffer);
         stream.dirty.set(true);
@@ -163,7 +161,7 @@ impl Link {
 
     /// Wakes the writers of streams that have new data.
     pub fn wake_streams(&self) {
-        for stream in self.paths.iter().flat_map(|path| &path.streams) {
+        for stream in self.slots.iter().flat_map(|slot| &slot.streams) {
             if stream.dirty.replace(false) {
                 stream.wake.notify_one();
             }
@@ -177,8 +175,8 @@ impl Link {
 
     /// Keeps every connection of the link up, until the process ends.
     pub fn run(self: &Rc<Self>, udp_buffer_kib: u32) {
-        for index in 0..self.paths.len() {
-            tokio::task::spawn_local(Rc::clone(self).keep_up(index, udp_buffer_kib));
+        for index in 0..self.slots.len() {
+            tokio::task::spawn_local(Rc::clone(self).keep_connected(index, udp_buffer_kib));
         }
         tokio::task::spawn_local(Rc::clone(self).report_capacity());
     }
@@ -187,12 +185,12 @@ impl Link {
         loop {
             tokio::time::sleep(REPORT_EVERY).await;
             if let Some(report) = self.open.borrow_mut().report(clock::mono_us()) {
-                self.inbox.push(0, Item::Link(self.number, report));
+                self.inbox.push(0, Item::Link(self.id, report));
             }
         }
     }
 
-    async fn keep_up(self: Rc<Self>, index: usize, udp_buffer_kib: u32) {
+    async fn keep_connected(self: Rc<Self>, index: usize, udp_buffer_kib: u32) {
         let mut pause = RECONNECT_MIN;
         let mut target = Target::new(self.settings.address.clone());
         loop {
@@ -203,11 +201,11 @@ impl Link {
                     self.serve(index, quic, streams).await;
                 }
                 Err(error) => {
-                    self.tried.notify_one();
-                    if pause >= RECONNECT_MAX && *self.paths[index].said.borrow() != error {
-                        let (number, name) = (self.number, &self.settings.name);
-                        warn!(channel = number, "channel {name}: {error}");
-                        self.paths[index].said.replace(error);
+                    self.attempted.notify_one();
+                    if pause >= RECONNECT_MAX && *self.slots[index].last_error.borrow() != error {
+                        let (id, name) = (self.id, &self.settings.name);
+                        warn!(channel = id, "channel {name}: {error}");
+                        self.slots[index].last_error.replace(error);
                     }
                 }
             }
@@ -228,9 +226,9 @@ impl Link {
     }
 
     async fn serve(self: &Rc<Self>, index: usize, quic: quinn::Connection, streams: Vec<BiStream>) {
-        let path = &self.paths[index];
+        let slot = &self.slots[index];
         for (stream, (send, recv)) in streams.into_iter().enumerate() {
-            path.streams[stream].buffer.borrow_mut().clear();
+            slot.streams[stream].buffer.borrow_mut().clear();
             let (link, connection) = (Rc::clone(self), quic.clone());
             tokio::task::spawn_local(async move {
                 link.write(index, stream, send, &connection).await;
@@ -239,31 +237,29 @@ impl Link {
             tokio::task::spawn_local(async move { link.read(recv, &connection).await });
         }
         self.count(|channel| channel.tls_binding.set(tls_binding(&quic).unwrap_or(0)));
-        let was_up = self.up();
-        path.up.set(true);
+        let was_up = self.is_up();
+        slot.up.set(true);
         if !was_up {
             self.count(|channel| channel.up.set(1));
-            self.inbox
-                .push_for_all(Item::Input(Input::ChannelUp { channel: self.number, up: true }));
+            self.inbox.push_for_all(Item::Input(Input::ChannelUp { channel: self.id, up: true }));
         }
-        self.tried.notify_one();
-        path.said.take();
-        let (number, name) = (self.number, &self.settings.name);
-        info!(channel = number, "channel {name}: connected");
+        self.attempted.notify_one();
+        slot.last_error.take();
+        let (id, name) = (self.id, &self.settings.name);
+        info!(channel = id, "channel {name}: connected");
         let reason = quic.closed().await;
-        warn!(channel = number, "channel {name}: connection ended: {reason}");
-        path.up.set(false);
-        for stream in &path.streams {
+        warn!(channel = id, "channel {name}: connection ended: {reason}");
+        slot.up.set(false);
+        for stream in &slot.streams {
             stream.wake.notify_one();
         }
         self.open.borrow_mut().lose_all(clock::mono_us());
-        // Order matters: sent requests become in doubt before new ones are refused.
-        self.inbox.push_for_all(Item::Input(Input::LinkLost { channel: self.number }));
+        // Order matters: sent requests become in doubt before new ones are rejected.
+        self.inbox.push_for_all(Item::Input(Input::LinkLost { channel: self.id }));
         self.count(|channel| channel.lost.add(1));
-        if !self.up() {
+        if !self.is_up() {
             self.count(|channel| channel.up.set(0));
-            self.inbox
-                .push_for_all(Item::Input(Input::ChannelUp { channel: self.number, up: false }));
+            self.inbox.push_for_all(Item::Input(Input::ChannelUp { channel: self.id, up: false }));
         }
     }
 
@@ -278,13 +274,13 @@ impl Link {
         mut send: quinn::SendStream,
         quic: &quinn::Connection,
     ) {
-        let path = &self.paths[index];
-        let outgoing = &path.streams[stream];
+        let slot = &self.slots[index];
+        let outgoing = &slot.streams[stream];
         loop {
             let bytes = std::mem::take(&mut *outgoing.buffer.borrow_mut());
             if bytes.is_empty() {
                 outgoing.wake.notified().await;
-                if !path.up.get() && outgoing.buffer.borrow().is_empty() {
+                if !slot.up.get() && outgoing.buffer.borrow().is_empty() {
                     return;
                 }
                 continue;
@@ -295,8 +291,8 @@ impl Link {
                 None => break,
             }
         }
-        let (number, name) = (self.number, &self.settings.name);
-        warn!(channel = number, "channel {name}: the provider is not reading requests");
+        let (id, name) = (self.id, &self.settings.name);
+        warn!(channel = id, "channel {name}: the provider is not reading requests");
         quic.close(CloseCode::SlowPeer.wire().into(), b"the provider is not reading requests");
         outgoing.buffer.borrow_mut().clear();
     }
@@ -308,7 +304,7 @@ impl Link {
             let now_us = clock::mono_us();
             for chunk in &chunks[..count] {
                 let split = splitter.push(chunk, |header, body| {
-                    self.answer(header.kind, header.correlation, body, now_us);
+                    self.on_response(header.kind, header.correlation, body, now_us);
                 });
                 if let Err(error) = split {
                     quic.close(error.close_code().wire().into(), b"invalid frame");
@@ -322,22 +318,22 @@ impl Link {
         self.stream_ended(quic);
     }
 
-    /// A payment always uses the same stream, so a connection is of no use without all of them.
+    /// Closes the connection. A payment always uses the same stream, so all of them are needed.
     fn stream_ended(&self, quic: &quinn::Connection) {
         if quic.close_reason().is_none() {
-            let (number, name) = (self.number, &self.settings.name);
-            warn!(channel = number, "channel {name}: the provider closed a stream");
+            let (id, name) = (self.id, &self.settings.name);
+            warn!(channel = id, "channel {name}: the provider closed a stream");
             quic.close(CloseCode::ProtocolError.wire().into(), b"a stream has ended");
         }
     }
 
     fn count(&self, add: impl FnOnce(&ChannelMetrics)) {
-        if let Some(channel) = self.metrics.channel(self.number) {
+        if let Some(channel) = self.metrics.channel(self.id) {
             add(channel);
         }
     }
 
-    fn answer(&self, kind: u8, correlation: u64, body: &[u8], now_us: u64) {
+    fn on_response(&self, kind: u8, correlation: u64, body: &[u8], now_us: u64) {
         let operation = OperationId::unpack(correlation);
         if operation.shard >= self.shards {
             self.count(|channel| channel.unmatched.add(1));
@@ -345,9 +341,11 @@ impl Link {
         }
         self.count(|channel| channel.answered.add(1));
         let evidence = frames::evidence(kind, body, self.settings.details);
-        let took_us = self.open.borrow_mut().end(operation, &evidence, now_us);
-        if let Some(took_us) = took_us.filter(|_| operation.sequence.is_multiple_of(SAMPLE)) {
-            self.metrics.channel_round_trip.record(took_us);
+        let elapsed_us = self.open.borrow_mut().end(operation, &evidence, now_us);
+        if let Some(elapsed_us) =
+            elapsed_us.filter(|_| operation.sequence.is_multiple_of(SAMPLE_EVERY))
+        {
+            self.metrics.channel_round_trip.record(elapsed_us);
         }
         self.inbox.push(operation.shard, Item::Input(Input::Evidence { operation, evidence }));
     }

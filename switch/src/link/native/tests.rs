@@ -42,7 +42,7 @@ fn charge(sequence: u64) -> Send {
     Send { channel: 1, operation, term: 5, since_us, priority, request, provider: None }
 }
 
-/// A channel that takes 16 KiB per stream unread.
+/// Returns a mock provider that buffers 16 KiB of unread data per stream.
 fn channel(cluster: &Cluster) -> quinn::Endpoint {
     let file = |name: &str| cluster.dir.path().join("certs").join(name);
     let credentials =
@@ -56,12 +56,11 @@ fn channel(cluster: &Cluster) -> quinn::Endpoint {
     quinn::Endpoint::server(config, SocketAddr::from(([127, 0, 0, 1], 0))).unwrap()
 }
 
-async fn accepted(channel: &quinn::Endpoint) -> quinn::Connection {
+async fn accept(channel: &quinn::Endpoint) -> quinn::Connection {
     channel.accept().await.unwrap().await.unwrap()
 }
 
-/// The sequence of the first request of a stream.
-async fn first(requests: &mut quinn::RecvStream) -> u64 {
+async fn first_sequence(requests: &mut quinn::RecvStream) -> u64 {
     let mut splitter = Splitter::new();
     let mut seen = None;
     while seen.is_none() {
@@ -76,15 +75,19 @@ async fn first(requests: &mut quinn::RecvStream) -> u64 {
 }
 
 /// A running link, and the inbox that it reports to.
-fn link_to(channel: &quinn::Endpoint, config: &Config, site: &PeerShared) -> (Rc<Link>, Rc<Inbox>) {
+fn link_to(
+    channel: &quinn::Endpoint,
+    config: &Config,
+    site: &PeerShared,
+) -> (Rc<NativeLink>, Rc<Inbox>) {
     let mut settings = config.channels[0].clone();
     settings.address = channel.local_addr().unwrap().into();
-    // Caps the link's patience, with room for a stalled machine.
+    // This caps the link's write timeout, with a margin for a stalled machine.
     settings.reply_timeout_ms = 3_000;
     let inbox = Inbox::new(Arc::clone(&site.exchange));
     let client = tls::channel_client(&settings).unwrap();
     let metrics = Arc::clone(&site.metrics);
-    let link = Link::new(settings, client.fit(), Rc::clone(&inbox), metrics, config.shards);
+    let link = NativeLink::new(settings, client.fit(), Rc::clone(&inbox), metrics, config.shards);
     link.run(config.gateway.udp_buffer_kib);
     (link, inbox)
 }
@@ -95,18 +98,18 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 #[test]
-fn a_reconnection_leaves_a_dead_nat_entry() {
+fn a_reconnection_escapes_a_dead_nat_entry() {
     run(async {
         let cluster = Cluster::new(1);
         let (channel, shared) = (channel(&cluster), Node::shared(cluster.config(1)));
         let _link = link_to(&channel, cluster.config(1), &shared);
-        let first = accepted(&channel).await;
+        let first = accept(&channel).await;
         first.close(0_u32.into(), b"");
-        assert_ne!(accepted(&channel).await.remote_address(), first.remote_address());
+        assert_ne!(accept(&channel).await.remote_address(), first.remote_address());
     });
 }
 
-/// The payments of that stream, and all questions about them, would get no answer any more.
+/// Otherwise that stream's payments, and all queries of them, would never get a response.
 #[test]
 fn a_channel_that_ends_a_stream_gets_a_new_connection() {
     run(async {
@@ -114,18 +117,18 @@ fn a_channel_that_ends_a_stream_gets_a_new_connection() {
         let (channel, shared) = (channel(&cluster), Node::shared(cluster.config(1)));
         let (link, _inbox) = link_to(&channel, cluster.config(1), &shared);
         for stops_reading in [false, true] {
-            let quic = accepted(&channel).await;
+            let quic = accept(&channel).await;
             let charge_on_all_streams = || {
                 for sequence in 0..STREAMS as u64 {
                     link.send(&charge(sequence));
                 }
                 link.wake_streams();
             };
-            eventually_async("it is up", || link.up()).await;
+            eventually_async("it is up", || link.is_up()).await;
             charge_on_all_streams();
-            let (mut answers, mut requests) = quic.accept_bi().await.unwrap();
+            let (mut responses, mut requests) = quic.accept_bi().await.unwrap();
             match stops_reading {
-                false => answers.finish().unwrap(),
+                false => responses.finish().unwrap(),
                 true => requests.stop(0_u32.into()).unwrap(),
             }
             eventually_async("the link closes the connection", || {
@@ -140,45 +143,45 @@ fn a_channel_that_ends_a_stream_gets_a_new_connection() {
 }
 
 #[test]
-fn what_a_channel_does_not_take_in_time_never_reaches_it() {
+fn requests_that_a_provider_does_not_read_in_time_never_reach_it() {
     run(async {
         let cluster = Cluster::new(1);
         let (channel, shared) = (channel(&cluster), Node::shared(cluster.config(1)));
         let (link, inbox) = link_to(&channel, cluster.config(1), &shared);
-        let unread = accepted(&channel).await;
-        eventually_async("it is up", || link.up()).await;
+        let unread = accept(&channel).await;
+        eventually_async("it is up", || link.is_up()).await;
         for sequence in 1..=MANY {
             assert!(link.send(&charge(sequence)));
         }
         link.wake_streams();
-        // It acknowledges, keeps the connection alive, and reads nothing.
+        // The provider acknowledges packets, keeps the connection alive, and reads nothing.
         let ended = async {
             while unread.close_reason().is_none() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
         tokio::time::timeout(Duration::from_secs(60), ended).await.expect("it is given up");
-        let next = accepted(&channel).await;
-        eventually_async("it is up again", || link.up()).await;
+        let next = accept(&channel).await;
+        eventually_async("it is up again", || link.is_up()).await;
         for sequence in MANY + 1..=MANY + STREAMS as u64 {
             assert!(link.send(&charge(sequence)));
         }
         link.wake_streams();
         let mut open = Vec::new();
         for _ in 0..STREAMS {
-            let (answers, mut requests) = next.accept_bi().await.unwrap();
-            assert!(first(&mut requests).await > MANY, "a request of before reached it");
-            open.push((answers, requests));
+            let (responses, mut requests) = next.accept_bi().await.unwrap();
+            assert!(first_sequence(&mut requests).await > MANY, "a request of before reached it");
+            open.push((responses, requests));
         }
         // The engines must learn that all earlier requests are in doubt.
         tokio::task::spawn_local(inbox.run());
         let mut lost = 0;
         eventually_async("the engines are told", || {
             while let Some(batch) = shared.exchange.pop() {
-                let told = |item: &&(u16, Item)| {
+                let is_lost = |item: &&(u16, Item)| {
                     matches!(item.1, Item::Input(Input::LinkLost { channel: 1 }))
                 };
-                lost += batch.items.iter().filter(told).count();
+                lost += batch.items.iter().filter(is_lost).count();
             }
             lost == 1
         })
@@ -193,8 +196,8 @@ fn a_charge_that_passed_the_lease_before_a_suspend_is_not_written() {
         let cluster = Cluster::new(1);
         let (channel, shared) = (channel(&cluster), Node::shared(cluster.config(1)));
         let (link, _inbox) = link_to(&channel, cluster.config(1), &shared);
-        let quic = accepted(&channel).await;
-        eventually_async("it is up", || link.up()).await;
+        let quic = accept(&channel).await;
+        eventually_async("it is up", || link.is_up()).await;
         let released = charge(1);
         machine.suspend_for_an_hour();
         link.send(&released);
@@ -205,13 +208,13 @@ fn a_charge_that_passed_the_lease_before_a_suspend_is_not_written() {
 }
 
 #[test]
-fn details_follow_a_charge_that_stays_what_it_is() {
+fn details_are_appended_to_an_unchanged_charge() {
     let (plain, mut frame) = (charge(1), Vec::new());
     frames::encode(&plain, &mut frame);
     let end = frame.len();
     assert!(Details::of(&frame[HEADER_LEN..]).is_none());
     let content = b"\x06notify\x05payer\x03POS\x01\x05store\x017"[..].into();
-    let service = ProviderRequest {
+    let provider = ProviderRequest {
         card: None,
         account: "".into(),
         grant: None,
@@ -230,7 +233,7 @@ fn details_follow_a_charge_that_stays_what_it_is() {
         payer: Some((Method::QrCode, Scene::Pos, Arc::new(Payer { client_ip: [9; 16], content }))),
     };
     frame.clear();
-    frames::encode(&Send { provider: Some(Arc::new(service)), ..charge(1) }, &mut frame);
+    frames::encode(&Send { provider: Some(Arc::new(provider)), ..charge(1) }, &mut frame);
     let kinds = [Method::QrCode.wire(), Scene::Pos.wire()];
     let texts = b"\x01m\x02no\x05payer\x03POS\x01\x05store\x017";
     assert_eq!(frame[end..], [&kinds[..], &[9; 16], texts].concat());
@@ -244,7 +247,7 @@ fn details_follow_a_charge_that_stays_what_it_is() {
 #[test]
 fn a_reason_follows_a_refund_and_not_its_query() {
     let plain = charge(1);
-    let service = Arc::new(ProviderRequest {
+    let provider = Arc::new(ProviderRequest {
         card: None,
         account: "".into(),
         grant: None,
@@ -262,34 +265,35 @@ fn a_reason_follows_a_refund_and_not_its_query() {
         again: false,
         payer: None,
     });
-    for (kind, told) in [(kind::REFUND, service.reason.as_deref()), (kind::QUERY_REFUND, None)] {
+    for (kind, expected) in [(kind::REFUND, provider.reason.as_deref()), (kind::QUERY_REFUND, None)]
+    {
         let refund_no = Some(plain.request.charge_no);
         let (request, mut frame) =
             (ChannelRequest { kind, refund_no, ..plain.request }, Vec::new());
-        let service = Some(Arc::clone(&service));
-        frames::encode(&Send { request, provider: service, ..charge(1) }, &mut frame);
+        let provider = Some(Arc::clone(&provider));
+        frames::encode(&Send { request, provider, ..charge(1) }, &mut frame);
         assert_eq!(ChannelRequest::decode(kind, &frame[HEADER_LEN..]), Ok(request));
-        assert_eq!(RefundReason::of(&frame[HEADER_LEN..]), told.map(RefundReason));
+        assert_eq!(RefundReason::of(&frame[HEADER_LEN..]), expected.map(RefundReason));
     }
 }
 
 #[test]
 fn only_a_pending_charge_at_a_channel_with_details_has_an_offer() {
     let ChannelRequest { charge_no, currency, .. } = charge(1).request;
-    for (asked, status, details, is_offered) in [
+    for (sent_kind, status, details, is_offered) in [
         (kind::CHARGE, ChannelStatus::Pending, true, true),
         (kind::QUERY, ChannelStatus::Pending, true, true),
         (kind::CHARGE, ChannelStatus::Pending, false, false),
         (kind::CHARGE, ChannelStatus::Success, true, false),
         (kind::REFUND, ChannelStatus::Pending, true, false),
     ] {
-        let (kind, channel_ref, mut body) = (asked | kind::REPLY, ShortText::EMPTY, Vec::new());
+        let (kind, channel_ref, mut body) = (sent_kind | kind::REPLY, ShortText::EMPTY, Vec::new());
         ChannelReply { kind, status, detail: 0, charge_no, amount: 0, currency, channel_ref }
             .encode(&mut body);
         Offer { kind: OfferKind::QrCode, until_ms: 1, text: "code".into() }.encode(&mut body);
         match frames::evidence(kind, &body, details) {
             Evidence::Offered { offer, .. } => assert!(is_offered && offer.text == "code"),
-            Evidence::Response { status: said, .. } => assert!(!is_offered && said == status),
+            Evidence::Response { status: got, .. } => assert!(!is_offered && got == status),
             other => panic!("{other:?}"),
         }
     }

@@ -1,4 +1,4 @@
-//! A native channel's connection for `payswitch try`.
+//! Tests a native channel's connection for `payswitch try`.
 
 use super::{BiStream, dial};
 use crate::config::ChannelSection;
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 const BUFFER_KIB: u32 = 64;
 const CORRELATION: u64 = 1;
 
-/// Connects, and returns the result of the query if the channel takes queries.
+/// Connects, and returns the result of the query if the channel supports queries.
 pub(crate) fn connect_and_query(
     channel: &ChannelSection,
     client: quinn::ClientConfig,

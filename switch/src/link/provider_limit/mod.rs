@@ -1,29 +1,30 @@
-//! Learns how many requests a provider can have open. Pure.
+//! Learns how many concurrent requests a provider can handle. Does no I/O.
 //!
 //! A provider with a fixed pool of workers queues its excess, until every request times out. Most
 //! slow providers have no queue, though, and a limit would cost them sales.
 //!
 //! | state | limit | ends |
 //! |---|---|---|
-//! | [`Free`] | none, or, while response times grow, what the provider completes within the timeout | when the response times show a queue |
-//! | [`Held`] | what keeps the response time at a target | when the limit has not been reached for four timeouts, or the provider needs two thirds of the timeout without a queue |
+//! | [`Detecting`] | none, or, while response times grow, what the provider completes within the timeout | when the response times show a queue |
+//! | [`Regulating`] | what keeps the response time at a target | when the limit has not been reached for four timeouts, or the provider needs two thirds of the timeout without a queue |
 //!
-//! - Other requests may have their own workers, so they are ignored if they contradict the last
-//!   charge: fast ones after a slow charge, and slow ones after a fast charge.
-//! - A timeout is ignored if a later request was fast. That request was lost, and did not queue.
-//! - While a held provider is silent, one request in each target time may exceed the limit. A timely
-//!   response then shows that the other open requests are lost, so they no longer count.
+//! - Requests other than charges may have their own workers, so they are ignored if they contradict
+//!   the last charge: fast ones after a slow charge, and slow ones after a fast charge.
+//! - A timeout is ignored if a later request was fast. The first request was then lost, and did not
+//!   queue.
+//! - While a regulated provider is silent, one request in each target time may exceed the limit. A
+//!   timely response then shows that the other open requests are lost, so they no longer count.
 //!
 //! Times and rates in `f32` have the channel's timeout as their unit.
 
-mod free;
-mod held;
+mod detector;
+mod regulator;
 #[cfg(test)]
 mod tests;
 
 use crate::engine::capacity::LinkCapacity;
-use free::Free;
-use held::Held;
+use detector::Detector;
+use regulator::Regulator;
 use std::time::Duration;
 
 /// The lowest limit. With one request, a single lost response would stop the channel.
@@ -32,10 +33,10 @@ const LIMIT_MIN: f32 = 2.0;
 const FAST: f32 = 0.1;
 const NEARLY_TIMED_OUT: f32 = 0.85;
 /// How long evidence of a queue is kept. Sales that return from a standby must still find the limit.
-const MEMORY: f32 = 4.0;
+const RETENTION: f32 = 4.0;
 /// The usual target keeps the provider busy, and is far from the 5 s that make a charge overdue.
 const TARGET: Duration = Duration::from_secs(2);
-/// Charges get between half and all of the places that become free.
+/// The fraction of freed slots that charges are assumed to get. They get between half and all.
 const CHARGES_SHARE: f32 = 0.75;
 
 /// How a request has ended.
@@ -44,7 +45,7 @@ pub(super) enum Outcome {
     /// The provider has responded after this time.
     Response(Duration),
     Timeout,
-    /// It was not sent, or its connection was lost. That says nothing about a queue.
+    /// The request was not sent, or its connection was lost. Neither indicates a queue.
     Unknown,
 }
 
@@ -53,7 +54,7 @@ pub(super) enum Outcome {
 pub(super) struct Request {
     pub(super) begun_us: u64,
     pub(super) is_charge: bool,
-    /// The requests that counted when it began, including itself.
+    /// How many requests counted as open when this one began, including itself.
     open: u32,
     epoch: u32,
 }
@@ -64,7 +65,7 @@ pub(super) struct ProviderLimit {
     state: State,
     open: u32,
     open_charges: u32,
-    /// The part of `open` that began in an earlier `epoch`.
+    /// How many of `open` are presumed lost, because they began in an earlier `epoch`.
     lost: u32,
     epoch: u32,
     last_begin_us: u64,
@@ -74,18 +75,18 @@ pub(super) struct ProviderLimit {
     was_charge_fast: bool,
     /// When the last charge ended, if it was slow.
     slow_charge_us: Option<u64>,
-    /// A moving average of the responses, as of `rate_us`. It stands still while there are none.
+    /// A moving average of the response rate, as of `rate_us`. Only responses change it.
     rate: f32,
     rate_us: u64,
     new_responses: u32,
 }
 
 enum State {
-    Free(Free),
-    Held(Held),
+    Detecting(Detector),
+    Regulating(Regulator),
 }
 
-/// A moment, with the unit in which ages are measured.
+/// The current time, with the timeout that is the unit of elapsed times.
 #[derive(Clone, Copy)]
 struct Now {
     us: u64,
@@ -103,7 +104,7 @@ impl ProviderLimit {
         Self {
             timeout_us: timeout.as_micros() as f32,
             target: TARGET.min(timeout / 3).div_duration_f32(timeout),
-            state: State::Free(Free::default()),
+            state: State::Detecting(Detector::default()),
             open: 0,
             open_charges: 0,
             lost: 0,
@@ -136,33 +137,33 @@ impl ProviderLimit {
         self.open_charges -= u32::from(request.is_charge);
         match outcome {
             _ if request.epoch != self.epoch => self.lost -= 1,
-            Outcome::Response(took) => {
-                self.record_response(request, took.as_secs_f32() * 1e6 / self.timeout_us, now);
+            Outcome::Response(latency) => {
+                self.record_response(request, latency.as_secs_f32() * 1e6 / self.timeout_us, now);
             }
             Outcome::Timeout if request.begun_us < self.fast_begun_us => {}
             Outcome::Timeout => self.record(request, 1.0, now),
-            // It must not use up the one request that may exceed the limit.
+            // Such a request must not use up the one probe that may exceed the limit.
             Outcome::Unknown if request.begun_us == self.last_begin_us => self.last_begin_us = 0,
             Outcome::Unknown => {}
         }
     }
 
-    fn record_response(&mut self, request: Request, took: f32, now: Now) {
+    fn record_response(&mut self, request: Request, latency: f32, now: Now) {
         let before_us = std::mem::replace(&mut self.last_response_us, now.us);
         self.new_responses += 1;
-        if matches!(&self.state, State::Held(it) if took < it.target && it.is_silent(before_us, now))
+        if matches!(&self.state, State::Regulating(it) if latency < it.target && it.is_silent(before_us, now))
         {
             (self.lost, self.epoch) = (self.open, self.epoch.wrapping_add(1));
         }
-        self.record(request, took, now);
+        self.record(request, latency, now);
     }
 
-    fn record(&mut self, request: Request, took: f32, now: Now) {
-        let is_fast = took < FAST;
+    fn record(&mut self, request: Request, latency: f32, now: Now) {
+        let is_fast = latency < FAST;
         if request.is_charge {
             self.was_charge_fast = is_fast;
             // Charges that merely hang, beside fast queries, are no reason to begin a limit.
-            if took < 1.0 || matches!(self.state, State::Held(_)) {
+            if latency < 1.0 || matches!(self.state, State::Regulating(_)) {
                 self.slow_charge_us = (!is_fast).then_some(now.us);
             }
         } else if self.contradicts_charges(is_fast, now) {
@@ -172,8 +173,8 @@ impl ProviderLimit {
             self.fast_begun_us = self.fast_begun_us.max(request.begun_us);
         }
         match &mut self.state {
-            State::Free(free) => free.record(took, now),
-            State::Held(held) => held.record(request, took, now),
+            State::Detecting(detector) => detector.record(latency, now),
+            State::Regulating(regulator) => regulator.record(request, latency, now),
         }
     }
 
@@ -184,21 +185,21 @@ impl ProviderLimit {
         }
     }
 
-    /// How many requests may be open now. `None`: there is no limit.
+    /// Returns how many requests may be open now, or `None` if there is no limit.
     pub(super) fn open_max(&self, now_us: u64) -> Option<u32> {
-        let held = match &self.state {
-            State::Free(free) => return free.limit.map(|it| it as u32 + self.lost),
-            State::Held(held) => held,
+        let regulator = match &self.state {
+            State::Detecting(detector) => return detector.limit.map(|it| it as u32 + self.lost),
+            State::Regulating(regulator) => regulator,
         };
         let now = self.at(now_us);
-        let is_due = held.is_silent(self.last_response_us, now)
-            && now.since(self.last_begin_us) > held.target;
-        let with_trial = if is_due { self.open + 1 } else { 0 };
-        Some(with_trial.max(held.limit as u32 + self.lost))
+        let is_due = regulator.is_silent(self.last_response_us, now)
+            && now.since(self.last_begin_us) > regulator.target;
+        let with_probe = if is_due { self.open + 1 } else { 0 };
+        Some(with_probe.max(regulator.limit as u32 + self.lost))
     }
 
-    /// What admission may let in, if a new charge can wait for `wait_s`. Call it a few times a
-    /// second, because it also changes the state.
+    /// Returns the capacity for admission control, if a new charge may wait `wait_s` seconds. Call
+    /// it a few times a second, because it also advances the state.
     pub(super) fn capacity(&mut self, wait_s: f32, now_us: u64) -> Option<LinkCapacity> {
         let now = self.at(now_us);
         self.update_rate(now);
@@ -206,17 +207,17 @@ impl ProviderLimit {
         let is_silent = now.since(self.last_response_us) > NEARLY_TIMED_OUT;
         let per_second = if is_silent { 0.0 } else { (self.rate * 1e6 / self.timeout_us).max(1.0) };
         let waiting = (per_second.max(1.0) * wait_s * CHARGES_SHARE).ceil() as u32;
-        let places = self.open_max(now_us)?.saturating_add(waiting);
+        let slots = self.open_max(now_us)?.saturating_add(waiting);
         // Other requests must not keep out the charges that could show a recovery.
         let reserved = match &self.state {
-            State::Free(_) => 1,
-            State::Held(held) => held.limit as u32 / 2,
+            State::Detecting(_) => 1,
+            State::Regulating(regulator) => regulator.limit as u32 / 2,
         };
         let per_second = per_second.round() as u32;
         Some(LinkCapacity {
-            charges_max: places.saturating_sub(self.open - self.open_charges).max(reserved),
+            charges_max: slots.saturating_sub(self.open - self.open_charges).max(reserved),
             // Until the excess has drained, not even a fair share could be sent in time.
-            per_second: if self.open <= places { per_second } else { 0 },
+            per_second: if self.open <= slots { per_second } else { 0 },
             provider_rate: Some(per_second),
         })
     }
@@ -231,15 +232,16 @@ impl ProviderLimit {
 
     fn update_state(&mut self, now: Now) {
         match &mut self.state {
-            State::Free(free) => {
-                if let Some(rate) = free.find_queue(self.target, now) {
-                    self.state = State::Held(Held::new(self.target, rate, self.rate, now));
+            State::Detecting(detector) => {
+                if let Some(rate) = detector.find_queue(self.target, now) {
+                    self.state =
+                        State::Regulating(Regulator::new(self.target, rate, self.rate, now));
                 }
             }
-            State::Held(held) if held.has_ended(now) => {
-                self.state = State::Free(Free::default());
+            State::Regulating(regulator) if regulator.has_ended(now) => {
+                self.state = State::Detecting(Detector::default());
             }
-            State::Held(_) => {}
+            State::Regulating(_) => {}
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Troubles that are no queue. `https/tests/saturation` has the queues.
+//! Tests faults that must not be mistaken for a queue. `https/tests/saturation` tests queues.
 
 use super::*;
 
@@ -9,12 +9,12 @@ const TIMEOUT_MS: u64 = 15_000;
 fn is_limited(request: impl Fn(u64) -> (bool, u64)) -> bool {
     let (mut limit, mut open) = (ProviderLimit::new(Duration::from_millis(TIMEOUT_MS)), Vec::new());
     (0..120_000).step_by(100).any(|ms| {
-        let (is_charge, took_ms) = request(ms);
-        open.push((ms + took_ms, took_ms, limit.begin(is_charge, ms * 1_000)));
-        for (_, took_ms, ended) in open.extract_if(.., |it| it.0 <= ms) {
-            let outcome = match took_ms {
+        let (is_charge, latency_ms) = request(ms);
+        open.push((ms + latency_ms, latency_ms, limit.begin(is_charge, ms * 1_000)));
+        for (_, latency_ms, ended) in open.extract_if(.., |it| it.0 <= ms) {
+            let outcome = match latency_ms {
                 TIMEOUT_MS => Outcome::Timeout,
-                _ => Outcome::Response(Duration::from_millis(took_ms)),
+                _ => Outcome::Response(Duration::from_millis(latency_ms)),
             };
             limit.end(ended, outcome, ms * 1_000);
         }
@@ -23,7 +23,7 @@ fn is_limited(request: impl Fn(u64) -> (bool, u64)) -> bool {
 }
 
 #[test]
-fn a_steady_response_time_brings_no_limit_unless_it_is_the_timeout() {
+fn a_steady_response_time_below_the_timeout_causes_no_limit() {
     let times_ms = [300, 3_000, 14_000, TIMEOUT_MS];
     assert_eq!(times_ms.map(|it| is_limited(|_| (true, it))), [false, false, false, true]);
 }
@@ -39,9 +39,9 @@ fn follow_ups_that_hang_do_not_limit_new_sales() {
 }
 
 #[test]
-fn open_follow_ups_leave_a_place_for_a_charge() {
+fn open_follow_ups_leave_a_slot_for_a_charge() {
     let mut limit = ProviderLimit::new(Duration::from_millis(TIMEOUT_MS));
-    limit.state = State::Held(Held::new(limit.target, 0.0, 0.0, limit.at(0)));
+    limit.state = State::Regulating(Regulator::new(limit.target, 0.0, 0.0, limit.at(0)));
     for _ in 0..10 {
         limit.begin(false, 0);
     }

@@ -17,7 +17,7 @@ impl NodeControl {
     /// Makes the links available to the admin server's thread.
     pub fn use_links(&self, links: &Links) {
         let http = links.all().iter().filter_map(|link| match link {
-            AnyLink::Service(it) => Some(it.http().clone()),
+            AnyLink::Provider(it) => Some(it.http().clone()),
             _ => None,
         });
         self.http_links.get_or_init(|| http.collect());

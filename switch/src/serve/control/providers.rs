@@ -32,7 +32,7 @@ impl Wallets {
         metrics: &Arc<Metrics>,
     ) -> Arc<Self> {
         let wallets = config.channels.iter().zip(links.all()).filter_map(|(channel, link)| {
-            let AnyLink::Service(link) = link else { return None };
+            let AnyLink::Provider(link) = link else { return None };
             Layout::of(&channel.kind).map(|_| (channel.clone(), link.http().clone()))
         });
         Arc::new(Self {

@@ -1,6 +1,6 @@
-//! Shows the keyring to the link, the engines and operators.
+//! Publishes the keyring's state to the link, the engines and operators.
 
-use super::{Account, Keyring, Phase, Source, State, Version};
+use super::{Account, KeyVersion, Keyring, Phase, Source, State};
 use crate::channel::wechatpay::page_apps;
 use crate::channel::{AccountCertificate, Adapter, ProbeError};
 use crate::engine::KeyVerdicts;
@@ -13,24 +13,24 @@ use std::sync::Arc;
 use tracing::{info, warn};
 
 const NOTES_MAX: usize = 20;
-const IN_BOTH: &str = "its stored keys are ignored, because the keys file has it too";
-/// Stands in the place of a file's name in the status.
+const SHADOWED: &str = "its stored keys are ignored, because the keys file has it too";
+/// The text that the status shows instead of a file name.
 const PLATFORM_CERTIFICATE: &str = "the provider's platform certificate";
 
 /// What the link needs from the keyring.
 pub(in crate::link::https) struct Published {
     pub adapter: Arc<dyn Adapter>,
-    /// `None`: stored keys are still being read.
+    /// The accounts' verdicts, or `None` while stored keys are still being read.
     pub verdicts: Option<Arc<KeyVerdicts>>,
     pub accounts: u32,
     pub proven: BTreeSet<ShortText>,
     pub rotating: Vec<ShortText>,
-    /// All keys have had their first probe.
+    /// Whether all keys have had their first probe.
     pub is_tried: bool,
-    /// Other keys may fit other payers.
+    /// Whether keys have changed, which may change the payers that an account accepts.
     pub has_changed: bool,
     pub has_reloaded: bool,
-    /// Keys of a reload have just been rejected.
+    /// Whether keys from a reload have just been rejected.
     pub has_failed: bool,
 }
 
@@ -58,7 +58,7 @@ impl Keyring {
         let rotating = Vec::from_iter(self.select(Account::is_rotating));
         self.rotations = rotating.len() as u32;
         let mut versions = self.accounts.values().flat_map(Account::versions);
-        let is_retried = |it: &&Version| it.fault().is_some() && it.keys.adapter.is_ok();
+        let is_retried = |it: &&KeyVersion| it.fault().is_some() && it.keys.adapter.is_ok();
         self.rejected = versions.clone().filter(is_retried).count() as u32;
         let is_tried = versions.all(|it| it.state != State::Untried);
         let has_reloaded = is_tried && self.phase == Phase::Reloading;
@@ -82,7 +82,7 @@ impl Keyring {
         self.accounts.iter().filter(|(_, it)| is(it)).map(|(id, _)| *id).collect()
     }
 
-    /// The accounts that take new charges.
+    /// Returns the accounts that take new charges.
     fn proven(&self) -> BTreeSet<ShortText> {
         let is_reached = self.accounts.values().any(Account::works);
         let all = self.accounts.iter();
@@ -97,7 +97,7 @@ impl Keyring {
         KeyVerdicts {
             confirmed,
             unchecked: open,
-            rejected: self.select(|it| it.in_use.as_ref().and_then(Version::problem).is_some()),
+            rejected: self.select(|it| it.in_use.as_ref().and_then(KeyVersion::problem).is_some()),
             unsupported: self.select(|it| it.fault() == Some(&Fault::NoV2Key)),
             payer_check: Some(Arc::new(move |account, payer| fits.fits(account, payer))),
             appid: Some(Arc::new(move |account, payer| apps.appid(account, payer))),
@@ -112,15 +112,15 @@ impl Keyring {
         let why = match account.pending.last().map(|it| &it.state) {
             Some(State::Failed(fault)) => fault.to_string(),
             Some(State::Unreached) => ProbeError::Unavailable.to_string(),
-            _ => return self.in_both.contains(id).then(|| format!("{id}: {IN_BOTH}")),
+            _ => return self.shadowed.contains(id).then(|| format!("{id}: {SHADOWED}")),
         };
         let risk = if account.uses_files() { "; a restart would lose the old ones" } else { "" };
         Some(format!("{id}: new keys are pending: {why}{risk}"))
     }
 
-    pub(super) fn report_ignored(&self, in_both: &BTreeSet<ShortText>) {
-        for id in in_both.difference(&self.in_both) {
-            warn!("channel {}: {id}: {IN_BOTH}", self.name);
+    pub(super) fn report_ignored(&self, shadowed: &BTreeSet<ShortText>) {
+        for id in shadowed.difference(&self.shadowed) {
+            warn!("channel {}: {id}: {SHADOWED}", self.name);
         }
     }
 
@@ -157,22 +157,22 @@ impl Keyring {
     }
 }
 
-impl Version {
+impl KeyVersion {
     fn platform_expiry_s(&self, id: &ShortText) -> Option<i64> {
         self.keys.adapter.as_ref().ok()?.platform_expiry_s(id.as_str())
     }
 
-    /// Those that were entered, and the one that was downloaded.
+    /// Returns the configured certificates, and the downloaded platform certificate.
     fn certificates(&self, id: &ShortText) -> impl Iterator<Item = AccountCertificate> + use<'_> {
-        let platform = self.platform_expiry_s(id).map(|ends_s| AccountCertificate {
+        let platform = self.platform_expiry_s(id).map(|expiry_s| AccountCertificate {
             account: id.to_string(),
             path: PLATFORM_CERTIFICATE.into(),
-            expiry_s: ends_s,
+            expiry_s,
         });
         self.keys.certificates.iter().cloned().chain(platform)
     }
 
-    /// Whether it is stored, and the provider rejects it or its certificate has expired.
+    /// Whether these are stored keys that the provider rejects, or whose certificate has expired.
     fn is_revoked(&self) -> bool {
         self.keys.version.is_some()
             && (matches!(self.fault(), Some(Fault::Rejected(_))) || self.has_expired())
@@ -180,7 +180,7 @@ impl Version {
 }
 
 impl Account {
-    /// That of the keys in use, or else of those that would be.
+    /// Returns the fault of the keys in use, or else of the oldest pending keys.
     fn fault(&self) -> Option<&Fault> {
         self.versions().next()?.fault()
     }
@@ -188,7 +188,7 @@ impl Account {
     fn status(&self, id: &ShortText) -> KeyStatus {
         let (in_use, works) = (self.in_use.as_ref(), self.works());
         let can_sign = in_use.is_some_and(|it| it.keys.adapter.is_ok());
-        let rejected = |it: &Version| {
+        let rejected = |it: &KeyVersion| {
             let fault = if can_sign { it.fault() } else { it.problem() };
             Some((it.keys.version?, fault?.to_string()))
         };
@@ -198,7 +198,7 @@ impl Account {
             works,
             version: in_use.filter(|_| works).and_then(|it| it.keys.version),
             rejected: self.versions().rev().find_map(rejected),
-            is_revoked: self.versions().all(Version::is_revoked),
+            is_revoked: self.versions().all(KeyVersion::is_revoked),
             platform_expiry_s: in_use.and_then(|it| it.platform_expiry_s(id)),
         }
     }

@@ -1,10 +1,10 @@
 use super::*;
 use crate::channel::AccountCertificate;
 use crate::engine::signer;
-use crate::link::https::tests::Plain;
+use crate::link::https::tests::StubAdapter;
 use crate::metrics::service::ServiceState;
 
-/// A keyring and its provider. Keys are known by a number.
+/// A keyring with a simulated provider. Each key is identified by a small integer.
 struct Rig {
     keyring: Keyring,
     state: ServiceState,
@@ -12,11 +12,11 @@ struct Rig {
     accepted: Vec<u8>,
 }
 
-/// Its probes get no verdict.
+/// A key whose probes get no verdict.
 const THROTTLED: u8 = 99;
 
 fn file(number: u8) -> Keys {
-    Keys { digest: Some([number; 32]), ..Keys::new(Ok(Arc::new(Plain))) }
+    Keys { digest: Some([number; 32]), ..Keys::new(Ok(Arc::new(StubAdapter))) }
 }
 
 fn current(number: u8) -> Keys {
@@ -27,11 +27,11 @@ fn pending(number: u8) -> Keys {
     Keys { trust: Trust::None, ..current(number) }
 }
 
-fn configured(all: &[(&str, Keys)]) -> Configured {
+fn configured(all: &[(&str, Keys)]) -> ChannelKeys {
     let mut accounts = BTreeMap::<_, Vec<_>>::new();
     all.iter().for_each(|(id, keys)| accounts.entry(signer(id)).or_default().push(keys.clone()));
     let cause = if all[0].1.version.is_some() { Cause::Store } else { Cause::Reload };
-    Configured { cause, shared: Arc::new(Plain), accounts, in_both: BTreeSet::new() }
+    ChannelKeys { cause, shared: Arc::new(StubAdapter), accounts, shadowed: BTreeSet::new() }
 }
 
 impl Rig {
@@ -39,22 +39,22 @@ impl Rig {
         let (now, state) = (Instant::now(), ServiceState::default());
         let keyring = Keyring::new("test", configured(all), now);
         let mut rig = Self { keyring, state, now, accepted: accepted.into() };
-        rig.pass(0);
+        rig.advance(0);
         rig
     }
 
-    /// Returns the keys that are probed.
-    fn pass(&mut self, seconds: u64) -> Vec<u8> {
+    /// Advances the clock, and returns the keys that were probed.
+    fn advance(&mut self, seconds: u64) -> Vec<u8> {
         self.now += Duration::from_secs(seconds);
         let mut probed = Vec::new();
         while let Ok((id, keys)) = self.keyring.next_probe(self.now) {
             let number = keys.digest.unwrap()[0];
             let verdict: Verdict = match number {
                 THROTTLED => Err(ProbeError::Unavailable),
-                _ if self.accepted.contains(&number) => Ok(Arc::new(Plain)),
+                _ if self.accepted.contains(&number) => Ok(Arc::new(StubAdapter)),
                 _ => Err(ProbeError::Rejected("unknown key".into())),
             };
-            self.keyring.judge(id, &keys, verdict, self.now);
+            self.keyring.end_probe(id, &keys, verdict, self.now);
             probed.push(number);
         }
         self.keyring.publish(&self.state);
@@ -63,7 +63,7 @@ impl Rig {
 
     fn set(&mut self, all: &[(&str, Keys)]) -> Vec<u8> {
         self.keyring.configure(configured(all), self.now);
-        self.pass(0)
+        self.advance(0)
     }
 
     fn working(&self) -> Vec<u8> {
@@ -77,7 +77,7 @@ fn a_rejected_key_stays_pending_until_the_provider_accepts_it() {
     for has_traffic in [true, false] {
         let mut rig = Rig::new(&[("a", file(1))], &[1]);
         rig.set(&[("a", file(2))]);
-        (0..20).for_each(|_| assert_eq!(rig.pass(60), [2]));
+        (0..20).for_each(|_| assert_eq!(rig.advance(60), [2]));
         assert_eq!(rig.working(), [1]);
         let note = "a: new keys are pending: unknown key; a restart would lose the old ones";
         assert_eq!(rig.state.keys().unwrap().notes, [note]);
@@ -85,21 +85,21 @@ fn a_rejected_key_stays_pending_until_the_provider_accepts_it() {
         if has_traffic {
             rig.keyring.suspect(signer("a"), rig.now);
         }
-        rig.pass((!has_traffic).into());
+        rig.advance((!has_traffic).into());
         assert_eq!(rig.working(), [2]);
         assert!(rig.state.keys().unwrap().notes.is_empty() && rig.state.accounts_out().is_empty());
     }
 }
 
 #[test]
-fn either_key_ends_a_time_in_which_both_are_rejected() {
+fn an_account_recovers_when_either_rejected_key_is_accepted() {
     for accepted in [1, 2] {
         let mut rig = Rig::new(&[("a", file(1))], &[1]);
         rig.accepted.clear();
         rig.set(&[("a", file(2))]);
         assert!(rig.working().is_empty() && rig.state.fault_of("a").is_some());
         rig.accepted.push(accepted);
-        rig.pass(10);
+        rig.advance(10);
         assert_eq!(rig.working(), [accepted]);
     }
 }
@@ -108,7 +108,7 @@ fn either_key_ends_a_time_in_which_both_are_rejected() {
 fn only_changed_accounts_are_probed_and_none_waits_for_another() {
     let mut rig = Rig::new(&[("a", file(1)), ("b", file(2)), ("c", file(3))], &[1, 2, 3, 4]);
     assert_eq!(rig.set(&[("a", file(THROTTLED)), ("b", file(4)), ("c", file(3))]), [THROTTLED, 4]);
-    assert_eq!((rig.working(), rig.pass(10)), (vec![1, 4, 3], vec![THROTTLED]));
+    assert_eq!((rig.working(), rig.advance(10)), (vec![1, 4, 3], vec![THROTTLED]));
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn discarded_keys_do_not_take_over_or_stay() {
     rig.keyring.configure(configured(&both), rig.now);
     let (id, keys) = rig.keyring.next_probe(rig.now).unwrap();
     rig.set(&old);
-    rig.keyring.judge(id, &keys, Ok(Arc::new(Plain)), rig.now);
+    rig.keyring.end_probe(id, &keys, Ok(Arc::new(StubAdapter)), rig.now);
     assert_eq!(rig.working(), [1]);
     for (all, version) in [(&both[..], 2), (&both, 2), (&old, 1)] {
         rig.set(all);
@@ -167,9 +167,8 @@ fn discarded_keys_do_not_take_over_or_stay() {
 
 #[test]
 fn a_damaged_file_replaces_only_expired_keys() {
-    for (ends_s, is_kept) in [(i64::MAX, true), (0, false)] {
-        let certificate =
-            AccountCertificate { account: "a".into(), path: "a".into(), expiry_s: ends_s };
+    for (expiry_s, is_kept) in [(i64::MAX, true), (0, false)] {
+        let certificate = AccountCertificate { account: "a".into(), path: "a".into(), expiry_s };
         let mut rig = Rig::new(&[("a", Keys { certificates: vec![certificate], ..file(1) })], &[1]);
         rig.set(&[("a", Keys::new(Err(Fault::Invalid("damaged".into()))))]);
         assert_eq!(rig.state.keys_of("a").works, is_kept);
@@ -184,7 +183,7 @@ fn keys_that_the_log_has_replaced_stay_only_while_they_work() {
     assert_eq!(rig.working(), [1]);
     rig.accepted.clear();
     rig.keyring.suspect(signer("a"), rig.now);
-    rig.pass(0);
+    rig.advance(0);
     let verdicts = rig.keyring.publish(&rig.state).verdicts.unwrap();
     assert!(
         verdicts.unchecked.contains(&signer("a")) && verdicts.unsupported.contains(&signer("b"))
@@ -196,8 +195,8 @@ fn keys_that_the_log_has_replaced_stay_only_while_they_work() {
 fn many_rejected_accounts_are_probed_once_a_minute() {
     let ids = Vec::from_iter((0..60).map(|number| number.to_string()));
     let mut rig = Rig::new(&Vec::from_iter(ids.iter().map(|id| (id.as_str(), file(1)))), &[]);
-    (0..10).for_each(|_| drop(rig.pass(60)));
-    assert_eq!([59, 1].map(|seconds| rig.pass(seconds).len()), [0, 60]);
+    (0..10).for_each(|_| drop(rig.advance(60)));
+    assert_eq!([59, 1].map(|seconds| rig.advance(seconds).len()), [0, 60]);
 }
 
 #[test]
@@ -210,13 +209,13 @@ fn after_a_restart_the_proof_in_the_log_counts_once_any_account_works() {
     assert_eq!([a.0, b.0, c.0, d.0], ["a", "b", "c", "d"].map(signer));
     let steps: [(_, Verdict, &[&str], &[&str]); 4] = [
         (&a, Err(ProbeError::Unavailable), &[], &["a", "b", "c", "d"]),
-        (&a, Ok(Arc::new(Plain)), &["a", "b"], &["c", "d"]),
+        (&a, Ok(Arc::new(StubAdapter)), &["a", "b"], &["c", "d"]),
         (&b, Err(ProbeError::Unavailable), &["a", "b"], &["c", "d"]),
         (&b, Err(ProbeError::Rejected("revoked".into())), &["a"], &["c", "d"]),
     ];
     let ids = |all: &[&str]| BTreeSet::from_iter(all.iter().copied().map(signer));
     for (probe, verdict, confirmed, open) in steps {
-        keyring.judge(probe.0, &probe.1, verdict, now);
+        keyring.end_probe(probe.0, &probe.1, verdict, now);
         let Published { verdicts, proven, .. } = keyring.publish(&state);
         let verdicts = verdicts.unwrap();
         assert_eq!((&verdicts.confirmed, &verdicts.unchecked), (&ids(confirmed), &ids(open)));
@@ -230,7 +229,7 @@ fn keys_in_doubt_overtake_renewals_however_often_they_are_suspected() {
         let mut rig = Rig::new(&[("a", file(1)), ("b", file(2))], &[1, 2]);
         rig.keyring.renew(rig.now);
         (0..doubts).for_each(|_| rig.keyring.suspect(signer("b"), rig.now));
-        assert_eq!(rig.pass(0), [2, 1], "{doubts}");
+        assert_eq!(rig.advance(0), [2, 1], "{doubts}");
     }
 }
 
@@ -238,8 +237,8 @@ fn keys_in_doubt_overtake_renewals_however_often_they_are_suspected() {
 fn rotating_accounts_share_one_probe_a_second() {
     let mut rig = Rig::new(&["a", "b", "c"].map(|id| (id, file(1))), &[1]);
     rig.set(&["a", "b", "c"].map(|id| (id, file(2))));
-    (0..10).for_each(|_| drop(rig.pass(60)));
-    assert_eq!([2, 1].map(|seconds| rig.pass(seconds).len()), [0, 3]);
+    (0..10).for_each(|_| drop(rig.advance(60)));
+    assert_eq!([2, 1].map(|seconds| rig.advance(seconds).len()), [0, 3]);
 }
 
 #[test]

@@ -1,12 +1,12 @@
-//! A service with two addresses.
+//! Tests a provider with two addresses.
 
 use super::*;
 use crate::channel::keys::{ClientCertificate, SigningKey};
 use crate::serve::testing::eventually_async;
 
-/// Two addresses, and a link that trusts both.
-pub(super) async fn two(connections: u16) -> (Played, Played, World) {
-    let (mut first, second) = (play().await, play().await);
+/// Starts two mock addresses, and a link that trusts both.
+pub(super) async fn two_mocks(connections: u16) -> (MockProvider, MockProvider, World) {
+    let (mut first, second) = (start_mock().await, start_mock().await);
     first.ca.roots.extend(second.ca.roots.clone());
     let world =
         World::new(&first, vec![first.access.clone(), second.access.clone()], connections).await;
@@ -14,16 +14,16 @@ pub(super) async fn two(connections: u16) -> (Played, Played, World) {
 }
 
 pub(super) async fn is_paid(world: &mut World) -> bool {
-    world.ask(Operation::Charge, ANSWERS);
-    matches!(world.heard().await.1, Evidence::Response { status: ChannelStatus::Success, .. })
+    world.send(Operation::Charge, RESPONDS);
+    matches!(world.evidence().await.1, Evidence::Response { status: ChannelStatus::Success, .. })
 }
 
 #[test]
-fn no_charge_fails_for_a_first_address_that_takes_no_connection() {
+fn no_charge_fails_if_the_first_address_accepts_no_connection() {
     run(async {
-        // Its certificate is not trusted.
-        let (played, stranger) = (play().await, play().await);
-        let mut world = World::new(&played, vec![stranger.access, played.access.clone()], 1).await;
+        // The first address has an untrusted certificate.
+        let (mock, untrusted) = (start_mock().await, start_mock().await);
+        let mut world = World::new(&mock, vec![untrusted.access, mock.access.clone()], 1).await;
         for _ in 0..10 {
             assert!(is_paid(&mut world).await);
         }
@@ -32,9 +32,9 @@ fn no_charge_fails_for_a_first_address_that_takes_no_connection() {
 }
 
 #[test]
-fn an_address_that_answers_502_is_left_until_a_probe_there_succeeds() {
+fn an_address_that_returns_502_is_avoided_until_a_probe_succeeds() {
     run(async {
-        let (first, _second, mut world) = two(1).await;
+        let (first, _second, mut world) = two_mocks(1).await;
         assert!(is_paid(&mut world).await);
         first.status.store(502, Ordering::Relaxed);
         for _ in 0..5 {
@@ -57,14 +57,14 @@ fn an_address_that_answers_502_is_left_until_a_probe_there_succeeds() {
 #[test]
 fn a_probe_that_hangs_for_a_long_timeout_does_not_stop_further_probes() {
     run(async {
-        let played = Played { reply_timeout: Duration::from_secs(3_600), ..play().await };
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
-        played.status.store(502, Ordering::Relaxed);
+        let mock = MockProvider { reply_timeout: Duration::from_secs(3_600), ..start_mock().await };
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
+        mock.status.store(502, Ordering::Relaxed);
         for _ in 0..5 {
             assert!(!is_paid(&mut world).await);
         }
-        played.status.store(2, Ordering::Relaxed);
-        eventually_async("two probes arrive", || played.status.load(Ordering::Relaxed) == 0).await;
+        mock.status.store(2, Ordering::Relaxed);
+        eventually_async("two probes arrive", || mock.status.load(Ordering::Relaxed) == 0).await;
     });
 }
 
@@ -75,13 +75,13 @@ pub(super) fn client_certificate() -> ClientCertificate {
 }
 
 #[test]
-fn failures_with_a_client_certificate_say_nothing_against_the_address() {
+fn failures_with_a_client_certificate_do_not_count_against_the_address() {
     run(async {
-        let (first, _second, mut world) = two(1).await;
+        let (first, _second, mut world) = two_mocks(1).await;
         let before = first.connections.load(Ordering::Relaxed);
-        for behaviour in [[ENDS; 12], [ERRS; 12], [ANSWERS; 12]].concat() {
-            world.ask(Operation::Reverse, CERTIFIED + behaviour);
-            assert_eq!(matches!(world.heard().await.1, Evidence::Lost), behaviour == ENDS);
+        for behaviour in [[HANGS_UP; 12], [FAILS; 12], [RESPONDS; 12]].concat() {
+            world.send(Operation::Reverse, CERTIFIED + behaviour);
+            assert_eq!(matches!(world.evidence().await.1, Evidence::Lost), behaviour == HANGS_UP);
             assert_eq!(world.state.on_standby.value(), 0);
         }
         assert!(first.connections.load(Ordering::Relaxed) >= before + 36, "none is reused");
@@ -89,21 +89,21 @@ fn failures_with_a_client_certificate_say_nothing_against_the_address() {
 }
 
 #[test]
-fn declines_under_http_status_500_say_nothing_against_the_address() {
+fn declines_with_http_status_500_do_not_count_against_the_address() {
     run(async {
-        let (_first, second, mut world) = two(1).await;
+        let (_first, second, mut world) = two_mocks(1).await;
         for _ in 0..6 {
-            world.ask(Operation::Charge, ERRS);
-            world.heard().await;
+            world.send(Operation::Charge, FAILS);
+            world.evidence().await;
         }
         assert_eq!(second.connections.load(Ordering::Relaxed), 0);
     });
 }
 
 #[test]
-fn a_start_does_not_wait_for_a_first_address_that_answers_502() {
+fn a_start_does_not_wait_for_a_first_address_that_returns_502() {
     run(async {
-        let (mut first, second) = (play().await, play().await);
+        let (mut first, second) = (start_mock().await, start_mock().await);
         first.ca.roots.extend(second.ca.roots.clone());
         first.status.store(502, Ordering::Relaxed);
         let mut world = World::unconfirmed(&first, vec![first.access.clone(), second.access], 1);
@@ -112,9 +112,9 @@ fn a_start_does_not_wait_for_a_first_address_that_answers_502() {
 }
 
 #[test]
-fn a_watched_link_without_traffic_notices_an_outage_and_its_end() {
+fn a_watched_link_without_traffic_detects_an_outage_and_its_end() {
     run(async {
-        let (first, second, world) = two(1).await;
+        let (first, second, world) = two_mocks(1).await;
         let is_silent = || world.state.contact.watch(crate::clock::mono_us());
         first.status.store(502, Ordering::Relaxed);
         eventually_async("probes find the stand-by", || {
@@ -130,7 +130,7 @@ fn a_watched_link_without_traffic_notices_an_outage_and_its_end() {
 
 async fn health(world: &mut World) -> crate::engine::LinkHealth {
     loop {
-        if let LinkEvent::Health(health) = world.news.recv().await.unwrap() {
+        if let LinkEvent::Health(health) = world.events.recv().await.unwrap() {
             return health;
         }
     }
@@ -139,20 +139,21 @@ async fn health(world: &mut World) -> crate::engine::LinkHealth {
 #[test]
 fn a_provider_is_down_only_while_probes_fail_too() {
     run(async {
-        let played = play().await;
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
-        (0..10).for_each(|at| world.ask(Operation::Charge, if at < 3 { ANSWERS } else { ENDS }));
+        let mock = start_mock().await;
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
+        (0..10)
+            .for_each(|at| world.send(Operation::Charge, if at < 3 { RESPONDS } else { HANGS_UP }));
         loop {
-            match world.news.recv().await.unwrap() {
-                LinkEvent::Reached(true) => break,
+            match world.events.recv().await.unwrap() {
+                LinkEvent::Reachable(true) => break,
                 LinkEvent::Health(health) => panic!("{health:?}, although probes pass"),
                 _ => {}
             }
         }
-        played.status.store(502, Ordering::Relaxed);
-        (0..20).for_each(|_| world.ask(Operation::Charge, ANSWERS));
+        mock.status.store(502, Ordering::Relaxed);
+        (0..20).for_each(|_| world.send(Operation::Charge, RESPONDS));
         while !health(&mut world).await.is_down {}
-        played.status.store(0, Ordering::Relaxed);
+        mock.status.store(0, Ordering::Relaxed);
         assert!(!health(&mut world).await.is_down);
     });
 }

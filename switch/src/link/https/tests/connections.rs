@@ -1,39 +1,39 @@
 //! A provider that is slow to accept connections.
 
-use super::addresses::{is_paid, two};
+use super::addresses::{is_paid, two_mocks};
 use super::*;
 use crate::engine::input::Obstacle;
 use crate::serve::testing::eventually_async;
 
 #[tokio::test]
 async fn requests_share_a_warm_connection_while_new_ones_hang() {
-    let played = play().await;
-    let mut world = World::new(&played, vec![played.access.clone()], 64).await;
+    let mock = start_mock().await;
+    let mut world = World::new(&mock, vec![mock.access.clone()], 64).await;
     assert!(is_paid(&mut world).await);
-    let _closed = played.gate.lock().await;
-    let before = played.connections.load(Ordering::Relaxed);
+    let _closed = mock.gate.lock().await;
+    let before = mock.connections.load(Ordering::Relaxed);
     for _ in 0..3 {
-        (0..10).for_each(|_| world.ask(Operation::Charge, ANSWERS));
+        (0..10).for_each(|_| world.send(Operation::Charge, RESPONDS));
         for _ in 0..10 {
-            assert!(matches!(world.heard().await.1, Evidence::Response { .. }));
+            assert!(matches!(world.evidence().await.1, Evidence::Response { .. }));
         }
     }
-    assert!(played.connections.load(Ordering::Relaxed) < before + 10, "attempts are shared too");
+    assert!(mock.connections.load(Ordering::Relaxed) < before + 10, "attempts are shared too");
 }
 
 #[tokio::test]
 async fn time_in_our_queues_counts_against_neither_address_nor_channel() {
     let Some(machine) = Machine::isolate() else { return };
-    let played = play().await;
-    let mut world = World::new(&played, vec![played.access.clone()], 64).await;
-    let closed = played.gate.lock().await;
-    let send = request(Priority::Normal, Operation::Charge, ANSWERS, "m");
+    let mock = start_mock().await;
+    let mut world = World::new(&mock, vec![mock.access.clone()], 64).await;
+    let closed = mock.gate.lock().await;
+    let send = request(Priority::Normal, Operation::Charge, RESPONDS, "m");
     machine.suspend_for_an_hour();
     (0..10)
         .for_each(|_| assert!(world.link.send(&send, SendBy::after(Duration::from_millis(400)))));
     let mut unsent = 0;
     while unsent < 10 {
-        match world.news.recv().await.unwrap() {
+        match world.events.recv().await.unwrap() {
             LinkEvent::Evidence(_, Evidence::NotSentYet(Obstacle::Busy)) => unsent += 1,
             LinkEvent::Capacity(_) => {}
             _ => panic!("the provider is blamed"),
@@ -41,7 +41,7 @@ async fn time_in_our_queues_counts_against_neither_address_nor_channel() {
     }
     drop(closed);
     assert!(world.link.send(&send, SendBy::after(Duration::from_secs(60))));
-    assert!(matches!(world.heard().await.1, Evidence::Response { .. }));
+    assert!(matches!(world.evidence().await.1, Evidence::Response { .. }));
     world.state.contact.set_idle_interval(600_000_000);
     let later_us = crate::clock::mono_us() + 60_000_000;
     assert!(!world.state.contact.watch(later_us), "leader placement sees a timely response");
@@ -49,21 +49,21 @@ async fn time_in_our_queues_counts_against_neither_address_nor_channel() {
 
 #[tokio::test]
 async fn an_address_that_accepts_nothing_is_left_although_requests_queue() {
-    let (first, _second, mut world) = two(8).await;
+    let (first, _second, mut world) = two_mocks(8).await;
     let _closed = first.gate.lock().await;
     while world.state.on_standby.value() == 0 {
-        let send = request(Priority::Normal, Operation::Charge, ANSWERS, "m");
+        let send = request(Priority::Normal, Operation::Charge, RESPONDS, "m");
         tokio::time::sleep(Duration::from_millis(200)).await;
         (0..6).for_each(|_| assert!(world.link.send(&send, SendBy::after(Duration::from_secs(1)))));
         for _ in 0..6 {
-            world.heard().await;
+            world.evidence().await;
         }
     }
 }
 
 #[tokio::test]
 async fn an_address_switch_keeps_usable_connections() {
-    let (first, second, mut world) = two(8).await;
+    let (first, second, mut world) = two_mocks(8).await;
     // A connection expires if the machine stalls.
     let started = std::time::Instant::now();
     first.status.store(500, Ordering::Relaxed);
@@ -78,29 +78,29 @@ async fn an_address_switch_keeps_usable_connections() {
 
 #[tokio::test]
 async fn an_orphaned_attempt_fails_no_later_request() {
-    let played = play().await;
-    let mut world = World::new(&played, vec![played.access.clone()], 8).await;
-    let closed = played.gate.lock().await;
-    let send = request(Priority::Normal, Operation::Charge, ANSWERS, "m");
+    let mock = start_mock().await;
+    let mut world = World::new(&mock, vec![mock.access.clone()], 8).await;
+    let closed = mock.gate.lock().await;
+    let send = request(Priority::Normal, Operation::Charge, RESPONDS, "m");
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(world.link.send(&send, SendBy::after(Duration::from_millis(300))));
-    world.heard().await;
-    world.ask(Operation::Charge, ANSWERS);
+    world.evidence().await;
+    world.send(Operation::Charge, RESPONDS);
     tokio::time::sleep(Duration::from_secs(1)).await;
     drop(closed);
-    assert!(matches!(world.heard().await.1, Evidence::Response { .. }));
+    assert!(matches!(world.evidence().await.1, Evidence::Response { .. }));
 }
 
 #[tokio::test]
 async fn an_unwritable_request_closes_no_connection() {
-    let played = play().await;
-    let mut world = World::new(&played, vec![played.access.clone()], 8).await;
+    let mock = start_mock().await;
+    let mut world = World::new(&mock, vec![mock.access.clone()], 8).await;
     let started = std::time::Instant::now();
     assert!(is_paid(&mut world).await);
-    let before = played.connections.load(Ordering::Relaxed);
-    world.ask(Operation::Charge, UNWRITABLE);
-    world.heard().await;
+    let before = mock.connections.load(Ordering::Relaxed);
+    world.send(Operation::Charge, UNWRITABLE);
+    world.evidence().await;
     assert!(is_paid(&mut world).await);
     let may_have_expired = started.elapsed() >= super::super::connection::IDLE;
-    assert!(played.connections.load(Ordering::Relaxed) == before || may_have_expired);
+    assert!(mock.connections.load(Ordering::Relaxed) == before || may_have_expired);
 }

@@ -24,13 +24,13 @@ async fn relay(listener: TcpListener, port: u16, open: Arc<()>) {
 #[test]
 fn lost_probes_do_not_delay_the_next_one() {
     run(async {
-        let (played, open) = (play().await, Arc::new(()));
+        let (mock, open) = (start_mock().await, Arc::new(()));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let access = local(listener.local_addr().unwrap().port());
-        tokio::spawn(relay(listener, played.access.port, Arc::clone(&open)));
+        tokio::spawn(relay(listener, mock.access.port, Arc::clone(&open)));
         let unused = Arc::strong_count(&open);
-        let world = World::new(&played, vec![access], 1).await;
-        played.status.store(99, Ordering::Relaxed);
+        let world = World::new(&mock, vec![access], 1).await;
+        mock.status.store(99, Ordering::Relaxed);
         eventually_async("three probes wait at once", || {
             world.state.contact.watch(crate::clock::mono_us());
             Arc::strong_count(&open) >= unused + 3
@@ -42,12 +42,12 @@ fn lost_probes_do_not_delay_the_next_one() {
 #[test]
 fn an_overdue_response_does_not_count_for_leader_placement() {
     run(async {
-        let played = Played { overdue: Duration::ZERO, ..play().await };
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
+        let mock = MockProvider { overdue: Duration::ZERO, ..start_mock().await };
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
         world.state.contact.set_idle_interval(600_000_000);
         world.state.contact.responded(crate::clock::mono_us());
-        world.ask(Operation::Query, ANSWERS);
-        let (_, evidence) = world.heard().await;
+        world.send(Operation::Query, RESPONDS);
+        let (_, evidence) = world.evidence().await;
         assert!(matches!(evidence, Evidence::Response { .. }), "{evidence:?}");
         assert!(world.state.contact.watch(crate::clock::mono_us() + 60_000_000));
     });

@@ -7,26 +7,26 @@ use crate::serve::testing::eventually_async;
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
 
-/// [`Plain`] with these accounts. The mock service refuses the one named `bad`.
+/// [`StubAdapter`] with these accounts. The mock provider rejects the one named `bad`.
 #[derive(Clone)]
-struct Keys {
+struct KeysAdapter {
     accounts: Vec<&'static str>,
-    /// The service's behaviour for the other accounts' probes.
+    /// The provider's behaviour for the other accounts' probes.
     probed: Arc<AtomicU64>,
-    /// It refuses the one named `closed`, too.
+    /// Whether the provider also rejects the account named `closed`.
     is_closed: Arc<AtomicBool>,
-    /// Its behaviour when its own keys are fetched; `None`: they are fixed.
+    /// The provider's behaviour when its keys are fetched, or `None` if they are fixed.
     fetched: Option<u64>,
-    /// The accounts work without fetched keys.
+    /// Whether the accounts work without fetched keys.
     has_public_key: bool,
-    /// Only a fetched key verifies the responses.
+    /// Whether only a fetched key verifies the responses.
     needs_fetch: bool,
     decrypts: Option<bool>,
 }
 
-fn keys(accounts: &[&'static str], probed: u64) -> Box<Keys> {
+fn keys(accounts: &[&'static str], probed: u64) -> Box<KeysAdapter> {
     let (probed, is_closed) = (Arc::new(probed.into()), Arc::default());
-    Box::new(Keys {
+    Box::new(KeysAdapter {
         accounts: accounts.to_vec(),
         probed,
         is_closed,
@@ -37,17 +37,17 @@ fn keys(accounts: &[&'static str], probed: u64) -> Box<Keys> {
     })
 }
 
-/// A reload in which all accounts have other files than at the start.
-fn changed(keys: Box<dyn Adapter>) -> Configured {
-    let mut all = Configured::from(loaded(keys));
+/// Returns a reload in which every account's files have changed.
+fn changed(keys: Box<dyn Adapter>) -> ChannelKeys {
+    let mut all = ChannelKeys::from(loaded(keys));
     all.accounts.values_mut().flatten().for_each(|keys| keys.digest = Some([1; 32]));
     all
 }
 
-impl Adapter for Keys {
+impl Adapter for KeysAdapter {
     fn with_accounts(&self, sources: &[(&str, &dyn Adapter)]) -> Box<dyn Adapter> {
         let first = sources.first().and_then(|(_, from)| from.downcast::<Self>());
-        Box::new(first.cloned().unwrap_or(*keys(&[], ANSWERS)))
+        Box::new(first.cloned().unwrap_or(*keys(&[], RESPONDS)))
     }
 
     fn has_provider_key(&self, _: &str) -> bool {
@@ -58,8 +58,8 @@ impl Adapter for Keys {
         Ok(())
     }
 
-    fn remark(&self, answer: &HttpMessage<'_>) -> Remark {
-        let request_id = answer.header("X-Said").unwrap_or_default().into();
+    fn remark(&self, response: &HttpMessage<'_>) -> Remark {
+        let request_id = response.header("X-Said").unwrap_or_default().into();
         Remark { request_id, ..Remark::default() }
     }
 
@@ -74,23 +74,23 @@ impl Adapter for Keys {
         } else {
             self.probed.load(Ordering::Relaxed)
         };
-        Ok(HttpRequest { path: format!("/{does}"), ..Plain.probe(account, now, nonce)? })
+        Ok(HttpRequest { path: format!("/{does}"), ..StubAdapter.probe(account, now, nonce)? })
     }
 
     fn check_probe(
         &self,
         account: &str,
-        heard: &HttpMessage<'_>,
+        message: &HttpMessage<'_>,
         now: HostTime,
     ) -> Result<(), ProbeError> {
         if self.needs_fetch {
             return Err(ProbeError::Rejected("unknown key".into()));
         }
-        // Something else answers with 403 in the service's place.
-        if heard.status == 403 {
+        // Status 403 stands for a response that did not come from the provider.
+        if message.status == 403 {
             Err(ProbeError::Unavailable)
         } else {
-            Plain.check_probe(account, heard, now)
+            StubAdapter.check_probe(account, message, now)
         }
     }
 
@@ -110,17 +110,17 @@ impl Adapter for Keys {
     fn with_keys(
         &self,
         _: &str,
-        heard: &HttpMessage<'_>,
+        message: &HttpMessage<'_>,
         _: HostTime,
     ) -> Result<Box<dyn Adapter>, String> {
-        match heard.status == 200 || self.has_public_key {
+        match message.status == 200 || self.has_public_key {
             true => Ok(Box::new(Self { needs_fetch: false, ..self.clone() })),
             false => Err("no keys".into()),
         }
     }
 
     fn product(&self) -> &'static Product {
-        Plain.product()
+        StubAdapter.product()
     }
 
     fn request(
@@ -135,12 +135,16 @@ impl Adapter for Keys {
     fn response(
         &self,
         call: &ProviderCall<'_>,
-        heard: &HttpMessage<'_>,
+        message: &HttpMessage<'_>,
         now: HostTime,
         nonce: &[u8; 16],
     ) -> ProviderReply {
-        let failed = heard.status != 200;
-        ProviderReply { keys_rejected: failed, failed, ..Plain.response(call, heard, now, nonce) }
+        let failed = message.status != 200;
+        ProviderReply {
+            keys_rejected: failed,
+            failed,
+            ..StubAdapter.response(call, message, now, nonce)
+        }
     }
 
     fn callback(&self, _: &HttpMessage<'_>, _: HostTime) -> Result<Callback, Unverified> {
@@ -153,13 +157,13 @@ impl Adapter for Keys {
 }
 
 impl World {
-    fn of(keys: Box<Keys>, played: &Played) -> Self {
-        Self::with(keys, played, vec![played.access.clone()], 1)
+    fn of(keys: Box<KeysAdapter>, mock: &MockProvider) -> Self {
+        Self::with(keys, mock, vec![mock.access.clone()], 1)
     }
 
     async fn confirms(&mut self, accounts: &[&str]) {
         eventually_async("the accounts are confirmed", || {
-            let Ok(LinkEvent::Verdicts(verdicts)) = self.news.try_recv() else { return false };
+            let Ok(LinkEvent::Verdicts(verdicts)) = self.events.try_recv() else { return false };
             verdicts.confirmed.iter().map(|it| it.as_str()).eq(accounts.iter().copied())
         })
         .await;
@@ -167,57 +171,59 @@ impl World {
 }
 
 #[test]
-fn accounts_are_probed_side_by_side() {
+fn accounts_are_probed_concurrently() {
     run(async {
-        let played = play().await;
-        let mut world = World::of(keys(&["a", "b", "c"], WAITS), &played);
+        let mock = start_mock().await;
+        let mut world = World::of(keys(&["a", "b", "c"], WAITS), &mock);
         eventually_async("none waits for another", || {
-            let is_told =
-                matches!(world.news.try_recv(), Ok(LinkEvent::Verdicts(_) | LinkEvent::Reached(_)));
-            assert!(!is_told, "probes have timed out");
-            played.connections.load(Ordering::Relaxed) >= 3
+            let is_reported = matches!(
+                world.events.try_recv(),
+                Ok(LinkEvent::Verdicts(_) | LinkEvent::Reachable(_))
+            );
+            assert!(!is_reported, "probes have timed out");
+            mock.connections.load(Ordering::Relaxed) >= 3
         })
         .await;
     });
 }
 
 #[test]
-fn new_keys_wait_for_a_service_that_is_away() {
+fn new_keys_wait_for_an_unreachable_provider() {
     run(async {
-        let played = play().await;
-        let mut world = World::of(keys(&["a"], ANSWERS), &played);
+        let mock = start_mock().await;
+        let mut world = World::of(keys(&["a"], RESPONDS), &mock);
         world.confirms(&["a"]).await;
-        let (new, before) = (keys(&["a", "b"], ENDS), played.connections.load(Ordering::Relaxed));
+        let (new, before) = (keys(&["a", "b"], HANGS_UP), mock.connections.load(Ordering::Relaxed));
         let probed = Arc::clone(&new.probed);
-        world.link.replace(changed(new));
-        let connections = || played.connections.load(Ordering::Relaxed);
+        world.link.replace_keys(changed(new));
+        let connections = || mock.connections.load(Ordering::Relaxed);
         eventually_async("they are probed in vain", || connections() > before).await;
-        probed.store(ANSWERS, Ordering::Relaxed);
+        probed.store(RESPONDS, Ordering::Relaxed);
         world.confirms(&["a", "b"]).await;
     });
 }
 
 #[test]
-fn an_account_that_was_refused_already_does_not_hold_up_new_keys() {
+fn an_account_that_was_rejected_already_does_not_hold_up_new_keys() {
     run(async {
-        let played = play().await;
-        let mut world = World::of(keys(&["a", "bad"], ANSWERS), &played);
+        let mock = start_mock().await;
+        let mut world = World::of(keys(&["a", "bad"], RESPONDS), &mock);
         world.confirms(&["a"]).await;
-        world.link.replace(changed(keys(&["a", "bad", "c"], ANSWERS)));
+        world.link.replace_keys(changed(keys(&["a", "bad", "c"], RESPONDS)));
         world.confirms(&["a", "c"]).await;
     });
 }
 
 #[test]
-fn new_keys_that_the_service_refuses_are_reported_and_not_used() {
+fn new_keys_that_the_provider_rejects_are_reported_and_not_used() {
     run(async {
-        let played = play().await;
-        let mut world = World::of(keys(&["a"], ANSWERS), &played);
+        let mock = start_mock().await;
+        let mut world = World::of(keys(&["a"], RESPONDS), &mock);
         world.confirms(&["a"]).await;
-        world.link.replace(changed(keys(&["bad"], ANSWERS)));
-        while !matches!(world.news.recv().await, Some(LinkEvent::KeysRefused)) {}
+        world.link.replace_keys(changed(keys(&["bad"], RESPONDS)));
+        while !matches!(world.events.recv().await, Some(LinkEvent::KeysRejected)) {}
         assert!(world.verdicts().await.confirmed.iter().map(|it| it.as_str()).eq(["a"]));
-        world.link.replace(changed(keys(&["b"], ANSWERS)));
+        world.link.replace_keys(changed(keys(&["b"], RESPONDS)));
         world.confirms(&["b"]).await;
     });
 }
@@ -225,59 +231,59 @@ fn new_keys_that_the_service_refuses_are_reported_and_not_used() {
 #[test]
 fn a_new_account_that_is_rejected_does_not_hold_up_the_others() {
     run(async {
-        let played = play().await;
-        let mut world = World::of(keys(&["a"], ANSWERS), &played);
+        let mock = start_mock().await;
+        let mut world = World::of(keys(&["a"], RESPONDS), &mock);
         world.confirms(&["a"]).await;
-        world.link.replace(changed(keys(&["a", "bad", "c"], ANSWERS)));
+        world.link.replace_keys(changed(keys(&["a", "bad", "c"], RESPONDS)));
         world.confirms(&["a", "c"]).await;
         eventually_async("it is out", || world.state.accounts_out().keys().eq(["bad"])).await;
     });
 }
 
 #[test]
-fn keys_that_wait_for_the_service_are_not_replaced_by_unchecked_ones() {
+fn keys_that_wait_for_the_provider_are_not_replaced_by_unchecked_ones() {
     run(async {
-        let played = play().await;
-        let (old, new) = (keys(&["a"], ENDS), keys(&["a"], REDIRECTS));
+        let mock = start_mock().await;
+        let (old, new) = (keys(&["a"], HANGS_UP), keys(&["a"], REDIRECTS));
         let probed = Arc::clone(&old.probed);
-        let mut world = World::of(old, &played);
+        let mut world = World::of(old, &mock);
         assert_eq!(world.verdicts().await.unchecked.len(), 1);
-        let before = played.connections.load(Ordering::Relaxed);
-        world.link.replace(changed(new));
-        let connections = || played.connections.load(Ordering::Relaxed);
+        let before = mock.connections.load(Ordering::Relaxed);
+        world.link.replace_keys(changed(new));
+        let connections = || mock.connections.load(Ordering::Relaxed);
         eventually_async("the link has taken them up", || connections() > before + 2).await;
-        probed.store(ANSWERS, Ordering::Relaxed);
+        probed.store(RESPONDS, Ordering::Relaxed);
         world.confirms(&["a"]).await;
     });
 }
 
 #[test]
-fn an_account_that_the_service_has_closed_does_not_hold_up_new_keys() {
+fn an_account_that_the_provider_has_closed_does_not_hold_up_new_keys() {
     run(async {
-        let played = play().await;
-        let old = keys(&["a", "closed"], ANSWERS);
+        let mock = start_mock().await;
+        let old = keys(&["a", "closed"], RESPONDS);
         let is_closed = Arc::clone(&old.is_closed);
-        let mut world = World::of(old, &played);
+        let mut world = World::of(old, &mock);
         world.confirms(&["a", "closed"]).await;
         is_closed.store(true, Ordering::Relaxed);
-        world.link.replace(changed(Box::new(Keys {
+        world.link.replace_keys(changed(Box::new(KeysAdapter {
             is_closed,
-            ..*keys(&["a", "c", "closed"], ANSWERS)
+            ..*keys(&["a", "c", "closed"], RESPONDS)
         })));
         world.confirms(&["a", "c"]).await;
     });
 }
 
 #[test]
-fn an_account_whose_keys_are_revoked_is_out_until_they_work_again() {
+fn an_account_with_revoked_keys_is_disabled_until_they_work_again() {
     run(async {
-        let played = play().await;
-        let mut world = World::new(&played, vec![played.access.clone()], 1).await;
-        played.status.store(401, Ordering::Relaxed);
-        world.ask(Operation::Charge, ANSWERS);
+        let mock = start_mock().await;
+        let mut world = World::new(&mock, vec![mock.access.clone()], 1).await;
+        mock.status.store(401, Ordering::Relaxed);
+        world.send(Operation::Charge, RESPONDS);
         world.confirms(&[]).await;
         assert_eq!(world.state.fault_of("1900000109").as_deref(), Some("refused"));
-        played.status.store(0, Ordering::Relaxed);
+        mock.status.store(0, Ordering::Relaxed);
         world.confirms(&["1900000109"]).await;
         assert!(world.state.accounts_out().is_empty());
     });
@@ -286,10 +292,11 @@ fn an_account_whose_keys_are_revoked_is_out_until_they_work_again() {
 #[test]
 fn only_an_account_that_needs_fetched_keys_waits_for_them() {
     run(async {
-        let played = play().await;
+        let mock = start_mock().await;
         for (has_public_key, expected) in [(true, (1, 0)), (false, (0, 1))] {
-            let keys = Keys { fetched: Some(ERRS), has_public_key, ..*keys(&["a"], ANSWERS) };
-            let verdicts = World::of(Box::new(keys), &played).verdicts().await;
+            let keys =
+                KeysAdapter { fetched: Some(FAILS), has_public_key, ..*keys(&["a"], RESPONDS) };
+            let verdicts = World::of(Box::new(keys), &mock).verdicts().await;
             assert_eq!((verdicts.confirmed.len(), verdicts.unchecked.len()), expected);
         }
     });
@@ -297,17 +304,17 @@ fn only_an_account_that_needs_fetched_keys_waits_for_them() {
 
 #[tokio::test]
 async fn a_rotation_loses_only_the_request_in_flight_and_does_not_blame_the_provider() {
-    let played = play().await;
-    let [old, new] = [ANSWERS, REDIRECTS].map(|probed| keys(&["1900000109"], probed));
-    let registered = [(Arc::clone(&old.probed), REDIRECTS), (Arc::clone(&new.probed), ANSWERS)];
-    let mut world = World::of(old, &played);
+    let mock = start_mock().await;
+    let [old, new] = [RESPONDS, REDIRECTS].map(|probed| keys(&["1900000109"], probed));
+    let registered = [(Arc::clone(&old.probed), REDIRECTS), (Arc::clone(&new.probed), RESPONDS)];
+    let mut world = World::of(old, &mock);
     world.confirms(&["1900000109"]).await;
-    world.link.replace(changed(new));
-    while !matches!(world.news.recv().await, Some(LinkEvent::KeysRefused)) {}
+    world.link.replace_keys(changed(new));
+    while !matches!(world.events.recv().await, Some(LinkEvent::KeysRejected)) {}
     registered.iter().for_each(|(key, does)| key.store(*does, Ordering::Relaxed));
     for is_first in [true, false, false] {
-        world.ask(Operation::Charge, ANSWERS);
-        match world.heard().await.1 {
+        world.send(Operation::Charge, RESPONDS);
+        match world.evidence().await.1 {
             Evidence::Response { status: ChannelStatus::Success, .. } => {}
             Evidence::Response { detail: Evidence::ACCOUNT_BLAMED, .. } if is_first => {}
             other => panic!("{other:?}"),
@@ -317,7 +324,7 @@ async fn a_rotation_loses_only_the_request_in_flight_and_does_not_blame_the_prov
 
 #[tokio::test]
 async fn a_download_does_not_prove_a_key_that_an_operator_has_entered() {
-    let played = play().await;
+    let mock = start_mock().await;
     for (trust, has_public_key, needs_fetch, decrypts, fault) in [
         (Trust::None, true, true, None, Some("does not sign with")),
         (Trust::None, true, false, Some(false), Some("api_key")),
@@ -326,13 +333,19 @@ async fn a_download_does_not_prove_a_key_that_an_operator_has_entered() {
         (Trust::ProviderKey, true, true, Some(true), None),
         (Trust::ProviderKey, true, true, Some(false), Some("api_key")),
     ] {
-        let (world, fetched) = (World::of(keys(&[], ANSWERS), &played), Some(ANSWERS));
-        let new = Keys { fetched, has_public_key, needs_fetch, decrypts, ..*keys(&["a"], ANSWERS) };
+        let (world, fetched) = (World::of(keys(&[], RESPONDS), &mock), Some(RESPONDS));
+        let new = KeysAdapter {
+            fetched,
+            has_public_key,
+            needs_fetch,
+            decrypts,
+            ..*keys(&["a"], RESPONDS)
+        };
         let mut all = changed(Box::new(new));
         for keys in all.accounts.values_mut().flatten() {
             (keys.version, keys.trust) = (Some(1), trust);
         }
-        world.link.replace(all);
+        world.link.replace_keys(all);
         let status = || world.state.keys_of("a");
         eventually_async("a verdict", || status().works || status().rejected.is_some()).await;
         assert_eq!(world.link.adapter().accounts().is_empty(), fault.is_some(), "{fault:?}");
@@ -341,27 +354,27 @@ async fn a_download_does_not_prove_a_key_that_an_operator_has_entered() {
 }
 
 /// Enough accounts for one round of probes to give up an address.
-const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
+const ACCOUNTS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// Starts a link while something else answers at the first address, with this status.
+/// Starts a link while another server responds with this status at the first address.
 async fn confirms_at_the_stand_by(keys: Box<dyn Adapter>, status: u16) {
-    let (mut first, second) = (play().await, play().await);
+    let (mut first, second) = (start_mock().await, start_mock().await);
     first.ca.roots.extend(second.ca.roots.clone());
     first.status.store(status, Ordering::Relaxed);
     let mut world = World::with(keys, &first, vec![first.access.clone(), second.access], 1);
-    world.confirms(&FIVE).await;
+    world.confirms(&ACCOUNTS).await;
 }
 
 #[test]
-fn keys_are_fetched_at_the_stand_by_if_a_stranger_answers_first() {
-    let keys = Keys { fetched: Some(ANSWERS), ..*keys(&FIVE, ANSWERS) };
+fn keys_are_fetched_at_the_standby_if_another_server_has_the_first_address() {
+    let keys = KeysAdapter { fetched: Some(RESPONDS), ..*keys(&ACCOUNTS, RESPONDS) };
     run(confirms_at_the_stand_by(Box::new(keys), 403));
 }
 
 #[test]
-fn tokens_are_confirmed_at_the_stand_by_if_a_proxy_answers_404_first() {
-    let list = FIVE.map(|id| format!("[[accounts]]\nid = '{id}'\ntoken = '{id}'\n")).concat();
-    let mut files = FIVE.map(|id| (id, id.repeat(16).into_bytes())).to_vec();
+fn tokens_are_confirmed_at_the_standby_if_a_proxy_returns_404_first() {
+    let list = ACCOUNTS.map(|id| format!("[[accounts]]\nid = '{id}'\ntoken = '{id}'\n")).concat();
+    let mut files = ACCOUNTS.map(|id| (id, id.repeat(16).into_bytes())).to_vec();
     files.push(("own.toml", list.into_bytes()));
     let path = Path::new("own.toml");
     let file = KeysFile { path, callbacks: "", access: "", now_s: 0, files: &files };

@@ -1,39 +1,39 @@
-//! Where signatures are made, and what becomes of a request whose time ends meanwhile.
+//! Tests which threads sign, and what happens to a request that expires meanwhile.
 
 use super::super::connection::{Connection, Exchange};
 use super::*;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-/// [`Plain`] with fetched keys, which notes every call that needs a key.
+/// [`StubAdapter`] with fetched keys, which records every call that needs a key.
 #[derive(Clone, Default)]
-struct Watched {
-    /// The method, and its thread.
+struct SpyAdapter {
+    /// Each call's method and thread name.
     calls: Arc<Mutex<Vec<(&'static str, String)>>>,
-    /// No request's signature ends while this is set.
+    /// Blocks the signing of requests while it is set.
     is_stuck: Arc<AtomicBool>,
 }
 
-impl Watched {
-    fn note(&self, method: &'static str) -> Plain {
+impl SpyAdapter {
+    fn note(&self, method: &'static str) -> StubAdapter {
         let thread = std::thread::current().name().unwrap().to_owned();
         self.calls.lock().unwrap().push((method, thread));
-        Plain
+        StubAdapter
     }
 
     fn count(&self, method: &str) -> usize {
         self.calls.lock().unwrap().iter().filter(|call| call.0 == method).count()
     }
 
-    async fn link(&self, played: &Played, connections: u16) -> World {
-        let access = vec![played.access.clone()];
-        let mut world = World::with(Box::new(self.clone()), played, access, connections);
+    async fn link(&self, mock: &MockProvider, connections: u16) -> World {
+        let access = vec![mock.access.clone()];
+        let mut world = World::with(Box::new(self.clone()), mock, access, connections);
         while world.verdicts().await.confirmed.is_empty() {}
         world
     }
 }
 
-impl Adapter for Watched {
+impl Adapter for SpyAdapter {
     fn with_accounts(&self, _: &[(&str, &dyn Adapter)]) -> Box<dyn Adapter> {
         Box::new(self.clone())
     }
@@ -54,11 +54,11 @@ impl Adapter for Watched {
     fn response(
         &self,
         call: &ProviderCall<'_>,
-        heard: &HttpMessage<'_>,
+        message: &HttpMessage<'_>,
         now: HostTime,
         nonce: &[u8; 16],
     ) -> ProviderReply {
-        self.note("answer").response(call, heard, now, nonce)
+        self.note("answer").response(call, message, now, nonce)
     }
 
     fn keys_request(&self, account: &str, now: HostTime, nonce: &[u8; 16]) -> Option<HttpRequest> {
@@ -90,30 +90,30 @@ impl Adapter for Watched {
     fn check_probe(
         &self,
         account: &str,
-        heard: &HttpMessage<'_>,
+        message: &HttpMessage<'_>,
         now: HostTime,
     ) -> Result<(), ProbeError> {
-        self.note("proves").check_probe(account, heard, now)
+        self.note("proves").check_probe(account, message, now)
     }
 
-    fn callback(&self, heard: &HttpMessage<'_>, now: HostTime) -> Result<Callback, Unverified> {
-        self.note("notice").callback(heard, now)
+    fn callback(&self, message: &HttpMessage<'_>, now: HostTime) -> Result<Callback, Unverified> {
+        self.note("notice").callback(message, now)
     }
 
     fn product(&self) -> &'static Product {
-        Plain.product()
+        StubAdapter.product()
     }
 
     fn accounts(&self) -> Vec<String> {
-        Plain.accounts()
+        StubAdapter.accounts()
     }
 
     fn fits(&self, _: &str, _: &PayerDetails<'_>) -> Result<(), &'static str> {
         Ok(())
     }
 
-    fn remark(&self, answer: &HttpMessage<'_>) -> Remark {
-        Plain.remark(answer)
+    fn remark(&self, response: &HttpMessage<'_>) -> Remark {
+        StubAdapter.remark(response)
     }
 
     fn bills(&self) -> Option<&dyn crate::channel::bill::Downloads> {
@@ -123,18 +123,18 @@ impl Adapter for Watched {
 
 #[tokio::test]
 async fn nothing_is_signed_or_verified_on_the_thread_of_a_link() {
-    let (played, watched) = (play().await, Watched::default());
-    let mut world = watched.link(&played, 8_192).await;
+    let (mock, spy) = (start_mock().await, SpyAdapter::default());
+    let mut world = spy.link(&mock, 8_192).await;
     for operation in [Operation::Charge, Operation::Query] {
-        world.ask(operation, ANSWERS);
-        assert!(matches!(world.heard().await, (ANSWERS, Evidence::Response { .. })));
+        world.send(operation, RESPONDS);
+        assert!(matches!(world.evidence().await, (RESPONDS, Evidence::Response { .. })));
     }
-    assert_eq!(world.link.hear(Vec::new(), GENUINE.into()).await, Some(Ok(genuine())));
+    assert_eq!(world.link.verify_callback(Vec::new(), GENUINE.into()).await, Some(Ok(genuine())));
     // An address that has failed is probed, too.
-    (0..5).for_each(|_| world.ask(Operation::Charge, ENDS));
-    while !matches!(world.news.recv().await.unwrap(), LinkEvent::Reached(true)) {}
+    (0..5).for_each(|_| world.send(Operation::Charge, HANGS_UP));
+    while !matches!(world.events.recv().await.unwrap(), LinkEvent::Reachable(true)) {}
 
-    let calls = watched.calls.lock().unwrap();
+    let calls = spy.calls.lock().unwrap();
     assert!(calls.iter().all(|(_, thread)| thread.starts_with("sign-")), "{calls:?}");
     let methods: BTreeSet<_> = calls.iter().map(|call| call.0).collect();
     let all = ["request", "answer", "keys_request", "with_keys", "probe", "proves", "notice"];
@@ -142,36 +142,38 @@ async fn nothing_is_signed_or_verified_on_the_thread_of_a_link() {
 }
 
 #[tokio::test]
-async fn a_request_whose_time_ends_at_the_pool_is_reported_at_once_and_never_leaves() {
-    let (played, watched) = (play().await, Watched::default());
-    let mut world = watched.link(&played, 8).await;
-    let before = played.connections.load(Ordering::Relaxed);
-    watched.is_stuck.store(true, Ordering::Relaxed);
-    // Two are being signed side by side, and a third waits for a thread.
-    while watched.count("request") < 2 {
-        (0..3).for_each(|_| world.ask_within(Operation::Charge, ENDS, Duration::from_millis(200)));
+async fn a_request_that_expires_during_signing_is_reported_at_once_and_never_sent() {
+    let (mock, spy) = (start_mock().await, SpyAdapter::default());
+    let mut world = spy.link(&mock, 8).await;
+    let before = mock.connections.load(Ordering::Relaxed);
+    spy.is_stuck.store(true, Ordering::Relaxed);
+    // Two requests are being signed concurrently, and a third waits for a thread.
+    while spy.count("request") < 2 {
+        (0..3).for_each(|_| {
+            world.send_within(Operation::Charge, HANGS_UP, Duration::from_millis(200))
+        });
         for _ in 0..3 {
-            assert!(matches!(world.heard().await, (ENDS, Evidence::NotSentYet(_))));
+            assert!(matches!(world.evidence().await, (HANGS_UP, Evidence::NotSentYet(_))));
         }
     }
-    watched.is_stuck.store(false, Ordering::Relaxed);
-    world.ask(Operation::Charge, ANSWERS);
-    assert!(matches!(world.heard().await, (ANSWERS, Evidence::Response { .. })));
-    assert_eq!(watched.count("request"), 3, "the third was never signed");
-    assert_eq!(played.connections.load(Ordering::Relaxed), before + 1);
+    spy.is_stuck.store(false, Ordering::Relaxed);
+    world.send(Operation::Charge, RESPONDS);
+    assert!(matches!(world.evidence().await, (RESPONDS, Evidence::Response { .. })));
+    assert_eq!(spy.count("request"), 3, "the third was never signed");
+    assert_eq!(mock.connections.load(Ordering::Relaxed), before + 1);
 }
 
 #[tokio::test]
-async fn a_request_whose_time_ends_while_other_connections_have_their_turn_is_not_written() {
+async fn a_request_that_expires_while_other_connections_run_is_not_written() {
     const HOLD: Duration = Duration::from_millis(50);
     let test = async {
         let (ours, mut theirs) = tokio::io::duplex(4_096);
         tokio::task::spawn_local(async { std::thread::sleep(HOLD) });
         let until = SendBy::after(HOLD);
         let mut open = Connection::over(Box::new(ours), &local(1)).await.unwrap();
-        let request = Plain.probe("", HostTime(0), &[0; 16]).unwrap();
-        let service = async { assert_eq!(theirs.read(&mut [0; 64]).await.unwrap(), 0) };
-        let (outcome, ()) = tokio::join!(open.exchange(&request, until), service);
+        let request = StubAdapter.probe("", HostTime(0), &[0; 16]).unwrap();
+        let provider = async { assert_eq!(theirs.read(&mut [0; 64]).await.unwrap(), 0) };
+        let (outcome, ()) = tokio::join!(open.exchange(&request, until), provider);
         assert!(matches!(outcome, Exchange::Late));
     };
     tokio::task::LocalSet::new().run_until(test).await;
@@ -180,18 +182,18 @@ async fn a_request_whose_time_ends_while_other_connections_have_their_turn_is_no
 #[tokio::test]
 async fn a_charge_that_waits_during_a_suspend_is_not_sent() {
     let Some(machine) = Machine::isolate() else { return };
-    let (played, watched) = (play().await, Watched::default());
-    let mut world = watched.link(&played, 1).await;
-    watched.is_stuck.store(true, Ordering::Relaxed);
-    // One waits for its signature, and the other for the connection.
-    (0..2).for_each(|_| world.ask_within(Operation::Charge, ANSWERS, Duration::from_secs(600)));
-    while watched.count("request") == 0 {
+    let (mock, spy) = (start_mock().await, SpyAdapter::default());
+    let mut world = spy.link(&mock, 1).await;
+    spy.is_stuck.store(true, Ordering::Relaxed);
+    // One charge waits for its signature, and the other for the connection.
+    (0..2).for_each(|_| world.send_within(Operation::Charge, RESPONDS, Duration::from_secs(600)));
+    while spy.count("request") == 0 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     machine.suspend_for_an_hour();
-    watched.is_stuck.store(false, Ordering::Relaxed);
+    spy.is_stuck.store(false, Ordering::Relaxed);
     for _ in 0..2 {
-        assert!(matches!(world.heard().await, (ANSWERS, Evidence::NotSentYet(_))));
+        assert!(matches!(world.evidence().await, (RESPONDS, Evidence::NotSentYet(_))));
     }
 }
 
@@ -201,7 +203,7 @@ async fn a_partly_written_request_is_not_completed_after_a_suspend() {
     let test = async {
         let (ours, mut theirs) = tokio::io::duplex(8);
         let mut open = Connection::over(Box::new(ours), &local(1)).await.unwrap();
-        let request = Plain.probe("", HostTime(0), &[0; 16]).unwrap();
+        let request = StubAdapter.probe("", HostTime(0), &[0; 16]).unwrap();
         let provider = async {
             theirs.read_exact(&mut [0; 8]).await.unwrap();
             machine.suspend_for_an_hour();
@@ -216,22 +218,22 @@ async fn a_partly_written_request_is_not_completed_after_a_suspend() {
 
 #[tokio::test]
 async fn the_backlog_excludes_bulk_work_and_charges_that_wait_for_a_connection() {
-    let (played, watched) = (play().await, Watched::default());
-    let mut world = watched.link(&played, 8).await;
+    let (mock, spy) = (start_mock().await, SpyAdapter::default());
+    let mut world = spy.link(&mock, 8).await;
     let state = Arc::clone(&world.state);
     let counts = || state.link_signing().map(|it| (it.charges, it.waiting));
-    watched.is_stuck.store(true, Ordering::Relaxed);
-    world.ask_as(Priority::Bulk, Operation::Query, ANSWERS, Duration::from_secs(20));
-    world.ask(Operation::Query, ANSWERS);
-    (0..10).for_each(|_| world.ask(Operation::Charge, ANSWERS));
-    world.ask(Operation::Charge, LATE);
+    spy.is_stuck.store(true, Ordering::Relaxed);
+    world.send_as(Priority::Bulk, Operation::Query, RESPONDS, Duration::from_secs(20));
+    world.send(Operation::Query, RESPONDS);
+    (0..10).for_each(|_| world.send(Operation::Charge, RESPONDS));
+    world.send(Operation::Charge, LATE);
     crate::serve::testing::eventually_async("six charges and a query wait", || {
         counts() == Some((10, 7))
     })
     .await;
-    watched.is_stuck.store(false, Ordering::Relaxed);
+    spy.is_stuck.store(false, Ordering::Relaxed);
     for _ in 0..13 {
-        world.heard().await;
+        world.evidence().await;
     }
     assert_eq!(counts(), Some((0, 0)));
 }

@@ -1,5 +1,5 @@
-//! Scores the provider's limit by completed sales. `--nocapture` prints the scores, and
-//! `SIM_SEEDS` sets the number of seeds.
+//! Simulates overloaded providers, and scores the link's adaptive limit by completed sales.
+//! `--nocapture` prints the scores, and `SIM_SEEDS` sets the number of seeds.
 
 mod model;
 
@@ -7,9 +7,9 @@ use crate::engine::testing::{Random, search::env_number};
 use model::{SALES_END_S, Sale, run, unit};
 use std::ops::Range;
 
-const TROUBLE: Range<f64> = 30.0..150.0;
-const JUDGED: Range<f64> = TROUBLE.start + 45.0..TROUBLE.end;
-const AFTERWARDS: Range<f64> = TROUBLE.end + 20.0..SALES_END_S;
+const INCIDENT: Range<f64> = 30.0..150.0;
+const SCORED: Range<f64> = INCIDENT.start + 45.0..INCIDENT.end;
+const AFTERWARDS: Range<f64> = INCIDENT.end + 20.0..SALES_END_S;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -29,20 +29,20 @@ impl Kind {
     }
 }
 
-/// Draws the seconds that the provider works on a request at this second.
-type Service = fn(f64, &mut Random) -> f64;
+/// Draws the provider's processing time, in seconds, for a request that starts at a given time.
+type WorkTime = fn(f64, &mut Random) -> f64;
 
 #[derive(Clone)]
 struct Scenario {
     kind: Kind,
     sites: usize,
-    /// `false` hides all response times from the limit.
+    /// Whether the limit sees response times.
     learns: bool,
-    /// 0: the provider never queues.
+    /// The provider's number of workers, or 0 if it never queues.
     workers: usize,
-    service: Service,
+    work_time: WorkTime,
     time_scale: f64,
-    /// Sales per second during the trouble, and outside it.
+    /// Sales per second during the incident, and outside it.
     rates: (f64, f64),
     /// Requests per second of the provider's other customers.
     others: f64,
@@ -51,7 +51,7 @@ struct Scenario {
     has_fast_queries: bool,
     has_standby: bool,
     /// Tills cancel the sales that are still open after this time.
-    patience_s: Option<f64>,
+    cancel_after_s: Option<f64>,
 }
 
 impl Scenario {
@@ -62,7 +62,7 @@ impl Scenario {
             sites,
             learns: true,
             workers: (capacity * 0.4) as usize,
-            service: |_, random| spread(0.4, 0.5, random),
+            work_time: |_, random| log_normal(0.4, 0.5, random),
             time_scale: 1.0,
             rates: (capacity * times, capacity / 4.0),
             others: 0.0,
@@ -70,27 +70,26 @@ impl Scenario {
             lost_percent: 0,
             has_fast_queries: false,
             has_standby: false,
-            patience_s: None,
+            cancel_after_s: None,
         }
     }
 
     fn load(&self, at_s: f64) -> f64 {
-        if TROUBLE.contains(&at_s) { self.rates.0 } else { self.rates.1 }
+        if INCIDENT.contains(&at_s) { self.rates.0 } else { self.rates.1 }
     }
 }
 
-/// A log-normal time with this mean.
-fn spread(mean_s: f64, sigma: f64, random: &mut Random) -> f64 {
+fn log_normal(mean_s: f64, sigma: f64, random: &mut Random) -> f64 {
     let normal = (-2.0 * unit(random).ln()).sqrt() * (std::f64::consts::TAU * unit(random)).cos();
     mean_s * (sigma * normal - sigma * sigma / 2.0).exp()
 }
 
 fn step(to_s: f64, at_s: f64) -> f64 {
-    if TROUBLE.contains(&at_s) { to_s } else { 0.4 }
+    if INCIDENT.contains(&at_s) { to_s } else { 0.4 }
 }
 
 fn ramp(to_s: f64, at_s: f64) -> f64 {
-    0.4 + (to_s - 0.4) * ((at_s - TROUBLE.start) / 60.0).clamp(0.0, 1.0)
+    0.4 + (to_s - 0.4) * ((at_s - INCIDENT.start) / 60.0).clamp(0.0, 1.0)
 }
 
 fn count(sales: &[Sale], period: &Range<f64>, which: impl Fn(&Sale) -> bool) -> f64 {
@@ -125,15 +124,15 @@ impl Misses {
     }
 }
 
-/// The shares of the capacity that completes in time, of the admitted sales that are paid, and of
-/// the sales that complete afterwards.
+/// Returns three fractions: of the capacity that completes sales in time, of the admitted sales
+/// that are paid, and of the sales after the incident that complete.
 fn overload_scores(scenario: &Scenario, capacity: f64, deadline_s: f64, seed: u64) -> [f64; 3] {
     let sales = &run(scenario, seed);
-    let judged = &(JUDGED.start.max(scenario.outage.end + 20.0)..JUDGED.end);
-    let possible = count(sales, judged, |_| true).min(capacity * (judged.end - judged.start));
+    let scored = &(SCORED.start.max(scenario.outage.end + 20.0)..SCORED.end);
+    let possible = count(sales, scored, |_| true).min(capacity * (scored.end - scored.start));
     [
-        count(sales, judged, paid_within(deadline_s)) / possible,
-        count(sales, judged, paid_within(f64::MAX)) / count(sales, judged, |it| it.channel > 0),
+        count(sales, scored, paid_within(deadline_s)) / possible,
+        count(sales, scored, paid_within(f64::MAX)) / count(sales, scored, |it| it.channel > 0),
         count(sales, &AFTERWARDS, paid_within(10.0)) / count(sales, &AFTERWARDS, |_| true),
     ]
 }
@@ -142,20 +141,21 @@ fn check_overloads(kind: Kind, sizes: &[(f64, usize)]) {
     let mut misses = Misses::default();
     for &(capacity, sites) in sizes {
         let at = |times| Scenario::queueing(kind, sites, capacity, times);
-        let service: Service = |at_s, random| spread(step(2.0, at_s), 0.5, random);
+        let work_time: WorkTime = |at_s, random| log_normal(step(2.0, at_s), 0.5, random);
         for (name, scenario, share, deadline_s) in [
             ("0.9 times", at(0.9), 1.0, 10.0),
             ("1.05 times", at(1.05), 1.0, 15.0),
             ("1.2 times", at(1.2), 1.0, 15.0),
             ("2 times", at(2.0), 1.0, 10.0),
             ("5 times", at(5.0), 1.0, 10.0),
-            ("five times slower", Scenario { service, ..at(0.5) }, 0.2, 10.0),
+            ("five times slower", Scenario { work_time, ..at(0.5) }, 0.2, 10.0),
             ("others take half", Scenario { others: capacity / 2.0, ..at(1.0) }, 0.5, 10.0),
             ("after an outage", Scenario { outage: 30.0..90.0, ..at(0.5) }, 1.0, 10.0),
             ("only charges queue", Scenario { has_fast_queries: true, ..at(2.0) }, 1.0, 10.0),
         ] {
             let name = format!("{kind:?}, {capacity}/s, {sites} sites, {name}");
-            // These miss the aim: with a long timeout or few responses, a queue is slow to show.
+            // These miss the target: with a long timeout or few responses, a queue is detected
+            // late.
             let floors = match (kind, capacity * share < 2.0 * sites as f64) {
                 (Kind::Cards, true) => [10, 85, 98],
                 (Kind::Cards, false) => [60, 98, 98],
@@ -208,9 +208,9 @@ fn without_the_limit_every_kind_collapses_and_stays_down() {
 fn check_slow_providers(kind: Kind, sizes: &[(f64, usize)]) {
     let mut misses = Misses::default();
     for &(rate, sites) in sizes {
-        let with = |service| Scenario {
+        let with = |work_time| Scenario {
             workers: 0,
-            service,
+            work_time,
             time_scale: kind.timeout_s() / 15.0,
             rates: (rate, rate),
             ..Scenario::queueing(kind, sites, 0.0, 0.0)
@@ -220,20 +220,20 @@ fn check_slow_providers(kind: Kind, sizes: &[(f64, usize)]) {
             ("3 s", with(|at_s, _| step(3.0, at_s))),
             ("6 s", with(|at_s, _| step(6.0, at_s))),
             ("12 s", with(|at_s, _| step(12.0, at_s))),
-            ("about 6 s", with(|at_s, random| spread(step(6.0, at_s), 0.3, random))),
+            ("about 6 s", with(|at_s, random| log_normal(step(6.0, at_s), 0.3, random))),
             ("exponential", with(|at_s, random| -step(2.0, at_s) * unit(random).ln())),
-            ("rise to 4 s", with(|at_s, random| spread(ramp(4.0, at_s), 0.2, random))),
-            ("rise to 8 s", with(|at_s, random| spread(ramp(8.0, at_s), 0.2, random))),
+            ("rise to 4 s", with(|at_s, random| log_normal(ramp(4.0, at_s), 0.2, random))),
+            ("rise to 8 s", with(|at_s, random| log_normal(ramp(8.0, at_s), 0.2, random))),
             ("3 s, then 7 s", with(|at_s, _| step(if at_s < 70.0 { 3.0 } else { 7.0 }, at_s))),
             ("20 % lost", Scenario { lost_percent: 20, ..with(|_, _| 0.4) }),
-            ("tenfold rush", Scenario { rates: rush, ..with(|_, it| spread(2.0, 0.3, it)) }),
+            ("tenfold rush", Scenario { rates: rush, ..with(|_, it| log_normal(2.0, 0.3, it)) }),
             ("after an outage", Scenario { outage: 30.0..90.0, ..with(|_, _| 0.4) }),
         ] {
-            let judged = &(TROUBLE.start.max(scenario.outage.end)..TROUBLE.end);
+            let scored = &(INCIDENT.start.max(scenario.outage.end)..INCIDENT.end);
             let completed = |learns, seed| {
                 let sales = &run(&Scenario { learns, ..scenario.clone() }, seed);
-                count(sales, judged, paid_within(kind.timeout_s() + 3.5))
-                    / count(sales, judged, |_| true)
+                count(sales, scored, paid_within(kind.timeout_s() + 3.5))
+                    / count(sales, scored, |_| true)
             };
             let name = format!("{kind:?}, {rate}/s, {sites} sites, {name}");
             // The end of an outage shows only at the next request beyond the limit.
@@ -274,8 +274,8 @@ fn the_excess_takes_the_standby_and_the_other_sales_return_for_good() {
                 let departures = is_half_used.windows(2).filter(|it| it[0] && !it[1]).count();
                 assert!(departures <= 1, "{name}, seed {seed}: {is_half_used:?}");
                 [
-                    count(sales, &JUDGED, paid_within(10.0)) / count(sales, &JUDGED, |_| true),
-                    at_first(&JUDGED) / (20.0 * (JUDGED.end - JUDGED.start)),
+                    count(sales, &SCORED, paid_within(10.0)) / count(sales, &SCORED, |_| true),
+                    at_first(&SCORED) / (20.0 * (SCORED.end - SCORED.start)),
                     at_first(&AFTERWARDS) / count(sales, &AFTERWARDS, |_| true),
                 ]
             });
@@ -287,21 +287,21 @@ fn the_excess_takes_the_standby_and_the_other_sales_return_for_good() {
 #[test]
 fn a_wallet_that_returns_slow_from_an_outage_regains_its_sales() {
     let mut misses = Misses::default();
-    let services: [(_, Service); 3] =
+    let work_times: [(_, WorkTime); 3] =
         [("3 s", |_, _| 3.0), ("6 s", |_, _| 6.0), ("12 s", |_, _| 12.0)];
-    for (name, service) in services {
+    for (name, work_time) in work_times {
         let calm = Scenario::queueing(Kind::Wallet, 1, 0.0, 0.0);
-        let scenario = Scenario { service, rates: (10.0, 10.0), outage: 30.0..60.0, ..calm };
+        let scenario = Scenario { work_time, rates: (10.0, 10.0), outage: 30.0..60.0, ..calm };
         misses.score(&format!("{name} after an outage"), [95], |seed| {
-            let (sales, judged) = (&run(&scenario, seed), &(150.0..SALES_END_S));
-            [count(sales, judged, paid_within(18.5)) / count(sales, judged, |_| true)]
+            let (sales, scored) = (&run(&scenario, seed), &(150.0..SALES_END_S));
+            [count(sales, scored, paid_within(18.5)) / count(sales, scored, |_| true)]
         });
     }
     misses.assert_none();
 }
 
 #[test]
-fn doubts_are_resolved_while_the_overload_lasts() {
+fn payments_in_doubt_are_resolved_while_the_overload_lasts() {
     for kind in [Kind::Wallet, Kind::Http] {
         let flood = Scenario { rates: (40.0, 40.0), ..Scenario::queueing(kind, 3, 20.0, 0.0) };
         let sales = &run(&Scenario { outage: 30.0..60.0, ..flood }, 0);
@@ -315,9 +315,9 @@ fn doubts_are_resolved_while_the_overload_lasts() {
 #[test]
 fn the_cancellations_of_a_busy_wallets_outage_end_after_it() {
     let busy = Scenario { rates: (18.0, 18.0), ..Scenario::queueing(Kind::Wallet, 1, 20.0, 0.0) };
-    let sales = &run(&Scenario { outage: 30.0..100.0, patience_s: Some(20.0), ..busy }, 0);
-    assert!(count(sales, &TROUBLE, |it| it.is_lost) > 200.0);
-    assert_eq!(count(sales, &TROUBLE, |it| it.is_lost && !it.is_final), 0.0);
+    let sales = &run(&Scenario { outage: 30.0..100.0, cancel_after_s: Some(20.0), ..busy }, 0);
+    assert!(count(sales, &INCIDENT, |it| it.is_lost) > 200.0);
+    assert_eq!(count(sales, &INCIDENT, |it| it.is_lost && !it.is_final), 0.0);
 }
 
 mod long {

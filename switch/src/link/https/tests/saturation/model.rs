@@ -1,5 +1,5 @@
-//! Sites in front of one provider, in virtual time. Each site has a real engine, admission,
-//! breakers, [`Meter`] and [`Queue`]. Only the transport and the provider are modelled.
+//! Simulates sites that share one provider, in virtual time. Each site has a real engine,
+//! admission, breakers, [`Meter`] and [`Queue`]. Only the transport and the provider are modelled.
 
 use super::{Kind, Scenario};
 use crate::channel::{http, iso8583, wechatpay};
@@ -29,11 +29,11 @@ pub(super) const SALES_END_S: f64 = 200.0;
 #[derive(Default)]
 pub(super) struct Sale {
     pub(super) at_s: f64,
-    /// The channel of its last charge. 0: it was rejected.
+    /// The channel of the sale's last charge, or 0 if the sale was rejected.
     pub(super) channel: u16,
     pub(super) paid_after_s: Option<f64>,
     pub(super) is_final: bool,
-    /// A request of it was lost in the outage.
+    /// Whether one of the sale's requests was lost in the outage.
     pub(super) is_lost: bool,
     is_charged: bool,
     is_reversed: bool,
@@ -41,10 +41,10 @@ pub(super) struct Sale {
 
 enum Event<'a> {
     Sale,
-    /// A till gives up the sale with this number.
+    /// A till gives up the sale with this ID.
     Cancel(usize),
     Tick,
-    /// A request ends. At an HTTPS link, it holds a place until then.
+    /// A request ends. On an HTTPS link, it reserves a connection until then.
     End(Box<Send>, Option<ChannelStatus>, Option<Box<(Running<'a>, Request)>>),
 }
 
@@ -98,8 +98,8 @@ pub(super) fn run(scenario: &Scenario, seed: u64) -> Vec<Sale> {
 fn world(scenario: &Scenario) -> World {
     let channels = (1..=1 + u16::from(scenario.has_standby)).map(|it| channel(scenario.kind, it));
     let mut world = World::with(driver::config(channels.collect()));
-    if let Some(service) = &world.config.channels[0].provider {
-        let (whose, kind) = (AccountOf::Merchant(driver::mch()), service.set);
+    if let Some(provider) = &world.config.channels[0].provider {
+        let (whose, kind) = (AccountOf::Merchant(driver::mch()), provider.set);
         let account = "190000010900001/19000001".into();
         world.command(AdminCommand::PutAccount { owner: whose, kind, account }).unwrap();
     }
@@ -108,14 +108,14 @@ fn world(scenario: &Scenario) -> World {
 }
 
 /// A channel with the default timers of its kind.
-fn channel(kind: Kind, number: u16) -> ChannelConfig {
+fn channel(kind: Kind, channel_id: u16) -> ChannelConfig {
     let mut channel = ChannelConfig {
         reply_timeout_us: micros(kind.timeout_s()),
         reply_grace_us: if kind == Kind::Wallet { 10 * SECOND } else { 0 },
         query_plan_us: [1, 2, 4, 8, 15, 30, 60, 300].map(|it| it * SECOND).into(),
         reverse_after_us: 30 * SECOND,
         in_flight_max: 65_536,
-        ..driver::channel(number)
+        ..driver::channel(channel_id)
     };
     let product = match kind {
         Kind::Native => return channel,
@@ -156,7 +156,7 @@ impl<'a> Run<'a> {
         world.advance(now_us - world.now.mono_us);
         match event {
             Event::Sale => self.sell(site),
-            Event::Cancel(number) => self.cancel(site, number),
+            Event::Cancel(sale_id) => self.cancel(site, sale_id),
             Event::Tick => self.tick(site),
             Event::End(send, status, place) => self.end(site, &send, status, place.map(|it| *it)),
         }
@@ -167,8 +167,8 @@ impl<'a> Run<'a> {
         let at_s = self.now_s();
         self.sales.push(Sale { at_s, ..Sale::default() });
         // The amount identifies the sale in its requests.
-        let (number, world) = (self.sales.len(), &mut self.sites[site].world);
-        let mut pay = world.pay_input(&number.to_string(), number as i64);
+        let (sale_id, world) = (self.sales.len(), &mut self.sites[site].world);
+        let mut pay = world.pay_input(&sale_id.to_string(), sale_id as i64);
         pay.notify = false;
         if self.scenario.kind == Kind::Cards {
             (pay.method, pay.content) = (Method::Card, &CARD);
@@ -176,8 +176,8 @@ impl<'a> Run<'a> {
         with_capacity(world, |it, world| it.count([&mut world.engine].into_iter(), world.now));
         world.feed(crate::engine::Input::Pay(pay));
         world.run_until_idle();
-        if let Some(patience_s) = self.scenario.patience_s {
-            self.after(micros(patience_s), site, Event::Cancel(number));
+        if let Some(patience_s) = self.scenario.cancel_after_s {
+            self.after(micros(patience_s), site, Event::Cancel(sale_id));
         }
         let gap_s = self.scenario.sites as f64 / self.scenario.load(at_s);
         let gap_s = -gap_s * unit(&mut self.random).ln();
@@ -186,9 +186,9 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn cancel(&mut self, site: usize, number: usize) {
-        if matches!(self.sales[number - 1], Sale { channel: 1.., is_final: false, .. }) {
-            self.sites[site].world.reverse(&number.to_string());
+    fn cancel(&mut self, site: usize, sale_id: usize) {
+        if matches!(self.sales[sale_id - 1], Sale { channel: 1.., is_final: false, .. }) {
+            self.sites[site].world.reverse(&sale_id.to_string());
             self.sites[site].world.run_until_idle();
         }
     }
@@ -236,9 +236,9 @@ impl<'a> Run<'a> {
             open.end(send.operation, &driver::success(send, 0), now_us);
         }
         site.world.respond(send, status);
-        let number = send.request.amount.minor() as usize;
+        let sale_id = send.request.amount.minor() as usize;
         let (state, sale) =
-            (site.world.view(&number.to_string()).state, &mut self.sales[number - 1]);
+            (site.world.view(&sale_id.to_string()).state, &mut self.sales[sale_id - 1]);
         sale.is_final = state.is_final();
         if state == OrderState::Paid {
             sale.paid_after_s.get_or_insert(now_s - sale.at_s);
@@ -310,8 +310,8 @@ impl<'a> Run<'a> {
     fn serve(&mut self) -> u64 {
         let worker = self.workers.pop();
         let start_us = worker.map_or(0, |it| it.0).max(self.now_us);
-        let service_s = (self.scenario.service)(start_us as f64 / 1e6, &mut self.random);
-        let done_us = start_us + micros(service_s * self.scenario.time_scale);
+        let work_s = (self.scenario.work_time)(start_us as f64 / 1e6, &mut self.random);
+        let done_us = start_us + micros(work_s * self.scenario.time_scale);
         self.workers.extend(worker.map(|_| Reverse(done_us)));
         done_us - self.now_us
     }

@@ -1,8 +1,8 @@
 //! The threads that sign and verify for all links, one for each core.
 //!
 //! An RSA signature takes several times as long as the rest of a payment. Responses and callbacks
-//! go first, because they are cheap and complete admitted payments. The queues are as long as the
-//! number of tasks that wait for the pool, which admission bounds by the pool's speed.
+//! go first, because they are cheap and complete admitted payments. The queues have one entry per
+//! waiting task, and admission limits those according to the threads' speed.
 
 use super::priority_queues::PriorityQueues;
 use super::speed::Speed;
@@ -17,9 +17,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// The worker goes first, because leases depend on it. Background work, at 10 and more, goes after.
+/// A priority below the worker, on which leases depend, and above background work (10 or more).
 const NICENESS: i32 = 5;
-/// Anybody can send callbacks, so a signature gets its turn after this many.
+/// Anyone can send callbacks, so a signature gets its turn after this many of them.
 const CALLBACKS_IN_A_ROW: usize = 8;
 /// A thread that signs nothing for this long forgets its speed, which an overload may have lowered.
 const SPEED_LIFE: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ struct Queues {
 }
 
 impl Queues {
-    /// The next work, and whether it is a signature.
+    /// Returns the next work item, and whether it is a signature.
     fn pop(&mut self) -> Option<(Work, bool)> {
         if let Some(work) = self.first.pop_front() {
             return Some((work, false));
@@ -55,40 +55,40 @@ impl Queues {
 }
 
 #[derive(Default)]
-pub(super) struct Pool {
+pub(super) struct SignerThreads {
     queues: Mutex<Queues>,
-    filled: Condvar,
-    /// The signatures that all threads together can make.
+    has_work: Condvar,
+    /// The number of signatures per second that all threads together can make.
     pub(super) per_second: Arc<Gauge>,
 }
 
-impl Pool {
-    /// The pool of the process. The first link starts it.
+impl SignerThreads {
+    /// Returns the process's signer threads, which the first link starts.
     pub(super) fn shared() -> io::Result<Arc<Self>> {
-        static SHARED: Mutex<Option<Arc<Pool>>> = Mutex::new(None);
+        static SHARED: Mutex<Option<Arc<SignerThreads>>> = Mutex::new(None);
         let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(pool) = &*shared {
-            return Ok(Arc::clone(pool));
+        if let Some(signers) = &*shared {
+            return Ok(Arc::clone(signers));
         }
         let cores = thread::available_parallelism().map_or(1, usize::from);
         Ok(Arc::clone(shared.insert(Self::start(cores)?)))
     }
 
-    /// Its threads end with the process.
+    /// Starts the threads, which end with the process.
     pub(super) fn start(threads: usize) -> io::Result<Arc<Self>> {
-        let pool = Arc::new(Self::default());
-        for number in 0..threads {
-            let pool = Arc::clone(&pool);
-            thread::Builder::new().name(format!("sign-{number}")).spawn(move || {
-                // Where the system refuses, the thread keeps its priority.
+        let signers = Arc::new(Self::default());
+        for index in 0..threads {
+            let signers = Arc::clone(&signers);
+            thread::Builder::new().name(format!("sign-{index}")).spawn(move || {
+                // If the system does not allow this, the thread keeps its priority.
                 let _ = rustix::process::nice(NICENESS);
-                pool.serve();
+                signers.serve();
             })?;
         }
-        Ok(pool)
+        Ok(signers)
     }
 
-    /// Queues a signature. `None`: its turn came after the `deadline`.
+    /// Queues a signature. The result is `None` if its turn comes after the `deadline`.
     pub(super) fn sign<T: Send + 'static>(
         &self,
         priority: Priority,
@@ -116,22 +116,22 @@ impl Pool {
         async { done.await.expect("only signatures expire") }
     }
 
-    /// Queues `work` at once. It is skipped if the future is dropped before its turn. Its panic is
-    /// the caller's, and costs the pool no thread.
+    /// Queues `work` at once. It is skipped if the future is dropped before its turn. A panic is
+    /// passed to the caller, and the thread survives.
     fn add<T: Send + 'static>(
         &self,
         push: impl FnOnce(&mut Queues, Work),
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>> {
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let work = Box::new(move || {
-            if !tell.is_closed() {
-                drop(tell.send(catch_unwind(AssertUnwindSafe(work))));
+            if !sender.is_closed() {
+                drop(sender.send(catch_unwind(AssertUnwindSafe(work))));
             }
         });
         push(&mut self.queues(), work);
-        self.filled.notify_one();
-        async { Some(told.await.ok()?.unwrap_or_else(|panic| resume_unwind(panic))) }
+        self.has_work.notify_one();
+        async { Some(receiver.await.ok()?.unwrap_or_else(|panic| resume_unwind(panic))) }
     }
 
     fn serve(&self) {
@@ -146,7 +146,7 @@ impl Pool {
             self.per_second.sub(std::mem::replace(&mut reported, per_second));
             let (started, mut queues) = (Instant::now(), self.queues());
             let Some((work, is_signature)) = queues.pop() else {
-                drop(self.filled.wait_timeout(queues, SPEED_LIFE));
+                drop(self.has_work.wait_timeout(queues, SPEED_LIFE));
                 continue;
             };
             let delays_signature = queues.signatures.queues.iter().any(|it| !it.is_empty());
@@ -171,18 +171,18 @@ mod tests {
 
     #[tokio::test]
     async fn high_priority_overtakes_and_abandoned_work_is_skipped() {
-        let pool = Pool::start(1).unwrap();
+        let signers = SignerThreads::start(1).unwrap();
         let ((release, held), (note, noted)) = (mpsc::channel(), mpsc::channel());
-        let _busy = pool.run_first(move || held.recv());
+        let _busy = signers.run_first(move || held.recv());
         let queue = |priority, name: &'static str| {
             let note = note.clone();
-            pool.sign(priority, SendBy::after(Duration::MAX), move || note.send(name).unwrap())
+            signers.sign(priority, SendBy::after(Duration::MAX), move || note.send(name).unwrap())
         };
         let (poll, _charge) = (queue(Priority::Bulk, "poll"), queue(Priority::Normal, "charge"));
         let _reversal = queue(Priority::Urgent, "reversal");
         drop(queue(Priority::Urgent, "abandoned"));
         let first = note.clone();
-        let _answer = pool.run_first(move || first.send("answer").unwrap());
+        let _response = signers.run_first(move || first.send("answer").unwrap());
         release.send(()).unwrap();
         poll.await;
         assert_eq!(noted.try_iter().collect::<Vec<_>>(), ["answer", "reversal", "charge", "poll"]);
@@ -190,38 +190,38 @@ mod tests {
 
     #[tokio::test]
     async fn callbacks_overtake_charges_but_cannot_starve_them() {
-        let pool = Pool::start(1).unwrap();
+        let signers = SignerThreads::start(1).unwrap();
         let ((release, held), (note, noted)) = (mpsc::channel(), mpsc::channel());
-        let _busy = pool.run_first(move || held.recv());
+        let _busy = signers.run_first(move || held.recv());
         let job = |name| {
             let note = note.clone();
             move || note.send(name).unwrap()
         };
         let [late, _first, last] = [Duration::ZERO, Duration::MAX, Duration::MAX]
-            .map(|time| pool.sign(Priority::Normal, SendBy::after(time), job('S')));
-        let _callbacks = ['c'; 10].map(|name| pool.run_callback(job(name)));
+            .map(|time| signers.sign(Priority::Normal, SendBy::after(time), job('S')));
+        let _callbacks = ['c'; 10].map(|name| signers.run_callback(job(name)));
         release.send(()).unwrap();
         assert_eq!((late.await, last.await), (None, Some(())));
         assert_eq!(String::from_iter(noted.try_iter()), "ccccccccSccS");
     }
 
     #[tokio::test]
-    async fn an_idle_pool_forgets_an_overload() {
-        let pool = Pool::start(1).unwrap();
+    async fn idle_threads_forget_an_overload() {
+        let signers = SignerThreads::start(1).unwrap();
         for _ in 0..10 {
             let slow = || thread::sleep(Duration::from_millis(20));
-            pool.sign(Priority::Normal, SendBy::after(Duration::MAX), slow).await;
+            signers.sign(Priority::Normal, SendBy::after(Duration::MAX), slow).await;
         }
-        let has_recovered = || pool.per_second.value() == Speed::new().per_second();
+        let has_recovered = || signers.per_second.value() == Speed::new().per_second();
         crate::serve::testing::eventually_async("it recovers", has_recovered).await;
     }
 
     #[tokio::test]
     async fn a_panic_reaches_the_caller_and_the_thread_goes_on() {
-        let pool = Pool::start(1).unwrap();
-        let same = Arc::clone(&pool);
+        let signers = SignerThreads::start(1).unwrap();
+        let same = Arc::clone(&signers);
         let caller = async move { same.run_first::<()>(|| panic!("on purpose")).await };
         assert!(tokio::spawn(caller).await.unwrap_err().is_panic());
-        assert_eq!(pool.run_first(|| 7).await, 7);
+        assert_eq!(signers.run_first(|| 7).await, 7);
     }
 }

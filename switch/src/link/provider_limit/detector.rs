@@ -1,55 +1,56 @@
-//! Recognises a queue at the provider. Pure.
+//! Detects that requests queue at the provider. Does no I/O. Times and rates in `f32` have the
+//! channel's timeout as their unit.
 //!
 //! Only the *fastest* of the recent requests matters, as in CoDel: a spread of response times
-//! leaves some fast ones, and a queue leaves none. There is a queue if that time
+//! leaves some fast ones, and a queue leaves none. There is a queue if the fastest time
 //! - is near the timeout, and still grows or has reached it;
 //! - has grown steeply twice in a row, or steadily three times while all requests take about as
 //!   long; or
 //! - has grown beyond the target and then returned, as it does when sales move to a standby.
 
-use super::{FAST, LIMIT_MIN, MEMORY, NEARLY_TIMED_OUT, Now};
+use super::{FAST, LIMIT_MIN, NEARLY_TIMED_OUT, Now, RETENTION};
 use std::collections::VecDeque;
 
-/// At least so many requests are recent. Few spreads make all of them slow by chance.
+/// The minimum sample size. It is unlikely that all of these requests are slow by chance.
 const RECENT_REQUESTS: usize = 12;
-/// They span at least this time, so responses that we read together after a stall are not enough.
+/// The sample's minimum time span, so that responses read together after a stall are not enough.
 const RECENT_US: u64 = 500_000;
 /// Growth is measured over at least this time, which outlasts our own usual stalls.
 const GROWTH_US: u64 = 1_500_000;
-/// A rise by this factor begins the limit. A steady provider gets bursts of any size.
+/// A rise in response time by this factor starts the limit. Without one, bursts are unlimited.
 const RISE: f32 = 1.2;
-/// Growths of the response time, in seconds per second, at 1.4 and 1.15 times the capacity.
-const STEEP: f32 = 0.3;
-const STEADY: f32 = 0.13;
+/// How fast response times grow, in seconds per second, at 1.4 and 1.15 times the capacity.
+const STEEP_GROWTH: f32 = 0.3;
+const STEADY_GROWTH: f32 = 0.13;
 /// A queue delays all requests alike, so the fastest takes at least this part of the mean time.
 const ALIKE: f32 = 0.85;
-/// So few requests give a noisy rate, so each evaluation keeps at least this part of the limit.
+/// A small sample gives a noisy rate, so each evaluation keeps at least this part of the limit.
 const KEPT: f32 = 0.95;
 
 #[derive(Default)]
-pub(super) struct Free {
+pub(super) struct Detector {
     pub(super) limit: Option<f32>,
-    /// The end and the time of the recent requests since the last fast one.
+    /// The end time (µs) and duration of each recent request since the last fast one.
     recent: VecDeque<(u64, f32)>,
-    /// The moment and the fastest request from which growth is measured.
+    /// The time (µs) and the shortest duration from which growth is measured.
     baseline: Option<(u64, f32)>,
-    /// The last growths, newest first.
+    /// The last growth rates, newest first.
     growths: [f32; 3],
-    /// When the time last grew beyond the target, and the rate of responses at that moment.
+    /// When the response time last grew beyond the target (µs), and the response rate then.
     suspected: Option<(u64, f32)>,
     /// By how many the fast requests have lately outnumbered the others.
     fast_lead: usize,
 }
 
-impl Free {
-    pub(super) fn record(&mut self, took: f32, now: Now) {
-        if took < FAST {
+impl Detector {
+    pub(super) fn record(&mut self, latency: f32, now: Now) {
+        if latency < FAST {
             (self.limit, self.baseline, self.growths) = Default::default();
             self.fast_lead = (self.fast_lead + 1).min(RECENT_REQUESTS);
             return self.recent.clear();
         }
         self.fast_lead = self.fast_lead.saturating_sub(1);
-        self.recent.push_back((now.us, took));
+        self.recent.push_back((now.us, latency));
         while self.recent.len() > RECENT_REQUESTS && now.us >= self.recent[1].0 + RECENT_US {
             self.recent.pop_front();
         }
@@ -60,7 +61,7 @@ impl Free {
         let Some((fastest, rate)) = self.measure(now) else {
             self.limit = None;
             let (at_us, rate) = self.suspected?;
-            return (self.fast_lead >= RECENT_REQUESTS / 2 && now.since(at_us) < MEMORY)
+            return (self.fast_lead >= RECENT_REQUESTS / 2 && now.since(at_us) < RETENTION)
                 .then_some(rate);
         };
         let limit = (rate + 2.0 * rate.sqrt()).max(LIMIT_MIN);
@@ -70,31 +71,32 @@ impl Free {
             self.growths.rotate_right(1);
             self.growths[0] = (fastest - before) / now.since(since_us);
             self.baseline = Some((now.us, fastest));
-            if self.growths[0] > STEADY && fastest > target {
+            if self.growths[0] > STEADY_GROWTH && fastest > target {
                 self.suspected = Some((now.us, rate));
             }
         }
         let [a, b, c] = self.growths;
-        let is_rising = fastest > RISE * before || a > STEADY;
+        let is_rising = fastest > RISE * before || a > STEADY_GROWTH;
         self.limit = is_rising.then(|| limit.max(self.limit.unwrap_or(0.0) * KEPT));
         let has_timeouts = || self.recent.iter().any(|it| it.1 >= 1.0);
         let mean = || self.recent.iter().map(|it| it.1).sum::<f32>() / self.recent.len() as f32;
-        let is_growing = a.min(b) > STEEP || a.min(b).min(c) > STEADY && fastest > ALIKE * mean();
+        let is_growing =
+            a.min(b) > STEEP_GROWTH || a.min(b).min(c) > STEADY_GROWTH && fastest > ALIKE * mean();
         (is_growing || fastest >= NEARLY_TIMED_OUT && (is_rising || has_timeouts())).then_some(rate)
     }
 
-    /// The fastest of the recent requests and the rate of their responses, if there are enough.
+    /// Returns the sample's shortest duration and response rate, if the sample is large enough.
     fn measure(&self, now: Now) -> Option<(f32, f32)> {
         let (first_us, last_us) = (self.recent.front()?.0, self.recent.back()?.0);
         let span = Now { us: last_us, ..now }.since(first_us);
         if self.recent.len() < RECENT_REQUESTS
             || last_us < first_us + RECENT_US
-            || now.since(first_us) > MEMORY
+            || now.since(first_us) > RETENTION
         {
             return None;
         }
         let times = self.recent.iter().map(|it| it.1);
-        let responses = times.clone().skip(1).filter(|took| *took < 1.0).count();
+        let responses = times.clone().skip(1).filter(|latency| *latency < 1.0).count();
         Some((times.fold(1.0, f32::min), responses as f32 / span))
     }
 }

@@ -1,6 +1,6 @@
-//! Looks up the provider's ID of a charge, for a refund or share whose record lacks it.
+//! Looks up a charge's transaction ID at the provider, for a refund or share that lacks it.
 
-use super::http::Link;
+use super::http::LinkThread;
 use super::queue::Job;
 use super::transport::Sent;
 use crate::channel::{Call, HttpRequest, ProviderCall, ProviderReply};
@@ -18,10 +18,11 @@ pub(super) fn postponed(call: &ProviderCall<'_>) -> Evidence {
     }
 }
 
-impl Link {
-    /// The request to send, and the job with the ID if one was found; `None` if it must be retried
-    /// later. The query counts against the job's deadline, so a deposed leader still stops in time.
-    pub(super) async fn with_charge_id(
+impl LinkThread {
+    /// Returns the request to send, and the job with the ID if one was found; `None` if it must be
+    /// retried later. The query counts against the job's deadline, so a deposed leader still stops
+    /// in time.
+    pub(super) async fn with_channel_ref(
         self: &Rc<Self>,
         job: &Job,
         fallback: HttpRequest,
@@ -39,7 +40,7 @@ impl Link {
         }
         let mut send = job.send.clone();
         Arc::make_mut(send.provider.as_mut()?).channel_ref = charge.channel_ref;
-        let completed = job.step(send);
+        let completed = job.sub_job(send);
         let signed = self.sign(&self.adapter(), &completed, nonce).await?;
         match signed.ok()? {
             Call::Send(request) | Call::QueryFirst(request) => Some((request, Some(completed))),
@@ -49,17 +50,17 @@ impl Link {
 
     async fn query_charge(self: &Rc<Self>, refund: &Job, nonce: [u8; 16]) -> Option<ProviderReply> {
         let mut send = refund.send.clone();
-        let service = Arc::make_mut(send.provider.as_mut()?);
-        (service.begun_ms, send.request.amount) = (service.charge_begun_ms, service.total);
+        let details = Arc::make_mut(send.provider.as_mut()?);
+        (details.begun_ms, send.request.amount) = (details.charge_begun_ms, details.total);
         (send.request.kind, send.request.refund_no) = (kind::QUERY, None);
         send.operation.operation = Operation::Query;
-        let (adapter, query) = (self.adapter(), refund.step(send));
+        let (adapter, query) = (self.adapter(), refund.sub_job(send));
         let Ok(Call::Send(request)) = self.sign(&adapter, &query, nonce).await? else {
             return None;
         };
-        let Sent::Answered(answer, _) = self.send(&request, &query).await else {
+        let Sent::Response(response, _) = self.send(&request, &query).await else {
             return None;
         };
-        self.verify(adapter, &query, answer, nonce).await.map(|(reply, _)| reply)
+        self.verify(adapter, &query, response, nonce).await.map(|(reply, _)| reply)
     }
 }

@@ -1,6 +1,6 @@
-//! The network thread's end of the link to a payment service over HTTPS.
+//! The network thread's end of a channel's link: its HTTPS connections to a provider.
 //!
-//! Requests go to the link's thread, and their outcomes come back as evidence.
+//! Requests go to the link's own thread, and their outcomes return to the engine as evidence.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -32,47 +32,45 @@ use crate::secret::Kek;
 use crate::tls;
 
 /// How long a request may wait before it is written.
-pub(super) struct Hold {
+pub(super) struct SendTimeouts {
     other: Duration,
-    /// "Not sent" proves something about a charge only before the engine's time-out.
+    /// The limit for charges. "Not sent" is conclusive only before the engine's timeout.
     charge: Duration,
 }
 
-impl Hold {
+impl SendTimeouts {
     pub(super) fn of(channel: &ChannelSection) -> Self {
         let other = Duration::from_micros(HOLD_US) + Duration::from_millis(channel.link_idle_ms());
         Self { other, charge: other.min(Duration::from_millis(channel.reply_timeout_ms) * 7 / 10) }
     }
 
-    /// The deadline of a request.
-    pub(super) fn until(&self, send: &Send) -> SendBy {
+    pub(super) fn deadline(&self, send: &Send) -> SendBy {
         let is_charge = send.operation.operation == Operation::Charge;
         let hold = if is_charge { self.charge } else { self.other };
         SendBy::of(send, hold)
     }
 }
 
-/// The network thread's handle to the link of one payment service.
-pub struct ServiceLink {
-    number: u16,
+/// The network thread's handle to the link of one HTTPS channel.
+pub struct ProviderLink {
+    id: u16,
     product: &'static Product,
-    /// The keys file.
-    keys: PathBuf,
-    /// Locked until the link has the result, so that it gets changes in their order.
+    keys_file: PathBuf,
+    /// The keys' sources. The lock is held until the link has the keys, to keep updates in order.
     sources: Arc<Mutex<Sources>>,
     store: watch::Receiver<KeyStore>,
-    hold: Hold,
+    timeouts: SendTimeouts,
     state: Arc<ServiceState>,
     http: HttpLink,
     up: Cell<bool>,
-    tried: Notify,
+    attempted: Notify,
 }
 
-impl ServiceLink {
+impl ProviderLink {
     /// Starts the link's thread.
     ///
     /// # Errors
-    /// [`ServeError`]: keys, authorities, or the system.
+    /// The keys or CAs are unusable, or a system call fails.
     pub fn start(
         channel: &ChannelSection,
         product: &'static Product,
@@ -100,50 +98,50 @@ impl ServiceLink {
             write_timeout,
             tls: tls::service_client(ca).map_err(|error| config(&error))?,
         };
-        let (news, heard) = mpsc::unbounded_channel();
-        // The first verdicts may take several time-outs. Other sites should lead meanwhile.
+        let (sender, events) = mpsc::unbounded_channel();
+        // The first key checks may take several timeouts. Other sites should lead meanwhile.
         let open = sources.signers(&store.borrow());
-        let unasked = Arc::new(KeyVerdicts { unchecked: open, ..KeyVerdicts::default() });
+        let unchecked = Arc::new(KeyVerdicts { unchecked: open, ..KeyVerdicts::default() });
         inbox.push_for_all(Item::Input(Input::ChannelKeys {
             channel: channel.number,
-            verdicts: unasked,
+            verdicts: unchecked,
         }));
-        let http = start(settings, keys, news)
+        let http = start(settings, keys, sender)
             .map_err(|error| ServeError::Environment(error.to_string()))?;
         let link = Rc::new(Self {
-            number: channel.number,
+            id: channel.number,
             product,
-            keys: channel.keys.clone(),
+            keys_file: channel.keys.clone(),
             sources: Arc::new(Mutex::new(sources)),
             store,
-            hold: Hold::of(channel),
+            timeouts: SendTimeouts::of(channel),
             state,
             http,
             up: Cell::new(false),
-            tried: Notify::new(),
+            attempted: Notify::new(),
         });
         tokio::task::spawn_local(Rc::clone(&link).listen(
             Rc::clone(inbox),
             Arc::clone(metrics),
-            heard,
+            events,
         ));
-        tokio::task::spawn_local(Rc::clone(&link).follow_store());
+        tokio::task::spawn_local(Rc::clone(&link).watch_store());
         Ok(link)
     }
 
-    /// Hands a request over. False: provably not sent.
+    /// Passes a request to the link's thread. Returns `false` if it is provably not sent.
     pub fn send(&self, send: &Send) -> bool {
-        self.up.get() && self.http.send(send, self.hold.until(send))
+        self.up.get() && self.http.send(send, self.timeouts.deadline(send))
     }
 
-    /// The link that verifies the service's notices.
+    /// Returns the HTTPS link, which verifies the provider's callbacks.
     pub fn http(&self) -> &HttpLink {
         &self.http
     }
 
-    /// Waits for the service's verdicts on the keys, even if it could not be reached.
-    pub async fn tried(&self) {
-        self.tried.notified().await;
+    /// Waits until the check of the keys has ended, even if the provider was unreachable.
+    pub async fn wait_for_attempt(&self) {
+        self.attempted.notified().await;
     }
 
     /// Reads the key files again. Changed keys are used once the provider has confirmed them.
@@ -154,12 +152,12 @@ impl ServiceLink {
         self.update_keys(Cause::Reload).await
     }
 
-    async fn follow_store(self: Rc<Self>) {
+    async fn watch_store(self: Rc<Self>) {
         let mut store = self.store.clone();
         store.mark_changed();
         while store.changed().await.is_ok() {
             if let Err(error) = self.update_keys(Cause::Store).await {
-                error!("channel {}: cannot read the stored keys: {error}", self.number);
+                error!("channel {}: cannot read the stored keys: {error}", self.id);
             }
         }
     }
@@ -171,7 +169,7 @@ impl ServiceLink {
             if cause == Cause::Reload {
                 sources.reload().map_err(|error| error.message)?;
             }
-            http.replace(sources.merge(&store, cause));
+            http.replace_keys(sources.merge(&store, cause));
             Ok(())
         });
         update.await.map_err(|error| error.to_string())?
@@ -182,7 +180,7 @@ impl ServiceLink {
         self.product
     }
 
-    /// Whether it can sign for an account.
+    /// Checks that the link has the keys to sign for an account.
     ///
     /// # Errors
     /// A message that names the missing account.
@@ -192,20 +190,21 @@ impl ServiceLink {
             return Ok(());
         }
         let fault = self.state.fault_of(signer.as_str()).or(status.rejected.map(|(_, why)| why));
-        Err(fault.unwrap_or_else(|| format!("{} has no account {signer}", self.keys.display())))
+        Err(fault
+            .unwrap_or_else(|| format!("{} has no account {signer}", self.keys_file.display())))
     }
 
     async fn listen(
         self: Rc<Self>,
         inbox: Rc<Inbox>,
         metrics: Arc<Metrics>,
-        mut heard: mpsc::UnboundedReceiver<LinkEvent>,
+        mut events: mpsc::UnboundedReceiver<LinkEvent>,
     ) {
         let mut is_reached = true;
-        while let Some(news) = heard.recv().await {
-            let (reloads_refused, metrics) =
-                (&metrics.tls_reloads_refused, metrics.channel(self.number));
-            match news {
+        while let Some(event) = events.recv().await {
+            let (reloads_rejected, metrics) =
+                (&metrics.tls_reloads_refused, metrics.channel(self.id));
+            match event {
                 LinkEvent::Evidence(operation, evidence) => {
                     metrics.inspect(|it| it.count(&evidence));
                     inbox.push(
@@ -216,30 +215,30 @@ impl ServiceLink {
                 LinkEvent::Verdicts(verdicts) => {
                     self.up.set(!verdicts.confirmed.is_empty());
                     inbox.push_for_all(Item::Input(Input::ChannelKeys {
-                        channel: self.number,
+                        channel: self.id,
                         verdicts,
                     }));
                     inbox.push_for_all(Item::Input(Input::ChannelUp {
-                        channel: self.number,
+                        channel: self.id,
                         up: self.up.get(),
                     }));
-                    self.tried.notify_one();
+                    self.attempted.notify_one();
                 }
-                LinkEvent::Capacity(report) => inbox.push(0, Item::Link(self.number, report)),
-                LinkEvent::KeysRefused => reloads_refused.add(1),
+                LinkEvent::Capacity(report) => inbox.push(0, Item::Link(self.id, report)),
+                LinkEvent::KeysRejected => reloads_rejected.add(1),
                 // The channel stays up: it may be the only one that can charge a payer.
-                LinkEvent::Reached(reached) => {
+                LinkEvent::Reachable(reached) => {
                     is_reached = reached;
-                    let input = Input::ChannelReached { channel: self.number, reached };
+                    let input = Input::ChannelReached { channel: self.id, reached };
                     inbox.push_for_all(Item::Input(input));
                 }
                 LinkEvent::Health(health) => {
-                    let input = Input::ChannelHealth { channel: self.number, health };
+                    let input = Input::ChannelHealth { channel: self.id, health };
                     inbox.push_for_all(Item::Input(input));
                 }
-                LinkEvent::ClockOff(is) => {
+                LinkEvent::ClockSkew(is_off) => {
                     if let Some(metrics) = metrics {
-                        metrics.clock_off.set(is.into());
+                        metrics.clock_off.set(is_off.into());
                     }
                 }
             }
