@@ -28,7 +28,7 @@ mod problem {
 }
 
 mod body {
-    use crate::fields::{ClientIp, Free, Millis, Named, Notify, Tags};
+    use crate::fields::{ClientIp, FreeText, Millis, Named, Notify, Tags};
     use protocol::code::Method;
     use protocol::money::{Amount, Currency};
 
@@ -48,7 +48,7 @@ mod body {
             /// A boolean or a string.
             notify: Option<Notify>,
             /// A string that is escaped on the wire.
-            reason: Option<Free<64>>,
+            reason: Option<FreeText<64>>,
             /// An object.
             tags: Tags,
         }
@@ -81,7 +81,7 @@ fn agree(ours: &Json, theirs: &Value) -> bool {
         (Json::Null, Value::Null) => true,
         (Json::Bool(ours), Value::Bool(theirs)) => ours == theirs,
         (Json::Text(ours), Value::String(theirs)) => ours == theirs,
-        (Json::Whole(ours), _) => whole == Some(*ours),
+        (Json::Integer(ours), _) => whole == Some(*ours),
         (Json::Other(_), Value::Number(_)) => whole.is_none(),
         (Json::EmptyList, Value::Array(list)) => list.is_empty(),
         (Json::Other(_), Value::Array(list)) => !list.is_empty(),

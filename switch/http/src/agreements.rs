@@ -1,9 +1,9 @@
-//! The routes that query and cancel the agreement that a payment has signed at Alipay.
+//! The routes that query and cancel an agreement: a payer's consent to recurring Alipay charges.
 //!
-//! Callers are authenticated as for the books. The merchant's leader asks the provider.
+//! Callers are authenticated as for reports. The merchant's shard leader calls the provider.
 
-use crate::books::{Asked, Whole};
-use crate::front::Front;
+use crate::api_server::ApiServer;
+use crate::books::{Buffered, MerchantCall};
 use crate::json::object_schema;
 use crate::openapi::content;
 use crate::problem::Problem;
@@ -21,30 +21,30 @@ use std::sync::Arc;
 const AGREEMENT: &str = "/v1/payments/{mch_id}/{out_trade_no}/agreement";
 const CANCEL: &str = "/v1/payments/{mch_id}/{out_trade_no}/agreement/cancel";
 
-pub(super) fn routes() -> Router<Arc<Front>> {
-    let query = async |asked: Asked| relay(asked, false).await;
+pub(super) fn routes() -> Router<Arc<ApiServer>> {
+    let query = async |call: MerchantCall| relay(call, false).await;
     Router::new().route(AGREEMENT, get(query)).route(CANCEL, post(cancel))
 }
 
-async fn cancel(asked: Asked, headers: HeaderMap, body: Body) -> Result<Whole, Problem> {
+async fn cancel(call: MerchantCall, headers: HeaderMap, body: Body) -> Result<Buffered, Problem> {
     let Nothing {} = read(&headers, body).await?;
-    relay(asked, true).await
+    relay(call, true).await
 }
 
-async fn relay(mut asked: Asked, cancel: bool) -> Result<Whole, Problem> {
-    let (id, query) = (asked.names.out_trade_no()?, std::mem::take(&mut asked.query));
+async fn relay(mut call: MerchantCall, cancel: bool) -> Result<Buffered, Problem> {
+    let (id, query) = (call.params.out_trade_no()?, std::mem::take(&mut call.query));
     let Some(scene) = query.strip_prefix("sign_scene=").filter(|it| !it.contains('&')) else {
         let why = "is required, as the only query parameter";
         return Err(Problem::of(Code::InvalidField).field("sign_scene", why));
     };
     // This query passes the read barrier, and finds a payment that a restore has lost.
-    asked.payment_finished(id).await?;
+    call.payment_finished(id).await?;
     let scene = text::decode(scene.as_bytes());
     let fields = json!({ "out_trade_no": id.as_str(), "sign_scene": scene, "cancel": cancel });
-    asked.for_agreement(cancel)?.command("agreement", fields).await
+    call.for_agreement(cancel)?.command("agreement", fields).await
 }
 
-/// Each operation with its path and method, without the errors.
+/// Returns each OpenAPI operation with its path and method, without the error responses.
 pub(super) fn operations() -> [(&'static str, &'static str, Value); 2] {
     let query = "Ask Alipay for the agreement that a payment has signed.";
     let cancel = "End a payment's agreement. It is safe to retry, and refunds nothing. \
@@ -69,12 +69,12 @@ pub(super) fn operations() -> [(&'static str, &'static str, Value); 2] {
 
 pub(super) fn schema() -> Value {
     let state = "`ABSENT` is never final: not signed yet, ended, or of another scene.";
-    let number = "The `payer_token` of later charges; only if the payment is `PAID`.";
+    let agreement_no = "The `payer_token` of later charges; only if the payment is `PAID`.";
     let fields = vec![
         field::<String>("mch_id", "The merchant ID."),
         field::<String>("out_trade_no", "The order ID."),
         field::<String>("state", state),
-        field::<Option<String>>("agreement_no", number),
+        field::<Option<String>>("agreement_no", agreement_no),
         field::<Option<String>>("next_date", "The next charge's date in Beijing, YYYY-MM-DD."),
     ];
     let mut schema = object_schema("A payer's consent to recurring charges.", fields);

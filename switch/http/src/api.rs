@@ -1,13 +1,13 @@
-//! What every API request passes: the limit on its head, routing, metrics and common headers.
+//! The entry point of all API requests: head size limit, routing, metrics and common headers.
 //!
 //! This is one function, because each of axum's layers costs several allocations per request.
 
+use super::api_server::ApiServer;
 use super::books;
-use super::counts::Class;
-use super::front::Front;
 use super::hold;
 use super::problem::{HEAD_TOO_LARGE, Problem};
-use super::routes::{self, Asked};
+use super::request_metrics::Class;
+use super::routes::{self, PaymentCall};
 use super::server::{App, Peer};
 use super::trace::{Trace, Tracer};
 use axum::Router;
@@ -23,19 +23,19 @@ use tower_http::normalize_path::NormalizePath;
 
 type Request = hyper::Request<Incoming>;
 
-/// Bytes of a path with its headers.
+/// The size limit of a request's path and headers together, in bytes.
 const HEAD_MAX: usize = 16 << 10;
 
 pub(super) struct Api {
-    front: Arc<Front>,
+    server: Arc<ApiServer>,
     router: NormalizePath<Router>,
     tracer: Tracer,
 }
 
 impl Api {
-    pub(super) fn new(front: Arc<Front>) -> Arc<Self> {
-        let router = NormalizePath::trim_trailing_slash(routes::router(Arc::clone(&front)));
-        Arc::new(Self { front, router, tracer: Tracer::default() })
+    pub(super) fn new(server: Arc<ApiServer>) -> Arc<Self> {
+        let router = NormalizePath::trim_trailing_slash(routes::router(Arc::clone(&server)));
+        Arc::new(Self { server, router, tracer: Tracer::default() })
     }
 
     async fn route(&self, mut request: Request, peer: &Peer) -> Response {
@@ -45,12 +45,12 @@ impl Api {
     }
 
     fn finish(&self, trace: Trace, response: &mut Response) {
-        self.front.counts.answered(response.status());
+        self.server.metrics.count_response(response.status());
         self.tracer.finish(trace, response);
         let headers = response.headers_mut();
         headers.insert(CACHE_CONTROL, const { HeaderValue::from_static("no-store") });
         headers.insert(X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
-        if self.front.is_stopping() {
+        if self.server.is_stopping() {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
     }
@@ -58,20 +58,20 @@ impl Api {
 
 impl App for Arc<Api> {
     async fn respond(self, request: Request, peer: Arc<Peer>) -> Response {
-        let front = &*self.front;
-        let _under_way = front.counts.begin(class(&request));
+        let server = &*self.server;
+        let _in_flight = server.metrics.begin(class(&request));
         let trace = Trace::of(&request);
         let result = async {
             check_head(&request)?;
-            let Some(ids) = new_payment(&request).filter(|_| !front.is_stopping()) else {
+            let Some(ids) = fast_path_ids(&request).filter(|_| !server.is_stopping()) else {
                 return Ok(self.route(request, &peer).await);
             };
-            let asked = Asked::new(front, ids, Some(&*peer), request.headers())?;
+            let call = PaymentCall::new(server, ids, Some(&*peer), request.headers())?;
             let (headers, body) = {
                 let (parts, body) = request.into_parts();
                 (parts.headers, Body::new(body))
             };
-            routes::put_payment(front, &asked, headers, body).await
+            routes::put_payment(server, &call, headers, body).await
         };
         let mut response = result.await.unwrap_or_else(Problem::into_response);
         self.finish(trace, &mut response);
@@ -79,9 +79,9 @@ impl App for Arc<Api> {
     }
 }
 
-/// The IDs of a payment's PUT, which skips the router. IDs contain neither `/` nor `%`, so other
-/// spellings of the path reach the same handler through the router.
-fn new_payment(request: &Request) -> Option<(MchId, OutTradeNo)> {
+/// Returns the IDs of a payment's PUT, which skips the router. IDs contain neither `/` nor `%`, so
+/// other spellings of the path reach the same handler through the router.
+fn fast_path_ids(request: &Request) -> Option<(MchId, OutTradeNo)> {
     let path = (request.method() == Method::PUT).then(|| request.uri().path())?;
     let (mch_id, order) = path.strip_prefix("/v1/payments/")?.split_once('/')?;
     Some((MchId::parse(mch_id.as_bytes()).ok()?, OutTradeNo::parse(order.as_bytes()).ok()?))
@@ -105,7 +105,7 @@ fn check_head(request: &Request) -> Result<(), Problem> {
         return Err(HEAD_TOO_LARGE.into());
     }
     match request.uri().path().strip_suffix('/') {
-        Some(path) => books::refuse_empty_number(&format!("/{}", path.trim_matches('/'))),
+        Some(path) => books::reject_empty_id(&format!("/{}", path.trim_matches('/'))),
         None => Ok(()),
     }
 }

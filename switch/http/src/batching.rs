@@ -1,4 +1,4 @@
-//! Lets the requests of a busy thread gather, so that they share wake-ups, packets and log writes.
+//! Batches a busy thread's requests, so that they share wake-ups, packets and log writes.
 //!
 //! A wake-up for three payments costs the site's threads nearly as much as one for thirty. So a
 //! *busy* thread wakes at most every 2 ms, which delays a request and its response by 1 ms each on
@@ -39,7 +39,7 @@ impl Drop for Connection {
     }
 }
 
-/// Call it when the thread has nothing to do, before it waits for its sockets.
+/// Sleeps if the thread is busy. Call it whenever the thread is about to wait for its sockets.
 pub(super) fn pause() {
     let pause = THREAD.with_borrow_mut(|it| it.pause(Instant::now()));
     if !pause.is_zero() {
@@ -49,7 +49,7 @@ pub(super) fn pause() {
 
 struct Batching {
     connections: u32,
-    /// Since `window_start`.
+    /// The requests received since `window_start`.
     requests: u32,
     window_start: Instant,
     is_busy: bool,
@@ -94,8 +94,7 @@ mod tests {
         /// Serves evenly spaced requests for a second. Returns its wake-ups, and the longest pause.
         fn run(&mut self, rate: u32) -> (u32, Duration) {
             let (start, mut wake_ups, mut longest) = (self.now, 0, Duration::ZERO);
-            for arrival in
-                (1..=rate).map(|number| start + Duration::from_secs(number.into()) / rate)
+            for arrival in (1..=rate).map(|index| start + Duration::from_secs(index.into()) / rate)
             {
                 if arrival > self.now {
                     let pause = self.batching.pause(self.now);

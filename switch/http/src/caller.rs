@@ -1,11 +1,11 @@
 //! Authenticates callers and authorises them for a merchant: by a token or certificate that names
-//! its merchants, or by the merchant's own signature or API token, which the switch verifies.
+//! its merchants, or by the merchant's own signature or API token, which the sites verify.
 
 use super::problem::{Problem, UNAUTHORISED};
 use super::routes::now_ms;
 use super::server::Peer;
 use super::signature::{self, Signed};
-use super::throttle::{Attempt, Throttle};
+use super::throttle::{Throttle, TokenCheck};
 use crate::config::http::{TokenHash, TokenSection};
 use crate::merchants::token::ApiToken;
 use crate::tls::Role;
@@ -27,20 +27,20 @@ pub(super) struct Callers {
 
 /// The credentials with which a request is sent to the sites. They may still be wrong.
 #[must_use]
-pub(super) struct Authority {
+pub(super) struct CallerAuth {
     pub(super) signer: Signer,
-    /// When the merchant signed, by its clock; `None`: it did not.
+    /// When the merchant signed, by its own clock, or `None` for an unsigned request.
     pub(super) signed_at_ms: Option<u64>,
-    token: Option<Attempt>,
+    token: Option<TokenCheck>,
 }
 
-impl Authority {
-    /// Whether it is an API token, which only the sites can verify.
+impl CallerAuth {
+    /// Whether the credential is an API token, which only the sites can verify.
     pub(super) fn is_api_token(&self) -> bool {
         self.token.is_some()
     }
 
-    /// Takes the sites' response to these credentials, and returns the caller's.
+    /// Records whether the sites accepted an API token, and returns the result for the caller.
     pub(super) fn finish<T>(&self, result: Result<T, Problem>) -> Result<T, Problem> {
         match &self.token {
             Some(attempt) => attempt.finish(result, now_ms()),
@@ -54,7 +54,7 @@ impl Callers {
         Self { configured: RwLock::new(tokens), throttle: Throttle::new() }
     }
 
-    /// Requests from now on are judged by these.
+    /// Replaces the configured callers for new requests.
     pub(super) fn replace(&self, tokens: Vec<TokenSection>) {
         *self.configured.write().unwrap_or_else(PoisonError::into_inner) = tokens;
     }
@@ -64,33 +64,33 @@ impl Callers {
     /// this only for requests that go to a site.
     ///
     /// # Errors
-    /// [`UNAUTHORISED`], a signature that cannot be read, or that the caller may not speak
-    /// for the merchant.
+    /// The caller is unknown ([`UNAUTHORISED`]) or not authorised for the merchant, or the
+    /// signature is malformed.
     pub(super) fn authorise(
         &self,
         headers: &HeaderMap,
         (peer, address): (Option<&Peer>, IpAddr),
         mch_id: &MchId,
-    ) -> Result<Authority, Problem> {
+    ) -> Result<CallerAuth, Problem> {
         if let Some(Signed { signer, timestamp_ms }) = signature::read(headers)? {
             let signer = signer.for_caller(address);
-            return Ok(Authority { signer, signed_at_ms: Some(timestamp_ms), token: None });
+            return Ok(CallerAuth { signer, signed_at_ms: Some(timestamp_ms), token: None });
         }
         self.authorise_unsigned(headers, (peer, address), mch_id)
     }
 
-    /// As [`Self::authorise`], but a signature counts for nothing.
+    /// Like [`Self::authorise`], but ignores any signature.
     pub(super) fn authorise_unsigned(
         &self,
         headers: &HeaderMap,
         (peer, address): (Option<&Peer>, IpAddr),
         mch_id: &MchId,
-    ) -> Result<Authority, Problem> {
+    ) -> Result<CallerAuth, Problem> {
         let known = self.configured.read().unwrap_or_else(PoisonError::into_inner);
         let caller = match headers.get(AUTHORIZATION) {
             Some(header) => {
                 let token = bearer(header.as_bytes()).ok_or_else(unknown_token)?;
-                // Hashes are compared, so that the time it takes says nothing about a token.
+                // Hashes are compared, so that timing reveals nothing about a token.
                 let hash = Some(hash(token));
                 match known.iter().find(|known| known.sha256 == hash) {
                     Some(caller) => caller,
@@ -104,7 +104,7 @@ impl Callers {
             return Err(Problem::of(Code::GatewayNotAllowed).because(detail));
         }
         let signer = Signer::certificate().for_caller(address);
-        Ok(Authority { signer, signed_at_ms: None, token: None })
+        Ok(CallerAuth { signer, signed_at_ms: None, token: None })
     }
 
     fn by_api_token(
@@ -112,11 +112,11 @@ impl Callers {
         text: &str,
         address: IpAddr,
         mch_id: &MchId,
-    ) -> Result<Authority, Problem> {
+    ) -> Result<CallerAuth, Problem> {
         let (token, now_ms) = (ApiToken::parse(text).ok_or_else(unknown_token)?, now_ms());
         let signer = Signer::signed(&token.auth(now_ms), &Auth::NONE).ok_or_else(unknown_token)?;
         let token = Some(self.throttle.admit(address, (mch_id, &token), now_ms)?);
-        Ok(Authority { signer: signer.for_caller(address), signed_at_ms: None, token })
+        Ok(CallerAuth { signer: signer.for_caller(address), signed_at_ms: None, token })
     }
 }
 
@@ -133,15 +133,15 @@ fn by_certificate<'a>(
     callers: &'a [TokenSection],
     peer: Option<&Peer>,
 ) -> Result<&'a TokenSection, Problem> {
-    let refused = |why: &str| Problem::from(UNAUTHORISED).because(why);
+    let rejected = |why: &str| Problem::from(UNAUTHORISED).because(why);
     let Some(identity) = peer.and_then(|peer| peer.identity.as_ref()) else {
-        return Err(refused("the header Authorization: Bearer TOKEN is missing"));
+        return Err(rejected("the header Authorization: Bearer TOKEN is missing"));
     };
-    let identity = identity.as_ref().map_err(|error| refused(&error.to_string()))?;
+    let identity = identity.as_ref().map_err(|error| rejected(&error.to_string()))?;
     let known = callers.iter().find(|known| known.name == identity.name);
     known
         .filter(|_| identity.role == Role::Gateway)
-        .ok_or_else(|| refused("the client certificate does not belong to a configured client"))
+        .ok_or_else(|| rejected("the client certificate does not belong to a configured client"))
 }
 
 fn hash(token: &str) -> TokenHash {

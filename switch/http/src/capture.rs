@@ -1,6 +1,6 @@
 //! The JSON of authorisations and captures.
 
-use super::fields::{Named, Table};
+use super::fields::{Named, WireEnum};
 use super::json::{Schema, request};
 use protocol::code::OrderState;
 use protocol::message::{Authorised, Parts};
@@ -18,14 +18,14 @@ request! {
     }
 }
 
-/// When a payment takes its money.
+/// Whether a payment is charged at once, or only authorised for a later capture.
 #[derive(Clone, Copy)]
 pub(super) enum CaptureMode {
     Automatic,
     Manual,
 }
 
-impl Table for CaptureMode {
+impl WireEnum for CaptureMode {
     const ALL: &'static [Self] = &[Self::Automatic, Self::Manual];
 
     fn name(self) -> &'static str {
@@ -36,7 +36,8 @@ impl Table for CaptureMode {
     }
 }
 
-/// A payment's state in responses. The wire's states are fixed, so it has a part for `AUTHORISED`.
+/// A payment's state in responses. The wire's states are fixed, so `AUTHORISED` arrives in an
+/// optional part of the reply.
 #[derive(Clone, Copy, Serialize)]
 pub(super) struct PaymentState(&'static str);
 

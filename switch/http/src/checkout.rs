@@ -1,6 +1,7 @@
 //! The hosted checkout: payment links and collection codes (docs/integrate/checkout.md).
 //!
-//! A server stores nothing. A link is sealed into its URL, and the sites have its terms and tries.
+//! The server stores nothing. A link is sealed (encrypted) into its URL, and the sites hold its
+//! terms and its *tries*: the payments that payers have started for it.
 //!
 //! | file | what |
 //! |---|---|
@@ -36,9 +37,9 @@ mod tries;
 mod verification;
 mod visit;
 
+use crate::api_server::ApiServer;
 use crate::config::checkout::CheckoutSection;
 use crate::config::http::{HttpConfig, Merchants};
-use crate::front::Front;
 use crate::server::{Bounds, Port, ServerTls, Slots};
 use crate::threads::Thread;
 use crate::{DRAIN_MAX, HttpError, IDLE_MAX, open_files};
@@ -60,16 +61,16 @@ pub(crate) struct Checkout {
     config: CheckoutSection,
     keys: RwLock<Arc<Keys>>,
     limits: Limits,
-    /// `None`: the merchant does not exist.
+    /// The merchants' checkout profiles, or `None` for a merchant that does not exist.
     profiles: Cache<visit::ProfileKey, Option<Arc<visit::Shop>>>,
-    positions: Cache<(MchId, String), visit::Progress>,
+    progress: Cache<(MchId, String), visit::Progress>,
     pub(crate) tls: Option<ServerTls>,
     pub(crate) slots: Arc<Slots>,
-    /// Requests that were rejected at a limit.
+    /// The number of requests that were rejected at a limit.
     pub(crate) limited: AtomicU64,
 }
 
-/// What a reload replaces.
+/// The keys, files and settings that a reload replaces.
 pub(crate) struct Keys {
     sealer: seal::Sealer,
     oauth: Option<oauth::OAuth>,
@@ -79,7 +80,7 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    /// `None`: there is no checkout.
+    /// Reads the files. Returns `None` if no checkout is configured.
     pub(crate) fn read(config: &HttpConfig) -> Result<Option<Self>, HttpError> {
         let Some(section) = &config.checkout else { return Ok(None) };
         Ok(Some(Self {
@@ -113,7 +114,7 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// `None`: there is no checkout.
+    /// Binds the port. Returns `None` if no checkout is configured.
     pub(crate) fn open(
         config: &HttpConfig,
         tls: Option<ServerTls>,
@@ -141,7 +142,7 @@ impl Listener {
             keys: RwLock::new(Arc::new(keys)),
             limits: Limits::new(&section, bounds.connections_max),
             profiles: Cache::new(Duration::from_secs(10)),
-            positions: Cache::new(Duration::from_secs(1)),
+            progress: Cache::new(Duration::from_secs(1)),
             config: section,
             tls,
             slots: port.slots(),
@@ -153,14 +154,14 @@ impl Listener {
     /// Serves until `stop` is set and the requests in flight have ended, then drops `open`.
     pub(crate) fn serve(
         self,
-        front: Arc<Front>,
+        server: Arc<ApiServer>,
         mut stop: watch::Receiver<bool>,
         open: impl Send + 'static,
     ) -> Thread {
         let Self { checkout, port, thread } = self;
         info!("the checkout is served on {}", checkout.config.listen);
         thread.runtime.spawn(async move {
-            let app = public::app(public::Public { front, checkout });
+            let app = public::app(public::PublicState { server, checkout });
             let serving = tokio::spawn(port.serve(app, stop.clone()));
             drop(stop.wait_for(|stop| *stop).await);
             drop(timeout(DRAIN_MAX, serving).await);
@@ -170,7 +171,7 @@ impl Listener {
     }
 }
 
-/// The file descriptors that payers and shopkeepers may take from those of callers.
+/// Returns how many of the API callers' file descriptors payers and shopkeepers may use.
 pub(crate) fn connections_max(config: &HttpConfig) -> usize {
     payer_connections_max(config) + store_connections_max(config)
 }
@@ -197,7 +198,7 @@ fn bounds(config: &HttpConfig, section: &CheckoutSection) -> Bounds {
         handshake: Duration::from_secs(5),
         head: if section.proxies.is_empty() { Duration::from_secs(10) } else { IDLE_MAX },
         head_max: 16 << 10,
-        // Also ends a connection whose peer stops reading.
+        // This also ends a connection whose peer stops reading.
         age: Duration::from_secs(300),
     }
 }

@@ -1,6 +1,6 @@
 //! The field types of the JSON API: their allowed values and their conversion to the wire format.
 
-use super::json::{Json, Read, Schema};
+use super::json::{FromJson, Json, Schema};
 use crate::hex;
 use protocol::code::{Code, Method, OrderState, Reason, RefundState, Scene};
 use protocol::message::{OfferKind, TAGS_MAX, Tags as WireTags};
@@ -14,9 +14,9 @@ use std::net::IpAddr;
 /// Smaller times are seconds mistaken for milliseconds. This is 1973 in ms, and 5138 in seconds.
 const MILLIS_MIN: u64 = 100_000_000_000;
 
-type Refused = Cow<'static, str>;
+type FieldError = Cow<'static, str>;
 
-fn expected<T>(value: &Json<'_>, what: &str) -> Result<T, Refused> {
+fn expected<T>(value: &Json<'_>, what: &str) -> Result<T, FieldError> {
     Err(format!("is {}; expected {what}", value.kind()).into())
 }
 
@@ -26,12 +26,12 @@ impl Schema for Amount {
     }
 }
 
-impl Read for Amount {
+impl FromJson for Amount {
     const CODE: Code = Code::InvalidAmount;
 
-    fn read(value: Json<'_>) -> Result<Self, Refused> {
+    fn read(value: Json<'_>) -> Result<Self, FieldError> {
         match value {
-            Json::Whole(minor) => i64::try_from(minor)
+            Json::Integer(minor) => i64::try_from(minor)
                 .ok()
                 .and_then(Self::new)
                 .ok_or("is out of range; expected 1 to 10^15 minor units".into()),
@@ -46,8 +46,8 @@ impl Schema for Currency {
     }
 }
 
-impl Read for bool {
-    fn read(value: Json<'_>) -> Result<Self, Refused> {
+impl FromJson for bool {
+    fn read(value: Json<'_>) -> Result<Self, FieldError> {
         match value {
             Json::Bool(value) => Ok(value),
             other => expected(&other, "true or false"),
@@ -55,8 +55,8 @@ impl Read for bool {
     }
 }
 
-impl Read for Currency {
-    fn read(value: Json<'_>) -> Result<Self, Refused> {
+impl FromJson for Currency {
+    fn read(value: Json<'_>) -> Result<Self, FieldError> {
         let code = match &value {
             Json::Text(text) => text.as_bytes().try_into().ok().and_then(Self::new),
             _ => None,
@@ -66,14 +66,14 @@ impl Read for Currency {
 }
 
 /// An enum of the wire protocol, whose values appear by name in JSON.
-pub(super) trait Table: Copy + 'static {
+pub(super) trait WireEnum: Copy + 'static {
     const ALL: &'static [Self];
     fn name(self) -> &'static str;
 }
 
 macro_rules! tables {
     ($($table:ty),*) => {$(
-        impl Table for $table {
+        impl WireEnum for $table {
             const ALL: &'static [Self] = <$table>::ALL;
             fn name(self) -> &'static str {
                 <$table>::name(self)
@@ -84,24 +84,24 @@ macro_rules! tables {
 
 tables!(OfferKind, Method, Scene, OrderState, RefundState, Reason);
 
-/// A table's name in small letters.
+/// Returns a variant's name in lower case.
 pub(super) fn lower(name: &str) -> String {
     name.to_ascii_lowercase()
 }
 
-/// A value of a table, by its name.
+/// An enum value that JSON represents by its name.
 #[derive(Clone, Copy)]
 pub(super) struct Named<T>(pub(super) T);
 
-impl<T: Table> Schema for Named<T> {
+impl<T: WireEnum> Schema for Named<T> {
     fn schema() -> Value {
         let names: Vec<_> = T::ALL.iter().map(|value| value.name()).collect();
         json!({ "type": "string", "enum": names })
     }
 }
 
-impl<T: Table> Read for Named<T> {
-    fn read(value: Json<'_>) -> Result<Self, Refused> {
+impl<T: WireEnum> FromJson for Named<T> {
+    fn read(value: Json<'_>) -> Result<Self, FieldError> {
         let named = match &value {
             Json::Text(text) => T::ALL.iter().find(|value| value.name() == text),
             _ => None,
@@ -113,7 +113,7 @@ impl<T: Table> Read for Named<T> {
     }
 }
 
-impl<T: Table> Serialize for Named<T> {
+impl<T: WireEnum> Serialize for Named<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(self.0.name())
     }
@@ -135,20 +135,20 @@ impl<T: std::fmt::Display> Serialize for AsText<T> {
     }
 }
 
-/// A moment, Unix milliseconds.
+/// A time in Unix milliseconds.
 pub(super) struct Millis(pub(super) u64);
 
 impl Schema for Millis {
     fn schema() -> Value {
-        json!({ "type": "integer", "minimum": MILLIS_MIN, "maximum": Json::WHOLE_MAX })
+        json!({ "type": "integer", "minimum": MILLIS_MIN, "maximum": Json::INTEGER_MAX })
     }
 }
 
-impl Read for Millis {
-    fn read(value: Json<'_>) -> Result<Self, Refused> {
+impl FromJson for Millis {
+    fn read(value: Json<'_>) -> Result<Self, FieldError> {
         match value {
-            Json::Whole(time) if time >= MILLIS_MIN => Ok(Self(time)),
-            Json::Whole(_) => {
+            Json::Integer(time) if time >= MILLIS_MIN => Ok(Self(time)),
+            Json::Integer(_) => {
                 Err("is too small; expected milliseconds since 1970, not seconds".into())
             }
             other => expected(&other, "milliseconds since 1970 as a number"),
@@ -156,7 +156,7 @@ impl Read for Millis {
     }
 }
 
-/// The payer's address: as people write it, or in 32 hex digits, as merchants sign it.
+/// The payer's IP address, in the usual notation or as the 32 hex digits that merchants sign.
 pub(super) struct ClientIp(pub(super) [u8; 16]);
 
 impl Schema for ClientIp {
@@ -165,8 +165,8 @@ impl Schema for ClientIp {
     }
 }
 
-impl Read for ClientIp {
-    fn read(value: Json<'_>) -> Result<Self, Refused> {
+impl FromJson for ClientIp {
+    fn read(value: Json<'_>) -> Result<Self, FieldError> {
         let Json::Text(text) = &value else { return expected(&value, "an IP address as a string") };
         if let Some(bytes) = hex::decode(text).and_then(|bytes| bytes.try_into().ok()) {
             return Ok(Self(bytes));
@@ -179,7 +179,7 @@ impl Read for ClientIp {
     }
 }
 
-/// A text that goes to the wire as it is.
+/// Printable ASCII without `&` and `=`, which is signed and sent to the sites unchanged.
 pub(super) struct Signable<const MAX: usize>(pub(super) String);
 
 impl<const MAX: usize> Schema for Signable<MAX> {
@@ -188,8 +188,8 @@ impl<const MAX: usize> Schema for Signable<MAX> {
     }
 }
 
-impl<const MAX: usize> Read for Signable<MAX> {
-    fn read(value: Json<'_>) -> Result<Self, Refused> {
+impl<const MAX: usize> FromJson for Signable<MAX> {
+    fn read(value: Json<'_>) -> Result<Self, FieldError> {
         match value {
             Json::Text(text) if text.len() <= MAX && text::is_plain(text.as_bytes()) => {
                 Ok(Self(text.into_owned()))
@@ -203,13 +203,13 @@ impl<const MAX: usize> Read for Signable<MAX> {
     }
 }
 
-/// Whether webhooks are wanted, as the wire says it: any text but the empty one means yes.
+/// Whether webhooks are wanted, in the wire's form: any non-empty text means yes.
 pub(super) struct Notify(pub(super) String);
 
 impl Notify {
-    /// Explains a text that probably does not do what its sender expects.
+    /// Returns a warning if the text probably does not do what its sender expects.
     pub(super) fn warning(&self) -> Option<&'static str> {
-        let is = |word: &&str| self.0.trim().eq_ignore_ascii_case(word);
+        let is = |value: &&str| self.0.trim().eq_ignore_ascii_case(value);
         if ["false", "no", "off", "0", "null", "none"].iter().any(is) {
             return Some(
                 "notify: any string enables webhooks; send false without quotes to disable them",
@@ -229,8 +229,8 @@ impl Schema for Notify {
     }
 }
 
-impl Read for Notify {
-    fn read(value: Json<'_>) -> Result<Self, Refused> {
+impl FromJson for Notify {
+    fn read(value: Json<'_>) -> Result<Self, FieldError> {
         match value {
             Json::Bool(wanted) => Ok(Self(if wanted { "yes" } else { "" }.to_owned())),
             Json::Text(_) => NotifyText::read(value).map(|text| Self(text.0)),
@@ -239,63 +239,63 @@ impl Read for Notify {
     }
 }
 
-/// Any text, in its wire form.
-pub(super) struct Free<const MAX: usize>(pub(super) String);
+/// Arbitrary text, encoded for the wire.
+pub(super) struct FreeText<const MAX: usize>(pub(super) String);
 
-impl<const MAX: usize> Schema for Free<MAX> {
+impl<const MAX: usize> Schema for FreeText<MAX> {
     fn schema() -> Value {
         // JSON Schema counts characters, and has no keyword for bytes.
         json!({ "type": "string", "maxLength": MAX, "description": format!("A string of {}.", limit(MAX)) })
     }
 }
 
-impl<const MAX: usize> Read for Free<MAX> {
-    fn read(value: Json<'_>) -> Result<Self, Refused> {
+impl<const MAX: usize> FromJson for FreeText<MAX> {
+    fn read(value: Json<'_>) -> Result<Self, FieldError> {
         let Json::Text(text) = &value else { return expected(&value, "a string") };
         let too_long = || format!("is too long; allowed: {}", limit(MAX)).into();
         text::encode(text, MAX).map(Self).ok_or_else(too_long)
     }
 }
 
-/// A subject or reason, which is cut to `MAX` bytes on the wire.
-pub(super) struct Cut<const MAX: usize> {
+/// A subject or reason, which is truncated to `MAX` bytes on the wire.
+pub(super) struct Truncated<const MAX: usize> {
     pub(super) wire: String,
-    is_cut: bool,
+    is_truncated: bool,
 }
 
-/// The most characters of a text before it is cut.
-const UNCUT_MAX: usize = 256;
+/// The most characters that are accepted for truncation. A longer text is rejected.
+const INPUT_CHARS_MAX: usize = 256;
 
-impl<const MAX: usize> Cut<MAX> {
-    /// The wire form for a request. A merchant's signature would not match a text that was cut.
+impl<const MAX: usize> Truncated<MAX> {
+    /// Returns the wire form. Fails if a signed text was truncated, which breaks the signature.
     pub(super) fn for_request(&self, is_signed: bool) -> Result<&[u8], String> {
-        match self.is_cut && is_signed {
+        match self.is_truncated && is_signed {
             true => Err(format!("is too long; allowed: {}", limit(MAX))),
             false => Ok(self.wire.as_bytes()),
         }
     }
 }
 
-impl<const MAX: usize> Schema for Cut<MAX> {
+impl<const MAX: usize> Schema for Truncated<MAX> {
     fn schema() -> Value {
         let description = format!("A string that is cut to {}.", limit(MAX));
-        json!({ "type": "string", "maxLength": UNCUT_MAX, "description": description })
+        json!({ "type": "string", "maxLength": INPUT_CHARS_MAX, "description": description })
     }
 }
 
-impl<const MAX: usize> Read for Cut<MAX> {
-    fn read(value: Json<'_>) -> Result<Self, Refused> {
+impl<const MAX: usize> FromJson for Truncated<MAX> {
+    fn read(value: Json<'_>) -> Result<Self, FieldError> {
         let Json::Text(text) = &value else { return expected(&value, "a string") };
-        let kept = cut(text, MAX);
-        let wire = text::encode(kept, MAX).filter(|_| text.chars().count() <= UNCUT_MAX);
+        let kept = truncate(text, MAX);
+        let wire = text::encode(kept, MAX).filter(|_| text.chars().count() <= INPUT_CHARS_MAX);
         let too_long =
-            || format!("is too long; allowed: {UNCUT_MAX} characters, cut to {}", limit(MAX));
-        Ok(Self { wire: wire.ok_or_else(too_long)?, is_cut: kept.len() < text.len() })
+            || format!("is too long; allowed: {INPUT_CHARS_MAX} characters, cut to {}", limit(MAX));
+        Ok(Self { wire: wire.ok_or_else(too_long)?, is_truncated: kept.len() < text.len() })
     }
 }
 
-/// The characters that fit into `max` bytes on the wire.
-fn cut(text: &str, max: usize) -> &str {
+/// Returns the prefix that fits into `max` bytes on the wire.
+fn truncate(text: &str, max: usize) -> &str {
     /// The digits of an issuer's prefix, which may be stored.
     const PREFIX_DIGITS: usize = 8;
     let mut bytes = 0;
@@ -306,16 +306,16 @@ fn cut(text: &str, max: usize) -> &str {
         return text;
     };
     // The sites would not recognise a part of a card number, and would store it.
-    let words = text[..end].trim_end_matches(|it: char| it.is_numeric() || it == ' ' || it == '-');
-    let digits = text[words.len()..end].matches(char::is_numeric).count();
-    if digits > PREFIX_DIGITS { words } else { &text[..end] }
+    let head = text[..end].trim_end_matches(|it: char| it.is_numeric() || it == ' ' || it == '-');
+    let digits = text[head.len()..end].matches(char::is_numeric).count();
+    if digits > PREFIX_DIGITS { head } else { &text[..end] }
 }
 
 fn limit(max: usize) -> String {
     format!("at most {max} bytes of UTF-8, where each of % & = counts as three")
 }
 
-/// Names and values of the merchant's own, encoded as a payment carries them.
+/// The merchant's own names and values, encoded as a payment carries them.
 #[derive(Default)]
 pub(super) struct Tags {
     encoded: Vec<u8>,
@@ -323,7 +323,7 @@ pub(super) struct Tags {
 }
 
 impl Tags {
-    /// Adds the tag `subject`, so that the field and the tag are one request on the wire.
+    /// Adds the tag `subject`, so that the field and the tag give the same request on the wire.
     pub(super) fn with_subject(self, subject: &[u8]) -> Result<Self, &'static str> {
         let subject = text::decode(subject);
         let texts: Vec<_> = self.wire().texts().collect();
@@ -355,17 +355,17 @@ impl Schema for Tags {
     const OPTIONAL: bool = true;
 
     fn schema() -> Value {
-        let mut names = Free::<TAG_NAME_MAX>::schema();
+        let mut names = FreeText::<TAG_NAME_MAX>::schema();
         names["minLength"] = 1.into();
         json!({
             "type": "object", "maxProperties": TAGS_MAX, "propertyNames": names,
-            "additionalProperties": Free::<TAG_VALUE_MAX>::schema(),
+            "additionalProperties": FreeText::<TAG_VALUE_MAX>::schema(),
         })
     }
 }
 
-impl Read for Tags {
-    fn read(value: Json<'_>) -> Result<Self, Refused> {
+impl FromJson for Tags {
+    fn read(value: Json<'_>) -> Result<Self, FieldError> {
         let fields = match value {
             Json::Object(fields) => fields,
             Json::EmptyList => Vec::new(),
@@ -411,7 +411,7 @@ macro_rules! schemas {
     };
 }
 
-// Fields of replies.
+// These types occur in responses.
 schemas! {
     bool: json!({ "type": "boolean" });
     String: json!({ "type": "string" });

@@ -1,7 +1,6 @@
 //! Tells a handler that its client has closed the connection.
 //!
-//! Hyper does not look while it waits for an answer, because the ports allow half-closed
-//! connections.
+//! Hyper does not check while a handler runs, because our listeners allow half-closed connections.
 
 mod probe;
 
@@ -17,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
 
-/// Returns the same stream, and what tells of its end.
+/// Wraps a stream, and returns it with a handle that detects the client's hang-up.
 pub(super) fn watch(stream: TcpStream) -> (impl AsyncRead + AsyncWrite + Unpin, Hangup) {
     let (read, write) = stream.into_split();
     let read = Arc::new(Shared { read: Mutex::new(read), is_watched: AtomicBool::new(false) });
@@ -28,16 +27,16 @@ pub(super) fn watch(stream: TcpStream) -> (impl AsyncRead + AsyncWrite + Unpin, 
 #[derive(Debug)]
 struct Shared {
     read: Mutex<OwnedReadHalf>,
-    /// A handler needs to know whether the client still reads.
+    /// Whether a handler needs to know if the client still reads.
     is_watched: AtomicBool,
 }
 
-/// The end of a client's sending side.
+/// Detects that a client has closed its sending side.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Hangup(Weak<Shared>);
 
 impl Hangup {
-    /// Whether the runtime has seen it. Makes no system call.
+    /// Whether the runtime has seen the hang-up. Makes no system call.
     fn has_happened(&self) -> bool {
         let Some(shared) = self.0.upgrade() else { return false };
         let read = shared.read.lock().unwrap_or_else(PoisonError::into_inner);
@@ -46,8 +45,8 @@ impl Hangup {
         matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
     }
 
-    /// Waits for it, or for ever if the system cannot tell. Takes an open file meanwhile.
-    pub(super) async fn happened(&self) {
+    /// Waits for the hang-up, or for ever if it is undetectable. Uses a file descriptor meanwhile.
+    pub(super) async fn wait(&self) {
         if let Some(socket) = self.duplicate() {
             while let Ok(ready) = socket.ready(Interest::READABLE).await {
                 if ready.is_read_closed() {
@@ -71,7 +70,7 @@ impl Hangup {
     }
 }
 
-/// Only the connection's own task takes this lock.
+/// The read half that hyper uses. Only the connection's own task takes its lock.
 struct Reader(Arc<Shared>);
 
 impl AsyncRead for Reader {

@@ -6,7 +6,7 @@
 
 mod round;
 
-use super::front::Front;
+use super::api_server::ApiServer;
 use super::hangup::Hangup;
 use axum::http::HeaderMap;
 use protocol::client::{Client, ClientError, WithParts};
@@ -19,22 +19,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The longest that a GET is held. Load balancers give an answer a minute.
+/// The longest that a GET is held. Load balancers wait a minute for a response.
 const HOLD_MAX: Duration = Duration::from_secs(30);
-/// Time for the response that a site sends at the end of the wait.
+/// The extra time allowed for the response that a site sends at the end of the wait.
 const GRACE: Duration = Duration::from_millis(250);
 /// How long a site holds a query if a long poll is not possible.
 pub(super) const ROUND_MS: u32 = 2_000;
-/// The least time from one query to the next. A site that does not keep them, as earlier versions
-/// do not, gets no more than from a caller that obeys `Retry-After`.
+/// The least time between queries. Sites of earlier versions do not hold queries, and must get no
+/// more of them than from a caller that obeys `Retry-After`.
 const ROUND_MIN: Duration = Duration::from_secs(1);
 
-/// The seconds of `Prefer: wait=SECONDS`.
+/// Parses `Prefer: wait=SECONDS`.
 pub(super) fn preferred_wait(headers: &HeaderMap) -> Option<Duration> {
     preferred(headers, "wait")
 }
 
-/// The seconds of `Prefer: wait-for-offer=SECONDS`, which also ends when the payer must act.
+/// Parses `Prefer: wait-for-offer=SECONDS`, a wait that also ends when the payer must act.
 pub(super) fn preferred_offer_wait(headers: &HeaderMap) -> Option<Duration> {
     preferred(headers, "wait-for-offer")
 }
@@ -48,20 +48,20 @@ fn preferred(headers: &HeaderMap, wanted: &str) -> Option<Duration> {
     })
 }
 
-/// Until when a GET that begins now may be held.
+/// Returns the time until which a GET that begins now may be held.
 pub(super) fn until(wait: Option<Duration>) -> Instant {
     Instant::now() + wait.unwrap_or_default().min(HOLD_MAX)
 }
 
-/// A site's answer about a payment or a refund.
-pub(super) trait Told {
+/// A site's response about a payment or a refund.
+pub(super) trait StateReply {
     fn code(&self) -> Code;
-    /// The wire number.
+    /// Returns the state's value on the wire.
     fn state(&self) -> u8;
     fn is_final(&self) -> bool;
 }
 
-impl Told for WithParts<OrderReply> {
+impl StateReply for WithParts<OrderReply> {
     fn code(&self) -> Code {
         self.reply.code
     }
@@ -79,7 +79,7 @@ impl Told for WithParts<OrderReply> {
 /// A response for a caller that waits only until the payer must act.
 struct ForOffer(WithParts<OrderReply>);
 
-impl Told for ForOffer {
+impl StateReply for ForOffer {
     fn code(&self) -> Code {
         self.0.code()
     }
@@ -93,7 +93,7 @@ impl Told for ForOffer {
     }
 }
 
-impl Told for RefundReply {
+impl StateReply for RefundReply {
     fn code(&self) -> Code {
         self.code
     }
@@ -107,35 +107,35 @@ impl Told for RefundReply {
     }
 }
 
-/// Follows `told` with `watch` until it is final, the time is over, the caller hangs up or the front
-/// stops. Returns the newest state that is known: trouble on the way does not turn it into an error.
-pub(super) async fn follow<T: Told, F: Future<Output = Result<T, ClientError>>>(
-    front: &Front,
+/// Long-polls with `watch` until the state is final, the time is up, the caller hangs up or the
+/// server stops. Returns the newest known state, even if a poll fails.
+pub(super) async fn await_final<T: StateReply, F: Future<Output = Result<T, ClientError>>>(
+    server: &ApiServer,
     (mch_id, until, hangup): (MchId, Instant, &Hangup),
-    mut told: T,
+    mut latest: T,
     watch: impl Fn(Arc<Client>, LongPoll) -> F,
 ) -> T {
-    if told.code() != Code::Ok || told.is_final() || Instant::now() >= until {
-        return told;
+    if latest.code() != Code::Ok || latest.is_final() || Instant::now() >= until {
+        return latest;
     }
-    let Some(_place) = front.held.take(mch_id) else { return told };
+    let Some(_permit) = server.held_requests.take(mch_id) else { return latest };
     let rounds = async {
         let mut next = Instant::now();
-        while !told.is_final() {
+        while !latest.is_final() {
             sleep_until(next.min(until)).await;
             let now = Instant::now();
             if now >= until {
                 break;
             }
             next = now + ROUND_MIN;
-            let client = front.way.client_now();
-            let round = Round::start(front.long_polls.take(mch_id), &client, until - now);
-            let poll = LongPoll { hold_ms: round.hold_ms, known_state: told.state() };
+            let client = server.client.acquire_now();
+            let round = Round::start(server.long_polls.take(mch_id), &client, until - now);
+            let poll = LongPoll { hold_ms: round.hold_ms, known_state: latest.state() };
             let response = watch(client, poll).await;
             round.finish();
             match response {
-                Ok(newer) if newer.code() == Code::Ok => told = newer,
-                Ok(refusal) if !refusal.code().retryable() => break,
+                Ok(newer) if newer.code() == Code::Ok => latest = newer,
+                Ok(rejection) if !rejection.code().retryable() => break,
                 _ => {}
             }
         }
@@ -143,17 +143,17 @@ pub(super) async fn follow<T: Told, F: Future<Output = Result<T, ClientError>>>(
     tokio::select! {
         () = rounds => {}
         () = sleep_until(until + GRACE) => {}
-        () = hangup.happened() => {}
-        () = front.stopped() => {}
+        () = hangup.wait() => {}
+        () = server.stopped() => {}
     }
-    told
+    latest
 }
 
-/// As [`follow`], but only until the payer must act.
-pub(super) async fn follow_to_offer<F>(
-    front: &Front,
+/// As [`await_final`], but only until the payer must act.
+pub(super) async fn await_offer<F>(
+    server: &ApiServer,
     held: (MchId, Instant, &Hangup),
-    told: WithParts<OrderReply>,
+    latest: WithParts<OrderReply>,
     watch: impl Fn(Arc<Client>, LongPoll) -> F,
 ) -> WithParts<OrderReply>
 where
@@ -163,63 +163,63 @@ where
         let next = watch(client, poll);
         async move { next.await.map(ForOffer) }
     };
-    follow(front, held, ForOffer(told), watch).await.0
+    await_final(server, held, ForOffer(latest), watch).await.0
 }
 
-/// The GETs that are held, by merchant.
+/// Limits concurrent requests, overall and per merchant.
 #[derive(Clone)]
-pub(super) struct Held {
-    all_max: usize,
-    of_merchant_max: usize,
-    places: Arc<Mutex<Places>>,
+pub(super) struct Limiter {
+    total_max: usize,
+    per_merchant_max: usize,
+    usage: Arc<Mutex<Usage>>,
 }
 
 #[derive(Default)]
-struct Places {
-    all: usize,
-    of_merchant: HashMap<MchId, usize>,
+struct Usage {
+    total: usize,
+    per_merchant: HashMap<MchId, usize>,
 }
 
-/// One GET's place, until it is dropped.
-pub(super) struct Place(Held, MchId);
+/// Counts one request against its limits, until it is dropped.
+pub(super) struct RequestPermit(Limiter, MchId);
 
-impl Held {
-    /// Leaves half of the connections to payments, and half of its places to other merchants.
-    pub(super) fn among(connections: usize) -> Self {
-        let all_max = connections / 2;
-        Self::new(all_max, all_max / 2)
+impl Limiter {
+    /// Leaves half of the connections to payments, and half of the permits to other merchants.
+    pub(super) fn for_connections(connections: usize) -> Self {
+        let total_max = connections / 2;
+        Self::new(total_max, total_max / 2)
     }
 
-    pub(super) fn new(all_max: usize, of_merchant_max: usize) -> Self {
-        Self { all_max, of_merchant_max, places: Arc::default() }
+    pub(super) fn new(total_max: usize, per_merchant_max: usize) -> Self {
+        Self { total_max, per_merchant_max, usage: Arc::default() }
     }
 
     pub(super) fn count(&self) -> usize {
-        self.places().all
+        self.usage().total
     }
 
-    pub(super) fn take(&self, mch_id: MchId) -> Option<Place> {
-        let mut places = self.places();
-        let own = places.of_merchant.get(&mch_id).copied().unwrap_or(0);
-        if places.all >= self.all_max || own >= self.of_merchant_max {
+    pub(super) fn take(&self, mch_id: MchId) -> Option<RequestPermit> {
+        let mut usage = self.usage();
+        let own = usage.per_merchant.get(&mch_id).copied().unwrap_or(0);
+        if usage.total >= self.total_max || own >= self.per_merchant_max {
             return None;
         }
-        places.all += 1;
-        places.of_merchant.insert(mch_id, own + 1);
-        Some(Place(self.clone(), mch_id))
+        usage.total += 1;
+        usage.per_merchant.insert(mch_id, own + 1);
+        Some(RequestPermit(self.clone(), mch_id))
     }
 
-    fn places(&self) -> MutexGuard<'_, Places> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+    fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Place {
+impl Drop for RequestPermit {
     fn drop(&mut self) {
-        let mut places = self.0.places();
-        places.all -= 1;
-        if let Some(own @ 2..) = places.of_merchant.remove(&self.1) {
-            places.of_merchant.insert(self.1, own - 1);
+        let mut usage = self.0.usage();
+        usage.total -= 1;
+        if let Some(own @ 2..) = usage.per_merchant.remove(&self.1) {
+            usage.per_merchant.insert(self.1, own - 1);
         }
     }
 }
@@ -246,18 +246,18 @@ mod tests {
     }
 
     #[test]
-    fn one_merchant_leaves_places_to_the_others_and_all_come_back() {
-        assert_eq!(Held::among(16).all_max, 8);
-        let held = Held::among(16_384);
+    fn one_merchant_leaves_permits_to_others_and_all_are_released() {
+        assert_eq!(Limiter::for_connections(16).total_max, 8);
+        let limiter = Limiter::for_connections(16_384);
         let fill = |name: &str| -> Vec<_> {
             let mch_id = MchId::parse(name.as_bytes()).unwrap();
-            std::iter::from_fn(|| held.take(mch_id)).collect()
+            std::iter::from_fn(|| limiter.take(mch_id)).collect()
         };
-        let mut places = ["a", "b", "c"].map(fill);
-        assert_eq!(places.each_ref().map(Vec::len), [4_096, 4_096, 0]);
-        places[0].truncate(4_090);
+        let mut permits = ["a", "b", "c"].map(fill);
+        assert_eq!(permits.each_ref().map(Vec::len), [4_096, 4_096, 0]);
+        permits[0].truncate(4_090);
         assert_eq!(["b", "a", "c"].map(|name| fill(name).len()), [0, 6, 6]);
-        drop(places);
-        assert_eq!((held.count(), held.places().of_merchant.len()), (0, 0));
+        drop(permits);
+        assert_eq!((limiter.count(), limiter.usage().per_merchant.len()), (0, 0));
     }
 }

@@ -1,7 +1,7 @@
 //! Declarative JSON objects: one list of fields generates a struct, a strict request parser, and
 //! the schema for the OpenAPI document.
 //!
-//! Ambiguous input is refused with the name of its field: unknown and repeated names, numbers in
+//! Ambiguous input is rejected with the name of its field: unknown and repeated names, numbers in
 //! quotes, fractions. Errors never quote a field's value, because it may be a payer's token.
 
 use protocol::code::Code;
@@ -12,7 +12,7 @@ use std::fmt;
 
 use super::problem::Problem;
 
-/// A type of fields, as the OpenAPI document describes it.
+/// A field type that the OpenAPI document can describe.
 pub(super) trait Schema {
     /// Whether an object may lack the field.
     const OPTIONAL: bool = false;
@@ -20,8 +20,8 @@ pub(super) trait Schema {
     fn schema() -> Value;
 }
 
-/// A type of fields of requests.
-pub(super) trait Read: Schema + Sized {
+/// A field type that can be parsed from a request.
+pub(super) trait FromJson: Schema + Sized {
     /// The error code for an invalid value of the field.
     const CODE: Code = Code::InvalidField;
 
@@ -31,7 +31,7 @@ pub(super) trait Read: Schema + Sized {
     /// The reason why the value is invalid, without its content.
     fn read(value: Json<'_>) -> Result<Self, Cow<'static, str>>;
 
-    /// The default for an absent field; `None`: the field is required.
+    /// Returns the default for an absent field, or `None` if the field is required.
     fn absent() -> Option<Self> {
         None
     }
@@ -45,7 +45,7 @@ impl<T: Schema> Schema for Option<T> {
     }
 }
 
-impl<T: Read> Read for Option<T> {
+impl<T: FromJson> FromJson for Option<T> {
     const CODE: Code = T::CODE;
 
     fn read(value: Json<'_>) -> Result<Self, Cow<'static, str>> {
@@ -57,31 +57,31 @@ impl<T: Read> Read for Option<T> {
     }
 }
 
-/// A JSON value that keeps repeated names apart, and of numbers only whole ones.
+/// A JSON value that preserves repeated names. Its only numbers are non-negative integers.
 pub(super) enum Json<'a> {
     /// Borrowed from the body, unless it has escapes.
     Text(Cow<'a, str>),
-    /// Below 2^53: beyond, JavaScript and others change a number when they read it.
-    Whole(u64),
+    /// An integer below 2^53. JavaScript and others round larger ones when they read them.
+    Integer(u64),
     Object(Vec<(String, Json<'a>)>),
     Bool(bool),
     Null,
     /// `[]`, which is also how PHP writes an empty object.
     EmptyList,
-    /// Anything else, by its name.
+    /// Any other value, with a description of its type.
     Other(&'static str),
 }
 
 const TOO_LARGE: &str = "a number of 2^53 or more";
 
 impl Json<'_> {
-    pub(super) const WHOLE_MAX: u64 = (1 << 53) - 1;
+    pub(super) const INTEGER_MAX: u64 = (1 << 53) - 1;
 
     /// The name of the value's type, for error messages.
     pub(super) fn kind(&self) -> &'static str {
         match self {
             Self::Text(_) => "a string",
-            Self::Whole(_) => "a number",
+            Self::Integer(_) => "a number",
             Self::Object(_) => "an object",
             Self::Bool(_) => "true or false",
             Self::Null => "null",
@@ -114,14 +114,14 @@ impl<'de> Deserialize<'de> for Json<'de> {
             }
 
             fn visit_u64<E>(self, number: u64) -> Result<Json<'de>, E> {
-                Ok(match number <= Json::WHOLE_MAX {
-                    true => Json::Whole(number),
+                Ok(match number <= Json::INTEGER_MAX {
+                    true => Json::Integer(number),
                     false => Json::Other(TOO_LARGE),
                 })
             }
 
             fn visit_f64<E>(self, number: f64) -> Result<Json<'de>, E> {
-                Ok(Json::Other(match number >= Json::WHOLE_MAX as f64 {
+                Ok(Json::Other(match number >= Json::INTEGER_MAX as f64 {
                     true => TOO_LARGE,
                     false => "a number with a sign, a fraction or an exponent",
                 }))
@@ -199,28 +199,30 @@ impl<'a> Fields<'a> {
             Ok(Json::EmptyList) => Ok(Self(Vec::new())),
             Ok(other) => Err(Problem::of(Code::MalformedBody)
                 .because(format!("the body is {}; expected a JSON object", other.kind()))),
-            // serde_json names the place and what it expected there, never the text.
+            // serde_json names the position and what it expected there, never the text.
             Err(error) => Err(Problem::of(Code::MalformedBody)
                 .because(format!("the body is not JSON in UTF-8: {error}"))),
         }
     }
 
     /// Takes the field of this name. `null` counts as absent.
-    pub(super) fn take<T: Read>(&mut self, name: &'static str) -> Result<T, Problem> {
-        let refused = |why: Cow<'static, str>| Problem::of(T::CODE).field(name, &why);
+    pub(super) fn take<T: FromJson>(&mut self, name: &'static str) -> Result<T, Problem> {
+        let rejected = |why: Cow<'static, str>| Problem::of(T::CODE).field(name, &why);
         let mut found = self.0.extract_if(.., |(known, _)| known == name);
         let (first, second) = (found.next(), found.next());
         drop(found);
         if second.is_some() {
-            return Err(refused("appears in the body more than once".into()));
+            return Err(rejected("appears in the body more than once".into()));
         }
         match first {
-            None | Some((_, Json::Null)) => T::absent().ok_or_else(|| refused("is missing".into())),
-            Some((_, value)) => T::read(value).map_err(refused),
+            None | Some((_, Json::Null)) => {
+                T::absent().ok_or_else(|| rejected("is missing".into()))
+            }
+            Some((_, value)) => T::read(value).map_err(rejected),
         }
     }
 
-    /// Refuses any field that was not taken.
+    /// Rejects any field that was not taken.
     pub(super) fn end(self, known: &[&str]) -> Result<(), Problem> {
         match self.0.first() {
             None => Ok(()),
@@ -253,12 +255,12 @@ pub(super) fn object_schema(about: &str, fields: Vec<(&str, Value, String, bool)
     })
 }
 
-/// Doc comments as text.
+/// Joins the lines of a doc comment into a description.
 pub(super) fn about(lines: &[&str]) -> String {
     lines.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" ")
 }
 
-/// Declares an object with its fields; `Body` reads requests.
+/// Declares a struct and its schema. Its doc comments become the descriptions.
 macro_rules! object {
     (
         $(#[doc = $about:literal])+ $(#[derive($($derive:ident),+)])?
@@ -285,7 +287,7 @@ macro_rules! object {
     };
 }
 
-/// As `object`, for the body of a request.
+/// Like `object`, and also implements `Body`, which parses a request.
 macro_rules! request {
     (
         $(#[doc = $about:literal])+

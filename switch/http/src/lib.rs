@@ -1,21 +1,20 @@
-//! The HTTP front: takes JSON and speaks `payswitch/1` to the sites, as any gateway does.
+//! The HTTP API server: a gateway that accepts JSON and speaks `payswitch/1` to the sites.
 //!
-//! It keeps nothing: every answer is a site's. It knows nothing of the running site, and
-//! the sites cannot tell it from another gateway. It runs inside `payswitch serve` or
-//! as a process of its own. Tested by the system tests.
+//! The server is stateless: every response comes from a site, which sees it as just another
+//! gateway. It runs as its own process, or inside `payswitch serve` without access to that site's
+//! state.
 // A running site's logging must never block on a reader: see `messages`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod agreements;
 mod api;
+mod api_server;
 mod batching;
 mod books;
 mod caller;
 mod capture;
 mod checkout;
-mod counts;
 mod fields;
-mod front;
 mod hangup;
 mod hold;
 mod json;
@@ -25,17 +24,18 @@ mod problem;
 mod proxies;
 mod quota;
 mod reply;
+mod request_metrics;
 mod routes;
 pub mod server;
 mod shops;
 mod signature;
+mod site_client;
 pub mod stream;
 #[cfg(test)]
 mod tests;
 pub mod threads;
 mod throttle;
 mod trace;
-mod way;
 mod webhooks;
 
 #[cfg(test)]
@@ -51,9 +51,10 @@ use crate::config::ConfigError;
 use crate::config::http::{HttpConfig, TokenSection};
 use crate::signals::Signals;
 use crate::tls::{FrontTls, Shown, TlsError};
-use front::Front;
+use api_server::ApiServer;
 use protocol::client::{ClientConfig, ConnectError};
 use server::{Bounds, Port, ServerTls};
+use site_client::SiteClient;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Weak, mpsc};
 use std::time::{Duration, Instant};
@@ -62,27 +63,25 @@ use tokio::runtime;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
-use way::Way;
 use webhooks::{Budget, Sender, Targets};
 
 /// How long a connection may be idle. Load balancers keep one for 60 s. They must be the first to
 /// close it, or a request can cross the close.
 const IDLE_MAX: Duration = Duration::from_secs(75);
-/// Longest time for which first callers wait for sites that have just started.
-const HELD_MAX: Duration = Duration::from_secs(10);
-/// The pause between two checks of the sites' readiness.
-const READY_PAUSE: Duration = Duration::from_millis(5);
-/// How long a stopping front waits for answers of the sites, and then for its callers to
-/// read them.
+/// How long the first callers may wait for sites that have just started.
+const STARTUP_MAX: Duration = Duration::from_secs(10);
+/// How often the sites' readiness is checked.
+const READY_POLL: Duration = Duration::from_millis(5);
+/// How long a stopping server waits for the sites' responses, then for callers to read them.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
 const CLOSE_MAX: Duration = Duration::from_secs(1);
-/// Streams to each site. With fewer, more requests share a write at both ends.
+/// The QUIC streams to each site. With fewer, more requests share a write at both ends.
 const STREAMS: u32 = 4;
 
-/// Why the front does not start, or refuses a reload.
+/// Why the server cannot start, or rejects a reload.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
-    /// The port is taken, or the address is not ours.
+    /// The port is in use, or the address is not local.
     #[error("cannot listen on {address} for {key}: {source}")]
     Listen {
         /// The configuration key.
@@ -92,7 +91,7 @@ pub enum HttpError {
         /// The cause.
         source: std::io::Error,
     },
-    /// The file that was read again cannot be used.
+    /// The reloaded configuration file is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// A certificate or key cannot be used.
@@ -109,10 +108,10 @@ pub enum HttpError {
         /// The cause.
         source: std::io::Error,
     },
-    /// The settings towards the sites cannot be used.
+    /// The settings for connecting to the sites are invalid.
     #[error("cannot set up connections to the sites: {0}")]
     Client(#[from] ConnectError),
-    /// The system gives no thread or runtime.
+    /// A thread or runtime cannot be created.
     #[error("cannot start the HTTP API server: {0}")]
     System(#[from] std::io::Error),
 }
@@ -131,19 +130,18 @@ impl HttpError {
     }
 }
 
-/// The part of a front's configuration that a reload replaces: tokens, webhooks and the checkout's
-/// keys.
-pub struct Parties {
+/// The settings that a reload replaces: tokens, webhooks and the checkout's keys.
+pub struct ReloadedSettings {
     tokens: Vec<TokenSection>,
     webhooks: Targets,
     checkout: Option<checkout::Keys>,
 }
 
-impl Parties {
-    /// Reads the files that they name.
+impl ReloadedSettings {
+    /// Reads the files that the configuration names.
     ///
     /// # Errors
-    /// [`HttpError`]: the authorities of a webhook cannot be read.
+    /// A file cannot be read, such as a webhook's CAs.
     pub fn read(config: &HttpConfig) -> Result<Self, HttpError> {
         // Only a restart applies `http.webhook_ca`, but a bad file must be reported before it.
         Sender::stored(config)?;
@@ -156,25 +154,27 @@ impl Parties {
 }
 
 /// The metrics of a server that runs inside a site.
-pub struct HttpMetrics(Weak<Front>);
+pub struct HttpMetrics(Weak<ApiServer>);
 
 impl HttpMetrics {
-    /// Appends them as Prometheus text, with the label that all of a site's metrics have.
+    /// Appends the metrics as Prometheus text, with the label `site`.
     pub fn render(&self, site: u16, out: &mut String) {
-        if let Some(front) = self.0.upgrade() {
-            out.extend(front.render_metrics().lines().map(|line| counts::with_site(line, site)));
+        if let Some(server) = self.0.upgrade() {
+            out.extend(
+                server.render_metrics().lines().map(|line| request_metrics::with_site(line, site)),
+            );
         }
     }
 }
 
-/// A front on its own threads. When dropped, it stops once the requests in flight are answered.
+/// A running HTTP API server. When dropped, it finishes the requests in flight and stops.
 pub struct HttpServer {
     config: HttpConfig,
     address: SocketAddr,
-    front: Arc<Front>,
+    server: Arc<ApiServer>,
     tls: Option<ServerTls>,
     stop: watch::Sender<bool>,
-    answered: watch::Receiver<bool>,
+    drained: watch::Receiver<bool>,
     /// Disconnects when the port has closed.
     closed: mpsc::Receiver<()>,
     _threads: Vec<Thread>,
@@ -182,7 +182,7 @@ pub struct HttpServer {
 
 impl HttpServer {
     /// Opens the port, and serves once `is_ready` reports that the sites are ready. Callers that
-    /// connect earlier wait, for [`HELD_MAX`] at most. Without a certificate that callers would
+    /// connect earlier wait, for [`STARTUP_MAX`] at most. Without a certificate that callers would
     /// accept, the port closes every connection.
     ///
     /// # Errors
@@ -203,7 +203,7 @@ impl HttpServer {
         })?;
         let address = listener.local_addr()?;
         let certificates = tls.certificates().cloned().collect();
-        let client = client(&config, tls.sites);
+        let client = client_config(&config, tls.sites);
         let books_tls = tls.books;
         let payers = tls.payers.map(|payers| ServerTls::new(payers.fit()));
         let public = checkout::Listener::open(&config, payers)?;
@@ -217,81 +217,83 @@ impl HttpServer {
         let port = Port::new(listener, tls.clone(), bounds(&config))?
             .only_from(config.http.plain_from.peers())
             .shared_with(&others);
-        let way = Way::open(client, &config.sites, runtimes, config.http.clients_max())?;
-        let books = Books::new(&config, books_tls, way.forced_out().clone());
+        let site_client =
+            SiteClient::open(client, &config.sites, runtimes, config.http.clients_max())?;
+        let books = Books::new(&config, books_tls, site_client.forced_out().clone());
         let checkout = public.as_ref().map(|public| Arc::clone(&public.checkout));
-        let front = Arc::new(Front::new(&config, way, books, webhooks, port.slots(), checkout));
-        front.shows(certificates);
+        let server =
+            Arc::new(ApiServer::new(&config, site_client, books, webhooks, port.slots(), checkout));
+        server.set_certificates(certificates);
         let (stop, stopped) = watch::channel(false);
-        let (tell, answered) = watch::channel(false);
-        let served = Arc::clone(&front);
+        let (drained_tx, drained) = watch::channel(false);
+        let served = Arc::clone(&server);
         let (open, closed) = mpsc::channel();
         threads
-            .extend(public.map(|it| it.serve(Arc::clone(&front), stopped.clone(), open.clone())));
+            .extend(public.map(|it| it.serve(Arc::clone(&server), stopped.clone(), open.clone())));
         first.spawn(async move {
             let since = Instant::now();
-            while !is_ready() && !*stopped.borrow() && since.elapsed() < HELD_MAX {
-                sleep(READY_PAUSE).await;
+            while !is_ready() && !*stopped.borrow() && since.elapsed() < STARTUP_MAX {
+                sleep(READY_POLL).await;
             }
             threads::offload_to(others);
             webhooks::start(&served, sender);
-            serve(port, &served, stopped, &tell).await;
+            serve(port, &served, stopped, &drained_tx).await;
             drop(open);
         });
         info!("HTTP is served on {address}");
-        Ok(Self { config, address, front, tls, stop, answered, closed, _threads: threads })
+        Ok(Self { config, address, server, tls, stop, drained, closed, _threads: threads })
     }
 
-    /// For the site's own `/metrics`.
+    /// Returns the metrics, for the site's own `/metrics`.
     pub fn metrics(&self) -> HttpMetrics {
-        HttpMetrics(Arc::downgrade(&self.front))
+        HttpMetrics(Arc::downgrade(&self.server))
     }
 
-    /// Where it listens.
+    /// Returns the address that the server listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Reads the tokens and webhooks of its file again, and changes nothing.
+    /// Reads the tokens and webhooks from the configuration file again, without applying them.
     ///
     /// # Errors
-    /// [`HttpError`]: anything in the file is wrong, or in a file that a webhook names.
-    pub fn read_parties(&self) -> Result<Parties, HttpError> {
-        Parties::read(&self.config.load_again()?)
+    /// The configuration file, or a file that a webhook names, is invalid.
+    pub fn read_settings(&self) -> Result<ReloadedSettings, HttpError> {
+        ReloadedSettings::read(&self.config.load_again()?)
     }
 
-    /// New connections, to callers and sites, use these certificates and keys from now on. New
-    /// requests and events meet these tokens and webhooks. Those in flight end as they began.
-    pub fn replace(&self, tls: FrontTls, parties: Parties) {
-        self.front.shows(tls.certificates().cloned().collect());
+    /// Applies a reload: new connections use these certificates and keys, and new requests and
+    /// events use these tokens and webhooks. Those in flight are not affected.
+    pub fn replace(&self, tls: FrontTls, settings: ReloadedSettings) {
+        self.server.set_certificates(tls.certificates().cloned().collect());
         if let (Some(port), Some(callers)) = (&self.tls, tls.callers) {
             port.replace(callers.fit());
         }
-        if let (Some(checkout), Some(keys)) = (&self.front.checkout, parties.checkout) {
+        if let (Some(checkout), Some(keys)) = (&self.server.checkout, settings.checkout) {
             checkout.replace(keys);
             if let (Some(port), Some(payers)) = (&checkout.tls, tls.payers) {
                 port.replace(payers.fit());
             }
         }
-        self.front.way.replace(client(&self.config, tls.sites));
-        self.front.books.replace(tls.books);
-        self.front.callers.replace(parties.tokens);
-        // After the client, so that the new subscription is made on the new one.
-        self.front.webhooks.replace(parties.webhooks);
+        self.server.client.replace(client_config(&self.config, tls.sites));
+        self.server.books.replace_tls(tls.books);
+        self.server.callers.replace(settings.tokens);
+        // This comes after replacing the client, so that the new subscription uses the new one.
+        self.server.webhooks.replace(settings.webhooks);
         info!("reload: tokens and webhooks updated");
     }
 
-    /// Payments and reports go to the sites of this configuration from now on.
+    /// Sends further payments and report queries to this configuration's sites.
     pub fn set_sites(&self, config: &HttpConfig) {
-        self.front.way.set_sites(&config.sites);
-        self.front.books.set_sites(config);
+        self.server.client.set_sites(&config.sites);
+        self.server.books.set_sites(config);
     }
 
-    /// Stops taking new requests, and returns when those in flight are answered.
+    /// Stops accepting requests, and returns when those in flight have their responses.
     pub async fn drain(&self) {
         self.stop.send_replace(true);
         // An error means that the port has closed.
-        drop(self.answered.clone().wait_for(|answered| *answered).await);
+        drop(self.drained.clone().wait_for(|drained| *drained).await);
     }
 }
 
@@ -313,41 +315,44 @@ fn bounds(config: &HttpConfig) -> Bounds {
         connections_max,
         handshake: Duration::from_secs(5),
         head: IDLE_MAX,
-        // Up to this size, a head above 16 KiB gets the front's own error response.
+        // Up to this size, a head above 16 KiB gets our own error response.
         head_max: 64 << 10,
         age: Duration::MAX,
     }
 }
 
-/// The gateway client's settings. An unfit certificate is used anyway, for the site to refuse.
-fn client(config: &HttpConfig, pem: Shown<[Vec<u8>; 3]>) -> ClientConfig {
+/// Builds the client's settings. An unusable certificate is sent anyway, for the site to reject.
+fn client_config(config: &HttpConfig, pem: Shown<[Vec<u8>; 3]>) -> ClientConfig {
     let [ca, cert, key] = pem.settings;
-    ClientConfig { streams: STREAMS, ..ClientConfig::new(way::sites(&config.sites), ca, cert, key) }
+    ClientConfig {
+        streams: STREAMS,
+        ..ClientConfig::new(site_client::sites(&config.sites), ca, cert, key)
+    }
 }
 
-/// Serves until `stop` is set, then answers the requests in flight.
+/// Serves until `stop` is set, then finishes the requests in flight.
 async fn serve(
     port: Port,
-    front: &Arc<Front>,
+    server: &Arc<ApiServer>,
     mut stop: watch::Receiver<bool>,
-    answered: &watch::Sender<bool>,
+    drained: &watch::Sender<bool>,
 ) {
     let (close, closing) = watch::channel(false);
-    let serving = tokio::spawn(port.serve(api::Api::new(Arc::clone(front)), closing));
-    let following = Arc::clone(front);
-    tokio::spawn(async move { following.way.follow().await });
-    tokio::spawn(way::log::run(Arc::clone(front)));
+    let serving = tokio::spawn(port.serve(api::Api::new(Arc::clone(server)), closing));
+    let resolver = Arc::clone(server);
+    tokio::spawn(async move { resolver.client.watch_dns().await });
+    tokio::spawn(site_client::log::run(Arc::clone(server)));
     // An error means that the server object is gone: stop as well.
     drop(stop.wait_for(|stop| *stop).await);
-    front.stop();
-    drop(timeout(DRAIN_MAX, front.counts.settled()).await);
-    answered.send_replace(true);
+    server.stop();
+    drop(timeout(DRAIN_MAX, server.metrics.wait_until_idle()).await);
+    drained.send_replace(true);
     close.send_replace(true);
     drop(timeout(CLOSE_MAX, serving).await);
 }
 
-/// `payswitch http`: a front as a process of its own, until SIGTERM or SIGINT. SIGHUP reads
-/// its sites, certificates, tokens and webhooks again.
+/// `payswitch http`: runs the server as its own process, until SIGTERM or SIGINT. SIGHUP reads its
+/// sites, certificates, tokens and webhooks again.
 ///
 /// # Errors
 /// [`HttpError`].
@@ -356,8 +361,8 @@ pub fn run(config: HttpConfig, mut signals: Signals) -> Result<(), HttpError> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let tls = FrontTls::read(&config)?;
-        for refused in tls.certificates().filter(|certificate| certificate.unfit.is_some()) {
-            error!("unusable certificate: {refused}; replace it and send SIGHUP");
+        for rejected in tls.certificates().filter(|certificate| certificate.unfit.is_some()) {
+            error!("unusable certificate: {rejected}; replace it and send SIGHUP");
         }
         let server = HttpServer::start(config, tls, || true)?;
         signals.serve();
@@ -374,13 +379,13 @@ pub fn run(config: HttpConfig, mut signals: Signals) -> Result<(), HttpError> {
 }
 
 fn reload(server: &HttpServer) {
-    // As at a site, a broken certificate does not delay these. A broken file is reported below.
+    // A bad certificate does not delay a change of sites. A bad file is reported below.
     if let Ok(file) = server.config.load_again() {
         server.set_sites(&file);
     }
     match read_again(server) {
-        Ok((tls, parties)) => {
-            server.replace(tls, parties);
+        Ok((tls, settings)) => {
+            server.replace(tls, settings);
             info!("reload: new connections use the reloaded certificates and keys");
         }
         Err(error) => warn!(
@@ -390,10 +395,10 @@ fn reload(server: &HttpServer) {
     }
 }
 
-/// As at a site, one fault fails the whole reload, also an unfit certificate.
-fn read_again(server: &HttpServer) -> Result<(FrontTls, Parties), String> {
+/// As at a site, any fault fails the whole reload, including an unusable certificate.
+fn read_again(server: &HttpServer) -> Result<(FrontTls, ReloadedSettings), String> {
     let tls = FrontTls::read(&server.config).map_err(|error| error.to_string())?;
-    let refused = tls.certificates().find(|certificate| certificate.unfit.is_some());
-    refused.map(ToString::to_string).map_or(Ok(()), Err)?;
-    Ok((tls, server.read_parties().map_err(|error| error.to_string())?))
+    let rejected = tls.certificates().find(|certificate| certificate.unfit.is_some());
+    rejected.map(ToString::to_string).map_or(Ok(()), Err)?;
+    Ok((tls, server.read_settings().map_err(|error| error.to_string())?))
 }

@@ -12,11 +12,11 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// An event with the parts that its message needs.
+/// An event, with the optional parts of its frame that the webhook's body needs.
 #[derive(Clone)]
 pub(super) struct FullEvent {
     pub(super) event: Event,
-    /// Still encoded, which takes the least memory in a queue.
+    /// The parts stay encoded, which takes the least memory in a queue.
     parts: Box<[u8]>,
 }
 
@@ -45,7 +45,7 @@ object! {
     #[derive(Serialize)]
     struct Message {
         /// What happened.
-        r#type: What,
+        r#type: EventType,
         /// The time of the event, in ISO 8601.
         timestamp: String,
         /// The payment or refund that the event is about.
@@ -131,12 +131,12 @@ impl Schema for TagMap {
     }
 }
 
-/// `payment.paid`, `refund.success` and so on.
+/// An event's type, such as `payment.paid` or `refund.success`.
 #[derive(Serialize)]
 #[serde(transparent)]
-pub(super) struct What(String);
+pub(super) struct EventType(String);
 
-impl What {
+impl EventType {
     fn payment(state: OrderState) -> Self {
         Self(format!("payment.{}", lower(state.name())))
     }
@@ -146,7 +146,7 @@ impl What {
     }
 }
 
-impl Schema for What {
+impl Schema for EventType {
     fn schema() -> Value {
         let payments = OrderState::ALL.iter().filter(|state| state.is_final());
         let refunds = [RefundState::Success, RefundState::Failed].map(Self::refund);
@@ -155,7 +155,7 @@ impl Schema for What {
     }
 }
 
-/// RFC 3339 with milliseconds.
+/// Formats a time as RFC 3339, with milliseconds.
 fn timestamp(unix_ms: u64) -> String {
     let at = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     format!("{:.3}", at.unwrap_or(Timestamp::UNIX_EPOCH))
@@ -168,7 +168,11 @@ impl Message {
         let refund_state = event.refund_state;
         let is_refund = refund_state != RefundState::None;
         Self {
-            r#type: if is_refund { What::refund(refund_state) } else { What::payment(event.state) },
+            r#type: if is_refund {
+                EventType::refund(refund_state)
+            } else {
+                EventType::payment(event.state)
+            },
             timestamp: timestamp(event.at_ms),
             data: Outcome {
                 sequence: event.sequence,
@@ -204,7 +208,7 @@ mod tests {
     use protocol::money::Currency;
 
     #[test]
-    fn an_older_sites_event_says_that_its_tags_are_missing() {
+    fn an_older_sites_event_is_marked_as_missing_its_tags() {
         let event = Event {
             event_id: 1,
             sequence: 1,

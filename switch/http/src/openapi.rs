@@ -1,5 +1,5 @@
-//! The OpenAPI document, made of the tables that the code uses: fields, codes, paths. Served
-//! at `/openapi.json`; a test compares it with `docs/openapi.json`.
+//! Builds the OpenAPI document from the fields, error codes and paths that the server itself uses.
+//! It is served at `/openapi.json`, and a test compares it with `docs/openapi.json`.
 
 pub mod portable;
 pub(super) mod reference;
@@ -39,29 +39,29 @@ struct Operation {
     method: &'static str,
     id: &'static str,
     about: &'static str,
-    /// Schema of the request's body. It is never optional: generated Go would send `null`.
+    /// The request body's schema. A body is never optional, or generated Go would send `null`.
     body: Option<&'static str>,
-    /// Schema of the answer.
-    answer: &'static str,
+    /// The response's schema.
+    response: &'static str,
 }
 
 #[rustfmt::skip]
 const OPERATIONS: &[Operation] = &[
-    Operation { path: PAYMENT, method: "put", id: "pay", about: "Create a payment. A retry returns its current state.", body: Some("PayRequest"), answer: "Payment" },
-    Operation { path: PAYMENT, method: "get", id: "query", about: "Get a payment. With `Prefer: wait`, wait for its final state.", body: None, answer: "Payment" },
-    Operation { path: CAPTURE, method: "post", id: "capture", about: "Capture all or part of an authorised amount, once. A retry reports the outcome.", body: Some("CaptureRequest"), answer: "Payment" },
-    Operation { path: CLOSE, method: "post", id: "close", about: "Cancel a payment that is not paid.", body: None, answer: "Payment" },
-    Operation { path: REVERSE, method: "post", id: "reverse", about: "Cancel a payment, or refund it in full if it was just paid.", body: None, answer: "Payment" },
-    Operation { path: REFUND, method: "put", id: "refund", about: "Create a refund. A retry returns its current state.", body: Some("RefundRequest"), answer: "Refund" },
-    Operation { path: REFUND, method: "get", id: "queryRefund", about: "Get a refund. With `Prefer: wait`, wait for its final state.", body: None, answer: "Refund" },
-    Operation { path: SHARE, method: "put", id: "share", about: "Pay part of a payment's frozen funds to a profit-sharing receiver, or unfreeze the rest. A retry reports the outcome.", body: Some("ShareRequest"), answer: "Share" },
-    Operation { path: SHARE, method: "get", id: "queryShare", about: "Get a share. With `Prefer: wait`, wait for its final state.", body: None, answer: "Share" },
-    Operation { path: LINK, method: "put", id: "putLink", about: "Create a payment link. A retry returns the same link.", body: Some("PutLinkRequest"), answer: "NewLink" },
-    Operation { path: LINK, method: "get", id: "getLink", about: "The link's terms, whether it is paid, and by which payment.", body: None, answer: "PaymentLink" },
-    Operation { path: LINK_CLOSE, method: "post", id: "cancelLink", about: "Cancel a link permanently, unless it is paid. Money that arrives later is refunded.", body: None, answer: "PaymentLink" },
-    Operation { path: CHECKOUT, method: "put", id: "createLink", about: "Create a payment link without recording it. Use /v1/links instead.", body: Some("LinkRequest"), answer: "NewLink" },
-    Operation { path: CHECKOUT, method: "get", id: "queryLink", about: "Whether the link is paid, and by which payment.", body: None, answer: "LinkStatus" },
-    Operation { path: CHECKOUT_CLOSE, method: "post", id: "closeLink", about: "Cancel a link unless it is paid. Money that arrives later is refunded.", body: Some("CloseLinkRequest"), answer: "LinkStatus" },
+    Operation { path: PAYMENT, method: "put", id: "pay", about: "Create a payment. A retry returns its current state.", body: Some("PayRequest"), response: "Payment" },
+    Operation { path: PAYMENT, method: "get", id: "query", about: "Get a payment. With `Prefer: wait`, wait for its final state.", body: None, response: "Payment" },
+    Operation { path: CAPTURE, method: "post", id: "capture", about: "Capture all or part of an authorised amount, once. A retry reports the outcome.", body: Some("CaptureRequest"), response: "Payment" },
+    Operation { path: CLOSE, method: "post", id: "close", about: "Cancel a payment that is not paid.", body: None, response: "Payment" },
+    Operation { path: REVERSE, method: "post", id: "reverse", about: "Cancel a payment, or refund it in full if it was just paid.", body: None, response: "Payment" },
+    Operation { path: REFUND, method: "put", id: "refund", about: "Create a refund. A retry returns its current state.", body: Some("RefundRequest"), response: "Refund" },
+    Operation { path: REFUND, method: "get", id: "queryRefund", about: "Get a refund. With `Prefer: wait`, wait for its final state.", body: None, response: "Refund" },
+    Operation { path: SHARE, method: "put", id: "share", about: "Pay part of a payment's frozen funds to a profit-sharing receiver, or unfreeze the rest. A retry reports the outcome.", body: Some("ShareRequest"), response: "Share" },
+    Operation { path: SHARE, method: "get", id: "queryShare", about: "Get a share. With `Prefer: wait`, wait for its final state.", body: None, response: "Share" },
+    Operation { path: LINK, method: "put", id: "putLink", about: "Create a payment link. A retry returns the same link.", body: Some("PutLinkRequest"), response: "NewLink" },
+    Operation { path: LINK, method: "get", id: "getLink", about: "The link's terms, whether it is paid, and by which payment.", body: None, response: "PaymentLink" },
+    Operation { path: LINK_CLOSE, method: "post", id: "cancelLink", about: "Cancel a link permanently, unless it is paid. Money that arrives later is refunded.", body: None, response: "PaymentLink" },
+    Operation { path: CHECKOUT, method: "put", id: "createLink", about: "Create a payment link without recording it. Use /v1/links instead.", body: Some("LinkRequest"), response: "NewLink" },
+    Operation { path: CHECKOUT, method: "get", id: "queryLink", about: "Whether the link is paid, and by which payment.", body: None, response: "LinkStatus" },
+    Operation { path: CHECKOUT_CLOSE, method: "post", id: "closeLink", about: "Cancel a link unless it is paid. Money that arrives later is refunded.", body: Some("CloseLinkRequest"), response: "LinkStatus" },
 ];
 
 fn paths() -> BTreeMap<&'static str, Map<String, Value>> {
@@ -73,13 +73,13 @@ fn paths() -> BTreeMap<&'static str, Map<String, Value>> {
             let parameters = json!({ "parameters": parameters });
             parameters.as_object().cloned().unwrap_or_default()
         });
-        path.insert(operation.method.to_owned(), complete(operation.describe(), operation.tag()));
+        path.insert(operation.method.to_owned(), add_common(operation.describe(), operation.tag()));
     }
     let reports = books::openapi::operations().map(|(path, get)| ("Reports", (path, "get", get)));
     let shops = shops::openapi::operations().map(|operation| ("Shops", operation));
     let agreements = agreements::operations().map(|operation| ("Agreements", operation));
     for (tag, (path, method, operation)) in reports.into_iter().chain(shops).chain(agreements) {
-        let operation = complete(operation, tag);
+        let operation = add_common(operation, tag);
         let item =
             [("parameters".to_owned(), parameters(path).collect()), (method.to_owned(), operation)];
         paths.entry(path).or_default().extend(item);
@@ -88,11 +88,11 @@ fn paths() -> BTreeMap<&'static str, Map<String, Value>> {
 }
 
 /// Adds what all operations have: a tag, response headers and errors.
-fn complete(mut operation: Value, tag: &str) -> Value {
+fn add_common(mut operation: Value, tag: &str) -> Value {
     operation["tags"] = json!([tag]);
     if let Some(responses) = operation["responses"].as_object_mut() {
         responses.iter_mut().for_each(|(status, it)| add_headers(it, status == "202"));
-        responses.extend(refusals());
+        responses.extend(error_responses());
     }
     operation
 }
@@ -103,15 +103,14 @@ fn add_headers(response: &mut Value, may_retry: bool) {
     }
 }
 
-/// The whole document.
 pub(super) fn document() -> Value {
-    let refusals = problems().into_iter().map(|(status, about)| {
-        let mut answer = content("application/problem+json", "Problem");
-        answer["description"] = about.into();
-        add_headers(&mut answer, true);
-        (format!("Problem{status}"), answer)
+    let rejections = problems().into_iter().map(|(status, about)| {
+        let mut response = content("application/problem+json", "Problem");
+        response["description"] = about.into();
+        add_headers(&mut response, true);
+        (format!("Problem{status}"), response)
     });
-    let refusals: Map<_, _> = refusals.collect();
+    let rejections: Map<_, _> = rejections.collect();
     let mut document = json!({
         "openapi": "3.1.0",
         "info": { "title": "payswitch", "version": "1", "description": ABOUT },
@@ -122,7 +121,7 @@ pub(super) fn document() -> Value {
         "webhooks": { "outcome": { "post": webhook() } },
         "components": {
             "schemas": schemas(),
-            "responses": refusals,
+            "responses": rejections,
             "parameters": { "RequestId": {
                 "name": "X-Request-Id", "in": "header", "schema": { "type": "string" },
                 "description": "Identifies the request in the server's log. It is not an \
@@ -211,17 +210,17 @@ impl Operation {
     }
 
     fn describe(&self) -> Value {
-        let answer = |about: &str| {
-            let mut answer = content("application/json", self.answer);
-            answer["description"] = about.into();
-            answer
+        let response = |about: &str| {
+            let mut response = content("application/json", self.response);
+            response["description"] = about.into();
+            response
         };
         let mut responses = Map::new();
-        responses.insert("200".to_owned(), answer("The state is final."));
-        let asked_again = "The state is not final yet. Poll with GET after `Retry-After`.";
-        responses.insert("202".to_owned(), answer(asked_again));
+        responses.insert("200".to_owned(), response("The state is final."));
+        let not_final = "The state is not final yet. Poll with GET after `Retry-After`.";
+        responses.insert("202".to_owned(), response(not_final));
         if matches!(self.path, LINK | CHECKOUT) {
-            responses = Map::from_iter([("200".to_owned(), answer("The link."))]);
+            responses = Map::from_iter([("200".to_owned(), response("The link."))]);
         }
         let mut described = json!({
             "operationId": self.id, "summary": self.about, "responses": responses,
@@ -254,8 +253,8 @@ impl Operation {
     }
 }
 
-/// The answers that any request may get.
-fn refusals() -> impl Iterator<Item = (String, Value)> {
+/// Returns the error responses that any request may get.
+fn error_responses() -> impl Iterator<Item = (String, Value)> {
     problems().into_keys().map(|status| {
         (status.to_string(), json!({ "$ref": format!("#/components/responses/Problem{status}") }))
     })
@@ -268,15 +267,14 @@ pub(super) fn content(kind: &str, schema: &str) -> Value {
 
 /// The parameters of all operations on a path.
 fn parameters(path: &str) -> impl Iterator<Item = Value> {
-    names(path).chain([json!({ "$ref": "#/components/parameters/RequestId" })])
+    path_parameters(path).chain([json!({ "$ref": "#/components/parameters/RequestId" })])
 }
 
-/// The names between braces.
-fn names(path: &str) -> impl Iterator<Item = Value> {
+fn path_parameters(path: &str) -> impl Iterator<Item = Value> {
     let names = path.split('{').skip(1).filter_map(|rest| rest.split_once('}'));
     names.map(|(name, _)| {
         let more = if name == "mch_id" { "" } else { "|*" };
-        // The tries of a link append two characters.
+        // The order IDs of a link's payments append two characters to its ID.
         let longest = ShortText::MAX - if name == "id" { 2 } else { 0 };
         let pattern = format!("^[0-9A-Za-z_{more}-]{{1,{longest}}}$");
         json!({
@@ -297,7 +295,7 @@ fn prefer() -> Value {
 
 fn schemas() -> Value {
     let request = |mut schema: Value| {
-        // Requests are parsed strictly. Answers may gain fields.
+        // Requests are parsed strictly. Responses may gain fields.
         schema["additionalProperties"] = false.into();
         schema
     };

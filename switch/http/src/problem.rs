@@ -1,7 +1,8 @@
 //! Errors as `application/problem+json` (RFC 9457): what happened, whether money may have
 //! moved, and what the caller does next.
 //!
-//! [`judged`] has a row for every code of the wire protocol. [`OWN`] lists the HTTP-only codes.
+//! [`describe`] has a row for every code of the wire protocol. [`HTTP_ONLY`] lists the HTTP-only
+//! codes.
 
 use super::json::{Schema, object};
 use super::reply::Payment;
@@ -18,14 +19,14 @@ use serde_json::{Value, json};
 
 /// The caller's next step after an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-pub(super) enum Again {
+pub(super) enum Retry {
     /// The same request may be sent again, after `Retry-After`.
     #[serde(rename = "same")]
     Same,
-    /// The same content, signed anew.
+    /// The same content may be sent again with a new signature.
     #[serde(rename = "signed anew")]
     SignedAnew,
-    /// The request is wrong or refused for good.
+    /// The request is invalid, or rejected permanently.
     #[serde(rename = "never")]
     Never,
     /// The caller sends a GET to learn the request's outcome.
@@ -33,21 +34,21 @@ pub(super) enum Again {
     AskFirst,
 }
 
-impl Schema for Again {
+impl Schema for Retry {
     fn schema() -> Value {
         json!({ "type": "string", "enum": [Self::Same, Self::SignedAnew, Self::Never, Self::AskFirst] })
     }
 }
 
-/// Whether money may have moved by this request.
+/// Whether this request may have moved money.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Money {
+pub(super) enum MoneyMoved {
     No,
     Possibly,
 }
 
-impl Schema for Money {
+impl Schema for MoneyMoved {
     fn schema() -> Value {
         json!({ "type": "string", "enum": [Self::No, Self::Possibly] })
     }
@@ -58,73 +59,72 @@ impl Schema for Money {
 pub(super) struct Kind {
     pub(super) code: &'static str,
     pub(super) status: u16,
-    pub(super) again: Again,
-    pub(super) money: Money,
+    pub(super) again: Retry,
+    pub(super) money: MoneyMoved,
     pub(super) title: &'static str,
 }
 
 impl Kind {
-    const fn own(code: &'static str, status: u16, again: Again, title: &'static str) -> Self {
-        Self { code, status, again, money: Money::No, title }
+    const fn http(code: &'static str, status: u16, again: Retry, title: &'static str) -> Self {
+        Self { code, status, again, money: MoneyMoved::No, title }
     }
 
     fn of(code: Code) -> Self {
-        let (status, again, title) = judged(code);
-        let money = if code.may_have_acted() { Money::Possibly } else { Money::No };
+        let (status, again, title) = describe(code);
+        let money = if code.may_have_acted() { MoneyMoved::Possibly } else { MoneyMoved::No };
         Self { code: code.name(), status, again, money, title }
     }
 
-    /// Every kind that there is.
     pub(super) fn all() -> impl Iterator<Item = Self> {
-        let refusals = Code::ALL.iter().filter(|code| **code != Code::Ok);
-        refusals.map(|code| Self::of(*code)).chain(OWN)
+        let rejections = Code::ALL.iter().filter(|code| **code != Code::Ok);
+        rejections.map(|code| Self::of(*code)).chain(HTTP_ONLY)
     }
 }
 
 pub(super) const UNAUTHORISED: Kind =
-    Kind::own("UNAUTHORISED", 401, Again::Never, "a valid API token is required");
+    Kind::http("UNAUTHORISED", 401, Retry::Never, "a valid API token is required");
 pub(super) const OUTCOME_UNKNOWN: Kind = Kind {
-    money: Money::Possibly,
-    ..Kind::own("OUTCOME_UNKNOWN", 504, Again::Same, "no response before the deadline")
+    money: MoneyMoved::Possibly,
+    ..Kind::http("OUTCOME_UNKNOWN", 504, Retry::Same, "no response before the deadline")
 };
-pub(super) const NO_ANSWER: Kind =
-    Kind::own("NO_ANSWER", 504, Again::Same, "no response before the deadline");
+pub(super) const NO_RESPONSE: Kind =
+    Kind::http("NO_ANSWER", 504, Retry::Same, "no response before the deadline");
 pub(super) const NO_SITE: Kind =
-    Kind::own("NO_SITE", 503, Again::Same, "no site could be reached, and nothing was sent");
+    Kind::http("NO_SITE", 503, Retry::Same, "no site could be reached, and nothing was sent");
 pub(super) const NO_SUCH_PATH: Kind =
-    Kind::own("NO_SUCH_PATH", 404, Again::Never, "there is no such path");
+    Kind::http("NO_SUCH_PATH", 404, Retry::Never, "there is no such path");
 pub(super) const METHOD_NOT_ALLOWED: Kind =
-    Kind::own("METHOD_NOT_ALLOWED", 405, Again::Never, "this method is not allowed for this path");
+    Kind::http("METHOD_NOT_ALLOWED", 405, Retry::Never, "this method is not allowed for this path");
 pub(super) const REQUEST_TIMEOUT: Kind =
-    Kind::own("REQUEST_TIMEOUT", 408, Again::Same, "timed out reading the request body");
+    Kind::http("REQUEST_TIMEOUT", 408, Retry::Same, "timed out reading the request body");
 pub(super) const BODY_TOO_LARGE: Kind =
-    Kind::own("BODY_TOO_LARGE", 413, Again::Never, "the body exceeds 16 KiB");
+    Kind::http("BODY_TOO_LARGE", 413, Retry::Never, "the body exceeds 16 KiB");
 pub(super) const UNSUPPORTED_ENCODING: Kind =
-    Kind::own("UNSUPPORTED_ENCODING", 415, Again::Never, "the body must not be compressed");
+    Kind::http("UNSUPPORTED_ENCODING", 415, Retry::Never, "the body must not be compressed");
 pub(super) const HEAD_TOO_LARGE: Kind =
-    Kind::own("HEAD_TOO_LARGE", 431, Again::Never, "the path and headers exceed 16 KiB");
+    Kind::http("HEAD_TOO_LARGE", 431, Retry::Never, "the path and headers exceed 16 KiB");
 pub(super) const NOT_FOUND: Kind =
-    Kind::own("NOT_FOUND", 404, Again::Never, "there is no such collection code or store");
+    Kind::http("NOT_FOUND", 404, Retry::Never, "there is no such collection code or store");
 pub(super) const NOT_POSSIBLE: Kind =
-    Kind::own("NOT_POSSIBLE", 409, Again::Never, "a limit or the current state prevents this");
-pub(super) const NO_BOOKS: Kind = Kind::own(
+    Kind::http("NOT_POSSIBLE", 409, Retry::Never, "a limit or the current state prevents this");
+pub(super) const NO_BOOKS: Kind = Kind::http(
     "NO_BOOKS",
     404,
-    Again::Never,
+    Retry::Never,
     "reports are not enabled: no site with books is configured for this server",
 );
 pub(super) const NOT_IN_BOOKS: Kind =
-    Kind::own("NOT_IN_BOOKS", 404, Again::Never, "this record is no longer stored in the books");
+    Kind::http("NOT_IN_BOOKS", 404, Retry::Never, "this record is no longer stored in the books");
 pub(super) const BOOKS_UNAVAILABLE: Kind =
-    Kind::own("BOOKS_UNAVAILABLE", 503, Again::Same, "reports are temporarily unavailable");
+    Kind::http("BOOKS_UNAVAILABLE", 503, Retry::Same, "reports are temporarily unavailable");
 pub(super) const OLD_HTTP: Kind =
-    Kind::own("OLD_HTTP", 400, Again::Never, "an export needs HTTP/1.1");
+    Kind::http("OLD_HTTP", 400, Retry::Never, "an export needs HTTP/1.1");
 
 /// The errors that have no code in the wire protocol.
-pub(super) const OWN: [Kind; 16] = [
+pub(super) const HTTP_ONLY: [Kind; 16] = [
     UNAUTHORISED,
     OUTCOME_UNKNOWN,
-    NO_ANSWER,
+    NO_RESPONSE,
     NO_SITE,
     NO_SUCH_PATH,
     METHOD_NOT_ALLOWED,
@@ -140,9 +140,9 @@ pub(super) const OWN: [Kind; 16] = [
     OLD_HTTP,
 ];
 
-/// Status, next step and title of a code.
-fn judged(code: Code) -> (u16, Again, &'static str) {
-    use Again::{AskFirst, Never, Same, SignedAnew};
+/// Returns a code's HTTP status, next step and title.
+fn describe(code: Code) -> (u16, Retry, &'static str) {
+    use Retry::{AskFirst, Never, Same, SignedAnew};
     match code {
         Code::Ok => (500, AskFirst, "internal error: the site's response has no state"),
         Code::MalformedFrame => (400, Never, "invalid protocol frame header"),
@@ -218,10 +218,10 @@ object! {
         code: &'static str,
         /// Whether this request may have moved money. It says nothing about earlier requests with
         /// the same ID: use GET for their outcome.
-        money: Money,
+        money: MoneyMoved,
         /// How to retry. `same`: send the same request. `signed anew`: sign it again first.
         /// `never`: do not retry. `ask first`: GET the outcome first.
-        again: Again,
+        again: Retry,
         /// Human-readable details. The wording may change.
         #[serde(skip_serializing_if = "Option::is_none")]
         detail: Option<Box<str>>,
@@ -273,9 +273,9 @@ impl From<Kind> for Problem {
             code,
             money,
             again,
-            detail: (money == Money::Possibly).then(|| UNKNOWN.into()),
+            detail: (money == MoneyMoved::Possibly).then(|| UNKNOWN.into()),
             field: None,
-            retry_after_ms: (again == Again::Same).then_some(RETRY_AFTER_MS),
+            retry_after_ms: (again == Retry::Same).then_some(RETRY_AFTER_MS),
             payment: None,
             existing: None,
         }
@@ -291,27 +291,27 @@ impl Problem {
         }
     }
 
-    /// The conflict of a request that takes a payment link's ID for something else. It must not
-    /// read as "unpaid", because one of the link's tries may be paid.
-    pub(super) fn of_link(mch_id: &MchId, id: &OutTradeNo) -> Self {
+    /// Returns the conflict for a request that uses a payment link's ID for something else. It must
+    /// not read as "unpaid", because one of the link's payments may have succeeded.
+    pub(super) fn link_conflict(mch_id: &MchId, id: &OutTradeNo) -> Self {
         let path = format!("/v1/links/{mch_id}/{id}").replace('|', "%7C");
         let detail = format!("this ID is a payment link, which may be paid: use {path}");
-        Self { money: Money::Possibly, ..Self::of(Code::IdempotencyConflict).because(detail) }
+        Self { money: MoneyMoved::Possibly, ..Self::of(Code::IdempotencyConflict).because(detail) }
     }
 
     /// The response to the query of a share that a restore may have lost. It must not read as
-    /// "unpaid" either.
-    pub(super) fn of_lost_share() -> Self {
+    /// "unpaid".
+    pub(super) fn lost_share() -> Self {
         let detail = "a restore may have lost this share, and it may be paid: repeat its PUT to \
                       learn the outcome; never use a new ID";
-        Self { money: Money::Possibly, ..Self::of(Code::ChannelUnavailable).because(detail) }
+        Self { money: MoneyMoved::Possibly, ..Self::of(Code::ChannelUnavailable).because(detail) }
     }
 
     pub(super) fn is(&self, code: Code) -> bool {
         self.code == code.name()
     }
 
-    /// Sets the detail text for this case.
+    /// Sets the detail text.
     pub(super) fn because(mut self, detail: impl Into<Box<str>>) -> Self {
         self.detail = Some(detail.into());
         self
@@ -323,9 +323,9 @@ impl Problem {
         self.because(format!("{name}: {why}"))
     }
 
-    /// Adds when to come back, if a site said so.
-    pub(super) fn after(mut self, retry_after_ms: u32) -> Self {
-        if self.again == Again::Same && retry_after_ms > 0 {
+    /// Sets the retry delay, if a site has given one.
+    pub(super) fn retry_in(mut self, retry_after_ms: u32) -> Self {
+        if self.again == Retry::Same && retry_after_ms > 0 {
             self.retry_after_ms = Some(retry_after_ms.into());
         }
         self
@@ -337,9 +337,9 @@ impl Problem {
     }
 
     /// Adjusts the problem for a read-only request, which cannot have moved money.
-    pub(super) fn of_reading(mut self) -> Self {
-        if self.money == Money::Possibly && !self.is(Code::IdempotencyConflict) {
-            (self.money, self.detail) = (Money::No, None);
+    pub(super) fn for_read(mut self) -> Self {
+        if self.money == MoneyMoved::Possibly && !self.is(Code::IdempotencyConflict) {
+            (self.money, self.detail) = (MoneyMoved::No, None);
         }
         self
     }
@@ -349,7 +349,7 @@ impl From<ClientError> for Problem {
     fn from(error: ClientError) -> Self {
         match error {
             ClientError::OutcomeUnknown { .. } | ClientError::Unreadable => OUTCOME_UNKNOWN.into(),
-            ClientError::NoAnswer => NO_ANSWER.into(),
+            ClientError::NoAnswer => NO_RESPONSE.into(),
             ClientError::NotSent => NO_SITE.into(),
             ClientError::Full => Self::of(Code::TooManyInFlight),
             ClientError::Refused(code) => Self::of(code),

@@ -1,4 +1,4 @@
-//! Finds the address of a request's caller: the connection's, or the one that named proxies report.
+//! Finds a caller's IP address: the connection's peer, or the one that trusted proxies report.
 
 use super::server::Peer;
 use crate::engine::merchant::AddressRange;
@@ -8,13 +8,13 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
-/// The address of a caller who cannot be told. Only a range of all addresses holds it.
+/// The address of a caller that cannot be determined. Only a range of all addresses matches it.
 const UNKNOWN: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
 
-/// The nearest sender of the request that is none of `proxies`.
+/// Returns the nearest sender of the request that is not one of `proxies`.
 ///
-/// Each proxy appends its own client to `X-Forwarded-For`, so the list is read from its end, and only
-/// while a named proxy wrote the entry. Anybody may have written what stands further left.
+/// Each proxy appends its own client to `X-Forwarded-For`, so the list is read from its end, and
+/// only while a trusted proxy wrote the entry. Anybody may have written the entries further left.
 pub fn caller(proxies: &[AddressRange], peer: Option<&Peer>, headers: &HeaderMap) -> IpAddr {
     let is_proxy = |at: IpAddr| proxies.iter().any(|range| contains(range, &mapped(at)));
     let lines = headers.get_all(FORWARDED_FOR).into_iter().rev();
@@ -29,7 +29,7 @@ pub fn caller(proxies: &[AddressRange], peer: Option<&Peer>, headers: &HeaderMap
     sender
 }
 
-/// Why the checkout cannot tell the clients of this request's proxy apart.
+/// Returns advice if the checkout cannot distinguish the clients of this request's proxy.
 pub(super) fn fault(
     proxies: &[AddressRange],
     peer: Option<&Peer>,
@@ -69,7 +69,7 @@ pub(super) fn comes_directly_from(
     (is_listed || sender.is_loopback()) && !is_proxied(headers)
 }
 
-/// Whether the request says that it came through a proxy, named or not.
+/// Whether the request's headers show that it came through a proxy, trusted or not.
 pub fn is_proxied(headers: &HeaderMap) -> bool {
     let marks =
         [FORWARDED_FOR, "x-forwarded-host", "x-forwarded-proto", "x-real-ip", "forwarded", "via"];
@@ -86,7 +86,7 @@ mod tests {
         let peer = Peer {
             address: SocketAddr::new(from.parse().unwrap(), 1),
             identity: None,
-            certificate_ends: None,
+            cert_expiry: None,
             hangup: Default::default(),
         };
         let mut headers = HeaderMap::new();
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn only_named_proxies_are_believed() {
+    fn only_configured_proxies_are_trusted() {
         check("192.0.2.1", &["203.0.113.7"], "192.0.2.1");
         check("127.0.0.1", &["203.0.113.7"], "203.0.113.7");
         check("::ffff:127.0.0.1", &["203.0.113.7"], "203.0.113.7");
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_may_sit_among_the_proxies() {
+    fn a_caller_may_have_an_address_in_the_proxies_range() {
         check("127.0.0.1", &[], "127.0.0.1");
         check("127.0.0.1", &["10.1.1.1"], "10.1.1.1");
     }
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_that_names_nobody_does_not_lend_its_own_address() {
+    fn an_invalid_entry_does_not_fall_back_to_the_proxys_address() {
         for line in ["unknown", "", "203.0.113.7, unix:", "203.0.113.7,"] {
             check("127.0.0.1", &[line], "::");
         }

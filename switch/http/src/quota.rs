@@ -1,19 +1,20 @@
-//! Limits what one party holds at once, in fixed memory. Parties whose hashes collide share a limit.
+//! Limits the permits that each party, such as an address or a merchant, holds at once. Memory is
+//! fixed, so parties whose hashes collide share a limit.
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::Arc;
 
 const SLOTS: usize = 1 << 14;
 
-/// A limit for each party.
+/// A concurrency limit for each party.
 pub struct Quota {
     hasher: RandomState,
-    /// The reference counts are the numbers of holders.
+    /// Each slot's reference count tracks its permits.
     slots: Box<[Arc<()>]>,
     max: usize,
 }
 
-/// Counts until it is dropped.
+/// Counts against its party's limit until it is dropped.
 pub struct Permit {
     _slot: Arc<()>,
 }
@@ -24,7 +25,7 @@ impl Quota {
         Self { hasher: RandomState::new(), slots: (0..SLOTS).map(|_| Arc::new(())).collect(), max }
     }
 
-    /// `None`: the party is at its limit.
+    /// Takes a permit, or returns `None` if the party is at its limit.
     pub fn take(&self, party: impl Hash) -> Option<Permit> {
         let slot = &self.slots[self.hasher.hash_one(party) as usize % SLOTS];
         (Arc::strong_count(slot) <= self.max).then(|| Permit { _slot: Arc::clone(slot) })

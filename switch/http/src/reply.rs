@@ -1,8 +1,8 @@
-//! Answers of the sites as JSON.
+//! Converts the sites' replies about payments and refunds into JSON responses.
 
 use super::capture::PaymentState;
 use super::fields::{AsText, Named};
-use super::hold::Told;
+use super::hold::StateReply;
 use super::json::object;
 use super::problem::Problem;
 use axum::body::Body;
@@ -160,8 +160,8 @@ impl Payment {
             until: until_ms,
             wallet: OfferWallet::of(parts).map(|OfferWallet(name)| name.to_string()),
         });
-        // A number that was closed before its payment came has no content. The wire repeats that
-        // of a late pay, which no other route could tell.
+        // An order ID that was closed before its payment arrived has no amount or currency. The
+        // site echoes those of a late payment request, but no other route could report them.
         let exists = reply.transaction_id.is_some();
         let has_ended = (reply.state, reply.reason) == (OrderState::WaitPayer, Reason::Expired);
         Self {
@@ -195,23 +195,23 @@ fn text(text: ShortText) -> Option<AsText<ShortText>> {
 
 /// Converts a site's reply about a payment into an HTTP response.
 pub(super) fn payment(
-    names: (&MchId, &OutTradeNo),
+    ids: (&MchId, &OutTradeNo),
     reply: &OrderReply,
     parts: Parts<'_>,
 ) -> Result<Response, Problem> {
-    payment_with_warning(None, names, reply, parts)
+    payment_with_warning(None, ids, reply, parts)
 }
 
-/// As [`payment`], for a close or reversal. Those conflict only with a link, and a restore may have
-/// lost its terms.
+/// As [`payment`], for a close or reversal. Those conflict only with a payment link, and a restore
+/// may have lost its terms.
 pub(super) fn cancellation(
-    names: (&MchId, &OutTradeNo),
+    ids: (&MchId, &OutTradeNo),
     reply: &OrderReply,
     parts: Parts<'_>,
 ) -> Result<Response, Problem> {
     match reply.code {
-        Code::IdempotencyConflict => Err(Problem::of_link(names.0, names.1)),
-        _ => payment(names, reply, parts),
+        Code::IdempotencyConflict => Err(Problem::link_conflict(ids.0, ids.1)),
+        _ => payment(ids, reply, parts),
     }
 }
 
@@ -226,13 +226,13 @@ pub(super) fn payment_with_warning(
         return Ok(json(reply.state.is_final(), reply.retry_after_ms, &known()));
     }
     if LinkTerms::of(parts).is_some() {
-        return Err(Problem::of_link(mch_id, out_trade_no));
+        return Err(Problem::link_conflict(mch_id, out_trade_no));
     }
-    let mut problem = Problem::of(reply.code).after(reply.retry_after_ms);
+    let mut problem = Problem::of(reply.code).retry_in(reply.retry_after_ms);
     if let Some(FieldAtFault(name)) = FieldAtFault::of(parts) {
         let why = match reply.code {
             Code::IdempotencyConflict => DIFFERS,
-            _ => refused_by_the_switch(name.as_str()),
+            _ => explain_field(name.as_str()),
         };
         problem = problem.field(name.as_str(), why);
     }
@@ -278,8 +278,8 @@ fn unavailable(cause: Unavailable) -> Option<&'static str> {
     })
 }
 
-/// The explanation for a field that the switch refused, rather than the front.
-fn refused_by_the_switch(field: &str) -> &'static str {
+/// Explains why a site, rather than this server, has rejected a field.
+fn explain_field(field: &str) -> &'static str {
     match field {
         "time_expire" => {
             "is further ahead than payswitch allows (7 days at most), or than the channel keeps \
@@ -299,7 +299,7 @@ fn refused_by_the_switch(field: &str) -> &'static str {
     }
 }
 
-/// The front has checked the text's length, so the switch can only reject it for these causes.
+/// The only causes for which a site rejects a reason whose length this server has checked.
 const BAD_REASON: &str = "contains a card number, or is too long for a switch below format level \
     6, where each byte that is not printable ASCII counts as three (`payswitch admin level \
     raise`)";
@@ -310,16 +310,16 @@ pub(super) fn refund(
     out_refund_no: &OutRefundNo,
     reply: &RefundReply,
 ) -> Result<Response, Problem> {
-    // The switch judges no other field of a refund that the client has let through.
+    // Once the client has validated a refund, `reason` is the only field that a site rejects.
     if reply.code == Code::InvalidField {
-        return Err(Problem::of(reply.code).field("reason", refused_by_the_switch("reason")));
+        return Err(Problem::of(reply.code).field("reason", explain_field("reason")));
     }
     if reply.code == Code::NoRoute {
         let why = "the payment's channel takes no refunds, or is missing from the configuration";
         return Err(Problem::of(reply.code).because(why));
     }
     if reply.code != Code::Ok {
-        return Err(Problem::of(reply.code).after(reply.retry_after_ms));
+        return Err(Problem::of(reply.code).retry_in(reply.retry_after_ms));
     }
     let is_final = reply.is_final();
     let refund = Refund {
@@ -341,7 +341,7 @@ pub(super) fn refund(
     Ok(json(is_final, reply.retry_after_ms, &refund))
 }
 
-/// Status 200 for a final state; otherwise 202, and the caller asks again.
+/// Responds with 200 for a final state, and otherwise with 202, so that the caller polls.
 pub(super) fn json(is_final: bool, retry_after_ms: u32, body: &impl Serialize) -> Response {
     // Texts and numbers always serialise.
     let mut text = Vec::with_capacity(512);

@@ -1,13 +1,13 @@
-//! The routes of the front, and the handlers that pass requests to the sites.
+//! The HTTP API's routes, and the handlers that pass payments and refunds to the sites.
 
 mod hints;
 pub(super) mod share;
 
-use super::caller::Authority;
+use super::api_server::ApiServer;
+use super::caller::CallerAuth;
 use super::capture::{CaptureMode, CaptureRequest};
 use super::checkout::terms;
-use super::fields::{ClientIp, Cut, Millis, Named, Notify, Signable, Tags};
-use super::front::Front;
+use super::fields::{ClientIp, Millis, Named, Notify, Signable, Tags, Truncated};
 use super::hangup::Hangup;
 use super::json::{Fields, request};
 use super::problem::{
@@ -38,9 +38,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// See [`Signer::blocking_order`].
 const BLOCK_ORDER: &str = "payswitch-block-order";
-/// Bytes of a body.
+/// The size limit of a request's body, in bytes.
 const BODY_MAX: usize = 16 << 10;
-/// Longest time for a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 
 request! {
@@ -65,7 +64,7 @@ request! {
         capture: Option<Named<CaptureMode>>,
         /// The description that the payer sees, cut to 128 bytes. It is signed, stored and compared
         /// as the tag `subject`. A signed request is rejected instead of cut.
-        subject: Option<Cut<TAG_VALUE_MAX>>,
+        subject: Option<Truncated<TAG_VALUE_MAX>>,
         /// Whether to send webhook events. A short non-empty string also enables them; `true`
         /// equals the string `yes`. A merchant's stored webhook receives them regardless.
         notify: Option<Notify>,
@@ -87,7 +86,7 @@ request! {
         currency: Currency,
         /// The reason for the refund, shown to the payer and to operators. It is cut to 80 bytes of
         /// UTF-8, where each of % & = counts as three. A signed request is rejected instead.
-        reason: Option<Cut<REASON_MAX>>,
+        reason: Option<Truncated<REASON_MAX>>,
     }
 }
 
@@ -102,7 +101,7 @@ pub(super) const CLOSE: &str = "/v1/payments/{mch_id}/{out_trade_no}/close";
 pub(super) const REVERSE: &str = "/v1/payments/{mch_id}/{out_trade_no}/reverse";
 pub(super) const REFUND: &str = "/v1/payments/{mch_id}/{out_trade_no}/refunds/{out_refund_no}";
 
-pub(super) fn router(front: Arc<Front>) -> Router {
+pub(super) fn router(server: Arc<ApiServer>) -> Router {
     Router::new()
         .route(PAYMENT, put(pay).get(query))
         .route(CAPTURE, post(capture))
@@ -114,107 +113,107 @@ pub(super) fn router(front: Arc<Front>) -> Router {
         .merge(super::agreements::routes())
         .merge(books::routes())
         .merge(super::checkout::api::routes())
-        .route("/openapi.json", get(describe))
+        .route("/openapi.json", get(openapi_json))
         .route("/docs", get(openapi::reference::page))
         .route("/ready", get(ready))
         .route("/metrics", get(metrics))
         .method_not_allowed_fallback(async |it: Request| hints::reject(METHOD_NOT_ALLOWED, &it))
         .fallback(async |it: Request| hints::reject(NO_SUCH_PATH, &it))
-        .with_state(front)
+        .with_state(server)
 }
 
-/// A request about a payment: the payment, the caller's credentials, and how long the caller waits.
-pub(super) struct Asked {
+/// An API call about a payment: its IDs, the caller's credentials, and how long it may wait.
+pub(super) struct PaymentCall {
     mch_id: MchId,
     out_trade_no: OutTradeNo,
-    authority: Authority,
+    auth: CallerAuth,
     wait: Option<Duration>,
-    /// The wait ends when the payer must act.
+    /// Whether the wait also ends when the payer must act.
     for_offer: bool,
     hangup: Hangup,
 }
 
-/// As [`Asked`], about a refund.
-struct AskedRefund {
-    asked: Asked,
+struct RefundCall {
+    call: PaymentCall,
     out_refund_no: OutRefundNo,
 }
 
-/// The names in a request's path.
-pub(super) struct Names(HashMap<String, String>);
+pub(super) struct PathParams(HashMap<String, String>);
 
-const NUMBER: &str = "expected 1 to 32 characters of 0-9 A-Z a-z _ - | *";
+const ID_FORMAT: &str = "expected 1 to 32 characters of 0-9 A-Z a-z _ - | *";
 
-impl Names {
-    /// A front that stops takes no request.
-    pub(super) async fn read(parts: &mut Parts, front: &Front) -> Result<Self, Problem> {
-        if front.is_stopping() {
+impl PathParams {
+    /// Extracts the parameters, or rejects the request if the server is stopping.
+    pub(super) async fn read(parts: &mut Parts, server: &ApiServer) -> Result<Self, Problem> {
+        if server.is_stopping() {
             return Err(Problem::of(Code::Draining));
         }
         match Path::from_request_parts(parts, &()).await {
-            Ok(Path(names)) => Ok(Self(names)),
+            Ok(Path(params)) => Ok(Self(params)),
             Err(_) => Err(Problem::of(Code::InvalidField).because("the path is not UTF-8")),
         }
     }
 
     pub(super) fn mch_id(&self) -> Result<MchId, Problem> {
-        MchId::parse(self.of("mch_id"))
-            .map_err(|_| refused("mch_id", "expected 1 to 32 characters of 0-9 A-Z a-z _ -"))
+        MchId::parse(self.raw("mch_id"))
+            .map_err(|_| invalid("mch_id", "expected 1 to 32 characters of 0-9 A-Z a-z _ -"))
     }
 
     pub(super) fn out_trade_no(&self) -> Result<OutTradeNo, Problem> {
-        OutTradeNo::parse(self.of("out_trade_no")).map_err(|_| refused("out_trade_no", NUMBER))
+        OutTradeNo::parse(self.raw("out_trade_no")).map_err(|_| invalid("out_trade_no", ID_FORMAT))
     }
 
     pub(super) fn out_refund_no(&self) -> Result<OutRefundNo, Problem> {
-        OutRefundNo::parse(self.of("out_refund_no")).map_err(|_| refused("out_refund_no", NUMBER))
+        OutRefundNo::parse(self.raw("out_refund_no"))
+            .map_err(|_| invalid("out_refund_no", ID_FORMAT))
     }
 
-    pub(super) fn of(&self, name: &str) -> &[u8] {
+    pub(super) fn raw(&self, name: &str) -> &[u8] {
         self.0.get(name).map_or(b"", |value| value.as_bytes())
     }
 }
 
-impl Asked {
-    async fn read(parts: &mut Parts, front: &Front) -> Result<(Self, Names), Problem> {
-        let names = Names::read(parts, front).await?;
-        let ids = (names.mch_id()?, names.out_trade_no()?);
-        Ok((Self::new(front, ids, parts.extensions.get(), &parts.headers)?, names))
+impl PaymentCall {
+    async fn read(parts: &mut Parts, server: &ApiServer) -> Result<(Self, PathParams), Problem> {
+        let params = PathParams::read(parts, server).await?;
+        let ids = (params.mch_id()?, params.out_trade_no()?);
+        Ok((Self::new(server, ids, parts.extensions.get(), &parts.headers)?, params))
     }
 
     pub(super) fn new(
-        front: &Front,
+        server: &ApiServer,
         (mch_id, out_trade_no): (MchId, OutTradeNo),
         peer: Option<&Peer>,
         headers: &HeaderMap,
     ) -> Result<Self, Problem> {
-        let caller = proxies::caller(&front.proxies, peer, headers);
-        let authority = front.callers.authorise(headers, (peer, caller), &mch_id)?;
+        let caller = proxies::caller(&server.proxies, peer, headers);
+        let auth = server.callers.authorise(headers, (peer, caller), &mch_id)?;
         let offer_wait = hold::preferred_offer_wait(headers);
         let (wait, for_offer) =
             (offer_wait.or_else(|| hold::preferred_wait(headers)), offer_wait.is_some());
         let hangup = peer.map(|peer| peer.hangup.clone()).unwrap_or_default();
-        Ok(Self { mch_id, out_trade_no, authority, wait, for_offer, hangup })
+        Ok(Self { mch_id, out_trade_no, auth, wait, for_offer, hangup })
     }
 
     fn for_cancel(mut self, headers: &HeaderMap) -> Result<Self, Problem> {
         for value in headers.get_all(BLOCK_ORDER) {
             match value.as_bytes() {
-                b"true" => self.authority.signer = self.authority.signer.blocking_order(),
+                b"true" => self.auth.signer = self.auth.signer.blocking_order(),
                 b"false" => {}
-                _ => return Err(refused(BLOCK_ORDER, "expected true or false")),
+                _ => return Err(invalid(BLOCK_ORDER, "expected true or false")),
             }
         }
         Ok(self)
     }
 
-    /// Stops retries once the caller has disconnected: it may have taken the payment another way.
-    fn through(&self, client: &Client) -> Client {
-        let caller = self.hangup.presence();
+    /// Returns a client that stops retrying once the caller has disconnected, because the caller
+    /// may have collected the money by other means.
+    fn guarded(&self, client: &Client) -> Client {
+        let caller = self.hangup.enable_probe();
         client.retrying_while(move || !caller.has_left())
     }
 
-    /// The wait on the wire, where 0 means the switch's own bound.
+    /// Returns the wait for the wire, where 0 means the site's own limit.
     fn wait_ms(&self) -> u32 {
         self.wait.map_or(0, |wait| wait.as_millis().try_into().unwrap_or(u32::MAX).max(1))
     }
@@ -223,19 +222,20 @@ impl Asked {
     fn text<'a, const MAX: usize>(
         &self,
         field: &str,
-        text: Option<&'a Cut<MAX>>,
+        text: Option<&'a Truncated<MAX>>,
     ) -> Result<&'a [u8], Problem> {
         let Some(text) = text else { return Ok(b"") };
-        text.for_request(self.authority.signed_at_ms.is_some()).map_err(|why| refused(field, &why))
+        text.for_request(self.auth.signed_at_ms.is_some()).map_err(|why| invalid(field, &why))
     }
 
     fn signer(&self) -> &Signer {
-        &self.authority.signer
+        &self.auth.signer
     }
 
-    /// Adds the signer's clock offset, which only this front knows, to a stale-timestamp refusal.
-    fn told(&self, told: Result<Response, Problem>) -> Result<Response, Problem> {
-        self.authority.finish(told).map_err(|problem| match self.authority.signed_at_ms {
+    /// Records the outcome of authentication, and adds the signer's clock offset, which only this
+    /// server knows, to a stale-timestamp error.
+    fn finish(&self, result: Result<Response, Problem>) -> Result<Response, Problem> {
+        self.auth.finish(result).map_err(|problem| match self.auth.signed_at_ms {
             Some(signed_ms) if problem.is(Code::StaleTimestamp) => {
                 let (now_ms, signed_ms) = (i128::from(now_ms()), i128::from(signed_ms));
                 let (off_ms, side) = ((signed_ms - now_ms).abs(), signed_ms > now_ms);
@@ -246,14 +246,14 @@ impl Asked {
         })
     }
 
-    /// Fails if a refund or share conflicts because the order ID is a link's. The client does not
-    /// keep the parts of their responses.
-    async fn rule_out_link(&self, front: &Front, code: Code) -> Result<(), Problem> {
+    /// Fails if a refund or share conflicts because its order ID is a payment link's. That needs a
+    /// query, because the client drops the optional parts of their responses.
+    async fn rule_out_link(&self, server: &ApiServer, code: Code) -> Result<(), Problem> {
         if code == Code::IdempotencyConflict
             && let Ok(Some(_)) =
-                Box::pin(terms::find(front, (self.mch_id, self.out_trade_no))).await
+                Box::pin(terms::find(server, (self.mch_id, self.out_trade_no))).await
         {
-            return Err(Problem::of_link(&self.mch_id, &self.out_trade_no));
+            return Err(Problem::link_conflict(&self.mch_id, &self.out_trade_no));
         }
         Ok(())
     }
@@ -262,7 +262,7 @@ impl Asked {
         OrderRef::OutTradeNo(self.out_trade_no)
     }
 
-    fn names(&self) -> (&MchId, &OutTradeNo) {
+    fn ids(&self) -> (&MchId, &OutTradeNo) {
         (&self.mch_id, &self.out_trade_no)
     }
 }
@@ -271,37 +271,42 @@ pub(super) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis() as u64)
 }
 
-fn refused(field: &str, why: &str) -> Problem {
+fn invalid(field: &str, why: &str) -> Problem {
     Problem::of(Code::InvalidField).field(field, why)
 }
 
-impl FromRequestParts<Arc<Front>> for Asked {
+impl FromRequestParts<Arc<ApiServer>> for PaymentCall {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, front: &Arc<Front>) -> Result<Self, Problem> {
-        Self::read(parts, front).await.map(|(asked, _)| asked)
+    async fn from_request_parts(
+        parts: &mut Parts,
+        server: &Arc<ApiServer>,
+    ) -> Result<Self, Problem> {
+        Self::read(parts, server).await.map(|(call, _)| call)
     }
 }
 
-impl FromRequestParts<Arc<Front>> for AskedRefund {
+impl FromRequestParts<Arc<ApiServer>> for RefundCall {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, front: &Arc<Front>) -> Result<Self, Problem> {
-        let (asked, names) = Asked::read(parts, front).await?;
-        Ok(Self { asked, out_refund_no: names.out_refund_no()? })
+    async fn from_request_parts(
+        parts: &mut Parts,
+        server: &Arc<ApiServer>,
+    ) -> Result<Self, Problem> {
+        let (call, params) = PaymentCall::read(parts, server).await?;
+        Ok(Self { call, out_refund_no: params.out_refund_no()? })
     }
 }
 
-/// Whether the body has a coding that would have to be undone.
 fn is_compressed(headers: &HeaderMap) -> bool {
     let values = headers.get_all(CONTENT_ENCODING).iter().chain(headers.get_all(TRANSFER_ENCODING));
     let mut codings = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
-    // Other words are ignored: some clients put a character set there.
+    // Other values are ignored: some clients put a character set there.
     let known = ["gzip", "x-gzip", "deflate", "br", "zstd", "compress", "x-compress"];
     codings.any(|it| known.iter().any(|name| it.trim_ascii().eq_ignore_ascii_case(name.as_bytes())))
 }
 
-/// Reads a body to its end, within its bounds.
+/// Reads and parses a JSON body, within the limits on its size and time.
 pub(super) async fn read<T: super::json::Body>(
     headers: &HeaderMap,
     body: Body,
@@ -311,7 +316,7 @@ pub(super) async fn read<T: super::json::Body>(
     }
     let announced =
         headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    // Refuse before a client that waits for 100 Continue sends the body.
+    // Reject before a client that waits for 100 Continue sends the body.
     if announced.is_some_and(|length: u64| length > BODY_MAX as u64) {
         return Err(BODY_TOO_LARGE.into());
     }
@@ -326,17 +331,17 @@ pub(super) async fn read<T: super::json::Body>(
 }
 
 async fn pay(
-    State(front): State<Arc<Front>>,
-    asked: Asked,
+    State(server): State<Arc<ApiServer>>,
+    call: PaymentCall,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    put_payment(&front, &asked, headers, body).await
+    put_payment(&server, &call, headers, body).await
 }
 
 pub(super) async fn put_payment(
-    front: &Front,
-    asked: &Asked,
+    server: &ApiServer,
+    call: &PaymentCall,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
@@ -344,12 +349,12 @@ pub(super) async fn put_payment(
     // The next request can then reuse this memory while it is in the CPU's cache.
     drop(headers);
     if let Some(subject) = &body.subject {
-        let subject = asked.text("subject", Some(subject))?;
-        body.tags = body.tags.with_subject(subject).map_err(|why| refused("subject", why))?;
+        let subject = call.text("subject", Some(subject))?;
+        body.tags = body.tags.with_subject(subject).map_err(|why| invalid("subject", why))?;
     }
     let pay = Pay {
-        mch_id: asked.mch_id,
-        out_trade_no: asked.out_trade_no,
+        mch_id: call.mch_id,
+        out_trade_no: call.out_trade_no,
         amount: body.amount,
         currency: body.currency,
         method: body.method.0,
@@ -359,12 +364,12 @@ pub(super) async fn put_payment(
         client_ip: body.client_ip.map_or([0; 16], |address| address.0),
         time_expire_ms: body.time_expire.0,
         notify: body.notify.as_ref().map_or(b"", |notify| notify.0.as_bytes()),
-        wait_ms: asked.wait_ms(),
+        wait_ms: call.wait_ms(),
         tags: body.tags.wire(),
         auth: Auth::NONE,
         second: Auth::NONE,
     };
-    let (pay, signer, within) = (&pay, asked.signer(), front.deadline);
+    let (pay, signer, within) = (&pay, call.signer(), server.deadline);
     let capture = body.capture.map_or(CaptureMode::Automatic, |mode| mode.0);
     let send = |sender: Client| async move {
         match capture {
@@ -372,99 +377,98 @@ pub(super) async fn put_payment(
             CaptureMode::Manual => sender.authorise(pay, signer, within).await,
         }
     };
-    let held = (asked.mch_id, hold::until(asked.wait), &asked.hangup);
-    let client = front.way.client().await?;
-    let mut told = send(asked.through(&client)).await?;
-    if asked.for_offer {
-        // It waits by retrying, because a merchant's signature of the pay covers no query.
+    let held = (call.mch_id, hold::until(call.wait), &call.hangup);
+    let client = server.client.acquire().await?;
+    let mut response = send(call.guarded(&client)).await?;
+    if call.for_offer {
+        // Waiting uses retries, because a merchant's signature of a payment covers no query.
         let (replayed, retry) =
-            (told.reply.replayed, |it: Arc<Client>, _| send(asked.through(&it)));
-        told = Box::pin(hold::follow_to_offer(front, held, told, retry)).await;
-        told.reply.replayed = replayed;
+            (response.reply.replayed, |it: Arc<Client>, _| send(call.guarded(&it)));
+        response = Box::pin(hold::await_offer(server, held, response, retry)).await;
+        response.reply.replayed = replayed;
     }
     let warning = body.notify.as_ref().and_then(Notify::warning);
-    asked.told(reply::payment_with_warning(warning, asked.names(), &told.reply, told.parts()))
+    call.finish(reply::payment_with_warning(warning, call.ids(), &response.reply, response.parts()))
 }
 
 async fn query(
-    State(front): State<Arc<Front>>,
-    asked: Asked,
+    State(server): State<Arc<ApiServer>>,
+    call: PaymentCall,
     uri: Uri,
 ) -> Result<Response, Problem> {
-    let (held, signer) = ((asked.mch_id, hold::until(asked.wait), &asked.hangup), asked.signer());
-    let request =
-        &OrderRequest { wait_ms: hold::ROUND_MS, ..order_request(&asked, refresh(&uri)?) };
-    let (front, asked, within) = (&*front, &asked, front.deadline);
-    let ask = || async move {
-        let client = front.way.client().await?;
-        let told = asked.through(&client).query_with_parts(request, signer, within).await;
-        told.map_err(|error| Problem::from(error).of_reading())
+    let (held, signer) = ((call.mch_id, hold::until(call.wait), &call.hangup), call.signer());
+    let request = &OrderRequest { wait_ms: hold::ROUND_MS, ..order_request(&call, refresh(&uri)?) };
+    let (server, call, within) = (&*server, &call, server.deadline);
+    let fetch = || async move {
+        let client = server.client.acquire().await?;
+        let response = call.guarded(&client).query_with_parts(request, signer, within).await;
+        response.map_err(|error| Problem::from(error).for_read())
     };
     let watch =
         |client: Arc<Client>, poll| async move { client.long_poll(request, poll, signer).await };
-    let (first, first_ms) = (ask().await?, now_ms());
-    let mut told = match asked.for_offer {
-        true => hold::follow_to_offer(front, held, first, watch).await,
-        false => hold::follow(front, held, first, watch).await,
+    let (first, first_ms) = (fetch().await?, now_ms());
+    let mut response = match call.for_offer {
+        true => hold::await_offer(server, held, first, watch).await,
+        false => hold::await_final(server, held, first, watch).await,
     };
-    // The newest answer may be from before its offer ended.
-    if Offer::of(told.parts()).is_some_and(|it| (first_ms..now_ms()).contains(&it.until_ms)) {
-        told = ask().await?;
+    // The offer may have expired since the newest response.
+    if Offer::of(response.parts()).is_some_and(|it| (first_ms..now_ms()).contains(&it.until_ms)) {
+        response = fetch().await?;
     }
-    let payment = reply::payment(asked.names(), &told.reply, told.parts());
-    asked.told(payment).map_err(Problem::of_reading)
+    let payment = reply::payment(call.ids(), &response.reply, response.parts());
+    call.finish(payment).map_err(Problem::for_read)
 }
 
 async fn capture(
-    State(front): State<Arc<Front>>,
-    asked: Asked,
+    State(server): State<Arc<ApiServer>>,
+    call: PaymentCall,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     let CaptureRequest { amount, currency } = read(&headers, body).await?;
-    let (mch_id, order, wait_ms) = (asked.mch_id, asked.order(), asked.wait_ms());
+    let (mch_id, order, wait_ms) = (call.mch_id, call.order(), call.wait_ms());
     let capture = Capture { mch_id, order, amount, currency, wait_ms, auth: Auth::NONE };
-    let client = front.way.client().await?;
-    let told = asked.through(&client).capture(&capture, asked.signer(), front.deadline).await?;
-    asked.told(reply::payment(asked.names(), &told.reply, told.parts()))
+    let client = server.client.acquire().await?;
+    let response = call.guarded(&client).capture(&capture, call.signer(), server.deadline).await?;
+    call.finish(reply::payment(call.ids(), &response.reply, response.parts()))
 }
 
 async fn close(
-    State(front): State<Arc<Front>>,
-    asked: Asked,
+    State(server): State<Arc<ApiServer>>,
+    call: PaymentCall,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     let Nothing {} = read(&headers, body).await?;
-    let asked = asked.for_cancel(&headers)?;
-    let request = order_request(&asked, false);
-    let client = front.way.client().await?;
-    let told =
-        asked.through(&client).close_with_parts(&request, asked.signer(), front.deadline).await?;
-    asked.told(reply::cancellation(asked.names(), &told.reply, told.parts()))
+    let call = call.for_cancel(&headers)?;
+    let request = order_request(&call, false);
+    let client = server.client.acquire().await?;
+    let response =
+        call.guarded(&client).close_with_parts(&request, call.signer(), server.deadline).await?;
+    call.finish(reply::cancellation(call.ids(), &response.reply, response.parts()))
 }
 
 async fn reverse(
-    State(front): State<Arc<Front>>,
-    asked: Asked,
+    State(server): State<Arc<ApiServer>>,
+    call: PaymentCall,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     let Nothing {} = read(&headers, body).await?;
-    let asked = asked.for_cancel(&headers)?;
-    let request = order_request(&asked, false);
-    let client = front.way.client().await?;
-    let told =
-        asked.through(&client).reverse_with_parts(&request, asked.signer(), front.deadline).await?;
-    asked.told(reply::cancellation(asked.names(), &told.reply, told.parts()))
+    let call = call.for_cancel(&headers)?;
+    let request = order_request(&call, false);
+    let client = server.client.acquire().await?;
+    let response =
+        call.guarded(&client).reverse_with_parts(&request, call.signer(), server.deadline).await?;
+    call.finish(reply::cancellation(call.ids(), &response.reply, response.parts()))
 }
 
-fn order_request(asked: &Asked, refresh: bool) -> OrderRequest<'static> {
-    let (mch_id, order, wait_ms) = (asked.mch_id, asked.order(), asked.wait_ms());
+fn order_request(call: &PaymentCall, refresh: bool) -> OrderRequest<'static> {
+    let (mch_id, order, wait_ms) = (call.mch_id, call.order(), call.wait_ms());
     OrderRequest { mch_id, order, refresh, wait_ms, auth: Auth::NONE }
 }
 
-/// `?refresh=true`: the payment service is asked too.
+/// Parses `?refresh=true`, which makes the site query the provider too.
 fn refresh(uri: &Uri) -> Result<bool, Problem> {
     match uri.query() {
         None | Some("" | "refresh=false") => Ok(false),
@@ -475,70 +479,70 @@ fn refresh(uri: &Uri) -> Result<bool, Problem> {
 }
 
 async fn refund(
-    State(front): State<Arc<Front>>,
-    AskedRefund { asked, out_refund_no }: AskedRefund,
+    State(server): State<Arc<ApiServer>>,
+    RefundCall { call, out_refund_no }: RefundCall,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     let body: RefundRequest = read(&headers, body).await?;
     let refund = Refund {
-        mch_id: asked.mch_id,
-        order: asked.order(),
+        mch_id: call.mch_id,
+        order: call.order(),
         out_refund_no,
         amount: body.amount,
         currency: body.currency,
-        reason: asked.text("reason", body.reason.as_ref())?,
-        wait_ms: asked.wait_ms(),
+        reason: call.text("reason", body.reason.as_ref())?,
+        wait_ms: call.wait_ms(),
         auth: Auth::NONE,
     };
-    let client = front.way.client().await?;
-    let told = asked.through(&client).refund(&refund, asked.signer(), front.deadline).await?;
-    asked.rule_out_link(&front, told.code).await?;
-    asked.told(reply::refund(asked.names(), &out_refund_no, &told))
+    let client = server.client.acquire().await?;
+    let response = call.guarded(&client).refund(&refund, call.signer(), server.deadline).await?;
+    call.rule_out_link(&server, response.code).await?;
+    call.finish(reply::refund(call.ids(), &out_refund_no, &response))
 }
 
 async fn query_refund(
-    State(front): State<Arc<Front>>,
-    AskedRefund { asked, out_refund_no }: AskedRefund,
+    State(server): State<Arc<ApiServer>>,
+    RefundCall { call, out_refund_no }: RefundCall,
 ) -> Result<Response, Problem> {
-    let (mch_id, order, auth) = (asked.mch_id, asked.order(), Auth::NONE);
+    let (mch_id, order, auth) = (call.mch_id, call.order(), Auth::NONE);
     let query = &QueryRefund { mch_id, order, out_refund_no, auth };
     let (held, signer, within) =
-        ((mch_id, hold::until(asked.wait), &asked.hangup), asked.signer(), front.deadline);
+        ((mch_id, hold::until(call.wait), &call.hangup), call.signer(), server.deadline);
     let first =
-        asked.through(&*front.way.client().await?).query_refund(query, signer, within).await;
-    let first = first.map_err(|error| Problem::from(error).of_reading())?;
+        call.guarded(&*server.client.acquire().await?).query_refund(query, signer, within).await;
+    let first = first.map_err(|error| Problem::from(error).for_read())?;
     let watch = |client: Arc<Client>, poll| async move {
         client.long_poll_refund(query, poll, signer).await
     };
-    let told = hold::follow(&front, held, first, watch).await;
-    asked.rule_out_link(&front, told.code).await?;
-    asked.told(reply::refund(asked.names(), &out_refund_no, &told)).map_err(Problem::of_reading)
+    let response = hold::await_final(&server, held, first, watch).await;
+    call.rule_out_link(&server, response.code).await?;
+    call.finish(reply::refund(call.ids(), &out_refund_no, &response)).map_err(Problem::for_read)
 }
 
-async fn ready(State(front): State<Arc<Front>>) -> (StatusCode, &'static str) {
-    match front.not_ready() {
+async fn ready(State(server): State<Arc<ApiServer>>) -> (StatusCode, &'static str) {
+    match server.not_ready() {
         None => (StatusCode::OK, "ready\n"),
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, why),
     }
 }
 
-async fn describe() -> Response {
+async fn openapi_json() -> Response {
     static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| openapi::document().to_string().into());
     let kind = HeaderValue::from_static("application/json");
     ([(CONTENT_TYPE, kind)], DOCUMENT.clone()).into_response()
 }
 
-/// For this machine and `http.metrics_from` only. A proxy there speaks for other machines.
+/// Serves only this machine and `http.metrics_from`, and no request that a proxy has relayed.
 async fn metrics(
-    State(front): State<Arc<Front>>,
+    State(server): State<Arc<ApiServer>>,
     Extension(peer): Extension<Peer>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    if !proxies::comes_directly_from(&front.metrics_from, &peer, &headers) {
+    if !proxies::comes_directly_from(&server.metrics_from, &peer, &headers) {
         return Err(Problem::from(NO_SUCH_PATH)
             .because("/metrics is available only from localhost and http.metrics_from"));
     }
     let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-    Ok(([(CONTENT_TYPE, kind)], front.render_metrics()).into_response())
+    Ok(([(CONTENT_TYPE, kind)], server.render_metrics()).into_response())
 }

@@ -42,52 +42,52 @@ use tracing::warn;
 /// The resource limits of a port.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// Connections at once: one more is closed.
+    /// The most concurrent connections. Further ones are closed.
     pub connections_max: usize,
-    /// A TLS handshake.
+    /// The time limit for a TLS handshake.
     pub handshake: Duration,
-    /// Waiting for a request and reading its head.
+    /// The time limit for waiting for a request and reading its head.
     pub head: Duration,
-    /// Bytes of a head.
+    /// The size limit of a request's head, in bytes.
     pub head_max: usize,
-    /// A connection takes no request after this age. The peer then has the same time again to read
-    /// the last answer, or as long as a streamed one moves.
+    /// The age after which a connection accepts no more requests. The peer then has the same time
+    /// again to read the last response, or longer while a streamed one makes progress.
     pub age: Duration,
 }
 
-/// Pause after a failed accept (out of file descriptors), so as not to spin.
+/// The pause after a failed accept (out of file descriptors), so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The least time between two warnings of one kind.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// Keeps a flood of rejections from flooding the log.
 #[derive(Default)]
-pub struct WarningPause(Option<Instant>);
+pub struct WarningLimiter(Option<Instant>);
 
-impl WarningPause {
+impl WarningLimiter {
     /// Whether to warn now. If so, the next pause begins.
-    pub fn is_over(&mut self) -> bool {
-        let is_over = self.0.is_none_or(|at| at.elapsed() >= WARNING_PAUSE);
-        if is_over {
+    pub fn is_due(&mut self) -> bool {
+        let is_due = self.0.is_none_or(|at| at.elapsed() >= WARNING_PAUSE);
+        if is_due {
             self.0 = Some(Instant::now());
         }
-        is_over
+        is_due
     }
 }
 
 /// The client of a connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// Its address.
+    /// The client's socket address.
     pub address: SocketAddr,
-    /// The identity in its certificate; `None`: it presented none.
+    /// The identity in the client's certificate, or `None` if it presented none.
     pub identity: Option<Result<Identity, IdentityError>>,
-    /// When that certificate expires, Unix seconds.
-    pub certificate_ends: Option<i64>,
+    /// When that certificate expires, in Unix seconds.
+    pub cert_expiry: Option<i64>,
     pub(super) hangup: Hangup,
 }
 
-/// What a port serves. It is cloned for each request.
+/// The request handler of a port. It is cloned for each request.
 pub trait App: Clone + Send + Sync + 'static {
     /// Handles one request.
     fn respond(
@@ -97,7 +97,7 @@ pub trait App: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Response> + Send;
 }
 
-/// Its handlers find the [`Peer`] in the request's extensions.
+/// A router's handlers find the [`Peer`] in the request's extensions.
 impl App for Router {
     async fn respond(self, mut request: Request<Incoming>, peer: Arc<Peer>) -> Response {
         request.extensions_mut().insert(Peer::clone(&peer));
@@ -106,18 +106,18 @@ impl App for Router {
     }
 }
 
-/// A port's certificate, key and authorities, which can be replaced while it is served.
-/// Without them the port closes every connection.
+/// A port's certificate, key and CAs, which can be replaced while it is served. Without them the
+/// port closes every connection.
 #[derive(Clone)]
 pub struct ServerTls(Arc<Mutex<Option<Arc<ServerConfig>>>>);
 
 impl ServerTls {
-    /// Begins with these settings.
+    /// Wraps the initial TLS settings.
     pub fn new(settings: impl Into<Option<Arc<ServerConfig>>>) -> Self {
         Self(Arc::new(Mutex::new(settings.into())))
     }
 
-    /// Connections from now on see these settings.
+    /// Uses these settings for new connections.
     pub fn replace(&self, settings: impl Into<Option<Arc<ServerConfig>>>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = settings.into();
     }
@@ -127,43 +127,43 @@ impl ServerTls {
     }
 }
 
-/// An open port.
+/// A listening TCP port.
 pub struct Port {
     listener: TcpListener,
     tls: Option<ServerTls>,
     bounds: Bounds,
     slots: Arc<Slots>,
-    /// The runtimes that take turns with the port's own.
+    /// The other runtimes that take turns to serve new connections.
     others: Vec<Handle>,
-    /// The only peers that may connect; `None`: all.
+    /// The only peers that may connect, or `None` if all may.
     peers: Option<Vec<AddressRange>>,
-    unlisted: WarningPause,
-    full: WarningPause,
-    /// The connections of one address or IPv6 /64; `None`: any number.
+    unlisted_warning: WarningLimiter,
+    full_warning: WarningLimiter,
+    /// The connection limit for each address or IPv6 /64, if any.
     per_address: Option<Quota>,
     long_lived: Option<Arc<Pool>>,
 }
 
-/// A port's room for connections.
+/// A port's capacity for connections.
 pub(super) struct Slots {
-    pub(super) all: usize,
+    pub(super) total: usize,
     free: Arc<Semaphore>,
-    refused: AtomicU64,
+    rejected: AtomicU64,
 }
 
 impl Slots {
-    pub(super) fn taken(&self) -> usize {
-        self.all - self.free.available_permits()
+    pub(super) fn in_use(&self) -> usize {
+        self.total - self.free.available_permits()
     }
 
-    /// Connections that were closed because no slot was free.
-    pub(super) fn refused(&self) -> u64 {
-        self.refused.load(Ordering::Relaxed)
+    /// Returns how many connections were closed because no slot was free.
+    pub(super) fn rejected(&self) -> u64 {
+        self.rejected.load(Ordering::Relaxed)
     }
 }
 
 impl Port {
-    /// Takes a bound socket over; with `tls` it speaks HTTPS. Needs a runtime.
+    /// Wraps a bound socket, which speaks HTTPS if `tls` is given. Needs a tokio runtime.
     ///
     /// # Errors
     /// The system's error.
@@ -173,10 +173,11 @@ impl Port {
         bounds: Bounds,
     ) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
-        let all = bounds.connections_max;
+        let total = bounds.connections_max;
         // Peers that overflow the usual backlog of 128 try again only after a second.
-        rustix::net::listen(&listener, all.max(128).try_into().unwrap_or(i32::MAX))?;
-        let slots = Arc::new(Slots { all, free: Arc::new(Semaphore::new(all)), refused: 0.into() });
+        rustix::net::listen(&listener, total.max(128).try_into().unwrap_or(i32::MAX))?;
+        let slots =
+            Arc::new(Slots { total, free: Arc::new(Semaphore::new(total)), rejected: 0.into() });
         let listener = TcpListener::from_std(listener)?;
         Ok(Self {
             listener,
@@ -185,8 +186,8 @@ impl Port {
             slots,
             others: Vec::new(),
             peers: None,
-            unlisted: WarningPause::default(),
-            full: WarningPause::default(),
+            unlisted_warning: WarningLimiter::default(),
+            full_warning: WarningLimiter::default(),
             per_address: None,
             long_lived: None,
         })
@@ -212,13 +213,13 @@ impl Port {
     fn admits(&mut self, peer: SocketAddr) -> bool {
         let Some(peers) = &self.peers else { return true };
         let is_listed = peers.iter().any(|range| contains(range, &mapped(peer.ip())));
-        if !is_listed && self.unlisted.is_over() {
+        if !is_listed && self.unlisted_warning.is_due() {
             warn!("closed a connection from {}, which is not in plain_from", peer.ip());
         }
         is_listed
     }
 
-    /// Deals connections out in turn, to these runtimes and to its own.
+    /// Distributes connections round-robin among these runtimes and the port's own.
     #[must_use]
     pub fn shared_with(self, others: &[Handle]) -> Self {
         Self { others: others.to_vec(), ..self }
@@ -228,7 +229,7 @@ impl Port {
         Arc::clone(&self.slots)
     }
 
-    /// Serves until `stop` says so, then lets open requests end.
+    /// Serves until `stop` is set, then lets open requests finish.
     pub async fn serve(mut self, app: impl App, mut stop: watch::Receiver<bool>) {
         for turn in (0..=self.others.len()).cycle() {
             let accepted = tokio::select! {
@@ -240,7 +241,7 @@ impl Port {
             let slot = Arc::new(Slot::new(permits, self.long_lived.clone()));
             let (app, stop, tls) = (app.clone(), stop.clone(), self.tls.clone());
             let serve = move |stream| async move {
-                greet(stream, address, tls, self.bounds, app, stop, &slot).await;
+                serve_socket(stream, address, tls, self.bounds, app, stop, &slot).await;
             };
             let Some(other) = self.others.get(turn) else {
                 tokio::spawn(serve(stream));
@@ -253,14 +254,14 @@ impl Port {
             }
         }
         // All slots are free when all connections have ended.
-        drop(self.slots.free.acquire_many(self.slots.all as u32).await);
+        drop(self.slots.free.acquire_many(self.slots.total as u32).await);
         if let Some(pool) = &self.long_lived {
             pool.drained().await;
         }
     }
 
-    /// The next connection, with its slot. Without a free slot a connection is closed at
-    /// once: the kernel's queue is no place to wait.
+    /// Accepts the next connection, with its slot. Without a free slot, a connection is closed at
+    /// once instead of waiting in the kernel's queue.
     async fn accept(&mut self) -> (TcpStream, SocketAddr, (OwnedSemaphorePermit, Option<Permit>)) {
         loop {
             let Ok((stream, address)) = self.listener.accept().await else {
@@ -281,11 +282,11 @@ impl Port {
     }
 
     fn reject(&mut self, peer: SocketAddr, is_over_quota: bool) {
-        let rejected = self.slots.refused.fetch_add(1, Ordering::Relaxed) + 1;
-        if self.full.is_over()
+        let rejected = self.slots.rejected.fetch_add(1, Ordering::Relaxed) + 1;
+        if self.full_warning.is_due()
             && let Ok(local) = self.listener.local_addr()
         {
-            let (from, open) = (peer.ip(), self.slots.taken());
+            let (from, open) = (peer.ip(), self.slots.in_use());
             let who = if is_over_quota { "this address" } else { "the listener" };
             warn!(
                 open,
@@ -296,7 +297,7 @@ impl Port {
     }
 }
 
-async fn greet(
+async fn serve_socket(
     stream: TcpStream,
     address: SocketAddr,
     tls: Option<ServerTls>,
@@ -305,21 +306,21 @@ async fn greet(
     stop: watch::Receiver<bool>,
     slot: &Arc<Slot>,
 ) {
-    // Answers are small and awaited.
+    // Responses are small, and the client is waiting for them.
     drop(stream.set_nodelay(true));
     let (stream, hangup) = hangup::watch(stream);
     let Some(tls) = tls else {
-        let peer = Peer { address, identity: None, certificate_ends: None, hangup };
-        return connection(stream, peer, bounds, app, stop, slot).await;
+        let peer = Peer { address, identity: None, cert_expiry: None, hangup };
+        return serve_http(stream, peer, bounds, app, stop, slot).await;
     };
     let Some(acceptor) = tls.acceptor() else { return };
     let handshake = tokio::time::timeout(bounds.handshake, acceptor.accept(stream));
     if let Ok(Ok(stream)) = handshake.await {
-        let own = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let (identity, certificate_ends) = (own.map(identity), own.and_then(crate::tls::end));
-        connection(
+        let leaf = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+        let (identity, cert_expiry) = (leaf.map(identity), leaf.and_then(crate::tls::end));
+        serve_http(
             stream,
-            Peer { address, identity, certificate_ends, hangup },
+            Peer { address, identity, cert_expiry, hangup },
             bounds,
             app,
             stop,
@@ -329,7 +330,7 @@ async fn greet(
     }
 }
 
-async fn connection<S>(
+async fn serve_http<S>(
     stream: S,
     peer: Peer,
     bounds: Bounds,
@@ -340,7 +341,7 @@ async fn connection<S>(
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let stream = Probing::new(stream, peer.hangup.clone());
-    let (peer, moved) = (Arc::new(peer), &Arc::new(AtomicBool::new(false)));
+    let (peer, advanced) = (Arc::new(peer), &Arc::new(AtomicBool::new(false)));
     let counted = batching::Connection::new();
     let service = service_fn(|mut request: Request<Incoming>| {
         counted.count_request();
@@ -350,19 +351,19 @@ async fn connection<S>(
         let (app, peer) = (app.clone(), Arc::clone(&peer));
         async move {
             let response = app.respond(request, peer).await;
-            Ok::<_, Infallible>(slot.review(response).map(|body| watched(body, moved)))
+            Ok::<_, Infallible>(slot.on_response(response).map(|body| watched(body, advanced)))
         }
     });
     let mut connection = pin!(
         http1::Builder::new()
             .timer(TokioTimer::new())
-            // Some clients shut their sending side after the request, and still read the answer.
+            // Some clients close their sending side after the request, and still read the response.
             .half_close(true)
             .header_read_timeout(bounds.head)
             .max_buf_size(bounds.head_max)
             .serve_connection(TokioIo::new(stream), service)
     );
-    // How a connection ends says nothing about the server: nothing to report.
+    // Connection errors are not reported, because they say nothing about the server.
     tokio::select! {
         _ = connection.as_mut() => return,
         _ = stop.wait_for(|stop| *stop) => {}
@@ -370,18 +371,18 @@ async fn connection<S>(
     }
     connection.as_mut().graceful_shutdown();
     while tokio::time::timeout(bounds.age, connection.as_mut()).await.is_err()
-        && moved.swap(false, Ordering::Relaxed)
+        && advanced.swap(false, Ordering::Relaxed)
     {}
 }
 
-/// Makes a body of unknown length set `moved` whenever the connection takes a part of it.
-fn watched(body: Body, moved: &Arc<AtomicBool>) -> Body {
+/// Wraps a streamed body so that it sets `advanced` whenever a chunk is sent.
+fn watched(body: Body, advanced: &Arc<AtomicBool>) -> Body {
     if body.size_hint().exact().is_some() {
         return body;
     }
-    let moved = Arc::clone(moved);
+    let advanced = Arc::clone(advanced);
     Body::new(body.map_frame(move |frame| {
-        moved.store(true, Ordering::Relaxed);
+        advanced.store(true, Ordering::Relaxed);
         frame
     }))
 }

@@ -1,14 +1,14 @@
 //! The routes with which merchants manage their collection codes and stores.
 //!
-//! Callers are authenticated as for the books. The merchant's leader executes each command through
-//! its admin API, which checks the values and recognises retries.
+//! Callers are authenticated as for reports. The merchant's shard leader executes each command
+//! through its admin API, which checks the values and recognises retries.
 
 pub(super) mod openapi;
 
-use crate::books::{Asked, Whole};
-use crate::fields::{Free, Millis, Signable, Tags};
-use crate::front::Front;
-use crate::json::{Json, Read, request};
+use crate::api_server::ApiServer;
+use crate::books::{Buffered, MerchantCall};
+use crate::fields::{FreeText, Millis, Signable, Tags};
+use crate::json::{FromJson, Json, request};
 use crate::problem::Problem;
 use crate::routes::{Nothing, read};
 use axum::Router;
@@ -35,7 +35,7 @@ request! {
         /// The idempotency key: 1 to 32 of 0-9 A-Z a-z _ - | *.
         request_id: Signable<32>,
         /// The store's name, at most 64 characters. Payments carry it as the tag `store`.
-        store: Option<Free<TAG_VALUE_MAX>>,
+        store: Option<FreeText<TAG_VALUE_MAX>>,
         /// ISO 4217; by default CNY.
         currency: Option<Currency>,
         /// A fixed amount, minor units. Without it the payer enters one.
@@ -61,7 +61,7 @@ request! {
     /// A new store.
     struct StoreRequest {
         /// The tag `store` of its payments, at most 64 characters. It is the idempotency key.
-        name: Free<TAG_VALUE_MAX>,
+        name: FreeText<TAG_VALUE_MAX>,
     }
 }
 
@@ -69,24 +69,24 @@ request! {
     /// Names a store's current URL, so that a late retry cannot affect a newer one.
     struct StoreVersion {
         /// The store.
-        name: Free<TAG_VALUE_MAX>,
+        name: FreeText<TAG_VALUE_MAX>,
         /// The store's `issued_ms`, from the list of stores.
         issued_ms: Millis,
     }
 }
 
-impl Read for u64 {
+impl FromJson for u64 {
     fn read(value: Json<'_>) -> Result<Self, Cow<'static, str>> {
         match value {
-            Json::Whole(number) => Ok(number),
+            Json::Integer(number) => Ok(number),
             other => Err(format!("is {}; expected a whole number", other.kind()).into()),
         }
     }
 }
 
-pub(super) fn routes() -> Router<Arc<Front>> {
-    let codes = async |asked: Asked| asked.command("listCodes", json!({})).await;
-    let stores = async |asked: Asked| asked.command("listStores", json!({})).await;
+pub(super) fn routes() -> Router<Arc<ApiServer>> {
+    let codes = async |call: MerchantCall| call.command("listCodes", json!({})).await;
+    let stores = async |call: MerchantCall| call.command("listStores", json!({})).await;
     Router::new()
         .route(CODES, get(codes).post(create_code))
         .route(CODE_POSTER, get(poster))
@@ -97,15 +97,19 @@ pub(super) fn routes() -> Router<Arc<Front>> {
         .route(STORE_REVOKE, post(revoke_store))
 }
 
-fn decoded(wire: Free<TAG_VALUE_MAX>) -> String {
+fn decoded(wire: FreeText<TAG_VALUE_MAX>) -> String {
     text::decode(wire.0.as_bytes()).into_owned()
 }
 
-fn code_id(asked: &Asked) -> Cow<'_, str> {
-    String::from_utf8_lossy(asked.names.of("code_id"))
+fn code_id(call: &MerchantCall) -> Cow<'_, str> {
+    String::from_utf8_lossy(call.params.raw("code_id"))
 }
 
-async fn create_code(asked: Asked, headers: HeaderMap, body: Body) -> Result<Whole, Problem> {
+async fn create_code(
+    call: MerchantCall,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Buffered, Problem> {
     let code: CodeRequest = read(&headers, body).await?;
     let terms = json!({
         "mch": "",
@@ -116,34 +120,54 @@ async fn create_code(asked: Asked, headers: HeaderMap, body: Body) -> Result<Who
         "ends_ms": code.ends_ms.map(|it| it.0),
         "tags": Value::from_iter(code.tags.wire().texts()),
     });
-    asked.command("createCode", json!({ "request_id": code.request_id.0, "terms": terms })).await
+    call.command("createCode", json!({ "request_id": code.request_id.0, "terms": terms })).await
 }
 
-async fn poster(asked: Asked) -> Result<Whole, Problem> {
-    asked.command("codePoster", json!({ "id": code_id(&asked) })).await
+async fn poster(call: MerchantCall) -> Result<Buffered, Problem> {
+    call.command("codePoster", json!({ "id": code_id(&call) })).await
 }
 
-async fn reset_code(asked: Asked, headers: HeaderMap, body: Body) -> Result<Whole, Problem> {
+async fn reset_code(
+    call: MerchantCall,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Buffered, Problem> {
     let ResetCodeRequest { grace_ms } = read(&headers, body).await?;
-    asked.command("resetCode", json!({ "id": code_id(&asked), "grace_ms": grace_ms })).await
+    call.command("resetCode", json!({ "id": code_id(&call), "grace_ms": grace_ms })).await
 }
 
-async fn revoke_code(asked: Asked, headers: HeaderMap, body: Body) -> Result<Whole, Problem> {
+async fn revoke_code(
+    call: MerchantCall,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Buffered, Problem> {
     let Nothing {} = read(&headers, body).await?;
-    asked.command("revokeCode", json!({ "id": code_id(&asked) })).await
+    call.command("revokeCode", json!({ "id": code_id(&call) })).await
 }
 
-async fn create_store(asked: Asked, headers: HeaderMap, body: Body) -> Result<Whole, Problem> {
+async fn create_store(
+    call: MerchantCall,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Buffered, Problem> {
     let StoreRequest { name } = read(&headers, body).await?;
-    asked.command("createStore", json!({ "name": decoded(name) })).await
+    call.command("createStore", json!({ "name": decoded(name) })).await
 }
 
-async fn reset_store(asked: Asked, headers: HeaderMap, body: Body) -> Result<Whole, Problem> {
-    asked.command("resetStore", version(read(&headers, body).await?)).await
+async fn reset_store(
+    call: MerchantCall,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Buffered, Problem> {
+    call.command("resetStore", version(read(&headers, body).await?)).await
 }
 
-async fn revoke_store(asked: Asked, headers: HeaderMap, body: Body) -> Result<Whole, Problem> {
-    asked.command("revokeStore", version(read(&headers, body).await?)).await
+async fn revoke_store(
+    call: MerchantCall,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Buffered, Problem> {
+    call.command("revokeStore", version(read(&headers, body).await?)).await
 }
 
 fn version(StoreVersion { name, issued_ms }: StoreVersion) -> Value {

@@ -1,5 +1,5 @@
-//! A merchant's signature as it comes in headers. It is passed on as it is: this front
-//! holds no merchant's key.
+//! Parses a merchant's signature headers. Signatures go to the sites unverified, because this
+//! server holds no merchant's key.
 
 use super::problem::Problem;
 use crate::hex;
@@ -8,9 +8,9 @@ use protocol::client::Signer;
 use protocol::code::Code;
 use protocol::message::Auth;
 
-/// `key_id=1, timestamp=1764028800000, nonce=81985529216486895, signature=HEX`.
+/// Holds `key_id=1, timestamp=1764028800000, nonce=81985529216486895, signature=HEX`.
 pub(super) const FIRST: &str = "payswitch-signature";
-/// `key_id=2, signature=HEX`, over the same text.
+/// Holds a second signature over the same text: `key_id=2, signature=HEX`.
 pub(super) const SECOND: &str = "payswitch-signature-2";
 
 /// A request's signatures.
@@ -19,21 +19,21 @@ pub(super) struct Signed {
     pub(super) timestamp_ms: u64,
 }
 
-/// Reads the signatures of a request; `None`: it has none.
+/// Reads the signatures of a request, or returns `None` if it has none.
 ///
 /// # Errors
 /// The signatures are malformed or name key 0. To the sites key 0 means unsigned, and they trust
-/// this front's unsigned requests.
+/// this server's unsigned requests.
 pub(super) fn read(headers: &HeaderMap) -> Result<Option<Signed>, Problem> {
     let first = pairs(headers, FIRST, ["key_id", "timestamp", "nonce", "signature"])?;
     let second = pairs(headers, SECOND, ["key_id", "signature"])?;
     let Some([key_id, timestamp, nonce, signature]) = first else {
-        let alone = || refused(FIRST, "is required with payswitch-signature-2");
+        let alone = || invalid(FIRST, "is required with payswitch-signature-2");
         return second.map_or(Ok(None), |_| Err(alone()));
     };
     let (key_id, signature) = key_and_signature(FIRST, key_id, signature)?;
     let number = |name: &str, text: &str| {
-        text.parse::<u64>().map_err(|_| refused(FIRST, &format!("{name} must be a whole number")))
+        text.parse::<u64>().map_err(|_| invalid(FIRST, &format!("{name} must be a whole number")))
     };
     let (timestamp_ms, nonce) = (number("timestamp", timestamp)?, number("nonce", nonce)?);
     let first = Auth { key_id, timestamp_ms, nonce, signature: &signature };
@@ -45,24 +45,24 @@ pub(super) fn read(headers: &HeaderMap) -> Result<Option<Signed>, Problem> {
         ..Auth::NONE
     });
     let signer = Signer::signed(&first, &second);
-    let signer = signer.ok_or_else(|| refused(FIRST, "a signature must have 32 or 64 bytes"))?;
+    let signer = signer.ok_or_else(|| invalid(FIRST, "a signature must have 32 or 64 bytes"))?;
     Ok(Some(Signed { signer, timestamp_ms }))
 }
 
-fn refused(header: &str, why: &str) -> Problem {
+fn invalid(header: &str, why: &str) -> Problem {
     Problem::of(Code::BadSignature).because(format!("{header}: {why}"))
 }
 
 fn key_and_signature(header: &str, key_id: &str, hex: &str) -> Result<(u32, Vec<u8>), Problem> {
     let key_id = key_id.parse::<u32>().ok().filter(|key_id| *key_id > 0);
-    let key_id = key_id.ok_or_else(|| refused(header, "key_id must be a positive integer"))?;
+    let key_id = key_id.ok_or_else(|| invalid(header, "key_id must be a positive integer"))?;
     let signature = hex::decode(hex).filter(|bytes| [32, 64].contains(&bytes.len()));
     let signature =
-        signature.ok_or_else(|| refused(header, "signature must be 64 or 128 hex digits"));
+        signature.ok_or_else(|| invalid(header, "signature must be 64 or 128 hex digits"));
     Ok((key_id, signature?))
 }
 
-/// The `name=value` pairs of a header: each of these names once, and no other.
+/// Parses a header's `name=value` pairs, which must have each of `names` once and no other.
 fn pairs<'h, const N: usize>(
     headers: &'h HeaderMap,
     header: &'static str,
@@ -71,7 +71,7 @@ fn pairs<'h, const N: usize>(
     let mut values = headers.get_all(header).iter();
     let Some(value) = values.next() else { return Ok(None) };
     let expected = || {
-        refused(
+        invalid(
             header,
             &format!("expected each of these exactly once: {}=...", names.join("=..., ")),
         )

@@ -1,7 +1,7 @@
-//! The body of an answer that is written while it is sent.
+//! A streamed response body, which is sent while it is being written.
 //!
-//! It ends well only when its writer says so. A writer that fails, panics or is dropped breaks the
-//! connection before the last chunk, so that no reader takes a part for the whole.
+//! The body is complete only once its writer finishes it. A writer that fails, panics or is dropped
+//! breaks the connection before the last chunk, so that readers detect the truncation.
 
 use axum::body::Body;
 use axum::http::Version;
@@ -12,36 +12,36 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// How long a writer waits for a reader that takes nothing.
+/// How long a writer waits for a reader that reads nothing.
 pub const STALL_MAX: Duration = Duration::from_secs(30);
-/// The most bytes that a reader must take in that time.
+/// The largest chunk in bytes. A reader must consume one within that time.
 const CHUNK_MAX: usize = 64 << 10;
 
-/// Why a request cannot be answered with a stream.
+/// The error message for a client that does not support chunked responses.
 pub const NEEDS_CHUNKS: &str = "with HTTP/1.0 a truncated file would look complete: use HTTP/1.1, \
     also in a proxy (nginx: proxy_http_version 1.1)";
 
-/// Whether a reader with this version of HTTP can tell a broken stream from a whole one.
-pub fn has_chunks(version: Version) -> bool {
+/// Whether this HTTP version lets a reader detect a truncated stream.
+pub fn supports_chunks(version: Version) -> bool {
     version >= Version::HTTP_11
 }
 
-/// A body, and what writes it.
+/// Creates a streamed body and its writer.
 pub fn open() -> (Writer, Body) {
     let (sender, receiver) = mpsc::channel(2);
     (Writer(sender), Body::new(Reader(Some(receiver))))
 }
 
-/// Writes a body. `None` in its channel is the good end.
+/// Writes a body. `None` in its channel marks the successful end.
 pub struct Writer(mpsc::Sender<Option<Bytes>>);
 
-/// The reader has gone, or has taken nothing for [`STALL_MAX`].
+/// The reader has disconnected, or has read nothing for [`STALL_MAX`].
 #[derive(Debug, PartialEq, Eq)]
 pub struct ReaderGone;
 
 impl Writer {
-    /// Appends bytes, and waits while the reader is behind. No bytes tell the port that the writer
-    /// is still at work.
+    /// Appends bytes, and waits while the reader is behind. An empty write tells the listener that
+    /// the writer is still working.
     ///
     /// # Errors
     /// [`ReaderGone`].
@@ -52,7 +52,7 @@ impl Writer {
         self.send(Some(bytes)).await
     }
 
-    /// Says that the body is complete.
+    /// Marks the body as complete.
     ///
     /// # Errors
     /// [`ReaderGone`].
@@ -65,21 +65,21 @@ impl Writer {
     }
 }
 
-/// Holds `None` after the good end.
+/// The receiving end, which holds `None` once the body is complete.
 struct Reader(Option<mpsc::Receiver<Option<Bytes>>>);
 
 #[derive(Debug, thiserror::Error)]
 #[error("the response was interrupted")]
-struct BrokeOff;
+struct Interrupted;
 
 impl hyper::body::Body for Reader {
     type Data = Bytes;
-    type Error = BrokeOff;
+    type Error = Interrupted;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BrokeOff>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, Interrupted>>> {
         let Some(chunks) = &mut self.0 else { return Poll::Ready(None) };
         Poll::Ready(match ready!(chunks.poll_recv(context)) {
             Some(Some(bytes)) => Some(Ok(Frame::data(bytes))),
@@ -87,7 +87,7 @@ impl hyper::body::Body for Reader {
                 self.0 = None;
                 None
             }
-            None => Some(Err(BrokeOff)),
+            None => Some(Err(Interrupted)),
         })
     }
 }
@@ -102,7 +102,7 @@ mod tests {
 
     const LAST_CHUNK: &str = "\r\n0\r\n\r\n";
 
-    /// What a reader gets from a port whose connections have this `age`, while `write` runs.
+    /// Returns what a client reads while `write` runs, if connections have this maximum `age`.
     async fn read<F>(
         age: Duration,
         write: impl Fn(Writer) -> F + Copy + Send + Sync + 'static,
@@ -120,7 +120,7 @@ mod tests {
         let long = Duration::from_secs(60);
         let bounds =
             Bounds { connections_max: 1, handshake: long, head: long, head_max: 8 << 10, age };
-        // Sent before the port is served, so that no age can refuse the request.
+        // The request is sent before the port is served, so that the age limit cannot reject it.
         let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
         stream.write_all(b"GET / HTTP/1.1\r\nConnection: close\r\n\r\n").await.unwrap();
         let (_stop, stopped) = watch::channel(false);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_outlives_its_connections_age_while_it_moves() {
+    async fn an_active_stream_outlives_the_connection_age_limit() {
         const AGE: Duration = Duration::from_millis(400);
         let moving = read(AGE, |writer| async move {
             for _ in 0..60 {

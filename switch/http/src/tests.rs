@@ -1,5 +1,5 @@
 use super::openapi;
-use super::problem::{Again, Kind, Money};
+use super::problem::{Kind, MoneyMoved, Retry};
 use crate::config::Config;
 use crate::config::http::HttpConfig;
 use crate::init::{InitOptions, init};
@@ -8,7 +8,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The front's configuration that `init` writes for one site.
+/// Returns the HTTP API server's configuration that `init` writes for one site.
 pub(super) fn config() -> (tempfile::TempDir, HttpConfig) {
     let dir = tempfile::tempdir().unwrap();
     let options = InitOptions::for_test(dir.path(), 1);
@@ -18,23 +18,23 @@ pub(super) fn config() -> (tempfile::TempDir, HttpConfig) {
 }
 
 #[test]
-fn every_code_says_whether_money_moved_and_what_to_do_next() {
+fn every_code_states_whether_money_moved_and_how_to_retry() {
     let kinds: Vec<_> = Kind::all().collect();
     for code in Code::ALL.iter().filter(|code| **code != Code::Ok) {
         let mut named = kinds.iter().filter(|kind| kind.code == code.name());
         let (kind, other) = (named.next().unwrap(), named.next());
         assert_eq!(other, None);
-        assert_eq!(kind.money == Money::Possibly, code.may_have_acted(), "{kind:?}");
+        assert_eq!(kind.money == MoneyMoved::Possibly, code.may_have_acted(), "{kind:?}");
         if code.retryable() {
-            assert_eq!(kind.again, Again::Same, "{kind:?}");
+            assert_eq!(kind.again, Retry::Same, "{kind:?}");
         }
         assert!((400..600).contains(&kind.status), "{kind:?}");
     }
 }
 
-/// `UPDATE=1` writes them.
+/// Run with `UPDATE=1` to regenerate the documents.
 #[test]
-fn the_documents_are_those_of_the_code() {
+fn the_documents_match_the_code() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     let page = std::fs::read_to_string(docs.join("integrate/errors.md")).unwrap();
     let (before, rest) = page.split_once("<!-- codes -->\n").unwrap();
@@ -57,11 +57,11 @@ fn the_documents_are_those_of_the_code() {
     }
 }
 
-/// The table of codes: by status, and by what to do next.
+/// Renders the table of error codes, by status and by what to do next.
 fn codes() -> String {
     let mut rows = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
     for Kind { code, status, again, money, .. } in Kind::all() {
-        let star = if money == Money::Possibly { "\\*" } else { "" };
+        let star = if money == MoneyMoved::Possibly { "\\*" } else { "" };
         let again = json!(again).as_str().unwrap().to_owned();
         rows.entry(status).or_default().entry(again).or_default().push(format!("`{code}`{star}"));
     }
@@ -76,7 +76,7 @@ fn codes() -> String {
 
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 
-/// A webhook's table, in front of the tokens.
+/// Returns a webhook's TOML table, to insert before the tokens.
 fn hook(url: &str, secret: &str, merchant: &str) -> String {
     format!(
         "[[webhooks]]\nname = \"shop\"\nurl = \"{url}\"\nsecret = \"{secret}\"\n\
@@ -85,7 +85,7 @@ fn hook(url: &str, secret: &str, merchant: &str) -> String {
 }
 
 #[test]
-fn secrets_of_webhooks_are_not_told_and_not_left_open() {
+fn webhook_secrets_are_never_printed_and_need_a_private_file() {
     let (dir, _) = config();
     let path = dir.path().join("site-1.toml");
     let good = std::fs::read_to_string(&path).unwrap();
@@ -106,7 +106,7 @@ fn secrets_of_webhooks_are_not_told_and_not_left_open() {
 }
 
 #[test]
-fn configurations_are_refused_with_what_is_allowed() {
+fn configuration_errors_name_what_is_allowed() {
     let (dir, _) = config();
     let path = dir.path().join("site-1.toml");
     let good = std::fs::read_to_string(&path).unwrap();
@@ -141,9 +141,9 @@ fn configurations_are_refused_with_what_is_allowed() {
         ("[[tokens]]", &twice, "webhooks[1].name: \"shop\""),
         ("[[tokens]]", &twice, "webhooks[1].merchants: overlaps another webhook"),
     ];
-    for (from, to, says) in cases {
+    for (from, to, expected) in cases {
         assert!(good.contains(from), "{from}");
         let error = Config::parse(&path, &good.replacen(from, to, 1)).unwrap_err().to_string();
-        assert!(error.contains(says), "{to}: {error}");
+        assert!(error.contains(expected), "{to}: {error}");
     }
 }

@@ -10,7 +10,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-/// Each name lookup blocks a thread. Those of dead webhooks must leave room for the others.
+/// The most threads for blocking DNS lookups. Dead webhooks' lookups must not use them all.
 const LOOKUPS_MAX: usize = 4_096;
 
 thread_local! {
@@ -19,12 +19,12 @@ thread_local! {
     static HELPERS: RefCell<VecDeque<Handle>> = const { RefCell::new(VecDeque::new()) };
 }
 
-/// The calling thread's place among those of its front.
+/// Returns the calling thread's index among its server's threads.
 pub(super) fn current() -> usize {
     INDEX.get()
 }
 
-/// From now on, the calling thread offloads its work to these runtimes in turn.
+/// Makes the calling thread offload its work to these runtimes in turn.
 pub(super) fn offload_to(helpers: Vec<Handle>) {
     HELPERS.set(helpers.into());
 }
@@ -46,7 +46,7 @@ pub(super) async fn offload<T: Send + 'static>(
 
 /// A thread that runs the tasks of `runtime`, until it is dropped.
 pub struct Thread {
-    /// Spawns tasks on it.
+    /// The handle for spawning tasks on this thread.
     pub runtime: Handle,
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
@@ -59,10 +59,10 @@ impl Thread {
     /// Starts the thread `name`, or `name-INDEX` after the first.
     ///
     /// # Errors
-    /// The system gives no thread or runtime.
+    /// The thread or its runtime cannot be created.
     pub fn named(name: &str, index: usize) -> io::Result<Self> {
         let name = if index == 0 { name.to_owned() } else { format!("{name}-{index}") };
-        let ((stop, stopped), (tell, told)) = (oneshot::channel(), mpsc::channel());
+        let ((stop, stopped), (sender, receiver)) = (oneshot::channel(), mpsc::channel());
         // The caller may be on a runtime, where another one must not be dropped.
         let thread = thread::Builder::new().name(name).spawn(move || {
             INDEX.set(index);
@@ -73,13 +73,13 @@ impl Thread {
                 .build()
             {
                 Ok(runtime) => {
-                    drop(tell.send(Ok(runtime.handle().clone())));
+                    drop(sender.send(Ok(runtime.handle().clone())));
                     let _ = runtime.block_on(stopped);
                 }
-                Err(error) => drop(tell.send(Err(error))),
+                Err(error) => drop(sender.send(Err(error))),
             }
         })?;
-        let runtime = told.recv().map_err(io::Error::other)??;
+        let runtime = receiver.recv().map_err(io::Error::other)??;
         Ok(Self { runtime, running: Some((stop, thread)) })
     }
 }
@@ -103,11 +103,11 @@ mod tests {
 
     #[tokio::test]
     async fn offloaded_work_goes_to_the_helpers_in_turn_and_ends_with_its_caller() {
-        let place = async || offload(async { Ok(current()) }).await.unwrap();
-        assert_eq!(place().await, 0);
+        let ran_on = async || offload(async { Ok(current()) }).await.unwrap();
+        assert_eq!(ran_on().await, 0);
         let helpers = [1, 2].map(|index| Thread::start(index).unwrap());
         offload_to(helpers.iter().map(|thread| thread.runtime.clone()).collect());
-        assert_eq!([place().await, place().await, place().await], [1, 2, 1]);
+        assert_eq!([ran_on().await, ran_on().await, ran_on().await], [1, 2, 1]);
 
         let (held, released) = oneshot::channel::<()>();
         let endless = offload(async move {
@@ -130,11 +130,11 @@ mod tests {
         let _entered = first.enter();
         let port = Port::new(listener, None, bounds).unwrap().shared_with(&others);
         first.spawn(port.serve(app, stopped));
-        let ask = |_| {
+        let request = |_| {
             let mut tcp = TcpStream::connect(address).unwrap();
             tcp.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
             io::read_to_string(tcp).unwrap().pop().unwrap()
         };
-        assert_eq!((0..6).map(ask).collect::<String>(), "120120");
+        assert_eq!((0..6).map(request).collect::<String>(), "120120");
     }
 }

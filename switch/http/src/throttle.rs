@@ -19,14 +19,14 @@ const TOKEN_SLOTS: usize = 1 << 18;
 
 pub(super) struct Throttle {
     hasher: RandomState,
-    /// By address: a second in the upper 56 bits, and its number of wrong tokens.
+    /// By address: the Unix second in the upper 56 bits, and its count of wrong tokens below.
     wrong: Box<[AtomicU64]>,
     /// Keyed hashes of accepted tokens with their merchants.
     accepted: Box<[AtomicU64]>,
 }
 
 /// A request with a token that a site has yet to verify.
-pub(super) struct Attempt {
+pub(super) struct TokenCheck {
     throttle: Arc<Throttle>,
     address_slot: usize,
     fingerprint: u64,
@@ -45,7 +45,7 @@ impl Throttle {
         address: IpAddr,
         credentials: (&MchId, &ApiToken),
         now_ms: u64,
-    ) -> Result<Attempt, Problem> {
+    ) -> Result<TokenCheck, Problem> {
         let address_slot = self.hasher.hash_one(network(address)) as usize % ADDRESS_SLOTS;
         let fingerprint = self.hasher.hash_one(credentials);
         if count(self.wrong[address_slot].load(Relaxed), now_ms) >= WRONG_PER_SECOND
@@ -54,7 +54,7 @@ impl Throttle {
             let detail = "this address has sent too many wrong tokens";
             return Err(Problem::of(Code::RateLimited).because(detail));
         }
-        Ok(Attempt { throttle: Arc::clone(self), address_slot, fingerprint })
+        Ok(TokenCheck { throttle: Arc::clone(self), address_slot, fingerprint })
     }
 
     fn token_slot(&self, fingerprint: u64) -> &AtomicU64 {
@@ -62,10 +62,10 @@ impl Throttle {
     }
 }
 
-impl Attempt {
+impl TokenCheck {
     /// Records the site's verdict. A wrong token and an unknown merchant get the same error.
     pub(super) fn finish<T>(&self, result: Result<T, Problem>, now_ms: u64) -> Result<T, Problem> {
-        // Earlier versions take the token for a signature, and may object to its time.
+        // Earlier versions mistake the token for a signature, and may reject its timestamp.
         const REJECTIONS: [Code; 3] =
             [Code::UnknownKey, Code::UnknownMerchant, Code::StaleTimestamp];
         let accepted = self.throttle.token_slot(self.fingerprint);
@@ -76,7 +76,7 @@ impl Attempt {
                 if was_accepted {
                     accepted.store(0, Relaxed);
                 }
-                // A count that is lost to another thread admits one more token.
+                // A race with another thread can lose a count, which only admits one more token.
                 let wrong = &self.throttle.wrong[self.address_slot];
                 let count = WRONG_PER_SECOND.min(count(wrong.load(Relaxed), now_ms) + 1);
                 wrong.store((now_ms / 1000) << 8 | count, Relaxed);
@@ -93,7 +93,7 @@ fn count(slot: u64, now_ms: u64) -> u64 {
     if slot >> 8 == now_ms / 1000 { slot & 0xff } else { 0 }
 }
 
-/// One IPv6 host usually has a whole /64.
+/// Returns the key for limits by address. One IPv6 host usually has a whole /64.
 pub fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6((v6.to_bits() >> 64 << 64).into()),

@@ -19,7 +19,7 @@ static REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
 const ID_MAX: usize = 128;
-/// Each code has its own limit, so that a flood of one does not hide the others.
+/// The log limit for each error code, so that a flood of one does not hide the others.
 const LOGGED_PER_WINDOW: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(1);
 
@@ -27,7 +27,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy)]
 pub(super) struct Rejected(pub(super) &'static str);
 
-/// What is kept of a request until its response. It shares the connection's read buffer.
+/// The parts of a request that are kept for logging. They share the connection's read buffer.
 pub(super) struct Trace {
     id: Option<HeaderValue>,
     parent: Option<HeaderValue>,
@@ -52,7 +52,7 @@ pub(super) struct Tracer {
     /// IDs are keyed hashes of a counter, which would itself reveal the platform's volume.
     key: RandomState,
     created: AtomicU64,
-    /// By code.
+    /// The log's rate limit for each error code.
     windows: Mutex<BTreeMap<&'static str, Window>>,
 }
 
@@ -83,7 +83,7 @@ impl Tracer {
     #[cold]
     fn log(&self, trace: &Trace, id: &HeaderValue, status: u16, code: &'static str) {
         let Some(suppressed) = self.admit(code, Instant::now()) else { return };
-        let (merchant, order) = subject(trace.target.as_ref().map_or("", PathAndQuery::path));
+        let (merchant, order) = path_ids(trace.target.as_ref().map_or("", PathAndQuery::path));
         let request_id = id.to_str().ok().filter(|id| !contains_card_number(id.as_bytes(), b""));
         info!(
             request_id,
@@ -113,8 +113,8 @@ impl Tracer {
     }
 }
 
-/// The merchant and order of `/v1/COLLECTION/MERCHANT/ORDER`.
-fn subject(path: &str) -> (Option<MchId>, Option<OutTradeNo>) {
+/// Parses the merchant ID and order ID of `/v1/COLLECTION/MERCHANT/ORDER`.
+fn path_ids(path: &str) -> (Option<MchId>, Option<OutTradeNo>) {
     let mut segments = path.trim_matches('/').strip_prefix("v1/").unwrap_or_default().split('/');
     let has_orders = matches!(segments.next(), Some("payments" | "links" | "checkouts"));
     let merchant = segments.next().and_then(|id| MchId::parse(id.as_bytes()).ok());

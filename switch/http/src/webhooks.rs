@@ -1,12 +1,13 @@
-//! Outcome events, sent to the merchants' webhooks as Standard Webhooks defines it.
+//! Delivers final outcomes to merchants' webhooks, following Standard Webhooks. A *file* webhook is
+//! in this server's configuration, and a *stored* one is kept by the sites.
 //!
-//! The switch's outbox is the only store of events. An event is acknowledged when a webhook answers
-//! with a 2xx. Otherwise it is redelivered, with growing pauses.
+//! The sites' outbox is the only store of events. An event is acknowledged when a webhook responds
+//! with a 2xx. Otherwise the sites offer it again, with growing pauses.
 //!
 //! | file | what |
 //! |---|---|
 //! | `file`, `stored` | the two kinds of webhook: which one gets an event, and what is counted |
-//! | `courier` | the delivery loop of both |
+//! | `dispatcher` | the delivery loop of both |
 //! | `queues`, `pace`, `bypass` | which event is sent when |
 //! | `target` | a webhook's URL and keys; the signed request |
 //! | `sender`, `trust`, `budget` | connections |
@@ -17,7 +18,7 @@
 mod acks;
 mod budget;
 mod bypass;
-mod courier;
+mod dispatcher;
 mod file;
 mod health;
 mod outage;
@@ -35,7 +36,7 @@ pub(super) use budget::Budget;
 pub(super) use file::Targets;
 pub(super) use sender::Sender;
 
-use super::front::Front;
+use super::api_server::ApiServer;
 use crate::routes::now_ms;
 use health::{Health, Stall};
 use protocol::id::ShortText;
@@ -47,13 +48,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use trust::Trust;
 
-/// Pause after a subscription that failed.
-const PAUSE: Duration = Duration::from_secs(1);
+const RESUBSCRIBE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The webhooks of a front. A reload replaces them all at once.
+/// The server's webhooks. A reload replaces them all at once.
 pub(super) struct Webhooks {
     list: watch::Sender<Arc<Targets>>,
-    /// The events of merchants that no webhook covers.
+    /// Tracks the waiting events of merchants that no webhook covers.
     uncovered: Mutex<Stall>,
     /// The counters of all stored webhooks.
     stored: Health,
@@ -65,7 +65,7 @@ impl Webhooks {
         Self { list, uncovered: Mutex::default(), stored: Health::default() }
     }
 
-    /// Events go to these webhooks from now on. Requests in flight end as they began.
+    /// Sends further events to these webhooks. Requests in flight are not affected.
     pub(super) fn replace(&self, mut targets: Targets) {
         Trust::reload_system();
         self.list.send_modify(|list| {
@@ -87,12 +87,12 @@ impl Webhooks {
         listed.chain([("_stored", &self.stored)])
     }
 
-    /// What the sites shall raise alarms about, if it lasts.
+    /// Returns the stalled webhooks. The sites raise an alarm if a stall lasts.
     fn stalled(&self, now: Instant) -> Stalled {
         let list = self.list.borrow().clone();
-        let stalled = self.by_name(&list).filter(|(_, health)| health.stall().holds(now));
+        let stalled = self.by_name(&list).filter(|(_, health)| health.stall().is_active(now));
         let names = stalled.filter_map(|(name, _)| ShortText::new(name.as_bytes()));
-        Stalled::new(names, self.uncovered().holds(now))
+        Stalled::new(names, self.uncovered().is_active(now))
     }
 
     pub(super) fn render(&self, text: &mut String) {
@@ -121,10 +121,10 @@ impl Webhooks {
 }
 
 /// Delivers events for as long as the current runtime runs. `sender` is for stored webhooks.
-pub(super) fn start(front: &Arc<Front>, sender: Sender) {
-    tokio::spawn(stored::run(Arc::clone(front), sender));
-    tokio::spawn(file::run(Arc::clone(front)));
-    tokio::spawn(report(Arc::clone(front)));
+pub(super) fn start(server: &Arc<ApiServer>, sender: Sender) {
+    tokio::spawn(stored::run(Arc::clone(server), sender));
+    tokio::spawn(file::run(Arc::clone(server)));
+    tokio::spawn(report_stalls(Arc::clone(server)));
 }
 
 /// How long ago the event's payment or refund ended.
@@ -132,15 +132,15 @@ fn age(event: &Event) -> Duration {
     Duration::from_millis(now_ms().saturating_sub(event.at_ms))
 }
 
-/// Tells a site which webhooks are stalled, for as long as the front runs. The sites raise the
-/// alarms, because operators and Prometheus watch them, and not every front.
-async fn report(front: Arc<Front>) {
+/// Periodically reports the stalled webhooks to a site. The sites raise the alarms, because
+/// operators and Prometheus watch them, and not every HTTP API server.
+async fn report_stalls(server: Arc<ApiServer>) {
     loop {
-        let stalled = front.webhooks.stalled(Instant::now());
+        let stalled = server.webhooks.stalled(Instant::now());
         let next = Instant::now() + Stalled::REPEAT;
         if stalled != Stalled::default() {
             // The next report makes up for one that is lost.
-            let _ = front.way.client_now().report(&stalled, Stalled::REPEAT).await;
+            let _ = server.client.acquire_now().report(&stalled, Stalled::REPEAT).await;
         }
         sleep_until(next).await;
     }

@@ -21,7 +21,7 @@ use crate::admin::server::AdminKeys;
 use crate::cluster::peer::Peers;
 use crate::config::{Config, SiteConfig};
 use crate::engine::Input;
-use crate::http::{HttpServer, Parties};
+use crate::http::{HttpServer, ReloadedSettings};
 use crate::link::iso8583::{CardLink, CardTls};
 use crate::link::links::{AnyLink, Links};
 use crate::merchants::Merchants;
@@ -72,7 +72,7 @@ struct Fresh {
     wait_for_restart: Vec<String>,
     tls: SiteTls,
     /// For the HTTP front, if there is one.
-    parties: Option<Parties>,
+    parties: Option<ReloadedSettings>,
     /// Keys for the card channels, in their order.
     cards: Vec<CardTls>,
 }
@@ -168,7 +168,7 @@ impl Reload {
         }
         let cards = self.links.cards().map(CardLink::read_tls).collect::<Result<_, _>>();
         let cards = cards.map_err(|error| error.to_string())?;
-        let parties = self.http.as_deref().map(HttpServer::read_parties).transpose();
+        let parties = self.http.as_deref().map(HttpServer::read_settings).transpose();
         let parties = parties.map_err(|error| error.to_string())?;
         let routed = self.config.with_routes_of(file).map_err(|error| error.to_string())?;
         let routed = Config { tokens: file.tokens.clone(), ..routed };

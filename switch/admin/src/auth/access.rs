@@ -202,7 +202,7 @@ async fn guard(
     mut request: Request,
     next: Next,
 ) -> Routed {
-    if let Some(Peer { identity: Some(Ok(identity)), certificate_ends: Some(ends), .. }) =
+    if let Some(Peer { identity: Some(Ok(identity)), cert_expiry: Some(ends), .. }) =
         request.extensions().get::<Peer>()
     {
         site.staff.expiries.note(identity, *ends);

@@ -16,7 +16,7 @@ use super::staff::{self, Person, Rights};
 use crate::api::{LinkRequest, Login, LoginLink, LoginRequest, SessionView, StaffRole};
 use crate::config::Config;
 use crate::engine::settings::Settings;
-use crate::http::server::{Peer, WarningPause};
+use crate::http::server::{Peer, WarningLimiter};
 use crate::server::AdminKeys;
 use crate::shared::request::{Json, Refusal, Routed, json};
 use crate::shared::{Context, Site};
@@ -45,7 +45,7 @@ pub(crate) struct Logins {
     ports: (SocketAddr, Option<SocketAddr>),
     codes: Mutex<Codes>,
     attempts: Mutex<Attempts>,
-    throttled: Mutex<WarningPause>,
+    throttled: Mutex<WarningLimiter>,
 }
 
 impl Logins {
@@ -97,7 +97,7 @@ impl Logins {
         judge: impl FnOnce() -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         if !lock(&self.attempts).allows(from, Instant::now()) {
-            if lock(&self.throttled).is_over() {
+            if lock(&self.throttled).is_due() {
                 tracing::warn!("console: rejected a login from {from}: too many failed attempts");
             }
             let message = "too many failed logins from this address: retry in a second";

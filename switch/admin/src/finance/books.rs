@@ -119,7 +119,7 @@ pub(crate) async fn totals<W: Who>(State(site): Site, asked: Asked<W>) -> Routed
 }
 
 pub(crate) async fn export<W: Who>(State(site): Site, version: Version, asked: Asked<W>) -> Routed {
-    if !stream::has_chunks(version) {
+    if !stream::supports_chunks(version) {
         return Err(Refusal::bad_request(stream::NEEDS_CHUNKS));
     }
     let mut export = answer(site.books.questions()?.export(asked.asker, asked.parameters)).await?;

@@ -1,15 +1,16 @@
-//! A merchant's books: lists, totals, export and receipts. A site makes every answer.
+//! The routes that read a merchant's books (its ledger): lists, totals, exports and receipts. Sites
+//! produce the responses, and this server relays them.
 //!
-//! Only a token or a certificate opens them. A merchant's signature does not: the front cannot
-//! verify it, and no switch sees these requests.
+//! Callers need a token or a certificate. A merchant's signature is not accepted: this server
+//! cannot verify it, and no engine sees these requests.
 
 pub(super) mod openapi;
 mod sites;
 
-use super::front::Front;
-use super::hold::{Held, Place};
-use super::problem::{BOOKS_UNAVAILABLE, NO_ANSWER, NO_SUCH_PATH, OLD_HTTP, Problem};
-use super::routes::{self, Names};
+use super::api_server::ApiServer;
+use super::hold::{Limiter, RequestPermit};
+use super::problem::{BOOKS_UNAVAILABLE, NO_RESPONSE, NO_SUCH_PATH, OLD_HTTP, Problem};
+use super::routes::{self, PathParams};
 use super::{proxies, stream};
 use crate::config::http::HttpConfig;
 use axum::Router;
@@ -28,15 +29,15 @@ use protocol::code::{Code, OrderState};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo};
 use protocol::message::{Auth, OrderRef, OrderRequest, QueryRefund};
 use rustls::ClientConfig;
-use sites::{Sites, Unanswered};
+use sites::{FetchError, Sites};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// The header in which a gateway names its caller to a site.
+/// The header in which a gateway passes its caller's IP address to a site.
 pub const CALLER: HeaderName = HeaderName::from_static("payswitch-caller");
-/// The header of an export that says up to when it is complete.
+/// The header with the time up to which an export is complete.
 pub const AS_OF: HeaderName = HeaderName::from_static("payswitch-as-of");
 
 const PAYMENTS: &str = "/v1/payments/{mch_id}";
@@ -47,33 +48,33 @@ const RECEIPT: &str = "/v1/payments/{mch_id}/{out_trade_no}/receipt";
 const REFUND_RECEIPT: &str = "/v1/payments/{mch_id}/{out_trade_no}/refunds/{out_refund_no}/receipt";
 const KEYS: &str = "/v1/receipt-keys";
 
-/// Most requests under way to the sites, and most of one merchant. The sites have fewer places; these
-/// bounds keep callers from using up the connections that operators need there.
-const ASKING_MAX: usize = 16;
-const OF_MERCHANT_MAX: usize = 4;
+/// The limits on concurrent requests to the sites, overall and per merchant. The sites run fewer at
+/// once; these limits keep callers from using up the connections that operators need.
+const IN_FLIGHT_MAX: usize = 16;
+const PER_MERCHANT_MAX: usize = 4;
 const QUERY_BYTES_MAX: usize = 4 << 10;
-/// Above the longest totals.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// Anybody may ask for the keys, so a site is asked for them only this often.
-const KEYS_KEPT: Duration = Duration::from_secs(1);
+/// The size limit of a site's response, which exceeds the largest totals.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// How long the receipt keys are cached, because anybody may request them.
+const KEYS_TTL: Duration = Duration::from_secs(1);
 
-/// The front's way to the books.
+/// The client of the sites that keep books.
 pub(super) struct Books {
     pub(super) sites: Sites,
-    asking: Held,
-    /// Queries of agreements, and their cancellations.
-    agreements: [Held; 2],
-    /// The sites' last word about the keys, and when it came.
-    keys: tokio::sync::Mutex<Option<(Instant, Result<Whole, Problem>)>>,
+    reports: Limiter,
+    /// The limits for querying agreements and for cancelling them.
+    agreements: [Limiter; 2],
+    /// The cached response with the receipt keys, and when it arrived.
+    keys: tokio::sync::Mutex<Option<(Instant, Result<Buffered, Problem>)>>,
 }
 
 impl Books {
     pub(super) fn new(config: &HttpConfig, tls: Arc<ClientConfig>, forced_out: ForcedOut) -> Self {
-        let asking = Held::new(ASKING_MAX, OF_MERCHANT_MAX);
-        let agreements = [(); 2].map(|()| Held::new(ASKING_MAX / 2, OF_MERCHANT_MAX));
+        let reports = Limiter::new(IN_FLIGHT_MAX, PER_MERCHANT_MAX);
+        let agreements = [(); 2].map(|()| Limiter::new(IN_FLIGHT_MAX / 2, PER_MERCHANT_MAX));
         Self {
             sites: Sites::new(config, tls, forced_out),
-            asking,
+            reports,
             agreements,
             keys: Default::default(),
         }
@@ -83,16 +84,16 @@ impl Books {
         self.sites.set(config);
     }
 
-    /// Connections from now on show this certificate.
-    pub(super) fn replace(&self, tls: Arc<ClientConfig>) {
-        self.sites.replace(tls);
+    /// Presents this certificate on new connections.
+    pub(super) fn replace_tls(&self, tls: Arc<ClientConfig>) {
+        self.sites.replace_tls(tls);
     }
 }
 
-pub(super) fn routes() -> Router<Arc<Front>> {
+pub(super) fn routes() -> Router<Arc<ApiServer>> {
     Router::new()
-        .route(PAYMENTS, get(async |asked: Asked| asked.relay("lines", &asked.query).await))
-        .route(TOTALS, get(async |asked: Asked| asked.relay("totals", &asked.query).await))
+        .route(PAYMENTS, get(async |call: MerchantCall| call.relay("lines", &call.query).await))
+        .route(TOTALS, get(async |call: MerchantCall| call.relay("totals", &call.query).await))
         .route(EXPORT, get(export))
         .route(REFUNDS, get(refunds))
         .route(RECEIPT, get(receipt))
@@ -100,9 +101,9 @@ pub(super) fn routes() -> Router<Arc<Front>> {
         .route(KEYS, get(keys))
 }
 
-/// Refuses the path of a list that came with a slash at its end. That is the path of a payment or
-/// refund whose number is empty, and its caller would take status 200 for an outcome.
-pub(super) fn refuse_empty_number(trimmed_path: &str) -> Result<(), Problem> {
+/// Rejects a list's path that had a trailing slash. It is really the path of a payment or refund
+/// with an empty ID, and its caller would mistake status 200 for an outcome.
+pub(super) fn reject_empty_id(trimmed_path: &str) -> Result<(), Problem> {
     let below = trimmed_path.strip_prefix("/v1/payments/").map(|rest| rest.split('/'));
     match below.map(Vec::from_iter).as_deref() {
         Some([_] | [_, _, "refunds"]) => Err(NO_SUCH_PATH.into()),
@@ -110,27 +111,29 @@ pub(super) fn refuse_empty_number(trimmed_path: &str) -> Result<(), Problem> {
     }
 }
 
-/// A request of a caller who may speak for its merchant.
-pub(super) struct Asked {
-    front: Arc<Front>,
+/// An API call whose caller is authorised for the merchant in its path.
+pub(super) struct MerchantCall {
+    server: Arc<ApiServer>,
     mch_id: MchId,
     caller: IpAddr,
-    pub(super) names: Names,
+    pub(super) params: PathParams,
     pub(super) query: String,
-    _place: Place,
+    _permit: RequestPermit,
 }
 
-impl FromRequestParts<Arc<Front>> for Asked {
+impl FromRequestParts<Arc<ApiServer>> for MerchantCall {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, front: &Arc<Front>) -> Result<Self, Problem> {
-        let names = Names::read(parts, front).await?;
-        let (mch_id, peer) = (names.mch_id()?, parts.extensions.get());
-        let caller = proxies::caller(&front.proxies, peer, &parts.headers);
-        let authority =
-            front.callers.authorise_unsigned(&parts.headers, (peer, caller), &mch_id)?;
-        if authority.is_api_token() {
-            authority.finish(verify_at_leader(front, mch_id, &authority.signer).await)?;
+    async fn from_request_parts(
+        parts: &mut Parts,
+        server: &Arc<ApiServer>,
+    ) -> Result<Self, Problem> {
+        let params = PathParams::read(parts, server).await?;
+        let (mch_id, peer) = (params.mch_id()?, parts.extensions.get());
+        let caller = proxies::caller(&server.proxies, peer, &parts.headers);
+        let auth = server.callers.authorise_unsigned(&parts.headers, (peer, caller), &mch_id)?;
+        if auth.is_api_token() {
+            auth.finish(verify_at_leader(server, mch_id, &auth.signer).await)?;
         }
         let query = parts.uri.query().unwrap_or_default().to_owned();
         if query.len() > QUERY_BYTES_MAX {
@@ -140,19 +143,23 @@ impl FromRequestParts<Arc<Front>> for Asked {
             Problem::of(Code::Overloaded)
                 .because("too many report queries are in progress; retry later")
         };
-        let _place = front.books.asking.take(mch_id).ok_or_else(full)?;
-        Ok(Self { front: Arc::clone(front), mch_id, caller, names, query, _place })
+        let _permit = server.books.reports.take(mch_id).ok_or_else(full)?;
+        Ok(Self { server: Arc::clone(server), mch_id, caller, params, query, _permit })
     }
 }
 
 /// Verifies an API token by querying an arbitrary order with it. The site that keeps the books
 /// cannot decide: it may lag behind a revocation, while a query passes the leader's read barrier.
-async fn verify_at_leader(front: &Front, mch_id: MchId, signer: &Signer) -> Result<(), Problem> {
+async fn verify_at_leader(
+    server: &ApiServer,
+    mch_id: MchId,
+    signer: &Signer,
+) -> Result<(), Problem> {
     let order = OutTradeNo::parse(b"*").map_err(|_| Problem::of(Code::Internal))?;
     let order = OrderRef::OutTradeNo(order);
     let request = OrderRequest { mch_id, order, refresh: false, wait_ms: 0, auth: Auth::NONE };
-    let response = front.way.client().await?.query(&request, signer, front.deadline).await;
-    let response = response.map_err(|error| Problem::from(error).of_reading())?;
+    let response = server.client.acquire().await?.query(&request, signer, server.deadline).await;
+    let response = response.map_err(|error| Problem::from(error).for_read())?;
     match response.code {
         // The conflict means that a payment link has this ID.
         Code::OrderNotFound | Code::IdempotencyConflict => Ok(()),
@@ -160,76 +167,76 @@ async fn verify_at_leader(front: &Front, mch_id: MchId, signer: &Signer) -> Resu
     }
 }
 
-impl Asked {
-    /// The site takes the merchant from the path alone, and refuses one in the query.
-    async fn get(&self, what: &str, query: &str) -> Result<Answer, Unanswered> {
-        let path = format!("/v1/books/merchants/{}/{what}?{query}", self.mch_id);
-        self.front.books.sites.get(&path, Some(self.caller), self.front.deadline).await
+impl MerchantCall {
+    /// Sends a GET. The site reads the merchant from the path, and rejects one in the query.
+    async fn get(&self, resource: &str, query: &str) -> Result<SiteResponse, FetchError> {
+        let path = format!("/v1/books/merchants/{}/{resource}?{query}", self.mch_id);
+        self.server.books.sites.get(&path, Some(self.caller), self.server.deadline).await
     }
 
-    async fn relay(&self, what: &str, query: &str) -> Result<Whole, Problem> {
-        Whole::read(self.get(what, query).await?, self.front.deadline).await
+    async fn relay(&self, resource: &str, query: &str) -> Result<Buffered, Problem> {
+        Buffered::read(self.get(resource, query).await?, self.server.deadline).await
     }
 
-    /// Frees its place among the reports, which a slow provider must not block.
+    /// Swaps the report permit for an agreement permit, so a slow provider blocks no reports.
     pub(super) fn for_agreement(self, cancels: bool) -> Result<Self, Problem> {
         let full = || Problem::of(Code::Overloaded).because("too many requests await Alipay");
-        let place = self.front.books.agreements[usize::from(cancels)].take(self.mch_id);
-        Ok(Self { _place: place.ok_or_else(full)?, ..self })
+        let permit = self.server.books.agreements[usize::from(cancels)].take(self.mch_id);
+        Ok(Self { _permit: permit.ok_or_else(full)?, ..self })
     }
 
-    /// Has the merchant's leader execute a command for its codes, stores or agreements.
+    /// Runs a command for collection codes, stores or agreements at the merchant's shard leader.
     pub(super) async fn command(
         &self,
         name: &str,
         fields: serde_json::Value,
-    ) -> Result<Whole, Problem> {
+    ) -> Result<Buffered, Problem> {
         if !self.query.is_empty() {
             return Err(
                 Problem::of(Code::InvalidField).because("this path accepts no query parameters")
             );
         }
-        let (path, deadline) = (format!("/v1/shops/{}", self.mch_id), self.front.deadline);
+        let (path, deadline) = (format!("/v1/shops/{}", self.mch_id), self.server.deadline);
         let body = serde_json::json!({ name: fields }).to_string().into();
         let sent =
-            timeout(deadline, self.front.books.sites.post_to_leader(&path, self.caller, body));
-        Whole::read(sent.await.map_err(|_| NO_ANSWER)??, deadline).await
+            timeout(deadline, self.server.books.sites.post_to_leader(&path, self.caller, body));
+        Buffered::read(sent.await.map_err(|_| NO_RESPONSE)??, deadline).await
     }
 
-    /// The number of a request about one payment. Such a request has no filters.
+    /// Returns the order ID of a request about one payment, which accepts no filters.
     fn out_trade_no(&self) -> Result<OutTradeNo, Problem> {
         if !self.query.is_empty() {
             return Err(
                 Problem::of(Code::InvalidField).because("this path accepts no query parameters")
             );
         }
-        self.names.out_trade_no()
+        self.params.out_trade_no()
     }
 
     fn signer(&self) -> Signer {
         Signer::certificate().for_caller(self.caller)
     }
 
-    /// The payment's end, as its leader says; `None`: not yet.
+    /// Queries the leader for when the payment became final. Returns `None` if it is still open.
     pub(super) async fn payment_finished(
         &self,
         out_trade_no: OutTradeNo,
     ) -> Result<Option<Finished>, Problem> {
         let (mch_id, order) = (self.mch_id, OrderRef::OutTradeNo(out_trade_no));
         let request = OrderRequest { mch_id, order, refresh: false, wait_ms: 0, auth: Auth::NONE };
-        let client = self.front.way.client().await?;
-        let told = client.query(&request, &self.signer(), self.front.deadline).await;
-        let told = told.map_err(|error| Problem::from(error).of_reading())?;
-        require_ok(told.code, told.retry_after_ms)?;
-        if told.transaction_id.is_none() {
+        let client = self.server.client.acquire().await?;
+        let reply = client.query(&request, &self.signer(), self.server.deadline).await;
+        let reply = reply.map_err(|error| Problem::from(error).for_read())?;
+        require_ok(reply.code, reply.retry_after_ms)?;
+        if reply.transaction_id.is_none() {
             let why = "this order ID was closed before any payment request arrived";
             return Err(Problem::of(Code::OrderNotFound).because(why));
         }
-        let refunded = if told.state == OrderState::Paid { told.refunded } else { 0 };
-        Ok(told.state.is_final().then_some(Finished { at: told.finished_at_ms, refunded }))
+        let refunded = if reply.state == OrderState::Paid { reply.refunded } else { 0 };
+        Ok(reply.state.is_final().then_some(Finished { at: reply.finished_at_ms, refunded }))
     }
 
-    /// Likewise of a refund.
+    /// Like [`Self::payment_finished`], for a refund.
     async fn refund_finished(
         &self,
         out_trade_no: OutTradeNo,
@@ -237,29 +244,25 @@ impl Asked {
     ) -> Result<Option<Finished>, Problem> {
         let (mch_id, order) = (self.mch_id, OrderRef::OutTradeNo(out_trade_no));
         let request = QueryRefund { mch_id, order, out_refund_no, auth: Auth::NONE };
-        let client = self.front.way.client().await?;
-        let told = client.query_refund(&request, &self.signer(), self.front.deadline).await;
-        let told = told.map_err(|error| Problem::from(error).of_reading())?;
-        require_ok(told.code, told.retry_after_ms)?;
-        Ok(super::hold::Told::is_final(&told)
-            .then_some(Finished { at: told.finished_at_ms, refunded: 0 }))
+        let client = self.server.client.acquire().await?;
+        let reply = client.query_refund(&request, &self.signer(), self.server.deadline).await;
+        let reply = reply.map_err(|error| Problem::from(error).for_read())?;
+        require_ok(reply.code, reply.retry_after_ms)?;
+        Ok(super::hold::StateReply::is_final(&reply)
+            .then_some(Finished { at: reply.finished_at_ms, refunded: 0 }))
     }
 
-    /// The receipt of what has these `numbers`, or 202 while it is not final or not booked.
-    async fn receipt(
-        &self,
-        numbers: &str,
-        finished: Option<Finished>,
-    ) -> Result<Response, Problem> {
+    /// Returns the receipt for these IDs, or 202 until the record is final and in the books.
+    async fn receipt(&self, ids: &str, finished: Option<Finished>) -> Result<Response, Problem> {
         let Some(Finished { at, refunded }) = finished else { return Ok(no_receipt_yet(false)) };
-        match self.get("receipt", &format!("{numbers}&at={at}")).await {
-            Ok(answer) => {
-                let receipt = Whole::read(answer, self.front.deadline).await?;
+        match self.get("receipt", &format!("{ids}&at={at}")).await {
+            Ok(response) => {
+                let receipt = Buffered::read(response, self.server.deadline).await?;
                 let is_stale = stated_refunds(&receipt.1).is_some_and(|stated| stated < refunded);
                 Ok(if is_stale { no_receipt_yet(true) } else { receipt.into_response() })
             }
-            Err(Unanswered::NotBooked) => Ok(no_receipt_yet(true)),
-            Err(Unanswered::Problem(problem)) => Err(problem),
+            Err(FetchError::NotBooked) => Ok(no_receipt_yet(true)),
+            Err(FetchError::Problem(problem)) => Err(problem),
         }
     }
 }
@@ -270,7 +273,7 @@ pub(super) struct Finished {
     refunded: i64,
 }
 
-/// The `refunded` of a receipt that a site has just signed.
+/// Reads the field `refunded` of a receipt that a site has just signed.
 fn stated_refunds(jws: &[u8]) -> Option<i64> {
     let payload =
         data_encoding::BASE64URL_NOPAD.decode(jws.split(|it| *it == b'.').nth(1)?).ok()?;
@@ -280,7 +283,7 @@ fn stated_refunds(jws: &[u8]) -> Option<i64> {
 fn require_ok(code: Code, retry_after_ms: u32) -> Result<(), Problem> {
     match code {
         Code::Ok => Ok(()),
-        code => Err(Problem::of(code).after(retry_after_ms).of_reading()),
+        code => Err(Problem::of(code).retry_in(retry_after_ms).for_read()),
     }
 }
 
@@ -290,84 +293,83 @@ fn no_receipt_yet(is_final: bool) -> Response {
     (StatusCode::ACCEPTED, headers, body).into_response()
 }
 
-/// A number as a query's parameter. Of a number's characters only `|` must be encoded.
-fn parameter(name: &str, number: impl ToString) -> String {
-    format!("{name}={}", number.to_string().replace('|', "%7C"))
+/// Formats an ID as a query parameter. Of an ID's characters, only `|` must be encoded.
+fn parameter(name: &str, id: impl ToString) -> String {
+    format!("{name}={}", id.to_string().replace('|', "%7C"))
 }
 
-async fn refunds(asked: Asked) -> Result<Whole, Problem> {
-    let out_trade_no = asked.out_trade_no()?;
-    // Refunds follow the payment's end, which spares the search all earlier days. One day more
-    // allows for leaders' clocks.
+async fn refunds(call: MerchantCall) -> Result<Buffered, Problem> {
+    let out_trade_no = call.out_trade_no()?;
+    // Refunds come after the payment is final, so the search skips earlier days. One extra day
+    // allows for clock skew between leaders.
     let finished =
-        asked.payment_finished(out_trade_no).await?.map_or_else(routes::now_ms, |it| it.at);
+        call.payment_finished(out_trade_no).await?.map_or_else(routes::now_ms, |it| it.at);
     let from = finished.saturating_sub(86_400_000);
     let query = format!("{}&from={from}", parameter("out_trade_no", out_trade_no));
-    asked.relay("refunds", &query).await
+    call.relay("refunds", &query).await
 }
 
-async fn receipt(asked: Asked) -> Result<Response, Problem> {
-    let out_trade_no = asked.out_trade_no()?;
-    let finished = asked.payment_finished(out_trade_no).await?;
-    asked.receipt(&parameter("out_trade_no", out_trade_no), finished).await
+async fn receipt(call: MerchantCall) -> Result<Response, Problem> {
+    let out_trade_no = call.out_trade_no()?;
+    let finished = call.payment_finished(out_trade_no).await?;
+    call.receipt(&parameter("out_trade_no", out_trade_no), finished).await
 }
 
-async fn refund_receipt(asked: Asked) -> Result<Response, Problem> {
-    let (out_trade_no, out_refund_no) = (asked.out_trade_no()?, asked.names.out_refund_no()?);
-    let finished = asked.refund_finished(out_trade_no, out_refund_no).await?;
-    let numbers =
-        [parameter("out_trade_no", out_trade_no), parameter("out_refund_no", out_refund_no)];
-    asked.receipt(&numbers.join("&"), finished).await
+async fn refund_receipt(call: MerchantCall) -> Result<Response, Problem> {
+    let (out_trade_no, out_refund_no) = (call.out_trade_no()?, call.params.out_refund_no()?);
+    let finished = call.refund_finished(out_trade_no, out_refund_no).await?;
+    let ids = [parameter("out_trade_no", out_trade_no), parameter("out_refund_no", out_refund_no)];
+    call.receipt(&ids.join("&"), finished).await
 }
 
-async fn export(version: Version, asked: Asked) -> Result<Response, Problem> {
-    if !stream::has_chunks(version) {
+async fn export(version: Version, call: MerchantCall) -> Result<Response, Problem> {
+    if !stream::supports_chunks(version) {
         return Err(Problem::from(OLD_HTTP).because(stream::NEEDS_CHUNKS));
     }
-    let (head, mut file) = asked.get("export", &asked.query).await?.into_parts();
+    let (head, mut file) = call.get("export", &call.query).await?.into_parts();
     let (writer, body) = stream::open();
     // Every early return drops the writer, which breaks the caller's connection.
     tokio::spawn(async move {
         while let Some(frame) = timeout(SILENCE_MAX, file.frame()).await.ok()? {
             writer.write(frame.ok()?.into_data().unwrap_or_default()).await.ok()?;
         }
-        drop(asked);
+        drop(call);
         writer.finish().await.ok()
     });
     Ok((relayed(&head.headers), body).into_response())
 }
 
-/// How long an export may bring nothing. A search for few lines passes many files between them.
+/// How long an export may send nothing. A narrow search scans many files between matches.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
-async fn keys(State(front): State<Arc<Front>>) -> Result<Whole, Problem> {
-    let mut kept = front.books.keys.lock().await;
-    if let Some((_, keys)) = kept.as_ref().filter(|(at, _)| at.elapsed() < KEYS_KEPT) {
+async fn keys(State(server): State<Arc<ApiServer>>) -> Result<Buffered, Problem> {
+    let mut cached = server.books.keys.lock().await;
+    if let Some((_, keys)) = cached.as_ref().filter(|(at, _)| at.elapsed() < KEYS_TTL) {
         return keys.clone();
     }
-    let keys = match front.books.sites.get(KEYS, None, front.deadline).await {
-        Ok(answer) => Whole::read(answer, front.deadline).await,
-        Err(unanswered) => Err(unanswered.into()),
+    let keys = match server.books.sites.get(KEYS, None, server.deadline).await {
+        Ok(response) => Buffered::read(response, server.deadline).await,
+        Err(error) => Err(error.into()),
     };
-    kept.insert((Instant::now(), keys)).1.clone()
+    cached.insert((Instant::now(), keys)).1.clone()
 }
 
-type Answer = axum::http::Response<Incoming>;
+type SiteResponse = axum::http::Response<Incoming>;
 
-/// The headers of a site's answer that the caller gets.
+/// Returns the headers of a site's response that are passed on to the caller.
 fn relayed(headers: &HeaderMap) -> HeaderMap {
     let names = [CONTENT_TYPE, CONTENT_DISPOSITION, AS_OF].into_iter();
     names.filter_map(|name| Some((name.clone(), headers.get(name)?.clone()))).collect()
 }
 
-/// A site's answer, read to its end.
+/// A site's response, read to its end.
 #[derive(Clone)]
-pub(super) struct Whole(HeaderMap, Bytes);
+pub(super) struct Buffered(HeaderMap, Bytes);
 
-impl Whole {
-    async fn read(answer: Answer, within: Duration) -> Result<Self, Problem> {
-        let (head, body) = answer.into_parts();
-        match timeout(within, Limited::new(body, ANSWER_BYTES_MAX).collect()).await {
+impl Buffered {
+    async fn read(response: SiteResponse, within: Duration) -> Result<Self, Problem> {
+        let (head, body) = response.into_parts();
+        match timeout(within, Limited::new(body, RESPONSE_BYTES_MAX).collect()).await {
             Ok(Ok(body)) => Ok(Self(relayed(&head.headers), body.to_bytes())),
             _ => {
                 Err(Problem::from(BOOKS_UNAVAILABLE).because("the site's response was interrupted"))
@@ -376,7 +378,7 @@ impl Whole {
     }
 }
 
-impl IntoResponse for Whole {
+impl IntoResponse for Buffered {
     fn into_response(self) -> Response {
         (self.0, self.1).into_response()
     }

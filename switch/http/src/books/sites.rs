@@ -1,9 +1,9 @@
-//! Asks the sites that keep books, one after the other, until one answers.
+//! Sends a request to each site that keeps books in turn, until one can serve it.
 
 mod leader;
 
-use super::super::problem::{BOOKS_UNAVAILABLE, NO_ANSWER, NO_BOOKS, NOT_IN_BOOKS, Problem};
-use super::{ANSWER_BYTES_MAX, CALLER};
+use super::super::problem::{BOOKS_UNAVAILABLE, NO_BOOKS, NO_RESPONSE, NOT_IN_BOOKS, Problem};
+use super::{CALLER, RESPONSE_BYTES_MAX};
 use crate::config::http::{BooksSite, HttpConfig};
 use crate::lookup::Names;
 use axum::http::header::HOST;
@@ -28,10 +28,10 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tracing::warn;
 
-/// How long a site may take to accept a connection. Then the next one is asked.
-const REACH_MAX: Duration = Duration::from_secs(3);
-const REFUSAL_BYTES_MAX: usize = 16 << 10;
-/// Callers decide how often a site's trouble is met, so it is told only this often.
+/// How long a site may take to accept a connection before the next site is tried.
+const CONNECT_MAX: Duration = Duration::from_secs(3);
+const REJECTION_BYTES_MAX: usize = 16 << 10;
+/// The least time between warnings about one site, because callers could trigger any number.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
 pub(crate) struct Sites {
@@ -46,25 +46,25 @@ struct Site {
     warned_at: Mutex<Option<Instant>>,
 }
 
-/// Why no site gave the answer.
-pub(super) enum Unanswered {
-    /// The books have not come so far yet.
+/// Why no site could serve a request.
+pub(super) enum FetchError {
+    /// The books have not caught up with the record yet.
     NotBooked,
     Problem(Problem),
 }
 
-impl From<Unanswered> for Problem {
-    fn from(unanswered: Unanswered) -> Self {
-        match unanswered {
-            Unanswered::NotBooked => BOOKS_UNAVAILABLE.into(),
-            Unanswered::Problem(problem) => problem,
+impl From<FetchError> for Problem {
+    fn from(error: FetchError) -> Self {
+        match error {
+            FetchError::NotBooked => BOOKS_UNAVAILABLE.into(),
+            FetchError::Problem(problem) => problem,
         }
     }
 }
 
-/// Why the next site is asked. If none answers, the caller hears the greatest of their reasons.
+/// Why a site is skipped. If all are, the caller gets the reason that is listed last here.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Passed {
+enum SkipReason {
     NoBooks,
     /// The site may keep books for fewer days than the others.
     NotFound(String),
@@ -73,7 +73,7 @@ enum Passed {
 }
 
 #[derive(Deserialize)]
-struct Refusal {
+struct ErrorBody {
     error: Cause,
 }
 
@@ -99,21 +99,21 @@ impl Sites {
         sites
     }
 
-    /// Connections from now on show this certificate.
-    pub(super) fn replace(&self, tls: Arc<ClientConfig>) {
+    /// Presents this certificate on new connections.
+    pub(super) fn replace_tls(&self, tls: Arc<ClientConfig>) {
         *self.tls.lock().unwrap_or_else(PoisonError::into_inner) = tls;
     }
 
-    /// The first good answer to `GET path` that begins `within` this time. Its body is unread.
+    /// Returns the first successful response that begins `within` this time. Its body is unread.
     pub(super) async fn get(
         &self,
         path: &str,
         caller: Option<IpAddr>,
         within: Duration,
-    ) -> Result<Response<Incoming>, Unanswered> {
-        let late = || Problem::from(NO_ANSWER).because("if this persists, request fewer days");
-        let asked = timeout(within, self.first(path, caller)).await;
-        asked.unwrap_or_else(|_| Err(Unanswered::Problem(late())))
+    ) -> Result<Response<Incoming>, FetchError> {
+        let late = || Problem::from(NO_RESPONSE).because("if this persists, request fewer days");
+        let result = timeout(within, self.try_each(path, caller)).await;
+        result.unwrap_or_else(|_| Err(FetchError::Problem(late())))
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -136,31 +136,33 @@ impl Sites {
         result.inspect_err(|error| site.warn(path, &error.to_string())).ok()
     }
 
-    async fn first(
+    async fn try_each(
         &self,
         path: &str,
         caller: Option<IpAddr>,
-    ) -> Result<Response<Incoming>, Unanswered> {
+    ) -> Result<Response<Incoming>, FetchError> {
         let tls = Arc::clone(&self.tls.lock().unwrap_or_else(PoisonError::into_inner));
-        let mut passed = Passed::NoBooks;
+        let mut reason = SkipReason::NoBooks;
         for site in self.usable() {
-            let cause = match site.ask(Arc::clone(&tls), path, caller).await {
-                Ok(Ok(answer)) => return Ok(answer),
+            let cause = match site.fetch(Arc::clone(&tls), path, caller).await {
+                Ok(Ok(response)) => return Ok(response),
                 Ok(Err(cause)) => cause,
                 Err(error) => Cause { code: "no response".to_owned(), message: error.to_string() },
             };
-            passed = passed.max(site.judge(cause).map_err(Unanswered::Problem)?);
+            reason = reason.max(site.classify(cause).map_err(FetchError::Problem)?);
         }
-        Err(match passed {
-            Passed::NoBooks => Unanswered::Problem(NO_BOOKS.into()),
-            Passed::NotFound(why) => Unanswered::Problem(Problem::from(NOT_IN_BOOKS).because(why)),
-            Passed::Unavailable => Unanswered::Problem(BOOKS_UNAVAILABLE.into()),
-            Passed::NotBooked => Unanswered::NotBooked,
+        Err(match reason {
+            SkipReason::NoBooks => FetchError::Problem(NO_BOOKS.into()),
+            SkipReason::NotFound(why) => {
+                FetchError::Problem(Problem::from(NOT_IN_BOOKS).because(why))
+            }
+            SkipReason::Unavailable => FetchError::Problem(BOOKS_UNAVAILABLE.into()),
+            SkipReason::NotBooked => FetchError::NotBooked,
         })
     }
 }
 
-type Trouble = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 
 impl Site {
     fn all(config: &HttpConfig) -> Vec<Arc<Self>> {
@@ -178,13 +180,13 @@ impl Site {
         config.http.books.iter().map(site).collect()
     }
 
-    /// One request over a connection of its own: an idle one would take an operator's place.
-    async fn ask(
+    /// Sends a GET over a new connection. An idle one would use a slot that operators need.
+    async fn fetch(
         &self,
         tls: Arc<ClientConfig>,
         path: &str,
         caller: Option<IpAddr>,
-    ) -> Result<Result<Response<Incoming>, Cause>, Trouble> {
+    ) -> Result<Result<Response<Incoming>, Cause>, BoxError> {
         let mut request = Request::get(path).header(HOST, "admin");
         if let Some(caller) = caller {
             request = request.header(CALLER, caller.to_string());
@@ -198,10 +200,10 @@ impl Site {
         tls: Arc<ClientConfig>,
         path: &str,
         body: Vec<u8>,
-    ) -> Result<T, Trouble> {
+    ) -> Result<T, BoxError> {
         let request = Request::post(path).header(HOST, "admin").body(Full::from(body))?;
         let response = self.send(tls, request).await?.map_err(|cause| cause.message)?;
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await?;
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await?;
         Ok(serde_json::from_slice(&body.to_bytes())?)
     }
 
@@ -209,19 +211,20 @@ impl Site {
         &self,
         tls: Arc<ClientConfig>,
         request: Request<Full<Bytes>>,
-    ) -> Result<Result<Response<Incoming>, Cause>, Trouble> {
-        let answer = timeout(REACH_MAX, self.connect(tls)).await??.send_request(request).await?;
-        if answer.status() == StatusCode::OK {
-            return Ok(Ok(answer));
+    ) -> Result<Result<Response<Incoming>, Cause>, BoxError> {
+        let response =
+            timeout(CONNECT_MAX, self.connect(tls)).await??.send_request(request).await?;
+        if response.status() == StatusCode::OK {
+            return Ok(Ok(response));
         }
-        let body = Limited::new(answer.into_body(), REFUSAL_BYTES_MAX).collect().await?;
-        Ok(Err(serde_json::from_slice::<Refusal>(&body.to_bytes())?.error))
+        let body = Limited::new(response.into_body(), REJECTION_BYTES_MAX).collect().await?;
+        Ok(Err(serde_json::from_slice::<ErrorBody>(&body.to_bytes())?.error))
     }
 
     async fn connect(
         &self,
         tls: Arc<ClientConfig>,
-    ) -> Result<http1::SendRequest<Full<Bytes>>, Trouble> {
+    ) -> Result<http1::SendRequest<Full<Bytes>>, BoxError> {
         let name = ServerName::try_from(self.entry.server_name.clone())?;
         let addresses = Names::configured().addresses(&self.entry.address).await?;
         let stream = TcpStream::connect(&addresses[..]).await?;
@@ -233,8 +236,8 @@ impl Site {
         Ok(sender)
     }
 
-    /// Whether the next site is asked, or the caller is refused at once.
-    fn judge(&self, Cause { code, message }: Cause) -> Result<Passed, Problem> {
+    /// Returns why to try the next site, or the error that the caller gets at once.
+    fn classify(&self, Cause { code, message }: Cause) -> Result<SkipReason, Problem> {
         match code.as_str() {
             "bad_request" => Err(match message.split_once(": ") {
                 Some((field, why)) => Problem::of(Code::InvalidField).field(field, why),
@@ -243,17 +246,17 @@ impl Site {
             "unknown_merchant" => Err(Problem::of(Code::UnknownMerchant)),
             "gateway_not_allowed" => Err(Problem::of(Code::GatewayNotAllowed).because(message)),
             "address_not_allowed" => Err(Problem::of(Code::AddressNotAllowed)),
-            // Not the next site: a merchant's share would grow with their number.
+            // Trying the next site would multiply a merchant's limit by the number of sites.
             "overloaded" => Err(Problem::of(Code::Overloaded).because(message)),
-            "too_long" => Err(Problem::from(NO_ANSWER).because("request fewer days")),
+            "too_long" => Err(Problem::from(NO_RESPONSE).because("request fewer days")),
             // Earlier versions do not know the path.
-            "no_books" | "no_such_path" => Ok(Passed::NoBooks),
-            "not_found" | "not_kept" | "tags_missing" => Ok(Passed::NotFound(message)),
-            "not_booked" => Ok(Passed::NotBooked),
-            // The message may name files, which are nothing for callers.
+            "no_books" | "no_such_path" => Ok(SkipReason::NoBooks),
+            "not_found" | "not_kept" | "tags_missing" => Ok(SkipReason::NotFound(message)),
+            "not_booked" => Ok(SkipReason::NotBooked),
+            // The message may name files, which callers must not see.
             _ => {
                 self.warn(&code, &message);
-                Ok(Passed::Unavailable)
+                Ok(SkipReason::Unavailable)
             }
         }
     }

@@ -1,9 +1,9 @@
-//! Reads amounts as people type them.
+//! Parses amounts as people type them.
 
 use super::rejection::Rejection;
 
-/// The amount in minor units, from 1 to `max`. Nothing is rounded, and commas are rejected: `1,000`
-/// is one or a thousand, depending on the payer.
+/// Returns the amount in minor units, from 1 to `max`. Nothing is rounded, and commas are rejected:
+/// `1,000` is one or a thousand, depending on the payer.
 pub(super) fn parse(typed: &str, decimals: usize, max: i64) -> Result<i64, Rejection> {
     let bare = typed.trim().trim_start_matches(['¥', '￥']).trim_end_matches('元').trim();
     let text: String = bare.chars().map(to_ascii).collect();

@@ -5,18 +5,18 @@
 
 mod recorded;
 
-use super::link::Link;
+use super::link::CheckoutLink;
 use super::terms;
 use super::tries::{self, Position, TRIES_MAX, Try};
-use crate::caller::Authority;
+use crate::api_server::ApiServer;
+use crate::caller::CallerAuth;
 use crate::engine::LINK_LIFE_MAX_MS;
-use crate::fields::{Cut, Millis, Named, Table};
-use crate::front::Front;
-use crate::json::{Json, Read, Schema, object, request};
+use crate::fields::{Millis, Named, Truncated, WireEnum};
+use crate::json::{FromJson, Json, Schema, object, request};
 use crate::problem::{NO_SUCH_PATH, Problem};
 use crate::proxies;
 use crate::reply::{Payment, json};
-use crate::routes::{Names, now_ms, read};
+use crate::routes::{PathParams, now_ms, read};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::FromRequestParts;
@@ -39,7 +39,7 @@ pub(crate) const LINK: &str = "/v1/links/{mch_id}/{id}";
 pub(crate) const LINK_CLOSE: &str = "/v1/links/{mch_id}/{id}/close";
 pub(crate) const CHECKOUT: &str = "/v1/checkouts/{mch_id}/{id}";
 pub(crate) const CHECKOUT_CLOSE: &str = "/v1/checkouts/{mch_id}/{id}/close";
-/// A link must fit into a QR code, and into the 1,024 bytes of a cookie's path.
+/// The limit on `return_url`. A link must fit a QR code, and a cookie path's 1,024 bytes.
 const URL_MAX: usize = 256;
 
 request! {
@@ -51,7 +51,7 @@ request! {
         /// The ISO 4217 currency code.
         currency: Currency,
         /// What the payer buys, cut to 128 bytes of UTF-8, where each of % & = counts as three.
-        subject: Cut<TAG_VALUE_MAX>,
+        subject: Truncated<TAG_VALUE_MAX>,
         /// Unix milliseconds, at most 24 hours ahead. Keep it: closing the link requires it.
         time_expire: Millis,
         /// Where the page sends the payer afterwards. A visit is not proof of payment.
@@ -101,7 +101,7 @@ pub(super) enum LinkState {
     Cancelled,
 }
 
-impl Table for LinkState {
+impl WireEnum for LinkState {
     const ALL: &'static [Self] = &[Self::Open, Self::Paid, Self::Cancelled];
 
     fn name(self) -> &'static str {
@@ -121,7 +121,7 @@ impl Schema for ReturnUrl {
     }
 }
 
-impl Read for ReturnUrl {
+impl FromJson for ReturnUrl {
     fn read(value: Json<'_>) -> Result<Self, Cow<'static, str>> {
         let is_valid = |url: &str| {
             url.len() <= URL_MAX
@@ -152,7 +152,7 @@ pub(crate) fn schemas(request: impl Fn(Value) -> Value) -> [(&'static str, Value
     ]
 }
 
-pub(crate) fn routes() -> Router<Arc<Front>> {
+pub(crate) fn routes() -> Router<Arc<ApiServer>> {
     Router::new()
         .route(LINK, put(recorded::create).get(recorded::show))
         .route(LINK_CLOSE, post(recorded::close))
@@ -160,43 +160,46 @@ pub(crate) fn routes() -> Router<Arc<Front>> {
         .route(CHECKOUT_CLOSE, post(close))
 }
 
-/// A merchant's request about a link. Only a site can tell whether its credentials are valid.
-struct Asked {
-    front: Arc<Front>,
+/// A merchant's API call about a payment link. Only a site can verify its credentials.
+struct LinkCall {
+    server: Arc<ApiServer>,
     mch_id: MchId,
     id: String,
-    authority: Authority,
+    auth: CallerAuth,
 }
 
-impl FromRequestParts<Arc<Front>> for Asked {
+impl FromRequestParts<Arc<ApiServer>> for LinkCall {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, front: &Arc<Front>) -> Result<Self, Problem> {
-        let names = Names::read(parts, front).await?;
-        let (mch_id, id) = (names.mch_id()?, String::from_utf8_lossy(names.of("id")).into_owned());
+    async fn from_request_parts(
+        parts: &mut Parts,
+        server: &Arc<ApiServer>,
+    ) -> Result<Self, Problem> {
+        let params = PathParams::read(parts, server).await?;
+        let (mch_id, id) =
+            (params.mch_id()?, String::from_utf8_lossy(params.raw("id")).into_owned());
         let peer = parts.extensions.get();
-        let caller = proxies::caller(&front.proxies, peer, &parts.headers);
+        let caller = proxies::caller(&server.proxies, peer, &parts.headers);
         // A merchant's signature covers none of a link's fields.
-        let authority =
-            front.callers.authorise_unsigned(&parts.headers, (peer, caller), &mch_id)?;
-        Ok(Self { front: Arc::clone(front), mch_id, id, authority })
+        let auth = server.callers.authorise_unsigned(&parts.headers, (peer, caller), &mch_id)?;
+        Ok(Self { server: Arc::clone(server), mch_id, id, auth })
     }
 }
 
-impl Asked {
+impl LinkCall {
     fn signer(&self, time_ms: u64, profile: Option<Currency>) -> Signer {
         let checkout = Checkout { role: CheckoutRole::Merchant, time_ms, code: [0; 16], profile };
-        self.authority.signer.clone().for_checkout(checkout)
+        self.auth.signer.clone().for_checkout(checkout)
     }
 
     fn checkout(&self) -> Result<&super::Checkout, Problem> {
         let absent =
             || Problem::from(NO_SUCH_PATH).because("this server has no [checkout] section");
-        self.front.checkout.as_deref().ok_or_else(absent)
+        self.server.checkout.as_deref().ok_or_else(absent)
     }
 
-    /// The order ID of the link's marker. It must leave room for the tries' suffix.
-    fn own_id(&self) -> Result<OutTradeNo, Problem> {
+    /// Returns the order ID of the marker that records the link. A try's suffix must also fit.
+    fn marker_id(&self) -> Result<OutTradeNo, Problem> {
         tries::order_id(&self.id, 1)?;
         OutTradeNo::parse(self.id.as_bytes())
             .map_err(|_| Problem::of(Code::InvalidField).field("id", "is empty"))
@@ -204,38 +207,38 @@ impl Asked {
 
     async fn query(&self, ordinal: u8, signer: &Signer) -> Result<Try, Problem> {
         let request = tries::request(self.mch_id, &self.id, ordinal)?;
-        let client = self.front.way.client().await?;
-        let told = client.query_with_parts(&request, signer, self.front.deadline).await;
-        Ok(Try::new(ordinal, &told.map_err(|error| Problem::from(error).of_reading())?))
+        let client = self.server.client.acquire().await?;
+        let response = client.query_with_parts(&request, signer, self.server.deadline).await;
+        Ok(Try::new(ordinal, &response.map_err(|error| Problem::from(error).for_read())?))
     }
 
-    /// Proves the credentials, and reads the profile and any recorded link.
+    /// Verifies the credentials, and reads the profile and any recorded link.
     async fn terms(
         &self,
         currency: Option<Currency>,
     ) -> Result<(Profile, Option<LinkTerms>), Problem> {
-        terms::read(&self.front, (self.mch_id, self.own_id()?), &self.signer(0, currency)).await
+        terms::read(&self.server, (self.mch_id, self.marker_id()?), &self.signer(0, currency)).await
     }
 
-    /// Closes an unrecorded link until its expiry, and a recorded one for good.
+    /// Closes an unrecorded link until its expiry, and a recorded one permanently.
     async fn close_either(&self, expire_ms: u64) -> Result<Position, Problem> {
-        let recorded = terms::find(&self.front, (self.mch_id, self.own_id()?)).await?;
+        let recorded = terms::find(&self.server, (self.mch_id, self.marker_id()?)).await?;
         self.close(recorded.map_or(expire_ms, |_| Checkout::FOREVER)).await
     }
 
-    /// Closes the tries in order. It goes past one that is still closing, so that the payer cannot
-    /// start the next even if the merchant never repeats the request.
+    /// Closes the tries in order. Continues past a try that is still closing, so that the payer
+    /// cannot start the next even if the merchant never repeats the request.
     async fn close(&self, expire_ms: u64) -> Result<Position, Problem> {
-        let (client, signer) = (self.front.way.client().await?, self.signer(expire_ms, None));
-        let mut result = Position::Shut;
+        let (client, signer) = (self.server.client.acquire().await?, self.signer(expire_ms, None));
+        let mut result = Position::Closed;
         for ordinal in 1..=TRIES_MAX {
             let request = tries::request(self.mch_id, &self.id, ordinal)?;
-            let told = client.close_with_parts(&request, &signer, self.front.deadline).await;
-            let told = told.map_err(|error| Problem::from(error).after_sending())?;
-            match Try::new(ordinal, &told).position()? {
+            let response = client.close_with_parts(&request, &signer, self.server.deadline).await;
+            let response = response.map_err(|error| Problem::from(error).after_sending())?;
+            match Try::new(ordinal, &response).position()? {
                 None => {}
                 Some(open @ Position::Open(_)) => result = open,
-                Some(Position::Shut) => break,
+                Some(Position::Closed) => break,
                 Some(other) => return Ok(other),
             }
         }
@@ -247,8 +250,8 @@ impl Asked {
             Position::Free(_) => (LinkState::Open, None),
             Position::Open(current) => (LinkState::Open, Some(current)),
             Position::Paid(current) => (LinkState::Paid, Some(current)),
-            Position::Shut | Position::Exhausted => (LinkState::Cancelled, None),
-            Position::Taken => {
+            Position::Closed | Position::Exhausted => (LinkState::Cancelled, None),
+            Position::Conflict => {
                 let detail =
                     "another payment already uses an order ID reserved for this link's attempts";
                 return Err(Problem::of(Code::IdempotencyConflict).because(detail));
@@ -277,16 +280,16 @@ fn check_merchant(profile: &Profile) -> Result<(), Problem> {
     Ok(())
 }
 
-fn printable(subject: &Cut<TAG_VALUE_MAX>) -> String {
+fn printable(subject: &Truncated<TAG_VALUE_MAX>) -> String {
     text::decode(subject.wire.as_bytes()).replace(char::is_control, " ")
 }
 
-fn respond_with(checkout: &super::Checkout, link: Link) -> Result<Response, Problem> {
+fn respond_with(checkout: &super::Checkout, link: CheckoutLink) -> Result<Response, Problem> {
     let url = format!("{}{}", checkout.url(), link.seal(&checkout.keys().sealer)?);
     Ok(json(true, 0, &NewLink { id: link.id, url, time_expire: link.expire_ms }))
 }
 
-fn check_horizon(Millis(expire_ms): Millis) -> Result<u64, Problem> {
+fn check_expiry(Millis(expire_ms): Millis) -> Result<u64, Problem> {
     // The caller's clock may be a little ahead.
     if expire_ms > now_ms() + LINK_LIFE_MAX_MS + 60_000 {
         let why = "is more than 24 hours ahead";
@@ -295,42 +298,42 @@ fn check_horizon(Millis(expire_ms): Millis) -> Result<u64, Problem> {
     Ok(expire_ms)
 }
 
-async fn create(asked: Asked, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
-    let checkout = asked.checkout()?;
+async fn create(call: LinkCall, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
+    let checkout = call.checkout()?;
     let body: LinkRequest = read(&headers, body).await?;
-    let link = Link {
-        mch_id: asked.mch_id,
-        id: asked.id.clone(),
+    let link = CheckoutLink {
+        mch_id: call.mch_id,
+        id: call.id.clone(),
         amount: Some(body.amount.minor()),
         currency: body.currency,
         subject: printable(&body.subject),
         return_url: body.return_url.map(|url| url.0),
         issued_ms: now_ms(),
-        expire_ms: check_horizon(body.time_expire)?,
+        expire_ms: check_expiry(body.time_expire)?,
         code: None,
         recorded: None,
     };
     if link.expire_ms <= link.issued_ms {
         return Err(Problem::of(Code::Expired));
     }
-    let (profile, recorded) = asked.authority.finish(asked.terms(Some(link.currency)).await)?;
+    let (profile, recorded) = call.auth.finish(call.terms(Some(link.currency)).await)?;
     if recorded.is_some() {
-        return Err(Problem::of_link(&asked.mch_id, &asked.own_id()?));
+        return Err(Problem::link_conflict(&call.mch_id, &call.marker_id()?));
     }
     check_merchant(&profile)?;
     respond_with(checkout, link)
 }
 
-async fn show(asked: Asked) -> Result<Response, Problem> {
-    let signer = asked.signer(0, None);
-    let position = tries::locate(|ordinal| asked.query(ordinal, &signer)).await;
-    let position = asked.authority.finish(position).map_err(Problem::of_reading)?;
-    Ok(json(true, 0, &asked.status(position)?))
+async fn show(call: LinkCall) -> Result<Response, Problem> {
+    let signer = call.signer(0, None);
+    let position = tries::locate(|ordinal| call.query(ordinal, &signer)).await;
+    let position = call.auth.finish(position).map_err(Problem::for_read)?;
+    Ok(json(true, 0, &call.status(position)?))
 }
 
-async fn close(asked: Asked, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
+async fn close(call: LinkCall, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
     let CloseLinkRequest { time_expire } = read(&headers, body).await?;
-    let position = asked.authority.finish(asked.close_either(check_horizon(time_expire)?).await)?;
+    let position = call.auth.finish(call.close_either(check_expiry(time_expire)?).await)?;
     let is_final = !matches!(position, Position::Open(_));
-    Ok(json(is_final, 0, &asked.status(position)?))
+    Ok(json(is_final, 0, &call.status(position)?))
 }

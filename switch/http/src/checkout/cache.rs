@@ -9,7 +9,7 @@ const SLOTS: usize = 1 << 13;
 
 pub(super) struct Cache<K, V> {
     hasher: RandomState,
-    life: Duration,
+    ttl: Duration,
     slots: Vec<Mutex<Option<Entry<K, V>>>>,
 }
 
@@ -20,15 +20,15 @@ struct Entry<K, V> {
 }
 
 impl<K: Hash + Eq, V> Cache<K, V> {
-    pub(super) fn new(life: Duration) -> Self {
+    pub(super) fn new(ttl: Duration) -> Self {
         let slots = (0..SLOTS).map(|_| Mutex::new(None)).collect();
-        Self { hasher: RandomState::new(), life, slots }
+        Self { hasher: RandomState::new(), ttl, slots }
     }
 
-    /// The cell for this key, which is empty after a miss.
+    /// Returns the cell for this key, which is empty after a miss.
     pub(super) fn cell(&self, key: K) -> Arc<OnceCell<V>> {
         let mut slot = self.slot(&key);
-        slot.take_if(|entry| entry.key != key || entry.since.elapsed() >= self.life);
+        slot.take_if(|entry| entry.key != key || entry.since.elapsed() >= self.ttl);
         let new = || Entry { key, since: Instant::now(), value: Arc::new(OnceCell::new()) };
         Arc::clone(&slot.get_or_insert_with(new).value)
     }
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_returned_only_for_its_key_and_its_life() {
+    fn a_value_is_returned_only_for_its_key_until_it_expires() {
         let (lasting, stale) = (Cache::new(Duration::MAX), Cache::new(Duration::ZERO));
         for key in 0..=SLOTS {
             lasting.cell(key).set(key).unwrap();

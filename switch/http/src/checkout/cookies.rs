@@ -1,4 +1,4 @@
-//! The checkout's cookies. All are sealed, and expire at the server too.
+//! The checkout's cookies. All are sealed (encrypted), and the server enforces their expiry.
 
 use super::Checkout;
 use super::rejection::Rejection;
@@ -9,14 +9,14 @@ use axum::response::Response;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Longer than a try can stay open.
-const LIFE_S: u64 = 1_800;
+/// A cookie's lifetime, which is longer than a try (one payment for a link) can stay open.
+const TTL_S: u64 = 1_800;
 
 pub(super) trait Cookie: Serialize + DeserializeOwned {
     const NAME: &'static str;
 }
 
-/// The try that this browser started. Only it gets the offer and the receipt.
+/// The try that this browser started. No other browser gets its offer and receipt.
 #[derive(Serialize, Deserialize)]
 pub(super) struct OwnTry {
     pub(super) transaction_id: u64,
@@ -28,9 +28,9 @@ pub(super) struct OwnTry {
 
 /// The path of the link on which this browser last started a try.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Back(pub(super) String);
+pub(super) struct LastLink(pub(super) String);
 
-/// The payer inside WeChat.
+/// The payer's identity inside WeChat.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Payer {
     pub(super) appid: String,
@@ -48,7 +48,7 @@ impl Cookie for OwnTry {
     const NAME: &'static str = "try";
 }
 
-impl Cookie for Back {
+impl Cookie for LastLink {
     const NAME: &'static str = "back";
 }
 
@@ -79,10 +79,10 @@ impl Checkout {
         cookie: &C,
     ) -> Result<(), Rejection> {
         let name = C::NAME;
-        let sealed = self.keys().sealer.seal(name, &(now_ms() + LIFE_S * 1000, cookie))?;
+        let sealed = self.keys().sealer.seal(name, &(now_ms() + TTL_S * 1000, cookie))?;
         let secure = if self.url().starts_with("https:") { "; Secure" } else { "" };
         let line = format!(
-            "{name}={sealed}; Path={path}; Max-Age={LIFE_S}; HttpOnly; SameSite=Lax{secure}"
+            "{name}={sealed}; Path={path}; Max-Age={TTL_S}; HttpOnly; SameSite=Lax{secure}"
         );
         response.headers_mut().append(SET_COOKIE, line.parse().map_err(|_| Rejection::BadRequest)?);
         Ok(())

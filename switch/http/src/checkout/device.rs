@@ -1,4 +1,4 @@
-//! Where the page is open, and how each wallet pays there.
+//! Detects the browser or wallet app that shows the page, and which wallets can pay there.
 
 use super::visit::Shop;
 use axum::http::HeaderMap;
@@ -31,7 +31,7 @@ impl Device {
         }
     }
 
-    /// The merchant's routes that work here. `app` identifies payers inside WeChat.
+    /// Returns the merchant's routes that work on this device. `app` identifies WeChat's payers.
     pub(super) fn routes(self, shop: &Shop, app: Option<PageApp>) -> Vec<WalletRoute> {
         let works = |route: &WalletRoute| match (self, route.wallet.as_str(), route.method) {
             (Self::Desktop, _, Method::QrCode) | (Self::Alipay, ALIPAY, Method::QrCode) => true,

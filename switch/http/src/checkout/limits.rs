@@ -1,6 +1,6 @@
-//! The rates of the public listener, in fixed memory.
+//! The rate limits of the checkout's public listener, in fixed memory.
 //!
-//! The narrowest limit is taken first, so a flood that it rejects uses up no wider one.
+//! The narrowest limit is applied first, so a flood that it rejects uses up no wider one.
 
 use super::rejection::Rejection;
 use crate::config::checkout::CheckoutSection;
@@ -18,11 +18,11 @@ const CODE_SLOTS: usize = 1 << 18;
 /// A merchant gets a quarter of each overall limit: half for its links and half for its codes.
 const PARTIES: u32 = 8;
 /// Drawing a QR code or exchanging an OAuth code counts as this many queries.
-pub(super) const HEAVY: u32 = 10;
+pub(super) const HEAVY_COST: u32 = 10;
 /// Payers arrive in crowds, so this many seconds of payments may start at once.
 const PAYMENTS_BURST_S: u32 = 15;
 
-/// Who shares a part of the overall limits.
+/// A group of requests that shares one part of the overall limits.
 #[derive(Clone, Copy, Hash)]
 pub(super) enum Party {
     Links(MchId),
@@ -34,20 +34,20 @@ pub(super) enum Party {
 pub(super) struct Limits {
     payments: SharedRate,
     pub(super) queries: SharedRate,
-    payments_of_payer: Rate,
-    payments_of_address: Rate,
-    sign_ins_of_payer: Rate,
-    pub(super) lookups_of_address: Rate,
+    payments_per_payer: Rate,
+    payments_per_address: Rate,
+    sign_ins_per_payer: Rate,
+    pub(super) lookups_per_address: Rate,
     /// Keeps wrong codes of one merchant from using up [`Party::Unverified`].
-    lookups_of_merchant: Rate,
+    lookups_per_merchant: Rate,
     /// Keyed hashes of codes that a site has confirmed. Invented codes cannot displace them.
     valid_codes: Box<[AtomicU64]>,
     hasher: RandomState,
-    /// Requests that no cache serves. One link must not use up its merchant's part.
-    pub(super) actions_of_link: Rate,
-    pub(super) requests_of_link: Quota,
-    pub(super) requests_of_party: Quota,
-    /// Log messages, by their cause.
+    /// Limits uncached requests, so that one payment link cannot use up its merchant's part.
+    pub(super) actions_per_link: Rate,
+    pub(super) requests_per_link: Quota,
+    pub(super) requests_per_party: Quota,
+    /// Limits log messages, for each cause.
     pub(super) warnings: Rate,
 }
 
@@ -56,22 +56,22 @@ impl Limits {
         Self {
             payments: SharedRate::new(config.payments_per_second, PAYMENTS_BURST_S),
             queries: SharedRate::new(config.queries_per_second, 1),
-            payments_of_payer: Rate::new(config.payments_per_payer_minute, 60, SLOTS),
-            payments_of_address: Rate::new(config.payments_per_address_minute, 60, SLOTS),
-            sign_ins_of_payer: Rate::new(2, 60, SLOTS),
-            lookups_of_address: Rate::new(config.lookups_per_address_minute, 60, SLOTS),
-            lookups_of_merchant: Rate::new(config.queries_per_second / PARTIES / 4, 1, SLOTS),
+            payments_per_payer: Rate::new(config.payments_per_payer_minute, 60, SLOTS),
+            payments_per_address: Rate::new(config.payments_per_address_minute, 60, SLOTS),
+            sign_ins_per_payer: Rate::new(2, 60, SLOTS),
+            lookups_per_address: Rate::new(config.lookups_per_address_minute, 60, SLOTS),
+            lookups_per_merchant: Rate::new(config.queries_per_second / PARTIES / 4, 1, SLOTS),
             valid_codes: (0..CODE_SLOTS).map(|_| AtomicU64::new(0)).collect(),
             hasher: RandomState::new(),
-            actions_of_link: Rate::new(20, 20, SLOTS),
-            requests_of_link: Quota::new(16),
-            requests_of_party: Quota::new(connections / PARTIES as usize),
+            actions_per_link: Rate::new(20, 20, SLOTS),
+            requests_per_link: Quota::new(16),
+            requests_per_party: Quota::new(connections / PARTIES as usize),
             warnings: Rate::new(1, 60, 1 << 12),
         }
     }
 
-    /// Takes the limits of a new try. An address may be a whole mall's, so it stands in only for
-    /// payers without an openid.
+    /// Applies the limits to a new payment. A whole mall may share an address, so the limit per
+    /// address applies only to payers without an openid.
     pub(super) fn admit_payment(
         &self,
         party: Party,
@@ -79,20 +79,20 @@ impl Limits {
         from: IpAddr,
     ) -> Result<(), Rejection> {
         match openid {
-            Some(openid) => self.payments_of_payer.take(openid)?,
-            None => self.payments_of_address.take(network(from))?,
+            Some(openid) => self.payments_per_payer.take(openid)?,
+            None => self.payments_per_address.take(network(from))?,
         }
         self.payments.take(party, 1)
     }
 
-    /// Returns the lookup of an OAuth exchange that found a new payer.
+    /// Credits the address with the lookup that an OAuth exchange cost, if it found a new payer.
     pub(super) fn signed_in(&self, openid: &str, from: IpAddr) {
-        if self.sign_ins_of_payer.take(openid).is_ok() {
-            self.lookups_of_address.give_back(network(from));
+        if self.sign_ins_per_payer.take(openid).is_ok() {
+            self.lookups_per_address.credit(network(from));
         }
     }
 
-    /// Takes the limits of a scan whose code is not cached.
+    /// Applies the limits to a scan of a collection code that is not cached.
     pub(super) fn admit_lookup(
         &self,
         code: (MchId, [u8; 16]),
@@ -102,32 +102,32 @@ impl Limits {
         if self.valid_codes[hash as usize % CODE_SLOTS].load(Relaxed) == hash {
             return self.queries.take(Party::Codes(code.0), 1);
         }
-        self.lookups_of_address.take(network(from))?;
-        self.lookups_of_merchant.take(code.0)?;
+        self.lookups_per_address.take(network(from))?;
+        self.lookups_per_merchant.take(code.0)?;
         self.queries.take(Party::Unverified, 1)
     }
 
-    /// Also returns the lookup that an unfamiliar code took, so only wrong ones use them up.
+    /// Marks a code as valid and credits its lookup, so that only wrong codes use up the limit.
     pub(super) fn remember_valid(&self, code: (MchId, [u8; 16]), from: IpAddr) {
         let hash = self.hasher.hash_one(code);
         if self.valid_codes[hash as usize % CODE_SLOTS].swap(hash, Relaxed) != hash {
-            self.lookups_of_address.give_back(network(from));
+            self.lookups_per_address.credit(network(from));
         }
     }
 }
 
-/// A rate for each key (GCRA). Keys whose hashes collide share one.
+/// A rate limit for each key (GCRA). Keys whose hashes collide share a limit.
 pub(super) struct Rate {
     hasher: RandomState,
     start: Instant,
     period_ns: u64,
     interval_ns: u64,
-    /// When each allowance is full again, nanoseconds from `start`.
+    /// When each allowance is full again, in nanoseconds from `start`.
     slots: Box<[AtomicU64]>,
 }
 
 impl Rate {
-    /// Allows `count` in so many seconds, also at once.
+    /// Allows `count` requests per `seconds`, which may come in one burst.
     pub(super) fn new(count: u32, seconds: u64, slots: usize) -> Self {
         let period_ns = seconds * 1_000_000_000;
         Self {
@@ -143,7 +143,7 @@ impl Rate {
         self.take_at(key, 1, self.start.elapsed())
     }
 
-    fn give_back(&self, key: impl Hash) {
+    fn credit(&self, key: impl Hash) {
         let slot = self.slot(key);
         slot.store(slot.load(Relaxed).saturating_sub(self.interval_ns), Relaxed);
     }
@@ -171,14 +171,14 @@ impl Rate {
 
 /// An overall rate, of which each party gets a part.
 pub(super) struct SharedRate {
-    of_party: Rate,
+    per_party: Rate,
     overall: Rate,
 }
 
 impl SharedRate {
     fn new(per_second: u32, burst_s: u32) -> Self {
-        let of_party = Rate::new(per_second / PARTIES * burst_s, burst_s.into(), SLOTS);
-        Self { of_party, overall: Rate::new(per_second * burst_s, burst_s.into(), 1) }
+        let per_party = Rate::new(per_second / PARTIES * burst_s, burst_s.into(), SLOTS);
+        Self { per_party, overall: Rate::new(per_second * burst_s, burst_s.into(), 1) }
     }
 
     pub(super) fn take(&self, party: Party, cost: u32) -> Result<(), Rejection> {
@@ -191,11 +191,11 @@ impl SharedRate {
     }
 
     fn is_scarce_at(&self, party: Party, now: Duration) -> bool {
-        self.of_party.is_half_spent(party, now) || self.overall.is_half_spent((), now)
+        self.per_party.is_half_spent(party, now) || self.overall.is_half_spent((), now)
     }
 
     fn take_at(&self, party: Party, cost: u32, now: Duration) -> Result<(), Rejection> {
-        self.of_party.take_at(party, cost, now)?;
+        self.per_party.take_at(party, cost, now)?;
         self.overall.take_at((), cost, now)
     }
 }
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn polls_stop_while_there_is_room_for_other_requests() {
+    fn polls_stop_while_capacity_remains_for_other_requests() {
         let (rate, party, now) = (SharedRate::new(800, 1), Party::Unverified, Duration::ZERO);
         while !rate.is_scarce_at(party, now) {
             rate.take_at(party, 1, now).unwrap();
@@ -232,7 +232,7 @@ mod tests {
     #[test]
     fn new_payers_and_valid_codes_use_up_no_lookups() {
         let (limits, mch_id, from) = defaults();
-        let look_up = || limits.lookups_of_address.take(from);
+        let look_up = || limits.lookups_per_address.take(from);
         for at in 0..180 {
             look_up().unwrap();
             limits.signed_in(&format!("payer-{at}"), from);

@@ -1,4 +1,4 @@
-//! A payment link, as its URL carries it.
+//! The contents of a payment link, which are sealed (encrypted) into its URL.
 
 use super::limits::Party;
 use super::seal::Sealer;
@@ -10,27 +10,27 @@ use std::path::Path;
 use switch_base::secret::SecretError;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Link {
+pub(super) struct CheckoutLink {
     pub(super) mch_id: MchId,
     pub(super) id: String,
-    /// Minor units; `None`: the payer enters it.
+    /// The amount in minor units, or `None` if the payer enters it.
     pub(super) amount: Option<i64>,
     pub(super) currency: Currency,
-    /// What is sold, or the label of a code's store.
+    /// What is sold, or the name of a collection code's store.
     pub(super) subject: String,
     pub(super) return_url: Option<String>,
     pub(super) issued_ms: u64,
     pub(super) expire_ms: u64,
-    /// The collection code whose scan created it.
+    /// The collection code whose scan created this link.
     pub(super) code: Option<[u8; 16]>,
-    /// `None`: it exists only in its URL.
+    /// `None` if the link exists only in its URL.
     pub(super) recorded: Option<Recorded>,
 }
 
-/// What only a link with a marker has. Its `issued_ms` is the marker's time.
+/// The extra data of a link that is recorded in the log. Its `issued_ms` is that record's time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Recorded {
-    /// The wallets that cannot take its terms, such as profit sharing.
+    /// The wallets that do not support the link's terms, such as profit sharing.
     pub(super) unfit_wallets: Vec<String>,
 }
 
@@ -46,9 +46,9 @@ impl LinkKey {
         Sealer::load(path).map(Self)
     }
 
-    /// The path of a link that was recorded at this time; `None` without random numbers.
+    /// Returns the path of a link recorded at `created_ms`, or `None` if the RNG fails.
     pub fn path(&self, link: &StaffLink, created_ms: u64) -> Option<String> {
-        let link = Link {
+        let link = CheckoutLink {
             mch_id: link.mch_id,
             id: link.id.to_string(),
             amount: Some(link.amount.minor()),
@@ -68,8 +68,8 @@ impl LinkKey {
 /// upgrade, so a later version must still read it.
 type Fields = (String, Option<i64>, String, String, Option<String>, u64, u64, Option<u128>);
 
-impl Link {
-    /// `/c/MCH/SEALED`.
+impl CheckoutLink {
+    /// Returns the link's path, `/c/MCH/SEALED`.
     pub(super) fn seal(&self, sealer: &Sealer) -> Result<String, Problem> {
         let Self {
             mch_id,
@@ -119,11 +119,11 @@ impl Link {
         })
     }
 
-    pub(super) fn takes(&self, wallet: &str) -> bool {
+    pub(super) fn accepts(&self, wallet: &str) -> bool {
         self.recorded.iter().flat_map(|it| &it.unfit_wallets).all(|unfit| unfit != wallet)
     }
 
-    /// Links with one key share their tries.
+    /// Returns the link's identity. Links with the same key share their payments.
     pub(super) fn key(&self) -> (MchId, String) {
         (self.mch_id, self.id.clone())
     }
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn a_link_opens_only_unchanged_for_its_merchant_and_key() {
         let [sealer, other] = [1, 2].map(|byte| Sealer::new(&[byte; 32]).unwrap());
-        let link = Link {
+        let link = CheckoutLink {
             mch_id: MchId::parse(b"M1").unwrap(),
             id: "order-1".into(),
             amount: Some(1_250),
@@ -153,12 +153,15 @@ mod tests {
             recorded: Some(Recorded { unfit_wallets: vec!["alipay".into()] }),
         };
         let path = link.seal(&sealer).ok().unwrap();
-        assert_eq!((Link::open(&sealer, &path), Link::open(&other, &path)), (Some(link), None));
+        assert_eq!(
+            (CheckoutLink::open(&sealer, &path), CheckoutLink::open(&other, &path)),
+            (Some(link), None)
+        );
         for at in 0..path.len() {
             let mut changed = path.clone();
             changed.replace_range(at..=at, if &path[at..=at] == "A" { "B" } else { "A" });
-            assert_eq!(Link::open(&sealer, &changed), None);
-            assert_eq!(Link::open(&sealer, &path[..at]), None);
+            assert_eq!(CheckoutLink::open(&sealer, &changed), None);
+            assert_eq!(CheckoutLink::open(&sealer, &path[..at]), None);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! have its AppSecret, and otherwise the checkout's.
 
 use super::cookies::{Payer, SignIn};
-use super::limits::HEAVY;
+use super::limits::HEAVY_COST;
 use super::public::Browser;
 use super::rejection::Rejection;
 use super::seal::random;
@@ -35,7 +35,7 @@ pub(super) struct OAuth {
 }
 
 /// The payer's openid, `None` if the code names no payer, or the cause of a failure.
-type Exchanged = Result<Option<String>, String>;
+type ExchangeResult = Result<Option<String>, String>;
 
 impl OAuth {
     pub(super) fn load(config: &CheckoutSection) -> Result<Option<Self>, HttpError> {
@@ -53,7 +53,7 @@ impl OAuth {
         Ok(Some(Self { account, host, port, proxy, tls }))
     }
 
-    async fn exchange(&self, code: &str) -> Exchanged {
+    async fn exchange(&self, code: &str) -> ExchangeResult {
         let (server, path) = ((&*self.host, self.port), self.account.exchange_path(code));
         openid(&egress::get(server, self.proxy.as_ref(), &self.tls, path).await?)
     }
@@ -62,7 +62,7 @@ impl OAuth {
 /// Chooses among a merchant's applications. `own` is the checkout's appid.
 fn choose(apps: Option<&PageApps>, own: Option<&str>) -> Option<PageApp> {
     let Some(PageApps(apps)) = apps else {
-        // An earlier version leads the merchant, or the keys are still being read.
+        // The shard's leader runs an earlier version, or the keys are still being read.
         let appid = ShortText::new(own?.as_bytes())?;
         return Some(PageApp { appid, account: ShortText::EMPTY, is_up: true });
     };
@@ -71,19 +71,19 @@ fn choose(apps: Option<&PageApps>, own: Option<&str>) -> Option<PageApp> {
 }
 
 impl Visit {
-    /// The application that identifies this merchant's payers. `None`: WeChat cannot pay it.
+    /// Returns the application that identifies payers, or `None` if they cannot pay in WeChat.
     pub(super) fn page_app(&self) -> Option<PageApp> {
         let keys = self.checkout().keys();
         choose(self.profile.page_apps.as_ref(), keys.oauth.as_ref().map(|it| &*it.account.appid))
     }
 
-    async fn exchange(&self, app: PageApp, code: &str) -> Result<Exchanged, Rejection> {
+    async fn exchange(&self, app: PageApp, code: &str) -> Result<ExchangeResult, Rejection> {
         let PageApp { account, appid, .. } = app;
         if account.is_empty() {
             let keys = self.checkout().keys();
             return Ok(keys.oauth.as_ref().ok_or(Rejection::SignIn)?.exchange(code).await);
         }
-        let client = self.browser.public.front.way.client().await?;
+        let client = self.browser.public.server.client.acquire().await?;
         let request = OAuthCode { account, appid, code };
         let response = client.exchange_code(&self.link.mch_id, &request, DEADLINE).await?;
         Ok(match (response.reply.code, Detail::of(response.parts())) {
@@ -104,7 +104,7 @@ pub(super) fn escape(text: &str) -> String {
     text.bytes().map(escaped).collect()
 }
 
-/// Sends the browser to WeChat, which requires this order of parameters.
+/// Redirects the browser to WeChat, which requires this order of parameters.
 pub(super) fn begin(visit: &Visit) -> Result<Response, Rejection> {
     let (checkout, appid) = (visit.checkout(), visit.page_app().ok_or(Rejection::SignIn)?.appid);
     let (back, state) =
@@ -118,12 +118,12 @@ pub(super) fn begin(visit: &Visit) -> Result<Response, Rejection> {
     Ok(response)
 }
 
-/// Takes the browser back from WeChat, and returns it to its link.
+/// Handles the redirect back from WeChat, and sends the browser on to its payment link.
 pub(super) async fn finish(browser: Browser, uri: &Uri) -> Result<Response, Rejection> {
     let SignIn { state, path } = browser.cookie().ok_or(Rejection::SignIn)?;
     let visit = Visit::open(browser, path).await?;
-    let mut response = Redirect::to(&visit.link.page(&visit.path)).into_response();
-    // A code works once, but the back button repeats it.
+    let mut response = Redirect::to(&visit.link.page_url(&visit.path)).into_response();
+    // An OAuth code works only once, but the back button sends it again.
     if visit.payer().is_some() {
         return Ok(response);
     }
@@ -132,8 +132,8 @@ pub(super) async fn finish(browser: Browser, uri: &Uri) -> Result<Response, Reje
     else {
         return Err(Rejection::SignIn);
     };
-    visit.limits().lookups_of_address.take(network(visit.browser.address))?;
-    visit.admit(HEAVY)?;
+    visit.limits().lookups_per_address.take(network(visit.browser.address))?;
+    visit.admit(HEAVY_COST)?;
     let app = visit.page_app().ok_or(Rejection::SignIn)?;
     let openid = visit.exchange(app, code).await?.unwrap_or_else(|error| {
         // The cause names the application, so that one merchant's failures hide no other's.

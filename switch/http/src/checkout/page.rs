@@ -30,7 +30,7 @@ static STYLE: LazyLock<String> = LazyLock::new(|| {
     include_str!("page/checkout.css").replace(marker, &rules).replace("; }", "}").replace(" {", "{")
 });
 
-/// The source without comments. It is part of the document, because during an upgrade a second
+/// The script without comments. It is part of the document, because during an upgrade a second
 /// request could get the script of another version. Wallets inject globals, so it declares none.
 static SCRIPT: LazyLock<String> = LazyLock::new(|| {
     let is_code =
@@ -55,7 +55,7 @@ fn wallets() -> impl Iterator<Item = (&'static str, &'static Wallet)> {
     brands().filter_map(|(kind, brand)| Some((kind, brand.wallet.as_ref()?)))
 }
 
-pub(super) fn of_link(visit: &Visit, status: &Status) -> Response {
+pub(super) fn for_link(visit: &Visit, status: &Status) -> Response {
     let (link, profile) = (&visit.link, &visit.profile);
     let entered = profile.code.as_ref().filter(|_| link.amount.is_none());
     let data = json!({
@@ -65,15 +65,19 @@ pub(super) fn of_link(visit: &Visit, status: &Status) -> Response {
         "return_url": link.return_url,
         "again": link.code_path().map(|code| code + "?new"),
         "path": visit.path,
-        "address": link.page(&visit.path),
+        "address": link.page_url(&visit.path),
         "status": status,
     });
     document(&visit.browser, data)
 }
 
-/// `again`: where the payer can retry, if not at the same address.
-pub(super) fn error(browser: &Browser, rejection: Rejection, again: Option<String>) -> Response {
-    let data = json!({ "error": rejection, "again": again });
+/// Renders an error page. `retry_url` is where the payer can retry, if not at the same URL.
+pub(super) fn error(
+    browser: &Browser,
+    rejection: Rejection,
+    retry_url: Option<String>,
+) -> Response {
+    let data = json!({ "error": rejection, "again": retry_url });
     (rejection.status(), document(browser, data)).into_response()
 }
 
@@ -89,7 +93,7 @@ fn document(browser: &Browser, mut data: Value) -> Response {
     ([(CONTENT_SECURITY_POLICY, PAGE_POLICY.as_str())], Html(page)).into_response()
 }
 
-/// Browsers list their languages in order of preference.
+/// Picks the first supported language. Browsers list theirs in order of preference.
 fn language(accepted: &str) -> &'static str {
     let known = |tag: &str| match tag.trim().split(['-', '_', ';']).next()? {
         "zh" => Some("zh-CN"),
@@ -99,7 +103,7 @@ fn language(accepted: &str) -> &'static str {
     accepted.split(',').find_map(known).unwrap_or("en")
 }
 
-/// For the documents of version 0.3.0's servers.
+/// Serves the script separately, for pages that a server of version 0.3.0 has rendered.
 pub(super) async fn script(uri: Uri) -> Response {
     file(&uri, "text/javascript; charset=utf-8", SCRIPT.as_str())
 }

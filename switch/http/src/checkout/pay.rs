@@ -1,9 +1,9 @@
-//! The two things that a payer can do: start a try, and abandon it.
+//! Lets a payer start or abandon a *try*, which is one payment for a payment link.
 //!
-//! Starting never abandons, or two tabs would keep closing each other's tries.
+//! Starting a try never abandons another, or two tabs would keep closing each other's tries.
 
 use super::amount;
-use super::cookies::{Back, OwnTry, Payer};
+use super::cookies::{LastLink, OwnTry, Payer};
 use super::device::Device;
 use super::rejection::Rejection;
 use super::seal::random;
@@ -27,7 +27,7 @@ use serde::de::DeserializeOwned;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Short, because a payer who changes wallets may have to wait for a try to expire.
+/// A try's lifetime. It is short, because a payer who changes wallets may have to wait it out.
 const TRY_LIFE_MS: u64 = 180_000;
 const BODY_MAX: usize = 2 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 #[serde(deny_unknown_fields)]
 struct Choice {
     wallet: String,
-    /// As typed. Ignored if the link has an amount.
+    /// The amount as the payer typed it. It is ignored if the link has a fixed amount.
     amount: Option<String>,
 }
 
@@ -69,13 +69,13 @@ pub(super) async fn start(visit: Visit, body: Body) -> Result<Response, Rejectio
     let new = visit.validate(ordinal, &choice)?;
     visit.admit_payment(&new)?;
     let sent = visit.send(&new).await;
-    visit.forget_position();
+    visit.forget_progress();
     let sent = sent?;
     match sent.reply.code {
-        Code::Ok => visit.started(sent, &new, progress),
+        Code::Ok => visit.on_started(sent, &new, progress),
         // Another tab was first.
         Code::IdempotencyConflict => Ok(visit.status(&visit.progress().await?).into_response()),
-        _ => Err(visit.rejected(&sent, &new)),
+        _ => Err(visit.on_rejected(&sent, &new)),
     }
 }
 
@@ -85,9 +85,9 @@ pub(super) async fn abandon(visit: Visit, body: Body) -> Result<Status, Rejectio
         return Err(Rejection::BadRequest);
     }
     let request = tries::request(visit.link.mch_id, &visit.link.id, ordinal)?;
-    let client = visit.browser.public.front.way.client().await?;
+    let client = visit.browser.public.server.client.acquire().await?;
     client.close(&request, &visit.signer(), DEADLINE).await?;
-    visit.forget_position();
+    visit.forget_progress();
     Ok(visit.status(&visit.progress().await?))
 }
 
@@ -133,10 +133,10 @@ impl Visit {
     fn tags<'a>(
         &self,
         new: &NewTry,
-        of_link: &LinkTags,
+        link_tags: &LinkTags,
         buffer: &'a mut Vec<u8>,
     ) -> Result<Tags<'a>, Rejection> {
-        // It makes each request's content unique, so that only one browser's is accepted.
+        // The nonce makes each request's content unique, so that only one browser's is accepted.
         let nonce = hex::encode(&random::<8>()?);
         let code = self.link.code.as_ref().map(CodeTerms::id);
         let label = self.link.subject.as_str();
@@ -153,13 +153,13 @@ impl Visit {
         ];
         pairs.extend(self.profile.code_tags.pairs());
         pairs.retain(|(_, value)| !value.is_empty());
-        pairs.extend(of_link.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        pairs.extend(link_tags.iter().map(|(name, value)| (name.as_str(), value.as_str())));
         Tags::from_texts(&pairs, buffer).ok_or(Rejection::Unavailable)
     }
 
     async fn send(&self, new: &NewTry) -> Result<Try, Rejection> {
         let (link, mut buffer) = (&self.link, Vec::new());
-        let of_link = self.link_tags().await?;
+        let link_tags = self.link_tags().await?;
         let has_webhook = self.checkout().keys().notified.iter().any(|it| it.cover(&link.mch_id));
         let pay = Pay {
             mch_id: link.mch_id,
@@ -174,16 +174,16 @@ impl Visit {
             time_expire_ms: new.expire_ms,
             notify: if has_webhook { b"yes" } else { b"" },
             wait_ms: 0,
-            tags: self.tags(new, &of_link, &mut buffer)?,
+            tags: self.tags(new, &link_tags, &mut buffer)?,
             auth: Auth::NONE,
             second: Auth::NONE,
         };
-        let client = self.browser.public.front.way.client().await?;
-        let told = client.pay_with_parts(&pay, &self.signer(), DEADLINE).await?;
-        Ok(Try::new(new.ordinal, &told))
+        let client = self.browser.public.server.client.acquire().await?;
+        let response = client.pay_with_parts(&pay, &self.signer(), DEADLINE).await?;
+        Ok(Try::new(new.ordinal, &response))
     }
 
-    fn started(&self, sent: Try, new: &NewTry, before: Progress) -> Result<Response, Rejection> {
+    fn on_started(&self, sent: Try, new: &NewTry, before: Progress) -> Result<Response, Rejection> {
         let own = sent.reply.transaction_id.map(|id| {
             let mut choices = before.declined_choices(self.browser.cookie().as_ref());
             choices.push((id.as_u64(), new.route.wallet.to_string()));
@@ -201,13 +201,13 @@ impl Visit {
             }
         };
         if let Some(own) = own {
-            self.remember(&own, &mut response)?;
+            self.set_cookies(&own, &mut response)?;
         }
         Ok(response)
     }
 
-    fn remember(&self, own: &OwnTry, response: &mut Response) -> Result<(), Rejection> {
-        let (checkout, back) = (self.checkout(), Back(self.path.clone()));
+    fn set_cookies(&self, own: &OwnTry, response: &mut Response) -> Result<(), Rejection> {
+        let (checkout, back) = (self.checkout(), LastLink(self.path.clone()));
         checkout.set_cookie(response, &self.path, own)?;
         checkout.set_cookie(response, "/", &back)?;
         if let Some(code) = self.link.code_path() {
@@ -217,9 +217,9 @@ impl Visit {
         Ok(())
     }
 
-    fn rejected(&self, sent: &Try, new: &NewTry) -> Rejection {
+    fn on_rejected(&self, sent: &Try, new: &NewTry) -> Rejection {
         let (code, mch_id, wallet) = (sent.reply.code, self.link.mch_id, new.route.wallet);
-        // These are faults of the configuration, which only payers would see.
+        // These are configuration faults, which otherwise only payers would see.
         if matches!(code, Code::NoRoute | Code::InvalidField) {
             let field = FieldAtFault::of(sent.parts()).map(|it| format!(", field {}", it.0));
             let detail = format!("{mch_id} cannot use {wallet}{}", field.unwrap_or_default());

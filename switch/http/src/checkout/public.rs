@@ -1,14 +1,14 @@
-//! The routes of the public listener. None takes an order ID, and no GET starts a payment.
+//! The checkout's routes for payers. None takes an order ID, and no GET starts a payment.
 
 use super::cookies::{Cookie, SignIn};
 use super::device::Device;
-use super::limits::HEAVY;
+use super::limits::HEAVY_COST;
 use super::rejection::Rejection;
 use super::status::{self, Action, Status};
 use super::tries::Position;
 use super::visit::{Progress, Visit};
 use super::{Checkout, oauth, page, pay, purchase, verification};
-use crate::front::Front;
+use crate::api_server::ApiServer;
 use crate::proxies;
 use axum::Router;
 use axum::extract::{FromRequestParts, State};
@@ -26,17 +26,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use switch_base::qr;
 use tracing::warn;
 
-/// Frames within the page are not restricted, because wallets' bridges may signal through them.
+/// The content security policy. It allows child frames, which wallets' bridges may signal through.
 pub(super) const POLICY: &str = "script-src 'self'; style-src 'self'; img-src 'self' data:; \
     connect-src 'self'; object-src 'none'; base-uri 'none'; frame-ancestors 'none'";
 
 #[derive(Clone)]
-pub(super) struct Public {
-    pub(super) front: Arc<Front>,
+pub(super) struct PublicState {
+    pub(super) server: Arc<ApiServer>,
     pub(super) checkout: Arc<Checkout>,
 }
 
-impl Public {
+impl PublicState {
     /// Logs each cause at most once a minute.
     pub(super) fn warn(&self, cause: &str, detail: &str) {
         if self.checkout.limits.warnings.take(cause).is_ok() {
@@ -48,14 +48,14 @@ impl Public {
 /// The sender of a request.
 #[derive(Clone)]
 pub(super) struct Browser {
-    pub(super) public: Public,
+    pub(super) public: PublicState,
     pub(super) headers: HeaderMap,
     pub(super) address: IpAddr,
     pub(super) device: Device,
 }
 
 impl Browser {
-    pub(super) fn of(parts: &Parts, public: &Public) -> Self {
+    pub(super) fn of(parts: &Parts, public: &PublicState) -> Self {
         let (headers, peer) = (parts.headers.clone(), parts.extensions.get());
         let address = proxies::caller(&public.checkout.config.proxies, peer, &headers);
         // Health checks have no client to report.
@@ -79,20 +79,23 @@ impl Browser {
     }
 }
 
-impl FromRequestParts<Public> for Browser {
+impl FromRequestParts<PublicState> for Browser {
     type Rejection = Infallible;
 
-    async fn from_request_parts(parts: &mut Parts, public: &Public) -> Result<Self, Infallible> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        public: &PublicState,
+    ) -> Result<Self, Infallible> {
         Ok(Self::of(parts, public))
     }
 }
 
-pub(super) fn app(public: Public) -> Router {
+pub(super) fn app(public: PublicState) -> Router {
     Router::new()
         .route("/c/{mch_id}/{sealed}", get(link_page))
         .route("/c/{mch_id}/{sealed}/status", get(link_status))
-        .route("/c/{mch_id}/{sealed}/link.svg", get(link_code))
-        .route("/c/{mch_id}/{sealed}/offer.svg", get(offer_code))
+        .route("/c/{mch_id}/{sealed}/link.svg", get(link_qr))
+        .route("/c/{mch_id}/{sealed}/offer.svg", get(offer_qr))
         .route("/c/{mch_id}/{sealed}/pay", post(pay::start))
         .route("/c/{mch_id}/{sealed}/abandon", post(pay::abandon))
         .route("/q/{mch_id}/{code}", get(code_page))
@@ -103,11 +106,14 @@ pub(super) fn app(public: Public) -> Router {
         .route("/checkout.css", get(page::style))
         .merge(super::store::routes(&public))
         .fallback(other_path)
-        .layer(map_response_with_state(public.clone(), finish))
+        .layer(map_response_with_state(public.clone(), add_headers))
         .with_state(public)
 }
 
-async fn finish(State(Public { checkout, .. }): State<Public>, mut response: Response) -> Response {
+async fn add_headers(
+    State(PublicState { checkout, .. }): State<PublicState>,
+    mut response: Response,
+) -> Response {
     let is_limited = response.status() == StatusCode::TOO_MANY_REQUESTS;
     let headers = response.headers_mut();
     for (name, value) in [
@@ -125,7 +131,7 @@ async fn finish(State(Public { checkout, .. }): State<Public>, mut response: Res
         headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
     }
     // An idle connection belongs to no merchant, so all of them together get one merchant's part.
-    if checkout.slots.taken() > checkout.slots.all / 4 {
+    if checkout.slots.in_use() > checkout.slots.total / 4 {
         headers.insert(CONNECTION, HeaderValue::from_static("close"));
     }
     response
@@ -173,7 +179,7 @@ fn show(visit: &Visit, current: &Status) -> Result<Response, Rejection> {
         && may_pay.contains(&current.state)
         && visit.routes(Device::WeChat).iter().any(|route| route.is_up)
         && visit.payer().is_none();
-    if needs_openid { oauth::begin(visit) } else { Ok(page::of_link(visit, current)) }
+    if needs_openid { oauth::begin(visit) } else { Ok(page::for_link(visit, current)) }
 }
 
 async fn link_status(visit: Visit, uri: Uri) -> Result<Status, Rejection> {
@@ -190,14 +196,14 @@ async fn link_status(visit: Visit, uri: Uri) -> Result<Status, Rejection> {
     Ok(current)
 }
 
-async fn link_code(visit: Visit) -> Result<Response, Rejection> {
-    visit.admit(HEAVY)?;
+async fn link_qr(visit: Visit) -> Result<Response, Rejection> {
+    visit.admit(HEAVY_COST)?;
     let path = visit.link.code_path().unwrap_or_else(|| visit.path.clone());
     image(&format!("{}{path}", visit.checkout().url()))
 }
 
-async fn offer_code(visit: Visit) -> Result<Response, Rejection> {
-    visit.admit(HEAVY)?;
+async fn offer_qr(visit: Visit) -> Result<Response, Rejection> {
+    visit.admit(HEAVY_COST)?;
     // Another server may have started the try within the last second.
     match visit.status(&visit.progress().await?).offer {
         Some(Action::Qr(text)) => image(&text),
@@ -218,12 +224,12 @@ async fn signed_in(browser: Browser, uri: Uri) -> Response {
 
 async fn back(browser: Browser) -> Response {
     let response =
-        browser.last_link().map(|(link, path)| Redirect::to(&link.page(&path)).into_response());
+        browser.last_link().map(|(link, path)| Redirect::to(&link.page_url(&path)).into_response());
     browser.or_error_page(response.ok_or(Rejection::Returned))
 }
 
-async fn ready(State(public): State<Public>) -> StatusCode {
-    public.front.not_ready().map_or(StatusCode::OK, |_| StatusCode::SERVICE_UNAVAILABLE)
+async fn ready(State(public): State<PublicState>) -> StatusCode {
+    public.server.not_ready().map_or(StatusCode::OK, |_| StatusCode::SERVICE_UNAVAILABLE)
 }
 
 async fn other_path(browser: Browser, uri: Uri) -> Response {

@@ -1,10 +1,10 @@
-//! Purchases: the links that scans of a collection code create.
+//! Purchases: the payment links that are created when payers scan a collection code.
 //!
 //! A purchase's link is in its page's data and its browser's cookies, but never in the address bar.
 //! Forwarding the page therefore shares only the code, and everybody makes their own purchase.
 
-use super::cookies::Back;
-use super::link::Link;
+use super::cookies::LastLink;
+use super::link::CheckoutLink;
 use super::public::Browser;
 use super::rejection::Rejection;
 use super::seal::random;
@@ -18,40 +18,40 @@ use serde::Serialize;
 
 const LIFE_MS: u64 = 15 * 60_000;
 
-/// This browser's last other purchase with the same code. A payer who is unsure whether it worked
-/// scans again.
+/// This browser's previous purchase with the same code. It is shown because a payer who is unsure
+/// whether a payment worked scans again.
 #[derive(Serialize)]
 pub(super) struct Previous {
     path: String,
     page: String,
 }
 
-impl Link {
-    /// `/q/MCH/CODE`, if it is a purchase.
+impl CheckoutLink {
+    /// Returns `/q/MCH/CODE` if the link is a purchase.
     pub(super) fn code_path(&self) -> Option<String> {
         self.code.map(|code| format!("/q/{}/{}", self.mch_id, hex::encode(&code)))
     }
 
-    /// The address of its page, given its sealed `path`.
-    pub(super) fn page(&self, path: &str) -> String {
+    /// Returns the address of the link's page, given its sealed `path`.
+    pub(super) fn page_url(&self, path: &str) -> String {
         self.code_path()
             .map_or_else(|| path.to_owned(), |code| format!("{code}?{}", self.resume_parameter()))
     }
 
-    /// Tells a return to this purchase from a new scan. It means nothing without the cookie.
+    /// Distinguishes a return to this purchase from a new scan. It is useless without the cookie.
     fn resume_parameter(&self) -> String {
         format!("p={}", self.issued_ms)
     }
 }
 
 impl Browser {
-    /// The link on which it last started a try, with its path.
-    pub(super) fn last_link(&self) -> Option<(Link, String)> {
-        let Back(path) = self.cookie()?;
-        Some((Link::open(&self.public.checkout.keys().sealer, &path)?, path))
+    /// Returns the link on which this browser last started a payment, and its path.
+    pub(super) fn last_link(&self) -> Option<(CheckoutLink, String)> {
+        let LastLink(path) = self.cookie()?;
+        Some((CheckoutLink::open(&self.public.checkout.keys().sealer, &path)?, path))
     }
 
-    /// The path of its own purchase, if a query names that. Wallets append parameters.
+    /// Returns the path of this browser's purchase if `query` names it. Wallets add parameters.
     pub(super) fn resumed_purchase(&self, code: [u8; 16], query: &str) -> Option<String> {
         let (link, path) = self.last_link()?;
         let wanted = link.resume_parameter();
@@ -64,7 +64,7 @@ impl Visit {
         let code = self.link.code?;
         let (link, path) = self.browser.last_link()?;
         let is_previous = link.code == Some(code) && link.id != self.link.id;
-        is_previous.then(|| Previous { page: link.page(&path), path })
+        is_previous.then(|| Previous { page: link.page_url(&path), path })
     }
 }
 
@@ -73,7 +73,8 @@ pub(super) fn parse_code(path: &str) -> Option<(MchId, [u8; 16])> {
     Some((MchId::parse(mch_id.as_bytes()).ok()?, hex::decode(code)?.try_into().ok()?))
 }
 
-/// After a restore, the ID proves that it is new, so that its tries wait for no provider's list.
+/// Generates a link ID. After a restore, a stamp proves that the ID is new, so that its payments
+/// need not wait for a provider's list.
 fn link_id(restored_ms: u64) -> Result<String, Rejection> {
     Ok(match restored_ms {
         0 => format!("Q{}", BASE32_NOPAD.encode(&random::<15>()?)),
@@ -81,7 +82,7 @@ fn link_id(restored_ms: u64) -> Result<String, Rejection> {
     })
 }
 
-/// The path of a new purchase.
+/// Creates a purchase, and returns its path.
 pub(super) async fn scan(
     browser: &Browser,
     mch_id: MchId,
@@ -95,7 +96,7 @@ pub(super) async fn scan(
     let terms = profile.and_then(|it| it.code.clone()).filter(|it| !it.has_ended(issued_ms));
     let terms = terms.ok_or(Rejection::Revoked)?;
     limits.remember_valid((mch_id, code), browser.address);
-    let link = Link {
+    let link = CheckoutLink {
         mch_id,
         id: link_id(restored_ms)?,
         amount: terms.fixed_amount(),

@@ -14,7 +14,7 @@ use serde_json::json;
 pub(super) enum Rejection {
     BadRequest,
     NotFound,
-    /// The code has ended, or never existed.
+    /// The collection code has ended, or never existed.
     Revoked,
     Expired,
     /// The payer returned from a wallet in another browser.
@@ -50,7 +50,7 @@ impl Rejection {
         }
     }
 
-    /// For a site's rejection of a new try.
+    /// Converts a site's rejection of a new payment.
     pub(super) fn of_pay(code: Code, retry_after_ms: u32) -> Self {
         match code {
             Code::ChannelUnavailable if retry_after_ms == FULL_RETRY_MS => Self::Busy,

@@ -26,7 +26,7 @@ impl Sealer {
         sealer.ok_or_else(|| SecretError::Malformed { path: path.to_owned() })
     }
 
-    /// A text for URLs and cookies, which opens only in the same `context`.
+    /// Encrypts a value into text for URLs and cookies, which opens only with the same `context`.
     pub(super) fn seal(&self, context: &str, value: &impl Serialize) -> Result<String, Problem> {
         let mut bytes = serde_json::to_vec(value).map_err(internal)?;
         let nonce = random::<NONCE_LEN>()?;
@@ -51,5 +51,5 @@ pub(super) fn random<const N: usize>() -> Result<[u8; N], Problem> {
 }
 
 fn internal<E>(_: E) -> Problem {
-    Problem::of(Code::Internal).of_reading()
+    Problem::of(Code::Internal).for_read()
 }

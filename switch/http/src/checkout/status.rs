@@ -1,4 +1,4 @@
-//! What a browser learns about its link.
+//! A payment link's status, as the payer's page receives it. A *try* is one payment for the link.
 
 use super::cookies::OwnTry;
 use super::device::{Device, WECHATPAY};
@@ -36,17 +36,17 @@ pub(super) enum State {
 #[derive(Serialize)]
 pub(super) struct Status {
     pub(super) state: State,
-    /// The try that is open or paid, or else the one before the free one; 0: none.
+    /// The ordinal of the open or paid try, else of the try before the free one, or 0 if none.
     r#try: u8,
-    /// Such as `12.50`.
+    /// The amount as a decimal, such as `12.50`.
     #[serde(skip_serializing_if = "Option::is_none")]
     amount: Option<String>,
     currency: String,
-    /// The wallets of this device.
+    /// The wallets that work on this device.
     wallets: Vec<Wallet>,
     /// The wallets in whose apps the link can be paid now.
     scan: Vec<String>,
-    /// Whether a phone's browser can pay it now.
+    /// Whether a phone's browser can pay the link now.
     h5: bool,
     /// Whether the merchant has closed the try, so that waiting would not help the payer.
     cancelled: bool,
@@ -57,7 +57,7 @@ pub(super) struct Status {
     pub(super) own: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) offer: Option<Action>,
-    /// Until this state ends by itself. The payer's clock may be wrong.
+    /// The time until this state ends. It is relative, because the payer's clock may be wrong.
     #[serde(skip_serializing_if = "Option::is_none")]
     left_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -68,7 +68,7 @@ pub(super) struct Status {
     previous: Option<Previous>,
 }
 
-/// What only the payer sees of a paid try.
+/// The details of a paid try, which only its payer sees.
 #[derive(Serialize)]
 struct Receipt {
     transaction_id: String,
@@ -81,7 +81,7 @@ struct Receipt {
 struct Wallet {
     name: String,
     up: bool,
-    /// It has declined one of this browser's tries, and would do so again.
+    /// Whether the wallet has declined one of this browser's tries, and would do so again.
     withdrawn: bool,
 }
 
@@ -95,7 +95,7 @@ pub(super) enum Action {
 }
 
 impl Progress {
-    /// Those of a browser's choices that were declined permanently.
+    /// Returns the browser's wallet choices that were declined permanently.
     pub(super) fn declined_choices(&self, own: Option<&OwnTry>) -> Vec<(u64, String)> {
         let choices = own.into_iter().flat_map(|own| &own.choices);
         choices.filter(|(id, _)| self.declined.contains(id)).cloned().collect()
@@ -138,12 +138,12 @@ impl Visit {
             Position::Open(current) | Position::Paid(current) => {
                 self.describe(current, own, &mut status);
             }
-            Position::Shut | Position::Taken | Position::Exhausted => {}
+            Position::Closed | Position::Conflict | Position::Exhausted => {}
         }
         status
     }
 
-    /// An open or paid try outranks the end of its link or code.
+    /// Returns the link's state. An open or paid try overrides the end of its link or code.
     pub(super) fn state(&self, position: &Position) -> State {
         let (link, profile, now_ms) = (&self.link, &self.profile, now_ms());
         let has_code = profile.code.as_ref().is_some_and(|terms| !terms.has_ended(now_ms));
@@ -154,7 +154,7 @@ impl Visit {
                 | (_, Reason::Expired | Reason::Cancelled | Reason::Operator) => State::Closing,
                 _ => State::Waiting,
             },
-            Position::Shut | Position::Taken => State::Cancelled,
+            Position::Closed | Position::Conflict => State::Cancelled,
             Position::Exhausted => State::Exhausted,
             _ if link.code.is_some() && !has_code => State::Revoked,
             _ if now_ms >= link.expire_ms || link.issued_ms < profile.restored_ms => State::Expired,
@@ -201,7 +201,7 @@ impl Visit {
         Some(match kind {
             OfferKind::Wallet => Action::Jsapi(text),
             OfferKind::QrCode if self.browser.device != Device::Alipay => Action::Qr(text),
-            // The page navigates to all others.
+            // The page navigates to any other offer, so it must be an HTTPS URL.
             _ if !text.starts_with("https://") => return None,
             _ if wallet == Some(WECHATPAY) => {
                 let back = escape(&format!("{}/back", self.checkout().url()));

@@ -1,9 +1,10 @@
-//! The shopkeeper's page (docs/integrate/stores.md). Its polls use none of the payers' allowances.
+//! The shopkeeper's page, which polls a store's *tally*: its recent payments and their total
+//! (docs/integrate/stores.md). The polls do not count against the payers' rate limits.
 
 mod batch;
 
 use super::limits::Rate;
-use super::public::Public;
+use super::public::PublicState;
 use super::rejection::Rejection;
 use crate::quota::{Permit, Quota};
 use crate::server::{LongLived, Slot};
@@ -35,32 +36,32 @@ const SCRIPT: &str = concat!(
 
 const SLOTS: usize = 1 << 16;
 const VERIFIED_MAX: usize = 1 << 17;
-/// The page gives up soon after.
+/// How long a poll waits for the sites. The page gives up soon after.
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 /// How long new payments may be delayed by the search for a site with a complete total.
 const FALLBACK_MAX: Duration = Duration::from_millis(500);
 
-/// A merchant, and the hash of a secret.
+/// A merchant, and the hash of the secret in a store page's URL.
 type PageKey = (MchId, [u8; 32]);
 
 struct Pages {
-    public: Public,
-    allowances: Allowances,
-    /// The polls that wait on payers' connections, by whether their secret is verified.
+    public: PublicState,
+    limits: PollLimits,
+    /// Limits the polls that occupy payers' connection slots, verified and unverified separately.
     borrowed: Quota,
     primary: Batcher,
-    /// For tallies that are incomplete at the primary's site.
+    /// Queries other sites for tallies that are incomplete at the site that `primary` uses.
     fallback: Batcher,
 }
 
 /// Starts tasks on the current runtime, which end with the router.
-pub(super) fn routes(public: &Public) -> Router<Public> {
+pub(super) fn routes(public: &PublicState) -> Router<PublicState> {
     let pages = Pages {
         public: public.clone(),
-        allowances: Allowances::new(),
-        borrowed: Quota::new(public.checkout.slots.all / 8),
-        primary: Batcher::start(Arc::clone(&public.front), None),
-        fallback: Batcher::start(Arc::clone(&public.front), Some(TallyState::Incomplete)),
+        limits: PollLimits::new(),
+        borrowed: Quota::new(public.checkout.slots.total / 8),
+        primary: Batcher::start(Arc::clone(&public.server), None),
+        fallback: Batcher::start(Arc::clone(&public.server), Some(TallyState::Incomplete)),
     };
     Router::new()
         .route("/t/{mch_id}/{secret}", get(Html(DOCUMENT)))
@@ -74,14 +75,12 @@ async fn poll(State(pages): State<Arc<Pages>>, request: Request) -> Result<Respo
     let (parts, _) = request.into_parts();
     let key = parse(parts.uri.path()).ok_or(Rejection::Revoked)?;
     let trusted = &pages.public.checkout.config.proxies;
-    pages
-        .allowances
-        .admit(key, proxies::caller(trusted, parts.extensions.get(), &parts.headers))?;
+    pages.limits.admit(key, proxies::caller(trusted, parts.extensions.get(), &parts.headers))?;
     let _permit = pages.admit_wait(key, parts.extensions.get())?;
     let seen = parts.uri.query().and_then(|it| it.strip_prefix("seen=")?.parse().ok());
     let query = TallyQuery { mch: key.0.to_string(), hash: hex::encode(&key.1), seen };
     let update = pages.fetch(query).await?;
-    pages.allowances.set_verified(key, update.state != TallyState::Unknown);
+    pages.limits.set_verified(key, update.state != TallyState::Unknown);
     match update.state {
         TallyState::Unknown => Err(Rejection::Revoked),
         TallyState::Busy => Err(Rejection::Busy),
@@ -99,14 +98,14 @@ fn parse(path: &str) -> Option<PageKey> {
 }
 
 impl Pages {
-    /// Behind a proxy each poll may have a new connection. While a site hangs, they would take all
-    /// of the payers' slots.
+    /// Limits the waiting polls. Behind a proxy each may have a new connection, so while a site
+    /// hangs they would take all of the payers' slots.
     fn admit_wait(
         &self,
         key: PageKey,
         slot: Option<&Arc<Slot>>,
     ) -> Result<Option<Permit>, Rejection> {
-        let is_verified = self.allowances.verified().contains(&key);
+        let is_verified = self.limits.verified().contains(&key);
         if is_verified && slot.is_some_and(|slot| slot.join_pool(key.0)) {
             return Ok(None);
         }
@@ -130,23 +129,23 @@ impl Pages {
     }
 }
 
-/// Anybody can invent secrets, so those that a site has verified have separate rates.
-struct Allowances {
+/// The rate limits of polls. Anybody can invent secrets, so verified ones have their own limits.
+struct PollLimits {
     verified: Mutex<HashSet<PageKey>>,
-    of_store: Rate,
-    of_merchant: Rate,
-    unverified_of_address: Rate,
+    per_store: Rate,
+    per_merchant: Rate,
+    unverified_per_address: Rate,
     unverified: Rate,
 }
 
-impl Allowances {
+impl PollLimits {
     /// A phone polls four times in ten seconds.
     fn new() -> Self {
         Self {
             verified: Mutex::default(),
-            of_store: Rate::new(4 * 25, 10, SLOTS),
-            of_merchant: Rate::new(4 * 1_000, 10, SLOTS),
-            unverified_of_address: Rate::new(300, 30, SLOTS),
+            per_store: Rate::new(4 * 25, 10, SLOTS),
+            per_merchant: Rate::new(4 * 1_000, 10, SLOTS),
+            unverified_per_address: Rate::new(300, 30, SLOTS),
             // After a restart, every page is unverified.
             unverified: Rate::new(4_000, 1, 1),
         }
@@ -154,10 +153,10 @@ impl Allowances {
 
     fn admit(&self, key: PageKey, from: IpAddr) -> Result<(), Rejection> {
         if self.verified().contains(&key) {
-            self.of_store.take(key)?;
-            return self.of_merchant.take(key.0);
+            self.per_store.take(key)?;
+            return self.per_merchant.take(key.0);
         }
-        self.unverified_of_address.take(network(from))?;
+        self.unverified_per_address.take(network(from))?;
         self.unverified.take(())
     }
 
@@ -181,11 +180,11 @@ mod tests {
 
     #[test]
     fn wrong_secrets_are_limited_without_blocking_an_open_page() {
-        let (allowances, from) = (Allowances::new(), IpAddr::from([127, 0, 0, 1]));
+        let (limits, from) = (PollLimits::new(), IpAddr::from([127, 0, 0, 1]));
         let [valid, wrong] = [1, 2].map(|byte| (MchId::parse(b"M1").unwrap(), [byte; 32]));
-        allowances.set_verified(valid, true);
-        assert!((0..3_000).any(|_| allowances.admit(wrong, from).is_err()));
-        assert!((0..100).all(|_| allowances.admit(valid, from).is_ok()));
-        assert!((0..3_000).any(|_| allowances.admit(valid, from).is_err()));
+        limits.set_verified(valid, true);
+        assert!((0..3_000).any(|_| limits.admit(wrong, from).is_err()));
+        assert!((0..100).all(|_| limits.admit(valid, from).is_ok()));
+        assert!((0..3_000).any(|_| limits.admit(valid, from).is_err()));
     }
 }

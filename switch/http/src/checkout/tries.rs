@@ -1,7 +1,8 @@
-//! The payments of a link, `ID*1` to `ID*9` (docs/internals/state-machine.md, C22).
+//! The *tries* of a payment link: its payments, with the order IDs `ID*1` to `ID*9`
+//! (docs/internals/state-machine.md, C22).
 //!
-//! A try may start only when all earlier ones can never be paid. That stays true once it is, so all
-//! tabs and servers arrive at one order ID, where the site accepts one payment.
+//! A try may start only when all earlier ones can never be paid. That condition is permanent, so
+//! all tabs and servers arrive at one order ID, where the site accepts one payment.
 
 use crate::problem::Problem;
 use protocol::client::WithParts;
@@ -19,40 +20,41 @@ pub(super) struct Try {
     parts: Vec<u8>,
 }
 
-/// The first try of a link that has not ended unpaid.
+/// The state of a link's first try that has not ended unpaid.
 #[derive(Clone)]
 pub(super) enum Position {
-    /// This one may start.
+    /// The try with this ordinal may start.
     Free(u8),
     Open(Try),
     Paid(Try),
     /// The merchant has closed the link.
-    Shut,
+    Closed,
     /// A payment from outside the checkout has the order ID.
-    Taken,
+    Conflict,
     Exhausted,
 }
 
 impl Try {
-    pub(super) fn new(ordinal: u8, told: &WithParts<OrderReply>) -> Self {
-        Self { ordinal, reply: told.reply, parts: told.parts().encoded().to_vec() }
+    pub(super) fn new(ordinal: u8, response: &WithParts<OrderReply>) -> Self {
+        Self { ordinal, reply: response.reply, parts: response.parts().encoded().to_vec() }
     }
 
     pub(super) fn parts(&self) -> Parts<'_> {
         Parts::new(&self.parts)
     }
 
-    /// `None`: it has ended unpaid, so the next try decides.
+    /// Returns the link's position, or `None` if this try ended unpaid and the next one decides.
     pub(super) fn position(self) -> Result<Option<Position>, Problem> {
         Ok(Some(match (self.reply.code, self.reply.state) {
             (Code::OrderNotFound, _) => Position::Free(self.ordinal),
-            (Code::IdempotencyConflict, _) => Position::Taken,
+            (Code::IdempotencyConflict, _) => Position::Conflict,
             (Code::Ok | Code::OrderPaid, OrderState::Paid) => Position::Paid(self),
-            // A shut ID reads CLOSED but becomes free again. Passing it would allow two payments.
-            (Code::Ok, _) if self.reply.transaction_id.is_none() => Position::Shut,
+            // A blocked ID reads CLOSED but becomes free again. Skipping it would allow two
+            // payments.
+            (Code::Ok, _) if self.reply.transaction_id.is_none() => Position::Closed,
             (Code::Ok, OrderState::Failed | OrderState::Closed) => return Ok(None),
             (Code::Ok, _) => Position::Open(self),
-            (code, _) => return Err(Problem::of(code).after(self.reply.retry_after_ms)),
+            (code, _) => return Err(Problem::of(code).retry_in(self.reply.retry_after_ms)),
         }))
     }
 }
@@ -64,7 +66,7 @@ pub(super) fn order_id(id: &str, ordinal: u8) -> Result<OutTradeNo, Problem> {
     })
 }
 
-/// The body of a query or close.
+/// Builds the request that queries or closes a try.
 pub(super) fn request(
     mch_id: MchId,
     id: &str,
@@ -74,7 +76,7 @@ pub(super) fn request(
     Ok(OrderRequest { mch_id, order, refresh: false, wait_ms: 0, auth: Auth::NONE })
 }
 
-/// Queries the tries in order.
+/// Finds the link's position by querying its tries in order.
 pub(super) async fn locate<E, F>(query: impl Fn(u8) -> F) -> Result<Position, E>
 where
     E: From<Problem>,
@@ -94,7 +96,7 @@ mod tests {
     use crate::engine::output::{Fields, Reply};
     use protocol::id::TransactionId;
 
-    fn told(ordinal: u8, code: Code, state: OrderState, exists: bool) -> Try {
+    fn mock_try(ordinal: u8, code: Code, state: OrderState, exists: bool) -> Try {
         let Fields::Order(blank) = Reply::rejection(Default::default(), code, 0).body.fields else {
             panic!("not about a payment");
         };
@@ -105,19 +107,22 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_real_payment_that_ended_unpaid_frees_the_next_try() {
-        let mut passed = Vec::new();
+        let mut skipped = Vec::new();
         for &code in Code::ALL {
             for (&state, exists) in OrderState::ALL.iter().flat_map(|it| [(it, false), (it, true)])
             {
                 let query = |ordinal| {
                     let code = if ordinal == 1 { code } else { Code::OrderNotFound };
-                    std::future::ready(Ok::<_, Problem>(told(ordinal, code, state, exists)))
+                    std::future::ready(Ok::<_, Problem>(mock_try(ordinal, code, state, exists)))
                 };
                 if matches!(locate(query).await, Ok(Position::Free(2))) {
-                    passed.push((code, state, exists));
+                    skipped.push((code, state, exists));
                 }
             }
         }
-        assert_eq!(passed, [OrderState::Failed, OrderState::Closed].map(|it| (Code::Ok, it, true)));
+        assert_eq!(
+            skipped,
+            [OrderState::Failed, OrderState::Closed].map(|it| (Code::Ok, it, true))
+        );
     }
 }

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 const BYTES_MAX: usize = 1 << 10;
 
-/// Contents by URL path.
+/// The files' contents, by URL path.
 pub(super) struct Files(HashMap<String, Bytes>);
 
 impl Files {
@@ -42,20 +42,20 @@ pub(super) async fn get(browser: &Browser, path: &str) -> Result<Response, Rejec
     let listed = browser.public.checkout.keys().verification.0.get(path).cloned();
     let content = match listed {
         Some(content) => content,
-        None => of_account(browser, path).await?,
+        None => account_file(browser, path).await?,
     };
     Ok(([(CONTENT_TYPE, "text/plain")], content).into_response())
 }
 
 /// Only a token that an account has is served, or anybody's service account could claim the domain.
-async fn of_account(browser: &Browser, path: &str) -> Result<Bytes, Rejection> {
+async fn account_file(browser: &Browser, path: &str) -> Result<Bytes, Rejection> {
     let name = path.strip_prefix("/MP_verify_").and_then(|it| it.strip_suffix(".txt"));
     let text = name.unwrap_or_default().as_bytes();
     let token = DomainToken::parse(text).ok_or(Rejection::NotFound)?;
     let limits = &browser.public.checkout.limits;
-    limits.lookups_of_address.take(network(browser.address))?;
+    limits.lookups_per_address.take(network(browser.address))?;
     limits.queries.take(Party::Unverified, 1)?;
-    let client = browser.public.front.way.client().await?;
+    let client = browser.public.server.client.acquire().await?;
     match client.find_domain_token(&token, DEADLINE).await.map(|reply| reply.code) {
         Ok(Code::Ok) => Ok(Bytes::copy_from_slice(text)),
         // The last two come from clusters whose accounts cannot have a file yet.

@@ -1,10 +1,11 @@
-//! A payer's request about a link, and what it reads from the sites.
+//! A payer's request about a payment link. It reads the merchant's profile and the link's payments
+//! (its *tries*) from the sites.
 
 use super::cookies::Payer;
 use super::device::Device;
 use super::limits::Limits;
-use super::link::Link;
-use super::public::{Browser, Public};
+use super::link::CheckoutLink;
+use super::public::{Browser, PublicState};
 use super::rejection::Rejection;
 use super::tries::{self, Position, Try};
 use crate::quota::Permit;
@@ -26,11 +27,11 @@ pub(super) const DEADLINE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum ProfileKey {
-    Link(MchId, [u8; 3]),
+    PaymentLink(MchId, [u8; 3]),
     Code(MchId, [u8; 16]),
 }
 
-/// A merchant's profile, with the parts that accompany it.
+/// A merchant's checkout profile, with the settings that arrive in the same response.
 pub(super) struct Shop {
     profile: Profile,
     pub(super) without_h5: WithoutH5,
@@ -46,16 +47,16 @@ impl Deref for Shop {
     }
 }
 
-/// What has become of a link's tries.
+/// The current state of a link's tries.
 #[derive(Clone)]
 pub(super) struct Progress {
     pub(super) position: Position,
-    /// The transaction IDs of those that a wallet would decline again.
+    /// The transaction IDs of the tries that a wallet would decline again.
     pub(super) declined: Vec<u64>,
 }
 
 impl Try {
-    /// Its transaction ID, if the wallet declined it for a cause other than the payer or an outage.
+    /// Returns the transaction ID if the wallet declined, but not due to the payer or an outage.
     pub(super) fn permanent_decline(&self) -> Option<u64> {
         let is_permanent =
             (self.reply.state, self.reply.reason) == (OrderState::Failed, Reason::ChannelDeclined);
@@ -69,8 +70,8 @@ fn signer(code: Option<[u8; 16]>, time_ms: u64, profile: Option<Currency>) -> Si
     Signer::certificate().for_checkout(Checkout { role, time_ms, code, profile })
 }
 
-impl Public {
-    /// The cached profile. `admit` takes the limits of a miss.
+impl PublicState {
+    /// Returns the cached profile. On a miss, `admit` applies the rate limits first.
     pub(super) async fn profile(
         &self,
         key: ProfileKey,
@@ -86,19 +87,19 @@ impl Public {
 
     async fn fetch_profile(&self, key: ProfileKey) -> Result<Option<Arc<Shop>>, Rejection> {
         let (mch_id, code, currency) = match key {
-            ProfileKey::Link(mch_id, currency) => (mch_id, None, currency),
-            // ISO 4217's "no currency": the site uses the code's.
+            ProfileKey::PaymentLink(mch_id, currency) => (mch_id, None, currency),
+            // `XXX` is ISO 4217's "no currency", so the site uses the collection code's currency.
             ProfileKey::Code(mch_id, code) => (mch_id, Some(code), *b"XXX"),
         };
         let request = tries::request(mch_id, "profile", 0)?;
         let signer = signer(code, 0, Currency::new(currency));
-        let client = self.front.way.client().await?;
-        let told = client.query_with_parts(&request, &signer, DEADLINE).await?;
-        match (Profile::of(told.parts()), told.reply.code) {
+        let client = self.server.client.acquire().await?;
+        let response = client.query_with_parts(&request, &signer, DEADLINE).await?;
+        match (Profile::of(response.parts()), response.reply.code) {
             (Some(profile), _) => {
-                let without_h5 = WithoutH5::of(told.parts());
-                let code_tags = CodeTags::of(told.parts()).unwrap_or_default();
-                let page_apps = PageApps::of(told.parts());
+                let without_h5 = WithoutH5::of(response.parts());
+                let code_tags = CodeTags::of(response.parts()).unwrap_or_default();
+                let page_apps = PageApps::of(response.parts());
                 Ok(Some(Arc::new(Shop { profile, without_h5, code_tags, page_apps })))
             }
             (None, Code::UnknownMerchant) => Ok(None),
@@ -115,21 +116,24 @@ impl Public {
     }
 }
 
-/// A request about an authentic link. Its profile proves that all sites know the checkout.
+/// A request about an authentic link. Having a profile proves that all sites support links.
 pub(super) struct Visit {
     pub(super) browser: Browser,
     pub(super) path: String,
-    pub(super) link: Link,
+    pub(super) link: CheckoutLink,
     pub(super) profile: Arc<Shop>,
     _permits: [Permit; 2],
 }
 
-impl FromRequestParts<Public> for Visit {
+impl FromRequestParts<PublicState> for Visit {
     type Rejection = Rejection;
 
-    async fn from_request_parts(parts: &mut Parts, public: &Public) -> Result<Self, Rejection> {
-        let names = Path::<(String, String)>::from_request_parts(parts, &()).await;
-        let Path((mch_id, sealed)) = names.map_err(|_| Rejection::NotFound)?;
+    async fn from_request_parts(
+        parts: &mut Parts,
+        public: &PublicState,
+    ) -> Result<Self, Rejection> {
+        let params = Path::<(String, String)>::from_request_parts(parts, &()).await;
+        let Path((mch_id, sealed)) = params.map_err(|_| Rejection::NotFound)?;
         Self::open(Browser::of(parts, public), format!("/c/{mch_id}/{sealed}")).await
     }
 }
@@ -137,10 +141,11 @@ impl FromRequestParts<Public> for Visit {
 impl Visit {
     pub(super) async fn open(browser: Browser, path: String) -> Result<Self, Rejection> {
         let (public, limits) = (&browser.public, &browser.public.checkout.limits);
-        let link = Link::open(&public.checkout.keys().sealer, &path).ok_or(Rejection::NotFound)?;
+        let link =
+            CheckoutLink::open(&public.checkout.keys().sealer, &path).ok_or(Rejection::NotFound)?;
         let permits = [
-            limits.requests_of_link.take(link.key()).ok_or(Rejection::Busy)?,
-            limits.requests_of_party.take(link.party()).ok_or(Rejection::Busy)?,
+            limits.requests_per_link.take(link.key()).ok_or(Rejection::Busy)?,
+            limits.requests_per_party.take(link.party()).ok_or(Rejection::Busy)?,
         ];
         let profile = public.profile(profile_key(&link), || limits.queries.take(link.party(), 1));
         let profile = profile.await?.ok_or(Rejection::NotFound)?;
@@ -159,15 +164,15 @@ impl Visit {
         signer(self.link.code, self.link.issued_ms, None)
     }
 
-    /// Takes the limits of an uncached request that costs so many queries.
+    /// Applies the rate limits to an uncached request, which counts as `queries` queries.
     pub(super) fn admit(&self, queries: u32) -> Result<(), Rejection> {
-        self.limits().actions_of_link.take(self.link.key())?;
+        self.limits().actions_per_link.take(self.link.key())?;
         self.limits().queries.take(self.link.party(), queries)
     }
 
     pub(super) fn routes(&self, device: Device) -> Vec<WalletRoute> {
         let mut routes = device.routes(&self.profile, self.page_app());
-        routes.retain(|route| self.link.takes(route.wallet.as_str()));
+        routes.retain(|route| self.link.accepts(route.wallet.as_str()));
         routes
     }
 
@@ -178,9 +183,9 @@ impl Visit {
         is_current.then_some(payer)
     }
 
-    /// The progress, as it was at most a second ago.
+    /// Returns the progress as it was at most a second ago.
     pub(super) async fn cached_progress(&self) -> Result<Progress, Rejection> {
-        let cell = self.checkout().positions.cell(self.link.key());
+        let cell = self.checkout().progress.cell(self.link.key());
         cell.get_or_try_init(|| self.progress()).await.cloned()
     }
 
@@ -209,7 +214,7 @@ impl Visit {
         })
     }
 
-    /// Has the site query the wallet now, in case its callback is lost.
+    /// Makes the site query the wallet now, in case its callback is lost.
     pub(super) async fn refresh(&self, ordinal: u8) -> Result<(), Rejection> {
         self.admit(1)?;
         self.query(ordinal, true).await.map(drop)
@@ -219,12 +224,12 @@ impl Visit {
         self.limits().queries.take(self.link.party(), 1)?;
         let request = tries::request(self.link.mch_id, &self.link.id, ordinal)?;
         let request = OrderRequest { refresh, ..request };
-        let client = self.browser.public.front.way.client().await?;
+        let client = self.browser.public.server.client.acquire().await?;
         Ok(Try::new(ordinal, &client.query_with_parts(&request, &self.signer(), DEADLINE).await?))
     }
 
-    pub(super) fn forget_position(&self) {
-        self.checkout().positions.forget(&self.link.key());
+    pub(super) fn forget_progress(&self) {
+        self.checkout().progress.forget(&self.link.key());
     }
 
     pub(super) fn forget_profile(&self) {
@@ -232,9 +237,9 @@ impl Visit {
     }
 }
 
-fn profile_key(link: &Link) -> ProfileKey {
+fn profile_key(link: &CheckoutLink) -> ProfileKey {
     match link.code {
         Some(code) => ProfileKey::Code(link.mch_id, code),
-        None => ProfileKey::Link(link.mch_id, link.currency.bytes()),
+        None => ProfileKey::PaymentLink(link.mch_id, link.currency.bytes()),
     }
 }

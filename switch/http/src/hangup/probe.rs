@@ -1,4 +1,4 @@
-//! Tells a client that has left from one that has only closed its sending side.
+//! Distinguishes a client that has disconnected from one that has only closed its sending side.
 //!
 //! Both send a FIN, and differ only when data reaches them: a closed socket responds with a reset.
 //! Every response begins with the same byte, so that byte can be sent before the response is known.
@@ -12,22 +12,22 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Of `HTTP/1.1`.
+/// The first byte of `HTTP/1.1`.
 const FIRST_BYTE: &[u8] = b"H";
-/// A response that is ready sooner is never split.
+/// The delay before the first check. A response that is ready sooner is never split.
 const FIRST_CHECK: Duration = Duration::from_secs(1);
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// Up to this size, a copy and `send` are cheaper than `writev`. Hyper's own option for that would
 /// leave each connection with a buffer as large as its largest response.
 const JOINED_MAX: usize = 1_024;
 
-/// Permits the probe while it lives. Its handler must not have responded yet.
-pub(crate) struct Presence(Hangup);
+/// A guard that enables the probe. Its handler must not have responded yet.
+pub(crate) struct ProbeGuard(Hangup);
 
 impl Hangup {
-    pub(crate) fn presence(&self) -> Presence {
+    pub(crate) fn enable_probe(&self) -> ProbeGuard {
         self.set_watched(true);
-        Presence(self.clone())
+        ProbeGuard(self.clone())
     }
 
     fn set_watched(&self, is_watched: bool) {
@@ -41,7 +41,7 @@ impl Hangup {
     }
 }
 
-impl Presence {
+impl ProbeGuard {
     /// Whether the connection was reset, so that no response can arrive.
     pub(crate) fn has_left(&self) -> bool {
         let Some(shared) = self.0.0.upgrade() else { return false };
@@ -49,7 +49,7 @@ impl Presence {
     }
 }
 
-impl Drop for Presence {
+impl Drop for ProbeGuard {
     fn drop(&mut self) {
         self.0.set_watched(false);
     }
@@ -96,7 +96,7 @@ impl<S: AsyncWrite + Unpin> Probing<S> {
     }
 
     /// Starts a write. Returns whether its first byte has already been sent.
-    fn skips(&mut self, bytes: &[u8]) -> bool {
+    fn begin_write(&mut self, bytes: &[u8]) -> bool {
         let skips =
             !bytes.is_empty() && std::mem::replace(&mut self.state, State::Idle) == State::Ahead;
         debug_assert!(!skips || bytes.starts_with(FIRST_BYTE));
@@ -110,7 +110,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Probing<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.skips(bytes) {
+        if self.begin_write(bytes) {
             return Poll::Ready(Ok(FIRST_BYTE.len()));
         }
         Pin::new(&mut self.stream).poll_write(context, bytes)
@@ -121,7 +121,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Probing<S> {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if parts.iter().any(|part| self.skips(part)) {
+        if parts.iter().any(|part| self.begin_write(part)) {
             return Poll::Ready(Ok(FIRST_BYTE.len()));
         }
         if parts.iter().map(|part| part.len()).sum::<usize>() > JOINED_MAX {

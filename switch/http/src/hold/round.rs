@@ -1,9 +1,9 @@
-//! Accounts for a long poll as long as a site may hold it.
+//! Counts a long poll against the limits for as long as a site may hold it.
 //!
 //! A query cannot be withdrawn. If those of disconnected callers were not counted, they could fill
 //! the connections to the sites, and payments would be rejected.
 
-use super::{Place, ROUND_MS};
+use super::{ROUND_MS, RequestPermit};
 use protocol::client::Client;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,36 +12,40 @@ use tokio::runtime::Handle;
 /// One query of a held request.
 pub(super) struct Round {
     pub(super) hold_ms: u32,
-    /// Weak, because references count a client's requests, and the query has its own.
+    /// Weak, because the strong count is the client's load, and the query already adds to it.
     client: Weak<Client>,
-    place: Option<Place>,
+    permit: Option<RequestPermit>,
 }
 
 impl Round {
-    /// Without a place among the long polls, the round is short.
-    pub(super) fn start(place: Option<Place>, client: &Arc<Client>, left: Duration) -> Self {
+    /// Starts a round. Without a long-poll permit, the site holds the query only briefly.
+    pub(super) fn start(
+        permit: Option<RequestPermit>,
+        client: &Arc<Client>,
+        left: Duration,
+    ) -> Self {
         let left_ms = left.as_millis() as u32 + 1;
-        let hold_ms = if place.is_some() { left_ms } else { left_ms.min(ROUND_MS) };
-        Self { hold_ms, client: Arc::downgrade(client), place }
+        let hold_ms = if permit.is_some() { left_ms } else { left_ms.min(ROUND_MS) };
+        Self { hold_ms, client: Arc::downgrade(client), permit }
     }
 
-    /// The query has ended.
+    /// Releases the permit at once, because the query has ended.
     pub(super) fn finish(mut self) {
-        self.place = None;
+        self.permit = None;
     }
 }
 
 impl Drop for Round {
     fn drop(&mut self) {
-        if let Some(place) = self.place.take()
+        if let Some(permit) = self.permit.take()
             && let Some(client) = self.client.upgrade()
             && let Ok(runtime) = Handle::try_current()
         {
-            // The whole time, because a failover may just have restarted it.
+            // The permit is kept for the full hold time, which a failover may just have restarted.
             let hold = Duration::from_millis(self.hold_ms.into());
             runtime.spawn(async move {
                 tokio::time::sleep(hold).await;
-                drop((place, client));
+                drop((permit, client));
             });
         }
     }

@@ -10,7 +10,7 @@ const SCHEMAS: &str = "#/components/schemas/";
 
 /// Widens all integers, and makes everything that a client receives extensible.
 pub fn adapt(document: &mut Value) {
-    for name in received(document) {
+    for name in received_schemas(document) {
         each_object(&mut document["components"]["schemas"][name], &mut make_extensible);
     }
     each_object(document, &mut |object| {
@@ -41,7 +41,7 @@ pub fn add_note(schema: &mut Map<String, Value>, note: &str) {
 }
 
 /// The names of the schemas that occur in responses and webhooks, at any depth.
-fn received(document: &Value) -> BTreeSet<String> {
+fn received_schemas(document: &Value) -> BTreeSet<String> {
     let components = &document["components"];
     let mut pending = vec![&document["webhooks"], &components["responses"]];
     let operations = members(&document["paths"]).flat_map(|(_, path)| members(path));

@@ -106,7 +106,7 @@ fn definition((name, schema): (&String, &Value)) -> String {
     format!("<section id='schema-{name}'><h3>{name}</h3><p>{about}</p>{fields}</section>\n")
 }
 
-/// A row for each field, required ones first, each followed by its own unnamed fields.
+/// Returns a row for each field, required ones first, each followed by its inline subfields.
 fn fields(prefix: &str, object: &Value) -> Vec<String> {
     let is_required = |name: &str| items(&object["required"]).any(|it| it == name);
     let mut properties = Vec::from_iter(members(&object["properties"]));
@@ -162,7 +162,7 @@ fn row(name: &str, kind: &str, about: &str) -> String {
     format!("<tr><th><code>{}</code><td>{kind}<td>{about}", escape(name))
 }
 
-/// A string as HTML. Code spans are the only Markdown in the document.
+/// Converts a string to HTML. Code spans are the only Markdown in the document.
 fn text(value: &Value) -> String {
     let parts = value.as_str().unwrap_or_default().split('`').map(escape);
     let marked = parts.zip([false, true].into_iter().cycle());

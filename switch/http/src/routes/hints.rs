@@ -6,7 +6,7 @@ use crate::problem::{Kind, Problem};
 use axum::extract::Request;
 use axum::http::Method;
 
-/// How a segment of the guessed path begins, and what it is for. The first matching row applies.
+/// Prefixes of guessed path segments, with their task, method and route. The first match wins.
 const GUESSES: [(&[&str], &str, &str, &str); 7] = [
     (&["refund"], "refund a payment", "PUT", REFUND),
     (&["share"], "share a payment", "PUT", SHARE),
@@ -25,8 +25,8 @@ pub(super) fn reject(kind: Kind, request: &Request) -> Problem {
 
 fn hint(used: &Method, path: &str) -> Option<String> {
     // IDs such as `refund-1` say nothing about the caller's intent.
-    let words = path.split('/').filter(|it| !it.contains(|c: char| c.is_ascii_digit()));
-    let occurs = |start: &&str| words.clone().any(|word| word.starts_with(start));
+    let segments = path.split('/').filter(|it| !it.contains(|c: char| c.is_ascii_digit()));
+    let occurs = |start: &&str| segments.clone().any(|segment| segment.starts_with(start));
     let (_, task, method, route) = GUESSES.iter().find(|row| row.0.iter().any(occurs))?;
     // Whatever PUT creates, GET reads at the same path.
     if *used == Method::GET && *method == "PUT" {

@@ -1,9 +1,9 @@
 //! The routes of profit sharing, and their JSON.
 
-use super::{Asked, NUMBER, read, refused};
-use crate::fields::{Cut, Named, Signable};
-use crate::front::Front;
-use crate::hold::{self, Told};
+use super::{ID_FORMAT, PaymentCall, invalid, read};
+use crate::api_server::ApiServer;
+use crate::fields::{Named, Signable, Truncated};
+use crate::hold::{self, StateReply};
 use crate::json::{object, request};
 use crate::problem::Problem;
 use crate::reply;
@@ -39,7 +39,7 @@ request! {
         /// `true` ends sharing, and unfreezes the rest for the merchant.
         finish: Option<bool>,
         /// For the provider's bill of shares. The default is `out_trade_no`.
-        description: Option<Cut<REASON_MAX>>,
+        description: Option<Truncated<REASON_MAX>>,
     }
 }
 
@@ -86,111 +86,120 @@ impl ShareRequest {
         if self.finish == Some(true) {
             return match (self.amount, self.currency, &self.receiver) {
                 (None, None, None) => Ok(None),
-                _ => Err(refused("finish", "cannot be combined with amount, currency or receiver")),
+                _ => Err(invalid("finish", "cannot be combined with amount, currency or receiver")),
             };
         }
-        let missing = |field| refused(field, "is required unless finish is true");
+        let missing = |field| invalid(field, "is required unless finish is true");
         let amount = self.amount.ok_or_else(|| missing("amount"))?;
         let currency = self.currency.ok_or_else(|| missing("currency"))?;
         let receiver = self.receiver.as_ref().ok_or_else(|| missing("receiver"))?;
         let form = "expected MERCHANT_ID:, PERSONAL_OPENID: or PERSONAL_SUB_OPENID: followed by \
             an account, or ALIPAY_USER_ID: followed by 16 digits that start with 2088";
         let receiver =
-            Receiver::parse(receiver.0.as_bytes()).ok_or_else(|| refused("receiver", form))?;
+            Receiver::parse(receiver.0.as_bytes()).ok_or_else(|| invalid("receiver", form))?;
         Ok(Some(Payout { amount, currency, receiver }))
     }
 }
 
 /// An authenticated request about one share.
-pub(super) struct AskedShare(Asked, OutRefundNo);
+pub(super) struct ShareCall(PaymentCall, OutRefundNo);
 
-impl FromRequestParts<Arc<Front>> for AskedShare {
+impl FromRequestParts<Arc<ApiServer>> for ShareCall {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, front: &Arc<Front>) -> Result<Self, Problem> {
-        let (asked, names) = Asked::read(parts, front).await?;
-        let id = OutRefundNo::parse(names.of("out_share_no"));
-        Ok(Self(asked, id.map_err(|_| refused("out_share_no", NUMBER))?))
+    async fn from_request_parts(
+        parts: &mut Parts,
+        server: &Arc<ApiServer>,
+    ) -> Result<Self, Problem> {
+        let (call, params) = PaymentCall::read(parts, server).await?;
+        let id = OutRefundNo::parse(params.raw("out_share_no"));
+        Ok(Self(call, id.map_err(|_| invalid("out_share_no", ID_FORMAT))?))
     }
 }
 
 pub(super) async fn create(
-    State(front): State<Arc<Front>>,
-    AskedShare(asked, out_share_no): AskedShare,
+    State(server): State<Arc<ApiServer>>,
+    ShareCall(call, out_share_no): ShareCall,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     let body: ShareRequest = read(&headers, body).await?;
     let share = message::Share {
-        mch_id: asked.mch_id,
-        order: asked.order(),
+        mch_id: call.mch_id,
+        order: call.order(),
         out_share_no,
         payout: body.payout()?,
-        description: asked.text("description", body.description.as_ref())?,
-        wait_ms: asked.wait_ms(),
+        description: call.text("description", body.description.as_ref())?,
+        wait_ms: call.wait_ms(),
         auth: Auth::NONE,
     };
-    let client = front.way.client().await?;
-    let told =
-        asked.through(&client).share_with_parts(&share, asked.signer(), front.deadline).await?;
-    asked.rule_out_link(&front, told.reply.code).await?;
-    asked.told(match FieldAtFault::of(told.parts()) {
+    let client = server.client.acquire().await?;
+    let response =
+        call.guarded(&client).share_with_parts(&share, call.signer(), server.deadline).await?;
+    call.rule_out_link(&server, response.reply.code).await?;
+    call.finish(match FieldAtFault::of(response.parts()) {
         Some(FieldAtFault(name)) if name.as_str() == "receiver" => {
-            Err(refused("receiver", "must belong to the wallet that took the payment"))
+            Err(invalid("receiver", "must belong to the wallet that took the payment"))
         }
-        _ => respond(&asked, &out_share_no, &told.reply),
+        _ => respond(&call, &out_share_no, &response.reply),
     })
 }
 
 pub(super) async fn query(
-    State(front): State<Arc<Front>>,
-    AskedShare(asked, id): AskedShare,
+    State(server): State<Arc<ApiServer>>,
+    ShareCall(call, id): ShareCall,
 ) -> Result<Response, Problem> {
-    let (mch_id, signer, within) = (asked.mch_id, asked.signer(), front.deadline);
-    let query = &QueryRefund { mch_id, order: asked.order(), out_refund_no: id, auth: Auth::NONE };
-    let held = (mch_id, hold::until(asked.wait), &asked.hangup);
-    let first =
-        asked.through(&*front.way.client().await?).query_share(query, None, signer, within).await;
-    let first = first.map_err(|error| Problem::from(error).of_reading())?;
+    let (mch_id, signer, within) = (call.mch_id, call.signer(), server.deadline);
+    let query = &QueryRefund { mch_id, order: call.order(), out_refund_no: id, auth: Auth::NONE };
+    let held = (mch_id, hold::until(call.wait), &call.hangup);
+    let first = call
+        .guarded(&*server.client.acquire().await?)
+        .query_share(query, None, signer, within)
+        .await;
+    let first = first.map_err(|error| Problem::from(error).for_read())?;
     let watch = |client: Arc<Client>, poll| async move {
         client.long_poll_share(query, poll, signer).await
     };
-    let told = hold::follow(&front, held, first, watch).await;
-    asked.rule_out_link(&front, told.code).await?;
+    let response = hold::await_final(&server, held, first, watch).await;
+    call.rule_out_link(&server, response.code).await?;
     // A query needs a provider only after a restore.
-    if told.code == Code::ChannelUnavailable {
-        return asked.told(Err(Problem::of_lost_share().after(told.retry_after_ms)));
+    if response.code == Code::ChannelUnavailable {
+        return call.finish(Err(Problem::lost_share().retry_in(response.retry_after_ms)));
     }
-    asked.told(respond(&asked, &id, &told)).map_err(Problem::of_reading)
+    call.finish(respond(&call, &id, &response)).map_err(Problem::for_read)
 }
 
-fn respond(asked: &Asked, id: &OutRefundNo, told: &RefundReply) -> Result<Response, Problem> {
-    if told.code != Code::Ok {
-        return Err(problem(told.code).after(told.retry_after_ms));
+fn respond(
+    call: &PaymentCall,
+    id: &OutRefundNo,
+    response: &RefundReply,
+) -> Result<Response, Problem> {
+    if response.code != Code::Ok {
+        return Err(problem(response.code).retry_in(response.retry_after_ms));
     }
     let share = Share {
-        state: Named(told.state),
-        reason: Named(told.reason),
-        r#final: told.is_final(),
-        replayed: told.replayed,
-        mch_id: asked.mch_id.to_string(),
-        out_trade_no: asked.out_trade_no.to_string(),
+        state: Named(response.state),
+        reason: Named(response.reason),
+        r#final: response.is_final(),
+        replayed: response.replayed,
+        mch_id: call.mch_id.to_string(),
+        out_trade_no: call.out_trade_no.to_string(),
         out_share_no: id.to_string(),
-        amount: told.amount,
-        currency: told.currency.map(|currency| currency.to_string()),
-        finished_at: (told.finished_at_ms > 0).then_some(told.finished_at_ms),
-        channel_ref: (!told.channel_ref.is_empty()).then(|| told.channel_ref.to_string()),
+        amount: response.amount,
+        currency: response.currency.map(|currency| currency.to_string()),
+        finished_at: (response.finished_at_ms > 0).then_some(response.finished_at_ms),
+        channel_ref: (!response.channel_ref.is_empty()).then(|| response.channel_ref.to_string()),
     };
-    Ok(reply::json(share.r#final, told.retry_after_ms, &share))
+    Ok(reply::json(share.r#final, response.retry_after_ms, &share))
 }
 
-/// Shares use the codes of refunds, so the detail says what each means here.
+/// Shares reuse the error codes of refunds, so the detail says what each means here.
 fn problem(code: Code) -> Problem {
     Problem::of(code).because(match code {
         Code::InvalidField => {
             let why = "this payment cannot be shared: it must be created with this tag set to \
                        \"true\", on a channel with sharing = true";
-            return refused(message::Share::TAG.0, why);
+            return invalid(message::Share::TAG.0, why);
         }
         Code::OrderNotFinal => {
             "the payment, a `finish` request, or a share that must precede this `finish` is still \

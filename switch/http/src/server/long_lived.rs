@@ -11,26 +11,26 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 #[derive(Clone, Copy)]
 pub(crate) struct LongLived(pub(crate) MchId);
 
-/// A connection's share of the overall limit, and of its party's.
+/// A connection's permits for the overall limit, and for that of its address or merchant.
 type Permits = (OwnedSemaphorePermit, Option<Permit>);
 
 pub(super) struct Pool {
-    all: usize,
+    total: usize,
     free: Arc<Semaphore>,
     per_merchant: Quota,
 }
 
 impl Pool {
-    pub(super) fn new(all: usize) -> Self {
-        Self { all, free: Arc::new(Semaphore::new(all)), per_merchant: Quota::new(all / 8) }
+    pub(super) fn new(total: usize) -> Self {
+        Self { total, free: Arc::new(Semaphore::new(total)), per_merchant: Quota::new(total / 8) }
     }
 
     /// Waits until all its connections have ended.
     pub(super) async fn drained(&self) {
-        drop(self.free.acquire_many(self.all as u32).await);
+        drop(self.free.acquire_many(self.total as u32).await);
     }
 
-    /// Exchanges permits for the pool's own. `None`: there is no room.
+    /// Exchanges a connection's permits for the pool's own. Returns `None` if there is no space.
     fn admit(&self, permits: &mut Permits, mch_id: MchId) -> Option<()> {
         if !Arc::ptr_eq(permits.0.semaphore(), &self.free) {
             let own = self.per_merchant.take(mch_id)?;
@@ -40,7 +40,7 @@ impl Pool {
     }
 }
 
-/// What a connection holds until it ends. On a port with a pool, it is a request extension.
+/// The permits that a connection holds. On a port with a pool, this is a request extension.
 pub(crate) struct Slot {
     permits: Mutex<Permits>,
     pool: Option<Arc<Pool>>,
@@ -55,15 +55,15 @@ impl Slot {
         self.pool.is_some()
     }
 
-    /// Returns whether the connection is now in the pool.
+    /// Moves the connection into the pool if possible, and returns whether it is now there.
     pub(crate) fn join_pool(&self, mch_id: MchId) -> bool {
         let mut permits = self.permits.lock().unwrap_or_else(PoisonError::into_inner);
         self.pool.as_ref().is_some_and(|pool| pool.admit(&mut permits, mch_id).is_some())
     }
 
-    /// Moves to the pool if the response asks for it. The connection then need not be closed to
-    /// make room for others.
-    pub(super) fn review(&self, mut response: Response) -> Response {
+    /// Moves the connection into the pool if the response is marked [`LongLived`]. It then need not
+    /// be closed to free a slot for others.
+    pub(super) fn on_response(&self, mut response: Response) -> Response {
         if let Some(&LongLived(mch_id)) = response.extensions().get::<LongLived>()
             && self.join_pool(mch_id)
         {
@@ -86,7 +86,7 @@ mod tests {
         let slots = [(); 3].map(|()| Slot::new((permit(), None), Some(Arc::clone(&pool))));
         let stays_open = |slot: &Slot| {
             let mark = Extension(LongLived(MchId::parse(b"M1").unwrap()));
-            let response = slot.review((mark, [(CONNECTION, "close")], ()).into_response());
+            let response = slot.on_response((mark, [(CONNECTION, "close")], ()).into_response());
             !response.headers().contains_key(CONNECTION)
         };
         for _ in 0..2 {

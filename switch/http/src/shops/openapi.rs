@@ -1,5 +1,5 @@
-//! Codes and stores in the OpenAPI document. A site writes the responses, so the system tests
-//! validate them against it.
+//! Collection codes and stores in the OpenAPI document. A site writes the responses, so the system
+//! tests validate them against it.
 
 use super::*;
 use crate::json::{Schema, object_schema};
@@ -19,7 +19,7 @@ const OPERATIONS: [[&str; 6]; 9] = [
     [STORE_REVOKE, "post", "revokeStore", "Remove a store's page. Its codes keep working.", "StoreVersion", "Revoked"],
 ];
 
-/// Each operation with its path and method, without the errors.
+/// Returns each operation with its path and method, without the error responses.
 pub(crate) fn operations() -> [(&'static str, &'static str, Value); 9] {
     OPERATIONS.map(|[path, method, id, summary, request, response]| {
         let mut operation = json!({
@@ -36,7 +36,7 @@ pub(crate) fn operations() -> [(&'static str, &'static str, Value); 9] {
     })
 }
 
-/// `request` adjusts the schemas of request bodies.
+/// Returns the named schemas. `request` adjusts those of request bodies.
 pub(crate) fn schemas(request: impl Fn(Value) -> Value) -> [(&'static str, Value); 10] {
     let code = vec![
         field::<String>(

@@ -10,16 +10,16 @@ use tokio::time::Instant;
 
 /// The least time between batches. After a quiet period, nothing waits.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// A batch of this many frames leaves at once. It fits the smallest stream window, which matters
+/// A batch of this many frames is sent at once. It fits the smallest stream window, which matters
 /// because no events are read while a write waits.
 const FRAMES_MAX: usize = 512;
-/// How long an event whose acknowledgement was not sent is recognised.
-const REMEMBERED: Duration = Duration::from_secs(30);
+/// How long a delivered event is remembered if its acknowledgement could not be sent.
+const RETENTION: Duration = Duration::from_secs(30);
 
-/// `R` is the receipt that acknowledges an event.
+/// The unsent acknowledgements and reports. `R` is the receipt that acknowledges an event.
 pub(super) struct Acks<R> {
     reports: Vec<(R, DeliveryAttempt, Option<DeliveryCause>)>,
-    /// With their event IDs.
+    /// The event ID and receipt of each acknowledgement.
     acks: Vec<(u64, R)>,
     /// When each unacknowledged event was delivered. Without it, a reload would deliver the whole
     /// batch again.
@@ -41,7 +41,7 @@ impl<R> Acks<R> {
         self.acks.push((event_id, receipt));
     }
 
-    /// Whether an offered event lacks only its acknowledgement.
+    /// Whether an event that a site has sent again lacks only its acknowledgement.
     pub(super) fn is_delivered(&self, event_id: u64) -> bool {
         self.delivered.contains_key(&event_id)
     }
@@ -50,21 +50,21 @@ impl<R> Acks<R> {
         self.reports.len() + self.acks.len() >= FRAMES_MAX
     }
 
-    /// When to flush; `None`: nothing waits.
+    /// Returns when to flush, or `None` if the batch is empty.
     pub(super) fn due(&self) -> Option<Instant> {
         let is_empty = self.reports.is_empty() && self.acks.is_empty();
         let wait = if self.is_full() { Duration::ZERO } else { INTERVAL };
         (!is_empty).then(|| self.flushed_at + wait)
     }
 
-    /// A new subscription would ignore the old one's receipts.
+    /// Drops the batch, because a new subscription would ignore the old one's receipts.
     pub(super) fn drop_receipts(&mut self) {
         self.reports.clear();
         self.acks.clear();
     }
 
     pub(super) fn expire(&mut self, now: Instant) {
-        self.delivered.retain(|_, at| now < *at + REMEMBERED);
+        self.delivered.retain(|_, at| now < *at + RETENTION);
     }
 }
 
@@ -111,9 +111,9 @@ mod tests {
         let mut acks = Acks::new(now);
         acks.acknowledge(7, (), now);
         acks.drop_receipts();
-        acks.expire(now + REMEMBERED / 2);
+        acks.expire(now + RETENTION / 2);
         assert!(acks.due().is_none() && acks.is_delivered(7) && !acks.is_delivered(8));
-        acks.expire(now + REMEMBERED);
+        acks.expire(now + RETENTION);
         assert!(!acks.is_delivered(7));
     }
 }

@@ -1,4 +1,4 @@
-//! Divides the open files that webhooks may use. Stored webhooks come first.
+//! Divides the available file descriptors among webhooks. Stored webhooks come first.
 
 use super::pace::WINDOW;
 use crate::config::http::HttpConfig;
@@ -17,18 +17,18 @@ impl<'a> Budget<'a> {
         Self { config, files: open_files::for_webhooks(config.site_connections + incoming as u64) }
     }
 
-    /// The connections of all stored webhooks.
+    /// Returns the connection limit of all stored webhooks together.
     pub(super) fn stored(&self) -> usize {
         self.config.http.webhook_connections_max.min(self.files)
     }
 
-    /// The requests to one stored webhook. It leaves half of its lane to the others.
-    pub(super) fn each_stored(&self) -> usize {
+    /// Returns one stored webhook's request limit, which leaves half of its lane to the others.
+    pub(super) fn per_stored(&self) -> usize {
         self.config.http.webhook_requests_max.min(WINDOW.max(self.stored() / 10))
     }
 
-    /// The requests to a webhook in the file. The reserve of open files covers its first window.
-    pub(super) fn of_file(&self, webhook: &WebhookSection) -> usize {
+    /// Returns a file webhook's request limit. Reserved descriptors cover its initial window.
+    pub(super) fn for_file(&self, webhook: &WebhookSection) -> usize {
         let share = (self.files - self.stored()) / self.config.webhooks.len().max(1);
         webhook.requests_max.min(share.saturating_add(WINDOW))
     }
@@ -39,7 +39,7 @@ impl<'a> Budget<'a> {
             warn!("note: `ulimit -Hn` lowers http.webhook_connections_max to {stored}");
         }
         for webhook in &self.config.webhooks {
-            let (name, most) = (&webhook.name, self.of_file(webhook));
+            let (name, most) = (&webhook.name, self.for_file(webhook));
             if most < webhook.requests_max {
                 warn!("note: `ulimit -Hn` lowers requests_max of webhook {name} to {most}");
             }
@@ -64,8 +64,8 @@ mod tests {
             (128, [128, 64, 64, 8]),
         ] {
             let budget = Budget { config: &config, files };
-            let [first, second] = [0, 1].map(|at| budget.of_file(&config.webhooks[at]));
-            assert_eq!([budget.stored(), budget.each_stored(), first, second], expected);
+            let [first, second] = [0, 1].map(|at| budget.for_file(&config.webhooks[at]));
+            assert_eq!([budget.stored(), budget.per_stored(), first, second], expected);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Lets an event pass a full window, because the receiver may hang only on some events.
+//! Lets an event bypass a webhook's full window (its limit on concurrent requests), because the
+//! receiver may hang only on some events.
 //!
 //! There is one extra request for `payment.paid`, and one for all other types. Each takes the newest
 //! event, which is the least likely to be a retry. Its success widens the window like any other.
@@ -11,14 +12,14 @@ const CANDIDATES: usize = 64;
 /// Events of one class that are this close in time probably fail together.
 const BATCH_MS: u64 = 1_000;
 
-/// What is compared of an event.
+/// An event's time and class: 1 for `payment.paid`, and 0 for all other types.
 #[derive(Clone, Copy)]
-pub(super) struct Mark {
+pub(super) struct Stamp {
     class: usize,
     at_ms: u64,
 }
 
-impl Mark {
+impl Stamp {
     pub(super) fn of(event: &Event) -> Self {
         let is_sale = event.state == OrderState::Paid && event.refund_state == RefundState::None;
         Self { class: is_sale.into(), at_ms: event.at_ms }
@@ -27,40 +28,41 @@ impl Mark {
 
 #[derive(Default)]
 pub(super) struct Bypass {
-    /// By class.
+    /// Whether each class's extra request is in flight.
     is_busy: [bool; 2],
-    /// Only events newer than the last that failed here pass, which spares a receiver that is down.
+    /// Each class's last failed event time. Only newer events pass, to spare a dead receiver.
     failed_ms: [u64; 2],
-    /// A request has hung since the queue was last empty, so its batch is tried from both ends.
+    /// Whether a request has hung since the queue was last empty. If so, its batch is tried from
+    /// both ends.
     pub(super) is_stuck: bool,
 }
 
 impl Bypass {
-    /// The position of the event that may pass.
+    /// Returns the queue position of the event that may bypass the window.
     pub(super) fn choose<'a>(
         &self,
         waiting: impl DoubleEndedIterator<Item = &'a Event> + ExactSizeIterator,
-        in_flight: &[(u64, Mark)],
+        in_flight: &[(u64, Stamp)],
     ) -> Option<usize> {
         let gap_ms = if self.is_stuck { 0 } else { BATCH_MS };
-        let passes = |Mark { class, at_ms }| {
+        let passes = |Stamp { class, at_ms }| {
             let mut alike = in_flight.iter().rev().filter(|(_, it)| it.class == class);
             !self.is_busy[class]
                 && at_ms > self.failed_ms[class]
                 && alike.all(|(_, it)| at_ms.saturating_sub(it.at_ms) > gap_ms)
         };
-        let last = waiting.map(Mark::of).enumerate().rev().take(CANDIDATES);
+        let last = waiting.map(Stamp::of).enumerate().rev().take(CANDIDATES);
         last.filter(|(_, it)| passes(*it)).max_by_key(|(_, it)| it.at_ms).map(|(at, _)| at)
     }
 
-    pub(super) fn start(&mut self, mark: Mark) {
-        self.is_busy[mark.class] = true;
+    pub(super) fn start(&mut self, stamp: Stamp) {
+        self.is_busy[stamp.class] = true;
     }
 
-    pub(super) fn finish(&mut self, mark: Mark, is_delivered: bool) {
-        self.is_busy[mark.class] = false;
+    pub(super) fn finish(&mut self, stamp: Stamp, is_delivered: bool) {
+        self.is_busy[stamp.class] = false;
         if !is_delivered {
-            self.failed_ms[mark.class] = mark.at_ms;
+            self.failed_ms[stamp.class] = stamp.at_ms;
         }
     }
 }

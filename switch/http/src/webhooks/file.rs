@@ -1,15 +1,15 @@
 //! The webhooks in this server's configuration file. Their failures are logged.
 
-use super::courier::{Courier, Source};
+use super::dispatcher::{Dispatcher, Source};
 use super::health::Health;
 use super::outcome::Outcome;
 use super::queues::{Job, Key, Queues};
 use super::target::Target;
-use super::{Budget, PAUSE, Webhooks, age};
+use super::{Budget, RESUBSCRIBE_PAUSE, Webhooks, age};
 use crate::HttpError;
+use crate::api_server::ApiServer;
 use crate::config::http::{HttpConfig, Merchants};
 use crate::config::webhooks::{WebhookSection, WebhookUrl};
-use crate::front::Front;
 use protocol::client::{Receipt, WithParts};
 use protocol::code::Code;
 use protocol::id::MchId;
@@ -21,7 +21,8 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 const SUBSCRIBE_MAX: Duration = Duration::from_secs(60);
-/// A younger event without a webhook may be one that another gateway takes at its next offer.
+/// The age from which an event without a webhook is reported. Another gateway may still take a
+/// younger one when the sites offer it again.
 const UNCOVERED_FROM: Duration = Duration::from_secs(10);
 
 /// The webhooks of a configuration.
@@ -42,7 +43,7 @@ impl Targets {
     pub(crate) fn read(config: &HttpConfig) -> Result<Self, HttpError> {
         let budget = Budget::of(config);
         let read = |it: &WebhookSection| {
-            Webhook::read(&WebhookSection { requests_max: budget.of_file(it), ..it.clone() })
+            Webhook::read(&WebhookSection { requests_max: budget.for_file(it), ..it.clone() })
         };
         config.webhooks.iter().map(read).collect::<Result<_, _>>().map(Self)
     }
@@ -59,8 +60,8 @@ impl Targets {
         }
     }
 
-    /// A webhook that names the merchant comes before one for all.
-    fn of(&self, mch_id: &MchId) -> Option<&Webhook> {
+    /// Finds a merchant's webhook. One that names the merchant overrides one for all merchants.
+    fn find(&self, mch_id: &MchId) -> Option<&Webhook> {
         let covering = self.0.iter().filter(|it| it.merchants.cover(mch_id));
         covering.min_by_key(|it| it.merchants == Merchants::All)
     }
@@ -75,7 +76,7 @@ impl Webhook {
             key: Key::File(NEXT_KEY.fetch_add(1, Ordering::Relaxed)),
             url: section.url.clone(),
             merchants: section.merchants.clone(),
-            target: Arc::new(Target::of_file(section)?),
+            target: Arc::new(Target::for_file(section)?),
         })
     }
 
@@ -83,54 +84,54 @@ impl Webhook {
     fn note_pause(&self, queues: &Queues<Receipt>) {
         if let Some(until) = queues.paused_until(self.key).filter(|_| queues.has_waiting(self.key))
         {
-            self.health.stall().waits(until);
+            self.health.stall().extend_to(until);
         }
     }
 }
 
-struct File<'a> {
+struct FileSource<'a> {
     webhooks: &'a Webhooks,
     list: Arc<Targets>,
 }
 
-/// Every reload subscribes again. The sites then offer all waiting events at once, also those that
-/// had no webhook or were in a long pause.
-pub(super) async fn run(front: Arc<Front>) {
-    let mut lists = front.webhooks.list.subscribe();
+/// Runs the deliveries. Every reload subscribes again, and the sites then offer all waiting events
+/// at once, including those that had no webhook or were in a long pause.
+pub(super) async fn run(server: Arc<ApiServer>) {
+    let mut lists = server.webhooks.list.subscribe();
     // Each webhook's pace is the only limit.
-    let mut courier = Courier::new(usize::MAX);
+    let mut dispatcher = Dispatcher::new(usize::MAX);
     loop {
         let list = lists.borrow_and_update().clone();
-        let mut source = File { webhooks: &front.webhooks, list };
-        source.prepare(&mut courier.queues);
+        let mut source = FileSource { webhooks: &server.webhooks, list };
+        source.prepare(&mut dispatcher.queues);
         tokio::select! {
-            () = subscribe(&front, &mut courier, &mut source) => {}
-            // The channel lives as long as `front`.
+            () = subscribe(&server, &mut dispatcher, &mut source) => {}
+            // The channel lives as long as `server`.
             _ = lists.changed() => {}
         }
     }
 }
 
 /// Runs one subscription to its end.
-async fn subscribe(front: &Front, courier: &mut Courier, source: &mut File<'_>) {
+async fn subscribe(server: &ApiServer, dispatcher: &mut Dispatcher, source: &mut FileSource<'_>) {
     if source.list.0.is_empty() {
         // A subscription would take turns with the gateways that do want the events.
         return std::future::pending().await;
     }
-    let client = front.way.client_now();
+    let client = server.client.acquire_now();
     let subscribed = client.subscribe(SUBSCRIBE_MAX).await;
     // Holding the client would keep it alive after it has been replaced.
     drop(client);
     match subscribed {
-        Ok(events) => courier.deliver(front, source, events).await,
+        Ok(events) => dispatcher.deliver(server, source, events).await,
         Err(error) => {
             warn!("cannot subscribe to webhook events, will retry: {error}");
-            sleep(PAUSE).await;
+            sleep(RESUBSCRIBE_PAUSE).await;
         }
     }
 }
 
-impl File<'_> {
+impl FileSource<'_> {
     fn prepare(&self, queues: &mut Queues<Receipt>) {
         let now = Instant::now();
         queues.restart(|key| self.list.0.iter().any(|it| it.key == key));
@@ -141,33 +142,33 @@ impl File<'_> {
         self.webhooks.uncovered().renew(now);
     }
 
-    /// An event without a webhook stays in the switch's outbox.
-    fn leave(&self, event: &Event) {
+    /// Records an event without a webhook, which stays in the sites' outbox.
+    fn note_uncovered(&self, event: &Event) {
         if age(event) < UNCOVERED_FROM {
             return;
         }
         let (mut uncovered, now) = (self.webhooks.uncovered(), Instant::now());
-        if !uncovered.holds(now) {
+        if !uncovered.is_active(now) {
             warn!(
                 "merchant {} has pending events, but no webhook is configured for it",
                 event.mch_id
             );
         }
-        uncovered.left(age(event), now);
+        uncovered.expect_retry(age(event), now);
     }
 }
 
-impl Source for File<'_> {
+impl Source for FileSource<'_> {
     const REPORTS: bool = false;
 
     /// One full queue must not hold up the other webhooks.
-    fn has_room(&self, queues: &Queues<Receipt>) -> bool {
-        self.list.0.iter().any(|it| queues.has_room(it.key))
+    fn has_space(&self, queues: &Queues<Receipt>) -> bool {
+        self.list.0.iter().any(|it| queues.has_space(it.key))
     }
 
-    fn offer(&self, queues: &mut Queues<Receipt>, event: &WithParts<Event>, receipt: Receipt) {
-        let Some(webhook) = self.list.of(&event.reply.mch_id) else {
-            return self.leave(&event.reply);
+    fn enqueue(&self, queues: &mut Queues<Receipt>, event: &WithParts<Event>, receipt: Receipt) {
+        let Some(webhook) = self.list.find(&event.reply.mch_id) else {
+            return self.note_uncovered(&event.reply);
         };
         if !queues.add(webhook.key, event.into(), receipt, Instant::now()) {
             webhook.health.deferred.add(1);
@@ -181,20 +182,20 @@ impl Source for File<'_> {
         mut job: Job,
         outcome: &Outcome,
     ) -> Option<Receipt> {
-        let (key, event, now) = (job.key, job.full.event, Instant::now());
+        let (key, event, now) = (job.key, job.payload.event, Instant::now());
         let Some(webhook) = self.list.0.iter().find(|it| it.key == key) else {
             return queues.finish(job, outcome, now);
         };
         let Webhook { name, health, .. } = webhook;
         if outcome.is_delivered() {
-            health.taken(name, now);
+            health.on_delivered(name, now);
         } else {
-            health.not_taken(name, outcome, now);
-            health.stall().left(age(&event), now);
+            health.on_failed(name, outcome, now);
+            health.stall().expect_retry(age(&event), now);
             let begins_pause = outcome.pause.is_some() && queues.paused_until(key).is_none();
             health.pauses.add(begins_pause.into());
             // After a reload the merchant may have another webhook.
-            if self.list.of(&event.mch_id).is_none_or(|it| it.key != key) {
+            if self.list.find(&event.mch_id).is_none_or(|it| it.key != key) {
                 job.retries = 0;
             }
         }
@@ -203,7 +204,7 @@ impl Source for File<'_> {
         receipt
     }
 
-    fn rejected(code: Code) {
+    fn on_rejected(code: Code) {
         warn!("a site rejected the HTTP API server's event subscription: {}", code.name());
     }
 

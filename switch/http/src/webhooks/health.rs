@@ -1,5 +1,4 @@
-//! What became of a webhook's events: its counters, its messages for operators, and whether it is
-//! stalled. Reads no clock.
+//! A webhook's health: its counters, its log messages, and whether it is stalled. Reads no clock.
 
 use super::outcome::Outcome;
 use crate::metrics::Counter;
@@ -9,14 +8,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-/// A webhook is not stalled for this long after it took an event. So each such event ends the
-/// condition of the alarm for longer than Prometheus needs to see that.
-const AFTER_TAKEN: Duration = Duration::from_secs(20);
-/// The sites offer an event again after at most its age and 15 s, and at most after 30 minutes
+/// How long after a delivery a webhook does not count as stalled. This is long enough for
+/// Prometheus to see that the alarm's condition has ended.
+const AFTER_DELIVERY: Duration = Duration::from_secs(20);
+/// The sites offer an event again within its age plus 15 s, and always within 30 minutes
 /// (docs/reference/quic-protocol.md, 8).
 const REPEAT_MIN: Duration = Duration::from_secs(15);
 const REPEAT_MAX: Duration = Duration::from_secs(30 * 60);
-/// Time for that offer to arrive and fail, and for clocks that differ.
+/// The extra time for that retry to arrive and fail, and for clock skew.
 const SLACK: Duration = Duration::from_secs(20);
 /// A failing webhook's changes of cause are logged at most this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -26,9 +25,9 @@ type Symptom = (DeliveryResult, u16, Option<DeliveryCause>);
 
 #[derive(Default)]
 pub(super) struct Health {
-    pub(super) taken: Counter,
-    pub(super) not_taken: Counter,
-    /// Events that found no room to wait.
+    pub(super) delivered: Counter,
+    pub(super) failed: Counter,
+    /// The events that found their queue full.
     pub(super) deferred: Counter,
     pub(super) pauses: Counter,
     /// The last failure that was logged since a success.
@@ -36,40 +35,40 @@ pub(super) struct Health {
     stall: Mutex<Stall>,
 }
 
-/// Whether events wait while none is taken.
+/// Detects a stall: events are waiting, and none is delivered.
 ///
-/// An event that was not taken waits at the sites, and nobody tells the front when another front
-/// delivers it or the sites give it up. So it counts as waiting until its next offer is overdue.
+/// An undelivered event waits at the sites, and this server is not told if another delivers it or
+/// the sites give up. So it counts as waiting until its next retry is overdue.
 #[derive(Default)]
 pub(super) struct Stall {
-    /// Events wait at least until then, unless they are taken.
+    /// The time until which events count as waiting, unless one is delivered.
     waits_until: Option<Instant>,
-    taken_at: Option<Instant>,
+    delivered_at: Option<Instant>,
 }
 
 impl Stall {
-    /// An event of this age is left to the sites.
-    pub(super) fn left(&mut self, age: Duration, now: Instant) {
-        self.waits(now + (age + REPEAT_MIN).min(REPEAT_MAX));
+    /// Records that an event of this age is left for the sites to retry.
+    pub(super) fn expect_retry(&mut self, age: Duration, now: Instant) {
+        self.extend_to(now + (age + REPEAT_MIN).min(REPEAT_MAX));
     }
 
-    /// An event waits for its next turn at this time.
-    pub(super) fn waits(&mut self, until: Instant) {
+    /// Records that an event waits until this time.
+    pub(super) fn extend_to(&mut self, until: Instant) {
         self.waits_until = self.waits_until.max(Some(until + SLACK));
     }
 
-    /// A new subscription begins, so the sites offer at once whatever still waits.
+    /// Records a new subscription, after which the sites offer all waiting events at once.
     pub(super) fn renew(&mut self, now: Instant) {
         self.waits_until = self.waits_until.min(Some(now + SLACK));
     }
 
-    pub(super) fn taken(&mut self, now: Instant) {
-        *self = Self { waits_until: None, taken_at: Some(now) };
+    pub(super) fn on_delivered(&mut self, now: Instant) {
+        *self = Self { waits_until: None, delivered_at: Some(now) };
     }
 
-    pub(super) fn holds(&self, now: Instant) -> bool {
+    pub(super) fn is_active(&self, now: Instant) -> bool {
         self.waits_until.is_some_and(|until| now < until)
-            && self.taken_at.is_none_or(|taken| now >= taken + AFTER_TAKEN)
+            && self.delivered_at.is_none_or(|at| now >= at + AFTER_DELIVERY)
     }
 }
 
@@ -80,20 +79,20 @@ impl Health {
 
     /// The counters, by their labels.
     pub(super) fn results(&self) -> [(&'static str, u64); 3] {
-        [("taken", &self.taken), ("not_taken", &self.not_taken), ("deferred", &self.deferred)]
+        [("taken", &self.delivered), ("not_taken", &self.failed), ("deferred", &self.deferred)]
             .map(|(result, count)| (result, count.value()))
     }
 
-    pub(super) fn taken(&self, name: &str, now: Instant) {
-        self.taken.add(1);
-        self.stall().taken(now);
+    pub(super) fn on_delivered(&self, name: &str, now: Instant) {
+        self.delivered.add(1);
+        self.stall().on_delivered(now);
         if self.logged().take().is_some() {
             info!("webhook {name} is accepting events again");
         }
     }
 
-    pub(super) fn not_taken(&self, name: &str, outcome: &Outcome, now: Instant) {
-        self.not_taken.add(1);
+    pub(super) fn on_failed(&self, name: &str, outcome: &Outcome, now: Instant) {
+        self.failed.add(1);
         if self.should_log((outcome.attempt.result, outcome.attempt.status, outcome.cause), now) {
             warn!("webhook {name} delivery failed: {outcome}; will retry");
         }
@@ -120,19 +119,19 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn a_stall_lasts_from_offer_to_offer_and_ends_when_no_more_come() {
+    fn a_stall_lasts_between_retries_and_ends_when_they_stop() {
         let (mut stall, start) = (Stall::default(), Instant::now());
-        assert!(!stall.holds(start));
+        assert!(!stall.is_active(start));
         let offers = [0, 15, 45, 105, 225, 465, 945, 1_905, 3_715];
         for second in 0..3_715 + 1_800 {
             if offers.contains(&second) {
-                stall.left(second * SECOND, start + second * SECOND);
+                stall.expect_retry(second * SECOND, start + second * SECOND);
             }
-            assert!(stall.holds(start + second * SECOND), "{second}");
+            assert!(stall.is_active(start + second * SECOND), "{second}");
         }
-        assert!(!stall.holds(start + (3_715 + 1_800) * SECOND + SLACK));
+        assert!(!stall.is_active(start + (3_715 + 1_800) * SECOND + SLACK));
         stall.renew(start);
-        assert!(stall.holds(start) && !stall.holds(start + SLACK));
+        assert!(stall.is_active(start) && !stall.is_active(start + SLACK));
     }
 
     #[test]
@@ -146,13 +145,13 @@ mod tests {
     }
 
     #[test]
-    fn a_webhook_that_takes_some_events_is_not_stalled() {
+    fn a_webhook_that_accepts_some_events_is_not_stalled() {
         let (mut stall, start) = (Stall::default(), Instant::now());
-        stall.left(600 * SECOND, start);
-        stall.taken(start);
-        assert!(!stall.holds(start + AFTER_TAKEN), "nothing has failed since");
-        stall.left(600 * SECOND, start + SECOND);
-        assert!(!stall.holds(start + AFTER_TAKEN - SECOND));
-        assert!(stall.holds(start + AFTER_TAKEN));
+        stall.expect_retry(600 * SECOND, start);
+        stall.on_delivered(start);
+        assert!(!stall.is_active(start + AFTER_DELIVERY), "nothing has failed since");
+        stall.expect_retry(600 * SECOND, start + SECOND);
+        assert!(!stall.is_active(start + AFTER_DELIVERY - SECOND));
+        assert!(stall.is_active(start + AFTER_DELIVERY));
     }
 }

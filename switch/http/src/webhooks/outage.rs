@@ -5,7 +5,7 @@ use protocol::id::MchId;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Whose deliveries have failed since the last success.
+/// The merchants whose webhook deliveries have failed since the last success.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Outage {
     #[default]
@@ -15,18 +15,24 @@ pub(super) enum Outage {
 }
 
 impl Outage {
-    pub(super) fn delivered(&mut self, stall: &mut Stall, now: Instant) {
+    pub(super) fn on_delivered(&mut self, stall: &mut Stall, now: Instant) {
         *self = Self::Nobody;
-        stall.taken(now);
+        stall.on_delivered(now);
     }
 
-    /// `age` is that of the event.
-    pub(super) fn failed(&mut self, mch_id: MchId, age: Duration, stall: &mut Stall, now: Instant) {
+    /// Records the failed delivery of an event of this `age`.
+    pub(super) fn on_failed(
+        &mut self,
+        mch_id: MchId,
+        age: Duration,
+        stall: &mut Stall,
+        now: Instant,
+    ) {
         if *self == Self::Nobody || *self == Self::One(mch_id) {
             *self = Self::One(mch_id);
         } else {
             *self = Self::Several;
-            stall.left(age, now);
+            stall.expect_retry(age, now);
         }
     }
 }
@@ -42,11 +48,11 @@ mod tests {
         for _ in 0..2 {
             for (merchant, stalls) in [(b"a", false), (b"a", false), (b"b", true), (b"a", true)] {
                 now += minute;
-                outage.failed(MchId::parse(merchant).unwrap(), Duration::ZERO, &mut stall, now);
-                assert_eq!(stall.holds(now), stalls);
+                outage.on_failed(MchId::parse(merchant).unwrap(), Duration::ZERO, &mut stall, now);
+                assert_eq!(stall.is_active(now), stalls);
             }
-            outage.delivered(&mut stall, now);
-            assert!(!stall.holds(now));
+            outage.on_delivered(&mut stall, now);
+            assert!(!stall.is_active(now));
         }
     }
 }

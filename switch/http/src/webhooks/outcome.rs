@@ -15,9 +15,9 @@ use std::{fmt, io};
 pub(super) struct Outcome {
     pub(super) attempt: DeliveryAttempt,
     pub(super) cause: Option<DeliveryCause>,
-    /// The receiver asks for a pause. Zero: it does not say for how long.
+    /// The pause that the receiver requests, or zero if it names no length.
     pub(super) pause: Option<Duration>,
-    /// For the log. It never has the URL's path, which may be secret.
+    /// The text for the log. It never contains the URL's path, which may be secret.
     detail: String,
 }
 
@@ -58,7 +58,7 @@ impl Outcome {
     }
 }
 
-/// Begins as `admin merchant webhook attempts` shows it.
+/// The text begins with what `admin merchant webhook attempts` shows.
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (result, detail) = (self.attempt.result.name(), &self.detail);
@@ -120,19 +120,19 @@ fn certificate_cause(error: &CertificateError) -> DeliveryCause {
     }
 }
 
-/// The pause that a refusal asks for: with 429, or with `Retry-After` in seconds or as a date.
+/// Returns the pause requested by status 429, or by `Retry-After` in seconds or as a date.
 fn pause(status: StatusCode, headers: &HeaderMap, now: Timestamp) -> Option<Duration> {
     let text = |name| headers.get(name)?.to_str().ok();
     let date = |text: &str| DateTimeParser::new().parse_timestamp(text).ok();
-    let asked = text(RETRY_AFTER).and_then(|after| {
+    let requested = text(RETRY_AFTER).and_then(|after| {
         if let Ok(seconds) = after.parse() {
             return Some(Duration::from_secs(seconds));
         }
-        // A date is by the receiver's clock.
+        // A date is relative to the receiver's clock.
         let left = date(after)?.duration_since(text(DATE).and_then(date).unwrap_or(now));
         Some(left.try_into().unwrap_or_default())
     });
-    asked.or((status == StatusCode::TOO_MANY_REQUESTS).then_some(Duration::ZERO))
+    requested.or((status == StatusCode::TOO_MANY_REQUESTS).then_some(Duration::ZERO))
 }
 
 #[cfg(test)]
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_is_asked_for_with_429_or_retry_after() {
+    fn status_429_or_retry_after_requests_a_pause() {
         const NOW: &str = "Sun, 06 Nov 1994 08:49:37 GMT";
         const LATER: &str = "Sun, 06 Nov 1994 08:50:07 GMT";
         let cases = [

@@ -1,5 +1,6 @@
-//! How fast a webhook gets events. A receiver that asks for a pause gets nothing until its end,
-//! then one request at a time, and one more at a time for each that it takes. Reads no clock.
+//! Controls a webhook's *window*: its limit on concurrent requests. Reads no clock. A receiver that
+//! requests a pause gets nothing until it ends. The window then starts at one, and grows by one
+//! with each delivery.
 //!
 //! Beyond [`WINDOW`], concurrency grows only while events wait and the receiver responds promptly.
 //! More requests would only lengthen a saturated receiver's queue, until all of them time out.
@@ -9,21 +10,21 @@ use tokio::time::Instant;
 
 /// The requests in flight that any receiver gets, unless its limit is lower.
 pub(super) const WINDOW: usize = 64;
-/// The pause of a receiver that names none. It doubles until the receiver takes an event.
-const GUESS_MIN: Duration = Duration::from_secs(1);
-const GUESS_MAX: Duration = Duration::from_secs(60);
-/// The longest pause that a receiver can ask for. The sites give an event up after a day.
-const ASKED_MAX: Duration = Duration::from_secs(3_600);
+/// The pause if the receiver names no length. It doubles until an event is delivered.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The longest pause that a receiver can request. The sites give up on an event after a day.
+const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Copy)]
 pub(super) struct Pace {
-    /// Most requests in flight, outside of a pause.
+    /// The most requests in flight, except during a pause.
     window: usize,
     /// The configured bound of `window`.
     limit: usize,
     paused_until: Option<Instant>,
-    guess: Duration,
-    /// The window is still narrow because the receiver asked for a pause.
+    backoff: Duration,
+    /// Whether the window is still narrow because the receiver requested a pause.
     is_throttled: bool,
 }
 
@@ -33,14 +34,14 @@ impl Default for Pace {
             window: WINDOW,
             limit: WINDOW,
             paused_until: None,
-            guess: GUESS_MIN,
+            backoff: BACKOFF_MIN,
             is_throttled: false,
         }
     }
 }
 
 impl Pace {
-    /// One request at a time, until the receiver accepts events.
+    /// Narrows the window to one request, until the receiver accepts events.
     pub(super) fn slowed(self) -> Self {
         Self { window: 1, is_throttled: self.paused_until.is_some(), ..self }
     }
@@ -54,7 +55,7 @@ impl Pace {
         if self.paused_until.is_some() { 0 } else { self.window }
     }
 
-    /// The same, including requests that bypass the window.
+    /// How many requests may be in flight, including those that bypass the window.
     pub(super) fn ceiling(&self) -> usize {
         if self.is_throttled { self.window() } else { self.limit }
     }
@@ -68,16 +69,16 @@ impl Pace {
         self.paused_until.take_if(|until| *until <= now);
     }
 
-    pub(super) fn taken(&mut self) {
-        // In a pause the request is one from before it, and says nothing about the time after it.
+    pub(super) fn on_delivered(&mut self) {
+        // A request that ends during a pause began before it, and says nothing about afterwards.
         if self.paused_until.is_none() {
             self.window += usize::from(self.window < WINDOW.min(self.limit));
             self.is_throttled &= self.window < WINDOW;
-            self.guess = GUESS_MIN;
+            self.backoff = BACKOFF_MIN;
         }
     }
 
-    /// A request has ended. `wants_more`: it succeeded promptly, and other events wait.
+    /// Adapts the window after a request. `wants_more` means a prompt success while events wait.
     pub(super) fn adapt(&mut self, wants_more: bool) {
         if wants_more && self.window >= WINDOW {
             self.window = (self.window + 1).min(self.limit);
@@ -86,14 +87,14 @@ impl Pace {
         }
     }
 
-    /// The receiver asks for a pause; zero: of no stated length. Returns whether one begins: the
-    /// other requests that were in flight can only make it longer.
-    pub(super) fn pause(&mut self, asked: Duration, now: Instant) -> bool {
+    /// Pauses for `requested`, or for the backoff if that is zero. Returns whether a new pause
+    /// begins; other requests that were in flight can only extend it.
+    pub(super) fn pause(&mut self, requested: Duration, now: Instant) -> bool {
         let begins = self.paused_until.is_none();
-        let mut pause = asked.min(ASKED_MAX);
+        let mut pause = requested.min(PAUSE_MAX);
         if begins && pause.is_zero() {
-            pause = self.guess;
-            self.guess = (self.guess * 2).min(GUESS_MAX);
+            pause = self.backoff;
+            self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
         }
         (self.window, self.is_throttled) = (1, true);
         self.paused_until = self.paused_until.max(Some(now + pause));
@@ -108,30 +109,30 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn a_pause_lasts_as_long_as_asked_and_the_window_opens_by_steps() {
+    fn a_pause_lasts_as_requested_and_the_window_reopens_in_steps() {
         let (mut pace, now) = (Pace::default(), Instant::now());
         assert!(pace.pause(7 * SECOND, now));
         assert!(!pace.pause(SECOND, now), "it is not made shorter");
-        pace.taken();
+        pace.on_delivered();
         pace.resume(now + 6 * SECOND);
         assert_eq!(pace.window(), 0);
         pace.resume(now + 7 * SECOND);
         for window in (1..=WINDOW).chain([WINDOW]) {
             assert_eq!(pace.window(), window);
-            pace.taken();
+            pace.on_delivered();
         }
         pace.pause(Duration::MAX, now);
-        assert_eq!(pace.paused_until(), Some(now + ASKED_MAX));
+        assert_eq!(pace.paused_until(), Some(now + PAUSE_MAX));
     }
 
     #[test]
-    fn pauses_of_no_stated_length_double_until_an_event_is_taken() {
+    fn pauses_without_a_length_double_until_a_delivery() {
         let (mut pace, mut now) = (Pace::default(), Instant::now());
-        for (takes, seconds) in
+        for (delivers, seconds) in
             [1, 2, 4, 8, 16, 32, 60, 60].map(|it| (false, it)).into_iter().chain([(true, 1)])
         {
-            if takes {
-                pace.taken();
+            if delivers {
+                pace.on_delivered();
             }
             for _in_flight in 0..3 {
                 pace.pause(Duration::ZERO, now);

@@ -1,10 +1,10 @@
-//! The events that wait here, in one queue for each webhook. Reads no clock.
+//! Schedules the events that await delivery, in one queue for each webhook. Reads no clock.
 //!
 //! A stored webhook starts with one request at a time, earns one more with each success, and returns
 //! to one after a failure. [`Lane`]s keep dead and busy endpoints from taking all requests. A file
 //! webhook serves many merchants, so it slows down only when it asks for a pause.
 
-use super::bypass::{Bypass, Mark};
+use super::bypass::{Bypass, Stamp};
 use super::outcome::Outcome;
 use super::pace::Pace;
 use super::target::Target;
@@ -21,34 +21,34 @@ pub(super) const FILE_EVENTS_MAX: usize = 131_072;
 /// How often a file webhook gets an event again after a pause. Then it is left to the sites, or one
 /// event that always causes a pause would slow down all others for ever.
 const FILE_RETRIES: u8 = 3;
-/// The most events of all stored webhooks.
+/// The most events that wait for all stored webhooks together.
 pub(super) const EVENTS_MAX: usize = 262_144;
-/// A queue may hold this many even then.
+/// The events that each queue may hold even when that limit is reached.
 const GUARANTEED: usize = 8;
-/// A failure that takes this long puts its endpoint into [`Lane::Slow`]. A success earns no larger
-/// window.
+/// A failure that takes this long puts its endpoint into [`Lane::Slow`]. A success that takes this
+/// long does not widen the window.
 const SLOW_MS: u32 = 2_000;
 /// A queue that gets no event for this long is emptied, because its webhook may have been removed.
-const STALE: Duration = Duration::from_secs(300);
+const STALE_AFTER: Duration = Duration::from_secs(300);
 /// A slow endpoint is remembered beyond the sites' longest pause between retries.
-const SLOW_KEPT: Duration = Duration::from_secs(3_600);
-const SWEEP: Duration = Duration::from_secs(30);
+const SLOW_TTL: Duration = Duration::from_secs(3_600);
+const SWEEP_EVERY: Duration = Duration::from_secs(30);
 
 /// A class of requests, in order of priority. The last two each get at most a quarter.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lane {
-    /// An endpoint's only request.
+    /// An endpoint's only request in flight.
     First,
-    /// Its concurrent requests.
+    /// An endpoint's further, concurrent requests.
     Further,
-    /// To an endpoint whose last request hung, or past a full window.
+    /// Requests to an endpoint whose last request hung, or that bypass a full window.
     Slow,
 }
 
 /// Names a webhook's queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Key {
-    /// Never reused for another name or URL.
+    /// A file webhook's ID, which is never reused for another name or URL.
     File(u64),
     Stored(MchId),
 }
@@ -62,8 +62,8 @@ impl Key {
 /// A request to make.
 pub(super) struct Job {
     pub(super) key: Key,
-    pub(super) full: FullEvent,
-    /// How often it may still be retried after a pause.
+    pub(super) payload: FullEvent,
+    /// How often the event may still be retried after a pause.
     pub(super) retries: u8,
     pub(super) target: Arc<Target>,
     lane: Lane,
@@ -72,28 +72,28 @@ pub(super) struct Job {
 
 struct Queue {
     target: Arc<Target>,
-    offered_at: Instant,
-    /// With their [`Job::retries`].
+    last_event_at: Instant,
+    /// The queued events, each with its [`Job::retries`].
     waiting: VecDeque<(FullEvent, u8)>,
-    /// By event ID.
-    in_flight: Vec<(u64, Mark)>,
+    /// The IDs and stamps of the events that are being sent.
+    in_flight: Vec<(u64, Stamp)>,
     pace: Pace,
     bypass: Bypass,
     /// The latest start of a request that succeeded.
-    worked_at: Option<Instant>,
+    last_success: Option<Instant>,
     is_slow: bool,
-    /// By lane: whether it is in `turns`.
+    /// For each lane, whether this queue is in `turns`.
     has_turn: [bool; 3],
 }
 
 impl Queue {
-    /// The lane of its next request, and that event's position; `None`: it has none to make now.
+    /// Returns the next request's lane and its event's position, or `None` if none may start.
     fn next(&self) -> Option<(Lane, usize)> {
         if self.in_flight.len() >= self.pace.ceiling() {
             return None;
         }
         if self.is_window_full() {
-            let waiting = self.waiting.iter().map(|(full, _)| &full.event);
+            let waiting = self.waiting.iter().map(|(payload, _)| &payload.event);
             return Some((Lane::Slow, self.bypass.choose(waiting, &self.in_flight)?));
         }
         let lane = match self.in_flight.len() {
@@ -109,32 +109,32 @@ impl Queue {
     }
 
     fn start(&mut self, key: Key, lane: Lane, position: usize) -> Option<Job> {
-        let (full, retries) = self.waiting.remove(position)?;
-        let (mark, is_bypass) = (Mark::of(&full.event), self.is_window_full());
+        let (payload, retries) = self.waiting.remove(position)?;
+        let (stamp, is_bypass) = (Stamp::of(&payload.event), self.is_window_full());
         if is_bypass {
-            self.bypass.start(mark);
+            self.bypass.start(stamp);
         }
         self.bypass.is_stuck &= !self.waiting.is_empty();
-        self.in_flight.push((full.event.event_id, mark));
-        Some(Job { key, full, retries, target: Arc::clone(&self.target), lane, is_bypass })
+        self.in_flight.push((payload.event.event_id, stamp));
+        Some(Job { key, payload, retries, target: Arc::clone(&self.target), lane, is_bypass })
     }
 
-    fn has_room(&self, key: Key, all: usize) -> bool {
+    fn has_space(&self, key: Key, total: usize) -> bool {
         if key.is_file() {
             return self.waiting.len() < FILE_EVENTS_MAX;
         }
-        // Endpoints without a recent success leave half of the room to the others.
-        let all_max = if self.pace.window() > 1 { EVENTS_MAX } else { EVENTS_MAX / 2 };
-        self.waiting.len() < if all < all_max { EVENTS_MAX / 4 } else { GUARANTEED }
+        // Endpoints without a recent success leave half of the capacity to the others.
+        let total_max = if self.pace.window() > 1 { EVENTS_MAX } else { EVENTS_MAX / 2 };
+        self.waiting.len() < if total < total_max { EVENTS_MAX / 4 } else { GUARANTEED }
     }
 }
 
-/// `R` is the receipt that acknowledges an event.
+/// The queues of one kind of webhook. `R` is the receipt that acknowledges an event.
 pub(super) struct Queues<R> {
     by_key: HashMap<Key, Queue>,
-    /// By event ID, for all that wait or are being sent.
+    /// The receipts of all queued and in-flight events, by event ID.
     receipts: HashMap<u64, R>,
-    /// By lane: the queues that wait for a request, and the requests in flight.
+    /// For each lane, the queues that wait for their turn, and the number of requests in flight.
     turns: [VecDeque<Key>; 3],
     in_flight: [usize; 3],
     requests_max: usize,
@@ -164,12 +164,12 @@ impl<R> Queues<R> {
     pub(super) fn set_target(&mut self, key: Key, target: Arc<Target>, now: Instant) {
         let queue = self.by_key.entry(key).or_insert_with(|| Queue {
             target: Arc::clone(&target),
-            offered_at: now,
+            last_event_at: now,
             waiting: VecDeque::new(),
             in_flight: Vec::new(),
             pace: Pace::default(),
             bypass: Bypass::default(),
-            worked_at: None,
+            last_success: None,
             is_slow: false,
             has_turn: [false; 3],
         });
@@ -178,7 +178,7 @@ impl<R> Queues<R> {
         }
         queue.pace.set_limit(target.sender.limits.per_webhook);
         queue.target = target;
-        self.line_up(key);
+        self.schedule(key);
     }
 
     /// Drops all waiting events, and the queues that are not kept. If an event in flight to one of
@@ -190,8 +190,8 @@ impl<R> Queues<R> {
         self.receipts = in_flight.filter_map(|(id, _)| self.receipts.remove_entry(id)).collect();
     }
 
-    pub(super) fn has_room(&self, key: Key) -> bool {
-        self.by_key.get(&key).is_some_and(|queue| queue.has_room(key, self.receipts.len()))
+    pub(super) fn has_space(&self, key: Key) -> bool {
+        self.by_key.get(&key).is_some_and(|queue| queue.has_space(key, self.receipts.len()))
     }
 
     pub(super) fn has_waiting(&self, key: Key) -> bool {
@@ -203,20 +203,20 @@ impl<R> Queues<R> {
     }
 
     /// When the next pause may end.
-    pub(super) fn resumes(&self) -> Option<Instant> {
+    pub(super) fn next_resume(&self) -> Option<Instant> {
         self.paused.peek().map(|Reverse((until, _))| *until)
     }
 
-    /// Queues an event, unless it is here already. `false`: there is no room, or no such queue.
-    pub(super) fn add(&mut self, key: Key, full: FullEvent, receipt: R, now: Instant) -> bool {
+    /// Queues an event unless it is a duplicate. Returns `false` if its queue is full or missing.
+    pub(super) fn add(&mut self, key: Key, payload: FullEvent, receipt: R, now: Instant) -> bool {
         let Some(queue) = self.by_key.get_mut(&key) else { return false };
-        let event_id = full.event.event_id;
-        queue.offered_at = now;
+        let event_id = payload.event.event_id;
+        queue.last_event_at = now;
         let fits =
-            queue.has_room(key, self.receipts.len()) || self.receipts.contains_key(&event_id);
+            queue.has_space(key, self.receipts.len()) || self.receipts.contains_key(&event_id);
         if fits && self.receipts.insert(event_id, receipt).is_none() {
-            queue.waiting.push_back((full, if key.is_file() { FILE_RETRIES } else { 0 }));
-            self.line_up(key);
+            queue.waiting.push_back((payload, if key.is_file() { FILE_RETRIES } else { 0 }));
+            self.schedule(key);
         }
         fits
     }
@@ -238,11 +238,11 @@ impl<R> Queues<R> {
             let key = self.turns[at].pop_front()?;
             let Some(queue) = self.by_key.get_mut(&key) else { continue };
             queue.has_turn[at] = false;
-            // If its lane has changed, it has a turn there.
+            // If the queue's lane has changed, it has a turn in the new lane.
             if let Some((_, position)) = queue.next().filter(|(its, _)| *its == lane) {
                 let job = queue.start(key, lane, position)?;
                 self.in_flight[at] += 1;
-                self.line_up(key);
+                self.schedule(key);
                 return Some(job);
             }
         }
@@ -251,58 +251,59 @@ impl<R> Queues<R> {
     /// Ends a request. Returns its event's receipt, unless the event is queued again or its queue
     /// is gone.
     pub(super) fn finish(&mut self, job: Job, outcome: &Outcome, now: Instant) -> Option<R> {
-        let Job { key, full, retries, target, lane, is_bypass } = job;
-        let event_id = full.event.event_id;
+        let Job { key, payload, retries, target, lane, is_bypass } = job;
+        let event_id = payload.event.event_id;
         self.in_flight[lane as usize] -= 1;
         let queue = self.by_key.get_mut(&key)?;
         queue.in_flight.retain(|(id, _)| *id != event_id);
         if is_bypass {
-            queue.bypass.finish(Mark::of(&full.event), outcome.is_delivered());
+            queue.bypass.finish(Stamp::of(&payload.event), outcome.is_delivered());
         }
         let started = now - Duration::from_millis(outcome.attempt.duration_ms.into());
         let is_prompt = outcome.is_delivered() && outcome.attempt.duration_ms < SLOW_MS;
         queue.pace.adapt(is_prompt && !queue.waiting.is_empty());
         let mut is_queued = false;
         if outcome.is_delivered() {
-            (queue.is_slow, queue.worked_at) = (false, queue.worked_at.max(Some(started)));
-            queue.pace.taken();
+            (queue.is_slow, queue.last_success) = (false, queue.last_success.max(Some(started)));
+            queue.pace.on_delivered();
         } else if !key.is_file() && !Arc::ptr_eq(&queue.target, &target) {
-            // The offer for the new endpoint came while this request was in flight.
-            queue.waiting.push_front((full, retries));
+            // The endpoint changed while this request was in flight, so the event goes to the new
+            // one.
+            queue.waiting.push_front((payload, retries));
             is_queued = true;
         } else {
             // If a much later request succeeded meanwhile, the receiver fails only on this event.
-            let works = queue.worked_at >= Some(started + Duration::from_millis(SLOW_MS.into()));
+            let works = queue.last_success >= Some(started + Duration::from_millis(SLOW_MS.into()));
             if !key.is_file() && !works {
                 queue.is_slow = outcome.attempt.duration_ms >= SLOW_MS;
                 queue.bypass.is_stuck |= queue.is_slow && !queue.waiting.is_empty();
                 queue.pace = queue.pace.slowed();
             }
-            if outcome.pause.is_some_and(|asked| queue.pace.pause(asked, now)) {
+            if outcome.pause.is_some_and(|length| queue.pace.pause(length, now)) {
                 self.paused.extend(queue.pace.paused_until().map(|until| Reverse((until, key))));
             }
             if outcome.pause.is_some() && retries > 0 {
-                queue.waiting.push_back((full, retries - 1));
+                queue.waiting.push_back((payload, retries - 1));
                 is_queued = true;
             }
         }
-        self.line_up(key);
+        self.schedule(key);
         if is_queued { None } else { self.receipts.remove(&event_id) }
     }
 
     /// Ends the pauses that are over, and forgets the idle queues of stored webhooks.
     pub(super) fn tick(&mut self, now: Instant) {
-        while self.resumes().is_some_and(|until| until <= now)
+        while self.next_resume().is_some_and(|until| until <= now)
             && let Some(Reverse((_, key))) = self.paused.pop()
         {
             let Some(queue) = self.by_key.get_mut(&key) else { continue };
             queue.pace.resume(now);
             match queue.pace.paused_until() {
                 Some(extended) => self.paused.push(Reverse((extended, key))),
-                None => self.line_up(key),
+                None => self.schedule(key),
             }
         }
-        if now >= self.swept_at + SWEEP {
+        if now >= self.swept_at + SWEEP_EVERY {
             self.sweep(now);
         }
     }
@@ -313,19 +314,20 @@ impl<R> Queues<R> {
             if key.is_file() {
                 return true;
             }
-            if now >= queue.offered_at + STALE {
-                for (full, _) in queue.waiting.drain(..) {
-                    self.receipts.remove(&full.event.event_id);
+            if now >= queue.last_event_at + STALE_AFTER {
+                for (payload, _) in queue.waiting.drain(..) {
+                    self.receipts.remove(&payload.event.event_id);
                 }
             }
             queue.waiting.shrink_to(2 * queue.waiting.len());
-            let is_recent = now < queue.offered_at + if queue.is_slow { SLOW_KEPT } else { STALE };
+            let is_recent =
+                now < queue.last_event_at + if queue.is_slow { SLOW_TTL } else { STALE_AFTER };
             is_recent || !queue.in_flight.is_empty() || queue.pace.paused_until().is_some()
         });
     }
 
     /// Gives a queue a turn, if it can make a request.
-    fn line_up(&mut self, key: Key) {
+    fn schedule(&mut self, key: Key) {
         if let Some(queue) = self.by_key.get_mut(&key)
             && let Some((lane, _)) = queue.next()
             && !std::mem::replace(&mut queue.has_turn[lane as usize], true)

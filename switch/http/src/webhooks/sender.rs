@@ -37,7 +37,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a webhook may take. The sites retry an event later than that.
 const RESPONSE_MAX: Duration = Duration::from_secs(10);
-/// The part of that time for a TCP connection.
+/// The part of that time that opening a TCP connection may take.
 const CONNECT_MAX: Duration = Duration::from_secs(6);
 /// Limits for a response's body, which is read only so that the connection can be reused.
 const BODY_MAX: usize = 64 << 10;
@@ -46,23 +46,23 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
 pub(crate) struct Sender {
-    pub(super) reach: Reach,
+    pub(super) hosts: AllowedHosts,
     pub(super) limits: Limits,
     proxy: Option<Proxy>,
     trust: Trust,
-    /// With the time of their last use, oldest first.
+    /// The idle connections with the time of their last use, oldest first.
     idle: Mutex<VecDeque<(Instant, Connection)>>,
 }
 
-/// Where connections may go.
-pub(super) enum Reach {
-    /// To one host that the operator chose.
+/// The hosts that a sender may connect to.
+pub(super) enum AllowedHosts {
+    /// One host that the operator chose.
     Configured,
-    /// To the hosts that merchants chose.
+    /// Hosts that merchants chose, if the filter allows their addresses.
     Filtered(Filter),
 }
 
-/// Only addresses that it has checked are dialled, so a name cannot be rebound in between.
+/// Blocks non-public addresses. Only checked addresses are dialled, which prevents DNS rebinding.
 pub(super) struct Filter {
     pub(super) resolve: Box<dyn Fn(Address) -> Lookup + Send + Sync>,
     /// The non-public ranges that are allowed.
@@ -70,9 +70,9 @@ pub(super) struct Filter {
 }
 
 pub(super) struct Limits {
-    /// Concurrent requests. The queues enforce it.
+    /// The most concurrent requests. The queues enforce this limit.
     pub(super) requests: usize,
-    /// Those to one webhook.
+    /// The most concurrent requests to one webhook.
     pub(super) per_webhook: usize,
     pub(super) response_time: Duration,
     head_bytes: usize,
@@ -88,7 +88,7 @@ pub(super) struct Origin {
     pub(super) host: Box<str>,
 }
 
-/// Closes when dropped, whatever the peer does.
+/// A connection that closes when dropped, whatever the peer does.
 struct Connection {
     origin: Origin,
     requests: http1::SendRequest<Full<Bytes>>,
@@ -96,7 +96,7 @@ struct Connection {
 }
 
 impl Sender {
-    /// For all stored webhooks.
+    /// Creates the sender that all stored webhooks share.
     ///
     /// # Errors
     /// `http.webhook_ca` cannot be read.
@@ -105,10 +105,10 @@ impl Sender {
         let connections = budget.stored();
         let networks = config.http.webhook_networks.clone();
         Ok(Self {
-            reach: Reach::Filtered(Filter { resolve: Box::new(cached_lookup()), networks }),
+            hosts: AllowedHosts::Filtered(Filter { resolve: Box::new(cached_lookup()), networks }),
             limits: Limits {
                 requests: connections - connections / 5,
-                per_webhook: budget.each_stored(),
+                per_webhook: budget.per_stored(),
                 response_time: RESPONSE_MAX,
                 head_bytes: 32 << 10,
                 idle_connections: connections / 5,
@@ -120,10 +120,10 @@ impl Sender {
         })
     }
 
-    /// For this webhook only.
-    pub(super) fn of_file(section: &WebhookSection) -> Result<Self, HttpError> {
+    /// Creates the sender of one file webhook.
+    pub(super) fn for_file(section: &WebhookSection) -> Result<Self, HttpError> {
         Ok(Self {
-            reach: Reach::Configured,
+            hosts: AllowedHosts::Configured,
             limits: Limits {
                 requests: section.requests_max,
                 per_webhook: section.requests_max,
@@ -170,7 +170,7 @@ impl Sender {
         {
             return Ok((connection, response));
         }
-        // Boxed, or every request's task would carry the state of a TLS handshake.
+        // The future is boxed, or every request's task would carry the state of a TLS handshake.
         let mut connection = Box::pin(self.connect(origin)).await?;
         let response = connection.send(request()).await?;
         Ok((connection, response))
@@ -194,13 +194,15 @@ impl Sender {
         let proxy = self.proxy.as_ref().filter(|_| origin.is_https);
         let egress = |host: &str| Egress::new(host, origin.port, proxy);
         let failed = |error| Failure::connect(error, proxy.is_some());
-        match &self.reach {
-            Reach::Configured => egress(&origin.host).dial(until).await.map_err(failed),
+        match &self.hosts {
+            AllowedHosts::Configured => egress(&origin.host).dial(until).await.map_err(failed),
             // The proxy resolves names, so it has to filter them.
-            Reach::Filtered(_) if proxy.is_some() && origin.host.parse::<IpAddr>().is_err() => {
+            AllowedHosts::Filtered(_)
+                if proxy.is_some() && origin.host.parse::<IpAddr>().is_err() =>
+            {
                 egress(&origin.host).dial(until).await.map_err(failed)
             }
-            Reach::Filtered(filter) => {
+            AllowedHosts::Filtered(filter) => {
                 let mut addresses = filter.addresses(origin, until).await?;
                 let last = addresses.pop().ok_or_else(Failure::blocked)?;
                 for address in addresses {

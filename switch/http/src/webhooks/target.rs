@@ -24,11 +24,11 @@ static SIGNATURE: HeaderName = HeaderName::from_static("webhook-signature");
 
 pub(super) struct Target {
     pub(super) sender: Arc<Sender>,
-    /// `None`: it is invalid, so every request fails.
+    /// `None` if the URL is invalid, in which case every request fails.
     url: Option<Url>,
-    /// Each key signs until its time, Unix milliseconds.
+    /// The signing keys, each with its expiry in Unix milliseconds.
     keys: Box<[(HmacKey, u64)]>,
-    /// Of a stored webhook: its URL, and the rest of its endpoint.
+    /// A stored webhook's URL and the rest of its endpoint, to detect a change.
     endpoint: Option<(Box<str>, Endpoint<'static>)>,
 }
 
@@ -53,9 +53,9 @@ impl Url {
 }
 
 impl Target {
-    pub(super) fn of_file(section: &WebhookSection) -> Result<Self, HttpError> {
+    pub(super) fn for_file(section: &WebhookSection) -> Result<Self, HttpError> {
         Ok(Self {
-            sender: Arc::new(Sender::of_file(section)?),
+            sender: Arc::new(Sender::for_file(section)?),
             url: Url::new(&section.url),
             keys: section.secrets().map(|it| (HmacKey::new(it.expose()), u64::MAX)).collect(),
             endpoint: None,
@@ -73,27 +73,27 @@ impl Target {
         }
     }
 
-    /// Whether it was prepared from this endpoint.
-    pub(super) fn is(&self, other: &Endpoint<'_>) -> bool {
+    /// Whether this target was built from that endpoint.
+    pub(super) fn matches(&self, other: &Endpoint<'_>) -> bool {
         self.endpoint.as_ref().is_some_and(|(url, rest)| *other == Endpoint { url, ..*rest })
     }
 
-    pub(super) async fn send(&self, full: &FullEvent) -> Outcome {
+    pub(super) async fn send(&self, payload: &FullEvent) -> Outcome {
         let (at_ms, started) = (now_ms(), Instant::now());
         let response = match &self.url {
-            Some(url) => self.sender.post(&url.origin, || self.request(url, full, at_ms)).await,
+            Some(url) => self.sender.post(&url.origin, || self.request(url, payload, at_ms)).await,
             None => Err(Failure::blocked()),
         };
-        Outcome::new(full.event.event_id, at_ms, started.elapsed(), response)
+        Outcome::new(payload.event.event_id, at_ms, started.elapsed(), response)
     }
 
-    fn request(&self, url: &Url, full: &FullEvent, now_ms: u64) -> Request<Full<Bytes>> {
-        let (id, timestamp) = (full.event.event_id, now_ms / 1_000);
+    fn request(&self, url: &Url, payload: &FullEvent, now_ms: u64) -> Request<Full<Bytes>> {
+        let (id, timestamp) = (payload.event.event_id, now_ms / 1_000);
         // The body is the end of the signed text. Neither write can fail.
         let mut signed = Vec::with_capacity(512);
         let _ = write!(signed, "{id}.{timestamp}.");
         let body_start = signed.len();
-        let _ = serde_json::to_writer(&mut signed, &Message::of(full));
+        let _ = serde_json::to_writer(&mut signed, &Message::of(payload));
         let signatures = self.signatures(&signed, now_ms);
 
         let mut request = Request::new(Full::new(Bytes::from(signed).slice(body_start..)));

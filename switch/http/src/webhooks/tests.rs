@@ -1,4 +1,4 @@
-//! Every connection here goes to a listener of the test's own, on loopback.
+//! Helpers for the webhook tests, which connect only to their own listeners on loopback.
 
 mod requests;
 mod scheduling;
@@ -15,9 +15,9 @@ use protocol::money::Currency;
 use std::sync::Arc;
 use std::time::Duration;
 
-fn event(merchant: u64, number: u64) -> FullEvent {
+fn event(merchant: u64, index: u64) -> FullEvent {
     let event = Event {
-        event_id: (merchant << 32) + number,
+        event_id: (merchant << 32) + index,
         sequence: 1,
         mch_id: MchId::parse(merchant.to_string().as_bytes()).unwrap(),
         out_trade_no: OutTradeNo::parse(b"a").unwrap(),

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
 
-type Lazy = Arc<OnceCell<Arc<ClientConfig>>>;
+type LazyConfig = Arc<OnceCell<Arc<ClientConfig>>>;
 
 /// Loaded on first use, because the system's store has hundreds of files.
-static DEFAULT: Mutex<Option<Lazy>> = Mutex::new(None);
+static DEFAULT: Mutex<Option<LazyConfig>> = Mutex::new(None);
 
 /// The configured CAs, or else the system's and the bundled ones.
 pub(super) struct Trust(Option<Arc<ClientConfig>>);
@@ -21,7 +21,7 @@ impl Trust {
         ca.map(|ca| service_client(Some(ca))).transpose().map(Self)
     }
 
-    /// The next connection reads the system's store again.
+    /// Makes the next connection read the system's store again.
     pub(super) fn reload_system() {
         *DEFAULT.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
@@ -30,7 +30,7 @@ impl Trust {
         if let Some(configured) = &self.0 {
             return Ok(Arc::clone(configured).into());
         }
-        let lazy: Lazy =
+        let lazy: LazyConfig =
             DEFAULT.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_default().clone();
         let config = lazy.get_or_try_init(|| tokio::task::spawn_blocking(system_client)).await?;
         Ok(Arc::clone(config).into())

@@ -7,7 +7,7 @@ use crate::channel::FileError;
 use crate::config::http::HttpConfig;
 use crate::config::{Config, ConfigError, merchants};
 use crate::engine::merchant::Merchant;
-use crate::http::{HttpError, Parties};
+use crate::http::{HttpError, ReloadedSettings};
 use crate::secret::{Kek, SecretError, User};
 use crate::serve;
 use crate::tls::{Certificate, EndpointKeys, FrontTls, SiteTls, TlsError};
@@ -65,7 +65,7 @@ fn read_site(path: &Path) -> Result<SiteFiles, Refused> {
     };
     let mut certificates = SiteTls::read(&config, &EndpointKeys::passing()?)?.certificates();
     certificates.extend(serve::check_keys(&config.channels)?);
-    config.http_front().as_ref().map(Parties::read).transpose()?;
+    config.http_front().as_ref().map(ReloadedSettings::read).transpose()?;
     config.books.as_ref().map(|books| read_key(&books.receipt_key)).transpose()?;
     Ok(SiteFiles { config, kek, merchants, certificates })
 }
@@ -75,7 +75,7 @@ pub(super) fn front(path: &Path) -> Result<Judged<(HttpConfig, Vec<Certificate>)
     as_service(User::owning(path), || {
         let config = HttpConfig::load(path)?;
         let tls = FrontTls::read(&config)?;
-        Parties::read(&config)?;
+        ReloadedSettings::read(&config)?;
         let certificates = tls.certificates().cloned().collect();
         Ok((config, certificates))
     })

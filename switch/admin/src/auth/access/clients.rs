@@ -3,7 +3,7 @@
 use crate::auth::login::is_for_loopback;
 use crate::config::AdminConfig;
 use crate::engine::merchant::AddressRange;
-use crate::http::server::{Peer, Quota, WarningPause, caller, is_proxied, network};
+use crate::http::server::{Peer, Quota, WarningLimiter, caller, is_proxied, network};
 use crate::shared::request::{Refusal, Routed};
 use axum::extract::{Extension, Request, State};
 use axum::http::{StatusCode, Version};
@@ -23,7 +23,7 @@ pub(crate) struct Clients {
     implies_proxy: bool,
     /// Behind a proxy, each open request occupies one of the proxy's connections.
     requests: Quota,
-    rejected: Mutex<WarningPause>,
+    rejected: Mutex<WarningLimiter>,
 }
 
 impl Clients {
@@ -40,7 +40,7 @@ impl Clients {
 
     fn reject(&self, client: IpAddr) -> Refusal {
         let message = format!("{client} has too many open requests");
-        if self.rejected.lock().is_ok_and(|mut pause| pause.is_over()) {
+        if self.rejected.lock().is_ok_and(|mut pause| pause.is_due()) {
             tracing::warn!("console: rejected a request: {message}");
         }
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "busy", message)

@@ -1,4 +1,4 @@
-//! Sends a merchant's command to each site in turn, until its leader responds.
+//! Sends a merchant's command to each site in turn, until its shard's leader responds.
 
 use super::{CALLER, Cause, Site, Sites};
 use crate::problem::{NOT_FOUND, NOT_POSSIBLE, Problem};
@@ -27,19 +27,19 @@ impl Sites {
                 request.body(Full::new(body.clone())).map_err(|_| Problem::of(Code::Internal))?;
             match site.send(Arc::clone(&tls), request).await {
                 Ok(Ok(response)) => return Ok(response),
-                Ok(Err(cause)) => site.pass_over(cause)?,
+                Ok(Err(cause)) => site.skip_or_fail(cause)?,
                 Err(error) => site.warn("no response", &error.to_string()),
             }
         }
         let detail = "if this persists, the site that leads this merchant's shard runs an older \
             version or is missing from http.books";
-        Err(Problem::of(Code::NoLeader).of_reading().because(detail))
+        Err(Problem::of(Code::NoLeader).for_read().because(detail))
     }
 }
 
 impl Site {
-    /// Fails if the rejection is the caller's response.
-    fn pass_over(&self, cause: Cause) -> Result<(), Problem> {
+    /// Returns `Ok` if the next site should be tried, and otherwise the error for the caller.
+    fn skip_or_fail(&self, cause: Cause) -> Result<(), Problem> {
         let problem = match cause.code.as_str() {
             "not_leader" | "no_leader" => return Ok(()),
             "not_found" => NOT_FOUND.into(),
@@ -48,7 +48,7 @@ impl Site {
             "rate_limited" => Problem::of(Code::RateLimited),
             "channel_unavailable" => Problem::of(Code::ChannelUnavailable),
             "busy" => Problem::of(Code::Overloaded),
-            _ => return self.judge(cause).map(drop),
+            _ => return self.classify(cause).map(drop),
         };
         Err(problem.because(cause.message))
     }

@@ -1,14 +1,15 @@
-//! `/v1/links`: links whose terms are in the log.
+//! `/v1/links`: payment links whose terms are recorded in the log, in a *marker* under the link's
+//! ID. Each payment that a payer starts for a link is a *try*.
 
-use super::{Asked, LinkState, LinkStatus, ReturnUrl, check_merchant, printable};
-use crate::checkout::link::{Link, Recorded};
+use super::{LinkCall, LinkState, LinkStatus, ReturnUrl, check_merchant, printable};
+use crate::checkout::link::{CheckoutLink, Recorded};
 use crate::checkout::terms::{self, LinkTags};
 use crate::checkout::tries::{Position, TRIES_MAX};
 use crate::engine::CHECKOUT_TAGS;
-use crate::fields::{Cut, Millis, Named, Table, Tags};
+use crate::fields::{Millis, Named, Tags, Truncated, WireEnum};
 use crate::hex;
 use crate::json::{Schema, object, request};
-use crate::problem::{Money, Problem};
+use crate::problem::{MoneyMoved, Problem};
 use crate::reply::{Payment, json};
 use crate::routes::{Nothing, read};
 use aws_lc_rs::digest::{SHA256, digest};
@@ -26,11 +27,11 @@ use protocol::text::TAG_VALUE_MAX;
 use serde::Serialize;
 use serde_json::Value;
 
-/// The checkout needs the other four tags of a try.
+/// The most tags that a merchant may set. The checkout needs a try's other four.
 const TAGS_MAX: usize = 8;
-/// A marker has this tag with the digest of `return_url`, which is too long for a tag itself.
+/// The marker's tag with the digest of `return_url`, which is itself too long for a tag.
 const RETURN_URL_TAG: &str = "checkout";
-/// For sites that name no cause.
+/// The detail of a `NO_ROUTE` error if the site gives none.
 const NO_ROUTE: &str = "no wallet of the merchant accepts these terms, or the format level is \
     below 9 (`payswitch admin level raise`)";
 
@@ -42,7 +43,7 @@ request! {
         /// The ISO 4217 currency code.
         currency: Currency,
         /// What the payer buys, cut to 128 bytes of UTF-8, where each of % & = counts as three.
-        subject: Cut<TAG_VALUE_MAX>,
+        subject: Truncated<TAG_VALUE_MAX>,
         /// Unix milliseconds, at most 24 hours ahead. A retry keeps that of the first request.
         time_expire: Millis,
         /// Where the page sends the payer afterwards. A visit is not proof of payment.
@@ -63,7 +64,7 @@ object! {
         state: Named<LinkState>,
         /// Why it is `CANCELLED`.
         #[serde(skip_serializing_if = "Option::is_none")]
-        reason: Option<Named<End>>,
+        reason: Option<Named<EndReason>>,
         /// The amount in minor units.
         #[serde(skip_serializing_if = "Option::is_none")]
         amount: Option<i64>,
@@ -75,7 +76,7 @@ object! {
         subject: Option<String>,
         /// The merchant's tags.
         #[serde(skip_serializing_if = "Option::is_none")]
-        tags: Option<OwnTags>,
+        tags: Option<MerchantTags>,
         /// Unix milliseconds.
         #[serde(skip_serializing_if = "Option::is_none")]
         time_expire: Option<u64>,
@@ -86,9 +87,9 @@ object! {
 }
 
 #[derive(Serialize)]
-pub(super) struct OwnTags(LinkTags);
+pub(super) struct MerchantTags(LinkTags);
 
-impl Schema for OwnTags {
+impl Schema for MerchantTags {
     fn schema() -> Value {
         let mut schema = Tags::schema();
         schema["maxProperties"] = TAGS_MAX.into();
@@ -98,14 +99,14 @@ impl Schema for OwnTags {
 
 /// Why a link can never be paid.
 #[derive(Clone, Copy)]
-pub(super) enum End {
+pub(super) enum EndReason {
     Closed,
     Expired,
     Exhausted,
     Restored,
 }
 
-impl Table for End {
+impl WireEnum for EndReason {
     const ALL: &'static [Self] = &[Self::Closed, Self::Expired, Self::Exhausted, Self::Restored];
 
     fn name(self) -> &'static str {
@@ -125,17 +126,17 @@ pub(super) fn request_schema() -> Value {
 }
 
 pub(super) async fn create(
-    asked: Asked,
+    call: LinkCall,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let checkout = asked.checkout()?;
+    let checkout = call.checkout()?;
     let body: PutLinkRequest = read(&headers, body).await?;
-    let terms = asked.authority.finish(asked.record(&body).await)?;
+    let terms = call.auth.finish(call.record(&body).await)?;
     let unfit_wallets = terms.unfit_wallets.iter().map(ToString::to_string).collect();
-    let link = Link {
-        mch_id: asked.mch_id,
-        id: asked.id.clone(),
+    let link = CheckoutLink {
+        mch_id: call.mch_id,
+        id: call.id.clone(),
         amount: Some(terms.amount),
         currency: terms.currency,
         subject: printable(&body.subject),
@@ -149,31 +150,31 @@ pub(super) async fn create(
     super::respond_with(checkout, link)
 }
 
-pub(super) async fn show(asked: Asked) -> Result<Response, Problem> {
-    let (_, terms) = asked.authority.finish(asked.terms(terms::any_currency()).await)?;
-    Ok(json(true, 0, &asked.report(terms.as_ref()).await?))
+pub(super) async fn show(call: LinkCall) -> Result<Response, Problem> {
+    let (_, terms) = call.auth.finish(call.terms(terms::any_currency()).await)?;
+    Ok(json(true, 0, &call.report(terms.as_ref()).await?))
 }
 
 pub(super) async fn close(
-    asked: Asked,
+    call: LinkCall,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     let Nothing {} = read(&headers, body).await?;
-    let (_, terms) = asked.authority.finish(asked.terms(terms::any_currency()).await)?;
+    let (_, terms) = call.auth.finish(call.terms(terms::any_currency()).await)?;
     // Without a record there is something to close only if a try exists, perhaps a lost one.
     if terms.is_none()
-        && let Err(problem) = asked.report(None).await
+        && let Err(problem) = call.report(None).await
         && !problem.is(Code::OrderNotFinal)
     {
         return Err(problem);
     }
-    asked.close(Checkout::FOREVER).await?;
-    let link = asked.report(terms.as_ref()).await.map_err(Problem::after_sending)?;
+    call.close(Checkout::FOREVER).await?;
+    let link = call.report(terms.as_ref()).await.map_err(Problem::after_sending)?;
     Ok(json(!matches!(link.state.0, LinkState::Open), 0, &link))
 }
 
-/// The merchant's tags, and the other terms that a retry must repeat.
+/// Encodes the merchant's tags, and the other terms that a retry must repeat.
 fn marker_tags<'a>(
     body: &PutLinkRequest,
     buffer: &'a mut Vec<u8>,
@@ -200,15 +201,15 @@ fn tag(tags: WireTags<'_>, wanted: &str) -> Option<String> {
     tags.texts().find(|(name, _)| name == wanted).map(|(_, value)| value.into_owned())
 }
 
-fn taken() -> Problem {
+fn id_conflict() -> Problem {
     Problem::of(Code::IdempotencyConflict).because(
         "a payment or an earlier link has used this ID; GET shows whether that link is paid",
     )
 }
 
-fn rejection(told: &WithParts<OrderReply>, sent: &Pay<'_>) -> Problem {
-    let problem = Problem::of(told.reply.code).after(told.reply.retry_after_ms);
-    if let Some(known) = LinkTerms::of(told.parts()) {
+fn rejection(response: &WithParts<OrderReply>, sent: &Pay<'_>) -> Problem {
+    let problem = Problem::of(response.reply.code).retry_in(response.reply.retry_after_ms);
+    if let Some(known) = LinkTerms::of(response.parts()) {
         let differs = |name| tag(known.tags(), name) != tag(sent.tags, name);
         let fields = [
             ("amount", known.amount != sent.amount.minor()),
@@ -220,9 +221,11 @@ fn rejection(told: &WithParts<OrderReply>, sent: &Pay<'_>) -> Problem {
         return problem
             .field(field, "differs from the link with this ID; close it and use a new ID");
     }
-    match (told.reply.code, FieldAtFault::of(told.parts())) {
-        (Code::IdempotencyConflict, _) => taken(),
-        _ if Detail::of(told.parts()).is_some() => crate::reply::with_detail(problem, told.parts()),
+    match (response.reply.code, FieldAtFault::of(response.parts())) {
+        (Code::IdempotencyConflict, _) => id_conflict(),
+        _ if Detail::of(response.parts()).is_some() => {
+            crate::reply::with_detail(problem, response.parts())
+        }
         (Code::NoRoute, _) => problem.because(NO_ROUTE),
         (Code::SecondSignatureRequired, _) => {
             problem.because("this amount is not allowed for a payment link")
@@ -237,12 +240,12 @@ fn rejection(told: &WithParts<OrderReply>, sent: &Pay<'_>) -> Problem {
     }
 }
 
-impl Asked {
+impl LinkCall {
     async fn record(&self, body: &PutLinkRequest) -> Result<LinkTerms, Problem> {
         let mut buffer = Vec::new();
         let link = Pay {
             mch_id: self.mch_id,
-            out_trade_no: self.own_id()?,
+            out_trade_no: self.marker_id()?,
             amount: body.amount,
             currency: body.currency,
             method: Method::QrCode,
@@ -261,11 +264,11 @@ impl Asked {
             check_merchant(&profile)?;
             self.check_unused().await?;
         }
-        let (client, signer) = (self.front.way.client().await?, self.signer(0, None));
-        match client.create_link(&link, &signer, self.front.deadline).await {
-            Ok(told) => LinkTerms::of(told.parts())
-                .filter(|_| told.reply.code == Code::Ok)
-                .ok_or_else(|| rejection(&told, &link)),
+        let (client, signer) = (self.server.client.acquire().await?, self.signer(0, None));
+        match client.create_link(&link, &signer, self.server.deadline).await {
+            Ok(response) => LinkTerms::of(response.parts())
+                .filter(|_| response.reply.code == Code::Ok)
+                .ok_or_else(|| rejection(&response, &link)),
             Err(ClientError::Refused(Code::UnknownKind)) => {
                 Err(Problem::of(Code::NoRoute).because(NO_ROUTE))
             }
@@ -273,24 +276,27 @@ impl Asked {
         }
     }
 
-    /// Checks that no try with other terms exists: of an unrecorded link, or of a lost one.
+    /// Checks that no try with other terms exists, left by an unrecorded or a lost link.
     async fn check_unused(&self) -> Result<(), Problem> {
-        let first = self.query(1, &terms::reader(None)).await?.position()?;
+        let first = self.query(1, &terms::payer_signer(None)).await?.position()?;
         if matches!(first, Some(Position::Free(_))) {
             return Ok(());
         }
         // A copy of this request may have created the link meanwhile.
-        terms::find(&self.front, (self.mch_id, self.own_id()?)).await?.map(drop).ok_or_else(taken)
+        terms::find(&self.server, (self.mch_id, self.marker_id()?))
+            .await?
+            .map(drop)
+            .ok_or_else(id_conflict)
     }
 
-    /// The position, and when the link was closed there. An ID that is only blocked for a while
-    /// counts as free, because it will be again.
+    /// Returns the link's position and when it was closed. An order ID that is only temporarily
+    /// blocked counts as free, because it will become free again.
     async fn locate(&self) -> Result<(Position, u64), Problem> {
         for ordinal in 1..=TRIES_MAX {
-            let told = self.query(ordinal, &terms::reader(None)).await?;
-            let (marker, closed_ms) = (Marker::of(told.parts()), told.reply.finished_at_ms);
-            match told.position().map_err(Problem::of_reading)? {
-                Some(Position::Shut) if marker.is_none() => {
+            let response = self.query(ordinal, &terms::payer_signer(None)).await?;
+            let (marker, closed_ms) = (Marker::of(response.parts()), response.reply.finished_at_ms);
+            match response.position().map_err(Problem::for_read)? {
+                Some(Position::Closed) if marker.is_none() => {
                     return Ok((Position::Free(ordinal), 0));
                 }
                 Some(position) => return Ok((position, closed_ms)),
@@ -302,38 +308,41 @@ impl Asked {
 
     /// As [`Self::locate`], but closes an expired link, because the next leader's clock may be
     /// earlier and admit a try.
-    async fn settle(&self, terms: Option<&LinkTerms>) -> Result<(Position, u64), Problem> {
+    async fn locate_or_expire(
+        &self,
+        terms: Option<&LinkTerms>,
+    ) -> Result<(Position, u64), Problem> {
         let found = self.locate().await?;
         let has_expired = terms.is_some_and(|it| it.validity == LinkValidity::Expired);
         if !has_expired || !matches!(found.0, Position::Free(_)) {
             return Ok(found);
         }
-        self.close(Checkout::FOREVER).await.map_err(Problem::of_reading)?;
+        self.close(Checkout::FOREVER).await.map_err(Problem::for_read)?;
         self.locate().await
     }
 
-    /// The terms must be read first: a link that had ended by then gets no try afterwards.
+    /// Builds the response. Read `terms` first: a link that had ended by then gets no later try.
     async fn report(&self, terms: Option<&LinkTerms>) -> Result<PaymentLink, Problem> {
-        let (position, closed_ms) = self.settle(terms).await?;
+        let (position, closed_ms) = self.locate_or_expire(terms).await?;
         let end = match (&position, terms) {
-            (Position::Free(_) | Position::Taken, None) => {
+            (Position::Free(_) | Position::Conflict, None) => {
                 return Err(Problem::of(Code::OrderNotFound).because("there is no such link"));
             }
             (Position::Free(_), Some(it)) if it.validity == LinkValidity::Restored => {
-                Some(End::Restored)
+                Some(EndReason::Restored)
             }
-            (Position::Shut, Some(it)) if closed_ms >= it.expire_ms => Some(End::Expired),
-            (Position::Shut, _) => Some(End::Closed),
-            (Position::Exhausted, _) => Some(End::Exhausted),
+            (Position::Closed, Some(it)) if closed_ms >= it.expire_ms => Some(EndReason::Expired),
+            (Position::Closed, _) => Some(EndReason::Closed),
+            (Position::Exhausted, _) => Some(EndReason::Exhausted),
             _ => None,
         };
-        let is_mispaid = terms.is_some_and(|terms| is_paid_otherwise(&position, terms));
+        let is_mispaid = terms.is_some_and(|terms| is_wrong_amount(&position, terms));
         let LinkStatus { id, state, payment } = self.status(position)?;
         if is_mispaid {
             let detail = "a paid link with this ID and a different amount was lost in a restore";
             let problem = Problem::of(Code::IdempotencyConflict).because(detail);
             return Err(Problem {
-                money: Money::Possibly,
+                money: MoneyMoved::Possibly,
                 payment: payment.map(Box::new),
                 ..problem
             });
@@ -345,15 +354,15 @@ impl Asked {
             amount: terms.map(|it| it.amount),
             currency: terms.map(|it| it.currency.to_string()),
             subject: terms.and_then(|it| tag(it.tags(), "subject")),
-            tags: terms.map(|it| OwnTags(terms::own_tags(it))),
+            tags: terms.map(|it| MerchantTags(terms::merchant_tags(it))),
             time_expire: terms.map(|it| it.expire_ms),
             payment,
         })
     }
 }
 
-/// Whether the paid try asked for another amount. One that operators have decided counts as paid.
-fn is_paid_otherwise(position: &Position, terms: &LinkTerms) -> bool {
+/// Whether the paid try has another amount or currency, unless operators have decided it.
+fn is_wrong_amount(position: &Position, terms: &LinkTerms) -> bool {
     let Position::Paid(paid) = position else { return false };
     (paid.reply.amount, paid.reply.currency) != (terms.amount, Some(terms.currency))
         && Moved::of(paid.parts()).is_none()

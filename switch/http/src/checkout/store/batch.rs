@@ -1,7 +1,7 @@
-//! Combines the polls of all pages into about ten requests a second to one site.
+//! Combines the polls of all shopkeepers' pages into about ten requests a second to one site.
 
+use crate::api_server::ApiServer;
 use crate::checkout::rejection::Rejection;
-use crate::front::Front;
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 const WAITING_MAX: usize = 16 * QUERIES_MAX;
 const INTERVAL: Duration = Duration::from_millis(100);
 /// After this time the next site is tried.
-const SITE_MAX: Duration = Duration::from_secs(2);
+const SITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The response to a page's poll.
 #[derive(Serialize)]
@@ -32,14 +32,14 @@ type Poll = (TallyQuery, oneshot::Sender<Update>);
 pub(super) struct Batcher(mpsc::Sender<Poll>);
 
 impl Batcher {
-    /// A poll whose result has the state `unwanted` moves on to the next site.
-    pub(super) fn start(front: Arc<Front>, unwanted: Option<TallyState>) -> Self {
+    /// Starts the task. A poll whose result has the state `unwanted` moves on to the next site.
+    pub(super) fn start(server: Arc<ApiServer>, unwanted: Option<TallyState>) -> Self {
         let (sender, polls) = mpsc::channel(WAITING_MAX);
-        tokio::spawn(run(front, polls, unwanted));
+        tokio::spawn(run(server, polls, unwanted));
         Self(sender)
     }
 
-    /// The receiver fails if no site has a result.
+    /// Queues a poll. The returned receiver fails if no site has a result.
     pub(super) fn send(&self, query: TallyQuery) -> Result<oneshot::Receiver<Update>, Rejection> {
         let (reply, response) = oneshot::channel();
         self.0.try_send((query, reply)).map_err(|_| Rejection::Busy)?;
@@ -47,9 +47,13 @@ impl Batcher {
     }
 }
 
-async fn run(front: Arc<Front>, mut polls: mpsc::Receiver<Poll>, unwanted: Option<TallyState>) {
-    // It stays with a site that works, because another would have to load all tallies.
-    let (sites, mut site, mut batch) = (&front.books.sites, 0, Vec::new());
+async fn run(
+    server: Arc<ApiServer>,
+    mut polls: mpsc::Receiver<Poll>,
+    unwanted: Option<TallyState>,
+) {
+    // The task stays with a site that works, because another would have to load all tallies.
+    let (sites, mut site, mut batch) = (&server.books.sites, 0, Vec::new());
     while polls.recv_many(&mut batch, QUERIES_MAX).await > 0 {
         let (next, count) = (Instant::now() + INTERVAL, sites.count());
         for _ in 0..count {
@@ -59,7 +63,7 @@ async fn run(front: Arc<Front>, mut polls: mpsc::Receiver<Poll>, unwanted: Optio
             }
             let request = TallyRequest { queries: batch.iter().map(|it| it.0.clone()).collect() };
             let response =
-                sites.post::<TallyResponse>(site, TALLIES_PATH, &request, SITE_MAX).await;
+                sites.post::<TallyResponse>(site, TALLIES_PATH, &request, SITE_TIMEOUT).await;
             if let Some(response) = response.filter(|it| it.results.len() == batch.len()) {
                 batch = deliver(batch, response, unwanted);
             }
@@ -74,7 +78,7 @@ async fn run(front: Arc<Front>, mut polls: mpsc::Receiver<Poll>, unwanted: Optio
     }
 }
 
-/// Returns the polls that still need a result.
+/// Delivers the results, and returns the polls that still need one.
 fn deliver(batch: Vec<Poll>, response: TallyResponse, unwanted: Option<TallyState>) -> Vec<Poll> {
     let (TallyResponse { as_of, now, results }, mut left) = (response, Vec::new());
     for ((query, reply), TallyResult { state, tally }) in batch.into_iter().zip(results) {

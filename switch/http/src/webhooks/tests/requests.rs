@@ -1,11 +1,11 @@
-//! Where requests may go, and how their failures are named.
+//! Tests where webhook requests may go, and how their failures are reported.
 
 use super::*;
 use crate::config::merchants::parse_range;
 use crate::config::{Address, Proxy};
 use crate::egress::Egress;
 use crate::webhooks::outcome::Failure;
-use crate::webhooks::sender::{Lookup, Reach};
+use crate::webhooks::sender::{AllowedHosts, Lookup};
 use rustls::pki_types::PrivateKeyDer;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -18,7 +18,7 @@ fn sender(allowed: &[&str], resolved: Vec<SocketAddr>) -> Arc<Sender> {
     config.http.webhook_networks = allowed.iter().map(|it| parse_range(it).unwrap()).collect();
     let (mut sender, resolved) =
         (Sender::stored(&config).unwrap(), Mutex::new(resolved.into_iter()));
-    let Reach::Filtered(filter) = &mut sender.reach else { panic!("no filter") };
+    let AllowedHosts::Filtered(filter) = &mut sender.hosts else { panic!("no filter") };
     filter.resolve = Box::new(move |_: Address| -> Lookup {
         let next = resolved.lock().unwrap().next().map(|address| vec![address]);
         Box::pin(std::future::ready(next.ok_or_else(|| std::io::Error::other("unknown"))))
@@ -134,7 +134,7 @@ async fn assert_both(expected: &str, webhook: impl Fn() -> WebhookSection) {
     (config.http.webhook_ca, config.http.webhook_proxy) = (ca, proxy);
     let sender = Arc::new(Sender::stored(&config).unwrap());
     let stored = Target::stored(&endpoint(&url.0.to_string()), &sender);
-    for target in [Target::of_file(&webhook()).unwrap(), stored] {
+    for target in [Target::for_file(&webhook()).unwrap(), stored] {
         let text = target.send(&event(1, 1)).await.to_string();
         assert!(text.starts_with(expected) && !text.contains("hunter2"), "{expected}: {text}");
     }
@@ -159,7 +159,7 @@ async fn certificate_errors_name_their_cause() {
 
 #[tokio::test]
 async fn network_and_proxy_errors_name_their_cause() {
-    // It holds the port, and does not listen.
+    // This socket reserves the port, but does not listen.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let closed = socket.local_addr().unwrap();
@@ -179,12 +179,12 @@ async fn network_and_proxy_errors_name_their_cause() {
 #[tokio::test]
 async fn timeouts_and_failed_lookups_name_their_cause() {
     let ((_silent, url), short) = (listen("http").await, Duration::from_millis(20));
-    let mut sender = Sender::of_file(&section(&url)).unwrap();
+    let mut sender = Sender::for_file(&section(&url)).unwrap();
     sender.limits.response_time = short;
     assert_eq!(result(&Arc::new(sender), &url).await, DeliveryResult::Timeout);
 
     let proxy = Proxy::try_from(url).unwrap();
-    // A name with a NUL fails before any resolver is asked.
+    // A name with a NUL fails before any resolver is queried.
     for (host, proxy, expected) in
         [("a\0b", None, "DNS: "), ("shop.test", Some(&proxy), "CONNECT (PROXY_TIMEOUT)")]
     {
@@ -206,7 +206,7 @@ async fn a_connection_is_reused_only_under_its_own_policy_and_replaced_once_clos
             }
         }
     });
-    let (of_file, stored) = (Target::of_file(&section(&url)).unwrap(), sender(&[], vec![]));
+    let (of_file, stored) = (Target::for_file(&section(&url)).unwrap(), sender(&[], vec![]));
     for _ in 0..3 {
         assert!(of_file.send(&event(1, 1)).await.is_delivered());
         assert_eq!(result(&stored, &url).await, DeliveryResult::AddressBlocked);
@@ -216,11 +216,11 @@ async fn a_connection_is_reused_only_under_its_own_policy_and_replaced_once_clos
 #[tokio::test]
 async fn an_old_key_signs_only_until_it_expires() {
     let ((listener, origin), sender) = (listen("http").await, sender(&["127.0.0.1"], vec![]));
-    let (url, full) = (format!("{origin}?a=b"), event(1, 1));
+    let (url, payload) = (format!("{origin}?a=b"), event(1, 1));
     for (old_until_ms, signatures) in [(0, 1), (1, 1), (u64::MAX, 2)] {
         let target = Target::stored(&Endpoint { old_until_ms, ..endpoint(&url) }, &sender);
         let received = async { accept_request(&mut listener.accept().await.unwrap().0).await };
-        let (_, request) = tokio::join!(target.send(&full), received);
+        let (_, request) = tokio::join!(target.send(&payload), received);
         let start = origin.replace("http://", "POST /?a=b HTTP/1.1\r\nhost: ");
         assert!(request.starts_with(&start), "{request}");
         assert_eq!(request.matches(" v1,").count(), signatures);

@@ -1,14 +1,14 @@
 //! Logs which sites the server cannot reach, and which it avoids.
 
-use super::SiteLink;
-use crate::front::Front;
+use super::SiteStatus;
+use crate::api_server::ApiServer;
 use protocol::client::ForcedOut;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::{error, info, warn};
 
-/// A failure is logged when two checks in a row find it, which a prompt reconnection avoids.
+/// A failure is logged only if two checks in a row find it, so a quick reconnection is not.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -21,16 +21,16 @@ enum State {
 }
 
 /// Runs until the server stops.
-pub(crate) async fn run(front: Arc<Front>) {
-    // By site: its state at the last check, and the one that was logged last.
+pub(crate) async fn run(server: Arc<ApiServer>) {
+    // The map holds each site's state at the last check, and its last logged state.
     let mut sites: HashMap<u16, (State, State)> = HashMap::new();
-    while !front.is_stopping() {
-        for link in front.way.links() {
-            let Some(state) = State::of(&link, front.way.forced_out()) else { continue };
-            let (seen, logged) = sites.entry(link.site.id).or_default();
+    while !server.is_stopping() {
+        for status in server.client.statuses() {
+            let Some(state) = State::of(&status, server.client.forced_out()) else { continue };
+            let (seen, logged) = sites.entry(status.site.id).or_default();
             let is_new_failure = matches!(state, State::Unreachable(_)) && state != *seen;
             if state != *logged && !is_new_failure {
-                state.log(&link);
+                state.log(&status);
                 logged.clone_from(&state);
             }
             *seen = state;
@@ -40,19 +40,19 @@ pub(crate) async fn run(front: Arc<Front>) {
 }
 
 impl State {
-    /// `None` during the first attempt to connect.
-    fn of(link: &SiteLink, forced_out: &ForcedOut) -> Option<Self> {
-        match u8::try_from(link.site.id) {
+    /// Returns `None` during the first attempt to connect.
+    fn of(status: &SiteStatus, forced_out: &ForcedOut) -> Option<Self> {
+        match u8::try_from(status.site.id) {
             Ok(id) if forced_out.is_disputed_by(id) => Some(Self::Disputing),
             Ok(id) if forced_out.avoids(id) => Some(Self::ForcedOut),
-            _ if link.is_up => Some(Self::Connected),
-            _ => link.failure.clone().map(Self::Unreachable),
+            _ if status.is_up => Some(Self::Connected),
+            _ => status.failure.clone().map(Self::Unreachable),
         }
     }
 
-    fn log(&self, link: &SiteLink) {
-        let site = link.site.id;
-        let name = format!("site {site} at {}", link.address);
+    fn log(&self, status: &SiteStatus) {
+        let site = status.site.id;
+        let name = format!("site {site} at {}", status.address);
         match self {
             Self::Connected => info!(peer = site, "the HTTP API server is connected to {name}"),
             Self::Unreachable(cause) => {

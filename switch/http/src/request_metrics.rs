@@ -1,20 +1,20 @@
-//! The front's request metrics, as Prometheus text.
+//! The HTTP API server's request metrics, as Prometheus text.
 
 use axum::http::StatusCode;
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// How often a stopping front looks for requests under way. A signal would cost each one a lock.
-const SETTLE_PAUSE: Duration = Duration::from_millis(2);
+/// How often a stopping server checks for open requests. A signal would cost each one a lock.
+const IDLE_POLL: Duration = Duration::from_millis(2);
 
-/// Upper bounds of the latency buckets, milliseconds.
+/// The upper bounds of the latency buckets.
 const BOUNDS_MS: [u64; 18] =
     [1, 2, 3, 5, 10, 20, 30, 50, 100, 200, 300, 500, 1_000, 2_000, 3_000, 5_000, 10_000, 30_000];
-/// These are reported from zero, because `increase` misses the first value of a series.
+/// The statuses that are reported from zero, because `increase` misses a series' first value.
 const ALWAYS_REPORTED: [u16; 4] = [200, 500, 503, 504];
 
-/// Requests whose latencies are comparable.
+/// A class of requests whose latencies are comparable.
 #[derive(Clone, Copy)]
 pub(super) enum Class {
     Write,
@@ -29,16 +29,16 @@ const CLASSES: [&str; 4] = ["write", "read", "long_poll", "other"];
 
 #[derive(Default)]
 struct Latencies {
-    /// Not cumulative. The last one has no bound.
+    /// The count in each bucket, not cumulative. The last bucket has no upper bound.
     buckets: [AtomicU64; BOUNDS_MS.len() + 1],
     sum_us: AtomicU64,
 }
 
 impl Latencies {
-    fn record(&self, took_us: u64) {
-        let at = BOUNDS_MS.partition_point(|bound_ms| bound_ms * 1_000 < took_us);
+    fn record(&self, elapsed_us: u64) {
+        let at = BOUNDS_MS.partition_point(|bound_ms| bound_ms * 1_000 < elapsed_us);
         self.buckets[at].fetch_add(1, Ordering::Relaxed);
-        self.sum_us.fetch_add(took_us, Ordering::Relaxed);
+        self.sum_us.fetch_add(elapsed_us, Ordering::Relaxed);
     }
 
     fn sum_s(&self) -> f64 {
@@ -57,45 +57,43 @@ impl Latencies {
     }
 }
 
-/// Requests under way and answered.
-pub(super) struct Counts {
-    under_way: AtomicU64,
-    /// By the status from 100 to 599.
-    answered: [AtomicU64; 500],
+pub(super) struct RequestMetrics {
+    in_flight: AtomicU64,
+    /// The number of responses with each HTTP status, from 100 to 599.
+    responses: [AtomicU64; 500],
     latencies: [Latencies; CLASSES.len()],
 }
 
-/// A request, until it is dropped.
-pub(super) struct UnderWay<'a> {
-    counts: &'a Counts,
+/// A guard that counts a request as in flight, and records its latency when dropped.
+pub(super) struct InFlight<'a> {
+    counts: &'a RequestMetrics,
     class: Class,
     since: Instant,
 }
 
-impl Default for Counts {
+impl Default for RequestMetrics {
     fn default() -> Self {
-        let answered = std::array::from_fn(|_| AtomicU64::new(0));
-        Self { under_way: AtomicU64::new(0), answered, latencies: Default::default() }
+        let responses = std::array::from_fn(|_| AtomicU64::new(0));
+        Self { in_flight: AtomicU64::new(0), responses, latencies: Default::default() }
     }
 }
 
-impl Counts {
-    pub(super) fn begin(&self, class: Class) -> UnderWay<'_> {
-        self.under_way.fetch_add(1, Ordering::SeqCst);
-        UnderWay { counts: self, class, since: Instant::now() }
+impl RequestMetrics {
+    pub(super) fn begin(&self, class: Class) -> InFlight<'_> {
+        self.in_flight.fetch_add(1, Ordering::SeqCst);
+        InFlight { counts: self, class, since: Instant::now() }
     }
 
-    pub(super) fn answered(&self, status: StatusCode) {
+    pub(super) fn count_response(&self, status: StatusCode) {
         let at = usize::from(status.as_u16()).wrapping_sub(100);
-        if let Some(count) = self.answered.get(at) {
+        if let Some(count) = self.responses.get(at) {
             count.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Waits until nothing is under way.
-    pub(super) async fn settled(&self) {
-        while self.under_way.load(Ordering::SeqCst) > 0 {
-            tokio::time::sleep(SETTLE_PAUSE).await;
+    pub(super) async fn wait_until_idle(&self) {
+        while self.in_flight.load(Ordering::SeqCst) > 0 {
+            tokio::time::sleep(IDLE_POLL).await;
         }
     }
 
@@ -108,7 +106,7 @@ impl Counts {
             "# HELP payswitch_http_requests_total Completed requests, by HTTP status.\n\
              # TYPE payswitch_http_requests_total counter"
         );
-        for (status, count) in (100..).zip(&self.answered) {
+        for (status, count) in (100..).zip(&self.responses) {
             let count = count.load(Ordering::Relaxed);
             all += count;
             if count > 0 || ALWAYS_REPORTED.contains(&status) {
@@ -123,27 +121,27 @@ impl Counts {
         for (class, latencies) in CLASSES.iter().zip(&self.latencies) {
             latencies.render(name, class, &mut text);
         }
-        let took: f64 = self.latencies.iter().map(Latencies::sum_s).sum();
+        let sum_s: f64 = self.latencies.iter().map(Latencies::sum_s).sum();
         let _ = writeln!(
             text,
             "# HELP payswitch_http_request_seconds Time from request headers to response.\n\
              # TYPE payswitch_http_request_seconds summary\n\
-             payswitch_http_request_seconds_sum {took}\n\
+             payswitch_http_request_seconds_sum {sum_s}\n\
              payswitch_http_request_seconds_count {all}\n\
              # HELP payswitch_http_in_flight Requests in progress.\n\
              # TYPE payswitch_http_in_flight gauge\n\
              payswitch_http_in_flight {}",
-            self.under_way.load(Ordering::Relaxed)
+            self.in_flight.load(Ordering::Relaxed)
         );
         text
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        let took = self.since.elapsed().as_micros() as u64;
-        self.counts.latencies[self.class as usize].record(took);
-        self.counts.under_way.fetch_sub(1, Ordering::SeqCst);
+        let elapsed_us = self.since.elapsed().as_micros() as u64;
+        self.counts.latencies[self.class as usize].record(elapsed_us);
+        self.counts.in_flight.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -164,8 +162,8 @@ mod tests {
     #[test]
     fn buckets_are_cumulative_and_include_their_bounds() {
         let (latencies, mut text) = (Latencies::default(), String::new());
-        for took_us in [1_000, 1_001, 60_000_000] {
-            latencies.record(took_us);
+        for elapsed_us in [1_000, 1_001, 60_000_000] {
+            latencies.record(elapsed_us);
         }
         latencies.render("t", "read", &mut text);
         for (le, count) in [("0.001", 1), ("0.002", 2), ("30", 2), ("+Inf", 3)] {

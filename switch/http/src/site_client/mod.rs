@@ -1,8 +1,8 @@
-//! The front's gateway clients of the sites.
+//! The HTTP API server's QUIC clients, each of which connects to all sites.
 //!
-//! Each thread has its own. A site takes only so many requests on a connection, so a thread whose
+//! Each thread has its own client. A site limits the requests per connection, so a thread whose
 //! client is full borrows another. Spare clients are opened only when all are full, because all
-//! fronts with one certificate share the sites' limit on connections.
+//! servers with one certificate share the sites' limit on connections.
 //!
 //! The clients are replaced when certificates are reloaded or a site's name resolves to a new
 //! address. Requests in flight finish on the old ones.
@@ -24,45 +24,44 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 /// How long a request waits for a site while none is connected. Nothing is sent meanwhile.
-const REACH_MAX: Duration = Duration::from_secs(5);
-/// The same while all connected sites are cut off. They report that after two seconds, and a
-/// connection to another site may still be opening.
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// How long a request waits while all connected sites are cut off from the leaders. They report
+/// that after two seconds, and a connection to another site may still be opening.
 const CUT_OFF_MAX: Duration = Duration::from_secs(1);
 const CUT_OFF_POLL: Duration = Duration::from_millis(50);
-/// How often names are looked up.
-const LOOK_UP_EVERY: Duration = Duration::from_secs(10);
+const DNS_LOOKUP_EVERY: Duration = Duration::from_secs(10);
 /// The placeholder for a name that is not resolved yet. Nothing is sent to it.
-const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+const UNRESOLVED: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
-/// The sites in the client's form. [`Way::follow`] resolves their names later, so that a
-/// certificate reload does not wait for DNS.
+/// Converts the configured sites for the client. [`SiteClient::watch_dns`] resolves their names
+/// later, so that a certificate reload does not wait for DNS.
 pub(super) fn sites(sites: &[GatewaySite]) -> Vec<Site> {
     let site = |site: &GatewaySite| Site {
         address: match site.address {
             Address::Ip(address) => address,
-            Address::Name { .. } => NOWHERE,
+            Address::Name { .. } => UNRESOLVED,
         },
         server_name: site.server_name.clone(),
     };
     sites.iter().map(site).collect()
 }
 
-pub(super) struct Way {
-    /// Those of the front's threads. Clients take them in turn.
+pub(super) struct SiteClient {
+    /// The runtimes of the server's threads. New clients are assigned to them in turn.
     runtimes: Vec<Handle>,
     clients_max: usize,
     clients: RwLock<Clients>,
-    /// Held during every change of the clients' settings, so that none undoes another.
+    /// The configured sites. Every change of settings holds this lock, so none undoes another.
     configured: Mutex<Vec<GatewaySite>>,
     reloaded: Notify,
-    /// Outlives the clients, so that no reload brings a removed site back.
+    /// The sites removed by a forced quorum. It outlives the clients, so no reload restores one.
     forced_out: ForcedOut,
 }
 
 /// The state of the connections to one site.
-struct SiteLink {
+struct SiteStatus {
     site: GatewaySite,
-    /// As configured, followed by the IP address if it is a name.
+    /// The configured address, followed by the IP address if it is a host name.
     address: String,
     is_up: bool,
     failure: Option<String>,
@@ -71,7 +70,7 @@ struct SiteLink {
 struct Clients {
     config: ClientConfig,
     forced_out: ForcedOut,
-    /// By thread, then the spare ones. Each request holds a reference, so their count is the load.
+    /// One client per thread, then spares. Each request holds an `Arc`, so its count is the load.
     open: Vec<Arc<Client>>,
 }
 
@@ -87,15 +86,15 @@ impl Clients {
     }
 
     fn add(&mut self, runtime: &Handle) -> Result<(), ConnectError> {
-        // Its socket and its tasks go to the current runtime.
+        // The client's socket and tasks belong to the current runtime.
         let _entered = runtime.enter();
         let client = Client::open_sharing(self.config.clone(), self.forced_out.clone())?;
         self.open.push(Arc::new(client));
         Ok(())
     }
 
-    /// Those that take another request, the calling thread's own first.
-    fn with_room(&self) -> impl Iterator<Item = &Arc<Client>> {
+    /// Returns the clients that can take another request, the calling thread's own first.
+    fn available(&self) -> impl Iterator<Item = &Arc<Client>> {
         let (before, from_own) = self.open.split_at(threads::current());
         from_own.iter().chain(before).filter(|it| Arc::strong_count(it) <= REQUESTS_PER_CLIENT)
     }
@@ -105,7 +104,7 @@ fn sites_up(client: &Client) -> usize {
     client.sites().iter().flatten().count()
 }
 
-impl Way {
+impl SiteClient {
     pub(super) fn open(
         config: ClientConfig,
         sites: &[GatewaySite],
@@ -130,20 +129,20 @@ impl Way {
         self.clients.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A client for one request, whether it reaches a site or not.
-    pub(super) fn client_now(&self) -> Arc<Client> {
-        self.connected().unwrap_or_else(|| self.connecting())
+    /// Returns a client for one request, whether or not it is connected.
+    pub(super) fn acquire_now(&self) -> Arc<Client> {
+        self.connected().unwrap_or_else(|| self.find_or_open())
     }
 
-    /// A client for one request, once it reaches a site that is not cut off: one may just be
-    /// starting. A cut-off site's rejection would leave the outcome unknown, so it gets nothing.
-    pub(super) async fn client(&self) -> Result<Arc<Client>, Problem> {
+    /// Returns a client for one request, waiting briefly for a site that reaches a leader. A
+    /// cut-off site gets no request, because its rejection would leave the outcome unknown.
+    pub(super) async fn acquire(&self) -> Result<Arc<Client>, Problem> {
         if let Some(client) = self.connected() {
             return Ok(client);
         }
-        let client = self.connecting();
+        let client = self.find_or_open();
         // Drop the cause: callers could do nothing about it.
-        if client.greeted(REACH_MAX).await.is_ok() {
+        if client.greeted(CONNECT_MAX).await.is_ok() {
             let until = Instant::now() + CUT_OFF_MAX;
             while Instant::now() < until {
                 if client.reaches_leader() {
@@ -156,38 +155,38 @@ impl Way {
     }
 
     fn connected(&self) -> Option<Arc<Client>> {
-        self.read().with_room().find(|client| client.reaches_leader()).cloned()
+        self.read().available().find(|client| client.reaches_leader()).cloned()
     }
 
-    /// A client with room, a new one if need be. Failing that, a full one refuses the request.
-    fn connecting(&self) -> Arc<Client> {
+    /// Returns a client with capacity, new if necessary, or else a full one that will reject.
+    fn find_or_open(&self) -> Arc<Client> {
         let mut clients = self.write();
         let count = clients.open.len();
-        if clients.with_room().next().is_none()
+        if clients.available().next().is_none()
             && count < self.clients_max
             && let Err(error) = clients.add(&self.runtimes[count % self.runtimes.len()])
         {
             warn!("the HTTP API server cannot open another connection to the sites: {error}");
         }
-        Arc::clone(clients.with_room().next().unwrap_or(&clients.open[0]))
+        Arc::clone(clients.available().next().unwrap_or(&clients.open[0]))
     }
 
-    /// Requests from now on go over clients with these settings. The sites stay.
+    /// Reopens the clients with these settings, keeping the list of sites.
     pub(super) fn replace(&self, mut config: ClientConfig) {
         let _changing = self.configured();
         config.sites.clone_from(&self.read().config.sites);
         self.reopen(config);
     }
 
-    /// Requests from now on go to these sites.
+    /// Sends further requests to these sites.
     pub(super) fn set_sites(&self, new: &[GatewaySite]) {
         let mut configured = self.configured();
         *configured = new.to_vec();
         let mut config = self.read().config.clone();
         let known = std::mem::replace(&mut config.sites, sites(new));
-        for site in config.sites.iter_mut().filter(|site| site.address == NOWHERE) {
+        for site in config.sites.iter_mut().filter(|site| site.address == UNRESOLVED) {
             let same = known.iter().find(|known| known.server_name == site.server_name);
-            site.address = same.map_or(NOWHERE, |same| same.address);
+            site.address = same.map_or(UNRESOLVED, |same| same.address);
         }
         let key = |site: &Site| (site.address, site.server_name.clone());
         if config.sites.iter().map(key).ne(known.iter().map(key)) {
@@ -218,43 +217,43 @@ impl Way {
         self.read().open.iter().any(|client| client.reaches_leader())
     }
 
-    /// A site is up if any client is connected to it.
-    fn links(&self) -> Vec<SiteLink> {
+    /// Returns each site's status. A site is up if any client is connected to it.
+    fn statuses(&self) -> Vec<SiteStatus> {
         let (configured, clients) = (self.configured(), self.read());
         let states: Vec<_> = clients.open.iter().map(|client| client.sites()).collect();
         let dialled = clients.config.sites.iter().zip(clients.open[0].failures());
-        let link = |(at, (site, (dialled, failure))): (usize, (&GatewaySite, (&Site, _)))| {
+        let status = |(at, (site, (dialled, failure))): (usize, (&GatewaySite, (&Site, _)))| {
             let (address, failure) = match site.address {
                 Address::Ip(address) => (address.to_string(), failure),
-                _ if dialled.address == NOWHERE => {
+                _ if dialled.address == UNRESOLVED => {
                     (site.address.to_string(), Some("its name is not resolved".to_owned()))
                 }
                 _ => (format!("{} ({})", site.address, dialled.address.ip()), failure),
             };
             let is_up = states.iter().any(|sites| sites[at].is_ok());
-            SiteLink { site: site.clone(), address, is_up, failure }
+            SiteStatus { site: site.clone(), address, is_up, failure }
         };
-        configured.iter().zip(dialled).enumerate().map(link).collect()
+        configured.iter().zip(dialled).enumerate().map(status).collect()
     }
 
     /// Resolves the sites' names periodically, and after each reload.
-    pub(super) async fn follow(&self) {
+    pub(super) async fn watch_dns(&self) {
         loop {
-            let (sites, mut answers) = (self.configured().clone(), Vec::new());
+            let (sites, mut resolved) = (self.configured().clone(), Vec::new());
             for site in &sites {
                 // A failed lookup keeps the old address.
-                answers.push(look_up(&site.address).await.unwrap_or_default());
+                resolved.push(look_up(&site.address).await.unwrap_or_default());
             }
-            self.use_addresses(&sites, &answers);
-            drop(timeout(LOOK_UP_EVERY, self.reloaded.notified()).await);
+            self.use_addresses(&sites, &resolved);
+            drop(timeout(DNS_LOOKUP_EVERY, self.reloaded.notified()).await);
         }
     }
 
-    fn use_addresses(&self, sites: &[GatewaySite], answers: &[Vec<SocketAddr>]) {
+    fn use_addresses(&self, sites: &[GatewaySite], resolved: &[Vec<SocketAddr>]) {
         // A reload may have come during the lookups.
         let configured = self.configured();
         let (mut config, mut has_moved) = (self.read().config.clone(), false);
-        for ((site, found), known) in sites.iter().zip(answers).zip(&mut config.sites) {
+        for ((site, found), known) in sites.iter().zip(resolved).zip(&mut config.sites) {
             let is_current = configured.contains(site) && site.server_name == known.server_name;
             if let Some(first) =
                 found.first().filter(|_| is_current && !found.contains(&known.address))
@@ -275,31 +274,35 @@ mod tests {
 
     #[test]
     fn a_site_that_moves_during_a_reload_does_not_undo_the_reload() {
-        let (dir, mut front) = crate::tests::config();
+        let (dir, mut config) = crate::tests::config();
         let pem = |name: &str| std::fs::read(dir.path().join("certs").join(name)).unwrap();
         let site = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let address = site.local_addr().unwrap();
-        front.sites[0].address = Address::Name { name: "localhost".into(), port: address.port() };
-        let old =
-            ClientConfig::new(sites(&front.sites), pem("ca.pem"), pem("gw-1.pem"), pem("gw-1.key"));
+        config.sites[0].address = Address::Name { name: "localhost".into(), port: address.port() };
+        let old = ClientConfig::new(
+            sites(&config.sites),
+            pem("ca.pem"),
+            pem("gw-1.pem"),
+            pem("gw-1.key"),
+        );
         let new =
             ClientConfig { cert_pem: pem("http.pem"), key_pem: pem("http.key"), ..old.clone() };
 
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder.enable_all().max_blocking_threads(1).build().unwrap().block_on(async {
-            let way = Way::open(old, &front.sites, vec![Handle::current()], 1).unwrap();
-            // The lookup waits behind this, as it would for a slow name server.
-            let (answer, name_server) = std::sync::mpsc::channel::<()>();
+            let client = SiteClient::open(old, &config.sites, vec![Handle::current()], 1).unwrap();
+            // The lookup waits behind this task, as it would for a slow name server.
+            let (release, name_server) = std::sync::mpsc::channel::<()>();
             tokio::task::spawn_blocking(move || name_server.recv());
-            let mut following = std::pin::pin!(way.follow());
-            assert!(following.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+            let mut watching = std::pin::pin!(client.watch_dns());
+            assert!(watching.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
 
-            way.replace(new);
-            drop(answer);
-            while way.read().config.sites[0].address != address {
-                drop(tokio::time::timeout(Duration::from_millis(5), &mut following).await);
+            client.replace(new);
+            drop(release);
+            while client.read().config.sites[0].address != address {
+                drop(tokio::time::timeout(Duration::from_millis(5), &mut watching).await);
             }
-            assert!(way.read().config.cert_pem == pem("http.pem"));
+            assert!(client.read().config.cert_pem == pem("http.pem"));
         });
     }
 }

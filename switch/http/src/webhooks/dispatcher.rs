@@ -3,7 +3,7 @@
 use super::acks::Acks;
 use super::outcome::Outcome;
 use super::queues::{Job, Queues};
-use crate::front::Front;
+use crate::api_server::ApiServer;
 use protocol::client::{ClientError, Receipt, Subscription, WithParts};
 use protocol::code::Code;
 use protocol::message::Event;
@@ -17,13 +17,13 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// What differs between file and stored webhooks: finding an event's target, and accounting.
 pub(super) trait Source {
-    /// Whether the leader keeps the attempts.
+    /// Whether each delivery attempt is reported to the leader, which keeps it.
     const REPORTS: bool;
 
     /// Whether to read more events. Unread ones wait at the sites.
-    fn has_room(&self, queues: &Queues<Receipt>) -> bool;
+    fn has_space(&self, queues: &Queues<Receipt>) -> bool;
 
-    fn offer(&self, queues: &mut Queues<Receipt>, event: &WithParts<Event>, receipt: Receipt);
+    fn enqueue(&self, queues: &mut Queues<Receipt>, event: &WithParts<Event>, receipt: Receipt);
 
     /// Counts a request, and ends it with [`Queues::finish`].
     fn finish(
@@ -33,21 +33,21 @@ pub(super) trait Source {
         outcome: &Outcome,
     ) -> Option<Receipt>;
 
-    /// A site has rejected the subscription.
-    fn rejected(code: Code);
+    /// Handles a site's rejection of the subscription.
+    fn on_rejected(code: Code);
 
     fn close_idle(&self, now: Instant);
 }
 
-/// Each kind of webhook has its own, so that neither uses up the other's limits.
-pub(super) struct Courier {
+/// A delivery loop. Each kind of webhook has its own, so neither uses up the other's limits.
+pub(super) struct Dispatcher {
     pub(super) queues: Queues<Receipt>,
     sending: JoinSet<(Job, Outcome)>,
     acks: Acks<Receipt>,
     next_tick: Instant,
 }
 
-impl Courier {
+impl Dispatcher {
     pub(super) fn new(requests_max: usize) -> Self {
         let now = Instant::now();
         let queues = Queues::new(requests_max, now);
@@ -58,21 +58,21 @@ impl Courier {
     /// continue, and the next call ends them.
     pub(super) async fn deliver<S: Source>(
         &mut self,
-        front: &Front,
+        server: &ApiServer,
         source: &mut S,
         mut events: Subscription,
     ) {
         self.acks.drop_receipts();
         self.acks.expire(Instant::now());
         let mut timer = pin!(sleep_until(self.next_tick));
-        let mut stopped = pin!(front.stopped());
+        let mut stopped = pin!(server.stopped());
         let mut is_stopping = false;
         loop {
             tokio::select! {
-                received = events.next_with_parts(), if source.has_room(&self.queues) => {
+                received = events.next_with_parts(), if source.has_space(&self.queues) => {
                     match received {
-                        Ok((event, receipt)) => self.offer(source, &event, receipt),
-                        Err(ClientError::Refused(code)) => S::rejected(code),
+                        Ok((event, receipt)) => self.on_event(source, &event, receipt),
+                        Err(ClientError::Refused(code)) => S::on_rejected(code),
                         Err(_) => return,
                     }
                 }
@@ -100,19 +100,19 @@ impl Courier {
         }
     }
 
-    fn offer(&mut self, source: &impl Source, event: &WithParts<Event>, receipt: Receipt) {
+    fn on_event(&mut self, source: &impl Source, event: &WithParts<Event>, receipt: Receipt) {
         let event_id = event.reply.event_id;
         if self.acks.is_delivered(event_id) {
             self.acks.acknowledge(event_id, receipt, Instant::now());
         } else {
-            source.offer(&mut self.queues, event, receipt);
+            source.enqueue(&mut self.queues, event, receipt);
         }
     }
 
     fn start_requests(&mut self) {
         while let Some(job) = self.queues.next_job() {
             self.sending.spawn(async move {
-                let outcome = job.target.send(&job.full).await;
+                let outcome = job.target.send(&job.payload).await;
                 (job, outcome)
             });
         }
@@ -139,6 +139,10 @@ impl Courier {
     }
 
     fn deadline(&self) -> Instant {
-        self.acks.due().into_iter().chain(self.queues.resumes()).fold(self.next_tick, Instant::min)
+        self.acks
+            .due()
+            .into_iter()
+            .chain(self.queues.next_resume())
+            .fold(self.next_tick, Instant::min)
     }
 }
