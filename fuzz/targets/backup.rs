@@ -21,7 +21,7 @@ use parent::*;
 use repository::{Store, compress, decompress, items, put_item};
 use std::{env, fs, process};
 use switch_replica as replica;
-use tail::{Chain, TAILS, Tail};
+use tail::{TAILS, Tail, TailChain};
 
 fuzz::target!(check, seeds);
 
@@ -45,7 +45,7 @@ fn check_tail(base: &Manifest, file: &[u8]) -> bool {
     let path = dir.join(format!("{TAILS}/{:020}", 5));
     fs::create_dir_all(dir.join(TAILS)).unwrap();
     fs::write(&path, file).unwrap();
-    let chain = Chain::find(&dir, base, None).unwrap();
+    let chain = TailChain::find(&dir, base, None).unwrap();
     assert!(chain.head.covers(base) && chain.head.time_ms >= base.time_ms);
     assert_eq!((&chain.head.origin, chain.head.shards.len()), (&base.origin, base.shards.len()));
     let accepted = !chain.files.is_empty();

@@ -36,7 +36,7 @@ use crate::queues::reach::{Health, Link, Row};
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
 use fuzz::round_trip;
-use probe::{Probe, Reading};
+use probe::{ClockReading, Probe};
 use promise::{LogEnd, Promise};
 use protocol::code::Reason;
 use protocol::id::ShortText;
@@ -87,7 +87,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let ends = vec![LogEnd { term: 1, index: Some(2) }];
     let positions = vec![lag::Position { applied: 1, stamp_us: 2 }];
     let progress = lag::Progress { disk_hung: true, positions, lags_s: vec![Some(3), None] };
-    let clocks = Some(Reading { seniority_us: 1, wall_us: 2, host_us: 3 });
+    let clocks = Some(ClockReading { seniority_us: 1, wall_us: 2, host_us: 3 });
     let mut seeds = vec![
         reach::encode(&row, None),
         reach::encode(&row, Some(&progress)),
@@ -107,11 +107,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let base = Base { index: 9, term: 1, chain: [0; 32], members, received: false };
     let bodies = [
         Body::Begin { term: 1, base, bytes: 5 },
-        Body::Chunk { number: 0, bytes: Bytes::from_static(b"chunk") },
-        Body::Taken { chunks: 1, since: 2 },
+        Body::Chunk { seq: 0, bytes: Bytes::from_static(b"chunk") },
+        Body::Ack { chunks: 1, since: 2 },
         Body::Want { gap: rows::Gap { since: 1, through: 2 }, from: 3 },
         Body::Rows { from: 1, next: Some(2), chunk: Bytes::from_static(b"rows") },
-        Body::Refused,
+        Body::Rejected,
         Body::Capabilities(Capabilities { level: 9, wall_ms: 1 }),
     ];
     seeds.extend(bodies.map(|body| SnapshotPacket { shard: 1, id: 2, body }.encode()));

@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 
 use super::restore::{self, Source, VerifyArgs, timestamp};
 use super::{Exit, Failure, print, tell};
-use crate::backup::{self, Created, Error};
+use crate::backup::{self, CreatedBackup, Error};
 use crate::config::Config;
 use crate::secret::User;
 use crate::serve::backup::{loss_path, stamp_path};
@@ -139,7 +139,7 @@ fn create(
     let stamp = stamp_path(config);
     start_alarm_clock(config, &stamp);
     let site = RunningSite::new(config)?;
-    let Created { number, time_ms, added_bytes, total_bytes, not_pruned } =
+    let CreatedBackup { number, time_ms, added_bytes, total_bytes, prune_error: not_pruned } =
         as_service(config, dir, || backup::create(config, &site, dir))??;
     if let Some(error) = not_pruned {
         tell(format_args!("warning: old files were not deleted: {error}"));

@@ -14,7 +14,7 @@ use super::backup::RemoteArgs;
 use super::duration::duration_ms;
 use super::recover::{NewIds, confirm};
 use super::{Exit, Failure, init, print, tell};
-use crate::backup::{Backup, Destination, Error, Wanted, require_empty};
+use crate::backup::{Backup, Destination, Error, Selection, require_empty};
 use crate::clock;
 use crate::config::{Config, HISTORY};
 use crate::init::RestoredFiles;
@@ -84,7 +84,7 @@ impl Source {
         let until_ms = self.until.map(|time| u64::try_from(time.as_millisecond()).unwrap_or(0));
         let (cluster, number) = (saved.cluster, self.manifest);
         if fetch {
-            let wanted = Wanted { cluster, number, until_ms, folder: None };
+            let wanted = Selection { cluster, number, until_ms, folder: None };
             self.remote.fetch(&saved.path, &self.backups, wanted)?;
         } else if self.remote.is_given() {
             return Err(Failure::new(Exit::Usage, "--folder and --ship need --fetch"));

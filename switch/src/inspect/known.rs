@@ -53,7 +53,7 @@ pub fn read_log(config: &Config) -> Result<FromLog, NotRead> {
 pub fn replay(config: &Config) -> Result<Recovering, NotRead> {
     let unreadable = |error: &dyn std::fmt::Display| NotRead::Unreadable(error.to_string());
     let refused = |error| match error {
-        WorkerError::Unfit(unfit) => NotRead::Unfit(unfit.to_string()),
+        WorkerError::Mismatch(unfit) => NotRead::Unfit(unfit.to_string()),
         error => unreadable(&error),
     };
     let met = peer::met(config).map_err(|error| NotRead::Unfit(error.to_string()))?;
@@ -65,7 +65,7 @@ pub fn replay(config: &Config) -> Result<Recovering, NotRead> {
         return Err(NotRead::Unfit(format!("the log in {} {cause}", dir.display())));
     }
     let recovering = Recovering::new(&WorkerSettings::of(config), Some(&checkpoints));
-    let mut recovering = recovering.map_err(refused)?.having_met(met);
+    let mut recovering = recovering.map_err(refused)?.with_known_sites(met);
     let mut failed = None;
     let read = storage::read(&dir, &mut |at| {
         if failed.is_none() {

@@ -58,7 +58,7 @@ pub(super) fn mark(data_dir: &Path, name: &str, what: &str) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    const LOST: WorkerError = WorkerError::Forgotten { site: 3, shard: 5, last: 7, known: 9 };
+    const LOST: WorkerError = WorkerError::LostBlocks { site: 3, shard: 5, last: 7, known: 9 };
 
     #[test]
     fn what_was_found_once_refuses_every_later_start() {

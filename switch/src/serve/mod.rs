@@ -57,7 +57,7 @@ use crate::secret::Kek;
 use crate::signals::Signals;
 use crate::tls::{self, EndpointKeys, FrontTls, PeerTls, Shown, SiteTls};
 use crate::udp::{bind_udp, say_granted};
-pub use crate::worker::Unfit;
+pub use crate::worker::LogMismatch;
 use crate::worker::{Recovering, Report, Shared, Worker, WorkerError, WorkerSettings};
 pub use certificates::check_keys;
 use control::{NodeControl, NotReadyReason};
@@ -273,7 +273,7 @@ fn wait_for_end(
                 shared.exchange.wake();
             }
             Ok(Event::WorkerEnded(Ok(()))) => return Ok(()),
-            Ok(Event::WorkerEnded(Err(error @ WorkerError::Forgotten { .. }))) => {
+            Ok(Event::WorkerEnded(Err(error @ WorkerError::LostBlocks { .. }))) => {
                 return Err(log_rollback::found(&config.data_dir, &error));
             }
             Ok(Event::WorkerEnded(Err(error))) => {
@@ -333,7 +333,7 @@ fn recover(
     let opening = store::start_opening(config);
     let recovering = Recovering::new(&settings, closed.checkpoints().as_ref());
     let recovering = recovering.map_err(|error| ServeError::Damaged(error.to_string()));
-    let mut recovering = recovering?.having_met(met);
+    let mut recovering = recovering?.with_known_sites(met);
     if let (shards @ 1.., payments) = recovering.restored() {
         info!(
             shards,

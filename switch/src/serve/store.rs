@@ -63,7 +63,7 @@ pub(super) fn open(
         _ => ServeError::Environment(format!("{dir}: {error}")),
     })?);
     info!("history: opened in {} ms", began.elapsed().as_millis());
-    if !recovering.has_whole(&*history) {
+    if !recovering.is_history_complete(&*history) {
         let lacks = format!("{dir} lacks final payments");
         if alone {
             let why = "it was removed, or is an older copy";

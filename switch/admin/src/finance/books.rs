@@ -6,7 +6,7 @@ mod parameters;
 
 use crate::api::BooksStart;
 use crate::auth::access::Caller;
-use crate::bookkeeper::questions::{Asker, Export, QuestionError, Questions, Receipt};
+use crate::bookkeeper::queries::{Export, Querier, QueryRunner, Receipt, ReportError};
 use crate::bookkeeper::{TallyReader, changes};
 use crate::config::{Config, GatewayEntry};
 use crate::control::Control;
@@ -33,19 +33,19 @@ pub(super) const ANSWER_MAX: Duration = Duration::from_secs(50);
 
 /// The site's books, if it keeps any, and the gateways that may ask them.
 pub(crate) struct Books {
-    questions: Option<Questions>,
+    questions: Option<QueryRunner>,
     tallies: Option<TallyReader>,
     gateways: Vec<GatewayEntry>,
 }
 
 impl Books {
     pub(crate) fn start(config: &Config, control: &dyn Control) -> io::Result<Self> {
-        let questions = control.books().map(Questions::start).transpose()?;
+        let questions = control.books().map(QueryRunner::start).transpose()?;
         let tallies = control.books().map(TallyReader::start).transpose()?;
         Ok(Self { questions, tallies, gateways: config.gateways.clone() })
     }
 
-    fn questions(&self) -> Result<&Questions, Refusal> {
+    fn questions(&self) -> Result<&QueryRunner, Refusal> {
         self.questions.as_ref().ok_or_else(no_books)
     }
 }
@@ -57,22 +57,22 @@ pub(crate) fn no_books() -> Refusal {
 
 /// What `GET /v1/books/lines` answers an operator to this query string.
 pub(crate) async fn page(site: &Context, query: &str) -> Result<Page, Refusal> {
-    answer(site.books.questions()?.page(Asker::Operator, parameters::decode(query)?)).await
+    answer(site.books.questions()?.page(Querier::Operator, parameters::decode(query)?)).await
 }
 
 /// As [`page`], for `GET /v1/books/totals`.
 pub(super) async fn sums(site: &Context, query: &str) -> Result<Totals, Refusal> {
     let parameters = parameters::decode(query)?;
-    answer(site.books.questions()?.totals(Asker::Operator, parameters, Totals::clone)).await
+    answer(site.books.questions()?.totals(Querier::Operator, parameters, Totals::clone)).await
 }
 
 /// A new cluster records its channels and merchants before any payment.
 pub(super) async fn start(site: &Context) -> Result<BooksStart, Refusal> {
-    let read = site.books.questions()?.ask(Asker::Operator, |view| {
-        if view.as_of().is_none() || view.is_filling() {
+    let read = site.books.questions()?.run(Querier::Operator, |view| {
+        if view.as_of().is_none() || view.is_backfilling() {
             return Ok(None);
         }
-        let oldest = changes::oldest_ms(view.dir()).map_err(QuestionError::Changes)?;
+        let oldest = changes::oldest_ms(view.dir()).map_err(ReportError::Changes)?;
         let (files, live) = view.live(None)?;
         let first_day = files.days()?.into_iter().min();
         for earlier in files.view(live).scan(&Filter { to: oldest, ..Filter::default() }) {
@@ -92,8 +92,8 @@ pub(crate) async fn changes_containing(
     since: books::Day,
     text: String,
 ) -> Result<Vec<serde_json::Value>, Refusal> {
-    let read = site.books.questions()?.ask(Asker::Operator, move |view| {
-        changes::containing(view.dir(), since, &text).map_err(QuestionError::Changes)
+    let read = site.books.questions()?.run(Querier::Operator, move |view| {
+        changes::containing(view.dir(), since, &text).map_err(ReportError::Changes)
     });
     answer(read).await
 }
@@ -102,7 +102,7 @@ pub(crate) async fn changes_containing(
 pub(crate) async fn recorded_accounts(site: &Context) -> Result<BTreeSet<String>, Refusal> {
     let questions = site.books.questions()?;
     let read = questions
-        .ask(Asker::Operator, |view| changes::accounts(view.dir()).map_err(QuestionError::Changes));
+        .run(Querier::Operator, |view| changes::accounts(view.dir()).map_err(ReportError::Changes));
     answer(read).await
 }
 
@@ -186,7 +186,7 @@ pub(crate) async fn tallies(
 
 pub(crate) async fn keys(State(site): Site) -> Routed {
     let questions = site.books.questions()?;
-    let keys = questions.ask(Asker::Operator, |view| Ok(view.live(None)?.0.keys()?.to_json()));
+    let keys = questions.run(Querier::Operator, |view| Ok(view.live(None)?.0.keys()?.to_json()));
     Ok(([(CONTENT_TYPE, "application/jwk-set+json")], answer(keys).await?).into_response())
 }
 
@@ -214,17 +214,17 @@ pub(crate) async fn list_changes(State(site): Site, asked: Asked<Operator>) -> R
         limit.ok_or_else(|| Refusal::bad_request(format!("limit: 1 to {LIMIT_MAX}")))
     })?;
     named.end()?;
-    let read = site.books.questions()?.ask(Asker::Operator, move |view| {
+    let read = site.books.questions()?.run(Querier::Operator, move |view| {
         let as_of = view.as_of();
         let page =
             changes::read(view.dir(), mch_id.as_ref(), after, limit.unwrap_or(LIMIT_DEFAULT));
-        let changes::Page { changes, next } = page.map_err(QuestionError::Changes)?;
+        let changes::Page { changes, next } = page.map_err(ReportError::Changes)?;
         Ok(Changes { changes, next: next.map(|next| next.to_string()), as_of })
     });
     Ok(json(&answer(read).await?))
 }
 
-async fn answer<T>(asked: impl Future<Output = Result<T, QuestionError>>) -> Result<T, Refusal> {
+async fn answer<T>(asked: impl Future<Output = Result<T, ReportError>>) -> Result<T, Refusal> {
     let Ok(answer) = tokio::time::timeout(ANSWER_MAX, asked).await else {
         let message = format!(
             "timed out after {} s: request fewer days, or query a copy of the books with --dir",
@@ -235,27 +235,25 @@ async fn answer<T>(asked: impl Future<Output = Result<T, QuestionError>>) -> Res
     Ok(answer?)
 }
 
-impl From<QuestionError> for Refusal {
-    fn from(error: QuestionError) -> Self {
+impl From<ReportError> for Refusal {
+    fn from(error: ReportError) -> Self {
         let (status, code) = match &error {
-            QuestionError::Query(_) | QuestionError::Books(books::Error::TooManyGroups) => {
+            ReportError::Query(_) | ReportError::Books(books::Error::TooManyGroups) => {
                 (StatusCode::BAD_REQUEST, "bad_request")
             }
-            QuestionError::Books(books::Error::NotKept(_)) => (StatusCode::NOT_FOUND, "not_kept"),
-            QuestionError::Books(books::Error::TagsMissing) => {
-                (StatusCode::CONFLICT, "tags_missing")
-            }
-            QuestionError::Full(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
-            QuestionError::Unavailable(_)
-            | QuestionError::Incomplete
-            | QuestionError::Behind(_)
-            | QuestionError::Books(books::Error::Changed { .. }) => {
+            ReportError::Books(books::Error::NotKept(_)) => (StatusCode::NOT_FOUND, "not_kept"),
+            ReportError::Books(books::Error::TagsMissing) => (StatusCode::CONFLICT, "tags_missing"),
+            ReportError::Full(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
+            ReportError::Unavailable(_)
+            | ReportError::Incomplete
+            | ReportError::Behind(_)
+            | ReportError::Books(books::Error::Changed { .. }) => {
                 (StatusCode::SERVICE_UNAVAILABLE, "books_unavailable")
             }
-            QuestionError::Books(_) | QuestionError::Changes(_) => {
+            ReportError::Books(_) | ReportError::Changes(_) => {
                 (StatusCode::INTERNAL_SERVER_ERROR, "books_damaged")
             }
-            QuestionError::Panicked => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),
+            ReportError::Panicked => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),
         };
         Self::new(status, code, error.to_string())
     }

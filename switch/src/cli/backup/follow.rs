@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use super::program::Program;
 use super::site::RunningSite;
-use crate::backup::{Error, Follower, is_shipped};
+use crate::backup::{Error, TailWriter, is_shipped};
 use crate::cli::{Failure, print, tell};
 use crate::config::Config;
 use crate::serve::backup::tail_stamp_path;
@@ -23,7 +23,7 @@ pub(super) fn run(
 ) -> Result<(), Failure> {
     let stamp = tail_stamp_path(config);
     super::start_alarm_clock(config, &stamp);
-    let (mut follower, mut reported) = (Follower::open(dir)?, None);
+    let (mut follower, mut reported) = (TailWriter::open(dir)?, None);
     let (mut site, mut config) = (RunningSite::new(config)?, config.clone());
     loop {
         for _ in 0..RELOAD_ROUNDS {

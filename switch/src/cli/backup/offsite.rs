@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::program::Program;
-use crate::backup::{self, Error, Pruned, Wanted};
+use crate::backup::{self, Error, Pruned, Selection};
 use crate::cli::duration::{DAYS, whole};
 use crate::cli::restore::timestamp;
 use crate::cli::{Exit, Failure, finish, print, tell};
@@ -56,11 +56,11 @@ impl RemoteArgs {
         &self,
         saved: &Path,
         dir: &Path,
-        wanted: Wanted<'_>,
+        wanted: Selection<'_>,
     ) -> Result<(), Error> {
         let program =
             self.program(Some(saved.with_file_name("rclone.conf")).filter(|it| it.exists()));
-        let wanted = Wanted { folder: self.folder.as_deref(), ..wanted };
+        let wanted = Selection { folder: self.folder.as_deref(), ..wanted };
         let folder =
             backup::fetch(&program, dir, wanted, &mut |line| tell(format_args!("{line}")))?;
         tell(format_args!("fetched from {folder}"));

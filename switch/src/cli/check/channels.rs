@@ -14,7 +14,7 @@ use crate::inspect::known::{FromLog, NotRead, has_log, read_log};
 use crate::merchants::{Keyed, Secrets};
 use crate::metrics::alarms::Alarm;
 use crate::secret::{Kek, has_keys};
-use crate::serve::Unfit;
+use crate::serve::LogMismatch;
 use protocol::id::ShortText;
 
 /// The warnings about `config`, one line each.
@@ -63,7 +63,7 @@ fn of_running_site(
 ) -> Result<Vec<String>, NotRead> {
     let (configured, made) = (config.shards, status.shards.len() as u16);
     if made > 0 && made != configured {
-        return Err(NotRead::Unfit(Unfit::Shards { configured, made }.to_string()));
+        return Err(NotRead::Unfit(LogMismatch::Shards { configured, made }.to_string()));
     }
     let found = status.cluster.as_deref().and_then(|hex| u64::from_str_radix(hex, 16).ok());
     if let Some(found) = found.filter(|found| *found != config.cluster) {

@@ -21,7 +21,7 @@ pub(super) fn whole_history(config: &Config, log: &Recovering) -> Result<DiskHis
         Opening::start(&config.data_dir.join(HISTORY)).with_filter_mib(config.history.filter_mib);
     let opened = opening.finish(config.cluster, config.history.generation_keys);
     let why = match opened.and_then(|history| history.with_checked_keys(digest_of)) {
-        Ok(history) if log.has_whole(&history) => return Ok(history),
+        Ok(history) if log.is_history_complete(&history) => return Ok(history),
         Ok(_) => "its history lacks final payments".to_owned(),
         Err(error) => error.to_string(),
     };

@@ -60,7 +60,7 @@ impl NodeControl {
             gauges.beyond_log.set(shard.beyond_log);
             gauges.checkpoint_index.set(checkpoint.index);
             gauges.checkpoint_age_s.set(age_us / 1_000_000);
-            gauges.checkpoint_ms.set(checkpoint.took_us / 1000);
+            gauges.checkpoint_ms.set(checkpoint.duration_us / 1000);
         }
         let routed = self.routes().channels;
         for number in 1.. {

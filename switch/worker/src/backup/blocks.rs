@@ -1,8 +1,8 @@
 //! Copies committed blocks from the log of a running site.
 //!
 //! A log also holds blocks that were replaced before they were committed. The copy follows each
-//! replacement, and ends at a chain value that the site has applied. That value proves every block
-//! before it.
+//! replacement, and ends at a hash chain value that the site has applied, which verifies every
+//! block before it.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -25,54 +25,56 @@ pub(super) enum Start {
     Bookmark(Bookmark),
 }
 
-/// Extends each shard to its goal. A shard whose goal is not found stays unchanged. Returns where to
-/// look for the blocks after the goals.
+/// Copies each shard's blocks up to its target position. A shard whose target is not found stays
+/// unchanged. Returns where to look for the blocks after the targets.
 pub(super) fn copy(
     store: &dyn Store,
     (log, start): (&mut WholeLog, Start),
-    goals: &[Position],
+    targets: &[Position],
     manifest: &mut Manifest,
 ) -> Result<Option<Bookmark>, Error> {
     let shards = &mut manifest.shards;
     let buffer_max = OBJECT_BYTES.min(BUFFER_BYTES / shards.len());
-    let begin = |(shard, goal): (&Shard, &Position)| {
-        (shard.end != *goal).then(|| Extension::new(store, shard.end, *goal, buffer_max))
+    let begin = |(shard, target): (&Shard, &Position)| {
+        (shard.end != *target).then(|| Extension::new(store, shard.end, *target, buffer_max))
     };
-    let mut open: Vec<_> = shards.iter().zip(goals).map(begin).collect();
-    let mut left = open.iter().flatten().count();
-    if left == 0 {
+    let mut open: Vec<_> = shards.iter().zip(targets).map(begin).collect();
+    let mut remaining = open.iter().flatten().count();
+    if remaining == 0 {
         return Ok(None);
     }
     let (mut failed, mut first_end, mut mebibyte) = (None, None, 0);
-    let (mut bookmark, mut passed_goal) = (None, false);
-    let mut each = |at: FrameAt<'_>| {
+    let (mut bookmark, mut passed_target) = (None, false);
+    let mut on_frame = |at: FrameAt<'_>| {
         if std::mem::replace(&mut mebibyte, at.at.offset >> 20) != mebibyte {
             std::thread::sleep(PAUSE);
         }
-        let number = usize::from(at.frame.shard);
-        if !passed_goal {
+        let shard_id = usize::from(at.frame.shard);
+        if !passed_target {
             bookmark = at.bookmark;
-            passed_goal = at.frame.kind == FrameKind::Block
-                && goals.get(number).is_some_and(|goal| at.frame.index > goal.index);
+            passed_target = at.frame.kind == FrameKind::Block
+                && targets.get(shard_id).is_some_and(|target| at.frame.index > target.index);
         }
-        let Some(Some(extension)) = open.get_mut(number) else { return ControlFlow::Continue(()) };
+        let Some(Some(extension)) = open.get_mut(shard_id) else {
+            return ControlFlow::Continue(());
+        };
         failed = extension.add(&at.frame).err();
-        if failed.is_none() && extension.end == extension.goal {
-            shards[number].blocks.append(&mut extension.written);
-            shards[number].end = extension.end;
+        if failed.is_none() && extension.end == extension.target {
+            shards[shard_id].blocks.append(&mut extension.written);
+            shards[shard_id].end = extension.end;
             first_end.get_or_insert(at.at.segment);
-            open[number] = None;
-            left -= 1;
+            open[shard_id] = None;
+            remaining -= 1;
         }
-        if failed.is_some() || left == 0 {
+        if failed.is_some() || remaining == 0 {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
         }
     };
     let read = match start {
-        Start::Segment(segment) => log.read(segment..=u64::MAX, &mut each).map(drop),
-        Start::Bookmark(from) => log.resume(&from, &mut each),
+        Start::Segment(segment) => log.read(segment..=u64::MAX, &mut on_frame).map(drop),
+        Start::Bookmark(from) => log.resume(&from, &mut on_frame),
     };
     manifest.segment = first_end.unwrap_or(manifest.segment);
     failed.map_or_else(|| read.map(|()| bookmark).map_err(Error::unavailable), Err)
@@ -81,7 +83,7 @@ pub(super) fn copy(
 /// The new blocks of one shard.
 struct Extension<'a> {
     store: &'a dyn Store,
-    /// The last block that the backup already has.
+    /// The index of the last block that the backup already has.
     start: u64,
     written: Vec<Blocks>,
     /// The block before those in the buffer.
@@ -89,17 +91,17 @@ struct Extension<'a> {
     buffer: Vec<u8>,
     buffer_max: usize,
     end: Position,
-    goal: Position,
+    target: Position,
 }
 
 impl<'a> Extension<'a> {
-    fn new(store: &'a dyn Store, end: Position, goal: Position, buffer_max: usize) -> Self {
+    fn new(store: &'a dyn Store, end: Position, target: Position, buffer_max: usize) -> Self {
         let (start, written, buffer) = (end.index, Vec::new(), Vec::new());
-        Self { store, start, written, before_buffer: end, buffer, buffer_max, end, goal }
+        Self { store, start, written, before_buffer: end, buffer, buffer_max, end, target }
     }
 
     fn add(&mut self, frame: &Frame<'_>) -> Result<(), Error> {
-        let wanted = self.start + 1..=self.goal.index.min(self.end.index + 1);
+        let wanted = self.start + 1..=self.target.index.min(self.end.index + 1);
         if frame.kind != FrameKind::Block || !wanted.contains(&frame.index) {
             return Ok(());
         }
@@ -108,7 +110,7 @@ impl<'a> Extension<'a> {
         }
         put_item(&mut self.buffer, frame.payload);
         self.end = self.end.after(frame.payload);
-        if self.buffer.len() >= self.buffer_max || self.end == self.goal {
+        if self.buffer.len() >= self.buffer_max || self.end == self.target {
             let object = self.store.put(&self.buffer)?;
             self.written.push(Blocks { after: self.before_buffer, last: self.end.index, object });
             self.before_buffer = self.end;

@@ -1,7 +1,7 @@
-//! The books' files, which hold tags and the audit trail. The history has neither.
+//! Backs up the books' files, because their tags and audit trail are not in the history.
 //!
-//! `state/` stays out. Without it, a restored site checks the files against its payments, seals
-//! those that were still growing, and backfills the remaining records.
+//! `state/` is omitted. Without it, a restored site checks the files against its payments, seals
+//! (signs) those that were still growing, and backfills the remaining records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -15,18 +15,18 @@ use super::manifest::BookFile;
 use super::repository::{OBJECT_BYTES, Repository, Store};
 use super::{Error, crash_point, growing, names, sync};
 
-/// The last two describe the others, and the site updates them first. So they are copied last.
-const COPIED: [&str; 6] =
+/// The last two entries describe the others and are updated first, so they are copied last.
+const COPIED_PATHS: [&str; 6] =
     ["lines", "lost", "changes", "statements", "receipt-keys.json", "kept-from"];
 /// The audit trail grows at its end, so only its last part is stored again.
 const APPENDED_PART_BYTES: usize = OBJECT_BYTES / 64;
 
 type Files = BTreeMap<String, BookFile>;
 
-/// Copies the files that differ from those of the previous backup, and lists all.
+/// Copies the files that differ from those of the previous backup, and returns all files.
 pub(super) fn copy(repository: &Repository, dir: &Path, previous: &Files) -> Result<Files, Error> {
     let mut files = Files::new();
-    let mut pending: Vec<String> = COPIED.iter().rev().map(ToString::to_string).collect();
+    let mut pending: Vec<String> = COPIED_PATHS.iter().rev().map(ToString::to_string).collect();
     while let Some(name) = pending.pop() {
         let path = dir.join(&name);
         let is_optional = !name.contains('/') || name.ends_with(".jws");
@@ -68,7 +68,7 @@ fn version(file: &std::fs::Metadata) -> (u64, i64, i64) {
     (file.len(), file.mtime(), file.mtime_nsec())
 }
 
-/// Omits temporary files, and seals whose file was written too late for this listing.
+/// Lists `dir`, without temporary files and seals whose file appeared too late to be listed.
 fn entries(dir: &Path) -> Result<Vec<String>, Error> {
     let all = BTreeSet::from_iter(names(dir)?);
     let is_copied = |name: &&String| {

@@ -1,8 +1,8 @@
-//! Takes a backup beside a running site.
+//! Takes a backup of a running site.
 //!
-//! The order matters: books, checkpoints, rows, and last the blocks. Books and rows may be newer
-//! than the checkpoint, so the blocks must end later than both were read. Otherwise a restored site
-//! would hold payments that its log has not begun, and would reuse their sequences.
+//! The order matters: books, checkpoints, history rows, and last the log's blocks. Books and rows
+//! may be newer than the checkpoint, so the blocks must extend past both. Otherwise a restored site
+//! would hold payments that its log lacks, and reuse their sequence numbers.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,18 +17,18 @@ use crate::config::Config;
 use crate::engine::{Engine, Level};
 use crate::worker::{WorkerSettings, newest_checkpoint};
 
-/// Attempts to reach the site's position. Each keeps the rows of the earlier ones, so it is shorter.
+/// How often to try to reach the site's position. Retries keep the copied rows, so are shorter.
 const ATTEMPTS: u32 = 5;
-/// A follower may apply a block before its own disk has it.
+/// The pause between reads of the log: a follower may apply a block before its disk has it.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 500 });
-/// A checkpoint above this size is replaced only once the blocks after it are as large, or once
-/// they fill so many objects. Otherwise each backup would store all merchants again.
+/// A checkpoint above this size is replaced only once the blocks after it are as large, or fill
+/// `BLOCK_OBJECTS_MAX` objects. Otherwise each backup would store all merchants again.
 const SMALL_CHECKPOINT_BYTES: u64 = 16 << 10;
 const BLOCK_OBJECTS_MAX: usize = 48;
 
 /// The running site.
 pub trait Site {
-    /// What the site has applied, once that includes everything committed before this call.
+    /// Returns the applied positions, once they include everything committed before this call.
     ///
     /// # Errors
     /// The site is unreachable, or does not catch up.
@@ -52,14 +52,14 @@ pub struct Snapshot {
     pub kek_check: String,
     /// The format level of shard 0.
     pub level: Level,
-    /// By shard.
+    /// The last applied block of each shard.
     pub positions: Vec<Position>,
 }
 
 /// A completed backup.
 #[derive(Debug)]
-pub struct Created {
-    /// The number of its manifest.
+pub struct CreatedBackup {
+    /// The sequence number of its manifest.
     pub number: u64,
     /// See [`Snapshot::time_ms`].
     pub time_ms: u64,
@@ -68,14 +68,14 @@ pub struct Created {
     /// The size of all its objects.
     pub total_bytes: u64,
     /// Why old files were not deleted. The backup is complete regardless.
-    pub not_pruned: Option<Error>,
+    pub prune_error: Option<Error>,
 }
 
 /// Adds a backup to `dir`.
 ///
 /// # Errors
 /// [`Error`]. Earlier backups are unchanged.
-pub fn create(config: &Config, site: &dyn Site, dir: &Path) -> Result<Created, Error> {
+pub fn create(config: &Config, site: &dyn Site, dir: &Path) -> Result<CreatedBackup, Error> {
     let (snapshot, log_dir) = (site.snapshot()?, config.worker_log().dir);
     let mut job = Job {
         site,
@@ -100,12 +100,12 @@ pub fn create(config: &Config, site: &dyn Site, dir: &Path) -> Result<Created, E
     job.copy_shards(&mut manifest)?;
     manifest.number += 1;
     job.repository.commit(&manifest)?;
-    Ok(Created {
+    Ok(CreatedBackup {
         number: manifest.number,
         time_ms: manifest.time_ms,
-        added_bytes: job.repository.added(),
+        added_bytes: job.repository.added_bytes(),
         total_bytes: manifest.objects().map(|object| object.bytes).sum(),
-        not_pruned: job.repository.prune().err(),
+        prune_error: job.repository.prune().err(),
     })
 }
 
@@ -124,7 +124,7 @@ impl Job<'_> {
 
     /// The newest manifest, or an empty one.
     fn previous(&self, snapshot: &Snapshot) -> Result<Manifest, Error> {
-        if let Some(number) = self.repository.numbers()?.last() {
+        if let Some(number) = self.repository.manifest_numbers()?.last() {
             return self.repository.manifest(*number);
         }
         let shards = vec![Shard::default(); snapshot.positions.len()];
@@ -143,12 +143,12 @@ impl Job<'_> {
 
     fn copy_shards(&mut self, manifest: &mut Manifest) -> Result<(), Error> {
         for attempt in 0..ATTEMPTS {
-            // Read first: the blocks after the newest checkpoints are in no earlier segment.
+            // This is read first, so no earlier segment has blocks after the newest checkpoints.
             let first_segment = self.log.first_segment().map_err(Error::unavailable)?;
-            for (number, shard) in (0..).zip(&mut manifest.shards) {
+            for (shard_id, shard) in (0..).zip(&mut manifest.shards) {
                 // If the log lacks the blocks, only a checkpoint helps.
                 if attempt > 0 || is_checkpoint_due(shard) {
-                    self.copy_checkpoint(number, shard)?;
+                    self.copy_checkpoint(shard_id, shard)?;
                 }
             }
             let snapshot = self.site.snapshot()?;
@@ -171,19 +171,19 @@ impl Job<'_> {
     }
 
     /// Replaces the shard's checkpoint if the site has a newer one, and adds the rows for it.
-    fn copy_checkpoint(&mut self, number: u16, shard: &mut Shard) -> Result<(), Error> {
+    fn copy_checkpoint(&mut self, shard_id: u16, shard: &mut Shard) -> Result<(), Error> {
         let since = shard.base.index;
-        let listed = self.checkpoints.list(number).map_err(Error::unavailable)?;
+        let listed = self.checkpoints.list(shard_id).map_err(Error::unavailable)?;
         if listed.first().is_none_or(|newest| *newest <= since) {
             return Ok(());
         }
-        let newest = newest_checkpoint(&mut self.checkpoints, &self.settings, number);
+        let newest = newest_checkpoint(&mut self.checkpoints, &self.settings, shard_id);
         let newest = newest.map_err(Error::unavailable)?.filter(|(_, base)| base.index > since);
         let Some((engine, base)) = newest else { return Ok(()) };
         let (through, payments) = (base.index, engine.evicted_count());
         shard.checkpoint = store_checkpoint(&self.repository, engine)?;
         if payments > 0 {
-            let query = RowQuery { shard: number, since, through, payments, from: 0 };
+            let query = RowQuery { shard: shard_id, since, through, payments, from: 0 };
             rows::copy(&self.repository, self.site, query, shard)?;
         }
         shard.base = base.into();
@@ -235,7 +235,7 @@ pub(super) fn has_reached(manifest: &Manifest, snapshot: &Snapshot) -> bool {
     let covers_rows =
         |shard: &Shard| shard.newest_row <= shard.end.index || snapshot.newest_restore > 0;
     let mut shards = manifest.shards.iter().zip(&snapshot.positions);
-    shards.all(|(shard, goal)| shard.end == *goal && covers_rows(shard))
+    shards.all(|(shard, target)| shard.end == *target && covers_rows(shard))
 }
 
 fn store_checkpoint(repository: &Repository, engine: Engine) -> Result<Vec<Object>, Error> {

@@ -11,7 +11,7 @@ use storage::disk::make_dir;
 use super::{Error, crash_point, lock, names, remove_file, sync, write_file};
 use crate::config::{Config, HISTORY};
 
-/// The marker's name.
+/// The name of the marker file.
 pub const INCOMPLETE: &str = "restore-incomplete";
 
 /// A locked `data_dir` with its marker.
@@ -29,7 +29,7 @@ impl Destination {
     /// Checks that a restore would overwrite no data.
     ///
     /// # Errors
-    /// [`Error::Mismatch`] names a file that is in the way.
+    /// [`Error::Mismatch`] names a file that would be overwritten.
     pub fn check(config: &Config) -> Result<(), Error> {
         if Self::is_interrupted(config) {
             return Ok(());
@@ -54,7 +54,7 @@ impl Destination {
         Ok(Self { dir, _lock })
     }
 
-    /// Lets the site start.
+    /// Removes the marker, so that the site can start.
     ///
     /// # Errors
     /// The disk fails.
@@ -65,14 +65,14 @@ impl Destination {
     }
 }
 
-/// Names the paths outside `data_dir`, so that a run with other options never deletes them.
+/// Returns the marker's text: the paths outside `data_dir`, so no other run deletes them.
 fn marker(config: &Config) -> String {
     let paths = [&config.path].into_iter().chain(config.books.iter().map(|books| &books.dir));
     let absolute = paths.map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()));
     absolute.map(|path| path.display().to_string() + "\n").collect()
 }
 
-/// The entries of a directory, except hidden ones and that of a new file system.
+/// Returns the entries of a directory, except hidden ones and `lost+found`.
 fn content(dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let own = names(dir)?.into_iter().filter(|it| !it.starts_with('.') && it != "lost+found");
     Ok(own.map(|name| dir.join(name)).collect())
@@ -87,7 +87,7 @@ pub fn require_empty(dir: &Path) -> Result<(), Error> {
     content(dir)?.first().map_or(Ok(()), |path| Err(Error::mismatch(path, why)))
 }
 
-/// Keeps the directory itself, which may be a mount point.
+/// Empties a directory, but keeps it because it may be a mount point.
 fn clear(dir: &Path) -> Result<(), Error> {
     for path in content(dir)? {
         crash_point()?;

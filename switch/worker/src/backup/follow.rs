@@ -1,4 +1,4 @@
-//! Continuous backup: writes a running site's new blocks as tails.
+//! Continuous backup: writes a running site's new log blocks to small files, called tails.
 
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt;
@@ -12,7 +12,7 @@ use super::create::{RETRY_PAUSE, Site, Snapshot, check_continues, has_reached, o
 use super::manifest::Manifest;
 use super::repository::Repository;
 use super::ship::TailShipper;
-use super::tail::{Chain, TAILS, Tail};
+use super::tail::{TAILS, Tail, TailChain};
 use super::{Error, Remote, lock, sync};
 use crate::config::Config;
 
@@ -21,21 +21,21 @@ const WRITE_DELAY: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 5
 const BACKOFF_MAX: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 30 });
 
 /// The only writer of a directory's tails.
-pub struct Follower {
+pub struct TailWriter {
     dir: PathBuf,
-    /// Where the next tail begins. `None`: it must be read from the directory.
+    /// Where the next tail begins, or `None` if that must be read from the directory.
     head: Option<Manifest>,
-    /// No block after `head` precedes this in the log.
+    /// Where to resume reading the log. No block after `head` precedes this position.
     bookmark: Option<Bookmark>,
     shipper: TailShipper,
     _lock: File,
 }
 
-impl Follower {
+impl TailWriter {
     /// Locks the tails of `dir`. Full backups can run meanwhile.
     ///
     /// # Errors
-    /// The directory cannot be written, or has another follower.
+    /// The directory cannot be written, or has another writer.
     pub fn open(dir: &Path) -> Result<Self, Error> {
         let tails = dir.join(TAILS);
         DirBuilder::new().recursive(true).mode(0o750).create(&tails).map_err(Error::io(dir))?;
@@ -49,7 +49,7 @@ impl Follower {
     /// # Errors
     /// [`Error::Unavailable`] if a later call may succeed.
     pub fn write(&mut self, config: &Config, site: &dyn Site) -> Result<u64, Error> {
-        // Before the snapshot, which a concurrent full backup could otherwise overtake.
+        // The head is read first, or a concurrent full backup could overtake the snapshot.
         let mut next = self.head.take().map_or_else(|| self.stored_head(), Ok)?;
         self.head = Some(next.clone());
         let snapshot = site.snapshot()?;
@@ -81,9 +81,9 @@ impl Follower {
 
     fn stored_head(&self) -> Result<Manifest, Error> {
         let repository = Repository::reader(&self.dir);
-        let newest = repository.numbers()?.pop();
+        let newest = repository.manifest_numbers()?.pop();
         let newest = newest.ok_or_else(|| Error::unavailable("waiting for a full backup"))?;
-        Ok(Chain::find(&self.dir, &repository.root(newest)?, None)?.head)
+        Ok(TailChain::find(&self.dir, &repository.root(newest)?, None)?.head)
     }
 }
 

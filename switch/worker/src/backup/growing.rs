@@ -9,16 +9,16 @@ use super::Error;
 use super::manifest::{BookFile, Increments, Object};
 use super::repository::{Repository, Store};
 
-/// Fewer records than fill an object, even with the longest tags.
-const PART_LINES: usize = 4096;
+/// The records per part. They fit into one object, even with the longest tags.
+const PART_RECORDS: usize = 4096;
 
-/// `name` is below the books' directory.
+/// Parses a path relative to the books' directory.
 fn parse(name: &str) -> Option<FileName> {
     let (day, file) = name.strip_prefix("lines/day=")?.split_once('/')?;
     FileName::parse(day.parse().ok()?, file)
 }
 
-/// The content of an unsealed file. `None`: it is any other file, and must be copied exactly.
+/// Reads an unsealed file. Returns `None` for any other file, which must be copied exactly.
 pub(super) fn read(name: &str, path: &Path) -> Option<Growing> {
     let name = parse(name).filter(|_| !is_sealed(path))?;
     Growing::decode(name, std::fs::read(path).ok()?.into()).ok()
@@ -35,24 +35,24 @@ pub(super) fn copy(
     file: &Growing,
     known: Option<&BookFile>,
 ) -> Result<(Vec<Object>, Increments), Error> {
-    let is_in = |stored: Increments, line: &Line| line.block <= stored.last_block;
+    let is_in = |stored: Increments, record: &Line| record.block <= stored.last_block;
     // A repair may have replaced the file instead of extending it.
     let known = known
         .and_then(|known| Some((&known.parts, known.increments?)))
-        .filter(|(_, it)| file.lines().filter(|line| is_in(*it, line)).count() == it.lines);
+        .filter(|(_, it)| file.lines().filter(|record| is_in(*it, record)).count() == it.records);
     let mut parts = known.map(|(parts, _)| parts.clone()).unwrap_or_default();
     let mut last_block = known.and_then(|(_, stored)| stored.last_block);
-    let is_new = |line: &Line| known.is_none_or(|(_, stored)| !is_in(stored, line));
-    for lines in Vec::from_iter(file.lines().filter(is_new)).chunks(PART_LINES) {
+    let is_new = |record: &Line| known.is_none_or(|(_, stored)| !is_in(stored, record));
+    for records in Vec::from_iter(file.lines().filter(is_new)).chunks(PART_RECORDS) {
         let mut part = Growing::new(file.name());
-        part.extend(lines);
+        part.extend(records);
         parts.push(repository.put(&part.encode())?);
-        last_block = lines.iter().map(|line| line.block).fold(last_block, Ord::max);
+        last_block = records.iter().map(|record| record.block).fold(last_block, Ord::max);
     }
-    Ok((parts, Increments { lines: file.len(), last_block }))
+    Ok((parts, Increments { records: file.len(), last_block }))
 }
 
-/// The file that has the records of all parts.
+/// Returns a file with the records of all parts.
 pub(super) fn join(
     repository: &Repository,
     name: &str,

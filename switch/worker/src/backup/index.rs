@@ -1,7 +1,7 @@
 //! The index: the part of a manifest that grows with the history, as a tree of objects.
 //!
-//! A page ends after an entry whose hash has a certain form. So a new entry changes only one page
-//! on each level, and successive backups share all the others.
+//! A page ends after an entry whose first hash byte is a multiple of `PAGE_ENTRIES`. So a new entry
+//! changes only one page on each level, and successive backups share all the others.
 
 use std::collections::HashSet;
 
@@ -11,7 +11,7 @@ use super::Error;
 use super::manifest::{BookFile, Manifest, Object, Sha};
 use super::repository::Store;
 
-/// The average for a page, and the most that a manifest lists itself.
+/// The average number of entries in a page, and the most that a manifest lists directly.
 pub(super) const PAGE_ENTRIES: u8 = if cfg!(test) { 4 } else { 128 };
 
 #[derive(Serialize, Deserialize)]
@@ -44,8 +44,8 @@ pub(super) fn pack(
         return Ok(root);
     }
     let mut entries = Vec::new();
-    for (number, shard) in root.shards.iter_mut().enumerate() {
-        entries.extend(shard.rows.drain(..).map(|object| Entry::Rows(number, object)));
+    for (shard_id, shard) in root.shards.iter_mut().enumerate() {
+        entries.extend(shard.rows.drain(..).map(|object| Entry::Rows(shard_id, object)));
     }
     let books = std::mem::take(&mut root.books);
     entries.extend(books.into_iter().map(|(name, file)| Entry::Book(name, file)));
@@ -69,9 +69,9 @@ pub(super) fn unpack(store: &dyn Store, mut root: Manifest) -> Result<Manifest, 
     let mut pending: Vec<Entry> = top.rev().map(Entry::Page).collect();
     while let Some(entry) = pending.pop() {
         match entry {
-            Entry::Rows(number, object) => {
+            Entry::Rows(shard_id, object) => {
                 let unknown = || Error::damaged(&store.object_path(&object), "has no shard");
-                root.shards.get_mut(number).ok_or_else(unknown)?.rows.push(object);
+                root.shards.get_mut(shard_id).ok_or_else(unknown)?.rows.push(object);
             }
             Entry::Book(name, file) => drop(root.books.insert(name, file)),
             Entry::Page(page) => {

@@ -10,7 +10,7 @@ use storage::CHAIN_START;
 use crate::hex;
 use crate::replica::Base;
 
-/// The newest format. Tails, and backups below level 10, have format 1.
+/// The newest backup format. Tails, and backups below format level 10, use format 1.
 const FORMAT: u32 = 2;
 const PREFIX: &str = "{\"sha256\":\"";
 const INFIX: &str = "\",\"backup\":";
@@ -51,7 +51,7 @@ impl TryFrom<String> for Sha {
     }
 }
 
-/// A compressed file.
+/// A compressed, immutable file of a backup, named by its hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Object {
     pub(super) sha256: Sha,
@@ -63,7 +63,7 @@ pub(super) struct Object {
 pub struct Position {
     /// The block's index.
     pub index: u64,
-    /// The hash chain after it.
+    /// The value of the log's hash chain after this block.
     pub(super) chain: Sha,
 }
 
@@ -85,7 +85,7 @@ impl Position {
     }
 }
 
-/// Consecutive blocks.
+/// Consecutive log blocks, stored in one object.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Blocks {
     /// The block before the first.
@@ -98,15 +98,15 @@ pub(super) struct Blocks {
 pub(super) struct Shard {
     /// The position of the checkpoint.
     pub(super) base: Position,
-    /// Empty if the site had none.
+    /// The checkpoint's objects. Empty if the site had no checkpoint.
     pub(super) checkpoint: Vec<Object>,
-    /// Oldest first. A later row replaces an earlier one of the same payment.
+    /// The history's rows, oldest first. A later row replaces an earlier one of its payment.
     pub(super) rows: Vec<Object>,
     /// No row is newer than this block.
     pub(super) newest_row: u64,
     /// Identifies the cache of fingerprints that matches `rows`.
     pub(super) fingerprints: Option<Sha>,
-    /// From `base` or earlier up to `end`.
+    /// The log's blocks, from `base` or earlier up to `end`.
     pub(super) blocks: Vec<Blocks>,
     pub(super) end: Position,
 }
@@ -114,7 +114,7 @@ pub(super) struct Shard {
 /// A file of the books.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct BookFile {
-    /// Length and modification time (seconds, nanoseconds) before it was read.
+    /// The file's length and modification time (seconds, nanoseconds) before it was read.
     pub(super) version: (u64, i64, i64),
     pub(super) parts: Vec<Object>,
     /// Set if each part is a file with some of the records, instead of a range of bytes.
@@ -122,10 +122,11 @@ pub(super) struct BookFile {
     pub(super) increments: Option<Increments>,
 }
 
-/// What the parts of an unsealed file hold together.
+/// The record count and last block of all parts of an unsealed file.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Increments {
-    pub(super) lines: usize,
+    #[serde(rename = "lines")]
+    pub(super) records: usize,
     pub(super) last_block: Option<u64>,
 }
 
@@ -135,7 +136,7 @@ pub(super) struct Origin {
     pub(super) cluster: String,
     pub(super) site: u16,
     pub(super) log: String,
-    /// A recovery keeps the log's ID, but may replace its blocks.
+    /// Identifies the last recovery, which keeps the log's ID but may replace its blocks.
     pub(super) newest_restore: u64,
 }
 
@@ -151,7 +152,7 @@ pub(super) struct Manifest {
     /// The log segment where the next backup first looks for new blocks.
     pub(super) segment: u64,
     pub(super) shards: Vec<Shard>,
-    /// By path below the books' directory.
+    /// The books' files, by path relative to their directory.
     pub(super) books: BTreeMap<String, BookFile>,
     /// Set in format 2: the top pages of the index, which hold further rows and books.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -196,7 +197,7 @@ impl Manifest {
         self.merged(self)
     }
 
-    /// The head of both manifests together.
+    /// Returns a head that ends, in each shard, at the later end of both manifests.
     pub(super) fn merged(&self, next: &Self) -> Self {
         let shards = self.shards.iter().zip(&next.shards).map(|(own, next)| {
             let end = std::cmp::max_by_key(own.end, next.end, |end| end.index);

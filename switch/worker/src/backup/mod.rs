@@ -15,8 +15,6 @@
 //! | `ship`, `offsite` | the off-site copy: uploading, fetching and pruning it |
 //! | `restore` | rebuilding a data directory |
 //! | `destination` | keeping a site from starting on an incomplete restore |
-//!
-//! Tested by `tests.rs`, and with real processes by `tests/it/backup.rs`.
 
 mod blocks;
 mod book_files;
@@ -39,11 +37,11 @@ use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub use create::{Created, Site, Snapshot, create};
+pub use create::{CreatedBackup, Site, Snapshot, create};
 pub use destination::{Destination, INCOMPLETE, require_empty};
-pub use follow::Follower;
+pub use follow::TailWriter;
 pub use manifest::Position;
-pub use offsite::{Action, Pruned, Remote, Wanted, fetch, folders, prune};
+pub use offsite::{Action, Pruned, Remote, Selection, fetch, folders, prune};
 pub use restore::{Backup, Restored};
 pub use rows::{RowQuery, read_rows};
 pub use ship::{is_shipped, ship};
@@ -152,8 +150,8 @@ fn lock(dir: &Path) -> Result<std::fs::File, Error> {
     }
 }
 
-/// Precedes each change on disk. Tests stop at each in turn; errors trigger no cleanup, so that
-/// equals a kill.
+/// Precedes each change on disk. Tests fail each call in turn, which simulates a kill because
+/// errors trigger no cleanup.
 fn crash_point() -> Result<(), Error> {
     #[cfg(test)]
     tests::count_down()?;

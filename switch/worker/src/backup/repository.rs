@@ -21,20 +21,19 @@ use rustix::fs::{Advice, fadvise};
 use super::manifest::{Manifest, Object, Sha};
 use super::{Error, index, names, remove_file, sync, write_file};
 
-/// Manifests that are kept.
-pub(super) const KEPT: usize = if cfg!(test) { 3 } else { 48 };
-/// The newest manifests, whose tails are kept too.
+pub(super) const MANIFESTS_KEPT: usize = if cfg!(test) { 3 } else { 48 };
+/// How many of the newest manifests also keep their tails.
 const KEPT_WITH_TAILS: usize = 3;
 /// Uncompressed size at which an object is written. Tests need several objects from little data.
 pub(super) const OBJECT_BYTES: usize = if cfg!(test) { 2 << 10 } else { 16 << 20 };
-/// An object's last item may exceed that size.
+/// The limit for an object, whose last item may take it beyond `OBJECT_BYTES`.
 pub(super) const OBJECT_BYTES_MAX: usize = OBJECT_BYTES + 2 * storage::BATCH_BYTES_LIMIT;
 const MANIFEST_BYTES_MAX: u64 = 4 << 30;
 const ZSTD_LEVEL: i32 = 1;
 /// Begins a zstd frame of eight bytes that decoders skip.
 const SKIPPED_FRAME: [u8; 8] = [0x50, 0x2a, 0x4d, 0x18, 8, 0, 0, 0];
 
-/// A place for objects.
+/// Storage for objects.
 pub(super) trait Store {
     fn put(&self, content: &[u8]) -> Result<Object, Error>;
     fn get(&self, object: &Object) -> Result<Vec<u8>, Error>;
@@ -43,8 +42,8 @@ pub(super) trait Store {
 
 pub(super) struct Repository {
     dir: PathBuf,
-    /// Bytes of the objects that this process has added.
-    added: Cell<u64>,
+    /// The size of the objects that this process has added.
+    added_bytes: Cell<u64>,
     /// See [`Self::begin`].
     salt: Option<u64>,
     /// Objects of the previous backup, by the hash of their content.
@@ -56,7 +55,7 @@ impl Repository {
     /// Readers take no lock: the medium may be read-only, and a backup must not wait for them.
     pub(super) fn reader(dir: &Path) -> Self {
         let (added, reusable) = Default::default();
-        Self { dir: dir.to_owned(), added, salt: None, reusable, _lock: None }
+        Self { dir: dir.to_owned(), added_bytes: added, salt: None, reusable, _lock: None }
     }
 
     pub(super) fn writer(dir: &Path) -> Result<Self, Error> {
@@ -85,8 +84,8 @@ impl Repository {
         self.reusable.borrow_mut().extend(objects.iter().filter_map(by_content));
     }
 
-    pub(super) fn added(&self) -> u64 {
-        self.added.get()
+    pub(super) fn added_bytes(&self) -> u64 {
+        self.added_bytes.get()
     }
 
     pub(super) fn manifest_path(&self, number: u64) -> PathBuf {
@@ -131,8 +130,8 @@ impl Repository {
         Ok(())
     }
 
-    /// The numbers of the manifests, ascending.
-    pub(super) fn numbers(&self) -> Result<Vec<u64>, Error> {
+    /// Returns the sequence numbers of the manifests, ascending.
+    pub(super) fn manifest_numbers(&self) -> Result<Vec<u64>, Error> {
         Ok(names(&self.dir.join("manifests"))?
             .iter()
             .filter_map(|it| manifest_number(it))
@@ -172,8 +171,8 @@ impl Repository {
 
     /// Deletes the oldest manifests and tails, and then the objects that no manifest lists.
     pub(super) fn prune(&self) -> Result<(), Error> {
-        let numbers = self.numbers()?;
-        let (old, kept) = numbers.split_at(numbers.len().saturating_sub(KEPT));
+        let numbers = self.manifest_numbers()?;
+        let (old, kept) = numbers.split_at(numbers.len().saturating_sub(MANIFESTS_KEPT));
         old.iter().try_for_each(|number| remove_file(&self.manifest_path(*number)))?;
         sync(&self.dir.join("manifests"))?;
         if let Some(number) = kept.iter().nth_back(KEPT_WITH_TAILS - 1) {
@@ -213,7 +212,7 @@ impl Store for Repository {
         }
         write_file(&path, &bytes)?;
         self.compressed(&object)?;
-        self.added.set(self.added.get() + object.bytes);
+        self.added_bytes.set(self.added_bytes.get() + object.bytes);
         Ok(object)
     }
 
@@ -244,7 +243,7 @@ pub(super) fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {
     zstd::bulk::decompress(bytes, size as usize).ok()
 }
 
-/// Other programs' files are left alone.
+/// Whether a file is an unfinished or unused object. Other programs' files are left alone.
 fn is_garbage(name: &str, used: &HashSet<Sha>) -> bool {
     match name.strip_prefix('.').and_then(|name| name.strip_suffix(".tmp")) {
         Some(unfinished) => Sha::parse(unfinished).is_some(),
@@ -257,7 +256,7 @@ pub(super) fn read_from_disk(path: &Path, bytes_max: u64) -> Result<Vec<u8>, Err
     let read = || -> io::Result<Vec<u8>> {
         let file = File::open(path)?;
         let mut bytes = Vec::with_capacity(file.metadata()?.len().min(bytes_max) as usize);
-        // Only advice: not every file system takes it.
+        // This is only advice, which some file systems do not support.
         let _ = fadvise(&file, 0, None, Advice::DontNeed);
         (&file).take(bytes_max).read_to_end(&mut bytes)?;
         let _ = fadvise(&file, 0, None, Advice::DontNeed);

@@ -13,12 +13,12 @@ use storage::{Checkpoints, Log, Notify};
 
 use super::manifest::{Manifest, Position, Shard};
 use super::repository::{Repository, Store, items};
-use super::tail::{Chain, Tail};
+use super::tail::{Tail, TailChain};
 use super::{Error, book_files, crash_point, rows};
 use crate::config::{Config, HISTORY};
 use crate::engine::{ApplyError, Engine, EngineConfig, Now, Outputs, Restore};
 use crate::replica::{Base, Members};
-use crate::worker::{store_settled, write_checkpoint};
+use crate::worker::{store_final, write_checkpoint};
 
 /// The term of all restored blocks. The new cluster has had no election.
 const TERM: u64 = 1;
@@ -26,7 +26,7 @@ const TERM: u64 = 1;
 /// A backup whose files are all present.
 pub struct Backup {
     repository: Repository,
-    /// With the time, key and channels of the last tail.
+    /// The full backup's manifest, with the time, key and channels of the last tail.
     manifest: Manifest,
     tails: Vec<PathBuf>,
 }
@@ -45,7 +45,7 @@ impl Backup {
     /// that are not needed to reach that time.
     ///
     /// # Errors
-    /// Also [`Error::Mismatch`], if the backup cannot end at that time.
+    /// As [`Self::open`], or [`Error::Mismatch`] if the backup cannot end at that time.
     pub fn open_until(
         dir: &Path,
         number: Option<u64>,
@@ -53,7 +53,9 @@ impl Backup {
     ) -> Result<Self, Error> {
         let repository = Repository::reader(dir);
         let number = match number {
-            None => choose(&repository.numbers()?, until_ms, |number| repository.root(number))?,
+            None => choose_manifest(&repository.manifest_numbers()?, until_ms, |number| {
+                repository.root(number)
+            })?,
             number => number,
         };
         let number =
@@ -73,7 +75,7 @@ impl Backup {
             let why = format!("is from {}, which is after --until", rfc3339(self.time_ms(), 0));
             return Err(Error::mismatch(&self.path(), why));
         }
-        let Chain { files, head, gap } = Chain::find(dir, &self.manifest, until_ms)?;
+        let TailChain { files, head, gap } = TailChain::find(dir, &self.manifest, until_ms)?;
         let is_short = until_ms.is_some_and(|until_ms| head.time_ms < until_ms);
         let short = is_short.then(|| Error::mismatch(dir, "ends before --until"));
         if let Some(cause) = gap.or(short) {
@@ -84,7 +86,7 @@ impl Backup {
         Ok(())
     }
 
-    /// The number of its manifest.
+    /// The sequence number of its manifest.
     pub fn number(&self) -> u64 {
         self.manifest.number
     }
@@ -94,7 +96,7 @@ impl Backup {
         self.manifest.time_ms
     }
 
-    /// The check values of the key-encryption keys that it needs, with commas.
+    /// The comma-separated check values of the key-encryption keys that the backup needs.
     pub fn kek_check(&self) -> &str {
         &self.manifest.kek_check
     }
@@ -149,10 +151,10 @@ impl Backup {
         let disk = opening.finish(config.cluster, config.history.generation_keys);
         let disk = Arc::new(disk.map_err(Error::unavailable)?);
         let mut shards = Vec::new();
-        for (number, shard) in (0..).zip(&self.manifest.shards) {
-            let engine = self.checkpoint(config.engine(number), shard)?;
+        for (shard_id, shard) in (0..).zip(&self.manifest.shards) {
+            let engine = self.checkpoint(config.engine(shard_id), shard)?;
             allow_formats(&disk, &engine);
-            rows::load(&self.repository, (number, shard), &disk)?;
+            rows::load(&self.repository, (shard_id, shard), &disk)?;
             let mut replay = Replay { engine, position: shard.base, history: disk.clone() };
             self.replay(shard, &mut replay)?;
             self.check_rows(&replay)?;
@@ -204,9 +206,9 @@ impl Backup {
     }
 }
 
-/// The newest manifest up to `until_ms`, or else the oldest. A damaged one counts as later: the
-/// tails must reach that time anyway, so an older choice loses nothing.
-pub(super) fn choose(
+/// Returns the newest manifest up to `until_ms`, or else the oldest. A damaged one counts as too
+/// late: the tails must reach that time anyway, so an older choice loses nothing.
+pub(super) fn choose_manifest(
     numbers: &[u64],
     until_ms: Option<u64>,
     read: impl Fn(u64) -> Result<Manifest, Error>,
@@ -262,8 +264,10 @@ impl Restored {
         let (log, _) = opened.map_err(Error::unavailable)?;
         let checkpoints = log.checkpoints();
         log.close().map_err(Error::unavailable)?;
-        for (number, mut shard) in (0..).zip(self.shards) {
-            blocks(number).try_for_each(|block| shard.apply(&block)).map_err(Error::unavailable)?;
+        for (shard_id, mut shard) in (0..).zip(self.shards) {
+            blocks(shard_id)
+                .try_for_each(|block| shard.apply(&block))
+                .map_err(Error::unavailable)?;
             shard.store()?;
             shard.save(&checkpoints, Members::new(&[config.site.into()]))?;
         }
@@ -308,7 +312,7 @@ impl Replay {
     fn store(&mut self) -> Result<(), Error> {
         crash_point()?;
         allow_formats(&self.history, &self.engine);
-        store_settled(&mut self.engine, &self.history).map_err(Error::unavailable)?;
+        store_final(&mut self.engine, &self.history).map_err(Error::unavailable)?;
         while self.history.merge_step().map_err(Error::unavailable)? {}
         Ok(())
     }

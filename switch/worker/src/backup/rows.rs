@@ -1,4 +1,4 @@
-//! Final payments: read by the site, because only it can open its history, and copied to objects.
+//! Backs up the history's rows (final payments), through the site, which alone can open it.
 //!
 //! The history knows the age of rows only by epoch, so each query repeats up to millions of older
 //! rows. Fingerprints of the previous query's rows keep those from being stored again.
@@ -15,9 +15,9 @@ use super::manifest::{Sha, Shard};
 use super::repository::{OBJECT_BYTES, Repository, Store, read_from_disk};
 use super::{Error, crash_point, write_file};
 use crate::engine::{put_row, rows};
-use crate::worker::{Gap, Rows, read_chunk, split_chunk};
+use crate::worker::{Gap, RowWriter, read_chunk, split_chunk};
 
-/// Fingerprints kept for a shard. This exceeds the rows of the history's open epochs.
+/// The most fingerprints kept per shard. This exceeds the rows of the history's open epochs.
 const FINGERPRINTS_MAX: usize = 1 << 22;
 
 /// A row's sequence and the hash of its state. Big endian, so that bytes sort by sequence.
@@ -34,7 +34,7 @@ pub struct RowQuery {
     pub through: u64,
     /// The number of payments that this checkpoint leaves to the history.
     pub payments: u64,
-    /// The first sequence wanted.
+    /// The sequence number of the first payment to return.
     pub from: u64,
 }
 
@@ -94,7 +94,7 @@ pub(super) fn copy(
     write_file(&cache_path, cache)
 }
 
-/// If another Rust version hashes differently, some rows are merely stored twice.
+/// Fingerprints a row. If another Rust version hashes differently, rows are merely stored twice.
 fn fingerprint(sequence: u64, state: &[u8]) -> Fingerprint {
     let mut hasher = DefaultHasher::new();
     hasher.write(state);
@@ -104,15 +104,15 @@ fn fingerprint(sequence: u64, state: &[u8]) -> Fingerprint {
 /// Writes a shard's rows to a history.
 pub(super) fn load(
     repository: &Repository,
-    (number, shard): (u16, &Shard),
+    (shard_id, shard): (u16, &Shard),
     disk: &Arc<DiskHistory>,
 ) -> Result<(), Error> {
     let history: Arc<dyn History> = disk.clone();
-    let mut rows = Rows::new(&history, number, shard.end.index);
+    let mut rows = RowWriter::new(&history, shard_id, shard.end.index);
     for object in &shard.rows {
         let content = repository.get(object)?;
         crash_point()?;
-        // One write for each, because sequences ascend only within an object.
+        // Each object is written separately, because sequences ascend only within an object.
         rows.add(content).and_then(|()| rows.write()).map_err(Error::unavailable)?;
         while disk.merge_step().map_err(Error::unavailable)? {}
     }

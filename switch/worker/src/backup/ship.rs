@@ -1,4 +1,4 @@
-//! Decides which files the off-site copy lacks, and in which order it gets them.
+//! Uploads ("ships") the files that the off-site copy lacks, in a safe order.
 
 use std::collections::{BTreeSet, HashSet};
 use std::io::ErrorKind;
@@ -9,17 +9,17 @@ use serde::{Deserialize, Serialize};
 use super::manifest::{Manifest, Object};
 use super::offsite::{Action, Remote, stored_objects};
 use super::repository::{Repository, Store, manifest_number};
-use super::tail::Chain;
+use super::tail::TailChain;
 use super::{Error, write_file};
 
-const STATE: &str = "shipped";
+const STATE_FILE: &str = "shipped";
 const DAY_MS: u64 = 24 * 3600 * 1000;
-/// A backlog of tails is uploaded in such steps, which bounds what a failure repeats.
+/// The time span of the tails in one upload, which bounds the work that a failure repeats.
 const STEP_MS: u64 = 20_000;
 
 #[derive(Serialize, Deserialize)]
 struct State {
-    /// Each directory has its own, because all number their manifests from 1.
+    /// The remote folder. Each directory has its own, because all number their manifests from 1.
     folder: String,
     /// The [`Manifest::head`] of the last full backup that was uploaded completely.
     head: Option<Manifest>,
@@ -29,7 +29,7 @@ struct State {
 
 impl State {
     fn load(dir: &Path) -> Result<Option<Self>, Error> {
-        let path = dir.join(STATE);
+        let path = dir.join(STATE_FILE);
         match std::fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             bytes => serde_json::from_slice(&bytes.map_err(Error::io(&path))?)
@@ -37,7 +37,7 @@ impl State {
         }
     }
 
-    /// A folder holds one log, and a restore takes its highest number for the newest backup.
+    /// Whether `next` fits the folder, which holds one log and whose highest number is its newest.
     fn accepts(&self, next: &Manifest) -> bool {
         self.head
             .as_ref()
@@ -45,13 +45,13 @@ impl State {
     }
 
     fn save(&self, dir: &Path) -> Result<(), Error> {
-        write_file(&dir.join(STATE), &serde_json::to_vec(self).map_err(Error::unavailable)?)
+        write_file(&dir.join(STATE_FILE), &serde_json::to_vec(self).map_err(Error::unavailable)?)
     }
 }
 
 /// Whether an off-site copy of `dir` was begun.
 pub fn is_shipped(dir: &Path) -> bool {
-    dir.join(STATE).exists()
+    dir.join(STATE_FILE).exists()
 }
 
 /// Uploads a full backup, and returns its remote folder. A new copy goes to `new_folder`. If the
@@ -85,8 +85,8 @@ pub fn ship(
             it.objects().copied().collect()
         }
         None if state.head.is_none() => HashSet::new(),
-        // Each day's first upload replaces the objects that the remote has lost. A program that
-        // cannot list is offered all of them.
+        // Each day's first upload replaces the objects that the remote has lost. An upload program
+        // that cannot list gets all objects.
         _ => stored_objects(remote, &state.folder, dir).unwrap_or_default(),
     };
     if !stored.is_empty()
@@ -102,7 +102,7 @@ pub fn ship(
     upload(&missing(stored))?;
     upload(&[repository.manifest_path(number)])?;
     if let Some(earlier) = state.unconfirmed.or(state.head.as_ref().map(|head| head.number)) {
-        // Only the new manifest tells an emptied remote from a program that cannot list.
+        // Only the new manifest distinguishes an emptied remote from a program that cannot list.
         let listed = remote.list(&state.folder, dir, "manifests").unwrap_or_default();
         let has = |number| listed.iter().any(|(name, _)| manifest_number(name) == Some(number));
         state.unconfirmed = (!has(number)).then_some(earlier);
@@ -119,7 +119,7 @@ pub fn ship(
 /// Uploads the tails that continue the remote's last full backup.
 #[derive(Default)]
 pub(super) struct TailShipper {
-    /// The folder, and how far it reaches. A new process offers the last few minutes again.
+    /// The folder, and how far it reaches. A new process uploads the last few minutes again.
     reached: Option<(String, Manifest)>,
 }
 
@@ -128,7 +128,7 @@ impl TailShipper {
         &mut self,
         dir: &Path,
         remote: &dyn Remote,
-        goal: Option<&Manifest>,
+        target: Option<&Manifest>,
     ) -> Result<(), Error> {
         let waiting = || Error::unavailable("waiting for a full backup to be shipped");
         let Some(State { folder, head: Some(full), .. }) = State::load(dir)? else {
@@ -140,11 +140,11 @@ impl TailShipper {
         };
         let (folder, reached) = self.reached.insert((folder, base));
         loop {
-            let Chain { files, head, .. } =
-                Chain::find(dir, reached, Some(reached.time_ms + STEP_MS))?;
+            let TailChain { files, head, .. } =
+                TailChain::find(dir, reached, Some(reached.time_ms + STEP_MS))?;
             if files.is_empty() {
                 let is_complete =
-                    goal.is_none_or(|goal| head.origin == goal.origin && head.covers(goal));
+                    target.is_none_or(|target| head.origin == target.origin && head.covers(target));
                 return if is_complete { Ok(()) } else { Err(waiting()) };
             }
             remote.transfer(Action::Upload, folder, dir, &files)?;

@@ -1,10 +1,10 @@
 //! Tails: files with the blocks that all shards committed between two snapshots.
 //!
-//! A tail is a series of objects, each after its SHA-256 and its length (u32, little endian). The
-//! last is a manifest without checkpoints, rows or books. The file is named by
+//! A tail is a series of objects, each preceded by its SHA-256 and its length (u32, little endian).
+//! The last is a manifest without checkpoints, rows or books. The file is named by
 //! [`Manifest::progress`], so names sort in log order whatever the clock does.
 //!
-//! Tails chain by position and name no full backup, so neither writer waits for the other.
+//! Tails connect by log position, not to a full backup, so the two writers are independent.
 
 use std::cell::RefCell;
 use std::fs::{self, File};
@@ -23,7 +23,7 @@ const OBJECTS_MAX: usize = 1 << 16;
 pub(super) struct Tail {
     path: PathBuf,
     file: File,
-    /// Each with the offset of its content.
+    /// The objects, each with the file offset of its content.
     objects: RefCell<Vec<(Object, u64)>>,
 }
 
@@ -85,7 +85,7 @@ impl Store for Tail {
     }
 }
 
-/// Empty unless the objects fill the file exactly.
+/// Lists the objects with their offsets, or none unless they fill the file exactly.
 fn list_objects(file: &File) -> std::io::Result<Vec<(Object, u64)>> {
     let (end, mut offset, mut objects) = (file.metadata()?.len(), 0, Vec::new());
     while offset + HEADER_BYTES <= end && objects.len() < OBJECTS_MAX {
@@ -129,7 +129,7 @@ pub(super) fn prune(dir: &Path, manifest: &Manifest) -> Result<(), Error> {
 }
 
 /// The intact tails that continue a backup.
-pub(super) struct Chain {
+pub(super) struct TailChain {
     pub(super) files: Vec<PathBuf>,
     /// See [`Manifest::head`].
     pub(super) head: Manifest,
@@ -137,7 +137,7 @@ pub(super) struct Chain {
     pub(super) gap: Option<Error>,
 }
 
-impl Chain {
+impl TailChain {
     /// Follows the tails until they include everything before `until_ms`, or else to their end.
     pub(super) fn find(dir: &Path, base: &Manifest, until_ms: Option<u64>) -> Result<Self, Error> {
         let mut chain = Self { files: Vec::new(), head: base.head(), gap: None };

@@ -11,7 +11,7 @@ use std::fs;
 use history::{DiskHistory, History};
 
 use super::manifest::Manifest;
-use super::repository::{KEPT, Repository, Store};
+use super::repository::{MANIFESTS_KEPT, Repository, Store};
 use super::*;
 use crate::bookkeeper::tests::scene::{self, Scene};
 use crate::config::{Config, HISTORY};
@@ -45,10 +45,10 @@ struct Fixture {
     dir: tempfile::TempDir,
     newest_restore: u64,
     level: Level,
-    /// Each block takes a millisecond from here.
+    /// The simulated time of the log's start. Each block adds a millisecond.
     start_ms: u64,
-    /// Gets the remaining blocks when the backup first asks for rows.
-    meanwhile: Cell<Option<Interruption>>,
+    /// A hook that gets the remaining blocks when the backup first requests rows.
+    interruption: Cell<Option<Interruption>>,
     _cluster: Cluster,
 }
 
@@ -66,11 +66,11 @@ impl Site for Fixture {
     }
 
     fn rows(&self, query: RowQuery) -> Result<Vec<u8>, Error> {
-        if let Some(meanwhile) = self.meanwhile.take() {
+        if let Some(meanwhile) = self.interruption.take() {
             let rest = &self.blocks[self.applied()..];
             meanwhile(&mut self.scene.borrow_mut(), rest);
         }
-        // Like a small history on disk, which has one epoch.
+        // This mimics a small history on disk, which has one epoch.
         let query = RowQuery { since: 0, ..query };
         Ok(read_rows(&*self.scene.borrow().history, query)?.to_vec())
     }
@@ -100,12 +100,12 @@ impl Fixture {
             newest_restore: 0,
             level: Level::NEWEST,
             start_ms: 0,
-            meanwhile,
+            interruption: meanwhile,
             _cluster: cluster,
         }
     }
 
-    /// Has one backup, with every kind of object.
+    /// Returns a fixture that has one backup, with every kind of object.
     fn backed_up() -> Self {
         let fixture = Self::new(0);
         fixture.advance(4);
@@ -121,7 +121,7 @@ impl Fixture {
         self.scene.borrow().base.index as usize
     }
 
-    /// Commits up to so many eighths of the log.
+    /// Commits the first `eighths` eighths of the log.
     fn advance(&self, eighths: usize) {
         let blocks = &self.blocks[self.applied()..self.blocks.len() * eighths / 8];
         self.scene.borrow_mut().commit(blocks);
@@ -131,7 +131,7 @@ impl Fixture {
         self.scene.borrow_mut().checkpoint();
     }
 
-    fn back_up(&self) -> Result<Created, Error> {
+    fn back_up(&self) -> Result<CreatedBackup, Error> {
         create(&self.config, self, self.dir.path())
     }
 
@@ -153,7 +153,7 @@ impl Fixture {
         destination.complete()
     }
 
-    /// Compares the restored state and every payment with a replay of so many blocks.
+    /// Compares the restored state and every payment with a replay of the first `blocks` blocks.
     fn assert_restored(&self, config: &Config, blocks: usize) {
         let expected = replayed(config, &self.blocks[..blocks]);
         let mut checkpoints = storage::checkpoints(config.worker_log().dir).unwrap();
@@ -215,10 +215,10 @@ fn every_backup_of_a_series_restores_exactly_the_committed_blocks() {
             if (eighths + nth) % 3 > 0 {
                 fixture.checkpoint();
             }
-            // The larger one fills an object before it is replaced.
-            fixture.scene.borrow_mut().propose_in_vain(&vec![0xff; [10, 3000][eighths % 2]]);
+            // The larger block fills an object before it is replaced.
+            fixture.scene.borrow_mut().log_uncommitted(&vec![0xff; [10, 3000][eighths % 2]]);
             fixture.advance(eighths);
-            fixture.scene.borrow_mut().propose_in_vain(b"uncommitted");
+            fixture.scene.borrow_mut().log_uncommitted(b"uncommitted");
             fixture.back_up().unwrap();
             fixture.assert_restores(None, fixture.applied());
         }
@@ -280,7 +280,7 @@ fn the_site_may_store_newer_rows_or_install_a_snapshot_during_a_backup() {
         let fixture = Fixture::new(0);
         fixture.advance(4);
         fixture.checkpoint();
-        fixture.meanwhile.set(Some(meanwhile));
+        fixture.interruption.set(Some(meanwhile));
         fixture.back_up().unwrap();
         fixture.assert_restores(None, fixture.blocks.len());
     }
@@ -297,9 +297,9 @@ fn a_history_that_is_incomplete_or_ahead_of_the_log_gives_no_backup() {
         let fixture = Fixture::new(0);
         fixture.advance(4);
         fixture.checkpoint();
-        fixture.meanwhile.set(Some(meanwhile));
+        fixture.interruption.set(Some(meanwhile));
         assert!(matches!(fixture.back_up(), Err(Error::Unavailable(_))));
-        assert!(fixture.repository().numbers().unwrap().is_empty());
+        assert!(fixture.repository().manifest_numbers().unwrap().is_empty());
     }
 }
 
@@ -415,7 +415,7 @@ fn a_second_writer_is_rejected_and_existing_data_is_never_replaced() {
 fn a_backup_killed_at_any_step_leaves_earlier_ones_whole() {
     let mut fixture = Fixture::backed_up();
     fixture.checkpoint();
-    (1..KEPT).for_each(|_| drop(fixture.back_up().unwrap()));
+    (1..MANIFESTS_KEPT).for_each(|_| drop(fixture.back_up().unwrap()));
     fixture.advance(7);
     fixture.checkpoint();
     fixture.advance(8);
@@ -429,16 +429,16 @@ fn a_backup_killed_at_any_step_leaves_earlier_ones_whole() {
         }
         let result = killed_after(steps, || fixture.back_up());
         let (repository, mut listed) = (fixture.repository(), std::collections::HashSet::new());
-        assert!(repository.numbers().unwrap().len() >= KEPT);
-        for number in repository.numbers().unwrap() {
+        assert!(repository.manifest_numbers().unwrap().len() >= MANIFESTS_KEPT);
+        for number in repository.manifest_numbers().unwrap() {
             for object in repository.manifest(number).unwrap().objects() {
                 repository.get(object).unwrap();
                 listed.insert(object.sha256);
             }
         }
-        if result.is_ok_and(|created| created.not_pruned.is_none()) {
+        if result.is_ok_and(|created| created.prune_error.is_none()) {
             assert!(steps > 5, "{steps}");
-            assert_eq!(repository.numbers().unwrap(), [2, 3, 4]);
+            assert_eq!(repository.manifest_numbers().unwrap(), [2, 3, 4]);
             assert_eq!(tree(&fixture.dir.path().join("objects")).len(), listed.len());
             break;
         }

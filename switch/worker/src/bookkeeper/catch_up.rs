@@ -1,7 +1,7 @@
-//! Reads the blocks that the queue no longer has from the log and its archives.
+//! Reads blocks from the log and its archives when the bookkeeper's queue no longer has them.
 //!
-//! A log also holds blocks that were replaced before they were committed. A [`Recovering`] tells
-//! them apart, as it does at a site's start. Tested by `tests.rs`.
+//! A log also holds blocks that were replaced before they were committed. A [`Recovering`] filters
+//! them out, as it does when a site starts.
 
 use std::ops::ControlFlow;
 
@@ -13,39 +13,40 @@ use super::site::Site;
 use crate::queues::books::Block;
 use crate::replica::{Base, HardState, Recovering, ReplicaConfig};
 
-/// Why the log does not lead a shard to its goal.
+/// Why a shard cannot reach its target block from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stuck {
-    /// The log has other blocks than the shard has booked.
+    /// The log's blocks differ from those that the shard has booked.
     Diverged,
     /// Blocks are gone, or cannot be read.
     Gap(String),
 }
 
-/// A shard on its way to a block that the site has applied.
-pub(super) struct Behind<'a> {
+/// A shard of the books that must catch up to a block that the site has applied.
+pub(super) struct Lagging<'a> {
     pub(super) shard: &'a mut Shard,
-    /// Why it has not arrived.
+    /// Why the shard has not reached its target.
     pub(super) stuck: Option<Stuck>,
-    goal: Base,
-    /// `None` once the read under way has nothing more for it.
+    target: Base,
+    /// Finds the committed blocks. `None` once the current read has no more for this shard.
     replica: Option<Recovering>,
 }
 
-impl<'a> Behind<'a> {
-    pub(super) fn new(shard: &'a mut Shard, goal: Base) -> Self {
-        Self { shard, stuck: None, goal, replica: None }
+impl<'a> Lagging<'a> {
+    pub(super) fn new(shard: &'a mut Shard, target: Base) -> Self {
+        Self { shard, stuck: None, target, replica: None }
     }
 }
 
-/// Brings each shard to its goal, or notes why it is stuck. The shards are in ascending order.
-pub(super) fn catch_up(site: &Site, all: &mut [Behind<'_>]) -> Result<(), Error> {
-    let behind = all.iter().filter(|it| it.shard.booked < it.goal.index);
+/// Brings each shard to its target, or records why it is stuck. `all` is sorted by shard ID.
+pub(super) fn catch_up(site: &Site, all: &mut [Lagging<'_>]) -> Result<(), Error> {
+    let behind = all.iter().filter(|it| it.shard.booked < it.target.index);
     let Some(first) = behind.clone().map(|it| it.shard.start.segment).min() else { return Ok(()) };
-    let is_sure = behind.clone().all(|it| it.shard.start.is_sure);
+    let is_verified = behind.clone().all(|it| it.shard.start.is_verified);
     let mut log = site.log()?;
     let mut is_readable = read(site, &mut log, first, all)?;
-    if !is_sure && log.segments().map_err(Error::log)?.first().is_some_and(|oldest| *oldest < first)
+    if !is_verified
+        && log.segments().map_err(Error::log)?.first().is_some_and(|oldest| *oldest < first)
     {
         is_readable = read(site, &mut log, 1, all)?;
     }
@@ -57,46 +58,46 @@ pub(super) fn catch_up(site: &Site, all: &mut [Behind<'_>]) -> Result<(), Error>
     Ok(())
 }
 
-/// Reads from a segment on, for as long as a shard needs it. Returns whether that part was sound.
+/// Reads from segment `first` while any shard needs more. Returns whether that part was intact.
 fn read(
     site: &Site,
     log: &mut WholeLog,
     first: u64,
-    all: &mut [Behind<'_>],
+    all: &mut [Lagging<'_>],
 ) -> Result<bool, Error> {
     all.iter_mut().for_each(|behind| behind.begin(site));
     let mut reading = all.iter().filter(|behind| behind.replica.is_some()).count();
     if reading == 0 {
         return Ok(true);
     }
-    let mut taken = Ok(());
+    let mut handled = Ok(());
     let read = log.read(first..=u64::MAX, &mut |at| {
-        let found = all.binary_search_by_key(&at.frame.shard, |behind| behind.shard.number);
-        if let Some(behind) = found.ok().map(|place| &mut all[place])
+        let found = all.binary_search_by_key(&at.frame.shard, |behind| behind.shard.id);
+        if let Some(behind) = found.ok().map(|index| &mut all[index])
             && behind.replica.is_some()
         {
-            taken = site.go_on().and_then(|()| behind.take(site, &at));
+            handled = site.check_running().and_then(|()| behind.handle_frame(site, &at));
             reading -= usize::from(behind.replica.is_none());
         }
-        if taken.is_ok() && reading > 0 {
+        if handled.is_ok() && reading > 0 {
             ControlFlow::Continue(())
         } else {
             ControlFlow::Break(())
         }
     });
-    taken?;
+    handled?;
     for behind in all.iter_mut().filter(|behind| behind.replica.is_some()) {
         behind.give_up(read.as_ref().err().map(ToString::to_string));
     }
     Ok(read.is_ok())
 }
 
-impl Behind<'_> {
+impl Lagging<'_> {
     fn begin(&mut self, site: &Site) {
-        if self.shard.booked < self.goal.index && self.stuck != Some(Stuck::Diverged) {
-            let number = self.shard.number;
-            let config = ReplicaConfig { tail_bytes_max: 0, ..site.settings.replica(number) };
-            self.replica = Some(Recovering::from_base(config, site.view.ledger(number).base));
+        if self.shard.booked < self.target.index && self.stuck != Some(Stuck::Diverged) {
+            let shard_id = self.shard.id;
+            let config = ReplicaConfig { tail_bytes_max: 0, ..site.settings.replica(shard_id) };
+            self.replica = Some(Recovering::from_base(config, site.view.ledger(shard_id).base));
             self.stuck = None;
         }
     }
@@ -106,7 +107,7 @@ impl Behind<'_> {
         (self.replica, self.stuck) = (None, Some(Stuck::Gap(why.unwrap_or_else(gone))));
     }
 
-    fn take(&mut self, site: &Site, at: &FrameAt<'_>) -> Result<(), Error> {
+    fn handle_frame(&mut self, site: &Site, at: &FrameAt<'_>) -> Result<(), Error> {
         let (frame, Some(replica)) = (at.frame, &mut self.replica) else { return Ok(()) };
         let block = Block {
             index: frame.index,
@@ -121,7 +122,7 @@ impl Behind<'_> {
                 replica.block(block.index, block.term, block.chain, block.bytes).ok()
             }
             FrameKind::HardState => replica.hard_state(block.bytes).ok().map(|()| false),
-            // A snapshot took the place of blocks.
+            // A snapshot has replaced the blocks.
             FrameKind::Base if is_new => None,
             _ => return Ok(()),
         };
@@ -134,9 +135,9 @@ impl Behind<'_> {
             self.apply(site, &block)?;
         } else {
             if frame.kind == FrameKind::Block
-                && (block.index, block.chain) == (self.goal.index, self.goal.chain)
+                && (block.index, block.chain) == (self.target.index, self.target.chain)
             {
-                // The site has applied it. The log need not say yet that it is committed.
+                // The site has applied this block, even if the log has not recorded its commit yet.
                 let state = HardState { term: 0, vote: 0, commit: block.index };
                 replica.hard_state(&state.encode()).map_err(Error::log)?;
             }
@@ -145,7 +146,7 @@ impl Behind<'_> {
         if frame.kind == FrameKind::Block && self.stuck.is_none() {
             self.shard.note_segment(last, at.at.segment);
         }
-        if site.view.ledger(self.shard.number).has_closed() {
+        if site.view.ledger(self.shard.id).has_closed() {
             self.shard.write(site)?;
         }
         Ok(())
@@ -173,7 +174,7 @@ impl Behind<'_> {
         if self.shard.apply(site, block)?.is_err() {
             self.stuck = Some(Stuck::Diverged);
         }
-        if self.stuck.is_some() || self.shard.booked >= self.goal.index {
+        if self.stuck.is_some() || self.shard.booked >= self.target.index {
             self.replica = None;
         }
         Ok(())

@@ -1,7 +1,7 @@
-//! `changes/MONTH.jsonl`: who changed what, when and why. These records outlive the log.
+//! The audit trail, `changes/MONTH.jsonl`: who changed what, when and why. It outlives the log.
 //!
-//! A line is a record as `payswitch log dump` prints it, so it holds no key. Blocks are read again
-//! after a crash, so a line is appended only if its month lacks it. Tested by `tests.rs`.
+//! Each line is a log record as `payswitch log dump` prints it, so it holds no key. Blocks are read
+//! again after a crash, so a line is appended only if its month's file lacks it.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fmt::{self, Write as _};
@@ -22,43 +22,43 @@ use crate::engine::RestoreStep;
 use crate::engine::record::{Record, Stamped};
 
 const DIR: &str = "changes";
-/// Another site copies about this much at a time.
+/// The approximate size of the parts in which another site copies the audit trail.
 const PART_BYTES: u64 = if cfg!(test) { 300 } else { 1 << 20 };
 
-/// An operator's record.
+/// An entry of the audit trail.
 pub(super) struct Change {
     position: Position,
-    /// JSON, with its end of line.
+    /// The entry as JSON, with a trailing newline.
     line: String,
 }
 
 impl Change {
-    /// The change, if any, that the record at this place of this block makes. The engine has not
-    /// applied that record yet.
+    /// Returns the entry for the log record at `index` in `block`, if it is an audited change. The
+    /// engine must not have applied that record yet.
     pub(super) fn of(
         engine: &Engine,
-        (block, place): (u64, usize),
+        (block, index): (u64, usize),
         record: &Record<'_>,
         at_us: u64,
     ) -> Option<Self> {
         let shard = engine.shard();
         is_change(record, shard).then_some(())?;
-        let mut line = format!("{{\"shard\":{shard},\"block\":{block},\"record\":{place},");
+        let mut line = format!("{{\"shard\":{shard},\"block\":{block},\"record\":{index},");
         if let Record::Decision(decision) = record
-            && let Some(of) = engine.book_record(decision.sequence, 0)
+            && let Some(payment) = engine.book_record(decision.sequence, 0)
         {
-            // Writing to a String cannot fail, and these numbers need no escapes.
+            // Writing to a String cannot fail, and these IDs need no escapes.
             let _ = write!(
                 line,
                 "\"transaction_id\":\"{}\",\"mch_id\":\"{}\",\"out_trade_no\":\"{}\",\
                  \"currency\":\"{}\",",
-                of.transaction_id, of.mch_id, of.out_trade_no, of.currency
+                payment.transaction_id, payment.mch_id, payment.out_trade_no, payment.currency
             );
         }
         let mut dump = String::new();
         Stamped { at_us, record: record.clone() }.to_json(&mut dump);
         line.extend([dump.strip_prefix('{')?, "\n"]);
-        let position = Position { at_us, shard: shard.into(), block, record: place as u64 };
+        let position = Position { at_us, shard: shard.into(), block, record: index as u64 };
         Some(Self { position, line })
     }
 
@@ -86,7 +86,7 @@ fn is_change(record: &Record<'_>, shard: u16) -> bool {
         Record::Resent { operator, .. } => !operator.as_bytes().is_empty(),
         Record::RefundStart(start) => start.by.is_some(),
         Record::AccountPut(put) => put.mch_id.is_some() || shard == 0,
-        // It changes nothing that the merchant or staff could notice.
+        // Rewrapping keys changes nothing that is visible to the merchant or to staff.
         Record::SettingsPut(put) if put.rewrapped_keys.is_some() => false,
         Record::SettingsPut(put) => put.mch_id.is_some() || shard == 0,
         Record::Restore(it) => {
@@ -97,7 +97,7 @@ fn is_change(record: &Record<'_>, shard: u16) -> bool {
                     Lost(_) | Named(..) | Importing | Covered { .. } | Unlisted(_)
                 )
         }
-        // Every shard has these.
+        // Every shard logs these records, so only those of shard 0 count.
         Record::Members(_) | Record::ChannelNamed(_) | Record::Level(..) | Record::FirstId(_) => {
             shard == 0
         }
@@ -120,13 +120,12 @@ fn file_name(at_us: u64) -> String {
     format!("{}.jsonl", day.rsplit_once('-').map_or(&*day, |(month, _)| month))
 }
 
-/// The lines that were written to their end.
+/// Returns the lines that end with a newline.
 fn whole_lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     bytes.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"))
 }
 
-/// The writer.
-pub(super) struct Changes {
+pub(super) struct ChangeWriter {
     dir: PathBuf,
     month: Option<Month>,
 }
@@ -135,12 +134,12 @@ pub(super) struct Changes {
 struct Month {
     path: PathBuf,
     file: File,
-    /// Those of its lines. Another version may print the same record differently.
+    /// The positions of the file's entries. Their text may differ between versions.
     known: HashSet<Position>,
     is_synced: bool,
 }
 
-impl Changes {
+impl ChangeWriter {
     pub(super) fn new(books: &Path) -> Self {
         Self { dir: books.join(DIR), month: None }
     }
@@ -150,7 +149,7 @@ impl Changes {
             let month = self.month(self.dir.join(file_name(position.at_us)))?;
             if month.known.insert(*position) {
                 month.is_synced = false;
-                month.file.write_all(line.as_bytes()).map_err(Error::at(&month.path))?;
+                month.file.write_all(line.as_bytes()).map_err(Error::io(&month.path))?;
             }
         }
         Ok(())
@@ -159,7 +158,7 @@ impl Changes {
     /// Makes all lines durable.
     pub(super) fn sync(&mut self) -> Result<(), Error> {
         if let Some(month) = self.month.as_mut().filter(|month| !month.is_synced) {
-            month.file.sync_data().map_err(Error::at(&month.path))?;
+            month.file.sync_data().map_err(Error::io(&month.path))?;
             month.is_synced = true;
         }
         Ok(())
@@ -172,7 +171,7 @@ impl Changes {
         }
         let month = match self.month.take() {
             Some(month) => month,
-            None => Month::open(&self.dir, &path).map_err(Error::at(&path))?,
+            None => Month::open(&self.dir, &path).map_err(Error::io(&path))?,
         };
         Ok(self.month.insert(month))
     }
@@ -193,7 +192,7 @@ impl Month {
     }
 }
 
-/// The place of a change among all. It is the same at every site.
+/// The sort key and cursor of a change, which is the same at every site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 pub struct Position {
     at_us: u64,
@@ -208,29 +207,29 @@ impl fmt::Display for Position {
     }
 }
 
-/// A text is no [`Position`].
+/// The error for a string that is not a valid [`Position`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected the `next` cursor of an earlier response")]
-pub struct NoPosition;
+pub struct InvalidCursor;
 
 impl FromStr for Position {
-    type Err = NoPosition;
+    type Err = InvalidCursor;
 
-    fn from_str(text: &str) -> Result<Self, NoPosition> {
+    fn from_str(text: &str) -> Result<Self, InvalidCursor> {
         let numbers: Result<Vec<u64>, _> = text.split('-').map(str::parse).collect();
-        let [at_us, shard, block, record] = numbers.map_err(|_| NoPosition)?[..] else {
-            return Err(NoPosition);
+        let [at_us, shard, block, record] = numbers.map_err(|_| InvalidCursor)?[..] else {
+            return Err(InvalidCursor);
         };
         Ok(Self { at_us, shard, block, record })
     }
 }
 
-/// Some changes, newest first.
+/// A page of the audit trail, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// The lines of the files.
+    /// The entries, as parsed JSON.
     pub changes: Vec<Value>,
-    /// Where the next page begins; `None`: there are no older changes.
+    /// Where the next page begins, or `None` if there are no older changes.
     pub next: Option<Position>,
 }
 
@@ -300,12 +299,12 @@ pub fn accounts(books: &Path) -> io::Result<BTreeSet<String>> {
     Ok(accounts.filter(|it| !it.is_empty()).map(str::to_owned).collect())
 }
 
-/// Some lines exactly as stored, newest month first, and the cursor for more. The first cursor is
-/// empty. `None`: there are no more.
+/// Returns the next lines exactly as stored, newest month first, with the next cursor, or `None` at
+/// the end. The first cursor is the empty string.
 ///
 /// # Errors
 /// A file cannot be read.
-pub fn part(books: &Path, cursor: &str) -> io::Result<Option<(String, String)>> {
+pub fn read_part(books: &Path, cursor: &str) -> io::Result<Option<(String, String)>> {
     let after = cursor.split_once('.').and_then(|(month, at)| Some((month, at.parse().ok()?)));
     for path in months(&books.join(DIR))? {
         let month = path.file_stem().unwrap_or_default().to_string_lossy();

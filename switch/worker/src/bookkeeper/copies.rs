@@ -1,7 +1,7 @@
-//! Adds what a backfill cannot recover, and another site has: tags and the audit trail.
+//! Copies from another site what a backfill cannot recover: tags and the audit trail.
 //!
-//! The admin server fetches them, and the writing thread stores them. Both only add what is
-//! missing, so any step can be repeated. Tested by `tests.rs`.
+//! The admin server fetches them, and the writer thread stores them. Both only add what is missing,
+//! so any step can be repeated.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File};
@@ -20,28 +20,28 @@ use super::site::Site;
 use super::view::{View, locked};
 use crate::clock;
 
-const PROGRESS: &str = "state/copied";
+const PROGRESS_FILE: &str = "state/copied";
 
 /// Data from another site.
 pub enum Copied {
     /// Lines of the audit trail.
     Trail(String),
-    /// Tags for the lines of a file, by transaction ID.
+    /// Tags for the records of a file, by transaction ID.
     Tags(FileName, BTreeMap<u64, Tags>),
 }
 
-/// An error concerns only that file, and does not stop the books.
-type Stored = Result<(), books::Error>;
+/// The result of storing a copy. An error affects one file, and does not stop the books.
+type StoreResult = Result<(), books::Error>;
 
-/// What the writing thread shares with the one task that fetches.
+/// The state that the writer thread shares with the single task that fetches copies.
 #[derive(Default)]
 pub struct Copies {
     gaps: AtomicU64,
-    waiting: Mutex<Option<(Copied, oneshot::Sender<Stored>)>>,
+    waiting: Mutex<Option<(Copied, oneshot::Sender<StoreResult>)>>,
 }
 
 impl Copies {
-    /// Rises whenever there may be more to copy.
+    /// Returns a counter that rises whenever there may be more to copy.
     pub fn gaps(&self) -> u64 {
         self.gaps.load(Ordering::Acquire)
     }
@@ -50,19 +50,19 @@ impl Copies {
         self.gaps.fetch_add(1, Ordering::Release);
     }
 
-    /// The result comes once the data is durable. There is none if the books fail or backfill.
-    pub fn store(&self, copied: Copied) -> oneshot::Receiver<Stored> {
+    /// Queues data to store durably. No result arrives if the books fail or are backfilling.
+    pub fn store(&self, copied: Copied) -> oneshot::Receiver<StoreResult> {
         let (sender, result) = oneshot::channel();
         *locked(&self.waiting) = Some((copied, sender));
         result
     }
 }
 
-/// The files for which one other site has nothing more, so that a restart does not ask again.
+/// The files already copied from one other site, so that a restart does not request them again.
 pub struct Progress {
     site: u16,
     done: HashSet<String>,
-    /// A backfill deletes the file, which also voids what is still written through this handle.
+    /// The list on disk. A backfill deletes it, which also voids later writes to this handle.
     file: File,
 }
 
@@ -72,39 +72,39 @@ impl Progress {
     /// # Errors
     /// The disk fails.
     pub fn open(view: &View, site: u16) -> io::Result<Self> {
-        let path = view.dir().join(PROGRESS);
+        let path = view.dir().join(PROGRESS_FILE);
         let file = File::options().read(true).append(true).create(true).open(path)?;
         let done = io::read_to_string(&file)?.lines().map(String::from).collect();
         Ok(Self { site, done, file })
     }
 
-    /// Whether the name was listed when this was opened.
+    /// Whether the file was marked as copied when the list was opened.
     pub fn has(&self, name: &str) -> bool {
         self.done.contains(&format!("{} {name}", self.site))
     }
 
-    /// Lists a name. A failure only repeats work.
+    /// Marks a file as copied. A failure only repeats work.
     pub fn add(&self, name: &str) {
         drop((&self.file).write_all(format!("{} {name}\n", self.site).as_bytes()));
     }
 }
 
-/// Begins anew, because a backfill has skipped blocks.
+/// Resets the progress, because a backfill has skipped blocks.
 pub(super) fn reset(site: &Site) -> Result<(), Error> {
-    let path = site.view.dir().join(PROGRESS);
+    let path = site.view.dir().join(PROGRESS_FILE);
     site.view.copies().note_gap();
     match fs::remove_file(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(Error::at(&path)),
+        removed => removed.map_err(Error::io(&path)),
     }
 }
 
-/// Names the file whose seal is being replaced, so that a start can complete that.
+/// Returns the path of a marker that names the file being resealed, so a restart can finish.
 pub(super) fn resealing_path(site: &Site, shard: u16) -> PathBuf {
     site.state_path(shard).with_extension("resealing")
 }
 
-/// Stores what waits. Returns whether there was work.
+/// Stores the queued data, if any. Returns whether there was work.
 pub(super) fn step(site: &Site, shards: &mut [Shard]) -> Result<bool, Error> {
     let waiting = locked(&site.view.copies().waiting).take();
     let Some((copied, sender)) = waiting else { return Ok(false) };
@@ -118,7 +118,7 @@ pub(super) fn step(site: &Site, shards: &mut [Shard]) -> Result<bool, Error> {
         }
         Copied::Tags(name, tags) => {
             if let Some(shard) =
-                shards.get_mut(usize::from(name.shard)).filter(|it| !it.is_filling())
+                shards.get_mut(usize::from(name.shard)).filter(|it| !it.is_backfilling())
             {
                 drop(sender.send(add_tags(site, shard, name, &tags)?));
             }
@@ -132,7 +132,7 @@ fn add_tags(
     shard: &mut Shard,
     name: FileName,
     tags: &BTreeMap<u64, Tags>,
-) -> Result<Stored, Error> {
+) -> Result<StoreResult, Error> {
     // Backups assume that an unsealed file only grows.
     site.view.ledger(name.shard).close(|file| file.name() == name);
     if site.view.ledger(name.shard).has_closed() {
@@ -143,15 +143,15 @@ fn add_tags(
         Err(error) => return Ok(Err(error)),
     };
     let mut new = Growing::new(name);
-    for line in old.lines() {
-        let tags = line.tags.or_else(|| tags.get(&line.transaction_id.as_u64()).cloned());
-        new.push(Line { tags, ..line });
+    for record in old.lines() {
+        let tags = record.tags.or_else(|| tags.get(&record.transaction_id.as_u64()).cloned());
+        new.push(Line { tags, ..record });
     }
     let marker = resealing_path(site, name.shard);
-    write_atomically(&marker, name.to_string().as_bytes()).map_err(Error::at(&marker))?;
+    write_atomically(&marker, name.to_string().as_bytes()).map_err(Error::io(&marker))?;
     site.seal(&new, chain)?;
-    fs::remove_file(&marker).map_err(Error::at(&marker))?;
-    // A store's page shows two local days, and loads them again.
+    fs::remove_file(&marker).map_err(Error::io(&marker))?;
+    // Stores' pages show two local days, so their tallies must be loaded again.
     if name.day >= Day::of(clock::now().wall_us / 1000).plus(-2) {
         site.view.ledger(name.shard).tallies = Default::default();
     }

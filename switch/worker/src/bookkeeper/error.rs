@@ -1,4 +1,4 @@
-//! Why the books stop.
+//! Errors that stop the bookkeeper.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,11 +9,11 @@ use crate::engine::ApplyError;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
-    /// The site stops. Memory is consistent, and may still be written.
+    /// The site is shutting down. The state in memory is consistent, and may still be written.
     #[error("interrupted by the site's shutdown")]
     Interrupted,
     #[error("the books' disk is nearly full")]
-    ShortOfDisk,
+    DiskFull,
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
     #[error(transparent)]
@@ -21,7 +21,7 @@ pub(super) enum Error {
     #[error("another process keeps books in {}: each site needs a books.dir of its own", .0.display())]
     Locked(PathBuf),
     #[error("{} belongs to another cluster: give this site another books.dir", .0.display())]
-    Foreign(PathBuf),
+    OtherCluster(PathBuf),
     #[error("the log cannot be read: {0}")]
     Log(String),
     #[error("block {index} of shard {shard} cannot be applied: {source}")]
@@ -33,8 +33,8 @@ pub(super) enum Error {
 }
 
 impl Error {
-    /// Makes the error of an operation on this file.
-    pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> Self {
+    /// Adds a path to an I/O error.
+    pub(super) fn io(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| Self::Io { path: path.to_owned(), source }
     }
 

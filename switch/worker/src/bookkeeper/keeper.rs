@@ -1,5 +1,6 @@
-//! The rounds of the writing thread: it books all that the worker has delivered, and then does one
-//! piece of slow work. It keeps booking during an ordinary write, unless full files pile up.
+//! The bookkeeper's main loop. Each round books the worker's deliveries (applied blocks, with a
+//! mark of the site's position), and then does one piece of slow work. Booking continues during an
+//! ordinary write, unless full files pile up.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -8,21 +9,20 @@ use books::Day;
 use storage::pace::{Backlog, Job};
 use tracing::error;
 
-use super::catch_up::{Behind, Stuck, catch_up};
+use super::catch_up::{Lagging, Stuck, catch_up};
 use super::error::Error;
 use super::offload::Offload;
 use super::shard::Shard;
 use super::site::Site;
-use super::{copies, fill, recount};
+use super::{backfill, copies, recount};
 use crate::clock;
 use crate::engine::record::Records;
 use crate::queues::books::{Blocks, Delivery, Mark, Position};
 
-/// How long lines stay in memory only, microseconds.
-const WRITE_US: u64 = 600_000_000;
-/// The time between two looks at the disk, microseconds.
-const LOOK_US: u64 = 1_000_000;
-/// A day's files are sealed so long after its end, in case a leader's clock is late, milliseconds.
+/// How long records may stay only in memory, microseconds.
+const WRITE_INTERVAL_US: u64 = 600_000_000;
+const DISK_CHECK_INTERVAL_US: u64 = 1_000_000;
+/// The delay before a finished day's files are sealed, in case a leader's clock is late.
 const AFTER_MIDNIGHT_MS: u64 = 60_000;
 
 const DIVERGED: &str = "the log differs from the blocks already recorded in the books";
@@ -31,13 +31,13 @@ pub(super) struct Keeper {
     pub(super) site: Site,
     shards: Vec<Shard>,
     deliveries: VecDeque<Delivery>,
-    /// That of the last delivery that was booked.
+    /// The mark of the last delivery that was booked.
     pub(super) mark: Option<Mark>,
     backlog: Backlog,
     /// The first segment whose archive is held for the books.
-    held: Option<u64>,
-    look_due_us: u64,
-    /// All that is unwritten since before this time is due, monotonic microseconds.
+    held_segment: Option<u64>,
+    disk_check_due_us: u64,
+    /// Shards unwritten since before this time are due for a write, monotonic microseconds.
     write_before_us: u64,
 }
 
@@ -46,8 +46,8 @@ impl Keeper {
     pub(super) fn open(site: Site, since_us: u64) -> Result<Self, Error> {
         let held = site.log()?.archives_held_from().map_err(Error::log)?;
         let mut shards = Vec::new();
-        for (number, files) in (0..).zip(site.files()?) {
-            let shard = Shard::open(&site, number, &files, held.unwrap_or(1))?;
+        for (shard_id, files) in (0..).zip(site.files()?) {
+            let shard = Shard::open(&site, shard_id, &files, held.unwrap_or(1))?;
             shards.push(Shard { since_us, ..shard });
         }
         let (deliveries, mark, backlog) = (VecDeque::new(), None, Backlog::default());
@@ -57,30 +57,29 @@ impl Keeper {
             deliveries,
             mark,
             backlog,
-            held,
-            look_due_us: 0,
+            held_segment: held,
+            disk_check_due_us: 0,
             write_before_us: 0,
         };
-        count_filling(&keeper.site, &keeper.shards);
+        count_backfilling(&keeper.site, &keeper.shards);
         keeper.hold_archives()?;
-        keeper.site.view.show(keeper.site.books.clone());
+        keeper.site.view.publish(keeper.site.books.clone());
         Ok(keeper)
     }
 
     /// Makes every shard that follows the log due to be written.
     pub(super) fn write_soon(&mut self) {
-        let following = self.shards.iter_mut().filter(|shard| shard.adrift.is_none());
+        let following = self.shards.iter_mut().filter(|shard| shard.detached.is_none());
         following.for_each(|shard| shard.unwritten_us = Some(0));
         self.write_before_us = 1;
     }
 
-    /// Makes the next look at the disk due.
     #[cfg(test)]
-    pub(super) fn look_now(&mut self) {
-        self.look_due_us = 0;
+    pub(super) fn check_disk_soon(&mut self) {
+        self.disk_check_due_us = 0;
     }
 
-    /// Whether it has booked a delivery.
+    /// Whether any delivery has been booked.
     pub(super) fn has_booked(&self) -> bool {
         self.mark.is_some()
     }
@@ -98,9 +97,9 @@ impl Keeper {
         worked
     }
 
-    /// Books what is left, for so long at most, and writes everything.
-    pub(super) fn finish(mut self, patience: Duration) -> Result<(), Error> {
-        self.site.deadline = Some(Instant::now() + patience);
+    /// Books the remaining deliveries for at most `timeout`, and writes everything.
+    pub(super) fn finish(mut self, timeout: Duration) -> Result<(), Error> {
+        self.site.deadline = Some(Instant::now() + timeout);
         let booked = match self.book_queue() {
             Err(Error::Interrupted) => Err(Error::Interrupted),
             booked => Ok(booked?),
@@ -110,7 +109,7 @@ impl Keeper {
         }
         self.hold_archives()?;
         booked?;
-        if self.shards.iter().any(Shard::is_filling) {
+        if self.shards.iter().any(Shard::is_backfilling) {
             return Ok(());
         }
         self.site.write_stopped(&Vec::from_iter(self.shards.iter().map(|shard| shard.booked)))
@@ -135,7 +134,7 @@ impl Keeper {
     /// Bounds memory: a busy round may close more files than its one write seals.
     fn write_backlog(&mut self) -> Result<(), Error> {
         for shard in &mut self.shards {
-            let closed = self.site.view.ledger(shard.number).closed();
+            let closed = self.site.view.ledger(shard.id).closed_count();
             if closed > 1 {
                 shard.write(&self.site)?;
             }
@@ -149,25 +148,25 @@ impl Keeper {
         site.delete_old_days(mark.now)?;
         let mut behind = Vec::new();
         for ((shard, position), blocks) in self.shards.iter_mut().zip(&mark.shards).zip(blocks) {
-            if shard.adrift.is_some() {
+            if shard.detached.is_some() {
                 continue;
             }
-            if !take(site, shard, blocks)? || !fits(site, shard, position, mark) {
-                shard.cast_off(site, DIVERGED)?;
+            if !book_blocks(site, shard, blocks)? || !matches_log(site, shard, position, mark) {
+                shard.detach(site, DIVERGED)?;
             } else if shard.booked < position.applied.index {
-                behind.push(Behind::new(shard, position.applied));
+                behind.push(Lagging::new(shard, position.applied));
             }
         }
         catch_up(site, &mut behind)?;
-        for Behind { shard, stuck, .. } in behind {
+        for Lagging { shard, stuck, .. } in behind {
             match stuck {
                 None => {}
-                Some(Stuck::Diverged) => shard.cast_off(site, DIVERGED)?,
+                Some(Stuck::Diverged) => shard.detach(site, DIVERGED)?,
                 Some(Stuck::Gap(why)) if has_later_checkpoint(site, shard)? => {
-                    shard.cast_off(site, &why)?
+                    shard.detach(site, &why)?
                 }
                 Some(Stuck::Gap(why)) => {
-                    return Err(Error::Log(format!("shard {}: {why}", shard.number)));
+                    return Err(Error::Log(format!("shard {}: {why}", shard.id)));
                 }
             }
         }
@@ -181,22 +180,23 @@ impl Keeper {
             self.write_soon();
         }
         let booked = mark.current.filter(|_| has_reached(&self.shards, mark));
-        if mark.now.mono_us >= self.look_due_us {
-            self.look_due_us = mark.now.mono_us + LOOK_US;
-            self.site.has_room()?;
-            self.site.look_at_lost();
+        if mark.now.mono_us >= self.disk_check_due_us {
+            self.disk_check_due_us = mark.now.mono_us + DISK_CHECK_INTERVAL_US;
+            self.site.has_space()?;
+            self.site.update_lost_alarm();
             self.hold_archives()?;
-            if self.shards.iter().any(|shard| shard.adrift.is_some()) {
-                fill::moor(&self.site, &mut self.shards, mark)?;
+            if self.shards.iter().any(|shard| shard.detached.is_some()) {
+                backfill::reattach(&self.site, &mut self.shards, mark)?;
                 return Ok(true);
             }
         }
         let booked_ms = booked.map_or(0, |booked| booked.wall_us / 1000);
         let today = Day::of(booked_ms.saturating_sub(AFTER_MIDNIGHT_MS));
-        let before_us = mark.now.mono_us.saturating_sub(WRITE_US).max(self.write_before_us);
-        let is_recovering = booked.is_none() || self.shards.iter().any(Shard::is_filling);
-        for shard in self.shards.iter_mut().filter(|shard| shard.adrift.is_none()) {
-            let mut ledger = self.site.view.ledger(shard.number);
+        let before_us =
+            mark.now.mono_us.saturating_sub(WRITE_INTERVAL_US).max(self.write_before_us);
+        let is_recovering = booked.is_none() || self.shards.iter().any(Shard::is_backfilling);
+        for shard in self.shards.iter_mut().filter(|shard| shard.detached.is_none()) {
+            let mut ledger = self.site.view.ledger(shard.id);
             ledger.close_before(today);
             // A restart should not depend on archives, which a full disk deletes.
             let needs_archives =
@@ -209,24 +209,24 @@ impl Keeper {
             if is_due && (is_recovering || needs_archives || shard.unwritten_us == Some(0)) {
                 return shard.write(&self.site).map(|()| true);
             } else if is_due {
-                let at = usize::from(shard.number);
+                let at = usize::from(shard.id);
                 return self.write_within_budget(at).map(|()| true);
             }
         }
         self.backlog = Backlog::default();
-        Ok(fill::step(&self.site, &mut self.shards, booked.map_or(0, |booked| booked.mono_us))?
+        Ok(backfill::step(&self.site, &mut self.shards, booked.map_or(0, |booked| booked.mono_us))?
             || recount::step(&self.site, &mut self.shards, mark.now.wall_us / 1000)?
             || copies::step(&self.site, &mut self.shards)?)
     }
 
-    /// Writes a shard, and keeps booking. Whatever has to wait for the write lifts its budget.
+    /// Writes a shard, and keeps booking. The write is throttled unless something waits for it.
     pub(super) fn write_within_budget(&mut self, at: usize) -> Result<(), Error> {
         let Self { site, shards, deliveries, mark, backlog, .. } = self;
         let mut write = shards[at].begin_write(site);
         let (mut hurry, mut booked) = (None, Ok(true));
         let meanwhile = &mut || {
             if hurry.is_none() {
-                booked = book_beside_write(site, shards, deliveries, mark);
+                booked = book_during_write(site, shards, deliveries, mark);
                 if let Err(error) = &booked {
                     // The write may wait long for disk space, and a ledger may be inconsistent.
                     site.view.withdraw(error.to_string());
@@ -239,29 +239,30 @@ impl Keeper {
             }
         };
         backlog.begin();
-        let offload = &mut Offload::To { thread: &site.file_thread, backlog: *backlog, meanwhile };
+        let offload =
+            &mut Offload::Thread { thread: &site.file_thread, backlog: *backlog, meanwhile };
         let written = write.run(site, offload);
         #[cfg(test)]
         site.was_paced.set(hurry.is_none());
-        // After a failed block, an interrupted write must not pass for a clean stop.
+        // After a failed block, an interrupted write must not look like a clean stop.
         booked.and(written)?;
         shards[at].end_write(site, &write);
         Ok(())
     }
 
-    /// Holds the archives that a start would read.
+    /// Retains the log archives that a restart would read.
     fn hold_archives(&mut self) -> Result<(), Error> {
         let first = self.shards.iter().map(|shard| shard.written_segment).min();
-        if first != self.held {
+        if first != self.held_segment {
             self.site.log()?.hold_archives(first).map_err(Error::log)?;
-            self.held = first;
+            self.held_segment = first;
         }
         Ok(())
     }
 }
 
-/// Books the queue during a write. `false`: the next delivery needs the log or a write of its own.
-fn book_beside_write(
+/// Books the queue. Returns `false` if the next delivery needs the log or a write of its own.
+fn book_during_write(
     site: &Site,
     shards: &mut [Shard],
     deliveries: &mut VecDeque<Delivery>,
@@ -269,11 +270,11 @@ fn book_beside_write(
 ) -> Result<bool, Error> {
     site.view.queue().take(deliveries);
     while let Some(Delivery { mark, blocks }) = deliveries.front() {
-        if site.view.ledgers().any(|ledger| ledger.closed() > 1) {
+        if site.view.ledgers().any(|ledger| ledger.closed_count() > 1) {
             return Ok(false);
         }
         for ((shard, position), blocks) in shards.iter_mut().zip(&mark.shards).zip(blocks) {
-            if !take(site, shard, blocks)? || !fits(site, shard, position, mark) {
+            if !book_blocks(site, shard, blocks)? || !matches_log(site, shard, position, mark) {
                 return Ok(false);
             }
         }
@@ -287,16 +288,16 @@ fn book_beside_write(
     Ok(true)
 }
 
-/// Notes that the shards have reached a mark, and up to when the books are complete.
+/// Records that the shards have reached a mark, and up to when the books are complete.
 fn publish(site: &Site, shards: &mut [Shard], mark: &Mark) {
     for (shard, position) in shards.iter_mut().zip(&mark.shards) {
         shard.note_segment(position.last, mark.segment);
     }
-    count_filling(site, shards);
-    let figures = site.view.figures();
-    let is_whole = !shards.iter().any(Shard::is_filling) && has_reached(shards, mark);
+    count_backfilling(site, shards);
+    let figures = site.view.metrics();
+    let is_complete = !shards.iter().any(Shard::is_backfilling) && has_reached(shards, mark);
     let has_advanced = mark.watermark_ms > figures.as_of_ms.value();
-    if let Some(current) = mark.current.filter(|_| is_whole && has_advanced) {
+    if let Some(current) = mark.current.filter(|_| is_complete && has_advanced) {
         figures.lags_since_us.set(current.mono_us);
         figures.initial_lag_ms.set((current.wall_us / 1000).saturating_sub(mark.watermark_ms));
         figures.as_of_ms.set(mark.watermark_ms);
@@ -305,19 +306,19 @@ fn publish(site: &Site, shards: &mut [Shard], mark: &Mark) {
 
 /// Whether the shards that follow the log have booked all that the site had applied.
 fn has_reached(shards: &[Shard], mark: &Mark) -> bool {
-    let is_there = |(shard, position): (&Shard, &Position)| {
-        shard.adrift.is_some() || shard.booked >= position.applied.index
+    let is_caught_up = |(shard, position): (&Shard, &Position)| {
+        shard.detached.is_some() || shard.booked >= position.applied.index
     };
-    mark.shards.len() == shards.len() && shards.iter().zip(&mark.shards).all(is_there)
+    mark.shards.len() == shards.len() && shards.iter().zip(&mark.shards).all(is_caught_up)
 }
 
-fn count_filling(site: &Site, shards: &[Shard]) {
-    let filling = shards.iter().filter(|shard| shard.is_filling());
-    site.view.figures().filling.set(filling.count() as u64);
+fn count_backfilling(site: &Site, shards: &[Shard]) {
+    let filling = shards.iter().filter(|shard| shard.is_backfilling());
+    site.view.metrics().filling.set(filling.count() as u64);
 }
 
-/// Books those of a shard's blocks that are next. `false`: they do not continue its chain.
-fn take(site: &Site, shard: &mut Shard, blocks: &Blocks) -> Result<bool, Error> {
+/// Books a shard's next blocks. Returns `false` if they do not continue its hash chain.
+fn book_blocks(site: &Site, shard: &mut Shard, blocks: &Blocks) -> Result<bool, Error> {
     let mut oldest_us = None;
     for block in blocks.iter() {
         if block.index == shard.booked + 1 {
@@ -329,23 +330,23 @@ fn take(site: &Site, shard: &mut Shard, blocks: &Blocks) -> Result<bool, Error> 
         }
     }
     if let Some(oldest_us) = oldest_us {
-        site.view.figures().delay.record(clock::now().wall_us.saturating_sub(oldest_us));
+        site.view.metrics().delay.record(clock::now().wall_us.saturating_sub(oldest_us));
     }
     Ok(true)
 }
 
 /// Whether the site's log may hold the shard's last block. Books can be ahead of what a site has
 /// applied since its start, but never of its log.
-fn fits(site: &Site, shard: &Shard, position: &Position, mark: &Mark) -> bool {
+fn matches_log(site: &Site, shard: &Shard, position: &Position, mark: &Mark) -> bool {
     match shard.booked == position.applied.index {
-        true => site.view.ledger(shard.number).base.chain == position.applied.chain,
+        true => site.view.ledger(shard.id).base.chain == position.applied.chain,
         false => shard.booked <= position.last || mark.now.mono_us <= shard.since_us,
     }
 }
 
-/// Whether a checkpoint leads past the blocks that are gone.
+/// Whether a checkpoint is newer than the shard's last booked block.
 fn has_later_checkpoint(site: &Site, shard: &Shard) -> Result<bool, Error> {
     let mut all = storage::checkpoints(&site.log_dir).map_err(Error::log)?;
-    let indexes = all.list(shard.number).map_err(Error::log)?;
+    let indexes = all.list(shard.id).map_err(Error::log)?;
     Ok(indexes.first().is_some_and(|newest| *newest > shard.booked))
 }

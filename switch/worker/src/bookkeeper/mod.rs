@@ -1,44 +1,42 @@
 //! The bookkeeper: derives the books (docs/reference/books-format.md) from the blocks that the site
 //! has applied.
 //!
-//! It applies them to engines of its own, so no rule of money is written twice. It never changes a
-//! payment, and no payment waits for it: its threads have a low priority, and their failure
-//! only raises an alarm. After a failure it starts again from its files, as after a crash.
+//! It applies them to engines of its own, so no payment logic is duplicated. It never changes a
+//! payment, and no payment waits for it: its threads have a low priority, and their failure only
+//! raises an alarm. After a failure it starts again from its files, as after a crash.
 //!
 //! | file | what |
 //! |---|---|
-//! | `keeper` | the writing thread's rounds |
-//! | `ledger` | a shard in memory: its engine, the tags of open payments, the lines of unsealed files |
+//! | `keeper` | the writer thread's main loop |
+//! | `ledger` | a shard in memory: its engine, open payments' tags, unsealed files' records |
 //! | `tags` | the tags of recent and open payments |
 //! | `shard` | what a shard writes, and in which order |
 //! | `offload` | the thread for the slow steps of a write |
-//! | `state` | the file from which a shard goes on after a restart |
-//! | `site` | the disk, the log and the history, as the writing thread uses them |
+//! | `state` | the file from which a shard resumes after a restart |
+//! | `site` | the disk, the log and the history, as the writer thread uses them |
 //! | `catch_up` | blocks that are read from the log |
-//! | `fill` | lines whose blocks are gone |
+//! | `backfill` | rebuilding records whose blocks are gone |
 //! | `copies` | their tags and the audit trail, from other sites |
 //! | `retention` | the time by which `keep_days` deletes |
-//! | `review` | lines that a restored log has lost |
-//! | `risk`, `watch`, `recount` | the risk rules, their feed, and their means after a filling |
-//! | `changes` | what operators have done |
-//! | `questions` | the thread that answers, and its waiting places |
+//! | `lost` | records that a restored log has lost |
+//! | `risk`, `watch`, `recount` | the risk rules, their feed, and their means after a backfill |
+//! | `changes` | the audit trail |
+//! | `queries` | the thread that runs queries, and the limits of its queue |
 //! | `tally` | stores' totals for shopkeepers' pages |
-//! | `view` | what those who answer questions see |
-//!
-//! Tested by `tests.rs` with seeded histories and crashes, and by `tests/it/books`.
+//! | `view` | the books as queries see them |
 
+mod backfill;
 mod catch_up;
 pub mod changes;
 pub mod copies;
 mod error;
-mod fill;
 mod keeper;
 mod ledger;
+mod lost;
 mod offload;
-pub mod questions;
+pub mod queries;
 mod recount;
 mod retention;
-mod review;
 pub mod risk;
 mod shard;
 mod site;
@@ -76,20 +74,19 @@ use error::Error;
 use keeper::Keeper;
 use site::Site;
 
-/// Payments use any spare processor time for smaller batches. At the lowest priority, the books
-/// and the risk rules would therefore starve on a machine that has enough capacity for both.
+/// The writer's nice value. Payments use any spare CPU time for smaller batches, so at the lowest
+/// priority the books and risk rules would starve even on a machine with enough capacity.
 const WRITER_NICE: i32 = 5;
 /// Queries can wait for idle time.
 const QUERY_NICE: i32 = 19;
-/// The pause of a bookkeeper that has nothing to do.
-const IDLE: Duration = Duration::from_millis(50);
+const IDLE_PAUSE: Duration = Duration::from_millis(50);
 /// The pause after a failure. It doubles while failures follow each other.
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// How long a stopping site waits for its books, whose last writes sync several files for each shard.
 /// Supervisors allow a stop 60 s, of which providers' responses may take 35.
 const STOP_MAX: Duration = Duration::from_secs(20);
-/// The part of that time in which books that are behind still catch up.
+/// The part of `STOP_MAX` that lagging books may spend catching up.
 const CATCH_UP_MAX: Duration = Duration::from_millis(2500);
 
 /// Why the key for receipts cannot be used.
@@ -98,7 +95,7 @@ pub enum KeyFileError {
     /// The file cannot be read, or others can read it too.
     #[error(transparent)]
     Secret(#[from] SecretError),
-    /// It holds no such key.
+    /// The file holds no Ed25519 private key.
     #[error("{}: {source}. Create one with `openssl genpkey -algorithm ed25519`", path.display())]
     Malformed {
         /// The file.
@@ -120,7 +117,7 @@ pub fn read_key(path: &Path) -> Result<ReceiptKey, KeyFileError> {
 /// Starts a thread with this nice value, whose panic does not end the site.
 ///
 /// # Errors
-/// The system gives no thread.
+/// The thread cannot be spawned.
 pub fn spawn<T: Send + 'static>(
     name: &str,
     nice: i32,
@@ -144,7 +141,7 @@ impl Bookkeeper {
     /// Starts the thread, if the site keeps books.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// The thread cannot be spawned.
     pub fn start(
         config: &Config,
         view: Option<&View>,
@@ -154,19 +151,19 @@ impl Bookkeeper {
             release_archives(config);
             return Ok(None);
         };
-        let (config, shown) = (config.clone(), view.clone());
+        let (config, shared) = (config.clone(), view.clone());
         let thread = spawn("books", WRITER_NICE, move || {
-            let site = || Site::open(&config, &shown, Arc::clone(&history));
-            keep(&shown, &|since_us| Keeper::open(site()?, since_us))
+            let site = || Site::open(&config, &shared, Arc::clone(&history));
+            supervise(&shared, &|since_us| Keeper::open(site()?, since_us))
         })?;
         Ok(Some(Self { view, thread }))
     }
 
     /// Books what the stopped worker has left in the queue, and writes the growing files. Gives up
-    /// after `STOP_MAX`: the next start makes up for it.
+    /// after `STOP_MAX`: the next start books the rest.
     pub fn stop(self) {
         let Self { view, thread } = self;
-        view.ask_to_stop();
+        view.request_stop();
         thread.thread().unpark();
         let (done, awaited) = mpsc::channel();
         // A new thread has the caller's priority, so a busy machine does not starve the last writes.
@@ -182,7 +179,7 @@ impl Bookkeeper {
     }
 }
 
-/// Lets the archives go that were held for books which the site no longer keeps.
+/// Releases the log archives that were retained for books which the site no longer keeps.
 fn release_archives(config: &Config) {
     let Ok(mut log) = WholeLog::open(config.worker_log().dir) else { return };
     if let Err(error) = log.hold_archives(None) {
@@ -190,8 +187,8 @@ fn release_archives(config: &Config) {
     }
 }
 
-/// Keeps the books until the site stops. Returns the keeper, unless it has failed.
-fn keep(view: &View, open: &dyn Fn(u64) -> Result<Keeper, Error>) -> Option<Keeper> {
+/// Runs and restarts the keeper until the site stops. Returns it, unless it has failed.
+fn supervise(view: &View, open: &dyn Fn(u64) -> Result<Keeper, Error>) -> Option<Keeper> {
     let (mut pause, mut since_us) = (RETRY, 0);
     loop {
         let why = match catch_unwind(AssertUnwindSafe(|| run(open(since_us)?, view, &mut pause))) {
@@ -199,7 +196,7 @@ fn keep(view: &View, open: &dyn Fn(u64) -> Result<Keeper, Error>) -> Option<Keep
             Ok(Err(error)) => error.to_string(),
             Err(_) => "the books' thread panicked, which is a bug in payswitch".to_owned(),
         };
-        if view.figures().stopped().as_ref() != Some(&why) {
+        if view.metrics().stopped().as_ref() != Some(&why) {
             error!("books: stopped, will retry: {why}");
         }
         view.withdraw(why);
@@ -213,7 +210,7 @@ fn keep(view: &View, open: &dyn Fn(u64) -> Result<Keeper, Error>) -> Option<Keep
 }
 
 fn run(mut keeper: Keeper, view: &View, retry_pause: &mut Duration) -> Result<Keeper, Error> {
-    if view.figures().stopped().is_some() {
+    if view.metrics().stopped().is_some() {
         // The failure is over only when writing works again.
         keeper.write_soon();
     }
@@ -221,12 +218,12 @@ fn run(mut keeper: Keeper, view: &View, retry_pause: &mut Duration) -> Result<Ke
         match keeper.round() {
             Ok(true) | Err(Error::Interrupted) => {}
             Ok(false) => {
-                if keeper.has_booked() && view.figures().stopped().is_some() {
+                if keeper.has_booked() && view.metrics().stopped().is_some() {
                     info!("books: resumed");
-                    view.figures().set_stopped(None);
+                    view.metrics().set_stopped(None);
                     *retry_pause = RETRY;
                 }
-                thread::park_timeout(IDLE);
+                thread::park_timeout(IDLE_PAUSE);
             }
             Err(error) => return Err(error),
         }

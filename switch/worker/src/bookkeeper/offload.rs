@@ -1,5 +1,5 @@
-//! The thread that encodes and writes the books' files within the site's budget. The bookkeeper
-//! keeps applying blocks meanwhile, so that risk rules and queries do not wait for that budget.
+//! The thread that encodes and writes the books' files, throttled by the site's background budget.
+//! The bookkeeper keeps applying blocks meanwhile, so risk rules and queries do not wait.
 
 use std::io;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 
 use storage::pace::{Backlog, Job};
 
-use super::IDLE;
+use super::IDLE_PAUSE;
 
 pub(super) struct FileThread(Option<(Sender<Task>, JoinHandle<()>)>);
 
@@ -23,7 +23,7 @@ impl FileThread {
 }
 
 impl Drop for FileThread {
-    /// A bookkeeper that restarts after a panic must not meet a write of the previous one.
+    /// Joins the thread, so that no old write overlaps a bookkeeper that restarts after a panic.
     fn drop(&mut self) {
         if let Some((tasks, thread)) = self.0.take() {
             drop(tasks);
@@ -35,9 +35,9 @@ impl Drop for FileThread {
 /// Where the slow steps of a write run.
 pub(super) enum Offload<'a> {
     /// In the caller, at full speed.
-    No,
+    Inline,
     /// In the thread. The caller runs `meanwhile` at intervals.
-    To { thread: &'a FileThread, backlog: Backlog, meanwhile: &'a mut dyn FnMut() },
+    Thread { thread: &'a FileThread, backlog: Backlog, meanwhile: &'a mut dyn FnMut() },
 }
 
 impl Offload<'_> {
@@ -45,14 +45,14 @@ impl Offload<'_> {
         &mut self,
         step: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        let Self::To { thread: FileThread(Some((tasks, _))), backlog, meanwhile } = self else {
+        let Self::Thread { thread: FileThread(Some((tasks, _))), backlog, meanwhile } = self else {
             return step();
         };
         let ((done, result), backlog) = (mpsc::channel(), *backlog);
         drop(tasks.send(Box::new(move || drop(done.send(Job::Books.run(&backlog, step))))));
         loop {
             meanwhile();
-            match result.recv_timeout(IDLE) {
+            match result.recv_timeout(IDLE_PAUSE) {
                 Ok(result) => return result,
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => panic!("the books' file thread panicked"),

@@ -1,5 +1,5 @@
-//! The time by which `keep_days` deletes. It follows the clock back at once, but believes a jump
-//! ahead only after the site has run with it for a day. Downtime looks like such a jump.
+//! The clock by which `keep_days` deletes. It follows the wall clock backwards at once, but trusts
+//! a jump ahead only after the site has run with it for a day. Downtime looks like such a jump.
 
 use std::path::PathBuf;
 
@@ -15,7 +15,7 @@ const SAVE_EVERY_US: u64 = 600_000_000;
 pub struct RetentionClock {
     path: PathBuf,
     state: State,
-    /// Monotonic times.
+    /// The monotonic time of the last reading. `save_due_us` is monotonic too.
     read_us: Option<u64>,
     save_due_us: u64,
 }
@@ -30,7 +30,7 @@ struct State {
 }
 
 impl RetentionClock {
-    /// Without a readable file, no time is confirmed.
+    /// Loads the saved state. Without a readable file, no time is confirmed.
     pub fn open(path: PathBuf) -> Self {
         let saved = std::fs::read(&path).ok().and_then(|it| serde_json::from_slice(&it).ok());
         let new =
@@ -38,7 +38,7 @@ impl RetentionClock {
         Self { path, state: saved.unwrap_or(new), read_us: None, save_due_us: 0 }
     }
 
-    /// Believes the next reading.
+    /// Trusts the next reading at once.
     #[cfg(test)]
     pub(super) fn confirm(&mut self) {
         self.state.confirmed_us = u64::MAX;
@@ -53,7 +53,7 @@ impl RetentionClock {
         if now.mono_us >= self.save_due_us {
             self.save_due_us = now.mono_us + SAVE_EVERY_US;
             let bytes = serde_json::to_vec(&self.state).expect("numbers are JSON");
-            // A full disk must not prevent the deletion that makes room.
+            // A full disk must not prevent the deletion that frees space.
             drop(books::write_atomically(&self.path, &bytes));
         }
         self.state.confirmed_us / 1000

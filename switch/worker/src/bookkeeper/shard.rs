@@ -1,8 +1,8 @@
-//! A shard of the books as the writing thread keeps it: how it books a block, and what it writes.
+//! The writer thread's state for one shard of the books: how it books a block, and what it writes.
 //!
-//! **The state is written first, and holds the lines of all unsealed files.** So no file is ahead
-//! of the state. A start takes those lines from the state, writes their files again, and goes on
-//! with the next block: a crash at any write neither loses nor doubles a line.
+//! **The state file is written first, and holds the records of all unsealed files.** So no file is
+//! ahead of the state. A restart rewrites those files from the state, and continues with the next
+//! block: a crash at any write neither loses nor duplicates a record.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -12,9 +12,9 @@ use bytes::Bytes;
 use storage::chain_next;
 use tracing::{error, warn};
 
+use super::backfill::{Backfill, PendingRows};
 use super::error::Error;
-use super::fill::{Fill, Rows};
-use super::ledger::{Applied, Ledger, Unsealed};
+use super::ledger::{Applied, Ledger, UnsealedFile};
 use super::offload::Offload;
 use super::site::Site;
 use super::state::{Snapshot, State};
@@ -23,38 +23,38 @@ use crate::engine::record::Records;
 use crate::queues::books::Block;
 
 pub(super) struct Shard {
-    pub(super) number: u16,
+    pub(super) id: u16,
     /// The ledger's last block.
     pub(super) booked: u64,
-    /// Set while the shard cannot follow the log. Lines after this block may be missing.
-    pub(super) adrift: Option<u64>,
-    /// Set while lines are filled in from the history.
-    pub(super) fill: Option<Fill>,
-    pub(super) rows: Option<Rows>,
+    /// Set while the shard cannot follow the log. Records after this block may be missing.
+    pub(super) detached: Option<u64>,
+    /// Set while records are backfilled from the history.
+    pub(super) backfill: Option<Backfill>,
+    pub(super) rows: Option<PendingRows>,
     /// When the ledger was replaced, monotonic microseconds. Earlier marks may be behind it.
     pub(super) since_us: u64,
-    /// Since when memory is ahead of the files, monotonic microseconds; `None`: it is not.
+    /// The time of the oldest unwritten change, if any, in monotonic microseconds.
     pub(super) unwritten_us: Option<u64>,
-    pub(super) start: Start,
-    /// [`Start::segment`] as it was at the last write.
+    pub(super) start: LogStart,
+    /// [`LogStart::segment`] as it was at the last write.
     pub(super) written_segment: u64,
     pub(super) applied: Applied,
 }
 
-/// Where in the log the blocks after the ledger's last begin.
+/// Where to start reading the log for the blocks that the ledger has yet to apply.
 #[derive(Clone, Copy)]
-pub(super) struct Start {
+pub(super) struct LogStart {
     /// No such block is in an earlier segment.
     pub(super) segment: u64,
-    /// The segment was found by this process. One from the disk may be meant for a later state.
-    pub(super) is_sure: bool,
-    /// A block, and the segment that holds once that block is booked.
+    /// Whether this process found the segment. A value from disk may belong to a later state.
+    pub(super) is_verified: bool,
+    /// A later block, and the value of `segment` once that block is booked.
     next: Option<(u64, u64)>,
 }
 
-impl Start {
-    pub(super) fn at(segment: u64, is_sure: bool) -> Self {
-        Self { segment, is_sure, next: None }
+impl LogStart {
+    pub(super) fn at(segment: u64, is_verified: bool) -> Self {
+        Self { segment, is_verified, next: None }
     }
 }
 
@@ -65,90 +65,92 @@ impl Shard {
     /// Reads a shard's state into its ledger. `files` are those that it has on disk.
     pub(super) fn open(
         site: &Site,
-        number: u16,
+        id: u16,
         files: &[Listed],
         segment: u64,
     ) -> Result<Self, Error> {
         let mut shard = Self {
-            number,
+            id,
             booked: 0,
-            adrift: None,
-            fill: None,
+            detached: None,
+            backfill: None,
             rows: None,
             since_us: 0,
             unwritten_us: None,
-            start: Start::at(segment, false),
+            start: LogStart::at(segment, false),
             written_segment: segment,
             applied: Applied::default(),
         };
-        shard.replace(site, shard.empty(site));
-        match read_state(site, number, files)? {
+        shard.replace(site, shard.empty_ledger(site));
+        match read_state(site, id, files)? {
             None => {}
-            Some(State::Foreign) => return Err(Error::Foreign(site.view.dir().to_owned())),
-            Some(State::Adrift(since)) => shard.adrift = Some(since),
-            Some(State::Follows(ledger, fill, risk)) => {
+            Some(State::OtherCluster) => {
+                return Err(Error::OtherCluster(site.view.dir().to_owned()));
+            }
+            Some(State::Detached(since)) => shard.detached = Some(since),
+            Some(State::Following(ledger, backfill, risk)) => {
                 // The crash may have come between the state and its files.
                 shard.unwritten_us = (!ledger.files.is_empty()).then(clock::mono_us);
-                // Only filling and copying write files that the state does not hold.
-                let resealed = fs::read_to_string(super::copies::resealing_path(site, number));
+                // Only backfilling and copying write files that the state does not hold.
+                let resealed = fs::read_to_string(super::copies::resealing_path(site, id));
                 let is_stray = |Listed { name, .. }: &Listed| {
-                    fill.is_some() && matches!(name.part, Part::Fill(_))
+                    backfill.is_some() && matches!(name.part, Part::Fill(_))
                         || resealed.as_ref().is_ok_and(|it| *it == name.to_string())
                 };
                 let strays: Vec<_> = files.iter().copied().filter(is_stray).collect();
-                shard.fill = fill;
+                shard.backfill = backfill;
                 shard.replace(site, *ledger);
-                site.view.watch().load(&site.view.ledger(number).engine, risk.as_deref());
+                site.view.watch().load(&site.view.ledger(id).engine, risk.as_deref());
                 shard.seal_strays(site, &strays)?;
             }
         }
         Ok(shard)
     }
 
-    pub(super) fn empty(&self, site: &Site) -> Ledger {
+    pub(super) fn empty_ledger(&self, site: &Site) -> Ledger {
         let settings = &site.settings;
-        Ledger::empty(settings.engines[usize::from(self.number)].clone(), &settings.voters)
+        Ledger::empty(settings.engines[usize::from(self.id)].clone(), &settings.voters)
     }
 
     pub(super) fn replace(&mut self, site: &Site, ledger: Ledger) {
         self.booked = ledger.base.index;
         site.view.watch().load(&ledger.engine, None);
-        *site.view.ledger(self.number) = ledger;
+        *site.view.ledger(self.id) = ledger;
     }
 
     /// Seals those of these files that a crash has left without a seal.
     pub(super) fn seal_strays(&self, site: &Site, files: &[Listed]) -> Result<(), Error> {
-        let chain = site.view.ledger(self.number).chain();
+        let chain = site.view.ledger(self.id).chain();
         files
             .iter()
             .filter(|file| !file.sealed)
             .try_for_each(|Listed { name, .. }| site.seal(&site.books.read(*name)?, chain))
     }
 
-    /// Applies the next block, and books what it has ended. A shard that is adrift books nothing,
-    /// and keeps every payment in memory for `fill`.
+    /// Applies the next block, and books the payments and refunds that it has ended. A detached
+    /// shard books nothing, and keeps every payment in memory for the backfill.
     pub(super) fn apply(
         &mut self,
         site: &Site,
         block: &Block<'_>,
     ) -> Result<Result<(), Diverged>, Error> {
-        let mut ledger = site.view.ledger(self.number);
+        let mut ledger = site.view.ledger(self.id);
         if !continues(&ledger.base.chain, block) {
             return Ok(Err(Diverged));
         }
         let stamp_us = Records::new(block.bytes).map_or(0, |records| records.stamp());
         ledger.close_before(Day::of(stamp_us / 1000));
-        let (shard, index) = (self.number, block.index);
+        let (shard, index) = (self.id, block.index);
         let applied = &mut self.applied;
         ledger.apply(block, applied).map_err(|source| Error::Apply { shard, index, source })?;
         self.booked = index;
-        if self.adrift.is_none() {
+        if self.detached.is_none() {
             site.view.watch().read(&ledger.engine, applied);
             book(site, &mut ledger, applied)?;
             let early =
-                storage::pace::stagger(site.settings.site, shard, site.file_lines as u64 / 3);
-            ledger.close(|lines| lines.len() >= site.file_lines - early as usize);
-            ledger.evict_sometimes();
+                storage::pace::stagger(site.settings.site, shard, site.file_records as u64 / 3);
+            ledger.close(|file| file.len() >= site.file_records - early as usize);
+            ledger.evict_if_due();
             self.unwritten_us.get_or_insert_with(clock::mono_us);
         }
         site.changes.borrow_mut().append(&applied.changes)?;
@@ -160,10 +162,10 @@ impl Shard {
         let reached = |(last, _): &(u64, u64)| self.booked >= *last;
         let (newest, next) = ((last, segment.max(1)), self.start.next);
         if let Some((_, segment)) = Some(newest).filter(reached).or(next.filter(reached)) {
-            self.start = Start::at(segment, true);
+            self.start = LogStart::at(segment, true);
         }
         self.start.next.get_or_insert(newest);
-        if self.unwritten_us.is_none() && self.adrift.is_none() {
+        if self.unwritten_us.is_none() && self.detached.is_none() {
             self.written_segment = self.start.segment;
         }
     }
@@ -171,19 +173,19 @@ impl Shard {
     /// Writes the shard at once.
     pub(super) fn write(&mut self, site: &Site) -> Result<(), Error> {
         let mut write = self.begin_write(site);
-        write.run(site, &mut Offload::No)?;
+        write.run(site, &mut Offload::Inline)?;
         self.end_write(site, &write);
         Ok(())
     }
 
     /// Until [`Self::end_write`], the shard may apply blocks, but must write nothing else.
     pub(super) fn begin_write(&self, site: &Site) -> Write {
-        let risk = site.view.watch().lock().save(self.number);
-        let mut ledger = site.view.ledger(self.number);
+        let risk = site.view.watch().lock().save(self.id);
+        let mut ledger = site.view.ledger(self.id);
         ledger.evict();
         Write {
-            shard: self.number,
-            snapshot: Snapshot::of(site.settings.cluster, &ledger, self.fill, risk),
+            shard: self.id,
+            snapshot: Snapshot::of(site.settings.cluster, &ledger, self.backfill, risk),
             files: ledger.files.clone(),
             booked: self.booked,
             segment: self.start.segment,
@@ -192,38 +194,39 @@ impl Shard {
 
     /// Notes what a successful write has saved. Later blocks remain unwritten.
     pub(super) fn end_write(&mut self, site: &Site, write: &Write) {
-        // New files are appended, so the two lists begin alike.
+        // New files are appended, so the saved files are a prefix of the ledger's.
         let mut saved = write.files.iter();
-        site.view.ledger(self.number).files.retain_mut(|file| {
+        site.view.ledger(self.id).files.retain_mut(|file| {
             let Some(saved) = saved.next() else { return true };
-            file.written = saved.lines.len();
+            file.written = saved.records.len();
             saved.end.is_none()
         });
         self.unwritten_us = (self.booked > write.booked).then(clock::mono_us);
         self.written_segment = write.segment;
     }
 
-    /// Seals what the shard has, and gives up its ledger: the log does not continue it.
-    pub(super) fn cast_off(&mut self, site: &Site, why: &str) -> Result<(), Error> {
-        let (shard, block) = (self.number, self.booked);
+    /// Seals the shard's files and discards its ledger, because the log does not continue it.
+    pub(super) fn detach(&mut self, site: &Site, why: &str) -> Result<(), Error> {
+        let (shard, block) = (self.id, self.booked);
         warn!(shard, block, "books: shard {shard} restarts from a checkpoint: {why}");
         site.view.ledger(shard).close(|_| true);
         if site.view.ledger(shard).has_closed() {
             self.write(site)?;
         }
-        let since = self.fill.map_or(block, |fill| fill.since);
-        let state = Snapshot::adrift(site.settings.cluster, since).encode(&[]);
-        site.write_state(shard, state, &mut Offload::No)?;
-        (self.adrift, self.fill, self.rows, self.unwritten_us) = (Some(since), None, None, None);
+        let since = self.backfill.map_or(block, |backfill| backfill.since);
+        let state = Snapshot::detached(site.settings.cluster, since).encode(&[]);
+        site.write_state(shard, state, &mut Offload::Inline)?;
+        (self.detached, self.backfill, self.rows, self.unwritten_us) =
+            (Some(since), None, None, None);
         // Readers must not mistake the empty ledger for a shard without merchants.
-        let filling = &site.view.figures().filling;
+        let filling = &site.view.metrics().filling;
         filling.set(filling.value().max(1));
-        self.replace(site, self.empty(site));
+        self.replace(site, self.empty_ledger(site));
         Ok(())
     }
 
-    pub(super) fn is_filling(&self) -> bool {
-        self.adrift.is_some() || self.fill.is_some()
+    pub(super) fn is_backfilling(&self) -> bool {
+        self.detached.is_some() || self.backfill.is_some()
     }
 }
 
@@ -231,7 +234,7 @@ impl Shard {
 pub(super) struct Write {
     shard: u16,
     snapshot: Snapshot,
-    files: Vec<Unsealed>,
+    files: Vec<UnsealedFile>,
     booked: u64,
     segment: u64,
 }
@@ -240,19 +243,19 @@ impl Write {
     /// Writes the state, and then the files that have changed.
     pub(super) fn run(&mut self, site: &Site, offload: &mut Offload<'_>) -> Result<(), Error> {
         let files = self.files.clone();
-        let lines: Vec<Bytes> =
-            offload.run(move || files.iter().map(|file| file.lines.encode().into()).collect());
-        site.write_state(self.shard, self.snapshot.encode(&lines), offload)?;
+        let records: Vec<Bytes> =
+            offload.run(move || files.iter().map(|file| file.records.encode().into()).collect());
+        site.write_state(self.shard, self.snapshot.encode(&records), offload)?;
         let mut growing = Vec::new();
-        for (file, bytes) in self.files.iter().zip(lines) {
-            let (name, has_changed) = (file.lines.name(), file.written < file.lines.len());
-            if (has_changed || file.end.is_some()) && site.keeps(name.day)? {
-                site.write_lines(name, bytes.clone(), file.end, offload)?;
+        for (file, bytes) in self.files.iter().zip(records) {
+            let (name, has_changed) = (file.records.name(), file.written < file.records.len());
+            if (has_changed || file.end.is_some()) && site.keeps_day(name.day)? {
+                site.write_records(name, bytes.clone(), file.end, offload)?;
             }
             growing.extend(file.end.is_none().then_some(bytes));
         }
         if growing.len() < self.files.len() {
-            // Or a later start would write sealed files again that operators have replaced.
+            // Otherwise a restart would rewrite sealed files that operators have replaced.
             self.snapshot.forget_closed();
             site.write_state(self.shard, self.snapshot.encode(&growing), offload)?;
         }
@@ -268,47 +271,47 @@ fn continues(chain: &[u8; 32], block: &Block<'_>) -> bool {
     }
 }
 
-/// Books the lines of the last block.
+/// Books the records of the last block.
 fn book(site: &Site, ledger: &mut Ledger, applied: &mut Applied) -> Result<(), Error> {
-    // An open refund shows its payment's tags. One that began before a filling has none yet.
+    // An open refund shows its payment's tags. One that began before a backfill has none yet.
     for &sequence in &applied.refunded {
-        recall_tags(site, ledger, sequence)?;
+        restore_tags(site, ledger, sequence)?;
     }
-    for (ended, line) in applied.ended.iter().zip(&mut applied.lines) {
-        if ended.ordinal > 0 && line.tags.is_none() {
-            recall_tags(site, ledger, ended.sequence)?;
-            line.tags = ledger.tags_of(ended.sequence);
+    for (ended, record) in applied.ended.iter().zip(&mut applied.records) {
+        if ended.ordinal > 0 && record.tags.is_none() {
+            restore_tags(site, ledger, ended.sequence)?;
+            record.tags = ledger.tags_of(ended.sequence);
         }
-        if line.tags.is_none() {
+        if record.tags.is_none() {
             site.view.copies().note_gap();
         }
     }
-    for lines in applied.lines.chunk_by(|a, b| a.day() == b.day()) {
-        let day = lines[0].day();
-        if site.keeps(day)? {
-            ledger.book(day, lines);
-            site.view.figures().lines.add(lines.len() as u64);
+    for records in applied.records.chunk_by(|a, b| a.day() == b.day()) {
+        let day = records[0].day();
+        if site.keeps_day(day)? {
+            ledger.book(day, records);
+            site.view.metrics().lines.add(records.len() as u64);
         }
     }
     Ok(())
 }
 
-/// `None`: the shard has never written anything.
+/// Reads a shard's state file, or returns `None` if the shard has never written anything.
 fn read_state(site: &Site, shard: u16, files: &[Listed]) -> Result<Option<State>, Error> {
     let (path, config) =
         (site.state_path(shard), site.settings.engines[usize::from(shard)].clone());
     let why = match fs::read(&path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(Error::at(&path)(error)),
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(Error::io(&path)(error)),
         Err(_) if files.is_empty() => return Ok(None),
         Err(_) => "is missing",
         Ok(bytes) => match State::decode(&bytes, site.settings.cluster, config) {
             None => "cannot be read",
-            Some(State::Follows(ledger, ..)) if is_overtaken(&ledger, files) => {
+            Some(State::Following(ledger, ..)) if has_newer_files(&ledger, files) => {
                 "is older than the data files"
             }
-            Some(State::Follows(ledger, fill, _))
-                if is_sealed_beyond(site, &ledger, fill.is_some(), files)?
-                    || is_doubled(site, &ledger) =>
+            Some(State::Following(ledger, backfill, _))
+                if is_sealed_beyond(site, &ledger, backfill.is_some(), files)?
+                    || has_duplicate(site, &ledger) =>
             {
                 "does not match the files copied from another site"
             }
@@ -316,14 +319,14 @@ fn read_state(site: &Site, shard: u16, files: &[Listed]) -> Result<Option<State>
         },
     };
     warn!(shard, "books: {} {why}: verifying and backfilling the shard's records", path.display());
-    Ok(Some(State::Adrift(0)))
+    Ok(Some(State::Detached(0)))
 }
 
 /// Whether there are files from after the state, as in a copy that was made while the site ran.
-fn is_overtaken(ledger: &Ledger, files: &[Listed]) -> bool {
+fn has_newer_files(ledger: &Ledger, files: &[Listed]) -> bool {
     files.iter().any(|file| {
         let grows =
-            || ledger.files.iter().any(|it| it.end.is_none() && it.lines.name() == file.name);
+            || ledger.files.iter().any(|it| it.end.is_none() && it.records.name() == file.name);
         matches!(file.name.part, Part::Block(first) if first > ledger.base.index)
             || file.sealed && grows()
     })
@@ -333,20 +336,20 @@ fn is_overtaken(ledger: &Ledger, files: &[Listed]) -> bool {
 fn is_sealed_beyond(
     site: &Site,
     ledger: &Ledger,
-    is_filling: bool,
+    is_backfilling: bool,
     files: &[Listed],
 ) -> Result<bool, Error> {
     let keys = site.books.keys()?;
     let newest = files.chunk_by(|a, b| a.name.day == b.name.day).rev().take(2).flatten();
-    // Filling seals its own files ahead of the state.
-    let judged = newest.filter(|it| !is_filling || matches!(it.name.part, Part::Block(_)));
-    let mut ends = judged.filter_map(|it| site.books.sealed_through(it.name, &keys).ok());
+    // A backfill seals its own files ahead of the state.
+    let checked = newest.filter(|it| !is_backfilling || matches!(it.name.part, Part::Block(_)));
+    let mut ends = checked.filter_map(|it| site.books.sealed_through(it.name, &keys).ok());
     Ok(ends.any(|end| end > ledger.base.index))
 }
 
-/// Whether the first line of an unsealed file stands in another file too. A damaged file must not
-/// stop the books, so it counts as without that line.
-fn is_doubled(site: &Site, ledger: &Ledger) -> bool {
+/// Whether the first record of an unsealed file is in another file too. A damaged file must not
+/// stop the books, so it is assumed not to have that record.
+fn has_duplicate(site: &Site, ledger: &Ledger) -> bool {
     ledger.growing().any(|file| {
         let (name, first) = (file.name(), file.lines().take(1).collect());
         // An empty file in memory hides its own copy on disk.
@@ -355,19 +358,19 @@ fn is_doubled(site: &Site, ledger: &Ledger) -> bool {
     })
 }
 
-/// Brings the tags of a payment back into memory from its line, unless they are there.
-fn recall_tags(site: &Site, ledger: &mut Ledger, sequence: u64) -> Result<(), Error> {
+/// Reloads a payment's tags from its booked record, unless they are in memory.
+fn restore_tags(site: &Site, ledger: &mut Ledger, sequence: u64) -> Result<(), Error> {
     if ledger.tags_of(sequence).is_none()
         && let Some(payment) = ledger.engine.book_record(sequence, 0)
         && let Some(tags) = booked_tags(site, ledger, &payment)?
     {
-        ledger.recall_tags(sequence, tags);
+        ledger.restore_tags(sequence, tags);
     }
     Ok(())
 }
 
-/// The tags in the booked line of a payment. A damaged file of the past must not stop the books of
-/// today, so its tags count as unknown.
+/// Returns the tags in a payment's booked record. A damaged old file must not stop today's books,
+/// so its tags count as unknown.
 pub(super) fn booked_tags(
     site: &Site,
     ledger: &Ledger,

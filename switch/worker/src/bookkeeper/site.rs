@@ -1,4 +1,4 @@
-//! What the writing thread uses of its site: the books' disk, the log and the history.
+//! The writer thread's access to its site: the books' disk, the log and the history.
 //!
 //! Every write to the books passes through here, so that none is made on a disk that is nearly
 //! full, and tests can crash at each.
@@ -21,7 +21,7 @@ use storage::WholeLog;
 use storage::disk::{available_bytes, make_dir};
 use tracing::{info, warn};
 
-use super::changes::Changes;
+use super::changes::ChangeWriter;
 use super::error::Error;
 use super::offload::{FileThread, Offload};
 use super::retention::RetentionClock;
@@ -31,20 +31,20 @@ use crate::config::Config;
 use crate::engine::Now;
 use crate::worker::WorkerSettings;
 
-/// The books leave so many times `log.reserve_mib` free, so that they stop long before payments.
-const RESERVES: u64 = 4;
-/// The pause between two looks at a disk that is nearly full.
-const ROOM_PAUSE: Duration = Duration::from_secs(1);
-const STATE: &str = "state";
+/// The books leave this multiple of `log.reserve_mib` free, so they stop long before payments.
+const RESERVE_FACTOR: u64 = 4;
+/// The pause between two checks of a disk that is nearly full.
+const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
+const STATE_DIR: &str = "state";
 /// The file in `state/` that says how far the books of a stopped site reach.
-const STOPPED: &str = "stopped.json";
+const STOPPED_FILE: &str = "stopped.json";
 
 /// Whether the files may lack records that their site had applied. Only a completed stop rules that
 /// out. A copy without `state/` counts as an archive of finished days, unless a file is unsealed.
 pub fn may_be_incomplete(books: &Books) -> bool {
-    let state_dir = books.dir().join(STATE);
+    let state_dir = books.dir().join(STATE_DIR);
     if state_dir.exists() {
-        return !state_dir.join(STOPPED).exists();
+        return !state_dir.join(STOPPED_FILE).exists();
     }
     let is_sealed = |day| books.files(day).is_ok_and(|files| files.iter().all(|it| it.sealed));
     !books.days().is_ok_and(|days| days.into_iter().all(is_sealed))
@@ -55,23 +55,23 @@ pub(super) struct Site {
     pub(super) books: Books,
     pub(super) history: Arc<dyn History>,
     pub(super) settings: WorkerSettings,
-    pub(super) changes: RefCell<Changes>,
+    pub(super) changes: RefCell<ChangeWriter>,
     pub(super) log_dir: PathBuf,
-    /// The lines from which a file is full.
-    pub(super) file_lines: usize,
-    /// Once the site stops: until when long work may go on.
+    /// The number of records at which a file is full.
+    pub(super) file_records: usize,
+    /// The deadline for long work, once the site is stopping.
     pub(super) deadline: Option<Instant>,
     pub(super) retention: RefCell<RetentionClock>,
     state_dir: PathBuf,
     free_bytes_min: u64,
     /// The first day that `keep_days` keeps, as last applied.
     first_day: Cell<Option<Day>>,
-    /// The latest day of which this process has left a line out.
+    /// The latest day of which this process has omitted a record because of `keep_days`.
     dropped_day: Cell<Option<Day>>,
     /// Declared before the lock, so that it ends first.
     pub(super) file_thread: FileThread,
     _lock: File,
-    /// The writes that succeed before all fail.
+    /// How many more writes succeed before all fail.
     #[cfg(test)]
     pub(super) writes_left: Cell<u64>,
     /// Whether the last offloaded write stayed under the budget.
@@ -86,17 +86,17 @@ impl Site {
         view: &View,
         history: Arc<dyn History>,
     ) -> Result<Self, Error> {
-        let state_dir = view.dir().join(STATE);
-        make_dir(&state_dir).map_err(Error::at(&state_dir))?;
-        let lock = File::open(&state_dir).map_err(Error::at(&state_dir))?;
+        let state_dir = view.dir().join(STATE_DIR);
+        make_dir(&state_dir).map_err(Error::io(&state_dir))?;
+        let lock = File::open(&state_dir).map_err(Error::io(&state_dir))?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => Error::Locked(view.dir().to_owned()),
-            TryLockError::Error(error) => Error::at(&state_dir)(error),
+            TryLockError::Error(error) => Error::io(&state_dir)(error),
         })?;
-        let stopped = state_dir.join(STOPPED);
+        let stopped = state_dir.join(STOPPED_FILE);
         match fs::remove_file(&stopped) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
-            removed => removed.and_then(|()| lock.sync_all()).map_err(Error::at(&stopped))?,
+            removed => removed.and_then(|()| lock.sync_all()).map_err(Error::io(&stopped))?,
         }
         let books = Books::create(view.dir())?;
         books.keep_key(view.receipt_key())?;
@@ -105,16 +105,16 @@ impl Site {
             books,
             history,
             settings: WorkerSettings::of(config),
-            changes: RefCell::new(Changes::new(view.dir())),
+            changes: RefCell::new(ChangeWriter::new(view.dir())),
             log_dir: config.worker_log().dir,
-            file_lines: FILE_LINES,
+            file_records: FILE_LINES,
             deadline: None,
             retention: RefCell::new(RetentionClock::open(state_dir.join("clock.json"))),
             state_dir,
-            free_bytes_min: RESERVES * config.worker_log().reserve_bytes,
+            free_bytes_min: RESERVE_FACTOR * config.worker_log().reserve_bytes,
             first_day: Cell::new(None),
             dropped_day: Cell::new(None),
-            file_thread: FileThread::start().map_err(Error::at(view.dir()))?,
+            file_thread: FileThread::start().map_err(Error::io(view.dir()))?,
             _lock: lock,
             #[cfg(test)]
             writes_left: Cell::new(u64::MAX),
@@ -127,8 +127,8 @@ impl Site {
         WholeLog::open(&self.log_dir).map_err(Error::log)
     }
 
-    /// Ends long work when the site stops.
-    pub(super) fn go_on(&self) -> Result<(), Error> {
+    /// Fails if the site is stopping, which ends long work.
+    pub(super) fn check_running(&self) -> Result<(), Error> {
         let is_over = self.deadline.map_or(self.view.is_stopping(), |end| Instant::now() > end);
         if is_over { Err(Error::Interrupted) } else { Ok(()) }
     }
@@ -157,14 +157,14 @@ impl Site {
         offload: &mut Offload<'_>,
     ) -> Result<(), Error> {
         self.before_write()?;
-        // A start does not read the blocks before the state again.
+        // A restart does not reread the blocks before the state, so their changes must be durable.
         self.changes.borrow_mut().sync()?;
         let path = self.state_path(shard);
-        offload.run(move || write_parts_atomically(&path, &parts).map_err(Error::at(&path)))
+        offload.run(move || write_parts_atomically(&path, &parts).map_err(Error::io(&path)))
     }
 
     /// Writes a file, with its seal if it has an end.
-    pub(super) fn write_lines(
+    pub(super) fn write_records(
         &self,
         name: FileName,
         bytes: Bytes,
@@ -180,36 +180,37 @@ impl Site {
         })?)
     }
 
-    pub(super) fn seal(&self, lines: &Growing, end: Chain) -> Result<(), Error> {
-        self.write_lines(lines.name(), lines.encode().into(), Some(end), &mut Offload::No)
+    pub(super) fn seal(&self, records: &Growing, end: Chain) -> Result<(), Error> {
+        self.write_records(records.name(), records.encode().into(), Some(end), &mut Offload::Inline)
     }
 
-    /// Notes the last block of each shard, once the files have all lines up to it.
+    /// Saves the last block of each shard, once the files have all records up to it.
     pub(super) fn write_stopped(&self, blocks: &[u64]) -> Result<(), Error> {
         self.before_write()?;
-        let (path, text) = (self.state_dir.join(STOPPED), serde_json::json!({ "blocks": blocks }));
-        write_atomically(&path, format!("{text}\n").as_bytes()).map_err(Error::at(&path))
+        let (path, text) =
+            (self.state_dir.join(STOPPED_FILE), serde_json::json!({ "blocks": blocks }));
+        write_atomically(&path, format!("{text}\n").as_bytes()).map_err(Error::io(&path))
     }
 
     /// Waits while the disk is nearly full. The log holds the blocks that come meanwhile.
     pub(super) fn before_write(&self) -> Result<(), Error> {
         #[cfg(test)]
-        self.writes_left.set(self.writes_left.get().checked_sub(1).ok_or(Error::ShortOfDisk)?);
-        while !self.has_room()? {
+        self.writes_left.set(self.writes_left.get().checked_sub(1).ok_or(Error::DiskFull)?);
+        while !self.has_space()? {
             if self.deadline.is_some() {
-                return Err(Error::ShortOfDisk);
+                return Err(Error::DiskFull);
             }
-            thread::park_timeout(ROOM_PAUSE);
-            self.go_on()?;
+            thread::park_timeout(DISK_FULL_PAUSE);
+            self.check_running()?;
             self.delete_old_days(clock::now())?;
         }
         Ok(())
     }
 
-    /// Looks at the disk, and says when its state changes.
-    pub(super) fn has_room(&self) -> Result<bool, Error> {
-        let (free, _) = available_bytes(&self.state_dir).map_err(Error::at(&self.state_dir))?;
-        let (is_short, gauge) = (free < self.free_bytes_min, &self.view.figures().short_of_disk);
+    /// Whether the disk has enough free space. Logs when that changes.
+    pub(super) fn has_space(&self) -> Result<bool, Error> {
+        let (free, _) = available_bytes(&self.state_dir).map_err(Error::io(&self.state_dir))?;
+        let (is_short, gauge) = (free < self.free_bytes_min, &self.view.metrics().short_of_disk);
         match (is_short, gauge.value() == 1) {
             (true, false) => warn!(
                 "books: writing is paused until the disk has {} MiB free; it has {} MiB",
@@ -223,14 +224,13 @@ impl Site {
         Ok(!is_short)
     }
 
-    /// Raises or ends the alarm about `lost/`.
-    pub(super) fn look_at_lost(&self) {
+    pub(super) fn update_lost_alarm(&self) {
         let entries = fs::read_dir(self.view.dir().join("lost"));
-        self.view.figures().lost.set(entries.is_ok_and(|mut all| all.next().is_some()).into());
+        self.view.metrics().lost.set(entries.is_ok_and(|mut all| all.next().is_some()).into());
     }
 
-    /// Whether `keep_days` keeps a day that has lines. If not, the books note that they lack it.
-    pub(super) fn keeps(&self, day: Day) -> Result<bool, Error> {
+    /// Whether `keep_days` keeps a day that has records. If not, marks the day as dropped.
+    pub(super) fn keeps_day(&self, day: Day) -> Result<bool, Error> {
         let is_kept = self.first_day.get().is_none_or(|first| day >= first);
         if !is_kept && self.dropped_day.get() < Some(day) {
             self.books.note_dropped(day)?;

@@ -7,19 +7,19 @@ use books::Tags;
 
 use crate::engine::FoldHasher;
 
-/// Finished payments whose tags stay in memory, since most refunds come soon.
+/// How many finished payments keep their tags in memory, since most refunds come soon.
 const RECENT: usize = if cfg!(test) { 2 } else { 1 << 16 };
 
-/// Tags by their payment's sequence. Recent ones lie in order, so that no payment misses the cache.
+/// Tags by payment sequence number. Recent ones are contiguous, to avoid CPU cache misses.
 #[derive(Default)]
-pub(super) struct TagsOf {
+pub(super) struct TagCache {
     /// The sequence of `recent[0]`.
     first: u64,
     recent: VecDeque<Option<Tags>>,
     older: HashMap<u64, Tags, BuildHasherDefault<FoldHasher>>,
 }
 
-impl TagsOf {
+impl TagCache {
     /// Adds the next payment. Sequences have no gaps: the engine rejects a block that has one.
     pub(super) fn begin(&mut self, sequence: u64, tags: Option<Tags>) {
         if self.recent.is_empty() {
@@ -60,7 +60,7 @@ impl TagsOf {
     }
 }
 
-impl FromIterator<(u64, Tags)> for TagsOf {
+impl FromIterator<(u64, Tags)> for TagCache {
     fn from_iter<I: IntoIterator<Item = (u64, Tags)>>(all: I) -> Self {
         Self { older: all.into_iter().collect(), ..Self::default() }
     }
@@ -73,9 +73,9 @@ mod tests {
     #[test]
     fn only_recent_and_unfinished_payments_keep_their_tags() {
         let of = |sequence: u64| Tags::new([("n", sequence.to_string())]);
-        let mut tags = TagsOf::from_iter([(3, of(3)), (4, of(4))]);
+        let mut tags = TagCache::from_iter([(3, of(3)), (4, of(4))]);
         (7..13).for_each(|sequence| tags.begin(sequence, (sequence != 11).then(|| of(sequence))));
-        let kept = |tags: &TagsOf| -> Vec<_> {
+        let kept = |tags: &TagCache| -> Vec<_> {
             let known = (0..20).filter(|it| tags.get(*it).is_some());
             known.inspect(|it| assert_eq!(tags.get(*it), Some(&of(*it)))).collect()
         };

@@ -1,8 +1,8 @@
-//! Two days' totals and latest entries of each store whose shopkeeper's page is open.
+//! Tallies: two days' totals and the latest entries of each store whose shopkeeper's page is open.
 //!
-//! A tally is opened after some block. The writer adds the lines of later blocks, and two scans add
-//! all others, so each line counts once. Tallies are part of their ledger and are discarded with
-//! it, which covers restores and backfills. Tested in `tests/tally.rs`.
+//! A tally is opened after some block. The writer adds the records of later blocks, and two scans
+//! add all others, so each record counts once. Tallies are part of their ledger and are discarded
+//! with it, which covers restores and backfills.
 
 mod reader;
 mod sums;
@@ -21,7 +21,7 @@ use switch_base::merchants::store::{Tally, TallyResult, TallyState};
 use sums::Sums;
 
 const STORE_TAG: &str = "store";
-/// In one shard. Each takes up to 5 KB.
+/// The limit per shard. Each tally takes up to 5 KB.
 const TALLIES_MAX: usize = 16_384;
 const IDLE_MAX_MS: u64 = 5 * 60_000;
 /// A payment made just before midnight stays listed this long.
@@ -35,7 +35,7 @@ pub(super) struct Tallies {
 }
 
 pub(super) struct OpenTally {
-    opened: Moment,
+    opened: TallyTime,
     read_ms: u64,
     /// The outcome of its scan.
     state: TallyState,
@@ -45,7 +45,7 @@ pub(super) struct OpenTally {
 
 /// A point in a shard's log and in a merchant's day.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Moment {
+pub(super) struct TallyTime {
     pub(super) block: u64,
     pub(super) now_ms: u64,
     pub(super) offset_min: i16,
@@ -55,12 +55,12 @@ pub(super) struct Moment {
 pub(super) struct Load {
     mch_id: MchId,
     store: String,
-    opened: Moment,
+    opened: TallyTime,
     /// Yesterday has a scan of its own, so that it can neither delay nor fail today's total.
     is_yesterday: bool,
 }
 
-impl Moment {
+impl TallyTime {
     fn today(self) -> Day {
         Day::local(self.now_ms, self.offset_min)
     }
@@ -71,29 +71,29 @@ impl Moment {
 }
 
 impl Tallies {
-    /// Adds the lines of the ledger's last block.
-    pub(super) fn add(&mut self, lines: &[Line]) {
+    /// Adds the records of the ledger's last block.
+    pub(super) fn add(&mut self, records: &[Line]) {
         if self.count == 0 {
             return;
         }
-        for line in lines.iter().filter(|line| line.net != 0) {
-            let Some(stores) = self.by_merchant.get_mut(&line.mch_id) else { continue };
-            let Some(tags) = &line.tags else {
-                stores.values_mut().for_each(|tally| tally.sums.note_missing(line.at));
+        for record in records.iter().filter(|record| record.net != 0) {
+            let Some(stores) = self.by_merchant.get_mut(&record.mch_id) else { continue };
+            let Some(tags) = &record.tags else {
+                stores.values_mut().for_each(|tally| tally.sums.note_missing(record.at));
                 continue;
             };
             if let Some(tally) = tags.get(STORE_TAG).and_then(|name| stores.get_mut(&*name)) {
-                tally.sums.add(line);
+                tally.sums.add(record);
             }
         }
     }
 
-    /// A store's tally, with its scan if it is new. `None`: there is no room.
+    /// Returns a store's tally, with its scan if it is new, or `None` at `TALLIES_MAX`.
     pub(super) fn open(
         &mut self,
         mch_id: MchId,
         store: &str,
-        now: Moment,
+        now: TallyTime,
     ) -> Option<(&mut OpenTally, Option<Load>)> {
         let stores = self.by_merchant.entry(mch_id).or_default();
         match stores.get(store).map(|tally| tally.opened.offset_min) {
@@ -120,7 +120,7 @@ impl Tallies {
         self.count = self.by_merchant.values().map(HashMap::len).sum();
     }
 
-    /// `None`: the tally was dropped or replaced meanwhile.
+    /// Returns the tally that awaits this scan, unless it was dropped or replaced meanwhile.
     fn waiting_for(&mut self, load: &Load) -> Option<&mut OpenTally> {
         let tally = self.by_merchant.get_mut(&load.mch_id)?.get_mut(&load.store)?;
         let is_loaded = if load.is_yesterday {
@@ -137,7 +137,7 @@ impl OpenTally {
         &mut self,
         [merchant, store]: [&str; 2],
         seen: Option<u64>,
-        now: Moment,
+        now: TallyTime,
     ) -> TallyResult {
         let (today, yesterday) = (now.today(), now.today().plus(-1));
         self.read_ms = now.now_ms;

@@ -1,4 +1,4 @@
-//! The books of seeded histories, whatever happens to the bookkeeper on the way.
+//! Tests the books of seeded logs, with crashes, backfills and restores of the bookkeeper.
 
 mod adopted;
 mod budget;
@@ -23,29 +23,29 @@ use crate::engine::record::Records;
 use crate::engine::testing::Random;
 use crate::init::testing::Cluster;
 use crate::queues::books::Block;
-use scene::{Scene, history, sorted};
+use scene::{Scene, seeded_log, sorted};
 
 const DAY_US: u64 = 86_400_000_000;
-const PATIENCE: Duration = Duration::from_secs(3600);
+const TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// A ledger that has applied these blocks and forgotten nothing, and the lines that have ended.
+/// Returns a ledger that has applied these blocks without eviction, and its final records.
 fn replayed(cluster: &Cluster, blocks: &[Vec<u8>]) -> (Ledger, Vec<Line>) {
-    let (mut ledger, mut lines) = (Ledger::empty(cluster.config(1).engine(0), &[1]), Vec::new());
+    let (mut ledger, mut records) = (Ledger::empty(cluster.config(1).engine(0), &[1]), Vec::new());
     for (index, bytes) in (1..).zip(blocks) {
         let chain = chain_next(&ledger.base.chain, bytes);
         let mut applied = Applied::default();
         ledger
             .apply(&Block { index, term: 1, previous: None, chain, bytes }, &mut applied)
             .unwrap();
-        assert!(applied.lines.iter().all(|line| line.block == Some(index)));
-        lines.extend(applied.lines);
+        assert!(applied.records.iter().all(|record| record.block == Some(index)));
+        records.extend(applied.records);
     }
-    (ledger, sorted(lines))
+    (ledger, sorted(records))
 }
 
-/// What filling knows of each line.
-fn money(lines: &[Line]) -> Vec<Line> {
-    lines.iter().map(|line| Line { tags: None, block: None, ..line.clone() }).collect()
+/// Strips the records' tags and blocks, which a backfill cannot recover.
+fn stripped(records: &[Line]) -> Vec<Line> {
+    records.iter().map(|record| Line { tags: None, block: None, ..record.clone() }).collect()
 }
 
 /// Repeats `work` with a crash at each of its writes in turn. Returns how many there were.
@@ -53,9 +53,9 @@ fn crash_at_each_write(mut work: impl FnMut(u64) -> bool) -> u64 {
     (0..).find(|writes| work(*writes)).unwrap()
 }
 
-/// Whether the bookkeeper has come to its end, and has not crashed.
+/// Whether the bookkeeper finished without a simulated crash.
 fn survived(run: Result<(), Error>) -> bool {
-    assert!(matches!(run, Ok(()) | Err(Error::ShortOfDisk)), "{run:?}");
+    assert!(matches!(run, Ok(()) | Err(Error::DiskFull)), "{run:?}");
     run.is_ok()
 }
 
@@ -66,18 +66,24 @@ fn assert_sealed_files_verify(scene: &Scene) {
 }
 
 #[test]
-fn lines_never_change_and_their_net_is_the_money_at_the_channels() {
+fn records_never_change_and_their_net_is_the_money_at_the_channels() {
     let (cluster, mut seen) = (Cluster::new(1), BTreeSet::new());
     for seed in 0..300 {
-        let (blocks, standing) = history(seed);
-        let (ledger, lines) = replayed(&cluster, &blocks);
-        assert_eq!(lines.iter().map(|line| line.net).sum::<i64>(), standing, "seed {seed}");
-        let at_end = (1..ledger.engine.next_sequence()).flat_map(|sequence| ledger.lines(sequence));
-        assert_eq!(money(&lines), money(&sorted(at_end.collect())), "seed {seed}");
-        for line in lines {
-            let tag = line.tags.as_ref().unwrap().get("store").unwrap();
-            assert_eq!(tag, format!("门 {}", line.out_trade_no));
-            seen.insert((line.kind.name(), line.state.name(), line.moved > 0, line.net.signum()));
+        let (blocks, balance) = seeded_log(seed);
+        let (ledger, records) = replayed(&cluster, &blocks);
+        assert_eq!(records.iter().map(|record| record.net).sum::<i64>(), balance, "seed {seed}");
+        let at_end =
+            (1..ledger.engine.next_sequence()).flat_map(|sequence| ledger.records(sequence));
+        assert_eq!(stripped(&records), stripped(&sorted(at_end.collect())), "seed {seed}");
+        for record in records {
+            let tag = record.tags.as_ref().unwrap().get("store").unwrap();
+            assert_eq!(tag, format!("门 {}", record.out_trade_no));
+            seen.insert((
+                record.kind.name(),
+                record.state.name(),
+                record.moved > 0,
+                record.net.signum(),
+            ));
         }
     }
     for case in [
@@ -95,10 +101,10 @@ fn lines_never_change_and_their_net_is_the_money_at_the_channels() {
 }
 
 #[test]
-fn a_crash_at_any_write_neither_loses_nor_doubles_a_line_or_a_change() {
+fn a_crash_at_any_write_neither_loses_nor_duplicates_a_record_or_change() {
     let cluster = Cluster::new(1);
     for seed in 0..3 {
-        let (blocks, _) = history(seed);
+        let (blocks, _) = seeded_log(seed);
         let mut outcomes = Vec::new();
         let writes = crash_at_each_write(|writes| {
             let (mut scene, mut keeper) = (Scene::new(&cluster), None);
@@ -111,9 +117,13 @@ fn a_crash_at_any_write_neither_loses_nor_doubles_a_line_or_a_change() {
                 }
             }
             let keeper = keeper.filter(|keeper| keeper.site.writes_left.get() <= writes);
-            let is_whole = keeper.is_some_and(|keeper| survived(keeper.finish(PATIENCE)));
+            let is_whole = keeper.is_some_and(|keeper| survived(keeper.finish(TIMEOUT)));
             scene.book(u64::MAX).unwrap();
-            assert_eq!(scene.lines(), replayed(&cluster, &blocks).1, "seed {seed}, write {writes}");
+            assert_eq!(
+                scene.records(),
+                replayed(&cluster, &blocks).1,
+                "seed {seed}, write {writes}"
+            );
             assert_sealed_files_verify(&scene);
             outcomes.push(changes::read(scene.books().dir(), None, None, 100).unwrap());
             is_whole
@@ -127,12 +137,12 @@ fn a_crash_at_any_write_neither_loses_nor_doubles_a_line_or_a_change() {
 fn dropped_blocks_are_read_from_the_log_but_not_those_that_were_replaced() {
     let cluster = Cluster::new(3);
     for seed in 0..8 {
-        let (blocks, mut random) = (history(seed).0, Random(seed));
+        let (blocks, mut random) = (seeded_log(seed).0, Random(seed));
         let mut scene = Scene::new(&cluster);
         let mut keeper = scene.open(u64::MAX).unwrap();
         for (at, block) in blocks.iter().enumerate() {
             if random.percent(20) {
-                scene.propose_in_vain(&blocks[random.below(blocks.len() as u64) as usize]);
+                scene.log_uncommitted(&blocks[random.below(blocks.len() as u64) as usize]);
             }
             scene.commit(std::slice::from_ref(block));
             if random.percent(40) {
@@ -145,28 +155,28 @@ fn dropped_blocks_are_read_from_the_log_but_not_those_that_were_replaced() {
             if random.percent(30) || at + 1 == blocks.len() {
                 scene.deliver(&mut keeper).unwrap();
                 let (view, all) = (&keeper.site.view, Filter::default());
-                let (ledger, lines) = replayed(&cluster, &blocks[..=at]);
+                let (ledger, records) = replayed(&cluster, &blocks[..=at]);
                 assert_eq!(
                     sorted(view.read(&all).unwrap().all(&all).unwrap()),
-                    lines,
+                    records,
                     "seed {seed}"
                 );
                 let open = Filter { state: Some(States::Open), ..all };
                 let shown = view.read(&open).unwrap().all(&open).unwrap();
-                assert_eq!(sorted(shown), sorted(ledger.open_lines().collect()), "seed {seed}");
-                assert!(!view.is_filling(), "seed {seed}");
+                assert_eq!(sorted(shown), sorted(ledger.open_records().collect()), "seed {seed}");
+                assert!(!view.is_backfilling(), "seed {seed}");
             }
         }
     }
 }
 
 #[test]
-fn filling_gives_the_lines_of_a_replay_but_for_their_tags_whenever_it_crashes() {
+fn a_backfill_matches_a_replay_except_for_tags_despite_crashes() {
     let (cluster, mut filled, mut from_history) = (Cluster::new(3), 0, 0);
     for seed in 0..8 {
-        let (blocks, mut random) = (history(seed).0, Random(seed));
+        let (blocks, mut random) = (seeded_log(seed).0, Random(seed));
         let expected = replayed(&cluster, &blocks).1;
-        // Every other site is new.
+        // With every second seed, the site is new.
         let from = random.below(blocks.len() as u64 / 2) as usize * (seed % 2) as usize;
         let to =
             blocks.len() - random.below(blocks.len() as u64 / 4) as usize * (seed % 3) as usize;
@@ -178,18 +188,24 @@ fn filling_gives_the_lines_of_a_replay_but_for_their_tags_whenever_it_crashes() 
         scene.install(&blocks[from..to]);
         scene.commit(&blocks[to..]);
         from_history += scene.history.extent(0).payments;
-        // Each life comes one write further, or begins where the last one left off.
+        // Each run gets one write further, or begins where the last one stopped.
         while !survived(scene.book(left)) {
             left += 1;
         }
-        let lines = scene.lines();
-        assert_eq!(money(&lines), money(&expected), "seed {seed}");
-        for (line, expected) in lines.iter().zip(&expected) {
-            assert!(line.tags.is_none() || line.tags == expected.tags, "seed {seed}: {line:?}");
-            assert!(line.block.is_none() || line.block == expected.block, "seed {seed}: {line:?}");
-            let payment = expected_payment(&lines, line);
-            assert!(line.tags.is_some() || payment.tags.is_none(), "seed {seed}: {line:?}");
-            filled += usize::from(line.block.is_none());
+        let records = scene.records();
+        assert_eq!(stripped(&records), stripped(&expected), "seed {seed}");
+        for (record, expected) in records.iter().zip(&expected) {
+            assert!(
+                record.tags.is_none() || record.tags == expected.tags,
+                "seed {seed}: {record:?}"
+            );
+            assert!(
+                record.block.is_none() || record.block == expected.block,
+                "seed {seed}: {record:?}"
+            );
+            let payment = expected_payment(&records, record);
+            assert!(record.tags.is_some() || payment.tags.is_none(), "seed {seed}: {record:?}");
+            filled += usize::from(record.block.is_none());
         }
         assert_sealed_files_verify(&scene);
         assert!(!scene.books().dir().join("lost").exists(), "seed {seed}");
@@ -197,13 +213,13 @@ fn filling_gives_the_lines_of_a_replay_but_for_their_tags_whenever_it_crashes() 
     assert!(filled > 10 && from_history > 0, "{filled} lines, {from_history} rows");
 }
 
-/// Does the admin server's part.
+/// Copies tags and the audit trail, as the admin server does.
 fn copy_all(from: &Scene, to: &mut Scene, writes: u64) -> Result<(), Error> {
     let (mut all, mut cursor, books) = (Vec::new(), String::new(), to.books());
     let mut keeper = to.open(writes)?;
-    to.settle(&mut keeper)?;
-    while let Some((lines, next)) = changes::part(from.books().dir(), &cursor).unwrap() {
-        all.push(Copied::Trail(lines));
+    to.run_until_idle(&mut keeper)?;
+    while let Some((records, next)) = changes::read_part(from.books().dir(), &cursor).unwrap() {
+        all.push(Copied::Trail(records));
         cursor = next;
     }
     for file in books.days()?.into_iter().flat_map(|day| books.files(day).unwrap()) {
@@ -228,40 +244,40 @@ fn copy_all(from: &Scene, to: &mut Scene, writes: u64) -> Result<(), Error> {
         delivered?;
         result.try_recv().unwrap()?;
     }
-    keeper.finish(PATIENCE)
+    keeper.finish(TIMEOUT)
 }
 
 #[test]
 fn a_new_site_gets_the_tags_and_the_trail_of_another_whenever_it_crashes() {
     let cluster = Cluster::new(3);
     for seed in 0..4 {
-        let (blocks, _) = history(seed);
+        let (blocks, _) = seeded_log(seed);
         let (mut old, mut new) = (Scene::new(&cluster), Scene::new(&cluster));
         old.commit(&blocks);
         old.book_all();
         new.install(&blocks[..blocks.len() / 2]);
         new.commit(&blocks[blocks.len() / 2..]);
         new.book_all();
-        assert!(new.lines().iter().any(|line| line.tags.is_none()), "seed {seed}");
+        assert!(new.records().iter().any(|record| record.tags.is_none()), "seed {seed}");
         crash_at_each_write(|writes| survived(copy_all(&old, &mut new, writes)));
         let content = |scene: &Scene| {
-            let lines = scene.lines().into_iter().map(|line| Line { block: None, ..line });
-            (Vec::from_iter(lines), changes::read(scene.books().dir(), None, None, 100).unwrap())
+            let records = scene.records().into_iter().map(|record| Line { block: None, ..record });
+            (Vec::from_iter(records), changes::read(scene.books().dir(), None, None, 100).unwrap())
         };
         assert_eq!(content(&new), content(&old), "seed {seed}");
         assert_sealed_files_verify(&new);
     }
 }
 
-fn expected_payment<'a>(lines: &'a [Line], of: &Line) -> &'a Line {
-    lines.iter().find(|line| line.transaction_id == of.transaction_id).unwrap()
+fn expected_payment<'a>(records: &'a [Line], of: &Line) -> &'a Line {
+    records.iter().find(|record| record.transaction_id == of.transaction_id).unwrap()
 }
 
 #[test]
-fn rows_that_are_ahead_of_the_books_do_not_double_a_line() {
+fn rows_that_are_ahead_of_the_books_duplicate_no_record() {
     let cluster = Cluster::new(3);
     for seed in 0..6 {
-        let (blocks, _) = history(seed);
+        let (blocks, _) = seeded_log(seed);
         let (early, late) = blocks.split_at(blocks.len() * 2 / 3);
         let mut scene = Scene::new(&cluster);
         scene.install(early);
@@ -269,33 +285,37 @@ fn rows_that_are_ahead_of_the_books_do_not_double_a_line() {
         scene.deliver(&mut keeper).unwrap();
         scene.commit(late);
         scene.checkpoint();
-        keeper.look_now();
+        keeper.check_disk_soon();
         keeper.round().unwrap();
-        scene.settle(&mut keeper).unwrap();
-        keeper.finish(PATIENCE).unwrap();
-        assert_eq!(money(&scene.lines()), money(&replayed(&cluster, &blocks).1), "seed {seed}");
+        scene.run_until_idle(&mut keeper).unwrap();
+        keeper.finish(TIMEOUT).unwrap();
+        assert_eq!(
+            stripped(&scene.records()),
+            stripped(&replayed(&cluster, &blocks).1),
+            "seed {seed}"
+        );
     }
 }
 
-/// The lines below `lost/`.
+/// The records below `lost/`.
 fn lost(scene: &Scene) -> Vec<Line> {
     let entries = |dir| fs::read_dir(dir).into_iter().flatten().map(|it| it.unwrap().path());
     let files = entries(scene.books().dir().join("lost")).flat_map(entries).flat_map(entries);
-    let lines = files.flat_map(|path| {
+    let records = files.flat_map(|path| {
         let day = path.parent().unwrap().to_str().unwrap().rsplit_once('=').unwrap().1;
         let name = path.file_name().unwrap().to_str().unwrap();
         let name = FileName::parse(day.parse().unwrap(), name).unwrap();
         let file = Growing::decode(name, fs::read(&path).unwrap().into()).unwrap();
         file.lines().collect::<Vec<_>>()
     });
-    sorted(lines.collect())
+    sorted(records.collect())
 }
 
 #[test]
-fn lines_that_a_restored_log_lacks_are_set_aside_whenever_that_crashes() {
+fn records_that_a_restored_log_lacks_are_set_aside_despite_crashes() {
     let (cluster, mut set_aside) = (Cluster::new(1), 0);
     for seed in 0..6 {
-        let (blocks, _) = history(seed);
+        let (blocks, _) = seeded_log(seed);
         let kept = &blocks[..blocks.len() / 2];
         let mut first = Scene::new(&cluster);
         first.commit(&blocks);
@@ -310,21 +330,21 @@ fn lines_that_a_restored_log_lacks_are_set_aside_whenever_that_crashes() {
         restored.commit(&vec![Vec::new(); more]);
         crash_at_each_write(|writes| survived(restored.book(writes)));
 
-        let is_kept = |line: &Line| line.block <= Some(kept.len() as u64);
+        let is_kept = |record: &Line| record.block <= Some(kept.len() as u64);
         let (stay, gone): (Vec<_>, Vec<_>) =
             replayed(&cluster, &blocks).1.into_iter().partition(is_kept);
         set_aside += gone.len();
-        assert_eq!((restored.lines(), lost(&restored)), (stay, gone), "seed {seed}");
+        assert_eq!((restored.records(), lost(&restored)), (stay, gone), "seed {seed}");
         assert_sealed_files_verify(&restored);
     }
     assert!(set_aside > 10, "{set_aside}");
 }
 
 #[test]
-fn books_whose_state_is_lost_damaged_or_old_keep_their_lines_and_get_the_rest() {
+fn books_with_a_lost_damaged_or_old_state_keep_their_records_and_get_the_rest() {
     let cluster = Cluster::new(1);
     for seed in 0..6 {
-        let (blocks, _) = history(seed);
+        let (blocks, _) = seeded_log(seed);
         let parts: Vec<_> = blocks.chunks(blocks.len() / 3 + 1).collect();
         let mut scene = Scene::new(&cluster);
         scene.commit(parts[0]);
@@ -333,33 +353,35 @@ fn books_whose_state_is_lost_damaged_or_old_keep_their_lines_and_get_the_rest() 
         let mut old = fs::read(&path).unwrap();
         scene.commit(parts[1]);
         scene.book(u64::MAX).unwrap();
-        let before = scene.lines();
+        let before = scene.records();
         old[40] ^= u8::from(seed % 3 == 1);
         if seed % 3 == 0 { fs::remove_file(&path) } else { fs::write(&path, old) }.unwrap();
         scene.checkpoint();
         scene.commit(parts[2]);
         scene.book(u64::MAX).unwrap();
-        let lines = scene.lines();
-        assert_eq!(money(&lines), money(&replayed(&cluster, &blocks).1), "seed {seed}");
-        assert!(before.iter().all(|line| lines.contains(line)), "seed {seed}");
+        let records = scene.records();
+        assert_eq!(stripped(&records), stripped(&replayed(&cluster, &blocks).1), "seed {seed}");
+        assert!(before.iter().all(|record| records.contains(record)), "seed {seed}");
     }
 }
 
-/// A history with lines before and after its midnight, and these lines.
+/// Returns the blocks and records of a log that spans midnight.
 fn two_days(cluster: &Cluster) -> (Vec<Vec<u8>>, Vec<Line>) {
-    let all =
-        (0..100).map(|seed| history(seed).0).map(|blocks| (replayed(cluster, &blocks).1, blocks));
-    let mut both = all.filter(|(lines, _)| lines.iter().any(|line| line.day() != lines[0].day()));
-    both.next().map(|(lines, blocks)| (blocks, lines)).unwrap()
+    let all = (0..100)
+        .map(|seed| seeded_log(seed).0)
+        .map(|blocks| (replayed(cluster, &blocks).1, blocks));
+    let mut both =
+        all.filter(|(records, _)| records.iter().any(|record| record.day() != records[0].day()));
+    both.next().map(|(records, blocks)| (blocks, records)).unwrap()
 }
 
 #[test]
 fn a_file_is_sealed_by_a_later_day_or_soon_after_its_own() {
     let cluster = Cluster::new(1);
-    let (blocks, lines) = two_days(&cluster);
+    let (blocks, records) = two_days(&cluster);
     let mut scene = Scene::new(&cluster);
     let mut keeper = scene.open(u64::MAX).unwrap();
-    keeper.site.file_lines = usize::MAX;
+    keeper.site.file_records = usize::MAX;
     let files = |scene: &Scene| -> Vec<_> {
         let books = scene.books();
         let files = books.days().unwrap().into_iter().flat_map(|day| books.files(day).unwrap());
@@ -373,42 +395,42 @@ fn a_file_is_sealed_by_a_later_day_or_soon_after_its_own() {
     assert_eq!(files(&scene), [true, false], "a leader's clock may be late");
     scene.wall_us += 1_000_000;
     scene.deliver(&mut keeper).unwrap();
-    assert_eq!((files(&scene), scene.lines()), (vec![true, true], lines));
+    assert_eq!((files(&scene), scene.records()), (vec![true, true], records));
 }
 
 #[test]
-fn days_beyond_keep_days_are_deleted_and_not_filled_in_again() {
+fn days_beyond_keep_days_are_deleted_and_not_backfilled() {
     let cluster = Cluster::new(1);
-    let (blocks, mut lines) = two_days(&cluster);
+    let (blocks, mut records) = two_days(&cluster);
     let mut scene = Scene::new(&cluster);
     scene.config.books.as_mut().unwrap().keep_days = Some(1);
     scene.commit(&blocks);
     scene.checkpoint();
     scene.book(u64::MAX).unwrap();
-    assert_eq!(scene.lines(), lines);
-    lines.retain(|line| line.day() == Day::of(scene.wall_us / 1000));
+    assert_eq!(scene.records(), records);
+    records.retain(|record| record.day() == Day::of(scene.wall_us / 1000));
     scene.wall_us += DAY_US;
     scene.book(u64::MAX).unwrap();
-    assert_eq!(scene.lines(), lines);
+    assert_eq!(scene.records(), records);
     fs::remove_file(scene.books().dir().join("state/s000")).unwrap();
     scene.book(u64::MAX).unwrap();
-    assert_eq!(scene.lines(), lines);
+    assert_eq!(scene.records(), records);
 }
 
 #[test]
 fn full_files_do_not_pile_up_while_the_queue_keeps_the_bookkeeper_busy() {
     let cluster = Cluster::new(1);
-    let (blocks, mut scene) = (history(1).0, Scene::new(&cluster));
+    let (blocks, mut scene) = (seeded_log(1).0, Scene::new(&cluster));
     let mut keeper = scene.open(u64::MAX).unwrap();
-    keeper.site.file_lines = 1;
+    keeper.site.file_records = 1;
     for some in blocks.chunks(8) {
         scene.commit(some);
         scene.enqueue(&keeper);
     }
     keeper.book_queue().unwrap();
-    assert!(keeper.site.view.ledger(0).closed() <= 1 && scene.lines().len() > 1);
-    keeper.finish(PATIENCE).unwrap();
-    assert_eq!(scene.lines(), replayed(&cluster, &blocks).1);
+    assert!(keeper.site.view.ledger(0).closed_count() <= 1 && scene.records().len() > 1);
+    keeper.finish(TIMEOUT).unwrap();
+    assert_eq!(scene.records(), replayed(&cluster, &blocks).1);
 }
 
 /// Some deliveries lack their blocks, which only the next round may read from the log.
@@ -416,7 +438,7 @@ fn full_files_do_not_pile_up_while_the_queue_keeps_the_bookkeeper_busy() {
 fn blocks_are_booked_during_a_write_and_survive_a_crash_at_any_write() {
     let (cluster, mut overlaps) = (Cluster::new(1), 0);
     for seed in 0..3 {
-        let (blocks, _) = history(seed);
+        let (blocks, _) = seeded_log(seed);
         crash_at_each_write(|writes| {
             let (mut scene, mut random) = (Scene::new(&cluster), Random(seed));
             let mut keeper = scene.open(writes).unwrap();
@@ -432,12 +454,16 @@ fn blocks_are_booked_during_a_write_and_survive_a_crash_at_any_write() {
                 overlaps += u32::from(keeper.site.view.ledger(0).base.index > before);
                 keeper.book_queue()
             });
-            let is_whole = survived(ran.and_then(|()| keeper.finish(PATIENCE)));
+            let is_whole = survived(ran.and_then(|()| keeper.finish(TIMEOUT)));
             if !is_whole {
                 rest.for_each(|some| scene.commit(some));
                 scene.book(u64::MAX).unwrap();
             }
-            assert_eq!(scene.lines(), replayed(&cluster, &blocks).1, "seed {seed}, write {writes}");
+            assert_eq!(
+                scene.records(),
+                replayed(&cluster, &blocks).1,
+                "seed {seed}, write {writes}"
+            );
             assert_sealed_files_verify(&scene);
             is_whole
         });
@@ -450,33 +476,33 @@ fn the_lag_is_the_age_of_the_watermark() {
     let cluster = Cluster::new(1);
     let mut scene = Scene::new(&cluster);
     let mut keeper = scene.open(u64::MAX).unwrap();
-    scene.commit(&history(0).0);
+    scene.commit(&seeded_log(0).0);
     scene.watermark_lag_ms = 3_600_000;
-    scene.settle(&mut keeper).unwrap();
-    assert!(keeper.site.view.figures().lag_ms() >= scene.watermark_lag_ms);
+    scene.run_until_idle(&mut keeper).unwrap();
+    assert!(keeper.site.view.metrics().lag_ms() >= scene.watermark_lag_ms);
 }
 
 #[test]
 fn a_start_with_a_clock_far_ahead_deletes_nothing() {
     let cluster = Cluster::new(1);
-    let ((blocks, lines), mut scene) = (two_days(&cluster), Scene::new(&cluster));
+    let ((blocks, records), mut scene) = (two_days(&cluster), Scene::new(&cluster));
     scene.config.books.as_mut().unwrap().keep_days = Some(1);
     scene.commit(&blocks);
     scene.book(u64::MAX).unwrap();
     (scene.wall_us, scene.is_clock_confirmed) = (scene.wall_us + 100 * DAY_US, false);
     scene.book(u64::MAX).unwrap();
-    assert_eq!((scene.lines(), scene.books().kept_from().unwrap()), (lines, None));
+    assert_eq!((scene.records(), scene.books().kept_from().unwrap()), (records, None));
 }
 
 #[test]
-fn new_lines_of_a_deleted_day_do_not_pass_for_the_whole_day() {
+fn new_records_of_a_deleted_day_do_not_make_it_look_complete() {
     let cluster = Cluster::new(1);
-    let ((blocks, lines), mut scene) = (two_days(&cluster), Scene::new(&cluster));
-    let today = lines.iter().map(Line::day).max().unwrap();
+    let ((blocks, records), mut scene) = (two_days(&cluster), Scene::new(&cluster));
+    let today = records.iter().map(Line::day).max().unwrap();
     scene.open(u64::MAX).unwrap().site.books.note_dropped(today).unwrap();
     scene.commit(&blocks);
     scene.book(u64::MAX).unwrap();
-    assert_eq!(scene.lines(), lines);
+    assert_eq!(scene.records(), records);
     let view = scene.books().view(books::Live::default());
     let filter = Filter { from: Some(today.start_ms()), ..Filter::default() };
     assert!(matches!(view.all(&filter), Err(books::Error::NotKept(_))));
@@ -487,9 +513,9 @@ fn new_lines_of_a_deleted_day_do_not_pass_for_the_whole_day() {
 }
 
 #[test]
-fn days_that_were_too_old_to_be_booked_do_not_pass_for_empty_ones() {
+fn days_that_were_too_old_to_be_booked_do_not_look_empty() {
     let cluster = Cluster::new(3);
-    let (blocks, lines) = two_days(&cluster);
+    let (blocks, records) = two_days(&cluster);
     for arrive in [Scene::commit, Scene::install] {
         let mut scene = Scene::new(&cluster);
         scene.config.books.as_mut().unwrap().keep_days = Some(1);
@@ -498,20 +524,20 @@ fn days_that_were_too_old_to_be_booked_do_not_pass_for_empty_ones() {
         scene.book(u64::MAX).unwrap();
         let view = scene.books().view(books::Live::default());
         let since = |from| view.all(&Filter { from, ..Filter::default() });
-        assert!(since(lines.iter().map(|line| line.at).min()).is_err());
-        assert!(!since(lines.iter().map(|line| line.at).max()).unwrap().is_empty());
+        assert!(since(records.iter().map(|record| record.at).min()).is_err());
+        assert!(!since(records.iter().map(|record| record.at).max()).unwrap().is_empty());
     }
 }
 
 #[test]
-fn filling_brings_back_no_part_of_a_deleted_day_when_more_days_are_kept() {
+fn a_backfill_restores_no_part_of_a_deleted_day_when_more_days_are_kept() {
     let (cluster, mut tried) = (Cluster::new(3), 0);
     for seed in 0..40 {
-        let (blocks, _) = history(seed);
-        let lines = replayed(&cluster, &blocks).1;
-        let Some(first) = lines.iter().map(Line::day).min() else { continue };
-        let later = lines.iter().filter(|line| line.day() > first);
-        let Some(last) = later.filter_map(|line| line.block).max() else { continue };
+        let (blocks, _) = seeded_log(seed);
+        let records = replayed(&cluster, &blocks).1;
+        let Some(first) = records.iter().map(Line::day).min() else { continue };
+        let later = records.iter().filter(|record| record.day() > first);
+        let Some(last) = later.filter_map(|record| record.block).max() else { continue };
         let (mut scene, (early, late)) = (Scene::new(&cluster), blocks.split_at(last as usize - 1));
         scene.config.books.as_mut().unwrap().keep_days = Some(1);
         scene.commit(early);
@@ -527,34 +553,36 @@ fn filling_brings_back_no_part_of_a_deleted_day_when_more_days_are_kept() {
             scene.book(u64::MAX).unwrap();
             scene.books().view(books::Live::default()).all(&whole).ok().map(|it| it.len())
         };
-        assert_eq!(count(&mut scene).unwrap_or(lines.len()), lines.len(), "seed {seed}");
+        assert_eq!(count(&mut scene).unwrap_or(records.len()), records.len(), "seed {seed}");
 
-        // The manual's way to get the days back.
+        // This is the manual's procedure to recover the days.
         fs::remove_dir_all(scene.books().dir().join("state")).unwrap();
         fs::remove_file(scene.books().dir().join("kept-from")).unwrap();
-        assert_eq!(count(&mut scene), Some(lines.len()), "seed {seed}");
+        assert_eq!(count(&mut scene), Some(records.len()), "seed {seed}");
         tried += 1;
     }
     assert!(tried > 3, "{tried}");
 }
 
 #[test]
-fn a_day_that_is_replaced_before_the_site_has_finished_it_doubles_no_line() {
+fn replacing_an_unfinished_day_duplicates_no_record() {
     let (cluster, mut tried) = (Cluster::new(1), 0);
     for seed in 0..3 {
-        let (blocks, _) = history(seed);
-        let lines = replayed(&cluster, &blocks).1;
-        let day = lines.iter().map(Line::day).min().unwrap();
+        let (blocks, _) = seeded_log(seed);
+        let records = replayed(&cluster, &blocks).1;
+        let day = records.iter().map(Line::day).min().unwrap();
         let folder = |scene: &Scene| scene.books().dir().join(format!("lines/day={day}"));
         // The other site has the day in one file, and this one in many.
         let mut other = Scene::new(&cluster);
         let mut keeper = other.open(u64::MAX).unwrap();
-        keeper.site.file_lines = usize::MAX;
+        keeper.site.file_records = usize::MAX;
         other.commit(&blocks);
         other.wall_us += 2 * DAY_US;
         other.deliver(&mut keeper).unwrap();
 
-        for stop in lines.iter().filter(|line| line.day() == day).filter_map(|line| line.block) {
+        for stop in
+            records.iter().filter(|record| record.day() == day).filter_map(|record| record.block)
+        {
             let (mut scene, (early, late)) = (Scene::new(&cluster), blocks.split_at(stop as usize));
             scene.commit(early);
             scene.book(u64::MAX).unwrap();
@@ -565,8 +593,8 @@ fn a_day_that_is_replaced_before_the_site_has_finished_it_doubles_no_line() {
             }
             scene.commit(late);
             scene.book(u64::MAX).unwrap();
-            assert_eq!(scene.lines().len(), lines.len(), "seed {seed}, block {stop}");
-            assert_eq!(money(&scene.lines()), money(&lines), "seed {seed}, block {stop}");
+            assert_eq!(scene.records().len(), records.len(), "seed {seed}, block {stop}");
+            assert_eq!(stripped(&scene.records()), stripped(&records), "seed {seed}, block {stop}");
             tried += 1;
         }
     }
@@ -588,7 +616,7 @@ fn archives_are_held_from_where_a_start_would_read() {
     (0..40).for_each(|_| scene.commit(&[Vec::new()]));
     scene.deliver(&mut keeper).unwrap();
     assert_eq!(held(&scene), Some(1), "nothing is written yet");
-    keeper.finish(PATIENCE).unwrap();
+    keeper.finish(TIMEOUT).unwrap();
     assert!(held(&scene) > Some(2));
     super::release_archives(&scene.config);
     assert_eq!(held(&scene), None);
@@ -598,13 +626,13 @@ fn archives_are_held_from_where_a_start_would_read() {
 fn books_belong_to_one_site_and_one_cluster() {
     let cluster = Cluster::new(1);
     let mut scene = Scene::new(&cluster);
-    scene.commit(&history(0).0);
+    scene.commit(&seeded_log(0).0);
     let keeper = scene.open(u64::MAX).unwrap();
     assert!(matches!(scene.open(u64::MAX), Err(Error::Locked(_))));
     drop(keeper);
     scene.book(u64::MAX).unwrap();
     scene.config.cluster += 1;
-    assert!(matches!(scene.open(u64::MAX), Err(Error::Foreign(_))));
+    assert!(matches!(scene.open(u64::MAX), Err(Error::OtherCluster(_))));
 }
 
 #[test]
@@ -621,12 +649,16 @@ fn changes_name_the_payment_and_the_notes_and_are_read_in_pages() {
     let all = changes::read(&dir, None, None, 100).unwrap();
     let decided = all.changes.iter().find(|change| change["kind"] == "decided").unwrap();
     assert_eq!(["operator", "second", "note"].map(|key| &decided[key]), ["anna", "ben", "ledger"]);
-    let is_its = |line: &&Line| decided["transaction_id"] == line.transaction_id.to_string();
-    let lines = scene.lines();
-    let line = lines.iter().filter(is_its).find(|line| line.kind == Kind::Payment).unwrap();
-    assert!(decided["out_trade_no"] == line.out_trade_no.as_str() && line.state != State::Manual);
+    let is_decided =
+        |record: &&Line| decided["transaction_id"] == record.transaction_id.to_string();
+    let records = scene.records();
+    let record =
+        records.iter().filter(is_decided).find(|record| record.kind == Kind::Payment).unwrap();
+    assert!(
+        decided["out_trade_no"] == record.out_trade_no.as_str() && record.state != State::Manual
+    );
 
-    // What a crash leaves of a line is no change.
+    // A line that a crash has truncated is ignored.
     let month = fs::read_dir(dir.join("changes")).unwrap().next().unwrap().unwrap().path();
     fs::write(&month, fs::read_to_string(&month).unwrap() + "{\"shard\":0,\"blo").unwrap();
     let (mut paged, mut after) = (Vec::new(), None);
@@ -637,7 +669,7 @@ fn changes_name_the_payment_and_the_notes_and_are_read_in_pages() {
         after = Some(next.to_string().parse().unwrap());
     }
     assert_eq!((paged, all.next), (all.changes.clone(), None));
-    let own = changes::read(&dir, Some(&line.mch_id), None, 100).unwrap().changes;
+    let own = changes::read(&dir, Some(&record.mch_id), None, 100).unwrap().changes;
     assert!(own.len() < all.changes.len() && own.contains(decided));
     assert!("1-2-3".parse::<changes::Position>().is_err());
 }
@@ -647,17 +679,17 @@ fn books_that_resume_forget_their_retry_pause() {
     let cluster = Cluster::new(1);
     let (mut scene, mut pause) = (Scene::new(&cluster), super::RETRY_MAX);
     let keeper = scene.open(u64::MAX).unwrap();
-    scene.commit(&history(1).0);
+    scene.commit(&seeded_log(1).0);
     scene.enqueue(&keeper);
     let view = keeper.site.view.clone();
-    view.figures().set_stopped(Some("an earlier failure".into()));
+    view.metrics().set_stopped(Some("an earlier failure".into()));
     std::thread::scope(|scope| {
-        let has_resumed = || view.figures().stopped().is_none();
+        let has_resumed = || view.metrics().stopped().is_none();
         let waiting = scope.spawn(move || crate::init::testing::eventually("resumed", has_resumed));
-        // Also after a timeout, or the test would hang.
+        // Stop after a timeout too, or the test would hang.
         let stopping = scope.spawn(|| {
             let resumed = waiting.join();
-            view.ask_to_stop();
+            view.request_stop();
             resumed
         });
         super::run(keeper, &view, &mut pause).unwrap();

@@ -1,4 +1,4 @@
-//! The books as those who answer questions see them: the files, and what only memory has yet.
+//! The shared view of the books that queries read: the files, and the records only in memory.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ use crate::metrics::Metrics;
 use crate::metrics::books::BooksMetrics;
 use crate::queues::books::BookQueue;
 
-/// Why the books answer nothing at present.
+/// Why the books cannot be queried at present.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     /// The bookkeeper has not read its state yet.
@@ -37,7 +37,7 @@ struct Shared {
     key: ReceiptKey,
     cluster: String,
     metrics: Arc<Metrics>,
-    /// `None` while the ledgers do not fit the files.
+    /// The files, or `None` while the ledgers do not match them.
     books: Mutex<Option<Books>>,
     ledgers: Vec<Mutex<Ledger>>,
     queue: Arc<BookQueue>,
@@ -95,7 +95,7 @@ impl View {
         }))
     }
 
-    /// The books as they are now, for one question with this filter. It may wait for the writer.
+    /// Returns a snapshot for one query with this filter. May wait for the writer.
     ///
     /// # Errors
     /// [`Unavailable`].
@@ -104,26 +104,26 @@ impl View {
         Ok(books.view(live))
     }
 
-    /// The parts of [`Self::read`], with the open lines that `open` matches.
+    /// The parts of [`Self::read`], with the open records that `open` matches.
     ///
     /// # Errors
     /// [`Unavailable`].
     pub fn live(&self, open: Option<&Filter>) -> Result<(Books, Live), Unavailable> {
-        // Held to the end, so that a failed writer does not replace the ledgers meanwhile.
-        let shown = locked(&self.0.books);
-        let Some(books) = shown.clone() else {
+        // The lock is held to the end, so a failed writer cannot replace the ledgers meanwhile.
+        let published = locked(&self.0.books);
+        let Some(books) = published.clone() else {
             return Err(self
-                .figures()
+                .metrics()
                 .stopped()
                 .map_or(Unavailable::Starting, Unavailable::Stopped));
         };
-        // Before the lines: they are at least as new as it says.
+        // This is read first, so the records are at least as new as it claims.
         let as_of = self.as_of();
         let (mut growing, mut unfinished) = (Vec::new(), Vec::new());
         for ledger in self.0.ledgers.iter().map(locked) {
             growing.extend(ledger.growing());
             if let Some(filter) = open {
-                unfinished.extend(ledger.open_lines().filter(|line| filter.matches(line)));
+                unfinished.extend(ledger.open_records().filter(|record| filter.matches(record)));
             }
         }
         let shards = u16::try_from(self.0.ledgers.len()).ok().filter(|shards| *shards > 0);
@@ -131,14 +131,14 @@ impl View {
     }
 
     /// Everything that was final by this time is booked, Unix milliseconds. `None` until the books
-    /// have caught up once. It stands still while they fill.
+    /// have caught up once. It does not advance during a backfill.
     pub fn as_of(&self) -> Option<u64> {
-        Some(self.figures().as_of_ms.value()).filter(|ms| *ms > 0)
+        Some(self.metrics().as_of_ms.value()).filter(|ms| *ms > 0)
     }
 
-    /// Whether the books lack old lines, which are being filled in.
-    pub fn is_filling(&self) -> bool {
-        self.figures().filling.value() > 0
+    /// Whether the books lack old records, which are being backfilled.
+    pub fn is_backfilling(&self) -> bool {
+        self.metrics().filling.value() > 0
     }
 
     /// The books' directory.
@@ -151,7 +151,7 @@ impl View {
         &self.0.key
     }
 
-    /// The cluster's id, 16 hex digits.
+    /// The cluster ID, 16 hex digits.
     pub fn cluster(&self) -> &str {
         &self.0.cluster
     }
@@ -173,7 +173,7 @@ impl View {
         &self.0.watch
     }
 
-    /// Takes what other sites have, and these books lack.
+    /// The inbox for tags and audit entries that are copied from other sites.
     pub fn copies(&self) -> &Copies {
         &self.0.copies
     }
@@ -187,7 +187,7 @@ impl View {
         self.0.section.keep_days
     }
 
-    pub(super) fn figures(&self) -> &BooksMetrics {
+    pub(super) fn metrics(&self) -> &BooksMetrics {
         &self.0.metrics.books
     }
 
@@ -204,19 +204,19 @@ impl View {
         self.0.ledgers.iter().map(locked)
     }
 
-    /// The ledgers fit these files: questions are answered.
-    pub(super) fn show(&self, books: Books) {
+    /// Enables queries, once the ledgers match these files.
+    pub(super) fn publish(&self, books: Books) {
         *locked(&self.0.books) = Some(books);
     }
 
-    /// The writer has failed, and will go back to its state on disk.
+    /// Disables queries, because the writer has failed and will reload its state from disk.
     pub(super) fn withdraw(&self, why: String) {
-        self.figures().set_stopped(Some(why));
+        self.metrics().set_stopped(Some(why));
         *locked(&self.0.books) = None;
-        self.figures().as_of_ms.set(0);
+        self.metrics().as_of_ms.set(0);
     }
 
-    pub(super) fn ask_to_stop(&self) {
+    pub(super) fn request_stop(&self) {
         self.0.is_stopping.store(true, Ordering::Release);
     }
 
@@ -225,7 +225,7 @@ impl View {
     }
 }
 
-/// Readers change nothing, and a writer that panics replaces the ledgers: poison means nothing.
+/// Ignores poisoning: readers change nothing, and a writer that panics replaces the ledgers.
 pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

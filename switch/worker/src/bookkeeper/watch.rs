@@ -1,8 +1,7 @@
 //! Feeds the risk rules with the blocks that are booked, and shares their watcher.
 //!
-//! Whoever needs a ledger too locks that first. Nobody touches the disk with the watcher locked,
-//! but the bookkeeper may stand still with it: no thread that serves payments may ask for it.
-//! Tested by `tests/risk.rs`.
+//! Lock order: a ledger first, then the watcher. No disk I/O happens under the watcher's lock, but
+//! the bookkeeper may stall while holding it, so no thread that serves payments may take it.
 
 use std::hash::RandomState;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +17,7 @@ use crate::engine::Engine;
 use crate::metrics::Metrics;
 use crate::risk::{Finding, Mode, Rules};
 
-/// A site's watcher, with its messages and metrics.
+/// A site's risk watcher, with its logging and metrics.
 pub struct Watch {
     watcher: Mutex<Watcher>,
     metrics: Arc<Metrics>,
@@ -51,12 +50,12 @@ impl Watch {
     /// The freezes to send now, for the shards that this site leads.
     pub fn due(&self, now_ms: u64, leads: impl Fn(u16) -> bool) -> Vec<Freeze> {
         let Due { freezes, withheld } = self.lock().due(now_ms, leads);
-        withheld.iter().for_each(say);
+        withheld.iter().for_each(log_finding);
         freezes
     }
 
     /// Whether the rules have changed since the last call. The states must be written then, or a
-    /// start after a crash would judge earlier payments by the new rules.
+    /// start after a crash would check earlier payments against the new rules.
     pub(super) fn take_new_rules(&self) -> bool {
         self.has_new_rules.swap(false, Ordering::Relaxed)
     }
@@ -67,11 +66,11 @@ impl Watch {
             || (0..shards).any(|shard| self.lock().recount(shard).is_some())
     }
 
-    /// Lets a shard go on where this engine stands.
+    /// Resumes a shard at this engine's last applied block.
     pub(super) fn load(&self, engine: &Engine, saved: Option<&str>) {
         let mut watcher = self.lock();
         watcher.load((engine.shard(), engine.applied()), saved, engine.merchants());
-        self.show_frozen(&watcher);
+        self.report_frozen(&watcher);
     }
 
     /// Reads the block that the engine has just applied.
@@ -82,24 +81,24 @@ impl Watch {
         }
         for (record, at_ms) in &applied.suspensions {
             watcher.suspended(shard, record, *at_ms);
-            self.show_frozen(&watcher);
+            self.report_frozen(&watcher);
         }
-        let ended = applied.ended.iter().zip(&applied.lines);
-        for (ended, line) in ended.filter(|(ended, _)| ended.ordinal == 0) {
+        let ended = applied.ended.iter().zip(&applied.records);
+        for (ended, booked) in ended.filter(|(ended, _)| ended.ordinal == 0) {
             let source = watcher.end(shard, ended.sequence);
-            let paid = payment(engine, line, source).map(|paid| watcher.paid(shard, &paid));
+            let paid = payment(engine, booked, source).map(|paid| watcher.paid(shard, &paid));
             let declined =
-                decline(engine, line, source).and_then(|it| watcher.declined(shard, &it));
+                decline(engine, booked, source).and_then(|it| watcher.declined(shard, &it));
             for finding in paid.into_iter().flatten().chain(declined) {
                 self.metrics.risk.count(&finding);
-                say(&finding);
+                log_finding(&finding);
             }
         }
-        watcher.has_read(shard, engine.applied());
+        watcher.mark_read(shard, engine.applied());
         self.metrics.risk.devices_evicted.add(watcher.take_evicted());
     }
 
-    fn show_frozen(&self, watcher: &Watcher) {
+    fn report_frozen(&self, watcher: &Watcher) {
         let last = watcher.frozen().max_by_key(|it| it.since_ms);
         let last = last.map(|it| format!("{}, {}", it.mch_id.0, it.note));
         self.metrics.risk.frozen_last.set(last.unwrap_or_default());
@@ -107,36 +106,36 @@ impl Watch {
     }
 }
 
-/// `None` unless the line is PAID: strangers' failed tries must not freeze a shop.
-pub(super) fn payment(engine: &Engine, line: &Line, source: Source) -> Option<Payment> {
-    facts(engine, line, source).filter(|_| line.state == State::Paid)
+/// Returns `None` unless the record is PAID: strangers' failed attempts must not freeze a shop.
+pub(super) fn payment(engine: &Engine, booked: &Line, source: Source) -> Option<Payment> {
+    to_payment(engine, booked, source).filter(|_| booked.state == State::Paid)
 }
 
 /// `None` unless the provider declined the payment. An outage says nothing about the payer.
-fn decline(engine: &Engine, line: &Line, source: Source) -> Option<Payment> {
+fn decline(engine: &Engine, booked: &Line, source: Source) -> Option<Payment> {
     use Reason::{ChannelDeclined, ChannelRisk, InsufficientFunds, PayerInvalid};
-    match (line.state, line.reason) {
+    match (booked.state, booked.reason) {
         (State::Failed, ChannelDeclined | ChannelRisk | InsufficientFunds | PayerInvalid) => {
-            facts(engine, line, source)
+            to_payment(engine, booked, source)
         }
         _ => None,
     }
 }
 
-fn facts(engine: &Engine, line: &Line, source: Source) -> Option<Payment> {
-    let merchant = engine.merchant(&line.mch_id)?;
+fn to_payment(engine: &Engine, booked: &Line, source: Source) -> Option<Payment> {
+    let merchant = engine.merchant(&booked.mch_id)?;
     Some(Payment {
-        mch_id: line.mch_id,
+        mch_id: booked.mch_id,
         utc_offset_min: merchant.limits.utc_offset_min,
         is_suspended: !merchant.status_now().allows_payments(),
-        at_ms: line.at,
-        amount: line.moved.try_into().ok()?,
-        currency: line.currency,
+        at_ms: booked.at,
+        amount: booked.moved.try_into().ok()?,
+        currency: booked.currency,
         source,
     })
 }
 
-fn say(finding: &Finding) {
+fn log_finding(finding: &Finding) {
     if finding.mode >= Mode::Alarm {
         let (rule, mch_id) = (finding.figures.rule().name(), finding.mch_id.0.as_str());
         warn!(rule, mch_id, "risk: rule {rule} triggered for {finding} ({})", finding.outcome);

@@ -1,5 +1,4 @@
 //! Logs an alarm with its payment, the amounts, and the command that shows the payment's history.
-//! Tested by the system tests, which run that command.
 
 use std::path::Path;
 
@@ -10,18 +9,18 @@ use crate::engine::output::{Alarm, AlarmKind};
 use crate::metrics::alarms;
 
 /// Logs the alarm for operators. `config` is the path of the site's configuration.
-pub(super) fn tell(alarm: &Alarm, engine: &Engine, config: &Path) {
+pub(super) fn log_alarm(alarm: &Alarm, engine: &Engine, config: &Path) {
     let names = engine.order_key(alarm.sequence);
-    let order = names.and_then(|(mch_id, number)| engine.order_view(mch_id, number));
-    let command = names.map(|(mch_id, number)| {
-        let (mch_id, number) = (mch_id.as_str(), number.as_str());
+    let order = names.and_then(|(mch_id, order_id)| engine.order_view(mch_id, order_id));
+    let command = names.map(|(mch_id, order_id)| {
+        let (mch_id, order_id) = (mch_id.as_str(), order_id.as_str());
         match alarm.kind {
-            AlarmKind::EventsGivenUp => format!("events --mch={}", word(mch_id)),
-            // Either name may start with a dash, like an option.
-            _ => format!("explain -- {} {}", word(mch_id), word(number)),
+            AlarmKind::EventsGivenUp => format!("events --mch={}", shell_quote(mch_id)),
+            // Either ID may start with a dash, like an option.
+            _ => format!("explain -- {} {}", shell_quote(mch_id), shell_quote(order_id)),
         }
     });
-    let config = word(&config.to_string_lossy());
+    let config = shell_quote(&config.to_string_lossy());
     let then = command.map(|command| format!("payswitch admin --config {config} {command}"));
     error!(
         kind = ?alarm.kind,
@@ -29,7 +28,7 @@ pub(super) fn tell(alarm: &Alarm, engine: &Engine, config: &Path) {
         sequence = alarm.sequence,
         ordinal = alarm.ordinal,
         mch_id = names.map(|(mch_id, _)| display(mch_id)),
-        out_trade_no = names.map(|(_, number)| display(number)),
+        out_trade_no = names.map(|(_, order_id)| display(order_id)),
         amount = order.as_ref().map(|order| order.amount),
         charged = order.as_ref().and_then(|order| Some(order.attempts.last()?.charged)),
         refunded = order.as_ref().map(|order| order.refunded),
@@ -42,7 +41,7 @@ pub(super) fn tell(alarm: &Alarm, engine: &Engine, config: &Path) {
 }
 
 /// Quotes `text` for a shell, if necessary.
-fn word(text: &str) -> String {
+fn shell_quote(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-./,:+@%=".contains(&byte);
     match text.bytes().all(plain) {
         true => text.to_owned(),

@@ -1,7 +1,8 @@
-//! Compresses log segments before they are deleted.
+//! Compresses log segments before their deletion, which is called a release.
 //!
-//! A low-priority thread does the work, within the site's budget. If compression fails, the segments
-//! are kept and compression is retried, unless the disk is full and archives may be dropped.
+//! A low-priority thread does the work, within the site's background budget. If compression fails,
+//! the segments are kept and compression is retried, unless the disk is full and archives may be
+//! dropped.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -11,8 +12,8 @@ use storage::pace::{Backlog, Job};
 use storage::{DiskError, FileDisk, LogRelease, Space};
 use tracing::{error, warn};
 
-use super::jobs::{JobQueue, NotTaken, Runner};
-use super::release::AT_ONCE;
+use super::jobs::{JobQueue, Runner, SubmitError};
+use super::release::SEGMENTS_PER_RUN;
 use crate::engine::Now;
 use crate::queues::exchange::Exchange;
 
@@ -21,7 +22,7 @@ const RETRY_US: u64 = 10_000_000;
 
 /// Holds one release at a time until its segments are compressed.
 pub(super) struct Archiver<D: Disk = FileDisk> {
-    jobs: JobQueue<Compressing<D>>,
+    jobs: JobQueue<Compressor<D>>,
     max_bytes: u64,
     waiting: Option<Box<LogRelease<D>>>,
     is_working: bool,
@@ -29,41 +30,41 @@ pub(super) struct Archiver<D: Disk = FileDisk> {
 }
 
 impl Archiver {
-    /// Starts the thread. `max_bytes` limits the total size of the archives; 0: no limit.
+    /// Starts the thread. `max_bytes` limits the total size of the archives, unless it is 0.
     ///
     /// # Errors
     /// A thread cannot be spawned.
     pub(super) fn start(max_bytes: u64, exchange: &Arc<Exchange>) -> std::io::Result<Self> {
-        let compressing = Compressing { max_bytes, first: 1, disk: PhantomData };
-        Ok(Self::over(JobQueue::thread("log-archive", compressing, 1, exchange)?, max_bytes))
+        let compressor = Compressor { max_bytes, first: 1, disk: PhantomData };
+        Ok(Self::with_jobs(JobQueue::thread("log-archive", compressor, 1, exchange)?, max_bytes))
     }
 }
 
 impl<D: Disk> Archiver<D> {
     /// An archiver without a thread: the test harness runs its jobs.
     #[cfg(test)]
-    pub(super) fn here(max_bytes: u64) -> Self {
-        let compressing = Compressing { max_bytes, first: 1, disk: PhantomData };
-        Self::over(JobQueue::here(compressing, 1), max_bytes)
+    pub(super) fn inline(max_bytes: u64) -> Self {
+        let compressor = Compressor { max_bytes, first: 1, disk: PhantomData };
+        Self::with_jobs(JobQueue::inline(compressor, 1), max_bytes)
     }
 
     /// The job queue, for the test harness.
     #[cfg(test)]
-    pub(super) fn jobs(&mut self) -> &mut JobQueue<Compressing<D>> {
+    pub(super) fn jobs(&mut self) -> &mut JobQueue<Compressor<D>> {
         &mut self.jobs
     }
 
-    fn over(jobs: JobQueue<Compressing<D>>, max_bytes: u64) -> Self {
+    fn with_jobs(jobs: JobQueue<Compressor<D>>, max_bytes: u64) -> Self {
         Self { jobs, max_bytes, waiting: None, is_working: false, not_before_us: 0 }
     }
 
-    /// Whether it can take a release.
+    /// Whether the archiver can accept a release.
     pub(super) fn is_idle(&self) -> bool {
         !self.is_working && self.waiting.is_none()
     }
 
-    /// Takes a release; [`Self::run`] gives it back.
-    pub(super) fn take(&mut self, release: LogRelease<D>) {
+    /// Queues a release. [`Self::run`] returns it once it may proceed.
+    pub(super) fn submit(&mut self, release: LogRelease<D>) {
         debug_assert!(self.is_idle(), "one at a time");
         self.waiting = Some(Box::new(release));
     }
@@ -104,11 +105,11 @@ impl<D: Disk> Archiver<D> {
         if now.mono_us >= self.not_before_us
             && let Some(release) = self.waiting.take()
         {
-            match self.jobs.offer(release) {
+            match self.jobs.submit(release) {
                 Ok(()) => self.is_working = true,
-                Err(NotTaken::Full(release)) => self.waiting = Some(release),
+                Err(SubmitError::Full(release)) => self.waiting = Some(release),
                 // The site is shutting down.
-                Err(NotTaken::Ended) => self.is_working = true,
+                Err(SubmitError::Closed) => self.is_working = true,
             }
         }
         None
@@ -116,14 +117,14 @@ impl<D: Disk> Archiver<D> {
 }
 
 /// The job runner of the archive thread.
-pub(super) struct Compressing<D> {
+pub(super) struct Compressor<D> {
     max_bytes: u64,
     /// The first segment after the previous release.
     first: u64,
     disk: PhantomData<fn() -> D>,
 }
 
-impl<D: Disk> Runner for Compressing<D> {
+impl<D: Disk> Runner for Compressor<D> {
     type Job = Box<LogRelease<D>>;
     /// The release, and which of its segments have no archive.
     type Done = (Box<LogRelease<D>>, Result<Vec<u64>, DiskError>);
@@ -131,7 +132,7 @@ impl<D: Disk> Runner for Compressing<D> {
 
     fn run(&mut self, mut release: Self::Job) -> Option<Self::Done> {
         // An archiver that falls behind gets more segments with its next release.
-        let debt = release.first().saturating_sub(self.first) as f32 / AT_ONCE as f32;
+        let debt = release.first().saturating_sub(self.first) as f32 / SEGMENTS_PER_RUN as f32;
         let backlog = Backlog::of(Job::Archive, debt);
         let result = Job::Archive.run(&backlog, || release.archive(self.max_bytes));
         if result.is_ok() {
@@ -181,12 +182,12 @@ mod tests {
             (0, Space::Reserve, false),
         ] {
             let disk = SimDisk::new(3, 68 << 10);
-            let mut archiver = Archiver::here(max_bytes);
+            let mut archiver = Archiver::inline(max_bytes);
             let turn = |archiver: &mut Archiver<SimDisk>, mono_us, space| {
                 let done = archiver.run(space, Now { mono_us, ..Now::default() });
                 (archiver.jobs().work(), done.is_some())
             };
-            archiver.take(release(&disk));
+            archiver.submit(release(&disk));
             disk.fail_files_after(0);
             assert_eq!(turn(&mut archiver, 1, space), (true, false));
             assert_eq!(turn(&mut archiver, 2, space), (false, is_deleted));

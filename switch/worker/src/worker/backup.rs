@@ -6,8 +6,7 @@
 //! lost.
 //!
 //! Each run reads the whole copy back, while the site's history can still replace a damaged one.
-//! Only a sound copy lets the site give up archives. Tested by `backup/tests.rs` and
-//! `tests/it/history.rs`.
+//! Only an intact copy lets the site delete archives.
 
 use std::fs;
 use std::io;
@@ -21,16 +20,15 @@ use storage::{
 };
 
 use super::WorkerSettings;
-use super::restore::{Restored, Whose, restore_all};
-use super::rows::{Gap, Rows};
+use super::restore::{Ownership, Restored, restore_all};
+use super::rows::{Gap, RowWriter};
 use crate::config::{Config, HISTORY};
 use crate::engine::{ApplyError, CheckpointProgress, Engine, Now, Outputs, digest_of};
 use crate::replica::Base;
 
 /// The file that names the segment with which the next copy begins.
 const NEXT_SEGMENT: &str = "next-segment";
-/// Payments serialized per slice.
-const SLICE: u64 = 4096;
+const SLICE_PAYMENTS: u64 = 4096;
 
 /// Why a copy was not made.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +45,7 @@ pub enum CopyError {
         "shard {0} of the copy does not match this site's log: start a new copy \
          (docs/reference/older-recovery.md#copy-the-history)"
     )]
-    Foreign(u16),
+    Mismatch(u16),
     /// The copy would change a site's data, or a backup of it.
     #[error("it contains a log: choose another directory")]
     HoldsLog,
@@ -77,9 +75,9 @@ pub enum CopyError {
          Check the copy's disk, and run the command again"
     )]
     DamagedCheckpoint {
-        /// Shard.
+        /// The shard ID.
         shard: u16,
-        /// Block.
+        /// The index of the checkpoint's block.
         index: u64,
         /// The damage.
         error: CheckpointError,
@@ -101,12 +99,12 @@ impl From<HistoryError> for CopyError {
     }
 }
 
-/// Brings the copy in `dir` up to date, and verifies it. Returns how many settled payments it has.
-/// `tell` gets the notices of the copy's history.
+/// Brings the copy in `dir` up to date, and verifies it. Returns how many final payments it has.
+/// `report` gets the diagnostics of the copy's history.
 ///
 /// # Errors
 /// [`CopyError`]; the site keeps the archives that the copy needed before.
-pub fn copy_history(config: &Config, dir: &Path, tell: fn(Notice)) -> Result<u64, CopyError> {
+pub fn copy_history(config: &Config, dir: &Path, report: fn(Notice)) -> Result<u64, CopyError> {
     let log_dir = config.worker_log().dir;
     let mut log = WholeLog::open(&log_dir)?;
     // All blocks after the checkpoints that are read next are in this segment or later ones.
@@ -115,14 +113,14 @@ pub fn copy_history(config: &Config, dir: &Path, tell: fn(Notice)) -> Result<u64
     if dir.join(log_dir.file_name().unwrap_or_default()).exists() {
         return Err(CopyError::HoldsLog);
     }
-    let goals = goals(config, theirs.clone())?;
+    let targets = targets(config, theirs.clone())?;
     let own_dir = dir.join("checkpoints");
     fs::create_dir_all(&own_dir)?;
     let mut own = theirs.in_dir(own_dir);
     verify_checkpoints(&mut own)?;
     // The update comes first: a damaged copy may be all that is left, and a site does not start
     // with an older one.
-    let updated = update(config, dir, &mut log, &own, goals, tell);
+    let updated = update(config, dir, &mut log, &own, targets, report);
     if matches!(updated, Ok(_) | Err(CopyError::Damaged(_))) {
         DiskHistory::verify(&dir.join(HISTORY), config.cluster)?;
     }
@@ -133,26 +131,26 @@ pub fn copy_history(config: &Config, dir: &Path, tell: fn(Notice)) -> Result<u64
     Ok(payments)
 }
 
-/// Replays the log into the copy, and closes its history. Returns how many payments that has.
+/// Replays the log into the copy, and closes its history. Returns how many payments it has.
 fn update(
     config: &Config,
     dir: &Path,
     log: &mut WholeLog,
     own: &Checkpoints,
-    goals: Vec<Option<Restored>>,
-    tell: fn(Notice),
+    targets: Vec<Option<Restored>>,
+    report: fn(Notice),
 ) -> Result<u64, CopyError> {
     let opening = Opening::start(&dir.join(HISTORY)).with_filter_mib(config.history.filter_mib);
     let disk = opening.finish(config.cluster, config.history.generation_keys)?;
     let disk = Arc::new(disk.with_checked_keys(digest_of)?);
-    if goals.iter().flatten().any(|goal| goal.engine.level().has_generations()) {
+    if targets.iter().flatten().any(|target| target.engine.level().has_generations()) {
         disk.allow_generations();
     }
-    if goals.iter().flatten().any(|goal| goal.engine.level().folds_history()) {
+    if targets.iter().flatten().any(|target| target.engine.level().folds_history()) {
         disk.allow_folding();
     }
-    disk.take_notices().into_iter().for_each(tell);
-    let mut shards = shards(config, own, goals, &disk)?;
+    disk.take_notices().into_iter().for_each(report);
+    let mut shards = shards(config, own, targets, &disk)?;
     let first = fs::read_to_string(dir.join(NEXT_SEGMENT)).ok().and_then(|text| text.parse().ok());
     match replay(log, first.unwrap_or(1), &mut shards) {
         // The segment is too late for a shard that lost its newest checkpoint.
@@ -161,32 +159,37 @@ fn update(
     }?;
     shards.into_iter().flatten().try_for_each(|shard| shard.finish(own))?;
     while disk.merge_step()? {}
-    disk.take_notices().into_iter().for_each(tell);
+    disk.take_notices().into_iter().for_each(report);
     Ok((0..config.shards).map(|shard| disk.extent(shard).payments).sum())
 }
 
-/// Applies the blocks from a segment on, until each shard has reached its goal.
-fn replay(log: &mut WholeLog, first: u64, shards: &mut [Option<Copied>]) -> Result<(), CopyError> {
+/// Applies the blocks from a segment on, until each shard has reached its target.
+fn replay(
+    log: &mut WholeLog,
+    first: u64,
+    shards: &mut [Option<ShardCopy>],
+) -> Result<(), CopyError> {
     let mut applied = Ok(());
     log.read(first..=u64::MAX, &mut |at| {
         if let Some(Some(shard)) = shards.get_mut(usize::from(at.frame.shard)) {
             applied = shard.apply(&at.frame);
         }
-        let goes_on = applied.is_ok() && shards.iter().flatten().any(Copied::is_behind);
-        if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        let has_more = applied.is_ok() && shards.iter().flatten().any(ShardCopy::is_behind);
+        if has_more { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     applied?;
     let behind = shards.iter().flatten().find(|shard| shard.is_behind());
     behind.map_or(Ok(()), |shard| Err(CopyError::TooOld(shard.engine.shard())))
 }
 
-/// Reads the copy's checkpoints. Sets a damaged one aside, so that the next run goes on without it.
+/// Reads the copy's checkpoints. Sets a damaged one aside, so that the next run continues without
+/// it.
 fn verify_checkpoints(own: &mut Checkpoints) -> Result<(), CopyError> {
     for (shard, index) in own.list_all().map_err(CheckpointError::from)? {
         let Err(error) = own.read(shard, index, &mut |_| {}) else { continue };
         match &error {
             _ if error.is_damage() => {}
-            // `restore_all` judges those of another log or version.
+            // `restore_all` handles checkpoints of another log or version.
             CheckpointError::Bad { .. } => continue,
             _ => return Err(error.into()),
         }
@@ -197,58 +200,65 @@ fn verify_checkpoints(own: &mut Checkpoints) -> Result<(), CopyError> {
 }
 
 /// The site's newest checkpoints.
-fn goals(config: &Config, mut site: Checkpoints) -> Result<Vec<Option<Restored>>, CopyError> {
-    let WorkerSettings { engines, voters, site: number, .. } = WorkerSettings::of(config);
+fn targets(config: &Config, mut site: Checkpoints) -> Result<Vec<Option<Restored>>, CopyError> {
+    let WorkerSettings { engines, voters, site: site_id, .. } = WorkerSettings::of(config);
     let listed = site.list_all().map_err(CheckpointError::from)?;
-    let goals = restore_all(&site, &engines, &voters, Whose::Others)?;
-    for (shard, goal) in (0..).zip(&goals) {
-        if goal.is_none() && listed.iter().any(|(of, _)| *of == shard) {
+    let targets = restore_all(&site, &engines, &voters, Ownership::Reader)?;
+    for (shard, target) in (0..).zip(&targets) {
+        if target.is_none() && listed.iter().any(|(of, _)| *of == shard) {
             return Err(CopyError::Unreadable(shard));
         }
-        if !goal.as_ref().map_or(voters == [number], |goal| goal.base.members.is_alone(number)) {
+        if !target
+            .as_ref()
+            .map_or(voters == [site_id], |target| target.base.members.is_alone(site_id))
+        {
             return Err(CopyError::NotAlone);
         }
     }
-    Ok(goals)
+    Ok(targets)
 }
 
 /// The shards as the copy has them; `None` where the site has no checkpoint.
 fn shards(
     config: &Config,
     own: &Checkpoints,
-    goals: Vec<Option<Restored>>,
+    targets: Vec<Option<Restored>>,
     history: &Arc<DiskHistory>,
-) -> Result<Vec<Option<Copied>>, CopyError> {
+) -> Result<Vec<Option<ShardCopy>>, CopyError> {
     let WorkerSettings { engines, voters, .. } = WorkerSettings::of(config);
-    let starts = restore_all(own, &engines, &voters, Whose::Own)?;
+    let starts = restore_all(own, &engines, &voters, Ownership::Owner)?;
     let mut shards = Vec::new();
-    for ((config, start), goal) in engines.into_iter().zip(starts).zip(goals) {
+    for ((config, start), target) in engines.into_iter().zip(starts).zip(targets) {
         let extent = history.extent(config.shard);
         let chain = start.as_ref().map_or(CHAIN_START, |start| start.base.chain);
         let engine = start.map_or_else(|| Engine::new(config), |start| start.engine);
         if engine.evicted_count() > 0
             && Gap::of(extent, engine.applied(), engine.evicted_count()).is_some()
         {
-            return Err(CopyError::Foreign(engine.shard()));
+            return Err(CopyError::Mismatch(engine.shard()));
         }
-        shards.push(goal.map(|goal| Copied { engine, chain, goal, history: Arc::clone(history) }));
+        shards.push(target.map(|target| ShardCopy {
+            engine,
+            chain,
+            target,
+            history: Arc::clone(history),
+        }));
     }
     Ok(shards)
 }
 
-/// A shard of the copy.
-struct Copied {
+struct ShardCopy {
     engine: Engine,
     /// Hash chain value of the applied blocks.
     chain: [u8; 32],
     /// The site's newest checkpoint.
-    goal: Restored,
+    target: Restored,
     history: Arc<DiskHistory>,
 }
 
-impl Copied {
+impl ShardCopy {
     fn is_behind(&self) -> bool {
-        self.engine.applied() < self.goal.base.index
+        self.engine.applied() < self.target.base.index
     }
 
     fn apply(&mut self, frame: &Frame<'_>) -> Result<(), CopyError> {
@@ -261,11 +271,11 @@ impl Copied {
         }
         self.chain = chain_next(&self.chain, payload);
         if self.chain != frame.chain {
-            return Err(CopyError::Foreign(shard));
+            return Err(CopyError::Mismatch(shard));
         }
         self.engine.apply(index, term, payload, Now::default(), &mut Outputs::default())?;
         if self.engine.has_many_unstored() {
-            store_settled(&mut self.engine, &self.history)?;
+            store_final(&mut self.engine, &self.history)?;
             // A long replay would otherwise exceed the limits on filters and tables.
             while self.history.merge_step()? {}
         }
@@ -273,26 +283,26 @@ impl Copied {
     }
 
     fn finish(mut self, own: &Checkpoints) -> Result<(), CopyError> {
-        let (shard, base) = (self.engine.shard(), self.goal.base);
-        if self.chain != base.chain || self.engine.state_hash() != self.goal.engine.state_hash() {
-            return Err(CopyError::Foreign(shard));
+        let (shard, base) = (self.engine.shard(), self.target.base);
+        if self.chain != base.chain || self.engine.state_hash() != self.target.engine.state_hash() {
+            return Err(CopyError::Mismatch(shard));
         }
         if self.engine.level().evicts() {
-            store_settled(&mut self.engine, &self.history)?.finish()?;
+            store_final(&mut self.engine, &self.history)?.finish()?;
         }
         Ok(write_checkpoint(own, &self.engine, &base)?)
     }
 }
 
-/// Moves the settled payments from memory to the history.
-pub(crate) fn store_settled(
+/// Moves the final payments from memory to the history.
+pub(crate) fn store_final(
     engine: &mut Engine,
     disk: &Arc<DiskHistory>,
-) -> Result<Rows, HistoryError> {
+) -> Result<RowWriter, HistoryError> {
     let index = engine.begin_checkpoint(&mut |_| {});
     let history: Arc<dyn History> = disk.clone();
-    let mut rows = Rows::new(&history, engine.shard(), index);
-    while engine.checkpoint_slice(SLICE, &mut |_| {}) != CheckpointProgress::None {
+    let mut rows = RowWriter::new(&history, engine.shard(), index);
+    while engine.checkpoint_slice(SLICE_PAYMENTS, &mut |_| {}) != CheckpointProgress::None {
         rows.add(engine.checkpoint_rows())?;
     }
     rows.write()?;

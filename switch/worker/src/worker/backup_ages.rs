@@ -1,8 +1,8 @@
-//! Exchanges the ages of backups with the other sites. Tested by `tests/it/backup.rs`.
+//! Exchanges the ages of backups with the other sites.
 //!
-//! A packet is little endian: the length of the rest (u32), the kind (u8), both [`Ages`] (u64 each;
-//! all ones: none), and the CRC-32C of all before. It is repeated every second, so the worker skips
-//! one rather than wait for the lock.
+//! A packet is little endian: the length of the rest (u32), the kind (u8), both [`Ages`] (u64 each,
+//! or `u64::MAX` for none), and the CRC-32C of all earlier bytes. It is repeated every second, so
+//! the worker skips one rather than wait for the lock.
 
 use super::Shared;
 use super::shard::Shard;

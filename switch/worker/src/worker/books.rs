@@ -1,6 +1,6 @@
-//! Hands applied blocks to the bookkeeper, with the time up to which they are all there is.
+//! Hands applied blocks to the bookkeeper, with the time up to which they are complete.
 //!
-//! Nothing here waits. Tested by `tests/it/books`.
+//! Nothing here blocks the worker.
 
 use std::sync::Arc;
 
@@ -13,9 +13,8 @@ use crate::engine::Now;
 use crate::queues::books::{BYTES_MAX, Blocks, BookQueue, Delivery, LARGE_BYTES, Position};
 
 /// The time between two deliveries, unless one is large, microseconds.
-const DELIVERY_US: u64 = 20_000;
-/// A heartbeat does not say how far the leader is. A follower hears that within this time,
-/// microseconds.
+const DELIVERY_EVERY_US: u64 = 20_000;
+/// The time within which a follower learns its leader's position, which heartbeats omit.
 const STEADY_US: u64 = 500_000;
 
 /// The worker's end of the bookkeeper's queue.
@@ -25,36 +24,37 @@ pub(super) struct Feed {
     horizon: Horizon,
 }
 
-/// Finds the latest time by which the cluster had committed nothing that this site has not applied.
+/// Finds the latest time such that this site has applied all that was committed by then.
 #[derive(Default)]
 pub(super) struct Horizon {
     current: Option<Now>,
-    /// Since when every shard has a leader, monotonic microseconds.
+    /// The time since which every shard has had a leader, monotonic microseconds.
     led_since_us: Option<u64>,
-    /// The time that is current once the shards have applied `goals`.
+    /// The next value of `current`, once the shards have applied `targets`.
     next: Option<Now>,
-    goals: Vec<u64>,
+    targets: Vec<u64>,
 }
 
 impl Horizon {
-    pub(super) fn look(&mut self, shards: &[Shard], now: Now) -> Option<Now> {
-        self.reach(shards);
+    pub(super) fn update(&mut self, shards: &[Shard], now: Now) -> Option<Now> {
+        self.advance(shards);
         let is_led = shards.iter().all(|shard| shard.replica.known_commit().is_some());
         self.led_since_us = is_led.then(|| self.led_since_us.unwrap_or(now.mono_us));
         let is_steady = self.led_since_us.is_some_and(|since_us| {
             now.mono_us >= since_us + STEADY_US || shards.iter().all(|shard| shard.replica.leads())
         });
         if is_steady && self.next.is_none() {
-            self.goals.clear();
-            self.goals.extend(shards.iter().filter_map(|shard| shard.replica.known_commit()));
+            self.targets.clear();
+            self.targets.extend(shards.iter().filter_map(|shard| shard.replica.known_commit()));
             self.next = Some(now);
-            self.reach(shards);
+            self.advance(shards);
         }
         self.current
     }
 
-    fn reach(&mut self, shards: &[Shard]) {
-        if shards.iter().zip(&self.goals).all(|(shard, goal)| shard.engine.applied() >= *goal) {
+    fn advance(&mut self, shards: &[Shard]) {
+        if shards.iter().zip(&self.targets).all(|(shard, target)| shard.engine.applied() >= *target)
+        {
             self.current = self.next.take().or(self.current);
         }
     }
@@ -75,11 +75,13 @@ impl<D: Disk> Worker<D> {
         if now.mono_us < feed.due_us && bytes < LARGE_BYTES {
             return;
         }
-        feed.due_us = now.mono_us + DELIVERY_US;
-        let (current, shards) = (feed.horizon.look(&self.shards, now), &mut self.shards);
-        let reach = (current, self.watermark.ms(shards, current));
+        feed.due_us = now.mono_us + DELIVERY_EVERY_US;
+        let (current, shards) = (feed.horizon.update(&self.shards, now), &mut self.shards);
+        let progress = (current, self.watermark.ms(shards, current));
         let dropped = match feed.queue.room_for(bytes) {
-            Some(mut queue) => queue.deliver(|it| fill(it, shards, &self.log.stats(), now, reach)),
+            Some(mut queue) => {
+                queue.deliver(|it| fill_delivery(it, shards, &self.log.stats(), now, progress))
+            }
             None if bytes > BYTES_MAX => {
                 shards.iter_mut().for_each(|shard| shard.for_books = Some(Blocks::default()));
                 1
@@ -92,13 +94,15 @@ impl<D: Disk> Worker<D> {
     /// Delivers the last blocks of a worker that stops.
     pub(super) fn deliver_last_blocks(&mut self, now: Now) {
         let Some(feed) = &mut self.books else { return };
-        let current = feed.horizon.look(&self.shards, now);
-        let reach = (current, self.watermark.ms(&self.shards, current));
-        feed.queue.lock().deliver(|it| fill(it, &mut self.shards, &self.log.stats(), now, reach));
+        let current = feed.horizon.update(&self.shards, now);
+        let progress = (current, self.watermark.ms(&self.shards, current));
+        feed.queue
+            .lock()
+            .deliver(|it| fill_delivery(it, &mut self.shards, &self.log.stats(), now, progress));
     }
 }
 
-fn fill(
+fn fill_delivery(
     into: &mut Delivery,
     shards: &mut [Shard],
     log: &LogStats,

@@ -27,7 +27,7 @@ struct Request {
     max_bytes: usize,
 }
 
-struct Answer {
+struct ReadResult {
     token: u64,
     entries: Vec<Entry>,
 }
@@ -35,8 +35,8 @@ struct Answer {
 /// Reads in progress.
 pub(super) struct CatchUp {
     requests: SyncSender<Request>,
-    answers: Arc<ArrayQueue<Answer>>,
-    /// By token: the shard's position in the worker's list, and the range that it asked for.
+    results: Arc<ArrayQueue<ReadResult>>,
+    /// The pending reads by token: the shard's index in the worker's list, and its range.
     open: HashMap<u64, (usize, Wanted)>,
     next_token: u64,
 }
@@ -48,23 +48,23 @@ impl CatchUp {
     /// A thread cannot be spawned.
     pub(super) fn start(log: &Log, exchange: &Arc<Exchange>) -> std::io::Result<Self> {
         let (requests, inbox) = mpsc::sync_channel::<Request>(READS_MAX);
-        // Every request is answered once, and no more than these are open.
-        let answers = Arc::new(ArrayQueue::new(2 * READS_MAX));
+        // Each request has one result, so the pending ones always fit.
+        let results = Arc::new(ArrayQueue::new(2 * READS_MAX));
         let mut reader = log.reader();
-        let (out, exchange) = (Arc::clone(&answers), Arc::clone(exchange));
+        let (out, exchange) = (Arc::clone(&results), Arc::clone(exchange));
         thread::Builder::new().name("catch-up".into()).spawn(move || {
             while let Ok(request) = inbox.recv() {
                 let entries = read(&mut reader, &request.route, request.max_bytes);
-                drop(out.push(Answer { token: request.token, entries }));
+                drop(out.push(ReadResult { token: request.token, entries }));
                 exchange.wake();
             }
         })?;
-        Ok(Self { requests, answers, open: HashMap::new(), next_token: 1 })
+        Ok(Self { requests, results, open: HashMap::new(), next_token: 1 })
     }
 
     /// Queues the reads that followers need, and passes finished reads to the replicas.
     pub(super) fn run<D: Disk>(&mut self, shards: &mut [Shard], log: &Log<D>) {
-        while let Some(Answer { token, entries }) = self.answers.pop() {
+        while let Some(ReadResult { token, entries }) = self.results.pop() {
             if let Some((at, wanted)) = self.open.remove(&token)
                 && let Some(shard) = shards.get_mut(at)
             {
@@ -73,19 +73,19 @@ impl CatchUp {
         }
         for (at, shard) in shards.iter_mut().enumerate() {
             while let Some(wanted) = shard.replica.take_wanted() {
-                let number = shard.replica.shard();
-                if let Some(first) = forgotten(log, number, &wanted) {
+                let shard_id = shard.replica.shard();
+                if let Some(first) = first_available(log, shard_id, &wanted) {
                     // A follower that needs these blocks gets a snapshot instead.
                     shard.replica.released(first);
                     shard.replica.fetched(wanted, Vec::new());
-                } else if let Err(wanted) = self.ask(at, number, wanted, log) {
+                } else if let Err(wanted) = self.queue_read(at, shard_id, wanted, log) {
                     shard.replica.fetched(wanted, Vec::new());
                 }
             }
         }
     }
 
-    fn ask<D: Disk>(
+    fn queue_read<D: Disk>(
         &mut self,
         at: usize,
         shard: u16,
@@ -108,7 +108,7 @@ impl CatchUp {
 
 /// The first block whose position in the log is known, if the wanted range starts before it. The
 /// log keeps only a limited number of positions in memory.
-fn forgotten<D: Disk>(log: &Log<D>, shard: u16, wanted: &Wanted) -> Option<u64> {
+fn first_available<D: Disk>(log: &Log<D>, shard: u16, wanted: &Wanted) -> Option<u64> {
     log.first_index(shard).filter(|first| *first > wanted.from)
 }
 
@@ -141,7 +141,7 @@ mod tests {
     use storage::{Frame, FrameKind, Settings, SimDisk};
 
     #[test]
-    fn what_the_log_has_no_place_of_is_not_asked_for_again_and_again() {
+    fn blocks_without_a_known_position_are_not_requested_repeatedly() {
         let settings = Settings {
             cluster: 1,
             worker: 0,
@@ -153,7 +153,7 @@ mod tests {
         let mut log = Log::with_disk(disk, settings, &mut |_| Ok(())).unwrap().0;
         let context = || GetEntriesContext::empty(false);
         let wanted = |from| Wanted { from, to: from + 1, max_bytes: 1, context: context() };
-        assert_eq!(forgotten(&log, 0, &wanted(1)), None, "nothing is known of an empty log");
+        assert_eq!(first_available(&log, 0, &wanted(1)), None, "nothing is known of an empty log");
         // The log's start is gone, as in a log with more segments than it tracks.
         let chain = [3; 32];
         let payload = b"a block".as_slice();
@@ -165,7 +165,7 @@ mod tests {
         log.append(&block).unwrap();
         log.submit().unwrap();
         while log.poll().unwrap().is_none() {}
-        assert_eq!(forgotten(&log, 0, &wanted(1)), Some(51));
-        assert_eq!(forgotten(&log, 0, &wanted(51)), None);
+        assert_eq!(first_available(&log, 0, &wanted(1)), Some(51));
+        assert_eq!(first_available(&log, 0, &wanted(51)), None);
     }
 }

@@ -7,8 +7,8 @@ use super::shard::Shard;
 #[derive(Default)]
 pub(super) struct Chains {
     batch: Batch,
-    /// With the position of their shard.
-    links: Vec<(usize, Message)>,
+    /// The messages in the batch, each with the index of its shard.
+    messages: Vec<(usize, Message)>,
 }
 
 impl Chains {
@@ -17,15 +17,15 @@ impl Chains {
         self.batch.clear();
         for (at, shard) in shards.iter().enumerate() {
             let Some((previous, block)) = shard.replica.next_link() else { continue };
-            let link = self.batch.add(None, |out| {
+            let message = self.batch.add(None, |out| {
                 out.extend(previous);
                 out.extend(block);
             });
-            self.links.push((at, link));
+            self.messages.push((at, message));
         }
         self.batch.run();
-        for (at, link) in self.links.drain(..) {
-            shards[at].replica.set_next_link(self.batch.digest(link));
+        for (at, message) in self.messages.drain(..) {
+            shards[at].replica.set_next_link(self.batch.digest(message));
         }
     }
 }

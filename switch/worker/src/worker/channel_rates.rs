@@ -3,7 +3,8 @@
 //! Each leader may always use an equal part, and borrows what the others' recent demand leaves.
 //!
 //! A packet is little endian: the length of the rest (u32), the kind (u8), for each channel with a
-//! rate its number (u16) and the sender's demand per second (f32), and the CRC-32C of all before.
+//! rate its ID (u16) and the sender's demand per second (f32), and the CRC-32C of all earlier
+//! bytes.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +13,12 @@ use crate::engine::capacity::{Capacity, fair_level};
 use crate::queues::cluster_view::{ClusterView, Urgency};
 
 const KIND: u8 = 152;
-const KIND_AT: usize = 4;
-const EVERY_US: u64 = 100_000;
+const KIND_OFFSET: usize = 4;
+const REPORT_EVERY_US: u64 = 100_000;
 /// A leader without a newer report is assumed to use its whole part.
 const REPORT_LIFE_US: u64 = 1_000_000;
-/// Up to this part of a rate, the cluster's demand may come in bursts.
-const CALM: f32 = 0.75;
+/// Bursts are allowed while the cluster's demand is at most this fraction of a rate.
+const BURST_LOAD_MAX: f32 = 0.75;
 
 pub(super) struct ChannelRates {
     /// The channels that have a rate, with that rate.
@@ -28,7 +29,7 @@ pub(super) struct ChannelRates {
 }
 
 pub(super) fn is_demand(packet: &[u8]) -> bool {
-    packet.get(KIND_AT) == Some(&KIND)
+    packet.get(KIND_OFFSET) == Some(&KIND)
 }
 
 impl ChannelRates {
@@ -36,7 +37,7 @@ impl ChannelRates {
         Self { rates, demands: BTreeMap::new(), due_us: 0 }
     }
 
-    /// Takes the rates of a reload. Until the other sites have them too, each divides its own.
+    /// Applies reloaded rates. Until the other sites reload too, each divides its own rates.
     pub(super) fn replace(&mut self, rates: &[(u16, u32)], capacity: &mut Capacity) {
         for (channel, old) in std::mem::replace(&mut self.rates, rates.to_vec()) {
             let new = rates.iter().find(|it| it.0 == channel).map(|it| it.1);
@@ -50,7 +51,7 @@ impl ChannelRates {
         if self.rates.is_empty() || now.mono_us < self.due_us {
             return;
         }
-        self.due_us = now.mono_us + EVERY_US;
+        self.due_us = now.mono_us + REPORT_EVERY_US;
         let leads = |site: &u8| (0..cluster.shards()).any(|at| cluster.leader(at as u16) == *site);
         let leaders = Vec::from_iter(cluster.others().filter(leads));
         let mut own = Vec::new();
@@ -60,8 +61,8 @@ impl ChannelRates {
                 _ => f32::INFINITY,
             });
             let demand = capacity.demand(channel, now);
-            let is_calm = demand + others.clone().sum::<f32>() <= rate as f32 * CALM;
-            capacity.set_rate(channel, part(rate as f32, demand, others), is_calm, now);
+            let may_burst = demand + others.clone().sum::<f32>() <= rate as f32 * BURST_LOAD_MAX;
+            capacity.set_rate(channel, part(rate as f32, demand, others), may_burst, now);
             own.push((channel, demand));
         }
         let routes = cluster.others().filter_map(|site| cluster.route(site));
@@ -70,7 +71,7 @@ impl ChannelRates {
         }
     }
 
-    /// `None`: the packet is malformed.
+    /// Stores another site's demands. Returns `None` if the packet is malformed.
     pub(super) fn receive(&mut self, from: u8, packet: &[u8], now: Now) -> Option<()> {
         for (channel, demand) in decode(packet)? {
             if self.rates.iter().any(|(limited, _)| *limited == channel) {
@@ -81,7 +82,7 @@ impl ChannelRates {
     }
 }
 
-/// A site's part of a rate, beside the demands of the other leaders.
+/// Returns a site's part of a rate, given the demands of the other leaders.
 fn part(rate: f32, own: f32, others: impl Iterator<Item = f32> + Clone) -> f32 {
     let equal = rate / (others.clone().count() + 1) as f32;
     // If every idle site could take all of the rate, a flood at all of them would multiply it.
@@ -101,7 +102,7 @@ fn encode(demands: &[(u16, f32)]) -> Vec<u8> {
 
 fn decode(packet: &[u8]) -> Option<Vec<(u16, f32)>> {
     let (summed, sum) = packet.split_last_chunk()?;
-    let (entries, []) = summed.get(KIND_AT + 1..)?.as_chunks::<6>() else { return None };
+    let (entries, []) = summed.get(KIND_OFFSET + 1..)?.as_chunks::<6>() else { return None };
     (crc32c::crc32c(summed) == u32::from_le_bytes(*sum)).then_some(())?;
     let entry = |&[a, b, ref demand @ ..]: &[u8; 6]| {
         let demand = f32::from_le_bytes(*demand);

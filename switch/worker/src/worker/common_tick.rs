@@ -13,7 +13,7 @@ pub(super) const INTERVAL_MAX_US: u64 = 15_000;
 pub(super) const GATHER_US: u64 = 1_000;
 /// The longest wait of [`Delay::Long`].
 const LONG_US: u64 = 50_000;
-/// So much is worth a write of its own. It is far fewer payments than admission always allows.
+/// Blocks of this size do not wait. They hold far fewer payments than admission always allows.
 const BYTES_MAX: usize = 16 << 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ enum State {
     Waiting {
         since_us: u64,
     },
-    /// Until the open blocks are proposed.
+    /// The open blocks are due, and stay so until they are proposed.
     Due {
         by_tick: bool,
     },
@@ -37,8 +37,8 @@ pub(super) struct CommonTick {
 }
 
 impl CommonTick {
-    /// Call it once a turn. `open`: the size of the open blocks, and the shortest of their delays.
-    /// `next_us`: the first common tick after now.
+    /// Updates the state, once a turn. `bytes` is the size of the open blocks, `delay` the shortest
+    /// of their delays, and `next_us` the next common tick.
     pub(super) fn update(&mut self, (bytes, delay): (usize, Delay), now_us: u64, next_us: u64) {
         let is_tick = std::mem::replace(&mut self.next_us, next_us) <= now_us;
         let since_us = if let State::Waiting { since_us } = self.state { since_us } else { now_us };
@@ -58,7 +58,7 @@ impl CommonTick {
         matches!(self.state, State::Waiting { .. }).then_some(self.next_us)
     }
 
-    /// `left`: the bytes that did not fit, or that consensus rejected. They stay due.
+    /// Records a proposal. The `left` bytes that did not fit or were rejected stay due.
     pub(super) fn proposed(&mut self, left: usize) {
         self.is_in_use = self.state == State::Due { by_tick: true };
         self.state = if left == 0 { State::Empty } else { State::Due { by_tick: false } };

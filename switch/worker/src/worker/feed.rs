@@ -1,4 +1,4 @@
-//! Routes items from the inbox to the engines, or refuses them.
+//! Routes items from the inbox to the engines, or rejects them.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,8 +21,8 @@ const BATCHES_PER_TURN: usize = 64;
 /// second, and an operator needs at least this long to free some.
 const STORAGE_RETRY_MS: u32 = 1_000;
 /// Items prefetched at once: few enough that their data is still in the cache when it is needed.
-const WARM_ITEMS: usize = 16;
-/// Twice the worker's longest sleep.
+const PREFETCH_ITEMS: usize = 16;
+/// A gap of this length counts as a stall. It is twice the worker's longest sleep.
 const STALL_US: u64 = 100_000;
 
 impl<D: Disk> Worker<D> {
@@ -31,10 +31,10 @@ impl<D: Disk> Worker<D> {
         let exchange = Arc::clone(&self.shared.exchange);
         let mut taken = 0;
         // A shard that cannot propose must not block the others.
-        let free = self.shards.iter().filter(|shard| !shard.is_held());
+        let free = self.shards.iter().filter(|shard| !shard.cannot_propose());
         let open: usize = free.map(|shard| shard.out.block.len()).sum();
-        let room = open < self.settings.blocks_bytes_max / 2;
-        while room && taken < BATCHES_PER_TURN {
+        let has_capacity = open < self.settings.blocks_bytes_max / 2;
+        while has_capacity && taken < BATCHES_PER_TURN {
             let Some(batch) = exchange.pop() else { break };
             self.feed(&batch, now);
             exchange.recycle(batch);
@@ -43,7 +43,7 @@ impl<D: Disk> Worker<D> {
         taken
     }
 
-    /// Tells the engines if this site has stalled until `seen_us`.
+    /// Notifies the engines if this site has stalled until `seen_us`.
     pub(super) fn detect_stall(&mut self, seen_us: u64, now: Now) {
         let awake_us = self.awake_us.unwrap_or(seen_us);
         self.awake_us = Some(awake_us.max(seen_us));
@@ -61,12 +61,12 @@ impl<D: Disk> Worker<D> {
         let (block_max, retry_ms) = (self.settings.blocks_bytes_max / 2, self.retry_after_ms());
         let full = self.shared.storage_full.load(Ordering::Relaxed);
         for (at, (shard, item)) in batch.items.iter().enumerate() {
-            if at % WARM_ITEMS == 0 {
-                self.warm(&batch.items[at..]);
+            if at % PREFETCH_ITEMS == 0 {
+                self.prefetch_items(&batch.items[at..]);
             }
             let full = full && !self.is_known(*shard, item);
-            if let Some(waiter) = needs_room(item).filter(|_| full) {
-                self.out.replies.push(no_room(waiter));
+            if let Some(waiter) = needs_disk_space(item).filter(|_| full) {
+                self.out.replies.push(storage_full(waiter));
                 continue;
             }
             match item {
@@ -77,10 +77,10 @@ impl<D: Disk> Worker<D> {
                 }
                 Item::Link(channel, report) => {
                     self.capacity.report(*channel, report, now);
-                    self.reach.providers.note_capacity(*channel, report);
+                    self.reach.providers.record_capacity(*channel, report);
                 }
                 Item::Rates(rates) => self.channel_rates.replace(rates, &mut self.capacity),
-                Item::RaiseLevel(ticket, operator) => self.ask_for_level(*ticket, *operator),
+                Item::RaiseLevel(ticket, operator) => self.request_level(*ticket, *operator),
                 _ => match (self.shards.get_mut(usize::from(*shard)), item.waiter()) {
                     (Some(shard), Some(waiter)) if shard.is_blocked(block_max) => {
                         shard.out.replies.push(Reply::rejection(
@@ -98,19 +98,19 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// Whether an item may be a resent pay, whose answer needs no disk space.
+    /// Whether an item may be a retried pay request, whose response needs no disk space.
     fn is_known(&self, shard: u16, item: &Item) -> bool {
         let Item::Pay(pay, _) = item else { return false };
         self.shards.get(usize::from(shard)).is_some_and(|shard| {
-            shard.engine.has_payment(pay) || shard.parking.may_have_left(&pay.digest)
+            shard.engine.has_payment(pay) || shard.parking.may_be_stored(&pay.digest)
         })
     }
 
     /// Prefetches the data of the next items, so that their cache misses overlap.
-    fn warm(&self, items: &[(u16, Item)]) {
-        // Another core has written them.
-        items.iter().skip(WARM_ITEMS).take(WARM_ITEMS).for_each(prefetch);
-        let items = items.iter().take(WARM_ITEMS);
+    fn prefetch_items(&self, items: &[(u16, Item)]) {
+        // Another core wrote the items, so they are not in this core's cache.
+        items.iter().skip(PREFETCH_ITEMS).take(PREFETCH_ITEMS).for_each(prefetch);
+        let items = items.iter().take(PREFETCH_ITEMS);
         let items = items.filter_map(|(at, item)| Some((self.shards.get(usize::from(*at))?, item)));
         // Two short loops: the processor overlaps the misses of a few hundred instructions only.
         for (shard, item) in items.clone() {
@@ -135,13 +135,13 @@ impl<D: Disk> Worker<D> {
     }
 }
 
-pub(super) fn no_room(waiter: Waiter) -> Reply {
+pub(super) fn storage_full(waiter: Waiter) -> Reply {
     Reply::rejection(waiter, Code::StorageFull, STORAGE_RETRY_MS)
 }
 
-/// The waiter of a request that a full disk must refuse. Channel answers, events and operators'
-/// commands are never refused.
-fn needs_room(item: &Item) -> Option<Waiter> {
+/// Returns the waiter of a request that must be rejected when the disk is full. Providers'
+/// responses, events and operators' commands are never rejected.
+fn needs_disk_space(item: &Item) -> Option<Waiter> {
     match item {
         Item::Pay(pay, _) => Some(pay.origin.waiter),
         Item::Input(Input::Capture(capture)) => Some(capture.origin.waiter),
@@ -155,28 +155,28 @@ fn needs_room(item: &Item) -> Option<Waiter> {
 /// leadership is confirmed.
 fn route(shard: &mut Shard, item: &Item, arena: &[u8], alone: bool, now: Now) {
     if let Item::Input(Input::Admin(admin)) = item
-        && shard.begins()
+        && shard.awaits_first_level()
     {
-        return shard.keep_early(admin.clone());
+        return shard.defer_command(admin.clone());
     }
     match item.waiter() {
-        Some(waiter) if !shard.replica.leads() => return shard.refuse(waiter),
+        Some(waiter) if !shard.replica.leads() => return shard.reject(waiter),
         _ if alone || shard.engine.mutated(Mutation::ReadWithoutBarrier) => {}
         _ => match item {
             Item::Input(Input::Query(query)) => {
-                return shard.read_later(Item::Input(Input::Query(*query)));
+                return shard.queue_read(Item::Input(Input::Query(*query)));
             }
             Item::Input(Input::QueryRefund(query)) => {
-                return shard.read_later(Item::Input(Input::QueryRefund(*query)));
+                return shard.queue_read(Item::Input(Input::QueryRefund(*query)));
             }
             _ => {}
         },
     }
-    shard.ask(item, arena, now);
+    shard.dispatch(item, arena, now);
 }
 
 fn transfer(shard: &mut Shard, ticket: u64, site: u16) {
-    let answer = if !shard.replica.leads() {
+    let response = if !shard.replica.leads() {
         Err(AdminError::NotLeader)
     } else if shard.replica.transfer(u64::from(site)) {
         Ok(format!("transferring leadership of shard {} to site {site}", shard.replica.shard()))
@@ -185,7 +185,7 @@ fn transfer(shard: &mut Shard, ticket: u64, site: u16) {
             .because(format!("site {site} cannot become the shard's leader now"))
             .into())
     };
-    shard.out.admin.push((ticket, answer));
+    shard.out.admin.push((ticket, response));
 }
 
 /// Passes an item to its engine. The item's payment is in memory or does not exist.
@@ -203,15 +203,15 @@ pub(super) fn handle(shard: &mut Shard, item: &Item, arena: &[u8], now: Now) {
         // The worker handles these itself.
         Item::RaiseLevel(..) | Item::Link(..) | Item::Rates(_) => return,
         Item::Held(reply) => return shard.out.replies.push(reply.clone()),
-        Item::Reach(reach) => {
-            if let Some(reach) = reach.take() {
-                reach(&mut shard.replica);
+        Item::Reach(access) => {
+            if let Some(access) = access.take() {
+                access(&mut shard.replica);
             }
             return;
         }
-        Item::Inspect(look) | Item::InspectPayment(_, look) => {
-            if let Some(look) = look.take() {
-                look(&shard.engine);
+        Item::Inspect(inspect) | Item::InspectPayment(_, inspect) => {
+            if let Some(inspect) = inspect.take() {
+                inspect(&shard.engine);
             }
             return;
         }
@@ -235,6 +235,6 @@ fn hold_response(shard: &mut Shard, item: &Item) {
     let waiter = item.waiter().filter(|_| !is_confirmed);
     let is_final = |reply: &mut Reply| Some(reply.waiter) == waiter && !reply.code().retryable();
     if let Some(reply) = shard.out.replies.pop_if(is_final) {
-        shard.read_later(Item::Held(reply));
+        shard.queue_read(Item::Held(reply));
     }
 }

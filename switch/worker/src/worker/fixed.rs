@@ -1,13 +1,12 @@
 //! Checks the configuration against the settings that were fixed when the log was created.
 //!
-//! `shards` decides which shard holds a merchant's payments. With another number, existing payments
+//! `shards` decides which shard holds a merchant's payments. With another count, existing payments
 //! would not be found and would be accepted again. `voter` of `[[sites]]` names the founders of the
 //! cluster. If it changed, a sole founder could be outvoted by sites without a log, and one of
 //! several founders would carry on without the others.
 //!
-//! The log itself shows both: merchants are stored in their shards, and votes name other sites. The
-//! start is refused before anything in the log is changed. Tested with real processes in
-//! `tests/it/fixed.rs`.
+//! The log itself shows both: merchants are stored in their shards, and votes name other sites. On
+//! a mismatch, the start fails before anything in the log is changed.
 
 use std::collections::HashMap;
 
@@ -17,35 +16,35 @@ use crate::engine::record::{Record, Records, Stamped};
 use crate::engine::{ApplyError, Engine};
 use crate::replica::{self, sites};
 
-/// More shards than that cannot be configured.
+/// The largest shard count that can be configured.
 const SHARDS_MAX: u16 = 900;
 
 /// A mismatch between the log and the configuration or the program.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
-    /// The number of shards.
+pub enum LogMismatch {
+    /// The number of shards differs.
     #[error(
         "shards = {configured} in this configuration, but the log was created with shards = \
          {made}: existing payments would not be found, and could be charged again. Set it back to \
          {made}"
     )]
     Shards {
-        /// As configured.
+        /// The count in the configuration.
         configured: u16,
-        /// As the log says.
+        /// The count with which the log was created.
         made: u16,
     },
-    /// Sites without a log could outvote this one.
+    /// This site founded the cluster alone, so configured voters without a log could outvote it.
     #[error(
         "the configuration lists sites {} as initial voters, but the log shows that site {site} \
          created the cluster alone: the others could form a majority without its payments. Set \
          `voter = false` for them at every site, and add them with `payswitch admin member add`",
-        list(*voters)
+        list_sites(*voters)
     )]
-    MadeAlone {
+    FoundedAlone {
         /// This site.
         site: u64,
-        /// As configured, a bit per number.
+        /// The configured voters, one bit per site ID.
         voters: u64,
     },
     /// This site would commit alone, independently of the other founders.
@@ -53,40 +52,40 @@ pub enum Unfit {
         "the configuration lists site {site} as the only initial voter, but the log shows that \
          {}: both sides would accept payments independently. Restore the original [[sites]] and \
          their `voter` settings",
-        rivals(*others)
+        describe_rivals(*others)
     )]
-    MadeTogether {
+    FoundedTogether {
         /// This site.
         site: u64,
-        /// As the log says, a bit per number; 0: it does not name them.
+        /// The other founders in the log, one bit per site ID, or 0 if it does not name them.
         others: u64,
     },
-    /// The format level.
+    /// This version cannot read the log's format level.
     #[error(transparent)]
     Level(ApplyError),
 }
 
-fn list(set: u64) -> String {
-    let numbers: Vec<_> = sites(set).map(|site| site.to_string()).collect();
-    numbers.join(", ")
+fn list_sites(set: u64) -> String {
+    let ids: Vec<_> = sites(set).map(|site| site.to_string()).collect();
+    ids.join(", ")
 }
 
-fn rivals(others: u64) -> String {
+fn describe_rivals(others: u64) -> String {
     match others {
         0 => "other sites have been leaders".to_owned(),
-        _ => format!("it has voted for sites {}", list(others)),
+        _ => format!("it has voted for sites {}", list_sites(others)),
     }
 }
 
 /// Blocks of shards that the configuration does not have. If they concern no merchant, the site
 /// only ran with too many shards for a while, and `shards` may be set back.
 #[derive(Default)]
-pub(super) struct Surplus {
-    /// The last block of each shard; `None`: one of its blocks is about merchants, or gone.
+pub(super) struct ExtraShards {
+    /// The last block of each shard, or `None` if any block concerns merchants or is missing.
     empty: HashMap<u16, Option<u64>>,
 }
 
-impl Surplus {
+impl ExtraShards {
     pub(super) fn note(&mut self, frame: &Frame<'_>) {
         if frame.kind != FrameKind::Block {
             return;
@@ -109,47 +108,47 @@ fn is_about_no_merchant(block: &[u8]) -> bool {
 }
 
 /// Checks the shard count against where merchants are stored. `ends` covers every shard in the log.
-pub(super) fn judge_shards<'e>(
+pub(super) fn check_shards<'e>(
     engines: impl ExactSizeIterator<Item = &'e Engine> + Clone,
     ends: &[ShardEnd],
-    surplus: &Surplus,
-) -> Result<(), Unfit> {
+    surplus: &ExtraShards,
+) -> Result<(), LogMismatch> {
     let configured = engines.len() as u16;
     let fits = |shards: u16| {
-        let lies_there = |engine: &Engine| {
+        let owns_merchants = |engine: &Engine| {
             engine.merchants().all(|merchant| merchant.mch_id.shard(shards) == engine.shard())
         };
         let is_empty = |end: &ShardEnd| end.shard < shards.max(configured) || surplus.is_empty(end);
-        engines.clone().all(lies_there) && ends.iter().all(is_empty)
+        engines.clone().all(owns_merchants) && ends.iter().all(is_empty)
     };
     if fits(configured) {
         return Ok(());
     }
     let named = ends.iter().map(|end| end.shard + 1).max().unwrap_or(configured);
     match std::iter::once(named).chain(1..=SHARDS_MAX).find(|shards| fits(*shards)) {
-        Some(made) => Err(Unfit::Shards { configured, made }),
-        // The log was continued with another number than it was created with, as version 0.1.0
-        // allows. Merchants are in two places, and payments use the configured number.
+        Some(made) => Err(LogMismatch::Shards { configured, made }),
+        // The log was continued with another shard count than it was created with, as version 0.1.0
+        // allows. Merchants are then in two shards, and payments use the configured count.
         None if configured == named => Ok(()),
-        None => Err(Unfit::Shards { configured, made: named }),
+        None => Err(LogMismatch::Shards { configured, made: named }),
     }
 }
 
-/// Checks the cluster's founders. `met`: the sites whose logs this site remembers, a bit per site.
-pub(super) fn judge_founders<'r>(
+/// Checks the founders. `met` has a bit for each site whose log this site remembers.
+pub(super) fn check_founders<'r>(
     (site, voters, met): (u64, u64, u64),
     replicas: impl Iterator<Item = &'r replica::Recovering> + Clone,
     holds_blocks: bool,
-) -> Result<(), Unfit> {
+) -> Result<(), LogMismatch> {
     let rivals = replicas.clone().filter_map(replica::Recovering::rivals);
     if let Some(others) = rivals.reduce(|all, named| all | named) {
-        return Err(Unfit::MadeTogether { site, others });
+        return Err(LogMismatch::FoundedTogether { site, others });
     }
     let known = replicas.fold(met, |all, replica| all | replica.acquainted());
     let strangers = voters & !(1 << site);
     // A single other voter has no majority without this site.
     if holds_blocks && strangers.count_ones() > 1 && strangers & known == 0 {
-        return Err(Unfit::MadeAlone { site, voters });
+        return Err(LogMismatch::FoundedAlone { site, voters });
     }
     Ok(())
 }
@@ -168,9 +167,9 @@ mod tests {
     use crate::engine::{EngineConfig, Now};
     use crate::init::testing::Cluster;
 
-    fn merchant(number: u8) -> Merchant {
+    fn merchant(index: u8) -> Merchant {
         Merchant {
-            mch_id: MchId::parse(format!("merchant-{number}").as_bytes()).unwrap(),
+            mch_id: MchId::parse(format!("merchant-{index}").as_bytes()).unwrap(),
             status: MerchantStatus::Active,
             keys: Vec::new(),
             gateways: Vec::new(),
@@ -199,10 +198,10 @@ mod tests {
     }
 
     /// The number of shards that the log demands, if it differs from `configured`.
-    fn judged(config: &EngineConfig, starts: &[(u16, bool)], configured: u16) -> Option<u16> {
+    fn required(config: &EngineConfig, starts: &[(u16, bool)], configured: u16) -> Option<u16> {
         let engine = |shard| Engine::new(EngineConfig { shard, ..config.clone() });
         let mut engines: Vec<_> = (0..configured).map(engine).collect();
-        let (mut surplus, mut ends, chain) = (Surplus::default(), Vec::new(), [0; 32]);
+        let (mut surplus, mut ends, chain) = (ExtraShards::default(), Vec::new(), [0; 32]);
         for (shard, blocks) in written(starts) {
             ends.push(ShardEnd { shard, index: blocks.len() as u64, chain });
             for (index, payload) in (1..).zip(&blocks) {
@@ -218,27 +217,29 @@ mod tests {
                 }
             }
         }
-        match judge_shards(engines.iter(), &ends, &surplus) {
-            Err(Unfit::Shards { configured: told, made }) if told == configured => Some(made),
-            judged => judged.map(|()| None).unwrap(),
+        match check_shards(engines.iter(), &ends, &surplus) {
+            Err(LogMismatch::Shards { configured: reported, made }) if reported == configured => {
+                Some(made)
+            }
+            result => result.map(|()| None).unwrap(),
         }
     }
 
     #[test]
     fn the_number_of_shards_is_the_one_by_which_payments_are_found() {
         let config = Cluster::new(1).configs[0].engine(0);
-        let judged = |starts: &[_], configured| judged(&config, starts, configured);
-        assert_eq!(judged(&[], 12), None);
+        let required = |starts: &[_], configured| required(&config, starts, configured);
+        assert_eq!(required(&[], 12), None);
         let made = [(12, true)];
         assert_eq!(
-            [12, 24, 5, 13].map(|shards| judged(&made, shards)),
+            [12, 24, 5, 13].map(|shards| required(&made, shards)),
             [None, Some(12), Some(12), Some(12)]
         );
         // The site ran with too many shards for a while, and the extra ones stored nothing.
         let tried = [(12, true), (24, false)];
-        assert_eq!([12, 24].map(|shards| judged(&tried, shards)), [None, Some(12)]);
-        // Merchants were stored again, and later payments used the second number.
+        assert_eq!([12, 24].map(|shards| required(&tried, shards)), [None, Some(12)]);
+        // Merchants were stored again, and later payments used the second count.
         let moved = [(12, true), (24, true)];
-        assert_eq!([12, 24, 48].map(|shards| judged(&moved, shards)), [Some(24), None, Some(24)]);
+        assert_eq!([12, 24, 48].map(|shards| required(&moved, shards)), [Some(24), None, Some(24)]);
     }
 }

@@ -23,28 +23,28 @@ pub(super) trait Runner {
     fn run(&mut self, job: Self::Job) -> Option<Self::Done>;
 }
 
-/// Why a job was not taken.
+/// Why a job was not accepted.
 #[derive(Debug)]
-pub(super) enum NotTaken<O> {
-    /// The queue is full. The caller gets the job back and can offer it again.
+pub(super) enum SubmitError<O> {
+    /// The queue is full. The caller gets the job back and can submit it again.
     Full(O),
     /// The runner's thread has ended.
-    Ended,
+    Closed,
 }
 
-enum Way<L: Runner> {
+enum Executor<L: Runner> {
     Thread(SyncSender<L::Job>),
     #[cfg(test)]
-    Here {
+    Inline {
         runner: L,
         waiting: VecDeque<L::Job>,
-        room: usize,
+        capacity: usize,
     },
 }
 
 /// A queue of jobs and a queue of their results.
 pub(super) struct JobQueue<L: Runner> {
-    way: Way<L>,
+    executor: Executor<L>,
     done: Arc<ArrayQueue<L::Done>>,
 }
 
@@ -54,29 +54,29 @@ where
     L::Job: Send,
     L::Done: Send,
 {
-    /// Starts a thread that ends with the queue. At most `room` jobs wait.
+    /// Starts a thread that ends with the queue. At most `capacity` jobs wait.
     ///
     /// # Errors
     /// A thread cannot be spawned.
     pub(super) fn thread(
         name: &str,
         mut runner: L,
-        room: usize,
+        capacity: usize,
         exchange: &Arc<Exchange>,
     ) -> std::io::Result<Self> {
-        let (jobs, inbox) = mpsc::sync_channel(room);
-        // Room for the waiting jobs, the running one, and one spare.
-        let done = Arc::new(ArrayQueue::new(room + 2));
+        let (jobs, inbox) = mpsc::sync_channel(capacity);
+        // The results fit for all waiting jobs, the running one, and one spare.
+        let done = Arc::new(ArrayQueue::new(capacity + 2));
         let (results, exchange) = (Arc::clone(&done), Arc::clone(exchange));
         thread::Builder::new().name(name.into()).spawn(move || {
             // Best effort: the lower priority only helps other threads.
             let _ = rustix::process::nice(L::NICE);
             while let Ok(job) = inbox.recv() {
                 let mut result = runner.run(job);
-                // The worker takes results before it submits more jobs, so there is room soon,
+                // The worker takes results before it submits more jobs, so there is space soon,
                 // unless the worker has ended.
-                while let Some(waits) = result.take() {
-                    result = results.push(waits).err();
+                while let Some(unsent) = result.take() {
+                    result = results.push(unsent).err();
                     exchange.wake();
                     if result.is_some() {
                         thread::sleep(std::time::Duration::from_millis(1));
@@ -85,36 +85,38 @@ where
                         }
                     }
                 }
-                // There is room in the queue, or a result to be taken.
+                // The queue now has space, or a result is ready.
                 exchange.wake();
             }
         })?;
-        Ok(Self { way: Way::Thread(jobs), done })
+        Ok(Self { executor: Executor::Thread(jobs), done })
     }
 }
 
 impl<L: Runner> JobQueue<L> {
     /// A queue without a thread: the caller runs the jobs with [`Self::work`].
     #[cfg(test)]
-    pub(super) fn here(runner: L, room: usize) -> Self {
-        let done = Arc::new(ArrayQueue::new(room + 2));
-        Self { way: Way::Here { runner, waiting: VecDeque::new(), room }, done }
+    pub(super) fn inline(runner: L, capacity: usize) -> Self {
+        let done = Arc::new(ArrayQueue::new(capacity + 2));
+        Self { executor: Executor::Inline { runner, waiting: VecDeque::new(), capacity }, done }
     }
 
     /// Submits a job. Never blocks.
     ///
     /// # Errors
-    /// [`NotTaken`].
-    pub(super) fn offer(&mut self, job: L::Job) -> Result<(), NotTaken<L::Job>> {
-        match &mut self.way {
-            Way::Thread(jobs) => jobs.try_send(job).map_err(|error| match error {
-                TrySendError::Full(job) => NotTaken::Full(job),
-                TrySendError::Disconnected(_) => NotTaken::Ended,
+    /// [`SubmitError`].
+    pub(super) fn submit(&mut self, job: L::Job) -> Result<(), SubmitError<L::Job>> {
+        match &mut self.executor {
+            Executor::Thread(jobs) => jobs.try_send(job).map_err(|error| match error {
+                TrySendError::Full(job) => SubmitError::Full(job),
+                TrySendError::Disconnected(_) => SubmitError::Closed,
             }),
             #[cfg(test)]
-            Way::Here { waiting, room, .. } if waiting.len() >= *room => Err(NotTaken::Full(job)),
+            Executor::Inline { waiting, capacity, .. } if waiting.len() >= *capacity => {
+                Err(SubmitError::Full(job))
+            }
             #[cfg(test)]
-            Way::Here { waiting, .. } => {
+            Executor::Inline { waiting, .. } => {
                 waiting.push_back(job);
                 Ok(())
             }
@@ -129,9 +131,9 @@ impl<L: Runner> JobQueue<L> {
     /// Runs one job; `false` if none is waiting.
     #[cfg(test)]
     pub(super) fn work(&mut self) -> bool {
-        let Way::Here { runner, waiting, .. } = &mut self.way else { return false };
+        let Executor::Inline { runner, waiting, .. } = &mut self.executor else { return false };
         let Some(job) = waiting.pop_front() else { return false };
-        // The budget sleeps in real time.
+        // Throttling is disabled, because it sleeps in real time.
         let _unpaced =
             [storage::pace::Job::Checkpoint.hurry(), storage::pace::Job::Archive.hurry()];
         if let Some(done) = runner.run(job) {
@@ -142,7 +144,7 @@ impl<L: Runner> JobQueue<L> {
 
     /// Whether a job is waiting for [`Self::work`].
     #[cfg(test)]
-    pub(super) fn waits(&self) -> bool {
-        matches!(&self.way, Way::Here { waiting, .. } if !waiting.is_empty())
+    pub(super) fn has_waiting(&self) -> bool {
+        matches!(&self.executor, Executor::Inline { waiting, .. } if !waiting.is_empty())
     }
 }

@@ -1,5 +1,5 @@
 //! Tracks which format levels every site can read, and decides when the shards' level rises
-//! (docs/internals/log.md#format-levels). `rise` carries out the change in a shard.
+//! (docs/internals/log.md#format-levels). `raise_level` makes the change in a shard.
 //!
 //! Every site announces the highest level that it can read, and all sites draw the same conclusion
 //! from the announcements. The leader of shard 0 decides. The other shards follow the level that
@@ -13,7 +13,7 @@ use storage::disk::Disk;
 use tracing::info;
 
 use super::Worker;
-use super::rise::Due;
+use super::raise::FirstLevel;
 use super::shard::Shard;
 use super::snapshot::Capabilities;
 use crate::config::LevelSettings;
@@ -22,20 +22,19 @@ use crate::queues::cluster_view::{ClusterView, Route, Urgency};
 use crate::replica::sites;
 
 /// Time between two announcements of this site's readable level, microseconds.
-const TELL_EVERY_US: u64 = 10_000_000;
+const ANNOUNCE_EVERY_US: u64 = 10_000_000;
 /// Age at which an announcement expires, microseconds.
-const HEARD_MAX_US: u64 = 3 * TELL_EVERY_US;
-/// A site answers an announcement, unless it sent its own within this time.
-const ANSWER_AFTER_US: u64 = 1_000_000;
-/// Time between two checks, microseconds.
-const LOOK_EVERY_US: u64 = 50_000;
+const EXPIRES_AFTER_US: u64 = 3 * ANNOUNCE_EVERY_US;
+/// A site responds to an announcement, unless it sent its own within this time.
+const REPLY_AFTER_US: u64 = 1_000_000;
+const CHECK_EVERY_US: u64 = 50_000;
 
 /// The status of the format levels, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outlook {
+pub struct LevelReport {
     /// The level of shard 0, which the others follow.
     pub in_force: Level,
-    /// The highest one that every member can read.
+    /// The highest level that every member can read.
     pub possible: Level,
     /// Seconds until the level rises automatically.
     pub rises_in_s: Option<u64>,
@@ -43,14 +42,14 @@ pub struct Outlook {
     pub held_up_by: Vec<u16>,
 }
 
-impl Default for Outlook {
+impl Default for LevelReport {
     fn default() -> Self {
         let (in_force, possible) = (Level::FIRST, Level::FIRST);
         Self { in_force, possible, rises_in_s: None, held_up_by: Vec::new() }
     }
 }
 
-impl fmt::Display for Outlook {
+impl fmt::Display for LevelReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "format level {} is in force", self.in_force.number())?;
         if self.possible > self.in_force {
@@ -78,25 +77,25 @@ impl fmt::Display for Outlook {
 /// The announcements exchanged with one other site.
 #[derive(Clone, Copy, Default)]
 struct Peer {
-    /// The peer's readable level, when it was announced, and the link's loss count at that time.
-    /// After a lost link the peer may be running another version.
-    heard: Option<(u16, u64, u64)>,
-    /// When this site last announced to the peer, and the link's loss count at that time.
-    told: Option<(u64, u64)>,
+    /// The peer's readable level, when it was announced, and the connection's loss count at that
+    /// time. After a lost connection, the peer may be running another version.
+    received: Option<(u16, u64, u64)>,
+    /// When this site last announced to the peer, and the connection's loss count at that time.
+    sent: Option<(u64, u64)>,
 }
 
 /// Tracks the sites' readable levels; see the module documentation.
 pub(super) struct Levels {
     settings: LevelSettings,
     cluster_view: Arc<ClusterView>,
-    /// By site - 1.
+    /// The other sites, indexed by site ID minus 1.
     peers: Vec<Peer>,
-    look_due_us: u64,
-    outlook: Outlook,
-    /// Since when all members can read a higher level than is in force.
+    check_due_us: u64,
+    report: LevelReport,
+    /// A higher level that all members can read, and the time since which they can.
     since: Option<(Level, u64)>,
-    /// Operators who wait for the next level.
-    asked: Vec<u64>,
+    /// The tickets of the operators' commands that wait for the next level.
+    tickets: Vec<u64>,
 }
 
 impl Levels {
@@ -105,10 +104,10 @@ impl Levels {
             settings,
             cluster_view: Arc::clone(cluster_view),
             peers: vec![Peer::default(); usize::from(cluster_view.sites())],
-            look_due_us: 0,
-            outlook: Outlook::default(),
+            check_due_us: 0,
+            report: LevelReport::default(),
             since: None,
-            asked: Vec::new(),
+            tickets: Vec::new(),
         }
     }
 
@@ -121,13 +120,13 @@ impl Levels {
         self.settings.first
     }
 
-    pub(super) fn outlook(&self) -> &Outlook {
-        &self.outlook
+    pub(super) fn report(&self) -> &LevelReport {
+        &self.report
     }
 
     /// Records another site's announcement of its readable level and its clock.
-    pub(super) fn heard(&mut self, site: u8, able: Capabilities, now: Now) {
-        let Capabilities { level, wall_ms } = able;
+    pub(super) fn receive(&mut self, site: u8, announced: Capabilities, now: Now) {
+        let Capabilities { level, wall_ms } = announced;
         let route = self.cluster_view.route(site);
         if let Some(route) = route.filter(|_| wall_ms > 0) {
             route.set_clock(wall_ms.wrapping_sub(now.wall_us / 1_000) as i64);
@@ -135,59 +134,61 @@ impl Levels {
         let losses = route.map_or(0, Route::losses);
         let peer = usize::from(site).checked_sub(1).and_then(|at| self.peers.get_mut(at));
         let Some(peer) = peer else { return };
-        peer.heard = Some((level, now.mono_us, losses));
+        peer.received = Some((level, now.mono_us, losses));
         // A peer announces after a reconnect, and may have forgotten this site's announcement.
-        peer.told = peer.told.filter(|(at_us, _)| now.mono_us < at_us + ANSWER_AFTER_US);
-        self.look_due_us = 0;
+        peer.sent = peer.sent.filter(|(at_us, _)| now.mono_us < at_us + REPLY_AFTER_US);
+        self.check_due_us = 0;
     }
 
     /// The highest level that a site can read, if it has announced that recently.
-    fn reads(&self, site: u64, now: Now) -> Option<Level> {
+    fn readable_level(&self, site: u64, now: Now) -> Option<Level> {
         if site == u64::from(self.cluster_view.site()) {
             return Some(Level::NEWEST);
         }
         let peer = self.peers.get((site as usize).checked_sub(1)?)?;
-        let (level, at_us, losses) = peer.heard?;
-        let fresh = now.mono_us.saturating_sub(at_us) <= HEARD_MAX_US
+        let (level, at_us, losses) = peer.received?;
+        let fresh = now.mono_us.saturating_sub(at_us) <= EXPIRES_AFTER_US
             && self.cluster_view.route(site as u8).map_or(0, Route::losses) == losses;
         // A newer version can read every level that this one can.
         Level::known(level.min(Level::NEWEST.number())).filter(|_| fresh)
     }
 
-    /// Sites that can read a level, a bit per site number.
+    /// Returns the sites that can read a level, one bit per site ID.
     pub(super) fn readers(&self, level: Level, now: Now) -> u64 {
         if level == Level::FIRST {
             return u64::MAX;
         }
         let sites = 1..=u64::from(self.cluster_view.sites());
-        let reads = |site: &u64| self.reads(*site, now).is_some_and(|reads| reads >= level);
+        let reads =
+            |site: &u64| self.readable_level(*site, now).is_some_and(|reads| reads >= level);
         sites.filter(reads).fold(0, |set, site| set | 1 << site)
     }
 
     /// Announces this site's readable level, and evaluates the other sites' announcements.
-    fn look(&mut self, shards: &[Shard], now: Now) {
-        if now.mono_us < self.look_due_us {
+    fn update(&mut self, shards: &[Shard], now: Now) {
+        if now.mono_us < self.check_due_us {
             return;
         }
-        self.look_due_us = now.mono_us + LOOK_EVERY_US;
-        self.tell(now);
+        self.check_due_us = now.mono_us + CHECK_EVERY_US;
+        self.announce(now);
         let Some(first) = shards.first() else { return };
         let in_force = first.engine.level();
         // A membership change reaches the shards one by one.
         let members = shards.iter().fold(0, |all, shard| all | shard.replica.members().all());
-        let able: Vec<_> = sites(members).map(|site| (site, self.reads(site, now))).collect();
-        let possible = able.iter().map(|(_, reads)| reads.unwrap_or(Level::FIRST)).min();
+        let levels: Vec<_> =
+            sites(members).map(|site| (site, self.readable_level(site, now))).collect();
+        let possible = levels.iter().map(|(_, reads)| reads.unwrap_or(Level::FIRST)).min();
         let possible = possible.unwrap_or(in_force).max(in_force);
         if possible == in_force {
             self.since = None;
         } else if self.since.is_none_or(|(level, _)| level != possible) {
             self.since = Some((possible, now.mono_us));
         }
-        let late = able.iter().filter(|(_, reads)| *reads < Some(Level::NEWEST));
+        let late = levels.iter().filter(|(_, reads)| *reads < Some(Level::NEWEST));
         let late = late.filter(|_| in_force < Level::NEWEST);
         let held_up_by = late.map(|(site, _)| *site as u16).collect();
         let rises_in_s = self.rises_at().map(|at| at.saturating_sub(now.mono_us) / 1_000_000);
-        self.outlook = Outlook { in_force, possible, rises_in_s, held_up_by };
+        self.report = LevelReport { in_force, possible, rises_in_s, held_up_by };
     }
 
     /// When the level rises automatically.
@@ -196,58 +197,63 @@ impl Levels {
         (self.settings.after_us > 0).then(|| since_us.saturating_add(self.settings.after_us))
     }
 
-    fn tell(&mut self, now: Now) {
+    fn announce(&mut self, now: Now) {
         for site in self.cluster_view.others() {
             let Some(route) = self.cluster_view.route(site).filter(|route| route.is_up()) else {
                 continue;
             };
             let Some(peer) = self.peers.get_mut(usize::from(site) - 1) else { continue };
             let losses = route.losses();
-            let again = |(at_us, lost)| now.mono_us >= at_us + TELL_EVERY_US || lost != losses;
-            let able = Capabilities { level: Level::NEWEST.number(), wall_ms: now.wall_us / 1_000 };
+            let again = |(at_us, lost)| now.mono_us >= at_us + ANNOUNCE_EVERY_US || lost != losses;
+            let own = Capabilities { level: Level::NEWEST.number(), wall_ms: now.wall_us / 1_000 };
             // Any time spent in a queue would look like a clock offset.
-            if peer.told.is_none_or(again) && route.offer(Urgency::Urgent, able.packet()) {
-                peer.told = Some((now.mono_us, losses));
+            if peer.sent.is_none_or(again) && route.offer(Urgency::Urgent, own.packet()) {
+                peer.sent = Some((now.mono_us, losses));
             }
         }
     }
 
     /// The target level of a shard whose log is not empty.
-    fn wanted(&self, at: usize, now: Now) -> Level {
-        let Outlook { in_force, possible, .. } = self.outlook;
-        let is_due = !self.asked.is_empty() || self.rises_at().is_some_and(|at| at <= now.mono_us);
+    fn target(&self, at: usize, now: Now) -> Level {
+        let LevelReport { in_force, possible, .. } = self.report;
+        let is_due =
+            !self.tickets.is_empty() || self.rises_at().is_some_and(|at| at <= now.mono_us);
         if at == 0 && is_due { possible } else { in_force }
     }
 
-    /// The first level and the namespace that a leader must record before it takes any command.
-    /// `None`: the log has no namespace, or the shard has it.
-    fn due_namespace(&self, shards: &[Shard], at: usize) -> Option<Due> {
+    /// Returns the first level and the namespace that a leader must record before it accepts any
+    /// command, or `None` if the log has no namespace or the shard already has it.
+    fn due_namespace(&self, shards: &[Shard], at: usize) -> Option<FirstLevel> {
         if !(shards[at].engine.accepts_namespace() && shards[at].replica.leads()) {
             return None;
         }
         let mut engines = shards.iter().map(|shard| &shard.engine);
         if let Some(other) = engines.clone().find(|it| it.namespace().is_set()) {
-            return Some(Due::Known(other.level(), other.namespace()));
+            return Some(FirstLevel::Known(other.level(), other.namespace()));
         }
         // Shard 0 alone may be blank in an old log too.
         let LevelSettings { first, namespace, .. } = self.settings;
         (namespace.is_set() && engines.all(|it| it.is_blank() && it.level() == Level::FIRST))
-            .then_some(if at == 0 { Due::Known(first, namespace) } else { Due::Undrawn })
+            .then_some(if at == 0 {
+                FirstLevel::Known(first, namespace)
+            } else {
+                FirstLevel::Pending
+            })
     }
 
-    /// An operator asks for the next level.
+    /// Queues an operator's request for the next level.
     ///
     /// # Errors
-    /// The answer, when there is nothing to wait for.
-    fn ask(&mut self, ticket: u64, operator: ShortText) -> Result<(), AdminResult> {
-        let Outlook { in_force, possible, .. } = self.outlook;
+    /// The immediate response, if there is nothing to wait for.
+    fn request(&mut self, ticket: u64, operator: ShortText) -> Result<(), AdminResult> {
+        let LevelReport { in_force, possible, .. } = self.report;
         if possible > in_force {
             let level = possible.number();
             info!(level, %operator, "format level {level} requested by {operator}");
-            self.asked.push(ticket);
+            self.tickets.push(ticket);
             return Ok(());
         }
-        let text = self.outlook.to_string();
+        let text = self.report.to_string();
         Err(if in_force == Level::NEWEST {
             Ok(text)
         } else {
@@ -255,28 +261,28 @@ impl Levels {
         })
     }
 
-    /// Answers waiting operators once the outcome is known.
-    fn answer(&mut self, first: &mut Shard) {
-        let Outlook { in_force, possible, .. } = self.outlook;
-        let answer = match first.replica.leads() {
+    /// Responds to waiting operators once the outcome is known.
+    fn respond(&mut self, first: &mut Shard) {
+        let LevelReport { in_force, possible, .. } = self.report;
+        let response = match first.replica.leads() {
             false => Err(AdminError::NotLeader),
             true if first.engine.level() > in_force => {
                 Ok(format!("format level {} is in force", first.engine.level().number()))
             }
             true if possible == in_force => {
-                Err(RejectKind::Level.because(self.outlook.to_string()).into())
+                Err(RejectKind::Level.because(self.report.to_string()).into())
             }
             true => return,
         };
-        first.out.admin.extend(self.asked.drain(..).map(|ticket| (ticket, answer.clone())));
+        first.out.admin.extend(self.tickets.drain(..).map(|ticket| (ticket, response.clone())));
     }
 }
 
 impl<D: Disk> Worker<D> {
-    /// An operator asks for the next level.
-    pub(super) fn ask_for_level(&mut self, ticket: u64, operator: ShortText) {
-        if let Err(answer) = self.levels.ask(ticket, operator) {
-            self.out.admin.push((ticket, answer));
+    /// Handles an operator's request for the next level.
+    pub(super) fn request_level(&mut self, ticket: u64, operator: ShortText) {
+        if let Err(response) = self.levels.request(ticket, operator) {
+            self.out.admin.push((ticket, response));
         }
     }
 
@@ -284,32 +290,32 @@ impl<D: Disk> Worker<D> {
     /// input that could make them propose.
     pub(super) fn raise_levels(&mut self, now: Now) -> bool {
         // The other shards copy shard 0's channel names, so shard 0 must go first.
-        let is_guided = self.channel_names.iter().len() > 0;
+        let has_names = self.channel_names.iter().len() > 0;
         let Self { shards, levels, .. } = self;
-        if !levels.asked.is_empty() {
-            shards.first_mut().into_iter().for_each(|first| levels.answer(first));
+        if !levels.tickets.is_empty() {
+            shards.first_mut().into_iter().for_each(|first| levels.respond(first));
         }
-        levels.look(shards, now);
+        levels.update(shards, now);
         let mut rising = false;
         for at in 0..shards.len() {
             let due = levels.due_namespace(shards, at);
             let shard = &mut shards[at];
-            let begins = shard.begins().then(|| {
+            let begins = shard.awaits_first_level().then(|| {
                 let members = shard.replica.members().all();
                 members & !levels.readers(levels.first(), now) == 0
             });
             if let Some(due) = due {
-                let is_ready = if at == 0 { begins == Some(true) } else { is_guided };
+                let is_ready = if at == 0 { begins == Some(true) } else { has_names };
                 rising |= shard.begin_namespace(due, is_ready, now);
                 continue;
             }
             let wanted = match begins {
-                _ if at > 0 && !is_guided => shard.engine.level(),
+                _ if at > 0 && !has_names => shard.engine.level(),
                 Some(true) => levels.first(),
                 Some(false) => shard.engine.level(),
-                None => levels.wanted(at, now),
+                None => levels.target(at, now),
             };
-            rising |= shard.raise(wanted, now);
+            rising |= shard.raise_level(wanted, now);
         }
         rising
     }

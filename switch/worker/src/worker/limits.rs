@@ -1,14 +1,14 @@
-//! Watches the limits that stop service for all callers. Each logs a warning at 80 % and raises an
-//! alarm when it is reached. docs/operate/monitoring.md#limits-and-overload says what to do.
+//! Watches the limits that affect all callers. Each logs a warning at 80 % and raises an alarm when
+//! it is reached. docs/operate/monitoring.md#limits-and-overload says what to do.
 //!
-//! Pure. A limit is reported once, and again only after usage has dropped.
+//! This module does no I/O. A limit is reported once, and again only after usage has dropped.
 
 use std::collections::BTreeMap;
 
 /// Usage at which a limit counts as near, percent.
-const NEAR: u128 = 80;
+const WARN_PERCENT: u128 = 80;
 /// Usage below which the warning is cleared, percent.
-const FAR: u128 = 75;
+const CLEAR_PERCENT: u128 = 75;
 
 /// A limited resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +19,7 @@ pub(super) enum Limit {
     Orders(u16),
     /// A shard's unacknowledged events.
     OutboxEvents(u16),
-    /// Unanswered operations at a channel, in the shard that has the most.
+    /// Outstanding operations at a channel, in the shard that has the most.
     ChannelInFlight(u16),
     /// A card channel's trace numbers for purchases, in the shard that has used the most.
     TraceNumbers(u16),
@@ -28,8 +28,8 @@ pub(super) enum Limit {
 }
 
 impl Limit {
-    /// Whether payments are refused when the limit is reached.
-    pub(super) fn refuses(self) -> bool {
+    /// Whether payments are rejected when the limit is reached.
+    pub(super) fn rejects(self) -> bool {
         !matches!(self, Self::OutboxEvents(_))
     }
 
@@ -45,7 +45,7 @@ impl Limit {
         }
     }
 
-    /// Its name, and the shard or the channel that has it.
+    /// Returns the limit's name, and its shard ID or channel ID.
     pub(super) fn labels(self) -> (&'static str, Option<u16>, Option<u16>) {
         match self {
             Self::Disk => ("disk", None, None),
@@ -60,13 +60,13 @@ impl Limit {
 
 /// A change in a limit's status that must be reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum News {
-    /// Little is left.
+pub(super) enum LimitEvent {
+    /// Usage has reached the warning threshold.
     Near,
     /// Nothing is left.
     Reached,
-    /// There is room again.
-    Over,
+    /// Usage has dropped enough to clear the warning.
+    Cleared,
 }
 
 /// The limits that are near, and whether each was reported as reached.
@@ -74,22 +74,22 @@ pub(super) enum News {
 pub(super) struct Limits(BTreeMap<Limit, bool>);
 
 impl Limits {
-    /// Checks a limit: `used` of `max`.
-    pub(super) fn look(&mut self, limit: Limit, used: u64, max: u64) -> Option<News> {
+    /// Records that `used` of `max` is in use, and returns any change to report.
+    pub(super) fn check(&mut self, limit: Limit, used: u64, max: u64) -> Option<LimitEvent> {
         let reaches = |percent: u128| u128::from(used) * 100 >= u128::from(max) * percent;
         match self.0.get(&limit) {
-            None if !reaches(NEAR) => None,
-            Some(_) if !reaches(FAR) => {
+            None if !reaches(WARN_PERCENT) => None,
+            Some(_) if !reaches(CLEAR_PERCENT) => {
                 self.0.remove(&limit);
-                Some(News::Over)
+                Some(LimitEvent::Cleared)
             }
             Some(true) => None,
             known => {
                 let (is_reached, was_near) = (used >= max, known.is_some());
                 self.0.insert(limit, is_reached);
                 match is_reached {
-                    true => Some(News::Reached),
-                    false => (!was_near).then_some(News::Near),
+                    true => Some(LimitEvent::Reached),
+                    false => (!was_near).then_some(LimitEvent::Near),
                 }
             }
         }
@@ -101,34 +101,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_is_said_once_and_again_only_after_it_went_away() {
+    fn a_limit_is_reported_once_until_it_clears() {
         let mut limits = Limits::default();
-        let mut look = |used| limits.look(Limit::Orders(3), used, 1_000);
+        let mut check = |used| limits.check(Limit::Orders(3), used, 1_000);
         let steps = [
             (799, None),
-            (800, Some(News::Near)),
+            (800, Some(LimitEvent::Near)),
             (790, None),
             (999, None),
-            (1_000, Some(News::Reached)),
+            (1_000, Some(LimitEvent::Reached)),
             (900, None),
             (1_000, None),
             (750, None),
-            (749, Some(News::Over)),
-            (2_000, Some(News::Reached)),
-            (0, Some(News::Over)),
+            (749, Some(LimitEvent::Cleared)),
+            (2_000, Some(LimitEvent::Reached)),
+            (0, Some(LimitEvent::Cleared)),
             (0, None),
         ];
-        for (used, news) in steps {
-            assert_eq!(look(used), news, "{used}");
+        for (used, event) in steps {
+            assert_eq!(check(used), event, "{used}");
         }
     }
 
     #[test]
     fn limits_do_not_mix_and_a_disk_may_be_too_small_for_anything() {
         let mut limits = Limits::default();
-        assert_eq!(limits.look(Limit::Orders(1), 9, 10), Some(News::Near));
-        assert_eq!(limits.look(Limit::Orders(2), 9, 10), Some(News::Near));
-        assert_eq!(limits.look(Limit::Disk, 0, 0), Some(News::Reached));
-        assert_eq!(limits.look(Limit::Disk, u64::MAX, u64::MAX), None);
+        assert_eq!(limits.check(Limit::Orders(1), 9, 10), Some(LimitEvent::Near));
+        assert_eq!(limits.check(Limit::Orders(2), 9, 10), Some(LimitEvent::Near));
+        assert_eq!(limits.check(Limit::Disk, 0, 0), Some(LimitEvent::Reached));
+        assert_eq!(limits.check(Limit::Disk, u64::MAX, u64::MAX), None);
     }
 }

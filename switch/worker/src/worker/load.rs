@@ -2,13 +2,13 @@
 //!
 //! An accepted payment waits for the worker and the log, goes to its channel, and waits for both
 //! again. The site estimates a new payment's wait from the number of payments ahead of it and the
-//! log's throughput. It refuses new payments once that estimate exceeds the callers' wait.
+//! log's throughput. It rejects new payments once that estimate exceeds the callers' wait.
 //!
-//! A burst may use the whole wait, because it ends soon: a host that stalled for a moment refuses
-//! nothing. Under a standing queue a payment's outcome waits as long as its first record, so each
-//! of the two records gets two fifths of the wait.
+//! A burst may use the whole wait, because it ends soon: a brief stall rejects nothing. Under a
+//! standing queue a payment's outcome waits as long as its first record, so each of the two records
+//! gets two fifths of the wait.
 //!
-//! Pure: time and counts come from outside.
+//! This module does no I/O: the caller supplies time and counts.
 
 use crate::config::QUEUE_ROUND_TRIPS;
 use crate::replica::Timing;
@@ -17,24 +17,24 @@ use crate::replica::Timing;
 const SPAN_US: u64 = 100_000;
 /// A queue counts as overload once it has lasted this many spans. A busy site needs more than one
 /// span to drain the queue after a disk stall.
-const SPANS: u8 = 5;
+const OVERLOAD_SPANS: u8 = 5;
 /// Initial estimate of the log's throughput, payments per second.
-const RATE_FIRST: u64 = 100_000;
+const INITIAL_RATE: u64 = 100_000;
 /// This many payments may always wait: one turn of the worker handles as many.
-const ROOM_MIN: u64 = 256;
+const ALLOWED_MIN: u64 = 256;
 
 /// The limit on waiting payments.
 #[derive(Clone, Debug)]
 pub(super) struct LoadLimit {
     /// How long callers wait, microseconds.
     wait_us: u64,
-    /// The same on healthy links.
+    /// The value of `wait_us` while the peer connections are healthy.
     configured_us: u64,
     /// The log's estimated throughput, payments per second.
     rate: u64,
-    /// Recent spans with a standing queue. At [`SPANS`] the site is overloaded.
+    /// Recent spans with a standing queue. At [`OVERLOAD_SPANS`] the site is overloaded.
     queued: u8,
-    from_us: u64,
+    span_start_us: u64,
     /// Payments that became durable in the current span.
     begun: u64,
     /// The shortest and the longest queue in the current span.
@@ -43,7 +43,7 @@ pub(super) struct LoadLimit {
     /// How many of the payments that waited at `marked_us` still do.
     marked: u64,
     marked_us: Option<u64>,
-    /// How long those of the previous mark waited.
+    /// How long the previously marked payments waited.
     waited_us: u64,
 }
 
@@ -52,9 +52,9 @@ impl LoadLimit {
         Self {
             wait_us,
             configured_us: wait_us,
-            rate: RATE_FIRST,
+            rate: INITIAL_RATE,
             queued: 0,
-            from_us: 0,
+            span_start_us: 0,
             begun: 0,
             fewest: 0,
             most: 0,
@@ -64,7 +64,7 @@ impl LoadLimit {
         }
     }
 
-    /// Allows for slow links: a payment that is being replicated is not queueing. The round trip
+    /// Allows for slow networks: a payment that is being replicated is not queueing. The round trip
     /// must not include waits for busy workers, or overload would raise the limit.
     pub(super) fn set_round_trip(&mut self, round_trip_us: u64) {
         let distance_us = QUEUE_ROUND_TRIPS * round_trip_us.min(Timing::ROUND_TRIP_CAP_US);
@@ -96,40 +96,41 @@ impl LoadLimit {
     }
 
     /// How many payments may wait, given that `waiting` are waiting.
-    pub(super) fn room(&mut self, waiting: u64, now_us: u64) -> u64 {
+    pub(super) fn allowed(&mut self, waiting: u64, now_us: u64) -> u64 {
         (self.fewest, self.most) = (self.fewest.min(waiting), self.most.max(waiting));
-        let span_us = now_us.saturating_sub(self.from_us);
+        let span_us = now_us.saturating_sub(self.span_start_us);
         if span_us >= SPAN_US {
-            self.judge(span_us);
-            (self.from_us, self.begun, self.fewest, self.most) = (now_us, 0, waiting, waiting);
+            self.end_span(span_us);
+            (self.span_start_us, self.begun, self.fewest, self.most) =
+                (now_us, 0, waiting, waiting);
         }
-        if self.queued == SPANS { self.steady() } else { self.steady() * 5 / 2 }
+        if self.queued == OVERLOAD_SPANS { self.steady() } else { self.steady() * 5 / 2 }
     }
 
     /// The number of payments that the log writes in two fifths of the callers' wait.
     fn steady(&self) -> u64 {
-        (self.rate.saturating_mul(self.wait_us) / 2_500_000).max(ROOM_MIN)
+        (self.rate.saturating_mul(self.wait_us) / 2_500_000).max(ALLOWED_MIN)
     }
 
-    fn judge(&mut self, span_us: u64) {
+    fn end_span(&mut self, span_us: u64) {
         // A stalled log, during a leader change for example, gives no measure of throughput.
         if self.begun == 0 && self.fewest > 0 {
             return;
         }
         let rate = self.begun.saturating_mul(1_000_000) / span_us;
         let steady = self.steady();
-        let had_queue = match self.queued == SPANS {
-            // Refusals keep the number near the limit, not at it.
+        let had_queue = match self.queued == OVERLOAD_SPANS {
+            // Rejections keep the queue near the limit, not at it.
             true => self.fewest > steady / 2 && self.most > steady / 8 * 7,
             false => self.fewest > steady,
         };
         self.queued = match had_queue {
-            true => SPANS.min(self.queued + 1),
+            true => OVERLOAD_SPANS.min(self.queued + 1),
             false => self.queued.saturating_sub(1),
         };
         // Adapts at once to a far slower log, which would otherwise queue seconds of work.
         let is_slow = had_queue && rate < self.rate / 4;
-        self.rate = match is_slow || self.queued == SPANS {
+        self.rate = match is_slow || self.queued == OVERLOAD_SPANS {
             true => self.rate.midpoint(rate),
             // The log may have capacity beyond the offered load.
             false => self.rate.max(rate),
@@ -156,37 +157,37 @@ mod tests {
             Self { limit: LoadLimit::new(100 * MS), now_us: 0, waiting: 0, most: 0 }
         }
 
-        /// Runs `ms` milliseconds of load; returns how many payments were taken and refused.
+        /// Runs `ms` milliseconds of load; returns how many payments were accepted and rejected.
         fn run(&mut self, ms: u64, offered: u64, capacity: u64) -> (u64, u64) {
-            let (mut taken, mut refused) = (0, 0);
+            let (mut taken, mut rejected) = (0, 0);
             for _ in 0..ms {
                 self.now_us += MS;
-                let room = self.limit.room(self.waiting, self.now_us);
-                let admitted = offered.min(room.saturating_sub(self.waiting));
-                refused += offered - admitted;
+                let allowed = self.limit.allowed(self.waiting, self.now_us);
+                let admitted = offered.min(allowed.saturating_sub(self.waiting));
+                rejected += offered - admitted;
                 self.waiting += admitted;
                 let done = self.waiting.min(capacity);
                 self.limit.begun(done);
                 (self.waiting, taken) = (self.waiting - done, taken + done);
                 self.most = self.most.max(self.waiting);
             }
-            (taken, refused)
+            (taken, rejected)
         }
     }
 
     #[test]
     fn payments_in_transit_on_slow_links_are_not_shed() {
         // 20,000 payments a second, each of which takes 300 ms to commit.
-        let room = |known_us| {
+        let allowed = |known_us| {
             let mut limit = LoadLimit::new(100 * MS);
             limit.set_round_trip(known_us);
-            let rooms = (1..=50).map(|span| {
+            let limits = (1..=50).map(|span| {
                 limit.begun(2_000);
-                limit.room(6_000, span * SPAN_US)
+                limit.allowed(6_000, span * SPAN_US)
             });
-            rooms.min().unwrap()
+            limits.min().unwrap()
         };
-        assert!(room(0) < 6_000 && room(300 * MS) > 6_000);
+        assert!(allowed(0) < 6_000 && allowed(300 * MS) > 6_000);
     }
 
     #[test]
@@ -205,21 +206,21 @@ mod tests {
     }
 
     #[test]
-    fn overload_is_refused_and_costs_no_throughput() {
+    fn overload_is_rejected_and_costs_no_throughput() {
         for capacity in [5, 50, 300] {
             let mut site = Site::new();
             site.run(2_000, 3 * capacity, capacity);
             site.most = 0;
-            let (taken, refused) = site.run(5_000, 3 * capacity, capacity);
+            let (taken, rejected) = site.run(5_000, 3 * capacity, capacity);
             assert_eq!(taken, 5_000 * capacity);
-            assert!(refused.abs_diff(2 * taken) < 100 * capacity, "{refused}");
+            assert!(rejected.abs_diff(2 * taken) < 100 * capacity, "{rejected}");
             let longest_ms = site.most / capacity;
-            assert!(longest_ms <= 45 || site.most <= ROOM_MIN, "{capacity}: {longest_ms} ms");
+            assert!(longest_ms <= 45 || site.most <= ALLOWED_MIN, "{capacity}: {longest_ms} ms");
         }
     }
 
     #[test]
-    fn a_site_that_stood_still_for_a_moment_refuses_nothing() {
+    fn a_brief_stall_rejects_nothing() {
         let mut site = Site::new();
         for _ in 0..20 {
             assert_eq!(site.run(50, 80, 0).1, 0, "it stands still");
@@ -236,25 +237,25 @@ mod tests {
         }
     }
 
-    /// Far sites, or a slow disk: many payments wait all the time, and none of them too long.
+    /// With distant sites or a slow disk, many payments always wait, but none for too long.
     #[test]
-    fn a_log_that_takes_long_and_keeps_up_refuses_nothing() {
+    fn a_log_that_takes_long_and_keeps_up_rejects_nothing() {
         let (mut limit, per_ms, takes_ms) = (LoadLimit::new(100 * MS), 80, 30);
         for ms in 0..5_000 {
             limit.begun(per_ms);
-            let room = limit.room(per_ms * takes_ms, ms * MS);
-            assert!(room > per_ms * takes_ms, "room for {room} after {ms} ms");
+            let allowed = limit.allowed(per_ms * takes_ms, ms * MS);
+            assert!(allowed > per_ms * takes_ms, "room for {allowed} after {ms} ms");
         }
-        limit.queued = SPANS;
+        limit.queued = OVERLOAD_SPANS;
         for ms in 5_000..6_000 {
             limit.begun(per_ms);
-            limit.room(per_ms * takes_ms, ms * MS);
+            limit.allowed(per_ms * takes_ms, ms * MS);
         }
         assert_eq!(limit.queued, 0, "an overload ends");
     }
 
     #[test]
-    fn what_comes_while_a_leader_changes_is_not_refused() {
+    fn payments_during_a_leader_change_are_not_rejected() {
         let mut site = Site::new();
         for _ in 0..5 {
             assert_eq!(site.run(500, 10, 0).1, 0);

@@ -3,8 +3,8 @@
 //!
 //! In one turn the worker takes finished log writes and other sites' messages, applies committed
 //! blocks, feeds the inbox to the engines, and runs due timers. Once the last log write is done, it
-//! proposes the open blocks. It then passes frames to the log and messages to the peer links, and
-//! releases the outputs that are ready. Network and clocks stay outside: the seeded cluster
+//! proposes the open blocks. It then passes frames to the log and messages to the peer connections,
+//! and releases the outputs that are ready. Network and clocks stay outside: the seeded cluster
 //! simulation (`sim`) drives these same turns, and the system tests drive real processes.
 //!
 //! | file | what |
@@ -20,21 +20,21 @@
 //! | `limits` | warnings about nearly exhausted resources |
 //! | `shard` | one shard: engine, replica, queries that wait for a read barrier |
 //! | `handover` | planned changes of leader, and the responses that arrive after them |
-//! | `lapse` | a leader without a lease |
+//! | `lease` | a leader without a lease |
 //! | `probes` | round trips, priorities, slow and flapping sites, wrong clocks |
-//! | `level`, `rise` | when the format level rises, and how a shard raises it |
+//! | `level`, `raise` | when the format level rises, and how a shard raises it |
 //! | `reach` | which sites reach each other, and which channels; their disks and lags |
-//! | `standing` | removed sites, and whether this one is cut off |
+//! | `membership` | removed sites, and whether this one is cut off |
 //! | `writer` | frames for the log, in order and paced |
 //! | `rounds` | when a busy cluster proposes and writes |
 //! | `common_tick` | when wallet payments' records are proposed |
 //! | `peer_outbox` | messages for other sites, gathered into packets |
 //! | `catchup` | old blocks, read back for lagging followers |
 //! | `checkpoint` | checkpoints, written in the background |
-//! | `rows` | settled payments on their way into the site's store |
+//! | `rows` | writes final payments to the history |
 //! | `backup` | a second history, made from the log by another process |
-//! | `backup_ages` | tells the other sites how old this one's backups are |
-//! | `books` | applied blocks on their way to the bookkeeper |
+//! | `backup_ages` | reports the age of this site's backups to the others |
+//! | `books` | hands applied blocks to the bookkeeper |
 //! | `watermark` | the time before which no more records will appear |
 //! | `snapshot` | snapshots for sites that are too far behind for blocks |
 //! | `jobs` | job queues for disk work |
@@ -59,22 +59,23 @@ mod feed;
 mod fixed;
 mod handover;
 mod jobs;
-mod lapse;
+mod lease;
 mod level;
 mod limits;
 mod load;
+mod membership;
 mod new_sites;
 mod output;
 mod parking;
 mod peer_outbox;
 mod probes;
 mod proposal;
+mod raise;
 mod reach;
 mod recover;
 mod release;
 mod report;
 mod restore;
-mod rise;
 mod rounds;
 mod rows;
 mod run;
@@ -82,7 +83,6 @@ mod shard;
 #[cfg(test)]
 mod sim;
 mod snapshot;
-mod standing;
 mod ticks;
 mod watermark;
 mod writer;
@@ -108,39 +108,39 @@ use crate::queues::exchange::{Exchange, Listen, OutBatch};
 use crate::replica::{self, Append, ReplayError, ReplicaConfig, Timing, message};
 use archive::Archiver;
 pub use backup::{CopyError, copy_history};
-pub(crate) use backup::{store_settled, write_checkpoint};
+pub(crate) use backup::{store_final, write_checkpoint};
 use catchup::CatchUp;
 use channel_rates::ChannelRates;
 use checkpoint::Checkpointer;
 use common_tick::CommonTick;
-pub use fixed::Unfit;
+pub use fixed::LogMismatch;
 use level::Levels;
 use limits::Limits;
 use load::LoadLimit;
 use parking::Lookups;
 use peer_outbox::{Defer, PeerOutbox};
 use probes::{Probe, Probes};
-use reach::Reach;
+use reach::Reachability;
 pub use recover::Recovering;
-use release::Releaser;
+use release::Compactor;
 pub use report::Report;
 pub(crate) use restore::newest_checkpoint;
 use rounds::Rounds;
-pub(crate) use rows::{Gap, Rows, read_chunk, split_chunk};
+pub(crate) use rows::{Gap, RowWriter, read_chunk, split_chunk};
 use shard::Shard;
 use snapshot::{Snapshots, is_snapshot};
 use watermark::{Watermark, is_promise};
-use writer::{Pace, Writer};
+use writer::{Pacer, Writer};
 
 /// Packets of other sites taken per turn.
 const PACKETS_PER_TURN: usize = 256;
 
 /// Applied entries kept in memory per shard for sites that are a little behind.
 pub(super) const TAIL_BYTES_MAX: usize = 8 << 20;
-/// The same for all shards together.
-const TAILS_BYTES_MAX: usize = 256 << 20;
+/// The limit on those entries for all shards together.
+const TAIL_TOTAL_BYTES_MAX: usize = 256 << 20;
 
-/// Payments that leave a shard's memory in one turn.
+/// The most payments evicted from a shard's memory in one turn.
 const RELEASED_PER_TURN: u32 = 256;
 
 /// Settings of a worker.
@@ -148,10 +148,9 @@ const RELEASED_PER_TURN: u32 = 256;
 pub struct WorkerSettings {
     /// Path of the site's configuration, used in the commands suggested to operators.
     pub config: PathBuf,
-    /// This site, 1-based.
+    /// This site's ID, starting at 1.
     pub site: u64,
-    /// A request is refused when it would wait longer than this for worker and log,
-    /// microseconds.
+    /// The longest wait for the worker and log before a request is rejected, microseconds.
     pub queue_delay_max_us: u64,
     /// Minimum average time between two log writes, microseconds.
     pub commit_interval_us: u64,
@@ -161,11 +160,11 @@ pub struct WorkerSettings {
     pub engines: Vec<EngineConfig>,
     /// The channels that have a limit on the cluster's charges per second, with that limit.
     pub channel_rates: Vec<(u16, u32)>,
-    /// Payments that stay in each shard's memory although they are settled.
+    /// How many final payments stay in each shard's memory.
     pub recent_payments: u64,
     /// Number of sites.
     pub sites: u64,
-    /// Sites that hold replicas and voted when the cluster was made.
+    /// The sites that were voters when the cluster was created.
     pub voters: Vec<u64>,
     /// Sites that never lead.
     pub witnesses: Vec<u64>,
@@ -175,13 +174,13 @@ pub struct WorkerSettings {
     pub timing: Timing,
     /// This site's leadership priority.
     pub leader_priority: u8,
-    /// Applied entries kept in memory per shard, bytes, unless alone.
+    /// The bytes of applied entries kept in memory per shard. A single site keeps none.
     pub tail_bytes_max: usize,
-    /// Log growth between two checkpoints, bytes; 0: no checkpoints.
+    /// Log growth between two checkpoints in bytes, or 0 for no checkpoints.
     pub checkpoint_bytes: u64,
-    /// Log that is kept although checkpoints cover it, bytes; 0: all of it.
+    /// The bytes of log kept although checkpoints cover them, or 0 to keep all.
     pub keep_bytes: u64,
-    /// Compressed log that stays, bytes; 0: all of it; `None`: nothing is compressed.
+    /// The bytes of compressed log to keep, 0 to keep all, or `None` to compress nothing.
     pub archive_bytes: Option<u64>,
     /// Size of a segment of the log, bytes.
     pub segment_bytes: u64,
@@ -207,7 +206,7 @@ impl WorkerSettings {
             cluster: config.cluster,
             timing: config.timing(),
             leader_priority: config.this_site().leader_priority,
-            tail_bytes_max: TAIL_BYTES_MAX.min(TAILS_BYTES_MAX / usize::from(config.shards)),
+            tail_bytes_max: TAIL_BYTES_MAX.min(TAIL_TOTAL_BYTES_MAX / usize::from(config.shards)),
             checkpoint_bytes: u64::from(config.log.checkpoint_mib) << 20,
             keep_bytes: u64::from(config.log.keep_mib) << 20,
             archive_bytes: config.log.archive_mib.map(|mib| u64::from(mib) << 20),
@@ -225,13 +224,13 @@ impl WorkerSettings {
             witnesses: self.witnesses.clone(),
             preference: replica::preference(shard, &self.voters, &self.witnesses),
             seed: self.cluster,
-            tail_bytes_max: if self.alone() { 0 } else { self.tail_bytes_max },
+            tail_bytes_max: if self.is_alone() { 0 } else { self.tail_bytes_max },
             timing: self.timing,
         }
     }
 
     /// Whether there is no other site.
-    fn alone(&self) -> bool {
+    fn is_alone(&self) -> bool {
         self.sites == 1
     }
 }
@@ -250,7 +249,7 @@ pub enum WorkerError {
     Replay(#[from] ReplayError),
     /// The configuration or the program does not match the log.
     #[error(transparent)]
-    Unfit(#[from] Unfit),
+    Mismatch(#[from] LogMismatch),
     /// The log lacks blocks that this site has acknowledged to a leader.
     #[error(
         "the log of shard {shard} ends with block {last}, but this site had acknowledged block \
@@ -259,14 +258,14 @@ pub enum WorkerError {
          start this one with an empty data_dir and a new site ID, and run `member add` \
          (docs/operate/sites.md#replace-a-site)"
     )]
-    Forgotten {
+    LostBlocks {
         /// This site.
         site: u64,
-        /// Shard.
+        /// The shard ID.
         shard: u16,
         /// Last block in the log.
         last: u64,
-        /// Block that the leader counts on.
+        /// The last block that this site had acknowledged to the leader.
         known: u64,
     },
     /// A committed block does not fit the state.
@@ -278,30 +277,30 @@ pub enum WorkerError {
          payswitch: the block was not proposed and the log is intact, so restart the site"
     )]
     Unreadable {
-        /// Shard.
+        /// The shard ID.
         shard: u16,
         /// What is wrong with the block.
         error: DecodeError,
     },
 }
 
-/// State shared with the rest of the node.
+/// State shared with the site's other threads.
 pub struct Shared {
-    /// Queues.
+    /// The queues between the worker and the network thread.
     pub exchange: Arc<Exchange>,
     /// The cluster view that the threads share.
     pub cluster_view: Arc<ClusterView>,
-    /// Metrics.
+    /// The site's metrics.
     pub metrics: Arc<Metrics>,
     /// Set to make the worker transfer leadership of its shards to other sites.
     pub leave: AtomicBool,
     /// Set to make the worker seal its log and end.
     pub stop: AtomicBool,
-    /// The log's disk has only its reserve left.
+    /// Whether the log's disk has only its reserve left.
     pub storage_full: AtomicBool,
-    /// Nothing was ever written to the log.
+    /// Whether nothing was ever written to the log.
     pub log_is_empty: Arc<AtomicBool>,
-    /// Per shard figures, refreshed by the worker.
+    /// The shards' status, which the worker refreshes.
     pub report: std::sync::Mutex<Report>,
 }
 
@@ -310,17 +309,17 @@ pub struct Worker<D: Disk = FileDisk> {
     shards: Vec<Shard>,
     log: Log<D>,
     writer: Writer,
-    /// `None` on CPUs that hash single blocks as fast.
+    /// Hashes blocks in batches. `None` on CPUs that hash single blocks as fast.
     chains: Option<chains::Chains>,
-    /// With other sites: how often blocks are proposed.
-    proposals: Pace,
+    /// Paces the proposals of blocks, if there are other sites.
+    proposals: Pacer,
     rounds: Rounds,
     common_tick: CommonTick,
     load: LoadLimit,
     /// The last [`LoadLimit::pressure`].
     pressure: f32,
-    full_disk: Option<[storage::pace::Hurry; 4]>,
-    /// Lent to an engine for each pay request.
+    low_disk_hurry: Option<[storage::pace::Hurry; 4]>,
+    /// The channels' capacity, which is lent to an engine for each pay request.
     capacity: Capacity,
     channel_rates: ChannelRates,
     peer_outbox: PeerOutbox,
@@ -328,21 +327,21 @@ pub struct Worker<D: Disk = FileDisk> {
     /// `None` where no other site can be behind.
     catch_up: Option<CatchUp>,
     checkpoints: Option<Checkpointer<D>>,
-    looks: Option<Lookups>,
+    lookups: Option<Lookups>,
     /// `None` where there is no other site.
     snapshots: Option<Snapshots<D::Files>>,
-    releaser: Releaser,
+    releaser: Compactor,
     /// `None` where nothing is compressed.
     archiver: Option<Archiver<D>>,
-    /// Archives deleted to make room for the log, as last logged.
+    /// Archives deleted to free space for the log, as last logged.
     archives_removed: u64,
     /// `None` where the site keeps no books.
     books: Option<books::Feed>,
     watermark: Watermark,
     levels: Levels,
     backup_ages: backup_ages::Reporter,
-    reach: Reach,
-    /// A format level is rising: nothing is fed to the engines.
+    reach: Reachability,
+    /// Whether a format level is being raised, during which the engines get no input.
     rising: bool,
     shared: Arc<Shared>,
     settings: WorkerSettings,
@@ -359,8 +358,8 @@ pub struct Worker<D: Disk = FileDisk> {
     reported_keys: crate::engine::keys::KeyStore,
     /// How current this site's copy of shard 0 is.
     first_horizon: books::Horizon,
-    /// Sites that shall not lead, as last told to the replicas.
-    away: u64,
+    /// The sites that must not lead, one bit each, as last passed to the replicas.
+    withdrawn: u64,
     /// Shard 0's channel names, as last passed to the other shards.
     channel_names: Arc<ChannelNames>,
     /// Channels whose configuration contradicts the log, as last logged.
@@ -371,7 +370,7 @@ pub struct Worker<D: Disk = FileDisk> {
 }
 
 impl Worker {
-    /// A worker over recovered shards and their open log.
+    /// Creates a worker from recovered shards and their open log.
     ///
     /// # Errors
     /// A thread for catch-up reads or for checkpoints cannot be spawned.
@@ -382,7 +381,7 @@ impl Worker {
         shared: Arc<Shared>,
         settings: WorkerSettings,
     ) -> std::io::Result<Self> {
-        let catch_up = match settings.alone() {
+        let catch_up = match settings.is_alone() {
             true => None,
             false => Some(CatchUp::start(&log, &shared.exchange)?),
         };
@@ -395,7 +394,7 @@ impl Worker {
             last,
             settings.checkpoint_bytes,
         )?;
-        let snapshots = match settings.alone() {
+        let snapshots = match settings.is_alone() {
             true => None,
             false => Some(Snapshots::start(
                 &log,
@@ -408,61 +407,61 @@ impl Worker {
         };
         let archiver = settings.archive_bytes.map(|max| Archiver::start(max, &shared.exchange));
         let archiver = archiver.transpose()?;
-        let mut worker = Self::over(shards, log, catch_up, shared, settings);
+        let mut worker = Self::from_parts(shards, log, catch_up, shared, settings);
         worker.archiver = archiver;
-        worker.looks = Some(Lookups::start(history, &worker.shared.exchange)?);
+        worker.lookups = Some(Lookups::start(history, &worker.shared.exchange)?);
         (worker.checkpoints, worker.snapshots) = (Some(checkpoints), snapshots);
         Ok(worker)
     }
 }
 
 impl<D: Disk> Worker<D> {
-    fn over(
+    fn from_parts(
         mut shards: Vec<Shard>,
         log: Log<D>,
         catch_up: Option<CatchUp>,
         shared: Arc<Shared>,
         settings: WorkerSettings,
     ) -> Self {
-        // Before any link is up.
-        standing::publish_removals(&shards, &shared.cluster_view);
+        // This must happen before any peer connection is up.
+        membership::publish_removals(&shards, &shared.cluster_view);
         let keys = shards.first().map(|it| it.engine.stored_keys().clone()).unwrap_or_default();
         shared.metrics.stored_keys.send_replace(keys.clone());
-        shards.iter_mut().for_each(|shard| shard.replica.set_clocks(0, settings.alone()));
+        shards.iter_mut().for_each(|shard| shard.replica.set_clocks(0, settings.is_alone()));
         Self {
             shards,
             log,
             catch_up,
             checkpoints: None,
-            looks: None,
+            lookups: None,
             snapshots: None,
-            releaser: Releaser::new(settings.keep_bytes, settings.segment_bytes, settings.site),
+            releaser: Compactor::new(settings.keep_bytes, settings.segment_bytes, settings.site),
             archiver: None,
             archives_removed: 0,
             backup_ages: backup_ages::Reporter::default(),
             books: None,
             watermark: Watermark::new(shared.cluster_view.sites()),
-            writer: Writer::new(settings.commit_interval_us, settings.alone()),
+            writer: Writer::new(settings.commit_interval_us, settings.is_alone()),
             chains: hashing::prefers_batches().then(Default::default),
-            proposals: Pace::new(settings.commit_interval_us, settings.alone()),
+            proposals: Pacer::new(settings.commit_interval_us, settings.is_alone()),
             rounds: Rounds::new(settings.commit_interval_us),
             common_tick: CommonTick::default(),
             probes: Probes::new(&settings),
             load: LoadLimit::new(settings.queue_delay_max_us),
             pressure: 0.0,
-            full_disk: None,
+            low_disk_hurry: None,
             capacity: Capacity::new(settings.engines.first().map_or(0, |it| it.channels.len())),
             channel_rates: ChannelRates::new(settings.channel_rates.clone()),
             peer_outbox: PeerOutbox::new(Arc::clone(&shared.cluster_view)),
             levels: Levels::new(settings.levels, &shared.cluster_view),
-            reach: Reach::new(
+            reach: Reachability::new(
                 shared.cluster_view.sites(),
                 settings.witnesses.contains(&settings.site),
             ),
             rising: false,
             out: shared.exchange.out_batch(),
             shared,
-            alone: settings.alone(),
+            alone: settings.is_alone(),
             ticks: ticks::Ticks::new(settings.timing),
             settings,
             awake_us: None,
@@ -471,7 +470,7 @@ impl<D: Disk> Worker<D> {
             reported_drains: Default::default(),
             reported_keys: keys,
             first_horizon: books::Horizon::default(),
-            away: 0,
+            withdrawn: 0,
             channel_names: Arc::default(),
             misfits: Vec::new(),
             missing_keys: BTreeSet::new(),
@@ -497,7 +496,7 @@ impl<D: Disk> Worker<D> {
         let (shards, log) = (&mut self.shards, &mut self.log);
         let release = self.releaser.run(shards, log, &mut self.writer, checkpoints, now)?;
         match (release, &mut self.archiver) {
-            (Some(release), Some(archiver)) => archiver.take(release),
+            (Some(release), Some(archiver)) => archiver.submit(release),
             (Some(release), None) => checkpoints.release(release),
             (None, _) => {}
         }
@@ -516,7 +515,7 @@ impl<D: Disk> Worker<D> {
                 self.tick(then);
             }
             packets = self.take_packets(now);
-            self.look_for_forgotten()?;
+            self.check_lost_blocks()?;
             self.run_probes(now);
             if self.ticks.take(now) {
                 self.tick(now);
@@ -542,8 +541,8 @@ impl<D: Disk> Worker<D> {
             let channels = self.shared.metrics.channels().iter();
             self.capacity.set_signing(channels.map(|it| it.service.link_signing()));
             self.capacity.count(self.shards.iter_mut().map(|shard| &mut shard.engine), now);
-            if let Some(looks) = &mut self.looks {
-                looks.run(&mut self.shards, &mut self.capacity, &self.shared, now);
+            if let Some(lookups) = &mut self.lookups {
+                lookups.run(&mut self.shards, &mut self.capacity, &self.shared, now);
             }
             batches = self.drain_inbox(now);
         }
@@ -559,37 +558,38 @@ impl<D: Disk> Worker<D> {
         if let Some(checkpoints) = &mut self.checkpoints {
             checkpoints.run(shards, log, now);
         }
-        let mut more_leave = false;
+        let mut more_to_evict = false;
         for shard in &mut self.shards {
-            more_leave |= shard.engine.evict(self.settings.recent_payments, RELEASED_PER_TURN, now);
+            more_to_evict |=
+                shard.engine.evict(self.settings.recent_payments, RELEASED_PER_TURN, now);
         }
         self.backup_ages.run(&self.shards, &self.shared, now);
         self.release_log(now)?;
         self.watermark.run(&mut self.shards, &self.shared.cluster_view, now);
         self.deliver_blocks(now);
         self.refresh_report(now);
-        // While all shards are settled, a packet or a write rarely leaves work for a second turn.
+        // While all shards are stable, a packet or a write rarely leaves work for a second turn.
         let is_done = || self.ticks.is_quiet() && !self.shards.iter().any(Shard::has_outputs);
-        Ok(batches > 0 || more_leave || (packets > 0 || written) && !is_done())
+        Ok(batches > 0 || more_to_evict || (packets > 0 || written) && !is_done())
     }
 
     /// Decides what may wait until the next heartbeat or tick.
     fn plan_interval(&mut self, now: Now) {
         let is_writing = now.mono_us < self.writer.submitted_us + self.settings.timing.tick_us;
         let is_busy = self.rounds.is_busy() && is_writing;
-        let is_settled = self.shards.iter().all(|shard| shard.replica.is_settled());
+        let is_stable = self.shards.iter().all(|shard| shard.replica.is_settled());
         let leads = self.shards.iter().any(|shard| shard.replica.leads());
-        self.ticks.set_quiet(is_settled && !is_busy);
+        self.ticks.set_quiet(is_stable && !is_busy);
         self.peer_outbox.tick(match is_busy {
             true => Defer::Heartbeats,
-            false if is_settled && leads && self.probes.leases_have_room(self.members()) => {
+            false if is_stable && leads && self.probes.leases_have_slack(self.members()) => {
                 Defer::Responses
             }
             false => Defer::Nothing,
         });
     }
 
-    /// Tells the replicas what became durable.
+    /// Notifies the replicas of the log writes that have become durable.
     fn take_durable(&mut self, now: Now) -> Result<(), WorkerError> {
         self.reach.disk.advance(self.log.in_flight() || self.log.unsubmitted(), now.mono_us);
         let Some(Lsn(lsn)) = self.log.poll()? else { return Ok(()) };
@@ -599,8 +599,8 @@ impl<D: Disk> Worker<D> {
         }
         let metrics = &self.shared.metrics;
         let took_us = now.mono_us.saturating_sub(self.writer.submitted_us);
-        self.writer.pace.took(took_us);
-        self.proposals.took(took_us);
+        self.writer.pace.record_write_time(took_us);
+        self.proposals.record_write_time(took_us);
         metrics.fsync.record(took_us);
         metrics.batches.add(1);
         Ok(())
@@ -616,7 +616,7 @@ impl<D: Disk> Worker<D> {
                 taken += 1;
                 continue;
             }
-            self.probes.heard(packet.from);
+            self.probes.record_packet(packet.from);
             let mut bytes = packet.bytes;
             if reach::is_reach(&bytes) {
                 taken += 1;
@@ -627,20 +627,20 @@ impl<D: Disk> Worker<D> {
             }
             if handover::is_handover(&bytes) {
                 taken += 1;
-                let is_refused = self.receive_requests(packet.from, &bytes, now).is_none();
-                self.shared.metrics.packets_refused.add(is_refused.into());
+                let is_rejected = self.receive_requests(packet.from, &bytes, now).is_none();
+                self.shared.metrics.packets_refused.add(is_rejected.into());
                 continue;
             }
             if channel_rates::is_demand(&bytes) {
                 taken += 1;
-                let is_refused = self.channel_rates.receive(packet.from, &bytes, now).is_none();
-                self.shared.metrics.packets_refused.add(is_refused.into());
+                let is_rejected = self.channel_rates.receive(packet.from, &bytes, now).is_none();
+                self.shared.metrics.packets_refused.add(is_rejected.into());
                 continue;
             }
             if is_promise(&bytes) {
                 taken += 1;
-                let is_refused = self.watermark.receive(packet.from, &bytes, now).is_none();
-                self.shared.metrics.packets_refused.add(is_refused.into());
+                let is_rejected = self.watermark.receive(packet.from, &bytes, now).is_none();
+                self.shared.metrics.packets_refused.add(is_rejected.into());
                 continue;
             }
             if let Some(probe) = Probe::decode(&bytes) {
@@ -656,7 +656,7 @@ impl<D: Disk> Worker<D> {
                 taken += 1;
                 let Some(snapshots) = &mut self.snapshots else { continue };
                 match snapshots.receive(packet.from, &bytes) {
-                    Ok(Some(able)) => self.levels.heard(packet.from, able, now),
+                    Ok(Some(announced)) => self.levels.receive(packet.from, announced, now),
                     Ok(None) => {}
                     Err(_) => self.shared.metrics.packets_refused.add(1),
                 }
@@ -692,20 +692,21 @@ impl<D: Disk> Worker<D> {
     }
 
     /// Stops a site whose log lacks acknowledged blocks, before it promises anything more.
-    fn look_for_forgotten(&self) -> Result<(), WorkerError> {
+    fn check_lost_blocks(&self) -> Result<(), WorkerError> {
         for Shard { replica, .. } in &self.shards {
             if let Some(known) = replica.forgotten() {
                 let (site, shard, last) = (self.settings.site, replica.shard(), replica.last());
-                return Err(WorkerError::Forgotten { site, shard, last, known });
+                return Err(WorkerError::LostBlocks { site, shard, last, known });
             }
         }
         Ok(())
     }
 
     fn tick(&mut self, now: Now) {
-        self.set_away();
-        self.publish_standing();
-        let excluded = reach::Excluded { away: self.away, in_backoff: self.probes.in_backoff(now) };
+        self.update_withdrawn();
+        self.publish_site_state();
+        let excluded =
+            reach::Excluded { withdrawn: self.withdrawn, in_backoff: self.probes.in_backoff(now) };
         self.reach.run(&mut self.shards, &self.capacity, &self.shared, excluded, now);
         self.adapt_replicas(now);
         self.share_isolation(now);
@@ -715,12 +716,12 @@ impl<D: Disk> Worker<D> {
             || self.shared.storage_full.load(Ordering::Relaxed);
         let level = self.shards.iter().map(|shard| shard.engine.level()).max();
         let readers = level.map_or(u64::MAX, |level| self.levels.readers(level, now));
-        let stores_nothing = self.checkpoints.as_ref().is_some_and(Checkpointer::fails);
+        let stores_nothing = self.checkpoints.as_ref().is_some_and(Checkpointer::is_failing);
         for shard in &mut self.shards {
             shard.watch_lease(now);
             shard.replica.set_stalled(stalled);
             shard.replica.set_readers(readers);
-            shard.look_at_fitness(bad_disk, stores_nothing, self.reach.is_health_known(now), now);
+            shard.update_fitness(bad_disk, stores_nothing, self.reach.is_health_known(now), now);
             shard.replica.tick();
         }
     }
@@ -753,16 +754,16 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// Tells the replicas which sites shall not lead.
-    fn set_away(&mut self) {
-        let mut away = self.shards.first().map_or(0, |shard| shard.engine.drained());
+    /// Passes the sites that must not lead to the replicas.
+    fn update_withdrawn(&mut self) {
+        let mut withdrawn = self.shards.first().map_or(0, |shard| shard.engine.drained());
         if self.shared.leave.load(Ordering::Acquire) {
-            away |= 1 << self.settings.site;
+            withdrawn |= 1 << self.settings.site;
         }
-        if away != self.away {
-            self.away = away;
+        if withdrawn != self.withdrawn {
+            self.withdrawn = withdrawn;
             for shard in &mut self.shards {
-                shard.replica.set_away(away);
+                shard.replica.set_away(withdrawn);
             }
         }
     }
@@ -779,27 +780,28 @@ impl<D: Disk> Worker<D> {
             }
             shard.advance(now)?;
             if let Some(snapshots) = &mut self.snapshots {
-                snapshots.wanted(at, shard);
+                snapshots.enqueue(at, shard);
             }
-            if !self.alone && matches!(shard.wants.appends.front(), Some(Append::Block(..))) {
+            if !self.alone && matches!(shard.raft_out.appends.front(), Some(Append::Block(..))) {
                 self.rounds.arrived(shard.replica.leader(), now.mono_us);
             }
-            self.writer.take(at, &mut shard.wants);
-            self.peer_outbox.take(shard.replica.shard(), &mut shard.wants.messages);
-            let (number, term) = (shard.replica.shard(), shard.replica.term());
+            self.writer.enqueue(at, &mut shard.raft_out);
+            self.peer_outbox.add(shard.replica.shard(), &mut shard.raft_out.messages);
+            let (id, term) = (shard.replica.shard(), shard.replica.term());
             let leader = shard.replica.leader() as u8;
             self.shared.cluster_view.publish_level(shard.engine.level());
-            let news = self.shared.cluster_view.publish_leader(number, term, leader);
-            if news && leader == self.shared.cluster_view.site() {
-                // Sent in the batch with the merchants. The published leader is ahead of them.
-                self.out.led.push((number, term));
-                shard.begin(self.levels.first(), now);
+            let changed = self.shared.cluster_view.publish_leader(id, term, leader);
+            if changed && leader == self.shared.cluster_view.site() {
+                // This goes in the same batch as the merchants, which the published leader
+                // precedes.
+                self.out.led.push((id, term));
+                shard.await_first_level(self.levels.first(), now);
             }
-            if news && !self.alone {
+            if changed && !self.alone {
                 self.ticks.set_quiet(false);
                 match leader {
-                    0 => info!(shard = number, term, "shard {number}: no leader"),
-                    site => info!(shard = number, term, "shard {number}: site {site} leads"),
+                    0 => info!(shard = id, term, "shard {id}: no leader"),
+                    site => info!(shard = id, term, "shard {id}: site {site} leads"),
                 }
             }
         }
@@ -808,21 +810,21 @@ impl<D: Disk> Worker<D> {
 
     fn run_timers(&mut self, now: Now) -> Result<(), WorkerError> {
         for shard in &mut self.shards {
-            if shard.is_rising() || shard.is_paused() {
+            if shard.is_changing_level() || shard.is_paused() {
                 shard.due_us = None;
                 continue;
             }
             shard.due_us = shard.engine.next_due();
             if shard.due_us.is_some_and(|due| due <= now.mono_us) {
                 let tick = |it: &mut Shard| it.engine.handle(Input::Tick, now, &mut it.out);
-                shard.with_capacity(&mut self.capacity, tick).map_err(apply)?;
+                shard.with_capacity(&mut self.capacity, tick).map_err(apply_error)?;
                 shard.due_us = shard.engine.next_due();
             }
         }
         Ok(())
     }
 
-    fn idle(&self) -> bool {
+    fn is_idle(&self) -> bool {
         !self.log.in_flight()
             && self.out.is_empty()
             && self.writer.is_empty()
@@ -830,11 +832,11 @@ impl<D: Disk> Worker<D> {
     }
 
     /// How long the worker may sleep, microseconds, and which kinds of input should wake it sooner.
-    fn rest(&self, now: Now) -> (u64, Listen) {
+    fn plan_sleep(&self, now: Now) -> (u64, Listen) {
         let due = self.shards.iter().filter_map(|shard| shard.due_us).min();
         let mut timeout = due.map_or(50_000, |due| due.saturating_sub(now.mono_us)).min(50_000);
         if !self.alone {
-            let due_us = self.ticks.wake_us().min(self.probes.latest_us());
+            let due_us = self.ticks.wake_us().min(self.probes.deadline_us());
             timeout = timeout.min(due_us.saturating_sub(now.mono_us));
         }
         if let Some(due) = self.checkpoints.as_ref().and_then(Checkpointer::due_us) {
@@ -857,7 +859,7 @@ impl<D: Disk> Worker<D> {
         } else {
             if let Some(tick_us) = self.common_tick.awaited_us() {
                 timeout = timeout.min(tick_us.saturating_sub(now.mono_us));
-            } else if blocks && self.has_room_for_blocks() {
+            } else if blocks && self.can_queue_blocks() {
                 timeout = timeout.min(self.proposals.due_us.saturating_sub(now.mono_us));
                 let in_round = self.rounds.is_busy().then(|| self.rounds.is_replicating());
                 if in_round.unwrap_or(self.proposals.busy) {
@@ -880,9 +882,9 @@ impl<D: Disk> Worker<D> {
     }
 }
 
-fn apply(error: ApplyError) -> WorkerError {
+fn apply_error(error: ApplyError) -> WorkerError {
     match error {
-        ApplyError::UnknownLevel(_) => Unfit::Level(error).into(),
+        ApplyError::UnknownLevel(_) => LogMismatch::Level(error).into(),
         error => WorkerError::Apply(error.to_string()),
     }
 }

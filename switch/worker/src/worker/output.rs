@@ -13,11 +13,11 @@ use crate::clock;
 use crate::engine::output::{Delay, Stage};
 use crate::engine::{Input, Now};
 
-/// A block is split only if this much room is left in the write. Any record fits into it.
+/// A block is split only if this much space is left in the write. Any record fits into it.
 const PART_BYTES_MIN: usize = 16 << 10;
 
 impl<D: Disk> Worker<D> {
-    /// Proposes the open blocks, and passes frames to the log and messages to the links. A single
+    /// Proposes the open blocks, and passes frames to the log and messages to the peers. A single
     /// site proposes a block when the log can write it. In a cluster the block travels to the other
     /// sites while the local disk still writes the previous one.
     pub(super) fn write(&mut self, now: Now) -> Result<bool, WorkerError> {
@@ -35,13 +35,13 @@ impl<D: Disk> Worker<D> {
         }
         let propose = blocks > 0
             && match self.alone {
-                true => ready && !self.writer.pace.holds(now, blocks),
-                false => self.has_room_for_blocks() && !self.proposals.holds(now, blocks),
+                true => ready && !self.writer.pace.must_wait(now, blocks),
+                false => self.can_queue_blocks() && !self.proposals.must_wait(now, blocks),
             };
         if propose {
             let records = self.propose()?;
             if self.alone {
-                self.writer.pace.carried(records, now);
+                self.writer.pace.on_write(records, now);
             }
             self.rounds.proposed(records, now.mono_us);
             self.await_other_leaders(now);
@@ -63,7 +63,7 @@ impl<D: Disk> Worker<D> {
             }
             return Ok(propose);
         }
-        if !self.alone && self.writer.holds(now) {
+        if !self.alone && self.writer.must_wait(now) {
             return Ok(propose);
         }
         if propose || blocks == 0 {
@@ -117,7 +117,7 @@ impl<D: Disk> Worker<D> {
         self.proposals.due_us = self.rounds.proposal_due_us(open, self.proposals.interval_us);
     }
 
-    /// The same for the next write.
+    /// In a busy cluster, the round also decides when the log writes next.
     fn schedule_write(&mut self) {
         if self.rounds.is_busy() {
             let pace = &mut self.writer.pace;
@@ -126,7 +126,7 @@ impl<D: Disk> Worker<D> {
     }
 
     /// Whether less than one full write waits for the disk.
-    pub(super) fn has_room_for_blocks(&self) -> bool {
+    pub(super) fn can_queue_blocks(&self) -> bool {
         self.writer.queued_bytes() < self.settings.blocks_bytes_max
     }
 
@@ -140,7 +140,7 @@ impl<D: Disk> Worker<D> {
         })
     }
 
-    /// Those bytes, unless they wait for the common tick.
+    /// Returns the bytes of the open blocks, or 0 while they wait for the common tick.
     fn due_bytes(&mut self, now: Now) -> usize {
         let (bytes, delay) = self.open_blocks();
         if self.alone || self.settings.commit_interval_us == 0 {
@@ -188,7 +188,7 @@ impl<D: Disk> Worker<D> {
             let out = &mut shard.out;
             for alarm in out.alarms.drain(..) {
                 self.shared.metrics.alarm(alarm.kind).add(1);
-                alarm::tell(&alarm, &shard.engine, &self.settings.config);
+                alarm::log_alarm(&alarm, &shard.engine, &self.settings.config);
                 #[cfg(test)]
                 shard.rig.alarms.push(alarm);
             }
@@ -221,8 +221,8 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// Ends every leadership before a stop. A site alone has no successor to step down for, and
-    /// would drop in silence what its engines still verify.
+    /// Steps down in every shard before a stop. A single site has no successor that would cause
+    /// this, and would silently drop what its engines are still verifying.
     pub(super) fn resign(&mut self, now: Now) {
         for shard in &mut self.shards {
             let handled = shard.engine.handle(Input::StepDown, now, &mut shard.out);
@@ -235,8 +235,8 @@ impl<D: Disk> Worker<D> {
     fn publish_load(&mut self, begun: u64, now: Now) {
         let exchange = &self.shared.exchange;
         exchange.begun.store(begun, Ordering::Relaxed);
-        let room = self.load.room(exchange.load(), now.mono_us);
-        exchange.room.store(room, Ordering::Relaxed);
+        let allowed = self.load.allowed(exchange.load(), now.mono_us);
+        exchange.room.store(allowed, Ordering::Relaxed);
         // Pausing the background work would not shorten the wait for the common tick.
         let planned_us = if self.common_tick.is_in_use() { INTERVAL_MAX_US } else { 0 };
         let planned = planned_us as f32 / self.settings.queue_delay_max_us.max(1) as f32;

@@ -1,16 +1,15 @@
 //! Parks requests about payments that have left memory until the payment is loaded from the site's
 //! history (docs/internals/state-machine.md, C17).
 //!
-//! Separate threads do the lookups. A result is valid only if the store has not changed since: the
-//! payment may have been loaded, changed and evicted again meanwhile. If the store cannot be read,
-//! requests get INTERNAL, because nothing was started. Channel answers are kept, and their lookup
-//! is retried.
+//! Separate threads do the lookups. A result is valid only if the history has not changed since:
+//! the payment may have been loaded, changed and evicted again meanwhile. If the history cannot be
+//! read, requests get INTERNAL, because nothing was started. Providers' responses are kept, and
+//! their lookup is retried.
 //!
-//! Pays have a lane of their own, with its own threads and limits. So a new payment that the filter
-//! mistakes for an old one never waits behind queries. Once the history has a cold run, every new
-//! payment takes that lane, so it reuses its buffers and does constant work per request.
-//!
-//! Tested in `sim/history` and, where every site forgets early, under every seed of the simulation.
+//! Pay requests have their own lane of threads and limits. So a new payment that the history's
+//! filter mistakes for an old one never waits behind queries. Once the history has a cold run (old
+//! keys without a filter in memory), every new payment takes that lane, so it reuses its buffers
+//! and does constant work per request.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -23,7 +22,7 @@ use protocol::id::MchId;
 use protocol::message::OrderRef;
 use tracing::{error, info};
 
-use super::jobs::{JobQueue, NotTaken, Runner};
+use super::jobs::{JobQueue, Runner, SubmitError};
 use super::shard::Shard;
 use super::{Shared, feed};
 use crate::engine::Input;
@@ -33,14 +32,14 @@ use crate::engine::output::Reply;
 use crate::engine::{HistoryKey, Now, RejectKind, digest_of};
 use crate::queues::exchange::{Exchange, Item};
 
-/// Requests of a shard that may wait in each lane; more are refused.
+/// The requests of a shard that may wait in each lane. More are rejected.
 const PARKED_MAX: [usize; 2] = [8192, 256];
 /// The same limit for one merchant, who may be querying all of last year's payments. For pays it is
 /// what one connection may have in flight by default.
-const OF_MERCHANT_MAX: [usize; 2] = [4096, 64];
+const PER_MERCHANT_MAX: [usize; 2] = [4096, 64];
 /// Buffers of each kind that a shard keeps for reuse.
 const SPARES_MAX: usize = 512;
-/// Retry delay advised with that refusal, milliseconds. Most lookups take less than one.
+/// The retry delay advised when a lane is full. Most lookups take under a millisecond.
 const RETRY_MS: u32 = 20;
 /// Lookup threads of each lane. Each waits for the disk most of the time.
 const READERS: [usize; 2] = [32, 16];
@@ -49,16 +48,16 @@ const BURST: [usize; 2] = [4, 1];
 /// Lookups that may be queued for one thread.
 const LOOKUPS_MAX: usize = 64;
 /// Delay before a failed lookup is retried, microseconds.
-const AGAIN_US: u64 = 1_000_000;
+const LOOKUP_RETRY_US: u64 = 1_000_000;
 
-/// An item, and the content if it is a pay.
+/// An item, and the content if it is a pay request.
 type Parked = (Item, Vec<u8>);
 
 /// Lookups that share threads and limits.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lane {
     Pays,
-    /// Also refunds, cancels, channels' answers and operators' commands.
+    /// Queries, and also refunds, cancels, providers' responses and operators' commands.
     Queries,
 }
 
@@ -83,9 +82,9 @@ pub(super) struct Parking {
 struct Waiting {
     /// Number of parked gateway requests.
     requests: usize,
-    of_merchant: HashMap<MchId, usize>,
+    per_merchant: HashMap<MchId, usize>,
     /// Lookups not yet passed to a thread. The other lane may have served some of them.
-    fresh: VecDeque<HistoryKey>,
+    queued: VecDeque<HistoryKey>,
 }
 
 impl Parking {
@@ -99,8 +98,8 @@ impl Parking {
         }
     }
 
-    /// Whether a payment with this digest is perhaps in the store.
-    pub(super) fn may_have_left(&self, digest: &[u8; 16]) -> bool {
+    /// Whether a payment with this digest may be in the history.
+    pub(super) fn may_be_stored(&self, digest: &[u8; 16]) -> bool {
         self.history.perhaps(digest)
     }
 
@@ -114,20 +113,20 @@ impl Parking {
         parked
     }
 
-    /// Queues a lookup. Those that nobody waits for would pile up in a stalled lane.
+    /// Queues a lookup, and drops unneeded ones, which would pile up in a stalled lane.
     fn request(&mut self, lane: Lane, wanted: HistoryKey) {
-        let fresh = &mut self.lanes[lane as usize].fresh;
-        if fresh.len() > 2 * self.parked.len() + LOOKUPS_MAX {
+        let queued = &mut self.lanes[lane as usize].queued;
+        if queued.len() > 2 * self.parked.len() + LOOKUPS_MAX {
             let mut seen = HashSet::new();
-            fresh.retain(|wanted| self.parked.contains_key(wanted) && seen.insert(*wanted));
+            queued.retain(|wanted| self.parked.contains_key(wanted) && seen.insert(*wanted));
         }
-        fresh.push_back(wanted);
+        queued.push_back(wanted);
     }
 
     /// The next lookup that an item still waits for.
     fn next_lookup(&mut self, lane: Lane) -> Option<HistoryKey> {
-        let fresh = &mut self.lanes[lane as usize].fresh;
-        std::iter::from_fn(|| fresh.pop_front()).find(|wanted| self.parked.contains_key(wanted))
+        let queued = &mut self.lanes[lane as usize].queued;
+        std::iter::from_fn(|| queued.pop_front()).find(|wanted| self.parked.contains_key(wanted))
     }
 
     fn lane(&mut self, lane: Lane) -> &mut Waiting {
@@ -145,54 +144,54 @@ fn recycle<T>(spares: &mut Vec<Vec<T>>, mut buffer: Vec<T>) {
 impl Waiting {
     fn enter(&mut self, mch_id: MchId) {
         self.requests += 1;
-        *self.of_merchant.entry(mch_id).or_default() += 1;
+        *self.per_merchant.entry(mch_id).or_default() += 1;
     }
 
     fn leave(&mut self, mch_id: MchId) {
         self.requests -= 1;
-        if let Some(count @ 2..) = self.of_merchant.remove(&mch_id) {
-            self.of_merchant.insert(mch_id, count - 1);
+        if let Some(count @ 2..) = self.per_merchant.remove(&mch_id) {
+            self.per_merchant.insert(mch_id, count - 1);
         }
     }
 
     /// Whether one more request of a merchant may wait.
-    fn has_room(&self, lane: Lane, mch_id: &MchId) -> bool {
-        let own = self.of_merchant.get(mch_id).copied().unwrap_or(0);
-        self.requests < PARKED_MAX[lane as usize] && own < OF_MERCHANT_MAX[lane as usize]
+    fn has_capacity(&self, lane: Lane, mch_id: &MchId) -> bool {
+        let own = self.per_merchant.get(mch_id).copied().unwrap_or(0);
+        self.requests < PARKED_MAX[lane as usize] && own < PER_MERCHANT_MAX[lane as usize]
     }
 }
 
 impl Shard {
     /// Gives an item to the engine once the payment that it is about is in memory.
-    pub(super) fn ask(&mut self, item: &Item, arena: &[u8], now: Now) {
+    pub(super) fn dispatch(&mut self, item: &Item, arena: &[u8], now: Now) {
         if self.gap.is_some() && matches!(item, Item::InspectPayment(..)) {
-            // Dropping the item tells the caller that the history cannot answer.
+            // Dropping the item signals to the caller that the history is unavailable.
             return;
         }
-        match self.wants(item) {
+        match self.needed_lookup(item) {
             Some(wanted) => self.park(wanted, item, arena, now),
             None => feed::handle(self, item, arena, now),
         }
     }
 
-    fn wants(&self, item: &Item) -> Option<HistoryKey> {
+    fn needed_lookup(&self, item: &Item) -> Option<HistoryKey> {
         let engine = &self.engine;
-        let perhaps = |digest: &[u8; 16]| self.parking.may_have_left(digest);
+        let may_exist = |digest: &[u8; 16]| self.parking.may_be_stored(digest);
         let named = |origin: &Origin, order: &OrderRef, digest: &[u8; 16]| {
-            engine.needed_read(&origin.mch_id, (order, digest), perhaps)
+            engine.needed_read(&origin.mch_id, (order, digest), may_exist)
         };
         match item {
             Item::InspectPayment(HistoryKey::Payment(sequence), _) => {
                 engine.needed_payment_read(*sequence)
             }
             Item::InspectPayment(wanted @ HistoryKey::Digest(digest), _) => {
-                perhaps(digest).then_some(*wanted)
+                may_exist(digest).then_some(*wanted)
             }
-            // On a follower the engine refuses or ignores all other items.
+            // On a follower the engine rejects or ignores all other items.
             _ if !self.replica.leads() => None,
             Item::Pay(pay, _) => {
-                let number = (&pay.out_trade_no, &pay.digest);
-                engine.needed_order_read(&pay.origin.mch_id, number, perhaps)
+                let order_id = (&pay.out_trade_no, &pay.digest);
+                engine.needed_order_read(&pay.origin.mch_id, order_id, may_exist)
             }
             Item::Input(Input::Query(of) | Input::Close(of) | Input::Reverse(of)) => {
                 named(&of.origin, &of.order, &of.digest)
@@ -209,19 +208,19 @@ impl Shard {
                 | AdminCommand::Claim { mch_id, out_trade_no }
                 | AdminCommand::Decide { mch_id, out_trade_no, .. } => {
                     let digest = order_digest(mch_id, out_trade_no);
-                    engine.needed_order_read(mch_id, (out_trade_no, &digest), perhaps)
+                    engine.needed_order_read(mch_id, (out_trade_no, &digest), may_exist)
                 }
                 AdminCommand::ExternalRefund(of) => {
                     let digest = order_digest(&of.mch_id, &of.out_trade_no);
-                    engine.needed_order_read(&of.mch_id, (&of.out_trade_no, &digest), perhaps)
+                    engine.needed_order_read(&of.mch_id, (&of.out_trade_no, &digest), may_exist)
                 }
                 AdminCommand::Act(of) => {
                     let digest = order_digest(&of.mch_id, &of.out_trade_no);
-                    engine.needed_order_read(&of.mch_id, (&of.out_trade_no, &digest), perhaps)
+                    engine.needed_order_read(&of.mch_id, (&of.out_trade_no, &digest), may_exist)
                 }
                 AdminCommand::Refund(of) => {
                     let digest = order_digest(&of.mch_id, &of.out_trade_no);
-                    engine.needed_order_read(&of.mch_id, (&of.out_trade_no, &digest), perhaps)
+                    engine.needed_order_read(&of.mch_id, (&of.out_trade_no, &digest), may_exist)
                 }
                 _ => None,
             },
@@ -232,9 +231,9 @@ impl Shard {
     fn park(&mut self, wanted: HistoryKey, item: &Item, arena: &[u8], now: Now) {
         let lane = Lane::of(item);
         if let Some(origin) = item.origin() {
-            if !self.parking.lane(lane).has_room(lane, &origin.mch_id) {
-                let refusal = Reply::rejection(origin.waiter, Code::Overloaded, RETRY_MS);
-                return self.out.replies.push(refusal);
+            if !self.parking.lane(lane).has_capacity(lane, &origin.mch_id) {
+                let rejection = Reply::rejection(origin.waiter, Code::Overloaded, RETRY_MS);
+                return self.out.replies.push(rejection);
             }
             let is_query = matches!(item, Item::Input(Input::Query(_) | Input::QueryRefund(_)));
             if is_query && !self.engine.prepay_query(origin, now, &mut self.out) {
@@ -250,12 +249,12 @@ impl Shard {
         }
         let Parking { parked, spare_lists, spare_contents, .. } = &mut self.parking;
         let list = || spare_lists.pop().unwrap_or_else(|| Vec::with_capacity(1));
-        parked.entry(wanted).or_insert_with(list).extend(keep(item, arena, spare_contents));
+        parked.entry(wanted).or_insert_with(list).extend(copy_item(item, arena, spare_contents));
     }
 
     /// Resumes the items that waited for this lookup, whether or not it found a payment. Returns
     /// `false` if the row cannot be decoded.
-    fn go_on(&mut self, wanted: HistoryKey, row: Row, disk_full: bool, now: Now) -> bool {
+    fn resume_parked(&mut self, wanted: HistoryKey, row: Row, disk_full: bool, now: Now) -> bool {
         let leads = self.replica.leads();
         let (sequence, state) = row.unwrap_or_default();
         if leads && !self.engine.load_payment(sequence, &state, now) {
@@ -264,15 +263,15 @@ impl Shard {
         let mut parked = self.parking.take(&wanted);
         for (item, content) in parked.drain(..) {
             match (&item, item.waiter()) {
-                (Item::InspectPayment(_, look), _) => {
-                    if let Some(look) = look.take() {
-                        self.engine.with_loaded(sequence, &state, look);
+                (Item::InspectPayment(_, inspect), _) => {
+                    if let Some(inspect) = inspect.take() {
+                        self.engine.with_loaded(sequence, &state, inspect);
                     }
                 }
-                (_, Some(waiter)) if !leads => self.refuse(waiter),
+                (_, Some(waiter)) if !leads => self.reject(waiter),
                 // The pay passed the full-disk check only because it might be a resend.
                 (Item::Pay(pay, _), Some(waiter)) if disk_full && !self.engine.has_payment(pay) => {
-                    self.out.replies.push(feed::no_room(waiter));
+                    self.out.replies.push(feed::storage_full(waiter));
                 }
                 _ => feed::handle(self, &item, &content, now),
             }
@@ -285,20 +284,20 @@ impl Shard {
     }
 
     /// Redirects parked requests to the next leader, so that a hung disk does not hold them.
-    pub(super) fn refuse_parked(&mut self) {
+    pub(super) fn reject_parked(&mut self) {
         let mut all: Vec<_> = self.parking.parked.keys().copied().collect();
         // A simulation must repeat exactly.
         all.sort_unstable();
         for wanted in all {
             let mut parked = self.parking.take(&wanted);
-            parked.retain(|(item, _)| item.waiter().map(|waiter| self.refuse(waiter)).is_none());
+            parked.retain(|(item, _)| item.waiter().map(|waiter| self.reject(waiter)).is_none());
             self.parking.parked.insert(wanted, parked);
         }
     }
 
     /// Handles a failed lookup: the payment's state is unknown, and nothing was started. Returns
     /// whether any item stays parked.
-    fn fail(&mut self, wanted: HistoryKey) -> bool {
+    fn fail_parked(&mut self, wanted: HistoryKey) -> bool {
         let mut kept = Vec::new();
         for (item, content) in self.parking.take(&wanted) {
             match (&item, item.waiter()) {
@@ -324,7 +323,7 @@ impl Shard {
 }
 
 /// Copies an item out of its batch. A query has already been counted against its rate limit.
-fn keep(item: &Item, arena: &[u8], spares: &mut Vec<Vec<u8>>) -> Option<Parked> {
+fn copy_item(item: &Item, arena: &[u8], spares: &mut Vec<Vec<u8>>) -> Option<Parked> {
     let kept = match item {
         Item::Pay(pay, range) => {
             let content = arena.get(range.start as usize..range.end as usize).unwrap_or_default();
@@ -339,15 +338,17 @@ fn keep(item: &Item, arena: &[u8], spares: &mut Vec<Vec<u8>>) -> Option<Parked> 
             Item::Input(Input::QueryRefund(QueryRefundInput { prepaid: true, ..*of }))
         }
         Item::Input(input) => Item::Input(input.clone()),
-        Item::InspectPayment(wanted, look) => Item::InspectPayment(*wanted, look.take().into()),
+        Item::InspectPayment(wanted, inspect) => {
+            Item::InspectPayment(*wanted, inspect.take().into())
+        }
         _ => return None,
     };
     Some((kept, Vec::new()))
 }
 
-/// A lookup in the store.
+/// A lookup in the history.
 pub(super) struct Lookup {
-    at: usize,
+    shard_index: usize,
     lane: Lane,
     shard: u16,
     wanted: HistoryKey,
@@ -355,42 +356,42 @@ pub(super) struct Lookup {
     edition: u64,
 }
 
-/// A lookup's result: the payment's sequence, and its state, empty if the store has none.
+/// A lookup's result: the payment's sequence, and its state, empty if the history has none.
 type Row = Option<(u64, Vec<u8>)>;
 
-/// Reads the store.
-pub(super) struct Reading(Arc<dyn History>);
+/// The job runner of a lookup thread.
+pub(super) struct Reader(Arc<dyn History>);
 
-impl Reading {
-    fn read(&self, look: &Lookup) -> Result<Row, HistoryError> {
-        let state = |sequence| self.0.state(look.shard, sequence).map(Option::unwrap_or_default);
-        match look.wanted {
+impl Reader {
+    fn read(&self, lookup: &Lookup) -> Result<Row, HistoryError> {
+        let state = |sequence| self.0.state(lookup.shard, sequence).map(Option::unwrap_or_default);
+        match lookup.wanted {
             HistoryKey::Payment(sequence) => Ok(Some((sequence, state(sequence)?))),
             HistoryKey::Digest(digest) => {
                 let Some((shard, sequence)) = self.0.find(&digest)? else { return Ok(None) };
                 let state = state(sequence)?;
                 // The log with this payment was lost, and another payment has its sequence.
                 let is_other = digest_of(&state).is_some_and(|of| of != digest);
-                Ok((shard == look.shard && !is_other).then_some((sequence, state)))
+                Ok((shard == lookup.shard && !is_other).then_some((sequence, state)))
             }
         }
     }
 }
 
-impl Runner for Reading {
+impl Runner for Reader {
     type Job = Lookup;
     type Done = (Lookup, Result<Row, HistoryError>);
 
-    fn run(&mut self, look: Lookup) -> Option<Self::Done> {
-        let row = self.read(&look);
-        Some((look, row))
+    fn run(&mut self, lookup: Lookup) -> Option<Self::Done> {
+        let row = self.read(&lookup);
+        Some((lookup, row))
     }
 }
 
 /// The threads of a lane.
 struct Readers {
     lane: Lane,
-    queues: Vec<JobQueue<Reading>>,
+    queues: Vec<JobQueue<Reader>>,
     /// The reader and the shard whose turn it is.
     turn: (usize, usize),
     /// The reader that had the last result.
@@ -400,7 +401,7 @@ struct Readers {
 }
 
 impl Readers {
-    fn take(&mut self) -> Option<<Reading as Runner>::Done> {
+    fn take(&mut self) -> Option<<Reader as Runner>::Done> {
         let left = self.pending.checked_sub(1)?;
         let mut readers = (self.polled..self.queues.len()).chain(0..self.polled);
         let (reader, done) = readers.find_map(|at| Some((at, self.queues[at].take()?)))?;
@@ -409,7 +410,7 @@ impl Readers {
     }
 
     /// Submits the shards' lookups round-robin, so that a slow disk starves no shard.
-    fn hand_in(&mut self, shards: &mut [Shard]) {
+    fn submit(&mut self, shards: &mut [Shard]) {
         let ((reader, at), lane, mut idle) = (&mut self.turn, self.lane, 0);
         let before = self.pending;
         while idle < shards.len() {
@@ -420,10 +421,18 @@ impl Readers {
                 if (self.pending - before).is_multiple_of(BURST[lane as usize]) {
                     *reader = (*reader + 1) % self.queues.len();
                 }
-                match self.queues[*reader].offer(Lookup { at: *at, lane, shard, wanted, edition }) {
+                match self.queues[*reader].submit(Lookup {
+                    shard_index: *at,
+                    lane,
+                    shard,
+                    wanted,
+                    edition,
+                }) {
                     Ok(()) => self.pending += 1,
-                    Err(NotTaken::Full(_)) => return parking.lane(lane).fresh.push_front(wanted),
-                    Err(NotTaken::Ended) => {}
+                    Err(SubmitError::Full(_)) => {
+                        return parking.lane(lane).queued.push_front(wanted);
+                    }
+                    Err(SubmitError::Closed) => {}
                 }
                 idle = 0;
             }
@@ -436,10 +445,10 @@ impl Readers {
 pub(super) struct Lookups {
     lanes: [Readers; 2],
     /// Failed lookups, and when they are retried.
-    again: Vec<(usize, HistoryKey)>,
-    again_us: u64,
-    /// The last lookup failed, and the failure was logged.
-    fails: bool,
+    retries: Vec<(usize, HistoryKey)>,
+    retry_us: u64,
+    /// Whether the last lookup failed, which has been logged.
+    is_failing: bool,
 }
 
 impl Lookups {
@@ -452,33 +461,33 @@ impl Lookups {
         exchange: &Arc<Exchange>,
     ) -> std::io::Result<Self> {
         let reader =
-            |_| JobQueue::thread("history", Reading(Arc::clone(history)), LOOKUPS_MAX, exchange);
+            |_| JobQueue::thread("history", Reader(Arc::clone(history)), LOOKUPS_MAX, exchange);
         let [pays, queries] = READERS.map(|count| (0..count).map(reader).collect::<Result<_, _>>());
-        Ok(Self::over([pays?, queries?]))
+        Ok(Self::with_queues([pays?, queries?]))
     }
 
     /// Lookups without threads: the test harness runs them.
     #[cfg(test)]
-    pub(super) fn here(history: &Arc<dyn History>) -> Self {
-        let reader = || JobQueue::here(Reading(Arc::clone(history)), LOOKUPS_MAX);
-        Self::over([vec![reader()], vec![reader()]])
+    pub(super) fn inline(history: &Arc<dyn History>) -> Self {
+        let reader = || JobQueue::inline(Reader(Arc::clone(history)), LOOKUPS_MAX);
+        Self::with_queues([vec![reader()], vec![reader()]])
     }
 
-    fn over([pays, queries]: [Vec<JobQueue<Reading>>; 2]) -> Self {
+    fn with_queues([pays, queries]: [Vec<JobQueue<Reader>>; 2]) -> Self {
         let readers = |lane, queues| Readers { lane, queues, turn: (0, 0), polled: 0, pending: 0 };
         let lanes = [readers(Lane::Pays, pays), readers(Lane::Queries, queries)];
-        Self { lanes, again: Vec::new(), again_us: 0, fails: false }
+        Self { lanes, retries: Vec::new(), retry_us: 0, is_failing: false }
     }
 
     /// A queue in which a job waits, if there is one, for the test harness.
     #[cfg(test)]
-    pub(super) fn jobs(&mut self) -> &mut JobQueue<Reading> {
-        let lane = if self.jobs_of(Lane::Pays).waits() { Lane::Pays } else { Lane::Queries };
+    pub(super) fn jobs(&mut self) -> &mut JobQueue<Reader> {
+        let lane = if self.jobs_of(Lane::Pays).has_waiting() { Lane::Pays } else { Lane::Queries };
         self.jobs_of(lane)
     }
 
     #[cfg(test)]
-    pub(super) fn jobs_of(&mut self, lane: Lane) -> &mut JobQueue<Reading> {
+    pub(super) fn jobs_of(&mut self, lane: Lane) -> &mut JobQueue<Reader> {
         &mut self.lanes[lane as usize].queues[0]
     }
 
@@ -491,46 +500,46 @@ impl Lookups {
         now: Now,
     ) {
         let (metrics, full) = (&shared.metrics, shared.storage_full.load(Ordering::Relaxed));
-        while let Some((look, row)) = self.lanes.iter_mut().find_map(Readers::take) {
-            let Some(shard) = shards.get_mut(look.at) else { continue };
+        while let Some((lookup, row)) = self.lanes.iter_mut().find_map(Readers::take) {
+            let Some(shard) = shards.get_mut(lookup.shard_index) else { continue };
             metrics.history_reads.add(1);
-            if !shard.parking.parked.contains_key(&look.wanted) {
+            if !shard.parking.parked.contains_key(&lookup.wanted) {
                 // The other lane was quicker.
                 continue;
             }
-            if shard.engine.store_version() != look.edition {
-                shard.parking.request(look.lane, look.wanted);
+            if shard.engine.store_version() != lookup.edition {
+                shard.parking.request(lookup.lane, lookup.wanted);
                 continue;
             }
-            let gone_on = row.and_then(|row| {
-                let is_read =
-                    shard.with_capacity(capacity, |it| it.go_on(look.wanted, row, full, now));
+            let result = row.and_then(|row| {
+                let is_read = shard
+                    .with_capacity(capacity, |it| it.resume_parked(lookup.wanted, row, full, now));
                 is_read.then_some(()).ok_or(Damage::Row.into())
             });
-            if let Err(error) = &gone_on {
+            if let Err(error) = &result {
                 if error.is_damage() {
                     metrics.history_damaged.set(1);
                 }
                 metrics.history_failures.add(1);
-                if shard.fail(look.wanted) {
-                    self.again.push((look.at, look.wanted));
-                    self.again_us = now.mono_us + AGAIN_US;
+                if shard.fail_parked(lookup.wanted) {
+                    self.retries.push((lookup.shard_index, lookup.wanted));
+                    self.retry_us = now.mono_us + LOOKUP_RETRY_US;
                 }
             }
-            self.say(gone_on);
+            self.log_health(result);
         }
-        if now.mono_us >= self.again_us {
-            for (at, wanted) in self.again.drain(..) {
+        if now.mono_us >= self.retry_us {
+            for (at, wanted) in self.retries.drain(..) {
                 shards[at].parking.request(Lane::Queries, wanted);
             }
         }
-        self.lanes.iter_mut().for_each(|readers| readers.hand_in(shards));
+        self.lanes.iter_mut().for_each(|readers| readers.submit(shards));
     }
 
     /// Logs when lookups start or stop failing.
-    fn say(&mut self, gone_on: Result<(), HistoryError>) {
-        let failed = std::mem::replace(&mut self.fails, gone_on.is_err());
-        match gone_on {
+    fn log_health(&mut self, result: Result<(), HistoryError>) {
+        let failed = std::mem::replace(&mut self.is_failing, result.is_err());
+        match result {
             Err(why) if !failed => {
                 error!(
                     "cannot read older payments from the history, so requests for them fail: {why}"
@@ -553,23 +562,23 @@ mod tests {
         let mut parking = Parking::new(&history());
         parking.parked.insert(HistoryKey::Payment(7), Vec::new());
         (0..10_000).for_each(|n| parking.request(Lane::Queries, HistoryKey::Payment(n % 10)));
-        assert!(parking.lane(Lane::Queries).fresh.len() < 2 * LOOKUPS_MAX);
+        assert!(parking.lane(Lane::Queries).queued.len() < 2 * LOOKUPS_MAX);
         assert_eq!(parking.next_lookup(Lane::Queries), Some(HistoryKey::Payment(7)));
     }
 
     #[test]
-    fn a_busy_shard_leaves_room_for_the_looks_of_others() {
+    fn a_busy_shard_does_not_starve_the_lookups_of_others() {
         let settings = WorkerSettings::of(&Cluster::new(1).configs[0]);
         let recovering = Recovering::new(&settings, None::<&storage::Checkpoints>).unwrap();
         let (mut shards, _) = recovering.finish(&history());
         for shard in &mut shards[..2] {
             shard.parking.parked.extend((0..1_000).map(|n| (HistoryKey::Payment(n), Vec::new())));
         }
-        shards[0].parking.lane(Lane::Queries).fresh.extend((0..1_000).map(HistoryKey::Payment));
-        shards[1].parking.lane(Lane::Queries).fresh.push_back(HistoryKey::Payment(1));
-        Lookups::here(&history()).lanes[Lane::Queries as usize].hand_in(&mut shards);
+        shards[0].parking.lane(Lane::Queries).queued.extend((0..1_000).map(HistoryKey::Payment));
+        shards[1].parking.lane(Lane::Queries).queued.push_back(HistoryKey::Payment(1));
+        Lookups::inline(&history()).lanes[Lane::Queries as usize].submit(&mut shards);
         assert_eq!(
-            [0, 1].map(|at| shards[at].parking.lane(Lane::Queries).fresh.len()),
+            [0, 1].map(|at| shards[at].parking.lane(Lane::Queries).queued.len()),
             [1_001 - LOOKUPS_MAX, 0]
         );
     }

@@ -8,7 +8,7 @@ use super::shard::Shard;
 use crate::queues::cluster_view::{ClusterView, Route, Urgency};
 use crate::replica::message;
 
-/// A packet of this size leaves before the turn ends, bytes.
+/// The size at which a packet is sent before the turn ends.
 const PACKET_BYTES: usize = 4 << 20;
 /// The most memory that an empty packet starts with, bytes.
 const RESERVED_MAX: usize = 64 << 10;
@@ -16,11 +16,11 @@ const RESERVED_MAX: usize = 64 << 10;
 /// Packets being filled.
 pub(super) struct PeerOutbox {
     cluster_view: Arc<ClusterView>,
-    open: Vec<Open>,
+    open: Vec<OpenPackets>,
     defers: Defer,
 }
 
-/// What waits for another urgent message, or for the next tick that the worker wakes up for.
+/// Which messages wait for another urgent one, or for the next tick that wakes the worker.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Defer {
     Nothing,
@@ -43,20 +43,20 @@ impl Defer {
 
 /// The open packets for one site.
 #[derive(Default)]
-struct Open {
-    /// Urgent and bulk.
+struct OpenPackets {
+    /// The urgent packet and the bulk packet.
     packets: [Vec<u8>; 2],
-    /// The urgent packet leaves in this turn.
+    /// Whether the urgent packet is sent in this turn.
     is_due: bool,
-    /// Blocks were dropped in this turn.
+    /// Whether blocks were dropped in this turn.
     dropped: bool,
-    /// The link's loss count at the last check.
+    /// The peer connection's loss count at the last check.
     losses: u64,
 }
 
 impl PeerOutbox {
     pub(super) fn new(cluster_view: Arc<ClusterView>) -> Self {
-        let open = (0..cluster_view.sites()).map(|_| Open::default()).collect();
+        let open = (0..cluster_view.sites()).map(|_| OpenPackets::default()).collect();
         Self { cluster_view, open, defers: Defer::Nothing }
     }
 
@@ -69,11 +69,11 @@ impl PeerOutbox {
     }
 
     pub(super) fn grow(&mut self, sites: u8) {
-        self.open.resize_with(sites.into(), Open::default);
+        self.open.resize_with(sites.into(), OpenPackets::default);
     }
 
     /// Adds a shard's messages.
-    pub(super) fn take(&mut self, shard: u16, messages: &mut Vec<Message>) {
+    pub(super) fn add(&mut self, shard: u16, messages: &mut Vec<Message>) {
         for message in messages.drain(..) {
             let site = message.to as usize;
             let Some(open) = site.checked_sub(1).and_then(|at| self.open.get_mut(at)) else {
@@ -90,9 +90,9 @@ impl PeerOutbox {
         }
     }
 
-    /// Sends the open packets. Blocks for a site that does not keep up are dropped, and a lost link
-    /// loses the packets in flight. In both cases the replicas are told to probe before they send
-    /// more.
+    /// Sends the open packets. Blocks for a site that does not keep up are dropped, and a lost
+    /// connection loses the packets in flight. In both cases the replicas must probe before they
+    /// send more.
     pub(super) fn send(&mut self, shards: &mut [Shard]) {
         for site in self.send_packets() {
             for shard in &mut *shards {
@@ -156,7 +156,7 @@ mod tests {
         let add = |outbox: &mut PeerOutbox, msg_type, context: &'static [u8]| {
             let message =
                 Message { msg_type, to: 2, context: context.into(), ..Message::default() };
-            outbox.take(0, &mut vec![message]);
+            outbox.add(0, &mut vec![message]);
             outbox.send(&mut []);
             route.queue(Urgency::Urgent.into()).take().map_or(0, |packet| packet.len())
         };
@@ -176,22 +176,22 @@ mod tests {
     }
 
     #[test]
-    fn a_site_is_probed_when_blocks_found_no_room_and_when_its_link_was_lost() {
+    fn a_site_is_probed_after_dropped_blocks_or_a_lost_connection() {
         let cluster_view = Arc::new(ClusterView::new(1, 3, 1));
         let mut peer_outbox = PeerOutbox::new(Arc::clone(&cluster_view));
         let sent = |peer_outbox: &mut PeerOutbox| peer_outbox.send_packets().collect::<Vec<u8>>();
         cluster_view.route(2).unwrap().set_up(true);
         cluster_view.route(3).unwrap().set_up(true);
         sent(&mut peer_outbox);
-        peer_outbox.take(0, &mut blocks(2, 100));
+        peer_outbox.add(0, &mut blocks(2, 100));
         assert_eq!(sent(&mut peer_outbox), [0; 0], "it is on its way");
         cluster_view.route(2).unwrap().set_up(false);
         assert_eq!(sent(&mut peer_outbox), [2], "what was on it may be gone");
         assert_eq!(sent(&mut peer_outbox), [0; 0], "told once");
-        peer_outbox.take(0, &mut blocks(2, 100));
+        peer_outbox.add(0, &mut blocks(2, 100));
         assert_eq!(sent(&mut peer_outbox), [2], "there is no link");
         // Too large to wait for the end of the turn, so the first part is lost at once.
-        peer_outbox.take(0, &mut blocks(2, PACKET_BYTES + 1));
+        peer_outbox.add(0, &mut blocks(2, PACKET_BYTES + 1));
         cluster_view.route(2).unwrap().set_up(true);
         assert_eq!(sent(&mut peer_outbox), [2]);
         assert_eq!(sent(&mut peer_outbox), [0; 0]);

@@ -9,9 +9,9 @@ use storage::{LogStats, Space};
 use tracing::{error, info, warn};
 
 use super::Worker;
-use super::checkpoint::Last;
-use super::level::Outlook;
-use super::limits::{Limit, News};
+use super::checkpoint::LastCheckpoint;
+use super::level::LevelReport;
+use super::limits::{Limit, LimitEvent};
 use crate::engine::capacity::ChannelLoad;
 use crate::engine::output::AlarmKind;
 use crate::engine::settings::{Owner, Settings};
@@ -23,48 +23,47 @@ use crate::metrics::alarms::Alarm;
 use crate::metrics::reach::SiteHealth;
 use crate::replica;
 
-/// Time between two refreshes, microseconds.
-const REPORT_US: u64 = 200_000;
+const REFRESH_INTERVAL_US: u64 = 200_000;
 
 /// The worker's status for the admin API.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// When the worker made it, monotonic microseconds.
+    /// The time of the last refresh, in monotonic microseconds.
     pub at_us: u64,
-    /// Per shard.
+    /// The status of each shard.
     pub shards: Vec<ShardReport>,
-    /// Sites that shall not lead, a bit per site number.
+    /// A bitmask of the drained sites, which should not lead.
     pub drained: u64,
     /// Channels that get no new charges.
     pub drained_channels: Arc<Drains>,
-    /// The time that decides which of their maintenance windows are active, Unix milliseconds.
+    /// The time that decides which maintenance windows are active, in Unix milliseconds.
     pub wall_ms: u64,
     /// The restore window.
     pub window: Arc<RestoreWindow>,
-    /// The cluster's settings; `None`: this is not a worker's report yet.
+    /// The cluster's settings, or `None` before the worker's first report.
     pub settings: Option<Settings>,
-    /// The settings contain all that was committed by this time, monotonic microseconds.
+    /// The time up to which `settings` has every committed change, in monotonic microseconds.
     pub settings_current_us: Option<u64>,
     /// The status of the format levels.
-    pub levels: Outlook,
+    pub levels: LevelReport,
     /// The namespace of provider IDs, if all shards have it.
     pub namespace: Option<Namespace>,
-    /// The leadership priorities in force.
+    /// The sites' current leadership priorities.
     pub priorities: replica::Priorities,
-    /// How full each channel is, by its number - 1; `None`: it has no limits.
+    /// Each channel's load, indexed by channel ID - 1, or `None` if it has no limits.
     pub channel_loads: Vec<Option<ChannelLoad>>,
-    /// Each channel's open breakers, by its number - 1.
+    /// Each channel's open circuit breakers, indexed by channel ID - 1.
     pub breakers: Vec<OpenBreakers>,
     /// The channels that payments or refunds have needed in about the last hour.
     pub used_channels: BTreeSet<u16>,
-    /// This site and the other members.
+    /// The disk state and lag of this site and of the other members.
     pub sites: Vec<SiteHealth>,
-    /// Log figures.
+    /// The log's statistics.
     pub log: Option<LogStats>,
 }
 
 impl Report {
-    /// The entry of a site.
+    /// Returns a site's health.
     pub fn site(&self, site: u16) -> Option<&SiteHealth> {
         self.sites.iter().find(|it| u16::from(it.site) == site)
     }
@@ -83,49 +82,49 @@ impl Report {
     }
 }
 
-/// One shard.
+/// The status of one shard at this site.
 #[derive(Clone, Debug, Default)]
 pub struct ShardReport {
-    /// Shard.
+    /// The shard ID.
     pub shard: u16,
-    /// Whether this site leads it.
+    /// Whether this site leads the shard.
     pub leads: bool,
-    /// Whether this site stands for election.
+    /// Whether this site is a Raft candidate.
     pub candidate: bool,
-    /// The site that leads; 0: none known.
+    /// The leader's site ID, or 0 if no leader is known.
     pub leader: u16,
-    /// Term.
+    /// The current Raft term.
     pub term: u64,
     /// The shard's members.
     pub members: replica::Members,
-    /// The members that may lead, a bit each.
+    /// A bitmask of the members that may lead.
     pub candidates: u64,
-    /// While leading: the sites to which a switch would not hand the shard, a bit each.
+    /// While this site leads, a bitmask of the sites to which it would not hand the shard over.
     pub unfit_successors: u64,
-    /// The site is stopping, and a provider has yet to respond to a charge or follow-up.
+    /// Whether the site is stopping while a charge or follow-up awaits its provider's response.
     pub awaits_provider: bool,
-    /// Format level.
+    /// The active format level.
     pub level: u16,
     /// Highest committed index.
     pub committed: u64,
     /// Highest applied index.
     pub applied: u64,
-    /// Elections and leadership transfers.
+    /// Counts of elections and leadership transfers.
     pub counters: replica::Counters,
-    /// Engine figures.
+    /// The engine's statistics.
     pub engine: crate::engine::Stats,
     /// The last checkpoint.
-    pub checkpoint: Last,
-    /// Sites that need blocks which the log no longer holds, while leading.
+    pub checkpoint: LastCheckpoint,
+    /// While this site leads, how many sites need blocks that the log no longer holds.
     pub beyond_log: u64,
-    /// The history lacks some of its payments.
+    /// Whether this site's history lacks some of the shard's payments.
     pub incomplete: bool,
 }
 
 impl<D: Disk> Worker<D> {
-    /// Reports shard 0's drains and settings before its answers leave. An operator who is told that
-    /// a channel is released must not find it held in the status. Followers report a change of the
-    /// drains at once too: the next command is checked against it, often by a new leader.
+    /// Reports shard 0's drains and settings before its responses are sent. An operator who has
+    /// just undrained a channel must not find it drained in the status. Followers also report a
+    /// change at once, because the next command is checked against it, often by a new leader.
     pub(super) fn report_drains(&mut self, now: Now) {
         let Some(first) = self.shards.first() else { return };
         if !self.reported_keys.is_same(first.engine.stored_keys()) {
@@ -152,7 +151,7 @@ impl<D: Disk> Worker<D> {
         if now.mono_us < self.report_due_us {
             return;
         }
-        self.report_due_us = now.mono_us + REPORT_US;
+        self.report_due_us = now.mono_us + REFRESH_INTERVAL_US;
         let full = self.log.space() == Space::Reserve;
         self.shared.storage_full.store(full, Ordering::Relaxed);
         self.shared.metrics.disk_slow.set(self.reach.disk.is_slow().into());
@@ -161,14 +160,14 @@ impl<D: Disk> Worker<D> {
         report.log = Some(self.log.stats());
         if let Some(first) = self.shards.first() {
             report.set_cluster_state(&first.engine, now);
-            let current = self.first_horizon.look(std::slice::from_ref(first), now);
+            let current = self.first_horizon.update(std::slice::from_ref(first), now);
             report.settings_current_us = current.map(|current| current.mono_us);
         }
         report.priorities = self.probes.priorities;
         report.sites = self.reach.sites(&self.shards, self.shared.cluster_view.site(), now);
         report.used_channels.clear();
         report.used_channels.extend(self.shards.iter().flat_map(|it| it.engine.used_channels()));
-        report.levels.clone_from(self.levels.outlook());
+        report.levels.clone_from(self.levels.report());
         let mut namespaces = self.shards.iter().map(|shard| shard.engine.namespace());
         report.namespace =
             namespaces.next().filter(|first| first.is_set() && namespaces.all(|it| it == *first));
@@ -176,8 +175,8 @@ impl<D: Disk> Worker<D> {
             for (channel, ended) in shard.engine.take_ended() {
                 self.shared.metrics.ended(channel, ended);
             }
-            for (channel, passed) in shard.engine.take_skip_counts() {
-                self.shared.metrics.passed(channel, passed);
+            for (channel, skipped) in shard.engine.take_skip_counts() {
+                self.shared.metrics.passed(channel, skipped);
             }
             for (channel, timeouts) in shard.engine.take_timeouts() {
                 self.shared.metrics.channel(channel).inspect(|it| it.timeouts.add(timeouts));
@@ -219,8 +218,9 @@ impl<D: Disk> Worker<D> {
             committed: shard.replica.committed(),
             applied: shard.engine.applied(),
             engine: shard.engine.stats(),
-            checkpoint: checkpoints.as_ref().map_or_else(Last::default, |all| all.last(at)),
-            beyond_log: shard.look_beyond(),
+            checkpoint:
+                checkpoints.as_ref().map_or_else(LastCheckpoint::default, |all| all.last(at)),
+            beyond_log: shard.count_beyond_log(),
             incomplete: shard.gap.is_some(),
         }));
         if self.shards.first().is_some_and(|shard| shard.parking.history.is_damaged()) {
@@ -235,17 +235,17 @@ impl<D: Disk> Worker<D> {
         }
         let incomplete = report.shards.iter().filter(|shard| shard.incomplete);
         self.shared.metrics.history_incomplete.set(incomplete.count() as u64);
-        let misfits = misfits(&report);
-        let mut used = used(&report, &self.settings.engines, &self.shared.metrics);
+        let mismatches = find_mismatches(&report);
+        let mut used = limit_usage(&report, &self.settings.engines, &self.shared.metrics);
         drop(report);
         used.extend(self.traces_used(now));
-        self.say_misfits(misfits);
-        self.say_missing_keys(now);
-        self.say_limits(used);
-        self.say_archives_removed();
+        self.log_mismatches(mismatches);
+        self.log_missing_keys(now);
+        self.log_limits(used);
+        self.log_removed_archives();
     }
 
-    /// The usage and the maximum of each card channel's trace numbers.
+    /// Returns the usage and the maximum of each card channel's trace numbers.
     fn traces_used(&self, now: Now) -> impl Iterator<Item = (Limit, u64, u64)> {
         let channels = self.settings.engines.first().into_iter().flat_map(|it| &it.channels);
         channels.filter_map(move |channel| {
@@ -257,12 +257,12 @@ impl<D: Disk> Worker<D> {
     }
 
     /// Logs each account without keys once.
-    fn say_missing_keys(&mut self, now: Now) {
+    fn log_missing_keys(&mut self, now: Now) {
         let missing = self.shards.iter_mut().flat_map(|shard| shard.engine.missing_keys(now));
         let known = std::mem::replace(&mut self.missing_keys, missing.collect());
         for channel in self.settings.engines.first().into_iter().flat_map(|it| &it.channels) {
-            let Some(service) = &channel.provider else { continue };
-            let (name, keys) = (&channel.name, &service.keys);
+            let Some(provider) = &channel.provider else { continue };
+            let (name, keys) = (&channel.name, &provider.keys);
             let engines = self.shards.iter().map(|shard| &shard.engine);
             let rejected = crate::engine::Engine::dominant_rejection(engines, channel.id);
             self.missing_keys.extend(rejected.map(|signer| (channel.id, signer)));
@@ -287,8 +287,8 @@ impl<D: Disk> Worker<D> {
     }
 
     /// Logs that archives were deleted because the disk is nearly full.
-    fn say_archives_removed(&mut self) {
-        let removed = self.log.stats().room.map_or(0, |room| room.archives_removed);
+    fn log_removed_archives(&mut self) {
+        let removed = self.log.stats().room.map_or(0, |space| space.archives_removed);
         let more = removed - self.archives_removed;
         if more > 0 {
             warn!(more, "the disk is nearly full: deleted the {more} oldest log archives");
@@ -297,8 +297,8 @@ impl<D: Disk> Worker<D> {
     }
 
     /// Logs which limits are near or reached, when that changes.
-    fn say_limits(&mut self, all: Vec<(Limit, u64, u64)>) {
-        let reached = all.iter().filter(|(limit, used, max)| limit.refuses() && used >= max);
+    fn log_limits(&mut self, all: Vec<(Limit, u64, u64)>) {
+        let reached = all.iter().filter(|(limit, used, max)| limit.rejects() && used >= max);
         if let Some((limit, ..)) = reached.clone().next()
             && let Ok(mut last) = self.shared.metrics.limit_reached_last.lock()
         {
@@ -306,23 +306,23 @@ impl<D: Disk> Worker<D> {
         }
         self.shared.metrics.limits_reached.set(reached.count() as u64);
         for (limit, used, max) in all {
-            let Some(news) = self.limits.look(limit, used, max) else { continue };
-            let (refuses, (limit, shard, channel)) = (limit.refuses(), limit.labels());
-            match news {
-                News::Near => {
+            let Some(change) = self.limits.check(limit, used, max) else { continue };
+            let (rejects, (limit, shard, channel)) = (limit.rejects(), limit.labels());
+            match change {
+                LimitEvent::Near => {
                     warn!(%limit, shard, channel, used, max, "capacity limit nearly reached")
                 }
                 // Dropped events raise their own alarm, which does not page an operator.
-                News::Reached if !refuses => {
+                LimitEvent::Reached if !rejects => {
                     error!(%limit, shard, used, max, "capacity limit reached")
                 }
-                News::Reached => {
+                LimitEvent::Reached => {
                     let kind = AlarmKind::LimitReached;
                     self.shared.metrics.alarm(kind).add(1);
                     let sentence = Alarm::from(kind).row().sentence;
                     error!(?kind, %limit, shard, channel, used, max, "{sentence}");
                 }
-                News::Over => {
+                LimitEvent::Cleared => {
                     info!(%limit, shard, channel, used, max, "below the capacity limit again")
                 }
             }
@@ -330,23 +330,29 @@ impl<D: Disk> Worker<D> {
     }
 
     /// Logs which channels' configuration contradicts the log, when that changes.
-    fn say_misfits(&mut self, misfits: Vec<(u16, ChannelMismatch)>) {
-        if misfits == self.misfits {
+    fn log_mismatches(&mut self, mismatches: Vec<(u16, ChannelMismatch)>) {
+        if mismatches == self.misfits {
             return;
         }
-        for (number, misfit) in misfits.iter().filter(|found| !self.misfits.contains(found)) {
-            let name = self.shared.metrics.channel(*number).map_or("", |channel| &channel.name);
-            error!(channel = number, "{}", misfit.describe(*number, name));
+        for (channel_id, mismatch) in
+            mismatches.iter().filter(|found| !self.misfits.contains(found))
+        {
+            let name = self.shared.metrics.channel(*channel_id).map_or("", |channel| &channel.name);
+            error!(channel = channel_id, "{}", mismatch.describe(*channel_id, name));
         }
-        if misfits.is_empty() {
+        if mismatches.is_empty() {
             info!("channels: all configured channel IDs match the log again");
         }
-        self.misfits = misfits;
+        self.misfits = mismatches;
     }
 }
 
-/// The usage and the maximum of each limit.
-fn used(report: &Report, engines: &[EngineConfig], metrics: &Metrics) -> Vec<(Limit, u64, u64)> {
+/// Returns the usage and the maximum of each limit.
+fn limit_usage(
+    report: &Report,
+    engines: &[EngineConfig],
+    metrics: &Metrics,
+) -> Vec<(Limit, u64, u64)> {
     let mut all = Vec::with_capacity(2 * engines.len() + 8);
     for (ShardReport { shard, engine, .. }, config) in report.shards.iter().zip(engines) {
         all.push((Limit::Orders(*shard), engine.held, config.orders_max));
@@ -363,19 +369,19 @@ fn used(report: &Report, engines: &[EngineConfig], metrics: &Metrics) -> Vec<(Li
     if connections_max > 0 {
         all.push((Limit::Connections, metrics.connections.value(), connections_max));
     }
-    if let Some(room) = report.log.and_then(|log| log.room) {
-        let used = room.total_bytes.saturating_sub(room.free_bytes);
-        all.push((Limit::Disk, used, room.total_bytes.saturating_sub(room.needed_bytes)));
+    if let Some(space) = report.log.and_then(|log| log.room) {
+        let used = space.total_bytes.saturating_sub(space.free_bytes);
+        all.push((Limit::Disk, used, space.total_bytes.saturating_sub(space.needed_bytes)));
     }
     all
 }
 
-/// The channels whose configuration contradicts some shard's log.
-fn misfits(report: &Report) -> Vec<(u16, ChannelMismatch)> {
+/// Returns the channels whose configuration contradicts some shard's log.
+fn find_mismatches(report: &Report) -> Vec<(u16, ChannelMismatch)> {
     let channels = report.shards.iter().flat_map(|shard| &shard.engine.channels);
     let found = channels.filter_map(|channel| Some((channel.id, channel.mismatch?)));
-    let mut misfits: Vec<_> = found.collect();
-    misfits.sort_by_key(|(number, _)| *number);
-    misfits.dedup_by_key(|(number, _)| *number);
-    misfits
+    let mut mismatches: Vec<_> = found.collect();
+    mismatches.sort_by_key(|(channel_id, _)| *channel_id);
+    mismatches.dedup_by_key(|(channel_id, _)| *channel_id);
+    mismatches
 }

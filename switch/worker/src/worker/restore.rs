@@ -17,13 +17,13 @@ use crate::replica::Base;
 pub(super) struct Restored {
     pub(super) engine: Engine,
     pub(super) base: Base,
-    /// Bytes of the checkpoint.
+    /// The checkpoint's size.
     pub(super) bytes: u64,
 }
 
 /// Why a checkpoint is skipped.
 #[derive(Debug, thiserror::Error)]
-enum Refused {
+enum LoadError {
     #[error(transparent)]
     File(#[from] CheckpointError),
     #[error(transparent)]
@@ -31,10 +31,10 @@ enum Refused {
     #[error("it contains the state of a different block, {0}")]
     Index(u64),
     #[error("its metadata cannot be read")]
-    Note,
+    Metadata,
 }
 
-impl Refused {
+impl LoadError {
     /// Whether the file is corrupt or on bad blocks, as opposed to a newer format or another I/O
     /// error.
     fn is_damage(&self) -> bool {
@@ -43,19 +43,19 @@ impl Refused {
                 !matches!(fault, CheckpointFault::Version(_))
             }
             Self::File(error) => error.is_damage(),
-            Self::State(_) | Self::Index(_) | Self::Note => true,
+            Self::State(_) | Self::Index(_) | Self::Metadata => true,
         }
     }
 }
 
-/// Whose checkpoints are read. Only their owner sets a damaged one aside.
+/// Whether the caller owns the checkpoints. Only their owner quarantines a damaged one.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Whose {
-    Own,
-    Others,
+pub(super) enum Ownership {
+    Owner,
+    Reader,
 }
 
-/// Restores every shard, `None` where there is no sound checkpoint.
+/// Restores every shard. The entry of a shard without an intact checkpoint is `None`.
 ///
 /// # Errors
 /// [`ApplyError::UnknownLevel`], as [`restore`].
@@ -63,7 +63,7 @@ pub(super) fn restore_all<F: Files + Sync>(
     checkpoints: &Checkpoints<F>,
     engines: &[EngineConfig],
     voters: &[u64],
-    whose: Whose,
+    ownership: Ownership,
 ) -> Result<Vec<Option<Restored>>, ApplyError> {
     let threads = thread::available_parallelism().map_or(1, usize::from).min(engines.len());
     let next = AtomicUsize::new(0);
@@ -73,8 +73,8 @@ pub(super) fn restore_all<F: Files + Sync>(
             let mut checkpoints = checkpoints.clone();
             let (next, restored) = (&next, &restored);
             scope.spawn(move || {
-                while let Some((at, config)) = take(next, engines) {
-                    let shard = restore(&mut checkpoints, config, voters, whose);
+                while let Some((at, config)) = claim_next(next, engines) {
+                    let shard = restore(&mut checkpoints, config, voters, ownership);
                     if let Ok(mut restored) = restored.lock() {
                         restored[at] = shard;
                     }
@@ -85,7 +85,7 @@ pub(super) fn restore_all<F: Files + Sync>(
     restored.into_inner().unwrap_or_default().into_iter().collect()
 }
 
-/// A shard as a running site's newest sound checkpoint has it.
+/// Loads a shard from the newest intact checkpoint of a running site.
 ///
 /// # Errors
 /// [`ApplyError::UnknownLevel`], as [`restore`].
@@ -95,11 +95,14 @@ pub(crate) fn newest_checkpoint(
     shard: u16,
 ) -> Result<Option<(Engine, Base)>, ApplyError> {
     let config = &settings.engines[usize::from(shard)];
-    let restored = restore(checkpoints, config, &settings.voters, Whose::Others)?;
+    let restored = restore(checkpoints, config, &settings.voters, Ownership::Reader)?;
     Ok(restored.map(|Restored { engine, base, .. }| (engine, base)))
 }
 
-fn take<'e>(next: &AtomicUsize, engines: &'e [EngineConfig]) -> Option<(usize, &'e EngineConfig)> {
+fn claim_next<'e>(
+    next: &AtomicUsize,
+    engines: &'e [EngineConfig],
+) -> Option<(usize, &'e EngineConfig)> {
     let at = next.fetch_add(1, Ordering::Relaxed);
     engines.get(at).map(|config| (at, config))
 }
@@ -113,7 +116,7 @@ fn restore<F: Files>(
     checkpoints: &mut Checkpoints<F>,
     config: &EngineConfig,
     voters: &[u64],
-    whose: Whose,
+    ownership: Ownership,
 ) -> Result<Option<Restored>, ApplyError> {
     let shard = config.shard;
     let indexes = match checkpoints.list(shard) {
@@ -126,7 +129,7 @@ fn restore<F: Files>(
     for index in indexes {
         match read(checkpoints, config, voters, index) {
             Ok(restored) => return Ok(Some(restored)),
-            Err(Refused::State(RestoreError::Version(level))) => {
+            Err(LoadError::State(RestoreError::Version(level))) => {
                 return Err(ApplyError::UnknownLevel(level));
             }
             Err(why) => {
@@ -137,7 +140,7 @@ fn restore<F: Files>(
                      back to the previous checkpoint, or to the log alone"
                 );
                 if why.is_damage()
-                    && whose == Whose::Own
+                    && ownership == Ownership::Owner
                     && let Err(error) = checkpoints.set_aside(shard, index)
                 {
                     error!(shard, index, "cannot quarantine the unusable checkpoint: {error}");
@@ -153,10 +156,10 @@ fn read<F: Files>(
     config: &EngineConfig,
     voters: &[u64],
     index: u64,
-) -> Result<Restored, Refused> {
+) -> Result<Restored, LoadError> {
     let mut restore = Restore::new(config.clone());
     let (mut failed, mut bytes) = (None, 0);
-    let (of, note) = checkpoints.read(config.shard, index, &mut |chunk| {
+    let (header, metadata) = checkpoints.read(config.shard, index, &mut |chunk| {
         bytes += chunk.len() as u64;
         if failed.is_none() {
             failed = restore.chunk(chunk).err();
@@ -166,9 +169,9 @@ fn read<F: Files>(
         return Err(error.into());
     }
     let engine = restore.finish()?;
-    if engine.applied() != of.index {
-        return Err(Refused::Index(engine.applied()));
+    if engine.applied() != header.index {
+        return Err(LoadError::Index(engine.applied()));
     }
-    let base = Base::of(of, note, voters).ok_or(Refused::Note)?;
+    let base = Base::of(header, metadata, voters).ok_or(LoadError::Metadata)?;
     Ok(Restored { engine, base, bytes })
 }

@@ -1,11 +1,11 @@
-//! Keeps the leaders of a busy cluster in step.
+//! Aligns the proposals and log writes of a busy cluster's leaders into *rounds*.
 //!
 //! A log write and a packet cost nearly the same whatever they carry. Leaders that propose
 //! independently split the load into many small batches, each with its own writes, packets and
 //! wake-ups. In a round, every leader proposes once, and every site writes all those blocks
 //! together. Two local rules bring that about, without any message:
 //!
-//! - A write waits for the blocks of the sites that contributed to the last two.
+//! - A write waits for the blocks of the sites that contributed to the last two writes.
 //! - A proposal waits for the previous one to commit, and for the records that follow from it.
 //!
 //! Every wait ends after at most two of the log's write intervals, so a distant or failed site delays
@@ -20,7 +20,7 @@ enum Proposal {
     Replicating {
         records: u64,
     },
-    /// The next one is complete with `wanted` records.
+    /// Committed. The next proposal is ready once it has `wanted` records.
     Committed {
         at_us: u64,
         wanted: u64,
@@ -28,16 +28,16 @@ enum Proposal {
 }
 
 pub(super) struct Rounds {
-    /// The simulation may set it to 0.
+    /// The threshold for rounds: `BUSY_BYTES`, or 0 in some simulations.
     pub(super) busy_bytes: usize,
     interval_min_us: u64,
-    /// Moving average of the writes. One with a single leader's blocks counts as empty.
+    /// The moving average of the write size. A write with one leader's blocks counts as empty.
     write_bytes: usize,
-    /// Sites whose blocks were in the last two writes, a bit each.
+    /// Bitmasks of the sites whose blocks were in the last two writes.
     recent: [u64; 2],
-    /// Sites whose blocks wait for the next one.
+    /// A bitmask of the sites whose blocks are queued for the next write.
     arrived: u64,
-    /// When the first of those arrived.
+    /// The time at which the first queued block arrived.
     opened_us: u64,
     proposed_us: u64,
     proposal: Proposal,
@@ -61,7 +61,7 @@ impl Rounds {
         self.write_bytes >= self.busy_bytes
     }
 
-    /// The common tick keeps the leaders in step instead, however large its writes are.
+    /// Ends the rounds, because the common tick now aligns the leaders, whatever the write size.
     pub(super) fn end(&mut self) {
         self.write_bytes = 0;
     }
@@ -70,7 +70,7 @@ impl Rounds {
         matches!(self.proposal, Proposal::Replicating { .. })
     }
 
-    /// Blocks of the leader at `site` were queued for the log.
+    /// Records that blocks of the leader at `site` were queued for the log.
     pub(super) fn arrived(&mut self, site: u64, now_us: u64) {
         if self.arrived == 0 {
             self.opened_us = now_us;
@@ -95,7 +95,7 @@ impl Rounds {
         (self.proposed_us, self.proposal) = (now_us, Proposal::Replicating { records });
     }
 
-    /// All of this site's proposals are committed, and `open` records wait for the next.
+    /// Records that all this site's proposals are committed, with `open` records still queued.
     pub(super) fn committed(&mut self, open: u64, now_us: u64) {
         if let Proposal::Replicating { records } = self.proposal {
             // Each record releases a request or a response, and most of those bring another record.
@@ -103,14 +103,14 @@ impl Rounds {
         }
     }
 
-    /// When the queued blocks should be written.
+    /// Returns the time at which the queued blocks should be written.
     pub(super) fn write_due_us(&self, interval_us: u64) -> u64 {
         let is_complete =
             self.arrived == 0 || (self.recent[0] | self.recent[1]) & !self.arrived == 0;
         if is_complete { 0 } else { self.opened_us + interval_us * 3 / 2 }
     }
 
-    /// When `open` records should be proposed.
+    /// Returns the time at which the `open` queued records should be proposed.
     pub(super) fn proposal_due_us(&self, open: u64, interval_us: u64) -> u64 {
         let latest_us = self.proposed_us + interval_us * 2;
         match self.proposal {

@@ -1,4 +1,4 @@
-//! Writes settled payments to the site's history, and reads them for other sites.
+//! Writes final payments (*rows*) to the site's history, and reads them for other sites.
 //!
 //! A chunk of rows consists of the magic `rows`, a block index that no row is newer than (u64), and
 //! the rows in the format that [`rows`] reads.
@@ -10,16 +10,16 @@ use history::{Damage, Extent, History, HistoryError, Row};
 
 use crate::engine::{CHUNK_BYTES_MAX, digest_of, put_row, rows};
 
-/// Bytes that are written at once: few large writes cost the store least.
+/// The size of one write to the history. A few large writes cost the store least.
 const WRITE_BYTES: usize = 32 << 20;
 /// The prefix of a chunk of rows. Checkpoint chunks start differently.
 const MAGIC: &[u8; 4] = b"rows";
-const HEAD: usize = MAGIC.len() + 8;
-/// Tests have few payments, and need several chunks of them.
+const HEADER_LEN: usize = MAGIC.len() + 8;
+/// The size of a chunk. It is small in tests, which need several chunks of few payments.
 const CHUNK_BYTES: usize = if cfg!(test) { 512 } else { CHUNK_BYTES_MAX };
 
-/// A gap in a shard's history at this site: the payments that settled after block `since`, up to
-/// block `through`.
+/// A gap in a shard's history at this site: the payments that became final after block `since`, up
+/// to block `through`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gap {
     pub(super) since: u64,
@@ -27,21 +27,21 @@ pub(crate) struct Gap {
 }
 
 impl Gap {
-    /// The gap, if any, for the checkpoint at block `through` with `left` evicted payments.
-    pub(crate) fn of(extent: Extent, through: u64, left: u64) -> Option<Self> {
+    /// Returns the gap, if any, for a checkpoint at `through` that omits `evicted` payments.
+    pub(crate) fn of(extent: Extent, through: u64, evicted: u64) -> Option<Self> {
         if extent.covered < through {
             return Some(Self { since: extent.covered, through });
         }
-        (extent.payments < left).then_some(Self { since: 0, through })
+        (extent.payments < evicted).then_some(Self { since: 0, through })
     }
 }
 
-/// Whether a chunk has settled payments, not a part of a checkpoint.
+/// Whether a chunk has final payments, not a part of a checkpoint.
 pub(super) fn is_rows(chunk: &[u8]) -> bool {
     chunk.starts_with(MAGIC)
 }
 
-/// The block that no row of a chunk is newer than, and the rows.
+/// Splits a chunk into the block index that no row is newer than, and the rows.
 pub(crate) fn split_chunk(chunk: &[u8]) -> Option<(u64, &[u8])> {
     let (newest, body) = chunk.strip_prefix(MAGIC)?.split_first_chunk()?;
     Some((u64::from_le_bytes(*newest), body))
@@ -59,35 +59,35 @@ pub(crate) fn read_chunk(
     history.rows(shard, since, from, &mut |sequence, state| {
         let end = chunk.len();
         put_row(&mut chunk, sequence, state);
-        if chunk.len() > CHUNK_BYTES && end > HEAD {
+        if chunk.len() > CHUNK_BYTES && end > HEADER_LEN {
             chunk.truncate(end);
             next = Some(sequence);
         }
         next.is_none()
     })?;
-    chunk[MAGIC.len()..HEAD].copy_from_slice(&history.extent(shard).newest.to_le_bytes());
-    Ok((if chunk.len() > HEAD { chunk.into() } else { Bytes::new() }, next))
+    chunk[MAGIC.len()..HEADER_LEN].copy_from_slice(&history.extent(shard).newest.to_le_bytes());
+    Ok((if chunk.len() > HEADER_LEN { chunk.into() } else { Bytes::new() }, next))
 }
 
-/// The rows that bring a shard's history up to a block, in the order of their sequences.
-pub(crate) struct Rows {
+/// Writes the rows that bring a shard's history up to block `through`, in sequence order.
+pub(crate) struct RowWriter {
     history: Arc<dyn History>,
     shard: u16,
     through: u64,
-    /// Rows from another site may be newer than `through`. The log holds their changes.
+    /// The newest block of any row. Another site's may be past `through`; the log has the changes.
     newest: u64,
-    /// Not written yet.
+    /// The buffered rows that are not written yet.
     parts: Vec<Vec<u8>>,
     bytes: usize,
 }
 
-impl Rows {
+impl RowWriter {
     pub(crate) fn new(history: &Arc<dyn History>, shard: u16, through: u64) -> Self {
         let history = Arc::clone(history);
         Self { history, shard, through, newest: through, parts: Vec::new(), bytes: 0 }
     }
 
-    /// Takes rows as [`rows`] reads them, and writes them once there are many.
+    /// Buffers rows in the format that [`rows`] reads, and writes them at `WRITE_BYTES`.
     pub(crate) fn add(&mut self, part: Vec<u8>) -> Result<(), HistoryError> {
         self.bytes += part.len();
         self.parts.push(part);
@@ -120,9 +120,10 @@ impl Rows {
             self.history.cover(self.shard, self.through)?;
         }
         let parts = std::mem::take(&mut self.parts);
-        let named = |(sequence, state)| Some((sequence, digest_of(state)?, state));
-        // Collected, so that the store knows how many come.
-        let all: Vec<_> = parts.iter().flat_map(|part| rows(part)).filter_map(named).collect();
+        let with_digest = |(sequence, state)| Some((sequence, digest_of(state)?, state));
+        // The rows are collected first, so that the store knows their count.
+        let all: Vec<_> =
+            parts.iter().flat_map(|part| rows(part)).filter_map(with_digest).collect();
         let row = |&(sequence, digest, state): &(_, _, &[u8])| Row {
             sequence,
             digest,

@@ -1,4 +1,4 @@
-//! The loop around the worker's turns, on a thread of its own or as a task.
+//! The worker's main loop, on a thread of its own or as a task. One iteration is a *turn*.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,19 +22,19 @@ impl Worker {
             let now = clock.now();
             self.probes.host_ahead_us = clock.host_ahead_us();
             let busy = self.turn(now)?;
-            self.inform_budget();
+            self.update_budget();
             if self.may_stop() {
                 return self.stop(now);
             }
             // Reads the clock again: the turn took time, and deadlines have not moved.
-            if !busy && let (timeout_us @ 1.., listen) = self.rest(clock.now()) {
+            if !busy && let (timeout_us @ 1.., listen) = self.plan_sleep(clock.now()) {
                 self.shared.exchange.park(timeout_us, listen);
             }
         }
     }
 
-    /// As [`Self::run`], but the thread's other tasks run between turns. With the peer links among
-    /// them, a packet needs no wake-up on its way to or from the socket.
+    /// As [`Self::run`], but the thread's other tasks run between turns. With the peer connections
+    /// among them, a packet needs no wake-up to get to or from the socket.
     ///
     /// # Errors
     /// [`WorkerError`]; the caller ends the process.
@@ -46,7 +46,7 @@ impl Worker {
             let now = clock.now();
             self.probes.host_ahead_us = clock.host_ahead_us();
             let busy = self.turn(now)?;
-            self.inform_budget();
+            self.update_budget();
             if self.may_stop() {
                 return self.stop(now);
             }
@@ -59,23 +59,23 @@ impl Worker {
                 }
             } else {
                 let now = clock.now();
-                let (timeout_us, listen) = self.rest(now);
+                let (timeout_us, listen) = self.plan_sleep(now);
                 sleeper.sleep(now.mono_us, timeout_us, listen).await.map_err(WorkerError::Sleep)?;
             }
             was_busy = busy;
         }
     }
 
-    /// Not part of a turn, because simulated sites share their process.
-    pub(super) fn inform_budget(&mut self) {
+    /// Updates the background jobs' budget. Not in a turn: simulated sites share one process.
+    pub(super) fn update_budget(&mut self) {
         set_pressure(self.pressure);
         // Every job frees disk space when it ends.
         let all = [Job::Books, Job::Checkpoint, Job::Merge, Job::Archive];
-        self.full_disk = (self.log.space() != Space::Ok).then(|| all.map(Job::hurry));
+        self.low_disk_hurry = (self.log.space() != Space::Ok).then(|| all.map(Job::hurry));
     }
 
     fn may_stop(&self) -> bool {
-        self.shared.stop.load(Ordering::Acquire) && self.idle()
+        self.shared.stop.load(Ordering::Acquire) && self.is_idle()
     }
 
     fn stop(mut self, now: Now) -> Result<(), WorkerError> {

@@ -10,10 +10,10 @@ use tracing::warn;
 
 use super::WorkerError;
 use super::handover::Handover;
-use super::lapse::Lapse;
+use super::lease::LeaseLapse;
 use super::parking::Parking;
-use super::reach::Newest;
-use super::rise::Rise;
+use super::raise::LevelChange;
+use super::reach::NewestBlock;
 use super::rows::Gap;
 use crate::engine::capacity::Capacity;
 use crate::engine::input::{AdminInput, Waiter};
@@ -24,46 +24,45 @@ use crate::queues::books::{Block, Blocks};
 use crate::queues::exchange::Item;
 use crate::replica::{self, Base, Fitness, Replica, Step};
 
-/// `Shard::grown` of a shard whose checkpoint compaction waits for.
-const CALLED: u64 = u64::MAX / 2;
+/// The value of `Shard::log_bytes` that marks a checkpoint as requested, for example by compaction.
+const CHECKPOINT_REQUESTED: u64 = u64::MAX / 2;
 
 /// Maximum number of read barriers in flight. One per round trip is enough; more only shorten the
 /// wait of queries that just missed one.
 const BARRIERS_MAX: usize = 4;
 
-/// A shard.
 pub(super) struct Shard {
     pub(super) engine: Engine,
     pub(super) replica: Replica,
     /// The engine's pending outputs.
     pub(super) out: Outputs,
     /// The replica's pending outputs.
-    pub(super) wants: replica::Outputs,
+    pub(super) raft_out: replica::Outputs,
     pub(super) due_us: Option<u64>,
-    /// Consensus did not take the last block: too much is uncommitted.
-    pub(super) refused: bool,
-    /// Bytes of log applied since the state of the last checkpoint.
-    pub(super) grown: u64,
-    /// Sites that need blocks which the log no longer holds, as last logged.
+    /// Whether Raft rejected the last block because too much is uncommitted.
+    pub(super) rejected: bool,
+    /// The bytes of log applied since the last checkpoint.
+    pub(super) log_bytes: u64,
+    /// How many sites need blocks that the log no longer holds, as last logged.
     beyond_log: u64,
     reads: Reads,
     /// Items that wait for payments to be loaded from the history.
     pub(super) parking: Parking,
     /// The gap in the site's history. While it exists the site does not lead: it could mistake a
-    /// used order number for a new one.
+    /// used order ID for a new one.
     pub(super) gap: Option<Gap>,
     /// The progress of a format level change.
-    pub(super) rise: Rise,
+    pub(super) level_change: LevelChange,
     pub(super) handover: Handover,
-    /// The site's clock is before another site's watermark: its records would arrive too late.
+    /// Whether the clock is behind another site's watermark, so its records would arrive too late.
     pub(super) is_clock_behind: bool,
-    /// Commands that wait for the log to begin.
-    pub(super) early: Vec<AdminInput>,
+    /// Admin commands that wait until the log's first format level is known.
+    pub(super) deferred: Vec<AdminInput>,
     /// Applied blocks that wait for their delivery to the bookkeeper, if there is one.
     pub(super) for_books: Option<Blocks>,
-    pub(super) lapse: Lapse,
-    pub(super) newest: Newest,
-    /// Blocks applied, for the checker: index, term, bytes.
+    pub(super) lapse: LeaseLapse,
+    pub(super) newest: NewestBlock,
+    /// The applied blocks (index, term, bytes), for the simulation's checker.
     #[cfg(test)]
     pub(super) tap: Vec<(u64, u64, bytes::Bytes)>,
     /// How the simulation changes what happens to proposals.
@@ -74,7 +73,7 @@ pub(super) struct Shard {
 /// Queries that wait for proof that this replica still leads.
 #[derive(Default)]
 struct Reads {
-    fresh: Vec<Item>,
+    queued: Vec<Item>,
     waiting: VecDeque<(u64, Vec<Item>)>,
     token: u64,
     /// The last barrier that was reached.
@@ -90,24 +89,24 @@ impl Shard {
     ) -> Self {
         replica.plan_transfers();
         Self {
-            newest: Newest::at(engine.applied()),
+            newest: NewestBlock::at(engine.applied()),
             engine,
             replica,
             out,
-            wants: replica::Outputs::default(),
+            raft_out: replica::Outputs::default(),
             due_us: None,
-            refused: false,
-            grown: 0,
+            rejected: false,
+            log_bytes: 0,
             beyond_log: 0,
             reads: Reads::default(),
             parking: Parking::new(history),
             gap: None,
-            rise: Rise::NONE,
+            level_change: LevelChange::NONE,
             handover: Handover::default(),
             is_clock_behind: false,
-            early: Vec::new(),
+            deferred: Vec::new(),
             for_books: None,
-            lapse: Lapse::default(),
+            lapse: LeaseLapse::default(),
             #[cfg(test)]
             tap: Vec::new(),
             #[cfg(test)]
@@ -121,26 +120,26 @@ impl Shard {
     }
 
     /// Makes the shard's checkpoint due at once.
-    pub(super) fn call_for_checkpoint(&mut self) {
-        self.grown = CALLED;
+    pub(super) fn request_checkpoint(&mut self) {
+        self.log_bytes = CHECKPOINT_REQUESTED;
     }
 
-    /// Higher goes first. Shards that compaction waits for are equal, however busy they are.
+    /// Returns a sort key, highest first. Requested checkpoints rank equally, whatever the load.
     pub(super) fn checkpoint_urgency(&self) -> (bool, u64) {
-        (self.replica.wants_checkpoint(), self.grown.min(CALLED))
+        (self.replica.wants_checkpoint(), self.log_bytes.min(CHECKPOINT_REQUESTED))
     }
 
-    /// Tells the replica whether this site can lead, and follow. `stores_nothing`: checkpoints
-    /// fail, so settled payments stay in memory.
-    pub(super) fn look_at_fitness(
+    /// Informs the replica whether this site can lead, and follow. `checkpoints_fail` means that
+    /// final payments stay in memory.
+    pub(super) fn update_fitness(
         &mut self,
         bad_disk: bool,
-        stores_nothing: bool,
+        checkpoints_fail: bool,
         is_health_known: bool,
         now: Now,
     ) {
         let (held, max) = (self.engine.resident_count(), self.engine.resident_max());
-        let fills = self.engine.level().evicts() && (stores_nothing || self.gap.is_some());
+        let fills = self.engine.level().evicts() && (checkpoints_fail || self.gap.is_some());
         // Unlike health, fitness cannot express that all sites lack the same thing.
         let serves = is_health_known || self.engine.has_all_keys() && !self.engine.lacks_host(now);
         self.replica.set_fitness(match self.engine.channels_match() && serves {
@@ -150,26 +149,26 @@ impl Shard {
             true if self.is_clock_behind => Fitness::Partial,
             true => Fitness::Full,
         });
-        // Only leaders refuse payments. The follower's bound is above theirs, so that open payments
+        // Only leaders reject payments. The follower's bound is above theirs, so that open payments
         // can still finish when all sites have this problem.
         self.replica.set_full(fills && held > max + max / 4);
     }
 
     /// Whether consensus accepts no block: leadership is being transferred, or too much is
     /// uncommitted.
-    pub(super) fn is_held(&self) -> bool {
-        self.refused || !self.replica.may_propose()
+    pub(super) fn cannot_propose(&self) -> bool {
+        self.rejected || !self.replica.may_propose()
     }
 
     /// Whether the open block has reached `bytes_max` and cannot be proposed. Requests are then
-    /// refused, so that the block stays bounded and does not hold up other shards.
+    /// rejected, so that the block stays bounded and does not hold up other shards.
     pub(super) fn is_blocked(&self, bytes_max: usize) -> bool {
-        self.out.block.len() >= bytes_max && self.is_held()
+        self.out.block.len() >= bytes_max && self.cannot_propose()
     }
 
-    /// How many sites need blocks that the log no longer holds, and so get a snapshot. Logs the
-    /// number when it changes.
-    pub(super) fn look_beyond(&mut self) -> u64 {
+    /// Returns how many sites need blocks that the log no longer holds, and so get a snapshot. Logs
+    /// the count when it changes.
+    pub(super) fn count_beyond_log(&mut self) -> u64 {
         let sites = self.replica.beyond_log();
         if sites != self.beyond_log {
             let (shard, first) = (self.replica.shard(), self.replica.first_served());
@@ -183,8 +182,8 @@ impl Shard {
         sites
     }
 
-    /// Until when requests may leave for channels; the network thread keeps them
-    /// back later than that (`queues/lease_gate.rs`).
+    /// Returns the time until which requests may be sent to channels. After that, the network
+    /// thread holds them back (`queues/lease_gate.rs`).
     pub(super) fn may_send_until(&self) -> u64 {
         match self.engine.mutated(Mutation::SendWithoutLease) {
             true => u64::MAX,
@@ -206,38 +205,38 @@ impl Shard {
     }
 
     /// Lets a query wait for the next read barrier.
-    pub(super) fn read_later(&mut self, item: Item) {
-        self.reads.fresh.push(item);
+    pub(super) fn queue_read(&mut self, item: Item) {
+        self.reads.queued.push(item);
     }
 
     /// Starts a barrier for the queries that came since the last one.
     pub(super) fn start_reads(&mut self) {
         let reads = &mut self.reads;
-        if reads.fresh.is_empty() || reads.waiting.len() >= BARRIERS_MAX {
+        if reads.queued.is_empty() || reads.waiting.len() >= BARRIERS_MAX {
             return;
         }
         reads.token += 1;
         if self.replica.read_barrier(reads.token) {
-            reads.waiting.push_back((reads.token, std::mem::take(&mut reads.fresh)));
+            reads.waiting.push_back((reads.token, std::mem::take(&mut reads.queued)));
         } else {
-            let fresh = std::mem::take(&mut reads.fresh);
-            self.refuse_all(fresh);
+            let queued = std::mem::take(&mut reads.queued);
+            self.reject_all(queued);
         }
     }
 
     /// Runs the replica's steps on the engine: applies committed blocks, starts and ends
-    /// leadership, and answers queries whose barrier was reached. Frames and messages stay in
-    /// `wants`.
+    /// leadership, and serves queries whose barrier was reached. Frames and messages stay in
+    /// `raft_out`.
     pub(super) fn advance(&mut self, now: Now) -> Result<(), WorkerError> {
-        self.replica.advance(&mut self.wants);
-        self.carry_out(None, now).map(drop)
+        self.replica.advance(&mut self.raft_out);
+        self.run_steps(None, now).map(drop)
     }
 
     /// Whether the shard has outputs to process or pass on.
     pub(super) fn has_outputs(&self) -> bool {
-        let wants = &self.wants;
-        let waits = !wants.appends.is_empty() || !wants.messages.is_empty();
-        waits || !wants.sendings.is_empty() || self.replica.has_outputs()
+        let out = &self.raft_out;
+        let waits = !out.appends.is_empty() || !out.messages.is_empty();
+        waits || !out.sendings.is_empty() || self.replica.has_outputs()
     }
 
     /// Installs another site's snapshot, which is already durable here. Returns the old engine, or
@@ -250,27 +249,27 @@ impl Shard {
         engine: Engine,
         now: Now,
     ) -> Result<Option<Engine>, WorkerError> {
-        self.replica.install(from, term, base, &mut self.wants);
-        self.carry_out(Some(engine), now)
+        self.replica.install(from, term, base, &mut self.raft_out);
+        self.run_steps(Some(engine), now)
     }
 
-    /// Runs the replica's steps. Returns the old engine if `arrived` replaced it.
-    fn carry_out(
+    /// Runs the replica's steps. Returns the old engine if `snapshot` replaced it.
+    fn run_steps(
         &mut self,
-        arrived: Option<Engine>,
+        snapshot: Option<Engine>,
         now: Now,
     ) -> Result<Option<Engine>, WorkerError> {
-        self.replica.mark(&mut self.wants.messages, now.mono_us);
-        let (mut arrived, mut old) = (arrived, None);
-        let mut steps = std::mem::take(&mut self.wants.steps);
+        self.replica.mark(&mut self.raft_out.messages, now.mono_us);
+        let (mut snapshot, mut old) = (snapshot, None);
+        let mut steps = std::mem::take(&mut self.raft_out.steps);
         for step in steps.drain(..) {
             match step {
                 Step::Apply { index, term, block } => {
                     #[cfg(test)]
                     self.tap.push((index, term, block.clone()));
-                    self.grown += (FRAME_HEADER_BYTES + block.len()) as u64;
+                    self.log_bytes += (FRAME_HEADER_BYTES + block.len()) as u64;
                     let input = Input::Committed { index, term, block: &block };
-                    let forgot = self.engine.level().evicts();
+                    let evicted = self.engine.level().evicts();
                     self.handle(input, now)?;
                     self.note_applied(term);
                     self.newest.apply(index, &block, now);
@@ -280,13 +279,14 @@ impl Shard {
                         let previous = self.replica.chain_at(index - 1);
                         blocks.push(&Block { index, term, previous, chain, bytes: &block });
                     }
-                    if !forgot && self.engine.level().evicts() && self.engine.resident_count() > 0 {
+                    if !evicted && self.engine.level().evicts() && self.engine.resident_count() > 0
+                    {
                         // The checkpoint moves the payments of earlier levels to the history.
-                        self.call_for_checkpoint();
+                        self.request_checkpoint();
                     }
                 }
                 Step::Restore { index } => {
-                    let engine = arrived.take().filter(|engine| engine.applied() == index);
+                    let engine = snapshot.take().filter(|engine| engine.applied() == index);
                     let Some(mut engine) = engine else {
                         return Err(WorkerError::Apply(format!(
                             "the snapshot at block {index} is missing"
@@ -297,7 +297,7 @@ impl Shard {
                     // Publishes the merchants, as applying their records would have done.
                     self.out.merchants.extend(engine.merchants().cloned());
                     old = Some(std::mem::replace(&mut self.engine, engine));
-                    (self.grown, self.newest) = (0, Newest::at(index));
+                    (self.log_bytes, self.newest) = (0, NewestBlock::at(index));
                 }
                 Step::Lead { term } => {
                     self.inherit_requests(term, now);
@@ -306,13 +306,13 @@ impl Shard {
                 Step::Follow => self.step_down(now)?,
             }
         }
-        self.wants.steps = steps;
+        self.raft_out.steps = steps;
         self.replica.trim();
-        let reached = self.wants.reads.drain(..).max();
+        let reached = self.raft_out.reads.drain(..).max();
         self.reads.reached = self.reads.reached.max(reached.unwrap_or(0));
         // A query may make the engine query a channel or abandon an attempt.
         if !self.awaits_level() {
-            self.answer_reads(now);
+            self.serve_reads(now);
         }
         Ok(old)
     }
@@ -330,39 +330,39 @@ impl Shard {
             self.out.block.clear();
             self.out.block_records = 0;
         }
-        let mut reads = std::mem::take(&mut self.reads.fresh);
+        let mut reads = std::mem::take(&mut self.reads.queued);
         reads.extend(self.reads.waiting.drain(..).flat_map(|(_, items)| items));
-        self.refuse_all(reads);
-        self.refuse_parked();
+        self.reject_all(reads);
+        self.reject_parked();
         self.end_wind_down();
         self.end_pause(now);
         Ok(())
     }
 
-    fn answer_reads(&mut self, now: Now) {
+    fn serve_reads(&mut self, now: Now) {
         let reached = self.reads.reached;
         while self.reads.waiting.front().is_some_and(|(first, _)| *first <= reached) {
             let Some((_, items)) = self.reads.waiting.pop_front() else { break };
             for item in items {
-                self.ask(&item, &[], now);
+                self.dispatch(&item, &[], now);
             }
         }
     }
 
-    fn refuse_all(&mut self, items: Vec<Item>) {
+    fn reject_all(&mut self, items: Vec<Item>) {
         let leader = self.leader_hint();
         self.out
             .replies
             .extend(items.iter().filter_map(Item::waiter).map(|waiter| not_leader(waiter, leader)));
     }
 
-    /// Answers a request with `NOT_LEADER`.
-    pub(super) fn refuse(&mut self, waiter: Waiter) {
+    /// Rejects a request with `NOT_LEADER`.
+    pub(super) fn reject(&mut self, waiter: Waiter) {
         let leader = self.leader_hint();
         self.out.replies.push(not_leader(waiter, leader));
     }
 
-    /// The leader hint for the wire; 0: unknown, or this site.
+    /// Returns the leader's site ID for a response, or 0 if it is unknown or this site.
     fn leader_hint(&self) -> u8 {
         if self.replica.leads() { 0 } else { self.replica.leader() as u8 }
     }

@@ -1,9 +1,10 @@
-//! When the replicas tick.
+//! Schedules the Raft ticks of the replicas.
 //!
 //! Wake-ups are most of a quiet site's CPU time, so this avoids them in two ways:
 //!
-//! - While all shards are settled, the ticks between two heartbeats only count. The worker sleeps
-//!   through them, and runs them before it reads its next packets. No election starts later.
+//! - While all shards are stable, the ticks between two heartbeats only advance counters. The
+//!   worker sleeps through them, and runs them before it reads its next packets. No election starts
+//!   later.
 //! - Heartbeats drift towards fixed times of the wall clock. All sites then exchange theirs at once,
 //!   and share wake-ups and QUIC acknowledgements. A wrong clock only loses that saving.
 //!
@@ -13,15 +14,15 @@ use super::common_tick::INTERVAL_MAX_US;
 use crate::engine::Now;
 use crate::replica::Timing;
 
-/// A heartbeat moves by at most this part of its interval.
-const DRIFT_PART: u64 = 100;
+/// A heartbeat moves by at most its interval divided by this.
+const DRIFT_DIVISOR: u64 = 100;
 
 pub(super) struct Ticks {
     timing: Timing,
     due_us: u64,
     /// Ticks since the last heartbeat. The replicas count the same.
     phase: u32,
-    /// The ticks before the next heartbeat need no wake-up.
+    /// Whether the ticks before the next heartbeat need no wake-up.
     is_quiet: bool,
 }
 
@@ -38,7 +39,7 @@ impl Ticks {
         self.is_quiet
     }
 
-    /// The first common tick after now: the next heartbeat, or an even part of a long interval.
+    /// Returns the next common tick: the next heartbeat, or an even fraction of a long interval.
     pub(super) fn next_common_us(&self, now: Now) -> u64 {
         let interval_us = self.timing.heartbeat_us();
         let ticks = u64::from(self.timing.heartbeat_ticks - 1 - self.phase);
@@ -53,7 +54,7 @@ impl Ticks {
         if self.is_quiet { u64::from(self.timing.heartbeat_ticks - 1 - self.phase) } else { 0 }
     }
 
-    /// When the worker must wake up.
+    /// Returns when the worker must wake up.
     pub(super) fn wake_us(&self) -> u64 {
         self.due_us + self.skippable() * self.timing.tick_us
     }
@@ -89,7 +90,7 @@ impl Ticks {
     fn align(&mut self, now: Now) {
         let interval_us = self.timing.heartbeat_us();
         let late_us = (now.wall_us + self.due_us - now.mono_us) % interval_us;
-        let (early_us, max_us) = (interval_us - late_us, interval_us / DRIFT_PART);
+        let (early_us, max_us) = (interval_us - late_us, interval_us / DRIFT_DIVISOR);
         match late_us <= early_us {
             true => self.due_us -= late_us.min(max_us),
             false => self.due_us += early_us.min(max_us),
@@ -101,7 +102,7 @@ impl Ticks {
 mod tests {
     use super::*;
 
-    /// One turn. Returns its number of ticks.
+    /// Runs one turn, and returns its number of ticks.
     fn turn(ticks: &mut Ticks, now: Now) -> usize {
         std::iter::from_fn(|| ticks.take_skipped(now)).count() + usize::from(ticks.take(now))
     }

@@ -1,17 +1,16 @@
-//! The watermark: every record with an earlier time is applied here, and no more will come. It
-//! becomes the `as_of` of reports.
+//! Computes the *watermark*: a time such that every earlier record is applied at this site, and no
+//! more will come. Reports show it as `as_of`.
 //!
-//! A record gets its time from its leader's clock before it commits, so no site can tell this alone.
-//! Each site regularly *promises* a time: whatever it has stamped earlier is in its log up to a
-//! stated index. A promise counts once this site has applied that much. The earliest promise of all
-//! voters is then safe whoever leads next, however the clocks differ.
+//! A record gets its time from its leader's clock before it commits, so no site can know this
+//! alone. Each site regularly *promises* a time: whatever it has stamped earlier is in its log up
+//! to a stated index. A promise counts once this site has applied that much. The earliest promise
+//! of all voters is then safe whoever leads next, however the clocks differ.
 //!
 //! A voter that is silent or far behind must not stop reports. So the watermark also follows the
 //! promises of the leader and a majority, less [`SKEW_MAX_MS`]. Any later leader is elected after
 //! one of those promises, and avoids leading while its clock is before a watermark.
 //!
 //! Nothing is logged and no record's time is changed, so a wrong clock leaves no lasting harm.
-//! Tested in `sim/watermarks.rs`.
 
 mod promise;
 
@@ -28,13 +27,13 @@ use promise::{LogEnd, Promise};
 pub(super) const SKEW_MAX_MS: u64 = 5_000;
 const UPDATE_EVERY_US: u64 = 20_000;
 const SEND_EVERY_US: u64 = 200_000;
-/// How long another site's watermark is respected. It may have stopped because its clock was wrong.
-const HEARD_MAX_US: u64 = 10_000_000;
+/// How long another site's watermark is respected. That site may have had a wrong clock.
+const REPORTED_TTL_US: u64 = 10_000_000;
 
 pub(super) struct Watermark {
-    /// Unix milliseconds; 0: not known yet. It never falls.
+    /// The watermark in Unix milliseconds, or 0 if it is not known yet. It never decreases.
     ms: u64,
-    /// By site - 1, including this one.
+    /// Indexed by site ID - 1, including this site.
     sites: Vec<Site>,
     /// A buffer for this site's latest promise.
     own: Promise,
@@ -44,21 +43,21 @@ pub(super) struct Watermark {
 
 #[derive(Clone, Default)]
 struct Site {
-    /// The time of its last promise that counts.
+    /// The time of the site's last promise that counts.
     promised_ms: u64,
-    /// Newer promises are dropped while this one waits, or under load none would ever count.
+    /// A promise that does not count yet. Newer ones are dropped, or none would count under load.
     pending: Promise,
     is_pending: bool,
-    /// Its own watermark, and until when that is respected.
-    heard: (u64, u64),
+    /// The site's own watermark, and the monotonic time until which it is respected.
+    reported: (u64, u64),
 }
 
-/// What a promise means to one shard. The least value of all shards applies.
+/// Whether a promise counts for one shard. The least status of all shards applies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Status {
     Void,
-    Waits,
-    Counts,
+    Pending,
+    Effective,
 }
 
 impl Watermark {
@@ -71,7 +70,7 @@ impl Watermark {
         self.sites.resize_with(sites.into(), Site::default);
     }
 
-    /// The watermark. This site has applied all that was committed by `current`.
+    /// Returns the watermark. This site has applied all that was committed by `current`.
     pub(super) fn ms(&self, shards: &[Shard], current: Option<Now>) -> u64 {
         if self.sites.len() == 1 || is_shared(shards) {
             return self.ms;
@@ -82,11 +81,11 @@ impl Watermark {
         self.ms.max(own_ms.min(current_ms).saturating_sub(SKEW_MAX_MS))
     }
 
-    /// Takes another site's promise. `None`: it is malformed.
+    /// Handles another site's promise. Returns `None` if it is malformed.
     pub(super) fn receive(&mut self, from: u8, packet: &[u8], now: Now) -> Option<()> {
         let promise = Promise::decode(packet)?;
         let site = self.sites.get_mut(usize::from(from).checked_sub(1)?)?;
-        site.heard = (promise.watermark_ms, now.mono_us + HEARD_MAX_US);
+        site.reported = (promise.watermark_ms, now.mono_us + REPORTED_TTL_US);
         // A site that crashed may have forgotten a term which no other site will reach.
         let is_obsolete =
             site.pending.ends.iter().zip(&promise.ends).any(|(old, new)| new.term < old.term);
@@ -103,11 +102,12 @@ impl Watermark {
         }
         self.update_due_us = now.mono_us + UPDATE_EVERY_US;
         self.promise(shards, cluster, now);
-        (1..).zip(&mut self.sites).for_each(|(number, site)| site.review(number, shards));
+        (1..).zip(&mut self.sites).for_each(|(site_id, site)| site.review(site_id, shards));
         let now_ms = now.wall_us / 1000;
         let safe_ms = shards.iter().map(|shard| self.of_shard(shard)).min().unwrap_or(0);
         self.ms = self.ms.max(safe_ms.min(now_ms));
-        let is_behind = self.sites.iter().any(|it| now_ms < it.heard.0 && now.mono_us < it.heard.1);
+        let is_behind =
+            self.sites.iter().any(|it| now_ms < it.reported.0 && now.mono_us < it.reported.1);
         shards.iter_mut().for_each(|shard| shard.is_clock_behind = is_behind);
     }
 
@@ -153,29 +153,29 @@ impl Watermark {
 }
 
 impl Site {
-    fn review(&mut self, number: u64, shards: &[Shard]) {
+    fn review(&mut self, site_id: u64, shards: &[Shard]) {
         let Promise { time_ms, ends, .. } = &self.pending;
-        let all = shards.iter().zip(ends).map(|(shard, end)| status(number, shard, end));
+        let all = shards.iter().zip(ends).map(|(shard, end)| status(site_id, shard, end));
         let status = all.min().filter(|_| self.is_pending && ends.len() == shards.len());
-        if status == Some(Status::Counts) {
+        if status == Some(Status::Effective) {
             self.promised_ms = *time_ms;
         }
-        self.is_pending = status == Some(Status::Waits);
+        self.is_pending = status == Some(Status::Pending);
     }
 }
 
 fn status(site: u64, Shard { replica, engine, .. }: &Shard, end: &LogEnd) -> Status {
     if replica.known_commit().is_none() || replica.term() < end.term {
-        return Status::Waits;
+        return Status::Pending;
     }
     // A block of the current term is applied, and with it all that earlier terms have committed.
     if replica.term() > end.term || replica.leader() != site {
-        return Status::Counts;
+        return Status::Effective;
     }
     match end.index {
-        Some(index) if engine.applied() >= index => Status::Counts,
-        Some(_) => Status::Waits,
-        // It may have stepped down or restarted, and its last blocks may still commit.
+        Some(index) if engine.applied() >= index => Status::Effective,
+        Some(_) => Status::Pending,
+        // The site may have stepped down or restarted, and its last blocks may still commit.
         None => Status::Void,
     }
 }

@@ -10,96 +10,95 @@ use super::shard::Shard;
 use crate::engine::Now;
 use crate::replica::{self, Append};
 
-/// A batch of this size is written without waiting for more, bytes.
+/// A batch of this size is written without waiting for more.
 const WRITE_AT_ONCE_BYTES: usize = 64 * 1024;
-/// Writes that may follow each other without a pause after a quiet period.
+/// The number of writes that may follow each other without a pause after a quiet period.
 const BURST: u64 = 4;
-/// Minimum interval between writes, in halves of the measured write time. So a slow disk (a shared
-/// one, say) gets fewer writes.
+/// A single site's minimum interval between writes, in halves of the measured write time. A slow
+/// disk, such as a shared one, thus gets fewer writes.
 const WRITE_HALVES: u64 = 3;
-/// The same in a cluster, where every payment waits for several disks twice.
-const WRITE_HALVES_AMONG: u64 = 8;
-/// A handful of records, bytes.
+/// Replaces `WRITE_HALVES` in a cluster, where every payment waits for several disks twice.
+const CLUSTER_WRITE_HALVES: u64 = 8;
+/// A write above this size, which is a handful of records, indicates load.
 const BUSY_BYTES: usize = 4096;
-/// A block up to this size probably holds a single record, bytes.
+/// A block up to this size probably holds a single record.
 const LONE_BYTES: usize = 512;
-/// A cluster's writes are no longer paced after this many with one such block.
+/// A cluster's writes are no longer paced after this many writes of a single small block.
 const LONE_WRITES: u8 = 8;
-/// Upper bound of the interval, microseconds.
+/// The longest interval between two writes.
 const INTERVAL_MAX_US: u64 = 2_500;
 
 /// A rate limiter that allows one action per interval on average, and a short burst after a pause,
 /// so that a lone payment is never delayed.
-pub(super) struct Pace {
+pub(super) struct Pacer {
     pub(super) interval_us: u64,
-    /// Lower bound of `interval_us`.
-    least_us: u64,
-    /// Moving average of the write time, microseconds.
+    interval_min_us: u64,
+    /// The moving average of the write time.
     write_us: u64,
     /// The interval between two writes, in halves of `write_us`.
     halves: u64,
     /// When the next small write is due.
     pub(super) due_us: u64,
     last_us: u64,
-    /// Recent writes that gained nothing by waiting.
-    lone: u8,
-    /// More than a handful of records per interval.
+    /// A count of recent writes with a single small block, which gained nothing by waiting.
+    lone_writes: u8,
+    /// Whether more than a handful of records arrive per interval.
     pub(super) busy: bool,
-    /// The threshold for `busy`, bytes. The simulation may set it to 0.
+    /// The threshold for `busy`. The simulation may set it to 0.
     pub(super) busy_bytes: usize,
 }
 
-impl Pace {
+impl Pacer {
     pub(super) fn new(interval_us: u64, alone: bool) -> Self {
         Self {
             interval_us,
-            least_us: interval_us,
+            interval_min_us: interval_us,
             write_us: 0,
-            halves: if alone { WRITE_HALVES } else { WRITE_HALVES_AMONG },
+            halves: if alone { WRITE_HALVES } else { CLUSTER_WRITE_HALVES },
             due_us: 0,
             last_us: 0,
-            lone: 0,
+            lone_writes: 0,
             busy: false,
             busy_bytes: BUSY_BYTES,
         }
     }
 
     /// Adapts the interval to a measured write time, unless pacing is off.
-    pub(super) fn took(&mut self, write_us: u64) {
-        if self.least_us == 0 {
+    pub(super) fn record_write_time(&mut self, write_us: u64) {
+        if self.interval_min_us == 0 {
             return;
         }
         self.write_us = (self.write_us * 15 + write_us.min(INTERVAL_MAX_US)) / 16;
         let wanted = (self.write_us * self.halves / 2).min(INTERVAL_MAX_US);
-        self.interval_us = wanted.max(self.least_us);
+        self.interval_us = wanted.max(self.interval_min_us);
     }
 
-    /// Ends the interval after a write of a single record: nobody is there to share the next one.
-    pub(super) fn carried(&mut self, records: u64, now: Now) {
+    /// Ends the interval after a write of one record: no other caller would share the next write.
+    pub(super) fn on_write(&mut self, records: u64, now: Now) {
         if records == 1 {
             self.due_us = self.due_us.min(now.mono_us);
         }
     }
 
-    /// The same in a cluster. A write costs every site there, so it takes a series of them: that
-    /// is a caller who waits for each response, and not a gap in a steady load.
-    fn carried_blocks(&mut self, blocks: usize, bytes: usize, now: Now) {
-        self.lone = match blocks <= 1 && bytes <= LONE_BYTES {
-            true => (self.lone + 1).min(4 * LONE_WRITES),
-            false => self.lone / 2,
+    /// Like `on_write`, in a cluster. A write costs every site there, so pacing ends only after a
+    /// series of small ones, which indicates a sequential caller and not a gap in a steady load.
+    fn on_cluster_write(&mut self, blocks: usize, bytes: usize, now: Now) {
+        self.lone_writes = match blocks <= 1 && bytes <= LONE_BYTES {
+            true => (self.lone_writes + 1).min(4 * LONE_WRITES),
+            false => self.lone_writes / 2,
         };
-        if self.lone >= LONE_WRITES {
+        if self.lone_writes >= LONE_WRITES {
             self.due_us = self.due_us.min(now.mono_us);
         }
     }
 
-    /// Whether it is too early for `bytes`; large ones never wait.
+    /// Whether it is too early to write `bytes`. Large writes never wait.
     fn is_early(&self, now: Now, bytes: usize) -> bool {
         self.due_us > now.mono_us && bytes < WRITE_AT_ONCE_BYTES
     }
 
-    /// Whether it is too early for `bytes`. When it is not, the next interval begins.
-    pub(super) fn holds(&mut self, now: Now, bytes: usize) -> bool {
+    /// Whether a write of `bytes` must wait. If not, this starts the next interval.
+    pub(super) fn must_wait(&mut self, now: Now, bytes: usize) -> bool {
         if self.is_early(now, bytes) {
             return true;
         }
@@ -113,20 +112,20 @@ impl Pace {
     }
 }
 
-/// Frames on their way to the log, in order.
+/// The queue of frames to append to the log.
 pub(super) struct Writer {
-    /// The shard's position in the worker's list and the item to append, in order.
+    /// The items to append, in order, each with the index of its shard.
     queue: VecDeque<(usize, Append)>,
     /// Payload bytes in `queue`.
     queued_bytes: usize,
     /// Payload bytes appended so far.
     appended_bytes: u64,
-    /// An election waits for what is queued.
+    /// Whether an election waits for the queued frames.
     urgent: bool,
     /// When the last write was started.
     pub(super) submitted_us: u64,
     /// Limits the write rate, because a write costs the same regardless of its size.
-    pub(super) pace: Pace,
+    pub(super) pace: Pacer,
 }
 
 impl Writer {
@@ -137,22 +136,22 @@ impl Writer {
             appended_bytes: 0,
             urgent: false,
             submitted_us: 0,
-            pace: Pace::new(interval_us, alone),
+            pace: Pacer::new(interval_us, alone),
         }
     }
 
     /// Queues a replica's pending appends.
-    pub(super) fn take(&mut self, at: usize, wants: &mut replica::Outputs) {
-        self.urgent |= std::mem::take(&mut wants.urgent);
-        for append in wants.appends.drain(..) {
+    pub(super) fn enqueue(&mut self, at: usize, out: &mut replica::Outputs) {
+        self.urgent |= std::mem::take(&mut out.urgent);
+        for append in out.appends.drain(..) {
             self.queued_bytes += payload_bytes(&append);
             self.queue.push_back((at, append));
         }
     }
 
-    /// Queues the hard state of the shard at position `at` again. Returns `false` if the replica
-    /// has a newer one to write first.
-    pub(super) fn repeat_state(&mut self, at: usize, shard: &mut Shard) -> bool {
+    /// Queues the hard state of the shard at index `at` again. Returns `false` if the replica has a
+    /// newer one to write first.
+    pub(super) fn rewrite_hard_state(&mut self, at: usize, shard: &mut Shard) -> bool {
         let Some(state) = shard.replica.state_again() else { return false };
         self.queued_bytes += crate::replica::HardState::LEN;
         self.queue.push_back((at, Append::HardState(state)));
@@ -161,45 +160,42 @@ impl Writer {
 
     /// Whether it is too early to write the queue. Elections never wait: each of their steps would
     /// be delayed in turn, while the shard has no leader.
-    pub(super) fn holds(&mut self, now: Now) -> bool {
+    pub(super) fn must_wait(&mut self, now: Now) -> bool {
         if self.urgent {
             return false;
         }
-        let holds = self.pace.holds(now, self.queued_bytes);
-        if !holds {
+        let waits = self.pace.must_wait(now, self.queued_bytes);
+        if !waits {
             let blocks = self.queue.iter().filter(|(_, it)| matches!(it, Append::Block(..)));
-            self.pace.carried_blocks(blocks.count(), self.queued_bytes, now);
+            self.pace.on_cluster_write(blocks.count(), self.queued_bytes, now);
         }
-        holds
+        waits
     }
 
-    /// Whether the queue has frames that [`Self::holds`] would let through.
+    /// Whether the queue has frames that [`Self::must_wait`] would let through.
     pub(super) fn is_due(&self, now: Now) -> bool {
         !self.is_empty() && (self.urgent || !self.pace.is_early(now, self.queued_bytes))
     }
 
-    /// Time until the next write is due, microseconds.
+    /// Returns the time until the next write is due.
     pub(super) fn wait_us(&self, now: Now) -> u64 {
         if self.urgent { 0 } else { self.pace.due_us.saturating_sub(now.mono_us) }
     }
 
-    /// Whether nothing waits to be appended.
     pub(super) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// Payload bytes appended since the start.
     pub(super) fn appended_bytes(&self) -> u64 {
         self.appended_bytes
     }
 
-    /// Bytes that wait.
     pub(super) fn queued_bytes(&self) -> usize {
         self.queued_bytes
     }
 
-    /// Appends as many frames as fit into the log's open batch, and tells the replicas their
-    /// positions. Returns the payload bytes appended.
+    /// Appends as many frames as fit into the log's open batch, and reports their positions to the
+    /// replicas. Returns the payload bytes appended.
     pub(super) fn append<D: Disk>(
         &mut self,
         shards: &mut [Shard],
@@ -305,15 +301,15 @@ mod tests {
 
     /// Queues blocks of these sizes, from index 1 on.
     fn queued(sizes: &[usize]) -> Writer {
-        let mut wants = replica::Outputs::default();
+        let mut out = replica::Outputs::default();
         let mut chain = CHAIN_START;
         for (index, bytes) in (1..).zip(sizes) {
             let block = Bytes::from(vec![7; *bytes]);
             chain = chain_next(&chain, &block);
-            wants.appends.push_back(Append::Block(replica::entry(index, 1, block), chain));
+            out.appends.push_back(Append::Block(replica::entry(index, 1, block), chain));
         }
         let mut writer = Writer::new(0, true);
-        writer.take(0, &mut wants);
+        writer.enqueue(0, &mut out);
         writer
     }
 
@@ -330,13 +326,13 @@ mod tests {
     #[test]
     fn a_cluster_stops_pacing_only_after_a_series_of_lone_blocks() {
         let held = |pattern: &[(usize, usize)]| {
-            let (mut pace, mut now, mut held) = (Pace::new(1_000, false), Now::default(), 0);
+            let (mut pace, mut now, mut held) = (Pacer::new(1_000, false), Now::default(), 0);
             for &(blocks, bytes) in pattern.iter().cycle().take(100) {
                 now.mono_us += 300;
-                while pace.holds(now, bytes) {
+                while pace.must_wait(now, bytes) {
                     (now.mono_us, held) = (pace.due_us, held + 1);
                 }
-                pace.carried_blocks(blocks, bytes, now);
+                pace.on_cluster_write(blocks, bytes, now);
             }
             held
         };
@@ -346,10 +342,10 @@ mod tests {
     }
 
     #[test]
-    fn a_block_waits_for_a_batch_that_has_room_and_the_largest_fills_one() {
+    fn a_block_waits_for_a_batch_with_space_and_the_largest_fills_one() {
         let mut log = log();
         let max = log.payload_max();
-        // Without the room that is kept for commit indexes beside other frames.
+        // The largest blocks also use the space that is otherwise reserved for commit indexes.
         let sizes = [100, max - 1, max, 300, 200];
         let mut writer = queued(&sizes);
         for taken in [100, max - 1, max, 500] {
@@ -368,7 +364,7 @@ mod tests {
         let error = step(&mut writer, &mut log).unwrap_err();
         let max = log.payload_max();
         assert!(
-            matches!(error, WorkerError::Log(LogError::PayloadTooLarge { max: told }) if told == max),
+            matches!(error, WorkerError::Log(LogError::PayloadTooLarge { max: got }) if got == max),
             "{error}"
         );
     }
@@ -379,18 +375,18 @@ mod tests {
 
     #[test]
     fn without_an_interval_nothing_is_held_back() {
-        let mut pace = Pace::new(0, true);
-        (0..200).for_each(|_| pace.took(50_000));
-        assert!((0..100).all(|_| !pace.holds(at(1_000_000), 1)));
+        let mut pace = Pacer::new(0, true);
+        (0..200).for_each(|_| pace.record_write_time(50_000));
+        assert!((0..100).all(|_| !pace.must_wait(at(1_000_000), 1)));
     }
 
     #[test]
     fn lone_writes_are_never_held_and_shared_ones_are() {
-        let mut pace = Pace::new(450, true);
+        let mut pace = Pacer::new(450, true);
         let mut is_held = |step: u64, records| {
             let now = at(1_000_000 + 100 * step);
-            let held = pace.holds(now, 200);
-            pace.carried(records, now);
+            let held = pace.must_wait(now, 200);
+            pace.on_write(records, now);
             held
         };
         assert!((0..100).all(|step| !is_held(step, 1)));
@@ -398,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn dear_writes_are_asked_for_less_often_and_most_so_among_several_sites() {
+    fn slow_writes_are_paced_more_especially_in_a_cluster() {
         for (alone, write_us, every_us) in [
             (true, 100, 600),
             (true, 800, 1_200),
@@ -406,16 +402,16 @@ mod tests {
             (false, 100, 600),
             (false, 300, 1_200),
         ] {
-            let mut pace = Pace::new(600, alone);
-            // The average creeps: rounded down it stays a little below.
-            (0..200).for_each(|_| pace.took(write_us));
+            let mut pace = Pacer::new(600, alone);
+            // The moving average converges slowly, and rounding keeps it a little too low.
+            (0..200).for_each(|_| pace.record_write_time(write_us));
             // A burst is spent first.
             let start = 1_000_000;
-            assert!((0..=BURST).all(|_| !pace.holds(at(start), 1)));
+            assert!((0..=BURST).all(|_| !pace.must_wait(at(start), 1)));
             let due = pace.due_us - start;
             assert!(due <= every_us && due + 120 >= every_us, "{alone} {write_us}: {due}");
-            assert!(pace.holds(at(start + due - 1), 1) && !pace.holds(at(start + due), 1));
-            assert!(!pace.holds(at(start + due), WRITE_AT_ONCE_BYTES), "much never waits");
+            assert!(pace.must_wait(at(start + due - 1), 1) && !pace.must_wait(at(start + due), 1));
+            assert!(!pace.must_wait(at(start + due), WRITE_AT_ONCE_BYTES), "much never waits");
         }
     }
 }

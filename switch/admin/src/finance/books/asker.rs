@@ -2,7 +2,7 @@
 
 use super::parameters;
 use crate::auth::access::Caller;
-use crate::bookkeeper::questions::{Asker, Parameters};
+use crate::bookkeeper::queries::{Parameters, Querier};
 use crate::config::GatewayEntry;
 use crate::http::CALLER;
 use crate::http::server::Peer;
@@ -19,7 +19,7 @@ use switch_base::merchants::directory::{contains, mapped};
 
 /// A question, and for whom it is asked.
 pub(crate) struct Asked<W> {
-    pub(super) asker: Asker,
+    pub(super) asker: Querier,
     pub(super) parameters: Parameters,
     who: PhantomData<W>,
 }
@@ -29,7 +29,7 @@ pub(crate) trait Who: Send + 'static {
     fn asker(
         parts: &mut Parts,
         site: &Context,
-    ) -> impl Future<Output = Result<Asker, Refusal>> + Send;
+    ) -> impl Future<Output = Result<Querier, Refusal>> + Send;
 }
 
 impl<W: Who> FromRequestParts<Arc<Context>> for Asked<W> {
@@ -46,8 +46,8 @@ impl<W: Who> FromRequestParts<Arc<Context>> for Asked<W> {
 pub(crate) struct Operator;
 
 impl Who for Operator {
-    async fn asker(_: &mut Parts, _: &Context) -> Result<Asker, Refusal> {
-        Ok(Asker::Operator)
+    async fn asker(_: &mut Parts, _: &Context) -> Result<Querier, Refusal> {
+        Ok(Querier::Operator)
     }
 }
 
@@ -56,11 +56,11 @@ impl Who for Operator {
 pub(crate) struct Merchant;
 
 impl Who for Merchant {
-    async fn asker(parts: &mut Parts, site: &Context) -> Result<Asker, Refusal> {
+    async fn asker(parts: &mut Parts, site: &Context) -> Result<Querier, Refusal> {
         let delegate = Delegate::of(parts, site).await?;
         // Without books nothing is refused for good: another site may know the merchant better.
         site.books.questions()?;
-        delegate.authorise(site).await.map(Asker::Merchant)
+        delegate.authorise(site).await.map(Querier::Merchant)
     }
 }
 

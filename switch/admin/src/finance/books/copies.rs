@@ -4,7 +4,7 @@
 use super::answer;
 use crate::api::percent_encode;
 use crate::bookkeeper::copies::{Copied, Progress};
-use crate::bookkeeper::questions::{Asker, QuestionError};
+use crate::bookkeeper::queries::{Querier, ReportError};
 use crate::bookkeeper::{View, changes};
 use crate::client::ClientError;
 use crate::finance::statement::{parse_day, sites};
@@ -41,7 +41,7 @@ pub(crate) struct TrailPart {
 pub(crate) async fn trail(State(site): Site, query: Query) -> Routed {
     let after = query.optional("after")?.unwrap_or_default();
     let part = read(&site, query.number("as_of")?, move |view| {
-        changes::part(view.dir(), &after).map_err(QuestionError::Changes)
+        changes::read_part(view.dir(), &after).map_err(ReportError::Changes)
     });
     let (lines, next) = part.await?.unwrap_or_default();
     Ok(json(&TrailPart { lines, next }))
@@ -60,13 +60,13 @@ pub(crate) async fn tags(State(site): Site, query: Query) -> Routed {
 async fn read<T: Send + 'static>(
     site: &Context,
     as_of: u64,
-    work: impl FnOnce(&View) -> Result<T, QuestionError> + Send + 'static,
+    work: impl FnOnce(&View) -> Result<T, ReportError> + Send + 'static,
 ) -> Result<T, Refusal> {
-    let checked = move |view: &View| match view.as_of() < Some(as_of) || view.is_filling() {
-        true => Err(QuestionError::Incomplete),
+    let checked = move |view: &View| match view.as_of() < Some(as_of) || view.is_backfilling() {
+        true => Err(ReportError::Incomplete),
         false => work(view),
     };
-    answer(site.books.questions()?.ask(Asker::Operator, checked)).await
+    answer(site.books.questions()?.run(Querier::Operator, checked)).await
 }
 
 /// Asks each member after a start, and whenever the books have a new gap.
@@ -75,7 +75,7 @@ pub(crate) async fn keep(site: Arc<Context>) {
     let (mut outcomes, mut backoff) = (HashMap::new(), Duration::ZERO);
     loop {
         // The pause lets the others' books pass this time.
-        let (gaps, as_of) = (view.copies().gaps(), view.as_of().filter(|_| !view.is_filling()));
+        let (gaps, as_of) = (view.copies().gaps(), view.as_of().filter(|_| !view.is_backfilling()));
         sleep(PAUSE).await;
         let mut others = sites(&site).1;
         others.retain(|other| outcomes.get(other) != Some(&Ok(gaps)));
@@ -171,18 +171,15 @@ impl Pull<'_> {
     /// Keeps the disk off the admin server's thread.
     async fn local<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&View) -> Result<T, QuestionError> + Send + 'static,
+        work: impl FnOnce(&View) -> Result<T, ReportError> + Send + 'static,
     ) -> Result<T, String> {
         read(self.site, 0, work).await.map_err(|refusal| refusal.message)
     }
 }
 
 /// The files for which that site may have tags, and whether each is sealed.
-fn remaining(
-    view: &View,
-    other: u16,
-) -> Result<(Progress, BTreeMap<FileName, bool>), QuestionError> {
-    let progress = Progress::open(view, other).map_err(QuestionError::Changes)?;
+fn remaining(view: &View, other: u16) -> Result<(Progress, BTreeMap<FileName, bool>), ReportError> {
+    let progress = Progress::open(view, other).map_err(ReportError::Changes)?;
     let (books, live) = view.live(None)?;
     let mut files = BTreeMap::from_iter(live.growing.iter().map(|file| (file.name(), false)));
     for day in books.days()? {

@@ -1,7 +1,7 @@
 //! Reads the query string of a question to the books. Nothing in it is ignored: a misspelt filter
 //! would widen the answer.
 
-use crate::bookkeeper::questions::{Asker, Parameters};
+use crate::bookkeeper::queries::{Parameters, Querier};
 use crate::shared::request::{self, Refusal, percent_decode};
 use protocol::id::{MchId, OutTradeNo};
 
@@ -42,11 +42,13 @@ impl Named {
     }
 
     /// The payment that is asked about. A merchant cannot name another one.
-    pub(super) fn payment(&mut self, asker: Asker) -> Result<(MchId, OutTradeNo), Refusal> {
+    pub(super) fn payment(&mut self, asker: Querier) -> Result<(MchId, OutTradeNo), Refusal> {
         let missing = |name| Refusal::bad_request(format!("{name}: it is missing"));
         let mch_id = match asker {
-            Asker::Merchant(mch_id) => mch_id,
-            Asker::Operator => self.take("mch", request::mch_id)?.ok_or_else(|| missing("mch"))?,
+            Querier::Merchant(mch_id) => mch_id,
+            Querier::Operator => {
+                self.take("mch", request::mch_id)?.ok_or_else(|| missing("mch"))?
+            }
         };
         let number = self.take("out_trade_no", request::out_trade_no)?;
         Ok((mch_id, number.ok_or_else(|| missing("out_trade_no"))?))

@@ -96,7 +96,7 @@ impl Account<'_> {
     async fn await_books(&self) -> Result<(), Refusal> {
         let books = self.site.control.books().ok_or_else(|| unknown("this site keeps no books"))?;
         let (needed_ms, until) = (now_ms(), Instant::now() + WAIT_MAX);
-        while books.is_filling() || books.as_of() < Some(needed_ms) {
+        while books.is_backfilling() || books.as_of() < Some(needed_ms) {
             if Instant::now() > until {
                 return Err(unknown("the books are behind; retry later"));
             }

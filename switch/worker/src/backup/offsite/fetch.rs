@@ -8,29 +8,29 @@ use std::path::{Path, PathBuf};
 use super::{Folder, Remote, folders, superseded};
 use crate::backup::manifest::Manifest;
 use crate::backup::repository::Repository;
-use crate::backup::restore::choose;
-use crate::backup::tail::{self, Chain, TAILS};
+use crate::backup::restore::choose_manifest;
+use crate::backup::tail::{self, TAILS, TailChain};
 use crate::backup::{Error, index, require_empty, write_file};
 
 /// Marks a directory whose content a download may replace.
 const MARKER: &str = ".fetched";
-/// Names do not tell a tail's time, so those up to a given time are downloaded in such steps.
+/// The batch size when downloading tails up to a given time, which their names do not show.
 const TAILS_PER_STEP: usize = 64;
 
 /// Which backup to download. By default, the one that reaches furthest.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Wanted<'a> {
+pub struct Selection<'a> {
     /// The cluster's ID.
     pub cluster: u64,
     /// The remote folder.
     pub folder: Option<&'a str>,
-    /// The number of the manifest.
+    /// The sequence number of the manifest.
     pub number: Option<u64>,
     /// The time to reach, Unix milliseconds.
     pub until_ms: Option<u64>,
 }
 
-impl Wanted<'_> {
+impl Selection<'_> {
     fn is_reached(&self, head: &Manifest) -> bool {
         self.until_ms.is_some_and(|until_ms| head.time_ms >= until_ms)
     }
@@ -43,17 +43,17 @@ struct Candidate<'a> {
     /// How far its tails reach without a gap.
     head: Manifest,
     /// The [`Manifest::progress`] of its last tail, which may follow a gap.
-    listed: u64,
+    listed_progress: u64,
 }
 
 /// Replaces the backup in `dir`, and returns its folder. `report` gets a line about each folder.
 ///
 /// # Errors
-/// Also if any folder is unreadable, since it could be the best. A second call keeps the objects.
+/// Any unreadable folder is an error, since it could be the best. A retry keeps the objects.
 pub fn fetch(
     remote: &dyn Remote,
     dir: &Path,
-    wanted: Wanted<'_>,
+    wanted: Selection<'_>,
     report: &mut dyn FnMut(&str),
 ) -> Result<String, Error> {
     if !dir.join(MARKER).exists() {
@@ -72,7 +72,12 @@ pub fn fetch(
                 let head = download_tails(folder, &root, &tails, wanted)?;
                 let listed = tails.last().and_then(|it| tail::progress(it.file_name()?.to_str()?));
                 report(&format!("{name} reaches {}", books::rfc3339(head.time_ms, 0)));
-                candidates.push(Candidate { folder, root, head, listed: listed.unwrap_or(0) });
+                candidates.push(Candidate {
+                    folder,
+                    root,
+                    head,
+                    listed_progress: listed.unwrap_or(0),
+                });
             }
             Err(why) => report(&format!("{name} {why}")),
         }
@@ -89,11 +94,11 @@ pub fn fetch(
 
 fn best<'a>(
     mut candidates: Vec<Candidate<'a>>,
-    wanted: Wanted<'_>,
+    wanted: Selection<'_>,
     dir: &Path,
 ) -> Result<Candidate<'a>, Error> {
-    // Positions order the copies of one log, whatever the sites' clocks say. Of those that reach the
-    // wanted time, the shortest overshoots it least.
+    // Log positions order the copies of one log, regardless of the sites' clocks. Of the copies
+    // that reach the wanted time, the shortest overshoots it least.
     candidates.sort_by_key(|Candidate { head, .. }| {
         let is_reached = wanted.is_reached(head);
         let progress = if is_reached { u64::MAX - head.progress() } else { head.progress() };
@@ -103,7 +108,7 @@ fn best<'a>(
     let best = candidates.pop().ok_or_else(none)?;
     let has_more = |other: &&Candidate<'_>| {
         other.head.origin.newest_restore == best.head.origin.newest_restore
-            && other.listed > best.head.progress()
+            && other.listed_progress > best.head.progress()
     };
     match candidates.iter().find(has_more).filter(|_| !wanted.is_reached(&best.head)) {
         None => Ok(best),
@@ -119,10 +124,14 @@ fn best<'a>(
 }
 
 /// The inner error says why the folder does not qualify.
-fn find_root(folder: &Folder<'_>, wanted: Wanted<'_>) -> Result<Result<Manifest, String>, Error> {
+fn find_root(
+    folder: &Folder<'_>,
+    wanted: Selection<'_>,
+) -> Result<Result<Manifest, String>, Error> {
     let mut numbers = Vec::from_iter(folder.manifests()?.into_keys());
     numbers.retain(|number| wanted.number.is_none_or(|wanted| wanted == *number));
-    let Some(number) = choose(&numbers, wanted.until_ms, |number| folder.root(number))? else {
+    let Some(number) = choose_manifest(&numbers, wanted.until_ms, |number| folder.root(number))?
+    else {
         return Ok(Err("has no such backup".into()));
     };
     let root = folder.root(number)?;
@@ -136,17 +145,17 @@ fn find_root(folder: &Folder<'_>, wanted: Wanted<'_>) -> Result<Result<Manifest,
     })
 }
 
-/// Returns how far they reach.
+/// Downloads the tails, and returns the position that they reach.
 fn download_tails(
     folder: &Folder<'_>,
     root: &Manifest,
     tails: &[PathBuf],
-    wanted: Wanted<'_>,
+    wanted: Selection<'_>,
 ) -> Result<Manifest, Error> {
     let (mut head, mut last) = (root.head(), None);
     for step in tails.chunks(wanted.until_ms.map_or(usize::MAX, |_| TAILS_PER_STEP)) {
         let downloaded = folder.download(step);
-        let mut chain = Chain::find(&folder.dir, &head, wanted.until_ms)?;
+        let mut chain = TailChain::find(&folder.dir, &head, wanted.until_ms)?;
         (head, last) = (chain.head, chain.files.pop().or(last));
         if wanted.is_reached(&head) {
             // A restore without `--until` must end here too.

@@ -1,5 +1,5 @@
 //! Off-site storage (docs/operate/offsite-backup.md). It has a folder for each backup directory,
-//! with the same layout. Folders share nothing, so sites that upload at once never meet.
+//! with the same layout. Folders share nothing, so sites that upload at once never conflict.
 
 mod fetch;
 mod prune;
@@ -10,7 +10,7 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-pub use fetch::{Wanted, fetch};
+pub use fetch::{Selection, fetch};
 pub use prune::{Pruned, prune};
 
 use super::Error;
@@ -18,10 +18,10 @@ use super::manifest::{Manifest, Object, Sha};
 use super::repository::{Repository, Store, manifest_number};
 use super::tail::{self, TAILS, Tail};
 
-/// What to do with some files.
+/// The operation of a [`Remote::transfer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Store them. Some may be there already.
+    /// Store the files at the remote. Some may be there already.
     Upload,
     /// Replace the local files. Those that the remote lacks may be skipped.
     Download,
@@ -34,7 +34,7 @@ pub trait Remote {
     /// Acts on these files below `dir`, in any order.
     ///
     /// # Errors
-    /// Any of them may be unchanged or incomplete.
+    /// The transfer failed. Any of the files may be unchanged or incomplete.
     fn transfer(
         &self,
         action: Action,
@@ -46,20 +46,20 @@ pub trait Remote {
     /// The names of the folders.
     ///
     /// # Errors
-    /// The list may be incomplete.
+    /// The remote did not return a complete list.
     fn folders(&self, dir: &Path) -> Result<Vec<String>, Error>;
 
     /// All files below the subdirectory `part` of a folder, with their lengths.
     ///
     /// # Errors
-    /// The list may be incomplete.
+    /// The remote did not return a complete list.
     fn list(&self, folder: &str, dir: &Path, part: &str) -> Result<Vec<(String, u64)>, Error>;
 }
 
-/// All folders, or the one that is named. The newest comes first.
+/// Returns all folders, newest first, or just the folder `only`.
 ///
 /// # Errors
-/// There is none. That also stops a program that can only upload from being asked for more.
+/// There is no such folder. This also prevents further calls to a program that can only upload.
 pub fn folders(remote: &dyn Remote, dir: &Path, only: Option<&str>) -> Result<Vec<String>, Error> {
     let mut names = remote.folders(dir)?;
     let only = only.map(|name| name.trim_end_matches('/'));
@@ -76,7 +76,7 @@ pub fn folders(remote: &dyn Remote, dir: &Path, only: Option<&str>) -> Result<Ve
     Ok(names)
 }
 
-/// The objects in a folder. An incomplete one has another length, and so differs.
+/// Lists a folder's objects. An incomplete one has the wrong length, so it matches no manifest.
 pub(super) fn stored_objects(
     remote: &dyn Remote,
     folder: &str,
@@ -121,7 +121,7 @@ impl<'a> Folder<'a> {
         missing.map_or(Ok(()), |file| Err(Error::damaged(file, "is missing at the remote")))
     }
 
-    /// Skips those that are here already.
+    /// Downloads the objects that are missing or incomplete locally.
     fn download_objects(&self, objects: &[Object]) -> Result<(), Error> {
         let lacking = |object: &Object| {
             let path = self.local.object_path(object);

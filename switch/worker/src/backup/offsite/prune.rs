@@ -21,7 +21,7 @@ use crate::backup::repository::Store;
 use crate::backup::{Error, index, write_file};
 
 const JOURNALS: &str = "pruning";
-/// Complete backups that are kept whatever their age.
+/// The number of complete backups that are kept regardless of age.
 const COMPLETE_MIN: usize = 3;
 /// Manifests are read in batches of this size. One of format 1 can have 100 MB.
 const BATCH_BYTES: u64 = 64 << 20;
@@ -33,14 +33,15 @@ pub struct Pruned {
     pub kept: Vec<u64>,
     /// The time of the oldest of them, Unix milliseconds.
     pub since_ms: u64,
-    /// Those of them that were found to lack objects. Only the newest and oldest are checked.
+    /// The kept backups that lack objects. Only the newest and oldest are checked.
     pub incomplete: Vec<u64>,
-    /// The numbers of deleted manifests, objects and tails.
+    /// The counts of deleted manifests, objects and tails.
     pub deleted: [usize; 3],
 }
 
-/// Keeps what restores any time in the `period_ms` before the newest backup, or before `now_ms` if
-/// that is earlier. `None`: the folder has no backup of format 2, so no deletion is safe.
+/// Deletes backups, but keeps enough to restore any time in the `period_ms` before the newest
+/// backup, or before `now_ms` if that is earlier. Returns `None` if the folder has no backup of
+/// format 2, because no deletion is then safe.
 ///
 /// # Errors
 /// [`Error`]. Nothing is deleted after a failed read.
@@ -56,7 +57,7 @@ pub fn prune(
     let newest = manifests.keys().next_back().map(|number| folder.root(*number)).transpose()?;
     let Some(newest) = newest.filter(|root| root.index.is_some()) else { return Ok(None) };
     let mut plan = Plan {
-        // After the manifests, which are uploaded after their objects.
+        // Objects are listed after the manifests, because they are uploaded before them.
         stored: stored_objects(remote, &folder.name, &folder.dir)?,
         cutoff_ms: newest.time_ms.min(now_ms).saturating_sub(period_ms),
         oldest: newest.head(),
@@ -87,7 +88,7 @@ struct Plan {
     cutoff_ms: u64,
     /// The number of kept backups that are known to be complete.
     complete: usize,
-    /// Whether one of those is as old as the cutoff.
+    /// Whether a kept, complete backup is at least as old as the cutoff.
     covers_period: bool,
     incomplete: Vec<u64>,
     kept: Vec<u64>,
@@ -112,7 +113,7 @@ impl Plan {
             for (number, path) in batch.iter().zip(paths) {
                 let root = folder.local.root(**number)?;
                 fs::remove_file(&path).map_err(Error::io(&path))?;
-                if self.keeps(folder, &root)? {
+                if self.should_keep(folder, &root)? {
                     self.kept.push(root.number);
                     if root.progress() <= self.oldest.progress() {
                         self.oldest = root.head();
@@ -131,8 +132,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Gets the manifests from the newest to the oldest.
-    fn keeps(&mut self, folder: &Folder<'_>, root: &Manifest) -> Result<bool, Error> {
+    /// Decides whether to keep a backup. Must be called from the newest to the oldest.
+    fn should_keep(&mut self, folder: &Folder<'_>, root: &Manifest) -> Result<bool, Error> {
         let is_old = root.time_ms <= self.cutoff_ms;
         if self.complete >= COMPLETE_MIN && (self.covers_period || !is_old) {
             return Ok(!is_old);

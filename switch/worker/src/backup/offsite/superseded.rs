@@ -1,4 +1,4 @@
-//! Rejects a folder that only an outdated configuration or a manifest's number has selected.
+//! Rejects a stale folder that an old configuration or an explicit backup number has selected.
 
 use std::path::Path;
 
@@ -27,7 +27,7 @@ pub(super) fn check(
             })
         } else {
             // Without a number, the choice has already compared the folders of this cluster.
-            (is_by_number && reach(other, &root)? > reach(chosen, &own)?)
+            (is_by_number && recency(other, &root)? > recency(chosen, &own)?)
                 .then(|| format!("--folder {name}, which numbers its backups separately"))
         };
         if let Some(remedy) = remedy {
@@ -40,21 +40,21 @@ pub(super) fn check(
     Ok(())
 }
 
-/// A restore changes the cluster's ID, but keeps its cell and keys.
+/// Whether two backups share a cell and a key. A restore keeps both, but not the cluster ID.
 fn is_related(one: &Manifest, other: &Manifest) -> bool {
     let cell = |it: &Manifest| u64::from_str_radix(&it.origin.cluster, 16).map(Cell::of_cluster);
     cell(one) == cell(other)
         && one.kek_check.split(',').any(|key| crate::secret::has_keys(&other.kek_check, key))
 }
 
-/// Skips damaged manifests, which are the usual reason to ask for a number.
+/// Returns the newest intact manifest. Damage is the usual reason to choose a backup by number.
 fn newest(folder: &Folder<'_>) -> Result<Option<Manifest>, Error> {
     let mut roots = folder.manifests()?.into_keys().rev().map(|number| folder.root(number));
     roots.find(|root| !matches!(root, Err(Error::Damaged { .. }))).transpose()
 }
 
-/// Orders the folders of one cluster, whatever the sites' clocks say.
-fn reach(folder: &Folder<'_>, root: &Manifest) -> Result<(u64, u64), Error> {
+/// Returns a key that orders the folders of one cluster, regardless of the sites' clocks.
+fn recency(folder: &Folder<'_>, root: &Manifest) -> Result<(u64, u64), Error> {
     let tails = folder.list(TAILS)?.into_iter().filter_map(|(name, _)| tail::progress(&name));
     Ok((root.origin.newest_restore, tails.fold(root.progress(), u64::max)))
 }

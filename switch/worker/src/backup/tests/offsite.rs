@@ -12,7 +12,7 @@ const FOLDER: &str = "a";
 /// Remote storage in a directory.
 pub(super) struct Bucket {
     pub(super) to: tempfile::TempDir,
-    /// Files and listings, after which it fails.
+    /// How many more file transfers and listings succeed.
     pub(super) files_left: Cell<usize>,
     pub(super) can_list: bool,
     pub(super) log: RefCell<Vec<(Action, PathBuf, u64)>>,
@@ -92,7 +92,7 @@ impl Remote for Bucket {
     }
 }
 
-/// Lets something else happen before the first such action on a file of that subdirectory.
+/// A remote that runs `meanwhile` before the first action that matches `before`.
 struct Stalled<'a> {
     bucket: &'a Bucket,
     before: (Action, &'a str),
@@ -136,7 +136,7 @@ impl Fixture {
     /// Ships a backup on each of six days, with tails before and after. The first has format 1.
     fn after_six_days(bucket: &Bucket) -> Self {
         let mut fixture = Self::new(0);
-        let mut follower = Follower::open(fixture.dir.path()).unwrap();
+        let mut writer = TailWriter::open(fixture.dir.path()).unwrap();
         for day in 1..=6 {
             fixture.start_ms = day as u64 * DAY_MS;
             fixture.level = if day == 1 { Level::WINDOWS } else { Level::NEWEST };
@@ -147,8 +147,8 @@ impl Fixture {
                 put(&fixture.books_file(&format!("lost/{day}-{n}")), &[n, day as u8])
             });
             fixture.ship(bucket, FOLDER).unwrap();
-            fixture.follow(&mut follower, day + 1);
-            follower.ship(bucket).unwrap();
+            fixture.write_tail(&mut writer, day + 1);
+            writer.ship(bucket).unwrap();
         }
         fixture
     }
@@ -162,7 +162,7 @@ impl Fixture {
 
     /// Restores each manifest at the remote, with all later tails. Returns their numbers.
     fn restore_all(&self, bucket: &Bucket, blocks: usize) -> Vec<u64> {
-        let numbers = Repository::reader(&bucket.folder()).numbers().unwrap();
+        let numbers = Repository::reader(&bucket.folder()).manifest_numbers().unwrap();
         for number in &numbers {
             let (_dir, config) = self.target();
             let _destination = Destination::prepare(&config).unwrap();
@@ -174,7 +174,7 @@ impl Fixture {
     }
 
     fn fetch(&self, bucket: &Bucket, dir: &Path, until_ms: Option<u64>) -> Result<String, Error> {
-        let wanted = Wanted { cluster: self.config.cluster, until_ms, ..Wanted::default() };
+        let wanted = Selection { cluster: self.config.cluster, until_ms, ..Selection::default() };
         fetch(bucket, dir, wanted, &mut |line| println!("{line}"))
     }
 }
@@ -183,7 +183,8 @@ impl Fixture {
 #[track_caller]
 fn assert_no_garbage(dir: &Path) {
     let repository = Repository::reader(dir);
-    let manifests = repository.numbers().unwrap().into_iter().map(|it| repository.manifest(it));
+    let manifests =
+        repository.manifest_numbers().unwrap().into_iter().map(|it| repository.manifest(it));
     let objects = manifests.flat_map(|it| Vec::from_iter(it.unwrap().objects().copied()));
     assert_eq!(tree(&dir.join("objects")).len(), HashSet::<Object>::from_iter(objects).len());
     assert_eq!(names(&dir.join("pruning")).unwrap(), [""; 0]);
@@ -230,7 +231,7 @@ fn pruning_that_is_killed_at_any_step_leaves_only_whole_backups_and_is_completed
         if !states.insert(Vec::from_iter(tree(&bucket.folder()).into_keys())) && result.is_err() {
             continue;
         }
-        let numbers = Repository::reader(&bucket.folder()).numbers().unwrap();
+        let numbers = Repository::reader(&bucket.folder()).manifest_numbers().unwrap();
         assert!(numbers.ends_with(&[4, 5, 6]), "{numbers:?}");
         for number in numbers {
             // Checks all objects and tails. A restore adds little, and is slow.
@@ -326,7 +327,7 @@ fn a_tail_that_is_ahead_in_only_one_shard_is_kept_and_fetched() {
         manifest
     };
     let bucket = Bucket::new();
-    let (dir, _follower) = (bucket.folder(), Follower::open(&bucket.folder()).unwrap());
+    let (dir, _follower) = (bucket.folder(), TailWriter::open(&bucket.folder()).unwrap());
     for shards in [[(0, 1), (0, 1)], [(1, 3), (1, 6)], [(3, 9), (6, 9)]] {
         Tail::create(&dir).unwrap().commit(&dir, &manifest(shards)).unwrap();
     }
@@ -334,7 +335,7 @@ fn a_tail_that_is_ahead_in_only_one_shard_is_kept_and_fetched() {
     Repository::writer(&dir).unwrap().commit(&full).unwrap();
     assert_eq!(prune_days(&bucket, 0).unwrap().unwrap().deleted, [0, 0, 1]);
     let copy = tempfile::tempdir().unwrap();
-    fetch(&bucket, copy.path(), Wanted::default(), &mut |_| {}).unwrap();
+    fetch(&bucket, copy.path(), Selection::default(), &mut |_| {}).unwrap();
     assert_eq!(tree(&copy.path().join("tails")).len(), 2);
     Backup::open(copy.path(), None).unwrap();
 }
@@ -350,7 +351,7 @@ fn a_fetch_takes_one_backup_and_its_tails_also_by_time() {
         (Some(DAY_MS + blocks(1)), 1, blocks(1)),
     ] {
         fixture.fetch(&bucket, copy, until_ms).unwrap();
-        assert_eq!(Repository::reader(copy).numbers().unwrap(), [number]);
+        assert_eq!(Repository::reader(copy).manifest_numbers().unwrap(), [number]);
         assert_eq!(Backup::open_until(&bucket.folder(), None, until_ms).unwrap().number(), number);
         assert_no_garbage(copy);
         assert!(names(&copy.join("tails")).unwrap().len() <= 2, "one, and that before the backup");
@@ -386,16 +387,16 @@ fn an_interrupted_fetch_is_not_restored_and_continues() {
 #[test]
 fn a_fetch_chooses_the_folder_of_its_cluster_that_reaches_furthest_without_a_gap() {
     let (bucket, copy) = (Bucket::new(), tempfile::tempdir().unwrap());
-    let (mut fixture, mut follower) = Fixture::followed();
+    let (mut fixture, mut writer) = Fixture::with_tail_writer();
     fixture.ship(&bucket, "tails").unwrap();
-    let (gap, _) = fixture.follow(&mut follower, 3);
+    let (gap, _) = fixture.write_tail(&mut writer, 3);
     let first_dir = std::mem::replace(&mut fixture.dir, tempfile::tempdir().unwrap());
     // The other site's clock is ahead.
     fixture.start_ms = DAY_MS;
     fixture.ship(&bucket, "x-full").unwrap();
     (fixture.dir, fixture.start_ms) = (first_dir, 0);
-    let (_, end) = fixture.follow(&mut follower, 5);
-    follower.ship(&bucket).unwrap();
+    let (_, end) = fixture.write_tail(&mut writer, 5);
+    writer.ship(&bucket).unwrap();
     let foreign = Fixture::new(0);
     foreign.advance(8);
     foreign.ship(&bucket, "z-foreign").unwrap();
@@ -411,7 +412,7 @@ fn a_fetch_chooses_the_folder_of_its_cluster_that_reaches_furthest_without_a_gap
     let error = fixture.fetch(&bucket, copy.path(), None).unwrap_err().to_string();
     assert!(error.starts_with("tails: has newer") && error.ends_with("--folder x-full"), "{error}");
     let cluster = fixture.config.cluster;
-    let wanted = Wanted { cluster, folder: Some("x-full/"), ..Wanted::default() };
+    let wanted = Selection { cluster, folder: Some("x-full/"), ..Selection::default() };
     assert_eq!(fetch(&bucket, copy.path(), wanted, &mut |_| {}).unwrap(), "x-full");
     put(&bucket.to.path().join("tails/manifests/0000000003.json"), b"cut");
     assert!(matches!(fixture.fetch(&bucket, copy.path(), None), Err(Error::Damaged { .. })));
@@ -420,15 +421,15 @@ fn a_fetch_chooses_the_folder_of_its_cluster_that_reaches_furthest_without_a_gap
 #[test]
 fn a_fetch_by_time_chooses_the_folder_that_overshoots_it_least() {
     let (bucket, copy) = (Bucket::new(), tempfile::tempdir().unwrap());
-    let (mut fixture, mut early) = Fixture::followed();
+    let (mut fixture, mut early) = Fixture::with_tail_writer();
     fixture.ship(&bucket, "early").unwrap();
     let mut other_dir = std::mem::replace(&mut fixture.dir, tempfile::tempdir().unwrap());
     fixture.ship(&bucket, "late").unwrap();
-    let mut late = Follower::open(fixture.dir.path()).unwrap();
+    let mut late = TailWriter::open(fixture.dir.path()).unwrap();
     std::mem::swap(&mut fixture.dir, &mut other_dir);
-    let (_, end) = fixture.follow(&mut early, 3);
-    fixture.follow(&mut late, 6);
-    [early, late].into_iter().for_each(|mut follower| follower.ship(&bucket).unwrap());
+    let (_, end) = fixture.write_tail(&mut early, 3);
+    fixture.write_tail(&mut late, 6);
+    [early, late].into_iter().for_each(|mut writer| writer.ship(&bucket).unwrap());
     assert_eq!(fixture.fetch(&bucket, copy.path(), Some(end)).unwrap(), "early");
     fixture.assert_reaches(copy.path(), None, end);
     assert_eq!(fixture.fetch(&bucket, copy.path(), Some(end + 1)).unwrap(), "late");
@@ -447,7 +448,7 @@ fn an_older_folder_needs_an_explicit_choice() {
     fixture.ship(&bucket, "new").unwrap();
     let cluster = fixture.config.cluster;
     let take = |number, folder| {
-        let wanted = Wanted { cluster, number, folder, until_ms: None };
+        let wanted = Selection { cluster, number, folder, until_ms: None };
         fetch(&bucket, copy.path(), wanted, &mut |_| {}).unwrap_or_else(|it| it.to_string())
     };
     let repository = Repository::reader(&bucket.to.path().join("new"));
@@ -476,7 +477,7 @@ fn an_older_folder_needs_an_explicit_choice() {
             assert!(if is_successor { result.ends_with("--folder old") } else { result == "old" });
         }
         assert_eq!(take(None, Some("old")), "old");
-        let wanted = Wanted { cluster: other, ..Wanted::default() };
+        let wanted = Selection { cluster: other, ..Selection::default() };
         let is_current = newest_restore > 0 || time_ms >= old_ms;
         assert_eq!(fetch(&bucket, copy.path(), wanted, &mut |_| {}).is_ok(), is_current);
     }
@@ -498,7 +499,7 @@ fn a_loss_at_the_remote_is_reported_and_repaired_even_after_a_failed_listing() {
         assert_eq!(finds_loss(&fixture, &bucket), is_found);
     }
     let remote = Repository::reader(&bucket.folder());
-    let newest = remote.manifest(remote.numbers().unwrap().pop().unwrap()).unwrap();
+    let newest = remote.manifest(remote.manifest_numbers().unwrap().pop().unwrap()).unwrap();
     fs::remove_file(remote.object_path(newest.objects().next().unwrap())).unwrap();
     for is_found in [true, false] {
         fixture.start_ms += DAY_MS;

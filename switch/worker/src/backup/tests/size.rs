@@ -1,4 +1,4 @@
-//! The bytes of a backup follow the new data, not the amount of old data.
+//! Tests that a backup's size depends on the new data, not on the amount of old data.
 
 use std::collections::HashMap;
 
@@ -10,11 +10,11 @@ use super::super::repository::compress;
 use super::offsite::{Bucket, put};
 use super::*;
 
-/// Counts the bytes of new objects.
+/// An in-memory store that counts the bytes of new objects.
 #[derive(Default)]
-struct Memory(RefCell<HashMap<Object, Vec<u8>>>, Cell<u64>);
+struct MemoryStore(RefCell<HashMap<Object, Vec<u8>>>, Cell<u64>);
 
-impl Store for Memory {
+impl Store for MemoryStore {
     fn put(&self, content: &[u8]) -> Result<Object, Error> {
         let (object, _) = compress(content).unwrap();
         if self.0.borrow_mut().insert(object, content.into()).is_none() {
@@ -50,7 +50,7 @@ fn a_manifest_costs_about_the_same_after_a_long_history() {
     let [(young_plain, young), (old_plain, old)] = [200, 6_400].map(|rounds| {
         let mut manifest = Manifest { shards: vec![Shard::default(); 12], ..Manifest::default() };
         (0..rounds).for_each(|_| grow(&mut manifest));
-        let store = Memory::default();
+        let store = MemoryStore::default();
         index::pack(&store, &manifest, 128).unwrap();
         store.1.set(0);
         grow(&mut manifest);
@@ -65,17 +65,16 @@ fn a_manifest_costs_about_the_same_after_a_long_history() {
     assert!(old_plain > 30 * young_plain && old < 3 * young && old < 250_000, "{young} {old}");
 }
 
-/// Some record of the fixture's books.
-fn a_line(fixture: &Fixture) -> Line {
+fn sample_record(fixture: &Fixture) -> Line {
     fixture.scene.borrow_mut().book_all();
     let files = tree(&fixture.books_file("lines"));
     fs::remove_dir_all(fixture.books_file("lines")).unwrap();
-    let first_line = |(path, bytes): (PathBuf, Vec<u8>)| {
+    let first_record = |(path, bytes): (PathBuf, Vec<u8>)| {
         let (day, file) = path.to_str()?.strip_prefix("day=")?.split_once('/')?;
         let name = FileName::parse(day.parse().ok()?, file)?;
         Growing::decode(name, bytes.into()).ok()?.lines().next()
     };
-    files.into_iter().find_map(first_line).unwrap()
+    files.into_iter().find_map(first_record).unwrap()
 }
 
 fn restored_file(fixture: &Fixture, name: &str) -> Vec<u8> {
@@ -90,8 +89,8 @@ fn a_growing_file_of_the_books_costs_only_its_new_records() {
         let (mut fixture, bucket) = (Fixture::new(0), Bucket::new());
         fixture.level = level;
         fixture.advance(8);
-        let line = a_line(&fixture);
-        let name = FileName { day: line.day(), shard: 0, part: Part::Block(1) };
+        let sample = sample_record(&fixture);
+        let name = FileName { day: sample.day(), shard: 0, part: Part::Block(1) };
         let (path, mut file) = (format!("lines/{name}"), Growing::new(name));
         let write = |file: &Growing| {
             put(&fixture.books_file(&path), &file.encode());
@@ -106,7 +105,7 @@ fn a_growing_file_of_the_books_costs_only_its_new_records() {
         };
         let record = |n: usize| {
             let account = Some(noise(n).to_string().into());
-            Line { account, block: Some(n as u64), ..line.clone() }
+            Line { account, block: Some(n as u64), ..sample.clone() }
         };
         let bytes = Vec::from_iter((0..10).map(|round| {
             file.extend(&Vec::from_iter((round * 500..(round + 1) * 500).map(record)));
@@ -139,7 +138,9 @@ fn the_audit_trail_and_the_daily_check_upload_nothing_old() {
     let trail = Vec::from_iter((0..41).flat_map(|n| noise(n).0));
     let objects = |fixture: &Fixture, bucket: &Bucket| {
         fixture.ship(bucket, "a").unwrap();
-        let data = fixture.repository().manifest(fixture.repository().numbers().unwrap()[KEPT - 1]);
+        let data = fixture
+            .repository()
+            .manifest(fixture.repository().manifest_numbers().unwrap()[MANIFESTS_KEPT - 1]);
         let data = Manifest { pages: Vec::new(), ..data.unwrap() };
         let log = bucket.log.take();
         let is_uploaded =
@@ -163,11 +164,11 @@ fn a_large_checkpoint_is_not_stored_again_while_the_blocks_are_smaller() {
     let fixture = Fixture::backed_up();
     let repository = fixture.repository();
     let mut manifest = repository.manifest(1).unwrap();
-    // Stands in for many merchants. A restore finds no item in it.
+    // The padding simulates many merchants. A restore finds no item in it.
     let padding = Vec::from_iter([0xff; 4].into_iter().chain((0..2_000).flat_map(|n| noise(n).0)));
     manifest.shards[0].checkpoint.push(repository.put(&padding).unwrap());
     repository.commit(&manifest).unwrap();
-    let base = |created: Created| repository.manifest(created.number).unwrap().shards[0].base;
+    let base = |created: CreatedBackup| repository.manifest(created.number).unwrap().shards[0].base;
     fixture.advance(7);
     fixture.checkpoint();
     assert_eq!(base(fixture.back_up().unwrap()), manifest.shards[0].base);

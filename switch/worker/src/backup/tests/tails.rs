@@ -2,25 +2,25 @@
 
 use super::super::blocks::{self, Start};
 use super::super::manifest::Shard;
-use super::super::tail::{Chain, Tail};
+use super::super::tail::{Tail, TailChain};
 use super::offsite::Bucket;
 use super::*;
 
 impl Fixture {
-    /// Has a full backup of the first eighth.
-    pub(super) fn followed() -> (Self, Follower) {
+    /// Returns a fixture with a full backup of the log's first eighth, and its tail writer.
+    pub(super) fn with_tail_writer() -> (Self, TailWriter) {
         let fixture = Self::new(0);
-        let mut follower = Follower::open(fixture.dir.path()).unwrap();
-        assert!(matches!(follower.write(&fixture.config, &fixture), Err(Error::Unavailable(_))));
+        let mut writer = TailWriter::open(fixture.dir.path()).unwrap();
+        assert!(matches!(writer.write(&fixture.config, &fixture), Err(Error::Unavailable(_))));
         fixture.advance(1);
         fixture.back_up().unwrap();
-        (fixture, follower)
+        (fixture, writer)
     }
 
     /// Returns the new tail, and its number of blocks, which is also its time.
-    pub(super) fn follow(&self, follower: &mut Follower, eighths: usize) -> (PathBuf, u64) {
+    pub(super) fn write_tail(&self, writer: &mut TailWriter, eighths: usize) -> (PathBuf, u64) {
         self.advance(eighths);
-        follower.write(&self.config, self).unwrap();
+        writer.write(&self.config, self).unwrap();
         (self.dir.path().join(format!("tails/{:020}", self.applied())), self.applied() as u64)
     }
 
@@ -38,30 +38,31 @@ impl Fixture {
 
 #[test]
 fn tails_continue_any_full_backup_with_exactly_the_committed_blocks() {
-    let (fixture, mut follower) = Fixture::followed();
-    assert!(Follower::open(fixture.dir.path()).is_err());
+    let (fixture, mut writer) = Fixture::with_tail_writer();
+    assert!(TailWriter::open(fixture.dir.path()).is_err());
     for eighths in [3, 5, 7] {
-        fixture.scene.borrow_mut().propose_in_vain(&[0xff; 3000]);
+        fixture.scene.borrow_mut().log_uncommitted(&[0xff; 3000]);
         fixture.advance(eighths - 1);
         fixture.checkpoint();
         fixture.back_up().unwrap();
         fixture.advance(eighths);
-        fixture.scene.borrow_mut().propose_in_vain(b"uncommitted");
+        fixture.scene.borrow_mut().log_uncommitted(b"uncommitted");
         fixture.scene.borrow_mut().commit(&[]);
-        fixture.follow(&mut follower, eighths);
+        fixture.write_tail(&mut writer, eighths);
         fixture.assert_restores(None, fixture.applied());
     }
     fixture.assert_restores(Some(2), fixture.applied());
     fixture.back_up().unwrap();
-    fixture.follow(&mut follower, 7);
+    fixture.write_tail(&mut writer, 7);
     assert_eq!(tree(&fixture.dir.path().join("tails")).len(), 2, "one pruned, none while idle");
     fixture.assert_restores(Some(3), fixture.applied());
 }
 
 #[test]
 fn a_missing_or_corrupt_tail_is_an_error_unless_the_loss_is_accepted() {
-    let (fixture, mut follower) = Fixture::followed();
-    let [(_, intact), (file, _), (_, end)] = [3, 5, 7].map(|it| fixture.follow(&mut follower, it));
+    let (fixture, mut writer) = Fixture::with_tail_writer();
+    let [(_, intact), (file, _), (_, end)] =
+        [3, 5, 7].map(|it| fixture.write_tail(&mut writer, it));
     let (dir, bytes) = (fixture.dir.path(), fs::read(&file).unwrap());
     let gap = |until| match Backup::open_until(dir, None, until) {
         Err(Error::Gap { until_ms, .. }) => Some(until_ms),
@@ -81,21 +82,21 @@ fn a_missing_or_corrupt_tail_is_an_error_unless_the_loss_is_accepted() {
     assert_eq!([None, Some(intact + 1)].map(gap), [Some(intact); 2]);
     fixture.assert_reaches(dir, Some(intact), intact);
 
-    drop(follower);
-    fixture.follow(&mut Follower::open(dir).unwrap(), 8);
+    drop(writer);
+    fixture.write_tail(&mut TailWriter::open(dir).unwrap(), 8);
     fixture.assert_restores(None, fixture.applied());
 }
 
 #[test]
-fn a_follower_killed_at_any_step_leaves_no_gap() {
-    let (fixture, mut follower) = Fixture::followed();
-    let (_, before) = fixture.follow(&mut follower, 3);
+fn a_tail_writer_killed_at_any_step_leaves_no_gap() {
+    let (fixture, mut writer) = Fixture::with_tail_writer();
+    let (_, before) = fixture.write_tail(&mut writer, 3);
     fixture.advance(8);
     let mut steps = 0;
-    while killed_after(steps, || follower.write(&fixture.config, &fixture)).is_err() {
+    while killed_after(steps, || writer.write(&fixture.config, &fixture)).is_err() {
         assert_eq!(Backup::open(fixture.dir.path(), None).unwrap().time_ms(), before);
-        drop(follower);
-        (follower, steps) = (Follower::open(fixture.dir.path()).unwrap(), steps + 1);
+        drop(writer);
+        (writer, steps) = (TailWriter::open(fixture.dir.path()).unwrap(), steps + 1);
     }
     assert!(steps > 2);
     fixture.assert_restores(None, fixture.applied());
@@ -103,41 +104,41 @@ fn a_follower_killed_at_any_step_leaves_no_gap() {
 
 #[test]
 fn after_a_snapshot_tails_wait_for_a_full_backup_and_after_a_recovery_they_stop() {
-    let (mut fixture, mut follower) = Fixture::followed();
+    let (mut fixture, mut writer) = Fixture::with_tail_writer();
     let bucket = Bucket::new();
     fixture.ship(&bucket, "a").unwrap();
-    fixture.follow(&mut follower, 2);
+    fixture.write_tail(&mut writer, 2);
     let skipped = &fixture.blocks[fixture.applied()..fixture.blocks.len() / 2];
     fixture.scene.borrow_mut().install(skipped);
-    assert!(matches!(follower.write(&fixture.config, &fixture), Err(Error::Unavailable(_))));
+    assert!(matches!(writer.write(&fixture.config, &fixture), Err(Error::Unavailable(_))));
     let number = fixture.back_up().unwrap().number;
-    let (_, end) = fixture.follow(&mut follower, 6);
-    assert!(follower.ship(&bucket).is_err(), "the remote copy cannot use this tail yet");
+    let (_, end) = fixture.write_tail(&mut writer, 6);
+    assert!(writer.ship(&bucket).is_err(), "the remote copy cannot use this tail yet");
     ship(fixture.dir.path(), number, &bucket, "", &|_| {}).unwrap();
-    follower.ship(&bucket).unwrap();
+    writer.ship(&bucket).unwrap();
     fixture.assert_reaches(&bucket.to.path().join("a"), None, end);
     fixture.newest_restore = 1;
-    assert!(matches!(follower.write(&fixture.config, &fixture), Err(Error::Mismatch { .. })));
+    assert!(matches!(writer.write(&fixture.config, &fixture), Err(Error::Mismatch { .. })));
 }
 
 #[test]
 fn interrupted_uploads_are_repeated_and_lost_objects_return_the_next_day() {
-    let (mut fixture, mut follower) = Fixture::followed();
+    let (mut fixture, mut writer) = Fixture::with_tail_writer();
     let dir = fixture.dir.path().to_owned();
     let bucket = Bucket::new();
     let copy = bucket.to.path().join("0");
-    fixture.follow(&mut follower, 4);
+    fixture.write_tail(&mut writer, 4);
     for files in 0.. {
-        assert!(follower.ship(&bucket).is_err() && !copy.join("manifests").exists());
+        assert!(writer.ship(&bucket).is_err() && !copy.join("manifests").exists());
         bucket.files_left.set(files);
         if fixture.ship(&bucket, &files.to_string()).is_ok() {
             break;
         }
     }
-    let [_, (_, end)] = [5, 6].map(|eighths| fixture.follow(&mut follower, eighths));
+    let [_, (_, end)] = [5, 6].map(|eighths| fixture.write_tail(&mut writer, eighths));
     for (files, is_enough) in [(1, false), (2, true), (0, true)] {
         bucket.files_left.set(files);
-        assert_eq!(follower.ship(&bucket).is_ok(), is_enough);
+        assert_eq!(writer.ship(&bucket).is_ok(), is_enough);
     }
     fixture.assert_reaches(&copy, None, end);
 
@@ -151,14 +152,14 @@ fn interrupted_uploads_are_repeated_and_lost_objects_return_the_next_day() {
 
     fs::remove_file(dir.join("shipped")).unwrap();
     fixture.ship(&bucket, "new").unwrap();
-    let (_, end) = fixture.follow(&mut follower, 8);
-    follower.ship(&bucket).unwrap();
+    let (_, end) = fixture.write_tail(&mut writer, 8);
+    writer.ship(&bucket).unwrap();
     fixture.assert_reaches(&bucket.to.path().join("new"), None, end);
 }
 
 #[test]
 fn a_backup_that_replaces_a_deleted_manifest_is_shipped_with_its_objects() {
-    let (fixture, _) = Fixture::followed();
+    let (fixture, _) = Fixture::with_tail_writer();
     let bucket = Bucket::new();
     fixture.ship(&bucket, "a").unwrap();
     fs::remove_file(fixture.repository().manifest_path(2)).unwrap();
@@ -169,7 +170,7 @@ fn a_backup_that_replaces_a_deleted_manifest_is_shipped_with_its_objects() {
 
 #[test]
 fn backups_that_begin_again_get_a_new_remote_folder() {
-    let (mut fixture, mut follower) = Fixture::followed();
+    let (mut fixture, mut writer) = Fixture::with_tail_writer();
     let dir = fixture.dir.path().to_owned();
     let bucket = Bucket::new();
     fixture.ship(&bucket, "a").unwrap();
@@ -179,10 +180,10 @@ fn backups_that_begin_again_get_a_new_remote_folder() {
     fixture.newest_restore = 1;
     fs::remove_dir_all(dir.join("manifests")).unwrap();
     fixture.back_up().unwrap();
-    follower.write(&fixture.config, &fixture).unwrap();
-    assert!(follower.ship(&bucket).is_err(), "the remote has only the log before the recovery");
+    writer.write(&fixture.config, &fixture).unwrap();
+    assert!(writer.ship(&bucket).is_err(), "the remote has only the log before the recovery");
     assert_eq!(fixture.ship(&bucket, "c").unwrap(), "c");
-    follower.ship(&bucket).unwrap();
+    writer.ship(&bucket).unwrap();
     fixture.assert_reaches(&bucket.to.path().join("c"), None, fixture.applied() as u64);
 }
 
@@ -194,11 +195,11 @@ fn a_tail_that_is_ahead_of_a_full_backup_in_only_one_shard_is_used() {
         Manifest { shards: shards.map(shard).into(), ..Manifest::default() }
     };
     let dir = tempfile::tempdir().unwrap();
-    let _follower = Follower::open(dir.path()).unwrap();
+    let _follower = TailWriter::open(dir.path()).unwrap();
     for shards in [[(0, 1), (0, 1)], [(1, 3), (1, 6)], [(3, 9), (6, 9)]] {
         Tail::create(dir.path()).unwrap().commit(dir.path(), &manifest(shards)).unwrap();
     }
-    let chain = Chain::find(dir.path(), &manifest([(0, 5), (0, 5)]), None).unwrap();
+    let chain = TailChain::find(dir.path(), &manifest([(0, 5), (0, 5)]), None).unwrap();
     assert_eq!((chain.files.len(), chain.head.progress(), chain.gap.is_none()), (2, 18, true));
 }
 

@@ -1,4 +1,4 @@
-//! The outcomes of each payer's card payments in a window, across all merchants.
+//! Detects card testing: counts each payer's declines in a time window, across all merchants.
 //!
 //! As with devices, the table has a fixed size and a keyed hash. When it is full, the payers with
 //! the fewest payments are forgotten.
@@ -9,11 +9,11 @@ use super::rules::Cards;
 use super::{Figures, Payment};
 
 const BUCKETS: usize = 1 << 14;
-const WAYS: usize = 4;
+const BUCKET_LEN: usize = 4;
 
 pub(super) struct CardPayers {
-    /// Empty until the first payer comes.
-    buckets: Vec<[Entry; WAYS]>,
+    /// The table, which is allocated on first use.
+    buckets: Vec<[Entry; BUCKET_LEN]>,
     keys: RandomState,
 }
 
@@ -53,9 +53,9 @@ impl CardPayers {
         }
         // Shards are not read in step, so the next window may be in use already.
         let is_live = |it: &Entry| matches!(it.window.checked_sub(window), Some(0 | 1));
-        let worth = |it: &Entry| (is_live(it), it.declines.saturating_add(it.approvals));
-        // Newest first, so that of equals the oldest goes.
-        let at = (0..WAYS).rev().min_by_key(|at| worth(&bucket[*at]))?;
+        let priority = |it: &Entry| (is_live(it), it.declines.saturating_add(it.approvals));
+        // Entries are ordered newest first, so a tie evicts the oldest.
+        let at = (0..BUCKET_LEN).rev().min_by_key(|at| priority(&bucket[*at]))?;
         bucket[..=at].rotate_right(1);
         bucket[0] = Entry { payer, window, ..Entry::default() };
         Some(&mut bucket[0])

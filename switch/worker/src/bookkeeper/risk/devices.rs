@@ -1,7 +1,7 @@
 //! The merchants at which each device has paid in a window, in a set-associative table.
 //!
-//! Callers choose devices' ids, so the table has a fixed size and a keyed hash. A full table can
-//! miss a finding, and never invents one.
+//! Callers choose device IDs, so the table has a fixed size and a keyed hash. A full table can miss
+//! a finding, but never causes a false one.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -9,15 +9,15 @@ use super::rules::{Device, MERCHANTS_MAX};
 use super::{Figures, Payment};
 
 const BUCKETS: usize = 1 << 16;
-const WAYS: usize = 4;
+const BUCKET_LEN: usize = 4;
 
-const _: () = assert!(BUCKETS * WAYS * size_of::<Entry>() <= 16 << 20);
+const _: () = assert!(BUCKETS * BUCKET_LEN * size_of::<Entry>() <= 16 << 20);
 
 pub(super) struct Devices {
-    /// Empty until the first device comes.
-    buckets: Vec<[Entry; WAYS]>,
+    /// The table, which is allocated on first use.
+    buckets: Vec<[Entry; BUCKET_LEN]>,
     keys: RandomState,
-    /// Entries that had to go before their window was over.
+    /// The number of entries that were evicted before their window ended.
     pub(super) evicted: u64,
 }
 
@@ -39,7 +39,7 @@ impl Devices {
     pub(super) fn add(&mut self, payment: &Payment, rule: &Device) -> Option<Figures> {
         let device = payment.source.device?;
         let merchant = self.keys.hash_one(payment.mch_id) as u32;
-        let merchants = self.entry(device, payment.window()).place(merchant) as u32 + 1;
+        let merchants = self.entry(device, payment.window()).rank(merchant) as u32 + 1;
         let device = (device >> 32) as u32;
         (merchants > rule.merchants).then_some(Figures::Device { device, merchants })
     }
@@ -52,9 +52,9 @@ impl Devices {
         if let Some(at) = bucket.iter().position(|it| (it.device, it.window) == (device, window)) {
             return &mut bucket[at];
         }
-        // Newest first, so that of equals the oldest goes and a newcomer has time to grow.
-        let worth = |at: &usize| (bucket[*at].is_live(window), bucket[*at].count);
-        let at = (0..WAYS).rev().min_by_key(worth).unwrap_or_default();
+        // Entries are newest first, so a tie evicts the oldest and a new one has time to grow.
+        let priority = |at: &usize| (bucket[*at].is_live(window), bucket[*at].count);
+        let at = (0..BUCKET_LEN).rev().min_by_key(priority).unwrap_or_default();
         self.evicted += u64::from(bucket[at].is_live(window));
         bucket[..=at].rotate_right(1);
         bucket[0] = Entry { device, window, ..Entry::default() };
@@ -67,11 +67,11 @@ impl Entry {
         self.count > 0 && matches!(self.window.checked_sub(window), Some(0 | 1))
     }
 
-    /// How many merchants came before this one, at least.
-    fn place(&mut self, merchant: u32) -> usize {
+    /// Adds the merchant if it is new, and returns how many came before it, at least.
+    fn rank(&mut self, merchant: u32) -> usize {
         let count = usize::from(self.count);
-        if let Some(place) = self.merchants[..count].iter().position(|it| *it == merchant) {
-            return place;
+        if let Some(index) = self.merchants[..count].iter().position(|it| *it == merchant) {
+            return index;
         }
         if let Some(free) = self.merchants.get_mut(count) {
             *free = merchant;

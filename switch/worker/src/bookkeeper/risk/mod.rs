@@ -1,19 +1,17 @@
-//! Risk rules (docs/back-office/risk.md): finds merchants that behave unlike themselves.
+//! Risk rules (docs/back-office/risk.md), which detect unusual activity of a merchant.
 //!
-//! Paid payments and suspensions go in with the log's stamps. Findings come out, and the freezes
-//! that a leader shall propose. It never judges the payment at hand, and must never know a clock,
-//! a file or a thread.
+//! The input is paid payments and suspensions, with the log's timestamps. The output is findings
+//! (triggered rules) and freezes (automatic suspensions) for a leader to propose. This module never
+//! decides a payment in progress, and must not use clocks, files or threads.
 //!
 //! | file | what |
 //! |---|---|
-//! | `watcher` | what is known of each shard, and what a payment adds |
-//! | `watcher/freezes` | from a finding to a freeze, and what holds one back |
+//! | `watcher` | each shard's state, and how a payment updates it |
+//! | `watcher/freezes` | when a finding becomes a freeze |
 //! | `profile`, `takings` | one merchant: its window, and its days in one currency |
 //! | `card_testing` | the fixed table of card payers and their declines |
 //! | `devices` | the fixed table of devices |
-//! | `payment` | what goes in |
-//!
-//! Tested in `tests/`, and its memory by `switch/tests/risk_memory.rs`.
+//! | `payment` | the rules' input |
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
 
 mod card_testing;
@@ -30,7 +28,7 @@ pub use watcher::{Due, FINDINGS_MAX, Freeze, Recount, Watcher};
 
 use crate::risk::{CurrencyCode, Figures, Finding, Mch, Means, Mode, Outcome, Rule, Rules, rules};
 
-/// The operator that freezes name in the log. No certificate's name has a dot.
+/// The operator name under which freezes are logged. No certificate's name has a dot.
 pub const OPERATOR: &str = crate::engine::RISK_OPERATOR;
 
 const MINUTE_MS: u64 = 60_000;

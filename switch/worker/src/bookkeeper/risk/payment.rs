@@ -1,4 +1,4 @@
-//! What the rules know of a payment, and where it lies in time.
+//! A payment as the risk rules see it, with its time window, local day and source.
 
 use std::net::Ipv6Addr;
 
@@ -11,7 +11,7 @@ use super::{HOUR_MS, MINUTE_MS};
 use crate::engine::payer::{PayerDetails, is_in_person};
 
 const WINDOW_MS: u64 = 10 * MINUTE_MS;
-/// Shorter ids, such as `POS-1`, name a different device at each merchant.
+/// Shorter IDs, such as `POS-1`, name a different device at each merchant.
 const DEVICE_CHARS_MIN: usize = 12;
 /// What clients send when they have no ID, in lower case and without punctuation.
 const PLACEHOLDERS: [&str; 9] = [
@@ -54,15 +54,15 @@ pub struct Payment {
     pub mch_id: MchId,
     /// How far the merchant's clock is ahead of UTC, minutes.
     pub utc_offset_min: i16,
-    /// The merchant is suspended or dormant by now.
+    /// Whether the merchant is now suspended or dormant.
     pub is_suspended: bool,
-    /// The log's stamp of its end, Unix milliseconds.
+    /// The log's timestamp of the payment's end, Unix milliseconds.
     pub at_ms: u64,
     /// What was paid, minor units.
     pub amount: u64,
     /// The amount's currency.
     pub currency: Currency,
-    /// Where it came from.
+    /// The payer's device and network.
     pub source: Source,
 }
 
@@ -88,14 +88,14 @@ pub(super) fn day_number(at_ms: u64, utc_offset_min: i16) -> u16 {
     Day::local(at_ms, utc_offset_min).0.clamp(0, u16::MAX.into()) as u16
 }
 
-/// Where a payment came from, as far as a rule counts it.
+/// The attributes of a payment's origin that the rules count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Source {
-    /// The log's hash of the device's id.
+    /// The log's hash of the device ID.
     pub device: Option<u64>,
-    /// The network of a payer who should be at the shop.
+    /// The payer's network, for an in-person payment.
     pub network: Option<u16>,
-    /// Of a card payment: the payer's IPv4 address or IPv6 /64, or else the device.
+    /// For a card payment: the payer's IPv4 address or IPv6 /64, or else the device.
     pub card_payer: Option<u64>,
 }
 
@@ -117,25 +117,25 @@ fn identifies_a_device(id: &str) -> bool {
         return false;
     }
     let bare = id.replace(|it: char| !it.is_alphanumeric(), "").to_lowercase();
-    // Such as the nil UUID, or the 02:00:00:00:00:00 that phones report as their MAC address.
+    // Uniform IDs include the nil UUID, and 02:00:00:00:00:00, which phones report as their MAC.
     let mut significant = bare.chars().filter(|it| *it != '0');
     let is_uniform = significant.next().is_none_or(|first| significant.all(|it| it == first));
     let mut rest = bare.as_str();
-    while let Some(shorter) = FILLERS.iter().find_map(|word| rest.strip_prefix(word)) {
+    while let Some(shorter) = FILLERS.iter().find_map(|filler| rest.strip_prefix(filler)) {
         rest = shorter;
     }
     !is_uniform && !rest.is_empty() && !PLACEHOLDERS.contains(&bare.as_str())
 }
 
-/// The part of an address that one subscriber cannot vary. `None`: it is a placeholder.
+/// Returns the part of an address that a subscriber cannot vary, or `None` for a placeholder.
 fn subscriber(address: Ipv6Addr) -> Option<u64> {
     let (canonical, prefix) = (address.to_canonical(), (address.to_bits() >> 64) as u64);
     (!canonical.is_loopback() && !canonical.is_unspecified())
         .then(|| address.to_ipv4_mapped().map_or(prefix, |it| it.to_bits().into()))
 }
 
-/// An IPv4 /16, or an IPv6 /32 folded into as many bits. Networks that fold alike count as one,
-/// which can delay a finding and never cause one.
+/// Returns an IPv4 /16, or an IPv6 /32 hashed to 16 bits. Colliding networks count as one, which
+/// can delay a finding but never cause one.
 fn network(address: Ipv6Addr) -> u16 {
     let [first, second, .., mapped, _] = address.segments();
     match address.to_ipv4_mapped() {

@@ -1,4 +1,4 @@
-//! All that is known of one merchant, in at most 2 kB.
+//! The risk rules' state for one merchant, in at most 2 kB.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,24 +10,24 @@ const CURRENCIES_MAX: usize = 4;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Profile {
-    /// The most recently used currency first.
+    /// The daily takings in each currency, most recently used first.
     takings: Box<[Days]>,
-    /// By rule: the day of its last finding.
+    /// The day of each rule's last finding.
     found: [u16; Rule::Cards as usize],
-    /// Separate, because saved states have a fixed length of `found`.
+    /// The same for the rule `cards`. It is separate because saved states fix `found`'s length.
     #[serde(default)]
     found_cards: u16,
-    /// No freeze before this time, Unix milliseconds.
+    /// The end of the grace period without freezes after a resumption, Unix milliseconds.
     pub(super) released_until_ms: u64,
-    /// Not saved: the books are copied to other places, and hold nothing about payers.
+    /// The current window. It is not saved, because the books are copied and hold no payer data.
     #[serde(skip)]
     window: Window,
 }
 
 #[derive(Default)]
 struct Window {
-    number: u32,
-    small: u32,
+    index: u32,
+    small_count: u32,
     networks: Vec<u16>,
 }
 
@@ -46,8 +46,8 @@ impl Profile {
         &self.takings[0]
     }
 
-    /// Notes that a payment of this day is not counted. Without takings, the day of the last
-    /// finding is free to remember that.
+    /// Drops the takings, because a payment of `day` is not counted. The rule's entry in `found` is
+    /// unused without takings, so it stores that day.
     pub(super) fn forget_takings(&mut self, day: u16) {
         (self.takings, self.found[Rule::Takings as usize]) = (Box::default(), day);
     }
@@ -69,8 +69,9 @@ impl Profile {
             return None;
         }
         let window = self.window_of(payment);
-        window.small = window.small.saturating_add(1);
-        (window.small >= rule.count).then_some(Figures::Night { payments: window.small })
+        window.small_count = window.small_count.saturating_add(1);
+        (window.small_count >= rule.count)
+            .then_some(Figures::Night { payments: window.small_count })
     }
 
     pub(super) fn add_network(&mut self, payment: &Payment, rule: &Addresses) -> Option<Figures> {
@@ -97,11 +98,11 @@ impl Profile {
         is_new
     }
 
-    /// An earlier window starts anew too. Else a clock that steps back an hour would gather that
-    /// hour in one window.
+    /// Returns the payment's window. An earlier window resets the counts too, or a clock that steps
+    /// back an hour would count that whole hour in one window.
     fn window_of(&mut self, payment: &Payment) -> &mut Window {
-        if self.window.number != payment.window() {
-            self.window = Window { number: payment.window(), ..Window::default() };
+        if self.window.index != payment.window() {
+            self.window = Window { index: payment.window(), ..Window::default() };
         }
         &mut self.window
     }

@@ -1,14 +1,14 @@
-//! A merchant's last days with takings in one currency.
+//! A merchant's takings (sum and count of paid payments) on its last active days, in one currency.
 
 use serde::{Deserialize, Serialize};
 
 use super::rules::{MEAN_DAYS, Takings};
 use super::{CurrencyCode, Figures, Means};
 
-/// Those of the mean, and today.
+/// The days that the mean covers, plus today.
 const DAYS: usize = MEAN_DAYS + 1;
 
-/// Newest first; a count of 0 marks a free place. Three arrays need no padding.
+/// Daily totals, newest first. A count of 0 marks a free slot. Separate arrays avoid padding.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Days {
     pub(super) currency: CurrencyCode,
@@ -43,7 +43,7 @@ impl Days {
         self.sums[at] = self.sums[at].saturating_add(amount);
     }
 
-    pub(super) fn judge(&self, day: u16, rule: &Takings) -> Option<Figures> {
+    pub(super) fn check(&self, day: u16, rule: &Takings) -> Option<Figures> {
         let (currency, [sums, counts]) = (self.currency, self.series(day));
         if counts.days < rule.days_min || counts.today < rule.count_min.into() {
             return None;

@@ -1,4 +1,4 @@
-//! A watcher of two shards, and the payments that tests make at it.
+//! Test helpers: a watcher of two shards, and payments to feed it.
 
 mod freezes;
 mod rules;
@@ -11,7 +11,7 @@ use protocol::money::Currency;
 use super::*;
 
 const DAY_MS: u64 = 24 * HOUR_MS;
-/// Far from UTC, and its midnight lies in the middle of a window.
+/// An offset far from UTC, whose midnight lies in the middle of a window.
 const OFFSET_MIN: i16 = 5 * 60 + 45;
 /// The start of the merchants' "today".
 const MIDNIGHT: u64 = 20_000 * DAY_MS - OFFSET_MIN as u64 * MINUTE_MS;
@@ -19,15 +19,15 @@ const MIDNIGHT: u64 = 20_000 * DAY_MS - OFFSET_MIN as u64 * MINUTE_MS;
 const NIGHT: u64 = MIDNIGHT + 65 * MINUTE_MS;
 const NOON: u64 = NIGHT + 11 * HOUR_MS;
 const WINDOW_MS: u64 = 10 * MINUTE_MS;
-/// No small payment.
+/// An amount that does not count as small.
 const PRICE: u64 = 5_000;
 
 fn watcher(rules: &str) -> Watcher {
     Watcher::new(toml::from_str(rules).unwrap(), 2, RandomState::new())
 }
 
-fn mch(number: u16) -> MchId {
-    MchId::parse(format!("M{number}").as_bytes()).unwrap()
+fn mch(index: u16) -> MchId {
+    MchId::parse(format!("M{index}").as_bytes()).unwrap()
 }
 
 /// Odd merchants live in shard 1.

@@ -1,4 +1,4 @@
-//! The watcher of a site: what it knows of each shard, and what a payment adds.
+//! Applies the risk rules to each shard's payments, and keeps the findings (triggered rules).
 
 mod freezes;
 
@@ -20,10 +20,10 @@ use crate::engine::FoldHasher;
 use crate::engine::merchant::Merchant;
 use crate::risk::{Frozen, Key};
 
-/// The findings that stay in memory.
+/// The maximum number of findings in memory.
 pub const FINDINGS_MAX: usize = 10_000;
 
-/// Applies the rules to all shards. Its methods panic at a shard that it does not have.
+/// Applies the rules to all shards. Its methods panic on an unknown shard ID.
 pub struct Watcher {
     rules: Rules,
     shards: Vec<Shard>,
@@ -32,29 +32,29 @@ pub struct Watcher {
     findings: BTreeMap<Key, Finding>,
 }
 
-/// What is known of a shard. The books save it with their own state.
+/// The rules' state for one shard. The books save it with their own state.
 #[derive(Default, Serialize, Deserialize)]
 struct Shard {
     profiles: HashMap<Mch, Profile, BuildHasherDefault<FoldHasher>>,
     /// The findings whose freeze the log does not have yet.
     pending: Vec<Finding>,
-    /// The stamps of recent freezes.
+    /// The times of recent freezes, Unix milliseconds.
     freezes: Vec<u64>,
-    /// Set while the means lack payments.
+    /// The progress of the recount, while the daily means lack payments.
     recount: Option<Recount>,
-    /// No freeze before this time, Unix milliseconds.
+    /// The end of the grace period without freezes after a recount, Unix milliseconds.
     filled_until_ms: u64,
     /// The last block that was read.
     #[serde(skip)]
     read: u64,
-    /// Of open payments, by sequence.
+    /// The sources of open payments, by sequence number.
     #[serde(skip)]
     sources: HashMap<u64, Source, BuildHasherDefault<FoldHasher>>,
     #[serde(skip)]
     frozen: BTreeMap<Mch, Frozen>,
     /// The merchant of `pending` whose freeze this site has sent.
     #[serde(skip)]
-    under_way: Option<Mch>,
+    in_flight: Option<Mch>,
 }
 
 /// How far the payments of unread blocks have been counted from the books' files.
@@ -62,12 +62,12 @@ struct Shard {
 pub struct Recount {
     /// The last unread block.
     pub through: u64,
-    /// A day, and how many of its files are counted; `None`: nothing is.
+    /// The current day and how many of its files are counted, or `None` before the start.
     pub next: Option<(Day, usize)>,
 }
 
 impl Watcher {
-    /// A watcher before the first block. `keys` keeps callers from aiming at one bucket of devices.
+    /// Creates a watcher before the first block. `keys` protects its tables from hash flooding.
     pub fn new(rules: Rules, shards: u16, keys: RandomState) -> Self {
         let shards = (0..shards).map(|_| Shard::default()).collect();
         let (card_payers, devices) = (CardPayers::new(keys.clone()), Devices::new(keys));
@@ -89,7 +89,7 @@ impl Watcher {
         serde_json::to_string(&self.shards[usize::from(shard)]).expect("numbers and texts are JSON")
     }
 
-    /// Lets a shard go on after block `read`, at which it has these merchants. Without a state that
+    /// Resumes a shard after block `read`, at which it has these merchants. Without a state that
     /// was saved at that block, the blocks up to it count as unread.
     pub fn load<'a>(
         &mut self,
@@ -103,12 +103,12 @@ impl Watcher {
         let frozen =
             merchants.filter_map(freezes::frozen_by_rule).map(|it| (it.mch_id, it)).collect();
         self.resolve(shard, |_| Some(Outcome::Filled));
-        state.pending.iter().for_each(|finding| self.list(*finding));
+        state.pending.iter().for_each(|finding| self.upsert(*finding));
         *self.shard(shard) = Shard { read, frozen, ..state };
     }
 
-    /// Everything up to this block has been told.
-    pub fn has_read(&mut self, shard: u16, block: u64) {
+    /// Records that the watcher has received everything up to this block.
+    pub fn mark_read(&mut self, shard: u16, block: u64) {
         self.shard(shard).read = block;
     }
 
@@ -122,14 +122,14 @@ impl Watcher {
         self.shard(shard).sources.remove(&sequence).unwrap_or_default()
     }
 
-    /// Counts a payment, and returns what the rules find with it.
+    /// Counts a paid payment, and returns the findings that it triggers.
     pub fn paid(&mut self, shard: u16, payment: &Payment) -> Vec<Finding> {
         let Self { rules, shards, devices, card_payers, .. } = self;
         let modes = Rule::ALL.map(|rule| rules.mode(rule, Some(payment.mch_id)));
         let Shard { profiles, recount, .. } = &mut shards[usize::from(shard)];
         let (profile, day) = (profiles.entry(Mch(payment.mch_id)).or_default(), payment.day());
         if modes[Rule::Takings as usize] == Mode::Off {
-            // The days before a gap would pass for the last ones when the rule returns.
+            // Otherwise the days before the gap would look recent when the rule is enabled again.
             profile.forget_takings(day);
         }
         let mut found = Vec::new();
@@ -139,7 +139,7 @@ impl Watcher {
                 Rule::Takings if profile.lacks_takings_of(day) => None,
                 Rule::Takings => {
                     let days = profile.add_takings(payment);
-                    days.judge(day, &rules.takings).filter(|_| recount.is_none())
+                    days.check(day, &rules.takings).filter(|_| recount.is_none())
                 }
                 Rule::Night => profile.add_at_night(payment, &rules.night),
                 Rule::Addresses => profile.add_network(payment, &rules.addresses),
@@ -151,7 +151,10 @@ impl Watcher {
             };
             found.extend(figures.filter(|_| profile.note_finding(rule, day)).map(|it| (mode, it)));
         }
-        found.into_iter().map(|(mode, figures)| self.find(shard, payment, mode, figures)).collect()
+        found
+            .into_iter()
+            .map(|(mode, figures)| self.add_finding(shard, payment, mode, figures))
+            .collect()
     }
 
     /// Counts a payment that the provider declined. Only the rule `cards` sees it, which cannot
@@ -164,15 +167,15 @@ impl Watcher {
         let figures = self.card_payers.declined(payment, &self.rules.cards)?;
         let profile = self.shard(shard).profiles.entry(Mch(payment.mch_id)).or_default();
         let is_new = profile.note_finding(Rule::Cards, payment.day());
-        is_new.then(|| self.find(shard, payment, mode, figures))
+        is_new.then(|| self.add_finding(shard, payment, mode, figures))
     }
 
-    /// How far a shard's recount is; `None`: it needs none.
+    /// Returns the progress of a shard's recount, or `None` if it needs none.
     pub fn recount(&self, shard: u16) -> Option<Recount> {
         self.shards[usize::from(shard)].recount
     }
 
-    /// Adds payments of unread blocks to the means. With them the recount has come to `reached`.
+    /// Adds payments of unread blocks to the means, and advances the recount to `reached`.
     pub fn recounted(&mut self, shard: u16, payments: &[Payment], reached: Recount) {
         for payment in payments {
             if self.rules.mode(Rule::Takings, Some(payment.mch_id)) != Mode::Off {
@@ -188,7 +191,7 @@ impl Watcher {
         self.findings.values().rev()
     }
 
-    /// A merchant's day at this time beside its mean day, in each currency.
+    /// Returns a merchant's takings today and its daily means, in each currency.
     pub fn means(&self, mch_id: MchId, utc_offset_min: i16, now_ms: u64) -> Vec<Means> {
         let profile = self.shards.iter().find_map(|shard| shard.profiles.get(&Mch(mch_id)));
         profile.map(|it| it.means(day_number(now_ms, utc_offset_min))).unwrap_or_default()
@@ -199,23 +202,29 @@ impl Watcher {
         std::mem::take(&mut self.devices.evicted)
     }
 
-    fn find(&mut self, shard: u16, payment: &Payment, mode: Mode, figures: Figures) -> Finding {
+    fn add_finding(
+        &mut self,
+        shard: u16,
+        payment: &Payment,
+        mode: Mode,
+        figures: Figures,
+    ) -> Finding {
         let outcome = match mode {
             Mode::Off | Mode::Observe => Outcome::Observed,
             Mode::Alarm => Outcome::Alarmed,
-            Mode::Freeze => self.shard(shard).judge_freeze(payment),
+            Mode::Freeze => self.shard(shard).initial_outcome(payment),
         };
         let (at_ms, mch_id) = (payment.at_ms, Mch(payment.mch_id));
         let finding = Finding { at_ms, mch_id, mode, figures, outcome };
         if outcome == Outcome::Pending {
             self.shard(shard).pending.push(finding);
         }
-        self.list(finding);
+        self.upsert(finding);
         finding
     }
 
     /// Adds a finding to the list, or replaces it there.
-    fn list(&mut self, finding: Finding) {
+    fn upsert(&mut self, finding: Finding) {
         self.findings.insert(finding.key(), finding);
         if self.findings.len() > FINDINGS_MAX {
             self.findings.pop_first();

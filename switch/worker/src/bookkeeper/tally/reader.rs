@@ -1,6 +1,6 @@
-//! The thread that reports tallies, and loads new ones between two requests.
+//! The thread that serves stores' running totals (tallies), and loads new ones between requests.
 //!
-//! The thread for reports is unsuitable: it runs only in idle time, and its queue can be seconds long.
+//! The query thread is unsuitable: it runs only in idle time, and its queue can be seconds long.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,16 +16,16 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 use super::sums::Sums;
-use super::{Load, Moment, STORE_TAG, Tallies};
+use super::{Load, STORE_TAG, Tallies, TallyTime};
 use crate::bookkeeper::ledger::Ledger;
-use crate::bookkeeper::questions::{Full, QuestionError};
+use crate::bookkeeper::queries::{QueueFull, ReportError};
 use crate::bookkeeper::{View, WRITER_NICE, spawn};
 use crate::clock;
 use crate::engine::settings::stores;
 
 const REQUESTS_MAX: usize = 16;
-/// `as_of` trails by five seconds while a site is down, and pages warn at ten. Between the two,
-/// an error makes the HTTP API server try another site.
+/// The lag at which an error makes the HTTP API server try another site. It lies between the 5 s by
+/// which `as_of` trails while a site is down, and the 10 s at which pages warn.
 const LAG_MAX_MS: u64 = 7_000;
 /// How often idle tallies are dropped, and failed scans retried.
 const SWEEP_EVERY: Duration = Duration::from_secs(30);
@@ -36,26 +36,26 @@ pub struct TallyReader(SyncSender<Request>);
 struct Request {
     gateway: String,
     queries: Vec<TallyQuery>,
-    reply: oneshot::Sender<Result<TallyResponse, QuestionError>>,
+    reply: oneshot::Sender<Result<TallyResponse, ReportError>>,
 }
 
 impl TallyReader {
     /// Starts the thread.
     ///
     /// # Errors
-    /// The system cannot start it.
+    /// The thread cannot be spawned.
     pub fn start(view: View) -> io::Result<Self> {
         let (sender, requests) = mpsc::sync_channel(REQUESTS_MAX);
         spawn("books-tallies", WRITER_NICE, move || {
             while catch_unwind(AssertUnwindSafe(|| Reader::new(&view).run(&requests))).is_err() {
-                // Their pending scans were lost.
+                // The panic lost the pending scans, so all tallies are dropped.
                 view.ledgers().for_each(|mut ledger| ledger.tallies = Tallies::default());
             }
         })?;
         Ok(Self(sender))
     }
 
-    /// The tallies that this gateway's pages ask for.
+    /// Returns the tallies that this gateway's pages request.
     ///
     /// # Errors
     /// The books are not current, or too many requests are waiting.
@@ -63,16 +63,16 @@ impl TallyReader {
         &self,
         gateway: String,
         queries: Vec<TallyQuery>,
-    ) -> Result<TallyResponse, QuestionError> {
+    ) -> Result<TallyResponse, ReportError> {
         let (reply, response) = oneshot::channel();
-        self.0.try_send(Request { gateway, queries, reply }).map_err(|_| Full::All)?;
-        response.await.unwrap_or(Err(QuestionError::Panicked))
+        self.0.try_send(Request { gateway, queries, reply }).map_err(|_| QueueFull::All)?;
+        response.await.unwrap_or(Err(ReportError::Panicked))
     }
 }
 
 struct Reader<'a> {
     view: &'a View,
-    /// Only the first has begun.
+    /// The pending scans. Only the first has begun.
     loading: VecDeque<Loading>,
     failed: Vec<Load>,
 }
@@ -105,21 +105,21 @@ impl<'a> Reader<'a> {
         &mut self,
         gateway: &str,
         queries: &[TallyQuery],
-    ) -> Result<TallyResponse, QuestionError> {
+    ) -> Result<TallyResponse, ReportError> {
         let view = self.view;
-        let whole_as_of =
-            || view.as_of().filter(|_| !view.is_filling()).ok_or(QuestionError::Incomplete);
-        let (as_of, now) = (whole_as_of()?, clock::now().wall_us / 1000);
+        let complete_as_of =
+            || view.as_of().filter(|_| !view.is_backfilling()).ok_or(ReportError::Incomplete);
+        let (as_of, now) = (complete_as_of()?, clock::now().wall_us / 1000);
         if as_of + LAG_MAX_MS < now {
-            return Err(QuestionError::Behind(as_of));
+            return Err(ReportError::Behind(as_of));
         }
         let mut results = Vec::with_capacity(queries.len());
         for query in queries {
             let mut result = None;
             if let Ok(mch_id) = MchId::parse(query.mch.as_bytes()) {
                 let mut ledger = view.ledger_of(&mch_id);
-                // Again under the lock: a tally must not be opened on a ledger that lacks lines.
-                whole_as_of()?;
+                // Check again under the lock: a tally must not open on a ledger that lacks records.
+                complete_as_of()?;
                 result = self.report(&mut ledger, (gateway, mch_id), query, now);
             }
             results.push(result.unwrap_or(TallyResult { state: TallyState::Unknown, tally: None }));
@@ -127,7 +127,7 @@ impl<'a> Reader<'a> {
         Ok(TallyResponse { as_of, now, results })
     }
 
-    /// `None`: the secret opens nothing through this gateway.
+    /// Returns `None` if the query's secret grants access to no store through this gateway.
     fn report(
         &mut self,
         ledger: &mut Ledger,
@@ -141,7 +141,7 @@ impl<'a> Reader<'a> {
         let hash: [u8; 32] = hex::decode(&query.hash)?.try_into().ok()?;
         let store = stores::find_by_secret(&merchant.settings, &hash)?;
         let offset_min = merchant.limits.utc_offset_min;
-        let now = Moment { block: ledger.base.index, now_ms, offset_min };
+        let now = TallyTime { block: ledger.base.index, now_ms, offset_min };
         let Some((tally, load)) = ledger.tallies.open(mch_id, store, now) else {
             return Some(TallyResult { state: TallyState::Busy, tally: None });
         };
@@ -152,7 +152,7 @@ impl<'a> Reader<'a> {
     fn load_some(&mut self) {
         let Some(mut loading) = self.loading.pop_front() else { return };
         match loading.step(self.view) {
-            // Other stores' totals of today go before this one's of yesterday.
+            // Today's totals of other stores take priority over yesterday's of this one.
             Ok(true) if loading.scan.is_none() => self.loading.push_back(loading),
             Ok(true) => self.loading.push_front(loading),
             Ok(false) => {}
@@ -171,7 +171,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Reads the lines that were booked before a tally was opened.
+/// Reads the records that were booked before a tally was opened.
 pub(in crate::bookkeeper) struct Loading {
     load: Load,
     scan: Option<Box<Scan>>,
@@ -184,13 +184,14 @@ impl Loading {
     }
 
     /// Reads one row group. Returns whether there is more to do.
-    pub(in crate::bookkeeper) fn step(&mut self, view: &View) -> Result<bool, QuestionError> {
+    pub(in crate::bookkeeper) fn step(&mut self, view: &View) -> Result<bool, ReportError> {
         let Load { mch_id, opened, is_yesterday, .. } = self.load;
         let Some(scan) = &mut self.scan else { return self.begin(view) };
-        if let Some(lines) = scan.next() {
-            // A backfilled line has no block, and is older than any tally.
-            for line in lines?.iter().filter(|it| it.net != 0 && it.block <= Some(opened.block)) {
-                self.sums.add(line);
+        if let Some(records) = scan.next() {
+            // A backfilled record has no block, and is older than any tally.
+            for record in records?.iter().filter(|it| it.net != 0 && it.block <= Some(opened.block))
+            {
+                self.sums.add(record);
             }
             return Ok(true);
         }
@@ -210,7 +211,7 @@ impl Loading {
         Ok(!is_yesterday)
     }
 
-    fn begin(&mut self, view: &View) -> Result<bool, QuestionError> {
+    fn begin(&mut self, view: &View) -> Result<bool, ReportError> {
         let load = &self.load;
         if view.ledger_of(&load.mch_id).tallies.waiting_for(load).is_none() {
             return Ok(false);

@@ -1,4 +1,4 @@
-//! The content of a tally. It does not depend on the order in which lines are added.
+//! A store's totals and latest entries. They do not depend on the order in which records arrive.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,7 +16,7 @@ pub(super) struct Sums {
     totals: BTreeMap<(Day, Currency), [Total; 2]>,
     /// Oldest first.
     entries: VecDeque<Entry>,
-    /// The last day with a line whose store is unknown.
+    /// The last day with a record whose store is unknown.
     missing: Option<Day>,
 }
 
@@ -40,15 +40,15 @@ impl Sums {
         Self { offset_min, ..Self::default() }
     }
 
-    /// Adds a line whose `net` is not zero.
-    pub(super) fn add(&mut self, line: &Line) {
-        let Line { at, currency, net, .. } = *line;
+    /// Adds a record whose `net` is not zero.
+    pub(super) fn add(&mut self, record: &Line) {
+        let Line { at, currency, net, .. } = *record;
         let totals = self.totals.entry((Day::local(at, self.offset_min), currency)).or_default();
         let total = &mut totals[usize::from(net < 0)];
         total.count += 1;
         total.net += i128::from(net);
-        let channel_ref = line.channel_ref.unwrap_or_default();
-        self.insert(Entry { at, key: line.key(), currency, net, channel_ref });
+        let channel_ref = record.channel_ref.unwrap_or_default();
+        self.insert(Entry { at, key: record.key(), currency, net, channel_ref });
     }
 
     pub(super) fn merge(&mut self, other: Self) {
@@ -107,7 +107,7 @@ impl Sums {
     }
 }
 
-/// A sum can exceed the range of [`Currency::decimal`].
+/// Formats a sum, which can exceed the range of [`Currency::decimal`].
 fn decimal(currency: Currency, minor: i128) -> String {
     let places = usize::from(currency.exponent().unwrap_or(0));
     let mut text = format!("{minor:0width$}", width = places + 1 + usize::from(minor < 0));

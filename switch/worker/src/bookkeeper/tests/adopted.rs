@@ -19,9 +19,9 @@ fn a_payment_whose_request_was_lost_has_unknown_tags() {
             }
             changed
         };
-        let blocks = Vec::from_iter(history(0).0.iter().map(without_content));
+        let blocks = Vec::from_iter(seeded_log(0).0.iter().map(without_content));
         let mut ledgers = (1..=blocks.len()).map(|count| replayed(&cluster, &blocks[..count]).0);
-        let first = ledgers.find_map(|ledger| ledger.lines(1).next()).unwrap();
+        let first = ledgers.find_map(|ledger| ledger.records(1).next()).unwrap();
         assert_eq!(first.tags.is_some(), is_known);
     }
 }

@@ -5,40 +5,40 @@ use crate::bookkeeper::keeper::Keeper;
 use crate::risk::Rules;
 
 /// Whether the write of a closed file, which `write` must cause, stays under the budget. One more
-/// block with lines is committed, but not delivered.
+/// block with records is committed, but not delivered.
 fn is_paced(write: impl FnOnce(&mut Scene, &mut Keeper)) -> bool {
     let cluster = Cluster::new(1);
-    let (blocks, mut scene) = (history(1).0, Scene::new(&cluster));
-    let lines = replayed(&cluster, &blocks).1;
-    let mut ends = BTreeSet::from_iter(lines.iter().map(|line| line.block.unwrap() as usize));
+    let (blocks, mut scene) = (seeded_log(1).0, Scene::new(&cluster));
+    let records = replayed(&cluster, &blocks).1;
+    let mut ends = BTreeSet::from_iter(records.iter().map(|record| record.block.unwrap() as usize));
     let (first, second) = (ends.pop_first().unwrap(), ends.pop_first().unwrap());
     let mut keeper = scene.open(u64::MAX).unwrap();
-    keeper.site.file_lines = usize::MAX;
+    keeper.site.file_records = usize::MAX;
     scene.commit(&blocks[..first]);
     scene.enqueue(&keeper);
     keeper.book_queue().unwrap();
     keeper.site.view.ledger(0).close(|_| true);
     scene.commit(&blocks[first..second]);
     write(&mut scene, &mut keeper);
-    assert!(!scene.lines().is_empty(), "the file was not written");
+    assert!(!scene.records().is_empty(), "the file was not written");
     keeper.site.was_paced.get()
 }
 
 #[test]
-fn queries_see_lines_that_arrive_during_a_paced_write() {
+fn queries_see_records_that_arrive_during_a_paced_write() {
     assert!(is_paced(|scene, keeper| {
         scene.enqueue(keeper);
         keeper.work_once().unwrap();
         let (books, live) = keeper.site.view.live(None).unwrap();
-        assert!(books.view(live).all(&Filter::default()).unwrap().len() > scene.lines().len());
+        assert!(books.view(live).all(&Filter::default()).unwrap().len() > scene.records().len());
     }));
 }
 
 #[test]
-fn new_risk_rules_wait_for_no_budget() {
+fn new_risk_rules_are_not_throttled() {
     assert!(!is_paced(|_, keeper| {
         keeper.site.view.watch().set_rules(Rules { freezes_per_hour_max: 7, ..Rules::default() });
-        // A round would notice the rules before it begins the write.
+        // A round would see the rules before it begins the write.
         keeper.write_within_budget(0).unwrap();
         assert!(!keeper.site.was_paced.get());
         assert!(keeper.work_once().unwrap(), "the rules need a write of their own");
@@ -46,7 +46,7 @@ fn new_risk_rules_wait_for_no_budget() {
 }
 
 #[test]
-fn recovery_waits_for_no_budget() {
+fn recovery_is_not_throttled() {
     assert!(!is_paced(|_, keeper| {
         keeper.mark.as_mut().unwrap().current = None;
         keeper.work_once().unwrap();
@@ -59,9 +59,9 @@ fn recovery_waits_for_no_budget() {
 }
 
 #[test]
-fn a_stop_waits_for_no_budget() {
+fn a_stop_is_not_throttled() {
     assert!(!is_paced(|_, keeper| {
-        keeper.site.view.ask_to_stop();
+        keeper.site.view.request_stop();
         keeper.work_once().unwrap();
     }));
 }

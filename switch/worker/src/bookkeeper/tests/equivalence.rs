@@ -1,24 +1,24 @@
-//! The bookkeeper's shortcuts against an engine that serves.
+//! Compares the bookkeeper's reduced engine with a full one, as used to serve payments.
 
 use super::*;
 use crate::engine::{Engine, Now, Outputs};
 
 /// The equal hash also means that a release whose bookkeeper has a full engine reads the state.
 #[test]
-fn a_ledger_has_the_state_and_the_lines_of_a_full_engine_after_every_block() {
+fn a_ledger_has_the_state_and_records_of_a_full_engine_after_every_block() {
     let (cluster, mut evicted) = (Cluster::new(1), 0);
     let config = cluster.config(1).engine(0);
     for seed in 0..60 {
         let mut full = Engine::new(config.clone());
         let (mut ledger, mut applied) = (Ledger::empty(config.clone(), &[1]), Applied::default());
         let mut seen = BTreeSet::new();
-        for (index, bytes) in (1..).zip(&history(seed).0) {
+        for (index, bytes) in (1..).zip(&seeded_log(seed).0) {
             full.apply(index, 1, bytes, Now::default(), &mut Outputs::default()).unwrap();
             let block = Block { index, term: 1, previous: None, chain: [0; 32], bytes };
             ledger.apply(&block, &mut applied).unwrap();
             let all = (1..full.next_sequence()).flat_map(|sequence| full.book_records(sequence));
-            let new = all.filter(|line| line.state.is_final() && seen.insert(line.key()));
-            assert_eq!(sorted(money(&applied.lines)), sorted(new.collect()), "seed {seed}");
+            let new = all.filter(|record| record.state.is_final() && seen.insert(record.key()));
+            assert_eq!(sorted(stripped(&applied.records)), sorted(new.collect()), "seed {seed}");
             if index % (1 + seed % 5) == 0 {
                 ledger.evict();
             }

@@ -1,4 +1,4 @@
-//! The risk rules count each paid line once, whatever happens to the books.
+//! The risk rules count each paid record once, whatever happens to the books.
 
 use super::*;
 use crate::bookkeeper::risk::Source;
@@ -7,28 +7,28 @@ use crate::engine::merchant::MerchantStatus;
 use crate::engine::testing::paid_with_status;
 use crate::risk::Means;
 
-/// Compares a restarted watcher's sums with the lines. Returns how many were paid.
+/// Compares a restarted watcher's sums with the records. Returns how many were paid.
 fn assert_counted_once(scene: &Scene, seed: u64) -> usize {
-    let (keeper, mut paid) = (scene.open(u64::MAX).unwrap(), scene.lines());
-    paid.retain(|line| line.state == State::Paid);
+    let (keeper, mut paid) = (scene.open(u64::MAX).unwrap(), scene.records());
+    paid.retain(|record| record.state == State::Paid);
     let watcher = keeper.site.view.watch().lock();
     assert_eq!(watcher.recount(0), None, "seed {seed}");
-    for line in &paid {
+    for record in &paid {
         let group = |it: &Line| (it.mch_id, it.currency, it.day());
-        let same = || paid.iter().filter(|it| group(it) == group(line));
+        let same = || paid.iter().filter(|it| group(it) == group(record));
         let expected = (same().map(|it| it.moved as u64).sum(), same().count() as u64);
-        let mut means = watcher.means(line.mch_id, 0, line.at).into_iter();
-        let Means { sum, count, .. } = means.find(|it| it.currency.0 == line.currency).unwrap();
+        let mut means = watcher.means(record.mch_id, 0, record.at).into_iter();
+        let Means { sum, count, .. } = means.find(|it| it.currency.0 == record.currency).unwrap();
         assert_eq!((sum, count), expected, "seed {seed}");
     }
     paid.len()
 }
 
 #[test]
-fn the_means_survive_crashes_a_filling_and_a_lost_state() {
+fn the_means_survive_crashes_a_backfill_and_a_lost_state() {
     let (cluster, mut paid) = (Cluster::new(3), 0);
     for seed in 0..8 {
-        let (blocks, mut scene) = (history(seed).0, Scene::new(&cluster));
+        let (blocks, mut scene) = (seeded_log(seed).0, Scene::new(&cluster));
         let (from, to) = (blocks.len() / 3, blocks.len() * 2 / 3);
         scene.commit(&blocks[..from]);
         crash_at_each_write(|writes| survived(scene.book(writes)));
@@ -49,26 +49,26 @@ fn the_means_survive_crashes_a_filling_and_a_lost_state() {
 }
 
 #[test]
-fn a_recount_leaves_out_the_lines_that_were_read_meanwhile() {
+fn a_recount_omits_the_records_that_were_read_meanwhile() {
     let cluster = Cluster::new(1);
     for seed in 0..8 {
-        let (blocks, mut scene) = (history(seed).0, Scene::new(&cluster));
+        let (blocks, mut scene) = (seeded_log(seed).0, Scene::new(&cluster));
         let (early, late) = blocks.split_at(blocks.len() / 2);
         let mut keeper = scene.open(u64::MAX).unwrap();
-        keeper.site.file_lines = usize::MAX;
+        keeper.site.file_records = usize::MAX;
         scene.commit(early);
-        scene.settle(&mut keeper).unwrap();
-        // As with a state that an earlier version wrote.
+        scene.run_until_idle(&mut keeper).unwrap();
+        // This simulates a state that an earlier version wrote.
         keeper.site.view.watch().load(&keeper.site.view.ledger(0).engine, None);
         scene.commit(late);
-        scene.settle(&mut keeper).unwrap();
-        keeper.finish(PATIENCE).unwrap();
+        scene.run_until_idle(&mut keeper).unwrap();
+        keeper.finish(TIMEOUT).unwrap();
         assert_counted_once(&scene, seed);
     }
 }
 
 #[test]
-fn a_merchant_that_its_entry_shuts_counts_as_suspended() {
+fn a_merchant_whose_status_forbids_payments_counts_as_suspended() {
     for (status, expected) in [
         (MerchantStatus::Active, false),
         (MerchantStatus::Limited, false),
@@ -76,7 +76,7 @@ fn a_merchant_that_its_entry_shuts_counts_as_suspended() {
         (MerchantStatus::Dormant, true),
     ] {
         let engine = paid_with_status(status);
-        let line = engine.book_record(engine.next_sequence() - 1, 0).unwrap();
-        assert_eq!(payment(&engine, &line, Source::default()).unwrap().is_suspended, expected);
+        let record = engine.book_record(engine.next_sequence() - 1, 0).unwrap();
+        assert_eq!(payment(&engine, &record, Source::default()).unwrap().is_suspended, expected);
     }
 }

@@ -24,12 +24,12 @@ use crate::metrics::Metrics;
 use crate::queues::books::{Block, Blocks, Mark, Position};
 use crate::replica::{Base, HardState};
 
-/// The log of a seeded run of the engine's model, and the money that stands at its end. Each
-/// payment has its number as a tag.
-pub(super) fn history(seed: u64) -> (Vec<Vec<u8>>, i64) {
-    let (blocks, standing) = testing::history(seed, &crate::channel::wechatpay::ORDER.contract);
+/// Returns the log of a seeded run of the engine's model, and the net amount paid at its end. Each
+/// payment has its order ID as a tag.
+pub(super) fn seeded_log(seed: u64) -> (Vec<Vec<u8>>, i64) {
+    let (blocks, balance) = testing::history(seed, &crate::channel::wechatpay::ORDER.contract);
     assert!(blocks.len() > 6, "seed {seed} has no payments");
-    (blocks.iter().map(|block| tagged(block)).collect(), standing)
+    (blocks.iter().map(|block| tagged(block)).collect(), balance)
 }
 
 /// The log of [`history`], even if it has no payments.
@@ -41,7 +41,7 @@ pub(crate) fn blocks(seed: u64) -> Vec<Vec<u8>> {
 fn tagged(block: &[u8]) -> Vec<u8> {
     let mut tagged = Vec::new();
     for mut stamped in Records::new(block).unwrap().map(Result::unwrap) {
-        // An event's id begins with the model's shard. Here that is 0, or no payment would settle.
+        // Event IDs begin with the shard, which must be 0 here, or no payment would become final.
         if let Record::Delivered { event_id, .. } = &mut stamped.record {
             *event_id &= u64::MAX >> 10;
         }
@@ -57,7 +57,7 @@ fn tagged(block: &[u8]) -> Vec<u8> {
     tagged
 }
 
-/// The site's side.
+/// The simulated site that feeds a bookkeeper.
 pub(crate) struct Scene {
     pub(crate) config: Config,
     pub(crate) history: Arc<MemoryHistory>,
@@ -106,7 +106,7 @@ impl Scene {
         }
     }
 
-    /// The same with the books of another site, as when that one is restored.
+    /// Like [`Self::new`], with the books of another site, as after a restore of that site.
     pub(super) fn with_books_of(cluster: &Cluster, other: &Self) -> Self {
         let mut scene = Self::new(cluster);
         scene.config.books.clone_from(&other.config.books);
@@ -132,13 +132,13 @@ impl Scene {
     }
 
     /// Logs a block of a leader that is then replaced.
-    pub(crate) fn propose_in_vain(&mut self, block: &[u8]) {
+    pub(crate) fn log_uncommitted(&mut self, block: &[u8]) {
         let (index, chain) = (self.base.index + 1, chain_next(&self.base.chain, block));
         self.append(FrameKind::Block, Base { index, chain, ..self.base }, block);
         self.base.term += 1;
     }
 
-    /// Gets these blocks as a snapshot: the log never has them.
+    /// Installs these blocks as a snapshot, so the log never has them.
     pub(crate) fn install(&mut self, blocks: &[Vec<u8>]) {
         blocks.iter().for_each(|block| self.apply(block));
         self.checkpoint();
@@ -146,7 +146,7 @@ impl Scene {
         self.flush();
     }
 
-    /// Moves settled payments to the history, and writes a checkpoint.
+    /// Moves final payments to the history, and writes a checkpoint.
     pub(crate) fn checkpoint(&mut self) {
         let base = self.base;
         let mut writer = self.log.checkpoints().create(base.checkpoint(0), &base.note()).unwrap();
@@ -154,13 +154,13 @@ impl Scene {
         let slice =
             self.engine.checkpoint_slice(u64::MAX, &mut |chunk| writer.chunk(chunk).unwrap());
         assert!(matches!(slice, CheckpointProgress::Done { .. }));
-        let settled = self.engine.checkpoint_rows();
+        let final_rows = self.engine.checkpoint_rows();
         let row = |(sequence, state)| Row {
             sequence,
             digest: digest_of(state).unwrap(),
             state: state.to_vec(),
         };
-        self.history.put(0, base.index, &mut rows(&settled).map(row)).unwrap();
+        self.history.put(0, base.index, &mut rows(&final_rows).map(row)).unwrap();
         self.history.cover(0, base.index).unwrap();
         writer.commit().unwrap();
         self.engine.checkpoint_is_durable(Now::default());
@@ -189,16 +189,16 @@ impl Scene {
         }
     }
 
-    /// The queue loses the blocks that are not delivered yet.
+    /// Simulates a queue that loses the undelivered blocks.
     pub(super) fn drop_blocks(&mut self) {
         self.undelivered.clear();
     }
 
-    /// Starts a bookkeeper that crashes after so many writes.
+    /// Starts a bookkeeper that crashes after the given number of writes.
     pub(super) fn open(&self, writes: u64) -> Result<Keeper, Error> {
         let view = View::of(&self.config, &Arc::new(Metrics::sized(1, 1, []))).unwrap().unwrap();
         let mut site = Site::open(&self.config, &view, self.history.clone())?;
-        site.file_lines = 2;
+        site.file_records = 2;
         // All tests of this process would share one budget.
         std::mem::forget(storage::pace::Job::Books.hurry());
         if self.is_clock_confirmed {
@@ -208,10 +208,10 @@ impl Scene {
         Keeper::open(site, 0)
     }
 
-    /// Delivers, and lets the bookkeeper work until it rests.
+    /// Delivers, and lets the bookkeeper work until it is idle.
     pub(super) fn deliver(&mut self, keeper: &mut Keeper) -> Result<(), Error> {
         self.enqueue(keeper);
-        keeper.look_now();
+        keeper.check_disk_soon();
         while keeper.round()? {}
         Ok(())
     }
@@ -235,9 +235,9 @@ impl Scene {
     }
 
     /// Delivers until the books are complete.
-    pub(super) fn settle(&mut self, keeper: &mut Keeper) -> Result<(), Error> {
+    pub(super) fn run_until_idle(&mut self, keeper: &mut Keeper) -> Result<(), Error> {
         for _ in 0..100 {
-            keeper.site.view.figures().as_of_ms.set(0);
+            keeper.site.view.metrics().as_of_ms.set(0);
             self.deliver(keeper)?;
             if keeper.site.view.as_of().is_some() {
                 return Ok(());
@@ -250,7 +250,7 @@ impl Scene {
     pub(super) fn book(&mut self, writes: u64) -> Result<(), Error> {
         self.drop_blocks();
         let mut keeper = self.open(writes)?;
-        self.settle(&mut keeper)?;
+        self.run_until_idle(&mut keeper)?;
         keeper.finish(Duration::from_secs(3600))
     }
 
@@ -263,13 +263,13 @@ impl Scene {
         Books::open(&self.config.books.as_ref().unwrap().dir).unwrap()
     }
 
-    /// The lines in the files, by key.
-    pub(super) fn lines(&self) -> Vec<Line> {
+    /// Returns the records in the files, sorted by key.
+    pub(super) fn records(&self) -> Vec<Line> {
         sorted(self.books().view(Live::default()).all(&Filter::default()).unwrap())
     }
 }
 
-pub(super) fn sorted(mut lines: Vec<Line>) -> Vec<Line> {
-    lines.sort_by_key(|line| (line.transaction_id.as_u64(), line.ordinal));
-    lines
+pub(super) fn sorted(mut records: Vec<Line>) -> Vec<Line> {
+    records.sort_by_key(|record| (record.transaction_id.as_u64(), record.ordinal));
+    records
 }

@@ -2,48 +2,48 @@
 
 use super::*;
 use crate::bookkeeper::View;
-use crate::bookkeeper::tally::{Loading, Moment, Tallies};
+use crate::bookkeeper::tally::{Loading, Tallies, TallyTime};
 use switch_base::merchants::store::{TallyResult, TallyState};
 
 const DAY_MS: u64 = DAY_US / 1000;
 
-fn store_of(line: &Line) -> String {
-    format!("门 {}", line.out_trade_no)
+fn store_of(record: &Line) -> String {
+    format!("门 {}", record.out_trade_no)
 }
 
-/// Polls the store of a line, at that line's time.
-fn poll(view: &View, line: &Line) -> (TallyResult, Option<Loading>) {
+/// Polls the store of a record, at that record's time.
+fn poll(view: &View, record: &Line) -> (TallyResult, Option<Loading>) {
     let mut ledger = view.ledger(0);
-    let now = Moment { block: ledger.base.index, now_ms: line.at, offset_min: 0 };
-    let (tally, load) = ledger.tallies.open(line.mch_id, &store_of(line), now).unwrap();
+    let now = TallyTime { block: ledger.base.index, now_ms: record.at, offset_min: 0 };
+    let (tally, load) = ledger.tallies.open(record.mch_id, &store_of(record), now).unwrap();
     (tally.report(["", ""], None, now), load.map(Loading::new))
 }
 
-fn paid(lines: &[Line]) -> impl Iterator<Item = &Line> {
-    lines.iter().filter(|line| line.net > 0)
+fn paid(records: &[Line]) -> impl Iterator<Item = &Line> {
+    records.iter().filter(|record| record.net > 0)
 }
 
 #[test]
-fn each_line_counts_once_whether_it_is_booked_before_during_or_after_the_scan() {
+fn each_record_counts_once_whether_booked_before_during_or_after_the_scan() {
     let (cluster, mut refunds) = (Cluster::new(1), 0);
     for seed in 0..16 {
-        let (blocks, mut random) = (history(seed).0, Random(seed));
-        let (lines, mut scene) = (replayed(&cluster, &blocks).1, Scene::new(&cluster));
+        let (blocks, mut random) = (seeded_log(seed).0, Random(seed));
+        let (records, mut scene) = (replayed(&cluster, &blocks).1, Scene::new(&cluster));
         let mut keeper = scene.open(u64::MAX).unwrap();
         let (view, mut loading) = (keeper.site.view.clone(), Vec::<Loading>::new());
         for some in blocks.chunks(blocks.len() / 8 + 1) {
-            let polled = paid(&lines).filter(|_| random.percent(30));
-            loading.extend(polled.filter_map(|line| poll(&view, line).1));
+            let polled = paid(&records).filter(|_| random.percent(30));
+            loading.extend(polled.filter_map(|record| poll(&view, record).1));
             scene.commit(some);
             scene.deliver(&mut keeper).unwrap();
             loading.retain_mut(|it| it.step(&view).unwrap());
         }
-        loading.extend(paid(&lines).filter_map(|line| poll(&view, line).1));
+        loading.extend(paid(&records).filter_map(|record| poll(&view, record).1));
         while !loading.is_empty() {
             loading.retain_mut(|it| it.step(&view).unwrap());
         }
-        for payment in paid(&lines) {
-            let own = lines.iter().filter(|it| it.net != 0 && store_of(it) == store_of(payment));
+        for payment in paid(&records) {
+            let own = records.iter().filter(|it| it.net != 0 && store_of(it) == store_of(payment));
             let today = Vec::from_iter(own.clone().filter(|it| it.day() == payment.day()));
             let tally = poll(&view, payment).0.tally.unwrap();
             let (total, net) = (&tally.totals[0], today.iter().map(|it| it.net).sum::<i64>());
@@ -60,11 +60,11 @@ fn each_line_counts_once_whether_it_is_booked_before_during_or_after_the_scan() 
 
 fn history_with_payment(cluster: &Cluster) -> (Vec<Vec<u8>>, Line) {
     let with_payment = |seed| {
-        let blocks = history(seed).0;
-        let lines = replayed(cluster, &blocks).1;
-        let payment = paid(&lines).next()?.clone();
+        let blocks = seeded_log(seed).0;
+        let records = replayed(cluster, &blocks).1;
+        let payment = paid(&records).next()?.clone();
         // The tests expect an empty next day.
-        lines
+        records
             .iter()
             .all(|it| it.moved == 0 || it.day() <= payment.day())
             .then_some((blocks, payment))
@@ -80,7 +80,7 @@ fn a_backfill_without_tags_gives_no_total_until_the_next_day() {
     let view = keeper.site.view.clone();
     let mut outdated = poll(&view, &payment).1.unwrap();
     scene.install(&blocks);
-    scene.settle(&mut keeper).unwrap();
+    scene.run_until_idle(&mut keeper).unwrap();
     let mut loading = poll(&view, &payment).1.expect("the backfill drops the tally");
     assert!(!outdated.step(&view).unwrap());
     while loading.step(&view).unwrap() {}
@@ -95,13 +95,13 @@ fn a_backfill_without_tags_gives_no_total_until_the_next_day() {
 }
 
 /// Polls after any scans have ended.
-fn load(view: &View, line: &Line) -> TallyResult {
-    if let Some(mut loading) = poll(view, line).1 {
+fn load(view: &View, record: &Line) -> TallyResult {
+    if let Some(mut loading) = poll(view, record).1 {
         while loading.step(view).unwrap() {
-            assert!(poll(view, line).0.tally.unwrap().yesterday.is_none(), "a partial sum");
+            assert!(poll(view, record).0.tally.unwrap().yesterday.is_none(), "a partial sum");
         }
     }
-    poll(view, line).0
+    poll(view, record).0
 }
 
 #[test]
@@ -143,14 +143,15 @@ fn midnight_resets_the_total_but_keeps_the_latest_entries_for_a_while() {
 }
 
 #[test]
-fn tallies_are_bounded_and_idle_ones_make_room() {
+fn tallies_are_bounded_and_idle_ones_are_dropped() {
     let (mut tallies, mch_id) = (Tallies::default(), protocol::id::MchId::parse(b"M1").unwrap());
-    let now = Moment { block: 0, now_ms: DAY_MS, offset_min: 0 };
+    let now = TallyTime { block: 0, now_ms: DAY_MS, offset_min: 0 };
     assert!((0..20_000).any(|name| tallies.open(mch_id, &format!("{name}"), now).is_none()));
-    let later = Moment { now_ms: 2 * DAY_MS, ..now };
+    let later = TallyTime { now_ms: 2 * DAY_MS, ..now };
     tallies.open(mch_id, "0", later).unwrap().0.report(["", ""], None, later);
     tallies.drop_idle(later.now_ms);
-    let mut is_new = |name: &str, now: Moment| tallies.open(mch_id, name, now).unwrap().1.is_some();
+    let mut is_new =
+        |name: &str, now: TallyTime| tallies.open(mch_id, name, now).unwrap().1.is_some();
     assert_eq!([is_new("0", later), is_new("1", later)], [false, true]);
-    assert!(is_new("0", Moment { offset_min: 480, ..later }), "its day begins at another time");
+    assert!(is_new("0", TallyTime { offset_min: 480, ..later }), "its day begins at another time");
 }

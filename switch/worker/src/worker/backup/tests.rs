@@ -1,4 +1,4 @@
-//! A copy that is damaged, or has foreign files.
+//! Tests of a history copy that is damaged, or has unrelated files.
 
 use std::path::PathBuf;
 
@@ -9,8 +9,8 @@ use super::*;
 use crate::init::testing::Cluster;
 use crate::replica::{Base, Members};
 
-/// A site that is alone, and its copy.
-struct Scene {
+/// A single site, and the copy of its history.
+struct Fixture {
     cluster: Cluster,
     dir: tempfile::TempDir,
     log: Log,
@@ -18,7 +18,7 @@ struct Scene {
     chain: [u8; 32],
 }
 
-impl Scene {
+impl Fixture {
     /// The copy has two checkpoints of the first shard, and payments of the second.
     fn new() -> Self {
         let (cluster, dir) = (Cluster::new(1), tempfile::tempdir().unwrap());
@@ -32,18 +32,18 @@ impl Scene {
         history.put(1, 1, &mut (0..200).map(row)).unwrap();
         drop(history);
         let engine = Engine::new(config.engine(0));
-        let mut scene = Self { cluster, dir, log, engine, chain: CHAIN_START };
+        let mut fixture = Self { cluster, dir, log, engine, chain: CHAIN_START };
         for _ in 0..2 {
-            scene.go_on();
-            assert_eq!(scene.copy().unwrap(), 200);
+            fixture.advance();
+            assert_eq!(fixture.copy().unwrap(), 200);
         }
-        // No copy asks for segment 0, so the next one that releases archives changes this.
-        scene.whole_log().keep_archives_from(0).unwrap();
-        scene
+        // No copy retains from segment 0, so any release of archives changes this value.
+        fixture.whole_log().keep_archives_from(0).unwrap();
+        fixture
     }
 
-    /// The site writes a block and a checkpoint.
-    fn go_on(&mut self) {
+    /// Writes a block and a checkpoint at the site.
+    fn advance(&mut self) {
         self.chain = chain_next(&self.chain, b"");
         let (kind, index, chain) = (FrameKind::Block, self.engine.applied() + 1, self.chain);
         self.log.append(&Frame { kind, shard: 0, term: 1, index, chain, payload: b"" }).unwrap();
@@ -77,15 +77,15 @@ impl Scene {
         files
     }
 
-    /// The copy fails, names the file and the remedy, and the site keeps its archives.
-    fn refuses(&self, file: &Path, remedy: &str) {
-        let told = self.copy().unwrap_err().to_string();
-        assert!(told.contains(file.to_str().unwrap()) && told.contains(remedy), "{told}");
+    /// Asserts that the copy fails, names the file and the remedy, and releases no archives.
+    fn assert_rejects(&self, file: &Path, remedy: &str) {
+        let message = self.copy().unwrap_err().to_string();
+        assert!(message.contains(file.to_str().unwrap()) && message.contains(remedy), "{message}");
         assert!(!self.has_released_archives());
     }
 }
 
-/// A second call mends the file.
+/// Flips one bit. A second call repairs the file.
 fn flip(file: &Path, at: usize) {
     let mut bytes = fs::read(file).unwrap();
     bytes[at] ^= 1;
@@ -94,61 +94,61 @@ fn flip(file: &Path, at: usize) {
 
 #[test]
 fn a_damaged_table_is_named_and_the_site_keeps_its_archives() {
-    let mut scene = Scene::new();
+    let mut fixture = Fixture::new();
     // A start reads the end of the pages, and all keys.
     for keyspace in [1, 3] {
-        let table = scene.files(&format!("history/store/keyspaces/{keyspace}/tables")).remove(0);
+        let table = fixture.files(&format!("history/store/keyspaces/{keyspace}/tables")).remove(0);
         for at in [50, fs::metadata(&table).unwrap().len() as usize - 1] {
             flip(&table, at);
-            scene.go_on();
-            scene.refuses(&table, "start a new");
+            fixture.advance();
+            fixture.assert_rejects(&table, "start a new");
             flip(&table, at);
         }
     }
-    scene.copy().unwrap();
-    assert!(scene.has_released_archives());
+    fixture.copy().unwrap();
+    assert!(fixture.has_released_archives());
 }
 
-/// It may be all that is left, and a site does not start with an older copy.
+/// The copy may be all that is left, and a site does not start with an older copy.
 #[test]
 fn a_damaged_copy_is_still_brought_up_to_date() {
-    let mut scene = Scene::new();
-    let table = scene.files("history/store/keyspaces/1/tables").remove(0);
+    let mut fixture = Fixture::new();
+    let table = fixture.files("history/store/keyspaces/1/tables").remove(0);
     flip(&table, fs::metadata(&table).unwrap().len() as usize - 1);
-    scene.go_on();
-    scene.refuses(&table, "start a new");
-    let newest = scene.files("checkpoints").pop().unwrap();
+    fixture.advance();
+    fixture.assert_rejects(&table, "start a new");
+    let newest = fixture.files("checkpoints").pop().unwrap();
     assert!(newest.ends_with("0000-0000000000000003.checkpoint"), "{}", newest.display());
 }
 
 #[test]
-fn a_damaged_checkpoint_is_named_and_the_next_copy_goes_on_without_it() {
+fn a_damaged_checkpoint_is_named_and_the_next_copy_skips_it() {
     for which in 0..2 {
-        let scene = Scene::new();
-        let checkpoint = scene.files("checkpoints").remove(which);
+        let fixture = Fixture::new();
+        let checkpoint = fixture.files("checkpoints").remove(which);
         flip(&checkpoint, 140);
-        scene.refuses(&checkpoint, "run the command again");
-        scene.copy().unwrap();
-        assert!(scene.has_released_archives());
+        fixture.assert_rejects(&checkpoint, "run the command again");
+        fixture.copy().unwrap();
+        assert!(fixture.has_released_archives());
     }
 }
 
 #[test]
-fn a_wrong_note_of_the_next_segment_loses_no_copy() {
-    let mut scene = Scene::new();
-    fs::write(scene.dir.path().join(NEXT_SEGMENT), "9").unwrap();
-    scene.go_on();
-    scene.copy().unwrap();
+fn a_wrong_next_segment_file_loses_no_copy() {
+    let mut fixture = Fixture::new();
+    fs::write(fixture.dir.path().join(NEXT_SEGMENT), "9").unwrap();
+    fixture.advance();
+    fixture.copy().unwrap();
 }
 
 #[test]
 fn foreign_files_do_not_stop_a_copy() {
-    let mut scene = Scene::new();
-    for place in ["", "checkpoints", "history", "history/store/keyspaces/1/tables"] {
-        let place = scene.dir.path().join(place);
-        fs::write(place.join(".nfs0001"), "").unwrap();
-        fs::create_dir(place.join("lost+found")).unwrap();
+    let mut fixture = Fixture::new();
+    for dir in ["", "checkpoints", "history", "history/store/keyspaces/1/tables"] {
+        let dir = fixture.dir.path().join(dir);
+        fs::write(dir.join(".nfs0001"), "").unwrap();
+        fs::create_dir(dir.join("lost+found")).unwrap();
     }
-    scene.go_on();
-    assert_eq!(scene.copy().unwrap(), 200);
+    fixture.advance();
+    assert_eq!(fixture.copy().unwrap(), 200);
 }

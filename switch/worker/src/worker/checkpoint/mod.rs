@@ -20,8 +20,8 @@ use storage::{
 };
 use tracing::{error, info, warn};
 
-use super::jobs::{JobQueue, NotTaken, Runner};
-use super::rows::Rows;
+use super::jobs::{JobQueue, Runner, SubmitError};
+use super::rows::RowWriter;
 use super::shard::Shard;
 use crate::clock;
 use crate::engine::{CheckpointProgress, Level, Now};
@@ -32,27 +32,27 @@ use crate::replica::Base;
 /// Payments written at once: about 0.1 ms of the worker's time.
 const PAYMENTS_PER_SLICE: u64 = 256;
 /// A busy worker has few turns. A slice then holds this many payments for each payment begun since
-/// the last slice, or new payments would fill memory faster than settled ones leave it.
-const CATCH_UP: u64 = 3;
+/// the last slice, or new payments would fill memory faster than final ones leave it.
+const CATCH_UP_FACTOR: u64 = 3;
 const PAYMENTS_PER_SLICE_MAX: u64 = 4096;
 /// Time between two slices, microseconds: the writer thread then needs about a fifth of a core, and
 /// 17 MB/s of disk bandwidth. At full speed it would take both from live payments. There is no pause
 /// when a checkpoint is urgent: another site waits for it, or the log has grown by more than the
 /// checkpoint interval since it began.
 const SLICE_EVERY_US: u64 = 3_000;
-/// Chunks (of at most 256 KiB) on their way to the writing thread.
-const ORDERS_MAX: usize = 16;
-/// Delay before the next checkpoint after one that failed or left its shard crowded, microseconds.
+/// The most jobs queued for the writer thread. A chunk has at most 256 KiB.
+const JOBS_MAX: usize = 16;
+/// The delay after a checkpoint that failed or left its shard short of memory, microseconds.
 const RETRY_US: u64 = 10_000_000;
 /// A checkpoint is due only when the log has grown by the last checkpoint's size divided by this,
 /// so that large states do not cost more writing than the log.
-const SIZE_PART: u64 = 2;
+const SIZE_DIVISOR: u64 = 2;
 
 /// A job for the writer thread.
 pub(super) enum Job<D: Disk> {
     Begin(u16, Base, Level),
     Chunk(Vec<u8>),
-    /// Settled payments, for the site's store.
+    /// Final payments, for the history.
     Rows(Vec<u8>),
     Commit,
     /// Deletes log segments. Never relies on a checkpoint that is still being written.
@@ -61,16 +61,16 @@ pub(super) enum Job<D: Disk> {
 
 /// The result of a job.
 pub(super) enum Done<D: Disk> {
-    Checkpoint(Ended),
-    /// Segments were deleted. `Some`: not all of them, and the release must be retried.
+    Checkpoint(CheckpointResult),
+    /// The result of deleting segments. Holds the release if it failed and must be retried.
     Release(Option<Box<LogRelease<D>>>),
 }
 
 /// The result of a checkpoint. Each one that was begun and not abandoned has one.
-pub(super) struct Ended {
+pub(super) struct CheckpointResult {
     shard: u16,
     index: u64,
-    result: Result<Written, NotWritten>,
+    result: Result<Written, WriteError>,
 }
 
 /// A checkpoint that is durable.
@@ -83,7 +83,7 @@ struct Written {
 
 /// Why a checkpoint was not written.
 #[derive(Debug, thiserror::Error)]
-enum NotWritten {
+enum WriteError {
     #[error(transparent)]
     File(#[from] CheckpointError),
     #[error(transparent)]
@@ -92,37 +92,37 @@ enum NotWritten {
 
 /// Facts about a shard's last checkpoint.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Last {
-    /// Last block that it covers; 0: there is none.
+pub struct LastCheckpoint {
+    /// The last block that it covers, or 0 if there is no checkpoint.
     pub index: u64,
-    /// When its state was taken, microseconds of the node's clock; 0: before the start.
+    /// When its state was taken, in monotonic microseconds, or 0 if before this process started.
     pub at_us: u64,
     /// How long it took until it was durable, microseconds.
-    pub took_us: u64,
+    pub duration_us: u64,
     /// Bytes of its file.
     pub(super) bytes: u64,
     pub(super) base: Option<Base>,
-    /// The checkpoint is a snapshot from another site, and older data does not lead up to it. If it
-    /// were damaged, the shard's state could not be recovered from this disk.
-    pub(super) is_only: bool,
+    /// Whether the checkpoint is a snapshot from another site, and older data does not lead up to
+    /// it. If it were damaged, the shard's state could not be recovered from this disk.
+    pub(super) is_sole_copy: bool,
 }
 
-impl Last {
+impl LastCheckpoint {
     /// A checkpoint that was loaded at start-up.
-    pub(super) fn found(base: Base, bytes: u64) -> Self {
-        let (at_us, took_us, is_only) = (0, 0, base.received);
-        Self { index: base.index, at_us, took_us, bytes, base: Some(base), is_only }
+    pub(super) fn loaded(base: Base, bytes: u64) -> Self {
+        let (at_us, duration_us, is_sole_copy) = (0, 0, base.received);
+        Self { index: base.index, at_us, duration_us, bytes, base: Some(base), is_sole_copy }
     }
 
     /// A snapshot received from another site.
     fn installed(base: Base, bytes: u64) -> Self {
-        Self { is_only: true, ..Self::found(base, bytes) }
+        Self { is_sole_copy: true, ..Self::loaded(base, bytes) }
     }
 }
 
 /// The checkpoint that is being written.
 struct Active<D: Disk> {
-    at: usize,
+    shard_index: usize,
     shard: u16,
     base: Base,
     /// Format level of the state.
@@ -130,40 +130,39 @@ struct Active<D: Disk> {
     begun_us: u64,
     /// Jobs that did not fit into the queue yet.
     waiting: VecDeque<Job<D>>,
-    /// The engine has serialized the whole state.
-    whole: bool,
-    /// An incoming snapshot waits for it to end.
+    /// Whether the engine has serialised the whole state.
+    is_serialized: bool,
+    /// Whether an incoming snapshot waits for this checkpoint to end.
     delays_snapshot: bool,
 }
 
 /// Checkpoints of one worker's shards.
 pub(super) struct Checkpointer<D: Disk = FileDisk> {
-    jobs: JobQueue<Writing<D>>,
+    jobs: JobQueue<WriteRunner<D>>,
     metrics: Arc<Metrics>,
-    /// Growth of a shard's log after which its checkpoint is due, bytes; `None`: never.
-    every: Option<u64>,
+    /// The growth of a shard's log after which its checkpoint is due, or `None` for never.
+    every_shard_bytes: Option<u64>,
     /// Growth of the whole log after which a shard that has grown at all is due.
-    every_whole: u64,
+    every_log_bytes: u64,
     /// Bytes appended to the log when each shard's last state was taken.
     appended: Vec<u64>,
     active: Option<Active<D>>,
-    last: Vec<Last>,
+    last: Vec<LastCheckpoint>,
     /// Each shard's second newest checkpoint. Log compaction relies on this one, because the newest
     /// may turn out to be damaged.
-    before: Vec<Option<Checkpoint>>,
+    previous: Vec<Option<Checkpoint>>,
     release: Option<Box<LogRelease<D>>>,
-    /// The writer thread is running a release.
-    releases: bool,
-    /// `release` has failed before.
+    /// Whether the writer thread is deleting segments.
+    is_releasing: bool,
     release_failed: bool,
     /// Earliest time at which a failed release is retried.
     release_not_before_us: u64,
     /// Shards whose checkpoint is being sent to another site. It stays the newest, and the log
     /// after it is kept, until it has arrived.
     held: Vec<usize>,
-    /// The last checkpoint has failed.
-    fails: bool,
-    /// Since when checkpoints have been running or failing without a break.
+    /// Whether the last checkpoint has failed.
+    is_failing: bool,
+    /// The time since which checkpoints have been running or failing without a break.
     busy_since_us: Option<u64>,
     not_before_us: u64,
     next_slice_us: u64,
@@ -184,50 +183,51 @@ impl Checkpointer {
         history: &Arc<dyn History>,
         exchange: &Arc<Exchange>,
         metrics: &Arc<Metrics>,
-        last: Vec<Last>,
+        last: Vec<LastCheckpoint>,
         every_bytes: u64,
     ) -> std::io::Result<Self> {
-        let writing = Writing::new(log, history);
-        let jobs = JobQueue::thread("checkpoint", writing, ORDERS_MAX, exchange)?;
-        Ok(Self::over(jobs, metrics, last, every_bytes))
+        let runner = WriteRunner::new(log, history);
+        let jobs = JobQueue::thread("checkpoint", runner, JOBS_MAX, exchange)?;
+        Ok(Self::with_jobs(jobs, metrics, last, every_bytes))
     }
 }
 
 impl<D: Disk> Checkpointer<D> {
     /// A checkpointer without a thread: the test harness runs its jobs.
     #[cfg(test)]
-    pub(super) fn here(
+    pub(super) fn inline(
         log: &Log<D>,
         history: &Arc<dyn History>,
         metrics: &Arc<Metrics>,
-        last: Vec<Last>,
+        last: Vec<LastCheckpoint>,
         every_bytes: u64,
     ) -> Self {
-        let jobs = JobQueue::here(Writing::new(log, history), ORDERS_MAX);
-        Self::over(jobs, metrics, last, every_bytes)
+        let jobs = JobQueue::inline(WriteRunner::new(log, history), JOBS_MAX);
+        Self::with_jobs(jobs, metrics, last, every_bytes)
     }
 
-    fn over(
-        jobs: JobQueue<Writing<D>>,
+    fn with_jobs(
+        jobs: JobQueue<WriteRunner<D>>,
         metrics: &Arc<Metrics>,
-        last: Vec<Last>,
+        last: Vec<LastCheckpoint>,
         every_bytes: u64,
     ) -> Self {
         Self {
             jobs,
             metrics: Arc::clone(metrics),
-            every: (every_bytes > 0).then_some((every_bytes / last.len().max(1) as u64).max(1)),
-            every_whole: every_bytes,
+            every_shard_bytes: (every_bytes > 0)
+                .then_some((every_bytes / last.len().max(1) as u64).max(1)),
+            every_log_bytes: every_bytes,
             appended: vec![0; last.len()],
             active: None,
-            before: vec![None; last.len()],
+            previous: vec![None; last.len()],
             last,
             release: None,
-            releases: false,
+            is_releasing: false,
             release_failed: false,
             release_not_before_us: 0,
             held: Vec::new(),
-            fails: false,
+            is_failing: false,
             busy_since_us: None,
             not_before_us: 0,
             next_slice_us: 0,
@@ -239,18 +239,18 @@ impl<D: Disk> Checkpointer<D> {
 
     /// The job queue, for the test harness.
     #[cfg(test)]
-    pub(super) fn jobs(&mut self) -> &mut JobQueue<Writing<D>> {
+    pub(super) fn jobs(&mut self) -> &mut JobQueue<WriteRunner<D>> {
         &mut self.jobs
     }
 
     /// Whether the shard's checkpoint is being written.
-    pub(super) fn writes(&self, at: usize) -> bool {
-        self.active.as_ref().is_some_and(|active| active.at == at)
+    pub(super) fn is_writing(&self, at: usize) -> bool {
+        self.active.as_ref().is_some_and(|active| active.shard_index == at)
     }
 
     /// Whether the last checkpoint has failed.
-    pub(super) fn fails(&self) -> bool {
-        self.fails
+    pub(super) fn is_failing(&self) -> bool {
+        self.is_failing
     }
 
     /// Suspends checkpoints of these shards while they send or receive a snapshot.
@@ -268,22 +268,22 @@ impl<D: Disk> Checkpointer<D> {
 
     /// Records that a snapshot from another site has replaced the shard's state.
     pub(super) fn installed(&mut self, at: usize, base: Base, bytes: u64) {
-        if self.active.as_ref().is_some_and(|active| active.at == at) {
+        if self.active.as_ref().is_some_and(|active| active.shard_index == at) {
             self.active = None;
         }
-        if let (Some(last), Some(before)) = (self.last.get_mut(at), self.before.get_mut(at)) {
-            (*last, *before) = (Last::installed(base, bytes), None);
+        if let (Some(last), Some(before)) = (self.last.get_mut(at), self.previous.get_mut(at)) {
+            (*last, *before) = (LastCheckpoint::installed(base, bytes), None);
         }
     }
 
     /// The last checkpoint of the shard at position `at`.
-    pub(super) fn last(&self, at: usize) -> Last {
+    pub(super) fn last(&self, at: usize) -> LastCheckpoint {
         self.last.get(at).copied().unwrap_or_default()
     }
 
     /// The checkpoints that log compaction may rely on, at most one per shard.
     pub(super) fn covered(&self) -> Vec<Checkpoint> {
-        self.before.iter().flatten().copied().collect()
+        self.previous.iter().flatten().copied().collect()
     }
 
     /// Queues a deletion of segments for the writer thread, one at a time. It replaces a failed
@@ -296,13 +296,13 @@ impl<D: Disk> Checkpointer<D> {
 
     /// Whether the last release is done, or has failed.
     pub(super) fn may_release(&self) -> bool {
-        !self.releases && (self.release.is_none() || self.release_failed)
+        !self.is_releasing && (self.release.is_none() || self.release_failed)
     }
 
     /// When the next slice is due, microseconds; `None` while there is none.
     pub(super) fn due_us(&self) -> Option<u64> {
         let active = self.active.as_ref()?;
-        (active.waiting.is_empty() && !active.whole).then_some(self.next_slice_us)
+        (active.waiting.is_empty() && !active.is_serialized).then_some(self.next_slice_us)
     }
 
     /// Does one turn's work.
@@ -310,9 +310,9 @@ impl<D: Disk> Checkpointer<D> {
         let (appended, space) = log;
         while let Some(done) = self.jobs.take() {
             match done {
-                Done::Checkpoint(ended) => self.take_end(ended, shards, now),
+                Done::Checkpoint(ended) => self.handle_result(ended, shards, now),
                 Done::Release(failed) => {
-                    self.releases = false;
+                    self.is_releasing = false;
                     self.release_failed = failed.is_some();
                     if self.release_failed {
                         self.release_not_before_us = now.mono_us + RETRY_US;
@@ -335,27 +335,30 @@ impl<D: Disk> Checkpointer<D> {
                 .map(|it| it.engine.resident_count() + it.engine.evicted_count())
                 .sum();
             let new = payments.saturating_sub(std::mem::replace(&mut self.payments, payments));
-            let Some(shard) = shards.get_mut(active.at) else { return };
+            let Some(shard) = shards.get_mut(active.shard_index) else { return };
             if shard.engine.level() != active.level {
                 // The engine abandoned the checkpoint. It restarts in the format of the new level,
                 // and the writer thread then drops the old file.
-                shard.call_for_checkpoint();
+                shard.request_checkpoint();
                 self.active = None;
                 return;
             }
             let started_us = clock::mono_us();
-            active.slice(shard, (new * CATCH_UP).clamp(PAYMENTS_PER_SLICE, PAYMENTS_PER_SLICE_MAX));
-            let took_us = clock::mono_us().saturating_sub(started_us);
-            self.metrics.checkpoint_slice.record(took_us);
+            active.slice(
+                shard,
+                (new * CATCH_UP_FACTOR).clamp(PAYMENTS_PER_SLICE, PAYMENTS_PER_SLICE_MAX),
+            );
+            let duration_us = clock::mono_us().saturating_sub(started_us);
+            self.metrics.checkpoint_slice.record(duration_us);
             let pause = if self.is_urgent(shards, appended) { 0 } else { SLICE_EVERY_US };
             self.next_slice_us = now.mono_us + pause;
         }
         self.send(shards, now);
     }
 
-    /// The next due checkpoint begins in the turn in which one ends, so a break means none is due.
+    /// Reports the busy time. Due checkpoints run back to back, so a break means that none is due.
     fn report_busy(&mut self, now: Now) {
-        let is_busy = self.active.is_some() || self.fails;
+        let is_busy = self.active.is_some() || self.is_failing;
         self.busy_since_us = self.busy_since_us.or(Some(now.mono_us)).filter(|_| is_busy);
         let busy_us = self.busy_since_us.map_or(0, |since| now.mono_us.saturating_sub(since));
         self.metrics.checkpoint_busy_s.set(busy_us / 1_000_000);
@@ -366,9 +369,9 @@ impl<D: Disk> Checkpointer<D> {
             return;
         }
         let Some(release) = self.release.take() else { return };
-        match self.jobs.offer(Job::Release(release)) {
-            Ok(()) => self.releases = true,
-            Err(NotTaken::Full(Job::Release(release))) => self.release = Some(release),
+        match self.jobs.submit(Job::Release(release)) {
+            Ok(()) => self.is_releasing = true,
+            Err(SubmitError::Full(Job::Release(release))) => self.release = Some(release),
             Err(_) => {}
         }
     }
@@ -381,7 +384,7 @@ impl<D: Disk> Checkpointer<D> {
         self.active.as_ref().is_some_and(|active| {
             self.is_urgent(shards, appended)
                 || active.delays_snapshot
-                || self.held.contains(&active.at)
+                || self.held.contains(&active.shard_index)
                 || shards.iter().any(is_filling)
         })
     }
@@ -389,7 +392,7 @@ impl<D: Disk> Checkpointer<D> {
     /// Whether another site or a fast-growing log is waiting for checkpoints.
     fn is_urgent(&self, shards: &[Shard], appended: u64) -> bool {
         let grown = appended.saturating_sub(self.begun_at);
-        grown > self.every_whole || shards.iter().any(|shard| shard.replica.wants_checkpoint())
+        grown > self.every_log_bytes || shards.iter().any(|shard| shard.replica.wants_checkpoint())
     }
 
     /// Begins a checkpoint of the shard whose log has grown most, if one is due. A quiet shard
@@ -398,20 +401,22 @@ impl<D: Disk> Checkpointer<D> {
     /// second checkpoint with its next block.
     fn begin(&mut self, shards: &mut [Shard], appended: u64, now: Now) {
         let (last, begun, held) = (&self.last, &self.appended, &self.held);
-        let (every, whole) = (self.every, self.every_whole);
+        let (every, whole) = (self.every_shard_bytes, self.every_log_bytes);
         let due = |(at, shard): &(usize, &mut Shard)| {
             let bytes = last.get(*at).map_or(0, |last| last.bytes);
             let since = begun.get(*at).map_or(0, |begun| appended.saturating_sub(*begun));
-            let has_grown = every.is_some_and(|every| shard.grown > every.max(bytes / SIZE_PART));
-            let is_old = every.is_some() && since > whole.max(bytes / SIZE_PART);
-            let rested_us = last.get(*at).map_or(0, |last| last.at_us + last.took_us + RETRY_US);
-            let is_crowded = shard.engine.is_crowded() && now.mono_us > rested_us;
+            let has_grown =
+                every.is_some_and(|every| shard.log_bytes > every.max(bytes / SIZE_DIVISOR));
+            let is_old = every.is_some() && since > whole.max(bytes / SIZE_DIVISOR);
+            let retry_us = last.get(*at).map_or(0, |last| last.at_us + last.duration_us + RETRY_US);
+            let is_crowded = shard.engine.is_crowded() && now.mono_us > retry_us;
             let frees_memory = every.is_some() && (is_crowded || shard.engine.has_many_unstored());
-            let is_due = has_grown || shard.grown > 0 && (is_old || frees_memory);
-            let is_wanted = shard.grown > 0 && shard.replica.wants_checkpoint();
-            let is_only = shard.grown > 0 && last.get(*at).is_some_and(|last| last.is_only);
+            let is_due = has_grown || shard.log_bytes > 0 && (is_old || frees_memory);
+            let is_wanted = shard.log_bytes > 0 && shard.replica.wants_checkpoint();
+            let is_sole_copy =
+                shard.log_bytes > 0 && last.get(*at).is_some_and(|last| last.is_sole_copy);
             // A checkpoint written during a gap would mark the history as complete.
-            (is_due || is_wanted || is_only) && !held.contains(at) && shard.gap.is_none()
+            (is_due || is_wanted || is_sole_copy) && !held.contains(at) && shard.gap.is_none()
         };
         let due = shards.iter_mut().enumerate().filter(due);
         let due = due.max_by_key(|(at, shard)| {
@@ -419,27 +424,27 @@ impl<D: Disk> Checkpointer<D> {
         });
         let Some((at, shard)) = due else { return };
         let Some(base) = shard.replica.base() else { return };
-        let number = shard.replica.shard();
-        let mut waiting = VecDeque::from([Job::Begin(number, base, shard.engine.level())]);
+        let shard_id = shard.replica.shard();
+        let mut waiting = VecDeque::from([Job::Begin(shard_id, base, shard.engine.level())]);
         let index = shard.engine.begin_checkpoint(&mut |chunk| {
             waiting.push_back(Job::Chunk(chunk.to_vec()));
         });
         debug_assert_eq!(index, base.index, "the engine has applied what the replica handed out");
         // The first slice is a small one.
         self.payments = u64::MAX;
-        (shard.grown, self.begun_at) = (0, appended);
+        (shard.log_bytes, self.begun_at) = (0, appended);
         if let Some(begun) = self.appended.get_mut(at) {
             *begun = appended;
         }
-        let (shard, level, begun_us) = (number, shard.engine.level(), now.mono_us);
+        let (shard, level, begun_us) = (shard_id, shard.engine.level(), now.mono_us);
         self.active = Some(Active {
-            at,
+            shard_index: at,
             shard,
             base,
             level,
             begun_us,
             waiting,
-            whole: false,
+            is_serialized: false,
             delays_snapshot: false,
         });
     }
@@ -447,42 +452,50 @@ impl<D: Disk> Checkpointer<D> {
     /// Passes waiting jobs to the writer thread until its queue is full.
     fn send(&mut self, shards: &mut [Shard], now: Now) {
         let Some(active) = &mut self.active else { return };
-        while let Some(order) = active.waiting.pop_front() {
-            match self.jobs.offer(order) {
+        while let Some(job) = active.waiting.pop_front() {
+            match self.jobs.submit(job) {
                 Ok(()) => {}
-                Err(NotTaken::Full(order)) => {
-                    return active.waiting.push_front(order);
+                Err(SubmitError::Full(job)) => {
+                    return active.waiting.push_front(job);
                 }
-                Err(NotTaken::Ended) => {
+                Err(SubmitError::Closed) => {
                     return self.fail("the checkpoint thread has exited", shards, now);
                 }
             }
         }
     }
 
-    fn take_end(&mut self, ended: Ended, shards: &mut [Shard], now: Now) {
-        let is_its =
+    fn handle_result(&mut self, ended: CheckpointResult, shards: &mut [Shard], now: Now) {
+        let is_same =
             |active: &&Active<D>| (active.shard, active.base.index) == (ended.shard, ended.index);
-        let Some(active) = self.active.as_ref().filter(is_its) else { return };
+        let Some(active) = self.active.as_ref().filter(is_same) else { return };
         match ended.result {
             Ok(Written { bytes, kept }) => {
-                let Active { at, shard, base, begun_us, .. } = *active;
-                let took_us = now.mono_us.saturating_sub(begun_us);
-                if let (Some(last), Some(before)) = (self.last.get_mut(at), self.before.get_mut(at))
+                let Active { shard_index: at, shard, base, begun_us, .. } = *active;
+                let duration_us = now.mono_us.saturating_sub(begun_us);
+                if let (Some(last), Some(before)) =
+                    (self.last.get_mut(at), self.previous.get_mut(at))
                 {
                     // Otherwise the older fallback stays, and needs the log after it.
                     if kept.contains(&last.index) {
                         *before = last.base.map(|base| base.checkpoint(shard));
                     }
                     let (index, base) = (base.index, Some(base));
-                    *last = Last { index, at_us: begun_us, took_us, bytes, base, is_only: false };
+                    *last = LastCheckpoint {
+                        index,
+                        at_us: begun_us,
+                        duration_us,
+                        bytes,
+                        base,
+                        is_sole_copy: false,
+                    };
                 }
                 if let Some(shard) = shards.get_mut(at) {
                     shard.replica.offer(base);
                     shard.engine.checkpoint_is_durable(now);
                 }
                 self.metrics.checkpoints.add(1);
-                (self.active, self.fails) = (None, false);
+                (self.active, self.is_failing) = (None, false);
             }
             Err(error) => self.fail(&error.to_string(), shards, now),
         }
@@ -491,12 +504,12 @@ impl<D: Disk> Checkpointer<D> {
     /// Abandons the active checkpoint.
     fn fail(&mut self, why: &str, shards: &mut [Shard], now: Now) {
         let Some(active) = self.active.take() else { return };
-        if let Some(shard) = shards.get_mut(active.at) {
+        if let Some(shard) = shards.get_mut(active.shard_index) {
             shard.engine.abandon_checkpoint();
             // The checkpoint is due again as soon as the retry delay ends.
-            shard.call_for_checkpoint();
+            shard.request_checkpoint();
         }
-        (self.fails, self.not_before_us) = (true, now.mono_us + RETRY_US);
+        (self.is_failing, self.not_before_us) = (true, now.mono_us + RETRY_US);
         self.metrics.checkpoint_failures.add(1);
         let (shard, index) = (active.shard, active.base.index);
         error!(shard, index, "checkpoint of shard {shard} at index {index} failed: {why}");
@@ -514,23 +527,23 @@ impl<D: Disk> Active<D> {
             waiting.push_back(Job::Rows(rows));
         }
         if let CheckpointProgress::Done { .. } = slice {
-            self.whole = true;
+            self.is_serialized = true;
             waiting.push_back(Job::Commit);
         }
     }
 }
 
 /// The job runner of the writer thread.
-pub(super) struct Writing<D: Disk> {
+pub(super) struct WriteRunner<D: Disk> {
     checkpoints: Checkpoints<D::Files>,
     current: Option<(u16, u64, CheckpointWriter<D::Files>)>,
     history: Arc<dyn History>,
     /// `None` at a level that keeps all payments in checkpoints.
-    rows: Option<Rows>,
+    rows: Option<RowWriter>,
     backlog: Backlog,
 }
 
-impl<D: Disk> Writing<D> {
+impl<D: Disk> WriteRunner<D> {
     fn new(log: &Log<D>, history: &Arc<dyn History>) -> Self {
         Self {
             checkpoints: log.checkpoints(),
@@ -543,7 +556,7 @@ impl<D: Disk> Writing<D> {
 
     fn begin(&mut self, shard: u16, base: &Base, level: Level) -> Result<(), CheckpointError> {
         self.backlog.begin();
-        self.rows = level.evicts().then(|| Rows::new(&self.history, shard, base.index));
+        self.rows = level.evicts().then(|| RowWriter::new(&self.history, shard, base.index));
         if let Some((_, _, writer)) = self.current.take() {
             writer.abandon();
         }
@@ -554,9 +567,12 @@ impl<D: Disk> Writing<D> {
 
     /// Adds to the checkpoint that is being written, if there is one. Returns an outcome only on
     /// failure.
-    fn go_on(
+    fn append(
         &mut self,
-        add: impl FnOnce(&mut CheckpointWriter<D::Files>, &mut Option<Rows>) -> Result<(), NotWritten>,
+        add: impl FnOnce(
+            &mut CheckpointWriter<D::Files>,
+            &mut Option<RowWriter>,
+        ) -> Result<(), WriteError>,
     ) -> Option<Outcome> {
         let (shard, index, mut writer) = self.current.take()?;
         let added = pace::Job::Checkpoint.run(&self.backlog, || add(&mut writer, &mut self.rows));
@@ -570,40 +586,40 @@ impl<D: Disk> Writing<D> {
     }
 }
 
-impl<D: Disk> Runner for Writing<D> {
+impl<D: Disk> Runner for WriteRunner<D> {
     type Job = Job<D>;
     type Done = Done<D>;
     /// Payments have priority on busy cores. A third of their CPU share still keeps up with them.
     const NICE: i32 = 5;
 
     /// After a failure, the checkpoint's remaining jobs are skipped until the next `Begin`.
-    fn run(&mut self, order: Job<D>) -> Option<Done<D>> {
-        let (shard, index, result) = match order {
+    fn run(&mut self, job: Job<D>) -> Option<Done<D>> {
+        let (shard, index, result) = match job {
             Job::Begin(shard, base, level) => {
                 let error = self.begin(shard, &base, level).err()?;
                 (shard, base.index, Err(error.into()))
             }
-            Job::Chunk(chunk) => self.go_on(|writer, _| Ok(writer.chunk(&chunk)?))?,
+            Job::Chunk(chunk) => self.append(|writer, _| Ok(writer.chunk(&chunk)?))?,
             Job::Rows(bytes) => {
-                self.go_on(|_, rows| Ok(rows.as_mut().map_or(Ok(()), |rows| rows.add(bytes))?))?
+                self.append(|_, rows| Ok(rows.as_mut().map_or(Ok(()), |rows| rows.add(bytes))?))?
             }
             Job::Commit => {
                 // A checkpoint without its rows would have lost payments.
                 if let Some(failed) =
-                    self.go_on(|_, rows| Ok(rows.take().map_or(Ok(()), Rows::finish)?))
+                    self.append(|_, rows| Ok(rows.take().map_or(Ok(()), RowWriter::finish)?))
                 {
                     return Some(ended(failed));
                 }
                 let (shard, index, writer) = self.current.take()?;
                 let bytes = writer.bytes();
-                let committed = writer.commit().map_err(NotWritten::from);
+                let committed = writer.commit().map_err(WriteError::from);
                 // A failed listing only delays log compaction.
                 let kept = self.checkpoints.list(shard).unwrap_or_default();
                 self.backlog.end();
                 (shard, index, committed.map(|_| Written { bytes, kept }))
             }
             Job::Release(release) => {
-                // Its time is no break between two checkpoints.
+                // A release does not count as a break between two checkpoints.
                 self.backlog.begin();
                 let failed = run_release::<D>(release);
                 if self.current.is_none() {
@@ -617,10 +633,10 @@ impl<D: Disk> Runner for Writing<D> {
 }
 
 /// A checkpoint's shard, block index and result.
-type Outcome = (u16, u64, Result<Written, NotWritten>);
+type Outcome = (u16, u64, Result<Written, WriteError>);
 
 fn ended<D: Disk>((shard, index, result): Outcome) -> Done<D> {
-    Done::Checkpoint(Ended { shard, index, result })
+    Done::Checkpoint(CheckpointResult { shard, index, result })
 }
 
 /// Returns the release if it failed, because the log does not plan the deletion of those segments

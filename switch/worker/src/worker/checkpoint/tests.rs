@@ -4,13 +4,13 @@ use super::*;
 use crate::engine::{Engine, EngineConfig};
 use crate::init::testing::{Cluster, eventually, history};
 use crate::replica::{ReplicaConfig, Sending, Timing};
-use crate::worker::restore::{Whose, restore_all};
+use crate::worker::restore::{Ownership, restore_all};
 use storage::{LogConfig, Notify};
 
-/// Time between two turns of a scene.
+/// The simulated time between two turns.
 const STEP_US: u64 = 100_000;
 
-struct Scene {
+struct Fixture {
     dir: tempfile::TempDir,
     log: Log,
     shards: Vec<Shard>,
@@ -20,7 +20,7 @@ struct Scene {
     now: Now,
 }
 
-impl Scene {
+impl Fixture {
     fn new(shards: u16) -> Self {
         let config = &Cluster::new(1).configs[0];
         let engines: Vec<EngineConfig> = (0..shards).map(|shard| config.engine(shard)).collect();
@@ -45,7 +45,7 @@ impl Scene {
             });
             Shard::new(Engine::new(engine.clone()), replica.start(), Default::default(), &history)
         };
-        let last = vec![Last::default(); engines.len()];
+        let last = vec![LastCheckpoint::default(); engines.len()];
         let shards: Vec<Shard> = engines.iter().map(shard).collect();
         let checkpointer =
             Checkpointer::start(&log, &history, &exchange, &metrics, last, 1 << 20).unwrap();
@@ -63,17 +63,18 @@ impl Scene {
 
 #[test]
 fn shards_are_written_one_after_the_other_the_most_grown_first() {
-    let mut scene = Scene::new(3);
-    scene.run_until("nothing is due", |_| true);
-    assert!(scene.checkpointer.active.is_none());
-    (scene.shards[1].grown, scene.shards[2].grown) = (1 << 20, 2 << 20);
-    scene.checkpointer.run(&mut scene.shards, (0, Space::Reserve), scene.now);
-    assert!(scene.checkpointer.active.is_none(), "not while the disk is full");
-    scene.checkpointer.run(&mut scene.shards, (0, Space::Ok), scene.now);
-    assert_eq!(scene.checkpointer.active.as_ref().map(|active| active.at), Some(2));
-    scene.run_until("both are written", |metrics| metrics.checkpoints.value() == 2);
-    assert_eq!(scene.shards.iter().map(|shard| shard.grown).sum::<u64>(), 0);
-    let restored = restore_all(&scene.log.checkpoints(), &scene.engines, &[1], Whose::Own).unwrap();
+    let mut fixture = Fixture::new(3);
+    fixture.run_until("nothing is due", |_| true);
+    assert!(fixture.checkpointer.active.is_none());
+    (fixture.shards[1].log_bytes, fixture.shards[2].log_bytes) = (1 << 20, 2 << 20);
+    fixture.checkpointer.run(&mut fixture.shards, (0, Space::Reserve), fixture.now);
+    assert!(fixture.checkpointer.active.is_none(), "not while the disk is full");
+    fixture.checkpointer.run(&mut fixture.shards, (0, Space::Ok), fixture.now);
+    assert_eq!(fixture.checkpointer.active.as_ref().map(|active| active.shard_index), Some(2));
+    fixture.run_until("both are written", |metrics| metrics.checkpoints.value() == 2);
+    assert_eq!(fixture.shards.iter().map(|shard| shard.log_bytes).sum::<u64>(), 0);
+    let restored =
+        restore_all(&fixture.log.checkpoints(), &fixture.engines, &[1], Ownership::Owner).unwrap();
     let restored: Vec<bool> = restored.iter().map(Option::is_some).collect();
     assert_eq!(restored, [false, true, true]);
 }
@@ -81,35 +82,35 @@ fn shards_are_written_one_after_the_other_the_most_grown_first() {
 /// Otherwise a quiet shard would keep all segments of the log.
 #[test]
 fn of_the_shards_that_compaction_waits_for_the_longest_waiting_goes_first() {
-    let mut scene = Scene::new(2);
-    scene.checkpointer.appended = vec![100, 200];
-    scene.shards.iter_mut().for_each(Shard::call_for_checkpoint);
-    scene.shards[1].grown += 5_000;
-    scene.checkpointer.run(&mut scene.shards, (300, Space::Ok), scene.now);
-    assert_eq!(scene.checkpointer.active.as_ref().map(|active| active.at), Some(0));
+    let mut fixture = Fixture::new(2);
+    fixture.checkpointer.appended = vec![100, 200];
+    fixture.shards.iter_mut().for_each(Shard::request_checkpoint);
+    fixture.shards[1].log_bytes += 5_000;
+    fixture.checkpointer.run(&mut fixture.shards, (300, Space::Ok), fixture.now);
+    assert_eq!(fixture.checkpointer.active.as_ref().map(|active| active.shard_index), Some(0));
 }
 
 #[test]
-fn slices_leave_the_payments_their_time() {
-    let mut scene = Scene::new(1);
-    let base = scene.shards[0].replica.base().unwrap();
+fn slices_leave_time_for_payments() {
+    let mut fixture = Fixture::new(1);
+    let base = fixture.shards[0].replica.base().unwrap();
     let waiting = VecDeque::new();
     let level = Level::FIRST;
     let active = Active {
-        at: 0,
+        shard_index: 0,
         shard: 0,
         base,
         level,
         begun_us: 0,
         waiting,
-        whole: false,
+        is_serialized: false,
         delays_snapshot: false,
     };
-    scene.checkpointer.active = Some(active);
+    fixture.checkpointer.active = Some(active);
     let mut run = |mono_us, appended| {
-        let now = Now { mono_us, ..scene.now };
-        scene.checkpointer.run(&mut scene.shards, (appended, Space::Ok), now);
-        (scene.metrics.checkpoint_slice.count(), scene.checkpointer.due_us())
+        let now = Now { mono_us, ..fixture.now };
+        fixture.checkpointer.run(&mut fixture.shards, (appended, Space::Ok), now);
+        (fixture.metrics.checkpoint_slice.count(), fixture.checkpointer.due_us())
     };
     assert_eq!(run(5_000, 0), (1, Some(8_000)));
     assert_eq!(run(7_999, 0), (1, Some(8_000)), "asked for, and too early");
@@ -119,80 +120,82 @@ fn slices_leave_the_payments_their_time() {
 }
 
 #[test]
-fn a_snapshot_waits_for_no_budget() {
-    let mut scene = Scene::new(1);
-    let (base, level) = (scene.shards[0].replica.base().unwrap(), Level::FIRST);
+fn a_checkpoint_that_delays_a_snapshot_is_not_throttled() {
+    let mut fixture = Fixture::new(1);
+    let (base, level) = (fixture.shards[0].replica.base().unwrap(), Level::FIRST);
     // The thread gets no job, so this checkpoint never ends.
     let active = || Active {
-        at: 0,
+        shard_index: 0,
         shard: 0,
         base,
         level,
         begun_us: 0,
         waiting: VecDeque::new(),
-        whole: true,
+        is_serialized: true,
         delays_snapshot: false,
     };
-    scene.checkpointer.active = Some(active());
-    let is_hurried = |scene: &mut Scene, held: Option<usize>| {
-        scene.checkpointer.hold(held.into_iter());
-        scene.checkpointer.run(&mut scene.shards, (0, Space::Ok), scene.now);
-        scene.checkpointer.hurry.is_some()
+    fixture.checkpointer.active = Some(active());
+    let is_hurried = |fixture: &mut Fixture, held: Option<usize>| {
+        fixture.checkpointer.hold(held.into_iter());
+        fixture.checkpointer.run(&mut fixture.shards, (0, Space::Ok), fixture.now);
+        fixture.checkpointer.hurry.is_some()
     };
-    assert!(is_hurried(&mut scene, Some(0)), "the shard is being sent");
-    scene.checkpointer.hurry_for_snapshot();
-    assert!(is_hurried(&mut scene, None), "a snapshot was announced");
-    scene.checkpointer.active = Some(active());
-    assert!(!is_hurried(&mut scene, None));
-    scene.shards[0].replica.offer(base);
-    scene.shards[0].replica.withdraw(&Sending { site: 2, term: 1, base });
-    assert!(is_hurried(&mut scene, None), "a follower needs a new checkpoint");
+    assert!(is_hurried(&mut fixture, Some(0)), "the shard is being sent");
+    fixture.checkpointer.hurry_for_snapshot();
+    assert!(is_hurried(&mut fixture, None), "a snapshot was announced");
+    fixture.checkpointer.active = Some(active());
+    assert!(!is_hurried(&mut fixture, None));
+    fixture.shards[0].replica.offer(base);
+    fixture.shards[0].replica.withdraw(&Sending { site: 2, term: 1, base });
+    assert!(is_hurried(&mut fixture, None), "a follower needs a new checkpoint");
 }
 
 #[test]
-fn a_state_of_which_the_level_rises_is_written_anew() {
-    let mut scene = Scene::new(1);
-    scene.shards[0].grown = 2 << 20;
-    scene.checkpointer.begin(&mut scene.shards, 0, scene.now);
-    let active = scene.checkpointer.active.as_mut().unwrap();
+fn a_checkpoint_restarts_when_the_format_level_rises() {
+    let mut fixture = Fixture::new(1);
+    fixture.shards[0].log_bytes = 2 << 20;
+    fixture.checkpointer.begin(&mut fixture.shards, 0, fixture.now);
+    let active = fixture.checkpointer.active.as_mut().unwrap();
     // Pretends that the engine began at another level and abandoned the checkpoint.
     active.level = Level::NEWEST;
-    scene.shards[0].engine.abandon_checkpoint();
-    scene.run_until("it is written", |metrics| metrics.checkpoints.value() == 1);
-    let restored = restore_all(&scene.log.checkpoints(), &scene.engines, &[1], Whose::Own).unwrap();
+    fixture.shards[0].engine.abandon_checkpoint();
+    fixture.run_until("it is written", |metrics| metrics.checkpoints.value() == 1);
+    let restored =
+        restore_all(&fixture.log.checkpoints(), &fixture.engines, &[1], Ownership::Owner).unwrap();
     assert!(restored[0].is_some(), "and whole");
 }
 
 #[test]
 fn a_failure_is_counted_and_tried_again_later() {
-    let mut scene = Scene::new(1);
-    let (dir, elsewhere) = (scene.dir.path().to_owned(), scene.dir.path().with_extension("away"));
+    let mut fixture = Fixture::new(1);
+    let (dir, elsewhere) =
+        (fixture.dir.path().to_owned(), fixture.dir.path().with_extension("away"));
     std::fs::rename(&dir, &elsewhere).unwrap();
-    scene.shards[0].grown = 2 << 20;
-    scene.run_until("it fails", |metrics| metrics.checkpoint_failures.value() == 1);
-    assert!(scene.checkpointer.active.is_none());
-    let after = scene.shards[0].engine.checkpoint_slice(1, &mut |_| {});
+    fixture.shards[0].log_bytes = 2 << 20;
+    fixture.run_until("it fails", |metrics| metrics.checkpoint_failures.value() == 1);
+    assert!(fixture.checkpointer.active.is_none());
+    let after = fixture.shards[0].engine.checkpoint_slice(1, &mut |_| {});
     assert_eq!(after, CheckpointProgress::None, "the engine keeps nothing aside for it");
     std::fs::rename(&elsewhere, &dir).unwrap();
-    let before_us = scene.now.mono_us;
-    scene.run_until("the wait counts as busy", |metrics| metrics.checkpoint_busy_s.value() >= 5);
-    scene.run_until("it is written", |metrics| metrics.checkpoints.value() == 1);
-    assert!(scene.now.mono_us >= before_us + RETRY_US - STEP_US, "not at once");
-    assert_eq!(scene.metrics.checkpoint_busy_s.value(), 0);
+    let before_us = fixture.now.mono_us;
+    fixture.run_until("the wait counts as busy", |metrics| metrics.checkpoint_busy_s.value() >= 5);
+    fixture.run_until("it is written", |metrics| metrics.checkpoints.value() == 1);
+    assert!(fixture.now.mono_us >= before_us + RETRY_US - STEP_US, "not at once");
+    assert_eq!(fixture.metrics.checkpoint_busy_s.value(), 0);
 }
 
 #[test]
 fn a_quiet_shard_is_written_when_the_others_have_grown() {
-    let mut scene = Scene::new(2);
-    scene.shards[1].grown = 1;
-    let run = |scene: &mut Scene, appended| {
-        scene.checkpointer.run(&mut scene.shards, (appended, Space::Ok), scene.now);
-        scene.checkpointer.active.as_ref().map(|active| active.at)
+    let mut fixture = Fixture::new(2);
+    fixture.shards[1].log_bytes = 1;
+    let run = |fixture: &mut Fixture, appended| {
+        fixture.checkpointer.run(&mut fixture.shards, (appended, Space::Ok), fixture.now);
+        fixture.checkpointer.active.as_ref().map(|active| active.shard_index)
     };
-    assert_eq!(run(&mut scene, 1 << 20), None);
-    assert_eq!(run(&mut scene, (1 << 20) + 1), Some(1), "it has a block, and the log moved on");
-    scene.run_until("it is written", |metrics| metrics.checkpoints.value() == 1);
-    assert_eq!(run(&mut scene, 10 << 20), None, "nothing came since");
+    assert_eq!(run(&mut fixture, 1 << 20), None);
+    assert_eq!(run(&mut fixture, (1 << 20) + 1), Some(1), "it has a block, and the log moved on");
+    fixture.run_until("it is written", |metrics| metrics.checkpoints.value() == 1);
+    assert_eq!(run(&mut fixture, 10 << 20), None, "nothing came since");
 }
 
 /// The log plans the deletion of a segment only once, so a failed release is retried after a pause.
@@ -222,7 +225,8 @@ fn a_release_that_failed_is_tried_again() {
         }
     }
     let metrics = Arc::new(Metrics::new(config));
-    let mut checkpointer = Checkpointer::here(&log, &history(), &metrics, vec![Last::default()], 0);
+    let mut checkpointer =
+        Checkpointer::inline(&log, &history(), &metrics, vec![LastCheckpoint::default()], 0);
     let release = log.plan_release(&[Checkpoint { shard: 0, index: 4, term: 1, chain }]);
     checkpointer.release(release.unwrap().expect("something to release"));
     let mut turn = |mono_us| {
@@ -242,20 +246,20 @@ fn a_release_that_failed_is_tried_again() {
 }
 
 /// Makes shard 0's checkpoint at `index` a file whose first read fails with EIO.
-fn make_unreadable(scene: &Scene, index: u64) {
-    let file = scene.dir.path().join(format!("0000-{index:016x}.checkpoint"));
+fn make_unreadable(fixture: &Fixture, index: u64) {
+    let file = fixture.dir.path().join(format!("0000-{index:016x}.checkpoint"));
     std::os::unix::fs::symlink("/proc/self/mem", file).unwrap();
 }
 
 #[test]
 fn a_start_sets_an_unreadable_checkpoint_aside() {
-    let mut scene = Scene::new(1);
-    scene.shards[0].grown = 2 << 20;
-    scene.run_until("it is written", |metrics| metrics.checkpoints.value() == 1);
-    make_unreadable(&scene, 9);
-    let mut files = scene.log.checkpoints();
-    for (whose, listed) in [(Whose::Others, &[9, 0][..]), (Whose::Own, &[0])] {
-        assert!(restore_all(&files, &scene.engines, &[1], whose).unwrap()[0].is_some());
+    let mut fixture = Fixture::new(1);
+    fixture.shards[0].log_bytes = 2 << 20;
+    fixture.run_until("it is written", |metrics| metrics.checkpoints.value() == 1);
+    make_unreadable(&fixture, 9);
+    let mut files = fixture.log.checkpoints();
+    for (whose, listed) in [(Ownership::Reader, &[9, 0][..]), (Ownership::Owner, &[0])] {
+        assert!(restore_all(&files, &fixture.engines, &[1], whose).unwrap()[0].is_some());
         assert_eq!(files.list(0).unwrap(), listed);
     }
     assert_eq!(files.list_damaged().unwrap().len(), 1);
@@ -263,11 +267,11 @@ fn a_start_sets_an_unreadable_checkpoint_aside() {
 
 #[test]
 fn compaction_does_not_rely_on_a_checkpoint_that_became_unreadable() {
-    let mut scene = Scene::new(1);
-    let base = Base { index: 9, ..scene.shards[0].replica.base().unwrap() };
-    scene.checkpointer.last[0] = Last::found(base, 1);
-    make_unreadable(&scene, 9);
-    scene.shards[0].grown = 2 << 20;
-    scene.run_until("it is written", |metrics| metrics.checkpoints.value() == 1);
-    assert_eq!(scene.checkpointer.covered(), []);
+    let mut fixture = Fixture::new(1);
+    let base = Base { index: 9, ..fixture.shards[0].replica.base().unwrap() };
+    fixture.checkpointer.last[0] = LastCheckpoint::loaded(base, 1);
+    make_unreadable(&fixture, 9);
+    fixture.shards[0].log_bytes = 2 << 20;
+    fixture.run_until("it is written", |metrics| metrics.checkpoints.value() == 1);
+    assert_eq!(fixture.checkpointer.covered(), []);
 }

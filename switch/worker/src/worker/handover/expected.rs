@@ -1,4 +1,4 @@
-//! A possible successor's side of a handover: the requests that former leaders have listed.
+//! The new leader's side of a handover: the in-flight provider requests that former leaders list.
 //!
 //! A leader that has stalled lists its requests late. Card purchases, which would be reversed,
 //! wait for that list unless its process is known to be gone.
@@ -9,9 +9,9 @@ use super::packet::Entry;
 use crate::engine::input::{Evidence, OperationId};
 use crate::engine::{Engine, Input, Now};
 
-/// Further requests of a shard are in doubt, as after a crash.
+/// The limit per shard. Further requests are in doubt, as after a crash.
 const LISTED_MAX: usize = 1 << 18;
-/// How often timeouts are checked. A response at the last moment has as long to arrive.
+/// How often timeouts are checked. A last-moment response also gets this long to arrive.
 const SWEEP_US: u64 = 100_000;
 /// How long a new leader waits for its predecessor's list.
 const LIST_WAIT_US: u64 = 2_000_000;
@@ -26,7 +26,7 @@ struct Listed {
 pub(in crate::worker) struct Expected {
     /// By packed operation ID.
     listed: BTreeMap<u64, Listed>,
-    /// Entries for the engine. Those without a response will get none.
+    /// Finished entries to pass to the engine. Those without a response will get none.
     ended: VecDeque<Entry>,
     sweep_us: u64,
     /// The last two terms in the applied log. A leader acts only after it has committed an entry,
@@ -45,7 +45,7 @@ impl Expected {
         }
     }
 
-    /// A snapshot hides the terms that it covers.
+    /// Forgets the last terms, because a snapshot hides the terms that it covers.
     pub(in crate::worker) fn skipped_blocks(&mut self) {
         self.terms = [None; 2];
     }
@@ -53,15 +53,15 @@ impl Expected {
     pub(super) fn receive(&mut self, sender: u8, entry: Entry, now: Now) {
         let progress = |it: &Entry| (it.term, it.is_only_copy, it.response.is_some());
         let key = entry.operation.pack();
-        let is_news = match self.listed.get(&key) {
-            // A sender that has led again no longer vouches for a single copy.
+        let is_newer = match self.listed.get(&key) {
+            // A sender that has led again no longer guarantees that it sent only one copy.
             Some(known) if known.entry.response.is_none() && entry.response.is_some() => {
                 entry.term >= known.entry.term
             }
             Some(known) => progress(&entry) > progress(&known.entry),
             None => self.listed.len() < LISTED_MAX,
         };
-        if is_news {
+        if is_newer {
             self.ended.extend(entry.response.is_some().then(|| entry.clone()));
             let due_us = now.mono_us + u64::from(entry.left_us) + SWEEP_US;
             self.listed.insert(key, Listed { entry, sender, due_us });
@@ -76,7 +76,7 @@ impl Expected {
     }
 
     pub(super) fn follow(&mut self, leader: u8, term: u64) {
-        // A dead leader's last packets can arrive after the news of its death.
+        // A dead leader's last packets can arrive after its exit was detected.
         if term > self.followed_term {
             (self.predecessor, self.followed_term) = (Some(leader), term);
         }
@@ -109,7 +109,7 @@ impl Expected {
         }
     }
 
-    /// A site's process has ended, and with it its connections to providers.
+    /// Handles the exit of a site's process, which has closed its connections to providers.
     pub(in crate::worker) fn sender_gone(&mut self, site: u8) {
         self.predecessor.take_if(|it| *it == site);
         self.give_up(|it| it.sender == site && it.entry.response.is_none());
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_term_without_a_leader_separates_nobody_unless_a_snapshot_may_hide_one() {
+    fn a_term_without_a_leader_is_skipped_unless_a_snapshot_may_hide_one() {
         const SNAPSHOT: u64 = 0;
         for (log, counts) in [([5, 7, 7], true), ([5, 6, 7], false), ([5, SNAPSHOT, 7], false)] {
             let (operation, response) = (OperationId::unpack(1), Some(Evidence::NotSent));

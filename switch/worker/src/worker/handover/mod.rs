@@ -1,8 +1,8 @@
 //! Moves a shard to another site without losing what is in flight (docs/internals/handover.md).
 //!
 //! A leadership transfer discards unproposed outcomes and unsent requests, so the leader first
-//! pauses until it has neither. Responses that it receives afterwards are forwarded.
-//! Tested in `sim/handover` and `sim/tests/handovers`.
+//! pauses until it has neither. Responses that it receives afterwards are forwarded. The lease gate
+//! lets requests go to providers only while the leader has its lease.
 
 mod expected;
 mod outstanding;
@@ -23,13 +23,13 @@ use wind_down::WindDown;
 
 /// A leader that cannot commit or send for this long transfers the shard regardless.
 const DRAIN_MAX_US: u64 = 1_000_000;
-/// Consensus abandons a transfer after one election timeout, but a successor that was told to
-/// campaign may only be slow. Resuming too early would lose what the leader then accepts.
+/// The election timeouts to wait for a successor. Consensus gives up after one, but the successor
+/// may only be slow, and resuming too early would lose what the leader then accepts.
 const CAMPAIGN_TIMEOUTS: u64 = 3;
 
 #[derive(Clone, Copy)]
 enum Pause {
-    /// Until all proposals are applied, and all requests have passed the lease gate.
+    /// Waiting until all proposals are applied, and all requests have passed the lease gate.
     Draining {
         until_us: u64,
     },
@@ -48,7 +48,7 @@ pub(super) struct Handover {
     wind_down: Option<WindDown>,
     /// The term in which this site last led.
     term: u64,
-    /// Requests to providers that the worker has released, and those that have left the lease gate.
+    /// The count of provider requests sent to the lease gate. `passed` of them have left it.
     pub(super) released: u64,
     passed: u64,
     outstanding: Outstanding,
@@ -61,7 +61,7 @@ impl Shard {
         self.handover.pause.is_some()
     }
 
-    /// Sees every item before the engine does. Returns whether it has taken the item.
+    /// Inspects every item before the engine does. Returns whether it has consumed the item.
     #[inline]
     pub(super) fn intercept(&mut self, item: &Item) -> bool {
         if !self.is_paused() {
@@ -72,14 +72,14 @@ impl Shard {
         }
         match (item.origin(), item) {
             // The site that received it retries as soon as the leader changes.
-            (Some(origin), _) => self.refuse(origin.waiter),
+            (Some(origin), _) => self.reject(origin.waiter),
             (None, Item::Input(input)) => self.handover.held.push(input.clone()),
             (None, _) => return false,
         }
         true
     }
 
-    /// Call it just before the engine leads.
+    /// Takes over the former leaders' requests. Call it just before the engine leads.
     pub(super) fn inherit_requests(&mut self, term: u64, now: Now) {
         self.handover.term = term;
         self.handover.outstanding.lead_again();
@@ -87,8 +87,8 @@ impl Shard {
         self.handover.expected.await_list(&mut self.engine, now);
     }
 
-    /// Notes the requests whose responses the next leader will need. `is_final`: the engine is
-    /// about to step down, planned or not.
+    /// Records the requests whose responses the next leader will need. `is_final` means that the
+    /// engine is about to step down, planned or not.
     pub(super) fn list_requests(&mut self, is_final: bool, now: Now) {
         let sends = self.engine.first_sends(now);
         self.handover.outstanding.add(sends, self.handover.term, is_final);
@@ -98,7 +98,7 @@ impl Shard {
         }
     }
 
-    /// This site can succeed itself, but first it must be done with its own predecessor.
+    /// Records the leader as the next predecessor. This site counts once it awaits no list itself.
     fn note_leader(&mut self, site: u8) {
         let (leader, term) = (self.replica.leader() as u8, self.replica.term());
         let has_taken_over = self.handover.term == term && !self.handover.expected.awaits_list();
@@ -116,11 +116,11 @@ impl Shard {
         }
     }
 
-    /// The shard has moved, or stays after all.
+    /// Resumes input, after the shard has moved or the transfer was abandoned.
     pub(super) fn end_pause(&mut self, now: Now) {
         self.handover.pause = None;
         for input in std::mem::take(&mut self.handover.held) {
-            self.ask(&Item::Input(input), &[], now);
+            self.dispatch(&Item::Input(input), &[], now);
         }
     }
 
@@ -166,7 +166,7 @@ impl Shard {
         self.replica.start_planned_transfer();
     }
 
-    /// Tells every site, including this one: any of them may lead when a response arrives.
+    /// Reports to every site, including this one: any of them may lead when a response arrives.
     fn report_requests(&mut self, view: &ClusterView, upgraded: impl Fn() -> u64, now: Now) {
         let entries = self.handover.outstanding.due(&self.engine, now);
         for packet in packet::encode(&entries) {
@@ -183,7 +183,7 @@ impl Shard {
     fn take_forwarded(&mut self, now: Now) {
         self.handover.expected.expire(now);
         self.handover.expected.expire_unlisted(&mut self.engine, now);
-        if self.is_paused() || self.is_rising() {
+        if self.is_paused() || self.is_changing_level() {
             return;
         }
         while let Some(input) = self.handover.expected.next_input(self.handover.term) {
@@ -207,7 +207,7 @@ impl<D: Disk> Worker<D> {
             if !self.settings.witnesses.contains(&shard.replica.leader()) {
                 shard.note_leader(view.site());
             }
-            if shard.replica.leads() && !shard.is_paused() && !shard.is_rising() {
+            if shard.replica.leads() && !shard.is_paused() && !shard.is_changing_level() {
                 shard.begin_pause(upgraded, now);
             }
             shard.continue_pause(view, now);
@@ -229,7 +229,7 @@ impl<D: Disk> Worker<D> {
         }
     }
 
-    /// Takes another site's list. `None`: it is malformed.
+    /// Receives another site's list of requests. Returns `None` if it is malformed.
     pub(super) fn receive_requests(&mut self, from: u8, bytes: &[u8], now: Now) -> Option<()> {
         for entry in packet::decode(bytes)? {
             let shard = self.shards.get_mut(usize::from(entry.operation.shard))?;

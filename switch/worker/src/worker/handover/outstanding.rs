@@ -16,12 +16,12 @@ struct Request {
     response: Option<Evidence>,
 }
 
-/// Bounded by the engine's open operations.
+/// The requests to report. Their count is bounded by the engine's open operations.
 #[derive(Default)]
 pub(super) struct Outstanding {
     /// By packed operation ID.
     requests: BTreeMap<u64, Request>,
-    /// Those that have changed since they were last reported.
+    /// The keys of the requests that have changed since they were last reported.
     changed: Vec<u64>,
     repeat_us: u64,
 }
@@ -31,7 +31,7 @@ impl Outstanding {
         self.requests.is_empty()
     }
 
-    /// `is_final`: the term is over, so that it cannot send further copies.
+    /// Adds requests. `is_final` means that the term is over, so it cannot send further copies.
     pub(super) fn add(
         &mut self,
         sends: impl IntoIterator<Item = FirstSend>,

@@ -1,8 +1,8 @@
 //! A list of requests as packets, little endian: the length of the rest (u32), the kind (u8), the
-//! entries, and the CRC-32C of all before.
+//! entries, and the CRC-32C of all earlier bytes.
 //!
 //! An entry is the operation ID and the term (u64 each), the time left (u32), flags (u8), and the
-//! response behind its length (u32; 0: none yet).
+//! response preceded by its length (u32, or 0 if there is none yet).
 
 use bytes::Buf;
 
@@ -10,11 +10,11 @@ use crate::engine::input::{Evidence, OperationId};
 use crate::engine::record::{read_evidence, write_evidence};
 
 const KIND: u8 = 160;
-const KIND_AT: usize = 4;
+const KIND_OFFSET: usize = 4;
 /// A packet ends with the entry that takes it beyond this.
 const PACKET_BYTES: usize = 64 << 10;
 
-/// What the sender of a charge or follow-up knows about it.
+/// What the sender knows about a charge, or about a follow-up such as a refund.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) operation: OperationId,
@@ -22,13 +22,13 @@ pub(super) struct Entry {
     pub(super) term: u64,
     /// The time until its timeout.
     pub(super) left_us: u32,
-    /// No other copy was sent up to the end of that term.
+    /// Whether no other copy of the request was sent up to the end of that term.
     pub(super) is_only_copy: bool,
     pub(super) response: Option<Evidence>,
 }
 
 pub(in crate::worker) fn is_handover(packet: &[u8]) -> bool {
-    packet.get(KIND_AT) == Some(&KIND)
+    packet.get(KIND_OFFSET) == Some(&KIND)
 }
 
 pub(super) fn encode(entries: &[Entry]) -> impl Iterator<Item = Vec<u8>> {
@@ -39,9 +39,9 @@ pub(super) fn encode(entries: &[Entry]) -> impl Iterator<Item = Vec<u8>> {
         while let Some(entry) = entries.next_if(|_| packet.len() < PACKET_BYTES) {
             entry.write(&mut packet);
         }
-        // The checksum is as long as this field.
+        // The length excludes its own four bytes, but includes the four of the checksum.
         let length = packet.len() as u32;
-        packet[..KIND_AT].copy_from_slice(&length.to_le_bytes());
+        packet[..KIND_OFFSET].copy_from_slice(&length.to_le_bytes());
         packet.extend(crc32c::crc32c(&packet).to_le_bytes());
         Some(packet)
     })
@@ -50,7 +50,7 @@ pub(super) fn encode(entries: &[Entry]) -> impl Iterator<Item = Vec<u8>> {
 pub(super) fn decode(packet: &[u8]) -> Option<Vec<Entry>> {
     let (summed, sum) = packet.split_last_chunk()?;
     let is_intact = crc32c::crc32c(summed) == u32::from_le_bytes(*sum);
-    let mut rest = summed.get(KIND_AT + 1..).filter(|_| is_intact)?;
+    let mut rest = summed.get(KIND_OFFSET + 1..).filter(|_| is_intact)?;
     std::iter::from_fn(|| (!rest.is_empty()).then(|| Entry::read(&mut rest))).collect()
 }
 
@@ -100,7 +100,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_packet_holds_no_more_entries_than_it_has_room_for(mut packet in prop::collection::vec(0_u8..2, 0..200)) {
+        fn a_packet_yields_no_more_entries_than_fit_in_it(mut packet in prop::collection::vec(0_u8..2, 0..200)) {
             packet.extend(crc32c::crc32c(&packet).to_le_bytes());
             prop_assert!(decode(&packet).is_none_or(|entries| entries.len() * 25 <= packet.len()));
         }

@@ -1,7 +1,7 @@
 //! Lets a handover to version 0.3.0 or earlier wait for open card purchases, which it would reverse.
 //!
-//! Meanwhile the engine refuses new ones. Those refusals wait a little: if the shard moves first,
-//! their requests go to the next leader instead. Tested in `sim/handover`.
+//! Meanwhile the engine rejects new purchases. Those rejections are delayed: if the shard moves
+//! first, their requests go to the next leader instead.
 
 use protocol::code::Code;
 
@@ -10,17 +10,17 @@ use crate::engine::input::Origin;
 use crate::engine::output::Reply;
 use crate::worker::shard::Shard;
 
-/// Longest wait of a refusal, microseconds. Hosts answer most purchases sooner.
-const REFUSAL_WAIT_US: u64 = 2_000_000;
-/// Refusals that may wait; further ones leave at once.
-const REFUSALS_MAX: usize = 1_024;
+/// The longest delay of a rejection. Card hosts respond to most purchases sooner.
+const REJECTION_WAIT_US: u64 = 2_000_000;
+/// The most rejections that may be delayed. Further ones are sent at once.
+const REJECTIONS_MAX: usize = 1_024;
 
-/// A handover under way.
+/// A handover that waits for open card purchases.
 pub(super) struct WindDown {
-    /// When it goes on whatever is open, monotonic microseconds.
+    /// The time at which it proceeds despite open purchases, monotonic microseconds.
     until_us: u64,
-    /// Refusals, each with the time at which it leaves.
-    refusals: Vec<(u64, Reply)>,
+    /// The delayed rejections, each with the time at which it is sent.
+    rejections: Vec<(u64, Reply)>,
 }
 
 impl Shard {
@@ -30,39 +30,39 @@ impl Shard {
         self.engine.wind_down(true);
         let until_us = now.mono_us + timeout_us;
         let wait =
-            self.handover.wind_down.get_or_insert(WindDown { until_us, refusals: Vec::new() });
-        let due = wait.refusals.extract_if(.., |(due_us, _)| *due_us <= now.mono_us);
-        self.out.replies.extend(due.map(|(_, refusal)| refusal));
+            self.handover.wind_down.get_or_insert(WindDown { until_us, rejections: Vec::new() });
+        let due = wait.rejections.extract_if(.., |(due_us, _)| *due_us <= now.mono_us);
+        self.out.replies.extend(due.map(|(_, rejection)| rejection));
         now.mono_us >= wait.until_us || !self.engine.awaits_host() || self.lapse.is_unfit()
     }
 
-    /// No handover is planned any more.
+    /// Ends the wait, because no handover is planned any more.
     pub(super) fn cancel_wind_down(&mut self) {
         if let Some(wait) = self.handover.wind_down.take() {
             self.engine.wind_down(false);
-            self.out.replies.extend(wait.refusals.into_iter().map(|(_, refusal)| refusal));
+            self.out.replies.extend(wait.rejections.into_iter().map(|(_, rejection)| rejection));
         }
     }
 
-    /// Holds back the engine's newest reply, if it refuses this request for want of a channel.
+    /// Delays the engine's newest reply, if it rejects this request for lack of a channel.
     pub(in crate::worker) fn hold_for_next_leader(&mut self, origin: &Origin, now: Now) {
-        let is_it =
+        let is_match =
             |it: &mut Reply| it.waiter == origin.waiter && it.code() == Code::ChannelUnavailable;
         if let Some(handover) =
-            self.handover.wind_down.as_mut().filter(|it| it.refusals.len() < REFUSALS_MAX)
-            && let Some(refusal) = self.out.replies.pop_if(is_it)
+            self.handover.wind_down.as_mut().filter(|it| it.rejections.len() < REJECTIONS_MAX)
+            && let Some(rejection) = self.out.replies.pop_if(is_match)
         {
             let wait_us = if origin.wait_us == 0 { u64::MAX } else { origin.wait_us };
-            handover.refusals.push((now.mono_us + wait_us.min(REFUSAL_WAIT_US), refusal));
+            handover.rejections.push((now.mono_us + wait_us.min(REJECTION_WAIT_US), rejection));
         }
     }
 
-    /// The shard has moved: the requests that waited are for its next leader.
+    /// Redirects the delayed requests to the next leader, after the shard has moved.
     pub(in crate::worker) fn end_wind_down(&mut self) {
-        for (_, refusal) in
-            self.handover.wind_down.take().into_iter().flat_map(|done| done.refusals)
+        for (_, rejection) in
+            self.handover.wind_down.take().into_iter().flat_map(|done| done.rejections)
         {
-            self.refuse(refusal.waiter);
+            self.reject(rejection.waiter);
         }
     }
 }

@@ -12,7 +12,7 @@ const SHORT_WAIT_US: u64 = 24 * SECOND;
 const FORGET_US: u64 = 600 * SECOND;
 /// From this many failures on, the site is reported as flapping.
 const FLAPPING: usize = 3;
-/// That report ends this long after the wait.
+/// How long after the wait a site is still reported as flapping.
 const REPORT_US: u64 = 60 * SECOND;
 
 #[derive(Default)]
@@ -42,13 +42,13 @@ impl Backoff {
         now_us < self.until_us
     }
 
-    /// Whether it waits even if it reaches providers that the leader does not. Payments fail
+    /// Whether the site waits even if it reaches providers that the leader does not. Payments fail
     /// meanwhile, so this wait stays short.
     pub(super) fn waits_although_needed(&self, now_us: u64) -> bool {
         self.waits(now_us) && now_us < self.returned_us + SHORT_WAIT_US
     }
 
-    /// Whether its next return starts a wait.
+    /// Whether the site's next return starts a wait.
     pub(super) fn will_wait(&self, now_us: u64) -> bool {
         self.wait_us(now_us) > 0
     }

@@ -1,11 +1,11 @@
-//! Compares this site's clocks with the other voters' (docs/operate/production.md#clocks).
-//! Also tested in `sim/tests/clocks.rs`.
+//! Compares this site's clocks with the other voters' (docs/operate/production.md#clocks). A
+//! clock's seniority, which derives from its site's running time, breaks ties.
 
 use std::cmp::Ordering;
 
 use tracing::{info, warn};
 
-use super::packet::Reading;
+use super::packet::ClockReading;
 use super::{Peer, Probes};
 use crate::engine::Now;
 use crate::worker::shard::Shard;
@@ -14,7 +14,7 @@ use crate::worker::watermark::SKEW_MAX_MS;
 const SKEW_MAX_US: i64 = SKEW_MAX_MS as i64 * 1_000;
 /// A silent site's clock counts for this long, so that its restart changes no majority.
 const REMEMBERED_US: u64 = 60_000_000;
-/// Sites that started within this time have run equally long.
+/// Sites that started within this time of each other have equal seniority.
 const SAME_START_US: u64 = 2_000_000;
 /// After a blackout, machines boot up to this far apart.
 const BOOT_SPREAD_US: u64 = 300_000_000;
@@ -25,13 +25,13 @@ pub(super) struct Offset {
     seniority_us: u64,
     wall_us: i64,
     host_us: i64,
-    /// They may be this much further ahead.
+    /// The uncertainty: the clocks may be this much further ahead.
     round_trip_us: i64,
     at_us: u64,
 }
 
 impl Offset {
-    pub(super) fn measured(reading: Reading, round_trip_us: u64, now: Now) -> Self {
+    pub(super) fn measured(reading: ClockReading, round_trip_us: u64, now: Now) -> Self {
         Self {
             seniority_us: reading.seniority_us,
             wall_us: reading.wall_us.wrapping_sub(now.wall_us) as i64,
@@ -61,14 +61,14 @@ impl Offset {
 }
 
 impl Probes {
-    pub(super) fn read_clocks(&self, Now { mono_us, wall_us }: Now) -> Reading {
+    pub(super) fn read_clocks(&self, Now { mono_us, wall_us }: Now) -> ClockReading {
         // The running time breaks ties, but must not favour a clock that is known to be wrong.
         let seniority_us = match self.is_clock_confirmed {
             Some(true) => mono_us,
             Some(false) => 0,
             None => mono_us.saturating_sub(BOOT_SPREAD_US),
         };
-        Reading {
+        ClockReading {
             seniority_us,
             wall_us,
             host_us: wall_us.saturating_add_signed(self.host_ahead_us),
@@ -85,7 +85,7 @@ impl Probes {
     fn compared_sites(&self) -> u64 {
         let unknown = (1..).zip(&self.peers).filter(|(_, peer)| peer.clock.is_none());
         let unknown = unknown.fold(0_u64, |sites, (site, _)| sites | 1 << site);
-        self.live() & !(unknown & self.readers) | 1 << self.site
+        self.live() & !(unknown & self.responders) | 1 << self.site
     }
 
     /// Tells the replicas whose clocks are wrong. Without a majority, the last result stands.
@@ -94,10 +94,11 @@ impl Probes {
         let is_majority = |voters: u64| (voters & live).count_ones() * 2 > voters.count_ones();
         if shards.iter().any(|shard| is_majority(shard.replica.members().voters)) {
             let voters = voters(shards);
-            let able = witnesses.iter().fold(voters & live, |able, site| able & !(1 << site));
+            let eligible =
+                witnesses.iter().fold(voters & live, |eligible, site| eligible & !(1 << site));
             let is_wrong = self.prevailing_side(voters, now).is_some_and(|side| {
-                self.clocks_of(able, now).any(|(Peer { condition, .. }, clock)| {
-                    clock.side() == side && !condition.wrong_clock && !condition.unable
+                self.clocks_of(eligible, now).any(|(Peer { condition, .. }, clock)| {
+                    clock.side() == side && !condition.wrong_clock && !condition.cannot_lead
                 })
             });
             self.set_wrong_clock(is_wrong);
@@ -158,7 +159,7 @@ impl Probes {
     }
 }
 
-/// A change of members reaches the shards one by one.
+/// Returns the voters of any shard, because a membership change reaches them one by one.
 fn voters(shards: &[Shard]) -> u64 {
     shards.iter().fold(0, |all, shard| all | shard.replica.members().voters)
 }
@@ -211,7 +212,7 @@ mod tests {
             (true, false, true, 0b010),
             (false, false, false, 0b110),
         ] {
-            probes.readers = if reads_probes { u64::MAX } else { !0b100 };
+            probes.responders = if reads_probes { u64::MAX } else { !0b100 };
             probes.peers[1].silent_us = is_live.then_some(0);
             probes.peers[1].clock = has_clock.then(|| Offset::announced(0, 0, NOW));
             assert_eq!(probes.compared_sites(), expected);

@@ -3,8 +3,7 @@
 //!
 //! A probe takes the same path as a heartbeat, but needs no leader. It also carries the sender's
 //! priority, so that sites agree on the order of preference while their configurations differ.
-//! Probes affect only timeouts and who should lead; no lease depends on their being right.
-//! Tested in `sim/tests/degraded.rs` and `sim/tests/busy.rs`.
+//! Probes affect only timeouts and the choice of leader; no lease depends on their being right.
 
 mod backoff;
 mod clocks;
@@ -33,7 +32,7 @@ use slowness::{Cause, Slowness};
 const ROUND_US: u64 = 50_000;
 /// A round waits this long for a heartbeat, to share its packets and wake-ups.
 const WAIT_US: u64 = 16_000;
-/// A round trip is the shortest of this many samples, so that a hiccup delays no failover.
+/// The round-trip time is the minimum of this many samples, so an outlier delays no failover.
 const SAMPLES: usize = 4;
 /// The shortest time without a response that counts as a failure. `stalls` finds shorter ones.
 const SILENT_MIN_US: u64 = 250_000;
@@ -42,15 +41,15 @@ const SILENT_MIN_US: u64 = 250_000;
 struct Peer {
     condition: Condition,
     samples_us: [u32; SAMPLES],
-    /// Time since its last response. `None`: it is down.
+    /// The time since the peer's last probe response, or `None` if it is down.
     silent_us: Option<u64>,
-    /// Time since its last packet of any kind. `None`: long enough for a stall.
+    /// The time since the peer's last packet of any kind, or `None` if that amounts to a stall.
     quiet_us: Option<u64>,
-    /// For this much longer, load explains its silence.
-    excused_us: u64,
+    /// The remaining time for which the peer's silence is attributed to load, not to a failure.
+    grace_us: u64,
     backoff: Backoff,
     clock: Option<clocks::Offset>,
-    /// As last logged.
+    /// Whether the peer was flapping at the last report, so that it is logged only once.
     flapping: bool,
 }
 
@@ -59,10 +58,10 @@ impl Peer {
         self.silent_us.and(self.samples_us.into_iter().min())
     }
 
-    /// The round trip that timeouts and leases allow for. Between busy sites it varies widely, so
-    /// only the longest sample counts as a hiccup.
+    /// Returns the round-trip time that timeouts and leases allow for. Between busy sites it varies
+    /// widely, so only the longest sample is ignored.
     fn expected_us(&self, is_busy: bool) -> Option<u32> {
-        if self.excused_us > 0 {
+        if self.grace_us > 0 {
             return Some(Timing::ROUND_TRIP_CAP_US as u32);
         }
         let mut sorted_us = self.samples_us;
@@ -71,7 +70,7 @@ impl Peer {
             .map(|_| sorted_us[if is_busy && self.condition.busy { SAMPLES - 2 } else { 0 }])
     }
 
-    /// The silence after which it is down.
+    /// Returns how long the peer may be silent before it counts as down.
     fn timeout_us(&self, timing: &Timing) -> u64 {
         timing.at(self.round_trip_us().unwrap_or(0)).election_us().max(SILENT_MIN_US)
     }
@@ -82,21 +81,20 @@ pub(super) struct Probes {
     timing: Timing,
     own: Condition,
     slowness: Slowness,
-    /// By site - 1.
+    /// Indexed by site ID - 1.
     peers: Vec<Peer>,
-    /// The priorities in force.
+    /// The sites' current leadership priorities.
     pub(super) priorities: Priorities,
-    /// Slow and flapping sites, a bit each.
+    /// A bitmask of the slow and flapping sites.
     demoted: u64,
-    ticked_us: Option<u64>,
+    last_tick_us: Option<u64>,
     busy_until_us: u64,
-    /// Until then, stalls of other sites are ignored.
-    tolerant_until_us: u64,
+    ignore_stalls_until_us: u64,
     due_us: u64,
-    /// The sites whose version responds to probes, a bit each.
-    readers: u64,
+    /// A bitmask of the sites whose version responds to probes.
+    responders: u64,
     is_clock_compared: bool,
-    /// Whether the last majority of clocks was on this site's side. `None`: there was none.
+    /// Whether this site's clock agreed with the last majority of clocks, if there was one.
     is_clock_confirmed: Option<bool>,
     /// How far the host's clock is ahead of the site clock.
     pub(super) host_ahead_us: i64,
@@ -112,25 +110,25 @@ impl Probes {
             peers: (0..settings.sites).map(|_| Peer::default()).collect(),
             priorities: Priorities::default(),
             demoted: 0,
-            ticked_us: None,
+            last_tick_us: None,
             busy_until_us: 0,
-            tolerant_until_us: 0,
+            ignore_stalls_until_us: 0,
             due_us: 0,
-            readers: u64::MAX,
+            responders: u64::MAX,
             is_clock_compared: false,
             is_clock_confirmed: None,
             host_ahead_us: 0,
         }
     }
 
-    /// When the next round runs even without a heartbeat.
-    pub(super) fn latest_us(&self) -> u64 {
+    /// Returns the time at which the next round runs even without a heartbeat.
+    pub(super) fn deadline_us(&self) -> u64 {
         self.due_us + WAIT_US
     }
 
     /// Whether the other leaders' leases outlast a deferred heartbeat response and two lost ones.
     /// All members must be up and near, and none may have shorter timeouts than this site.
-    pub(super) fn leases_have_room(&self, members: u64) -> bool {
+    pub(super) fn leases_have_slack(&self, members: u64) -> bool {
         let near_us = (self.timing.round_trip_max_us() / 2) as u32;
         let is_near =
             |it: &Peer| it.silent_us.is_some() && it.samples_us.iter().all(|us| *us <= near_us);
@@ -151,7 +149,7 @@ impl Probes {
             let (sender, clocks) = (self.own, Some(own));
             return send(shared, from, Probe { is_response: true, sender, clocks, ..probe });
         }
-        // A response to an earlier process of this site may lie in the future.
+        // A response to an earlier process of this site may have a send time in the future.
         let Some(sample_us) = now.mono_us.checked_sub(probe.sent_us) else { return };
         let announced = || shared.cluster_view.route(from)?.clock_ahead_ms();
         peer.clock = match probe.clocks {
@@ -171,10 +169,10 @@ impl Probes {
 
     /// Counts a round of silence, and the failures of sites that have timed out.
     fn count_silence(&mut self, members: &Members, drained: u64, now: Now) {
-        let is_connected = self.hears_majority(members);
+        let is_connected = self.reaches_majority(members);
         for (site, peer) in (1..).zip(&mut self.peers) {
-            let passed_us = if peer.excused_us == 0 { ROUND_US } else { 0 };
-            peer.silent_us = peer.silent_us.map(|silent_us| silent_us + passed_us);
+            let elapsed_us = if peer.grace_us == 0 { ROUND_US } else { 0 };
+            peer.silent_us = peer.silent_us.map(|silent_us| silent_us + elapsed_us);
             if peer.silent_us > Some(peer.timeout_us(&self.timing)) {
                 peer.silent_us = None;
                 if is_connected && members.is_voter(site) {
@@ -187,14 +185,14 @@ impl Probes {
         }
     }
 
-    /// This site and those that are not known to be down, a bit each.
+    /// Returns a bitmask of this site and the sites that are not known to be down.
     pub(super) fn live(&self) -> u64 {
         let live = (1..).zip(&self.peers).filter(|(_, peer)| peer.silent_us.is_some());
-        live.fold(1 << self.site | !self.readers, |sites, (site, _)| sites | 1 << site)
+        live.fold(1 << self.site | !self.responders, |sites, (site, _)| sites | 1 << site)
     }
 
     /// Whether a majority is far from timing out. Otherwise the fault is probably this site's.
-    fn hears_majority(&self, members: &Members) -> bool {
+    fn reaches_majority(&self, members: &Members) -> bool {
         self.has_majority(members, |peer| peer.silent_us <= Some(peer.timeout_us(&self.timing) / 2))
     }
 
@@ -209,23 +207,24 @@ impl Probes {
         distances
     }
 
-    /// The round trip to a majority without the waits for the workers. Pings count only under load,
-    /// because TCP may be fast where UDP is not.
+    /// Returns the round-trip time to a majority, excluding the workers' queueing. TCP pings count
+    /// only under load, because TCP may be fast where UDP is not.
     fn network_us(&self, members: &Members, shared: &Shared, is_loaded: bool) -> Option<u32> {
         let network = self.distances_by(|site, peer| {
-            let counts = (is_loaded || self.own.busy || peer.condition.busy)
+            let uses_ping = (is_loaded || self.own.busy || peer.condition.busy)
                 && shared
                     .cluster_view
                     .route(site as u8)
                     .is_some_and(|it| it.path() == Path::Direct);
             let ping_us =
                 shared.metrics.peer(site as u8).map_or(0, |it| it.probe_us.value() as u32);
-            peer.round_trip_us().map(|it| if counts && ping_us > 0 { it.min(ping_us) } else { it })
+            peer.round_trip_us()
+                .map(|it| if uses_ping && ping_us > 0 { it.min(ping_us) } else { it })
         });
         network.to_majority(self.site, members)
     }
 
-    /// A round trip, if it is so long that the timeouts are extended.
+    /// Returns the round-trip time if it is long enough to extend the timeouts.
     fn excess_us(&self, round_trip_us: Option<u32>) -> Option<u32> {
         round_trip_us.filter(|it| self.timing.at(*it) != self.timing)
     }
@@ -240,14 +239,14 @@ impl Probes {
                 .zip(peer.condition.majority_us)
                 .is_some_and(|(own, other)| own / 2 > other)
         };
-        let has_room = |peer: &Peer| {
-            peer.condition.has_room
+        let has_capacity = |peer: &Peer| {
+            peer.condition.has_capacity
                 && !peer.backoff.waits(now.mono_us)
                 && is_faster(peer, self.own.majority_us)
         };
         let cause = match live().any(|peer| is_faster(peer, network_us)) {
             true => Some(Cause::Links),
-            false => live().any(has_room).then_some(Cause::Cpu),
+            false => live().any(has_capacity).then_some(Cause::Cpu),
         };
         let slow = self.slowness.update(cause);
         if std::mem::replace(&mut self.own.slow, slow) != slow {
@@ -279,7 +278,7 @@ impl Probes {
         self.peers[usize::from(site) - 1].flapping
     }
 
-    /// The sites that must not lead yet even if they reach more providers, a bit each.
+    /// Returns a bitmask of the sites that must not lead yet, even if they reach more providers.
     pub(super) fn in_backoff(&self, now: Now) -> u64 {
         let waiting = (1..).zip(&self.peers).filter(|(_, peer)| {
             // A site that returns may catch up before it responds to a probe.
@@ -312,7 +311,7 @@ impl<D: Disk> Worker<D> {
     pub(super) fn run_probes(&mut self, now: Now) {
         let (probes, leaving) = (&mut self.probes, self.shared.leave.load(Ordering::Acquire));
         let due_us =
-            if self.ticks.is_heartbeat_due(now) { probes.due_us } else { probes.latest_us() };
+            if self.ticks.is_heartbeat_due(now) { probes.due_us } else { probes.deadline_us() };
         if now.mono_us < due_us && leaving == probes.own.leaving {
             return;
         }
@@ -320,21 +319,21 @@ impl<D: Disk> Worker<D> {
         (probes.due_us, probes.own.leaving) = (now.mono_us + ROUND_US - waited_us, leaving);
         let Some(first) = self.shards.first() else { return };
         let (members, level) = (first.replica.members(), first.engine.level());
-        let readers = match level >= Level::PROBES {
+        let responders = match level >= Level::PROBES {
             true => u64::MAX,
             false => self.levels.readers(Level::PROBES, now),
         };
-        probes.readers = readers;
-        probes.own.unable =
+        probes.responders = responders;
+        probes.own.cannot_lead =
             self.reach.disk.is_hung() || self.shards.iter().any(|shard| shard.gap.is_some());
         probes.count_silence(&members, first.engine.drained(), now);
         let network_us = probes.network_us(&members, &self.shared, self.rounds.is_busy());
         probes.compare_with_peers(&members, network_us, now);
-        let eligible = first.replica.candidates() & !self.away & !probes.demoted;
-        probes.own.has_room =
-            eligible >> probes.site & 1 == 1 && !probes.own.busy && !probes.own.unable;
+        let eligible = first.replica.candidates() & !self.withdrawn & !probes.demoted;
+        probes.own.has_capacity =
+            eligible >> probes.site & 1 == 1 && !probes.own.busy && !probes.own.cannot_lead;
         let all_agree =
-            members.voters & !readers == 0 && !first.engine.mutated(Mutation::LeadsWithoutLease);
+            members.voters & !responders == 0 && !first.engine.mutated(Mutation::LeadsWithoutLease);
         probes.rank(level, all_agree, now);
         probes.report_flapping(&self.shared, now);
         self.capacity.set_round_trip(network_us.unwrap_or(0));
@@ -342,7 +341,7 @@ impl<D: Disk> Worker<D> {
 
         let probe =
             Probe { is_response: false, sent_us: now.mono_us, sender: probes.own, clocks: None };
-        for site in self.shared.cluster_view.others().filter(|site| readers >> site & 1 == 1) {
+        for site in self.shared.cluster_view.others().filter(|site| responders >> site & 1 == 1) {
             send(&self.shared, site, probe);
         }
     }
@@ -350,7 +349,7 @@ impl<D: Disk> Worker<D> {
     /// Passes the probes' results to the replicas. Call it once a tick.
     pub(super) fn adapt_replicas(&mut self, now: Now) {
         self.probes.measure_lateness(now);
-        self.probes.excuse_busy_peers(&self.shards, &self.shared);
+        self.probes.grant_grace(&self.shards, &self.shared);
         self.probes.count_stalls(&self.shards, &self.settings.witnesses, now);
         self.probes.compare_clocks(&mut self.shards, &self.settings.witnesses, now);
         let distances = self.probes.distances_by(|_, peer| peer.expected_us(self.probes.own.busy));
@@ -389,16 +388,16 @@ mod tests {
             peers: vec![Peer::default()],
             priorities: Priorities::default(),
             demoted: 0,
-            ticked_us: None,
+            last_tick_us: None,
             busy_until_us: 0,
-            tolerant_until_us: 0,
+            ignore_stalls_until_us: 0,
             due_us: 0,
-            readers: u64::MAX,
+            responders: u64::MAX,
             is_clock_compared: false,
             is_clock_confirmed: None,
             host_ahead_us: 0,
         };
-        probes.heard(1);
+        probes.record_packet(1);
         let limit = timing.election_ticks + timing.heartbeat_ticks;
         for tick in 1..=limit + 1 {
             probes.count_stalls(&[], &[], Now::default());

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | 0 | bytes after this field | u32 |
 //! | 4 | kind: 144 | u8 |
-//! | 5 | flags: 1 response, 2 slow, 4 leaving, 8 wrong clock, 16 unable, 32 busy, 64 has room | u8 |
+//! | 5 | flags: 1 response, 2 slow, 4 leaving, 8 wrong clock, 16 unable, 32 busy, 64 spare capacity | u8 |
 //! | 6 | leadership priority | u8 |
 //! | 7 | zero | u8 |
 //! | 8 | the requester's monotonic clock, microseconds | u64 |
@@ -19,23 +19,23 @@ const LEN: usize = 20;
 pub(super) struct Condition {
     pub(super) priority: u8,
     pub(super) majority_us: Option<u32>,
-    /// Another site reaches a majority much faster.
+    /// Whether another site reaches a majority much faster.
     pub(super) slow: bool,
-    /// It is shutting down gracefully.
+    /// Whether the site is shutting down gracefully.
     pub(super) leaving: bool,
-    /// It does not lead because of its clock.
+    /// Whether the site declines to lead because its clock is wrong.
     pub(super) wrong_clock: bool,
-    /// It cannot lead: its disk hangs, or its history has a gap.
-    pub(super) unable: bool,
-    /// Its worker is short of CPU.
+    /// Whether the site's disk hangs, or its history has a gap.
+    pub(super) cannot_lead: bool,
+    /// Whether the site's worker is short of CPU.
     pub(super) busy: bool,
-    /// It is not busy, and may lead. Up to 0.6.0, sites report neither.
-    pub(super) has_room: bool,
+    /// Whether the site is not busy and may lead. Up to 0.6.0, neither this nor `busy` is sent.
+    pub(super) has_capacity: bool,
 }
 
-/// A site's clocks at one moment.
+/// A simultaneous reading of a site's clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Reading {
+pub(super) struct ClockReading {
     pub(super) seniority_us: u64,
     pub(super) wall_us: u64,
     pub(super) host_us: u64,
@@ -46,14 +46,22 @@ pub(in crate::worker) struct Probe {
     pub(super) is_response: bool,
     pub(super) sent_us: u64,
     pub(super) sender: Condition,
-    pub(super) clocks: Option<Reading>,
+    pub(super) clocks: Option<ClockReading>,
 }
 
 impl Probe {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let Condition { priority, majority_us, slow, leaving, wrong_clock, unable, busy, has_room } =
-            self.sender;
-        let flags = [self.is_response, slow, leaving, wrong_clock, unable, busy, has_room];
+        let Condition {
+            priority,
+            majority_us,
+            slow,
+            leaving,
+            wrong_clock,
+            cannot_lead,
+            busy,
+            has_capacity,
+        } = self.sender;
+        let flags = [self.is_response, slow, leaving, wrong_clock, cannot_lead, busy, has_capacity];
         let flags = flags.into_iter().rfold(0, |bits, flag| bits << 1 | u8::from(flag));
         let len = LEN + self.clocks.map_or(0, |_| size_of::<[u64; 3]>());
         let mut packet = Vec::with_capacity(len);
@@ -61,13 +69,13 @@ impl Probe {
         packet.extend([KIND, flags, priority, 0]);
         packet.extend(self.sent_us.to_le_bytes());
         packet.extend(majority_us.unwrap_or(u32::MAX).to_le_bytes());
-        if let Some(Reading { seniority_us, wall_us, host_us }) = self.clocks {
+        if let Some(ClockReading { seniority_us, wall_us, host_us }) = self.clocks {
             packet.extend([seniority_us, wall_us, host_us].map(u64::to_le_bytes).as_flattened());
         }
         packet
     }
 
-    /// `None`: the packet is not a valid probe.
+    /// Returns `None` if the packet is not a valid probe.
     pub(in crate::worker) fn decode(packet: &[u8]) -> Option<Self> {
         let (length, body) = packet.split_first_chunk()?;
         let (&[KIND, flags, priority, _], rest) = body.split_first_chunk::<4>()? else {
@@ -76,9 +84,9 @@ impl Probe {
         let (sent_us, rest) = rest.split_first_chunk()?;
         let (majority_us, rest) = rest.split_first_chunk()?;
         let majority_us = Some(u32::from_le_bytes(*majority_us));
-        let clocks = rest.as_chunks::<8>().0.first_chunk::<3>().map(|words| {
-            let [seniority_us, wall_us, host_us] = words.map(u64::from_le_bytes);
-            Reading { seniority_us, wall_us, host_us }
+        let clocks = rest.as_chunks::<8>().0.first_chunk::<3>().map(|fields| {
+            let [seniority_us, wall_us, host_us] = fields.map(u64::from_le_bytes);
+            ClockReading { seniority_us, wall_us, host_us }
         });
         let sender = Condition {
             priority,
@@ -86,13 +94,13 @@ impl Probe {
             slow: flags & 2 != 0,
             leaving: flags & 4 != 0,
             wrong_clock: flags & 8 != 0,
-            unable: flags & 16 != 0,
+            cannot_lead: flags & 16 != 0,
             busy: flags & 32 != 0,
-            has_room: flags & 64 != 0,
+            has_capacity: flags & 64 != 0,
         };
         let (is_response, sent_us) = (flags & 1 != 0, u64::from_le_bytes(*sent_us));
-        let is_whole = u32::from_le_bytes(*length) as usize == body.len();
-        is_whole.then_some(Self { is_response, sent_us, sender, clocks })
+        let is_complete = u32::from_le_bytes(*length) as usize == body.len();
+        is_complete.then_some(Self { is_response, sent_us, sender, clocks })
     }
 }
 
@@ -109,9 +117,9 @@ mod tests {
                 leaving,
                 known,
                 wrong_clock,
-                unable,
+                cannot_lead,
                 busy,
-                has_room,
+                has_capacity,
                 has_clocks,
             ] = std::array::from_fn(|bit| bits >> bit & 1 != 0);
             let majority_us = known.then_some(9);
@@ -121,11 +129,12 @@ mod tests {
                 slow,
                 leaving,
                 wrong_clock,
-                unable,
+                cannot_lead,
                 busy,
-                has_room,
+                has_capacity,
             };
-            let clocks = has_clocks.then_some(Reading { seniority_us: 1, wall_us: 2, host_us: 3 });
+            let clocks =
+                has_clocks.then_some(ClockReading { seniority_us: 1, wall_us: 2, host_us: 3 });
             let probe = Probe { is_response, sent_us: 1 << 40, sender, clocks };
             let mut packet = probe.encode();
             assert_eq!(Probe::decode(&packet), Some(probe));

@@ -1,15 +1,15 @@
-//! Decides for how long a site that is slower than another leaves its shards to the others. Pure.
+//! Decides when a site counts as slow, and for how long it then avoids leading. Does no I/O.
 //!
 //! Slow links count almost at once. A lack of CPU must last, because sites take turns with their
 //! background work, and a handover makes the next site busy.
 
-/// Consecutive rounds until slow links count. The peers' reports may be half a round trip behind.
+/// Consecutive probe rounds before slow links count. Peers' reports may lag half a round trip.
 const LINK_ROUNDS: u32 = 8;
-/// Rounds until they have recovered.
+/// Probe rounds without slowness after which the links count as recovered.
 const LINK_HOLD_ROUNDS: u32 = 100;
 /// A lack of CPU counts once it was seen in this many more rounds than not.
 const CPU_ROUNDS: u32 = 200;
-/// Rounds until such a site leads again. Without shards it cannot tell whether it has recovered.
+/// Probe rounds until a CPU-bound site leads again. Without shards it cannot detect recovery.
 const CPU_HOLD_ROUNDS: u32 = 600;
 
 /// Why another site reaches a majority much faster.

@@ -4,8 +4,8 @@
 //! leaders decide who gets a shard back, and they exchange heartbeats with every voter.
 //!
 //! A site whose own ticks are late is *busy*, and would be no better a leader. It pings a silent
-//! peer, and *excuses* it while the pings return: the replicas then use their longest timeouts. A
-//! frozen or isolated site returns none, so its failover is not delayed.
+//! peer, and grants it a *grace period* while the pings return: the replicas then use their longest
+//! timeouts. A frozen or isolated site returns no pings, so its failover is not delayed.
 
 use std::sync::atomic::Ordering;
 
@@ -17,47 +17,47 @@ use crate::worker::shard::Shard;
 
 /// After a stall of its own, a site ignores those of others for this long. They may share a busy
 /// machine, and it would be no better a leader.
-const TOLERANT_US: u64 = 10_000_000;
-/// A late tick makes a site busy for this multiple of the delay, up to `TOLERANT_US` in all.
+const IGNORE_STALLS_US: u64 = 10_000_000;
+/// A late tick makes a site busy for this multiple of the delay, up to `IGNORE_STALLS_US`.
 const BUSY_FACTOR: u64 = 50;
-/// A worker that is silent for this many election timeouts hangs, whatever the load.
-const EXCUSED_ELECTIONS: u64 = 6;
+/// A worker that is silent for this many election timeouts counts as hung, whatever the load.
+const GRACE_ELECTIONS: u64 = 6;
 
 impl Probes {
-    /// Notes a packet of any kind from a site's worker.
-    pub(in crate::worker) fn heard(&mut self, from: u8) {
+    /// Records that a packet of any kind has arrived from a site's worker.
+    pub(in crate::worker) fn record_packet(&mut self, from: u8) {
         if let Some(peer) = self.peers.get_mut(usize::from(from).wrapping_sub(1)) {
             peer.quiet_us = Some(0);
         }
     }
 
-    /// Call this and the next two once a tick.
+    /// Detects late ticks. Call this, `grant_grace` and `count_stalls` once per tick.
     pub(super) fn measure_lateness(&mut self, Now { mono_us, .. }: Now) {
-        let gap_us = self.ticked_us.replace(mono_us).map_or(0, |it| mono_us.saturating_sub(it));
+        let gap_us = self.last_tick_us.replace(mono_us).map_or(0, |it| mono_us.saturating_sub(it));
         if gap_us > self.timing.election_us() {
-            self.tolerant_until_us = mono_us + TOLERANT_US;
+            self.ignore_stalls_until_us = mono_us + IGNORE_STALLS_US;
         }
         if gap_us > 2 * self.timing.tick_us {
             let added_us = BUSY_FACTOR * (gap_us - self.timing.tick_us);
             self.busy_until_us =
-                (self.busy_until_us.max(mono_us) + added_us).min(mono_us + TOLERANT_US);
+                (self.busy_until_us.max(mono_us) + added_us).min(mono_us + IGNORE_STALLS_US);
         }
         self.own.busy = mono_us < self.busy_until_us;
     }
 
-    pub(super) fn excuse_busy_peers(&mut self, shards: &[Shard], shared: &Shared) {
+    pub(super) fn grant_grace(&mut self, shards: &[Shard], shared: &Shared) {
         let (timing, returned) =
             (self.timing, shared.cluster_view.pings.returned.swap(0, Ordering::Relaxed));
-        let overdue_us = 2 * timing.heartbeat_us()..EXCUSED_ELECTIONS * timing.election_us();
+        let overdue_us = 2 * timing.heartbeat_us()..GRACE_ELECTIONS * timing.election_us();
         for (site, peer) in (1..).zip(&mut self.peers) {
-            peer.excused_us = peer.excused_us.saturating_sub(timing.tick_us);
+            peer.grace_us = peer.grace_us.saturating_sub(timing.tick_us);
             if self.own.busy
                 && peer.quiet_us.is_some_and(|it| overdue_us.contains(&it))
                 && shards.iter().any(|it| it.replica.leader() == site || it.replica.is_elected())
             {
                 shared.cluster_view.pings.request(site);
                 if returned >> site & 1 == 1 {
-                    peer.excused_us = timing.election_us();
+                    peer.grace_us = timing.election_us();
                 }
             }
         }
@@ -72,11 +72,11 @@ impl Probes {
             // The last packet may have left a whole heartbeat before the stall.
             let limit_us = timing.at(slowest_us).election_us() + timing.heartbeat_us();
             peer.quiet_us = peer.quiet_us.map(|quiet_us| quiet_us + timing.tick_us);
-            let has_stalled = peer.excused_us == 0
+            let has_stalled = peer.grace_us == 0
                 && peer.quiet_us.take_if(|it| *it > limit_us).is_some()
-                && now.mono_us >= self.tolerant_until_us
+                && now.mono_us >= self.ignore_stalls_until_us
                 && !witnesses.contains(&site)
-                && shards.iter().any(|shard| self.is_missed(site, shard));
+                && shards.iter().any(|shard| self.expects_packets(site, shard));
             let peer = &mut self.peers[at];
             if has_stalled && peer.silent_us.take().is_some() {
                 peer.backoff.failed(now.mono_us);
@@ -85,14 +85,14 @@ impl Probes {
     }
 
     /// Whether a shard expects heartbeats or responses from a site, and the fault is not local.
-    fn is_missed(&self, site: u64, Shard { replica, .. }: &Shard) -> bool {
+    fn expects_packets(&self, site: u64, Shard { replica, .. }: &Shard) -> bool {
         let members = replica.members();
         (replica.leader() == site || replica.is_elected() || replica.is_candidate())
             && members.is_voter(site)
-            && self.just_heard_majority(&members)
+            && self.has_recent_majority(&members)
     }
 
-    fn just_heard_majority(&self, members: &Members) -> bool {
+    fn has_recent_majority(&self, members: &Members) -> bool {
         let recent_us = self.timing.election_us() / 4 * 3;
         self.has_majority(members, |peer| peer.quiet_us.is_some_and(|it| it <= recent_us))
     }

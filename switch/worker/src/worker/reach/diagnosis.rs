@@ -1,19 +1,19 @@
-//! Names the cause of a link's trouble. Pure.
+//! Diagnoses why the connection to another site (a *link*) is faulty. Does no I/O.
 
 use crate::metrics::PeerMetrics;
 use crate::queues::reach::{LinkFault, Path};
 
 /// TCP heartbeats come every second. A connection whose packets are dropped stays open for minutes.
 const TCP_SILENT_US: u64 = 2_500_000;
-/// A cause is reported after this long. TCP, QUIC and the other sites notice a crash or a cut at
-/// different times, and would each suggest a wrong cause meanwhile.
+/// A cause is reported after this long. TCP, QUIC and the other sites detect a crash or a partition
+/// at different times, and would each suggest a wrong cause meanwhile.
 const CONFIRM_US: u64 = 3_000_000;
 const LOSS_PERCENT_MIN: u64 = 3;
 
 #[derive(Clone, Copy)]
 pub(super) struct Symptoms {
     path: Path,
-    others_reach: bool,
+    reached_by_others: bool,
     has_tcp: bool,
     is_rejected: bool,
     is_lossy: bool,
@@ -23,14 +23,14 @@ impl Symptoms {
     pub(super) fn of(path: Path, others_reach: bool, link: &PeerMetrics, now_us: u64) -> Self {
         Self {
             path,
-            others_reach,
+            reached_by_others: others_reach,
             has_tcp: link.watched.value() == 1 && now_us < link.beat_us.value() + TCP_SILENT_US,
             is_rejected: link.rejected.value() == 1,
             is_lossy: link.loss_percent.value() >= LOSS_PERCENT_MIN,
         }
     }
 
-    /// `None`: the link is healthy, or nothing shows that the site is running.
+    /// Returns `None` if the link is healthy, or if nothing shows that the site is running.
     fn cause(self) -> Option<LinkFault> {
         match self.path {
             Path::Direct if self.is_lossy => Some(LinkFault::PacketLoss),
@@ -38,7 +38,7 @@ impl Symptoms {
             _ if self.is_rejected => Some(LinkFault::Rejected),
             _ if self.has_tcp => Some(LinkFault::UdpBlocked),
             Path::Via(_) => Some(LinkFault::Cut),
-            Path::Down => self.others_reach.then_some(LinkFault::Cut),
+            Path::Down => self.reached_by_others.then_some(LinkFault::Cut),
         }
     }
 }
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
     use LinkFault::*;
 
-    /// The causes reported in the ten seconds after a fault. The TCP connection stays open.
+    /// Returns the causes reported in the ten seconds after a fault. The TCP connection stays open.
     fn reported(path: Path, others_reach: bool, tick: fn(&PeerMetrics, u64)) -> Vec<LinkFault> {
         let (link, mut diagnosis) = (PeerMetrics::default(), Diagnosis::default());
         link.watched.set(1);

@@ -1,6 +1,6 @@
-//! Keeps the table of who reaches whom: measures this site's row, exchanges rows with the other
-//! sites, and tells the replicas which sites would serve more of their payments. Rows also carry
-//! the state of each site's disk, and its lag. Tested in `sim/tests/reach`.
+//! Keeps the reachability table. Each site measures and shares one *row*: the sites and channels
+//! that it reaches, its disk's state and its lag. From the rows and a shard's *demand* (its recent
+//! payments by channel and signer), the replica learns which sites would serve more payments.
 
 mod diagnosis;
 mod disk;
@@ -17,9 +17,9 @@ use crate::metrics::reach::SiteHealth;
 use crate::queues::cluster_view::{Route, Urgency};
 use crate::queues::reach::{Health, Link, Row, Table};
 use diagnosis::{Diagnosis, Symptoms};
-use disk::DiskWatch;
-pub(super) use lag::Newest;
-use lag::{Lags, Meter, Progress};
+use disk::DiskMonitor;
+pub(super) use lag::NewestBlock;
+use lag::{LagMeter, Lags, Progress};
 pub(super) use packet::is_reach;
 use protocol::id::ShortText;
 use provider_faults::ProviderFaults;
@@ -30,81 +30,81 @@ const MEASURE_EVERY_US: u64 = 100_000;
 /// A row is sent when it changes, and at this interval.
 const SEND_EVERY_US: u64 = 500_000;
 const ROW_EXPIRES_US: u64 = 2_000_000;
-const AGE_DEMAND_EVERY_US: u64 = 1_000_000;
+const DECAY_DEMAND_EVERY_US: u64 = 1_000_000;
 /// Leaders send their demand at this interval, and as often as rows while sites differ in health.
 const SEND_DEMAND_EVERY_US: u64 = 10_000_000;
 /// Bounds the size of a row.
 const FAILING_SIGNERS_MAX: usize = 1_024;
 
-/// The sites that should get no shards, a bit each.
+/// Bitmasks of the sites that should lead no shards.
 #[derive(Clone, Copy)]
 pub(super) struct Excluded {
-    /// Drained or stopping.
-    pub(super) away: u64,
+    /// The sites that are drained or stopping.
+    pub(super) withdrawn: u64,
     pub(super) in_backoff: u64,
 }
 
 /// What this site knows about another.
 #[derive(Default)]
 struct Peer {
-    heard_us: u64,
+    received_us: u64,
     diagnosis: Diagnosis,
-    meter: Meter,
-    /// By shard.
+    meter: LagMeter,
+    /// Indexed by shard.
     rankings: Vec<Ranking>,
 }
 
-pub(super) struct Reach {
+pub(super) struct Reachability {
     table: Table,
-    /// The table differs from the published one.
+    /// Whether the table differs from the published one.
     has_changed: bool,
     /// The buffers for the next measurement.
     spare: Row,
-    /// By site - 1.
+    /// Indexed by site ID - 1.
     peers: Vec<Peer>,
-    pub(super) disk: DiskWatch,
+    pub(super) disk: DiskMonitor,
     lags: Lags,
     is_witness: bool,
-    measure_us: u64,
-    send_us: u64,
+    next_measure_us: u64,
+    next_send_us: u64,
     started_us: Option<u64>,
-    age_demand_us: u64,
+    next_decay_us: u64,
     demand_sent_us: u64,
-    /// Until when this site's failure rates are probably the provider's fault.
+    /// The time until which this site's failure rates are probably the provider's fault.
     common_fault_until_us: u64,
     pub(super) providers: ProviderFaults,
-    /// By shard: whether this site led it at the last measurement.
+    /// For each shard, whether this site led it at the last measurement.
     has_led: Vec<bool>,
-    /// By shard: an absent site has come back during this leadership. It did not give the shard up
-    /// over the provider's fault, so that fault does not postpone the return.
-    owes_return: Vec<bool>,
-    /// All voters place shards by demand.
-    weighs_demand: bool,
-    /// Behaves like version 0.3.
+    /// For each shard, whether an absent site came back while this one led. That site did not lose
+    /// the shard because of a provider's fault, so such a fault does not postpone the handback.
+    owes_handback: Vec<bool>,
+    /// Whether all voters run a version that chooses leaders by demand.
+    ranks_by_demand: bool,
+    /// Whether rows omit the health, as in version 0.3.
     #[cfg(test)]
     pub(super) omits_health: bool,
 }
 
-impl Reach {
+impl Reachability {
     pub(super) fn new(sites: u8, is_witness: bool) -> Self {
         Self {
             table: Table(vec![None; sites.into()]),
             has_changed: false,
             spare: Row::default(),
             peers: (0..sites).map(|_| Peer::default()).collect(),
-            disk: DiskWatch::default(),
+            disk: DiskMonitor::default(),
             lags: Lags::default(),
             is_witness,
-            measure_us: 0,
-            send_us: 0,
+            next_measure_us: 0,
+            next_send_us: 0,
             started_us: None,
-            age_demand_us: 0,
+            next_decay_us: 0,
             demand_sent_us: 0,
             common_fault_until_us: 0,
             providers: ProviderFaults::default(),
             has_led: Vec::new(),
-            owes_return: Vec::new(),
-            weighs_demand: false,
+            owes_handback: Vec::new(),
+            ranks_by_demand: false,
             #[cfg(test)]
             omits_health: false,
         }
@@ -118,10 +118,10 @@ impl Reach {
     /// Whether leaders take this site's keys and acquirers into account. Just after a start they
     /// may still have the row of the previous process.
     pub(super) fn is_health_known(&self, now: Now) -> bool {
-        self.weighs_demand && self.started_us.is_some_and(|it| now.mono_us > it + ROW_EXPIRES_US)
+        self.ranks_by_demand && self.started_us.is_some_and(|it| now.mono_us > it + ROW_EXPIRES_US)
     }
 
-    /// Takes another site's row or demand. `None`: it is malformed.
+    /// Handles another site's row or demand packet. Returns `None` if it is malformed.
     pub(super) fn receive(
         &mut self,
         site: u8,
@@ -137,17 +137,17 @@ impl Reach {
         }
         let (at, (row, progress)) = (usize::from(site).checked_sub(1)?, packet::decode(packet)?);
         let (peer, row) = (self.peers.get_mut(at)?, Some(row));
-        peer.heard_us = now.mono_us;
+        peer.received_us = now.mono_us;
         peer.meter.receive(progress, shards.iter().map(|shard| shard.newest), now);
         if self.table.0[at].is_none() {
-            self.owes_return.clone_from(&self.has_led);
+            self.owes_handback.clone_from(&self.has_led);
         }
         self.has_changed |= self.table.0[at] != row;
         self.table.0[at] = row;
         Some(())
     }
 
-    /// Call it once a tick.
+    /// Measures and sends this site's row when due, and ranks the sites. Call this once per tick.
     pub(super) fn run(
         &mut self,
         shards: &mut [Shard],
@@ -157,18 +157,18 @@ impl Reach {
         now: Now,
     ) {
         let (now_us, site) = (now.mono_us, shared.cluster_view.site());
-        let Some(first) = shards.first().filter(|_| now_us >= self.measure_us) else { return };
-        self.measure_us = now_us + MEASURE_EVERY_US;
+        let Some(first) = shards.first().filter(|_| now_us >= self.next_measure_us) else { return };
+        self.next_measure_us = now_us + MEASURE_EVERY_US;
         self.started_us.get_or_insert(now_us);
         let voters = first.replica.members().voters;
-        let shares = shards.iter().any(|shard| shard.engine.level().shares_reach());
+        let shares_rows = shards.iter().any(|shard| shard.engine.level().shares_reach());
         let mut own = std::mem::take(&mut self.spare);
         self.expire(site, now_us);
         self.measure_links(&mut own, shared, now_us);
         self.measure_lags(shards, site, now);
         let mut health =
             if self.is_witness { Health::default() } else { measure_health(shards, capacity) };
-        self.measure_channels((&mut own, &mut health), &first.engine, shared, shares, now_us);
+        self.measure_channels((&mut own, &mut health), &first.engine, shared, shares_rows, now_us);
         health.sees_older_voter = self.rows_of(voters).any(|row| row.health.is_none());
         own.health = Some(health);
         #[cfg(test)]
@@ -176,14 +176,14 @@ impl Reach {
         own.gateways = shared.metrics.connections.value().try_into().unwrap_or(u16::MAX);
         own.has_remote_gateway = shared.metrics.remote_connections.value() > 0;
         let is_new = self.table.row(site) != Some(&own);
-        if shares && (is_new || now_us >= self.send_us) {
-            self.send_us = now_us + SEND_EVERY_US;
+        if shares_rows && (is_new || now_us >= self.next_send_us) {
+            self.next_send_us = now_us + SEND_EVERY_US;
             send(&own, &self.progress(shards), shared);
         }
         let serves = !self.is_witness && first.replica.members().is_voter(site.into());
         self.spare = self.table.0[usize::from(site) - 1].replace(own).unwrap_or_default();
         let is_current = |row: &Row| row.health.as_ref().is_some_and(|it| !it.sees_older_voter);
-        self.weighs_demand = shares && self.rows_of(voters).all(is_current);
+        self.ranks_by_demand = shares_rows && self.rows_of(voters).all(is_current);
         self.share_demand(shards, shared, now_us);
         self.rank(shards, site, excluded, now_us);
         let hung_disks = self.hung_disks(site, now);
@@ -194,19 +194,19 @@ impl Reach {
         }
     }
 
-    /// The disk and the lag of this site, and of the other members.
+    /// Returns the disk state and the lag of this site and of the other members.
     pub(super) fn sites(&self, shards: &[Shard], own: u8, now: Now) -> Vec<SiteHealth> {
         let hung_disks = self.hung_disks(own, now);
-        let one = |site: u8| {
+        let health_of = |site: u8| {
             let is_member = shards.iter().any(|it| it.replica.members().contains(site.into()));
             let disk_hung = hung_disks >> site & 1 == 1;
             let lag_s = self.lags.of(site, site == own, now).filter(|_| is_member);
             (is_member || site == own).then_some(SiteHealth { site, disk_hung, lag_s })
         };
-        (1..=self.peers.len() as u8).filter_map(one).collect()
+        (1..=self.peers.len() as u8).filter_map(health_of).collect()
     }
 
-    /// The sites whose disks hang, a bit each.
+    /// Returns a bitmask of the sites whose disks hang.
     fn hung_disks(&self, own: u8, now: Now) -> u64 {
         let is_hung = |peer: &Peer| peer.meter.recent(now).is_some_and(|it| it.disk_hung);
         let others = (1_u8..).zip(&self.peers).filter(|(_, peer)| is_hung(peer));
@@ -217,8 +217,8 @@ impl Reach {
         for peer in &mut self.peers {
             peer.meter.measure(shards.iter().map(|shard| shard.newest), now);
         }
-        let is_heard = |leader: u8| leader == own || self.table.row(leader).is_some();
-        if !shards.iter().all(|shard| is_heard(shard.replica.leader() as u8)) {
+        let has_row = |leader: u8| leader == own || self.table.row(leader).is_some();
+        if !shards.iter().all(|shard| has_row(shard.replica.leader() as u8)) {
             return;
         }
         let leads_all = shards.iter().all(|shard| shard.replica.leads());
@@ -245,7 +245,7 @@ impl Reach {
 
     fn expire(&mut self, own: u8, now_us: u64) {
         for ((site, peer), row) in (1..).zip(&self.peers).zip(&mut self.table.0) {
-            if site != own && now_us > peer.heard_us + ROW_EXPIRES_US {
+            if site != own && now_us > peer.received_us + ROW_EXPIRES_US {
                 self.has_changed |= row.take().is_some();
             }
         }
@@ -273,36 +273,36 @@ impl Reach {
         (own, health): (&mut Row, &mut Health),
         engine: &Engine,
         shared: &Shared,
-        shares: bool,
+        shares_rows: bool,
         now_us: u64,
     ) {
         own.unreachable.clear();
-        for number in engine.routed_channels().filter(|_| !self.is_witness) {
-            let provider = shared.metrics.channel(number).filter(|_| shares);
+        for channel_id in engine.routed_channels().filter(|_| !self.is_witness) {
+            let provider = shared.metrics.channel(channel_id).filter(|_| shares_rows);
             let mut others =
                 self.table.rows().filter(|(site, _)| *site != shared.cluster_view.site());
-            if others.any(|(_, row)| row.unreachable.contains(&number)) {
+            if others.any(|(_, row)| row.unreachable.contains(&channel_id)) {
                 provider.inspect(|it| it.service.contact.doubt(now_us));
             }
-            let whole = (number, ShortText::EMPTY);
+            let target = (channel_id, ShortText::EMPTY);
             if provider.is_some_and(|it| it.service.contact.watch(now_us)) {
-                health.failing.insert(whole, ALL_FAIL);
+                health.failing.insert(target, ALL_FAIL);
             }
-            if health.failure_rate(whole) == ALL_FAIL {
-                own.unreachable.push(number);
+            if health.failure_rate(target) == ALL_FAIL {
+                own.unreachable.push(channel_id);
             }
         }
-        for (number, channel) in (1..).map_while(|it| Some((it, shared.metrics.channel(it)?))) {
+        for (channel_id, channel) in (1..).map_while(|it| Some((it, shared.metrics.channel(it)?))) {
             // `watch` would start probes of a channel that is not routed.
-            let is_listed = shares && own.unreachable.contains(&number);
+            let is_listed = shares_rows && own.unreachable.contains(&channel_id);
             channel.silent.set((is_listed && channel.service.contact.watch(now_us)).into());
         }
     }
 
-    /// Followers need the demand to report on its signers, and to keep a shard that they are given.
+    /// Sends the demand to followers, so they can report on its signers and keep a shard they get.
     fn share_demand(&mut self, shards: &mut [Shard], shared: &Shared, now_us: u64) {
-        if now_us >= self.age_demand_us {
-            self.age_demand_us = now_us + AGE_DEMAND_EVERY_US;
+        if now_us >= self.next_decay_us {
+            self.next_decay_us = now_us + DECAY_DEMAND_EVERY_US;
             shards.iter_mut().for_each(|shard| shard.engine.age_demand());
         }
         let view = &shared.cluster_view;
@@ -331,18 +331,19 @@ impl Reach {
         }
     }
 
-    /// Tells each replica which sites would serve more of its payments, and which fewer.
+    /// Informs each replica which sites would serve more of its payments, and which fewer.
     fn rank(&mut self, shards: &mut [Shard], site: u8, excluded: Excluded, now_us: u64) {
         if ranking::shares_a_fault(&self.table, site) {
             self.common_fault_until_us = now_us + ranking::COMMON_FAULT_US;
         }
         let candidates = shards.iter().fold(0, |all, shard| all | shard.replica.candidates());
-        self.providers.note_outages(&self.table, candidates, now_us);
-        self.owes_return.resize(shards.len(), false);
+        self.providers.record_outages(&self.table, candidates, now_us);
+        self.owes_handback.resize(shards.len(), false);
         let mut peers = std::mem::take(&mut self.peers);
         peers.iter_mut().for_each(|it| it.rankings.resize_with(shards.len(), Ranking::default));
         for (at, Shard { engine, replica, .. }) in shards.iter_mut().enumerate() {
-            let eligible = replica.candidates() & !excluded.away & !excluded.in_backoff | 1 << site;
+            let eligible =
+                replica.candidates() & !excluded.withdrawn & !excluded.in_backoff | 1 << site;
             let (mut better, mut worse) = (0, 0);
             for (other, peer) in (1_u8..).zip(&mut peers).filter(|(other, _)| *other != site) {
                 let rows = self.table.row(site).zip(self.table.row(other));
@@ -366,9 +367,10 @@ impl Reach {
                     now_us < self.common_fault_until_us
                         && engine.demand().any(|(target, _)| own.failure_rate(target) > 0)
                 });
-            let is_queued = self.providers.limit(engine);
-            self.owes_return[at] &= replica.leads();
-            if (is_failing || is_queued) && !self.owes_return[at] || engine.rations_queries(now_us)
+            let is_queued = self.providers.is_limited(engine);
+            self.owes_handback[at] &= replica.leads();
+            if (is_failing || is_queued) && !self.owes_handback[at]
+                || engine.rations_queries(now_us)
             {
                 replica.postpone_return();
             }
@@ -384,7 +386,7 @@ impl Reach {
     }
 
     fn compare(&self, engine: &Engine, (own, theirs): (&Row, &Row), eligible: u64) -> Ordering {
-        match own.health.as_ref().zip(theirs.health.as_ref()).filter(|_| self.weighs_demand) {
+        match own.health.as_ref().zip(theirs.health.as_ref()).filter(|_| self.ranks_by_demand) {
             Some((own, theirs)) if own == theirs => Ordering::Equal,
             Some((own, theirs)) => {
                 let eligible = self.rows_of(eligible).filter_map(|row| row.health.as_ref());
@@ -395,7 +397,7 @@ impl Reach {
     }
 }
 
-/// What the links and the charges have shown.
+/// Collects the failures that the channels' links and recent charges have shown.
 fn measure_health(shards: &[Shard], capacity: &Capacity) -> Health {
     let (mut health, engines) = (Health::default(), shards.iter().map(|shard| &shard.engine));
     let unconfirmed = engines.clone().flat_map(Engine::unconfirmed_demand);
@@ -443,9 +445,9 @@ mod tests {
 
     #[test]
     fn a_shared_fault_explains_failure_rates_for_a_while_but_no_lost_channel() {
-        let (mut reach, theirs) = (Reach::new(2, false), failing(1, 10));
+        let (mut reach, theirs) = (Reachability::new(2, false), failing(1, 10));
         reach.table = Table(vec![Some(failing(1, 50)), Some(theirs.clone())]);
-        reach.rank(&mut [], 1, Excluded { away: 0, in_backoff: 0 }, 1);
+        reach.rank(&mut [], 1, Excluded { withdrawn: 0, in_backoff: 0 }, 1);
         let last_us = ranking::COMMON_FAULT_US;
         for (rate, now_us, expected) in
             [(50, last_us, true), (50, last_us + 1, false), (ALL_FAIL, 1, false)]

@@ -1,40 +1,42 @@
-//! Rows and demand on the wire, little endian. Readers skip appended fields and unknown causes.
+//! The wire format of reachability rows and of demand, little endian. Readers skip appended fields
+//! and unknown causes.
 //!
 //! | field of a row | type |
 //! |---|---|
-//! | bytes behind this field | u32 |
+//! | bytes after this field | u32 |
 //! | kind: 145 | u8 |
 //! | gateway connections; 1 if any is remote | u16, u8 |
 //! | number of sites, and of unreachable channels | u8, u16 |
 //! | for each site: path (0 down, 255 direct, else the relay); cause (0 none) | u8, u8 |
 //! | the channels, ascending | u16 each |
-//! | (version 0.3 ends here) 1 if it hears from such a voter | u8 |
+//! | (version 0.3 ends here) 1 if the sender sees a voter of that version | u8 |
 //! | shards without keys | list of u16 |
 //! | failure rates in percent | list of (target, u8) |
 //! | (version 0.4 ends here) 1 if its disk hangs | u8 |
-//! | for each shard: applied index; stamp of its newest records | list of (u64, u64) |
+//! | for each shard: applied index; timestamp of its newest records | list of (u64, u64) |
 //! | for each site: lag in seconds (all ones: unknown) | list of u32 |
 //!
-//! Demand has the length, kind 146, the shard (u16) and a list of (target, f32). A list starts with
-//! its count (u16). A target is a channel (u16), and a signer behind its length (u8).
+//! A demand packet has the length, kind 146, the shard (u16) and a list of (target, f32). A list
+//! starts with its count (u16). A target is a channel (u16), and a signer prefixed by its length
+//! (u8).
 
 use super::lag::{Position, Progress};
 use crate::engine::{ALL_FAIL, Target};
 use crate::queues::reach::{Health, Link, LinkFault, Path, Row};
 use protocol::id::ShortText;
 
-const KIND_AT: usize = 4;
+const KIND_OFFSET: usize = 4;
 const KIND: u8 = 145;
 const DEMAND_KIND: u8 = 146;
 const DOWN: u8 = 0;
 const DIRECT: u8 = u8::MAX;
 
 pub(in crate::worker) fn is_reach(packet: &[u8]) -> bool {
-    packet.get(KIND_AT) == Some(&KIND) || is_demand(packet)
+    packet.get(KIND_OFFSET) == Some(&KIND) || is_demand(packet)
 }
 
 pub(super) fn is_demand(packet: &[u8]) -> bool {
-    packet.get(KIND_AT) == Some(&DEMAND_KIND)
+    packet.get(KIND_OFFSET) == Some(&DEMAND_KIND)
 }
 
 pub(super) fn encode(row: &Row, progress: Option<&Progress>) -> Vec<u8> {
@@ -95,8 +97,8 @@ fn put_targets<const N: usize>(
 }
 
 fn with_length(mut packet: Vec<u8>) -> Vec<u8> {
-    let length = (packet.len() - KIND_AT) as u32;
-    packet[..KIND_AT].copy_from_slice(&length.to_le_bytes());
+    let length = (packet.len() - KIND_OFFSET) as u32;
+    packet[..KIND_OFFSET].copy_from_slice(&length.to_le_bytes());
     packet
 }
 
@@ -205,13 +207,13 @@ mod tests {
         row.health =
             Some(Health { sees_older_voter: true, shards_without_keys: [5].into(), failing });
         let released = encode(&row, None);
-        assert!(released[KIND_AT..].starts_with(&older[KIND_AT..]));
+        assert!(released[KIND_OFFSET..].starts_with(&older[KIND_OFFSET..]));
         assert_eq!(decode(&released), Some((row.clone(), None)));
         let positions = vec![Position { applied: 7, stamp_us: 1 << 50 }, Position::default()];
         let progress =
             Progress { disk_hung: true, positions, lags_s: vec![None, Some(0), Some(9)] };
         let mut packet = encode(&row, Some(&progress));
-        assert!(packet[KIND_AT..].starts_with(&released[KIND_AT..]));
+        assert!(packet[KIND_OFFSET..].starts_with(&released[KIND_OFFSET..]));
         assert!((0..packet.len()).all(|length| decode(&packet[..length]).is_none()));
         packet.push(7);
         packet[0] += 1;
@@ -219,12 +221,12 @@ mod tests {
     }
 
     #[test]
-    fn demand_must_be_whole_and_finite() {
+    fn demand_must_be_complete_and_finite() {
         let target = (2, ShortText::new(b"19").unwrap());
         let packet = |weight| encode_demand(7, [(target, weight)].into_iter());
         let whole = packet(0.5);
         assert_eq!(decode_demand(&whole), Some((7, vec![(target, 0.5)])));
-        for length in KIND_AT..whole.len() {
+        for length in KIND_OFFSET..whole.len() {
             assert_eq!(decode_demand(&with_length(whole[..length].to_vec())), None);
         }
         assert_eq!(decode_demand(&packet(f64::INFINITY)), None);

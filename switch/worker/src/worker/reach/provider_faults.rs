@@ -1,8 +1,8 @@
-//! Recognises faults that seem to be this site's, but are probably the provider's. Pure.
+//! Recognises faults that seem to be this site's, but are probably the provider's. Does no I/O.
 //!
 //! - **A queue.** The leader's charges are slow, while an idle site's probes still pass. That site
 //!   would meet the same queue, and would flood it until it had learnt the limit.
-//! - **The end of an outage of all sites.** They notice it several seconds apart.
+//! - **The end of an outage that affected all sites.** They detect it several seconds apart.
 
 use crate::engine::Engine;
 use crate::engine::capacity::{LinkCapacity, LinkReport};
@@ -11,23 +11,23 @@ use protocol::id::ShortText;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// All sites notice the end of an outage within this time, although probes that hang are rare.
-const NOTICED_WITHIN_US: u64 = 10_000_000;
+/// All sites detect the end of an outage within this time, even if hanging probes slow them.
+const DETECTED_WITHIN_US: u64 = 10_000_000;
 /// A shorter outage slows no probes. Every cluster has one while its links first connect.
 const OUTAGE_MIN_US: u64 = 1_000_000;
 
-/// Both maps are by channel.
+/// The recent faults of providers. Both maps are keyed by channel ID.
 #[derive(Default)]
 pub(in crate::worker) struct ProviderFaults {
     /// The requests per second that a provider completes, while this site limits them.
     limited: BTreeMap<u16, u32>,
-    /// When all sites last lacked the channel, if that was recent.
+    /// The period in which no site reached the channel, if that was recent.
     outages_us: BTreeMap<u16, Range<u64>>,
 }
 
 impl ProviderFaults {
-    /// Takes what a channel's link has learnt about its provider.
-    pub(in crate::worker) fn note_capacity(&mut self, channel: u16, report: &LinkReport) {
+    /// Records what a channel's link has learnt about its provider.
+    pub(in crate::worker) fn record_capacity(&mut self, channel: u16, report: &LinkReport) {
         match report {
             LinkReport::Capacity(LinkCapacity { provider_rate: Some(rate), .. }) => {
                 self.limited.insert(channel, *rate)
@@ -37,9 +37,9 @@ impl ProviderFaults {
         };
     }
 
-    /// `candidates` are the sites that can lead, a bit each.
-    pub(super) fn note_outages(&mut self, table: &Table, candidates: u64, now_us: u64) {
-        self.outages_us.retain(|_, it| now_us < it.end + NOTICED_WITHIN_US);
+    /// Records the channels that none of `candidates`, a bitmask of possible leaders, reaches.
+    pub(super) fn record_outages(&mut self, table: &Table, candidates: u64, now_us: u64) {
+        self.outages_us.retain(|_, it| now_us < it.end + DETECTED_WITHIN_US);
         let rows = || table.rows().filter(|(site, _)| candidates >> site & 1 == 1).map(|it| it.1);
         for channel in rows().take(1).flat_map(|first| &first.unreachable) {
             if rows().all(|row| row.unreachable.contains(channel)) {
@@ -49,12 +49,12 @@ impl ProviderFaults {
     }
 
     /// Whether a shard uses a provider whose limit this site has learnt.
-    pub(super) fn limit(&self, engine: &Engine) -> bool {
+    pub(super) fn is_limited(&self, engine: &Engine) -> bool {
         !self.limited.is_empty()
             && engine.demand().any(|((channel, _), _)| self.limited.contains_key(&channel))
     }
 
-    /// Whether they explain all the ways in which another site would serve a shard better.
+    /// Whether these faults explain every advantage that another site has for a shard.
     pub(super) fn explain(&self, engine: &Engine, (own, theirs): (&Row, &Row)) -> bool {
         let healths = own.health.as_ref().zip(theirs.health.as_ref());
         let Some((own, theirs)) = healths.filter(|(own, theirs)| own != theirs) else {
@@ -64,12 +64,12 @@ impl ProviderFaults {
         let idle = engine.routed_channels().filter(|_| engine.demand().len() == 0);
         let targets = engine.demand().map(|it| it.0).chain(idle.map(|it| (it, ShortText::EMPTY)));
         let worse = targets.filter(|it| own.failure_rate(*it) > theirs.failure_rate(*it));
-        let mut are_explained = worse.map(|(channel, _)| self.affect(channel)).peekable();
+        let mut are_explained = worse.map(|(channel, _)| self.has_fault(channel)).peekable();
         are_explained.peek().is_some() && are_explained.all(|it| it)
     }
 
-    /// A provider that completes nothing may be unreachable from this site alone.
-    fn affect(&self, channel: u16) -> bool {
+    /// A rate of 0 does not count: the provider may be unreachable from this site alone.
+    fn has_fault(&self, channel: u16) -> bool {
         self.limited.get(&channel) > Some(&0)
             || self.outages_us.get(&channel).is_some_and(|it| it.end >= it.start + OUTAGE_MIN_US)
     }

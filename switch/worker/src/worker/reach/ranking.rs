@@ -1,4 +1,4 @@
-//! Compares how much of a shard's demand another site would serve. Pure.
+//! Compares how much of a shard's demand (its recent payments) two sites would serve. No I/O.
 //!
 //! No voluntary move increases the unserved demand, so sites do not pass a shard around.
 
@@ -8,19 +8,19 @@ use protocol::id::ShortText;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-/// A difference counts after this long. When a provider fails for all sites, they notice it up to
-/// one probe interval apart, and that must move nothing.
-const LASTING_US: u64 = 3_000_000;
-/// The same for failure rates that another site has too, and for a provider that queues. Each site
-/// measures its own traffic, so they notice such a fault and its end further apart.
+/// A difference counts after this long. When a provider fails for all sites, they detect it up to
+/// one probe interval apart, and that must move no shard.
+const CONFIRM_US: u64 = 3_000_000;
+/// Replaces `CONFIRM_US` for failure rates that another site has too, and for a provider that
+/// queues. Each site measures its own traffic, so they detect its start and end further apart.
 pub(super) const COMMON_FAULT_US: u64 = 20_000_000;
-/// A site that lacked a channel gets its shards back after this long. That is more than a single
-/// response counts for, so a path that rarely works attracts no shards.
+/// A site that could not reach a channel gets its shards back after this long. That outlasts the
+/// effect of a single response, so a path that rarely works attracts no shards.
 const PROBATION_US: u64 = 10_000_000;
 /// A move must gain this multiple of what it loses. A fixed margin would abandon small merchants.
 const GAIN_MIN: f64 = 1.25;
 
-/// `Greater`: the other site is better. `eligible` are all sites that could lead.
+/// Returns `Greater` if the other site is better. `eligible` has all sites that could lead.
 pub(super) fn by_demand(
     engine: &Engine,
     own: &Health,
@@ -28,28 +28,28 @@ pub(super) fn by_demand(
     eligible: &[&Health],
 ) -> Ordering {
     let (mut gain, mut loss) = (0.0, 0.0);
-    let mut weigh = |weight: f64, rate: &dyn Fn(&Health) -> u8| {
+    let mut add = |weight: f64, rate: &dyn Fn(&Health) -> u8| {
         let best = eligible.iter().map(|health| rate(health)).min().unwrap_or(0);
         let difference = weight * (excess(rate(own), best) - excess(rate(theirs), best));
         gain += difference.max(0.0);
         loss -= difference.min(0.0);
     };
     for (target, weight) in engine.demand() {
-        weigh(weight, &|health| health.failure_rate(target));
+        add(weight, &|health| health.failure_rate(target));
     }
     // An idle shard's next payment may need anything.
     if engine.demand().len() == 0 {
         for channel in engine.routed_channels() {
-            weigh(1.0, &|health| health.failure_rate((channel, ShortText::EMPTY)));
+            add(1.0, &|health| health.failure_rate((channel, ShortText::EMPTY)));
         }
-        weigh(1.0, &|it| {
+        add(1.0, &|it| {
             if it.shards_without_keys.contains(&engine.shard()) { ALL_FAIL } else { 0 }
         });
     }
     order(gain > GAIN_MIN * loss, loss > gain)
 }
 
-/// The part of a failure rate that is the site's own. Similar rates are samples of a common fault.
+/// Returns the site-specific part of a failure rate. Similar rates indicate a common fault.
 fn excess(rate: u8, best: u8) -> f64 {
     if rate > best.saturating_mul(2) { f64::from(rate - best) } else { 0.0 }
 }
@@ -70,7 +70,7 @@ pub(super) fn differ_in_rates_only(own: &Health, theirs: &Health) -> bool {
     own.failing.iter().all(|(it, rate)| *rate < ALL_FAIL || theirs.failure_rate(*it) == ALL_FAIL)
 }
 
-/// The comparison of version 0.3, which would reverse moves by any other rule.
+/// Compares sites as version 0.3 does, which would undo moves made by any other rule.
 pub(super) fn by_channels(own: &Row, theirs: &Row) -> Ordering {
     order(!own.covers(theirs), !theirs.covers(own))
 }
@@ -87,7 +87,7 @@ fn order(is_better: bool, is_worse: bool) -> Ordering {
 #[derive(Default)]
 pub(super) struct Ranking {
     better_since_us: Option<u64>,
-    /// The first and the last moment of a period in which it was better, apart from short breaks.
+    /// The start and end of a period in which the other site was better, apart from short breaks.
     mostly_better_us: Option<(u64, u64)>,
     worse_since_us: Option<u64>,
     probation_until_us: u64,
@@ -116,14 +116,14 @@ impl Ranking {
         has_lasted(self.better_since_us, now_us)
     }
 
-    /// It would serve less than this site, or did recently.
+    /// Whether the other site would serve less than this one, or recently would have.
     pub(super) fn is_worse(&self, now_us: u64) -> bool {
         self.worse_since_us.is_some() || now_us < self.probation_until_us && !self.is_better(now_us)
     }
 }
 
 fn has_lasted(since_us: Option<u64>, now_us: u64) -> bool {
-    since_us.is_some_and(|since_us| now_us >= since_us + LASTING_US)
+    since_us.is_some_and(|since_us| now_us >= since_us + CONFIRM_US)
 }
 
 #[cfg(test)]

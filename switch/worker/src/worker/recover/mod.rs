@@ -10,10 +10,10 @@ use history::History;
 use storage::disk::Files;
 use storage::{Checkpoints, FRAME_HEADER_BYTES, Frame, FrameKind, Replay, ReplayError, ShardEnd};
 
-use super::apply;
-use super::checkpoint::Last;
-use super::fixed::{self, Surplus};
-use super::restore::{Restored, Whose, restore_all};
+use super::apply_error;
+use super::checkpoint::LastCheckpoint;
+use super::fixed::{self, ExtraShards};
+use super::restore::{Ownership, Restored, restore_all};
 use super::rows::Gap;
 use super::shard::Shard;
 use super::{WorkerError, WorkerSettings};
@@ -24,9 +24,9 @@ use crate::replica;
 /// Recovers the state of the shards while the log is read.
 pub struct Recovering {
     shards: Vec<RecoveringShard>,
-    surplus: Surplus,
-    /// This site, the configured founders of the cluster, and the sites whose logs this one
-    /// remembers. The two sets have a bit per site.
+    surplus: ExtraShards,
+    /// This site's ID, a bitmask of the cluster's configured founding sites, and a bitmask of the
+    /// sites whose logs this site remembers.
     sites: (u64, u64, u64),
 }
 
@@ -34,11 +34,11 @@ struct RecoveringShard {
     engine: Engine,
     replica: replica::Recovering,
     out: Outputs,
-    checkpoint: Last,
-    /// The checkpoint leaves payments to the history.
-    has_settled: bool,
+    checkpoint: LastCheckpoint,
+    /// Whether the checkpoint omits final payments that have moved to the history.
+    needs_history: bool,
     /// Bytes of log applied after the checkpoint.
-    grown: u64,
+    log_bytes: u64,
 }
 
 impl Recovering {
@@ -46,14 +46,15 @@ impl Recovering {
     /// empty.
     ///
     /// # Errors
-    /// [`WorkerError::Unfit`]: a newer version wrote the checkpoints.
+    /// [`WorkerError::Mismatch`]: a newer version wrote the checkpoints.
     pub fn new<F: Files + Sync>(
         settings: &WorkerSettings,
         checkpoints: Option<&Checkpoints<F>>,
     ) -> Result<Self, WorkerError> {
         let (engines, voters) = (&settings.engines, &settings.voters);
-        let restored = checkpoints.map(|found| restore_all(found, engines, voters, Whose::Own));
-        let mut restored = restored.transpose().map_err(apply)?.unwrap_or_default();
+        let restored =
+            checkpoints.map(|found| restore_all(found, engines, voters, Ownership::Owner));
+        let mut restored = restored.transpose().map_err(apply_error)?.unwrap_or_default();
         restored.resize_with(engines.len(), || None);
         let shards = engines.iter().zip(restored);
         let shards = shards.map(|(config, restored)| match restored {
@@ -62,18 +63,18 @@ impl Recovering {
         });
         let founders = voters.iter().fold(0, |set, site| set | 1 << site);
         let sites = (settings.site, founders, u64::MAX);
-        Ok(Self { shards: shards.collect(), surplus: Surplus::default(), sites })
+        Ok(Self { shards: shards.collect(), surplus: ExtraShards::default(), sites })
     }
 
-    /// Sets the sites whose logs this site remembers, a bit per site. Without this call, recovery
+    /// Sets the sites whose logs this site remembers, as a bitmask. Without this call, recovery
     /// assumes that it has met every site.
     #[must_use]
-    pub fn having_met(mut self, sites: u64) -> Self {
+    pub fn with_known_sites(mut self, sites: u64) -> Self {
         self.sites.2 = sites;
         self
     }
 
-    /// Shards that begin from a checkpoint, and the payments in those.
+    /// Returns how many shards start from a checkpoint, and how many payments they hold.
     pub fn restored(&self) -> (usize, u64) {
         let restored = self.shards.iter().filter(|shard| shard.checkpoint.index > 0);
         restored.fold((0, 0), |(shards, payments), shard| {
@@ -81,21 +82,21 @@ impl Recovering {
         })
     }
 
-    /// Breaks a rule of every engine.
+    /// Injects a deliberate bug into every engine.
     #[cfg(test)]
-    pub(super) fn break_rule(&mut self, mutation: Option<crate::engine::mutation::Mutation>) {
+    pub(super) fn set_mutation(&mut self, mutation: Option<crate::engine::mutation::Mutation>) {
         for shard in &mut self.shards {
             shard.engine.break_rule(mutation);
         }
     }
 
-    /// Takes one recovered frame.
+    /// Replays one frame of the log.
     ///
     /// # Errors
-    /// [`WorkerError`] when the frame does not follow or cannot be applied.
+    /// [`WorkerError`] when the frame is out of sequence or cannot be applied.
     pub fn frame(&mut self, frame: &Frame<'_>) -> Result<(), WorkerError> {
         let Some(shard) = self.shards.get_mut(usize::from(frame.shard)) else {
-            // Checked once the whole log has been read.
+            // Frames of unconfigured shards are checked once the whole log has been read.
             self.surplus.note(frame);
             return Ok(());
         };
@@ -122,7 +123,7 @@ impl Recovering {
     }
 
     /// Whether the site's history holds every payment that the checkpoints omit.
-    pub fn has_whole(&self, history: &dyn History) -> bool {
+    pub fn is_history_complete(&self, history: &dyn History) -> bool {
         self.shards.iter().all(|shard| shard.gap(history).is_none())
     }
 
@@ -136,7 +137,7 @@ impl Recovering {
         self.shards.into_iter().map(|shard| shard.replica)
     }
 
-    /// The engines as far as the log was read.
+    /// Returns the engines, in the state that the replay has reached.
     pub fn engines(&self) -> impl ExactSizeIterator<Item = &Engine> + Clone {
         self.shards.iter().map(|shard| &shard.engine)
     }
@@ -144,11 +145,11 @@ impl Recovering {
     /// Checks that log, configuration and checkpoints match. `ends` comes from the log.
     ///
     /// # Errors
-    /// [`WorkerError::Unfit`], [`WorkerError::Replay`].
+    /// [`WorkerError::Mismatch`], [`WorkerError::Replay`].
     pub fn check(&mut self, ends: &[ShardEnd]) -> Result<(), WorkerError> {
-        fixed::judge_shards(self.engines(), ends, &self.surplus)?;
+        fixed::check_shards(self.engines(), ends, &self.surplus)?;
         let replicas = self.shards.iter().map(|shard| &shard.replica);
-        fixed::judge_founders(self.sites, replicas, !ends.is_empty())?;
+        fixed::check_founders(self.sites, replicas, !ends.is_empty())?;
         for (shard, recovering) in (0..).zip(&mut self.shards) {
             let end = ends.iter().find(|end| end.shard == shard);
             recovering.replica.check(end.map(|end| end.index))?;
@@ -157,12 +158,12 @@ impl Recovering {
     }
 
     /// Ends the replay and returns the shards with their last checkpoints.
-    pub(super) fn finish(self, history: &Arc<dyn History>) -> (Vec<Shard>, Vec<Last>) {
+    pub(super) fn finish(self, history: &Arc<dyn History>) -> (Vec<Shard>, Vec<LastCheckpoint>) {
         let finished = self.shards.into_iter().map(|recovering| {
             let gap = recovering.gap(&**history);
-            let RecoveringShard { engine, replica, out, checkpoint, grown, .. } = recovering;
+            let RecoveringShard { engine, replica, out, checkpoint, log_bytes, .. } = recovering;
             let mut shard = Shard::new(engine, replica.start(), out, history);
-            shard.grown = grown;
+            shard.log_bytes = log_bytes;
             shard.set_gap(gap);
             (shard, checkpoint)
         });
@@ -188,9 +189,9 @@ impl RecoveringShard {
             replica: replica::Recovering::new(settings.replica(config.shard)),
             engine: Engine::new(config.clone()),
             out: Outputs::default(),
-            checkpoint: Last::default(),
-            has_settled: false,
-            grown: 0,
+            checkpoint: LastCheckpoint::default(),
+            needs_history: false,
+            log_bytes: 0,
         }
     }
 
@@ -202,17 +203,17 @@ impl RecoveringShard {
         Self {
             replica: replica::Recovering::from_base(settings.replica(engine.shard()), base),
             out,
-            checkpoint: Last::found(base, bytes),
-            has_settled: engine.evicted_count() > 0,
+            checkpoint: LastCheckpoint::loaded(base, bytes),
+            needs_history: engine.evicted_count() > 0,
             engine,
-            grown: 0,
+            log_bytes: 0,
         }
     }
 
     fn gap(&self, history: &dyn History) -> Option<Gap> {
         let extent = history.extent(self.engine.shard());
         Gap::of(extent, self.checkpoint.index, self.engine.evicted_count())
-            .filter(|_| self.has_settled)
+            .filter(|_| self.needs_history)
     }
 
     fn apply_committed(&mut self) -> Result<(), WorkerError> {
@@ -224,7 +225,7 @@ impl RecoveringShard {
     }
 
     fn apply(&mut self, index: u64, term: u64, block: &[u8]) -> Result<(), WorkerError> {
-        self.grown += (FRAME_HEADER_BYTES + block.len()) as u64;
-        self.engine.apply(index, term, block, Now::default(), &mut self.out).map_err(apply)
+        self.log_bytes += (FRAME_HEADER_BYTES + block.len()) as u64;
+        self.engine.apply(index, term, block, Now::default(), &mut self.out).map_err(apply_error)
     }
 }

@@ -1,4 +1,4 @@
-//! Logs and checkpoints that do not belong together.
+//! Tests of recovery from a log and checkpoints that do not match.
 
 use bytes::Bytes;
 use storage::disk::{SimDisk, Tear};
@@ -46,9 +46,9 @@ fn settings(engine: EngineConfig) -> WorkerSettings {
     }
 }
 
-/// A log of five empty blocks, the last one without a seal behind it, and a
-/// checkpoint of the state after all of them.
-fn written(config: &EngineConfig) -> SimDisk {
+/// Returns a disk with a log of five empty blocks, the last of them unsealed, and a checkpoint of
+/// the state after all five.
+fn disk_with_log(config: &EngineConfig) -> SimDisk {
     let disk = SimDisk::new(3, log_settings().segment_bytes);
     let (mut log, _) = Log::with_disk(disk.clone(), log_settings(), &mut |_| Ok(())).unwrap();
     let (mut engine, mut chain) = (Engine::new(config.clone()), storage::CHAIN_START);
@@ -72,7 +72,7 @@ fn written(config: &EngineConfig) -> SimDisk {
     disk
 }
 
-/// Recovers as a start does.
+/// Runs recovery as a site does at startup.
 fn start(disk: &SimDisk, settings: &WorkerSettings) -> Result<u64, LogError> {
     let closed = Closed::with_disk(disk.clone(), log_settings())?;
     let mut recovering = Recovering::new(settings, closed.checkpoints().as_ref()).unwrap();
@@ -83,21 +83,21 @@ fn start(disk: &SimDisk, settings: &WorkerSettings) -> Result<u64, LogError> {
 /// The last batch is damaged, and without its seal it looks like a torn tail. The checkpoint proves
 /// that it was durable, so the bytes are kept for inspection.
 #[test]
-fn a_damaged_batch_under_a_checkpoint_is_refused_and_left_as_it_is() {
+fn a_damaged_batch_under_a_checkpoint_is_rejected_and_kept() {
     let settings = settings(Cluster::new(1).configs[0].engine(0));
-    let disk = written(&settings.engines[0]);
+    let disk = disk_with_log(&settings.engines[0]);
     let contents = || (1..).map_while(|segment| disk.contents(segment)).collect::<Vec<_>>();
     let segment = contents().remove(0);
     let batches = segment.chunks(storage::BLOCK_BYTES).filter(|block| block.starts_with(b"PSWB"));
-    // The first is the seal of the opening.
+    // The first batch is the seal that was written when the log was opened.
     let last = batches.count() as u64;
     assert_eq!(last, 1 + BLOCKS);
     let at = last as usize * storage::BLOCK_BYTES + 40;
     disk.edit(1, |bytes| bytes[at] ^= 4);
     let before = contents();
     for _ in 0..2 {
-        let refused = start(&disk, &settings).unwrap_err();
-        assert!(matches!(refused, LogError::Refused(_)), "{refused}");
+        let rejected = start(&disk, &settings).unwrap_err();
+        assert!(matches!(rejected, LogError::Refused(_)), "{rejected}");
         assert!(contents() == before, "refusing changes nothing");
     }
     disk.edit(1, |bytes| bytes[at] ^= 4);

@@ -1,10 +1,10 @@
-//! Tests of waiting and refusing in a worker: a shard that cannot propose, the pace of proposals,
-//! the load limit, and a full disk.
+//! Tests of backpressure in a worker: a shard that cannot propose, the pace of proposals, the load
+//! limit, and a full disk.
 
 use protocol::code::Code;
 use storage::{Log, LogConfig, Notify, Space};
 
-use super::hand::Sites;
+use super::manual::Sites;
 use crate::config::LevelSettings;
 use crate::engine::Input;
 use crate::engine::output::Fields;
@@ -18,7 +18,7 @@ fn a_shard_that_cannot_propose_holds_up_no_other() {
     let leads =
         |sites: &mut Sites, shard: usize| sites.process(0).worker.shards[shard].replica.leads();
     sites.until(|sites| leads(sites, 0));
-    // Leadership transfers are tried again: some are refused while the shard changes hands.
+    // The transfer is retried, because it may be rejected during a change of leader.
     sites.until(|sites| {
         for other in 1..3 {
             sites.process(other).worker.shards[1].replica.transfer(1);
@@ -38,7 +38,7 @@ fn a_shard_that_cannot_propose_holds_up_no_other() {
         sites.until(|sites| sites.process(0).worker.shards[shard].engine.applied() > last);
     }
 
-    // Shard 0 transfers leadership to a site that does not answer, and its open block grows past
+    // Shard 0 transfers leadership to a site that does not respond, and its open block grows past
     // the limit.
     assert!(sites.process(0).worker.shards[0].replica.transfer(2));
     sites.process(0).worker.shards[0].replica.start_planned_transfer();
@@ -55,7 +55,7 @@ fn a_shard_that_cannot_propose_holds_up_no_other() {
     let process = sites.process(0);
     assert_eq!(process.shared.exchange.waiting(), 0, "the batch waits for the blocked shard");
     let out = process.shared.exchange.pop_out().unwrap();
-    let refused: Vec<(u64, Code)> = out
+    let rejected: Vec<(u64, Code)> = out
         .replies
         .iter()
         .filter_map(|reply| match &reply.body.fields {
@@ -63,7 +63,7 @@ fn a_shard_that_cannot_propose_holds_up_no_other() {
             Fields::Refund(_) => None,
         })
         .collect();
-    assert_eq!(refused, [(7, Code::Overloaded)], "what it gathers is bounded");
+    assert_eq!(rejected, [(7, Code::Overloaded)], "what it gathers is bounded");
     sites.turn(0);
     let shard = &sites.process(0).worker.shards[1];
     assert!(
@@ -72,13 +72,13 @@ fn a_shard_that_cannot_propose_holds_up_no_other() {
     );
 }
 
-/// The last block of the shard that the site at this place leads.
+/// Returns the last block index of shard `at`, which the site with that index leads.
 fn last(sites: &mut Sites, at: usize) -> u64 {
     sites.process(at).worker.shards[at].replica.last()
 }
 
-/// Three sites. The first two lead a shard each, and have applied all of it.
-fn at_rest() -> Sites {
+/// Returns three sites. The first two each lead a shard, and have applied its whole log.
+fn idle_sites() -> Sites {
     let mut sites = Sites::new(3, LevelSettings::default());
     sites.until(|sites| {
         (0..2).all(|at| {
@@ -92,7 +92,7 @@ fn at_rest() -> Sites {
 
 #[test]
 fn a_block_that_waits_for_the_disk_lets_the_worker_sleep() {
-    let mut sites = at_rest();
+    let mut sites = idle_sites();
     let quiet_us = sites.clock.get() + 20_000;
     sites.until(|sites| sites.clock.get() > quiet_us);
     sites.process(0).worker.proposals.due_us = u64::MAX;
@@ -103,15 +103,15 @@ fn a_block_that_waits_for_the_disk_lets_the_worker_sleep() {
     let process = sites.process(0);
     let now = process.clocks(now_us);
     process.worker.proposals.due_us = 0;
-    assert_eq!(process.worker.rest(now).0, 0, "it is due");
+    assert_eq!(process.worker.plan_sleep(now).0, 0, "it is due");
     // As if the writer's queue were full.
     process.worker.settings.blocks_bytes_max = 0;
-    assert!(process.worker.rest(now).0 > 0);
+    assert!(process.worker.plan_sleep(now).0 > 0);
 }
 
 #[test]
-fn a_block_goes_with_the_write_of_another_sites_block() {
-    let mut sites = at_rest();
+fn a_block_shares_the_write_of_another_sites_block() {
+    let mut sites = idle_sites();
     let before = last(&mut sites, 0);
     sites.process(0).worker.proposals.due_us = u64::MAX;
     for at in 0..2 {
@@ -124,7 +124,7 @@ fn a_block_goes_with_the_write_of_another_sites_block() {
     assert_eq!(worker.proposals.due_us, worker.writer.pace.due_us);
 }
 
-/// With a rate that is too low, one slow moment would shrink the room for good.
+/// If the rate were undercounted, one slow period would shrink the capacity for good.
 #[test]
 fn the_limit_on_load_counts_every_payment() {
     let mut sites = Sites::new(1, LevelSettings::default());
@@ -139,7 +139,7 @@ fn the_limit_on_load_counts_every_payment() {
 #[test]
 fn a_full_disk_waits_for_no_budget() {
     let all = "Some([Hurry(Books), Hurry(Checkpoint), Hurry(Merge), Hurry(Archive)])";
-    // No disk has room for the second reserve, so it is never allocated.
+    // No disk has space for the second reserve, so it is never allocated.
     for (reserve_bytes, space, held) in [(0, Space::Ok, "None"), (1 << 60, Space::Reserve, all)] {
         let dir = tempfile::tempdir().unwrap();
         let config = LogConfig::new(dir.path(), 1, 0);
@@ -149,8 +149,9 @@ fn a_full_disk_waits_for_no_budget() {
         let mut sites = Sites::new(3, LevelSettings::default());
         let sim = &mut sites.process(0).worker;
         let shards = std::mem::take(&mut sim.shards);
-        let mut worker = Worker::over(shards, log, None, sim.shared.clone(), sim.settings.clone());
-        worker.inform_budget();
-        assert_eq!(format!("{:?}", worker.full_disk), held);
+        let mut worker =
+            Worker::from_parts(shards, log, None, sim.shared.clone(), sim.settings.clone());
+        worker.update_budget();
+        assert_eq!(format!("{:?}", worker.low_disk_hurry), held);
     }
 }

@@ -1,5 +1,5 @@
-//! Checks the rule book's invariants at every moment of a run, against the channels' ledgers, the
-//! committed logs of all sites and every answer given.
+//! Checks the numbered invariants of `docs/internals/state-machine.md` throughout a simulation,
+//! against the providers' ledgers, all sites' committed logs and every response.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,49 +25,49 @@ struct Block {
     bytes: Bytes,
 }
 
-/// One shard's log as far as any site has applied it, and a follower of it.
+/// A shard's log as far as any site has applied it, and a *shadow* engine that replays it.
 struct Shard {
     log: Vec<Block>,
     /// The highest commit index of any leader.
     committed: u64,
     shadow: Engine,
-    /// State by index, for some indexes.
+    /// The state's hash at every `HASH_EVERY`th index.
     hashes: BTreeMap<u64, [u8; 32]>,
-    /// Stamps of the limited merchant's accepted pays.
+    /// The timestamps of the rate-limited merchant's accepted payments.
     limited: Vec<u64>,
 }
 
-/// States are compared at every so many indexes: hashing walks everything.
+/// States are compared once in this many blocks, because hashing reads the whole state.
 const HASH_EVERY: u64 = 4;
 
 pub(super) struct Checker {
     shards: Vec<Shard>,
     /// The elected site by shard and term, and when the election was seen.
     leaders: BTreeMap<(u16, u64), (u8, u64)>,
-    /// Charge numbers whose BEGIN is committed.
+    /// The charge IDs whose BEGIN record is committed.
     began: BTreeSet<String>,
-    /// Requests whose BEGIN is committed, and those that were told that no money moved.
+    /// The requests whose BEGIN is committed, and those whose response said that no money moved.
     executed: BTreeSet<u64>,
     rejected: BTreeSet<u64>,
-    /// Final answers by key.
-    answered: BTreeMap<usize, OrderState>,
+    /// The final states that clients received, by key (an index into `Setup::keys`).
+    outcomes: BTreeMap<usize, OrderState>,
     /// Keys that were reported closed before their payment arrived. The clients sign nothing, so no
     /// payment is accepted for them later.
-    overtaken: BTreeSet<usize>,
-    answered_refunds: BTreeMap<(usize, u8), RefundState>,
-    /// Event numbers that were delivered, by key.
+    closed_early: BTreeSet<usize>,
+    refund_outcomes: BTreeMap<(usize, u8), RefundState>,
+    /// The sequence numbers of the delivered events, by key.
     events: BTreeMap<usize, BTreeSet<u32>>,
-    /// How often the level of a log that had begun was raised.
+    /// How often the format level of a non-empty log was raised.
     pub(super) raised: u64,
     /// Merchants that the log knows.
     pub(super) merchants: BTreeSet<MchId>,
-    /// The kinds of services at which a shard's log knows an account.
+    /// The shards and provider kinds for which the log has an account.
     pub(super) accounts: BTreeSet<(u16, ShortText)>,
-    /// The texts of committed offers. Each is the number of its charge.
+    /// The texts of the committed offers. Each text is the ID of its charge.
     offers: BTreeSet<String>,
     /// The attempts and follow-ups that were reported as in doubt: shard, payment and ordinal.
     alarmed: BTreeSet<(usize, u64, u8)>,
-    /// Prints the log as it grows: for one seed by hand.
+    /// Whether to print the log as it grows, for debugging one seed.
     verbose: bool,
 }
 
@@ -90,9 +90,9 @@ impl Checker {
             began: BTreeSet::new(),
             executed: BTreeSet::new(),
             rejected: BTreeSet::new(),
-            answered: BTreeMap::new(),
-            overtaken: BTreeSet::new(),
-            answered_refunds: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
+            closed_early: BTreeSet::new(),
+            refund_outcomes: BTreeMap::new(),
             events: BTreeMap::new(),
             raised: 0,
             merchants: BTreeSet::new(),
@@ -103,7 +103,7 @@ impl Checker {
         }
     }
 
-    /// Terms in which a leader was elected.
+    /// Returns the number of terms in which a leader was elected.
     pub(super) fn terms(&self) -> usize {
         self.leaders.len()
     }
@@ -112,7 +112,7 @@ impl Checker {
         self.leaders.values().map(|(_, at_us)| *at_us).max().unwrap_or(0)
     }
 
-    /// When a shard's newest leader was elected.
+    /// Returns when a shard's newest leader was elected.
     pub(super) fn elected_us(&self, shard: u16) -> u64 {
         self.leaders.range((shard, 0)..=(shard, u64::MAX)).next_back().map_or(0, |(_, it)| it.1)
     }
@@ -121,14 +121,14 @@ impl Checker {
         self.alarmed.contains(&(shard.into(), sequence, ordinal))
     }
 
-    /// How often this site was elected within these moments.
+    /// Returns how often a site was elected in a period.
     pub(super) fn elected(&self, site: u8, from_us: u64, until_us: u64) -> usize {
         let of =
             |(leader, at_us): &&(u8, u64)| *leader == site && (from_us..until_us).contains(at_us);
         self.leaders.values().filter(of).count()
     }
 
-    /// Committed blocks of all shards.
+    /// Returns the number of committed blocks in all shards.
     pub(super) fn blocks(&self) -> usize {
         self.shards.iter().map(|shard| shard.log.len()).sum()
     }
@@ -147,20 +147,26 @@ impl Checker {
     }
 
     /// Checks a site after a turn: elections, logs, states.
-    pub(super) fn follow(&mut self, site: u8, process: &mut Process, now_us: u64, setup: &Setup) {
-        // The channels are honest: each answer was true when it was given.
+    pub(super) fn check_site(
+        &mut self,
+        site: u8,
+        process: &mut Process,
+        now_us: u64,
+        setup: &Setup,
+    ) {
+        // The simulated providers are honest: each response was true when it was sent.
         let conflicts = process.shared.metrics.alarm(AlarmKind::Conflict).value();
         let quiet = conflicts == 0 || setup.flaw.is_some();
         assert!(quiet, "C8: site {site} reports a conflict");
         let violations = process.shared.metrics.alarm(AlarmKind::InvariantViolated).value();
         assert!(violations == 0, "7-8: site {site} reports a violated invariant");
-        self.follow_replay(site, process, setup);
+        self.check_replay(site, process, setup);
         for (at, shard) in process.worker.shards.iter_mut().enumerate() {
             let replica = &shard.replica;
             if replica.is_elected() {
-                let place = (at as u16, replica.term());
-                let (leader, _) = *self.leaders.entry(place).or_insert((site, now_us));
-                assert_eq!(leader, site, "two leaders of shard {at} in term {}", place.1);
+                let key = (at as u16, replica.term());
+                let (leader, _) = *self.leaders.entry(key).or_insert((site, now_us));
+                assert_eq!(leader, site, "two leaders of shard {at} in term {}", key.1);
                 let committed = &mut self.shards[at].committed;
                 *committed = replica.committed().max(*committed);
             }
@@ -171,9 +177,9 @@ impl Checker {
             self.alarmed.extend(doubts.map(|it| (at, it.sequence, it.ordinal)));
             let applied = shard.engine.applied();
             for (index, term, bytes) in shard.tap.drain(..) {
-                self.applied_block(site, at, index, term, bytes, setup);
+                self.check_block(site, at, index, term, bytes, setup);
             }
-            if process.followed[at] == applied {
+            if process.checked[at] == applied {
                 continue;
             }
             let known = &self.shards[at];
@@ -185,13 +191,13 @@ impl Checker {
                 let same = shard.engine.state_hash() == *hash;
                 assert!(same, "state of shard {at} at {applied} differs at site {site}");
             }
-            process.followed[at] = applied;
+            process.checked[at] = applied;
         }
     }
 
-    /// Takes the blocks that a restart was the first to apply. Two followers can commit a block
+    /// Checks the blocks that a restart was the first to apply. Two followers can commit a block
     /// before their leader has written it, and the leader can crash right after that write.
-    fn follow_replay(&mut self, site: u8, process: &Process, setup: &Setup) {
+    fn check_replay(&mut self, site: u8, process: &Process, setup: &Setup) {
         let log = &process.worker.log;
         for (at, shard) in process.worker.shards.iter().enumerate() {
             let replayed = shard.tap.first().map_or(shard.engine.applied(), |first| first.0 - 1);
@@ -204,13 +210,13 @@ impl Checker {
                 });
                 read.expect("it was replayed");
                 let (term, bytes) = blocks.swap_remove(0);
-                self.applied_block(site, at, index, term, bytes, setup);
+                self.check_block(site, at, index, term, bytes, setup);
             }
         }
     }
 
     /// Invariant 12: a leader that was replaced stops sending when its lease ends.
-    pub(super) fn sends(&self, shard: u16, term: u64, now_us: u64, lease_us: u64) {
+    pub(super) fn check_send(&self, shard: u16, term: u64, now_us: u64, lease_us: u64) {
         let newer = self.leaders.range((shard, term + 1)..=(shard, u64::MAX)).next();
         if let Some((&(_, newer), &(leader, elected_us))) = newer {
             let late = now_us.saturating_sub(elected_us + lease_us);
@@ -218,7 +224,7 @@ impl Checker {
         }
     }
 
-    fn applied_block(
+    fn check_block(
         &mut self,
         site: u8,
         at: usize,
@@ -251,7 +257,7 @@ impl Checker {
         for (key, before) in keys.into_iter().zip(before) {
             let Some(before) = before else { continue };
             let now = self.view(setup, key).expect("payments stay");
-            self.keeps_contracts(key, &now, setup);
+            self.check_contracts(key, &now, setup);
             assert!(!before.state.is_final() || now.state == before.state, "11: {key} moved on");
             if before.refunds.is_empty() && !now.refunds.is_empty() {
                 // Follow-ups reuse the ordinals of attempts, whose alarms must not count for them.
@@ -265,7 +271,7 @@ impl Checker {
     }
 
     /// Checks a payment's attempts against the contracts of their products (C16).
-    fn keeps_contracts(&self, key: usize, view: &OrderView, setup: &Setup) {
+    fn check_contracts(&self, key: usize, view: &OrderView, setup: &Setup) {
         for attempt in &view.attempts {
             let Some(product) = setup.product(attempt.channel) else { continue };
             let waits = matches!(attempt.state, AttemptState::Unknown | AttemptState::Awaiting);
@@ -280,8 +286,8 @@ impl Checker {
         }
     }
 
-    /// An offer leaves a site.
-    pub(super) fn shows(&self, offer: &Offer) {
+    /// Checks that an offer is committed before it leaves a site.
+    pub(super) fn check_offer(&self, offer: &Offer) {
         assert!(self.offers.contains(&offer.text), "C16: {} is shown uncommitted", offer.text);
     }
 
@@ -302,7 +308,7 @@ impl Checker {
                 println!("{:>10} shard {at} log {line}", "");
             }
             match stamped.record {
-                Record::Begin(begin) => self.begins(at, &begin, stamped.at_us, setup),
+                Record::Begin(begin) => self.check_begin(at, &begin, stamped.at_us, setup),
                 Record::Outcome(outcome) => {
                     self.offers.extend(outcome.offer.map(|offer| offer.text.clone()));
                     if matches!(outcome.attempt_state, AttemptState::Declined | AttemptState::Void)
@@ -336,21 +342,21 @@ impl Checker {
         }
     }
 
-    /// A client hears that its request moved no money (invariant 27).
-    pub(super) fn heard_rejection(&mut self, request: u64) {
+    /// Records that a client received a rejection, which means no money moved (invariant 27).
+    pub(super) fn on_rejection(&mut self, request: u64) {
         assert!(!self.executed.contains(&request), "27: request {request} began and is rejected");
         self.rejected.insert(request);
     }
 
-    fn begins(&mut self, at: usize, begin: &Begin<'_>, at_us: u64, setup: &Setup) {
+    fn check_begin(&mut self, at: usize, begin: &Begin<'_>, at_us: u64, setup: &Setup) {
         let request = begin.device_hash;
         assert!(!self.rejected.contains(&request), "27: request {request} was rejected and begins");
         self.executed.insert(request);
         self.began.insert(charge_number(&begin.digest, 1).to_string());
-        let mut overtaken = self.overtaken.iter().map(|key| &setup.keys[*key]);
-        let shut = overtaken.any(|key| key.digest == begin.digest);
-        assert!(!shut, "3: {} begins behind its cancel", begin.out_trade_no);
-        // Clocks that are far apart make another sum of what was allowed.
+        let mut closed = self.closed_early.iter().map(|key| &setup.keys[*key]);
+        let is_closed = closed.any(|key| key.digest == begin.digest);
+        assert!(!is_closed, "3: {} begins behind its cancel", begin.out_trade_no);
+        // With a large clock skew, the sites compute a different allowance.
         if begin.mch_id != setup.limited().mch_id || setup.skew_us > SECOND {
             return;
         }
@@ -358,66 +364,66 @@ impl Checker {
         stamps.push(at_us);
         for (from, first) in stamps.iter().enumerate() {
             let taken = (stamps.len() - from) as u64;
-            let passed = at_us.saturating_sub(*first) + 2 * setup.skew_us + MS;
-            let allowed = u64::from(LIMITED_BURST) + passed.div_ceil(LIMITED_INTERVAL_US);
-            assert!(taken <= allowed, "13: {taken} pays within {passed} us, {allowed} allowed");
+            let elapsed = at_us.saturating_sub(*first) + 2 * setup.skew_us + MS;
+            let allowed = u64::from(LIMITED_BURST) + elapsed.div_ceil(LIMITED_INTERVAL_US);
+            assert!(taken <= allowed, "13: {taken} pays within {elapsed} us, {allowed} allowed");
         }
     }
 
-    /// A request reaches a channel (invariant 2).
-    pub(super) fn arrives(&self, send: &Send) {
-        let number = send.request.charge_no.to_string();
-        assert!(self.began.contains(&number), "2: {number} has no committed BEGIN");
+    /// Checks a request that reaches a provider (invariant 2).
+    pub(super) fn check_request(&self, send: &Send) {
+        let charge_id = send.request.charge_no.to_string();
+        assert!(self.began.contains(&charge_id), "2: {charge_id} has no committed BEGIN");
     }
 
-    /// An answer leaves a site (invariants 3, 4, 6).
-    pub(super) fn tells(&self, key: usize, body: &OrderReply, setup: &Setup) {
+    /// Checks a response that leaves a site (invariants 3, 4, 6).
+    pub(super) fn check_response(&self, key: usize, body: &OrderReply, setup: &Setup) {
         let durable = self.view(setup, key).map(|view| view.state);
-        let named = body.transaction_id.is_some();
-        assert!(!named || durable.is_some(), "6: {key} told before it was committed");
-        if is_outcome(body) && !named {
+        let has_id = body.transaction_id.is_some();
+        assert!(!has_id || durable.is_some(), "6: {key} told before it was committed");
+        if is_outcome(body) && !has_id {
             assert_eq!((durable, body.state), (None, OrderState::Closed), "6: {key}");
         } else if is_outcome(body) {
             assert_eq!(durable, Some(body.state), "6: {key} answered before it was committed");
         }
     }
 
-    /// A client hears an answer about a payment (invariants 3 and 4).
-    pub(super) fn heard(&mut self, key: usize, body: &OrderReply) {
+    /// Records a response about a payment that a client received (invariants 3 and 4).
+    pub(super) fn on_response(&mut self, key: usize, body: &OrderReply) {
         if is_outcome(body) && body.transaction_id.is_none() {
-            self.overtaken.insert(key);
+            self.closed_early.insert(key);
         } else if is_outcome(body) {
-            let before = self.answered.insert(key, body.state);
+            let before = self.outcomes.insert(key, body.state);
             let same = before.is_none_or(|before| before == body.state);
             assert!(same, "4: {key} was {before:?}, is {:?}", body.state);
         }
     }
 
-    pub(super) fn heard_refund(&mut self, key: usize, refund: u8, body: &RefundReply) {
+    pub(super) fn on_refund_response(&mut self, key: usize, refund: u8, body: &RefundReply) {
         if body.code == Code::Ok && matches!(body.state, RefundState::Success | RefundState::Failed)
         {
-            let before = self.answered_refunds.insert((key, refund), body.state);
+            let before = self.refund_outcomes.insert((key, refund), body.state);
             let same = before.is_none_or(|before| before == body.state);
             assert!(same, "4: refund {refund} of {key} was {before:?}, is {:?}", body.state);
         }
     }
 
-    pub(super) fn heard_event(&mut self, key: usize, number: u32) {
-        self.events.entry(key).or_default().insert(number);
+    pub(super) fn on_event(&mut self, key: usize, sequence: u32) {
+        self.events.entry(key).or_default().insert(sequence);
     }
 
-    /// The books of one payment (invariants 1, 2, 3, 8, 9, 10).
-    pub(super) fn books(&self, key: usize, channels: &Channels, setup: &Setup) {
+    /// Checks one payment against the providers' ledgers (invariants 1, 2, 3, 8, 9, 10).
+    pub(super) fn check_ledgers(&self, key: usize, channels: &Channels, setup: &Setup) {
         let prefix = &setup.keys[key].prefix;
         let moved = channels.charges(prefix).filter(|charge| charge.net_amount() > 0).count();
         assert!(moved <= 1, "1: {key} is charged {moved} times");
         let twice = channels.charges(prefix).any(|charge| charge.charged > 1);
         assert!(!twice, "1: {key} is charged twice under one number");
-        let standing: i64 = channels.charges(prefix).map(|charge| charge.net_amount()).sum();
+        let balance: i64 = channels.charges(prefix).map(|charge| charge.net_amount()).sum();
         let charged = channels.charges(prefix).filter(|charge| charge.charged == 1).count();
-        match self.answered.get(&key) {
+        match self.outcomes.get(&key) {
             Some(OrderState::Failed | OrderState::Closed) => {
-                assert_eq!(standing, 0, "3: {key} answered as not paid but charged");
+                assert_eq!(balance, 0, "3: {key} answered as not paid but charged");
             }
             Some(OrderState::Paid) => assert_eq!(charged, 1, "3: {key} answered PAID"),
             _ => {}
@@ -433,23 +439,23 @@ impl Checker {
 
     /// Final check: everything has ended, all sites agree, the books balance, and everything
     /// acknowledged is present (invariants 6, 14, 16 to 20).
-    pub(super) fn end(&self, channels: &Channels, setup: &Setup) {
+    pub(super) fn check_end(&self, channels: &Channels, setup: &Setup) {
         for key in 0..setup.keys.len() {
-            self.books(key, channels, setup);
+            self.check_ledgers(key, channels, setup);
             let view = self.view(setup, key);
             let state = view.as_ref().map(|view| view.state);
-            if let Some(answered) = self.answered.get(&key) {
-                assert_eq!(state, Some(*answered), "6: the outcome of {key} is gone");
+            if let Some(outcome) = self.outcomes.get(&key) {
+                assert_eq!(state, Some(*outcome), "6: the outcome of {key} is gone");
             }
             let Some(view) = view else { continue };
-            for ((_, refund), answered) in self.answered_refunds.range((key, 0)..=(key, u8::MAX)) {
-                let number = refund_number(*refund);
-                let found = view.refunds.iter().find(|r| r.out_refund_no.as_str() == number);
+            for ((_, refund), outcome) in self.refund_outcomes.range((key, 0)..=(key, u8::MAX)) {
+                let id = refund_id(*refund);
+                let found = view.refunds.iter().find(|r| r.out_refund_no.as_str() == id);
                 let state = found.map(|refund| refund.state);
-                assert_eq!(state, Some(*answered), "6: refund {refund} of {key} is gone");
+                assert_eq!(state, Some(*outcome), "6: refund {refund} of {key} is gone");
             }
             let prefix = &setup.keys[key].prefix;
-            let standing: i64 = channels.charges(prefix).map(|charge| charge.net_amount()).sum();
+            let balance: i64 = channels.charges(prefix).map(|charge| charge.net_amount()).sum();
             let paid = view.state == OrderState::Paid;
             let capture = view.refunds.iter().find(|it| it.kind == FollowUpKind::Capture);
             let is_reserved = |charge: &Charge| charge.state == Some(ChannelStatus::Pending);
@@ -459,16 +465,16 @@ impl Checker {
             );
             let taken = capture.map_or(view.amount, |capture| capture.amount);
             let expected = if paid { taken - view.refunded } else { 0 };
-            assert_eq!(standing, expected, "20: books of {key}: {view:?}");
+            assert_eq!(balance, expected, "20: books of {key}: {view:?}");
             let seen = self.events.get(&key).cloned().unwrap_or_default();
             let all: BTreeSet<u32> = (1..=seen.len() as u32).collect();
-            let told = !seen.is_empty();
-            assert!(told == setup.keys[key].notify && seen == all, "14: {key} events {seen:?}");
+            let notified = !seen.is_empty();
+            assert!(notified == setup.keys[key].notify && seen == all, "14: {key} events {seen:?}");
         }
     }
 }
 
-pub(super) fn refund_number(refund: u8) -> String {
+pub(super) fn refund_id(refund: u8) -> String {
     format!("refund-{refund}")
 }
 
@@ -476,7 +482,7 @@ fn is_outcome(body: &OrderReply) -> bool {
     matches!(body.code, Code::Ok | Code::OrderPaid) && body.state.is_final()
 }
 
-/// No attempt ends while a payer can still pay its offer.
+/// Checks that no attempt ends while a payer can still pay its offer.
 fn check_offers(key: usize, view: &OrderView, channels: &Channels) {
     for attempt in view.attempts.iter().filter(|attempt| attempt.state.is_definitive()) {
         let is_payable = channels.charges(attempt.charge_no.as_str()).any(Charge::is_payable);
@@ -487,11 +493,11 @@ fn check_offers(key: usize, view: &OrderView, channels: &Channels) {
 fn check_refunds(key: usize, view: &OrderView, channels: &Channels, prefix: &str) {
     check_follow_ups(key, view);
     for charge in channels.charges(prefix) {
-        let (back, taken) = (charge.refunded(), charge.taken());
-        assert!(back <= taken, "8: {key} gave back {back} of a charge that holds {taken}");
-        for number in charge.refunds.keys().filter(|id| !charge.shares.contains_key(*id)) {
-            let known = view.refunds.iter().any(|r| r.refund_no.as_str() == number);
-            assert!(known, "9: {key} refund {number} has no record");
+        let (refunded, taken) = (charge.refunded(), charge.taken());
+        assert!(refunded <= taken, "8: {key} gave back {refunded} of a charge that holds {taken}");
+        for refund_no in charge.refunds.keys().filter(|id| !charge.shares.contains_key(*id)) {
+            let known = view.refunds.iter().any(|r| r.refund_no.as_str() == refund_no);
+            assert!(known, "9: {key} refund {refund_no} has no record");
         }
     }
 }

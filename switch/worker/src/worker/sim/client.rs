@@ -1,5 +1,5 @@
-//! Simulated gateways: they ask any site, follow hints, resend unanswered requests elsewhere, and
-//! remember every acknowledgement.
+//! Simulated gateways. They send to any site, follow leader hints, retry elsewhere after a timeout,
+//! and remember every acknowledgement. A payment's *key* is its index in `Setup::keys`.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +8,9 @@ use protocol::id::OutRefundNo;
 use protocol::message::{OrderRef, OrderReply, RefundReply, kind};
 use protocol::money::Amount;
 
-use super::check::refund_number;
-use super::random::Random;
+use super::check::refund_id;
 use super::setup::{MS, Setup, cny};
+use super::trace::Random;
 use crate::engine::Input;
 use crate::engine::input::{
     CaptureInput, OrderInput, Origin, PayInput, QueryRefundInput, RefundInput, ShareInput, Waiter,
@@ -21,17 +21,17 @@ use crate::engine::output::{Fields, ReplyBody};
 use crate::engine::text::WireReason;
 use crate::queues::exchange::Item;
 
-/// Connection of requests.
+/// The connection ID of all requests.
 pub(super) const CONNECTION: u64 = 7;
-/// A call is given up after this many requests, while there are faults.
+/// A call is abandoned after this many requests, unless it is persistent.
 const TRIES_MAX: u32 = 12;
 pub(super) const REFUNDS: u8 = 3;
-/// The IDs of shares follow those of refunds. This last one finishes sharing.
+/// The ID of the request that finishes sharing. The IDs of shares follow those of refunds.
 pub(super) const FINISH: u8 = REFUNDS + 3;
 
 /// The kind of request about a payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ask {
+pub(super) enum CallAction {
     Pay { minor: i64 },
     Capture { minor: i64 },
     Query { refresh: bool },
@@ -44,7 +44,7 @@ pub(super) enum Ask {
 
 /// The acknowledged facts about a payment.
 #[derive(Clone, Copy, Default)]
-struct Known {
+struct Acknowledged {
     exists: bool,
     outcome: Option<OrderState>,
     refunded: i64,
@@ -54,10 +54,10 @@ struct Known {
 /// One merchant operation, which may take several requests.
 pub(super) struct Call {
     pub(super) key: usize,
-    pub(super) ask: Ask,
+    pub(super) action: CallAction,
     tries: u32,
-    /// The call is retried until it is answered.
-    stubborn: bool,
+    /// Whether the call is retried until it gets a response.
+    persistent: bool,
     pub(super) done: bool,
 }
 
@@ -66,25 +66,25 @@ struct Request {
     call: usize,
     open: bool,
     /// The facts acknowledged before the request was sent.
-    known: Known,
+    known: Acknowledged,
 }
 
 /// A client's next step.
 pub(super) enum Next {
     Nothing,
-    /// Ask this site (0: any) after a while.
-    Again(usize, u8, u64),
+    /// Retries a call: its index, the site (or 0 for any), and the delay in microseconds.
+    Retry(usize, u8, u64),
 }
 
 pub(super) struct Clients {
     pub(super) calls: Vec<Call>,
     requests: BTreeMap<u64, Request>,
-    known: Vec<Known>,
-    /// Per shard: the site that is thought to lead; 0: unknown.
+    known: Vec<Acknowledged>,
+    /// For each shard, the presumed leader's site ID, or 0 if it is unknown.
     hints: Vec<u8>,
-    pub(super) answers: u64,
-    /// Payments whose outcome a client has just heard for the first time.
-    pub(super) fresh: Vec<usize>,
+    pub(super) responses: u64,
+    /// The payments whose outcome a client has just received for the first time.
+    pub(super) newly_final: Vec<usize>,
 }
 
 impl Clients {
@@ -92,46 +92,46 @@ impl Clients {
         Self {
             calls: Vec::new(),
             requests: BTreeMap::new(),
-            known: vec![Known::default(); setup.keys.len()],
+            known: vec![Acknowledged::default(); setup.keys.len()],
             hints: vec![0; usize::from(setup.shards)],
-            answers: 0,
-            fresh: Vec::new(),
+            responses: 0,
+            newly_final: Vec::new(),
         }
     }
 
-    /// Makes room for a key that was appended to the setup.
+    /// Starts tracking a key that was appended to the setup.
     pub(super) fn add_key(&mut self) {
-        self.known.push(Known::default());
+        self.known.push(Acknowledged::default());
     }
 
-    /// A call about a random payment.
+    /// Starts a random call about a random payment, and returns its index.
     pub(super) fn random_call(&mut self, setup: &Setup, random: &mut Random) -> usize {
         let usual = setup.keys.iter().take_while(|key| key.mch_id != setup.limited().mch_id);
         let usual = usual.count() as u64;
-        // The limited merchant pays all the time.
+        // The rate-limited merchant pays all the time.
         if setup.mix.happens(random, "limited merchant", 45) {
             let limited = setup.keys.len() as u64 - usual;
             let key = (usual + random.below(limited)) as usize;
-            return self.call(key, Ask::Pay { minor: 100 }, false);
+            return self.call(key, CallAction::Pay { minor: 100 }, false);
         }
         let key = random.below(usual) as usize;
         let refund = random.below(u64::from(REFUNDS)) as u8;
         let others = [
-            ("conflicting pay", Ask::Pay { minor: 999 }),
-            ("close", Ask::Close),
-            ("reverse", Ask::Reverse),
-            ("query", Ask::Query { refresh: false }),
-            ("refresh", Ask::Query { refresh: true }),
-            ("refund", Ask::Refund { refund }),
-            ("query refund", Ask::QueryRefund { refund }),
+            ("conflicting pay", CallAction::Pay { minor: 999 }),
+            ("close", CallAction::Close),
+            ("reverse", CallAction::Reverse),
+            ("query", CallAction::Query { refresh: false }),
+            ("refresh", CallAction::Query { refresh: true }),
+            ("refund", CallAction::Refund { refund }),
+            ("query refund", CallAction::QueryRefund { refund }),
         ];
         // No mix disables payments, because all other requests need them.
         let other = setup.mix.pick(random, &others).filter(|_| random.percent(50));
-        self.call(key, other.unwrap_or(Ask::Pay { minor: 100 }), false)
+        self.call(key, other.unwrap_or(CallAction::Pay { minor: 100 }), false)
     }
 
-    pub(super) fn call(&mut self, key: usize, ask: Ask, stubborn: bool) -> usize {
-        self.calls.push(Call { key, ask, tries: 0, stubborn, done: false });
+    pub(super) fn call(&mut self, key: usize, action: CallAction, persistent: bool) -> usize {
+        self.calls.push(Call { key, action, tries: 0, persistent, done: false });
         self.calls.len() - 1
     }
 
@@ -139,12 +139,12 @@ impl Clients {
         self.known[key].outcome == Some(OrderState::Paid)
     }
 
-    /// Refunds that were acknowledged to a client.
+    /// Returns the refunds that were acknowledged to a client.
     pub(super) fn known_refunds(&self, key: usize) -> impl Iterator<Item = u8> + '_ {
         (0..REFUNDS).filter(move |refund| self.known[key].refunds[usize::from(*refund)].is_some())
     }
 
-    /// The next request of a call: its correlation, site and item.
+    /// Builds a call's next request, and returns its correlation ID, site and input item.
     pub(super) fn request(
         &mut self,
         call: usize,
@@ -153,7 +153,7 @@ impl Clients {
         random: &mut Random,
     ) -> Option<(u64, u8, Item)> {
         let found = &mut self.calls[call];
-        if found.tries >= TRIES_MAX && !found.stubborn {
+        if found.tries >= TRIES_MAX && !found.persistent {
             found.done = true;
             return None;
         }
@@ -163,32 +163,31 @@ impl Clients {
         let site = match site {
             0 if hint == 0 || random.percent(25) => random.between(1, u64::from(setup.sites)) as u8,
             0 => hint,
-            asked => asked,
+            chosen => chosen,
         };
         let correlation = self.requests.len() as u64 + 1;
         let known = self.known[found.key];
-        let item = item(found.key, found.ask, correlation, setup);
+        let item = item(found.key, found.action, correlation, setup);
         self.requests.insert(correlation, Request { call, open: true, known });
         Some((correlation, site, item))
     }
 
-    /// The key and question of a request.
-    pub(super) fn asked(&self, correlation: u64) -> Option<(usize, Ask)> {
+    /// Returns the payment's key and the action of a request.
+    pub(super) fn call_of(&self, correlation: u64) -> Option<(usize, CallAction)> {
         let call = &self.calls[self.requests.get(&correlation)?.call];
-        Some((call.key, call.ask))
+        Some((call.key, call.action))
     }
 
-    /// No answer came in time.
-    pub(super) fn impatient(&mut self, correlation: u64, random: &mut Random) -> Next {
+    pub(super) fn on_timeout(&mut self, correlation: u64, random: &mut Random) -> Next {
         let Some(request) = self.requests.get_mut(&correlation) else { return Next::Nothing };
         if !std::mem::take(&mut request.open) || self.calls[request.call].done {
             return Next::Nothing;
         }
-        Next::Again(request.call, 0, random.below(20 * MS))
+        Next::Retry(request.call, 0, random.below(20 * MS))
     }
 
-    /// An answer arrived, perhaps long after it was given up.
-    pub(super) fn answer(
+    /// Handles a response, which may arrive long after its request timed out.
+    pub(super) fn on_response(
         &mut self,
         correlation: u64,
         site: u8,
@@ -211,7 +210,7 @@ impl Clients {
                 (reply.code, reply.leader_hint)
             }
         };
-        self.answers += 1;
+        self.responses += 1;
         match code {
             Code::NotLeader => self.hints[shard] = hint,
             code if !code.retryable() => self.hints[shard] = site,
@@ -222,8 +221,8 @@ impl Clients {
         }
         let unknown = code == Code::UnknownMerchant;
         match code {
-            Code::NotLeader if hint != 0 => Next::Again(call, hint, random.below(MS)),
-            _ if code.retryable() || unknown => Next::Again(call, 0, random.between(5, 60) * MS),
+            Code::NotLeader if hint != 0 => Next::Retry(call, hint, random.below(MS)),
+            _ if code.retryable() || unknown => Next::Retry(call, 0, random.between(5, 60) * MS),
             _ => {
                 self.calls[call].done = true;
                 Next::Nothing
@@ -231,10 +230,10 @@ impl Clients {
         }
     }
 
-    /// Checks that an answer includes everything acknowledged before its request was sent.
-    fn learn(&mut self, call: usize, known: &Known, reply: &OrderReply, setup: &Setup) {
-        let Call { key, ask, .. } = self.calls[call];
-        if let Ask::Query { .. } = ask {
+    /// Checks that a response includes everything acknowledged before its request was sent.
+    fn learn(&mut self, call: usize, known: &Acknowledged, reply: &OrderReply, setup: &Setup) {
+        let Call { key, action, .. } = self.calls[call];
+        if let CallAction::Query { .. } = action {
             let lost = reply.code == Code::OrderNotFound && known.exists;
             assert!(!lost, "6: {key} was acknowledged and is not found");
         }
@@ -242,67 +241,72 @@ impl Clients {
             return;
         }
         if let Some(outcome) = known.outcome {
-            assert_eq!(reply.state, outcome, "4: {key} shows less than was acknowledged: {ask:?}");
+            assert_eq!(
+                reply.state, outcome,
+                "4: {key} shows less than was acknowledged: {action:?}"
+            );
         }
-        assert!(reply.refunded >= known.refunded, "4: {key} forgot a refund: {ask:?}");
+        assert!(reply.refunded >= known.refunded, "4: {key} forgot a refund: {action:?}");
         let is_captured = setup.authorises && reply.state == OrderState::Paid;
-        // That mutation must get as far as a refund.
+        // This mutation must be caught later, at a refund.
         let is_sound = setup.rule() != Some(Mutation::UncapturedRestCounts);
-        if let (Ask::Pay { minor }, false) | (Ask::Capture { minor }, true) = (ask, is_captured)
+        if let (CallAction::Pay { minor }, false) | (CallAction::Capture { minor }, true) =
+            (action, is_captured)
             && is_sound
         {
             assert_eq!(reply.amount, minor, "5: {key} answered for another content");
         }
-        // Cancelled before its payment came: there is none.
+        // The order was closed before its payment arrived, so there is no payment.
         if reply.transaction_id.is_none() {
             return;
         }
-        let now = &mut self.known[key];
-        now.exists = true;
-        now.refunded = now.refunded.max(reply.refunded);
-        if reply.state.is_final() && now.outcome.replace(reply.state).is_none() {
-            self.fresh.push(key);
+        let latest = &mut self.known[key];
+        latest.exists = true;
+        latest.refunded = latest.refunded.max(reply.refunded);
+        if reply.state.is_final() && latest.outcome.replace(reply.state).is_none() {
+            self.newly_final.push(key);
         }
     }
 
-    fn learn_refund(&mut self, call: usize, known: &Known, reply: &RefundReply) {
-        let Call { key, ask, .. } = self.calls[call];
-        let refund = match ask {
-            Ask::Refund { refund } | Ask::QueryRefund { refund } => refund,
-            Ask::Share { .. } => return,
-            _ => panic!("a refund reply to {ask:?}"),
+    fn learn_refund(&mut self, call: usize, known: &Acknowledged, reply: &RefundReply) {
+        let Call { key, action, .. } = self.calls[call];
+        let refund = match action {
+            CallAction::Refund { refund } | CallAction::QueryRefund { refund } => refund,
+            CallAction::Share { .. } => return,
+            _ => panic!("a refund reply to {action:?}"),
         };
-        let place = usize::from(refund);
-        if let Ask::QueryRefund { .. } = ask {
-            let lost = reply.code == Code::RefundNotFound && known.refunds[place].is_some()
+        let index = usize::from(refund);
+        if let CallAction::QueryRefund { .. } = action {
+            let lost = reply.code == Code::RefundNotFound && known.refunds[index].is_some()
                 || reply.code == Code::OrderNotFound && known.exists;
             assert!(!lost, "6: refund {refund} of {key} was acknowledged and is not found");
         }
         if reply.code != Code::Ok || reply.state == RefundState::None {
             return;
         }
-        if let Some(before @ (RefundState::Success | RefundState::Failed)) = known.refunds[place] {
+        if let Some(before @ (RefundState::Success | RefundState::Failed)) = known.refunds[index] {
             assert_eq!(reply.state, before, "4: refund {refund} of {key} shows less");
         }
-        assert!(reply.refunded >= known.refunded, "4: {key} forgot a refund: {ask:?}");
-        let now = &mut self.known[key];
-        now.exists = true;
-        now.refunded = now.refunded.max(reply.refunded);
-        let ended = matches!(now.refunds[place], Some(RefundState::Success | RefundState::Failed));
+        assert!(reply.refunded >= known.refunded, "4: {key} forgot a refund: {action:?}");
+        let latest = &mut self.known[key];
+        latest.exists = true;
+        latest.refunded = latest.refunded.max(reply.refunded);
+        let ended =
+            matches!(latest.refunds[index], Some(RefundState::Success | RefundState::Failed));
         if !ended {
-            now.refunds[place] = Some(reply.state);
+            latest.refunds[index] = Some(reply.state);
         }
     }
 }
 
-pub(super) fn item(key: usize, ask: Ask, correlation: u64, setup: &Setup) -> Item {
+pub(super) fn item(key: usize, action: CallAction, correlation: u64, setup: &Setup) -> Item {
     let key = &setup.keys[key];
     let origin = |kind: u8| {
         let waiter = Waiter { connection: CONNECTION, stream: 0, kind, correlation };
         Origin { waiter, mch_id: key.mch_id, gateway: 1, wait_us: 0, term: 0, checkout: None }
     };
     let order = OrderRef::OutTradeNo(key.out_trade_no);
-    let about = |kind: u8, refresh: bool| OrderInput {
+    let order_input = |kind: u8, refresh: bool| OrderInput {
         origin: origin(kind),
         order,
         digest: key.digest,
@@ -313,9 +317,9 @@ pub(super) fn item(key: usize, ask: Ask, correlation: u64, setup: &Setup) -> Ite
         signed_ms: 0,
         blocks_order: false,
     };
-    let number = |refund: u8| OutRefundNo::parse(refund_number(refund).as_bytes()).unwrap();
-    match ask {
-        Ask::Pay { minor } => {
+    let refund_no = |refund: u8| OutRefundNo::parse(refund_id(refund).as_bytes()).unwrap();
+    match action {
+        CallAction::Pay { minor } => {
             let mut fingerprint = [0; 16];
             fingerprint[..8].copy_from_slice(&minor.to_le_bytes());
             let pay = PayInput {
@@ -348,40 +352,42 @@ pub(super) fn item(key: usize, ask: Ask, correlation: u64, setup: &Setup) -> Ite
             };
             Item::Pay(pay, 0..0)
         }
-        Ask::Query { refresh } => Item::Input(Input::Query(about(kind::QUERY, refresh))),
-        Ask::Capture { minor } => Item::Input(Input::Capture(CaptureInput {
+        CallAction::Query { refresh } => {
+            Item::Input(Input::Query(order_input(kind::QUERY, refresh)))
+        }
+        CallAction::Capture { minor } => Item::Input(Input::Capture(CaptureInput {
             origin: origin(kind::CAPTURE),
             order,
             digest: key.digest,
             amount: Amount::new(minor).unwrap(),
             currency: cny(),
         })),
-        Ask::Close => Item::Input(Input::Close(about(kind::CLOSE, false))),
-        Ask::Reverse => Item::Input(Input::Reverse(about(kind::REVERSE, false))),
-        Ask::Refund { refund } => Item::Input(Input::Refund(RefundInput {
+        CallAction::Close => Item::Input(Input::Close(order_input(kind::CLOSE, false))),
+        CallAction::Reverse => Item::Input(Input::Reverse(order_input(kind::REVERSE, false))),
+        CallAction::Refund { refund } => Item::Input(Input::Refund(RefundInput {
             origin: origin(kind::REFUND),
             order,
             digest: key.digest,
-            out_refund_no: number(refund),
+            out_refund_no: refund_no(refund),
             amount: Amount::new(40 + 11 * i64::from(refund)).unwrap(),
             currency: cny(),
             card_like_reason: false,
             reason: WireReason::new(if refund == 0 { b"" } else { b"%E5%A4%AA%E5%B0%8F" }).unwrap(),
         })),
-        Ask::Share { id } => Item::Input(Input::Share(Box::new(ShareInput {
+        CallAction::Share { id } => Item::Input(Input::Share(Box::new(ShareInput {
             origin: origin(kind::SHARE),
             order,
             digest: key.digest,
-            out_share_no: number(id),
+            out_share_no: refund_no(id),
             payout: (id != FINISH)
                 .then(|| (Amount::new(40).unwrap(), cny(), format!("MERCHANT_ID:{id}").into())),
             description: WireReason::EMPTY,
         }))),
-        Ask::QueryRefund { refund } => Item::Input(Input::QueryRefund(QueryRefundInput {
+        CallAction::QueryRefund { refund } => Item::Input(Input::QueryRefund(QueryRefundInput {
             origin: origin(kind::QUERY_REFUND),
             order,
             digest: key.digest,
-            out_refund_no: number(refund),
+            out_refund_no: refund_no(refund),
             watch: false,
             known_state: None,
             prepaid: false,

@@ -1,4 +1,4 @@
-//! The simulated disk in virtual time: a write takes as long as the pace says.
+//! A simulated disk whose writes take virtual time.
 //!
 //! [`SimDisk`] decides how much of a write survives a crash. A lying disk confirms writes long
 //! before they are durable, as a switch without fsync would.
@@ -14,12 +14,12 @@ use storage::disk::{
 };
 use storage::{Position, SimDisk};
 
-use super::random::Random;
+use super::trace::Random;
 
 /// A disk's speed, shared with the fault that slows it down.
-pub(super) struct Pace {
+pub(super) struct DiskSpeed {
     pub(super) random: Random,
-    /// Most microseconds of a write.
+    /// The maximum duration of a write.
     pub(super) write_us: u64,
     /// Writes are confirmed this long before they are durable.
     pub(super) lie_us: u64,
@@ -27,23 +27,23 @@ pub(super) struct Pace {
 
 /// A confirmed write that is not durable.
 #[derive(Debug)]
-struct Lie {
+struct UnsyncedWrite {
     durable_us: u64,
     segment: u64,
     offset: usize,
     bytes: Vec<u8>,
 }
 
-/// A disk of one life of a process.
+/// The disk as one run of a site's process sees it.
 pub(super) struct TimedDisk {
     inner: SimDisk,
     clock: Rc<Cell<u64>>,
-    pace: Rc<RefCell<Pace>>,
-    /// When the write in flight completes, as the harness sees it too.
+    speed: Rc<RefCell<DiskSpeed>>,
+    /// The time at which the write in flight completes. It is shared with the harness.
     due_us: Rc<Cell<Option<u64>>>,
-    current: u64,
-    lies: VecDeque<Lie>,
-    lying: Option<Buffer>,
+    segment: u64,
+    unsynced: VecDeque<UnsyncedWrite>,
+    early_ack: Option<Buffer>,
 }
 
 impl std::fmt::Debug for TimedDisk {
@@ -56,26 +56,26 @@ impl TimedDisk {
     pub(super) fn new(
         inner: SimDisk,
         clock: Rc<Cell<u64>>,
-        pace: Rc<RefCell<Pace>>,
+        speed: Rc<RefCell<DiskSpeed>>,
         due_us: Rc<Cell<Option<u64>>>,
     ) -> Self {
         due_us.set(None);
-        Self { inner, clock, pace, due_us, current: 0, lies: VecDeque::new(), lying: None }
+        Self { inner, clock, speed, due_us, segment: 0, unsynced: VecDeque::new(), early_ack: None }
     }
 
-    fn lie(&mut self, write: Write, lie_us: u64) {
-        self.lies.push_back(Lie {
+    fn confirm_early(&mut self, write: Write, lie_us: u64) {
+        self.unsynced.push_back(UnsyncedWrite {
             durable_us: self.clock.get() + lie_us,
-            segment: self.current,
+            segment: self.segment,
             offset: write.offset as usize,
             bytes: write.buffer[write.from..write.from + write.bytes].to_vec(),
         });
-        self.lying = Some(write.buffer);
+        self.early_ack = Some(write.buffer);
     }
 
-    fn settle_lies(&mut self) {
-        while self.lies.front().is_some_and(|lie| lie.durable_us <= self.clock.get()) {
-            let Some(lie) = self.lies.pop_front() else { return };
+    fn sync_due_writes(&mut self) {
+        while self.unsynced.front().is_some_and(|lie| lie.durable_us <= self.clock.get()) {
+            let Some(lie) = self.unsynced.pop_front() else { return };
             self.inner.edit(lie.segment, |file| {
                 file[lie.offset..lie.offset + lie.bytes.len()].copy_from_slice(&lie.bytes);
             });
@@ -143,44 +143,44 @@ impl Disk for TimedDisk {
         current: Option<SegmentFile>,
         spares: &[SegmentFile],
     ) -> Result<(), DiskError> {
-        self.current = current.map_or(0, |segment| segment.id);
+        self.segment = current.map_or(0, |segment| segment.id);
         self.inner.begin(current, spares)
     }
 
     fn next_segment(&mut self) -> Result<Option<SegmentFile>, DiskError> {
         let next = self.inner.next_segment()?;
-        self.current = next.map_or(self.current, |segment| segment.id);
+        self.segment = next.map_or(self.segment, |segment| segment.id);
         Ok(next)
     }
 
     fn write(&mut self, write: Write) -> Result<(), DiskError> {
-        let (took_us, lie_us) = {
-            let mut pace = self.pace.borrow_mut();
-            let most = pace.write_us;
-            (pace.random.between(most / 4, most), pace.lie_us)
+        let (write_us, lie_us) = {
+            let mut speed = self.speed.borrow_mut();
+            let most = speed.write_us;
+            (speed.random.between(most / 4, most), speed.lie_us)
         };
-        self.due_us.set(Some(self.clock.get() + took_us));
-        self.settle_lies();
+        self.due_us.set(Some(self.clock.get() + write_us));
+        self.sync_due_writes();
         if lie_us > 0 {
-            self.lie(write, lie_us);
+            self.confirm_early(write, lie_us);
             return Ok(());
         }
         self.inner.write(write)
     }
 
     fn poll(&mut self) -> Option<Written> {
-        self.settle_lies();
+        self.sync_due_writes();
         if self.due_us.get()? > self.clock.get() {
             return None;
         }
         self.due_us.set(None);
-        match self.lying.take() {
+        match self.early_ack.take() {
             Some(buffer) => Some(Written { buffer, result: Ok(()), elapsed_us: 1 }),
             None => self.inner.poll(),
         }
     }
 
-    /// Only at start: nothing waits for the disk in a turn.
+    /// Called only at startup, because a turn never waits for the disk.
     fn wait(&mut self, timeout_us: u64) {
         if self.due_us.get().is_some() {
             self.due_us.set(Some(0));

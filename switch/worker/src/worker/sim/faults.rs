@@ -2,19 +2,19 @@
 
 use storage::disk::Tear;
 
-use super::random::Random;
 use super::setup::{HEAL_US, MS, SECOND, Setup};
+use super::trace::Random;
 
-/// At which boundary of a turn a process dies.
+/// The point in a worker's turn at which its process crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Moment {
+pub(super) enum CrashPhase {
     /// Before its next turn.
     Before,
-    /// After the turn, with nothing of what it wanted to send.
-    Silent,
-    /// After its messages to other sites left, and nothing else.
-    Posted,
-    /// After everything left.
+    /// After the turn, before anything is sent.
+    Unsent,
+    /// After the packets to other sites are sent, but before all other output.
+    PeersSent,
+    /// After all output is sent.
     After,
 }
 
@@ -26,40 +26,39 @@ pub(super) enum Victim {
     Leader(u16),
 }
 
-/// Something that goes wrong.
+/// A fault to inject. With `hint`, the other sites learn at once that the victim has exited.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
-    /// A process dies at its n-th disk write from now, and comes back.
-    Crash { victim: Victim, writes: u64, moment: Moment, tear: Tear, down_us: u64, hint: bool },
-    /// The power of all sites goes.
+    /// A process crashes after `writes` more disk writes, and restarts.
+    Crash { victim: Victim, writes: u64, phase: CrashPhase, tear: Tear, down_us: u64, hint: bool },
+    /// All sites lose power.
     Blackout { tear: Tear, down_us: u64 },
     /// A disk fails a write; the process ends and comes back.
     DiskError { victim: Victim },
-    /// Writes take so many times longer, for a while.
+    /// Disk writes take `times` times as long, for a while.
     SlowDisk { victim: Victim, times: u64, for_us: u64 },
-    /// A site is cut off from the others; one way: it is heard (or hears) no more.
+    /// A site is cut off from the others: packets `to` it, `from` it, or both are dropped.
     Cut { victim: Victim, to: bool, from: bool, for_us: u64, hint: bool },
-    /// One link drops what it carries, one way.
+    /// The connection between two sites drops all packets in one direction.
     CutLink { from: u8, to: u8, for_us: u64 },
     /// The round trips between a site and all others grow by this much.
     SlowSite { victim: Victim, round_trip_us: u64, for_us: u64 },
-    /// The round trips between all sites do.
+    /// The round trips between all sites grow by this much.
     SlowLinks { round_trip_us: u64, for_us: u64 },
     /// A site is cut off repeatedly.
     Flap { victim: Victim, down_us: u64, up_us: u64, for_us: u64 },
-    /// The network loses and delays more.
+    /// The network loses `loss` percent more packets, and delays more of them.
     Storm { loss: u64, for_us: u64 },
     /// A process does not run for a while.
     Pause { victim: Victim, for_us: u64 },
     /// A process stops gracefully: it transfers leadership and seals its log.
     Stop { site: u8, down_us: u64 },
-    /// Sites hear of each other's end all the time, and one dies and is back at
-    /// once, in the middle of the elections.
-    Unrest { victim: Victim, for_us: u64 },
-    /// The power of all sites goes and is back at once; while they elect, the
-    /// network is slow and each of them dies once more after some write.
-    Contest { loss: u64, for_us: u64 },
-    /// A site hears that another has ended, which is not true.
+    /// Repeated false reports of a site's crash cause elections, during which one site restarts.
+    FalseHints { victim: Victim, for_us: u64 },
+    /// All sites lose power and restart at once. During the elections the network is lossy, and
+    /// each site crashes once more after some write.
+    ElectionChaos { loss: u64, for_us: u64 },
+    /// Site `at` gets a false report that site `about` has exited.
     FalseHint { at: u8, about: u8 },
     /// An operator transfers a shard's leadership.
     Transfer { shard: u16, to: u8 },
@@ -67,17 +66,17 @@ pub(super) enum Fault {
     Drain { site: u8, for_us: u64 },
     /// A site's link to a channel is down for a while.
     ChannelDown { victim: Victim, channel: u16, for_us: u64 },
-    /// A site's link to a channel breaks; what was asked on it has no answer.
+    /// A site's link to a channel breaks, so its outstanding requests get no response.
     ChannelLost { victim: Victim, channel: u16 },
 }
 
-/// The faults of a run and their times.
+/// Draws the faults of a run, and their times.
 pub(super) fn draw(setup: &Setup, random: &mut Random) -> Vec<(u64, Fault)> {
-    // Now and then nothing but elections.
+    // Some runs have no other faults than disrupted elections.
     if random.percent(15) {
         let contest = |nth: u64| {
             let for_us = random.between(200 * MS, 500 * MS);
-            (SECOND + nth * 600 * MS, Fault::Contest { loss: random.between(5, 30), for_us })
+            (SECOND + nth * 600 * MS, Fault::ElectionChaos { loss: random.between(5, 30), for_us })
         };
         return (0..9_u64).map(contest).collect();
     }
@@ -89,22 +88,22 @@ pub(super) fn draw(setup: &Setup, random: &mut Random) -> Vec<(u64, Fault)> {
         })
         .collect();
     if setup.keep_bytes > 0 && random.percent(70) {
-        // Away until the logs of the others do not reach back any more.
+        // The site stays down until the others have compacted the log that it needs.
         let site = random.between(1, u64::from(setup.sites)) as u8;
-        let away = Fault::Crash {
+        let outage = Fault::Crash {
             victim: Victim::Site(site),
             writes: 0,
-            moment: Moment::After,
+            phase: CrashPhase::After,
             tear: Tear::Nothing,
             down_us: random.between(3 * SECOND, 5 * SECOND),
             hint: true,
         };
-        faults.push((random.between(500 * MS, 2 * SECOND), away));
+        faults.push((random.between(500 * MS, 2 * SECOND), outage));
     }
     faults
 }
 
-/// One of the faults that the seed's mix enables.
+/// Draws one of the faults that the seed's mix enables.
 fn fault(setup: &Setup, random: &mut Random) -> Option<Fault> {
     let for_us = match random.below(3) {
         0 => random.between(20 * MS, 300 * MS),
@@ -117,7 +116,7 @@ fn fault(setup: &Setup, random: &mut Random) -> Option<Fault> {
     let tear = *random.pick(&[Tear::Nothing, Tear::Everything, Tear::Prefix, Tear::Sectors]);
     let (channel, hint) = (random.between(1, 2) as u16, random.percent(50));
     let writes = random.below(6);
-    let crash = |moment| Fault::Crash { victim, writes, moment, tear, down_us: for_us, hint };
+    let crash = |phase| Fault::Crash { victim, writes, phase, tear, down_us: for_us, hint };
     let cut = |to, from| Fault::Cut { victim, to, from, for_us, hint };
     // Degradations last long enough for other faults to happen. Some exceed the round trip cap.
     let long_us = random.between(SECOND, 6 * SECOND);
@@ -125,12 +124,12 @@ fn fault(setup: &Setup, random: &mut Random) -> Option<Fault> {
     let round_trip_us = random.between(30 * MS, most_us);
     let [down_us, up_us] = [700 * MS, 1_500 * MS].map(|most| random.between(100 * MS, most));
     let faults = [
-        ("crash before a turn", crash(Moment::Before)),
-        ("crash before sending", crash(Moment::Silent)),
-        ("crash while sending", crash(Moment::Posted)),
-        ("crash after a turn", crash(Moment::After)),
+        ("crash before a turn", crash(CrashPhase::Before)),
+        ("crash before sending", crash(CrashPhase::Unsent)),
+        ("crash while sending", crash(CrashPhase::PeersSent)),
+        ("crash after a turn", crash(CrashPhase::After)),
         ("pause", Fault::Pause { victim, for_us }),
-        ("unrest", Fault::Unrest { victim, for_us }),
+        ("unrest", Fault::FalseHints { victim, for_us }),
         ("stop", Fault::Stop { site, down_us: for_us }),
         ("blackout", Fault::Blackout { tear, down_us: random.below(500 * MS) }),
         ("disk error", Fault::DiskError { victim }),

@@ -1,12 +1,13 @@
-//! A forced quorum at any step of a switch, after which the other sites return with their old logs.
+//! Tests a forced quorum at each step of a change of voters (a *switch*), after which the other
+//! sites return with their old logs.
 //!
-//! The links that would stop those sites are not simulated, so they run on as a released version
-//! would. The survivor must neither follow them nor add to their logs.
+//! The peer connections that would stop those sites are not simulated, so they run on as a released
+//! version would. The survivor must neither follow them nor add to their logs.
 
 use protocol::code::OrderState;
 
-use super::hand::{ALL, Sites, paid, round};
 use super::level::{NEW, lead, with_merchants};
+use super::manual::{ALL, Sites, paid, round};
 use super::setup::MS;
 use crate::config::LevelSettings;
 use crate::engine::{Input, Level};
@@ -105,7 +106,7 @@ fn an_old_majority_neither_disturbs_the_survivor_nor_gets_its_blocks() {
     }
 }
 
-/// Below level 10 it looks like a normal removal, which the removed site must hear of.
+/// Below level 10, a forced removal looks like a normal one, which the site must learn of.
 #[test]
 fn a_removal_that_is_not_known_to_be_forced_is_sent_to_the_removed_site() {
     let earlier = LevelSettings { first: Level::HANDOVERS, ..NEW };

@@ -1,10 +1,10 @@
-//! A handover with an open card purchase, to a site of this version or of an earlier one.
+//! Tests handovers with an open card purchase, to a site of this version or an earlier one.
 
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 
-use super::client::{Ask, item};
-use super::hand::{ALL, Sites, next, round};
+use super::client::{CallAction, item};
+use super::manual::{ALL, Sites, next_output, round};
 use super::setup::{MS, SECOND};
 use crate::channel::iso8583::PURCHASE;
 use crate::config::LevelSettings;
@@ -18,7 +18,7 @@ use crate::worker::snapshot::Capabilities;
 
 const TIMEOUT_US: u64 = 3 * SECOND;
 
-/// Site 1 has sent a purchase.
+/// Returns three sites, and the purchase that site 1 has sent.
 fn purchasing(level: Level) -> (Sites, Send) {
     let mut sites = Sites::with(3, crate::init::testing::history, |setup| {
         let (period, refunds) = (TracePeriod::Day, CardRefunds::Advice);
@@ -51,27 +51,30 @@ fn purchasing(level: Level) -> (Sites, Send) {
     let command =
         AdminCommand::PutAccount { owner: AccountOf::Others(0), kind, account: "M/T/5411".into() };
     sites.push(0, sites.records(0, 1));
-    give(&mut sites, Item::Input(Input::Admin(AdminInput { ticket: 1, operator: kind, command })));
+    deliver(
+        &mut sites,
+        Item::Input(Input::Admin(AdminInput { ticket: 1, operator: kind, command })),
+    );
     sites.push(0, vec![sites.pay(0, 1)]);
-    let purchase = next(&mut sites, &[0, 1, 2], |out| out.sends.first().cloned());
+    let purchase = next_output(&mut sites, &[0, 1, 2], |out| out.sends.first().cloned());
     (sites, purchase)
 }
 
-/// It was then told to hand over to site 2, of an earlier version, and has got a further pay.
+/// Like `purchasing`, then starts a handover to the older site 2 and sends a second pay.
 fn winding_down() -> (Sites, Send) {
     let (mut sites, purchase) = purchasing(Level::PROBES);
-    sites.released = Some(1);
+    sites.old_version = Some(1);
     let now_us = sites.clock.get();
     let process = sites.process(0);
-    process.worker.levels.heard(2, Capabilities { level: 8, wall_ms: 0 }, process.clocks(now_us));
-    give(&mut sites, Item::Transfer(1, 2));
-    let second = item(1, Ask::Pay { minor: 100 }, 2, &sites.setup);
-    give(&mut sites, second);
+    process.worker.levels.receive(2, Capabilities { level: 8, wall_ms: 0 }, process.clocks(now_us));
+    deliver(&mut sites, Item::Transfer(1, 2));
+    let second = item(1, CallAction::Pay { minor: 100 }, 2, &sites.setup);
+    deliver(&mut sites, second);
     assert!(leads(&mut sites, 0));
     (sites, purchase)
 }
 
-fn give(sites: &mut Sites, item: Item) {
+fn deliver(sites: &mut Sites, item: Item) {
     sites.push(0, vec![(0, item)]);
     let until_us = sites.clock.get() + 100 * MS;
     sites.until(|sites| sites.clock.get() >= until_us);
@@ -82,7 +85,7 @@ fn leads(sites: &mut Sites, site: usize) -> bool {
 }
 
 #[test]
-fn an_unanswered_purchase_delays_no_other_and_is_reversed_when_no_response_can_come() {
+fn a_pending_purchase_delays_no_other_and_is_reversed_once_no_response_can_come() {
     for (level, sender_dies) in
         [(Level::PROBES, false), (Level::NEWEST, false), (Level::NEWEST, true)]
     {
@@ -90,8 +93,8 @@ fn an_unanswered_purchase_delays_no_other_and_is_reversed_when_no_response_can_c
         let (since_us, all) = (sites.clock.get(), [1, 0, 2]);
         sites.process(0).shared.leave.store(true, std::sync::atomic::Ordering::Release);
         sites.until(|sites| leads(sites, 1));
-        sites.push(1, vec![(0, item(1, Ask::Pay { minor: 100 }, 2, &sites.setup))]);
-        let second = next(&mut sites, &all, |out| out.sends.first().cloned());
+        sites.push(1, vec![(0, item(1, CallAction::Pay { minor: 100 }, 2, &sites.setup))]);
+        let second = next_output(&mut sites, &all, |out| out.sends.first().cloned());
         assert_eq!(second.operation.operation, Operation::Charge);
         assert!(sites.clock.get() < since_us + 100 * MS);
         assert!(sites.process(0).shared.cluster_view.is_forwarding());
@@ -104,7 +107,8 @@ fn an_unanswered_purchase_delays_no_other_and_is_reversed_when_no_response_can_c
         if sender_dies {
             sites.process(1).shared.cluster_view.report_gone(1);
         }
-        let sent = next(&mut sites, &all, |out| Some(out.sends.first()?.operation.operation));
+        let sent =
+            next_output(&mut sites, &all, |out| Some(out.sends.first()?.operation.operation));
         assert_eq!(sent, Operation::Reverse);
         assert_eq!(sites.clock.get() < since_us + TIMEOUT_US, sender_dies);
         sites.until(|sites| !sites.process(0).shared.cluster_view.is_forwarding());
@@ -115,38 +119,43 @@ fn an_unanswered_purchase_delays_no_other_and_is_reversed_when_no_response_can_c
 fn the_shard_moves_when_the_purchase_is_paid_and_the_next_pay_follows_it() {
     let (mut sites, purchase) = winding_down();
     let evidence = SimReply::Status(ChannelStatus::Success).evidence(&purchase.request, 0);
-    give(&mut sites, Item::Input(Input::Evidence { operation: purchase.operation, evidence }));
+    deliver(&mut sites, Item::Input(Input::Evidence { operation: purchase.operation, evidence }));
     sites.until(|sites| leads(sites, 1));
-    let mut told = Vec::new();
+    let mut responses = Vec::new();
     while let Some(out) = sites.process(0).shared.exchange.pop_out() {
         assert!(out.sends.is_empty());
         for reply in &out.replies {
             let Fields::Order(fields) = reply.body.fields else { panic!("no refund was asked") };
-            told.push((reply.waiter.correlation, fields.code, fields.state));
+            responses.push((reply.waiter.correlation, fields.code, fields.state));
         }
     }
-    assert_eq!(told, [(1, Code::Ok, OrderState::Paid), (2, Code::NotLeader, OrderState::None)]);
+    assert_eq!(
+        responses,
+        [(1, Code::Ok, OrderState::Paid), (2, Code::NotLeader, OrderState::None)]
+    );
 }
 
 #[test]
-fn a_silent_host_holds_the_shard_for_one_time_out_and_pays_for_less() {
+fn a_silent_acquirer_delays_the_handover_one_timeout_and_new_pays_less() {
     let (mut sites, _) = winding_down();
     let since_us = sites.clock.get();
-    let refusal = next(&mut sites, &[0, 1, 2], |out| {
+    let rejection = next_output(&mut sites, &[0, 1, 2], |out| {
         Some(out.replies.iter().find(|reply| reply.waiter.correlation == 2)?.code())
     });
-    assert!(refusal == Code::ChannelUnavailable && leads(&mut sites, 0));
-    let sent = next(&mut sites, &[1, 0, 2], |out| Some(out.sends.first()?.operation.operation));
+    assert!(rejection == Code::ChannelUnavailable && leads(&mut sites, 0));
+    let sent =
+        next_output(&mut sites, &[1, 0, 2], |out| Some(out.sends.first()?.operation.operation));
     assert_eq!(sent, Operation::Reverse);
     assert!(sites.clock.get() < since_us + TIMEOUT_US + 100 * MS);
 }
 
 #[test]
-fn a_site_that_stays_without_its_host_lets_another_reverse() {
+fn a_site_that_cannot_reach_its_acquirer_lets_another_reverse() {
     let (mut sites, _) = purchasing(Level::NEWEST);
     let since_us = sites.clock.get();
-    give(&mut sites, Item::Input(Input::ChannelUp { channel: 1, up: false }));
-    let sent = next(&mut sites, &[1, 0, 2], |out| Some(out.sends.first()?.operation.operation));
+    deliver(&mut sites, Item::Input(Input::ChannelUp { channel: 1, up: false }));
+    let sent =
+        next_output(&mut sites, &[1, 0, 2], |out| Some(out.sends.first()?.operation.operation));
     assert_eq!(sent, Operation::Reverse);
     assert_eq!((sites.clock.get() - since_us) / SECOND, 3, "a short break moves no shard");
 }
@@ -179,7 +188,7 @@ fn a_reversal_waits_two_seconds_for_a_silent_leader_and_not_for_a_dead_one() {
 }
 
 #[test]
-fn an_approval_stands_if_its_deposed_leader_reports_it_or_its_purchase_in_time() {
+fn an_approval_is_kept_if_the_old_leader_reports_it_or_its_purchase_in_time() {
     for is_approved_first in [true, false] {
         let (mut sites, purchase) = purchasing(Level::NEWEST);
         let approve = |sites: &mut Sites| {

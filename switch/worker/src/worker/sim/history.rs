@@ -1,4 +1,4 @@
-//! Payments that have left memory, and a store that fails.
+//! Tests of payments that were evicted from memory to the history, and of a failing history.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -10,9 +10,9 @@ use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 use protocol::id::ShortText;
 
-use super::client::{Ask, item};
-use super::hand::Sites;
+use super::client::{CallAction, item};
 use super::level::{NEW, lead, with_merchants};
+use super::manual::Sites;
 use super::setup::SECOND;
 use crate::engine::Engine;
 use crate::engine::Input;
@@ -23,25 +23,25 @@ use crate::worker::parking::Lane;
 
 /// A store that can be made to fail. Like the real one it writes keys before states.
 #[derive(Default)]
-struct Faulty {
+struct FaultyHistory {
     rows: MemoryHistory,
     keys: Mutex<Keys>,
     fails: AtomicBool,
-    /// Every new number is a false positive.
-    is_unsure: AtomicBool,
-    /// It fails from this step of its writes on, counted from 1.
+    /// Whether the filter reports every order ID as possibly stored.
+    matches_all: AtomicBool,
+    /// The write step, counted from 1, from which the store fails.
     fails_at_step: AtomicI64,
 }
 
 /// Shard and sequence by digest.
 type Keys = HashMap<[u8; 16], (u16, u64)>;
 
-impl Faulty {
+impl FaultyHistory {
     fn keys(&self) -> MutexGuard<'_, Keys> {
         self.keys.lock().unwrap()
     }
 
-    /// A moment at which a write may be cut off.
+    /// Marks a point at which a write may be interrupted.
     fn step(&self) -> Result<(), HistoryError> {
         if self.fails_at_step.fetch_sub(1, Ordering::Relaxed) == 1 {
             self.fails.store(true, Ordering::Relaxed);
@@ -54,7 +54,7 @@ impl Faulty {
     }
 }
 
-impl History for Faulty {
+impl History for FaultyHistory {
     fn put(
         &self,
         shard: u16,
@@ -82,13 +82,13 @@ impl History for Faulty {
     }
 
     fn perhaps(&self, digest: &[u8; 16]) -> bool {
-        self.is_unsure.load(Ordering::Relaxed) || self.keys().contains_key(digest)
+        self.matches_all.load(Ordering::Relaxed) || self.keys().contains_key(digest)
     }
 
     fn cover(&self, shard: u16, block: u64) -> Result<(), HistoryError> {
         self.step()?;
         self.rows.cover(shard, block)?;
-        // The checkpoint gets its name after this.
+        // The checkpoint's file is renamed into place after this.
         self.step()
     }
 
@@ -108,21 +108,21 @@ impl History for Faulty {
     }
 }
 
-/// Correlation, code and state.
-type Answer = (u64, Code, OrderState);
+/// A response's correlation ID, result code and state.
+type Response = (u64, Code, OrderState);
 
-/// One site with a payment that is paid and has left memory.
-struct Scene {
+/// One site with a payment that is paid and evicted from memory.
+struct Scenario {
     sites: Sites,
-    store: Arc<Faulty>,
+    store: Arc<FaultyHistory>,
     key: usize,
     /// The last request to a channel.
     send: Send,
-    asked: u64,
+    last_id: u64,
 }
 
-/// The next request that the first site sends to a channel.
-fn sent(sites: &mut Sites, work: impl Fn(&mut Sites)) -> Send {
+/// Returns the next request that the first site sends to a channel.
+fn next_send(sites: &mut Sites, work: impl Fn(&mut Sites)) -> Send {
     let mut sent = Vec::new();
     sites.until(|sites| {
         work(sites);
@@ -136,21 +136,21 @@ fn sent(sites: &mut Sites, work: impl Fn(&mut Sites)) -> Send {
 
 /// Sends a pay without events, and returns its charge.
 fn charge(sites: &mut Sites, key: usize) -> Send {
-    let Item::Pay(pay, content) = item(key, Ask::Pay { minor: 100 }, 1, &sites.setup) else {
+    let Item::Pay(pay, content) = item(key, CallAction::Pay { minor: 100 }, 1, &sites.setup) else {
         panic!("a pay")
     };
     sites.push(0, vec![(0, Item::Pay(PayInput { notify: false, ..pay }, content))]);
-    sent(sites, |_| {})
+    next_send(sites, |_| {})
 }
 
-impl Scene {
+impl Scenario {
     fn new() -> Self {
         Self::of(1)
     }
 
-    /// With other sites that follow.
+    /// Like `new`, with `count - 1` followers.
     fn of(count: u8) -> Self {
-        let store = Arc::new(Faulty::default());
+        let store = Arc::new(FaultyHistory::default());
         let of_first = Cell::new(Some(Arc::clone(&store)));
         let history = || of_first.take().unwrap_or_default() as Arc<dyn History>;
         let mut sites = Sites::with(count, history, |setup| {
@@ -160,13 +160,13 @@ impl Scene {
         with_merchants(&mut sites);
         let key = sites.setup.keys.iter().position(|key| key.shard == 0).unwrap();
         let send = charge(&mut sites, key);
-        let mut scene = Self { sites, store, key, send, asked: 1 };
-        scene.says(ChannelStatus::Success);
+        let mut scene = Self { sites, store, key, send, last_id: 1 };
+        scene.respond(ChannelStatus::Success);
         scene.checkpoint_until(|engine| engine.stats().orders == 1 && engine.resident_count() == 0);
         scene
     }
 
-    /// The next checkpoint comes once the log has grown.
+    /// Grows the log, which causes checkpoints, until `done` returns true.
     fn checkpoint_until(&mut self, done: impl Fn(&Engine) -> bool) {
         self.sites.until(|sites| {
             let records = sites.records(0, 1);
@@ -179,20 +179,20 @@ impl Scene {
 
     /// Refunds a part of the old payment and pays three new ones, none of which gets to the store
     /// yet. Returns the keys of all four.
-    fn settle_more(&mut self) -> Vec<usize> {
-        self.ask(Ask::Refund { refund: 0 });
-        self.send = sent(&mut self.sites, |sites| sites.work(0));
-        self.says(ChannelStatus::Success);
+    fn finalize_more(&mut self) -> Vec<usize> {
+        self.request(CallAction::Refund { refund: 0 });
+        self.send = next_send(&mut self.sites, |sites| sites.work(0));
+        self.respond(ChannelStatus::Success);
         let mut keys = vec![self.key];
-        for number in 200..203 {
+        for index in 200..203 {
             let setup = &mut self.sites.setup;
-            let (key, at) = (setup.key(&setup.merchants[0], number, 60_000), setup.keys.len());
+            let (key, at) = (setup.key(&setup.merchants[0], index, 60_000), setup.keys.len());
             setup.keys.push(key);
             keys.push(at);
             self.send = charge(&mut self.sites, at);
-            self.says(ChannelStatus::Success);
+            self.respond(ChannelStatus::Success);
         }
-        self.answers_without_store();
+        self.stalled_responses();
         keys
     }
 
@@ -200,13 +200,13 @@ impl Scene {
     fn pay_again(&mut self, keys: &[usize]) {
         for key in keys {
             self.key = *key;
-            let asked = self.ask(Ask::Pay { minor: 100 });
-            assert_eq!(self.answers(), [(asked, Code::Ok, OrderState::Paid)]);
+            let id = self.request(CallAction::Pay { minor: 100 });
+            assert_eq!(self.responses(), [(id, Code::Ok, OrderState::Paid)]);
         }
     }
 
-    /// The channel answers the last request, perhaps again.
-    fn says(&mut self, status: ChannelStatus) {
+    /// Delivers the provider's response to the last request, perhaps a second time.
+    fn respond(&mut self, status: ChannelStatus) {
         let Send { operation, request, .. } = &self.send;
         let evidence = Evidence::Response {
             status,
@@ -221,31 +221,31 @@ impl Scene {
             .push(0, vec![(0, Item::Input(Input::Evidence { operation: *operation, evidence }))]);
     }
 
-    fn ask(&mut self, ask: Ask) -> u64 {
-        self.asked += 1;
-        let item = item(self.key, ask, self.asked, &self.sites.setup);
+    fn request(&mut self, action: CallAction) -> u64 {
+        self.last_id += 1;
+        let item = item(self.key, action, self.last_id, &self.sites.setup);
         self.sites.push(0, vec![(0, item)]);
-        self.asked
+        self.last_id
     }
 
-    /// The answers after a while. Asserts that no charge is sent.
-    fn answers(&mut self) -> Vec<Answer> {
-        self.answers_beside(|sites| sites.work(0))
+    /// Runs for a while and returns the responses. Asserts that no charge is sent.
+    fn responses(&mut self) -> Vec<Response> {
+        self.responses_with(|sites| sites.work(0))
     }
 
-    /// The same, while lookups and checkpoints are stalled.
-    fn answers_without_store(&mut self) -> Vec<Answer> {
-        self.answers_beside(|_| {})
+    /// Like `responses`, while lookups and checkpoints are stalled.
+    fn stalled_responses(&mut self) -> Vec<Response> {
+        self.responses_with(|_| {})
     }
 
-    fn answers_beside(&mut self, work: impl Fn(&mut Sites)) -> Vec<Answer> {
-        let (mut answers, until_us) = (Vec::new(), self.sites.clock.get() + SECOND / 10);
+    fn responses_with(&mut self, work: impl Fn(&mut Sites)) -> Vec<Response> {
+        let (mut responses, until_us) = (Vec::new(), self.sites.clock.get() + SECOND / 10);
         self.sites.until(|sites| {
             work(sites);
             while let Some(out) = sites.process(0).shared.exchange.pop_out() {
                 let charges = |send: &Send| send.operation.operation == Operation::Charge;
                 assert!(!out.sends.iter().any(charges), "the payer is charged again");
-                answers.extend(out.replies.iter().map(|reply| match &reply.body.fields {
+                responses.extend(out.replies.iter().map(|reply| match &reply.body.fields {
                     Fields::Order(fields) => (reply.waiter.correlation, fields.code, fields.state),
                     Fields::Refund(fields) => {
                         (reply.waiter.correlation, fields.code, OrderState::None)
@@ -254,120 +254,125 @@ impl Scene {
             }
             sites.clock.get() > until_us
         });
-        answers
+        responses
     }
 }
 
 #[test]
 fn a_payment_that_cannot_be_read_is_never_taken_for_a_new_one() {
-    let mut scene = Scene::new();
+    let mut scene = Scenario::new();
     scene.store.fails.store(true, Ordering::Relaxed);
-    let asked = [Ask::Pay { minor: 100 }, Ask::Query { refresh: false }].map(|ask| scene.ask(ask));
-    let internal = |asked| (asked, Code::Internal, OrderState::None);
-    assert_eq!(scene.answers(), asked.map(internal));
-    // A channel's answer is kept until the payment can be read.
-    scene.says(ChannelStatus::Declined);
-    assert_eq!(scene.answers(), []);
-    let held = |scene: &mut Scene| scene.sites.process(0).worker.shards[0].engine.resident_count();
+    let sent_id = [CallAction::Pay { minor: 100 }, CallAction::Query { refresh: false }]
+        .map(|action| scene.request(action));
+    let internal = |sent_id| (sent_id, Code::Internal, OrderState::None);
+    assert_eq!(scene.responses(), sent_id.map(internal));
+    // A provider's response is kept until the payment can be read.
+    scene.respond(ChannelStatus::Declined);
+    assert_eq!(scene.responses(), []);
+    let held =
+        |scene: &mut Scenario| scene.sites.process(0).worker.shards[0].engine.resident_count();
     assert_eq!(held(&mut scene), 0);
     scene.store.fails.store(false, Ordering::Relaxed);
     scene.sites.clock.set(scene.sites.clock.get() + 2 * SECOND);
-    assert_eq!(scene.answers(), []);
+    assert_eq!(scene.responses(), []);
     assert_eq!(held(&mut scene), 1, "the contradiction was heard");
-    let asked = [Ask::Pay { minor: 100 }, Ask::Query { refresh: false }].map(|ask| scene.ask(ask));
-    let mut responses = scene.answers();
+    let sent_id = [CallAction::Pay { minor: 100 }, CallAction::Query { refresh: false }]
+        .map(|action| scene.request(action));
+    let mut responses = scene.responses();
     responses.sort_by_key(|it| it.0);
-    assert_eq!(responses, asked.map(|asked| (asked, Code::Ok, OrderState::Paid)));
+    assert_eq!(responses, sent_id.map(|sent_id| (sent_id, Code::Ok, OrderState::Paid)));
 }
 
 #[test]
-fn requests_that_the_store_cannot_keep_up_with_are_refused() {
-    let mut scene = Scene::new();
+fn requests_that_the_store_cannot_keep_up_with_are_rejected() {
+    let mut scene = Scenario::new();
     for _ in 0..300 {
-        scene.ask(Ask::Query { refresh: false });
+        scene.request(CallAction::Query { refresh: false });
         scene.sites.turn(0);
     }
-    let answers = scene.answers();
-    let of = |code| answers.iter().filter(|answer| answer.1 == code).count();
+    let responses = scene.responses();
+    let of = |code| responses.iter().filter(|response| response.1 == code).count();
     assert_eq!((of(Code::Ok), of(Code::Overloaded)), (64, 236));
 }
 
 #[test]
 fn a_merchant_may_have_as_many_pays_waiting_as_a_connection_has_in_flight() {
-    let mut scene = Scene::new();
+    let mut scene = Scenario::new();
     for _ in 0..4_097 {
-        scene.ask(Ask::Pay { minor: 100 });
+        scene.request(CallAction::Pay { minor: 100 });
         scene.sites.turn(0);
     }
-    assert_eq!(scene.answers_without_store(), [(scene.asked, Code::Overloaded, OrderState::None)]);
-    assert_eq!(scene.answers().len(), 4_096);
+    assert_eq!(scene.stalled_responses(), [(scene.last_id, Code::Overloaded, OrderState::None)]);
+    assert_eq!(scene.responses().len(), 4_096);
 }
 
 #[test]
 fn a_new_payment_never_waits_behind_queries() {
-    let mut scene = Scene::new();
-    scene.store.is_unsure.store(true, Ordering::Relaxed);
+    let mut scene = Scenario::new();
+    scene.store.matches_all.store(true, Ordering::Relaxed);
     let first = scene.sites.setup.keys.len();
-    for number in 100..165 {
+    for index in 100..165 {
         let setup = &mut scene.sites.setup;
         scene.key = setup.keys.len();
-        setup.keys.push(setup.key(&setup.merchants[0], number, 60_000));
-        scene.ask(Ask::Query { refresh: false });
+        setup.keys.push(setup.key(&setup.merchants[0], index, 60_000));
+        scene.request(CallAction::Query { refresh: false });
         scene.sites.turn(0);
     }
     // The merchant's limit and the readers' queue are full, and no query is ever read.
-    assert_eq!(scene.answers_without_store(), [(scene.asked, Code::Overloaded, OrderState::None)]);
-    // A query waits for the second of these numbers.
+    assert_eq!(scene.stalled_responses(), [(scene.last_id, Code::Overloaded, OrderState::None)]);
+    // A query waits for the second of these order IDs.
     for key in [scene.key, first] {
         scene.key = key;
-        scene.ask(Ask::Pay { minor: 100 });
+        scene.request(CallAction::Pay { minor: 100 });
         let read = Cell::new(0);
-        let send = sent(&mut scene.sites, |sites| {
-            let looks = sites.process(0).worker.looks.as_mut().unwrap();
-            read.set(read.get() + u32::from(looks.jobs_of(Lane::Pays).work()));
+        let send = next_send(&mut scene.sites, |sites| {
+            let lookups = sites.process(0).worker.lookups.as_mut().unwrap();
+            read.set(read.get() + u32::from(lookups.jobs_of(Lane::Pays).work()));
         });
         assert_eq!((send.operation.operation, read.get()), (Operation::Charge, 1));
     }
-    assert_eq!(scene.answers().iter().filter(|it| it.1 == Code::OrderNotFound).count(), 63);
+    assert_eq!(scene.responses().iter().filter(|it| it.1 == Code::OrderNotFound).count(), 63);
 }
 
 #[test]
-fn a_query_pays_its_rate_once_and_before_the_store_is_asked() {
-    let mut scene = Scene::new();
+fn a_query_counts_against_the_rate_limit_once_and_before_the_lookup() {
+    let mut scene = Scenario::new();
     let limits = &mut scene.sites.setup.merchants[0].limits;
     (limits.query_per_minute, limits.burst) = (1, 2);
     let merchant = scene.sites.records(0, 1);
     scene.sites.push(0, merchant);
-    assert_eq!(scene.answers(), []);
-    let (query, of_refund) = (Ask::Query { refresh: false }, Ask::QueryRefund { refund: 0 });
-    let asked = [query, of_refund, query, of_refund].map(|ask| scene.ask(ask));
-    let limited = |asked| (asked, Code::RateLimited, OrderState::None);
-    assert_eq!(scene.answers_without_store(), [asked[2], asked[3]].map(limited));
-    let paid = (asked[0], Code::Ok, OrderState::Paid);
-    assert_eq!(scene.answers(), [paid, (asked[1], Code::RefundNotFound, OrderState::None)]);
+    assert_eq!(scene.responses(), []);
+    let (query, of_refund) =
+        (CallAction::Query { refresh: false }, CallAction::QueryRefund { refund: 0 });
+    let sent_id = [query, of_refund, query, of_refund].map(|action| scene.request(action));
+    let limited = |sent_id| (sent_id, Code::RateLimited, OrderState::None);
+    assert_eq!(scene.stalled_responses(), [sent_id[2], sent_id[3]].map(limited));
+    let paid = (sent_id[0], Code::Ok, OrderState::Paid);
+    assert_eq!(scene.responses(), [paid, (sent_id[1], Code::RefundNotFound, OrderState::None)]);
 }
 
 #[test]
 fn requests_that_wait_for_the_store_are_sent_to_the_next_leader() {
-    let mut scene = Scene::of(3);
-    let asked = [Ask::Pay { minor: 100 }, Ask::Query { refresh: false }].map(|ask| scene.ask(ask));
-    assert_eq!(scene.answers_without_store(), []);
+    let mut scene = Scenario::of(3);
+    let sent_id = [CallAction::Pay { minor: 100 }, CallAction::Query { refresh: false }]
+        .map(|action| scene.request(action));
+    assert_eq!(scene.stalled_responses(), []);
     scene.sites.until(|sites| {
         let replica = &mut sites.process(0).worker.shards[0].replica;
         replica.transfer(2);
         !replica.leads()
     });
-    let refused = asked.map(|asked| (asked, Code::NotLeader, OrderState::None));
-    assert_eq!(scene.answers_without_store(), refused);
-    assert_eq!(scene.answers(), [], "the look comes late, and answers nobody twice");
+    let rejected = sent_id.map(|sent_id| (sent_id, Code::NotLeader, OrderState::None));
+    assert_eq!(scene.stalled_responses(), rejected);
+    assert_eq!(scene.responses(), [], "the look comes late, and answers nobody twice");
 }
 
 /// Crashes at a step of storing, and starts again. Returns how many keys and states it found.
 fn crash_while_storing(step: i64) -> (u64, u64) {
-    let mut scene = Scene::new();
-    let (keys, store) = (scene.settle_more(), Arc::clone(&scene.store));
+    let mut scene = Scenario::new();
+    let (keys, store) = (scene.finalize_more(), Arc::clone(&scene.store));
     let engine = &scene.sites.process(0).worker.shards[0].engine;
-    let settled = [1, 2, 3, 4].map(|sequence| Some(engine.copy_for_record(sequence)));
+    let expected = [1, 2, 3, 4].map(|sequence| Some(engine.copy_for_record(sequence)));
     store.fails_at_step.store(step, Ordering::Relaxed);
     scene.checkpoint_until(|_| store.check().is_err());
     let found = (store.keys().len() as u64, store.extent(0).payments);
@@ -378,14 +383,13 @@ fn crash_while_storing(step: i64) -> (u64, u64) {
     scene.pay_again(&keys);
     scene.checkpoint_until(|engine| engine.resident_count() == 0);
     let stored = [1, 2, 3, 4].map(|sequence| store.state(0, sequence).unwrap());
-    assert_eq!(stored, settled, "step {step}");
+    assert_eq!(stored, expected, "step {step}");
     scene.pay_again(&keys);
     assert_eq!(scene.sites.process(0).worker.shards[0].engine.stats().orders, 4, "step {step}");
     found
 }
 
-/// Before the keys, before each state, before the note of what is covered, and before the
-/// checkpoint has its name.
+/// Crashes before the keys, each state, the coverage marker and the checkpoint's rename.
 #[test]
 fn a_crash_at_every_step_of_storing_loses_nothing_and_doubles_nothing() {
     let found: Vec<_> = (1..=16).map(crash_while_storing).collect();

@@ -1,8 +1,8 @@
-//! Format levels: how a log begins, and how requests wait during a level change.
+//! Tests of format levels: a new log's first level, and how requests wait during a change.
 
 use protocol::id::ShortText;
 
-use super::hand::Sites;
+use super::manual::Sites;
 use super::setup::SECOND;
 use crate::config::LevelSettings;
 use crate::engine::Input;
@@ -11,15 +11,15 @@ use crate::engine::{AdminResult, Level, Namespace};
 use crate::queues::exchange::Item;
 use crate::replica::{By, Stage};
 
-/// As `payswitch init` writes it; by itself no level rises.
+/// The settings of a new log, as `payswitch init` writes them, but no level rises by itself.
 pub(super) const NEW: LevelSettings =
     LevelSettings { first: Level::NEWEST, namespace: Namespace::NONE, after_us: 0 };
 const OLD: LevelSettings = LevelSettings { first: Level::FIRST, ..NEW };
-const DRAWN: Namespace = Namespace::from_bytes([7; 16]);
-const PRODUCTION: LevelSettings = LevelSettings { namespace: DRAWN, ..NEW };
+const NAMESPACE: Namespace = Namespace::from_bytes([7; 16]);
+const PRODUCTION: LevelSettings = LevelSettings { namespace: NAMESPACE, ..NEW };
 
-/// The first site leads both shards, and its channels are up.
-fn led(count: u8, levels: LevelSettings) -> Sites {
+/// Returns sites of which the first leads both shards and has its channels up.
+fn led_by_first(count: u8, levels: LevelSettings) -> Sites {
     let mut sites = Sites::new(count, levels);
     lead(&mut sites);
     sites
@@ -43,10 +43,10 @@ pub(super) fn lead(sites: &mut Sites) {
     );
 }
 
-/// A shard's log at the first site, block by block: L for a level, M for a merchant, P for a
-/// payment, o for anything else.
-fn story(sites: &mut Sites, shard: usize) -> Vec<String> {
-    // The names of the channels come by themselves.
+/// Summarises a shard's log at the first site, block by block: L for a level, M for a merchant, P
+/// for a payment, o for anything else.
+fn log_kinds(sites: &mut Sites, shard: usize) -> Vec<String> {
+    // Channel names are logged automatically, so they are skipped.
     let letter = |record: &Record<'_>| match record {
         Record::ChannelNamed(_) => None,
         Record::Level(..) => Some('L'),
@@ -57,8 +57,8 @@ fn story(sites: &mut Sites, shard: usize) -> Vec<String> {
     let tap = &sites.process(0).worker.shards[shard].tap;
     let blocks = tap.iter().filter(|(_, _, block)| !block.is_empty());
     let records = |block| Records::new(block).unwrap().filter_map(|r| letter(&r.unwrap().record));
-    let story = blocks.map(|(_, _, block)| records(block).collect::<String>());
-    story.filter(|block| !block.is_empty()).collect()
+    let kinds = blocks.map(|(_, _, block)| records(block).collect::<String>());
+    kinds.filter(|block| !block.is_empty()).collect()
 }
 
 pub(super) fn with_merchants(sites: &mut Sites) {
@@ -71,11 +71,11 @@ pub(super) fn with_merchants(sites: &mut Sites) {
     });
 }
 
-/// The first site's answers to operators.
-fn told(sites: &mut Sites) -> Vec<AdminResult> {
+/// Takes the first site's responses to admin commands.
+fn admin_responses(sites: &mut Sites) -> Vec<AdminResult> {
     let mut all = Vec::new();
     while let Some(out) = sites.process(0).shared.exchange.pop_out() {
-        all.extend(out.admin.iter().map(|(_, answer)| answer.clone()));
+        all.extend(out.admin.iter().map(|(_, response)| response.clone()));
     }
     all
 }
@@ -84,41 +84,41 @@ fn newest_in_force() -> String {
     format!("format level {} is in force", Level::NEWEST.number())
 }
 
-fn ask(sites: &mut Sites) -> Result<String, String> {
-    told(sites);
+fn raise_level(sites: &mut Sites) -> Result<String, String> {
+    admin_responses(sites);
     sites.push(0, vec![(0, Item::RaiseLevel(9, ShortText::new(b"ops").unwrap()))]);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     sites.until(|sites| {
-        answers.extend(told(sites));
-        !answers.is_empty()
+        responses.extend(admin_responses(sites));
+        !responses.is_empty()
     });
-    answers.remove(0).map_err(|error| error.to_string())
+    responses.remove(0).map_err(|error| error.to_string())
 }
 
 #[test]
 fn a_new_log_begins_at_its_first_level() {
     for count in [1, 3] {
-        let mut sites = led(count, NEW);
+        let mut sites = led_by_first(count, NEW);
         with_merchants(&mut sites);
         for shard in 0..2 {
-            assert_eq!(story(&mut sites, shard), ["L", "M"], "{count} sites");
+            assert_eq!(log_kinds(&mut sites, shard), ["L", "M"], "{count} sites");
         }
     }
 }
 
 #[test]
-fn a_new_log_does_not_wait_for_ever_for_a_site_that_does_not_come() {
+fn a_new_log_does_not_wait_for_ever_for_a_missing_site() {
     let mut sites = Sites::new(3, NEW);
-    sites.released = Some(2);
+    sites.old_version = Some(2);
     lead(&mut sites);
     let merchant = sites.records(0, 1);
     sites.push(0, merchant);
     let from_us = sites.clock.get();
     sites.until(|sites| sites.clock.get() > from_us + SECOND);
-    assert!(story(&mut sites, 0).is_empty(), "the merchant waits for the level");
+    assert!(log_kinds(&mut sites, 0).is_empty(), "the merchant waits for the level");
     sites.clock.set(from_us + 10 * SECOND);
-    sites.until(|sites| !story(sites, 0).is_empty());
-    assert_eq!(story(&mut sites, 0), ["M"], "it begins at the first level");
+    sites.until(|sites| !log_kinds(sites, 0).is_empty());
+    assert_eq!(log_kinds(&mut sites, 0), ["M"], "it begins at the first level");
 }
 
 fn namespaces(sites: &mut Sites) -> [Namespace; 2] {
@@ -126,9 +126,9 @@ fn namespaces(sites: &mut Sites) -> [Namespace; 2] {
 }
 
 #[test]
-fn every_shard_has_the_namespace_before_its_first_merchant_although_a_site_does_not_come() {
+fn every_shard_gets_the_namespace_before_a_merchant_despite_a_missing_site() {
     let mut sites = Sites::new(3, PRODUCTION);
-    sites.released = Some(2);
+    sites.old_version = Some(2);
     lead(&mut sites);
     let merchant = sites.records(1, 1);
     sites.push(0, merchant);
@@ -136,28 +136,28 @@ fn every_shard_has_the_namespace_before_its_first_merchant_although_a_site_does_
     // After a second's ticks, shard 1 would return to its preferred site.
     sites.until(|sites| sites.clock.get() > from_us + SECOND / 2);
     sites.clock.set(from_us + 10 * SECOND);
-    sites.until(|sites| story(sites, 1).contains(&"M".to_owned()));
-    assert_eq!(story(&mut sites, 1), ["L", "M"]);
-    assert_eq!(namespaces(&mut sites), [DRAWN; 2]);
+    sites.until(|sites| log_kinds(sites, 1).contains(&"M".to_owned()));
+    assert_eq!(log_kinds(&mut sites, 1), ["L", "M"]);
+    assert_eq!(namespaces(&mut sites), [NAMESPACE; 2]);
 }
 
 #[test]
 fn an_old_log_with_a_blank_first_shard_draws_no_namespace() {
-    let mut sites = led(1, OLD);
+    let mut sites = led_by_first(1, OLD);
     let merchant = sites.records(1, 1);
     sites.push(0, merchant);
-    sites.until(|sites| !story(sites, 1).is_empty());
+    sites.until(|sites| !log_kinds(sites, 1).is_empty());
     let worker = &mut sites.process(0).worker;
     worker.levels = crate::worker::level::Levels::new(PRODUCTION, &worker.shared.cluster_view);
-    assert_eq!(ask(&mut sites), Ok(newest_in_force()));
-    sites.until(|sites| story(sites, 1) == ["M", "L"]);
+    assert_eq!(raise_level(&mut sites), Ok(newest_in_force()));
+    sites.until(|sites| log_kinds(sites, 1) == ["M", "L"]);
     assert_eq!(namespaces(&mut sites), [Namespace::NONE; 2]);
 }
 
 #[test]
-fn a_level_rises_alone_and_what_comes_meanwhile_waits() {
+fn a_level_record_has_its_own_block_and_other_input_waits() {
     for count in [1, 3] {
-        let mut sites = led(count, OLD);
+        let mut sites = led_by_first(count, OLD);
         with_merchants(&mut sites);
         let before: Vec<_> = (0..2).map(|shard| sites.pay(shard, 20 + u64::from(shard))).collect();
         sites.push(0, before);
@@ -165,19 +165,19 @@ fn a_level_rises_alone_and_what_comes_meanwhile_waits() {
         let raise = (0, Item::RaiseLevel(9, ShortText::new(b"ops").unwrap()));
         sites.push(0, vec![raise]);
         sites.turn(0);
-        // Orders of their own: the first payments of a shard are known already.
+        // Merchant records are used, because a repeated payment would log nothing.
         let merchants = sites.records(0, 3);
         sites.push(0, merchants);
         sites.until(|sites| {
             (0..2).all(|s| sites.process(0).worker.shards[s].engine.level() == Level::NEWEST)
-                && story(sites, 0).last().is_some_and(|block| block.contains('M'))
+                && log_kinds(sites, 0).last().is_some_and(|block| block.contains('M'))
         });
-        let story = story(&mut sites, 0);
-        let at = story.iter().position(|block| block.contains('L')).unwrap();
-        assert_eq!(story[at], "L", "{story:?}");
-        assert!(story[..at].concat().contains('P') && story[at + 1..].concat().contains("MMM"));
-        let answers = told(&mut sites);
-        assert!(answers.contains(&Ok(newest_in_force())), "{answers:?}");
+        let kinds = log_kinds(&mut sites, 0);
+        let at = kinds.iter().position(|block| block.contains('L')).unwrap();
+        assert_eq!(kinds[at], "L", "{kinds:?}");
+        assert!(kinds[..at].concat().contains('P') && kinds[at + 1..].concat().contains("MMM"));
+        let responses = admin_responses(&mut sites);
+        assert!(responses.contains(&Ok(newest_in_force())), "{responses:?}");
     }
 }
 
@@ -193,61 +193,61 @@ fn a_busy_shard_waits_for_distant_sites_before_its_level_rises() {
     sites.push(0, vec![pay]);
     sites.turn(0);
     sites.push(0, vec![(0, Item::RaiseLevel(9, ShortText::new(b"ops").unwrap()))]);
-    // The other sites' answers are under way.
-    let answered_us = sites.clock.get() + ROUND_TRIP_US;
-    while sites.clock.get() < answered_us {
+    // The other sites' responses are still in transit.
+    let arrival_us = sites.clock.get() + ROUND_TRIP_US;
+    while sites.clock.get() < arrival_us {
         sites.turn(0);
     }
-    assert!(sites.process(0).worker.shards[0].is_rising());
+    assert!(sites.process(0).worker.shards[0].is_changing_level());
     sites.until(|sites| sites.process(0).worker.shards[0].engine.level() == Level::NEWEST);
 }
 
 #[test]
-fn a_site_whose_link_was_lost_has_to_say_again_what_it_can_read() {
-    let mut sites = led(3, OLD);
+fn a_site_must_announce_its_level_again_after_reconnecting() {
+    let mut sites = led_by_first(3, OLD);
     with_merchants(&mut sites);
-    // It ended, and the released version was started in its place.
+    // Site 3 restarts with an older release.
     let route = |sites: &mut Sites| std::sync::Arc::clone(&sites.process(0).shared.cluster_view);
-    sites.released = Some(2);
+    sites.old_version = Some(2);
     let cluster_view = route(&mut sites);
     cluster_view.route(3).unwrap().set_up(false);
     cluster_view.route(3).unwrap().set_up(true);
     let from_us = sites.clock.get();
     sites.until(|sites| sites.clock.get() > from_us + SECOND / 10);
-    let refused = ask(&mut sites).unwrap_err();
-    assert!(refused.contains("site 3"), "{refused}");
-    // It says so as soon as it is told what the other can read.
-    sites.released = None;
+    let error = raise_level(&mut sites).unwrap_err();
+    assert!(error.contains("site 3"), "{error}");
+    // Once upgraded, site 3 announces its level in response to the leader's announcement.
+    sites.old_version = None;
     sites.clock.set(sites.clock.get() + 11 * SECOND);
     lead(&mut sites);
     let from_us = sites.clock.get();
     sites.until(|sites| sites.clock.get() > from_us + SECOND);
-    assert_eq!(ask(&mut sites), Ok(newest_in_force()));
+    assert_eq!(raise_level(&mut sites), Ok(newest_in_force()));
 }
 
 #[test]
 fn a_site_that_cannot_read_the_next_level_holds_it_up_and_is_named() {
     let mut sites = Sites::new(3, OLD);
-    sites.released = Some(2);
+    sites.old_version = Some(2);
     lead(&mut sites);
     with_merchants(&mut sites);
-    let refused = ask(&mut sites).unwrap_err();
-    assert!(refused.contains("level 1 is in force") && refused.contains("site 3"), "{refused}");
-    // It is replaced, and says so when it is linked.
-    sites.released = None;
+    let error = raise_level(&mut sites).unwrap_err();
+    assert!(error.contains("level 1 is in force") && error.contains("site 3"), "{error}");
+    // Site 3 is upgraded, and announces its level when it connects.
+    sites.old_version = None;
     sites.clock.set(sites.clock.get() + 11 * SECOND);
     lead(&mut sites);
     let from_us = sites.clock.get();
     sites.until(|sites| sites.clock.get() > from_us + SECOND);
-    assert_eq!(ask(&mut sites), Ok(newest_in_force()));
-    let again = ask(&mut sites).unwrap();
+    assert_eq!(raise_level(&mut sites), Ok(newest_in_force()));
+    let again = raise_level(&mut sites).unwrap();
     assert!(again.starts_with(&newest_in_force()), "{again}");
 }
 
 #[test]
 fn a_site_that_cannot_read_the_level_in_force_does_not_become_a_member() {
-    let mut sites = Sites::joined(3, 2, NEW);
-    sites.released = Some(2);
+    let mut sites = Sites::with_voters(3, 2, NEW);
+    sites.old_version = Some(2);
     lead(&mut sites);
     with_merchants(&mut sites);
     let add = |sites: &mut Sites| {
@@ -262,8 +262,8 @@ fn a_site_that_cannot_read_the_level_in_force_does_not_become_a_member() {
         assert_eq!(stage, Stage::CannotRead);
         assert!(!members.contains(3), "{members:?}");
     }
-    // A later version is started there.
-    sites.released = None;
+    // Site 3 is upgraded.
+    sites.old_version = None;
     sites.clock.set(sites.clock.get() + 11 * SECOND);
     lead(&mut sites);
     sites.until(|sites| add(sites).0 == Stage::Done);

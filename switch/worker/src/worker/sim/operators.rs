@@ -1,18 +1,18 @@
-//! Operators' commands about payments that have left memory (docs/internals/state-machine.md, C17).
+//! Tests of operators' commands on evicted payments (docs/internals/state-machine.md, C17).
 
 use protocol::id::ShortText;
 
-use super::hand::{Sites, next, paid};
 use super::level::{NEW, lead, with_merchants};
+use super::manual::{Sites, next_output, paid};
 use crate::engine::Input;
 use crate::engine::input::{AdminCommand, AdminInput, Ruling};
 use crate::engine::text::Note;
 use crate::init::testing::history;
 use crate::queues::exchange::Item;
 
-/// Operators who come too late with a decision hear the payment's state, never "no such payment".
+/// A decision that comes too late gets the payment's state, never "no such payment".
 #[test]
-fn operators_are_told_of_a_payment_that_has_left_memory() {
+fn operators_get_the_state_of_an_evicted_payment() {
     let [operator, second] = [b"ann", b"lee"].map(|name| ShortText::new(name).unwrap());
     for is_second in [false, true] {
         let mut sites = Sites::with(1, history, |setup| {
@@ -30,13 +30,13 @@ fn operators_are_told_of_a_payment_that_has_left_memory() {
         });
         let key = &sites.setup.keys[key];
         let (mch_id, out_trade_no, out_refund_no) = (key.mch_id, key.out_trade_no, None);
-        let (word, notes) = (Ruling::NotMoved, Box::default());
+        let (finding, notes) = (Ruling::NotMoved, Box::default());
         let command = if is_second {
             AdminCommand::Decide {
                 mch_id,
                 out_trade_no,
                 out_refund_no,
-                ruling: word,
+                ruling: finding,
                 second,
                 notes,
             }
@@ -45,15 +45,18 @@ fn operators_are_told_of_a_payment_that_has_left_memory() {
                 mch_id,
                 out_trade_no,
                 out_refund_no,
-                ruling: word,
+                ruling: finding,
                 note: Note::EMPTY,
             }
         };
         let admin = AdminInput { ticket: 9, operator, command };
         sites.push(0, vec![(0, Item::Input(Input::Admin(admin)))]);
-        let told = next(&mut sites, &[0], |out| {
-            out.admin.iter().find(|(ticket, _)| *ticket == 9).map(|(_, told)| format!("{told:?}"))
+        let result = next_output(&mut sites, &[0], |out| {
+            out.admin
+                .iter()
+                .find(|(ticket, _)| *ticket == 9)
+                .map(|(_, result)| format!("{result:?}"))
         });
-        assert!(told.contains("PAID"), "{told}");
+        assert!(result.contains("PAID"), "{result}");
     }
 }

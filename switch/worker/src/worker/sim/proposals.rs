@@ -1,16 +1,16 @@
-//! Blocks on their way to consensus: split for a write, refused, or unreadable.
+//! Tests of proposing blocks that are split for a write, rejected by Raft, or unreadable.
 
-use super::client::{Ask, item};
-use super::hand::{ALL, Sites, round};
+use super::client::{CallAction, item};
 use super::level::{NEW, lead, with_merchants};
+use super::manual::{ALL, Sites, round};
 use super::setup::SECOND;
 use crate::engine::record::Record;
 use crate::init::testing::history;
 use crate::queues::cluster_view::Traffic;
 use crate::queues::exchange::Item;
 
-/// Three sites. The first leads both shards, and has applied all of them.
-fn led() -> Sites {
+/// Returns three sites. The first leads both shards, and has applied their whole logs.
+fn led_by_first() -> Sites {
     let mut sites = Sites::new(3, NEW);
     lead(&mut sites);
     with_merchants(&mut sites);
@@ -21,10 +21,10 @@ fn led() -> Sites {
     sites
 }
 
-/// Every block that a leader proposes can be applied by every replica.
-/// That includes one that was split for a write, refused by consensus, and joined again.
+/// Every block that a leader proposes can be applied by every replica. That includes one that was
+/// split for a write, rejected by Raft, and joined again.
 #[test]
-fn a_split_block_that_consensus_refuses_can_be_applied_later() {
+fn a_split_block_that_consensus_rejects_can_be_applied_later() {
     let mut sites = Sites::with(3, history, |setup| {
         (setup.levels, setup.checkpoint_bytes, setup.keep_bytes) = (NEW, 0, 0);
         setup.segment_bytes = 4 << 20;
@@ -32,9 +32,9 @@ fn a_split_block_that_consensus_refuses_can_be_applied_later() {
     });
     lead(&mut sites);
     with_merchants(&mut sites);
-    // The followers answer heartbeats and take no blocks, as when their disks are behind.
+    // The followers acknowledge heartbeats but take no blocks, as when their disks are behind.
     let (all, heartbeats) = ([0, 1, 2], [Traffic::Urgent, Traffic::Snapshots]);
-    while !sites.process(0).worker.shards[0].refused {
+    while !sites.process(0).worker.shards[0].rejected {
         assert!(sites.process(0).worker.shards[0].replica.leads());
         if sites.process(0).shared.exchange.waiting() == 0 {
             // Pays with twelve long tags each.
@@ -42,9 +42,9 @@ fn a_split_block_that_consensus_refuses_can_be_applied_later() {
             batch.arena.resize(2_200, b'x');
             for _ in 0..8 {
                 let setup = &mut sites.setup;
-                let number = setup.keys.len();
-                setup.keys.push(setup.key(&setup.merchants[0], 1_000 + number as u64, 60_000));
-                let Item::Pay(pay, _) = item(number, Ask::Pay { minor: 100 }, 1, setup) else {
+                let key = setup.keys.len();
+                setup.keys.push(setup.key(&setup.merchants[0], 1_000 + key as u64, 60_000));
+                let Item::Pay(pay, _) = item(key, CallAction::Pay { minor: 100 }, 1, setup) else {
                     panic!("a pay")
                 };
                 batch.items.push((0, Item::Pay(pay, 0..2_200)));
@@ -53,7 +53,7 @@ fn a_split_block_that_consensus_refuses_can_be_applied_later() {
         }
         assert_eq!(round(&mut sites, &all, &heartbeats), []);
     }
-    // Records that are never refused make the open block longer than one write.
+    // Records that are never rejected make the open block longer than one write.
     let many = sites.records(0, 600);
     sites.push(0, many);
     for _ in 0..20 {
@@ -74,8 +74,8 @@ fn a_split_block_that_consensus_refuses_can_be_applied_later() {
 }
 
 #[test]
-fn a_refused_block_leaves_the_room_in_the_write_to_other_shards() {
-    let mut sites = led();
+fn a_rejected_block_leaves_its_space_in_the_write_to_other_shards() {
+    let mut sites = led_by_first();
     let shards = &mut sites.process(0).worker.shards;
     shards[0].rig.uncommitted_max = Some(0);
     let last = shards[1].replica.last();
@@ -86,17 +86,17 @@ fn a_refused_block_leaves_the_room_in_the_write_to_other_shards() {
         assert_eq!(round(&mut sites, &[0, 1, 2], &ALL), []);
     }
     let shards = &sites.process(0).worker.shards;
-    assert!(shards[0].rig.refused_parts > 0, "its open block fills a write");
+    assert!(shards[0].rig.rejected_parts > 0, "its open block fills a write");
     assert!(shards[1].replica.last() > last);
 }
 
 /// The site stops, and the others elect a leader and go on.
 #[test]
 fn a_leader_does_not_propose_a_block_that_it_cannot_parse() {
-    let mut sites = led();
+    let mut sites = led_by_first();
     let shard = &mut sites.process(0).worker.shards[0];
     let last = shard.replica.last();
-    // The kind follows the block's stamp. No record has this one.
+    // The record's kind follows the block's timestamp. No record has the kind `?`.
     Record::Doubt { sequence: 1, attempt: 1 }.append(SECOND, &mut shard.out.block);
     shard.out.block[size_of::<u64>()] = b'?';
     shard.out.block_records = 1;

@@ -1,13 +1,13 @@
-//! The end of a leadership: a leader that was replaced says "never" of nothing, and one that stops
-//! leaves no statement unverified in silence.
+//! Tests of the end of a leadership. A replaced leader never responds definitively from stale
+//! state, and a stopping one raises an alarm for providers' responses that it has not verified.
 
 use protocol::channel::ChannelStatus;
 use protocol::code::Code;
 use protocol::id::ShortText;
 
-use super::client::{Ask, item};
-use super::hand::{ALL, Sites, next, paid, round};
+use super::client::{CallAction, item};
 use super::level::{NEW, lead, with_merchants};
+use super::manual::{ALL, Sites, next_output, paid, round};
 use crate::engine::Input;
 use crate::engine::input::{Evidence, PayInput};
 use crate::engine::output::AlarmKind;
@@ -24,8 +24,8 @@ fn replace_leader(sites: &mut Sites) -> usize {
     }
 }
 
-/// The first site's answer to a request about a payment that was paid while it was cut off.
-fn answer_of_replaced(request: impl Fn(&Sites, usize) -> Item) -> Code {
+/// Returns the old leader's result code for a payment that was paid while it was cut off.
+fn old_leader_response(request: impl Fn(&Sites, usize) -> Item) -> Code {
     let mut sites = Sites::new(3, NEW);
     lead(&mut sites);
     with_merchants(&mut sites);
@@ -34,25 +34,26 @@ fn answer_of_replaced(request: impl Fn(&Sites, usize) -> Item) -> Code {
     while sites.process(0).shared.exchange.pop_out().is_some() {}
     let request = request(&sites, key);
     sites.push(0, vec![(0, request)]);
-    next(&mut sites, &[0], |out| Some(out.replies.first()?.code()))
+    next_output(&mut sites, &[0], |out| Some(out.replies.first()?.code()))
 }
 
 #[test]
 fn a_replaced_leader_does_not_deny_a_paid_payment() {
-    let refund = |sites: &Sites, key| item(key, Ask::Refund { refund: 0 }, 2, &sites.setup);
-    assert_eq!(answer_of_replaced(refund), Code::NotLeader);
+    let refund = |sites: &Sites, key| item(key, CallAction::Refund { refund: 0 }, 2, &sites.setup);
+    assert_eq!(old_leader_response(refund), Code::NotLeader);
 }
 
 #[test]
 fn a_replaced_leader_does_not_call_a_paid_payment_expired() {
-    let pay = |sites: &Sites, key| match item(key, Ask::Pay { minor: 100 }, 2, &sites.setup) {
+    let pay = |sites: &Sites, key| match item(key, CallAction::Pay { minor: 100 }, 2, &sites.setup)
+    {
         Item::Pay(pay, content) => Item::Pay(PayInput { time_expire_ms: 1, ..pay }, content),
         _ => panic!("a pay"),
     };
-    assert_eq!(answer_of_replaced(pay), Code::NotLeader);
+    assert_eq!(old_leader_response(pay), Code::NotLeader);
 }
 
-/// Its successor may have refunded or reversed the payment.
+/// The new leader may have refunded or reversed the payment.
 #[test]
 fn a_replaced_leader_replays_no_payment() {
     let mut sites = Sites::new(3, NEW);
@@ -60,8 +61,8 @@ fn a_replaced_leader_replays_no_payment() {
     with_merchants(&mut sites);
     let key = paid(&mut sites, &[0, 1, 2]);
     let retry = |sites: &mut Sites, among: &[usize]| {
-        sites.push(0, vec![(0, item(key, Ask::Pay { minor: 100 }, 2, &sites.setup))]);
-        next(sites, among, |out| Some(out.replies.first()?.code()))
+        sites.push(0, vec![(0, item(key, CallAction::Pay { minor: 100 }, 2, &sites.setup))]);
+        next_output(sites, among, |out| Some(out.replies.first()?.code()))
     };
     assert_eq!(retry(&mut sites, &[0, 1, 2]), Code::Ok);
     replace_leader(&mut sites);
@@ -69,15 +70,15 @@ fn a_replaced_leader_replays_no_payment() {
 }
 
 #[test]
-fn a_site_alone_that_stops_names_what_it_has_not_verified() {
+fn a_single_site_that_stops_reports_unverified_responses() {
     let mut sites = Sites::new(1, NEW);
     lead(&mut sites);
     with_merchants(&mut sites);
     let key = sites.setup.keys.iter().position(|key| key.shard == 0).unwrap();
-    let pay = item(key, Ask::Pay { minor: 100 }, 1, &sites.setup);
+    let pay = item(key, CallAction::Pay { minor: 100 }, 1, &sites.setup);
     sites.push(0, vec![(0, Item::Input(Input::ChannelUp { channel: 1, up: true })), (0, pay)]);
-    let charge = next(&mut sites, &[0], |out| out.sends.first().cloned());
-    let says = |status| {
+    let charge = next_output(&mut sites, &[0], |out| out.sends.first().cloned());
+    let response = |status| {
         let (charge_no, currency) = (charge.request.charge_no, charge.request.currency);
         let (detail, amount, channel_ref) = (1, 0, ShortText::EMPTY);
         let evidence = Evidence::Response {
@@ -91,8 +92,8 @@ fn a_site_alone_that_stops_names_what_it_has_not_verified() {
         };
         (0, Item::Input(Input::Evidence { operation: charge.operation, evidence }))
     };
-    sites.push(0, vec![says(ChannelStatus::Declined), says(ChannelStatus::Pending)]);
-    next(&mut sites, &[0], |out| out.replies.first().map(drop));
+    sites.push(0, vec![response(ChannelStatus::Declined), response(ChannelStatus::Pending)]);
+    next_output(&mut sites, &[0], |out| out.replies.first().map(drop));
 
     let now_us = sites.clock.get();
     let process = sites.process(0);

@@ -1,5 +1,5 @@
-//! Makes consensus refuse blocks early. The product refuses them when 64 MiB are uncommitted, which
-//! no seed reaches. It also keeps a shard's alarms for the checker.
+//! Test hooks that make Raft reject blocks early, and keep a shard's alarms for the checker. In
+//! production, blocks are rejected once 64 MiB are uncommitted, which no seed reaches.
 
 use crate::engine::output::Alarm;
 use crate::replica::Replica;
@@ -7,22 +7,22 @@ use crate::replica::Replica;
 /// Test settings of one shard's proposals. The default changes nothing.
 #[derive(Default)]
 pub(in crate::worker) struct Rig {
-    /// A block is refused while so many are uncommitted.
+    /// A block is rejected while this many blocks are uncommitted.
     pub(super) uncommitted_max: Option<u64>,
-    /// Split blocks that were refused for that reason.
-    pub(super) refused_parts: u64,
-    /// The flaw: a refused part is joined with the stamp of the rest, and no block is parsed.
+    /// The number of split blocks that this limit rejected.
+    pub(super) rejected_parts: u64,
+    /// Injects a bug: a rejected part is rejoined with the rest's timestamp, and never parsed.
     pub(in crate::worker) joins_stamp: bool,
     /// The alarms that the checker has not seen yet.
     pub(in crate::worker) alarms: Vec<Alarm>,
 }
 
 impl Rig {
-    /// Whether the next block is refused.
-    pub(in crate::worker) fn refuses(&mut self, replica: &Replica, is_part: bool) -> bool {
+    /// Whether the next block is rejected.
+    pub(in crate::worker) fn rejects(&mut self, replica: &Replica, is_part: bool) -> bool {
         let uncommitted = replica.last() - replica.committed();
-        let refuses = self.uncommitted_max.is_some_and(|max| uncommitted >= max);
-        self.refused_parts += u64::from(refuses && is_part);
-        refuses
+        let rejects = self.uncommitted_max.is_some_and(|max| uncommitted >= max);
+        self.rejected_parts += u64::from(rejects && is_part);
+        rejects
     }
 }

@@ -7,7 +7,7 @@ use protocol::channel::{charge_number, order_digest};
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use protocol::money::Currency;
 
-use super::random::Random;
+use super::trace::Random;
 use crate::channel::iso8583::PURCHASE;
 use crate::channel::{Product, iso8583, products, wechatpay};
 use crate::config::{HOLD_US, LevelSettings};
@@ -26,14 +26,14 @@ pub(super) const MS: u64 = 1_000;
 pub(super) const SECOND: u64 = 1_000_000;
 /// The true time when a run begins.
 pub(super) const START_WALL: u64 = 1_764_000_000 * SECOND;
-/// Faults happen before this.
+/// The time at which all faults end.
 pub(super) const HEAL_US: u64 = 7 * SECOND;
 /// The longest message lifetime that the channels guarantee.
-pub(super) const WANDER_US: u64 = 1_400 * MS;
-/// The longest time that a late answer takes. No contract bounds it.
+pub(super) const MSG_LIFE_US: u64 = 1_400 * MS;
+/// The longest time that a late response takes. No contract bounds it.
 pub(super) const LATE_US: u64 = 6 * SECOND;
-/// A product's times are divided by this, so that they fit into a run.
-pub(super) const HASTE: u64 = 30;
+/// A provider product's delays are divided by this, so that they fit into a run.
+pub(super) const SPEEDUP: u64 = 30;
 
 /// The parameters of a run, apart from its seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,35 +41,35 @@ pub(super) struct Shape {
     pub(super) sites: u8,
     /// The number of founding voters. The other sites join later.
     pub(super) voters: u8,
-    /// The last of the voters never leads.
+    /// Whether the last of the voters never leads.
     pub(super) witness: bool,
     /// The deliberately injected bug, if any.
     pub(super) flaw: Option<Flaw>,
-    /// The sites are this far apart, one way, microseconds.
-    pub(super) far_us: u64,
-    /// The sites' configured time-outs.
+    /// The one-way latency between sites.
+    pub(super) one_way_us: u64,
+    /// The sites' configured timeouts.
     pub(super) timing: Timing,
-    /// Sites forward pays, while leaders move and merchants are suspended.
+    /// Whether sites forward pay requests, while leaders move and merchants are suspended.
     pub(super) forwards: bool,
-    /// Every payment is an authorisation.
+    /// Whether every payment is an authorisation.
     pub(super) authorises: bool,
-    /// Every payment is frozen for profit sharing.
+    /// Whether every payment is frozen for profit sharing.
     pub(super) shares: bool,
-    /// A minority stays faulty after the other faults have ended.
-    pub(super) lasting: bool,
-    /// Nothing goes wrong.
+    /// Whether a minority stays faulty after the other faults have ended.
+    pub(super) faulty_minority: bool,
+    /// Whether the run has no random faults.
     pub(super) calm: bool,
-    /// Clients send no requests.
+    /// Whether the run has no random client requests.
     pub(super) quiet: bool,
-    /// The seed also draws payment services, late answers and small blocks.
+    /// Whether the seed also picks providers' products, late responses and small blocks.
     pub(super) varied: bool,
-    /// Every channel charges with the product at this position in [`products`].
+    /// The index in [`products`] of the product that every channel uses, if it is fixed.
     pub(super) product: Option<usize>,
-    /// The log has three shards, and stays at this level.
+    /// A fixed format level. With one, the log also has exactly three shards.
     pub(super) level: Option<Level>,
-    /// Logs are compacted, whatever the seed.
+    /// Whether logs are compacted, whatever the seed.
     pub(super) compacts: bool,
-    /// Site 2 has twice the timeouts of the others.
+    /// Whether site 2 has twice the timeouts of the others.
     pub(super) mixed: bool,
     /// The leadership priorities of the first sites.
     pub(super) priorities: &'static [u8],
@@ -78,19 +78,19 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    /// Sites beside each other.
+    /// Returns the default shape: `sites` voters with no added latency.
     pub(super) fn of(sites: u8) -> Self {
         Self {
             sites,
             voters: sites,
             witness: false,
             flaw: None,
-            far_us: 0,
+            one_way_us: 0,
             timing: Timing::default(),
             forwards: false,
             authorises: false,
             shares: false,
-            lasting: false,
+            faulty_minority: false,
             calm: false,
             quiet: false,
             varied: false,
@@ -103,12 +103,12 @@ impl Shape {
         }
     }
 
-    /// Only the faults and payments of a scenario happen.
+    /// Turns off random faults and requests, so that only a test's own happen.
     pub(super) fn steady(self, level: Level) -> Self {
         Self { calm: true, quiet: true, level: Some(level), ..self }
     }
 
-    /// As during a rolling change of the timeouts.
+    /// Gives the sites different timeouts, as during a rolling change of the configuration.
     pub(super) fn mixed(self) -> Self {
         Self { mixed: true, level: Some(Level::NEWEST), ..self }
     }
@@ -127,7 +127,7 @@ impl Shape {
 
     /// In a third of the seeds, a minority stays faulty.
     pub(super) fn for_seed(self, seed: u64) -> Self {
-        Self { lasting: seed % 3 == 1, ..self }
+        Self { faulty_minority: seed % 3 == 1, ..self }
     }
 
     /// The last site joins while the others serve with compacted logs. Sometimes one of those
@@ -144,46 +144,46 @@ impl Shape {
         Self { flaw: Some(flaw), ..self }
     }
 
-    /// Sites with a round trip of `round_trip_us`, and time-outs configured for it.
+    /// Gives the sites a round trip of `round_trip_us`, and timeouts configured for it.
     pub(super) fn apart(self, round_trip_us: u64) -> Self {
         let timing = Timing::of_round_trip(round_trip_us);
-        Self { far_us: round_trip_us / 2, timing, ..self }
+        Self { one_way_us: round_trip_us / 2, timing, ..self }
     }
 }
 
-/// Pays of the limited merchant: so many at once, then one per interval.
+/// The rate-limited merchant may make this many payments at once, then one per interval.
 pub(super) const LIMITED_BURST: u32 = 5;
 pub(super) const LIMITED_INTERVAL_US: u64 = 500 * MS;
 
 /// A deliberately injected bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flaw {
-    /// A rule of the engine or the worker.
+    /// The engine or the worker breaks one of its rules.
     Rule(Mutation),
-    /// The vote is not found again after a restart.
+    /// A site forgets its Raft vote when it restarts.
     ForgetVote,
     /// Writes are confirmed before they are durable.
     SkipSync,
     /// As `SkipSync`, and a site that detects the loss is simply restarted.
     SkipSyncStartAgain,
     /// A snapshot is installed before its file is durable.
-    HastyState,
-    /// A split block that consensus refuses is joined with a stamp in its middle, and proposed.
+    EarlyInstall,
+    /// A split block that Raft rejects is rejoined with a timestamp in its middle, and proposed.
     JoinsStamp,
     /// A forwarding site assumes that a copy without a response is lost.
     ForgetsCopies,
 }
 
-/// A payment that clients may make.
-pub(super) struct Key {
+/// The identity of a payment that clients may make. Elsewhere, `key` is its index in `keys`.
+pub(super) struct PaymentKey {
     pub(super) mch_id: MchId,
     pub(super) shard: u16,
     pub(super) out_trade_no: OutTradeNo,
     pub(super) digest: [u8; 16],
     pub(super) time_expire_ms: u64,
-    /// Whether its outcomes are told as events.
+    /// Whether its outcomes are delivered as events.
     pub(super) notify: bool,
-    /// The common prefix of its charge numbers.
+    /// The common prefix of its charge IDs.
     pub(super) prefix: String,
 }
 
@@ -191,7 +191,7 @@ pub(super) struct Key {
 pub(super) struct Setup {
     /// The weights of the faults, the requests and the providers' behaviours.
     pub(super) mix: Mix,
-    pub(super) lasting: bool,
+    pub(super) faulty_minority: bool,
     pub(super) sites: u8,
     pub(super) voters: u8,
     pub(super) witness: Option<u8>,
@@ -199,60 +199,60 @@ pub(super) struct Setup {
     mixed: bool,
     priorities: &'static [u8],
     pub(super) timing: Timing,
-    pub(super) far_us: u64,
+    pub(super) one_way_us: u64,
     pub(super) shards: u16,
     pub(super) flaw: Option<Flaw>,
     pub(super) channels: Vec<ChannelConfig>,
-    /// The product of each channel; `None`: it is a native one.
+    /// The provider product of each channel, or `None` for a native channel.
     products: Vec<Option<&'static Product>>,
-    /// So many of a hundred answers of the channels come late, while there are faults.
+    /// The percentage of providers' responses that are late, while there are faults.
     pub(super) late_percent: u64,
     /// Bytes of blocks in one log write.
     blocks_bytes_max: usize,
-    /// Consensus refuses a block while so many are uncommitted.
+    /// Raft rejects a block while this many blocks are uncommitted.
     pub(super) uncommitted_max: Option<u64>,
-    /// One per shard, and a limited one.
+    /// One merchant per shard, followed by a rate-limited one.
     pub(super) merchants: Vec<Merchant>,
-    pub(super) keys: Vec<Key>,
-    /// An answer is waited for this long before another site is asked.
-    pub(super) patience_us: u64,
-    /// No payment is handed to an operator.
-    pub(super) patient: bool,
-    /// Applied entries that a replica keeps in memory, bytes.
+    pub(super) keys: Vec<PaymentKey>,
+    /// How long a client waits for a response before it retries at any site.
+    pub(super) client_timeout_us: u64,
+    /// Whether payments in doubt never reach the deadline for a manual decision.
+    pub(super) no_manual: bool,
+    /// The bytes of applied entries that a replica keeps in memory.
     pub(super) tail_bytes_max: usize,
-    /// How far a site's wall clock may be off, microseconds.
+    /// How far a site's wall clock may be off.
     pub(super) skew_us: u64,
-    /// Log growth between two checkpoints, bytes; 0: no checkpoints.
+    /// The log's growth between two checkpoints, or 0 for no checkpoints.
     pub(super) checkpoint_bytes: u64,
-    /// Log that stays, bytes; 0: all of it.
+    /// The size of log that compaction keeps, or 0 to keep all.
     pub(super) keep_bytes: u64,
-    /// Segments are archived before they are deleted.
+    /// Whether segments are archived before they are deleted.
     pub(super) archives: bool,
     pub(super) segment_bytes: u64,
     pub(super) levels: LevelSettings,
     pub(super) recent_payments: u64,
     pub(super) shares: bool,
     pub(super) authorises: bool,
-    /// Bulk work waits and is throttled, and a takeover has many slices.
+    /// Whether bulk work is queued and throttled, and a new leader resumes work in many slices.
     pub(super) is_tight: bool,
-    /// No worker pretends to be busy.
+    /// Whether workers behave as in production, and never pretend to be busy.
     pub(super) is_ordinary: bool,
 }
 
 impl Setup {
     pub(super) fn new(shape: Shape, random: &mut Random) -> Self {
-        let Shape { sites, voters, witness, flaw, far_us, timing, .. } = shape;
+        let Shape { sites, voters, witness, flaw, one_way_us, timing, .. } = shape;
         let shards = random.between(1, 3) as u16;
         let levels = levels(&mut random.fork());
         let fixed = shape
             .level
             .map(|first| (3, LevelSettings { first, after_us: 0, ..Default::default() }));
         let (shards, levels) = fixed.unwrap_or((shards, levels));
-        let patient = random.percent(70);
-        let own_us = timing.lease_max_us() + HOLD_US;
+        let no_manual = random.percent(70);
+        let delay_us = timing.lease_max_us() + HOLD_US;
         let mut setup = Self {
             mix: if shape.calm { Mix::EVEN } else { Mix::from_seed(random.fork().next()) },
-            lasting: shape.lasting,
+            faulty_minority: shape.faulty_minority,
             sites,
             voters,
             witness: witness.then_some(voters),
@@ -264,18 +264,18 @@ impl Setup {
             is_ordinary: false,
             priorities: shape.priorities,
             timing,
-            far_us,
+            one_way_us,
             shards,
             flaw,
-            channels: (1..=2).map(|number| channel(number, own_us, patient, random)).collect(),
+            channels: (1..=2).map(|id| channel(id, delay_us, no_manual, random)).collect(),
             products: vec![None; 2],
             late_percent: 0,
             blocks_bytes_max: 48 << 10,
             uncommitted_max: None,
             merchants: (0..shards).map(|shard| merchant(shard, shards, false)).collect(),
             keys: Vec::new(),
-            patience_us: *random.pick(&[80 * MS, 500 * MS]),
-            patient,
+            client_timeout_us: *random.pick(&[80 * MS, 500 * MS]),
+            no_manual,
             tail_bytes_max: *random.pick(&[0, 2 << 10, 1 << 20]),
             skew_us: if random.percent(30) { 5 * SECOND } else { 150 * MS },
             checkpoint_bytes: 0,
@@ -285,23 +285,23 @@ impl Setup {
             levels,
             recent_payments: random.fork().below(3),
         };
-        // Other flaws are looked for in whole logs.
-        let needs = [Flaw::HastyState, Flaw::Rule(Mutation::LeavesUnstored)];
-        let releases =
+        // Other flaws are searched for without log compaction.
+        let needs = [Flaw::EarlyInstall, Flaw::Rule(Mutation::LeavesUnstored)];
+        let compacts =
             flaw.is_some_and(|flaw| needs.contains(&flaw)) || voters < sites || shape.compacts;
-        if releases || flaw.is_none() && random.percent(60) {
+        if compacts || flaw.is_none() && random.percent(60) {
             setup.checkpoint_bytes = *random.pick(&[1 << 10, 4 << 10, 16 << 10]);
             setup.segment_bytes = 68 << 10;
-            setup.keep_bytes = if releases || random.percent(80) { 1 } else { 0 };
+            setup.keep_bytes = if compacts || random.percent(80) { 1 } else { 0 };
         }
         setup.merchants.push(merchant(random.below(u64::from(shards)) as u16, shards, true));
-        for number in 0..random.between(4, 10) {
+        for id in 0..random.between(4, 10) {
             let at = random.below(u64::from(shards)) as usize;
-            let lives_ms = random.between(5_000, 9_000);
-            setup.keys.push(setup.key(&setup.merchants[at], number, lives_ms));
+            let ttl_ms = random.between(5_000, 9_000);
+            setup.keys.push(setup.key(&setup.merchants[at], id, ttl_ms));
         }
-        for number in 0..24 {
-            setup.keys.push(setup.key(setup.limited(), 100 + number, 12_000));
+        for id in 0..24 {
+            setup.keys.push(setup.key(setup.limited(), 100 + id, 12_000));
         }
         if shape.authorises {
             setup.draw_authorising_channel(&mut random.fork());
@@ -314,22 +314,22 @@ impl Setup {
             (channel.bulk_in_flight_max, channel.slow_poll_us) = (1, 3 * SECOND);
         }
         // These deadlines fit into the run, and are long enough for leaders to change meanwhile.
-        for channel in setup.channels.iter_mut().filter(|_| shape.lasting) {
+        for channel in setup.channels.iter_mut().filter(|_| shape.faulty_minority) {
             channel.in_doubt_alarm_us = random.between(3, 6) * SECOND;
             channel.reverse_after_us *= random.between(1, 6);
         }
         setup
     }
 
-    /// Takes back the seed's choices that no deployment would make.
+    /// Undoes the seed's choices that no deployment would make.
     pub(super) fn make_ordinary(&mut self) {
-        (self.skew_us, self.patience_us) = (1, SECOND);
+        (self.skew_us, self.client_timeout_us) = (1, SECOND);
         (self.checkpoint_bytes, self.keep_bytes, self.tail_bytes_max) = (0, 0, 1 << 20);
         (self.blocks_bytes_max, self.uncommitted_max) = (48 << 10, None);
         self.is_ordinary = true;
     }
 
-    /// The first channel is native, an own service or a host. The second takes no authorisations.
+    /// Makes channel 1 a native, `http` or card channel that authorises. Channel 2 does not.
     fn draw_authorising_channel(&mut self, random: &mut Random) {
         self.late_percent = *random.pick(&[0, 10, 40]);
         let native = ChannelConfig {
@@ -337,14 +337,14 @@ impl Setup {
             authorise_max_us: 3_600 * SECOND,
             ..self.channels[0].clone()
         };
-        let own_service = products().find(|it| (it.kind, it.name) == ("http", "charge"));
-        self.products[0] = *random.pick(&[None, own_service, Some(&PURCHASE)]);
+        let http = products().find(|it| (it.kind, it.name) == ("http", "charge"));
+        self.products[0] = *random.pick(&[None, http, Some(&PURCHASE)]);
         self.channels[0] = match self.products[0] {
             None => native,
             Some(cards) if *cards == PURCHASE => {
-                host(&service(cards, &native), (self.shards, self.patient), random)
+                acquirer(&adapter(cards, &native), (self.shards, self.no_manual), random)
             }
-            Some(product) => service(product, &native),
+            Some(product) => adapter(product, &native),
         };
     }
 
@@ -352,7 +352,7 @@ impl Setup {
     fn draw_sharing_channel(&mut self, random: &mut Random) {
         self.late_percent = *random.pick(&[0, 10, 40]);
         let product = *random.pick(&[&wechatpay::BARCODE, &wechatpay::ORDER]);
-        let (share_after_us, plain) = (random.below(SECOND), service(product, &self.channels[0]));
+        let (share_after_us, plain) = (random.below(SECOND), adapter(product, &self.channels[0]));
         self.channels[0] = ChannelConfig { sharing: true, share_after_us, ..plain };
         self.products[0] = Some(product);
     }
@@ -360,7 +360,7 @@ impl Setup {
     fn vary(&mut self, only: Option<&'static Product>, random: &mut Random) {
         self.late_percent = *random.pick(&[0, 0, 10, 40]);
         if random.percent(25) {
-            // One to six records.
+            // These sizes hold one to six records.
             self.blocks_bytes_max = *random.pick(&[64, 256]);
             self.uncommitted_max = Some(random.between(1, 2));
         }
@@ -373,9 +373,9 @@ impl Setup {
         for (channel, product) in self.channels.iter_mut().zip(&mut self.products) {
             if random.percent(70) || only.is_some() {
                 let drawn = only.unwrap_or(*random.pick(&drawn_products()));
-                (*channel, *product) = (service(drawn, channel), Some(drawn));
+                (*channel, *product) = (adapter(drawn, channel), Some(drawn));
                 if *drawn == iso8583::PURCHASE {
-                    *channel = host(channel, (self.shards, self.patient), random);
+                    *channel = acquirer(channel, (self.shards, self.no_manual), random);
                 }
             }
         }
@@ -385,7 +385,7 @@ impl Setup {
         }
     }
 
-    /// The product that a channel charges with; `None`: it is a native channel.
+    /// Returns a channel's provider product, or `None` for a native channel.
     pub(super) fn product(&self, channel: u16) -> Option<&'static Product> {
         self.products[usize::from(channel) - 1]
     }
@@ -397,25 +397,25 @@ impl Setup {
             authorises: self.authorises,
             shares: self.shares,
             // The simulated operators decide only whole amounts.
-            approves_parts: self.patient,
+            approves_parts: self.no_manual,
         }
     }
 
-    /// When an offer that cannot be withdrawn stops working, microseconds of the run: as late as
-    /// the contract allows by the fastest clock of a site. `None`: the channel has no such offers.
+    /// Returns the run's time at which an offer that cannot be withdrawn stops working: as late as
+    /// the contract allows by the fastest site clock. Returns `None` without such offers.
     pub(super) fn offer_end_us(&self, channel: u16, time_expire_ms: u64) -> Option<u64> {
         self.product(channel).filter(|it| it.contract.rules.offers && !it.contract.reversible)?;
         let life_us = self.channels[usize::from(channel) - 1].max_msg_life_us;
         Some((time_expire_ms * MS + 2 * life_us - self.skew_us).saturating_sub(START_WALL))
     }
 
-    /// The kinds of payment services at which merchants need an account.
+    /// Returns the kinds of providers at which merchants need an account.
     pub(super) fn kinds(&self) -> BTreeSet<ShortText> {
         self.channels.iter().filter_map(|channel| Some(channel.provider.as_ref()?.kind)).collect()
     }
 
-    /// How long a leader that was replaced may still send: what every program that can succeed it
-    /// at this level allows for.
+    /// Returns how long a replaced leader may still send: the time that every version which can
+    /// succeed it at this level allows for.
     pub(super) fn lease_us(&self, level: Level) -> u64 {
         if level.extends_leases() { self.timing.lease_max_us() } else { self.timing.lease_us() }
     }
@@ -427,8 +427,8 @@ impl Setup {
         }
     }
 
-    /// How long a request may be under way because of us.
-    pub(super) fn own_us(&self) -> u64 {
+    /// Returns the longest time by which payswitch itself may delay a request.
+    pub(super) fn own_delay_us(&self) -> u64 {
         self.timing.lease_max_us() + HOLD_US
     }
 
@@ -436,16 +436,16 @@ impl Setup {
         &self.merchants[usize::from(self.shards)]
     }
 
-    pub(super) fn key(&self, merchant: &Merchant, number: u64, lives_ms: u64) -> Key {
-        let out_trade_no = OutTradeNo::parse(format!("order-{number}").as_bytes()).unwrap();
+    pub(super) fn key(&self, merchant: &Merchant, index: u64, ttl_ms: u64) -> PaymentKey {
+        let out_trade_no = OutTradeNo::parse(format!("order-{index}").as_bytes()).unwrap();
         let digest = order_digest(&merchant.mch_id, &out_trade_no);
-        Key {
+        PaymentKey {
             mch_id: merchant.mch_id,
             shard: merchant.mch_id.shard(self.shards),
             out_trade_no,
             digest,
-            time_expire_ms: START_WALL / 1000 + lives_ms,
-            notify: !number.is_multiple_of(3),
+            time_expire_ms: START_WALL / 1000 + ttl_ms,
+            notify: !index.is_multiple_of(3),
             prefix: charge_number(&digest, 1).to_string()[..26].to_owned(),
         }
     }
@@ -532,8 +532,8 @@ fn levels(random: &mut Random) -> LevelSettings {
     LevelSettings { first, after_us, ..Default::default() }
 }
 
-/// The products of runs that name none. Agreements would only repeat the contract of Alipay's codes.
-/// Like them, WeChat Pay's API v2 is played in the runs of single products.
+/// Returns the products that a seed may pick. Agreements would only repeat the contract of Alipay's
+/// barcodes, so they and WeChat Pay's API v2 run only in single-product tests.
 pub(super) fn drawn_products() -> Vec<&'static Product> {
     let skipped = [&crate::channel::alipay::AGREEMENT, &wechatpay::BARCODE_V2];
     products().filter(|product| !skipped.contains(product)).collect()
@@ -543,16 +543,16 @@ pub(super) fn cny() -> Currency {
     Currency::new(*b"CNY").unwrap()
 }
 
-fn channel(number: u16, own_us: u64, patient: bool, random: &mut Random) -> ChannelConfig {
+fn channel(id: u16, delay_us: u64, no_manual: bool, random: &mut Random) -> ChannelConfig {
     let reversible = random.percent(70);
     ChannelConfig {
-        id: number,
-        name: format!("channel-{number}"),
+        id,
+        name: format!("channel-{id}"),
         idempotent_pay: random.percent(60),
         queryable: random.percent(90) || !reversible,
         reversible,
         fence_on_cancel: random.percent(80),
-        max_msg_life_us: WANDER_US + own_us,
+        max_msg_life_us: MSG_LIFE_US + delay_us,
         reply_timeout_us: 300 * MS,
         reply_grace_us: 0,
         first_query_after_us: 100 * MS,
@@ -564,7 +564,7 @@ fn channel(number: u16, own_us: u64, patient: bool, random: &mut Random) -> Chan
         sharing: false,
         share_after_us: 0,
         in_doubt_alarm_us: 3_600 * SECOND,
-        manual_after_us: if patient { 86_400 * SECOND } else { random.between(300, 1_500) * MS },
+        manual_after_us: if no_manual { 86_400 * SECOND } else { random.between(300, 1_500) * MS },
         in_flight_max: 1_000,
         bulk_in_flight_max: u32::MAX,
         resolver_per_second: 50,
@@ -575,14 +575,14 @@ fn channel(number: u16, own_us: u64, patient: bool, random: &mut Random) -> Chan
     }
 }
 
-/// A product's channel, with the number and the times of `native`.
-fn service(product: &Product, native: &ChannelConfig) -> ChannelConfig {
+/// Returns a product's channel, with the ID and the timeouts of `native`.
+fn adapter(product: &Product, native: &ChannelConfig) -> ChannelConfig {
     let mut channel = native.clone().under_contract(product.kind, &product.contract, String::new());
     // The simulated merchants share the default account.
     channel.rules.needs_own_account = false;
-    channel.rules.reverse_not_before_us /= HASTE;
-    channel.rules.refund_spacing_us /= HASTE;
-    channel.rules.share_spacing_us /= HASTE;
+    channel.rules.reverse_not_before_us /= SPEEDUP;
+    channel.rules.refund_spacing_us /= SPEEDUP;
+    channel.rules.share_spacing_us /= SPEEDUP;
     if product.wallet.is_some() {
         channel.reply_grace_us = 2 * channel.reply_timeout_us;
         channel.reply_timeout_us += channel.reply_grace_us;
@@ -591,14 +591,14 @@ fn service(product: &Product, native: &ChannelConfig) -> ChannelConfig {
     channel
 }
 
-/// A card channel with one of the contracts that hosts have. Refund requests need operators.
-fn host(
+/// Returns a card channel with a random acquirer contract. Refund requests need operators.
+fn acquirer(
     channel: &ChannelConfig,
-    (shards, patient): (u16, bool),
+    (shards, no_manual): (u16, bool),
     random: &mut Random,
 ) -> ChannelConfig {
     let refunds =
-        if patient || random.percent(50) { CardRefunds::Advice } else { CardRefunds::Request };
+        if no_manual || random.percent(50) { CardRefunds::Advice } else { CardRefunds::Request };
     let range = TraceRange::new(500_000, 599_999).unwrap();
     let cards = CardConfig {
         shards,

@@ -1,4 +1,4 @@
-//! One site: its disk, which outlives everything, and its process, if one runs.
+//! A simulated site: its disk, which survives restarts, and its process, if one runs.
 
 use std::cell::{Cell, RefCell};
 use std::ops::ControlFlow;
@@ -11,9 +11,9 @@ use history::{History, MemoryHistory};
 use storage::disk::Tear;
 use storage::{Closed, Frame, FrameKind, LogError, Notify, SimDisk, WholeLog};
 
-use super::disk::{Pace, TimedDisk};
-use super::random::Random;
+use super::disk::{DiskSpeed, TimedDisk};
 use super::setup::{Flaw, MS, SECOND, START_WALL, Setup};
+use super::trace::Random;
 use crate::engine::Now;
 use crate::engine::mutation::Mutation;
 use crate::metrics::Metrics;
@@ -27,7 +27,7 @@ use crate::worker::parking::Lookups;
 use crate::worker::snapshot::Snapshots;
 use crate::worker::{Recovering, Report, Shared, Worker};
 
-/// Longest microseconds of a write on a sound disk.
+/// The maximum duration of a write on a healthy disk.
 const WRITE_US: u64 = 700;
 
 /// A running process.
@@ -35,24 +35,24 @@ pub(super) struct Process {
     pub(super) worker: Worker<TimedDisk>,
     pub(super) shared: Arc<Shared>,
     started_us: u64,
-    /// How far its wall clock was off when it started, and how far its host's is: as the
-    /// carried clock does, it moves there by a tenth of the time.
+    /// The error of the process's wall clock at its start, and that of the host's clock. Like
+    /// `SlewedClock`, it approaches the host's by a tenth of the elapsed time.
     pub(super) skews_us: (u64, u64),
-    /// The turn that is planned, and whether what arrives may bring it forward.
+    /// The time and event ID of the next turn. `listens` decides which input brings it forward.
     pub(super) next_turn: (u64, u64),
     pub(super) listens: Listen,
     /// The process is paused until this time.
     pub(super) paused_until_us: u64,
     /// Requests to channels that wait for a lease.
     pub(super) held: LeaseGate,
-    /// Per shard: how far the checker has followed.
-    pub(super) followed: Vec<u64>,
-    /// Work beside the log is planned.
-    pub(super) works: bool,
+    /// For each shard, the last applied index that the checker has checked.
+    pub(super) checked: Vec<u64>,
+    /// Whether a background job is scheduled.
+    pub(super) job_scheduled: bool,
 }
 
 impl Process {
-    /// The process's clocks at a moment of true time.
+    /// Returns the process's clocks at the true time `now_us`.
     pub(super) fn clocks(&self, now_us: u64) -> Now {
         let mono_us = now_us - self.started_us;
         let (from_us, to_us) = self.skews_us;
@@ -60,17 +60,17 @@ impl Process {
         Now { mono_us: mono_us + SECOND, wall_us: START_WALL + now_us + skew_us }
     }
 
-    /// Whether work beside the log waits that is not planned yet.
+    /// Whether a background job is waiting and not scheduled yet. Marks it as scheduled.
     pub(super) fn has_work(&mut self) -> bool {
-        let Worker { checkpoints, snapshots, archiver, looks, .. } = &mut self.worker;
-        let waits = checkpoints.as_mut().is_some_and(|it| it.jobs().waits())
-            || looks.as_mut().is_some_and(|it| it.jobs().waits())
-            || snapshots.as_mut().is_some_and(|it| it.jobs().waits())
-            || archiver.as_mut().is_some_and(|it| it.jobs().waits());
-        waits && !std::mem::replace(&mut self.works, true)
+        let Worker { checkpoints, snapshots, archiver, lookups, .. } = &mut self.worker;
+        let waits = checkpoints.as_mut().is_some_and(|it| it.jobs().has_waiting())
+            || lookups.as_mut().is_some_and(|it| it.jobs().has_waiting())
+            || snapshots.as_mut().is_some_and(|it| it.jobs().has_waiting())
+            || archiver.as_mut().is_some_and(|it| it.jobs().has_waiting());
+        waits && !std::mem::replace(&mut self.job_scheduled, true)
     }
 
-    /// Hands items to the worker; `false` when its inbox is full.
+    /// Queues items for the worker. Returns `false` if its inbox is full.
     pub(super) fn push(&self, now_us: u64, items: impl IntoIterator<Item = (u16, Item)>) -> bool {
         let mut batch = self.shared.exchange.batch();
         batch.opened_us = self.clocks(now_us).mono_us;
@@ -79,46 +79,45 @@ impl Process {
     }
 }
 
-/// A site.
 pub(super) struct Site {
-    pub(super) number: u8,
+    pub(super) id: u8,
     pub(super) disk: SimDisk,
     pub(super) history: Arc<dyn History>,
-    pub(super) pace: Rc<RefCell<Pace>>,
+    pub(super) speed: Rc<RefCell<DiskSpeed>>,
     /// When the disk's write in flight completes.
     pub(super) disk_due_us: Rc<Cell<Option<u64>>>,
-    /// Counts the processes it had.
-    pub(super) life: u32,
+    /// The number of starts so far, which identifies the current process.
+    pub(super) boot_id: u32,
     pub(super) process: Option<Process>,
     installed: u64,
-    recalled: u64,
-    refused_parts: u64,
-    /// Shards that it started without the whole history of.
+    lookups: u64,
+    rejected_parts: u64,
+    /// The number of shards whose history had a gap at a start.
     pub(super) gaps: usize,
 }
 
 impl Site {
-    pub(super) fn new(number: u8, setup: &Setup, random: &mut Random) -> Self {
+    pub(super) fn new(id: u8, setup: &Setup, random: &mut Random) -> Self {
         let lies = matches!(setup.flaw, Some(Flaw::SkipSync | Flaw::SkipSyncStartAgain));
         let lie_us = if lies { 300 * MS } else { 0 };
-        let pace = Pace { random: Random::new(random.next()), write_us: WRITE_US, lie_us };
+        let speed = DiskSpeed { random: Random::new(random.next()), write_us: WRITE_US, lie_us };
         Self {
-            number,
+            id,
             disk: SimDisk::new(random.next(), setup.log().segment_bytes),
             history: Arc::new(MemoryHistory::default()),
-            pace: Rc::new(RefCell::new(pace)),
+            speed: Rc::new(RefCell::new(speed)),
             disk_due_us: Rc::default(),
-            life: 0,
+            boot_id: 0,
             process: None,
             installed: 0,
-            recalled: 0,
-            refused_parts: 0,
+            lookups: 0,
+            rejected_parts: 0,
             gaps: 0,
         }
     }
 
     pub(super) fn slow_down(&self, times: u64) {
-        self.pace.borrow_mut().write_us = WRITE_US * times;
+        self.speed.borrow_mut().write_us = WRITE_US * times;
     }
 
     /// Starts a process from the disk's contents, which must always be valid. Returns `false` if
@@ -127,17 +126,17 @@ impl Site {
         let disk = TimedDisk::new(
             self.disk.clone(),
             Rc::clone(clock),
-            Rc::clone(&self.pace),
+            Rc::clone(&self.speed),
             Rc::clone(&self.disk_due_us),
         );
-        let settings = setup.worker(self.number);
+        let settings = setup.worker(self.id);
         let closed = match Closed::with_disk(disk, setup.log()) {
             Ok(closed) => closed,
             Err(LogError::Poisoned(_) | LogError::Disk(_)) => return false,
-            Err(error) => panic!("site {} refuses its log: {error}", self.number),
+            Err(error) => panic!("site {} refuses its log: {error}", self.id),
         };
         let mut recovering = Recovering::new(&settings, closed.checkpoints().as_ref()).unwrap();
-        recovering.break_rule(setup.rule());
+        recovering.set_mutation(setup.rule());
         let forget = setup.flaw == Some(Flaw::ForgetVote);
         let mut replay = |frame: Frame<'_>| {
             let state = HardState::decode(frame.payload);
@@ -153,13 +152,13 @@ impl Site {
         let (log, recovery) = match closed.open(&mut replay) {
             Ok(opened) => opened,
             Err(LogError::Poisoned(_) | LogError::Disk(_)) => return false,
-            Err(error) => panic!("site {} refuses its log: {error}", self.number),
+            Err(error) => panic!("site {} refuses its log: {error}", self.id),
         };
-        let shared = Arc::new(shared(self.number, setup));
+        let shared = Arc::new(shared(self.id, setup));
         shared.log_is_empty.store(recovery.frames == 0, Ordering::Relaxed);
         let history = Arc::clone(&self.history);
         if let Err(error) = recovering.check(&recovery.shards) {
-            panic!("site {} refuses its log: {error}", self.number);
+            panic!("site {} refuses its log: {error}", self.id);
         }
         let (mut shards, last) = recovering.finish(&history);
         self.gaps += shards.iter().filter(|shard| shard.gap.is_some()).count();
@@ -171,38 +170,39 @@ impl Site {
         }
         let metrics = &shared.metrics;
         let checkpoints =
-            Checkpointer::here(&log, &history, metrics, last, settings.checkpoint_bytes);
-        let hasty = setup.flaw == Some(Flaw::HastyState);
+            Checkpointer::inline(&log, &history, metrics, last, settings.checkpoint_bytes);
+        let early_install = setup.flaw == Some(Flaw::EarlyInstall);
         let (cluster_view, engines) = (&shared.cluster_view, &settings.engines);
-        let snapshots = Snapshots::here(&log, cluster_view, metrics, engines, &history, hasty);
-        let archiver = settings.archive_bytes.map(Archiver::here);
-        let mut worker = Worker::over(shards, log, None, Arc::clone(&shared), settings);
+        let snapshots =
+            Snapshots::inline(&log, cluster_view, metrics, engines, &history, early_install);
+        let archiver = settings.archive_bytes.map(Archiver::inline);
+        let mut worker = Worker::from_parts(shards, log, None, Arc::clone(&shared), settings);
         worker.archiver = archiver;
         // As on a CPU without SHA instructions. The other sites must get the same chains.
-        worker.chains = (self.number == 1).then(Default::default);
-        worker.looks = Some(Lookups::here(&history));
-        if !setup.is_ordinary && (u32::from(self.number) + self.life) % 2 == 1 {
+        worker.chains = (self.id == 1).then(Default::default);
+        worker.lookups = Some(Lookups::inline(&history));
+        if !setup.is_ordinary && (u32::from(self.id) + self.boot_id) % 2 == 1 {
             // As under load: new input waits for the next proposal, if one is prepared.
             worker.proposals.busy_bytes = 0;
         }
-        if !setup.is_ordinary && (u32::from(self.number) + self.life) % 3 != 1 {
+        if !setup.is_ordinary && (u32::from(self.id) + self.boot_id) % 3 != 1 {
             worker.rounds.busy_bytes = 0;
         }
         (worker.checkpoints, worker.snapshots) = (Some(checkpoints), Some(snapshots));
         let now_us = clock.get();
-        self.life += 1;
+        self.boot_id += 1;
         self.process = Some(Process {
             worker,
             shared,
             started_us: now_us,
-            // Another one for each start, within the same bounds.
+            // The host's skew differs at each start, within the same bounds.
             skews_us: (skew_us, skew_us.wrapping_mul(7_919) % (setup.skew_us + 1)),
             next_turn: (u64::MAX, 0),
             listens: Listen::All,
             paused_until_us: 0,
             held: LeaseGate::default(),
-            followed: vec![0; usize::from(setup.shards)],
-            works: false,
+            checked: vec![0; usize::from(setup.shards)],
+            job_scheduled: false,
         });
         true
     }
@@ -211,7 +211,7 @@ impl Site {
     pub(super) fn force_quorum(&mut self, setup: &Setup) {
         let closed = Closed::with_disk(self.disk.clone(), setup.log()).unwrap();
         let checkpoints = closed.checkpoints();
-        let mut read = Recovering::new(&setup.worker(self.number), checkpoints.as_ref()).unwrap();
+        let mut read = Recovering::new(&setup.worker(self.id), checkpoints.as_ref()).unwrap();
         let (mut log, _) = closed.open_judged(&mut read).unwrap();
         for (shard, replica) in (0..).zip(read.into_replicas()) {
             for append in replica.force_alone(START_WALL, []).unwrap() {
@@ -228,10 +228,10 @@ impl Site {
     /// Runs one waiting background job: an archive's, a lookup's, a checkpoint's or a snapshot's.
     pub(super) fn work(&mut self, first_checkpoints: bool) {
         let Some(process) = &mut self.process else { return };
-        process.works = false;
-        let Worker { checkpoints, snapshots, archiver, looks, .. } = &mut process.worker;
+        process.job_scheduled = false;
+        let Worker { checkpoints, snapshots, archiver, lookups, .. } = &mut process.worker;
         if archiver.as_mut().is_some_and(|archiver| archiver.jobs().work())
-            || looks.as_mut().is_some_and(|looks| looks.jobs().work())
+            || lookups.as_mut().is_some_and(|lookups| lookups.jobs().work())
         {
             return;
         }
@@ -245,35 +245,35 @@ impl Site {
         }
     }
 
-    /// Whether its log and its archives are all that it ever wrote.
+    /// Whether the log and its archives together hold everything that the site ever wrote.
     pub(super) fn has_whole_log(&self) -> bool {
         let mut log = WholeLog::over(self.disk.clone(), self.disk.clone()).expect("a log");
         let read = log.read(1..=u64::MAX, &mut |_| ControlFlow::Continue(()));
         read.expect("a sound log").gaps.is_empty()
     }
 
-    /// Snapshots that its processes installed.
+    /// Returns how many snapshots the site has installed, across restarts.
     pub(super) fn installed(&self) -> u64 {
         let runs = self.process.as_ref();
         self.installed + runs.map_or(0, |it| it.shared.metrics.snapshots_installed.value())
     }
 
-    /// How often its processes looked for payments that had perhaps left memory.
-    pub(super) fn recalled(&self) -> u64 {
+    /// Returns how many history lookups the site has made, across restarts.
+    pub(super) fn lookups(&self) -> u64 {
         let runs = self.process.as_ref();
-        self.recalled + runs.map_or(0, |it| it.shared.metrics.history_reads.value())
+        self.lookups + runs.map_or(0, |it| it.shared.metrics.history_reads.value())
     }
 
-    /// Split blocks of its processes that consensus refused.
-    pub(super) fn refused_parts(&self) -> u64 {
+    /// Returns how many of the site's split blocks Raft has rejected, across restarts.
+    pub(super) fn rejected_parts(&self) -> u64 {
         let shards = self.process.iter().flat_map(|it| &it.worker.shards);
-        self.refused_parts + shards.map(|shard| shard.rig.refused_parts).sum::<u64>()
+        self.rejected_parts + shards.map(|shard| shard.rig.rejected_parts).sum::<u64>()
     }
 
     /// Ends the process and cuts the power, which loses data that was not durable.
     pub(super) fn crash(&mut self, tear: Tear) {
-        (self.installed, self.recalled) = (self.installed(), self.recalled());
-        self.refused_parts = self.refused_parts();
+        (self.installed, self.lookups) = (self.installed(), self.lookups());
+        self.rejected_parts = self.rejected_parts();
         self.process = None;
         self.disk_due_us.set(None);
         self.disk.crash(tear);

@@ -1,4 +1,4 @@
-//! Seeds that must hold.
+//! Runs the cluster simulation with many seeds. All invariants must hold for each.
 
 use std::time::Instant;
 
@@ -22,7 +22,7 @@ mod reach;
 mod search;
 mod stalls;
 
-/// Seeds of a full run, by number of sites.
+/// The number of seeds in a full run of each test.
 const SEEDS_OF_THREE: u64 = 1_000;
 const SEEDS_OF_FIVE: u64 = 460;
 const SEEDS_FAR_APART: u64 = 60;
@@ -33,10 +33,10 @@ const SEEDS_OF_FORWARDING: u64 = 100;
 const SEEDS_OF_CAPTURES: u64 = 40;
 const SEEDS_OF_SHARES: u64 = 30;
 const SEEDS_OF_PRODUCT: u64 = 12;
-/// Seeds of each test without `SIM_SEEDS`.
+/// The number of seeds of each test if `SIM_SEEDS` is not set.
 const SEEDS_BY_DEFAULT: u64 = 2;
 
-/// The number of seeds to run: `SIM_SEEDS` is an upper bound, or `all`.
+/// Returns the number of seeds to run: `SIM_SEEDS` is an upper bound, or `all`.
 fn bounded(full: u64) -> u64 {
     match std::env::var("SIM_SEEDS").as_deref() {
         Ok("all") => full,
@@ -56,23 +56,23 @@ fn hold(name: &str, shape: Shape, count: u64) {
     let (sites, shape) = (shape.sites, shape.varied());
     let seeds = env_number("SIM_SEED").map_or(0..bounded(count), |seed| seed..seed + 1);
     let (started, mut ran) = (Instant::now(), 0);
-    let (mut crashes, mut terms, mut answers, mut virtual_us) = (0, 0, 0, 0);
+    let (mut crashes, mut terms, mut responses, mut virtual_us) = (0, 0, 0, 0);
     let (mut installed, mut raised, mut recalled, mut gaps) = (0, 0, 0, 0);
-    let (mut refused_parts, mut products, mut killed_in) = (0, 0_u64, 0_u8);
+    let (mut rejected_parts, mut products, mut killed_in) = (0, 0_u64, 0_u8);
     let mut throttled = 0;
     for seed in seeds {
         match outcome(seed, shape.for_seed(seed)) {
             Ok(summary) => {
                 crashes += summary.crashes;
                 terms += summary.terms;
-                answers += summary.answers;
+                responses += summary.responses;
                 virtual_us += summary.virtual_us;
                 installed += summary.installed;
                 raised += summary.raised;
-                recalled += summary.recalled;
+                recalled += summary.lookups;
                 gaps += summary.gaps;
                 throttled += summary.throttled;
-                refused_parts += summary.refused_parts;
+                rejected_parts += summary.rejected_parts;
                 products |= summary.products;
                 killed_in |= summary.killed_in;
             }
@@ -85,9 +85,9 @@ fn hold(name: &str, shape: Shape, count: u64) {
     }
     println!(
         "{ran} seeds of {sites} sites in {:.1} s: {} s simulated, {crashes} crashes, \
-         {terms} terms, {answers} answers, {installed} states sent, {raised} levels raised, \
+         {terms} terms, {responses} answers, {installed} states sent, {raised} levels raised, \
          {recalled} looks for payments, {gaps} histories copied, \
-         {refused_parts} split blocks refused, {throttled} throttled, products {products:b}",
+         {rejected_parts} split blocks refused, {throttled} throttled, products {products:b}",
         started.elapsed().as_secs_f64(),
         virtual_us / 1_000_000,
     );
@@ -97,7 +97,7 @@ fn hold(name: &str, shape: Shape, count: u64) {
     assert!(gaps > 0 || ran < 200, "no site ever lost its history");
     assert!(raised > 0 || shape.level.is_some() || ran < 200, "no level ever rose under way");
     let is_fixed = shape.authorises || shape.shares;
-    assert!(refused_parts > 0 || is_fixed || ran < 200, "no split block was ever refused");
+    assert!(rejected_parts > 0 || is_fixed || ran < 200, "no split block was ever refused");
     let missed = !killed_in & if shape.authorises { 0b1111 } else { 0b11_0000 };
     assert!(missed == 0 || !is_fixed || ran < 30, "no leader was killed in the states {missed:b}");
     let played = products.count_ones() as usize;
@@ -115,7 +115,7 @@ fn five_sites_hold_under_every_seed() {
     hold("five_sites_hold_under_every_seed", Shape::of(5), SEEDS_OF_FIVE);
 }
 
-/// 60 ms apart, with the time-outs that the configuration makes of that.
+/// The sites are 60 ms apart, with the timeouts that the configuration derives from that.
 #[test]
 fn sites_far_apart_hold_under_every_seed() {
     let shape = Shape::of(3).apart(60 * MS);
@@ -183,14 +183,13 @@ fn sites_far_apart_keep_their_leaders_and_their_lease() {
             assert!(far.terms <= near.terms, "seed {seed}: {} {}", near.terms, far.terms);
         }
     }
-    // The time-outs for nearby sites would not achieve that.
-    let unaware = Shape { far_us: 30 * MS, ..Shape::of(3) };
+    // The timeouts for nearby sites would not achieve that.
+    let unaware = Shape { one_way_us: 30 * MS, ..Shape::of(3) };
     let held_back: u64 = (0..8).map(|seed| calm(seed, unaware).held_back).sum();
     assert!(held_back > 0);
 }
 
-/// A disk that hangs, again and again, without a word: its site loses its shards and does
-/// not get them back meanwhile.
+/// The disk hangs repeatedly, without reporting an error.
 #[test]
 fn a_site_whose_disk_hangs_does_not_get_its_shards_back() {
     let mut elected = 0;

@@ -1,15 +1,15 @@
-//! No site applies a record whose time is before a watermark that it has had.
+//! Tests that no site applies a record whose time is before one of its earlier watermarks.
 
-use super::hand::{ALL, Sites, round};
 use super::level::NEW;
-use super::random::Random;
+use super::manual::{ALL, Sites, round};
 use super::setup::{MS, SECOND, START_WALL};
+use super::trace::Random;
 use crate::engine::record::Records;
 use crate::queues::cluster_view::Traffic;
 use crate::worker::watermark::SKEW_MAX_MS;
 
 const EVERYONE: [usize; 3] = [0, 1, 2];
-/// Blocks are stamped, but do not commit.
+/// All traffic except blocks, so that blocks get timestamps but do not commit.
 const NO_BLOCKS: [Traffic; 2] = [Traffic::Urgent, Traffic::Snapshots];
 
 struct Watched {
@@ -59,7 +59,7 @@ impl Watched {
         self.watermarks_ms[site] = worker.watermark.ms(&worker.shards, None);
     }
 
-    /// Behind a clock without skew.
+    /// Returns how far a site's watermark is behind the true time.
     fn lag_ms(&self, site: usize) -> u64 {
         ((START_WALL + self.sites.clock.get()) / MS).saturating_sub(self.watermarks_ms[site])
     }
@@ -77,7 +77,7 @@ fn a_single_site_waits_for_the_blocks_that_it_has_stamped() {
 }
 
 #[test]
-fn it_holds_with_skewed_clocks_through_stalls_partitions_and_transfers() {
+fn watermarks_hold_with_skewed_clocks_through_stalls_partitions_and_transfers() {
     for seed in 0..4 {
         let mut random = Random::new(seed);
         let mut watched = Watched::new(&EVERYONE.map(|_| random.below(SKEW_MAX_MS * MS)));
@@ -103,7 +103,7 @@ fn it_holds_with_skewed_clocks_through_stalls_partitions_and_transfers() {
 }
 
 #[test]
-fn it_stops_at_a_site_that_is_cut_off_and_advances_at_the_others() {
+fn the_watermark_stops_only_at_a_site_that_is_cut_off() {
     let mut watched = Watched::new(&[0; 3]);
     watched.run(&[&EVERYONE], &ALL, SECOND);
     watched.run(&[&[0], &[1, 2]], &ALL, 8 * SECOND);

@@ -1,25 +1,24 @@
-//! Snapshot transfer, for a follower whose log ends before the leader's begins because it was away
-//! for long or has just been added.
+//! Snapshot transfer, for a follower whose log ends before the leader's begins because it was
+//! unreachable for long or has just been added.
 //!
 //! The leader sends its newest checkpoint in bounded chunks on a separate stream at the lowest
 //! priority, so that it delays neither blocks nor other sites. A thread at the receiver writes the
 //! chunks to a checkpoint file and builds the engine from them. When the file is durable, the
-//! worker tells the consensus library, the log restarts at the snapshot, and the new engine
-//! replaces the old one.
+//! worker informs Raft, the log restarts at the snapshot, and the new engine replaces the old one.
 //!
 //! | file | what |
 //! |---|---|
 //! | `packet` | the wire format |
 //! | `sender`, `receiver` | both ends |
-//! | `repair` | settled payments alone, for a site that has lost them |
+//! | `repair` | copies only final payments, for a site that has lost them |
 //! | `retry` | when a chunk counts as lost |
-//! | `handling` | the thread's jobs: files and engines |
+//! | `runner` | the thread's jobs: files and engines |
 
-mod handling;
 mod packet;
 mod receiver;
 mod repair;
 mod retry;
+mod runner;
 mod sender;
 #[cfg(test)]
 mod tests;
@@ -35,66 +34,66 @@ use tracing::info;
 
 use super::WorkerError;
 use super::checkpoint::Checkpointer;
-use super::jobs::{JobQueue, NotTaken};
+use super::jobs::{JobQueue, SubmitError};
 use super::shard::Shard;
 use crate::engine::{EngineConfig, Now};
 use crate::metrics::Metrics;
 use crate::queues::cluster_view::ClusterView;
 use crate::queues::exchange::Exchange;
-use handling::{Done, Handling, Job, Which};
 use packet::{Body, SnapshotPacket, Unreadable};
 pub(super) use packet::{Capabilities, is_snapshot};
-use receiver::{Arrived, Receiver};
+use receiver::{Received, Receiver};
 use repair::{Repair, can_fill};
+use runner::{Done, Job, SnapshotJobs, TransferId};
 use sender::Sender;
 #[cfg(test)]
 pub(super) use tests::chunk_position;
 
-/// Jobs that may wait for the thread: 256 KiB each at most.
-const ORDERS_MAX: usize = 32;
-/// Shards that may wait for their turn to be sent to a site.
+/// The maximum number of queued jobs. Each holds at most 256 KiB.
+const JOBS_MAX: usize = 32;
+/// The maximum number of snapshots that may be queued for one site.
 const QUEUED_PER_SITE: usize = 4096;
 
 /// The job queue, the routes to the other sites, and the metrics.
 pub(super) struct SnapshotIo<F: Files> {
-    jobs: JobQueue<Handling<F>>,
-    /// Jobs that must not be dropped and wait for room in the queue. They are few and small.
-    owed: VecDeque<Job>,
+    jobs: JobQueue<SnapshotJobs<F>>,
+    /// Jobs that must not be dropped and wait for space in the queue. They are few and small.
+    backlog: VecDeque<Job>,
     cluster_view: Arc<ClusterView>,
     metrics: Arc<Metrics>,
-    /// The first transfer number. Earlier runs of the process used lower ones.
+    /// The first transfer ID. Earlier runs of the process used lower ones.
     first_id: u64,
 }
 
 impl<F: Files> SnapshotIo<F> {
-    /// Submits a job; `false` if the queue is full.
-    fn order(&mut self, order: Job) -> bool {
-        self.owed.is_empty() && self.jobs.offer(order).is_ok()
+    /// Submits a job. Returns `false` if the queue is full.
+    fn try_submit(&mut self, job: Job) -> bool {
+        self.backlog.is_empty() && self.jobs.submit(job).is_ok()
     }
 
-    /// Submits a job, or keeps it until the queue has room.
-    fn must(&mut self, order: Job) {
-        self.owed.push_back(order);
-        self.pay();
+    /// Submits a job, or keeps it until the queue has space.
+    fn submit(&mut self, job: Job) {
+        self.backlog.push_back(job);
+        self.flush();
     }
 
-    fn pay(&mut self) {
-        while let Some(order) = self.owed.pop_front() {
-            if let Err(NotTaken::Full(order)) = self.jobs.offer(order) {
-                return self.owed.push_front(order);
+    fn flush(&mut self) {
+        while let Some(job) = self.backlog.pop_front() {
+            if let Err(SubmitError::Full(job)) = self.jobs.submit(job) {
+                return self.backlog.push_front(job);
             }
         }
     }
 
     /// Sends a packet. The transfer resends lost packets.
-    fn post(&self, site: u8, packet: &SnapshotPacket) {
+    fn send(&self, site: u8, packet: &SnapshotPacket) {
         if let Some(route) = self.cluster_view.route(site) {
             route.offer_snapshot(packet.encode());
         }
     }
 }
 
-/// Snapshots of one worker, both ways.
+/// A worker's outgoing and incoming snapshot transfers.
 pub(super) struct Snapshots<F: Files = DirFiles> {
     io: SnapshotIo<F>,
     sender: Sender,
@@ -117,24 +116,24 @@ impl Snapshots {
         engines: &[EngineConfig],
         history: &Arc<dyn History>,
     ) -> std::io::Result<Self> {
-        let handling = Handling::new(log.checkpoints(), engines.to_vec(), history);
-        let jobs = JobQueue::thread("states", handling, ORDERS_MAX, exchange)?;
-        Ok(Self::over(jobs, cluster_view, metrics, history))
+        let runner = SnapshotJobs::new(log.checkpoints(), engines.to_vec(), history);
+        let jobs = JobQueue::thread("states", runner, JOBS_MAX, exchange)?;
+        Ok(Self::with_jobs(jobs, cluster_view, metrics, history))
     }
 }
 
 impl<F: Files> Snapshots<F> {
-    fn over(
-        jobs: JobQueue<Handling<F>>,
+    fn with_jobs(
+        jobs: JobQueue<SnapshotJobs<F>>,
         cluster_view: &Arc<ClusterView>,
         metrics: &Arc<Metrics>,
         history: &Arc<dyn History>,
     ) -> Self {
         let sites = cluster_view.sites();
-        let (cluster_view, metrics, owed) =
+        let (cluster_view, metrics, backlog) =
             (Arc::clone(cluster_view), Arc::clone(metrics), VecDeque::new());
         Self {
-            io: SnapshotIo { jobs, owed, cluster_view, metrics, first_id: 0 },
+            io: SnapshotIo { jobs, backlog, cluster_view, metrics, first_id: 0 },
             sender: Sender::new(sites),
             receiver: Receiver::new(sites),
             repair: Repair::new(history),
@@ -142,25 +141,25 @@ impl<F: Files> Snapshots<F> {
         }
     }
 
-    /// Snapshots without a thread: the test harness runs the jobs. With `hasty`, a snapshot is
+    /// Starts without a thread: the test harness runs the jobs. With `early_install`, a snapshot is
     /// reported as durable before it is.
     #[cfg(test)]
-    pub(super) fn here<D: Disk<Files = F>>(
+    pub(super) fn inline<D: Disk<Files = F>>(
         log: &Log<D>,
         cluster_view: &Arc<ClusterView>,
         metrics: &Arc<Metrics>,
         engines: &[EngineConfig],
         history: &Arc<dyn History>,
-        hasty: bool,
+        early_install: bool,
     ) -> Self {
-        let mut handling = Handling::new(log.checkpoints(), engines.to_vec(), history);
-        handling.hasty = hasty;
-        Self::over(JobQueue::here(handling, ORDERS_MAX), cluster_view, metrics, history)
+        let mut runner = SnapshotJobs::new(log.checkpoints(), engines.to_vec(), history);
+        runner.early_install = early_install;
+        Self::with_jobs(JobQueue::inline(runner, JOBS_MAX), cluster_view, metrics, history)
     }
 
     /// The job queue, for the test harness.
     #[cfg(test)]
-    pub(super) fn jobs(&mut self) -> &mut JobQueue<Handling<F>> {
+    pub(super) fn jobs(&mut self) -> &mut JobQueue<SnapshotJobs<F>> {
         &mut self.io.jobs
     }
 
@@ -170,13 +169,13 @@ impl<F: Files> Snapshots<F> {
     }
 
     /// Queues snapshots for the shard's followers that need one.
-    pub(super) fn wanted(&mut self, at: usize, shard: &mut Shard) {
-        for sending in std::mem::take(&mut shard.wants.sendings) {
-            self.sender.wanted(at, sending, shard);
+    pub(super) fn enqueue(&mut self, at: usize, shard: &mut Shard) {
+        for sending in std::mem::take(&mut shard.raft_out.sendings) {
+            self.sender.enqueue(at, sending, shard);
         }
     }
 
-    /// Takes a received packet. Returns the other site's announcement, if the packet is one.
+    /// Queues a received packet, or returns its `Capabilities` if it announces those.
     ///
     /// # Errors
     /// [`Unreadable`].
@@ -186,7 +185,7 @@ impl<F: Files> Snapshots<F> {
         packet: &Bytes,
     ) -> Result<Option<Capabilities>, Unreadable> {
         match SnapshotPacket::decode(packet)? {
-            SnapshotPacket { body: Body::Capabilities(able), .. } => return Ok(Some(able)),
+            SnapshotPacket { body: Body::Capabilities(caps), .. } => return Ok(Some(caps)),
             packet => self.packets.push_back((from, packet)),
         }
         Ok(None)
@@ -206,8 +205,8 @@ impl<F: Files> Snapshots<F> {
         if self.io.first_id == 0 {
             self.io.first_id = now.wall_us;
         }
-        self.io.pay();
-        self.unpack(shards, space, checkpoints, now.mono_us);
+        self.io.flush();
+        self.handle_packets(shards, space, checkpoints, now.mono_us);
         while let Some(done) = self.io.jobs.take() {
             if let Some(arrived) = self.take_done(done, shards, now.mono_us) {
                 self.install(arrived, shards, checkpoints, now)?;
@@ -222,12 +221,12 @@ impl<F: Files> Snapshots<F> {
         // A long transfer must not pin new payments in memory. A retry sends only the rest.
         let sent = self.sender.held(now.mono_us);
         let sent = sent.filter(|at| !shards[*at].engine.has_many_unstored());
-        // An incoming snapshot has newer settled payments than a local checkpoint would write.
+        // An incoming snapshot has newer final payments than a local checkpoint would write.
         checkpoints.hold(sent.chain(self.receiver.held()));
         Ok(())
     }
 
-    fn unpack<D: Disk>(
+    fn handle_packets<D: Disk>(
         &mut self,
         shards: &mut [Shard],
         space: Space,
@@ -236,48 +235,56 @@ impl<F: Files> Snapshots<F> {
     ) {
         let io = &mut self.io;
         for (site, SnapshotPacket { shard, id, body }) in self.packets.drain(..) {
-            let (which, at) = (Which { site, id }, usize::from(shard));
+            let (transfer, at) = (TransferId { site, id }, usize::from(shard));
             match body {
                 // Ignored while the shard's own checkpoint is being written. The sender repeats it.
-                Body::Begin { .. } if checkpoints.writes(at) => checkpoints.hurry_for_snapshot(),
+                Body::Begin { .. } if checkpoints.is_writing(at) => {
+                    checkpoints.hurry_for_snapshot()
+                }
                 Body::Begin { term, base, bytes } => {
                     let index = checkpoints.last(at).index;
-                    let since = shards.get(at).map_or(0, |it| self.repair.whole_until(it, index));
-                    let (what, here) = ((term, base, bytes), (space == Space::Ok, since));
-                    self.receiver.begin(which, shard, what, shards, here, io, now_us);
+                    let since =
+                        shards.get(at).map_or(0, |it| self.repair.complete_until(it, index));
+                    let (header, local) = ((term, base, bytes), (space == Space::Ok, since));
+                    self.receiver.begin(transfer, shard, header, shards, local, io, now_us);
                 }
-                Body::Chunk { number, bytes } => {
-                    self.receiver.chunk(which, shard, (number, bytes), io, now_us);
+                Body::Chunk { seq, bytes } => {
+                    self.receiver.chunk(transfer, shard, (seq, bytes), io, now_us);
                 }
-                Body::Taken { chunks, since } => self.sender.taken(which, chunks, since, now_us),
+                Body::Ack { chunks, since } => self.sender.on_ack(transfer, chunks, since, now_us),
                 Body::Want { gap, from } => {
                     if shards.get_mut(at).is_some_and(|shard| can_fill(gap, shard, checkpoints)) {
-                        io.order(Job::ReadRows { to: which, shard, since: gap.since, from });
+                        io.try_submit(Job::ReadRows {
+                            to: transfer,
+                            shard,
+                            since: gap.since,
+                            from,
+                        });
                     }
                 }
                 Body::Rows { from, next, chunk } => {
-                    self.repair.came(which, (from, next), chunk, io)
+                    self.repair.on_rows(transfer, (from, next), chunk, io)
                 }
-                Body::Refused => self.sender.refused(which, shards, io, now_us),
+                Body::Rejected => self.sender.on_rejected(transfer, shards, io, now_us),
                 // Handled in `receive`.
                 Body::Capabilities(_) => {}
             }
         }
     }
 
-    fn take_done(&mut self, done: Done, shards: &mut [Shard], now_us: u64) -> Option<Arrived> {
+    fn take_done(&mut self, done: Done, shards: &mut [Shard], now_us: u64) -> Option<Received> {
         let io = &mut self.io;
         match done {
             Done::Chunk { to, chunk } => self.sender.chunk(to, chunk, io, now_us),
-            Done::NotRead { to, why } => self.sender.not_read(to, &why, shards, io),
-            Done::Taken { from } => self.receiver.taken(from, io),
-            Done::NotTaken { from, why } => self.receiver.give_up(from, &why, io),
+            Done::ReadFailed { to, why } => self.sender.on_read_failed(to, &why, shards, io),
+            Done::Stored { from } => self.receiver.on_stored(from, io),
+            Done::StoreFailed { from, why } => self.receiver.give_up(from, &why, io),
             Done::Dropped { from } => self.receiver.ended(from),
             Done::RowsRead { to, shard, from, read: Ok((chunk, next)) } => {
                 let body = Body::Rows { from, next, chunk };
-                io.post(to.site, &SnapshotPacket { shard, id: to.id, body });
+                io.send(to.site, &SnapshotPacket { shard, id: to.id, body });
             }
-            Done::RowsRead { shard, read: Err(error), .. } => repair::failed(shard, &error),
+            Done::RowsRead { shard, read: Err(error), .. } => repair::log_failure(shard, &error),
             Done::RowsWritten { id, rows } => self.repair.written(id, rows, io, now_us),
             Done::Received { from, engine, bytes } => {
                 return self.receiver.received(from, (engine, bytes), io);
@@ -288,22 +295,22 @@ impl<F: Files> Snapshots<F> {
 
     fn install<D: Disk<Files = F>>(
         &mut self,
-        arrived: Arrived,
+        arrived: Received,
         shards: &mut [Shard],
         checkpoints: &mut Checkpointer<D>,
         now: Now,
     ) -> Result<(), WorkerError> {
-        let Arrived { at, from, term, base, engine, bytes } = arrived;
+        let Received { at, from, term, base, engine, bytes } = arrived;
         let Some(shard) = shards.get_mut(at) else { return Ok(()) };
         if let Some(old) = shard.install(from, term, &base, *engine, now)? {
-            self.io.must(Job::Forget { engine: Box::new(old) });
+            self.io.submit(Job::Free { engine: Box::new(old) });
             shard.set_gap(None);
             checkpoints.installed(at, base, bytes);
             self.io.metrics.snapshots_installed.add(1);
-            let number = shard.replica.shard();
+            let shard_id = shard.replica.shard();
             info!(
-                shard = number,
-                "shard {number}: installed the snapshot at block {} from site {from}", base.index
+                shard = shard_id,
+                "shard {shard_id}: installed the snapshot at block {} from site {from}", base.index
             );
         }
         Ok(())

@@ -1,11 +1,10 @@
-//! A history that is gone, or older than the checkpoints, is copied from the other sites.
+//! Repairs a history that is lost, or older than the checkpoints, by copying the missing final
+//! payments (*rows*) from other sites.
 //!
 //! The site requests a shard's chunks one by one. Any site whose history is complete up to the
-//! gap's end can answer, and keeps no state for the transfer. So the requester can switch sites in
+//! gap's end can respond, and keeps no state for the transfer. So the requester can switch sites in
 //! the middle of a shard when one is silent or cannot read a part. Rows that are ahead of this site
 //! do no harm: it leads only once it has applied the records that changed them.
-//!
-//! Tested under the seeds of the simulation, and by `tests/it/snapshot.rs`.
 
 use std::sync::Arc;
 
@@ -15,16 +14,16 @@ use storage::disk::{Disk, Files};
 use tracing::{error, info, warn};
 
 use super::SnapshotIo;
-use super::handling::{Job, Which};
 use super::packet::{Body, SnapshotPacket};
 use super::retry::RetryTimer;
+use super::runner::{Job, TransferId};
 use crate::worker::checkpoint::Checkpointer;
-use crate::worker::rows::{Gap, Rows};
+use crate::worker::rows::{Gap, RowWriter};
 use crate::worker::shard::Shard;
 
-/// Shards that are copied at once, so that round trips overlap.
-const AT_ONCE: usize = 4;
-/// A copy that failed begins anew after this long, microseconds.
+/// The number of shards that are copied concurrently, so that round trips overlap.
+const COPIES_MAX: usize = 4;
+/// The delay before a failed copy starts again.
 const RETRY_US: u64 = 10_000_000;
 
 /// The copy of one shard.
@@ -32,21 +31,21 @@ struct Transfer {
     id: u64,
     shard: u16,
     gap: Gap,
-    /// The site that was asked last.
+    /// The site that got the last request.
     site: u8,
-    is_asked: bool,
-    /// The sequence to ask for.
+    has_requested: bool,
+    /// The sequence of the next row to request.
     from: u64,
     stage: Stage,
-    /// When counting ends, or a failed copy begins again.
+    /// The time at which `Stage::Counting` times out, or a failed copy starts again.
     due_us: u64,
     retry: RetryTimer,
 }
 
 enum Stage {
-    Asking(Rows),
+    Requesting(RowWriter),
     Writing,
-    /// All rows have arrived. A payment that was reopened at the other site arrives with the log.
+    /// All rows have arrived; waits for the full count. Reopened payments arrive with the log.
     Counting,
     Failed,
 }
@@ -63,8 +62,8 @@ impl Repair {
         Self { history: Arc::clone(history), transfers: Vec::new(), last_id: 0 }
     }
 
-    /// The block up to which the shard's history is complete, at most its newest checkpoint.
-    pub(super) fn whole_until(&self, shard: &Shard, checkpoint: u64) -> u64 {
+    /// Returns the block up to which the shard's history is complete, at most `checkpoint`.
+    pub(super) fn complete_until(&self, shard: &Shard, checkpoint: u64) -> u64 {
         let covered = self.history.extent(shard.replica.shard()).covered.min(checkpoint);
         shard.gap.map_or(covered, |gap| gap.since.min(covered))
     }
@@ -80,20 +79,20 @@ impl Repair {
         self.transfers.retain_mut(|transfer| {
             let at = usize::from(transfer.shard);
             let wanted = shards[at].gap.is_some() && !waits(at);
-            wanted && transfer.go_on(&mut shards[at], &*self.history, io, now_us)
+            wanted && transfer.advance(&mut shards[at], &*self.history, io, now_us)
         });
         for (shard, gap) in shards.iter().filter_map(|it| Some((it.replica.shard(), it.gap?))) {
             let runs = self.transfers.iter().any(|transfer| transfer.shard == shard);
-            if !runs && !waits(shard.into()) && self.transfers.len() < AT_ONCE {
+            if !runs && !waits(shard.into()) && self.transfers.len() < COPIES_MAX {
                 self.last_id = (self.last_id + 1).max(io.first_id);
                 let (id, site) = (self.last_id, (shard % u16::from(io.cluster_view.sites())) as u8);
-                let stage = Stage::Asking(Rows::new(&self.history, shard, gap.through));
+                let stage = Stage::Requesting(RowWriter::new(&self.history, shard, gap.through));
                 self.transfers.push(Transfer {
                     id,
                     shard,
                     gap,
                     site,
-                    is_asked: false,
+                    has_requested: false,
                     from: 0,
                     stage,
                     due_us: 0,
@@ -103,22 +102,22 @@ impl Repair {
         }
     }
 
-    /// A site has answered with the rows from one sequence up to the next.
-    pub(super) fn came<F: Files>(
+    /// Handles a site's response with the rows from sequence `from` up to `next`.
+    pub(super) fn on_rows<F: Files>(
         &mut self,
-        Which { site, id }: Which,
+        TransferId { site, id }: TransferId,
         (from, next): (u64, Option<u64>),
         chunk: Bytes,
         io: &mut SnapshotIo<F>,
     ) {
-        let asks = |it: &&mut Transfer| {
-            (it.id, it.from) == (id, from) && matches!(it.stage, Stage::Asking(_))
+        let expects = |it: &&mut Transfer| {
+            (it.id, it.from) == (id, from) && matches!(it.stage, Stage::Requesting(_))
         };
-        if let Some(transfer) = self.transfers.iter_mut().find(asks)
-            && let Stage::Asking(rows) = std::mem::replace(&mut transfer.stage, Stage::Writing)
+        if let Some(transfer) = self.transfers.iter_mut().find(expects)
+            && let Stage::Requesting(rows) = std::mem::replace(&mut transfer.stage, Stage::Writing)
         {
             (transfer.site, transfer.from) = (site, next.unwrap_or(from));
-            io.must(Job::WriteRows { id, rows, chunk, is_last: next.is_none() });
+            io.submit(Job::WriteRows { id, rows, chunk, is_last: next.is_none() });
         }
     }
 
@@ -126,7 +125,7 @@ impl Repair {
     pub(super) fn written<F: Files>(
         &mut self,
         id: u64,
-        rows: Result<Option<Rows>, HistoryError>,
+        rows: Result<Option<RowWriter>, HistoryError>,
         io: &SnapshotIo<F>,
         now_us: u64,
     ) {
@@ -134,12 +133,12 @@ impl Repair {
         transfer.due_us = now_us + RETRY_US;
         transfer.stage = match rows {
             Ok(Some(rows)) => {
-                transfer.ask(io, now_us);
-                Stage::Asking(rows)
+                transfer.request(io, now_us);
+                Stage::Requesting(rows)
             }
             Ok(None) => Stage::Counting,
             Err(error) => {
-                failed(transfer.shard, &error);
+                log_failure(transfer.shard, &error);
                 Stage::Failed
             }
         };
@@ -147,32 +146,34 @@ impl Repair {
 }
 
 impl Transfer {
-    /// Advances the copy; `false` when it has ended.
-    fn go_on<F: Files>(
+    /// Advances the copy. Returns `false` when it has ended.
+    fn advance<F: Files>(
         &mut self,
         shard: &mut Shard,
         history: &dyn History,
         io: &SnapshotIo<F>,
         now_us: u64,
     ) -> bool {
-        let number = self.shard;
+        let shard_id = self.shard;
         match self.stage {
-            Stage::Counting if history.extent(number).payments >= shard.engine.evicted_count() => {
-                info!(shard = number, "shard {number}: the history is complete again");
+            Stage::Counting
+                if history.extent(shard_id).payments >= shard.engine.evicted_count() =>
+            {
+                info!(shard = shard_id, "shard {shard_id}: the history is complete again");
                 shard.set_gap(None);
-                shard.call_for_checkpoint();
+                shard.request_checkpoint();
                 false
             }
             Stage::Writing => true,
-            Stage::Asking(_) => {
-                self.ask_next_if_due(io, now_us);
+            Stage::Requesting(_) => {
+                self.retry_if_due(io, now_us);
                 true
             }
             _ if now_us < self.due_us => true,
             Stage::Counting => {
                 warn!(
-                    shard = number,
-                    "shard {number}: the history still lacks payments: copying all of them"
+                    shard = shard_id,
+                    "shard {shard_id}: the history still lacks payments: copying all of them"
                 );
                 shard.set_gap(Some(Gap { since: 0, ..self.gap }));
                 false
@@ -181,25 +182,25 @@ impl Transfer {
         }
     }
 
-    /// Turns to the next site, unless a response can still be expected.
-    fn ask_next_if_due<F: Files>(&mut self, io: &SnapshotIo<F>, now_us: u64) {
+    /// Sends the request to the next site, unless a response can still be expected.
+    fn retry_if_due<F: Files>(&mut self, io: &SnapshotIo<F>, now_us: u64) {
         let route = |site| io.cluster_view.route(site).filter(|route| route.is_up());
-        if self.is_asked && route(self.site).is_some_and(|it| !self.retry.fires(it, now_us)) {
+        if self.has_requested && route(self.site).is_some_and(|it| !self.retry.fires(it, now_us)) {
             return;
         }
         let up = io.cluster_view.others().filter(|site| route(*site).is_some());
         if let Some(site) = up.min_by_key(|site| (*site <= self.site, *site)) {
             self.site = site;
-            self.ask(io, now_us);
+            self.request(io, now_us);
         }
     }
 
-    fn ask<F: Files>(&mut self, io: &SnapshotIo<F>, now_us: u64) {
+    fn request<F: Files>(&mut self, io: &SnapshotIo<F>, now_us: u64) {
         let Some(route) = io.cluster_view.route(self.site) else { return };
         self.retry.start(route, now_us);
         let body = Body::Want { gap: self.gap, from: self.from };
-        io.post(self.site, &SnapshotPacket { shard: self.shard, id: self.id, body });
-        self.is_asked = true;
+        io.send(self.site, &SnapshotPacket { shard: self.shard, id: self.id, body });
+        self.has_requested = true;
     }
 }
 
@@ -211,12 +212,12 @@ pub(super) fn can_fill<D: Disk>(
 ) -> bool {
     let at = usize::from(shard.replica.shard());
     let is_stored = checkpoints.last(at).index >= gap.through;
-    if !is_stored && shard.engine.applied() >= gap.through && !checkpoints.writes(at) {
-        shard.call_for_checkpoint();
+    if !is_stored && shard.engine.applied() >= gap.through && !checkpoints.is_writing(at) {
+        shard.request_checkpoint();
     }
     is_stored && shard.gap.is_none()
 }
 
-pub(super) fn failed(shard: u16, error: &HistoryError) {
+pub(super) fn log_failure(shard: u16, error: &HistoryError) {
     error!(shard, "shard {shard}: cannot copy final payments between sites: {error}");
 }

@@ -1,4 +1,4 @@
-//! When a chunk counts as lost.
+//! Decides when a snapshot chunk counts as lost and is resent.
 //!
 //! The stream is reliable, so a late chunk is usually still in transit, and a copy would only delay
 //! the next. A timer is needed nevertheless, because a busy receiver drops chunks silently.
@@ -10,9 +10,9 @@ const WAIT_MAX_US: u64 = 16_000_000;
 
 pub(super) struct RetryTimer {
     started_us: u64,
-    /// Never shrinks during a transfer: what delayed one chunk will delay others.
+    /// The timeout. It never shrinks in a transfer: what delayed one chunk will delay others.
     wait_us: u64,
-    /// The route's counts, as last seen.
+    /// The route's counters of lost connections and of snapshot progress, as last seen.
     losses: u64,
     progress: u64,
 }
@@ -22,7 +22,7 @@ impl RetryTimer {
         Self { started_us: 0, wait_us: WAIT_MIN_US, losses: 0, progress: 0 }
     }
 
-    /// Call it before sending on a route where nothing is outstanding.
+    /// Starts the timer. Call this before sending on a route where nothing is outstanding.
     pub(super) fn start(&mut self, route: &Route, now_us: u64) {
         self.losses = route.losses();
         self.postpone(now_us);
@@ -32,7 +32,7 @@ impl RetryTimer {
         self.started_us = now_us;
     }
 
-    /// Whether to retry now, because the link was replaced or nothing has moved for too long.
+    /// Whether to retry now, because the peer reconnected or nothing has moved for too long.
     pub(super) fn fires(&mut self, route: &Route, now_us: u64) -> bool {
         let progress = route.snapshot_progress();
         if std::mem::replace(&mut self.progress, progress) != progress {
@@ -57,7 +57,7 @@ mod tests {
     use crate::queues::cluster_view::ClusterView;
 
     #[test]
-    fn it_backs_off_waits_for_a_busy_line_and_fires_after_a_reconnect() {
+    fn the_timer_backs_off_waits_for_progress_and_fires_after_a_reconnect() {
         let (view, mut timer) = (ClusterView::new(1, 2, 1), RetryTimer::new());
         let route = view.route(2).unwrap();
         route.set_up(true);

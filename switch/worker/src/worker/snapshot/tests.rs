@@ -1,4 +1,4 @@
-//! One end of a transfer on a simulated disk, with the other end played by the test.
+//! Tests the receiver of a snapshot on a simulated disk. The tests play the sender.
 
 use super::*;
 use crate::config::LevelSettings;
@@ -8,14 +8,14 @@ use crate::init::testing::{Cluster, history};
 use crate::queues::cluster_view::Traffic;
 use crate::replica::Append;
 use crate::replica::{self, Base, Members, ReplicaConfig, Timing};
-use crate::worker::checkpoint::Last;
+use crate::worker::checkpoint::LastCheckpoint;
 use crate::worker::{Recovering, WorkerSettings};
 use storage::{Closed, Frame, FrameKind, Settings, SimDisk};
 
 const INDEX: u64 = 5;
 
 /// Site 2, a follower with an empty log, and its packets to site 1.
-struct Scene {
+struct Scenario {
     disk: SimDisk,
     log: Log<SimDisk>,
     shards: Vec<Shard>,
@@ -28,7 +28,7 @@ struct Scene {
     now: Now,
 }
 
-impl Scene {
+impl Scenario {
     fn new() -> Self {
         let config = &Cluster::new(1).configs[0];
         let settings = log_settings();
@@ -53,8 +53,14 @@ impl Scene {
             Shard::new(Engine::new(engine.clone()), replica.start(), Outputs::default(), &history);
         let engines = [engine.clone()];
         Self {
-            checkpoints: Checkpointer::here(&log, &history, &metrics, vec![Last::default()], 0),
-            snapshots: Snapshots::here(&log, &cluster_view, &metrics, &engines, &history, false),
+            checkpoints: Checkpointer::inline(
+                &log,
+                &history,
+                &metrics,
+                vec![LastCheckpoint::default()],
+                0,
+            ),
+            snapshots: Snapshots::inline(&log, &cluster_view, &metrics, &engines, &history, false),
             shards: vec![shard],
             disk,
             log,
@@ -66,7 +72,7 @@ impl Scene {
         }
     }
 
-    /// The state of five empty blocks, as chunks.
+    /// Returns the chunks of a snapshot after five empty blocks.
     fn state(&self) -> Vec<Vec<u8>> {
         let mut engine = Engine::new(self.engine.clone());
         for index in 1..=INDEX {
@@ -83,7 +89,7 @@ impl Scene {
         Body::Begin { term: 1, base, bytes }
     }
 
-    /// Delivers a packet from site 1, runs all jobs, and returns the answers.
+    /// Delivers a packet from site 1, runs all jobs, and returns the responses.
     fn send(&mut self, id: u64, body: Body) -> Vec<Body> {
         let packet = Bytes::from(SnapshotPacket { shard: 0, id, body }.encode());
         assert_eq!(self.snapshots.receive(1, &packet), Ok(None));
@@ -95,12 +101,12 @@ impl Scene {
             }
         }
         let queue = self.cluster_view.route(1).unwrap().queue(Traffic::Snapshots);
-        let answers = std::iter::from_fn(|| queue.take());
-        answers.map(|packet| SnapshotPacket::decode(&packet.into()).unwrap().body).collect()
+        let responses = std::iter::from_fn(|| queue.take());
+        responses.map(|packet| SnapshotPacket::decode(&packet.into()).unwrap().body).collect()
     }
 
-    fn chunk(&mut self, id: u64, number: u32, bytes: &[u8]) -> Vec<Body> {
-        self.send(id, Body::Chunk { number, bytes: Bytes::copy_from_slice(bytes) })
+    fn chunk(&mut self, id: u64, seq: u32, bytes: &[u8]) -> Vec<Body> {
+        self.send(id, Body::Chunk { seq, bytes: Bytes::copy_from_slice(bytes) })
     }
 
     fn files(&mut self) -> Vec<u64> {
@@ -108,11 +114,11 @@ impl Scene {
     }
 }
 
-/// The shard and position of the chunk in a packet, if it holds one.
+/// Returns the shard and position of the chunk in a packet, if it holds one.
 pub(in crate::worker) fn chunk_position(packet: &Bytes) -> Option<(u16, u64)> {
     let SnapshotPacket { shard, body, .. } = SnapshotPacket::decode(packet).ok()?;
     match body {
-        Body::Chunk { number, .. } => Some((shard, number.into())),
+        Body::Chunk { seq, .. } => Some((shard, seq.into())),
         Body::Rows { from, .. } => Some((shard, from)),
         _ => None,
     }
@@ -165,58 +171,58 @@ fn restarted(disk: &SimDisk, engine: &EngineConfig) -> Result<u64, String> {
     Ok(recovering.finish(&history()).0[0].engine.applied())
 }
 
-fn taken(chunks: u32) -> Vec<Body> {
-    vec![Body::Taken { chunks, since: 0 }]
+fn ack(chunks: u32) -> Vec<Body> {
+    vec![Body::Ack { chunks, since: 0 }]
 }
 
 #[test]
-fn a_state_comes_in_slices_and_is_durable_when_it_counts() {
-    let mut scene = Scene::new();
+fn a_snapshot_arrives_in_chunks_and_is_durable_before_it_is_installed() {
+    let mut scene = Scenario::new();
     let state = scene.state();
-    assert_eq!(scene.send(9, Scene::begin(1 << 20)), taken(0));
-    assert_eq!(scene.send(9, Scene::begin(1 << 20)), taken(0), "sent again");
-    for (number, chunk) in (0..).zip(&state) {
-        assert_eq!(scene.chunk(9, number + 1, b"too early"), []);
-        assert_eq!(scene.chunk(9, number, chunk), taken(number + 1));
-        assert_eq!(scene.chunk(9, number, b"sent again"), taken(number + 1));
+    assert_eq!(scene.send(9, Scenario::begin(1 << 20)), ack(0));
+    assert_eq!(scene.send(9, Scenario::begin(1 << 20)), ack(0), "sent again");
+    for (seq, chunk) in (0..).zip(&state) {
+        assert_eq!(scene.chunk(9, seq + 1, b"too early"), []);
+        assert_eq!(scene.chunk(9, seq, chunk), ack(seq + 1));
+        assert_eq!(scene.chunk(9, seq, b"sent again"), ack(seq + 1));
     }
     assert_eq!((scene.files(), scene.shards[0].engine.applied()), (vec![], 0));
     let count = state.len() as u32;
-    assert_eq!(scene.chunk(9, count, b""), taken(count + 1));
-    assert_eq!(scene.chunk(9, count, b""), taken(count + 1), "its sender had not heard");
+    assert_eq!(scene.chunk(9, count, b""), ack(count + 1));
+    assert_eq!(scene.chunk(9, count, b""), ack(count + 1), "its sender had not heard");
     assert_eq!((scene.files(), scene.shards[0].engine.applied()), (vec![INDEX], INDEX));
     assert_eq!(scene.shards[0].replica.applied(), INDEX);
     assert_eq!(scene.metrics.snapshots_installed.value(), 1);
     assert_eq!(scene.checkpoints.last(0).index, INDEX);
     scene.disk.crash(storage::disk::Tear::Nothing);
     assert_eq!(scene.files(), [INDEX]);
-    assert_eq!(scene.send(10, Scene::begin(1 << 20)), [Body::Refused], "it has that already");
+    assert_eq!(scene.send(10, Scenario::begin(1 << 20)), [Body::Rejected], "it has that already");
 }
 
 #[test]
-fn what_does_not_fit_is_refused_and_leaves_nothing() {
-    let mut scene = Scene::new();
+fn an_invalid_transfer_is_rejected_and_leaves_no_file() {
+    let mut scene = Scenario::new();
     let state = scene.state();
-    assert_eq!(scene.chunk(1, 0, &state[0]), [Body::Refused], "never announced");
+    assert_eq!(scene.chunk(1, 0, &state[0]), [Body::Rejected], "never announced");
     scene.space = Space::Reserve;
-    assert_eq!(scene.send(1, Scene::begin(1 << 20)), [Body::Refused], "no room");
+    assert_eq!(scene.send(1, Scenario::begin(1 << 20)), [Body::Rejected], "no room");
     scene.space = Space::Ok;
-    assert_eq!(scene.send(1, Scene::begin(u64::MAX)), [Body::Refused], "longer than any");
-    assert_eq!(scene.send(1, Scene::begin(10)), taken(0));
-    assert_eq!(scene.chunk(1, 0, &state[0]), [Body::Refused], "longer than announced");
-    assert_eq!(scene.chunk(1, 0, &state[0]), [Body::Refused], "given up");
-    assert_eq!(scene.send(2, Scene::begin(1 << 20)), taken(0));
-    assert_eq!(scene.chunk(2, 0, b"no chunk of a state"), [Body::Refused]);
-    assert_eq!(scene.send(3, Scene::begin(1 << 20)), taken(0));
-    assert_eq!(scene.chunk(3, 0, &state[0]), taken(1));
-    assert_eq!(scene.chunk(3, 1, b""), [Body::Refused], "ends too early");
+    assert_eq!(scene.send(1, Scenario::begin(u64::MAX)), [Body::Rejected], "longer than any");
+    assert_eq!(scene.send(1, Scenario::begin(10)), ack(0));
+    assert_eq!(scene.chunk(1, 0, &state[0]), [Body::Rejected], "longer than announced");
+    assert_eq!(scene.chunk(1, 0, &state[0]), [Body::Rejected], "given up");
+    assert_eq!(scene.send(2, Scenario::begin(1 << 20)), ack(0));
+    assert_eq!(scene.chunk(2, 0, b"no chunk of a state"), [Body::Rejected]);
+    assert_eq!(scene.send(3, Scenario::begin(1 << 20)), ack(0));
+    assert_eq!(scene.chunk(3, 0, &state[0]), ack(1));
+    assert_eq!(scene.chunk(3, 1, b""), [Body::Rejected], "ends too early");
     // A newer snapshot replaces an unfinished one.
-    assert_eq!(scene.send(4, Scene::begin(1 << 20)), taken(0));
-    assert_eq!(scene.send(5, Scene::begin(1 << 20)), taken(0));
-    assert_eq!(scene.chunk(4, 0, &state[0]), [Body::Refused]);
+    assert_eq!(scene.send(4, Scenario::begin(1 << 20)), ack(0));
+    assert_eq!(scene.send(5, Scenario::begin(1 << 20)), ack(0));
+    assert_eq!(scene.chunk(4, 0, &state[0]), [Body::Rejected]);
     scene.now.mono_us += 60_000_000;
-    assert_eq!(scene.chunk(6, 0, &state[0]), [Body::Refused]);
-    assert_eq!(scene.chunk(5, 0, &state[0]), [Body::Refused], "nobody went on with it");
+    assert_eq!(scene.chunk(6, 0, &state[0]), [Body::Rejected]);
+    assert_eq!(scene.chunk(5, 0, &state[0]), [Body::Rejected], "nobody went on with it");
     assert_eq!((scene.files(), scene.shards[0].engine.applied()), (vec![], 0));
     assert!(state.iter().all(|chunk| chunk.len() <= CHUNK_BYTES_MAX));
 }
@@ -225,15 +231,15 @@ fn what_does_not_fit_is_refused_and_leaves_nothing() {
 /// the next block. If the snapshot is damaged before that, the start fails with instructions
 /// instead of beginning with an empty state.
 #[test]
-fn a_received_state_gets_a_second_soon_and_is_missed_loudly() {
-    let mut scene = Scene::new();
+fn a_snapshot_soon_gets_a_second_checkpoint_and_its_loss_fails_the_start() {
+    let mut scene = Scenario::new();
     let state = scene.state();
-    assert_eq!(scene.send(9, Scene::begin(1 << 20)), taken(0));
-    for (number, chunk) in (0..).zip(&state) {
-        scene.chunk(9, number, chunk);
+    assert_eq!(scene.send(9, Scenario::begin(1 << 20)), ack(0));
+    for (seq, chunk) in (0..).zip(&state) {
+        scene.chunk(9, seq, chunk);
     }
     scene.chunk(9, state.len() as u32, b"");
-    let base = scene.shards[0].wants.appends.iter().find_map(|append| match append {
+    let base = scene.shards[0].raft_out.appends.iter().find_map(|append| match append {
         Append::Base(base) => Some(*base),
         _ => None,
     });
@@ -243,20 +249,20 @@ fn a_received_state_gets_a_second_soon_and_is_missed_loudly() {
     scene.log.append(&Frame { kind, shard: 0, index, term, chain, payload }).unwrap();
     let (shards, now) = (&mut scene.shards, scene.now);
     scene.checkpoints.run(shards, (0, Space::Ok), now);
-    assert!(!scene.checkpoints.jobs().waits(), "nothing new is in it");
-    shards[0].grown = 1;
+    assert!(!scene.checkpoints.jobs().has_waiting(), "nothing new is in it");
+    shards[0].log_bytes = 1;
     scene.checkpoints.run(shards, (0, Space::Ok), now);
-    assert!(scene.checkpoints.jobs().waits(), "a second is written, off as checkpoints are");
+    assert!(scene.checkpoints.jobs().has_waiting(), "a second is written, off as checkpoints are");
 
-    let Scene { disk, log, engine, .. } = scene;
+    let Scenario { disk, log, engine, .. } = scene;
     log.close().unwrap();
     assert_eq!(restarted(&disk, &engine), Ok(INDEX));
     let name = format!("0000-{INDEX:016x}.checkpoint");
     disk.edit_file(&name, |bytes| bytes[200] ^= 1);
-    let refused = restarted(&disk, &engine).unwrap_err();
-    assert!(refused.contains("valid checkpoints only reach"), "{refused}");
-    assert!(refused.contains("#replace-a-site"), "{refused}");
-    // A sound copy can be put back in its place.
+    let error = restarted(&disk, &engine).unwrap_err();
+    assert!(error.contains("valid checkpoints only reach"), "{error}");
+    assert!(error.contains("#replace-a-site"), "{error}");
+    // An intact copy can be put back in its place.
     let aside = format!("{name}.damaged");
     disk.edit_file(&aside, |bytes| bytes[200] ^= 1);
     disk.files().rename(&aside, &name).unwrap();

@@ -1,4 +1,4 @@
-//! From a finding to a freeze, and everything that holds one back.
+//! Tests of when a finding becomes a freeze, and of everything that prevents one.
 
 use protocol::id::ShortText;
 
@@ -12,7 +12,7 @@ fn find(watcher: &mut Watcher, merchant: u16, at_ms: u64) -> Outcome {
     pay(watcher, times(30, Payment { mch_id: mch(merchant), ..at(at_ms, 1) }))[0].outcome
 }
 
-/// The log gets an H record.
+/// Feeds the watcher a log record that suspends or resumes the merchant.
 fn log(watcher: &mut Watcher, operator: &str, merchant: u16, suspended: bool, at_ms: u64) {
     let (operator, mch_id) = (ShortText::new(operator.as_bytes()).unwrap(), mch(merchant));
     let note = Note::parse("night 30 payments").unwrap();
@@ -39,7 +39,7 @@ fn a_freeze_stays_pending_until_its_record_is_read() {
     assert_eq!(find(&mut watcher, 1, NIGHT), Outcome::Pending);
     assert_eq!(watcher.due(NIGHT, |shard| shard == 0).freezes, [], "another site leads");
     for read in [7, 8] {
-        watcher.has_read(1, read);
+        watcher.mark_read(1, read);
         let note = Note::parse("night 30 payments").unwrap();
         assert_eq!(watcher.due(NIGHT, |_| true).freezes, [Freeze { mch_id: mch(1), note, read }]);
     }
@@ -91,7 +91,7 @@ fn a_sale_freezes_no_more_shops_than_the_cap() {
     log(&mut watcher, OPERATOR, 1, true, NIGHT);
     let Due { freezes, withheld } = watcher.due(NIGHT, |_| true);
     assert_eq!((freezes.len(), withheld.len(), outcome(&watcher, 2)), (0, 48, Outcome::Capped));
-    // Another leader had this one under way.
+    // Another leader had already proposed this freeze.
     log(&mut watcher, OPERATOR, 2, true, NIGHT);
     assert_eq!(outcome(&watcher, 2), Outcome::Frozen);
     for (at_ms, expected) in [(NIGHT - 1, 0), (NIGHT + HOUR_MS - 1, 0), (NIGHT + HOUR_MS, 1)] {
@@ -111,7 +111,7 @@ fn a_finding_freezes_for_ten_minutes() {
 }
 
 #[test]
-fn new_rules_call_a_pending_freeze_off() {
+fn new_rules_cancel_a_pending_freeze() {
     for rules in [String::new(), format!("{FREEZING}night.except = ['M1']")] {
         let mut watcher = watcher(FREEZING);
         find(&mut watcher, 1, NIGHT);
@@ -136,7 +136,7 @@ fn a_shard_with_unread_blocks_waits_for_a_day() {
 }
 
 #[test]
-fn takings_is_silent_until_its_means_are_whole() {
+fn takings_finds_nothing_until_its_means_are_complete() {
     let mut watcher = watcher("takings.days_min = 1");
     watcher.load((1, 9), None, [].iter());
     watcher.recounted(1, &[at(NOON - DAY_MS, PRICE)], watcher.recount(1).unwrap());
@@ -151,7 +151,7 @@ fn no_certificate_can_name_the_watcher() {
 }
 
 #[test]
-fn a_shop_that_grew_while_takings_was_off_is_not_held_against_its_old_days() {
+fn a_shop_that_grew_while_takings_was_off_is_not_compared_with_its_old_days() {
     let on = "takings.mode = 'freeze'";
     let all_off = Rule::ALL.map(|rule| format!("{}.mode = 'off'", rule.name())).join("\n");
     for off in ["takings.except = ['M1']", all_off.as_str()] {

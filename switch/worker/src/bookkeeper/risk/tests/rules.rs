@@ -1,4 +1,4 @@
-//! Each rule with its defaults: at its bound, at midnight, and with a clock that steps back.
+//! Tests each rule's defaults: at its threshold, at midnight, and with a clock that steps back.
 
 use std::ops::Range;
 
@@ -18,7 +18,7 @@ fn check(watcher: &mut Watcher, steps: &[(Vec<Payment>, &str)]) {
     }
 }
 
-/// A watcher whose merchant has had 20 payments on each of so many days before today.
+/// A watcher whose merchant has had 20 payments on each of `days` days before today.
 fn after_days(days: u64) -> Watcher {
     let mut watcher = watcher("");
     let past = (1..=days).rev().flat_map(|back| times(20, at(NOON - back * DAY_MS, PRICE)));
@@ -59,7 +59,7 @@ fn takings_at_midnight() {
 #[test]
 fn takings_with_a_clock_that_steps_back() {
     let (today, yesterday) = (at(MIDNIGHT, PRICE), at(MIDNIGHT - 1, PRICE));
-    // They count for yesterday, and so raise the mean to 21.
+    // The backdated payments count for yesterday, and so raise the mean to 21.
     let (full, back) = ((times(40, today), ""), (times(8, yesterday), ""));
     let mut watcher = after_days(8);
     check(&mut watcher, &[full, back, (times(2, today), ""), (vec![today], "takings 205%")]);
@@ -150,7 +150,7 @@ fn addresses_at_midnight() {
     let steps = [
         (from_networks(NOON - DAY_MS, 0..30), "addresses 30 networks"),
         (from_networks(MIDNIGHT - 1, 0..30), ""),
-        // The window goes on, and the new day has had no finding.
+        // The window continues, and the new day has had no finding.
         (from_networks(MIDNIGHT, 30..31), "addresses 31 networks"),
     ];
     check(&mut watcher(""), &steps);
@@ -235,7 +235,7 @@ fn by_card(address: &str, device_id: &str) -> Payment {
 
 #[test]
 fn card_testing_is_found_by_its_payer() {
-    // Which of 200 declines give a finding, after so many approvals.
+    // Which of 200 declines give a finding, after the given number of approvals.
     let found = |approvals, payment: &dyn Fn(u16) -> Payment| {
         let mut watcher = watcher("");
         pay(&mut watcher, times(approvals, payment(0)));
@@ -255,7 +255,7 @@ fn card_testing_is_found_by_its_payer() {
 }
 
 #[test]
-fn placeholders_are_no_devices() {
+fn placeholders_are_not_devices() {
     for id in [
         "00000000-0000-0000-0000-000000000000",
         "FFFFFFFFFFFFFFFF",

@@ -1,7 +1,7 @@
-//! From a finding to a freeze, and what holds one back.
+//! Decides when a finding becomes a freeze, which suspends its merchant automatically.
 //!
-//! Every site keeps a freeze pending until it reads the record. So a new leader sends what the old
-//! one could not, and nobody needs the answer to a command.
+//! Every site keeps a freeze pending until it reads its log record. So a new leader sends what the
+//! old one could not, and no site needs the response to its command.
 
 use protocol::id::MchId;
 
@@ -12,9 +12,9 @@ use crate::engine::record::Suspend;
 use crate::engine::text::Note;
 use crate::risk::{Finding, Frozen, Mch, Mode, Outcome};
 
-/// An older finding freezes nobody.
+/// The age after which a finding no longer causes a freeze.
 const AGE_MAX_MS: u64 = 10 * MINUTE_MS;
-/// A merchant is not frozen for so long after a release.
+/// How long a merchant is exempt from freezes after it was resumed.
 const GRACE_MS: u64 = 24 * HOUR_MS;
 
 pub(super) fn frozen_by_rule(merchant: &Merchant) -> Option<Frozen> {
@@ -36,14 +36,14 @@ pub struct Freeze {
 /// What is to be done about the pending freezes.
 #[derive(Debug, Default)]
 pub struct Due {
-    /// These are to be sent, perhaps not for the first time.
+    /// The freezes to send or resend.
     pub freezes: Vec<Freeze>,
-    /// These findings will freeze nobody.
+    /// The findings whose freeze was abandoned.
     pub withheld: Vec<Finding>,
 }
 
 impl Watcher {
-    /// Takes a record that suspends or resumes a merchant.
+    /// Applies a log record that suspends or resumes a merchant.
     pub fn suspended(&mut self, shard: u16, record: &Suspend, at_ms: u64) {
         let (mch_id, state) = (Mch(record.mch_id), self.shard(shard));
         let outcome = if !record.suspended {
@@ -64,7 +64,7 @@ impl Watcher {
         self.resolve(shard, |finding| (finding.mch_id == mch_id).then_some(outcome));
     }
 
-    /// Ends a shard's recount. The unread blocks may have held a release.
+    /// Ends a shard's recount with a grace period, as unread blocks may have resumed a merchant.
     pub fn end_recount(&mut self, shard: u16, now_ms: u64) {
         let state = self.shard(shard);
         (state.recount, state.filled_until_ms) = (None, now_ms + GRACE_MS);
@@ -75,7 +75,7 @@ impl Watcher {
         self.shards.iter().flat_map(|shard| shard.frozen.values())
     }
 
-    /// Gives up the freezes that may no longer be, and returns those of the shards led here.
+    /// Abandons the freezes that are no longer allowed, and returns those of the shards led here.
     pub fn due(&mut self, now_ms: u64, leads: impl Fn(u16) -> bool) -> Due {
         if self.shards.iter().all(|shard| shard.pending.is_empty()) {
             return Due::default();
@@ -84,10 +84,10 @@ impl Watcher {
         let logged = logged.filter(|at_ms| is_within_an_hour(**at_ms, now_ms)).count();
         let allowed = (self.rules.freezes_per_hour_max as usize).saturating_sub(logged);
         let withheld = self.withhold(now_ms, allowed);
-        let under_way = self.shards.iter().filter(|shard| shard.under_way.is_some()).count();
-        let (mut room, mut freezes) = (allowed.saturating_sub(under_way), Vec::new());
-        for (_, shard) in (0..).zip(&mut self.shards).filter(|(number, _)| leads(*number)) {
-            freezes.extend(shard.next_freeze(&mut room));
+        let in_flight = self.shards.iter().filter(|shard| shard.in_flight.is_some()).count();
+        let (mut quota, mut freezes) = (allowed.saturating_sub(in_flight), Vec::new());
+        for (_, shard) in (0..).zip(&mut self.shards).filter(|(id, _)| leads(*id)) {
+            freezes.extend(shard.next_freeze(&mut quota));
         }
         Due { freezes, withheld }
     }
@@ -112,15 +112,15 @@ impl Watcher {
         shard: u16,
         outcome: impl Fn(&Finding) -> Option<Outcome>,
     ) -> Vec<Finding> {
-        let Shard { pending, under_way, .. } = self.shard(shard);
+        let Shard { pending, in_flight, .. } = self.shard(shard);
         pending.iter_mut().for_each(|it| it.outcome = outcome(it).unwrap_or(Outcome::Pending));
         let ended: Vec<_> = pending.extract_if(.., |it| it.outcome != Outcome::Pending).collect();
-        under_way.take_if(|id| pending.iter().all(|it| it.mch_id != *id));
-        ended.iter().for_each(|finding| self.list(*finding));
+        in_flight.take_if(|id| pending.iter().all(|it| it.mch_id != *id));
+        ended.iter().for_each(|finding| self.upsert(*finding));
         ended
     }
 
-    /// The leader's view acts, so the log may have a freeze that this site had given up.
+    /// Corrects a finding that this site had abandoned, but that the leader froze.
     fn correct_withheld(&mut self, record: &Suspend, at_ms: u64) {
         let recent = self.findings.values_mut().rev();
         for finding in recent.take_while(|it| it.at_ms + AGE_MAX_MS >= at_ms) {
@@ -133,7 +133,7 @@ impl Watcher {
 
 impl Shard {
     /// The first outcome of a finding in the mode `freeze`.
-    pub(super) fn judge_freeze(&self, payment: &Payment) -> Outcome {
+    pub(super) fn initial_outcome(&self, payment: &Payment) -> Outcome {
         let profile = self.profiles.get(&Mch(payment.mch_id));
         if payment.is_suspended {
             Outcome::Suspended
@@ -146,19 +146,19 @@ impl Shard {
         }
     }
 
-    /// One at a time: the leader would refuse a second until the watcher has read the first.
-    fn next_freeze(&mut self, room: &mut usize) -> Option<Freeze> {
+    /// Returns one freeze, since the leader rejects a second until the watcher has read the first.
+    fn next_freeze(&mut self, quota: &mut usize) -> Option<Freeze> {
         let finding =
-            self.pending.iter().find(|it| self.under_way.is_none_or(|id| id == it.mch_id))?;
-        if self.under_way.is_none() {
-            *room = room.checked_sub(1)?;
-            self.under_way = Some(finding.mch_id);
+            self.pending.iter().find(|it| self.in_flight.is_none_or(|id| id == it.mch_id))?;
+        if self.in_flight.is_none() {
+            *quota = quota.checked_sub(1)?;
+            self.in_flight = Some(finding.mch_id);
         }
         Some(Freeze { mch_id: finding.mch_id.0, note: finding.figures.note(), read: self.read })
     }
 }
 
-/// In either direction, because the leaders' clocks differ.
+/// Compares in both directions, because the leaders' clocks differ.
 fn is_within_an_hour(one_ms: u64, other_ms: u64) -> bool {
     one_ms.abs_diff(other_ms) < HOUR_MS
 }

@@ -1,11 +1,11 @@
-//! Availability during a fault: once a site that may lead has reached a majority (within the cap)
-//! and every routed channel for 15 s, new payments succeed.
+//! Checks availability during a fault: once a site that may lead has reached every routed channel
+//! and a majority (within the round-trip cap) for 15 s, new payments must succeed.
 //!
-//! Who reaches whom is taken from the simulated network, never from what the sites believe.
+//! Reachability is taken from the simulated network, never from what the sites believe.
 
 use protocol::code::OrderState;
 
-use super::super::client::Ask;
+use super::super::client::CallAction;
 use super::super::faults::Fault;
 use super::super::setup::{MS, SECOND};
 use super::{Cluster, Event};
@@ -20,19 +20,19 @@ const PAY_EVERY_US: u64 = 500 * MS;
 /// How long a payment may take, including the client's retries.
 const PAID_WITHIN_US: u64 = 2 * SECOND;
 const STEP_US: u64 = 10 * MS;
-/// A fault of this length outlasts [`Cluster::endure`].
-pub(in crate::worker::sim) const LASTING_US: u64 = PAYING_US + PAID_WITHIN_US + SECOND;
+/// A fault of this length outlasts [`Cluster::run_faults`].
+pub(in crate::worker::sim) const LONG_FAULT_US: u64 = PAYING_US + PAID_WITHIN_US + SECOND;
 
 /// What merchants saw during the faults.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::worker::sim) struct Endured {
-    /// Payments that had to succeed.
+pub(in crate::worker::sim) struct FaultImpact {
+    /// The number of payments that had to succeed.
     pub(in crate::worker::sim) checked: usize,
     /// Earlier payments that ended unpaid, which used up their order IDs.
     pub(in crate::worker::sim) failed: usize,
     /// The longest time that a payment was without an outcome.
     pub(in crate::worker::sim) wait_max_us: u64,
-    /// Leader changes of all shards.
+    /// The number of leader changes in all shards.
     pub(in crate::worker::sim) terms: usize,
 }
 
@@ -44,17 +44,17 @@ struct Payment {
 
 impl Cluster {
     /// Injects faults into a steady cluster, and checks its availability while they last.
-    pub(in crate::worker::sim) fn endure(&mut self, faults: &[Fault]) -> Endured {
+    pub(in crate::worker::sim) fn run_faults(&mut self, faults: &[Fault]) -> FaultImpact {
         self.channels.approves = true;
         self.run_until(START_US);
         faults.iter().for_each(|fault| self.inject(*fault));
         let (start_us, terms) = (self.now(), self.checker.terms());
-        let (mut endured, mut open) = (Endured::default(), Vec::new());
+        let (mut impact, mut open) = (FaultImpact::default(), Vec::new());
         let mut able_us = vec![0; self.sites.len()];
         for at_us in (0..=PAYING_US + PAID_WITHIN_US).step_by(STEP_US as usize) {
             self.run_until(start_us + at_us);
             for (site, able_us) in (1..).zip(&mut able_us) {
-                *able_us = if self.is_able(site) { *able_us + STEP_US } else { 0 };
+                *able_us = if self.can_serve(site) { *able_us + STEP_US } else { 0 };
             }
             if at_us < PAYING_US && at_us.is_multiple_of(PAY_EVERY_US) {
                 let must_succeed = able_us.iter().any(|it| *it >= GRACE_US);
@@ -63,12 +63,12 @@ impl Cluster {
                 }
                 for shard in 0..self.setup.shards {
                     open.push(Payment { key: self.pay(shard), since_us: self.now(), must_succeed });
-                    endured.checked += usize::from(must_succeed);
+                    impact.checked += usize::from(must_succeed);
                 }
             }
-            open.retain(|payment| self.is_open(payment, &mut endured));
+            open.retain(|payment| self.is_open(payment, &mut impact));
         }
-        Endured { terms: self.checker.terms() - terms, ..endured }
+        FaultImpact { terms: self.checker.terms() - terms, ..impact }
     }
 
     /// Starts a payment that its client retries until it is accepted.
@@ -76,13 +76,13 @@ impl Cluster {
         self.start_payment(shard, 100, true)
     }
 
-    pub(super) fn start_payment(&mut self, shard: u16, minor: i64, stubborn: bool) -> usize {
+    pub(super) fn start_payment(&mut self, shard: u16, minor: i64, persistent: bool) -> usize {
         let (key, expiry_ms) = (self.setup.keys.len(), self.now() / MS + 60_000);
         let merchant = &self.setup.merchants[usize::from(shard)];
         self.setup.keys.push(self.setup.key(merchant, 1_000 + key as u64, expiry_ms));
         self.clients.add_key();
-        let call = self.clients.call(key, Ask::Pay { minor }, stubborn);
-        self.plan(0, Event::Ask(call, 0));
+        let call = self.clients.call(key, CallAction::Pay { minor }, persistent);
+        self.schedule(0, Event::Call(call, 0));
         key
     }
 
@@ -96,13 +96,13 @@ impl Cluster {
             let key = self.pay(0);
             self.run_until(self.now() + 100 * MS);
             for (refund, after_us) in [(0, 0), (1, interval_ms * MS)] {
-                let call = self.clients.call(key, Ask::Refund { refund }, false);
-                self.plan(after_us, Event::Ask(call, 0));
+                let call = self.clients.call(key, CallAction::Refund { refund }, false);
+                self.schedule(after_us, Event::Call(call, 0));
             }
         }
     }
 
-    /// Site 1 is frozen and cut off while its successor takes a payment. It wakes up to a query.
+    /// Freezes and isolates site 1 while its successor takes a payment, then queries site 1.
     #[cfg(debug_assertions)]
     pub(in crate::worker::sim) fn query_a_replaced_leader(&mut self) {
         let victim = super::super::faults::Victim::Site(1);
@@ -112,12 +112,12 @@ impl Cluster {
         self.inject(Fault::Cut { victim, to: true, from: true, for_us: 4 * SECOND, hint: false });
         self.run_until(START_US + SECOND);
         let key = self.pay(0);
-        let call = self.clients.call(key, Ask::Query { refresh: false }, false);
-        self.plan(2 * SECOND - 10 * MS, Event::Ask(call, 1));
+        let call = self.clients.call(key, CallAction::Query { refresh: false }, false);
+        self.schedule(2 * SECOND - 10 * MS, Event::Call(call, 1));
         self.run_until(START_US + 4 * SECOND);
     }
 
-    fn is_open(&self, payment: &Payment, endured: &mut Endured) -> bool {
+    fn is_open(&self, payment: &Payment, impact: &mut FaultImpact) -> bool {
         let Payment { key, since_us, must_succeed } = *payment;
         let state = self.checker.view(&self.setup, key).map_or(OrderState::None, |it| it.state);
         let is_open = matches!(state, OrderState::None | OrderState::Processing);
@@ -126,8 +126,8 @@ impl Cluster {
             !must_succeed || !failed && wait_us <= PAID_WITHIN_US,
             "availability: payment {key} of {since_us} us is {state:?} after {wait_us} us"
         );
-        endured.failed += usize::from(failed);
-        endured.wait_max_us = endured.wait_max_us.max(wait_us);
+        impact.failed += usize::from(failed);
+        impact.wait_max_us = impact.wait_max_us.max(wait_us);
         is_open
     }
 
@@ -145,7 +145,7 @@ impl Cluster {
     }
 
     /// Whether a site may lead, and reaches a majority and every channel.
-    fn is_able(&self, site: u8) -> bool {
+    fn can_serve(&self, site: u8) -> bool {
         let is_drained = self.checker.shadow(0).drained() >> site & 1 == 1;
         let may_lead = site <= self.setup.voters && self.setup.witness != Some(site) && !is_drained;
         let others = (1..=self.setup.voters).filter(|it| *it != site && self.is_usable(site, *it));
@@ -154,7 +154,7 @@ impl Cluster {
             && self.down.keys().all(|(at, _)| *at != site)
     }
 
-    /// Whether two sites run, and the link between them works within the cap.
+    /// Whether two sites run, and their connection works within the round-trip cap.
     fn is_usable(&self, a: u8, b: u8) -> bool {
         let now_us = self.now();
         let runs = |site: u8| {
@@ -167,22 +167,22 @@ impl Cluster {
         };
         [(a, b), (b, a)].iter().all(|link| runs(link.0) && !self.cuts.contains_key(link))
             && !self.degraded.is_cut([a, b], now_us)
-            && 2 * self.setup.far_us + self.degraded.round_trip_us([a, b], now_us) <= cap_us
+            && 2 * self.setup.one_way_us + self.degraded.round_trip_us([a, b], now_us) <= cap_us
     }
 
-    /// Lets time pass, and returns each shard's leader (0: none).
+    /// Advances the time, and returns each shard's leader, or 0 if it has none.
     pub(in crate::worker::sim) fn leaders_after(&mut self, time_us: u64) -> Vec<u8> {
         self.run_until(self.now() + time_us);
         (0..self.setup.shards).map(|shard| self.leader_of(shard.into()).unwrap_or(0)).collect()
     }
 
-    /// The lag of a site, as each site reports it.
+    /// Returns the lag of a site, as each site reports it.
     pub(in crate::worker::sim) fn lags_of(&self, site: u16) -> Vec<Option<u32>> {
         let running = self.sites.iter().filter_map(|site| site.process.as_ref());
         running.map(|it| it.shared.report.lock().unwrap().site(site)?.lag_s).collect()
     }
 
-    /// The sites that some site reports as flapping.
+    /// Returns the sites that some site reports as flapping.
     pub(in crate::worker::sim) fn flapping(&self) -> Vec<u8> {
         let running = || self.sites.iter().filter_map(|site| site.process.as_ref());
         let is_reported = |site: &u8| running().any(|it| it.worker.probes.is_flapping(*site));

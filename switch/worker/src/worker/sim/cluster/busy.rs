@@ -1,20 +1,20 @@
-//! Workers that are short of CPU, and the pings of the liveness threads, which are not.
+//! Simulates workers that are short of CPU, while their liveness threads still ping on time.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use super::super::random::Random;
 use super::super::setup::{MS, SECOND};
+use super::super::trace::Random;
 use super::Cluster;
 
 #[derive(Default)]
 pub(super) struct Busy {
-    /// By site.
+    /// The timing of each worker's loop, by site ID.
     workers: BTreeMap<u8, Turns>,
     /// By sender and receiver: when the last ping was sent, and whether it is outstanding.
     pings: BTreeMap<(u8, u8), (u64, bool)>,
-    /// Only UDP is slow.
-    spares_pings: bool,
+    /// Whether network faults affect only UDP, so that the TCP pings stay fast.
+    exempts_pings: bool,
 }
 
 #[derive(Default)]
@@ -25,7 +25,7 @@ struct Turns {
 
 impl Cluster {
     /// Sets how long the turns of each site's worker take on average, and starts the pings.
-    pub(in crate::worker::sim) fn set_turns(&mut self, means_ms: [u64; 3]) {
+    pub(in crate::worker::sim) fn set_turn_times(&mut self, means_ms: [u64; 3]) {
         for (site, mean_ms) in (1..).zip(means_ms) {
             self.busy.workers.entry(site).or_default().mean_us = mean_ms * MS;
             let process = self.sites[usize::from(site) - 1].process.as_ref().expect("it runs");
@@ -38,22 +38,22 @@ impl Cluster {
         self.busy.workers.entry(site).or_default().next_us = self.now() + for_us;
     }
 
-    pub(in crate::worker::sim) fn spare_pings(&mut self) {
-        self.busy.spares_pings = true;
+    pub(in crate::worker::sim) fn exempt_pings(&mut self) {
+        self.busy.exempts_pings = true;
         // Some seeds treat even an idle log as loaded.
         for process in self.sites.iter_mut().filter_map(|site| site.process.as_mut()) {
             process.worker.rounds.busy_bytes = 1 << 20;
         }
     }
 
-    /// How many payments may wait at a site.
-    pub(in crate::worker::sim) fn room(&self, site: u8) -> u64 {
+    /// Returns how many payments may wait at a site.
+    pub(in crate::worker::sim) fn queue_limit(&self, site: u8) -> u64 {
         let process = self.sites[usize::from(site) - 1].process.as_ref().expect("it runs");
         process.shared.exchange.room.load(Ordering::Relaxed)
     }
 
-    /// Moves the pings of a site on. Call it before and after each of its turns.
-    pub(super) fn tend_pings(&mut self, from: u8) {
+    /// Sends and completes a site's pings. Call this before and after each of its turns.
+    pub(super) fn run_pings(&mut self, from: u8) {
         let now_us = self.now();
         let running = |site: u8| {
             let process = self.sites[usize::from(site) - 1].process.as_ref();
@@ -64,7 +64,7 @@ impl Cluster {
         for to in (1..=self.setup.sites).filter(|to| *to != from) {
             let Some(metrics) = shared.metrics.peer(to) else { continue };
             // A relay means that the direct link blocks UDP.
-            let is_spared = self.busy.spares_pings || self.is_relayed(from, to);
+            let is_exempt = self.busy.exempts_pings || self.is_relayed(from, to);
             let (sent_us, is_outstanding) = self.busy.pings.entry((from, to)).or_default();
             let is_old = now_us >= *sent_us + SECOND;
             if !*is_outstanding {
@@ -74,10 +74,11 @@ impl Cluster {
                 continue;
             }
             let added_us = self.degraded.round_trip_us([from, to], now_us);
-            let round_trip_us = MS + 2 * self.setup.far_us + if is_spared { 0 } else { added_us };
+            let round_trip_us =
+                MS + 2 * self.setup.one_way_us + if is_exempt { 0 } else { added_us };
             let is_cut = [(from, to), (to, from)].iter().any(|it| self.cuts.contains_key(it))
                 || self.degraded.is_cut([from, to], now_us);
-            if (is_spared || !is_cut) && running(to).is_some() && now_us >= *sent_us + round_trip_us
+            if (is_exempt || !is_cut) && running(to).is_some() && now_us >= *sent_us + round_trip_us
             {
                 *is_outstanding = false;
                 metrics.probe_us.set(round_trip_us);

@@ -1,23 +1,23 @@
-//! Operators who move the votes between cities, as `payswitch admin switch` does.
+//! Simulates operators who move the Raft voters between cities, as `payswitch admin switch` does.
 
 use super::super::setup::{MS, SECOND};
 use super::{Cluster, Event};
 use crate::queues::exchange::Listen;
 use crate::replica::{By, Members, Stage};
 
-/// Shorter than any message takes.
+/// The polling interval, which is shorter than any message's latency.
 const POLL_US: u64 = 100;
 
 impl Cluster {
-    /// The run does not end before this switch has.
+    /// Starts making the sites in the bitmask `voters` the voters. The run waits for it to end.
     pub(in crate::worker::sim) fn start_switch(&mut self, voters: u64) {
-        self.seeking += 1;
-        self.plan(0, Event::Switch { voters, repeats: false });
+        self.member_changes += 1;
+        self.schedule(0, Event::Switch { voters, repeats: false });
     }
 
     /// Moves the votes to one random set of sites after another.
     pub(in crate::worker::sim) fn keep_switching(&mut self) {
-        self.seeking += 1;
+        self.member_changes += 1;
         self.plan_next_switch();
     }
 
@@ -25,43 +25,43 @@ impl Cluster {
         let all = (1 << self.setup.sites) - 1;
         let voters = if self.random.percent(30) { all } else { self.random.between(1, all) };
         let after = self.random.between(50 * MS, 700 * MS);
-        self.plan(after, Event::Switch { voters: voters << 1, repeats: true });
+        self.schedule(after, Event::Switch { voters: voters << 1, repeats: true });
     }
 
     pub(super) fn continue_switch(&mut self, voters: u64, repeats: bool) {
         if !self.switch_step(voters) {
             let after = self.random.between(MS, 30 * MS);
-            self.plan(after, Event::Switch { voters, repeats });
+            self.schedule(after, Event::Switch { voters, repeats });
         } else if repeats && self.faults {
             self.plan_next_switch();
         } else {
-            self.seeking -= 1;
+            self.member_changes -= 1;
         }
     }
 
-    /// Takes the next step at the first shard that needs one. Returns whether none does.
+    /// Takes the next step at the first shard that needs one. Returns whether all are done.
     fn switch_step(&mut self, voters: u64) -> bool {
         (0..usize::from(self.setup.shards)).all(|shard| {
             let Some(leader) = self.leader_of(shard) else { return false };
             let by = By { at_us: self.now(), ..By::default() };
             let process = self.sites[usize::from(leader) - 1].process.as_mut().expect("it leads");
             let stage = process.worker.shards[shard].replica.seek_voters(voters, by);
-            self.nudge(leader, Listen::Packets);
+            self.wake(leader, Listen::Packets);
             stage == Ok(Stage::Done)
         })
     }
 
-    /// Runs the command until shard 0 has changed `steps` times at any site, and abandons it.
-    /// Returns whether that shard was switched first.
+    /// Runs the switch until shard 0's state has changed `steps` times at any site, and then
+    /// abandons it. Returns whether that shard had already been switched.
     pub(in crate::worker::sim) fn begin_switch(&mut self, voters: u64, steps: u64) -> bool {
-        let patience = self.now() + 5 * SECOND;
+        let deadline = self.now() + 5 * SECOND;
         for _ in 0..steps {
-            let before = self.positions();
+            let before = self.switch_states();
             if before.iter().all(|(it, ..)| it.voters == voters && !it.is_joint()) {
                 return true;
             }
-            while self.positions() == before {
-                assert!(self.now() < patience, "the switch is stuck at {before:?}");
+            while self.switch_states() == before {
+                assert!(self.now() < deadline, "the switch is stuck at {before:?}");
                 self.switch_step(voters);
                 self.run_until(self.now() + POLL_US);
             }
@@ -69,15 +69,15 @@ impl Cluster {
         false
     }
 
-    /// What each running site knows of shard 0: its members and leader, and whether a handover
-    /// or a change is under way.
-    fn positions(&self) -> Vec<(Members, u64, bool, bool)> {
+    /// Returns what each running site knows of shard 0: its members and leader, and whether a
+    /// handover or a change is in progress.
+    fn switch_states(&self) -> Vec<(Members, u64, bool, bool)> {
         let running = self.sites.iter().filter_map(|site| site.process.as_ref());
         let replicas = running.map(|process| &process.worker.shards[0].replica);
         replicas.map(|it| (it.members(), it.leader(), it.hands_over(), it.is_changing())).collect()
     }
 
-    /// The voters of every shard, as its leader knows them.
+    /// Returns the voters of every shard, as its leader knows them.
     pub(in crate::worker::sim) fn voters(&self) -> Vec<u64> {
         let voters = |shard| {
             let leader = &self.sites[usize::from(self.leader_of(shard)?) - 1];

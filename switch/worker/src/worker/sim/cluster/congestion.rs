@@ -1,4 +1,4 @@
-//! Links with few connections, providers with quotas, and more payments than those can carry.
+//! Simulates overload of channels with few connections, and of providers with quotas.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,7 +11,7 @@ use crate::engine::input::{Evidence, Obstacle, Operation};
 use crate::engine::output::{Priority, Send};
 use crate::queues::exchange::Item;
 
-/// The limits last to the end of a run, so that all work has to end in spite of them.
+/// The simulated limits. They last until the run ends, so all work must finish under them.
 pub(super) struct Congestion {
     link: LinkCapacity,
     /// Requests per second, for each channel and operation.
@@ -22,8 +22,8 @@ pub(super) struct Congestion {
 }
 
 impl Cluster {
-    /// Draws the limits, and runs a flash sale. Returns how many payments found a channel full, and
-    /// how many requests were throttled.
+    /// Picks random limits, and runs a flash sale. Returns how many payments found a channel full,
+    /// and how many requests were throttled.
     pub(in crate::worker::sim) fn flash_sale(&mut self) -> (u64, u64) {
         let (charges_max, per_second) = (self.random.between(1, 6) as u32, 20);
         let link = LinkCapacity { charges_max, per_second, provider_rate: None };
@@ -45,7 +45,7 @@ impl Cluster {
         (rejected.sum(), self.congestion.as_ref().map_or(0, |it| it.throttled))
     }
 
-    /// Has a site's link report the requests that its provider completes a second, if it queues.
+    /// Makes a channel's link report its provider's requests per second, or `None` for no queue.
     pub(in crate::worker::sim) fn report_queue(
         &mut self,
         site: u8,
@@ -53,10 +53,10 @@ impl Cluster {
         rate: Option<u32>,
     ) {
         let link = LinkCapacity { charges_max: 1_000, per_second: 20, provider_rate: rate };
-        assert!(self.give(site, [(0, Item::Link(channel, LinkReport::Capacity(link)))]));
+        assert!(self.deliver(site, [(0, Item::Link(channel, LinkReport::Capacity(link)))]));
     }
 
-    /// The provider's response, if it throttles the request.
+    /// Returns the provider's response, if it throttles the request.
     pub(super) fn throttle(&mut self, site: u8, send: &Send) -> Option<Evidence> {
         let (now_us, operation) = (self.now(), send.operation.operation);
         let congestion = self.congestion.as_mut()?;
@@ -65,7 +65,7 @@ impl Cluster {
         accepted.retain(|at_us| now_us < at_us + SECOND);
         if accepted.len() < congestion.quota {
             accepted.push_back(now_us);
-            self.give(site, [(0, link)]);
+            self.deliver(site, [(0, link)]);
             return None;
         }
         congestion.throttled += 1;
@@ -79,7 +79,7 @@ impl Cluster {
                 is_isolated: false,
                 latency_us: 0,
             };
-            self.give(site, [(0, Item::Link(send.channel, LinkReport::Throttled(charge)))]);
+            self.deliver(site, [(0, Item::Link(send.channel, LinkReport::Throttled(charge)))]);
         }
         let is_wallet = send.provider.as_ref().is_some_and(|it| it.card.is_none());
         Some(match operation {
@@ -102,7 +102,7 @@ impl Cluster {
         for step in 0..seconds * 100 {
             let shard = if is_spread { step as u16 % self.setup.shards } else { 0 };
             self.start_payment(shard, 100, false);
-            // Its caller does not retry.
+            // The caller does not retry.
             self.clients.calls.last_mut().unwrap().done = true;
             self.run_until(self.now() + 10 * MS);
         }

@@ -1,4 +1,4 @@
-//! Links between sites that are slow, or that fail periodically.
+//! Simulates connections between sites that are slow, or that fail periodically.
 
 use std::ops::Range;
 
@@ -26,7 +26,7 @@ impl Degraded {
         self.flaps.push(Flap { site, during, down_us, period_us: down_us + up_us });
     }
 
-    /// The time that is added to the round trip of a link.
+    /// Returns the time that is added to the round trip of a link.
     pub(super) fn round_trip_us(&self, link: [u8; 2], now_us: u64) -> u64 {
         let delays = self.delays.iter().filter(|(site, _, until_us)| {
             now_us < *until_us && site.is_none_or(|site| link.contains(&site))

@@ -1,4 +1,4 @@
-//! Forwards pays as the network thread does, by the real [`Copies`], over links that delay them.
+//! Forwards pay requests as the network thread does, with the real [`Copies`] and random delays.
 //!
 //! Meanwhile leadership moves back and forth, and merchants are suspended and resumed. So the
 //! copies of one request reach leaders that decide differently.
@@ -18,25 +18,25 @@ use crate::queues::copies::Copies;
 use crate::queues::exchange::Item;
 
 const POLL_US: u64 = 20 * MS;
-const PATIENCE_US: u64 = 1_500 * MS;
+const TIMEOUT_US: u64 = 1_500 * MS;
 
 #[derive(Default)]
 pub(super) struct Forwarding {
     is_on: bool,
-    /// By correlation.
-    held: BTreeMap<u64, Held>,
+    /// The requests that are being forwarded, by correlation ID.
+    held: BTreeMap<u64, HeldRequest>,
 }
 
 /// A request at its forwarding site.
-struct Held {
+struct HeldRequest {
     site: u8,
-    life: u32,
+    boot_id: u32,
     shard: u16,
-    /// The newest copy. Its waiter's stream numbers the copies from 1.
+    /// The newest copy. Its `waiter.stream` counts the copies from 1.
     pay: PayInput<'static>,
     copies: Copies,
     /// The site whose response is awaited.
-    at: Option<u8>,
+    sent_to: Option<u8>,
     until_us: u64,
 }
 
@@ -58,11 +58,11 @@ impl Cluster {
         self.forwarding.is_on = true;
         for _ in 0..20 {
             let (at, suspended) = (self.random.below(HEAL_US), self.random.percent(50));
-            self.plan(at, Event::Forwarding(Step::Suspend(suspended)));
+            self.schedule(at, Event::Forwarding(Step::Suspend(suspended)));
             let at = self.random.below(HEAL_US);
             let to = self.random.between(1, self.setup.sites.into()) as u8;
             for shard in 0..self.setup.shards {
-                self.plan(at, Event::Fault(Fault::Transfer { shard, to }));
+                self.schedule(at, Event::Fault(Fault::Transfer { shard, to }));
             }
         }
     }
@@ -70,14 +70,23 @@ impl Cluster {
     /// Returns whether the site holds this request for forwarding.
     pub(super) fn forward(&mut self, site: u8, shard: u16, item: &Item) -> bool {
         let (true, &Item::Pay(pay, _)) = (self.forwarding.is_on, item) else { return false };
-        let (life, until_us) = (self.sites[usize::from(site) - 1].life, self.now() + PATIENCE_US);
-        let held = Held { site, life, shard, pay, copies: Copies::default(), at: None, until_us };
+        let (boot_id, until_us) =
+            (self.sites[usize::from(site) - 1].boot_id, self.now() + TIMEOUT_US);
+        let held = HeldRequest {
+            site,
+            boot_id,
+            shard,
+            pay,
+            copies: Copies::default(),
+            sent_to: None,
+            until_us,
+        };
         self.poll_held(held);
         true
     }
 
     pub(super) fn respond_to_copy(&mut self, reply: Reply) {
-        self.cross_link(Step::Response(Box::new(reply)));
+        self.send_delayed(Step::Response(Box::new(reply)));
     }
 
     pub(super) fn forwarding_step(&mut self, step: Step) {
@@ -88,58 +97,62 @@ impl Cluster {
                 }
             }
             Step::Arrive { site, shard, pay } => {
-                self.give(site, [(shard, Item::Pay(*pay, 0..0))]);
+                self.deliver(site, [(shard, Item::Pay(*pay, 0..0))]);
             }
-            Step::Response(reply) => self.hear_copy(*reply),
+            Step::Response(reply) => self.on_copy_response(*reply),
             Step::Suspend(suspended) => self.suspend_all(suspended),
         }
     }
 
-    fn poll_held(&mut self, mut held: Held) {
+    fn poll_held(&mut self, mut held: HeldRequest) {
         let (site, waiter) = (&self.sites[usize::from(held.site) - 1], held.pay.origin.waiter);
-        let Some(process) = site.process.as_ref().filter(|_| site.life == held.life) else {
+        let Some(process) = site.process.as_ref().filter(|_| site.boot_id == held.boot_id) else {
             return;
         };
         let view = &process.shared.cluster_view;
         let ((term, leader), level) = (view.leader_of(held.shard), view.level());
         if self.now() >= held.until_us {
             let unknown = Reply::rejection(waiter, Code::NoLeader, 0).body;
-            return self.pass_on(held.site, waiter.correlation, unknown);
+            return self.respond_to_client(held.site, waiter.correlation, unknown);
         }
         let loses_link = self.faults && self.random.percent(1);
-        let abandoned = held.at.take_if(|at| loses_link || leader != 0 && leader != *at);
+        let abandoned = held.sent_to.take_if(|at| loses_link || leader != 0 && leader != *at);
         if abandoned.is_some() && self.setup.flaw != Some(Flaw::ForgetsCopies) {
             held.copies.abandon();
         }
-        if held.at.is_none() && leader != 0 {
-            held.at = Some(leader);
+        if held.sent_to.is_none() && leader != 0 {
+            held.sent_to = Some(leader);
             held.pay.origin.term = held.copies.send(term, level);
             held.pay.origin.waiter.stream += 1;
-            self.cross_link(Step::Arrive { site: leader, shard: held.shard, pay: held.pay.into() });
+            self.send_delayed(Step::Arrive {
+                site: leader,
+                shard: held.shard,
+                pay: held.pay.into(),
+            });
         }
         self.forwarding.held.insert(waiter.correlation, held);
-        self.plan(POLL_US, Event::Forwarding(Step::Poll(waiter.correlation)));
+        self.schedule(POLL_US, Event::Forwarding(Step::Poll(waiter.correlation)));
     }
 
-    fn hear_copy(&mut self, Reply { waiter, body }: Reply) {
+    fn on_copy_response(&mut self, Reply { waiter, body }: Reply) {
         let Some(held) = self.forwarding.held.get_mut(&waiter.correlation) else { return };
-        let is_awaited = held.pay.origin.waiter == waiter && held.at.take().is_some();
+        let is_awaited = held.pay.origin.waiter == waiter && held.sent_to.take().is_some();
         if is_awaited && held.copies.is_final(kind::PAY, &body) {
             let site = held.site;
-            self.pass_on(site, waiter.correlation, body);
+            self.respond_to_client(site, waiter.correlation, body);
         }
     }
 
-    fn pass_on(&mut self, site: u8, correlation: u64, body: ReplyBody) {
+    fn respond_to_client(&mut self, site: u8, correlation: u64, body: ReplyBody) {
         self.forwarding.held.remove(&correlation);
-        self.plan(MS, Event::Answer { site, correlation, body: Box::new(body) });
+        self.schedule(MS, Event::Response { site, correlation, body: Box::new(body) });
     }
 
-    fn cross_link(&mut self, step: Step) {
+    fn send_delayed(&mut self, step: Step) {
         let is_late = self.faults && self.random.percent(30);
         let after = self.random.between(100, if is_late { 2 * SECOND } else { MS });
         self.late_until_us = self.late_until_us.max(self.now() + after);
-        self.plan(after, Event::Forwarding(step));
+        self.schedule(after, Event::Forwarding(step));
     }
 
     fn suspend_all(&mut self, suspended: bool) {

@@ -2,25 +2,25 @@
 
 use protocol::code::{OrderState, RefundState};
 
-use super::super::client::{Ask, REFUNDS};
+use super::super::client::{CallAction, REFUNDS};
 use super::super::setup::{MS, SECOND};
 use super::{Cluster, Event};
 use crate::engine::config::ChannelConfig;
 use crate::engine::order::{AttemptState, Class};
 
-/// Below the channels' response timeout.
+/// The provider's latency, which is below the channels' response timeout.
 const LATENCY_US: u64 = 200 * MS;
 const STEP_US: u64 = 25 * MS;
 const STEPS: u64 = 140;
 
-/// What became of the load.
+/// The outcome of the load.
 #[derive(Debug, Default)]
-pub(in crate::worker::sim) struct Served {
+pub(in crate::worker::sim) struct LoadResult {
     /// Payments and follow-ups that ended unsuccessfully, or need operators.
     pub(in crate::worker::sim) lost: usize,
     /// Charges that were reversed, or still may be.
     pub(in crate::worker::sim) reversed: usize,
-    /// Requests that were rejected for want of a channel.
+    /// Requests that were rejected because no channel was available.
     pub(in crate::worker::sim) unavailable: usize,
     /// Payments that needed another attempt.
     pub(in crate::worker::sim) retried: usize,
@@ -29,46 +29,49 @@ pub(in crate::worker::sim) struct Served {
 }
 
 impl Cluster {
-    /// Call it before the sites start.
+    /// Changes every channel's configuration. Call this before the sites start.
     pub(in crate::worker::sim) fn change_contracts(&mut self, change: fn(&mut ChannelConfig)) {
         self.setup.channels.iter_mut().for_each(change);
     }
 
-    /// Pays at shard 0, and follows each payment up. `disturb` is called before each step.
-    pub(in crate::worker::sim) fn serve(&mut self, disturb: impl Fn(&mut Self, u64)) -> Served {
+    /// Pays at shard 0, then captures, shares or refunds. Calls `disturb` before each step.
+    pub(in crate::worker::sim) fn run_load(
+        &mut self,
+        disturb: impl Fn(&mut Self, u64),
+    ) -> LoadResult {
         (self.channels.approves, self.latency_us) = (true, LATENCY_US);
-        // Some seeds call for operators sooner than a request gets its turn under this load.
+        // Some seeds would escalate to operators before a request is even sent under this load.
         for channel in &mut self.setup.channels {
             channel.manual_after_us = channel.manual_after_us.max(5 * SECOND);
         }
         self.run_until(3 * SECOND);
         let (first, terms) = (self.setup.keys.len(), self.checker.terms());
         let follow_up = match (self.setup.authorises, self.setup.shares) {
-            (true, _) => Ask::Capture { minor: 100 },
-            (_, true) => Ask::Share { id: REFUNDS },
-            _ => Ask::Refund { refund: 0 },
+            (true, _) => CallAction::Capture { minor: 100 },
+            (_, true) => CallAction::Share { id: REFUNDS },
+            _ => CallAction::Refund { refund: 0 },
         };
         for step in 0..STEPS {
             disturb(self, step);
             let key = self.pay(0);
             self.setup.keys[key].time_expire_ms -= 48_000;
             let call = self.clients.call(key, follow_up, false);
-            self.plan(500 * MS, Event::Ask(call, 0));
+            self.schedule(500 * MS, Event::Call(call, 0));
             self.run_until(self.now() + STEP_US);
         }
         (self.faults, self.latency_us) = (false, 0);
         self.run_until(self.now() + SECOND);
-        let mut served = Served {
+        let mut result = LoadResult {
             terms: self.checker.terms() - terms,
             unavailable: self.unavailable,
-            ..Served::default()
+            ..LoadResult::default()
         };
-        (first..self.setup.keys.len()).for_each(|key| self.count(key, &mut served));
-        served
+        (first..self.setup.keys.len()).for_each(|key| self.count(key, &mut result));
+        result
     }
 
-    fn count(&self, key: usize, served: &mut Served) {
-        let Some(view) = self.checker.view(&self.setup, key) else { return served.lost += 1 };
+    fn count(&self, key: usize, result: &mut LoadResult) {
+        let Some(view) = self.checker.view(&self.setup, key) else { return result.lost += 1 };
         let is_lost =
             matches!(view.state, OrderState::Failed | OrderState::Closed | OrderState::Manual)
                 || view.attempts.iter().any(|it| it.state == AttemptState::Reversing);
@@ -76,14 +79,14 @@ impl Cluster {
             .refunds
             .iter()
             .filter(|it| matches!(it.state, RefundState::Failed | RefundState::Manual));
-        served.lost += usize::from(is_lost) + failed.count();
-        served.reversed += view
+        result.lost += usize::from(is_lost) + failed.count();
+        result.reversed += view
             .attempts
             .iter()
             .filter(|it| it.class == Class::Reversed || !it.state.is_definitive())
             .count();
-        served.retried += usize::from(view.attempts.len() > 1);
-        served.follow_ups += view.refunds.len();
+        result.retried += usize::from(view.attempts.len() > 1);
+        result.follow_ups += view.refunds.len();
     }
 
     /// Packets are lost, duplicated and reordered from now on, and providers decline and fail.
@@ -92,7 +95,7 @@ impl Cluster {
     }
 
     pub(in crate::worker::sim) fn remove_member(&mut self, site: u8) {
-        self.seeking += 1;
-        self.seek(site, false);
+        self.member_changes += 1;
+        self.change_member(site, false);
     }
 }

@@ -1,5 +1,5 @@
-//! What the peer thread does about a cut link: it drops the connection, and dials through a relay
-//! that the site's own table offers.
+//! Simulates the peer thread's reaction to a cut between two sites: it drops the connection, and
+//! reconnects through a relay site from its own reachability table.
 
 use super::super::setup::MS;
 use super::Cluster;
@@ -16,17 +16,17 @@ pub(super) struct Detour {
 }
 
 impl Cluster {
-    /// Call it before each turn of a site.
-    pub(super) fn tend_links(&mut self, from: u8) {
+    /// Updates a site's peer connections. Call this before each of its turns.
+    pub(super) fn update_links(&mut self, from: u8) {
         if self.cuts.is_empty() && self.detours.is_empty() {
             return;
         }
         for to in (1..=self.setup.sites).filter(|to| *to != from) {
-            self.tend_link(from, to);
+            self.update_link(from, to);
         }
     }
 
-    fn tend_link(&mut self, from: u8, to: u8) {
+    fn update_link(&mut self, from: u8, to: u8) {
         let Some(process) = &self.sites[usize::from(from) - 1].process else { return };
         let (view, due_us) = (&process.shared.cluster_view, self.now() + SILENT_US);
         let route = view.route(to).expect("a site");

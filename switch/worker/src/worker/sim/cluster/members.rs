@@ -1,4 +1,4 @@
-//! Sites that come and go.
+//! Simulates operators who add and remove members.
 
 use super::super::setup::{MS, SECOND};
 use super::{Cluster, Event};
@@ -6,22 +6,22 @@ use crate::queues::exchange::Listen;
 use crate::replica::{By, Stage};
 
 impl Cluster {
-    /// A site joins after the others have compacted the log that it would need. Sometimes one of
-    /// them leaves at about the same time.
+    /// Schedules a site to join after the others have compacted the log that it would need.
+    /// Sometimes one of them leaves at about the same time.
     pub(super) fn plan_changes(&mut self, joins: u8) {
         let at = self.random.between(2 * SECOND, 4 * SECOND);
-        self.seeking += 1;
-        self.plan(at, Event::Seek { site: joins, member: true });
+        self.member_changes += 1;
+        self.schedule(at, Event::ChangeMember { site: joins, member: true });
         if self.random.percent(60) {
             let site = self.random.between(1, u64::from(self.setup.voters)) as u8;
             let after = self.random.below(600 * MS);
-            self.seeking += 1;
-            self.plan(at + after, Event::Seek { site, member: false });
+            self.member_changes += 1;
+            self.schedule(at + after, Event::ChangeMember { site, member: false });
         }
     }
 
-    /// Asks every shard's leader for the next step, until all report the change as done.
-    pub(super) fn seek(&mut self, site: u8, member: bool) {
+    /// Has each shard's leader take the next step of a membership change, until all are done.
+    pub(super) fn change_member(&mut self, site: u8, member: bool) {
         let mut all = true;
         for shard in 0..usize::from(self.setup.shards) {
             let Some(leader) = self.leader_of(shard) else {
@@ -35,23 +35,22 @@ impl Cluster {
                 replica.seek_member(u64::from(site), member, by)
             });
             all &= stage == Some(Ok(Stage::Done));
-            self.nudge(leader, Listen::Packets);
+            self.wake(leader, Listen::Packets);
         }
         match all {
-            true => self.seeking -= 1,
+            true => self.member_changes -= 1,
             false => {
                 let after = self.random.between(10 * MS, 60 * MS);
-                self.plan(after, Event::Seek { site, member });
+                self.schedule(after, Event::ChangeMember { site, member });
             }
         }
     }
 
-    /// The leader of the shard at this position. If several sites claim to lead, the one with the
-    /// latest term.
+    /// Returns a shard's leader. If several sites claim to lead, the latest term wins.
     pub(super) fn leader_of(&self, shard: usize) -> Option<u8> {
         let leads = self.sites.iter().filter_map(|site| {
             let replica = &site.process.as_ref()?.worker.shards[shard].replica;
-            replica.leads().then_some((replica.term(), site.number))
+            replica.leads().then_some((replica.term(), site.id))
         });
         leads.max().map(|(_, site)| site)
     }

@@ -1,23 +1,23 @@
-//! The whole cluster in one thread: an agenda in virtual time.
+//! Simulates a whole cluster in one thread, as a queue of events in virtual time.
 
 mod availability;
+mod bandwidth;
 mod busy;
 mod captures;
 mod cities;
 mod congestion;
 mod cost;
 mod degraded;
+mod external;
 mod forwarding;
 mod handovers;
-mod lasting;
+mod injection;
 mod links;
+mod liveness;
 mod members;
-mod narrow;
-mod outside;
 mod payers;
 mod providers;
 mod sites;
-mod trouble;
 
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -29,11 +29,11 @@ use raft::eraftpb::Entry;
 use storage::disk::Tear;
 
 use super::check::Checker;
-use super::client::{Ask, Clients};
-use super::faults::{self, Fault, Moment};
-use super::random::{Random, Trace};
+use super::client::{CallAction, Clients};
+use super::faults::{self, CrashPhase, Fault};
 use super::setup::{HEAL_US, MS, SECOND, Setup, Shape};
 use super::site::Site;
+use super::trace::{Random, Trace};
 use crate::engine::Input;
 use crate::engine::Stats;
 use crate::engine::input::{Evidence, OperationId, Waiter};
@@ -42,22 +42,22 @@ use crate::engine::testing::providers::{Channels, Later};
 use crate::queues::exchange::Item;
 use crate::queues::exchange::Listen;
 use crate::replica::Wanted;
-pub(super) use availability::{Endured, LASTING_US};
+pub(super) use availability::{FaultImpact, LONG_FAULT_US};
 pub(super) use cost::Cost;
 use degraded::Degraded;
-pub(super) use handovers::Served;
+pub(super) use handovers::LoadResult;
 
-/// After the faults everything has ended within this.
-const PATIENCE_FOR_ALL_US: u64 = 40 * SECOND;
-/// The engine waits this much longer before it believes that a payment service refused a refund.
-const REFUSAL_HOLDS_US: u64 = 60 * SECOND;
+/// All work must finish within this time after the faults end.
+const FINISH_WITHIN_US: u64 = 40 * SECOND;
+/// How long the engine waits before it trusts a provider's rejection of a refund.
+const REJECTION_HOLD_US: u64 = 60 * SECOND;
 /// Time for a new leader to repeat such a refund, and for the final restart.
 const REPEAT_US: u64 = 10 * SECOND;
 const CALLS: u64 = 90;
 
-/// An event on the agenda.
+/// A scheduled event. A `boot_id` identifies one run of a site's process.
 enum Event {
-    /// A site's turn, if it is still the one that is planned.
+    /// A site's worker runs one turn, unless a newer turn has been scheduled.
     Turn(u8, u64),
     /// A packet of replica messages reaches a site.
     Packet {
@@ -65,10 +65,10 @@ enum Event {
         to: u8,
         bytes: Bytes,
     },
-    /// A client wants something.
+    /// A client starts a random call.
     Client,
-    /// A call asks a site; 0: any.
-    Ask(usize, u8),
+    /// A call sends a request to this site, or to any site if it is 0.
+    Call(usize, u8),
     /// A request reaches a site.
     Request {
         site: u8,
@@ -76,53 +76,52 @@ enum Event {
         item: Box<Item>,
     },
     Forwarding(forwarding::Step),
-    /// Its answer has not come.
-    Impatient(u64),
-    /// An answer reaches its client.
-    Answer {
+    /// The request with this correlation ID times out.
+    Timeout(u64),
+    /// A response reaches its client.
+    Response {
         site: u8,
         correlation: u64,
         body: Box<ReplyBody>,
     },
     /// A subscriber acknowledges an event.
-    Taken {
+    Acked {
         site: u8,
-        life: u32,
+        boot_id: u32,
         event_id: u64,
         waiter: Waiter,
     },
     /// A request reaches its channel.
     Arrive {
         site: u8,
-        life: u32,
+        boot_id: u32,
         send: Box<Send>,
     },
-    /// A channel's answer reaches the site that asked.
+    /// A provider's response reaches the site that sent the request.
     Evidence {
         site: u8,
-        life: u32,
+        boot_id: u32,
         operation: OperationId,
         evidence: Box<Evidence>,
     },
-    /// Something that a request has set off happens at its channel.
+    /// A delayed effect of a request happens at its provider.
     Later(Box<Send>, Later),
     /// Operators give the merchants other accounts.
     Accounts,
-    /// Merchants and accounts that are not there yet are proposed.
+    /// The merchants and accounts that are not in the log yet are proposed.
     Bootstrap,
     Fault(Fault),
-    /// A fault is over.
-    Over(Fault, u8),
-    /// A process that was told to stop ends, if it still runs.
+    FaultEnd(Fault, u8),
+    /// A process that is shutting down exits, if it still runs.
     Stop {
         site: u8,
-        life: u32,
+        boot_id: u32,
         down_us: u64,
     },
     /// Old blocks were read back for another site.
     Fetched {
         site: u8,
-        life: u32,
+        boot_id: u32,
         shard: usize,
         wanted: Wanted,
         entries: Vec<Entry>,
@@ -130,11 +129,11 @@ enum Event {
     /// One background job runs.
     Work {
         site: u8,
-        life: u32,
+        boot_id: u32,
     },
     Boot(u8),
     /// An operator adds or removes a member, and retries until that is done.
-    Seek {
+    ChangeMember {
         site: u8,
         member: bool,
     },
@@ -144,17 +143,17 @@ enum Event {
         /// Another switch follows, for as long as faults happen.
         repeats: bool,
     },
-    /// A site is told that another has ended.
-    Hint {
+    /// Site `at` learns that the process of site `about` has exited.
+    CrashHint {
         at: u8,
         about: u8,
     },
 }
 
-/// A crash that waits for its disk write.
-struct Doom {
+/// A crash that is scheduled for a future disk write.
+struct PendingCrash {
     at_write: u64,
-    moment: Moment,
+    phase: CrashPhase,
     tear: Tear,
     down_us: u64,
     hint: bool,
@@ -164,46 +163,46 @@ pub(super) struct Cluster {
     setup: Setup,
     random: Random,
     clock: Rc<Cell<u64>>,
-    agenda: BinaryHeap<Reverse<(u64, u64)>>,
+    queue: BinaryHeap<Reverse<(u64, u64)>>,
     events: BTreeMap<u64, Event>,
-    made: u64,
+    last_event_id: u64,
     sites: Vec<Site>,
-    dooms: Vec<Option<Doom>>,
-    /// Links that drop everything, from and to, and how often.
+    pending_crashes: Vec<Option<PendingCrash>>,
+    /// The connections (from, to) that drop everything, with the number of faults that cut each.
     cuts: BTreeMap<(u8, u8), u32>,
     storms: Vec<u64>,
     degraded: Degraded,
-    stuck: lasting::Stuck,
+    stuck: liveness::Stuck,
     busy: busy::Busy,
-    narrow: Option<narrow::Narrow>,
+    bandwidth: Option<bandwidth::Bandwidth>,
     channels: Channels,
     detours: BTreeMap<(u8, u8), links::Detour>,
     down: BTreeMap<(u8, u16), u32>,
-    /// Until when a site is in a pause that ends its native connections.
+    /// The time until which each site is in a pause that ends its native connections.
     severed_until_us: BTreeMap<u8, u64>,
     flaky: Vec<providers::Flaky>,
     congestion: Option<congestion::Congestion>,
     /// The charges whose offer no payer has seen yet, by the offer's text.
     unseen: BTreeMap<String, Send>,
-    /// When the last of the channels' late answers arrives.
+    /// The time at which the last delayed response arrives.
     late_until_us: u64,
-    /// Added to the time of every response of a channel.
+    /// The extra latency of every response from a provider.
     latency_us: u64,
     clients: Clients,
     forwarding: forwarding::Forwarding,
-    /// Since when each payment has waited for the operator's decision.
+    /// The time since which each payment has waited for an operator's decision.
     manual_since: BTreeMap<usize, u64>,
     checker: Checker,
     trace: Trace,
     faults: bool,
-    /// Changes of members that have not ended.
-    seeking: u32,
+    /// The number of membership changes in progress.
+    member_changes: u32,
     verbose: bool,
     pub(super) crashes: u64,
-    /// Moments in which requests waited for a lease.
+    /// How often requests waited for a lease.
     held_back: u64,
     throttled: u64,
-    /// Requests that were rejected for want of a channel.
+    /// Requests that were rejected because no channel was available.
     unavailable: usize,
     killed_in: u8,
     cost: Cost,
@@ -219,24 +218,24 @@ pub(super) struct Summary {
     pub(super) terms: usize,
     pub(super) blocks: usize,
     pub(super) payments: u64,
-    pub(super) answers: u64,
+    pub(super) responses: u64,
     /// Snapshots that sites installed.
     pub(super) installed: u64,
     /// History lookups for payments that may have left memory.
-    pub(super) recalled: u64,
+    pub(super) lookups: u64,
     /// Histories of shards that had to be copied.
     pub(super) gaps: usize,
-    /// Shards whose format level rose under way.
+    /// Shards whose format level rose during the run.
     pub(super) raised: u64,
-    /// Moments in which requests to channels waited for a lease.
+    /// How often requests to channels waited for a lease.
     pub(super) held_back: u64,
     /// Bulk requests that were not executed.
     pub(super) throttled: u64,
-    /// The states of captures and shares in which their leader was killed, a bit for each.
+    /// A bitmask of the capture and share states in which a leader was killed.
     pub(super) killed_in: u8,
-    /// Split blocks that consensus refused.
-    pub(super) refused_parts: u64,
-    /// The products that took money, a bit for each position in `channel::products`.
+    /// Split blocks that Raft rejected.
+    pub(super) rejected_parts: u64,
+    /// A bitmask of the products that took money, by their index in `channel::products`.
     pub(super) products: u64,
 }
 
@@ -247,17 +246,17 @@ impl Cluster {
         let sites = shape.sites;
         let mut cluster = Self {
             clock: Rc::new(Cell::new(SECOND / 10)),
-            agenda: BinaryHeap::new(),
+            queue: BinaryHeap::new(),
             events: BTreeMap::new(),
-            made: 0,
+            last_event_id: 0,
             sites: (1..=sites).map(|site| Site::new(site, &setup, &mut random)).collect(),
-            dooms: (0..sites).map(|_| None).collect(),
+            pending_crashes: (0..sites).map(|_| None).collect(),
             cuts: BTreeMap::new(),
             storms: Vec::new(),
             degraded: Degraded::default(),
-            stuck: lasting::Stuck::default(),
+            stuck: liveness::Stuck::default(),
             busy: busy::Busy::default(),
-            narrow: None,
+            bandwidth: None,
             channels: Channels::new(setup.channels.len(), setup.mix),
             detours: BTreeMap::new(),
             down: BTreeMap::new(),
@@ -273,7 +272,7 @@ impl Cluster {
             checker: Checker::new(&setup, verbose),
             trace: Trace::new(),
             faults: !shape.calm,
-            seeking: 0,
+            member_changes: 0,
             verbose,
             crashes: 0,
             held_back: 0,
@@ -287,22 +286,22 @@ impl Cluster {
         for site in 1..=sites {
             // A site that starts late misses the others' level announcements for 10 s.
             let after = if shape.level.is_some() { 0 } else { cluster.random.below(50 * MS) };
-            cluster.plan(after, Event::Boot(site));
+            cluster.schedule(after, Event::Boot(site));
         }
-        cluster.plan(200 * MS, Event::Bootstrap);
+        cluster.schedule(200 * MS, Event::Bootstrap);
         for joins in shape.voters + 1..=sites {
             cluster.plan_changes(joins);
         }
         for _ in 0..if shape.quiet { 0 } else { CALLS } {
             let at = cluster.random.between(300 * MS, HEAL_US);
-            cluster.plan(at, Event::Client);
+            cluster.schedule(at, Event::Client);
         }
         for (at, fault) in faults::draw(&cluster.setup, &mut cluster.random) {
-            cluster.plan(at, Event::Fault(fault));
+            cluster.schedule(at, Event::Fault(fault));
         }
         if !cluster.setup.kinds().is_empty() {
             let at = cluster.random.between(SECOND, HEAL_US - SECOND);
-            cluster.plan(at, Event::Accounts);
+            cluster.schedule(at, Event::Accounts);
         }
         if shape.forwards {
             cluster.start_forwarding();
@@ -319,54 +318,54 @@ impl Cluster {
         self.faults && self.setup.mix.happens(&mut self.random, name, usual_percent)
     }
 
-    fn plan(&mut self, after_us: u64, event: Event) {
-        self.made += 1;
-        self.agenda.push(Reverse((self.now() + after_us, self.made)));
-        self.events.insert(self.made, event);
+    fn schedule(&mut self, after_us: u64, event: Event) {
+        self.last_event_id += 1;
+        self.queue.push(Reverse((self.now() + after_us, self.last_event_id)));
+        self.events.insert(self.last_event_id, event);
     }
 
-    /// Runs faults, healing and the final settlement. Panics with any violated invariant.
+    /// Injects and heals the faults, and runs until idle. Panics if an invariant is violated.
     pub(super) fn run(mut self) -> Summary {
         self.run_until(HEAL_US);
         self.heal();
-        if self.setup.lasting {
-            self.outlast_a_minority();
+        if self.setup.faulty_minority {
+            self.run_with_faulty_minority();
         }
-        let patience = self.await_holds();
-        self.settle(patience);
-        // Once more from what is on the disks.
+        let deadline = self.await_holds();
+        self.run_until_idle(deadline);
+        // Restart all sites, so that the checks also cover the state on their disks.
         for site in 1..=self.setup.sites {
             self.crash(site, Tear::Nothing, 10 * MS, false);
         }
         self.run_until(self.now() + 20 * MS);
-        self.settle(patience);
+        self.run_until_idle(deadline);
         for key in 0..self.setup.keys.len() {
-            let call = self.clients.call(key, Ask::Query { refresh: false }, true);
-            self.plan(0, Event::Ask(call, 0));
+            let call = self.clients.call(key, CallAction::Query { refresh: false }, true);
+            self.schedule(0, Event::Call(call, 0));
             for refund in self.clients.known_refunds(key).collect::<Vec<_>>() {
-                let call = self.clients.call(key, Ask::QueryRefund { refund }, true);
-                self.plan(0, Event::Ask(call, 0));
+                let call = self.clients.call(key, CallAction::QueryRefund { refund }, true);
+                self.schedule(0, Event::Call(call, 0));
             }
         }
-        self.settle(patience);
-        self.checker.end(&self.channels, &self.setup);
+        self.run_until_idle(deadline);
+        self.checker.check_end(&self.channels, &self.setup);
         for (at, site) in self.sites.iter().enumerate() {
             let process = site.process.as_ref().expect("up");
-            for (place, shard) in process.worker.shards.iter().enumerate() {
-                let leader = self.leader_of(place).expect("somebody leads");
+            for (index, shard) in process.worker.shards.iter().enumerate() {
+                let leader = self.leader_of(index).expect("somebody leads");
                 let leader = &self.sites[usize::from(leader) - 1].process.as_ref().expect("up");
-                if !leader.worker.shards[place].replica.members().contains(at as u64 + 1) {
+                if !leader.worker.shards[index].replica.members().contains(at as u64 + 1) {
                     continue;
                 }
                 let shadow = self.checker.shadow(shard.replica.shard());
                 let same = shard.engine.state_hash() == shadow.state_hash();
                 assert!(same, "site {} ends with another state", at + 1);
-                let has_left =
+                let is_evicted =
                     |sequence: &u64| shard.engine.needed_payment_read(*sequence).is_some();
-                for sequence in (1..=shadow.stats().orders).filter(has_left) {
-                    let stored = site.history.state(place as u16, sequence).expect("sound");
+                for sequence in (1..=shadow.stats().orders).filter(is_evicted) {
+                    let stored = site.history.state(index as u16, sequence).expect("sound");
                     let same = stored == Some(shadow.copy_for_record(sequence));
-                    assert!(same, "state of shard {place}: row {sequence} at site {}", at + 1);
+                    assert!(same, "state of shard {index}: row {sequence} at site {}", at + 1);
                 }
             }
             if self.setup.archives && self.setup.flaw.is_none() {
@@ -376,72 +375,70 @@ impl Cluster {
         Summary {
             trace: self.trace,
             virtual_us: self.now(),
-            events: self.made,
+            events: self.last_event_id,
             crashes: self.crashes,
             terms: self.checker.terms(),
             blocks: self.checker.blocks(),
             payments: (0..self.setup.shards).map(|it| self.checker.shadow(it).stats().orders).sum(),
-            answers: self.clients.answers,
+            responses: self.clients.responses,
             installed: self.sites.iter().map(Site::installed).sum(),
-            recalled: self.sites.iter().map(Site::recalled).sum(),
+            lookups: self.sites.iter().map(Site::lookups).sum(),
             gaps: self.sites.iter().map(|site| site.gaps).sum(),
             held_back: self.held_back,
             throttled: self.throttled,
             killed_in: self.killed_in,
             raised: self.checker.raised,
-            refused_parts: self.sites.iter().map(Site::refused_parts).sum(),
-            products: self.products_that_took(),
+            rejected_parts: self.sites.iter().map(Site::rejected_parts).sum(),
+            products: self.charged_products(),
         }
     }
 
-    /// For a while each write of a site's disk takes a second or three, while something is
-    /// written for shard 0 all the time and once for the others; how often the site was
-    /// elected after the first second of that.
+    /// Makes a site's disk writes take seconds, while shard 0 writes constantly and the others
+    /// once. Returns how often the site was elected after the first second.
     pub(super) fn elected_while_hanging(&mut self, site: u8, from_us: u64, for_us: u64) -> usize {
         let until_us = from_us + for_us;
         self.run_until(from_us);
         self.sites[usize::from(site) - 1].slow_down(4_000);
-        (0..self.setup.shards).for_each(|shard| self.record(shard));
+        (0..self.setup.shards).for_each(|shard| self.add_record(shard));
         while self.now() < until_us {
             self.run_until(self.now() + 300 * MS);
-            self.record(0);
+            self.add_record(0);
         }
         self.sites[usize::from(site) - 1].slow_down(1);
         self.checker.elected(site, from_us + SECOND, until_us)
     }
 
     fn run_until(&mut self, end: u64) {
-        while let Some(Reverse((at, _))) = self.agenda.peek().copied() {
+        while let Some(Reverse((at, _))) = self.queue.peek().copied() {
             if at > end {
                 break;
             }
-            let Some(Reverse((at, id))) = self.agenda.pop() else { break };
+            let Some(Reverse((at, id))) = self.queue.pop() else { break };
             self.clock.set(at.max(self.now()));
             if let Some(event) = self.events.remove(&id) {
-                self.happen(event);
+                self.dispatch(event);
             }
         }
         self.clock.set(end.max(self.now()));
     }
 
-    /// Runs while rejected refunds may be held, and returns by when everything must have ended.
-    /// A hold is not logged, so a shard that returns to its site meanwhile starts it again.
+    /// Runs while rejected refunds may be held, and returns the deadline for all work. A hold is
+    /// not logged, so it restarts if a shard returns to its preferred site meanwhile.
     fn await_holds(&mut self) -> u64 {
-        let patience = self.now() + PATIENCE_FOR_ALL_US;
+        let deadline = self.now() + FINISH_WITHIN_US;
         if self.setup.kinds().is_empty() {
-            return patience;
+            return deadline;
         }
-        let held_until = self.now() + REFUSAL_HOLDS_US;
-        while self.now() < held_until && self.settled().is_err() {
-            self.operate();
+        let held_until = self.now() + REJECTION_HOLD_US;
+        while self.now() < held_until && self.check_idle().is_err() {
+            self.run_operator();
             self.run_until(self.now() + 50 * MS);
         }
-        patience.max(self.checker.last_election_us() + REPEAT_US) + REFUSAL_HOLDS_US
+        deadline.max(self.checker.last_election_us() + REPEAT_US) + REJECTION_HOLD_US
     }
 
-    /// Runs until everything has ended.
-    fn settle(&mut self, patience: u64) {
-        while let Err(left) = self.settled() {
+    fn run_until_idle(&mut self, deadline: u64) {
+        while let Err(left) = self.check_idle() {
             let replicas = || {
                 let shards = self.sites.iter().filter_map(|site| site.process.as_ref());
                 let shards = shards.flat_map(|process| process.worker.shards.iter());
@@ -449,23 +446,23 @@ impl Cluster {
                     shards.map(|s| format!("{} {}", s.replica.shard(), s.replica.describe()));
                 lines.collect::<Vec<_>>().join("\n")
             };
-            let patient = self.now() < patience;
-            assert!(patient, "16-18: after the faults, there is still {left}\n{}", replicas());
+            let in_time = self.now() < deadline;
+            assert!(in_time, "16-18: after the faults, there is still {left}\n{}", replicas());
             self.end_drains();
-            self.operate();
+            self.run_operator();
             self.run_until(self.now() + 50 * MS);
         }
     }
 
-    /// `Ok` if everything has ended; otherwise names the unfinished work.
-    fn settled(&self) -> Result<(), String> {
+    /// Returns `Ok` if all work has ended, and otherwise describes what is unfinished.
+    fn check_idle(&self) -> Result<(), String> {
         if self.now() < self.late_until_us {
             return Err("a late answer".into());
         }
-        for (shard, number) in (0..self.setup.shards).map(|shard| (usize::from(shard), shard)) {
-            let last = self.checker.applied(number);
+        for (shard, shard_id) in (0..self.setup.shards).map(|shard| (usize::from(shard), shard)) {
+            let last = self.checker.applied(shard_id);
             let mut leaders = 0;
-            if self.seeking > 0 {
+            if self.member_changes > 0 {
                 return Err("a change of members".into());
             }
             let leader = self.leader_of(shard).ok_or("a shard without leader")?;
@@ -473,24 +470,24 @@ impl Cluster {
             let members = leader.map(|it| it.worker.shards[shard].replica.members());
             for site in &self.sites {
                 let Some(process) = &site.process else { return Err("a site down".into()) };
-                if members.is_some_and(|members| !members.contains(u64::from(site.number))) {
+                if members.is_some_and(|members| !members.contains(u64::from(site.id))) {
                     continue;
                 }
                 let shard = &process.worker.shards[shard];
                 let applied = shard.engine.applied();
                 if applied != last || shard.replica.last() != last {
                     return Err(format!(
-                        "site {} at {applied} of {last} of shard {number}, log to {}",
-                        site.number,
+                        "site {} at {applied} of {last} of shard {shard_id}, log to {}",
+                        site.id,
                         shard.replica.last()
                     ));
                 }
                 if let Some(gap) = shard.gap {
-                    return Err(format!("{gap:?} in shard {number} of site {}", site.number));
+                    return Err(format!("{gap:?} in shard {shard_id} of site {}", site.id));
                 }
                 if shard.replica.leads() {
                     leaders += 1;
-                    at_rest(&shard.engine.stats())?;
+                    check_engine_idle(&shard.engine.stats())?;
                     if !shard.out.block.is_empty() {
                         return Err("an open block".into());
                     }
@@ -506,78 +503,83 @@ impl Cluster {
         }
     }
 
-    fn happen(&mut self, event: Event) {
+    fn dispatch(&mut self, event: Event) {
         match event {
             Event::Turn(site, turn) => self.turn(site, turn),
-            Event::Packet { from, to, bytes } => self.packet(from, to, bytes),
+            Event::Packet { from, to, bytes } => self.receive_packet(from, to, bytes),
             Event::Client => {
                 let call = self.clients.random_call(&self.setup, &mut self.random);
-                self.ask(call, 0);
+                self.send_call(call, 0);
             }
-            Event::Ask(call, site) => self.ask(call, site),
+            Event::Call(call, site) => self.send_call(call, site),
             Event::Request { site, correlation, item } => {
                 self.trace.add(correlation);
-                let key = self.clients.asked(correlation).map_or(0, |(key, _)| key);
+                let key = self.clients.call_of(correlation).map_or(0, |(key, _)| key);
                 let shard = self.setup.keys[key].shard;
-                if !self.forward(site, shard, &item) && !self.give(site, [(shard, *item)]) {
-                    // Refused at once.
-                    self.plan(MS, Event::Impatient(correlation));
+                if !self.forward(site, shard, &item) && !self.deliver(site, [(shard, *item)]) {
+                    // The site did not take the request, so the client retries at once.
+                    self.schedule(MS, Event::Timeout(correlation));
                 }
             }
             Event::Forwarding(step) => self.forwarding_step(step),
-            Event::Impatient(correlation) => {
-                let next = self.clients.impatient(correlation, &mut self.random);
-                self.next(next);
+            Event::Timeout(correlation) => {
+                let next = self.clients.on_timeout(correlation, &mut self.random);
+                self.retry(next);
             }
-            Event::Answer { site, correlation, body } => self.answer(site, correlation, &body),
-            Event::Taken { site, life, event_id, waiter } => {
-                if self.sites[usize::from(site) - 1].life == life {
+            Event::Response { site, correlation, body } => {
+                self.on_response(site, correlation, &body)
+            }
+            Event::Acked { site, boot_id, event_id, waiter } => {
+                if self.sites[usize::from(site) - 1].boot_id == boot_id {
                     let shard = crate::engine::Cell::default().event_shard(event_id);
-                    self.give(site, [(shard, Item::Input(Input::EventAck { event_id, waiter }))]);
+                    self.deliver(
+                        site,
+                        [(shard, Item::Input(Input::EventAck { event_id, waiter }))],
+                    );
                 }
             }
-            Event::Arrive { site, life, send } => self.arrive(site, life, &send),
-            Event::Evidence { site, life, operation, evidence } => {
-                if self.sites[usize::from(site) - 1].life == life && !self.is_severed(site) {
+            Event::Arrive { site, boot_id, send } => self.arrive(site, boot_id, &send),
+            Event::Evidence { site, boot_id, operation, evidence } => {
+                if self.sites[usize::from(site) - 1].boot_id == boot_id && !self.is_severed(site) {
                     self.trace.add(operation.pack());
                     if self.verbose {
                         println!("{:>10} site {site} hears {operation:?} {evidence:?}", self.now());
                     }
                     let item = Item::Input(Input::Evidence { operation, evidence: *evidence });
-                    self.give(site, [(operation.shard, item)]);
+                    self.deliver(site, [(operation.shard, item)]);
                 }
             }
-            Event::Later(_, Later::Payer) if self.stuck.payers => self.plan(SECOND, event),
+            Event::Later(_, Later::Payer) if self.stuck.payers => self.schedule(SECOND, event),
             Event::Later(send, later) => self.later(&send, &later),
             Event::Accounts => self.change_accounts(),
             Event::Bootstrap => self.bootstrap(),
             Event::Fault(fault) => self.fault(fault),
-            Event::Over(fault, site) => self.over(fault, site),
+            Event::FaultEnd(fault, site) => self.end_fault(fault, site),
             Event::Boot(site) => self.boot(site),
-            Event::Stop { site, life, down_us } => self.stop(site, life, down_us),
-            Event::Fetched { site, life, shard, wanted, entries } => {
+            Event::Stop { site, boot_id, down_us } => self.stop(site, boot_id, down_us),
+            Event::Fetched { site, boot_id, shard, wanted, entries } => {
                 let found = &mut self.sites[usize::from(site) - 1];
-                if let Some(process) = found.process.as_mut().filter(|_| found.life == life) {
+                if let Some(process) = found.process.as_mut().filter(|_| found.boot_id == boot_id) {
                     process.worker.shards[shard].replica.fetched(wanted, entries);
-                    self.nudge(site, Listen::Packets);
+                    self.wake(site, Listen::Packets);
                 }
             }
-            Event::Work { site, life } => self.work(site, life),
-            Event::Seek { site, member } => self.seek(site, member),
+            Event::Work { site, boot_id } => self.work(site, boot_id),
+            Event::ChangeMember { site, member } => self.change_member(site, member),
             Event::Switch { voters, repeats } => self.continue_switch(voters, repeats),
-            Event::Hint { at, about } => {
+            Event::CrashHint { at, about } => {
                 let site = &self.sites[usize::from(at) - 1];
                 if let Some(process) = &site.process {
                     process.shared.cluster_view.report_gone(about);
-                    self.nudge(at, Listen::Packets);
+                    self.wake(at, Listen::Packets);
                 }
             }
         }
     }
 }
 
-/// `Ok` if a leading engine has no work left; otherwise its statistics.
-fn at_rest(stats: &Stats) -> Result<(), String> {
+/// Returns `Ok` if a leading engine has no work left; otherwise its statistics.
+fn check_engine_idle(stats: &Stats) -> Result<(), String> {
     let left = [
         stats.open,
         stats.proposed,

@@ -1,5 +1,5 @@
-//! What happens at the channels between requests: payers act, refunds end, and merchants get
-//! accounts.
+//! Simulates what happens at the providers between requests: payers act, refunds finish, and
+//! merchants get accounts.
 
 use protocol::channel::ChannelStatus;
 use protocol::id::ShortText;
@@ -13,15 +13,15 @@ use crate::engine::output::Send;
 use crate::engine::testing::providers::{Later, SimReply};
 
 impl Cluster {
-    /// A service has made an offer, which no payer has seen yet.
+    /// Records a provider's new offer, which no payer has seen yet.
     pub(super) fn offered(&mut self, offer: &Offer, send: &Send) {
         self.unseen.insert(offer.text.clone(), send.clone());
         if let Some(left_us) = self.offer_left_us(send) {
-            self.plan(left_us, Event::Later(Box::new(send.clone()), Later::OfferEnds));
+            self.schedule(left_us, Event::Later(Box::new(send.clone()), Later::OfferEnds));
         }
     }
 
-    /// How long an offer that cannot be withdrawn still works.
+    /// Returns how long an offer that cannot be withdrawn still works.
     fn offer_left_us(&self, send: &Send) -> Option<u64> {
         let end_us = self.setup.offer_end_us(send.channel, send.request.time_expire_ms)?;
         Some(end_us.saturating_sub(self.now()))
@@ -34,52 +34,52 @@ impl Cluster {
         if let Some(left_us) = self.offer_left_us(&send) {
             if self.random.percent(50) {
                 let after = self.random.below(2 * SECOND);
-                self.plan(after, Event::Later(Box::new(send.clone()), Later::PayerOpens));
+                self.schedule(after, Event::Later(Box::new(send.clone()), Later::PayerOpens));
             }
             if self.random.percent(20) {
-                let last_moment = left_us.saturating_sub(self.random.between(1, 50 * MS));
-                return self.plan(last_moment, Event::Later(Box::new(send), Later::Payer));
+                let latest_us = left_us.saturating_sub(self.random.between(1, 50 * MS));
+                return self.schedule(latest_us, Event::Later(Box::new(send), Later::Payer));
             }
         }
         if self.random.percent(85) {
             let longest_us = *self.random.pick(&[SECOND, 8 * SECOND]);
             let after = self.random.below(longest_us);
-            self.plan(after, Event::Later(Box::new(send), Later::Payer));
+            self.schedule(after, Event::Later(Box::new(send), Later::Payer));
         }
     }
 
     pub(super) fn later(&mut self, send: &Send, later: &Later) {
-        let (channel, number) = (send.channel, send.request.charge_no.as_str());
+        let (channel, charge_id) = (send.channel, send.request.charge_no.as_str());
         let offers =
             self.setup.product(channel).is_some_and(|product| product.contract.rules.offers);
         match later {
             Later::Payer => {
                 let pays = offers || self.random.percent(60);
-                if self.channels.payer_acts(channel, number, pays) && offers {
-                    self.notify(send);
+                if self.channels.payer_acts(channel, charge_id, pays) && offers {
+                    self.send_callback(send);
                 }
             }
-            Later::Callback => self.notify(send),
-            Later::PayerOpens => self.channels.payer_opens(channel, number),
+            Later::Callback => self.send_callback(send),
+            Later::PayerOpens => self.channels.payer_opens(channel, charge_id),
             Later::OfferEnds => {
-                // The last moment at which its payer can pay.
-                self.checker.books(self.key_of(send), &self.channels, &self.setup);
-                self.channels.end_offer(channel, number, self.random.percent(50));
+                // This is the last time at which the payer can pay.
+                self.checker.check_ledgers(self.key_of(send), &self.channels, &self.setup);
+                self.channels.end_offer(channel, charge_id, self.random.percent(50));
             }
             Later::Refund(refund) => {
                 let pays = self.random.percent(90);
-                self.channels.end_refund(channel, number, refund, pays);
+                self.channels.end_refund(channel, charge_id, refund, pays);
             }
         }
-        self.checker.books(self.key_of(send), &self.channels, &self.setup);
+        self.checker.check_ledgers(self.key_of(send), &self.channels, &self.setup);
     }
 
-    /// The notice that a charge is paid goes to the leader. No contract promises one.
-    fn notify(&mut self, send: &Send) {
+    /// Sometimes sends the leader a callback that a charge is paid. No contract promises one.
+    fn send_callback(&mut self, send: &Send) {
         let leader = self.leader_of(usize::from(send.operation.shard));
         if let Some(site) = leader.filter(|_| self.random.percent(60)) {
             let paid = SimReply::Status(ChannelStatus::Success).evidence(&send.request, 0);
-            self.reply(site, self.sites[usize::from(site) - 1].life, send, paid);
+            self.reply(site, self.sites[usize::from(site) - 1].boot_id, send, paid);
         }
     }
 
@@ -91,12 +91,12 @@ impl Cluster {
         !lacking.is_empty()
     }
 
-    /// Charges that have begun must stay with their account.
+    /// Replaces all accounts. Charges that have begun must stay with their old account.
     pub(super) fn change_accounts(&mut self) {
         self.accounts().into_iter().for_each(|account| self.put_account(account, "second"));
     }
 
-    /// Every shard with every kind of service.
+    /// Returns every pair of a shard and a provider kind.
     fn accounts(&self) -> Vec<(u16, ShortText)> {
         let of_kind = |kind| (0..self.setup.shards).map(move |shard| (shard, kind));
         self.setup.kinds().into_iter().flat_map(of_kind).collect()
@@ -109,11 +109,11 @@ impl Cluster {
         }
     }
 
-    /// The products that took money, a bit for each position in [`channel::products`].
-    pub(super) fn products_that_took(&self) -> u64 {
+    /// Returns a bitmask of the products that took money, by index in [`channel::products`].
+    pub(super) fn charged_products(&self) -> u64 {
         let channels = self.setup.channels.iter().map(|channel| channel.id);
-        let took = channels.filter(|channel| self.channels.has_taken(*channel));
-        let products = took.filter_map(|channel| self.setup.product(channel));
+        let charged = channels.filter(|channel| self.channels.has_taken(*channel));
+        let products = charged.filter_map(|channel| self.setup.product(channel));
         // Products of one name may differ in their contracts.
         let position = |it: &Product| channel::products().position(|known| std::ptr::eq(known, it));
         let positions = products.filter_map(position);

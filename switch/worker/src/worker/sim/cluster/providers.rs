@@ -1,4 +1,4 @@
-//! Payments for particular channels, and sites that fail some of them while their probes pass.
+//! Simulates payments for given channels, and sites that fail some while their probes pass.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::engine::output::Send;
 use crate::engine::routing::{RouteRule, Routes};
 use crate::queues::exchange::Item;
 
-/// A site's link to channel 1.
+/// A site's unreliable link to channel 1.
 pub(super) struct Flaky {
     site: u8,
     percent: u64,
@@ -19,10 +19,10 @@ pub(super) struct Flaky {
 
 impl Cluster {
     pub(in crate::worker::sim) fn input(&mut self, site: u8, input: Input<'static>) {
-        assert!(self.give(site, [(0, Item::Input(input))]));
+        assert!(self.deliver(site, [(0, Item::Input(input))]));
     }
 
-    /// Makes a site place its shards like version 0.3.
+    /// Makes a site choose its shards' leaders like version 0.3.
     pub(in crate::worker::sim) fn omit_health(&mut self, site: u8) {
         let process = self.sites[usize::from(site) - 1].process.as_mut().expect("it runs");
         process.worker.reach.omits_health = true;

@@ -1,4 +1,4 @@
-//! Sites that are short of CPU.
+//! Tests of sites that are short of CPU.
 
 use super::degraded::{SPREAD, play, slow_site, steady};
 use crate::worker::sim::cluster::Cluster;
@@ -9,10 +9,10 @@ use crate::worker::sim::setup::{MS, SECOND};
 fn play_busy(turns_ms: [u64; 3], scenario: impl Fn(&mut Cluster)) {
     play(steady(), |cluster| {
         assert_eq!(cluster.leaders_after(3 * SECOND), SPREAD);
-        cluster.set_turns(turns_ms);
+        cluster.set_turn_times(turns_ms);
         cluster.leaders_after(SECOND);
         scenario(cluster);
-        cluster.set_turns([0; 3]);
+        cluster.set_turn_times([0; 3]);
     });
 }
 
@@ -25,8 +25,8 @@ fn load_that_all_sites_share_moves_no_shard() {
     play_busy([8; 3], |cluster| {
         let before = terms(cluster);
         for turns_ms in [[40, 8, 8], [8, 40, 8], [40; 3], [8, 60, 60], [100; 3], [8; 3]] {
-            cluster.set_turns(turns_ms);
-            let endured = cluster.endure(&[]);
+            cluster.set_turn_times(turns_ms);
+            let endured = cluster.run_faults(&[]);
             assert_eq!((terms(cluster), endured.failed), (before, 0), "{turns_ms:?}");
             assert_eq!(cluster.flapping(), [0; 0]);
         }
@@ -77,7 +77,7 @@ fn load_does_not_hide_a_frozen_isolated_or_distant_site() {
 #[test]
 fn without_load_a_link_is_slow_even_if_pings_are_fast() {
     play_busy([0; 3], |cluster| {
-        cluster.spare_pings();
+        cluster.exempt_pings();
         cluster.inject(slow_site(50 * MS));
         assert_eq!(cluster.leaders_after(SECOND), [2, 2, 3]);
     });
@@ -88,29 +88,29 @@ fn a_site_that_alone_stays_short_of_cpu_hands_over_for_a_while() {
     play_busy([40, 0, 0], |cluster| {
         assert_eq!(cluster.leaders_after(7 * SECOND), SPREAD, "it may be writing a checkpoint");
         assert_eq!(cluster.leaders_after(8 * SECOND), [2, 2, 3]);
-        cluster.set_turns([0; 3]);
+        cluster.set_turn_times([0; 3]);
         assert_eq!(cluster.leaders_after(25 * SECOND), [2, 2, 3]);
         assert_eq!(cluster.leaders_after(8 * SECOND), SPREAD);
     });
 }
 
 #[test]
-fn room_at_a_site_that_may_not_lead_moves_no_shard() {
+fn spare_cpu_at_a_site_that_may_not_lead_moves_no_shard() {
     let drain = Fault::Drain { site: 3, for_us: 22 * SECOND };
     for (shape, fault) in [(steady().with_witness(), None), (steady(), Some(drain))] {
         play(shape, |cluster| {
             cluster.leaders_after(3 * SECOND);
             fault.inspect(|it| cluster.inject(*it));
             let before = cluster.leaders_after(SECOND);
-            cluster.set_turns([40, 8, 0]);
+            cluster.set_turn_times([40, 8, 0]);
             assert_eq!(cluster.leaders_after(20 * SECOND), before);
-            cluster.set_turns([0; 3]);
+            cluster.set_turn_times([0; 3]);
         });
     }
 }
 
 #[test]
-fn pings_say_nothing_about_a_relayed_link() {
+fn pings_are_ignored_on_a_relayed_link() {
     play_busy([8; 3], |cluster| {
         for (from, to) in [(1, 2), (2, 1)] {
             cluster.inject(Fault::CutLink { from, to, for_us: 9 * SECOND });
@@ -124,15 +124,15 @@ fn pings_say_nothing_about_a_relayed_link() {
 #[test]
 fn slow_links_widen_admission_but_busy_workers_do_not() {
     play_busy([0; 3], |cluster| {
-        let idle = cluster.room(1);
-        cluster.set_turns([500; 3]);
+        let idle = cluster.queue_limit(1);
+        cluster.set_turn_times([500; 3]);
         for _ in 0..10 {
             cluster.leaders_after(SECOND);
-            assert_eq!(cluster.room(1), idle);
+            assert_eq!(cluster.queue_limit(1), idle);
         }
-        cluster.set_turns([8; 3]);
+        cluster.set_turn_times([8; 3]);
         cluster.inject(Fault::SlowLinks { round_trip_us: 300 * MS, for_us: 3 * SECOND });
         cluster.leaders_after(2 * SECOND);
-        assert!(cluster.room(1) > idle);
+        assert!(cluster.queue_limit(1) > idle);
     });
 }

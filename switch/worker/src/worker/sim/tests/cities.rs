@@ -1,4 +1,4 @@
-//! Switches between two sites in one city and a third in another.
+//! Tests of moving the voters (a *switch*) between two sites in one city and one in another.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use super::{bounded, env_number};
 use crate::channel::iso8583::PURCHASE;
 use crate::channel::products;
 use crate::worker::sim::cluster::Cluster;
-use crate::worker::sim::faults::{Fault, Moment, Victim};
+use crate::worker::sim::faults::{CrashPhase, Fault, Victim};
 use crate::worker::sim::setup::{MS, Shape};
 
 const THIRD: u64 = 0b1000;
@@ -32,12 +32,12 @@ fn cut(site: u8, for_us: u64) -> Fault {
 
 /// Card purchases cannot be queried, so they would show any response that a handover loses.
 #[test]
-fn the_exercise_fails_no_payment() {
+fn a_switch_drill_fails_no_payment() {
     let product = products().position(|it| *it == PURCHASE);
     for seed in seeds(20) {
         let shape = if seed % 2 == 0 { Shape { product, ..steady().varied() } } else { steady() };
         let mut cluster = cluster(seed, shape);
-        let served = cluster.serve(|cluster, step| match step {
+        let served = cluster.run_load(|cluster, step| match step {
             10 => cluster.start_switch(THIRD),
             50 => {
                 assert_eq!(cluster.voters(), [THIRD; 3]);
@@ -56,11 +56,11 @@ fn the_exercise_fails_no_payment() {
 }
 
 fn interrupt(cluster: &mut Cluster, kind: u64) {
-    let (moment, tear, down_us) = (Moment::Posted, Tear::Nothing, 300 * MS);
+    let (phase, tear, down_us) = (CrashPhase::PeersSent, Tear::Nothing, 300 * MS);
     let crash = |site| Fault::Crash {
         victim: Victim::Site(site),
         writes: 0,
-        moment,
+        phase,
         tear,
         down_us,
         hint: true,
@@ -88,7 +88,7 @@ fn an_interrupted_switch_holds_under_every_seed() {
                 let mut cluster = cluster(seed, steady());
                 let rerun =
                     if (seed / INTERRUPTIONS + steps).is_multiple_of(2) { to } else { from };
-                cluster.serve(|cluster, step| match step {
+                cluster.run_load(|cluster, step| match step {
                     0 => cluster.start_switch(from),
                     40 => {
                         assert_eq!(cluster.voters(), [from; 3]);

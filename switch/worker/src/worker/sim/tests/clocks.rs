@@ -1,11 +1,11 @@
-//! Sites whose clocks are hours off.
+//! Tests of sites whose clocks are hours off.
 
 use std::sync::atomic::Ordering;
 
 use super::degraded::{play, steady};
 use crate::worker::sim::faults::{Fault, Victim};
-use crate::worker::sim::hand::{ALL, Sites, round};
 use crate::worker::sim::level::{NEW, lead, with_merchants};
+use crate::worker::sim::manual::{ALL, Sites, round};
 use crate::worker::sim::setup::{MS, SECOND};
 
 const OFF_US: u64 = 8 * 3_600 * SECOND;
@@ -14,7 +14,7 @@ const EVERYONE: [usize; 3] = [0, 1, 2];
 #[test]
 fn a_site_that_restarts_with_a_fast_clock_never_leads() {
     play(steady(), |cluster| {
-        cluster.serve(|cluster, step| match step {
+        cluster.run_load(|cluster, step| match step {
             10 => cluster.restart_ahead(1, OFF_US),
             40 | 90 => {
                 let victim = Victim::Site(if step == 40 { 2 } else { 3 });

@@ -1,12 +1,12 @@
-//! Sites and links that are degraded for a long time.
+//! Tests of sites and peer connections that are degraded for a long time.
 
 use storage::disk::Tear;
 
 use super::{bounded, env_number};
 use crate::engine::Level;
 use crate::replica::Timing;
-use crate::worker::sim::cluster::{Cluster, Endured, LASTING_US};
-use crate::worker::sim::faults::{Fault, Moment, Victim};
+use crate::worker::sim::cluster::{Cluster, FaultImpact, LONG_FAULT_US};
+use crate::worker::sim::faults::{CrashPhase, Fault, Victim};
 use crate::worker::sim::setup::{MS, SECOND, Shape};
 
 pub(super) const SPREAD: [u8; 3] = [1, 2, 3];
@@ -27,19 +27,19 @@ pub(super) fn play(shape: Shape, scenario: impl Fn(&mut Cluster)) {
     }
 }
 
-pub(super) fn endure(cluster: &mut Cluster, faults: &[Fault]) -> Endured {
-    let endured = cluster.endure(faults);
-    println!("{faults:?}: {endured:?}");
-    assert!(endured.checked > 0, "no payment had to succeed");
-    endured
+pub(super) fn run_faults(cluster: &mut Cluster, faults: &[Fault]) -> FaultImpact {
+    let impact = cluster.run_faults(faults);
+    println!("{faults:?}: {impact:?}");
+    assert!(impact.checked > 0, "no payment had to succeed");
+    impact
 }
 
 pub(super) fn slow_site(round_trip_us: u64) -> Fault {
-    Fault::SlowSite { victim: Victim::Site(1), round_trip_us, for_us: LASTING_US }
+    Fault::SlowSite { victim: Victim::Site(1), round_trip_us, for_us: LONG_FAULT_US }
 }
 
 fn slow_links(round_trip_us: u64) -> Fault {
-    Fault::SlowLinks { round_trip_us, for_us: LASTING_US }
+    Fault::SlowLinks { round_trip_us, for_us: LONG_FAULT_US }
 }
 
 fn flap(for_us: u64) -> Fault {
@@ -74,13 +74,13 @@ fn a_slow_site_hands_over_until_it_has_recovered() {
     for level in [Level::FIRST, Level::NEWEST] {
         play(Shape::of(3).steady(level), |cluster| {
             assert_eq!(cluster.leaders_after(3 * SECOND), SPREAD);
-            // In two steps, so that no election timeout notices it.
+            // The delay grows in two steps, so that it triggers no election timeout.
             cluster.inject(slow_site(50 * MS));
             cluster.leaders_after(100 * MS);
             cluster.inject(slow_site(100 * MS));
             assert_eq!(cluster.leaders_after(SECOND), [2, 2, 3]);
-            let endured = endure(cluster, &[slow_site(100 * MS)]);
-            assert_eq!((endured.failed, endured.terms), (0, 0));
+            let impact = run_faults(cluster, &[slow_site(100 * MS)]);
+            assert_eq!((impact.failed, impact.terms), (0, 0));
             assert_eq!(cluster.leaders_after(9 * SECOND), SPREAD);
         });
     }
@@ -93,8 +93,8 @@ fn a_leader_without_a_lease_uses_up_no_order_id() {
         cluster.leaders_after(3 * SECOND);
         cluster.inject(Fault::SlowLinks { round_trip_us: 80 * MS, for_us: 2_500 * MS });
         cluster.leaders_after(200 * MS);
-        let endured = endure(cluster, &[]);
-        assert!(endured.failed == 0 && endured.terms > 0 && endured.wait_max_us > 2 * SECOND);
+        let impact = run_faults(cluster, &[]);
+        assert!(impact.failed == 0 && impact.terms > 0 && impact.wait_max_us > 2 * SECOND);
     });
 }
 
@@ -103,8 +103,8 @@ fn a_leader_without_a_lease_uses_up_no_order_id() {
 fn payments_continue_when_all_links_are_slow() {
     for round_trip_us in [80 * MS, 200 * MS, Timing::ROUND_TRIP_CAP_US] {
         play(steady(), |cluster| {
-            let endured = endure(cluster, &[slow_links(round_trip_us)]);
-            assert!(endured.terms <= 9 && endured.failed <= 3, "only the onset disturbs");
+            let impact = run_faults(cluster, &[slow_links(round_trip_us)]);
+            assert!(impact.terms <= 9 && impact.failed <= 3, "only the onset disturbs");
             assert_eq!(cluster.flapping(), [0; 0]);
         });
     }
@@ -115,10 +115,10 @@ fn payments_continue_when_all_links_are_slow() {
 fn leaders_are_elected_over_slow_links() {
     let blackout = Fault::Blackout { tear: Tear::Nothing, down_us: SECOND };
     let five = Shape::of(5).steady(Level::NEWEST);
-    let cut = cut(LASTING_US);
+    let cut = cut(LONG_FAULT_US);
     for (shape, fault) in [(steady(), blackout), (steady().with_witness(), cut), (five, cut)] {
         play(shape, |cluster| {
-            endure(cluster, &[slow_links(Timing::ROUND_TRIP_CAP_US), fault]);
+            run_faults(cluster, &[slow_links(Timing::ROUND_TRIP_CAP_US), fault]);
         });
     }
 }
@@ -130,10 +130,10 @@ fn a_slow_site_leads_if_no_other_may() {
         cluster.inject(Fault::SlowSite {
             victim: Victim::Site(1),
             round_trip_us: 300 * MS,
-            for_us: 2 * LASTING_US,
+            for_us: 2 * LONG_FAULT_US,
         });
         assert_eq!(cluster.leaders_after(2 * SECOND), [2; 3]);
-        endure(cluster, &[Fault::Drain { site: 2, for_us: LASTING_US }]);
+        run_faults(cluster, &[Fault::Drain { site: 2, for_us: LONG_FAULT_US }]);
         assert_eq!(cluster.leaders_after(0), [1; 3]);
     });
 }
@@ -152,7 +152,7 @@ fn failover_is_fast_again_once_the_links_are() {
 #[test]
 fn a_flapping_site_waits_until_it_is_stable() {
     play(steady(), |cluster| {
-        assert_eq!(endure(cluster, &[flap(18 * SECOND)]).terms, 3, "away, back once, and away");
+        assert_eq!(run_faults(cluster, &[flap(18 * SECOND)]).terms, 3, "away, back once, and away");
         assert_eq!(cluster.flapping(), [1]);
         assert_eq!(cluster.leaders_after(18 * SECOND), [2, 2, 3]);
         assert_eq!(cluster.leaders_after(4 * SECOND), SPREAD);
@@ -197,9 +197,9 @@ fn a_site_that_freezes_every_35_s_stays_a_follower_until_it_is_needed() {
         let down = [(2, 1), (2, 2), (3, 1), (3, 2)].map(|(site, channel)| Fault::ChannelDown {
             victim: Victim::Site(site),
             channel,
-            for_us: LASTING_US,
+            for_us: LONG_FAULT_US,
         });
-        endure(cluster, &down);
+        run_faults(cluster, &down);
     });
 }
 
@@ -242,7 +242,7 @@ fn a_site_with_short_outages_does_not_blame_the_others() {
 
 /// Waits until site 3 leads again and nothing more is sent. Payments must succeed meanwhile.
 fn finish_transfers(cluster: &mut Cluster) {
-    endure(cluster, &[]);
+    run_faults(cluster, &[]);
     let ends = (0..100).any(|_| {
         let (sent, distinct) = cluster.chunks();
         assert_eq!(sent, distinct, "chunks were sent again");
@@ -255,20 +255,20 @@ fn finish_transfers(cluster: &mut Cluster) {
 }
 
 #[test]
-fn a_snapshot_is_sent_once_on_a_slow_line() {
+fn a_snapshot_is_sent_once_on_a_slow_link() {
     play(Shape { compacts: true, ..steady() }, |cluster| {
         cluster.limit_snapshots(800);
-        let down = Fault::Stop { site: 3, down_us: LASTING_US };
+        let down = Fault::Stop { site: 3, down_us: LONG_FAULT_US };
         // Site 1 wants its shard back in the middle of the transfer.
-        endure(cluster, &[down, Fault::Drain { site: 1, for_us: LASTING_US + SECOND }]);
+        run_faults(cluster, &[down, Fault::Drain { site: 1, for_us: LONG_FAULT_US + SECOND }]);
         finish_transfers(cluster);
     });
 }
 
 #[test]
-fn a_history_is_copied_once_on_a_slow_line() {
+fn a_history_is_copied_once_on_a_slow_link() {
     play(Shape { compacts: true, ..steady() }, |cluster| {
-        endure(cluster, &[]);
+        run_faults(cluster, &[]);
         cluster.limit_snapshots(800);
         cluster.lose_history(3);
         finish_transfers(cluster);
@@ -277,8 +277,8 @@ fn a_history_is_copied_once_on_a_slow_line() {
 
 #[test]
 fn a_site_that_keeps_crashing_is_flapping() {
-    let (victim, moment, tear) = (Victim::Site(1), Moment::Before, Tear::Nothing);
-    let crash = Fault::Crash { victim, writes: 0, moment, tear, down_us: 500 * MS, hint: true };
+    let (victim, phase, tear) = (Victim::Site(1), CrashPhase::Before, Tear::Nothing);
+    let crash = Fault::Crash { victim, writes: 0, phase, tear, down_us: 500 * MS, hint: true };
     play(steady(), |cluster| {
         for expected in [SPREAD, SPREAD, [2, 2, 3]] {
             assert_eq!(cluster.leaders_after(3 * SECOND), expected);
@@ -322,8 +322,8 @@ fn sites_of_the_highest_priority_share_the_shards() {
 fn sites_with_different_timeouts_keep_their_leaders() {
     play(steady().mixed(), |cluster| {
         assert_eq!(cluster.leaders_after(5 * SECOND), SPREAD);
-        let endured = endure(cluster, &[]);
-        assert_eq!((endured.failed, endured.terms), (0, 0));
-        assert!(endured.wait_max_us < 100 * MS);
+        let impact = run_faults(cluster, &[]);
+        assert_eq!((impact.failed, impact.terms), (0, 0));
+        assert!(impact.wait_max_us < 100 * MS);
     });
 }

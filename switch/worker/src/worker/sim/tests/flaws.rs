@@ -1,4 +1,4 @@
-//! Each test removes one rule, and searches for a seed that detects it.
+//! Each test injects one bug (a *flaw*), and searches for a seed at which the checker finds it.
 
 use super::degraded::{depose_a_distant_leader, slow_site};
 use super::{outcome, violation};
@@ -15,13 +15,13 @@ fn found(flaw: Flaw, by: &[&str]) {
     found_in(Shape::of(3), flaw, by);
 }
 
-/// The same in clusters of this shape. `SIM_SEEDS` does not bound the search: it would then prove
-/// nothing.
+/// Like `found`, in clusters of this shape. `SIM_SEEDS` does not bound the search, which would then
+/// prove nothing.
 fn found_in(shape: Shape, flaw: Flaw, by: &[&str]) {
     search(flaw, by, |seed| outcome(seed, shape.with(flaw)).err());
 }
 
-/// The same for any kind of run, which returns the violated invariant.
+/// Like `found`, for any `run` that returns the violated invariant.
 fn search(flaw: Flaw, by: &[&str], run: impl Fn(u64) -> Option<String>) {
     let follows = |violated: &String| {
         let text = violated.trim_start_matches("assertion `left == right` failed: ");
@@ -70,13 +70,13 @@ fn a_missing_fsync_is_found_by_its_consequences() {
 
 #[test]
 #[ignore = "slow: .ci/run long"]
-fn a_state_that_counts_before_it_is_durable_is_found() {
-    found(Flaw::HastyState, &["site"]);
+fn a_snapshot_installed_before_it_is_durable_is_found() {
+    found(Flaw::EarlyInstall, &["site"]);
 }
 
 #[test]
 #[ignore = "slow: .ci/run long"]
-fn a_fail_over_on_time_out_is_found() {
+fn a_failover_on_timeout_is_found() {
     found(Flaw::Rule(Mutation::TimeoutIsDecline), &["1:", "3:"]);
 }
 
@@ -107,7 +107,7 @@ fn proposals_kept_over_a_step_down_are_found() {
 
 #[test]
 #[ignore = "slow: .ci/run long"]
-fn limits_that_start_anew_after_a_takeover_are_found() {
+fn limits_that_start_anew_after_a_failover_are_found() {
     found(Flaw::Rule(Mutation::LimitsStayUnused), &["13:"]);
 }
 
@@ -161,7 +161,7 @@ fn a_slow_leader_that_keeps_its_shards_is_found() {
     let flaw = Flaw::Rule(Mutation::LeadsWithoutLease);
     let shape = Shape::of(3).steady(Level::FIRST).with(flaw);
     search(flaw, &["availability:"], |seed| {
-        violation(|| Cluster::new(seed, shape, false).endure(&[slow_site(100 * MS)])).err()
+        violation(|| Cluster::new(seed, shape, false).run_faults(&[slow_site(100 * MS)])).err()
     });
 }
 
@@ -201,7 +201,7 @@ fn a_refund_that_does_not_wait_for_an_outcome_is_found() {
 
 #[test]
 #[ignore = "slow: .ci/run long"]
-fn a_refused_block_that_is_joined_with_a_stamp_is_found() {
+fn a_rejected_block_that_is_joined_with_a_stamp_is_found() {
     found_in(Shape::of(3).varied(), Flaw::JoinsStamp, &["block"]);
 }
 
@@ -222,7 +222,7 @@ fn an_order_that_is_closed_while_its_offer_still_works_is_found() {
 }
 
 #[test]
-fn money_that_goes_back_twice_after_an_overtaken_answer_is_found() {
+fn a_double_refund_after_a_stale_response_is_found() {
     let flaw = Flaw::Rule(Mutation::StaleQueryShowsCharge);
     let sound = Shape::of(3).steady(Level::NEWEST);
     search(flaw, &["8:"], |seed| {

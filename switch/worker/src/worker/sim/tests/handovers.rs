@@ -1,4 +1,4 @@
-//! Changes of leader with requests in flight, at every product.
+//! Tests changes of leader with requests in flight, for every provider product.
 
 use storage::disk::Tear;
 
@@ -6,8 +6,8 @@ use super::degraded::steady;
 use super::{bounded, env_number};
 use crate::channel::iso8583::PURCHASE;
 use crate::channel::{Product, products};
-use crate::worker::sim::cluster::{Cluster, Served};
-use crate::worker::sim::faults::{Fault, Moment, Victim};
+use crate::worker::sim::cluster::{Cluster, LoadResult};
+use crate::worker::sim::faults::{CrashPhase, Fault, Victim};
 use crate::worker::sim::setup::{MS, SECOND, Shape};
 
 fn shapes_of(is_wanted: impl Fn(&Product) -> bool) -> Vec<Shape> {
@@ -20,22 +20,26 @@ fn all_shapes() -> Vec<Shape> {
 }
 
 /// Serves a load at each shape, and then checks all invariants.
-fn play(shapes: &[Shape], disturb: impl Fn(&mut Cluster, u64), check: impl Fn(&Served) -> bool) {
+fn play(
+    shapes: &[Shape],
+    disturb: impl Fn(&mut Cluster, u64),
+    check: impl Fn(&LoadResult) -> bool,
+) {
     let (one, count) = (env_number("SIM_SEED"), shapes.len() as u64);
     let mut follow_ups = 0;
     for seed in one.map_or(0..count * bounded(2_000).div_ceil(100), |seed| seed..seed + 1) {
         println!("SIM_SEED={seed}");
         let mut cluster = Cluster::new(seed, shapes[(seed % count) as usize], one.is_some());
-        let served = cluster.serve(&disturb);
+        let served = cluster.run_load(&disturb);
         assert!(check(&served), "{served:?}");
         follow_ups += served.follow_ups;
         cluster.run();
     }
-    // In a single seed, every payer may be too slow for one.
+    // In a single seed, every payer may be too slow for a follow-up.
     assert!(follow_ups > 0 || one.is_some(), "no follow-up was accepted");
 }
 
-/// Three handovers within one response time, so that the sender leads again when it responds.
+/// Hands over three times within one response time, so the sender leads when it arrives.
 fn chain(cluster: &mut Cluster, step: u64) {
     if let at @ (20 | 22 | 24) = step % 30 {
         cluster.inject(Fault::Transfer { shard: 0, to: (at / 2 % 3 + 1) as u8 });
@@ -90,13 +94,13 @@ fn disturbed_handovers_hold_under_every_seed() {
 #[test]
 #[ignore = "slow: .ci/run tests"]
 fn a_crash_loses_card_purchases_but_no_order_with_an_offer() {
-    let (victim, moment, tear) = (Victim::Site(1), Moment::After, Tear::Nothing);
+    let (victim, phase, tear) = (Victim::Site(1), CrashPhase::After, Tear::Nothing);
     let crash = |cluster: &mut Cluster, step| {
         if step == 30 {
             cluster.inject(Fault::Crash {
                 victim,
                 writes: 0,
-                moment,
+                phase,
                 tear,
                 down_us: SECOND,
                 hint: true,

@@ -1,4 +1,4 @@
-//! The first city loses all its lines and keeps running, while the second forces a quorum.
+//! Tests a city that is isolated but keeps running, while the second city forces a quorum.
 
 use protocol::code::OrderState;
 
@@ -8,11 +8,11 @@ use crate::engine::input::Operation;
 use crate::engine::testing::mix::Mix;
 use crate::engine::testing::providers::{Channels, Charge};
 use crate::queues::exchange::Item;
-use crate::worker::sim::client::{Ask, item};
-use crate::worker::sim::hand::{ALL, Sites, round};
+use crate::worker::sim::client::{CallAction, item};
 use crate::worker::sim::level::{NEW, lead, with_merchants};
-use crate::worker::sim::random::Random;
+use crate::worker::sim::manual::{ALL, Sites, round};
 use crate::worker::sim::setup::{MS, SECOND, START_WALL};
+use crate::worker::sim::trace::Random;
 
 const FIRST_CITY: &[usize] = &[0, 1];
 const SECOND_CITY: &[usize] = &[2];
@@ -21,7 +21,7 @@ const PAYMENTS: usize = 12;
 #[derive(Clone, Copy, PartialEq)]
 enum Internet {
     Up,
-    /// Charges arrive, but nothing returns.
+    /// Charges reach the provider, but no response returns.
     Failing,
     Down,
 }
@@ -118,7 +118,8 @@ fn the_survivors_outcomes_hold_under_every_seed() {
         let mut cities = Cities::new(seed);
         (0..3).for_each(|site| cities.connect(site));
         let setup = &cities.sites.setup;
-        let pays = (0..PAYMENTS).map(|at| (0, item(at, Ask::Pay { minor: 100 }, at as u64, setup)));
+        let pays =
+            (0..PAYMENTS).map(|at| (0, item(at, CallAction::Pay { minor: 100 }, at as u64, setup)));
         let pays = pays.collect();
         cities.sites.push(0, pays);
         let [failing_us, down_us] = [500 * MS, 4 * SECOND].map(|it| cities.random.below(it));

@@ -1,18 +1,18 @@
-//! Sites that are cut off from providers, or from one other site.
+//! Tests of sites that are cut off from providers, or from one other site.
 
-use super::degraded::{SPREAD, endure, play, slow_site, steady};
+use super::degraded::{SPREAD, play, run_faults, slow_site, steady};
 use crate::channel::{products, wechatpay};
 use crate::engine::{Input, KeyVerdicts, Level, signer};
-use crate::worker::sim::cluster::{Cluster, LASTING_US};
+use crate::worker::sim::cluster::{Cluster, LONG_FAULT_US};
 use crate::worker::sim::faults::{Fault, Victim};
 use crate::worker::sim::setup::{MS, SECOND, Shape};
 
 fn loses(site: u8, channel: u16) -> Fault {
-    Fault::ChannelDown { victim: Victim::Site(site), channel, for_us: LASTING_US }
+    Fault::ChannelDown { victim: Victim::Site(site), channel, for_us: LONG_FAULT_US }
 }
 
 fn cut_link(a: u8, b: u8) -> [Fault; 2] {
-    [(a, b), (b, a)].map(|(from, to)| Fault::CutLink { from, to, for_us: LASTING_US })
+    [(a, b), (b, a)].map(|(from, to)| Fault::CutLink { from, to, for_us: LONG_FAULT_US })
 }
 
 fn without_table() -> Shape {
@@ -22,8 +22,8 @@ fn without_table() -> Shape {
 #[test]
 fn a_site_without_providers_hands_over_until_it_has_recovered() {
     play(steady(), |cluster| {
-        let endured = endure(cluster, &[loses(1, 1), loses(1, 2)]);
-        assert!(endured.terms == 1 && endured.wait_max_us < 5 * SECOND);
+        let impact = run_faults(cluster, &[loses(1, 1), loses(1, 2)]);
+        assert!(impact.terms == 1 && impact.wait_max_us < 5 * SECOND);
         assert_eq!(cluster.leaders_after(9 * SECOND), [2, 2, 3], "on probation");
         assert_eq!(cluster.leaders_after(5 * SECOND), SPREAD);
     });
@@ -33,7 +33,7 @@ fn a_site_without_providers_hands_over_until_it_has_recovered() {
 #[should_panic(expected = "availability: payment")]
 fn without_the_table_a_site_without_providers_keeps_its_shards() {
     play(without_table(), |cluster| {
-        endure(cluster, &[loses(1, 1), loses(1, 2)]);
+        run_faults(cluster, &[loses(1, 1), loses(1, 2)]);
     });
 }
 
@@ -52,7 +52,7 @@ fn a_provider_that_is_down_for_all_moves_nothing_and_hides_no_other_outage() {
 }
 
 #[test]
-fn a_site_gets_time_to_notice_the_end_of_a_common_outage() {
+fn a_site_gets_time_to_detect_the_end_of_a_common_outage() {
     play(steady(), |cluster| {
         cluster.leaders_after(3 * SECOND);
         cluster.inject(loses(1, 1));
@@ -67,7 +67,7 @@ fn a_site_gets_time_to_notice_the_end_of_a_common_outage() {
 #[test]
 fn sites_that_lack_different_providers_keep_their_shards() {
     play(steady(), |cluster| {
-        assert_eq!(cluster.endure(&[loses(1, 1), loses(2, 2), loses(3, 2)]).terms, 0);
+        assert_eq!(cluster.run_faults(&[loses(1, 1), loses(2, 2), loses(3, 2)]).terms, 0);
     });
 }
 
@@ -78,7 +78,7 @@ fn a_drain_uses_a_site_without_a_provider_only_as_the_last_resort() {
         cluster.inject(loses(2, 1));
         cluster.leaders_after(SECOND);
         for (site, leaders) in [(1, [3, 2, 3]), (3, [2; 3])] {
-            cluster.inject(Fault::Drain { site, for_us: LASTING_US });
+            cluster.inject(Fault::Drain { site, for_us: LONG_FAULT_US });
             assert_eq!(cluster.leaders_after(SECOND), leaders);
         }
     });
@@ -88,8 +88,8 @@ fn a_drain_uses_a_site_without_a_provider_only_as_the_last_resort() {
 fn all_merchants_are_served_at_both_ends_of_a_cut_link() {
     for shape in [steady(), steady().with_witness()] {
         play(shape, |cluster| {
-            let endured = endure(cluster, &cut_link(1, 2));
-            assert_eq!((endured.failed, endured.terms), (0, 0));
+            let impact = run_faults(cluster, &cut_link(1, 2));
+            assert_eq!((impact.failed, impact.terms), (0, 0));
         });
     }
 }
@@ -98,14 +98,14 @@ fn all_merchants_are_served_at_both_ends_of_a_cut_link() {
 #[should_panic(expected = "availability: site")]
 fn without_the_table_a_cut_link_hides_leaders() {
     play(without_table().with_witness(), |cluster| {
-        endure(cluster, &cut_link(1, 2));
+        run_faults(cluster, &cut_link(1, 2));
     });
 }
 
 #[test]
 fn shards_move_through_the_relay_to_the_site_that_reaches_the_providers() {
     play(steady().with_witness(), |cluster| {
-        endure(cluster, &[cut_link(1, 2), [loses(1, 1), loses(1, 2)]].concat());
+        run_faults(cluster, &[cut_link(1, 2), [loses(1, 1), loses(1, 2)]].concat());
         assert_eq!(cluster.leaders_after(0), [2; 3]);
     });
 }
@@ -124,7 +124,7 @@ fn an_unused_channel_moves_no_busy_shard_and_blocks_no_move() {
     play_busy(steady(), &[1], |cluster| {
         [loses(1, 2), loses(3, 2)].into_iter().for_each(|fault| cluster.inject(fault));
         assert_eq!(cluster.leaders_under(&[1], 5), [1]);
-        cluster.inject(Fault::Drain { site: 1, for_us: LASTING_US });
+        cluster.inject(Fault::Drain { site: 1, for_us: LONG_FAULT_US });
         assert_eq!(cluster.leaders_under(&[1], 1), [1, 2]);
         cluster.inject(loses(2, 1));
         assert_eq!(cluster.leaders_under(&[1], 5), [2, 3]);
@@ -145,7 +145,7 @@ fn a_shard_stays_where_most_payments_are_served_although_the_others_are_retried(
 fn a_flapping_site_waits_even_if_it_reaches_more() {
     play_busy(steady(), &[1, 2], |cluster| {
         let (victim, down_us, up_us) = (Victim::Site(1), 700 * MS, 2_300 * MS);
-        let flap = Fault::Flap { victim, down_us, up_us, for_us: LASTING_US };
+        let flap = Fault::Flap { victim, down_us, up_us, for_us: LONG_FAULT_US };
         [flap, loses(2, 2), loses(3, 2)].into_iter().for_each(|fault| cluster.inject(fault));
         cluster.leaders_under(&[1, 2], 5);
         assert_eq!(cluster.leaders_under(&[1, 2], 6), [2]);

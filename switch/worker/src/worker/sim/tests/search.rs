@@ -4,8 +4,8 @@ use crate::channel::products;
 use crate::engine::mutation::Mutation;
 use crate::engine::testing::search::Search;
 use crate::worker::sim::cluster::Cluster;
-use crate::worker::sim::random::Random;
 use crate::worker::sim::setup::{Flaw, MS, Shape};
+use crate::worker::sim::trace::Random;
 
 fn shape(seed: u64) -> (&'static str, Shape) {
     let (random, three) = (&mut Random::new(seed.rotate_left(32)), Shape::of(3));
@@ -30,7 +30,9 @@ fn search() {
     Search {
         package: env!("CARGO_PKG_NAME"),
         shape: |seed| match shape(seed) {
-            (name, Shape { lasting: true, .. }) => format!("{name}, with a faulty minority"),
+            (name, Shape { faulty_minority: true, .. }) => {
+                format!("{name}, with a faulty minority")
+            }
             (name, _) => name.to_owned(),
         },
         run: |seed, trace| Cluster::new(seed, shape(seed).1, trace).run().payments,

@@ -1,16 +1,16 @@
-//! Sites that freeze under load.
+//! Tests of sites that freeze under load.
 
 use super::degraded::steady;
 use super::{bounded, env_number};
 use crate::channel::iso8583::PURCHASE;
 use crate::channel::products;
 use crate::engine::config::ChannelConfig;
-use crate::worker::sim::cluster::{Cluster, Served};
+use crate::worker::sim::cluster::{Cluster, LoadResult};
 use crate::worker::sim::faults::{Fault, Victim};
 use crate::worker::sim::setup::{MS, SECOND, Shape};
 
-/// Freezes the leader, its followers, a majority with it, or all. Then checks all invariants.
-fn freeze(shape: Shape, contract: fn(&mut ChannelConfig), check: fn(&Served) -> bool) {
+/// Freezes the leader, its followers, a majority including it, or all; then checks invariants.
+fn freeze(shape: Shape, contract: fn(&mut ChannelConfig), check: fn(&LoadResult) -> bool) {
     let one = env_number("SIM_SEED");
     for seed in one.map_or(0..4 * bounded(400).div_ceil(20), |seed| seed..seed + 1) {
         println!("SIM_SEED={seed}");
@@ -18,7 +18,7 @@ fn freeze(shape: Shape, contract: fn(&mut ChannelConfig), check: fn(&Served) -> 
         let for_us = (800 + seed * 137 % 500) * MS;
         let mut cluster = Cluster::new(seed, shape, one.is_some());
         cluster.change_contracts(contract);
-        let served = cluster.serve(|cluster, step| {
+        let served = cluster.run_load(|cluster, step| {
             for &site in frozen.iter().filter(|_| step == 30) {
                 cluster.inject(Fault::Pause { victim: Victim::Site(site), for_us });
                 // The followers also miss the outcomes that the leader proposes meanwhile.

@@ -12,11 +12,11 @@ use storage::{CheckpointReader, CheckpointWriter, Checkpoints};
 use crate::engine::{Engine, EngineConfig, Restore};
 use crate::replica::Base;
 use crate::worker::jobs::Runner;
-use crate::worker::rows::{Rows, is_rows, read_chunk};
+use crate::worker::rows::{RowWriter, is_rows, read_chunk};
 
-/// Identifies a transfer: the other site and the transfer's number.
+/// Identifies a transfer by the other site's ID and the ID that its initiator chose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::worker) struct Which {
+pub(in crate::worker) struct TransferId {
     pub(super) site: u8,
     pub(super) id: u64,
 }
@@ -24,78 +24,82 @@ pub(in crate::worker) struct Which {
 /// A job for the snapshot thread.
 pub(in crate::worker) enum Job {
     /// Opens a checkpoint for sending. Replaces any earlier transfer to that site.
-    Open { to: Which, shard: u16, index: u64 },
+    Open { to: TransferId, shard: u16, index: u64 },
     /// Reads the next chunk. Rows that are no newer than `since` are skipped.
-    Read { to: Which, since: u64 },
+    Read { to: TransferId, since: u64 },
     /// Ends an outgoing transfer.
-    Close { to: Which },
+    Close { to: TransferId },
     /// Starts receiving a snapshot. Replaces any earlier transfer from that site.
-    Receive { from: Which, shard: u16, base: Base },
+    Receive { from: TransferId, shard: u16, base: Base },
     /// Stores a received chunk.
-    Take { from: Which, chunk: Bytes },
+    Store { from: TransferId, chunk: Bytes },
     /// Completes a received snapshot.
-    Finish { from: Which },
+    Finish { from: TransferId },
     /// Discards an incoming snapshot.
-    Drop { from: Which },
-    /// Reads rows for a gap in another site's history.
-    ReadRows { to: Which, shard: u16, since: u64, from: u64 },
+    Drop { from: TransferId },
+    /// Reads rows (final payments) for a gap in another site's history.
+    ReadRows { to: TransferId, shard: u16, since: u64, from: u64 },
     /// Writes a chunk of rows for a gap in this site's history.
-    WriteRows { id: u64, rows: Rows, chunk: Bytes, is_last: bool },
+    WriteRows { id: u64, rows: RowWriter, chunk: Bytes, is_last: bool },
     /// Frees an old engine's memory, which is slow.
-    Forget { engine: Box<Engine> },
+    Free { engine: Box<Engine> },
 }
 
 /// The result of a job.
 pub(in crate::worker) enum Done {
-    /// A chunk to be sent; an empty one: there are no more.
-    Chunk { to: Which, chunk: Bytes },
+    /// A chunk to send. An empty one is the last.
+    Chunk { to: TransferId, chunk: Bytes },
     /// The checkpoint cannot be read.
-    NotRead { to: Which, why: String },
+    ReadFailed { to: TransferId, why: String },
     /// A received chunk was stored.
-    Taken { from: Which },
+    Stored { from: TransferId },
     /// The whole snapshot is durable.
-    Received { from: Which, engine: Box<Engine>, bytes: u64 },
+    Received { from: TransferId, engine: Box<Engine>, bytes: u64 },
     /// The snapshot is invalid or cannot be written.
-    NotTaken { from: Which, why: String },
+    StoreFailed { from: TransferId, why: String },
     /// The snapshot was discarded, and no more of it will be written.
-    Dropped { from: Which },
+    Dropped { from: TransferId },
     /// Rows for a gap, and where the next ones begin.
-    RowsRead { to: Which, shard: u16, from: u64, read: Result<(Bytes, Option<u64>), HistoryError> },
+    RowsRead {
+        to: TransferId,
+        shard: u16,
+        from: u64,
+        read: Result<(Bytes, Option<u64>), HistoryError>,
+    },
     /// The writer for the gap's next chunk; `None` after the last chunk.
-    RowsWritten { id: u64, rows: Result<Option<Rows>, HistoryError> },
+    RowsWritten { id: u64, rows: Result<Option<RowWriter>, HistoryError> },
 }
 
-struct Sent<F: Files> {
+struct Upload<F: Files> {
     id: u64,
     shard: u16,
     reader: CheckpointReader<F>,
-    /// Sequence of the next settled payment to send after the checkpoint; `None`: no more.
+    /// The sequence of the next final payment to send after the checkpoint, if any remain.
     next: Option<u64>,
 }
 
-struct Coming<F: Files> {
+struct Download<F: Files> {
     id: u64,
     base: Base,
     writer: CheckpointWriter<F>,
     restore: Restore,
-    rows: Rows,
+    rows: RowWriter,
 }
 
-/// The job runner of the snapshot thread.
-pub(in crate::worker) struct Handling<F: Files> {
+pub(in crate::worker) struct SnapshotJobs<F: Files> {
     checkpoints: Checkpoints<F>,
     engines: Vec<EngineConfig>,
     history: Arc<dyn History>,
-    sent: BTreeMap<u8, Sent<F>>,
-    coming: BTreeMap<u8, Coming<F>>,
-    /// Reports a snapshot as durable before it is.
+    uploads: BTreeMap<u8, Upload<F>>,
+    downloads: BTreeMap<u8, Download<F>>,
+    /// Injects a bug: a snapshot is reported as durable before it is.
     #[cfg(test)]
-    pub(in crate::worker) hasty: bool,
+    pub(in crate::worker) early_install: bool,
     #[cfg(test)]
-    late: Vec<CheckpointWriter<F>>,
+    uncommitted: Vec<CheckpointWriter<F>>,
 }
 
-impl<F: Files> Handling<F> {
+impl<F: Files> SnapshotJobs<F> {
     pub(super) fn new(
         checkpoints: Checkpoints<F>,
         engines: Vec<EngineConfig>,
@@ -105,37 +109,37 @@ impl<F: Files> Handling<F> {
             checkpoints,
             engines,
             history: Arc::clone(history),
-            sent: BTreeMap::new(),
-            coming: BTreeMap::new(),
+            uploads: BTreeMap::new(),
+            downloads: BTreeMap::new(),
             #[cfg(test)]
-            hasty: false,
+            early_install: false,
             #[cfg(test)]
-            late: Vec::new(),
+            uncommitted: Vec::new(),
         }
     }
 
-    fn open(&mut self, to: Which, shard: u16, index: u64) -> Result<(), String> {
-        self.sent.remove(&to.site);
+    fn open(&mut self, to: TransferId, shard: u16, index: u64) -> Result<(), String> {
+        self.uploads.remove(&to.site);
         let reader = self.checkpoints.open(shard, index).map_err(|error| error.to_string())?;
-        self.sent.insert(to.site, Sent { id: to.id, shard, reader, next: Some(0) });
+        self.uploads.insert(to.site, Upload { id: to.id, shard, reader, next: Some(0) });
         Ok(())
     }
 
-    fn read(&mut self, to: Which, since: u64) -> Option<Result<Bytes, String>> {
-        let sent = self.sent.get_mut(&to.site).filter(|sent| sent.id == to.id)?;
+    fn read(&mut self, to: TransferId, since: u64) -> Option<Result<Bytes, String>> {
+        let upload = self.uploads.get_mut(&to.site).filter(|upload| upload.id == to.id)?;
         let mut chunk = Vec::new();
-        Some(match sent.reader.chunk(&mut chunk) {
+        Some(match upload.reader.chunk(&mut chunk) {
             Ok(true) => Ok(chunk.into()),
             Ok(false) => {
-                sent.chunk_of_rows(&*self.history, since).map_err(|error| error.to_string())
+                upload.chunk_of_rows(&*self.history, since).map_err(|error| error.to_string())
             }
             Err(error) => Err(error.to_string()),
         })
     }
 
-    fn receive(&mut self, from: Which, shard: u16, base: Base) -> Result<(), String> {
+    fn receive(&mut self, from: TransferId, shard: u16, base: Base) -> Result<(), String> {
         #[cfg(test)]
-        for writer in self.late.drain(..) {
+        for writer in self.uncommitted.drain(..) {
             drop(writer.commit());
         }
         self.abandon(from.site);
@@ -146,32 +150,33 @@ impl<F: Files> Handling<F> {
         // This site may be writing its own checkpoint of the same block.
         let created = self.checkpoints.create_beside(base.checkpoint(shard), &base.note());
         let writer = created.map_err(|error| error.to_string())?;
-        let (restore, rows) = (Restore::new(engine), Rows::new(&self.history, shard, base.index));
-        let coming = Coming { id: from.id, base, writer, restore, rows };
-        self.coming.insert(from.site, coming);
+        let (restore, rows) =
+            (Restore::new(engine), RowWriter::new(&self.history, shard, base.index));
+        let download = Download { id: from.id, base, writer, restore, rows };
+        self.downloads.insert(from.site, download);
         Ok(())
     }
 
-    fn coming(&mut self, from: Which) -> Option<&mut Coming<F>> {
-        self.coming.get_mut(&from.site).filter(|coming| coming.id == from.id)
+    fn download(&mut self, from: TransferId) -> Option<&mut Download<F>> {
+        self.downloads.get_mut(&from.site).filter(|download| download.id == from.id)
     }
 
     fn abandon(&mut self, site: u8) {
-        if let Some(coming) = self.coming.remove(&site) {
-            coming.writer.abandon();
+        if let Some(download) = self.downloads.remove(&site) {
+            download.writer.abandon();
         }
     }
 
-    fn take(&mut self, from: Which, chunk: &[u8]) -> Option<Result<(), String>> {
-        let coming = self.coming(from)?;
-        Some(coming.take(chunk))
+    fn store(&mut self, from: TransferId, chunk: &[u8]) -> Option<Result<(), String>> {
+        let download = self.download(from)?;
+        Some(download.store(chunk))
     }
 
     /// Makes the snapshot durable. From here on it is this site's state.
-    fn finish(&mut self, from: Which) -> Option<Result<(Box<Engine>, u64), String>> {
-        self.coming(from)?;
-        let Coming { base, writer, restore, rows, .. } = self.coming.remove(&from.site)?;
-        let engine = match whole(&base, restore, rows, &*self.history) {
+    fn finish(&mut self, from: TransferId) -> Option<Result<(Box<Engine>, u64), String>> {
+        self.download(from)?;
+        let Download { base, writer, restore, rows, .. } = self.downloads.remove(&from.site)?;
+        let engine = match build_engine(&base, restore, rows, &*self.history) {
             Ok(engine) => engine,
             Err(why) => {
                 writer.abandon();
@@ -180,8 +185,8 @@ impl<F: Files> Handling<F> {
         };
         let bytes = writer.bytes();
         #[cfg(test)]
-        if self.hasty {
-            self.late.push(writer);
+        if self.early_install {
+            self.uncommitted.push(writer);
             return Some(Ok((Box::new(engine), bytes)));
         }
         let committed = writer.commit().map_err(|error| error.to_string());
@@ -189,9 +194,9 @@ impl<F: Files> Handling<F> {
     }
 }
 
-impl<F: Files> Sent<F> {
-    /// Reads the next chunk of settled payments; an empty chunk is the last. The rows may belong to
-    /// a later checkpoint: the log holds the changes in between.
+impl<F: Files> Upload<F> {
+    /// Reads the next chunk of final payments; an empty chunk is the last. The rows may belong to a
+    /// later checkpoint: the log holds the changes in between.
     fn chunk_of_rows(&mut self, history: &dyn History, since: u64) -> Result<Bytes, HistoryError> {
         let Some(from) = self.next else { return Ok(Bytes::new()) };
         let (chunk, next) = read_chunk(history, self.shard, since, from)?;
@@ -200,8 +205,8 @@ impl<F: Files> Sent<F> {
     }
 }
 
-impl<F: Files> Coming<F> {
-    fn take(&mut self, chunk: &[u8]) -> Result<(), String> {
+impl<F: Files> Download<F> {
+    fn store(&mut self, chunk: &[u8]) -> Result<(), String> {
         if is_rows(chunk) {
             return self.rows.add_chunk(chunk).map_err(|error| error.to_string());
         }
@@ -210,11 +215,11 @@ impl<F: Files> Coming<F> {
     }
 }
 
-/// Builds the engine, and checks that the snapshot and its settled payments are complete.
-fn whole(
+/// Builds the engine, and checks that the snapshot and its final payments are complete.
+fn build_engine(
     base: &Base,
     restore: Restore,
-    mut rows: Rows,
+    mut rows: RowWriter,
     history: &dyn History,
 ) -> Result<Engine, String> {
     let engine = restore.finish().map_err(|error| error.to_string())?;
@@ -222,9 +227,9 @@ fn whole(
         return Err(format!("it contains the state of a different block, {}", engine.applied()));
     }
     rows.write().map_err(|error| error.to_string())?;
-    let (left, stored) = (engine.evicted_count(), history.extent(engine.shard()).payments);
-    if stored < left {
-        return Err(format!("received only {stored} of its {left} final payments"));
+    let (evicted, stored) = (engine.evicted_count(), history.extent(engine.shard()).payments);
+    if stored < evicted {
+        return Err(format!("received only {stored} of its {evicted} final payments"));
     }
     if engine.level().evicts() {
         rows.finish().map_err(|error| error.to_string())?;
@@ -232,41 +237,41 @@ fn whole(
     Ok(engine)
 }
 
-impl<F: Files> Runner for Handling<F> {
+impl<F: Files> Runner for SnapshotJobs<F> {
     type Job = Job;
     type Done = Done;
 
-    fn run(&mut self, order: Job) -> Option<Done> {
-        match order {
+    fn run(&mut self, job: Job) -> Option<Done> {
+        match job {
             Job::Open { to, shard, index } => {
                 let why = self.open(to, shard, index).err()?;
-                Some(Done::NotRead { to, why })
+                Some(Done::ReadFailed { to, why })
             }
             Job::Read { to, since } => Some(match self.read(to, since)? {
                 Ok(chunk) => Done::Chunk { to, chunk },
-                Err(why) => Done::NotRead { to, why },
+                Err(why) => Done::ReadFailed { to, why },
             }),
             Job::Close { to } => {
-                if self.sent.get(&to.site).is_some_and(|sent| sent.id == to.id) {
-                    self.sent.remove(&to.site);
+                if self.uploads.get(&to.site).is_some_and(|upload| upload.id == to.id) {
+                    self.uploads.remove(&to.site);
                 }
                 None
             }
             Job::Receive { from, shard, base } => {
                 let why = self.receive(from, shard, base).err()?;
-                Some(Done::NotTaken { from, why })
+                Some(Done::StoreFailed { from, why })
             }
-            Job::Take { from, chunk } => match self.take(from, &chunk)? {
-                Ok(()) => Some(Done::Taken { from }),
+            Job::Store { from, chunk } => match self.store(from, &chunk)? {
+                Ok(()) => Some(Done::Stored { from }),
                 Err(why) => {
                     // Frees the file's space: the disk may be full.
                     self.abandon(from.site);
-                    Some(Done::NotTaken { from, why })
+                    Some(Done::StoreFailed { from, why })
                 }
             },
             Job::Finish { from } => Some(match self.finish(from)? {
                 Ok((engine, bytes)) => Done::Received { from, engine, bytes },
-                Err(why) => Done::NotTaken { from, why },
+                Err(why) => Done::StoreFailed { from, why },
             }),
             Job::ReadRows { to, shard, since, from } => {
                 let read = read_chunk(&*self.history, shard, since, from);
@@ -279,12 +284,12 @@ impl<F: Files> Runner for Handling<F> {
                 });
                 Some(Done::RowsWritten { id, rows })
             }
-            Job::Forget { engine } => {
+            Job::Free { engine } => {
                 drop(engine);
                 None
             }
             Job::Drop { from } => {
-                if self.coming(from).is_some() {
+                if self.download(from).is_some() {
                     self.abandon(from.site);
                 }
                 Some(Done::Dropped { from })

@@ -1,4 +1,4 @@
-//! Tells the other threads which sites have left the cluster, and whether this one is cut off.
+//! Publishes to other threads which sites were removed, and whether this one is cut off.
 
 use storage::disk::Disk;
 
@@ -6,7 +6,8 @@ use super::Worker;
 use super::shard::Shard;
 use crate::queues::cluster_view::{ClusterView, Route};
 
-/// An election must not take every HTTP API server out of its load balancer.
+/// The time without any leader after which a site is cut off. It outlasts an election, which must
+/// not take every HTTP API server out of its load balancer.
 const CUT_OFF_AFTER_US: u64 = 2_000_000;
 const CUT_OFF_AFTER_ELECTIONS: u64 = 4;
 
@@ -22,13 +23,13 @@ pub(super) fn publish_removals(shards: &[Shard], view: &ClusterView) {
 }
 
 impl<D: Disk> Worker<D> {
-    /// The sites that hold any shard, a bit each.
+    /// Returns a bitmask of the sites that are members of any shard.
     pub fn members(&self) -> u64 {
         self.shards.iter().fold(0, |all, shard| all | shard.replica.members().all())
     }
 
-    /// Call it once a tick.
-    pub(super) fn publish_standing(&mut self) {
+    /// Publishes the removed sites, and whether this one is cut off. Call this once per tick.
+    pub(super) fn publish_site_state(&mut self) {
         let (view, timing) = (&*self.shared.cluster_view, self.settings.timing);
         publish_removals(&self.shards, view);
         // A site without a vote never campaigns, so it keeps naming a leader that it has lost.

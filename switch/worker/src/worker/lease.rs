@@ -1,4 +1,4 @@
-//! What a leader does when its lease has lapsed, so that nothing can be sent to providers.
+//! What a leader does when its lease has expired (a lapse), so it cannot send to providers.
 //!
 //! It first rejects new payments as a non-leader would, so that they wait for the lease or the next
 //! leader without using up their order IDs. If the lease does not return, it hands the shard over.
@@ -11,22 +11,22 @@ use crate::engine::Now;
 use crate::engine::mutation::Mutation;
 use crate::replica::Timing;
 
-/// The lease gate bridges a lapse of up to this many heartbeats.
+/// The lease gate holds outgoing requests through a lapse of up to this many heartbeats.
 const BRIDGED_HEARTBEATS: u64 = 2;
-/// A longer lapse causes a handover.
+/// The length of a lapse that causes a handover.
 const HAND_OVER_US: u64 = 300_000;
-/// How long the site then declines the shard. A follower cannot tell whether it would have a lease.
+/// How long the site then declines the shard. A follower cannot know whether it would have a lease.
 const DECLINE_US: u64 = 5_000_000;
 
 #[derive(Default)]
-pub(super) struct Lapse {
+pub(super) struct LeaseLapse {
     /// How long the shard has led without a lease.
     length_us: u64,
     /// How much longer the site is unfit to lead the shard.
     unfit_us: u64,
 }
 
-impl Lapse {
+impl LeaseLapse {
     fn tick(&mut self, leads: bool, has_lease: bool, timing: &Timing) {
         self.length_us = if leads && !has_lease { self.length_us + timing.tick_us } else { 0 };
         self.unfit_us = if has_lease {
@@ -44,7 +44,7 @@ impl Lapse {
 }
 
 impl Shard {
-    /// Call it once a tick.
+    /// Tracks how long the shard has led without a lease. Call it once a tick.
     pub(super) fn watch_lease(&mut self, now: Now) {
         if self.engine.mutated(Mutation::LeadsWithoutLease) {
             return;

@@ -11,10 +11,10 @@ use protocol::code::OrderState;
 use protocol::id::ShortText;
 use storage::disk::Tear;
 
-use super::client::{Ask, item};
-use super::random::Random;
+use super::client::{CallAction, item};
 use super::setup::{SECOND, Setup, Shape};
 use super::site::{Process, Site};
+use super::trace::Random;
 use crate::config::LevelSettings;
 use crate::engine::Existing;
 use crate::engine::Input;
@@ -25,30 +25,30 @@ use crate::queues::exchange::{Item, OutBatch, Packet};
 use crate::worker::snapshot::is_snapshot;
 
 const STEP_US: u64 = 250;
-/// Every kind of message between sites.
+/// Every kind of traffic between sites.
 pub(super) const ALL: [Traffic; 3] = [Traffic::Urgent, Traffic::Bulk, Traffic::Snapshots];
 
 pub(super) struct Sites {
     pub(super) clock: Rc<Cell<u64>>,
     pub(super) setup: Setup,
     sites: Vec<Site>,
-    /// One of the released version: it does not say what it can read.
-    pub(super) released: Option<usize>,
+    /// The index of a site that acts as an older release, which announces no format level.
+    pub(super) old_version: Option<usize>,
 }
 
 impl Sites {
-    /// Sites with payments in shards 0 and 1.
+    /// Starts sites with payments in shards 0 and 1.
     pub(super) fn new(count: u8, levels: LevelSettings) -> Self {
-        Self::joined(count, count, levels)
+        Self::with_voters(count, count, levels)
     }
 
-    /// As [`Self::new`]; those behind the first `voters` are no members yet.
-    pub(super) fn joined(count: u8, voters: u8, levels: LevelSettings) -> Self {
+    /// Like [`Self::new`], but only the first `voters` sites are members.
+    pub(super) fn with_voters(count: u8, voters: u8, levels: LevelSettings) -> Self {
         let history = || crate::init::testing::history();
         Self::with(count, history, |setup| (setup.levels, setup.voters) = (levels, voters))
     }
 
-    /// Sites with such stores, where a seed's choices are changed.
+    /// Starts sites with the given history stores, after `change` has adjusted the setup.
     pub(super) fn with(
         count: u8,
         history: impl Fn() -> Arc<dyn History>,
@@ -69,7 +69,7 @@ impl Sites {
             site.history = history();
             assert!(site.boot(&clock, &setup, 0));
         }
-        Self { clock, setup, sites, released: None }
+        Self { clock, setup, sites, old_version: None }
     }
 
     pub(super) fn count(&self) -> usize {
@@ -93,7 +93,7 @@ impl Sites {
         assert!(self.sites[site].boot(&self.clock, &self.setup, 0));
     }
 
-    /// One turn of a site; what it sends is dropped.
+    /// Runs one turn of a site, without delivering what it sends.
     pub(super) fn turn(&mut self, site: usize) {
         self.clock.set(self.clock.get() + STEP_US);
         let now_us = self.clock.get();
@@ -101,7 +101,7 @@ impl Sites {
         process.worker.turn(process.clocks(now_us)).unwrap();
     }
 
-    /// Work beside the log is done, as far as there is any.
+    /// Runs all pending background jobs of a site.
     pub(super) fn work(&mut self, site: usize) {
         while self.process(site).has_work() {
             self.sites[site].work(true);
@@ -119,7 +119,7 @@ impl Sites {
                     for traffic in ALL {
                         let queue = shared.cluster_view.route(to).unwrap().queue(traffic);
                         while let Some(packet) = queue.take() {
-                            if is_snapshot(&packet) && self.released == Some(site) {
+                            if is_snapshot(&packet) && self.old_version == Some(site) {
                                 continue;
                             }
                             let packet =
@@ -138,13 +138,13 @@ impl Sites {
         assert!(self.process(site).push(now_us, items));
     }
 
-    /// A pay of a shard.
+    /// Returns a pay request for a shard.
     pub(super) fn pay(&self, shard: u16, correlation: u64) -> (u16, Item) {
         let key = self.setup.keys.iter().position(|key| key.shard == shard).unwrap();
-        (shard, item(key, Ask::Pay { minor: 100 }, correlation, &self.setup))
+        (shard, item(key, CallAction::Pay { minor: 100 }, correlation, &self.setup))
     }
 
-    /// Records that no caller waits for, like channel answers.
+    /// Returns inputs that log records for which no caller waits, as providers' responses do.
     pub(super) fn records(&self, shard: u16, count: usize) -> Vec<(u16, Item)> {
         let merchant = self.setup.merchants[usize::from(shard)].clone();
         let record = |_| {
@@ -159,8 +159,8 @@ impl Sites {
     }
 }
 
-/// A turn of each of these sites. Only this traffic arrives, and only among them. Returns why
-/// sites have stopped.
+/// Runs one turn of each site in `among`, and delivers only the traffic in `arrives`, and only
+/// between them. Returns the errors of the sites that stopped.
 pub(super) fn round(
     sites: &mut Sites,
     among: &[usize],
@@ -189,7 +189,7 @@ pub(super) fn round(
 }
 
 /// Runs these sites until the first of them has an output that `take` wants.
-pub(super) fn next<T>(
+pub(super) fn next_output<T>(
     sites: &mut Sites,
     among: &[usize],
     take: impl Fn(&OutBatch) -> Option<T>,
@@ -208,11 +208,11 @@ pub(super) fn next<T>(
     }
 }
 
-/// A payment of shard 0 without events, which the first of these sites tells as PAID. Returns its
-/// position among the setup's keys.
+/// Makes a payment without events at shard 0, and checks that the first of these sites reports it
+/// as PAID. Returns its index in the setup's keys.
 pub(super) fn paid(sites: &mut Sites, among: &[usize]) -> usize {
     let key = sites.setup.keys.iter().position(|key| key.shard == 0).unwrap();
-    let Item::Pay(pay, content) = item(key, Ask::Pay { minor: 100 }, 1, &sites.setup) else {
+    let Item::Pay(pay, content) = item(key, CallAction::Pay { minor: 100 }, 1, &sites.setup) else {
         panic!("a pay")
     };
     let pay = Item::Pay(PayInput { notify: false, ..pay }, content);
@@ -220,7 +220,7 @@ pub(super) fn paid(sites: &mut Sites, among: &[usize]) -> usize {
         among[0],
         vec![(0, Item::Input(Input::ChannelUp { channel: 1, up: true })), (0, pay)],
     );
-    let charge = next(sites, among, |out| out.sends.first().cloned());
+    let charge = next_output(sites, among, |out| out.sends.first().cloned());
     let evidence = Evidence::Response {
         status: ChannelStatus::Success,
         detail: 0,
@@ -234,7 +234,7 @@ pub(super) fn paid(sites: &mut Sites, among: &[usize]) -> usize {
         among[0],
         vec![(0, Item::Input(Input::Evidence { operation: charge.operation, evidence }))],
     );
-    let told = next(sites, among, |out| Some(out.replies.first()?.body.fields));
-    assert!(matches!(told, Fields::Order(reply) if reply.state == OrderState::Paid));
+    let response = next_output(sites, among, |out| Some(out.replies.first()?.body.fields));
+    assert!(matches!(response, Fields::Order(reply) if reply.state == OrderState::Paid));
     key
 }

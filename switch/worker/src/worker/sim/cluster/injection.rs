@@ -1,13 +1,13 @@
-//! Faults as they come and go, and the end of all of them.
+//! Starts and ends the simulated faults.
 
 use std::sync::atomic::Ordering;
 
 use storage::disk::{self, Tear};
 
-use super::super::faults::{Fault, Moment, Victim};
+use super::super::faults::{CrashPhase, Fault, Victim};
 use super::super::setup::MS;
 use super::super::site::Site;
-use super::{Cluster, Degraded, Doom, Event};
+use super::{Cluster, Degraded, Event, PendingCrash};
 use crate::engine::Input;
 use crate::engine::input::AdminCommand;
 use crate::queues::exchange::{Item, Listen};
@@ -17,7 +17,7 @@ const SEVERING_US: u64 = 750 * MS;
 const RECONNECT_US: u64 = 80 * MS;
 
 impl Cluster {
-    /// Whether a response is lost with its connection. Those over TCP wait in the kernel.
+    /// Whether a response is lost with its connection. Responses over TCP wait in the kernel.
     pub(super) fn is_severed(&self, site: u8) -> bool {
         self.severed_until_us.get(&site).is_some_and(|until_us| self.now() < *until_us)
             && self.setup.kinds().is_empty()
@@ -31,7 +31,7 @@ impl Cluster {
                     let process = site.process.as_ref();
                     process.is_some_and(|p| p.worker.shards[usize::from(shard)].replica.leads())
                 };
-                self.sites.iter().find(leads).map_or(1, |site| site.number)
+                self.sites.iter().find(leads).map_or(1, |site| site.id)
             }
         }
     }
@@ -49,11 +49,11 @@ impl Cluster {
             println!("{:>10} {fault:?}", self.now());
         }
         match fault {
-            Fault::Crash { victim, writes, moment, tear, down_us, hint } => {
+            Fault::Crash { victim, writes, phase, tear, down_us, hint } => {
                 let site = self.victim(victim);
                 let at_write = self.sites[usize::from(site) - 1].disk.writes() + writes;
-                let doom = Doom { at_write, moment, tear, down_us, hint };
-                self.dooms[usize::from(site) - 1] = Some(doom);
+                let pending = PendingCrash { at_write, phase, tear, down_us, hint };
+                self.pending_crashes[usize::from(site) - 1] = Some(pending);
             }
             Fault::Blackout { tear, down_us } => {
                 for site in 1..=self.setup.sites {
@@ -71,19 +71,19 @@ impl Cluster {
             Fault::SlowDisk { victim, times, for_us } => {
                 let site = self.victim(victim);
                 self.sites[usize::from(site) - 1].slow_down(times);
-                self.plan(for_us, Event::Over(fault, site));
+                self.schedule(for_us, Event::FaultEnd(fault, site));
             }
             Fault::Cut { victim, to, from, for_us, hint } => {
                 let site = self.victim(victim);
                 self.cut_off(site, to, from, true);
                 if hint {
-                    self.hint(site);
+                    self.announce_crash(site);
                 }
-                self.plan(for_us, Event::Over(fault, site));
+                self.schedule(for_us, Event::FaultEnd(fault, site));
             }
             Fault::CutLink { from, to, for_us } => {
                 self.cut(from, to, true);
-                self.plan(for_us, Event::Over(fault, from));
+                self.schedule(for_us, Event::FaultEnd(fault, from));
             }
             Fault::SlowSite { victim, round_trip_us, for_us } => {
                 self.degraded.slow(Some(self.victim(victim)), round_trip_us, self.now() + for_us);
@@ -97,7 +97,7 @@ impl Cluster {
             }
             Fault::Storm { loss, for_us } => {
                 self.storms.push(loss);
-                self.plan(for_us, Event::Over(fault, 1));
+                self.schedule(for_us, Event::FaultEnd(fault, 1));
             }
             Fault::Pause { victim, for_us } => {
                 let site = self.victim(victim);
@@ -107,63 +107,63 @@ impl Cluster {
                 }
                 if for_us >= SEVERING_US {
                     self.severed_until_us.insert(site, until_us);
-                    // The worker resumes before its links notice.
-                    self.plan(for_us + MS / 4, Event::Over(fault, site));
+                    // The worker resumes before its links detect the loss.
+                    self.schedule(for_us + MS / 4, Event::FaultEnd(fault, site));
                 }
             }
             Fault::Stop { site, down_us } => {
                 let found = &self.sites[usize::from(site) - 1];
                 if let Some(process) = &found.process {
                     process.shared.leave.store(true, Ordering::Release);
-                    let life = found.life;
-                    self.plan(200 * MS, Event::Stop { site, life, down_us });
+                    let boot_id = found.boot_id;
+                    self.schedule(200 * MS, Event::Stop { site, boot_id, down_us });
                 }
             }
-            Fault::Unrest { victim, for_us } => {
+            Fault::FalseHints { victim, for_us } => {
                 for _ in 0..for_us / (20 * MS) {
                     let at = self.random.between(1, u64::from(self.setup.sites)) as u8;
                     let about = self.victim(victim);
                     let after = self.random.below(for_us);
-                    self.plan(after, Event::Hint { at, about });
+                    self.schedule(after, Event::CrashHint { at, about });
                 }
                 let at = self.random.between(1, u64::from(self.setup.sites)) as u8;
                 let after = self.random.below(for_us);
                 let crash = Fault::Crash {
                     victim: Victim::Site(at),
                     writes: self.random.below(3),
-                    moment: Moment::After,
+                    phase: CrashPhase::After,
                     tear: Tear::Nothing,
                     down_us: self.random.below(3 * MS),
                     hint: false,
                 };
-                self.plan(after, Event::Fault(crash));
+                self.schedule(after, Event::Fault(crash));
             }
-            Fault::Contest { for_us, .. } => self.contest(fault, for_us),
-            Fault::FalseHint { at, about } => self.plan(0, Event::Hint { at, about }),
+            Fault::ElectionChaos { for_us, .. } => self.disrupt_elections(fault, for_us),
+            Fault::FalseHint { at, about } => self.schedule(0, Event::CrashHint { at, about }),
             Fault::Transfer { shard, to } => {
                 for site in 1..=self.setup.sites {
-                    self.give(site, [(shard, Item::Transfer(1, u16::from(to)))]);
+                    self.deliver(site, [(shard, Item::Transfer(1, u16::from(to)))]);
                 }
             }
             Fault::Drain { site, for_us } => {
                 self.drain(site, true);
-                self.plan(for_us, Event::Over(fault, site));
+                self.schedule(for_us, Event::FaultEnd(fault, site));
             }
             Fault::ChannelDown { victim, channel, for_us } => {
                 let site = self.victim(victim);
                 *self.down.entry((site, channel)).or_insert(0) += 1;
-                self.give(site, [(0, Item::Input(Input::ChannelUp { channel, up: false }))]);
-                self.plan(for_us, Event::Over(fault, site));
+                self.deliver(site, [(0, Item::Input(Input::ChannelUp { channel, up: false }))]);
+                self.schedule(for_us, Event::FaultEnd(fault, site));
             }
             Fault::ChannelLost { victim, channel } => {
                 let site = self.victim(victim);
-                self.give(site, [(0, Item::Input(Input::LinkLost { channel }))]);
+                self.deliver(site, [(0, Item::Input(Input::LinkLost { channel }))]);
             }
         }
     }
 
-    pub(super) fn contest(&mut self, fault: Fault, for_us: u64) {
-        let Fault::Contest { loss, .. } = fault else { return };
+    pub(super) fn disrupt_elections(&mut self, fault: Fault, for_us: u64) {
+        let Fault::ElectionChaos { loss, .. } = fault else { return };
         for site in 1..=self.setup.sites {
             if self.sites[usize::from(site) - 1].process.is_some() {
                 let down_us = self.random.below(10 * MS);
@@ -172,16 +172,16 @@ impl Cluster {
             let again = Fault::Crash {
                 victim: Victim::Site(site),
                 writes: self.random.between(1, 3),
-                moment: Moment::After,
+                phase: CrashPhase::After,
                 tear: Tear::Nothing,
                 down_us: self.random.below(3 * MS),
                 hint: false,
             };
             let after = self.random.below(for_us);
-            self.plan(after, Event::Fault(again));
+            self.schedule(after, Event::Fault(again));
         }
         self.storms.push(loss);
-        self.plan(for_us, Event::Over(fault, 1));
+        self.schedule(for_us, Event::FaultEnd(fault, 1));
     }
 
     pub(super) fn cut_off(&mut self, site: u8, to: bool, from: bool, cut: bool) {
@@ -203,7 +203,7 @@ impl Cluster {
         }
     }
 
-    /// The command is lost while there is no leader, so the operator repeats it.
+    /// Undrains all sites. Call this repeatedly, because the command is lost without a leader.
     pub(super) fn end_drains(&mut self) {
         let drained = self.checker.shadow(0).drained();
         for site in (1..=self.setup.sites).filter(|site| drained >> site & 1 == 1) {
@@ -211,12 +211,12 @@ impl Cluster {
         }
     }
 
-    pub(super) fn over(&mut self, fault: Fault, site: u8) {
+    pub(super) fn end_fault(&mut self, fault: Fault, site: u8) {
         match fault {
             Fault::SlowDisk { .. } => self.sites[usize::from(site) - 1].slow_down(1),
             Fault::Cut { to, from, .. } => self.cut_off(site, to, from, false),
             Fault::CutLink { from, to, .. } => self.cut(from, to, false),
-            Fault::Storm { loss, .. } | Fault::Contest { loss, .. } => {
+            Fault::Storm { loss, .. } | Fault::ElectionChaos { loss, .. } => {
                 if let Some(at) = self.storms.iter().position(|known| *known == loss) {
                     self.storms.remove(at);
                 }
@@ -236,28 +236,28 @@ impl Cluster {
                 *times -= 1;
                 if *times == 0 {
                     self.down.remove(&(site, channel));
-                    self.give(site, [(0, Item::Input(Input::ChannelUp { channel, up: true }))]);
+                    self.deliver(site, [(0, Item::Input(Input::ChannelUp { channel, up: true }))]);
                 }
             }
             _ => {}
         }
     }
 
-    /// The end of all faults.
+    /// Ends all faults.
     pub(super) fn heal(&mut self) {
         self.faults = false;
         self.cuts.clear();
         self.severed_until_us.clear();
         self.storms.clear();
         self.degraded = Degraded::default();
-        self.narrow = None;
-        self.dooms.iter_mut().for_each(|doom| *doom = None);
-        let ends = |event: &Event| {
-            !matches!(event, Event::Fault(_) | Event::Over(..) | Event::Stop { .. })
+        self.bandwidth = None;
+        self.pending_crashes.iter_mut().for_each(|pending| *pending = None);
+        let is_kept = |event: &Event| {
+            !matches!(event, Event::Fault(_) | Event::FaultEnd(..) | Event::Stop { .. })
         };
-        self.events.retain(|_, event| ends(event));
+        self.events.retain(|_, event| is_kept(event));
         for (site, channel) in std::mem::take(&mut self.down).into_keys() {
-            self.give(site, [(0, Item::Input(Input::ChannelUp { channel, up: true }))]);
+            self.deliver(site, [(0, Item::Input(Input::ChannelUp { channel, up: true }))]);
         }
         for site in 1..=self.setup.sites {
             let found = &mut self.sites[usize::from(site) - 1];
@@ -266,8 +266,8 @@ impl Cluster {
                 process.paused_until_us = 0;
                 process.shared.leave.store(false, Ordering::Release);
             }
-            self.plan(100 * MS, Event::Boot(site));
-            self.nudge(site, Listen::Packets);
+            self.schedule(100 * MS, Event::Boot(site));
+            self.wake(site, Listen::Packets);
             self.drain(site, false);
         }
     }

@@ -1,5 +1,5 @@
-//! Liveness while a minority stays dead or keeps flapping: every payment must still become final
-//! or raise its alarm in time.
+//! Checks liveness while a minority stays dead or keeps flapping: every payment must still become
+//! final or raise its alarm in time.
 //!
 //! Healing all faults first would hide whatever waits for a dead site, or starts again with each
 //! new leader.
@@ -7,10 +7,10 @@
 use protocol::code::RefundState;
 use storage::disk::Tear;
 
-use super::super::client::Ask;
+use super::super::client::CallAction;
 use super::super::faults::{Fault, Victim};
 use super::super::setup::{MS, SECOND, START_WALL};
-use super::{Cluster, Event, PATIENCE_FOR_ALL_US};
+use super::{Cluster, Event, FINISH_WITHIN_US};
 use crate::engine::order::AttemptState;
 
 const STEP_US: u64 = 100 * MS;
@@ -49,7 +49,7 @@ struct Faulty {
 
 impl Cluster {
     /// Runs with a faulty minority until nothing is open without an alarm, and then heals it.
-    pub(super) fn outlast_a_minority(&mut self) {
+    pub(super) fn run_with_faulty_minority(&mut self) {
         self.await_members();
         let mut minority = self.draw_minority();
         let channel = self.random.percent(30).then(|| self.random.between(1, 2) as u16);
@@ -62,21 +62,21 @@ impl Cluster {
             let keys = 0..self.setup.keys.len();
             keys.for_each(|key| self.check_deadlines(key, start_us + RECOVERY_US));
             if self.now() < start_us + PAYING_US {
-                self.perhaps_sell();
+                self.maybe_pay();
                 continue;
             }
             let Some(left) = self.unattended() else { break };
-            let is_early = self.now() < start_us + PATIENCE_FOR_ALL_US;
+            let is_early = self.now() < start_us + FINISH_WITHIN_US;
             assert!(is_early, "liveness: with {minority:?}, there is still {left}");
         }
         self.stuck = Stuck::default();
         self.heal();
     }
 
-    /// While the voters change, one site may be more than a minority.
+    /// Waits for membership changes to end. During one, a single site may be needed for a quorum.
     fn await_members(&mut self) {
-        let until_us = self.now() + PATIENCE_FOR_ALL_US;
-        while self.seeking > 0 {
+        let until_us = self.now() + FINISH_WITHIN_US;
+        while self.member_changes > 0 {
             assert!(self.now() < until_us, "liveness: a change of members does not end");
             self.end_drains();
             self.run_until(self.now() + STEP_US);
@@ -93,7 +93,7 @@ impl Cluster {
                 *random.pick(&[Failure::Crash, Failure::Freeze, Failure::Cut { to, from }]);
             let flaps = random.percent(60);
             let down_us =
-                if flaps { random.between(150 * MS, 2 * SECOND) } else { 2 * PATIENCE_FOR_ALL_US };
+                if flaps { random.between(150 * MS, 2 * SECOND) } else { 2 * FINISH_WITHIN_US };
             let up_us = random.between(500 * MS, 5 * SECOND);
             let next_us = now_us + if random.percent(50) { 0 } else { random.below(up_us) };
             Faulty { site, failure, down_us, up_us, next_us }
@@ -122,7 +122,7 @@ impl Cluster {
     }
 
     /// Starts a payment. The query that follows is retried until some site responds to it.
-    fn perhaps_sell(&mut self) {
+    fn maybe_pay(&mut self) {
         if self.random.percent(50) {
             return;
         }
@@ -130,11 +130,11 @@ impl Cluster {
         let key = self.start_payment(shard, 100, false);
         let life_us = self.setup.skew_us + self.random.between(3 * SECOND, 9 * SECOND);
         self.setup.keys[key].time_expire_ms = (START_WALL + self.now() + life_us) / MS;
-        let call = self.clients.call(key, Ask::Query { refresh: false }, true);
-        self.plan(SECOND, Event::Ask(call, 0));
+        let call = self.clients.call(key, CallAction::Query { refresh: false }, true);
+        self.schedule(SECOND, Event::Call(call, 0));
     }
 
-    /// The alarm and the reversal of a charge in doubt count from its logged start, whoever leads.
+    /// Checks an in-doubt charge's alarm and reversal deadlines, counted from its logged start.
     fn check_deadlines(&self, key: usize, recovered_us: u64) {
         let Some(view) = self.checker.view(&self.setup, key) else { return };
         let Some(attempt) = view.attempts.last() else { return };
@@ -144,7 +144,7 @@ impl Cluster {
         let shard = self.setup.keys[key].shard;
         let channel = &self.setup.channels[usize::from(attempt.channel) - 1];
         let began_ms = match attempt.began_ms {
-            // The first level dates only the payment.
+            // The first format level logs only the payment's time, not each attempt's.
             0 if attempt.ordinal > 1 => return,
             0 => view.created_at_ms,
             began_ms => began_ms,
@@ -169,7 +169,7 @@ impl Cluster {
     /// Names a call without a response, or a payment that is open without operators knowing.
     fn unattended(&self) -> Option<String> {
         if let Some(call) = self.clients.calls.iter().find(|call| !call.done) {
-            return Some(format!("no response to {:?} of {}", call.ask, call.key));
+            return Some(format!("no response to {:?} of {}", call.action, call.key));
         }
         self.setup.keys.iter().enumerate().find_map(|(key, known)| {
             let view = self.checker.view(&self.setup, key)?;

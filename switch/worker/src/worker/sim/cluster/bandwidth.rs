@@ -1,4 +1,4 @@
-//! Lines with little bandwidth to spare for snapshots.
+//! Simulates connections between sites with little bandwidth to spare for snapshots.
 //!
 //! Simulated chunks are tiny, so each takes the time of a full one. Other streams have priority.
 
@@ -12,9 +12,9 @@ use super::{Cluster, Event};
 use crate::engine::CHUNK_BYTES_MAX;
 use crate::worker::snapshot::chunk_position;
 
-pub(super) struct Narrow {
+pub(super) struct Bandwidth {
     chunk_us: u64,
-    /// When each snapshot stream, from and to, will have delivered all that it holds.
+    /// The time at which each snapshot stream (from, to) will have delivered its queued chunks.
     free_us: BTreeMap<(u8, u8), u64>,
     /// The shard and position of every chunk that was sent.
     chunks: Vec<(u16, u64)>,
@@ -23,24 +23,24 @@ pub(super) struct Narrow {
 impl Cluster {
     pub(in crate::worker::sim) fn limit_snapshots(&mut self, kbit: u64) {
         let chunk_us = CHUNK_BYTES_MAX as u64 * 8 * MS / kbit;
-        self.narrow = Some(Narrow { chunk_us, free_us: BTreeMap::new(), chunks: Vec::new() });
+        self.bandwidth = Some(Bandwidth { chunk_us, free_us: BTreeMap::new(), chunks: Vec::new() });
     }
 
     pub(super) fn post_snapshot(&mut self, from: u8, to: u8, bytes: Bytes) {
         let now_us = self.now();
-        let Some(narrow) = &mut self.narrow else { return self.post(from, to, bytes) };
+        let Some(limit) = &mut self.bandwidth else { return self.send_packet(from, to, bytes) };
         let (chunk, free_us) =
-            (chunk_position(&bytes), narrow.free_us.entry((from, to)).or_default());
-        *free_us = now_us.max(*free_us) + chunk.map_or(0, |_| narrow.chunk_us);
+            (chunk_position(&bytes), limit.free_us.entry((from, to)).or_default());
+        *free_us = now_us.max(*free_us) + chunk.map_or(0, |_| limit.chunk_us);
         let after_us = *free_us - now_us + MS;
-        narrow.chunks.extend(chunk);
-        self.plan(after_us, Event::Packet { from, to, bytes });
+        limit.chunks.extend(chunk);
+        self.schedule(after_us, Event::Packet { from, to, bytes });
     }
 
     /// Reports chunks in transit, as a site's peer thread does.
     pub(super) fn note_snapshot_progress(&self, site: u8) {
         let Some(process) = &self.sites[usize::from(site) - 1].process else { return };
-        for (&(from, to), free_us) in self.narrow.iter().flat_map(|it| &it.free_us) {
+        for (&(from, to), free_us) in self.bandwidth.iter().flat_map(|it| &it.free_us) {
             if self.now() < *free_us && [from, to].contains(&site) {
                 let other = if from == site { to } else { from };
                 process.shared.cluster_view.route(other).expect("a site").note_snapshot_progress();
@@ -53,13 +53,13 @@ impl Cluster {
         self.sites[usize::from(site) - 1].history = crate::init::testing::history();
     }
 
-    /// How many chunks were sent, and how many different ones.
+    /// Returns how many chunks were sent, and how many different ones.
     pub(in crate::worker::sim) fn chunks(&self) -> (usize, usize) {
-        let chunks = &self.narrow.as_ref().expect("the lines are limited").chunks;
+        let chunks = &self.bandwidth.as_ref().expect("the lines are limited").chunks;
         (chunks.len(), BTreeSet::from_iter(chunks).len())
     }
 
-    /// The largest error in what a site believes about the clock of another.
+    /// Returns the largest error in any site's estimate of another site's clock.
     pub(in crate::worker::sim) fn clock_error_ms(&self) -> u64 {
         let running = || self.sites.iter().filter_map(|site| site.process.as_ref());
         let pairs = running().flat_map(|one| running().map(move |other| (one, other)));
